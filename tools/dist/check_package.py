@@ -4,7 +4,7 @@ import subprocess
 
 from machines import Machine, check, guide, next_release, run_isolated, wait_until
 
-UNITS = "lockstep.service lockstep-monitor.service lockstep-feed.service"
+UNITS = "lockstep.service lockstep-monitor.service lockstep-feed.service lockstep-gateway.service lockstep-gateway-monitor.service"
 
 
 def verify_units(machine):

@@ -82,6 +82,16 @@ def check_start(machine):
         wait_until("the command is logged", lambda: "anna (uid" in machine.run("journalctl -u lockstep"))
 
 
+def check_gateway(machine):
+    with check("the gateway serves as its own user, which cannot read the node's files"):
+        [start] = guide("Start a gateway")[:1]
+        machine.run(start)
+        wait_until("it has a leader", lambda: machine.get("http://127.0.0.1:9290/ready"))
+        assert machine.run(f"stat -c %U /proc/{unit(machine, 'MainPID', 'lockstep-gateway')}") == "lockstep-gateway"
+        assert "denied" in machine.run(f"cat {CONFIG}", user="lockstep-gateway", code=1)
+        machine.run("systemctl disable --now lockstep-gateway lockstep-gateway-monitor")
+
+
 def check_sandbox(machine):
     with check("only the node can write to shared memory, and no service to a temporary directory"):
         for service in UNITS:
@@ -176,6 +186,7 @@ def check_cluster(scratch, deb):
     with check("a fourth node joins"):
         new = boot(scratch, 4, deb)
         shutil.copy(first.root / "etc/lockstep/cluster.key", new.work)
+        shutil.copytree(first.root / "etc/lockstep/gateway-keys", new.work / "gateway-keys")
         first.run("sudo -u lockstep lockstep cluster add >add.log 2>&1 &")
         printed = wait_until("the command is printed", lambda: re.search(r"lockstep join (\d.*)", first.run("cat add.log")))
         new.run(join.replace("ARGUMENTS", printed[1]))
@@ -196,6 +207,7 @@ def main(packages, scratch):
     [deb] = packages.glob("*.deb")
     machine = boot(scratch, 9, deb)
     check_start(machine)
+    check_gateway(machine)
     check_sandbox(machine)
     check_upgrade(machine, next_release(deb, scratch))
     check_failures(machine)

@@ -1,5 +1,5 @@
-# Prometheus alert rules. They expect the job `lockstep`, a target label `cluster`, and a scrape interval of at most 15 s
-# (prometheus.yml). Each alert has an entry in docs/how-to/alerts.md, and a unit test in alerts_test.yml.
+# Prometheus alert rules. They expect the jobs `lockstep` and `lockstep-gateway`, a target label `cluster`, and a scrape interval
+# of at most 15 s (prometheus.yml). Each alert has an entry in docs/how-to/alerts.md, and a unit test in alerts_test.yml.
 groups:
   # Clients are affected now, or will be after one more fault.
   - name: lockstep-pages
@@ -90,6 +90,14 @@ groups:
           summary: "{{ $labels.cluster }}: nodes have published different market data"
           runbook: docs/how-to/alerts.md#lockstepfeedsdiffer
 
+      - alert: LockstepGatewayNotServing
+        expr: up{job="lockstep-gateway"} unless lockstep_ready == 1
+        for: 30s
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.cluster }}: the gateway at {{ $labels.instance }} is down or has no leader"
+          runbook: docs/how-to/alerts.md#lockstepgatewaynotserving
+
       - alert: LockstepNotScraped
         expr: |
           (group by (cluster) (last_over_time(up{job="lockstep"}[1d])) unless on (cluster) up{job="lockstep"})
@@ -104,7 +112,7 @@ groups:
   - name: lockstep-tickets
     rules:
       - alert: LockstepNodeDown
-        expr: lockstep_up == 0
+        expr: lockstep_up{job="lockstep"} == 0
         for: 2m
         labels: { severity: ticket }
         annotations:
@@ -125,7 +133,7 @@ groups:
         expr: |
           lockstep_node_unhealthy == 1
           or label_replace(lockstep_has_leader == 0 and lockstep_ready == 1, "reason", "no_leader", "", "")
-          or label_replace(lockstep_ready == 0 and max_over_time(lockstep_up[2m]) == 1, "reason", "not_ready", "", "")
+          or label_replace(lockstep_ready{job="lockstep"} == 0 and max_over_time(lockstep_up[2m]) == 1, "reason", "not_ready", "", "")
         for: 10m
         labels: { severity: ticket }
         annotations:
@@ -229,3 +237,18 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: the p99 order latency is {{ $value | humanizeDuration }}"
           runbook: docs/how-to/alerts.md#lockstephighlatency
+
+      - alert: LockstepGatewayNodeUnreachable
+        expr: lockstep_gateway_nodes_connected < lockstep_gateway_nodes
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: a node is unreachable from the gateway at {{ $labels.instance }}, or refuses its key"
+          runbook: docs/how-to/alerts.md#lockstepgatewaynodeunreachable
+
+      - alert: LockstepGatewayDroppedClients
+        expr: increase(lockstep_gateway_sessions_dropped_total[15m]) > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: the gateway at {{ $labels.instance }} has disconnected clients: {{ $labels.reason }}"
+          runbook: docs/how-to/alerts.md#lockstepgatewaydroppedclients

@@ -503,6 +503,57 @@ tests:
         eval_time: 20m
         exp_samples: []
 
+  - name: LockstepGatewayNotServing
+    interval: 15s
+    input_series:
+      - { series: 'up{cluster="bad-leaderless",instance="bad-leaderless-1",job="lockstep-gateway"}', values: 1x20 }
+      - { series: 'lockstep_ready{cluster="bad-leaderless",instance="bad-leaderless-1",job="lockstep-gateway"}', values: 1x4 0x15 }
+      - { series: 'up{cluster="bad-host",instance="bad-host-1",job="lockstep-gateway"}', values: 1x4 0x15 }
+      - { series: 'up{cluster="failover",instance="failover-1",job="lockstep-gateway"}', values: 1x20 }
+      - { series: 'lockstep_ready{cluster="failover",instance="failover-1",job="lockstep-gateway"}', values: 1x4 0 0 1x13 }
+    promql_expr_test:
+      - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepGatewayNotServing",alertstate="firing"}[1h]))
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{cluster="bad-leaderless"}', value: 1 }
+          - { labels: '{cluster="bad-host"}', value: 1 }
+
+  - name: LockstepGatewayNodeUnreachable
+    interval: 15s
+    input_series:
+      - { series: 'lockstep_gateway_nodes{cluster="bad",instance="bad-1",job="lockstep-gateway"}', values: 3x60 }
+      - { series: 'lockstep_gateway_nodes_connected{cluster="bad",instance="bad-1",job="lockstep-gateway"}', values: 3x4 2x55 }
+      - { series: 'lockstep_gateway_nodes{cluster="reboot",instance="reboot-1",job="lockstep-gateway"}', values: 3x60 }
+      - { series: 'lockstep_gateway_nodes_connected{cluster="reboot",instance="reboot-1",job="lockstep-gateway"}', values: 3x4 2x30 3x24 }
+    promql_expr_test:
+      - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepGatewayNodeUnreachable",alertstate="firing"}[1h]))
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{cluster="bad"}', value: 1 }
+
+  - name: LockstepGatewayDroppedClients
+    interval: 15s
+    input_series:
+      - { series: 'lockstep_gateway_sessions_dropped_total{cluster="bad",instance="bad-1",job="lockstep-gateway",reason="grace_expired"}', values: 0x4 2x15 }
+      - { series: 'lockstep_gateway_sessions_dropped_total{cluster="earlier",instance="earlier-1",job="lockstep-gateway",reason="grace_expired"}', values: 2x20 }
+      - { series: 'lockstep_gateway_sessions_dropped_total{cluster="restarted",instance="restarted-1",job="lockstep-gateway",reason="grace_expired"}', values: 2x4 0x15 }
+    promql_expr_test:
+      - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepGatewayDroppedClients",alertstate="firing"}[1h]))
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{cluster="bad"}', value: 1 }
+
+  - name: a gateway raises no alert of a node
+    interval: 15s
+    input_series:
+      - { series: 'lockstep_up{cluster="dead",instance="dead-1",job="lockstep-gateway"}', values: 0x60 }
+      - { series: 'lockstep_up{cluster="leaderless",instance="leaderless-1",job="lockstep-gateway"}', values: 1x60 }
+      - { series: 'lockstep_ready{cluster="leaderless",instance="leaderless-1",job="lockstep-gateway"}', values: 0x60 }
+    promql_expr_test:
+      - expr: group by (cluster) (max_over_time(ALERTS{alertname=~"LockstepNode.*",alertstate="firing"}[1h]))
+        eval_time: 15m
+        exp_samples: []
+
   - name: a notification names the cluster and the runbook entry
     interval: 15s
     input_series:

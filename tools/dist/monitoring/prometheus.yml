@@ -20,3 +20,13 @@ scrape_configs:
           - 10.0.0.2:9190
           - 10.0.0.3:9190
           - 10.0.1.1:9190
+
+  # The monitor of every gateway, with the label of its cluster. Remove this job if there is none.
+  - job_name: lockstep-gateway
+    authorization:
+      credentials_file: lockstep.token
+    static_configs:
+      - labels:
+          cluster: production
+        targets:
+          - 10.0.0.1:9290

@@ -7,6 +7,7 @@ pub mod audit;
 pub mod child;
 pub mod cluster;
 pub mod flow;
+pub mod gateway;
 pub mod model;
 pub mod random;
 pub mod reconnect;

@@ -322,7 +322,7 @@ impl Ended {
     }
 }
 
-/// A venue as a child process.
+/// A node or a gateway as a child process.
 #[derive(Debug)]
 pub struct VenueProcess {
     child: Child,
@@ -370,14 +370,17 @@ impl VenueProcess {
         directory: &VenueDir,
         arguments: &[&str],
     ) -> Result<Self, VenueError> {
-        let log = directory.log();
+        command.args(["serve", "--end-with-parent", "--config"]);
+        command.arg(directory.config()).args(arguments);
+        Self::spawn_logged(&mut command, directory.log())
+    }
+
+    /// Runs a complete command line, and appends its standard error to `log`.
+    pub(crate) fn spawn_logged(command: &mut Command, log: PathBuf) -> Result<Self, VenueError> {
         let file = OpenOptions::new().create(true).append(true).open(&log);
         let file = file.map_err(file_error(&log, "open"))?;
         let log_from = file.metadata().map_err(file_error(&log, "stat"))?.len();
         let mut child = command
-            .args(["serve", "--end-with-parent", "--config"])
-            .arg(directory.config())
-            .args(arguments)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(file)

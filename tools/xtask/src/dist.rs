@@ -13,7 +13,13 @@ use xshell::{Shell, cmd};
 /// Not below `CARGO_TARGET_DIR`, because the assets in tools/Cargo.toml name these paths.
 const OUTPUT: &str = "target/dist";
 const STAGE: &str = "target/dist/stage";
-const UNITS: [&str; 3] = ["lockstep", "lockstep-monitor", "lockstep-feed"];
+const UNITS: [&str; 5] = [
+    "lockstep",
+    "lockstep-monitor",
+    "lockstep-feed",
+    "lockstep-gateway",
+    "lockstep-gateway-monitor",
+];
 const DOCS: &str = "share/doc/lockstep";
 
 /// Files and directories of the repository, and their paths in the staged tree.

@@ -7,6 +7,7 @@
 //! would. That exposes anything the feature left behind in the tables of running nodes.
 
 use crate::feed::Reference;
+use crate::gateway::Ledger;
 use crate::invariant::{Invariant, Violation};
 use crate::lifetimes::Lifetimes;
 use crate::machine::Recovery;
@@ -101,6 +102,7 @@ struct Streams {
     executed: BTreeSet<u64>,
     executed_twice: Option<String>,
     lifetimes: Lifetimes,
+    ledger: Ledger,
 }
 
 /// The image of a state.
@@ -150,14 +152,17 @@ impl EventSink for Streams {
         stream.push(message.fingerprint);
         self.new.push(message);
         self.lifetimes.handle_event(to.session.0, event);
+        self.ledger.handle_event(to.session.0, event);
     }
 
-    fn record(&mut self, _: Sequence, record: &Record<'_>) {
+    fn record(&mut self, sequence: Sequence, record: &Record<'_>) {
+        self.ledger.handle_record(sequence, record);
         self.command = Idempotency::of(record);
     }
 
     fn control(&mut self, control: &Control) {
         self.lifetimes.handle_control(control);
+        self.ledger.handle_control(control);
         if let (
             Control::OperatorResult {
                 sequence, refusal, ..
@@ -236,6 +241,19 @@ impl Auditor {
         &self.streams.lifetimes
     }
 
+    pub fn ledger(&self) -> &Ledger {
+        &self.streams.ledger
+    }
+
+    pub fn ledger_mut(&mut self) -> &mut Ledger {
+        &mut self.streams.ledger
+    }
+
+    /// Whether the log has the same content under this message's number; `None` if it does not have that number.
+    pub fn agrees(&self, message: &StreamMessage) -> Option<bool> {
+        Some(self.streams.get(message)? == message.fingerprint)
+    }
+
     /// The size of the state's image.
     pub fn image_bytes(&self) -> u64 {
         let mut image = Image::default();
@@ -294,6 +312,7 @@ impl Auditor {
             }
             self.tail = LogTail::after(&batch.header, batch.position);
             let (timeline, known) = (self.day().timeline, self.streams.new.len());
+            (self.streams.ledger).begin_batch(&batch.header, &self.replayer.machine);
             self.feed
                 .apply(&mut self.replayer, &batch, &mut self.streams)
                 .map_err(|fatal| {
@@ -303,6 +322,7 @@ impl Auditor {
                     };
                     Violation::new(invariant, fatal.message)
                 })?;
+            self.streams.ledger.end_batch(&self.replayer.machine)?;
             let committed = batch.header.commit_index;
             self.unproven.retain(|(index, _)| *index > committed);
             let is_fork = self.day().timeline != timeline;

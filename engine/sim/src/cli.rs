@@ -33,6 +33,8 @@ pub enum Failure {
         faults: Vec<String>,
         runs: u64,
     },
+    /// Every invariant held, but no gateway resumed a connection or marked a request.
+    NeverResumed,
     /// This build cannot inject a fault of the scenario.
     Unavailable(FaultKind),
     Io(io::Error),
@@ -53,6 +55,10 @@ impl fmt::Display for Failure {
                 "these faults of the scenario never fired in {runs} runs, so nothing has tested them: {}. Raise --duration, or leave \
                  them out with --disable. If the runs had the default length, the fault injection is broken",
                 faults.join(", ")
+            ),
+            Self::NeverResumed => write!(
+                f,
+                "no gateway resumed a connection and marked a request as stale, so nothing has tested that. Raise --duration or --seeds"
             ),
             Self::Unavailable(fault) => write!(
                 f,
@@ -142,7 +148,9 @@ pub fn run(
     }
     let mut missing = match arguments.seeds {
         1 => first.scenario.essential.to_vec(),
-        _ => first.scenario.faults.to_vec(),
+        _ => (first.scenario.faults.iter().copied())
+            .chain(first.scenario.gateway_faults())
+            .collect(),
     };
     missing.retain(|fault| !first.without.contains(fault));
     let mut missing_aims = Aim::all(&missing);
@@ -169,9 +177,19 @@ pub fn run(
         total.add(&summary);
         runs += 1;
     }
+    if first.scenario.has_gateways
+        && arguments.seeds > 1
+        && total.resumes.min(total.stale_requests) == 0
+    {
+        return Err(Failure::NeverResumed);
+    }
     if arguments.report {
         write!(out, "{}", report(&total, begun))?;
         write_aims(&total, out)?;
+        if first.scenario.has_gateways {
+            let (resumes, stale) = (total.resumes, total.stale_requests);
+            writeln!(out, "gateways: {resumes} resumes, {stale} stale requests")?;
+        }
     }
     Ok(())
 }

@@ -48,6 +48,14 @@ pub enum FaultKind {
     Subscribers,
     DamagedFeed,
     Isolation,
+    BrokenLinks,
+    FrozenGateway,
+    GatewayCrash,
+    Handover,
+    StalledReaders,
+    Departures,
+    CancelOnly,
+    FrozenLeader,
 }
 
 impl FaultKind {
@@ -93,6 +101,14 @@ impl FaultKind {
         Self::Subscribers,
         Self::DamagedFeed,
         Self::Isolation,
+        Self::BrokenLinks,
+        Self::FrozenGateway,
+        Self::GatewayCrash,
+        Self::Handover,
+        Self::StalledReaders,
+        Self::Departures,
+        Self::CancelOnly,
+        Self::FrozenLeader,
     ];
 
     /// The faults that any run with the feed may have, whatever its scenario.
@@ -102,6 +118,17 @@ impl FaultKind {
         DatagramReordering,
         Subscribers,
         DamagedFeed,
+    ];
+
+    /// The faults of every scenario with gateways.
+    pub const GATEWAY: &[Self] = &[
+        BrokenLinks,
+        FrozenGateway,
+        GatewayCrash,
+        Handover,
+        StalledReaders,
+        Departures,
+        CancelOnly,
     ];
 
     pub fn name(self) -> &'static str {
@@ -147,6 +174,14 @@ impl FaultKind {
             Self::Subscribers => "subscribers",
             Self::DamagedFeed => "damaged-feed",
             Self::Isolation => "isolation",
+            Self::BrokenLinks => "broken-links",
+            Self::FrozenGateway => "frozen-gateway",
+            Self::GatewayCrash => "gateway-crash",
+            Self::Handover => "handover",
+            Self::StalledReaders => "stalled-readers",
+            Self::Departures => "departures",
+            Self::CancelOnly => "cancel-only",
+            Self::FrozenLeader => "frozen-leader",
         }
     }
 
@@ -214,6 +249,22 @@ impl FaultKind {
             Self::Isolation => {
                 "a node is cut off from its peers for seconds, but not from subscribers"
             }
+            Self::BrokenLinks => {
+                "connections between a gateway and a node are reset, black-holed, cut or slow"
+            }
+            Self::FrozenGateway => {
+                "a gateway's process is suspended, while its clients send or move to another"
+            }
+            Self::GatewayCrash => "a gateway's process is killed, or its host loses power",
+            Self::Handover => {
+                "a gateway passes its sockets and state to a new process, or fails to"
+            }
+            Self::StalledReaders => "a gateway's client stops reading, and continues to send",
+            Self::Departures => {
+                "a gateway's client leaves or is disconnected by the operator, mostly during an outage"
+            }
+            Self::CancelOnly => "the operator starts a cancel-only window",
+            Self::FrozenLeader => "the leader's process is suspended",
             Self::RollStateSync => {
                 "a spare host copies the leader's state from a step of a day roll on"
             }
@@ -269,6 +320,14 @@ impl FaultKind {
             Self::Subscribers => 2,
             Self::DamagedFeed => 11,
             Self::Isolation => 15,
+            Self::BrokenLinks => 4,
+            Self::FrozenGateway => 9,
+            Self::GatewayCrash => 25,
+            Self::Handover => 2,
+            Self::StalledReaders => 8,
+            Self::Departures => 6,
+            Self::CancelOnly => 13,
+            Self::FrozenLeader => 17,
             Self::AimedCrash | Self::AimedPowerLoss | Self::AimedPartition => return None,
             Self::StaleFile | Self::RollOutage | Self::RollStateSync => return None,
             Self::RollCrash | Self::RollPowerLoss | Self::RollPartition => return None,

@@ -9,6 +9,10 @@ pub enum Invariant {
     Durability,
     Streams,
     Feed,
+    Requests,
+    Connection,
+    Stale,
+    CancelOnDisconnect,
     Replay,
     Consistency,
     Definition,
@@ -25,6 +29,10 @@ impl Invariant {
         Self::Durability,
         Self::Streams,
         Self::Feed,
+        Self::Requests,
+        Self::Connection,
+        Self::Stale,
+        Self::CancelOnDisconnect,
         Self::Replay,
         Self::Consistency,
         Self::Definition,
@@ -42,6 +50,10 @@ impl Invariant {
             Self::Durability => "durability",
             Self::Streams => "streams",
             Self::Feed => "feed",
+            Self::Requests => "requests",
+            Self::Connection => "connection",
+            Self::Stale => "stale",
+            Self::CancelOnDisconnect => "cancel-on-disconnect",
             Self::Replay => "replay",
             Self::Consistency => "consistency",
             Self::Definition => "definition",
@@ -60,6 +72,18 @@ impl Invariant {
             Self::Streams => "each session's stream has no gap and never changes",
             Self::Feed => {
                 "market data and drop copy are what the log yields, on every node and for every subscriber"
+            }
+            Self::Requests => {
+                "a gateway's client has its requests applied once and in order, and all of them if its connection survives"
+            }
+            Self::Connection => {
+                "a gateway keeps a connection unless there is a cause, and never displaces a newer one"
+            }
+            Self::Stale => {
+                "a request that a gateway has held for too long is marked, and adds no risk"
+            }
+            Self::CancelOnDisconnect => {
+                "orders are cancelled when their client has left or its grace period has ended, and not before"
             }
             Self::Replay => "the node's state is what an independent replay of the log gives",
             Self::Consistency => "books, sessions and the totals between them agree",

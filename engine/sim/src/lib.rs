@@ -11,6 +11,7 @@
 //! | `machine`, `client`, `operator` | a host with its disk and node; a trading client; random admin commands |
 //! | `auditor`, `forks`, `log_observer` | the checkers |
 //! | `feed`, `subscriber` | the feed that follows from the log, and its comparison with what was published; a subscriber |
+//! | `gateway` | gateway processes, clients without recovery logic, and the checks of their connections |
 //! | `invariant`, `trace`, `summaries` | what must hold; the events of a run; fingerprints |
 //! | `journals` | a separate simulation of three journals without a venue |
 #![forbid(unsafe_code)]
@@ -22,6 +23,7 @@ mod client;
 mod fault;
 mod feed;
 mod forks;
+mod gateway;
 mod invariant;
 mod journals;
 mod lifetimes;

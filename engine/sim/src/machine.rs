@@ -21,6 +21,7 @@ use lockstep_node::repair::RepairingNode;
 use lockstep_node::stepped::SteppedNode;
 use lockstep_order_entry::MemoryHost;
 use lockstep_pipeline::addresses::NodeAddress;
+use lockstep_pipeline::gateway_keys::GatewayKeys;
 use lockstep_pipeline::poison::{Poison, mark, write_poison};
 use lockstep_record::Term;
 use lockstep_runtime::counters::{CounterId, Counters};
@@ -339,7 +340,9 @@ impl Machine {
             accept_clock: false,
             uses_one_thread: true,
             cluster_key: self.config.cluster.is_enabled().then(|| self.keys.clone()),
-            gateway_keys: Some(Default::default()),
+            gateway_keys: Some(GatewayKeys::new(
+                (1..=venue::GATEWAYS).map(venue::gateway_key).collect(),
+            )),
         };
         let counters = Counters::create(&self.memory.path().join("counters"))
             .map_err(|e| Fatal::new(ExitCode::Setup, format!("counters: {e}")))?;
@@ -439,6 +442,12 @@ impl Machine {
     /// once, and only delays the caller.
     pub fn stall_hard_state(&mut self, for_ns: u64) {
         self.hard_state_stalled_until_ns = Some(self.disk.inner().now_ns() + for_ns);
+    }
+
+    /// Suspends all threads of the node.
+    pub fn freeze(&mut self, for_ns: u64) {
+        let until_ns = self.disk.inner().now_ns() + for_ns;
+        (self.busy_until_ns.iter_mut()).for_each(|busy| *busy = until_ns.max(*busy));
     }
 
     /// Suspends a leader's order entry in the middle of a duty cycle, until the node leads in

@@ -97,6 +97,9 @@ pub struct Summary {
     /// Raises of the capacities that took effect, and those that were refused because a node lacks the memory.
     pub raised: u64,
     pub raises_refused: u64,
+    /// Connections that gateways resumed, and requests that they marked as stale, according to the logs.
+    pub resumes: u64,
+    pub stale_requests: u64,
     pub events: u64,
     /// How often each fault took effect. Those that never did have no entry.
     pub fired: BTreeMap<FaultKind, u64>,
@@ -120,6 +123,8 @@ impl Summary {
         self.deduplicated += other.deduplicated;
         self.raised += other.raised;
         self.raises_refused += other.raises_refused;
+        self.resumes += other.resumes;
+        self.stale_requests += other.stale_requests;
         self.events += other.events;
         for (fault, count) in &other.fired {
             *self.fired.entry(*fault).or_default() += count;

@@ -41,12 +41,15 @@ fn simulate_venue(run: &Run, trace: &Trace) -> Result<Summary, Violation> {
 }
 
 fn summary(world: &World) -> Summary {
+    let checker = world.gateways.as_ref().map(|it| &it.checker);
+    let sent = checker.iter().flat_map(|it| it.connections.values());
+    let sent: usize = sent.map(|connection| connection.sent.len()).sum();
     Summary {
         digest: world.trace.digest(),
         simulated_ns: world.now_ns,
         steps: world.steps,
         starts: world.starts,
-        requests: world.clients.iter().map(|client| client.requests).sum(),
+        requests: world.clients.iter().map(|it| it.requests).sum::<u64>() + sent as u64,
         records: world.auditor.records(),
         messages: world.auditor.compared_messages,
         feed_messages: world.feed_messages(),
@@ -55,6 +58,8 @@ fn summary(world: &World) -> Summary {
         deduplicated: world.operator.deduplicated,
         raised: world.operator.raised,
         raises_refused: world.operator.raises_refused,
+        resumes: checker.map_or(0, |it| it.resumes),
+        stale_requests: checker.map_or(0, |it| it.stale_requests),
         events: world.trace.event_count(),
         fired: world.trace.fired(),
         aimed: world.trace.aimed(),

@@ -31,6 +31,8 @@ pub struct Scenario {
     pub days_min: u32,
     /// The nodes publish the feed if the seed is a multiple of this; `None` = never.
     pub feed_every: Option<u64>,
+    /// Whether most clients trade through two gateways. Each seed then has a random subset of [`FaultKind::GATEWAY`] too.
+    pub has_gateways: bool,
 }
 
 const PLAIN: Scenario = Scenario {
@@ -46,9 +48,26 @@ const PLAIN: Scenario = Scenario {
     is_journals_only: false,
     days_min: 0,
     feed_every: Some(4),
+    has_gateways: false,
 };
 
 use FaultKind::*;
+
+const NODE_FAULTS: &[FaultKind] = &[
+    Kill,
+    PowerCut,
+    Stop,
+    Disk,
+    SlowDisk,
+    DamagedStreams,
+    FullDisk,
+    Clock,
+    Network,
+    Clients,
+    Operator,
+    Days,
+    StaleFile,
+];
 
 const CLUSTER_FAULTS: &[FaultKind] = &[
     Kill,
@@ -75,21 +94,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "mixed",
         about: "a random subset of the single-node faults, without silent corruption",
-        faults: &[
-            Kill,
-            PowerCut,
-            Stop,
-            Disk,
-            SlowDisk,
-            DamagedStreams,
-            FullDisk,
-            Clock,
-            Network,
-            Clients,
-            Operator,
-            Days,
-            StaleFile,
-        ],
+        faults: NODE_FAULTS,
         is_mixed: true,
         ..PLAIN
     },
@@ -311,6 +316,42 @@ pub const SCENARIOS: &[Scenario] = &[
         ..PLAIN
     },
     Scenario {
+        name: "gateways",
+        about: "clients without recovery logic trade through two gateways, with the faults of `cluster` and those of gateways",
+        faults: CLUSTER_FAULTS,
+        is_mixed: true,
+        nodes: 3,
+        has_gateways: true,
+        ..PLAIN
+    },
+    Scenario {
+        name: "gateways-alone",
+        about: "the same with a single node, and the faults of `mixed`",
+        faults: NODE_FAULTS,
+        is_mixed: true,
+        has_gateways: true,
+        ..PLAIN
+    },
+    Scenario {
+        name: "gateways-sites",
+        about: "the same with two sites: a switchover keeps the connections, and a forced promotion ends them",
+        faults: &[Kill, PowerCut, Stop, Clients, Operator, Sites],
+        essential: &[Sites],
+        nodes: 5,
+        standbys: 2,
+        has_gateways: true,
+        ..PLAIN
+    },
+    Scenario {
+        name: "gateways-poison",
+        about: "the same with three nodes and poison records, whose skip ends the connections",
+        faults: &[Kill, Operator, Poison],
+        essential: &[Poison],
+        nodes: 3,
+        has_gateways: true,
+        ..PLAIN
+    },
+    Scenario {
         name: "journals",
         about: "three journals without a venue: log tails are truncated and replaced, and replicas crash at any moment",
         faults: &[Kill, PowerCut, Stop],
@@ -342,6 +383,22 @@ impl Scenario {
             is_drawn && !self.faults.contains(kind) && !without.contains(kind)
         };
         FaultKind::FEED.iter().copied().filter(is_enabled).collect()
+    }
+
+    /// The faults of gateways that a run may have.
+    pub fn gateway_faults(&self) -> impl Iterator<Item = FaultKind> {
+        // The checks of two sites assume that a running node responds.
+        let frozen = (self.standbys == 0).then_some(FrozenLeader);
+        let all = FaultKind::GATEWAY.iter().copied().chain(frozen);
+        all.filter(|_| self.has_gateways)
+    }
+
+    /// The further faults of a run with gateways.
+    pub fn choose_for_gateways(&self, seed: u64, without: &[FaultKind]) -> Vec<FaultKind> {
+        let is_enabled = |kind: &FaultKind| {
+            Random::new(seed, kind.name()).happens(60) && !without.contains(kind)
+        };
+        self.gateway_faults().filter(is_enabled).collect()
     }
 
     pub fn named(name: &str) -> Option<&'static Self> {

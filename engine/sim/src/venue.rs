@@ -6,6 +6,7 @@ use lockstep_api::config::{
 };
 use lockstep_cluster::keys::Keyring;
 use lockstep_journal::seal::SealKey;
+use lockstep_pipeline::gateway_keys::GatewayKey;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 
 /// 2026-12-17, 10:00 UTC.
@@ -18,6 +19,9 @@ pub const LATE_NS: u64 = BEGIN_NS + (14 * 3_600 - 30) * 1_000_000_000;
 pub const STATE_BYTES_MAX: u64 = 5 << 18;
 
 pub const CLIENTS: u32 = 4;
+/// With gateways, the sessions up to this one trade through them.
+pub const GATEWAY_CLIENTS: u32 = 3;
+pub const GATEWAYS: u8 = 2;
 /// The drop copy sessions of a venue with the feed: one for the venue, and one for a firm.
 pub const DROP_COPIES: [u32; 2] = [CLIENTS + 1, CLIENTS + 2];
 pub const FEED_PORT: u16 = 9100;
@@ -77,6 +81,11 @@ pub fn cluster_keys(steps: u32) -> Keyring {
         current: key(steps / 2),
         new: (steps % 2 == 1).then(|| key(steps / 2 + 1)),
     }
+}
+
+/// The key of gateway `number`, from 1.
+pub fn gateway_key(number: u8) -> GatewayKey {
+    GatewayKey::new(&[number; 32])
 }
 
 fn address(number: u8, port: u16) -> SocketAddr {

@@ -9,6 +9,7 @@ mod commands;
 pub mod faults;
 mod feed;
 mod finish;
+mod gateways;
 mod links;
 mod poison;
 mod raft;
@@ -92,6 +93,8 @@ pub struct World {
     rolls: Option<rolls::Rolls>,
     /// `None` if the nodes publish no feed.
     feed: Option<feed::FeedWorld>,
+    /// `None` if all clients connect to the nodes.
+    pub(crate) gateways: Option<gateways::Gateways>,
 }
 
 impl World {
@@ -106,6 +109,7 @@ impl World {
         let chosen = [
             scenario.choose(seed, without),
             scenario.choose_for_feed(seed, without),
+            scenario.choose_for_gateways(seed, without),
         ]
         .concat();
         let names: Vec<_> = chosen.iter().map(|kind| kind.name()).collect();
@@ -123,6 +127,11 @@ impl World {
         };
         let has_power = policy != AcknowledgementPolicy::Durable;
         let mut config = venue::config(scenario.policy, scenario.has_feed(seed));
+        let mut first_direct = 1;
+        if scenario.has_gateways {
+            first_direct += venue::GATEWAY_CLIENTS;
+            config.sessions[1].fields.cancel_on_disconnect = Some(true);
+        }
         // With the usual limit, hardly any batch is full.
         if seed.is_multiple_of(7) {
             config.journal.batch_records_max = 16;
@@ -182,11 +191,13 @@ impl World {
             feed: scenario
                 .has_feed(seed)
                 .then(|| feed::FeedWorld::new(&network, &machines, &chosen)),
+            gateways: (scenario.has_gateways)
+                .then(|| gateways::Gateways::new(seed, &network, &machines, &chosen)),
             now_ns: 0,
             start_ns: vec![0; machines.len()],
             is_stopping: vec![false; machines.len()],
             machines,
-            clients: (1..=venue::CLIENTS).map(client).collect(),
+            clients: (first_direct..=venue::CLIENTS).map(client).collect(),
             operator: Operator::new(Random::new(seed, "operator")),
             auditor: Auditor::default(),
             trace: trace.clone(),
@@ -282,6 +293,7 @@ impl World {
             self.manage_sites()?;
         }
         work += self.step_clients()?;
+        work += self.step_gateways()?;
         work += self.step_feed()?;
         let nodes = self.machines.iter().filter_map(|m| m.node.as_ref());
         self.operator
@@ -313,7 +325,8 @@ impl World {
     /// How long nothing can happen.
     fn pause_ns(&mut self) -> u64 {
         let soon_ns = 2_000 + self.random.below(60_000);
-        if !self.machines.iter().all(Machine::is_quiet) {
+        let are_gateways_quiet = self.gateways.as_ref().is_none_or(|it| it.is_quiet());
+        if !self.machines.iter().all(Machine::is_quiet) || !are_gateways_quiet {
             return soon_ns;
         }
         let network = self.network.next_event().map(|at| at.as_nanos() as u64);
@@ -616,6 +629,7 @@ impl World {
         self.lost_after.take_if(|after| index > *after);
         self.meanings.check(&mut self.auditor)?;
         self.check_before()?;
+        self.audit_gateways()?;
         self.auditor.compare_received()
     }
 
@@ -636,6 +650,7 @@ impl World {
         if self.now_ns < self.rush_until_ns {
             let at = self.random.below(self.clients.len() as u64) as usize;
             self.clients[at].act(self.now_ns, &self.trace);
+            self.rush_gateways();
         }
         if self.now_ns < self.request_ns {
             return;

@@ -18,6 +18,7 @@ enum Part {
     Cluster,
     Sites,
     Membership,
+    Gateways,
 }
 
 /// Scenario, seeds in each of CI's two batches, nightly part, seeds in each of its two batches.
@@ -46,6 +47,10 @@ const SCENARIOS: &[(&str, u64, Part, u64)] = &[
     ("sites", 8, Part::Sites, 400),
     ("poison-sites", 2, Part::Sites, 200),
     ("feed-sites", 2, Part::Sites, 100),
+    ("gateways", 6, Part::Gateways, 250),
+    ("gateways-alone", 8, Part::Gateways, 500),
+    ("gateways-sites", 2, Part::Gateways, 100),
+    ("gateways-poison", 2, Part::Gateways, 50),
     // From 400 seeds on, the simulator requires every aimed fault at every step.
     ("membership", 8, Part::Membership, 400),
 ];
@@ -70,6 +75,11 @@ pub const NIGHTLY: &[Step] = &[
         name: "sim-membership",
         about: "fresh seeds with faults aimed at each step of each cluster command",
         run: |sh| nightly(sh, Part::Membership),
+    },
+    Step {
+        name: "sim-gateways",
+        about: "fresh seeds of the scenarios with gateways",
+        run: |sh| nightly(sh, Part::Gateways),
     },
 ];
 

@@ -267,12 +267,19 @@ fn inject(world: &mut World, kind: FaultKind, random: &mut Random) -> Result<(),
             command_node(world, at, command, Some(kind));
             world.rush_until_ns = world.now_ns + RUSH_NS;
         }
+        FaultKind::FrozenLeader => world.freeze_leader(random),
+        _ if FaultKind::GATEWAY.contains(&kind) => world.disturb_gateways(kind, random),
         _ => {}
     }
     Ok(())
 }
 
-fn command_node(world: &mut World, at: usize, command: Command, fault: Option<FaultKind>) {
+pub(super) fn command_node(
+    world: &mut World,
+    at: usize,
+    command: Command,
+    fault: Option<FaultKind>,
+) {
     if let Some(node) = &world.machines[at].node {
         world
             .operator
@@ -426,6 +433,7 @@ pub fn end(world: &mut World) {
     world.network.intercept(|_, _, _| ());
     world.end_address_faults();
     world.end_feed_faults();
+    world.end_gateway_faults();
     world.end_of_sites();
     world.end_cluster_commands();
     world.network.heal_all();

@@ -26,6 +26,10 @@ impl World {
         })?;
         self.step_until(until_ns, "the day has rolled", Self::has_rolled_to_today)?;
         while !self.open_venue(until_ns)? {}
+        let opened_ns = self.now_ns;
+        self.settle_gateways()?;
+        // The gateways have their own deadline.
+        let until_ns = until_ns + (self.now_ns - opened_ns);
         for client in &mut self.clients {
             client.settle(self.now_ns);
         }
@@ -94,7 +98,7 @@ impl World {
         Ok(state(self) == before)
     }
 
-    fn step_until(
+    pub(super) fn step_until(
         &mut self,
         until_ns: u64,
         what: &str,
@@ -117,6 +121,7 @@ impl World {
     /// orders match the state.
     fn compare_final_state(&mut self) -> Result<(), Violation> {
         self.check_feed()?;
+        self.check_gateways()?;
         self.auditor.check_all_received("the final log")?;
         self.check_rolls()?;
         for client in &self.clients {

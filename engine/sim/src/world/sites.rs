@@ -77,6 +77,8 @@ pub(crate) struct Sites {
     timeline_id: u64,
     /// The auditor of the previous history, and whether it has read that log to its end.
     before: Option<(Auditor, bool)>,
+    /// The auditors of the histories before that. A stalled reader receives their messages late.
+    older: Vec<Auditor>,
 }
 
 impl Sites {
@@ -97,12 +99,19 @@ impl Sites {
             history: 0,
             timeline_id: 0,
             before: None,
+            older: Vec::new(),
         }
     }
 
     /// The auditor of the log before the present one.
     pub fn before(&mut self) -> &mut Auditor {
         &mut self.before.get_or_insert_default().0
+    }
+
+    /// The auditors of all abandoned histories.
+    pub fn abandoned(&mut self) -> impl Iterator<Item = &mut Auditor> {
+        let before = self.before.iter_mut().map(|(auditor, _)| auditor);
+        self.older.iter_mut().chain(before)
     }
 
     /// The reply to the last command; `None` if it was lost or there was no command, `Err` while it
@@ -543,7 +552,8 @@ impl World {
         ));
         self.collect_logged_facts();
         let before = std::mem::take(&mut self.auditor);
-        self.sites.before = Some((before, false));
+        let older = self.sites.before.replace((before, false));
+        self.sites.older.extend(older.map(|(auditor, _)| auditor));
         self.sites.history += 1;
         self.trace.count_fault(FaultKind::Sites);
         self.machines[at].history = self.sites.history;

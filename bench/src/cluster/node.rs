@@ -120,12 +120,11 @@ impl<S: Storage> Node<S> {
             &platform,
             &counters,
         )?;
-        let Some((log, digests)) = path.replica else {
+        let Some(log) = path.replica else {
             bail!("the configuration has no [cluster] section");
         };
         let shared = SharedParts {
             logged_members: Vec::new(),
-            digests,
             time: ClusterTime::new(Arc::new(SteadyClock::new(Arc::clone(&platform))), true),
             logins: Arc::new(SharedLogins::default()),
             report: capabilities::of_this_binary(config.cluster.node, &*platform),

@@ -76,6 +76,10 @@ pub struct ClusterStatus {
     pub position: LogReport,
     /// What each peer has reported about itself.
     pub peer_reports: Vec<PeerReport>,
+    /// The comparison of each peer's stream checksums with this node's.
+    pub stream_reports: Vec<PeerReport>,
+    /// This node's newest stream checksum: the batch and the value.
+    pub stream_checksum: Option<(u64, u64)>,
     /// What a promotion of this node would lose now.
     pub preview: PromotionPreview,
     /// The replication lag of each peer. Empty unless this node is the leader.

@@ -24,7 +24,6 @@ use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::{Storage, StorageError, Volatility};
 use lockstep_journal::{ClusterId, LogBuffer, LogTail, TimelineId};
 use lockstep_net::Waker;
-use lockstep_pipeline::digests::DigestHistory;
 use lockstep_pipeline::journal::{read_fatal, storage_code, storage_fatal};
 use lockstep_pipeline::logins::SharedLogins;
 use lockstep_pipeline::status::Status;
@@ -68,8 +67,6 @@ pub struct LogFiles<S> {
 /// What consensus shares with other parts of the node.
 #[derive(Debug)]
 pub struct SharedParts {
-    /// The state digests, written by the engine.
-    pub digests: Arc<DigestHistory>,
     /// The login cache, which the workers of order entry write and read.
     pub logins: Arc<SharedLogins>,
     /// This node's capabilities.
@@ -207,7 +204,6 @@ pub fn prepare<S: Storage>(
         window_bytes: (config.journal.log_buffer_bytes / WINDOW_SHARE) as usize,
         catch_up: to_catch_up,
         time: shared.time,
-        digests: shared.digests,
         counters: shared.counters,
         persistence: Persistence {
             writer: to_writer,

@@ -13,7 +13,6 @@ use lockstep_journal::{Appender, LogBuffer};
 use lockstep_pipeline::batch_times::BatchTimes;
 use lockstep_pipeline::consensus::Solo;
 use lockstep_pipeline::consensus_agent::ConsensusParts;
-use lockstep_pipeline::digests::DigestHistory;
 use lockstep_pipeline::engine::EngineAgent;
 use lockstep_pipeline::journal::JournalAgent;
 use lockstep_pipeline::leadership::Leadership;
@@ -24,7 +23,7 @@ use lockstep_pipeline::status::{AppliedDigest, Status};
 use lockstep_pipeline::wakers::Wakers;
 use lockstep_record::{Term, Timestamp};
 use lockstep_runtime::clock::BatchClock;
-use lockstep_runtime::counters::{CounterId, Counters};
+use lockstep_runtime::counters::{ChecksumKind, CounterId, Counters};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::platform::SharedPlatform;
 use lockstep_runtime::ring;
@@ -41,8 +40,8 @@ pub struct OrderPath<S: Storage = DirectStorage> {
     pub consensus: ConsensusParts,
     /// The consensus of a single node.
     pub solo: Solo,
-    /// A replica's log state and its engine's digest history. `None` on a single node.
-    pub replica: Option<(ReplicaLog<S>, Arc<DigestHistory>)>,
+    /// A replica's log state. `None` on a single node.
+    pub replica: Option<ReplicaLog<S>>,
     pub engine: EngineAgent,
     pub ends: PathEnds,
     pub log: LogAccess<S>,
@@ -106,7 +105,7 @@ impl<S: Storage> OrderPath<S> {
         let depths = [ingress.gauge(), to_clients.gauge()];
         let (results, results_out, queries) = queries::create()
             .map_err(|e| Fatal::new(ExitCode::Setup, format!("operator result ring: {e}")))?;
-        let status = status_of(&machine, wakers, platform);
+        let status = status_of(&machine, wakers, platform, counters);
         let (buffer, committed) = (Arc::clone(&log.buffer), log.end());
         let leadership = Arc::new(match log.member {
             Some(_) => Leadership::clustered(),
@@ -152,15 +151,12 @@ impl<S: Storage> OrderPath<S> {
         .with_hold(log.hold);
         let is_forked = log.member.is_none() && log.tail.term < log.loss_term;
         let timeline = is_forked.then(|| lockstep_pipeline::timeline::start(&**platform));
-        let replica = log.member.map(|log| (log, Arc::<DigestHistory>::default()));
-        let digests = replica.as_ref().map(|(_, digests)| Arc::clone(digests));
-        let engine = engine.with_digests(digests);
         Ok(Self {
             sequencer: SequencerAgent::new(sequencer, leadership),
             journal: JournalAgent::new(writer, Arc::clone(&buffer), Arc::clone(&status), counters),
             consensus,
             solo: Solo::new(Term(log.term), policy, committed).with_timeline(timeline),
-            replica,
+            replica: log.member,
             engine,
             ends: PathEnds {
                 ingress,
@@ -183,7 +179,12 @@ impl<S: Storage> OrderPath<S> {
     }
 }
 
-fn status_of(machine: &StateMachine, wakers: Wakers, platform: &SharedPlatform) -> Arc<Status> {
+fn status_of(
+    machine: &StateMachine,
+    wakers: Wakers,
+    platform: &SharedPlatform,
+    counters: &Counters,
+) -> Arc<Status> {
     let applied = AppliedDigest {
         index: machine.last_index(),
         digest: machine.digest(),
@@ -191,6 +192,9 @@ fn status_of(machine: &StateMachine, wakers: Wakers, platform: &SharedPlatform) 
     };
     let mut status = Status::new(applied, machine.last_index());
     status.wakers = wakers;
+    status.digests = counters.checksums(ChecksumKind::Digest);
+    status.streams.checksums = counters.checksums(ChecksumKind::Streams);
+    status.feed.checksums = counters.checksums(ChecksumKind::Feed);
     status.batch_times = BatchTimes::new(Some(Arc::clone(platform)));
     status.set_applied(applied, machine.last_sequence(), machine.next_deadline());
     Arc::new(status)

@@ -7,6 +7,7 @@ mod audit;
 mod backpressure;
 mod bootstrap;
 mod capacity;
+mod checksums;
 mod clocks;
 mod cluster;
 mod definition;

@@ -4,7 +4,6 @@
 //! egress ring, it applies no further batch. It pauses before a record that aborted the previous run
 //! ([`crate::poison`]).
 
-use crate::digests::DigestHistory;
 use crate::pages::StatePages;
 use crate::poison::{Decision, Hold, apply_skips, mark, skip_in};
 use crate::queries::QuerySlot;
@@ -47,9 +46,6 @@ pub struct EngineAgent {
     queries: Arc<QuerySlot>,
     /// Page checksums for the scrub.
     pages: Arc<StatePages>,
-    /// Wakes order entry if it parks on another thread.
-    /// Cluster only: digests for comparison with the peers.
-    digests: Option<Arc<DigestHistory>>,
     /// Set only while a poison record is unresolved.
     hold: Option<Hold>,
     counters: EngineCounters,
@@ -83,7 +79,6 @@ impl EngineAgent {
             status,
             queries,
             pages: Arc::default(),
-            digests: None,
             hold: None,
             counters: EngineCounters {
                 index: counters.counter(CounterId::AppliedIndex),
@@ -95,14 +90,8 @@ impl EngineAgent {
         };
         // A restarted node shows the recovered state before it applies its next batch.
         agent.publish_counters();
+        agent.record_batch();
         agent
-    }
-
-    /// Records the digests of recent batches in `digests`.
-    pub fn with_digests(mut self, digests: Option<Arc<DigestHistory>>) -> Self {
-        self.digests = digests;
-        self.record_digest();
-        self
     }
 
     /// The state, for benches that run this agent on their own thread.
@@ -188,7 +177,7 @@ impl EngineAgent {
             mark::end();
         }
         tracing::warn!(sequence = skip.sequence, by = %skip.by, "skipped a poison record");
-        self.record_digest();
+        self.record_batch();
         self.publish_status();
         self.release_hold();
         Ok(false)
@@ -200,10 +189,10 @@ impl EngineAgent {
     }
 
     #[inline]
-    fn record_digest(&self) {
-        if let Some(digests) = &self.digests {
-            digests.record(self.machine.last_index().0, self.machine.digest());
-        }
+    fn record_batch(&self) {
+        let (status, index) = (&*self.status, self.machine.last_index().0);
+        status.digests.record(index, self.machine.digest());
+        status.streams.batch_ends.record(index, self.sink.frames());
     }
 
     fn publish_trading(&mut self, now: Now) {
@@ -267,10 +256,13 @@ impl Agent for EngineAgent {
             self.machine
                 .apply_for(&info, batch.body(), &[], &mut sink)
                 .map_err(|e| apply_fatal(&e))?;
-            self.record_digest();
+            if info.kind.begins_term() {
+                begins_term = true;
+                self.status.streams.set_term_start(info.index.0);
+            }
+            self.record_batch();
             let times = &self.status.batch_times;
             times.handle_applied(info.index, self.sink.frames());
-            begins_term |= info.kind.begins_term();
             applied += 1;
         }
         if self.sink.has_spilled() {
@@ -285,9 +277,10 @@ impl Agent for EngineAgent {
             self.status.wakers.wake(AgentName::OrderEntry);
             self.status.wakers.wake(AgentName::Publisher);
             if begins_term {
-                // A new leader serves clients once a quorum has confirmed the state after this
-                // batch.
+                // A new leader serves clients once a quorum has confirmed the state and the streams
+                // after this batch.
                 self.status.wakers.wake(AgentName::Consensus);
+                self.status.wakers.wake(AgentName::Stream);
             }
         }
         if self.trading.is_due(now) {

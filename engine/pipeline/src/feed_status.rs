@@ -1,8 +1,8 @@
 //! What the publisher shares with consensus and with the control worker.
 
-use crate::digests::DigestHistory;
 use lockstep_api::admin::protocol::{FeedState, FeedView};
 use lockstep_api::config::FeedConfig;
+use lockstep_runtime::counters::ChecksumHistory;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
@@ -26,8 +26,8 @@ pub struct FeedReport {
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub struct FeedStatus {
-    /// Cluster only: the feed's checksum after recent batches.
-    pub checksums: DigestHistory,
+    /// The feed's checksum after recent batches.
+    pub checksums: ChecksumHistory,
     index: AtomicU64,
     /// [`Self::leader_index`] plus 1; 0 = none.
     leader_index: AtomicU64,

@@ -196,6 +196,7 @@ pub fn storage_code(error: &StorageError) -> ExitCode {
         StorageError::Locked { .. } => ExitCode::JournalLocked,
         StorageError::ReadOnly { .. } => ExitCode::JournalReadOnly,
         StorageError::NoSpace { .. } => ExitCode::DiskFull,
+        StorageError::OtherFormat { .. } => ExitCode::NewerFormat,
         StorageError::Archive { .. } => ExitCode::JournalDamaged,
         _ => ExitCode::Io,
     }
@@ -227,6 +228,7 @@ pub fn log_buffer_fatal(error: &LogBufferError) -> Fatal {
         LogBufferError::Locked { .. } => ExitCode::JournalLocked,
         LogBufferError::OtherDirectory { .. } => ExitCode::Configuration,
         LogBufferError::Unsaved { .. } => ExitCode::JournalDamaged,
+        LogBufferError::Header { source, .. } if source.is_other_format() => ExitCode::NewerFormat,
         _ => ExitCode::Setup,
     };
     Fatal::new(code, error.to_string())

@@ -6,10 +6,12 @@ use crate::batch_times::BatchTimes;
 use crate::feed_status::FeedStatus;
 use crate::leader_history::LeaderHistory;
 use crate::repairs::Repairs;
+use crate::stream_status::StreamStatus;
 use crate::wakers::Wakers;
 use lockstep_api::config::AgentName;
 use lockstep_record::{LogIndex, Sequence, Term, Timestamp};
 use lockstep_runtime::clock;
+use lockstep_runtime::counters::ChecksumHistory;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -71,14 +73,14 @@ pub struct Status {
     /// Cluster only: the IP addresses in this node's advertised address for clients.
     client_ips: Mutex<Vec<IpAddr>>,
     /// Changes at least every 100 ms, unless the stream agent hangs.
-    pub stream_progress: Arc<AtomicU64>,
+    pub stream_progress: AtomicU64,
     /// Cluster only: the term in which this node has taken over as leader, and
     /// accepts logins.
     serving_term: AtomicU64,
     promotions: AtomicU64,
     /// Cluster only: this node's state may have diverged, so output to clients is suppressed.
     is_silent: AtomicBool,
-    /// Cluster only: the last batch after which a quorum had the same state.
+    /// Cluster only: the last batch after which a quorum had the same state and streams.
     confirmed_index: AtomicU64,
     /// Batches are acknowledged before they are on disk, so the journal may defer and coalesce
     /// writes.
@@ -94,6 +96,9 @@ pub struct Status {
     held_index: AtomicU64,
     /// A majority of the peers has applied that record.
     may_apply_held: AtomicBool,
+    /// The engine's digest after recent batches.
+    pub digests: ChecksumHistory,
+    pub streams: StreamStatus,
     /// Only with `[feed]`.
     pub feed: FeedStatus,
     /// For the latency histograms.
@@ -125,7 +130,7 @@ impl Status {
             disk_is_full: AtomicBool::new(false),
             client_interface_is_down: AtomicBool::new(false),
             client_ips: Mutex::default(),
-            stream_progress: Arc::default(),
+            stream_progress: AtomicU64::new(0),
             serving_term: AtomicU64::new(0),
             promotions: AtomicU64::new(0),
             is_silent: AtomicBool::new(false),
@@ -137,6 +142,8 @@ impl Status {
             held_sequence: AtomicU64::new(0),
             held_index: AtomicU64::new(0),
             may_apply_held: AtomicBool::new(false),
+            digests: ChecksumHistory::default(),
+            streams: StreamStatus::default(),
             feed: FeedStatus::default(),
             batch_times: BatchTimes::new(None),
             wakers: Wakers::default(),
@@ -314,7 +321,7 @@ impl Status {
         self.is_silent.load(Ordering::Acquire)
     }
 
-    /// Only cluster consensus calls this: a quorum has the same state up to this batch.
+    /// Only cluster consensus calls this: a quorum has the same state and streams up to this batch.
     pub fn set_confirmed_index(&self, index: u64) {
         self.confirmed_index.store(index, Ordering::Release);
     }

@@ -1,9 +1,11 @@
 //! The stream agent: stores each session's sequenced messages of the day, as they were sent.
-//! Commits never wait for it.
+//! Commits never wait for it. It also publishes the checksum of all streams after each batch.
 
+use lockstep_api::config::AgentName;
 use lockstep_journal::stream::StreamDay;
 use lockstep_pipeline::egress::{self, TAG_CONTROL, TAG_MESSAGE};
 use lockstep_pipeline::poison::mark;
+use lockstep_pipeline::status::Status;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{Record, Sequence, SessionId};
 use lockstep_runtime::agent::{Agent, Now};
@@ -13,7 +15,7 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::ring::Consumer;
 use lockstep_wire::ouch::{SEQUENCED_LENGTH_MAX, encode_sequenced};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Most frames taken in one duty cycle.
 const FRAMES_MAX: usize = 1024;
@@ -45,6 +47,49 @@ pub trait StreamStore {
     fn unwritten_count(&self) -> usize;
 }
 
+/// The store of a running node.
+pub trait LiveStore: StreamStore {
+    /// The checksum of all messages of the day, including those that earlier runs have written.
+    fn checksum(&self) -> u32;
+}
+
+/// Finds the ends of the batches among the frames of the egress ring.
+#[derive(Debug)]
+struct BatchEnds {
+    /// The last batch whose frames are all stored.
+    index: u64,
+    /// The number of frames at the end of the next batch; 0 while that is unknown.
+    next_end: u64,
+}
+
+impl BatchEnds {
+    /// Publishes the checksum for each batch that ends after `frames` frames. Call it after a frame was found and before it
+    /// is stored: only then is the end of the previous batch visible.
+    #[inline(always)]
+    fn publish(&mut self, frames: u64, store: &impl LiveStore, status: &Status) {
+        if frames < self.next_end {
+            return;
+        }
+        self.next_end = 0;
+        let streams = &status.streams;
+        while let Some((found, end)) = streams.batch_ends.at_or_after(self.index + 1) {
+            // If the engine is a whole ring ahead, this batch gets no checksum. The later ones cover it.
+            let is_next = found == self.index + 1;
+            if is_next && end > frames {
+                self.next_end = end;
+                break;
+            }
+            self.index += 1;
+            if is_next && end == frames {
+                streams.record(found, store.checksum());
+                if found == streams.term_start() {
+                    status.wakers.wake(AgentName::Consensus);
+                }
+            }
+        }
+    }
+}
+
 /// The trading day that a control begins.
 pub fn begun_day(control: &Control) -> Option<StreamDay> {
     match control {
@@ -64,20 +109,24 @@ pub struct StreamAgent<T> {
     flush_due_ns: u64,
     /// The number of streams that the current flush has yet to write.
     flushes_left: usize,
-    /// Changed before each flush, so that the health check detects a write that hangs.
-    progress: Arc<AtomicU64>,
+    status: Arc<Status>,
+    batches: BatchEnds,
     /// Set while a message waits for space on a full disk: since when, and when to try again.
     full: Option<(u64, u64)>,
     bytes: Counter,
 }
 
-impl<T: StreamStore> StreamAgent<T> {
+impl<T: LiveStore> StreamAgent<T> {
+    /// `store` must have all messages up to the applied batch of `status`, and the engine must not have started.
     pub fn new(
         egress: Consumer,
         store: T,
         flush_wanted: Arc<AtomicBool>,
+        status: Arc<Status>,
         counters: &Counters,
     ) -> Self {
+        let index = status.applied_index().0;
+        status.streams.record(index, store.checksum());
         let bytes = counters.counter(CounterId::StreamBytes);
         Self {
             egress,
@@ -85,15 +134,11 @@ impl<T: StreamStore> StreamAgent<T> {
             flush_wanted,
             flush_due_ns: 0,
             flushes_left: 0,
-            progress: Arc::default(),
+            status,
+            batches: BatchEnds { index, next_end: 0 },
             full: None,
             bytes,
         }
-    }
-
-    /// Makes the agent change `progress` periodically, for as long as no write hangs.
-    pub fn reporting_to(self, progress: Arc<AtomicU64>) -> Self {
-        Self { progress, ..self }
     }
 
     /// Takes a frame. If the disk is full, the frame stays in the ring and is taken when there is space.
@@ -119,7 +164,9 @@ impl<T: StreamStore> StreamAgent<T> {
     }
 
     fn take_frame(&mut self) -> Result<bool, Fatal> {
-        let Some(frame) = self.egress.peek() else {
+        let (frames, frame) = (self.egress.frames(), self.egress.peek());
+        self.batches.publish(frames, &self.store, &self.status);
+        let Some(frame) = frame else {
             return Ok(false);
         };
         match frame.tag {
@@ -169,7 +216,7 @@ fn log_market_event(control: &Control) {
     }
 }
 
-impl<T: StreamStore> Agent for StreamAgent<T> {
+impl<T: LiveStore> Agent for StreamAgent<T> {
     fn name(&self) -> &'static str {
         "stream"
     }
@@ -183,7 +230,9 @@ impl<T: StreamStore> Agent for StreamAgent<T> {
         let wanted = self.flush_wanted.load(Ordering::Relaxed);
         if wanted || now.monotonic_ns >= self.flush_due_ns {
             self.flush_due_ns = now.monotonic_ns + FLUSH_PERIOD_NS;
-            self.progress.store(now.monotonic_ns, Ordering::Relaxed);
+            // The health check detects a write that hangs by this value.
+            let progress = &self.status.stream_progress;
+            progress.store(now.monotonic_ns, Ordering::Relaxed);
             if wanted {
                 self.flush_wanted.store(false, Ordering::Release);
             }
@@ -278,7 +327,9 @@ impl<T: StreamStore> EventSink for StreamSink<'_, T> {
 mod tests {
     use super::*;
     use lockstep_pipeline::egress::{MESSAGE_HEADER, write_message_header};
-    use lockstep_record::StreamNumber;
+    use lockstep_record::{LogIndex, StreamNumber};
+    use lockstep_runtime::counters::CHECKSUM_SLOTS;
+    use lockstep_runtime::ring::{self, Producer};
 
     /// Accepts messages unless it is full.
     #[derive(Default)]
@@ -317,28 +368,66 @@ mod tests {
         }
     }
 
+    impl LiveStore for Store {
+        fn checksum(&self) -> u32 {
+            self.numbers.lock().unwrap().len() as u32
+        }
+    }
+
+    fn agent(store: Store) -> (Producer, StreamAgent<Store>) {
+        let (engine, mut egress) = ring::create(1 << 20, 1).unwrap();
+        let status = Arc::new(Status::new(Default::default(), LogIndex(0)));
+        let (egress, counters) = (egress.pop().unwrap(), Counters::private().unwrap());
+        let agent = StreamAgent::new(egress, store, Arc::default(), status, &counters);
+        (engine, agent)
+    }
+
+    fn push(engine: &mut Producer, number: u64) {
+        let mut frame = vec![0; MESSAGE_HEADER];
+        write_message_header(&mut frame, SessionId(1), StreamNumber(number), 3);
+        frame.extend([0, 1, b'S']);
+        assert!(engine.push(TAG_MESSAGE, &frame));
+    }
+
+    /// The agent runs in the middle of a batch, between batches, and only after the engine has overwritten batch ends.
+    #[test]
+    fn a_checksum_covers_exactly_the_messages_up_to_its_batch() {
+        for period in [1, 7, 2 * CHECKSUM_SLOTS as u64] {
+            let (mut engine, mut agent) = agent(Store::default());
+            let status = Arc::clone(&agent.status);
+            let mut run = || while agent.do_work(Now { monotonic_ns: 0 }).unwrap() > 0 {};
+            let mut expected = Vec::new();
+            for index in 1..=2 * CHECKSUM_SLOTS as u64 {
+                for _ in 0..index % 3 {
+                    push(&mut engine, index);
+                    if index % period == 0 {
+                        run();
+                    }
+                }
+                status.streams.batch_ends.record(index, engine.frames());
+                expected.push((index, engine.frames()));
+            }
+            run();
+            for (index, messages) in &expected[CHECKSUM_SLOTS..] {
+                assert_eq!(status.streams.checksums.get(*index), Some(*messages));
+            }
+            assert_eq!(status.streams.newest(), expected.pop());
+        }
+    }
+
     /// Regression: another process filled the disk for a second. The log had preallocated segments
     /// and could continue, but the venue stopped at the first message that did not fit in the
     /// stream files.
     #[test]
     fn survives_briefly_full_disk_without_loss() {
-        let directory = tempfile::tempdir().unwrap();
-        let counters = Counters::create(&directory.path().join("counters")).unwrap();
-        let (mut engine, mut egress) = lockstep_runtime::ring::create(64 << 10, 1).unwrap();
         let store = Store::default();
         let (is_full, numbers) = (Arc::clone(&store.is_full), Arc::clone(&store.numbers));
-        let egress = egress.pop().unwrap();
-        let mut agent = StreamAgent::new(egress, store, Arc::default(), &counters);
+        let (mut engine, mut agent) = agent(store);
         let at = |agent: &mut StreamAgent<Store>, ms: u64| {
             let monotonic_ns = ms * 1_000_000;
             agent.do_work(Now { monotonic_ns }).map(drop)
         };
-        let mut send = |number| {
-            let mut frame = vec![0; MESSAGE_HEADER];
-            write_message_header(&mut frame, SessionId(1), StreamNumber(number), 3);
-            frame.extend([0, 1, b'S']);
-            assert!(engine.push(TAG_MESSAGE, &frame));
-        };
+        let mut send = |number| push(&mut engine, number);
         send(1);
         at(&mut agent, 1_000).unwrap();
         is_full.store(true, Ordering::Relaxed);

@@ -17,7 +17,7 @@ pub use readers::{DayReaders, OPEN_READERS_MAX, StreamSource};
 pub use retained::StreamCursor;
 pub use retention::{awaits_seal, date_count, day_bytes, days as day_directories};
 
-use crate::stream_agent::StreamStore;
+use crate::stream_agent::{LiveStore, StreamStore};
 use lockstep_api::config::{STREAM_DIRECTORY, StreamsConfig};
 use lockstep_journal::BootId;
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError, WriteMode, exists};
@@ -31,7 +31,7 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Marker in the streams directory: a recovery has met damage in a file of the open day, so the next one rebuilds
+/// Marker in the streams directory: a recovery has met damage in a file of the open day, or the node has diverged, so the next one rebuilds
 /// all of them from the log.
 const DAMAGED: &str = "damaged";
 
@@ -41,11 +41,16 @@ pub fn is_marked_damaged<S: Storage>(data: &S) -> bool {
     root.and_then(|root| exists(&root, DAMAGED)) == Ok(true)
 }
 
+/// Makes the next recovery rebuild the open day's files in the streams directory `root`.
+pub fn mark_damaged<S: Storage>(root: &S) -> Result<(), StorageError> {
+    root.create(DAMAGED, WriteMode::Buffered).map(drop)
+}
+
 /// Like [`stream_fatal`], but marks damage so that the next start does not continue the files.
 fn stream_fatal_in<S: Storage>(root: &S, error: &StreamError) -> Fatal {
     let fatal = stream_fatal(error);
     match error {
-        StreamError::Damaged { .. } if root.create(DAMAGED, WriteMode::Buffered).is_ok() => {
+        StreamError::Damaged { .. } if mark_damaged(root).is_ok() => {
             let message = format!("{}; the next recovery rebuilds it", fatal.message);
             Fatal::new(fatal.code, message)
         }
@@ -377,7 +382,7 @@ impl<S: Storage> StreamStore for DayStreams<S> {
                 None => self.add_session(session)?,
                 Some(marks) => {
                     if let Some(mark) = marks.of(session.0) {
-                        mark.append(packet);
+                        mark.append(session.0, packet);
                     }
                     return Ok(());
                 }
@@ -403,6 +408,16 @@ impl<S: Storage> StreamStore for DayStreams<S> {
 
     fn unwritten_count(&self) -> usize {
         self.writer.unwritten_count()
+    }
+}
+
+impl<S: Storage> LiveStore for DayStreams<S> {
+    #[inline]
+    fn checksum(&self) -> u32 {
+        match &self.abandoned {
+            None => self.writer.checksum(),
+            Some(marks) => marks.checksum(),
+        }
     }
 }
 

@@ -55,8 +55,8 @@ const _: () = assert!(std::mem::offset_of!(Common, checksum) == CHECKSUM);
 pub const FORMAT_VERSION: u16 = 2;
 
 /// The remedy for a format version that this build cannot read.
-pub(crate) fn remedy(version: u16) -> &'static str {
-    match version {
+pub(crate) fn remedy(version: impl Into<u32>) -> &'static str {
+    match version.into() {
         0 | 1 => {
             "is from before the first release, and no release reads it: begin with a new data directory, or use the build that wrote it"
         }
@@ -88,6 +88,13 @@ pub enum HeaderBlockError {
     /// The cluster id or journal id is not this journal's.
     #[error("it belongs to another journal")]
     OtherJournal,
+}
+
+impl HeaderBlockError {
+    /// Whether the block is intact, but another build wrote it. Such a file must not be ignored or replaced.
+    pub fn is_other_format(&self) -> bool {
+        matches!(self, Self::OtherFormat { .. })
+    }
 }
 
 /// Returns a block of `LENGTH` bytes that begins with `header`, with its checksum set.

@@ -2,6 +2,7 @@
 
 pub mod check;
 pub mod cluster_time;
+mod divergence;
 pub mod feed;
 pub mod monitor;
 pub mod peer_reports;

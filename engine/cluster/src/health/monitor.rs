@@ -1,9 +1,10 @@
 //! Compares this node with its peers, and decides whether it is healthy and may respond to clients.
 //!
-//! Nodes exchange their newest state digest, their log position and their clocks as control messages.
+//! Nodes exchange their newest state digest and stream checksum, their log position and their clocks as control messages.
 
 use super::check::{HealthCheck, Sample};
 use super::cluster_time::ClusterTime;
+use super::divergence::Comparison;
 use super::feed::FeedComparison;
 use super::peer_reports::{PeerReports, Verdict};
 use crate::protocol::control::{ControlMessage, LogReport};
@@ -13,12 +14,11 @@ use jiff::Timestamp;
 use lockstep_api::admin::protocol::ClusterView;
 use lockstep_journal::directory::{Acknowledged, NodeIds, PeerJournals};
 use lockstep_net::Connections;
-use lockstep_pipeline::digests::DigestHistory;
 use lockstep_pipeline::status::Status;
 use lockstep_raft::{Health, Membership, NodeId, Restriction};
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::counters::Counter;
-use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::platform::SharedPlatform;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -45,16 +45,16 @@ const WARNING_PERIOD_NS: u64 = 30_000 * MS;
 pub struct HealthMonitor {
     node: NodeId,
     pub peer_reports: PeerReports,
+    /// Like the digests in `peer_reports`, for the checksums of the streams.
+    pub stream_reports: PeerReports,
+    state: Comparison,
+    streams: Comparison,
     pub feed: FeedComparison,
     pub time: ClusterTime,
     health_check: HealthCheck,
-    digests: Arc<DigestHistory>,
     pub status: Arc<Status>,
     platform: SharedPlatform,
     checked_ns: u64,
-    digest_sent_ns: u64,
-    /// The last batch whose digest was sent.
-    digest_sent_index: u64,
     position_sent_ns: u64,
     /// The id of this incarnation, and whether a quorum has stored it.
     start: u64,
@@ -63,7 +63,6 @@ pub struct HealthMonitor {
     /// The newest term with a leader, and when this node first saw that leader.
     term: u64,
     term_ns: u64,
-    verdict: Verdict,
     /// When this node last had a leader.
     led_ns: u64,
     warn_ns: u64,
@@ -92,7 +91,6 @@ pub struct MonitorParts {
     pub start: u64,
     pub election_timeout_ns: u64,
     pub time: ClusterTime,
-    pub digests: Arc<DigestHistory>,
     pub feed_mismatches: Counter,
     pub status: Arc<Status>,
     pub platform: SharedPlatform,
@@ -103,22 +101,21 @@ impl HealthMonitor {
         Self {
             node: parts.node,
             feed: FeedComparison::new(parts.node, &parts.peer_reports, parts.feed_mismatches),
+            stream_reports: PeerReports::new(parts.peer_reports.iter().copied()),
+            state: Comparison::new("state", ControlMessage::State),
+            streams: Comparison::new("output to clients", ControlMessage::StreamChecksum),
             peer_reports: PeerReports::new(parts.peer_reports.into_iter()),
             time: parts.time,
             health_check: HealthCheck::new(parts.election_timeout_ns, now.monotonic_ns),
-            digests: parts.digests,
             status: parts.status,
             platform: parts.platform,
             checked_ns: 0,
-            digest_sent_ns: 0,
-            digest_sent_index: 0,
             position_sent_ns: 0,
             start: parts.start,
             is_start_stored: false,
             begun_ns: now.monotonic_ns,
             term: 0,
             term_ns: 0,
-            verdict: Verdict::Same,
             led_ns: now.monotonic_ns,
             warn_ns: 0,
             leaderless_poll_ns: 0,
@@ -135,10 +132,13 @@ impl HealthMonitor {
         match *reported {
             PeerEvent::Connection(node) => {
                 self.peer_reports.reset_peer(node);
+                self.stream_reports.reset_peer(node);
                 self.feed.reset_peer(node);
                 self.time.reset_peer(node);
                 // Send this node's reports to the peer immediately.
-                (self.digest_sent_index, self.position_sent_ns) = (0, 0);
+                self.state.resend();
+                self.streams.resend();
+                self.position_sent_ns = 0;
             }
             PeerEvent::Control(from, ControlMessage::LogReport(position)) => {
                 self.check_held(from, &position);
@@ -158,6 +158,10 @@ impl HealthMonitor {
             PeerEvent::Control(from, ControlMessage::State(state)) => {
                 self.peer_reports.handle_state(from, state);
                 // Check immediately, because a new leader waits for this digest.
+                self.checked_ns = 0;
+            }
+            PeerEvent::Control(from, ControlMessage::StreamChecksum(checksum)) => {
+                self.stream_reports.handle_state(from, checksum);
                 self.checked_ns = 0;
             }
             PeerEvent::Control(from, ControlMessage::FeedChecksum(checksum)) => {
@@ -237,16 +241,13 @@ impl HealthMonitor {
         if !log.raft.stalled_peers().eq(self.stalled.iter().copied()) {
             self.log_stalled_peers(log);
         }
-        self.peer_reports.compare(&self.digests, applied);
-        let confirmed = self.peer_reports.confirmed_index(voters, applied);
-        self.status.set_confirmed_index(confirmed);
+        self.check_divergence(voters, applied)?;
         if self
             .held_end
             .is_some_and(|end| self.status.commit_index().0 >= end)
         {
             self.status.permit_held();
         }
-        self.check_divergence(voters)?;
         self.feed.check(&self.status.feed);
         self.status
             .feed
@@ -328,51 +329,32 @@ impl HealthMonitor {
         }
     }
 
-    fn check_divergence(&mut self, voters: &[NodeId]) -> Result<(), Fatal> {
-        let verdict = self.peer_reports.verdict(voters);
-        if verdict != self.verdict {
-            self.verdict = verdict;
-            let must_be_silent = matches!(verdict, Verdict::Undecided | Verdict::InMinority);
+    fn check_divergence(&mut self, voters: &[NodeId], applied: u64) -> Result<(), Fatal> {
+        let status = &self.status;
+        let (state, streams) = (&mut self.peer_reports, &mut self.stream_reports);
+        let stored = status.streams.index();
+        state.compare(&status.digests, applied);
+        streams.compare(&status.streams.checksums, stored);
+        let verdicts = [state.verdict(voters), streams.verdict(voters)];
+        if verdicts != [self.state.verdict, self.streams.verdict] {
             // This comes first, because a wrong response to a client cannot be retracted.
-            self.status.set_silent(must_be_silent);
-            self.log_verdict();
+            status.set_silent(verdicts.iter().any(|verdict| verdict.is_suspect()));
+            self.state.set_verdict(verdicts[0], state);
+            self.streams.set_verdict(verdicts[1], streams);
         }
-        // The error names the batch, so it waits for the binary search.
-        if verdict != Verdict::InMinority || self.peer_reports.is_searching() {
+        let confirmed = state.confirmed_index(voters, applied);
+        status.set_confirmed_index(confirmed.min(streams.confirmed_index(voters, stored)));
+        // Different streams may be only the consequence of different states.
+        let failure = if verdicts[0] == Verdict::InMinority {
+            self.state.failure(self.node, state)
+        } else {
+            self.streams.failure(self.node, streams)
+        };
+        let Some(fatal) = failure else {
             return Ok(());
-        }
-        let (same, other) = self.peer_reports.diverged().unwrap_or_default();
-        let what = format!(
-            "the state of node {} has diverged from that of a quorum: it was the same after batch {same}, and different after batch \
-            {other}. This node has stopped before responding to any client. Keep its journal, and report this; a restart replays the \
-            log (docs/how-to/cluster.md, \"A node has diverged\")",
-            self.node
-        );
-        Err(Fatal::new(ExitCode::Diverged, what))
-    }
-
-    #[cold]
-    fn log_verdict(&self) {
-        let (same, other) = self.peer_reports.diverged().unwrap_or_default();
-        match self.verdict {
-            Verdict::Same => tracing::info!("cluster: all states are the same again"),
-            Verdict::InMajority => tracing::error!(
-                same,
-                other,
-                "cluster: a peer's state has diverged from the quorum's after batch `other`; it halts"
-            ),
-            Verdict::Undecided => tracing::error!(
-                same,
-                other,
-                "cluster: two nodes have different states after batch `other`, and a third one must break the tie; until then \
-                clients get no response. Start the other nodes"
-            ),
-            Verdict::InMinority => tracing::error!(
-                same,
-                other,
-                "cluster: this node's state has diverged from the quorum's; it halts"
-            ),
-        }
+        };
+        status.streams.discard_files();
+        Err(fatal)
     }
 
     /// Sends the reports that are due. `journals`: what this node's hard state has about its peers.
@@ -421,24 +403,15 @@ impl HealthMonitor {
         if term != self.term && log.raft.leader().is_some() {
             (self.term, self.term_ns) = (term, now_ns);
         }
-        let applied = self.status.applied_index().0;
-        let period_ns = match self.peer_reports.is_searching() {
-            true => CHECK_NS,
-            false if applied == self.digest_sent_index => return,
-            false if now_ns.saturating_sub(self.term_ns) < NEW_TERM_NS => CHECK_NS,
-            false => DIGEST_NS,
-        };
-        let is_early = now_ns.saturating_sub(self.digest_sent_ns) < period_ns;
-        if is_early || self.digests.get(applied).is_none() {
-            return;
-        }
-        (self.digest_sent_ns, self.digest_sent_index) = (now_ns, applied);
-        let (peer_reports, digests) = (&mut self.peer_reports, &self.digests);
-        peers.send_control(to, |node| {
-            peer_reports
-                .state_for(node, digests, applied)
-                .map(ControlMessage::State)
-        });
+        let is_new_term = now_ns.saturating_sub(self.term_ns) < NEW_TERM_NS;
+        let times = (now_ns, if is_new_term { CHECK_NS } else { DIGEST_NS });
+        let status = &self.status;
+        let digests = (&status.digests, || status.applied_index().0);
+        self.state
+            .send(times, &mut self.peer_reports, digests, (peers, to));
+        let checksums = (&status.streams.checksums, || status.streams.index());
+        self.streams
+            .send(times, &mut self.stream_reports, checksums, (peers, to));
     }
 
     /// Returns true periodically while this node has no leader. It then warns if it is also connected to no peer.

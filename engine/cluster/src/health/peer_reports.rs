@@ -6,8 +6,8 @@
 use crate::protocol::control::{LogReport, StateDigest};
 use lockstep_journal::directory::NodeIds;
 use lockstep_journal::state_sync::TransferProgress;
-use lockstep_pipeline::digests::DigestHistory;
 use lockstep_raft::NodeId;
+use lockstep_runtime::counters::ChecksumHistory;
 
 /// The maximum number of steps in the binary search for the first batch after which two states
 /// differ.
@@ -45,6 +45,13 @@ pub enum Verdict {
     InMinority,
 }
 
+impl Verdict {
+    /// Whether this node may be the wrong one, so that it must not respond to clients.
+    pub fn is_suspect(self) -> bool {
+        matches!(self, Self::Undecided | Self::InMinority)
+    }
+}
+
 /// The reports of all peers.
 #[derive(Debug)]
 pub struct PeerReports {
@@ -76,7 +83,7 @@ impl PeerReport {
         }
     }
 
-    fn compare(&mut self, digests: &DigestHistory, applied: u64) {
+    fn compare(&mut self, digests: &ChecksumHistory, applied: u64) {
         let Some(state) = self.pending.take_if(|state| state.index <= applied) else {
             return;
         };
@@ -176,7 +183,7 @@ impl PeerReports {
     }
 
     /// Compares the reported digests with this node's, up to the batch `applied`.
-    pub fn compare(&mut self, digests: &DigestHistory, applied: u64) {
+    pub fn compare(&mut self, digests: &ChecksumHistory, applied: u64) {
         for other in &mut self.peers {
             other.compare(digests, applied);
         }
@@ -187,7 +194,7 @@ impl PeerReports {
     pub fn state_for(
         &mut self,
         node: NodeId,
-        digests: &DigestHistory,
+        digests: &ChecksumHistory,
         applied: u64,
     ) -> Option<StateDigest> {
         let other = self.find(node)?;
@@ -302,13 +309,13 @@ mod tests {
     /// A state machine reduced to its digests, which differ from the batch `diverged` on.
     struct Machine {
         peers: PeerReports,
-        digests: DigestHistory,
+        digests: ChecksumHistory,
         applied: u64,
     }
 
     impl Machine {
         fn new(node: u64, applied: u64, diverged: u64) -> Self {
-            let digests = DigestHistory::default();
+            let digests = ChecksumHistory::default();
             for index in 1..=applied {
                 let digest = index * 10 + u64::from(index >= diverged);
                 digests.record(index, digest);

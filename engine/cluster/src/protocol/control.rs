@@ -40,6 +40,8 @@ pub enum ControlMessage {
     State(StateDigest),
     /// Like [`Self::State`], for the checksum of the feed. It also shows that the sender publishes.
     FeedChecksum(StateDigest),
+    /// Like [`Self::State`], for the checksum of all bytes of the trading day's OUCH streams.
+    StreamChecksum(StateDigest),
     LoginMac(LoginMac),
     /// The sender's capabilities. The node id is 0: the connection identifies the sender.
     Report(ReportMember),
@@ -227,6 +229,7 @@ enum Kind {
     Admin = 160,
     Damage = 170,
     FeedChecksum = 180,
+    StreamChecksum = 181,
 }
 
 /// A control message on the wire. The meaning of `flags`, `extra` and `body` depends on the kind.
@@ -301,6 +304,9 @@ impl ControlMessage {
             }
             Self::State(state) => Layout::of_numbers(Kind::State, &state.numbers()),
             Self::FeedChecksum(state) => Layout::of_numbers(Kind::FeedChecksum, &state.numbers()),
+            Self::StreamChecksum(state) => {
+                Layout::of_numbers(Kind::StreamChecksum, &state.numbers())
+            }
             Self::LoginMac(login) => {
                 let body = LoginBody {
                     mac: login.mac,
@@ -431,6 +437,7 @@ impl ControlMessage {
             }),
             Kind::State => Self::State(StateDigest::of_numbers(words)),
             Kind::FeedChecksum => Self::FeedChecksum(StateDigest::of_numbers(words)),
+            Kind::StreamChecksum => Self::StreamChecksum(StateDigest::of_numbers(words)),
             Kind::Login => {
                 let body: LoginBody = transmute!(body);
                 Self::LoginMac(LoginMac {
@@ -607,6 +614,7 @@ pub(crate) mod tests {
                 repaired_files: 2,
             }),
             ControlMessage::Keys([1, 2].map(Fingerprint::decode)),
+            ControlMessage::StreamChecksum(StateDigest::of_numbers([1, 2, 3, 4, 0, 0, 0])),
         ]
     }
 

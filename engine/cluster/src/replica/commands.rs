@@ -193,6 +193,8 @@ impl<D: Driver> Replica<D> {
                 report: self.host.capabilities,
                 position: self.health.position(&self.log),
                 peer_reports: self.health.peer_reports.iter().copied().collect(),
+                stream_reports: self.health.stream_reports.iter().copied().collect(),
+                stream_checksum: self.host.status.streams.newest(),
                 preview: self.cluster_state(now).preview(),
                 lags: self.lags().map(|(peer, lag)| (peer.node, lag)).collect(),
                 fenced: self.fenced_nodes(),

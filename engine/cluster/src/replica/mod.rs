@@ -97,7 +97,6 @@ impl<D: Driver> Replica<D> {
             start: parts.identity.start.id,
             election_timeout_ns: config.election_timeout_ns,
             time: parts.time,
-            digests: parts.digests,
             feed_mismatches: parts.counters.feed_mismatches.clone(),
             status: Arc::clone(&host.status),
             platform: Arc::clone(&host.platform),

@@ -16,7 +16,6 @@ use lockstep_api::config::AgentName;
 use lockstep_journal::directory::{JournalMeta, StoredMembership};
 use lockstep_journal::{Follower, LogTail};
 use lockstep_net::{Limits, Waker};
-use lockstep_pipeline::digests::DigestHistory;
 use lockstep_pipeline::logins::SharedLogins;
 use lockstep_pipeline::status::Status;
 use lockstep_raft::{Config, LogIndex, LogState, NodeId, Restriction};
@@ -52,7 +51,6 @@ pub struct ReplicaParts {
     pub(crate) window_bytes: usize,
     pub(crate) catch_up: Requester<ReadRequest, ReadResponse>,
     pub(crate) time: ClusterTime,
-    pub(crate) digests: Arc<DigestHistory>,
     pub(crate) counters: LinkCounters,
     pub(crate) persistence: Persistence,
     pub(crate) membership: MembershipState,

@@ -12,7 +12,7 @@ use lockstep_cluster::fencing::fenced_nodes::{FenceState, FencedNode};
 use lockstep_cluster::keys::Fingerprints;
 use lockstep_cluster::{
     AdminRequest, AdminResponse, BuildVersion, ChangeProgress, ClusterStatus, JoinRequest,
-    LogReport, PromotionPreview, PromotionRequest, SwitchProgress, SwitchRequest,
+    LogReport, PeerReport, PromotionPreview, PromotionRequest, SwitchProgress, SwitchRequest,
 };
 use lockstep_journal::state_sync::TransferProgress;
 use lockstep_pipeline::addresses::Addresses;
@@ -453,6 +453,23 @@ fn promotion_view(preview: &PromotionPreview) -> PromotionView {
     }
 }
 
+fn own_digest((index, digest): (u64, u64)) -> DigestView {
+    DigestView {
+        index,
+        digest: format!("{digest:016x}"),
+        same_index: index,
+        diverged_index: None,
+    }
+}
+
+fn peer_digest(peer: &PeerReport) -> Option<DigestView> {
+    peer.state.map(|state| DigestView {
+        same_index: peer.same_index,
+        diverged_index: (peer.other_index != 0).then_some(peer.other_index),
+        ..own_digest((state.index, state.digest))
+    })
+}
+
 fn member_view(
     node: NodeId,
     addresses: &Addresses,
@@ -490,6 +507,7 @@ fn member_view(
         copied: None,
         quorum_survives: status.survives_loss_of(node),
         digest: None,
+        stream_checksum: None,
     };
     let names = |keys: Fingerprints| keys.iter().flatten().map(ToString::to_string).collect();
     if let Some((_, report)) = status.damage.iter().find(|(other, _)| *other == node) {
@@ -511,12 +529,8 @@ fn member_view(
         }
         view.problems.extend(problems(health));
         add_position(&mut view, &status.position);
-        view.digest = Some(DigestView {
-            index: applied.index.0,
-            digest: format!("{:016x}", applied.digest),
-            same_index: applied.index.0,
-            diverged_index: None,
-        });
+        view.digest = Some(own_digest((applied.index.0, applied.digest)));
+        view.stream_checksum = status.stream_checksum.map(own_digest);
         return view;
     }
     let link = status.links.iter().find(|link| link.node == node);
@@ -540,13 +554,10 @@ fn member_view(
         let copied = other.copied;
         view.copied =
             copied.map(|TransferProgress { done, all }| SyncProgress { done, total: all });
-        view.digest = other.state.map(|state| DigestView {
-            index: state.index,
-            digest: format!("{:016x}", state.digest),
-            same_index: other.same_index,
-            diverged_index: (other.other_index != 0).then_some(other.other_index),
-        });
+        view.digest = peer_digest(other);
     }
+    let streams = status.stream_reports.iter().find(|it| it.node == node);
+    view.stream_checksum = streams.and_then(peer_digest);
     if let Some(peer) = consensus.peers.iter().find(|peer| peer.node == node) {
         add_peer_status(&mut view, peer, status);
     }

@@ -28,7 +28,6 @@ use lockstep_order_entry::{
     Network, OrderEntry, OrderEntryAgent, OrderEntryParts, OrderEntrySetup, Redirector,
 };
 use lockstep_pipeline::consensus_agent::ConsensusParts;
-use lockstep_pipeline::digests::DigestHistory;
 use lockstep_pipeline::journal::storage_fatal;
 use lockstep_pipeline::logins::SharedLogins;
 use lockstep_pipeline::pages::StatePages;
@@ -61,7 +60,7 @@ use lockstep_storage::repair::{RepairParts, RepairWorker};
 use lockstep_storage::snapshot::{SnapshotAgent, SnapshotRequest};
 use lockstep_storage::stream_agent::StreamAgent;
 use lockstep_storage::streams::StreamHistory;
-use lockstep_storage::streams::{DayReaders, DayStreams, LiveStreams};
+use lockstep_storage::streams::{DayReaders, DayStreams, LiveStreams, mark_damaged};
 use lockstep_wire::soup::Timing;
 use lockstep_xdp::BypassRequests;
 use std::sync::Arc;
@@ -162,12 +161,11 @@ impl<'a> Builder<'a> {
     pub fn add_replica<S: Storage, N: Network + 'static>(
         &mut self,
         consensus: ConsensusParts,
-        (recovered, digests): (ReplicaLog<S>, Arc<DigestHistory>),
+        recovered: ReplicaLog<S>,
         log: &LogAccess<S>,
         ends: ClusterEnds<N>,
     ) -> Result<AdminRequester, Fatal> {
         let shared = SharedParts {
-            digests,
             time: ends.time,
             logins: ends.logins,
             report: capabilities::of_this_binary(self.config.cluster.node, &*self.platform),
@@ -407,13 +405,16 @@ impl<'a> Builder<'a> {
         let stream_loader = stream_loader.in_node(&streams.live(), Arc::clone(&self.status));
         let stream_loader = stream_loader.pruning_feed(config.feed.as_ref().map(|_| data.clone()));
         let flush_wanted = Arc::<AtomicBool>::default();
+        let root = streams.root().clone();
+        let discard = move || drop(mark_damaged(&root));
+        self.status.streams.on_discard(discard);
         let store = StreamAgent::new(
             to_streams,
             streams,
             Arc::clone(&flush_wanted),
+            Arc::clone(&self.status),
             self.counters,
         );
-        let store = store.reporting_to(Arc::clone(&self.status.stream_progress));
         self.add_agent(AgentName::Stream, store);
 
         let (verifier, cache_checker, hashers) = Verifier::new(sessions.verifier);

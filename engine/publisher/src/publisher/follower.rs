@@ -154,13 +154,8 @@ impl<S: Storage> Follower<S> {
                     );
                     return Err(Fatal::new(ExitCode::Diverged, what));
                 }
-                if parts.is_clustered {
-                    parts
-                        .status
-                        .feed
-                        .checksums
-                        .record(header.index, feed.checkpoint().checksum());
-                }
+                let checksums = &parts.status.feed.checksums;
+                checksums.record(header.index, feed.checkpoint().checksum());
                 Ok(())
             })?;
             if !is_applied {

@@ -2,16 +2,19 @@
 //!
 //! ```text
 //! word 0      magic "LKSCOUNT" · version 1 · process id · first word of the schema · bytes of the schema
+//!             · first word of the checksums · slots of a ring · number of rings
 //! word 16     node state · heartbeat (`crate::health`)
 //! word 32     path of the data directory or of a gateway's configuration, 4,096 bytes, padded with zeros
 //! word 544    ring of warnings (`warnings.rs`)
 //! then        series; each begins at a multiple of 16 words, so that no two share a cache line
 //! then        schema: one line of text per metric, with fields separated by tabs:
 //!             id · name · type · decimals · first word · label · label values, separated by commas · help
+//! then        rings of checksums (`checksums.rs`)
 //! ```
 //! A counter or gauge is one word, and `u64::MAX` means that the series does not exist now. If a metric has a label and
 //! a value of it is empty, the next word is that value, as a number. A histogram has the cells of `crate::histogram`.
 
+use super::checksums::{CHECKSUM_SLOTS, ChecksumKind, RING_WORDS};
 use super::table::{COUNTERS, CounterId, Definition, MetricType};
 use std::fmt::Write;
 use std::io;
@@ -19,6 +22,7 @@ use std::sync::LazyLock;
 
 pub(super) const MAGIC: u64 = u64::from_le_bytes(*b"LKSCOUNT");
 pub(super) const VERSION: u64 = 1;
+pub(super) const CHECKSUM_FIELDS_AT: usize = 5;
 pub(super) const STATE_AT: usize = 16;
 pub(super) const HEARTBEAT_AT: usize = 17;
 pub(super) const DIRECTORY_AT: usize = 32;
@@ -67,7 +71,7 @@ impl Descriptor {
 
     /// `None` unless every field is safe to print and to export without escaping.
     fn parse(line: &str) -> Option<Self> {
-        let fields: [&str; 8] = Vec::from_iter(line.split('\t')).try_into().ok()?;
+        let fields: [&str; 8] = *Vec::from_iter(line.split('\t')).first_chunk()?;
         let [id, name, metric_type, decimals, start, label, values, help] = fields;
         let is_name = |text: &str| text.bytes().all(|b| matches!(b, b'a'..=b'z' | b'_'));
         let is_value = |b: u8| b.is_ascii_alphanumeric() || b"_.+-,".contains(&b);
@@ -142,6 +146,11 @@ impl Layout {
         found.expect("this kind of process has the metric")
     }
 
+    /// The first word of the rings of checksums, and the end of everything else.
+    pub fn checksums_at(&self) -> usize {
+        (self.schema_at + self.schema.len().div_ceil(8)).next_multiple_of(LINE_WORDS)
+    }
+
     /// The content of a new file. `directory` is left out if it is too long.
     pub fn initial_bytes(&self, directory: &[u8], heartbeat_ns: u64) -> Vec<u8> {
         let mut bytes = vec![0; 8 * self.schema_at];
@@ -154,6 +163,9 @@ impl Layout {
             process,
             self.schema_at as u64,
             self.schema.len() as u64,
+            self.checksums_at() as u64,
+            CHECKSUM_SLOTS as u64,
+            ChecksumKind::ALL.len() as u64,
         ];
         for (at, word) in header.into_iter().enumerate() {
             set(at, word);
@@ -171,7 +183,8 @@ impl Layout {
             bytes[8 * DIRECTORY_AT..][..directory.len()].copy_from_slice(directory);
         }
         bytes.extend_from_slice(self.schema.as_bytes());
-        bytes.resize(bytes.len().next_multiple_of(8), 0);
+        let words = self.checksums_at() + ChecksumKind::ALL.len() * RING_WORDS;
+        bytes.resize(8 * words, 0);
         bytes
     }
 }
@@ -197,7 +210,8 @@ pub(super) fn parse_schema(words: &[u64]) -> io::Result<Vec<Descriptor>> {
         .get(schema_at..)
         .filter(|_| schema_at >= SERIES_AT)
         .ok_or_else(damaged)?;
-    let text: Vec<u8> = text.iter().flat_map(|word| word.to_le_bytes()).collect();
+    let text = text.iter().take(schema_bytes.div_ceil(8) as usize);
+    let text: Vec<u8> = text.flat_map(|word| word.to_le_bytes()).collect();
     let text = text.get(..schema_bytes as usize).ok_or_else(damaged)?;
     let mut end = SERIES_AT;
     let parse = |line| {
@@ -207,5 +221,8 @@ pub(super) fn parse_schema(words: &[u64]) -> io::Result<Vec<Descriptor>> {
         (follows && end <= schema_at).then_some(descriptor)
     };
     let lines = std::str::from_utf8(text).map_err(|_| damaged())?.lines();
+    // A later release may add fields and types.
+    let is_known = |name| MetricType::ALL.iter().any(|it| it.name() == name);
+    let lines = lines.filter(|line| line.split('\t').nth(2).is_none_or(is_known));
     lines.map(parse).collect::<Option<_>>().ok_or_else(damaged)
 }

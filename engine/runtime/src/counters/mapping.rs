@@ -35,10 +35,10 @@ impl Mapping {
         unsafe { std::slice::from_raw_parts(self.0.as_ptr().cast(), self.0.len() / 8) }
     }
 
-    /// Loads all words in ascending order, on which the ring of warnings depends.
-    pub fn copy(&self) -> Vec<u64> {
-        let mut words = Vec::with_capacity(self.words().len());
-        for word in self.words() {
+    /// Loads the first `length` words in ascending order, on which the ring of warnings depends.
+    pub fn copy(&self, length: usize) -> Vec<u64> {
+        let mut words = Vec::with_capacity(length);
+        for word in &self.words()[..length] {
             words.push(word.load(Ordering::Relaxed));
             fence(Ordering::Acquire);
         }

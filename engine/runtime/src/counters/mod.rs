@@ -3,6 +3,7 @@
 //! Each cell has one writing thread, and any process of the node's group can read the file without cost for the node
 //! (decision 0092). `table.rs` lists the metrics, and `layout.rs` defines the format.
 
+mod checksums;
 mod layout;
 mod location;
 mod mapping;
@@ -14,6 +15,7 @@ mod view;
 mod warnings;
 mod writer;
 
+pub use checksums::{CHECKSUM_SLOTS, ChecksumHistory, ChecksumKind};
 pub use location::{counters_path, remove_orphans};
 pub use sample::{CounterValue, Metric, Sample, Series};
 pub use table::{

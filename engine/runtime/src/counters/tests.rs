@@ -259,6 +259,45 @@ fn a_reader_never_sees_a_mix_of_two_warnings() {
 }
 
 #[test]
+fn checksums_are_read_from_outside_and_never_torn() {
+    let (_directory, path, counters) = created();
+    let (history, view) = (
+        counters.checksums(ChecksumKind::Streams),
+        CountersView::open(&path).unwrap(),
+    );
+    const LAST: u64 = 300_000;
+    std::thread::scope(|scope| {
+        scope.spawn(|| (1..=LAST).for_each(|index| history.record(index, !index)));
+        let mut found = Vec::new();
+        while found.last() != Some(&(LAST, !LAST)) {
+            found = view.checksums(ChecksumKind::Streams).unwrap();
+            assert!(found.iter().all(|(index, value)| *value == !index));
+        }
+    });
+    let retained = |kind| view.checksums(kind).unwrap().len();
+    assert_eq!(ChecksumKind::ALL.map(retained), [0, CHECKSUM_SLOTS, 0]);
+}
+
+/// A monitor is upgraded after its node.
+#[test]
+fn unknown_fields_and_types_of_a_later_release_are_skipped() {
+    let (_directory, path, _counters) = created();
+    let good = std::fs::read(&path).unwrap();
+    let schema_at = 8 * words(&good)[3] as usize;
+    let schema = String::from_utf8(good[schema_at..].to_vec()).unwrap();
+    // The last space of the first help text becomes the separator of a ninth field.
+    let (first, rest) = schema.split_once('\n').unwrap();
+    let (before, after) = first.rsplit_once(' ').unwrap();
+    let rest = rest.replacen("\tgauge\t", "\tnovel\t", 1);
+    let schema = format!("{before}\t{after}\n{rest}");
+    let later = Sample::parse(&words(&[&good[..schema_at], schema.as_bytes()].concat()));
+    assert_eq!(
+        later.unwrap().metrics.len(),
+        sample(&path).metrics.len() - 1
+    );
+}
+
+#[test]
 fn damaged_and_truncated_files_are_errors() {
     let (directory, path, counters) = created();
     let good = std::fs::read(&path).unwrap();

@@ -1,7 +1,9 @@
 //! A reader's side of the metrics file.
 
+use super::checksums::{self, ChecksumKind};
 use super::layout::{
-    ABSENT, Descriptor, FILE_BYTES_MAX, HEARTBEAT_AT, STATE_AT, invalid, parse_schema,
+    ABSENT, CHECKSUM_FIELDS_AT, Descriptor, FILE_BYTES_MAX, HEARTBEAT_AT, SERIES_AT, STATE_AT,
+    invalid, parse_schema,
 };
 use super::location::{is_locked, open_untrusted};
 use super::mapping::Mapping;
@@ -13,7 +15,7 @@ use std::fs::{File, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The offset of a counter in a [`CountersView`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,6 +28,30 @@ pub struct CountersView {
     inode: u64,
     mapping: Mapping,
     schema: Vec<Descriptor>,
+    rings: Rings,
+}
+
+/// Where the file has its checksums. They lie inside it.
+#[derive(Debug)]
+struct Rings {
+    start: usize,
+    slots: usize,
+    count: usize,
+}
+
+impl Rings {
+    fn of(mapping: &Mapping) -> Option<Self> {
+        let fields = mapping.words().get(CHECKSUM_FIELDS_AT..)?.first_chunk()?;
+        let load = |word: &AtomicU64| word.load(Ordering::Relaxed) as usize;
+        let [start, slots, count] = fields.each_ref().map(load);
+        let words = slots.checked_mul(count)?.checked_mul(2)?;
+        let is_inside = start >= SERIES_AT && start.checked_add(words)? <= mapping.words().len();
+        is_inside.then_some(Self {
+            start,
+            slots,
+            count,
+        })
+    }
 }
 
 impl CountersView {
@@ -39,12 +65,17 @@ impl CountersView {
         }
         check_owner(&status)?;
         let mapping = Mapping::for_reading(&file)?;
-        let schema = parse_schema(&mapping.copy())?;
+        let rings = Rings::of(&mapping);
+        // The schema is checked first, because its error names another format.
+        let length = rings.as_ref().map_or(mapping.words().len(), |it| it.start);
+        let schema = parse_schema(&mapping.copy(length))?;
+        let rings = rings.ok_or_else(|| invalid("the metrics file is truncated"))?;
         Ok(Self {
             file,
             inode: status.ino(),
             mapping,
             schema,
+            rings,
         })
     }
 
@@ -65,7 +96,7 @@ impl CountersView {
         )
     }
 
-    /// Copies and decodes the whole file. Cells are read one after the other, not at one instant.
+    /// Copies and decodes everything except the checksums. Cells are read one after the other, not at one instant.
     ///
     /// # Errors
     /// The file was truncated after it was opened.
@@ -73,7 +104,10 @@ impl CountersView {
         if !self.is_whole() {
             return Err(invalid("the metrics file was truncated"));
         }
-        Ok(Sample::with_schema(&self.schema, &self.mapping.copy()))
+        Ok(Sample::with_schema(
+            &self.schema,
+            &self.mapping.copy(self.rings.start),
+        ))
     }
 
     /// Finds a metric without a label. `None`: the node that wrote the file did not have it.
@@ -91,6 +125,30 @@ impl CountersView {
         Some(self.load(offset.0))
             .filter(|value| *value != ABSENT)
             .unwrap_or(0)
+    }
+
+    /// The retained checksums of one kind, as pairs of batch index and checksum after that batch, oldest first. All
+    /// these batches are committed. Some may be missing; the result is empty if the node does not calculate this kind.
+    ///
+    /// # Errors
+    /// The file was truncated after it was opened.
+    pub fn checksums(&self, kind: ChecksumKind) -> io::Result<Vec<(u64, u64)>> {
+        if !self.is_whole() {
+            return Err(invalid("the metrics file was truncated"));
+        }
+        let Rings {
+            start,
+            slots,
+            count,
+        } = self.rings;
+        let all = &self.mapping.words()[start..].as_chunks().0[..slots * count];
+        let ring = all
+            .iter()
+            .skip(slots.saturating_mul(kind as usize))
+            .take(slots);
+        let mut found = Vec::from_iter(ring.filter_map(checksums::load));
+        found.sort_unstable();
+        Ok(found)
     }
 
     fn load(&self, at: usize) -> u64 {

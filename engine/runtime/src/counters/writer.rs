@@ -1,5 +1,6 @@
 //! The node's side of the metrics file: creates it, and hands out the writers of its cells.
 
+use super::checksums::{ChecksumHistory, ChecksumKind, RING_WORDS};
 use super::layout::{
     ABSENT, GATEWAY_LAYOUT, HEARTBEAT_AT, HISTOGRAM_WORDS, LAYOUT, Layout, STATE_AT,
 };
@@ -178,7 +179,10 @@ impl Counters {
 
     /// Copies and decodes all cells.
     pub fn sample(&self) -> Sample {
-        Sample::with_schema(&self.layout.descriptors, &self.mapping.copy())
+        Sample::with_schema(
+            &self.layout.descriptors,
+            &self.mapping.copy(self.layout.checksums_at()),
+        )
     }
 
     /// The writer of a metric without a label. Give it to one thread only, because adding is a plain load and store.
@@ -225,6 +229,12 @@ impl Counters {
     /// The writer of the ring of warnings. Take only one.
     pub fn warnings(&self) -> WarningWriter {
         WarningWriter::new(&self.mapping)
+    }
+
+    /// The ring of one kind of checksum. Only one thread may record in it.
+    pub fn checksums(&self, kind: ChecksumKind) -> ChecksumHistory {
+        let start = self.layout.checksums_at() + kind as usize * RING_WORDS;
+        ChecksumHistory(Cells::new(&self.mapping, start, RING_WORDS))
     }
 
     fn word(&self, at: usize) -> Counter {

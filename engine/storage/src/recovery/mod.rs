@@ -297,6 +297,7 @@ pub fn try_recover<S: Storage>(
     let mut streams = DayStreams::new(root.map_err(|e| storage_fatal(&e))?, host.boot_id)?;
     streams.keep(&config.streams);
     let owner = StreamOwner::new(data.clone(), host.boot_id);
+    owner.check_format().map_err(|e| storage_fatal(&e))?;
     // In a copied directory, the stream files may be older or newer than the log.
     let wrote_last = |load: HardStateLoad| {
         !load.is_copy && owner.wrote_last(&load.state, &storage, directory.meta())

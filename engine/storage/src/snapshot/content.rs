@@ -42,7 +42,7 @@ impl EventSink for StreamMarkSink {
         let mut packet = [0; SEQUENCED_LENGTH_MAX];
         let length = encode_sequenced(to, &event, &mut packet);
         if let Some(mark) = self.marks.of(to.session.0) {
-            mark.append(&packet[..length]);
+            mark.append(to.session.0, &packet[..length]);
         }
     }
 

@@ -14,7 +14,7 @@ use super::retention::days;
 use lockstep_journal::directory::{HardState, JournalMeta};
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::{Storage, StorageError, StorageFile, WriteMode, remove_file};
-use lockstep_journal::{BootId, Checksum, LogBufferId};
+use lockstep_journal::{BootId, Checksum, FORMAT_VERSION, LogBufferId};
 
 const NAME: &str = "streams.life";
 const PREPARING_NAME: &str = "streams.life.preparing";
@@ -50,11 +50,11 @@ pub struct StreamOwner<S: Storage> {
 }
 
 fn running(boot_id: BootId, log_buffer_id: LogBufferId) -> String {
-    format!("boot {boot_id} log buffer {log_buffer_id}\n")
+    format!("format {FORMAT_VERSION} boot {boot_id} log buffer {log_buffer_id}\n")
 }
 
 fn stopped(boot_id: BootId, index: u64, checksum: Checksum) -> String {
-    format!("boot {boot_id} stopped behind batch {index} {checksum}\n")
+    format!("format {FORMAT_VERSION} boot {boot_id} stopped behind batch {index} {checksum}\n")
 }
 
 /// Header checksum of a batch on disk. Checksums are chained, so it covers all earlier batches.
@@ -73,6 +73,22 @@ impl<S: Storage> StreamOwner<S> {
     /// `directory` is the data directory, and `boot_id` the current boot.
     pub fn new(directory: S, boot_id: BootId) -> Self {
         Self { directory, boot_id }
+    }
+
+    /// Fails if the last process wrote stream files of a newer format. They have no header of their own.
+    pub fn check_format(&self) -> Result<(), StorageError> {
+        let version = || {
+            let text = self.directory.map(NAME).ok()?;
+            let rest = str::from_utf8(&text).ok()?.strip_prefix("format ")?;
+            rest.split(' ').next()?.parse::<u32>().ok()
+        };
+        match version() {
+            Some(version) if version > u32::from(FORMAT_VERSION) => {
+                let path = format!("{}/{NAME}", self.directory.describe());
+                Err(StorageError::OtherFormat { path, version })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns whether the process that `state` describes wrote the stream files, in this boot.

@@ -136,7 +136,15 @@ fn a_roll_of_many_sessions_does_little_file_work_per_duty_cycle() {
     let directory = tempfile::tempdir().unwrap();
     let counters = lockstep_runtime::counters::Counters::create(&directory.path().join("counters"));
     let egress = egress.pop().unwrap();
-    let mut agent = StreamAgent::new(egress, streams, Arc::default(), &counters.unwrap());
+    let status =
+        lockstep_pipeline::status::Status::new(Default::default(), lockstep_record::LogIndex(0));
+    let mut agent = StreamAgent::new(
+        egress,
+        streams,
+        Arc::default(),
+        status.into(),
+        &counters.unwrap(),
+    );
     for ms in 0..1_000 {
         let (before, monotonic_ns) = (disk.operation_count(), ms * 1_000_000);
         agent.do_work(Now { monotonic_ns }).unwrap();

@@ -1,6 +1,7 @@
 //! The archive's manifest: its lines, and the parts in which they are stored.
 
 use super::ArchiveError;
+use crate::FORMAT_VERSION;
 use crate::seal::{Hash, parse_hash};
 use crate::segment::segment_name;
 use crate::snapshot::snapshot_name;
@@ -70,11 +71,7 @@ impl ArchiveEntry {
 
     /// Parses a manifest line. Returns `None` if its syntax or CRC is invalid.
     pub fn parse(line: &str) -> Option<Self> {
-        let (content, crc) = line.rsplit_once(" crc ")?;
-        if u32::from_str_radix(crc, 16).ok()? != crc32c::crc32c(content.as_bytes()) {
-            return None;
-        }
-        let words: Vec<&str> = content.split(' ').collect();
+        let words: Vec<&str> = without_crc(line)?.split(' ').collect();
         let [
             kind,
             number,
@@ -118,12 +115,18 @@ impl fmt::Display for ArchiveEntry {
             self.stored_length,
             hex::encode(self.stored_hash)
         );
-        write!(
-            f,
-            "{content} crc {:08x}",
-            crc32c::crc32c(content.as_bytes())
-        )
+        f.write_str(&with_crc(&content))
     }
+}
+
+fn with_crc(content: &str) -> String {
+    format!("{content} crc {:08x}", crc32c::crc32c(content.as_bytes()))
+}
+
+/// `None` if the line does not match its CRC.
+fn without_crc(line: &str) -> Option<&str> {
+    let (content, _) = line.rsplit_once(" crc ")?;
+    (with_crc(content) == line).then_some(content)
 }
 
 /// The entries of all parts. An entry never moves to another part, and a part is never removed, so each change replaces one file.
@@ -262,15 +265,24 @@ fn read_part<A: Storage>(
         Err(StorageError::NotFound { .. }) => return Ok(None),
         other => other?.to_vec(),
     };
-    let mut entries = Vec::new();
-    for (line, bytes) in (1..).zip(text.split_inclusive(|byte| *byte == b'\n')) {
-        let whole = bytes.strip_suffix(b"\n");
-        match whole.and_then(|bytes| ArchiveEntry::parse(str::from_utf8(bytes).ok()?)) {
-            Some(entry) => entries.push(entry),
-            None => return Err(ArchiveError::Manifest { name, line }),
-        }
+    let lines = text.split_inclusive(|byte| *byte == b'\n');
+    let mut lines = lines.map(|line| str::from_utf8(line.strip_suffix(b"\n")?).ok());
+    let damaged = |line| {
+        let name = name.clone();
+        ArchiveError::Manifest { name, line }
+    };
+    let version = |line| without_crc(line)?.strip_prefix("format ")?.parse().ok();
+    let version: u32 = (lines.next().flatten().and_then(version)).ok_or_else(|| damaged(1))?;
+    if version != u32::from(FORMAT_VERSION) {
+        let path = format!("{}/{name}", storage.describe());
+        return Err(StorageError::OtherFormat { path, version }.into());
     }
-    Ok(Some(entries))
+    let parse = |(number, line): (usize, Option<&str>)| {
+        let entry = line.and_then(ArchiveEntry::parse);
+        entry.ok_or_else(|| damaged(number))
+    };
+    let entries: Result<_, _> = (2..).zip(lines).map(parse).collect();
+    entries.map(Some)
 }
 
 /// Replaces a part atomically. An append in place would let a misdirected write destroy earlier lines.
@@ -280,7 +292,8 @@ fn write_part<A: Storage>(
     entries: &[ArchiveEntry],
 ) -> Result<(), ArchiveError> {
     let name = part_name(part);
-    let text: String = entries.iter().map(|entry| format!("{entry}\n")).collect();
+    let mut text = with_crc(&format!("format {FORMAT_VERSION}")) + "\n";
+    text.extend(entries.iter().map(|entry| format!("{entry}\n")));
     remove_file(storage, PREPARING_NAME)?;
     let file = storage.create(PREPARING_NAME, WriteMode::Buffered)?;
     file.write_at(0, text.as_bytes())?;

@@ -29,8 +29,9 @@ fn observe(
     for path in candidates.into_iter().flatten() {
         match ObservedLogBuffer::open_positions(path) {
             Ok(Some(found)) if found.identity.log_buffer_id == named.id => return Ok(Some(found)),
-            Ok(_) | Err(LogBufferError::Header { .. }) => {}
-            // An unreadable file may hold acknowledged batches, so it cannot be ignored.
+            Ok(_) => {}
+            Err(LogBufferError::Header { source, .. }) if !source.is_other_format() => {}
+            // An unreadable file, or one of another format, may hold acknowledged batches, so it cannot be ignored.
             Err(error) => return Err(error),
         }
     }

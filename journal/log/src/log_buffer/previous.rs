@@ -193,6 +193,10 @@ impl PreviousLogBuffer {
         owner: &Owner,
         boot_id: BootId,
     ) -> Result<(), LogBufferError> {
+        if let Some(source) = self.identity.err().filter(|it| it.is_other_format()) {
+            let path = self.path.clone();
+            return Err(LogBufferError::Header { path, source });
+        }
         match self.of_boot(boot_id) {
             Some(identity)
                 if identity.journal_id != journal_id

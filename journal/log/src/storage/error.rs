@@ -68,6 +68,14 @@ pub enum StorageError {
         /// The message of the archive's error.
         what: String,
     },
+    /// The file is intact, but has another format version.
+    #[error("{path}: format version {version} {}", crate::header_block::remedy(*version))]
+    OtherFormat {
+        /// Path of the file.
+        path: String,
+        /// The version in the file.
+        version: u32,
+    },
     /// Any other error of the operating system.
     #[error("cannot {operation} {path}: {}", io::Error::from_raw_os_error(*code))]
     Io {

@@ -2,6 +2,7 @@
 //!
 //! It writes only below the end that it was given, so the writer may append meanwhile.
 
+use super::prefix::Prefix;
 use super::writer::create_files;
 use super::{
     STREAM_INDEX_INTERVAL, STREAM_PACKET_LENGTH_MAX, StreamDay, Written, checksum, index_name,
@@ -17,7 +18,7 @@ pub struct StreamCheck<S: Storage> {
     day: StreamDay,
     session: u32,
     end: Written,
-    verified: Written,
+    verified: Prefix,
     /// The index of the verified packets.
     index: Vec<u8>,
     /// The last verified bytes, which are not in the file yet.
@@ -45,7 +46,7 @@ impl<S: Storage> StreamCheck<S> {
             day,
             session,
             end,
-            verified: Written::default(),
+            verified: Prefix::default(),
             index: Vec::new(),
             unwritten: Vec::new(),
             has_written: false,
@@ -61,10 +62,9 @@ impl<S: Storage> StreamCheck<S> {
             && self.verified.bytes + length as u64 <= self.end.bytes
         {
             if self.verified.count.is_multiple_of(STREAM_INDEX_INTERVAL) {
-                self.index.extend(self.verified.bytes.to_le_bytes());
+                self.index.extend(self.verified.index_entry(self.session));
             }
-            self.verified.count += 1;
-            self.verified.bytes += length as u64;
+            self.verified.extend(&bytes[taken..taken + length]);
             taken += length;
         }
         taken

@@ -5,14 +5,13 @@
 //! has synced them and added their checksums. Bytes that do not match are never returned. The
 //! layout is in docs/reference/journal-format.md, "Stream files".
 
+use super::prefix::Prefix;
 use super::{
-    CHECKSUM_LENGTH, StreamError, StreamMark, StreamMarks, index_name, stored_length, stream_name,
-    truncate_to_mark,
+    StreamError, StreamMark, StreamMarks, index_name, stream_name, truncate_to_mark, whole_packets,
 };
 use crate::BootId;
 use crate::header_block::FORMAT_VERSION;
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode, remove_file};
-use std::mem::offset_of;
 use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -20,7 +19,8 @@ const NAME: &str = "ended";
 const MAGIC: &[u8; 8] = b"LKSENDED";
 const HEAD_LENGTH: usize = 32;
 
-/// The start of the file. The stream marks follow. `crc` covers everything after it.
+/// The start of the file. The stream marks follow. `crc` covers the version and everything after it, so that
+/// damage is never mistaken for a newer format.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 struct RawHead {
@@ -30,6 +30,13 @@ struct RawHead {
     boot_id: BootId,
 }
 const _: () = assert!(size_of::<RawHead>() == HEAD_LENGTH);
+
+impl RawHead {
+    fn computed_crc(&self, marks: &[u8]) -> u32 {
+        let parts = [self.version.as_bytes(), &self.boot_id.0, marks];
+        parts.into_iter().fold(0, crc32c::crc32c_append)
+    }
+}
 
 /// The longest possible file, with all sessions.
 const LENGTH_MAX: u64 = (HEAD_LENGTH + StreamMarks::ENCODED_LENGTH_MAX) as u64;
@@ -100,7 +107,7 @@ impl DayEnd {
         counts(self) == counts(other)
     }
 
-    /// `None` if the file does not exist or is damaged.
+    /// `None` if the file does not exist or is damaged. Another format version is an error.
     pub fn read<S: Storage>(directory: &S) -> Result<Option<Self>, StorageError> {
         Self::read_from(directory, NAME)
     }
@@ -117,22 +124,25 @@ impl DayEnd {
         }
         let mut bytes = vec![0; length as usize];
         let read = file.read_at(0, &mut bytes)?;
-        Ok(Self::decode(&bytes[..read]))
+        Self::decode(&bytes[..read]).map_err(|version| StorageError::OtherFormat {
+            path: format!("{}/{name}", directory.describe()),
+            version,
+        })
     }
 
-    fn decode(bytes: &[u8]) -> Option<Self> {
-        let (head, marks) = RawHead::ref_from_prefix(bytes).ok()?;
-        let right = head.magic == *MAGIC
-            && head.version.get() == u32::from(FORMAT_VERSION)
-            && head.crc.get() == crc32c::crc32c(&bytes[offset_of!(RawHead, boot_id)..]);
-        if !right {
-            return None;
+    /// The error is the version of another format.
+    fn decode(bytes: &[u8]) -> Result<Option<Self>, u32> {
+        let Ok((head, marks)) = RawHead::ref_from_prefix(bytes) else {
+            return Ok(None);
+        };
+        if head.magic != *MAGIC || head.crc.get() != head.computed_crc(marks) {
+            return Ok(None);
         }
-        let boot_id = head.boot_id;
-        Some(Self {
-            boot_id: (boot_id != BootId::default()).then_some(boot_id),
-            marks: StreamMarks::decode(marks)?,
-        })
+        if head.version.get() != u32::from(FORMAT_VERSION) {
+            return Err(head.version.get());
+        }
+        let boot_id = Some(head.boot_id).filter(|id| *id != BootId::default());
+        Ok(StreamMarks::decode(marks).map(|marks| Self { boot_id, marks }))
     }
 
     /// Writes the file into the day's directory. It appears there only when it is complete.
@@ -144,12 +154,13 @@ impl DayEnd {
     pub fn write_to<S: Storage>(&self, directory: &S, name: &str) -> Result<(), StorageError> {
         let preparing = format!("{name}.preparing");
         let (boot_id, marks) = (self.boot_id.unwrap_or_default(), self.marks.encode());
-        let head = RawHead {
+        let mut head = RawHead {
             magic: *MAGIC,
             version: u32::from(FORMAT_VERSION).into(),
-            crc: crc32c::crc32c_append(crc32c::crc32c(&boot_id.0), &marks).into(),
+            crc: U32::ZERO,
             boot_id,
         };
+        head.crc = head.computed_crc(&marks).into();
         let bytes = [head.as_bytes(), &marks].concat();
         remove_file(directory, &preparing)?;
         let file = directory.create(&preparing, WriteMode::Buffered)?;
@@ -198,7 +209,7 @@ impl DayEnd {
                 directory.open(&name, WriteMode::Buffered)?.sync()?;
             }
             if let Some(own) = self.marks.of(scan.session) {
-                own.crc = scan.done.crc;
+                own.checksum = scan.done.sum;
             }
             progress.scan = None;
         }
@@ -220,7 +231,7 @@ pub struct StreamScan {
     session: u32,
     expected: StreamMark,
     has_checksum: bool,
-    done: StreamMark,
+    done: Prefix,
 }
 
 impl StreamScan {
@@ -230,7 +241,7 @@ impl StreamScan {
             session,
             expected,
             has_checksum,
-            done: StreamMark::default(),
+            done: Prefix::default(),
         }
     }
 
@@ -240,7 +251,7 @@ impl StreamScan {
         directory: &S,
         buffer: &mut [u8],
     ) -> Result<bool, StreamError> {
-        let (session, offset) = (self.session, self.done.stored_length());
+        let (session, offset) = (self.session, self.done.bytes);
         let (damaged, end) = (
             StreamError::Damaged { session, offset },
             self.expected.stored_length(),
@@ -249,23 +260,17 @@ impl StreamScan {
             let file = directory.open(&stream_name(session), WriteMode::Buffered)?;
             let limit = (buffer.len() as u64).min(end - offset) as usize;
             let read = file.read_at(offset, &mut buffer[..limit])?;
-            let bytes = &buffer[..read];
-            let mut at = 0;
-            while let Some(length) = stored_length(session, self.done.packets + 1, &bytes[at..])
-                .map_err(|()| damaged.clone())?
-            {
-                self.done.append(&bytes[at..at + length - CHECKSUM_LENGTH]);
-                at += length;
-            }
-            if at == 0 {
-                return Err(damaged);
+            let first = (session, self.done.count + 1);
+            match whole_packets(first, offset, &buffer[..read], u64::MAX) {
+                Ok((1.., length)) => self.done.extend(&buffer[..length]),
+                _ => return Err(damaged),
             }
         }
-        if self.done.stored_length() < end {
+        if self.done.bytes < end {
             return Ok(false);
         }
-        let same_crc = !self.has_checksum || self.done.crc == self.expected.crc;
-        if self.done.packets != self.expected.packets || !same_crc {
+        let is_same = !self.has_checksum || self.done.sum == self.expected.checksum;
+        if self.done.count != self.expected.packets || !is_same {
             return Err(damaged);
         }
         Ok(true)
@@ -302,11 +307,11 @@ mod tests {
         let mut all = Vec::new();
         for number in 1..=200 {
             all.extend(stored(7, number));
-            marks.of(7).unwrap().append(&packet(number));
+            marks.of(7).unwrap().append(7, &packet(number));
         }
-        marks.of(9).unwrap().append(&packet(1));
+        marks.of(9).unwrap().append(9, &packet(1));
         for session in [7, 9] {
-            marks.of(session).unwrap().crc = 0;
+            marks.of(session).unwrap().checksum = 0;
             directory.put(&index_name(session), b"");
         }
         directory.put("7.stream", &all);
@@ -341,8 +346,8 @@ mod tests {
         for at in 0..bytes.len() {
             let mut wrong = bytes.clone();
             wrong[at] ^= 1;
-            assert_eq!(DayEnd::decode(&wrong), None, "byte {at}");
-            assert_eq!(DayEnd::decode(&bytes[..at]), None, "{at} bytes");
+            assert_eq!(DayEnd::decode(&wrong), Ok(None), "byte {at}");
+            assert_eq!(DayEnd::decode(&bytes[..at]), Ok(None), "{at} bytes");
         }
         DayEnd::remove(&directory).unwrap();
         assert_eq!(DayEnd::read(&directory).unwrap(), None);

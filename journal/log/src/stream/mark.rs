@@ -2,9 +2,11 @@
 //!
 //! The layout is in docs/reference/journal-format.md, "Snapshot", section 16.
 
+use super::prefix::summand;
 use super::writer::{create_files, repair};
 use super::{
-    CHECKSUM_LENGTH, STREAM_SESSIONS_MAX, StreamDay, StreamError, StreamScan, Written, stream_name,
+    CHECKSUM_LENGTH, STREAM_SESSIONS_MAX, StreamDay, StreamError, StreamScan, Written, checksum,
+    stream_name,
 };
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode};
 use std::collections::BTreeMap;
@@ -31,7 +33,7 @@ const _: () = assert!(size_of::<RawHead>() == HEAD_LENGTH);
 #[repr(C)]
 struct RawMark {
     session: U32,
-    crc: U32,
+    checksum: U32,
     packets: U64,
     bytes: U64,
     before: U64,
@@ -47,8 +49,8 @@ pub struct StreamMark {
     pub packets: u64,
     /// Bytes of all packets, without their checksums in the file.
     pub bytes: u64,
-    /// CRC-32C of all packets.
-    pub crc: u32,
+    /// A sum over the checksums that the packets have in the file.
+    pub checksum: u32,
 }
 
 impl StreamMark {
@@ -58,7 +60,7 @@ impl StreamMark {
             before,
             packets: written.count,
             bytes: written.bytes - written.count * CHECKSUM_LENGTH as u64,
-            crc: 0,
+            checksum: 0,
         }
     }
 
@@ -67,12 +69,13 @@ impl StreamMark {
         self.before + self.packets
     }
 
-    /// Accounts for one more packet.
+    /// Accounts for one more packet to `session`.
     #[inline]
-    pub fn append(&mut self, packet: &[u8]) {
+    pub fn append(&mut self, session: u32, packet: &[u8]) {
         self.packets += 1;
         self.bytes += packet.len() as u64;
-        self.crc = crc32c::crc32c_append(self.crc, packet);
+        let stored = checksum(session, self.packets, packet);
+        self.checksum = self.checksum.wrapping_add(summand(stored));
     }
 
     /// Length of these packets in the file, where each has a checksum of its own.
@@ -137,6 +140,12 @@ impl StreamMarks {
         all.filter(|(_, mark)| mark.last() != 0)
     }
 
+    /// One number for all bytes of the day. It is equal on nodes that have applied the same batches.
+    pub fn checksum(&self) -> u32 {
+        let checksums = self.marks.values().map(|mark| mark.checksum);
+        checksums.fold(0, u32::wrapping_add)
+    }
+
     /// Encodes the section.
     pub fn encode(&self) -> Vec<u8> {
         let head = RawHead {
@@ -148,7 +157,7 @@ impl StreamMarks {
         for (session, mark) in self.all() {
             let entry = RawMark {
                 session: session.into(),
-                crc: mark.crc.into(),
+                checksum: mark.checksum.into(),
                 packets: mark.packets.into(),
                 bytes: mark.bytes.into(),
                 before: mark.before.into(),
@@ -172,7 +181,7 @@ impl StreamMarks {
             let session = entry.session.get();
             let mark = StreamMark {
                 before: entry.before.get(),
-                crc: entry.crc.get(),
+                checksum: entry.checksum.get(),
                 packets: entry.packets.get(),
                 bytes: entry.bytes.get(),
             };
@@ -240,17 +249,16 @@ pub fn truncate_to_mark<S: Storage>(
 mod tests {
     use super::*;
     use crate::storage::MemoryStorage;
-    use crate::stream::checksum;
 
     #[test]
     fn numbers_continue_across_rolls_and_restart_with_a_session() {
         let (mut marks, day) = (StreamMarks::default(), StreamDay::first(b"  20261121"));
         marks.begin_day(day);
         for (session, date) in [(7, 20_261_122), (7, 20_261_123), (9, 20_261_124)] {
-            marks.of(session).unwrap().append(b"\x00\x02Sc");
+            marks.of(session).unwrap().append(session, b"\x00\x02Sc");
             marks.begin_day(day.rolled(date));
         }
-        marks.of(9).unwrap().append(b"\x00\x02Sc");
+        marks.of(9).unwrap().append(9, b"\x00\x02Sc");
         let read = StreamMarks::decode(&marks.encode()).unwrap();
         assert_eq!(read, marks);
         assert_eq!((read.get(7).before, read.get(9).last()), (2, 2));
@@ -265,9 +273,9 @@ mod tests {
         marks.begin_day(StreamDay::first(b"20261121  "));
         let packets = [&b"\x00\x03Sab"[..], b"\x00\x02Sc"];
         for packet in packets {
-            marks.of(7).unwrap().append(packet);
+            marks.of(7).unwrap().append(7, packet);
         }
-        marks.of(9).unwrap().append(packets[0]);
+        marks.of(9).unwrap().append(9, packets[0]);
         assert!(marks.of(STREAM_SESSIONS_MAX as u32).is_none());
         let bytes = marks.encode();
         assert_eq!(bytes.len(), HEAD_LENGTH + 2 * ENTRY_LENGTH);

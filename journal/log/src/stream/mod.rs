@@ -12,6 +12,7 @@ mod check;
 mod day;
 mod ended;
 mod mark;
+mod prefix;
 mod progress;
 mod reader;
 mod writer;
@@ -25,6 +26,7 @@ pub use reader::{StreamRead, StreamReader};
 pub use writer::{Appended, Begin, StreamOptions, StreamSlot, StreamWriter};
 
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode};
+use prefix::{IndexEntry, Prefix};
 use thiserror::Error;
 
 /// Length of the longest packet in a file: length field, type, payload and checksum.
@@ -35,7 +37,7 @@ const CHECKSUM_LENGTH: usize = 4;
 pub const STREAM_INDEX_INTERVAL: u64 = 64;
 /// Session ids are below this number: they have 24 bits. No table is allocated for all of them.
 pub const STREAM_SESSIONS_MAX: usize = 1 << 24;
-const INDEX_ENTRY_LENGTH: u64 = 8;
+const INDEX_ENTRY_LENGTH: u64 = 16;
 /// Length field and packet type.
 const PACKET_OVERHEAD: usize = 3;
 const SEQUENCED_DATA: u8 = b'S';
@@ -159,7 +161,16 @@ impl<F: StorageFile> StreamFiles<F> {
         })
     }
 
-    /// Finds the offset of packet `number` before `end`, with the index and at most 63 further
+    /// Reads an entry of the index. `None` if it is missing or damaged.
+    fn index_entry(&self, session: u32, number: u64) -> Result<Option<Prefix>, StorageError> {
+        let mut entry = IndexEntry::default();
+        let found = self
+            .index
+            .read_at(number.saturating_mul(INDEX_ENTRY_LENGTH), &mut entry)?;
+        Ok(Prefix::of_index_entry(session, number, &entry).filter(|_| found == entry.len()))
+    }
+
+    /// Finds what lies before packet `number`, which begins before `end`, with the index and at most 63 further
     /// steps. `scratch` must be large enough for a packet.
     fn locate(
         &self,
@@ -167,50 +178,38 @@ impl<F: StorageFile> StreamFiles<F> {
         number: u64,
         end: u64,
         scratch: &mut [u8],
-    ) -> Result<u64, StreamError> {
-        let entry = (number - 1) / STREAM_INDEX_INTERVAL;
-        let mut bytes = [0; INDEX_ENTRY_LENGTH as usize];
-        let found = self.index.read_at(entry * INDEX_ENTRY_LENGTH, &mut bytes)?;
-        let offset = u64::from_le_bytes(bytes);
-        if found < bytes.len() || offset > end {
-            return Err(StreamError::Damaged {
-                session,
-                offset: end,
-            });
-        }
-        let steps = (number - 1) % STREAM_INDEX_INTERVAL;
-        let (passed, offset) = self.pass((session, number - steps), offset, end, steps, scratch)?;
-        if passed == steps {
-            Ok(offset)
+    ) -> Result<Prefix, StreamError> {
+        let damaged = |offset| StreamError::Damaged { session, offset };
+        let indexed = self.index_entry(session, (number - 1) / STREAM_INDEX_INTERVAL)?;
+        let indexed = indexed.filter(|it| it.bytes <= end).ok_or(damaged(end))?;
+        let before = self.pass(session, indexed, end, number - 1, scratch)?;
+        if before.count == number - 1 {
+            Ok(before)
         } else {
-            Err(StreamError::Damaged { session, offset })
+            Err(damaged(before.bytes))
         }
     }
 
-    /// Checks and skips up to `count` whole packets from `offset`, where packet `first` begins. Returns their number, and
-    /// the offset after them.
+    /// Extends `prefix` over verified, whole packets before the offset `end`, until it has `count`.
     fn pass(
         &self,
-        (session, first): (u32, u64),
-        mut offset: u64,
+        session: u32,
+        mut prefix: Prefix,
         end: u64,
         count: u64,
         scratch: &mut [u8],
-    ) -> Result<(u64, u64), StreamError> {
-        let mut passed = 0;
-        while passed < count && offset < end {
-            let limit = scratch.len().min((end - offset) as usize);
-            let read = self.stream.read_at(offset, &mut scratch[..limit])?;
-            let number = first + passed;
-            let (packets, length) =
-                whole_packets((session, number), offset, &scratch[..read], count - passed)?;
+    ) -> Result<Prefix, StreamError> {
+        while prefix.count < count && prefix.bytes < end {
+            let limit = scratch.len().min((end - prefix.bytes) as usize);
+            let read = self.stream.read_at(prefix.bytes, &mut scratch[..limit])?;
+            let (first, most) = ((session, prefix.count + 1), count - prefix.count);
+            let (packets, length) = whole_packets(first, prefix.bytes, &scratch[..read], most)?;
             if packets == 0 {
                 break;
             }
-            passed += packets;
-            offset += length as u64;
+            prefix.extend(&scratch[..length]);
         }
-        Ok((passed, offset))
+        Ok(prefix)
     }
 }
 

@@ -121,7 +121,7 @@ impl<S: Storage> StreamReader<S> {
             ) {
                 // Without a writer, the number of packets in the file is unknown.
                 (Err(StreamError::Damaged { .. }), Extent::Files) => return Ok(nothing),
-                (located, _) => located?,
+                (located, _) => located?.bytes,
             }
         };
         let limit = target

@@ -231,7 +231,7 @@ fn every_length_of_the_files_resumes() {
     );
     assert_eq!(
         index.len() as u64,
-        300u64.div_ceil(STREAM_INDEX_INTERVAL) * 8
+        300u64.div_ceil(STREAM_INDEX_INTERVAL) * INDEX_ENTRY_LENGTH
     );
     let mut random = Random(5);
     for round in 0..400 {
@@ -258,6 +258,7 @@ fn every_length_of_the_files_resumes() {
             writer.append(slot, number, &packet(2, number)).unwrap();
         }
         writer.flush_all().unwrap();
+        assert_eq!(writer.checksum(), checksum_of(2, 300), "{bytes} {entries}");
         assert_eq!(
             directory.get("2.stream").unwrap(),
             stream,
@@ -271,11 +272,36 @@ fn every_length_of_the_files_resumes() {
     }
 }
 
+/// The checksum that a snapshot has for the first `count` packets.
+fn checksum_of(session: u32, count: u64) -> u32 {
+    let mut mark = StreamMark::default();
+    (1..=count).for_each(|number| mark.append(session, &packet(session, number)));
+    mark.checksum
+}
+
+/// A wrong checksum would make the peers halt a node whose streams are right.
+#[test]
+fn a_damaged_index_does_not_change_the_checksum() {
+    let directory = MemoryStorage::new();
+    let mut first = writer(&directory, Begin::Fresh);
+    append(&mut first, 2, 200);
+    first.flush_all().unwrap();
+    let index = directory.get("2.index").unwrap();
+    for at in 0..index.len() {
+        let mut damaged = index.clone();
+        damaged[at] ^= 1;
+        directory.put("2.index", &damaged);
+        let mut writer = writer_resumed(&directory);
+        writer.add_session(2).unwrap();
+        assert_eq!(writer.checksum(), checksum_of(2, 200), "byte {at}");
+    }
+}
+
 /// Regression: a power cut left an index of zeros without its stream, and the writer took 128 packets to be in the empty file.
 #[test]
 fn index_entry_without_a_packet_is_not_trusted() {
     let directory = MemoryStorage::new();
-    directory.put("2.index", &[0; 24]);
+    directory.put("2.index", &[0; 48]);
     let mut writer = writer_resumed(&directory);
     let slot = writer.add_session(2).unwrap();
     assert_eq!(writer.next_number(slot), 1);
@@ -293,6 +319,7 @@ fn appends_after_truncation_at_any_number() {
     for count in (0..=200).rev() {
         writer.cut(slot, count).unwrap();
         assert_eq!(writer.next_number(slot), count + 1);
+        assert_eq!(writer.checksum(), checksum_of(6, count));
         assert_eq!(read_all(&mut live(&writer, &directory, 6), 6, 1), count);
     }
     for kept in [130, 64, 65, 1] {

@@ -1,6 +1,7 @@
 //! The only writer of stream files. It uses limited memory and a limited number of open files, and commits never wait
 //! for it.
 
+use super::prefix::{Prefix, summand};
 use super::{
     CHECKSUM_LENGTH, INDEX_ENTRY_LENGTH, STREAM_INDEX_INTERVAL, STREAM_PACKET_LENGTH_MAX,
     STREAM_SESSIONS_MAX, StreamError, StreamFiles, StreamMark, StreamMarks, StreamProgress,
@@ -60,6 +61,8 @@ struct Stream<F> {
     written: Written,
     /// The number of appended packets, including those in `chunk`.
     count: u64,
+    /// The checksum of these packets.
+    sum: u32,
     /// Whole packets not yet in the file. Never grows beyond its first capacity.
     chunk: Vec<u8>,
     /// Index entries of the packets in `chunk`.
@@ -80,6 +83,8 @@ pub struct StreamWriter<S: Storage> {
     streams: Vec<Stream<S::File>>,
     slots: BTreeMap<u32, StreamSlot>,
     progress: Arc<StreamProgress>,
+    /// The sum of the checksums of all streams.
+    sum: u32,
     open_count: usize,
     /// The [`StreamProgress::files_version`] of the open files.
     files_version: u64,
@@ -105,6 +110,7 @@ impl<S: Storage> StreamWriter<S> {
             streams: Vec::new(),
             slots: BTreeMap::new(),
             progress: StreamProgress::new(),
+            sum: 0,
             open_count: 0,
             files_version: 0,
             close_hand: 0,
@@ -143,7 +149,7 @@ impl<S: Storage> StreamWriter<S> {
         self.streams.clear();
         self.unwritten.clear();
         self.slots.clear();
-        self.open_count = 0;
+        (self.sum, self.open_count) = (0, 0);
         self.day = None;
         if begin == Begin::Fresh {
             for name in directory.list()? {
@@ -166,17 +172,19 @@ impl<S: Storage> StreamWriter<S> {
             return Err(StreamError::UnknownSession { session });
         }
         let directory = self.day.as_ref().ok_or(StreamError::NoDay)?;
-        let written = match self.begin {
-            Begin::Fresh => Written::default(),
+        let stored = match self.begin {
+            Begin::Fresh => Prefix::default(),
             Begin::Resume => repair(&create_files(directory, session)?, session)?,
         };
-        let slot = StreamSlot(self.streams.len());
+        let (slot, written) = (StreamSlot(self.streams.len()), stored.written());
+        self.sum = self.sum.wrapping_add(stored.sum);
         let entries = self.options.chunk_length / (3 * STREAM_INDEX_INTERVAL as usize) + 1;
         self.streams.push(Stream {
             session,
             before: self.begun.get(session).before,
             written,
-            count: written.count,
+            count: stored.count,
+            sum: stored.sum,
             chunk: Vec::with_capacity(self.options.chunk_length),
             entries: Vec::with_capacity(entries * INDEX_ENTRY_LENGTH as usize),
             files: None,
@@ -218,6 +226,13 @@ impl<S: Storage> StreamWriter<S> {
         marks
     }
 
+    /// As [`StreamMarks::checksum`], for all packets of the added sessions, whether they were appended or found in the
+    /// files.
+    #[inline]
+    pub fn checksum(&self) -> u32 {
+        self.sum
+    }
+
     /// The number of streams that may have buffered packets. So many calls of [`Self::do_work`] write them all.
     pub fn unwritten_count(&self) -> usize {
         self.unwritten.len()
@@ -239,7 +254,7 @@ impl<S: Storage> StreamWriter<S> {
         let mut scratch = vec![0; 4 * STREAM_PACKET_LENGTH_MAX];
         files
             .locate(session, count + 1, written.bytes, &mut scratch)
-            .map(Some)
+            .map(|before| Some(before.bytes))
     }
 
     /// Appends message `number` in the form in which it is sent: length, `S`, payload. It writes to the file only if the
@@ -275,13 +290,19 @@ impl<S: Storage> StreamWriter<S> {
             return Err(StreamError::NoDay);
         };
         if stream.count.is_multiple_of(STREAM_INDEX_INTERVAL) {
-            let offset = stream.written.bytes + stream.chunk.len() as u64;
-            stream.entries.extend_from_slice(&offset.to_le_bytes());
+            let before = Prefix {
+                count: stream.count,
+                bytes: stream.written.bytes + stream.chunk.len() as u64,
+                sum: stream.sum,
+            };
+            stream.entries.extend(before.index_entry(session));
         }
         stream.chunk.extend_from_slice(packet);
         let checksum = checksum(session, number, packet);
         stream.chunk.extend_from_slice(&checksum);
         stream.count = number;
+        stream.sum = stream.sum.wrapping_add(summand(checksum));
+        self.sum = self.sum.wrapping_add(summand(checksum));
         if !stream.is_queued {
             stream.is_queued = true;
             self.unwritten.push_back(slot.0);
@@ -359,18 +380,18 @@ impl<S: Storage> StreamWriter<S> {
             return Err(StreamError::NoDay);
         };
         let mut scratch = vec![0; 4 * STREAM_PACKET_LENGTH_MAX];
-        let bytes = files.locate(
+        let kept = files.locate(
             stream.session,
             count + 1,
             stream.written.bytes,
             &mut scratch,
         )?;
-        files.stream.set_length(bytes)?;
+        files.stream.set_length(kept.bytes)?;
         files
             .index
             .set_length(count.div_ceil(STREAM_INDEX_INTERVAL) * INDEX_ENTRY_LENGTH)?;
-        stream.written = Written { count, bytes };
-        stream.count = count;
+        self.sum = self.sum.wrapping_sub(stream.sum).wrapping_add(kept.sum);
+        (stream.written, stream.count, stream.sum) = (kept.written(), count, kept.sum);
         self.progress.publish(stream.session, stream.written);
         Ok(())
     }
@@ -446,55 +467,46 @@ pub(super) fn create_files<S: Storage>(
 pub(super) fn repair<F: StorageFile>(
     files: &StreamFiles<F>,
     session: u32,
-) -> Result<Written, StreamError> {
+) -> Result<Prefix, StreamError> {
     let end = files.stream.length()?;
-    let mut start = last_indexed(files, end)?;
-    let (mut written, mut entries) = (start, Vec::new());
+    let mut start = last_indexed(files, session, end)?;
+    let (mut verified, mut entries) = (start, Vec::new());
     let mut scratch = vec![0; 2 * STREAM_PACKET_LENGTH_MAX];
-    while written.count.is_multiple_of(STREAM_INDEX_INTERVAL) {
-        let first = (session, written.count + 1);
-        match files.pass(
-            first,
-            written.bytes,
-            end,
-            STREAM_INDEX_INTERVAL,
-            &mut scratch,
-        ) {
-            // The index entry itself may be wrong. Only an intact packet at its offset confirms it.
-            Ok((0, _)) | Err(StreamError::Damaged { .. })
-                if written == start && start != Written::default() =>
-            {
-                (start, written) = Default::default();
+    while verified.count.is_multiple_of(STREAM_INDEX_INTERVAL) {
+        let count = verified.count + STREAM_INDEX_INTERVAL;
+        match files.pass(session, verified, end, count, &mut scratch) {
+            Ok(longer) if longer != verified => {
+                entries.extend(verified.index_entry(session));
+                verified = longer;
             }
-            Ok((0, _)) | Err(StreamError::Damaged { .. }) => break,
-            Ok((passed, bytes)) => {
-                entries.extend_from_slice(&written.bytes.to_le_bytes());
-                let count = written.count + passed;
-                written = Written { count, bytes };
+            // The entry may have outlived its stream. Only an intact packet at its offset confirms it.
+            Ok(_) | Err(StreamError::Damaged { .. }) if verified == start && start.count != 0 => {
+                (start, verified) = Default::default();
             }
+            Ok(_) | Err(StreamError::Damaged { .. }) => break,
             Err(error) => return Err(error),
         }
     }
-    files.stream.set_length(written.bytes)?;
+    files.stream.set_length(verified.bytes)?;
     let kept = start.count / STREAM_INDEX_INTERVAL * INDEX_ENTRY_LENGTH;
     if !entries.is_empty() {
         files.index.write_at(kept, &entries)?;
     }
     files.index.set_length(kept + entries.len() as u64)?;
-    Ok(written)
+    Ok(verified)
 }
 
-/// What lies before the last index entry that points into the first `end` bytes of the stream.
-fn last_indexed<F: StorageFile>(files: &StreamFiles<F>, end: u64) -> Result<Written, StorageError> {
-    for entry in (1..files.index.length()? / INDEX_ENTRY_LENGTH).rev() {
-        let mut bytes = [0; INDEX_ENTRY_LENGTH as usize];
-        files
-            .index
-            .read_at(entry * INDEX_ENTRY_LENGTH, &mut bytes)?;
-        let (count, bytes) = (entry * STREAM_INDEX_INTERVAL, u64::from_le_bytes(bytes));
-        if bytes <= end {
-            return Ok(Written { count, bytes });
+/// What lies before the last intact index entry that points into the first `end` bytes of the stream.
+fn last_indexed<F: StorageFile>(
+    files: &StreamFiles<F>,
+    session: u32,
+    end: u64,
+) -> Result<Prefix, StorageError> {
+    for number in (1..files.index.length()? / INDEX_ENTRY_LENGTH).rev() {
+        let entry = files.index_entry(session, number)?;
+        if let Some(prefix) = entry.filter(|prefix| prefix.bytes <= end) {
+            return Ok(prefix);
         }
     }
-    Ok(Written::default())
+    Ok(Prefix::default())
 }

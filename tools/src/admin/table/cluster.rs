@@ -2,7 +2,7 @@
 
 use super::site;
 use lockstep_api::admin::protocol::{
-    ClusterPolicy, ClusterView, MemberView, NodeRole, SyncProgress,
+    ClusterPolicy, ClusterView, DigestView, MemberView, NodeRole, SyncProgress,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::Table;
@@ -179,45 +179,46 @@ fn state(member: &MemberView) -> String {
     }
 }
 
-/// Formats each node's digest, and its comparison with the responding node's.
+/// Formats each node's digest and stream checksum, and their comparison with the responding node's.
 pub fn digests(view: &ClusterView) -> String {
-    let mut table = Table::new(["node", "batch", "digest", "state"]).align_numbers();
-    table.extend(view.members.iter().map(|member| {
-        let Some(digest) = &member.digest else {
-            return vec![
-                member.node.to_string(),
-                "-".into(),
-                "-".into(),
-                "unknown".into(),
-            ];
-        };
-        let state = match (digest.diverged_index, digest.same_index) {
-            (Some(other), _) => format!("DIVERGED at batch {other}"),
-            (None, 0) => "not yet compared".to_owned(),
-            (None, same) => format!("matches up to batch {same}"),
-        };
-        let index = digest.index.to_string();
-        vec![member.node.to_string(), index, digest.digest.clone(), state]
-    }));
+    let mut table = Table::new(["node", "of", "batch", "digest", "state"]).align_numbers();
+    for member in &view.members {
+        for (of, digest) in [
+            ("events", &member.digest),
+            ("streams", &member.stream_checksum),
+        ] {
+            let unknown = ["-", "-", "unknown"].map(str::to_owned);
+            let cells = digest.as_ref().map_or(unknown, digest_cells);
+            table.row(
+                [member.node.to_string(), of.to_owned()]
+                    .into_iter()
+                    .chain(cells),
+            );
+        }
+    }
     table.to_string()
+}
+
+fn digest_cells(digest: &DigestView) -> [String; 3] {
+    let state = match (digest.diverged_index, digest.same_index) {
+        (Some(other), _) => format!("DIVERGED at batch {other}"),
+        (None, 0) => "not yet compared".to_owned(),
+        (None, same) => format!("matches up to batch {same}"),
+    };
+    [digest.index.to_string(), digest.digest.clone(), state]
 }
 
 /// Fails if a node has diverged.
 pub fn check_digests(view: &ClusterView) -> Result<(), Fatal> {
-    let digests = view
-        .members
-        .iter()
-        .filter_map(|member| member.digest.as_ref());
-    match digests
-        .filter(|digest| digest.diverged_index.is_some())
-        .count()
-    {
-        0 => Ok(()),
-        _ => {
-            let what = "cluster: the nodes' states have diverged; see docs/how-to/cluster.md";
-            Err(Fatal::new(ExitCode::CheckFailed, what))
-        }
+    let members = view.members.iter();
+    let mut digests =
+        members.flat_map(|member| member.digest.iter().chain(&member.stream_checksum));
+    if digests.any(|digest| digest.diverged_index.is_some()) {
+        let what =
+            "cluster: the nodes' states or streams have diverged; see docs/how-to/cluster.md";
+        return Err(Fatal::new(ExitCode::CheckFailed, what));
     }
+    Ok(())
 }
 
 /// Where the log of each node ends, in one line.
@@ -408,6 +409,7 @@ mod tests {
             copied: None,
             quorum_survives: Some(quorum_survives),
             digest: None,
+            stream_checksum: None,
         }
     }
 

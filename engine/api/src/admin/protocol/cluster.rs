@@ -437,6 +437,9 @@ pub struct MemberView {
     pub quorum_survives: Option<bool>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<DigestView>,
+    /// The checksum of all bytes that it has for clients on this trading day.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stream_checksum: Option<DigestView>,
 }
 
 /// The entries of [`MemberView::problems`].
@@ -468,7 +471,7 @@ impl MemberView {
     pub const FEED_DIFFERS: &str = "feed differs";
 }
 
-/// The event digest that a node last reported.
+/// The event digest or stream checksum that a node last reported.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DigestView {
     /// The last batch that the digest covers.
@@ -477,7 +480,7 @@ pub struct DigestView {
     pub digest: String,
     /// The last batch at which it matched the responding node's digest; 0 if not compared yet.
     pub same_index: u64,
-    /// The first batch at which it differed. The states have diverged since then.
+    /// The first batch at which it differed. The nodes have diverged since then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub diverged_index: Option<u64>,
 }

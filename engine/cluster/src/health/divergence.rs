@@ -1,0 +1,117 @@
+//! Compares one running checksum with those of the peers: the digest of the events, or the checksum of the streams.
+//!
+//! Equal events do not imply equal bytes, because two releases may encode them differently. After a failover, a client
+//! would then get other messages under the same numbers. So both differences have the same consequence.
+
+use super::peer_reports::{PeerReports, Verdict};
+use crate::protocol::control::{ControlMessage, StateDigest};
+use crate::transport::Peers;
+use lockstep_net::Connections;
+use lockstep_raft::NodeId;
+use lockstep_runtime::counters::ChecksumHistory;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+
+/// The interval between two steps of the search for the first batch that differs.
+const SEARCH_NS: u64 = 1_000_000;
+
+/// The progress and result of one comparison. The caller owns the peers' reports.
+#[derive(Debug)]
+pub struct Comparison {
+    /// What is compared, for the event log.
+    subject: &'static str,
+    message: fn(StateDigest) -> ControlMessage,
+    pub verdict: Verdict,
+    sent_ns: u64,
+    /// The last batch whose checksum was sent.
+    sent_index: u64,
+}
+
+impl Comparison {
+    pub fn new(subject: &'static str, message: fn(StateDigest) -> ControlMessage) -> Self {
+        Self {
+            subject,
+            message,
+            verdict: Verdict::Same,
+            sent_ns: 0,
+            sent_index: 0,
+        }
+    }
+
+    /// Sends the checksum again, even if no batch follows.
+    pub fn resend(&mut self) {
+        self.sent_index = 0;
+    }
+
+    /// Sends the checksum after the batch `index`, unless it was sent or the last one is younger than `period_ns`.
+    #[inline]
+    pub fn send(
+        &mut self,
+        (now_ns, period_ns): (u64, u64),
+        reports: &mut PeerReports,
+        (history, index): (&ChecksumHistory, impl FnOnce() -> u64),
+        (peers, to): (&mut Peers, &mut Connections),
+    ) {
+        let is_searching = reports.is_searching();
+        let period_ns = if is_searching { SEARCH_NS } else { period_ns };
+        if now_ns.saturating_sub(self.sent_ns) < period_ns {
+            return;
+        }
+        // Another thread writes the index, so reading it in every duty cycle would cost a cache miss each time.
+        let index = index();
+        if (index == self.sent_index && !is_searching) || history.get(index).is_none() {
+            return;
+        }
+        (self.sent_ns, self.sent_index) = (now_ns, index);
+        peers.send_control(to, |node| {
+            reports.state_for(node, history, index).map(self.message)
+        });
+    }
+
+    /// Stores the verdict, and logs a change.
+    pub fn set_verdict(&mut self, verdict: Verdict, reports: &PeerReports) {
+        if std::mem::replace(&mut self.verdict, verdict) != verdict {
+            self.log_verdict(reports);
+        }
+    }
+
+    /// The error with which `node` must halt. It names the batch, so it waits for the binary search.
+    pub fn failure(&self, node: NodeId, reports: &PeerReports) -> Option<Fatal> {
+        if self.verdict != Verdict::InMinority || reports.is_searching() {
+            return None;
+        }
+        let (same, other) = reports.diverged().unwrap_or_default();
+        let what = format!(
+            "the {} of node {node} has diverged from that of a quorum: it was the same after batch {same}, and different after batch \
+            {other}. This node has stopped responding to clients. Keep its journal, and report this; a restart replays the \
+            log (docs/how-to/cluster.md, \"A node has diverged\")",
+            self.subject
+        );
+        Some(Fatal::new(ExitCode::Diverged, what))
+    }
+
+    #[cold]
+    fn log_verdict(&self, reports: &PeerReports) {
+        let ((same, other), subject) = (reports.diverged().unwrap_or_default(), self.subject);
+        match self.verdict {
+            Verdict::Same => {
+                tracing::info!("cluster: the {subject} of all nodes is the same again")
+            }
+            Verdict::InMajority => tracing::error!(
+                same,
+                other,
+                "cluster: a peer's {subject} has diverged from the quorum's after batch `other`; it halts"
+            ),
+            Verdict::Undecided => tracing::error!(
+                same,
+                other,
+                "cluster: two nodes differ in their {subject} after batch `other`, and a third one must break the tie; until then \
+                clients get no response. Start the other nodes"
+            ),
+            Verdict::InMinority => tracing::error!(
+                same,
+                other,
+                "cluster: this node's {subject} has diverged from the quorum's; it halts"
+            ),
+        }
+    }
+}

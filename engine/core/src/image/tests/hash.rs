@@ -132,7 +132,7 @@ fn every_field_changes_the_hash() {
         |m| through_gateway(m).requests += 1,
         |m| through_gateway(m).login.token += 1,
         |m| through_gateway(m).login.grace_ns += 1,
-        |m| through_gateway(m).ended = Some(lockstep_record::ResumeRefusal::GraceOver),
+        |m| through_gateway(m).ended = Some(ResumeRefusal::GraceOver),
         |m| m.risk.cancel_only_until.0 -= 1,
         |m| m.handover.term.0 += 1,
         |m| m.handover.until.0 += 1,
@@ -435,7 +435,7 @@ fn content_does_not_depend_on_batching() {
 }
 
 fn through_gateway(machine: &mut StateMachine) -> &mut crate::state::gateway::GatewayConnection {
-    let login = lockstep_record::GatewayLogin {
+    let login = GatewayLogin {
         token: 1,
         grace_ns: 1,
     };

@@ -167,7 +167,7 @@ fn optional_fields_are_validated() {
     apply(&mut machine, 0, &operators(1), &[]);
     let absent = session(&mut machine);
     (absent.connected, absent.reconnect_by) = (false, Some(Timestamp(9)));
-    let login = lockstep_record::GatewayLogin {
+    let login = GatewayLogin {
         token: 1,
         grace_ns: 4,
     };

@@ -30,6 +30,8 @@ mod admin;
 pub mod fencing;
 mod file_exchange;
 pub mod forwarding;
+#[cfg(test)]
+mod golden;
 pub mod handshake;
 mod health;
 mod lifecycle;

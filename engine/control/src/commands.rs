@@ -1,7 +1,7 @@
 //! Passes commands to the control worker without the admin socket, for tests and the simulator.
 
 use crate::admin::{Call, CommandContext, Ticket};
-use lockstep_api::admin::protocol::{Command, Declaration, Outcome, Request};
+use lockstep_api::admin::protocol::{Command, Declaration, Outcome, Problem, ProblemCode, Request};
 use std::collections::VecDeque;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -28,10 +28,25 @@ impl Commands {
 
     /// Like [`Self::give`], for a whole request.
     pub fn request(&self, request: Request, identity: &str) -> Receiver<Outcome> {
+        self.queue(&request, Ok(request.clone()), identity)
+    }
+
+    /// Like [`Self::request`], but this node acts like an earlier release, which cannot parse the request.
+    pub fn request_of_later_release(&self, request: &Request, identity: &str) -> Receiver<Outcome> {
+        let problem = Problem::new(ProblemCode::Malformed, "request: unknown variant");
+        self.queue(request, Err((request.id, problem)), identity)
+    }
+
+    fn queue(
+        &self,
+        request: &Request,
+        parsed: Result<Request, (u64, Problem)>,
+        identity: &str,
+    ) -> Receiver<Outcome> {
         let ((outcome, reply), declaration) = (channel(), request.command.declaration());
         let call = Call {
             content: request.content(),
-            request: Ok(request),
+            request: parsed,
             identity: identity.to_owned(),
         };
         self.queues().new.push_back((call, declaration, outcome));

@@ -345,3 +345,45 @@ fn two_operator_rule_compares_names_across_nodes() {
         format!(" by {ben}")
     );
 }
+
+#[test]
+fn command_of_a_later_release_is_forwarded_with_its_identity_and_key() {
+    let (mut cluster, leader, follower) = started();
+    let unknown_at = |cluster: &mut Cluster, at: usize, command, key| {
+        let commands = &cluster.nodes[at].running.as_ref().unwrap().commands;
+        let sent = commands.request_of_later_release(&request(command, key), "anna");
+        response(cluster, &sent)
+    };
+    let first = unknown_at(&mut cluster, follower, HALT, 1).unwrap();
+    let retry = unknown_at(&mut cluster, follower, HALT, 1).unwrap();
+    assert_eq!(first.records[0].sequence, retry.records[0].sequence);
+    let logged = recorded(&mut cluster, leader, Kind::SET_INSTRUMENT_STATE);
+    assert_eq!(logged, [" by anna"]);
+
+    // A command about one node must not act on the leader instead.
+    let local = unknown_at(&mut cluster, follower, r#""take_snapshot""#, 2).unwrap_err();
+    assert!(
+        local.message.contains("only the addressed node"),
+        "{local:?}"
+    );
+    let older = unknown_at(&mut cluster, leader, RESUME, 3).unwrap_err();
+    let named = format!("node {} runs release", leader + 1);
+    assert!(older.message.contains(&named), "{older:?}");
+
+    // A later attempt may succeed, so the code must not be final.
+    for at in (0..3).filter(|at| *at != follower) {
+        cluster.nodes[at].running = None;
+    }
+    cluster.run_for(Duration::from_millis(100));
+    let alone = unknown_at(&mut cluster, follower, RESUME, 4).unwrap_err();
+    assert_eq!(alone.code, ProblemCode::NotLeader);
+}
+
+#[test]
+fn leader_without_a_feature_names_itself() {
+    let (mut cluster, leader, follower) = started();
+    let activate = r#"{"activate_feature":{"name":"of_a_later_release","value":"on"}}"#;
+    let refused = execute(&mut cluster, follower, activate, 1).unwrap_err();
+    let named = format!("node {} runs release", leader + 1);
+    assert!(refused.message.contains(&named), "{refused:?}");
+}

@@ -308,7 +308,7 @@ impl Joining {
             ChangeState::Connecting => format!(
                 "node {node} has caught up but is not connected to all peers yet: see its event log, or `lockstep cluster status` on it\n"
             ),
-            ChangeState::Proposed | ChangeState::Reconfiguring => {
+            ChangeState::Proposed | ChangeState::Reconfiguring | ChangeState::Unknown => {
                 "committing the membership change\n".to_owned()
             }
             ChangeState::Done if self.role == Role::Standby => format!(

@@ -236,7 +236,9 @@ fn problem_code(problem: &Problem) -> ExitCode {
         ProblemCode::Malformed => ExitCode::Usage,
         ProblemCode::Version => ExitCode::NewerFormat,
         ProblemCode::Configuration => ExitCode::Configuration,
-        ProblemCode::TimedOut | ProblemCode::Unreported => ExitCode::Unconfirmed,
+        ProblemCode::TimedOut | ProblemCode::Unreported | ProblemCode::Unknown => {
+            ExitCode::Unconfirmed
+        }
         ProblemCode::NotFound
         | ProblemCode::Stopping
         | ProblemCode::NotLeader

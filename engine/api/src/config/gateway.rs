@@ -140,7 +140,8 @@ impl GatewayConfig {
                     .to_owned(),
             );
         }
-        let config: Self = toml::from_str(text).map_err(|why| why.to_string())?;
+        let config: Self =
+            toml::from_str(text).map_err(|why| super::with_release(why.to_string()))?;
         let network = document.get_ref().get("network");
         let is_set = |key: &&str| network.is_some_and(|it| it.get_ref().get(*key).is_some());
         let checked = match NODE_ONLY_KEYS.into_iter().find(is_set) {
@@ -258,6 +259,7 @@ mod tests {
         check(&with("stale_after = \"0s\""), "", "must be 500ms to");
         check(&with("request_buffer_bytes = 9"), "", "16KiB to 16MiB");
         check(&with("speed = 1"), "", "unknown field `speed`");
+        check(&with("speed = 1"), "", "remove the keys of later releases");
         check(NODES, "connections_max = 5000", "must be 1 to 4900");
         let ring = "line 5: network.ingress_ring_bytes has no effect";
         check(NODES, "ingress_ring_bytes = \"4MiB\"", ring);

@@ -144,7 +144,7 @@ impl Config {
     /// Like [`Self::parse`], but does not check the definition.
     pub(crate) fn parse_settings(text: &str) -> Result<Self, String> {
         let mut config: Self =
-            toml::from_str(text).map_err(|e| without_hashes(&explain(text, &e)))?;
+            toml::from_str(text).map_err(|e| without_hashes(&with_release(explain(text, &e))))?;
         invalid::check_floats(text)?;
         config.add_default_threads();
         config.check().map_err(|why| why.in_text(text))?;
@@ -187,6 +187,18 @@ impl Config {
             !(self.firms.is_empty() && self.sessions.is_empty() && self.instruments.is_empty());
         has_entries || self.day != DayConfig::default()
     }
+}
+
+/// Adds advice to the error of an unknown key: after a rollback, the key is valid for the release that ran before.
+fn with_release(message: String) -> String {
+    if !message.contains("unknown field") {
+        return message;
+    }
+    format!(
+        "{}\nthis is release {}; to roll back to it, remove the keys of later releases\n",
+        message.trim_end(),
+        env!("CARGO_PKG_VERSION")
+    )
 }
 
 /// Turns a parse error into a message with the best available location and advice.

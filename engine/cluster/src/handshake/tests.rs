@@ -1,11 +1,38 @@
 use super::hello::tests::{hello, identity};
 use super::*;
+use lockstep_journal::directory::{Acknowledged, NodeStart};
 use lockstep_journal::seal::SealKey;
 use lockstep_raft::NodeId;
 use lockstep_runtime::platform::ThisMachine;
 
+/// Node 2's hello for node 1, as release 0.1.0 sends it. No two fields have the same value, so a swap changes the bytes.
+pub(crate) fn golden_hello() -> Hello {
+    let mut two = identity(2);
+    (two.ring_length, two.records_log2, two.timeline_id) = (1 << 24, 11, Some(12));
+    (
+        two.membership.index,
+        two.membership.is_replicated,
+        two.start.id,
+    ) = (13, true, 14);
+    let known_start = NodeStart {
+        generation: 15,
+        id: 16,
+    };
+    let mut hello = two.hello(
+        NodeId(1),
+        known_start,
+        Acknowledged {
+            term: 17,
+            index: 18,
+        },
+    );
+    hello.as_mut_bytes()[180..186].copy_from_slice(&[0, 0, 1, 0, 0, 0]);
+    hello.versions.newest = 0;
+    hello
+}
+
 /// Each number stands for a key; the last one is the current key.
-fn keyring(keys: &[u8]) -> Keyring {
+pub(crate) fn keyring(keys: &[u8]) -> Keyring {
     let mut keys = keys.iter().map(|key| SealKey::new(&[*key; 32]).unwrap());
     Keyring {
         current: keys.next_back().unwrap(),

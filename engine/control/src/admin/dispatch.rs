@@ -69,6 +69,7 @@ impl CommandContext {
     }
 
     async fn reply(&mut self, command: &Command, identity: &str) -> Result<Reply, Problem> {
+        self.check_own_support(command)?;
         self.audit(command, identity).await?;
         let queries = &self.queries;
         Ok(match command {

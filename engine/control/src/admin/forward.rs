@@ -88,8 +88,18 @@ impl CommandContext {
                 }
                 self.execute_request(request, &call.identity).await
             }
-            Err((id, problem)) => self.is_in_charge(None).then(|| error(*id, problem.clone())),
+            Err((id, problem)) => self
+                .is_in_charge(None)
+                .then(|| error(*id, self.unparsed(problem))),
         }
+    }
+
+    /// Names this node in the error of a request that a later release may accept.
+    fn unparsed(&self, problem: &Problem) -> Problem {
+        Problem::new(
+            problem.code,
+            format!("{} ({})", problem.message, self.own_release()),
+        )
     }
 
     fn why_not_forwarded(&self, call: &Call) -> Option<String> {
@@ -113,7 +123,11 @@ impl CommandContext {
         match &mut pending.stage {
             Stage::Unsent { .. } if waited_ns > LEADER_WAIT_NS => Some(match &call.request {
                 Ok(request) => error(request.id, self.no_leader()),
-                Err((id, problem)) => error(*id, problem.clone()),
+                Err((_, problem)) => {
+                    let (first, second) = (self.no_leader(), self.unparsed(problem));
+                    let what = format!("{}. Without a leader: {}", first.message, second.message);
+                    call.error(first.code, what)
+                }
             }),
             Stage::Unsent { due_ns } if now_ns < *due_ns => None,
             Stage::Unsent { .. } => {
@@ -202,7 +216,7 @@ impl CommandContext {
             .advance(Some(message.peer), message.number, next);
     }
 
-    /// The peer has authorised the request. `None` if this node does not lead the request's term.
+    /// The peer has authorised the request for the role *operate*. `None` if this node does not lead the request's term.
     async fn execute_forwarded(&mut self, message: &AdminMessage) -> Option<Vec<u8>> {
         if self.status.leading()?.0 != message.term {
             return None;
@@ -211,7 +225,7 @@ impl CommandContext {
         let identity = lines.next().and_then(identity::validated);
         let request = match Request::parse(lines.next().unwrap_or_default()) {
             Ok(request) => request,
-            Err((id, problem)) => return Some(error(id, problem)),
+            Err((id, problem)) => return Some(error(id, self.unparsed(&problem))),
         };
         let what = match identity {
             None => "the forwarded request has an invalid identity".to_owned(),

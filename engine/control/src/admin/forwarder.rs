@@ -13,7 +13,7 @@ pub(super) const APPLY_POLL_NS: u64 = 50_000_000;
 pub struct Call {
     /// The payload of the request frame, which is forwarded unchanged.
     pub content: Vec<u8>,
-    /// An error: this release does not know the command, but the leader's may.
+    /// An error: this release cannot parse the request, but the leader's may.
     pub request: Result<Request, (u64, Problem)>,
     pub identity: String,
 }

@@ -6,7 +6,7 @@
 
 use super::context::CommandContext;
 use super::views;
-use lockstep_api::admin::protocol::{NodeCapabilities, Problem};
+use lockstep_api::admin::protocol::{Command, FeatureValue, NodeCapabilities, Problem};
 use lockstep_api::config::definition::record;
 use lockstep_api::proposals::OPERATOR;
 use lockstep_cluster::BuildVersion;
@@ -44,6 +44,32 @@ impl CommandContext {
         monitor.take_new_reports(&mut reports);
         records.extend(reports.iter().map(|report| record(report, &[], OPERATOR)));
         self.submitter.push(&records).await
+    }
+
+    /// For an error about something that a later release may have: `node 2 runs release 0.1.0`.
+    pub(super) fn own_release(&self) -> String {
+        let release = BuildVersion::of_this_binary();
+        match self.config.cluster.node {
+            0 => format!("the node runs release {release}"),
+            node => format!("node {node} runs release {release}"),
+        }
+    }
+
+    /// Refuses the activation of a feature that this binary lacks. The operator may be on another node, so the error names this one.
+    pub(super) fn check_own_support(&self, command: &Command) -> Result<(), Problem> {
+        match command {
+            Command::ActivateFeature(FeatureValue { name, .. })
+            | Command::CheckFeature(FeatureValue { name, .. })
+                if Feature::of_name(name).is_none() =>
+            {
+                Err(views::not_found(format!(
+                    "no feature {name:?}: {}, which lacks it. Upgrade that node, or correct the name; `lockstep feature list` shows \
+                     the features of a node",
+                    self.own_release()
+                )))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The record with the capabilities of this standalone node, unless the log has them.

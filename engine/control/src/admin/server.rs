@@ -13,7 +13,7 @@ use super::forwarder::{Call, Ticket};
 use super::identity::identity;
 use super::{command_log, os, response};
 use lockstep_api::admin::frame::{FrameReader, REQUEST_LENGTH_MAX, write_frame};
-use lockstep_api::admin::protocol::{Problem, ProblemCode, Request};
+use lockstep_api::admin::protocol::{Envelope, Problem, ProblemCode, Request, VERSION};
 use lockstep_api::config::{AdminConfig, Config, Peer, Role, SOCKET_PATH_MAX};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::sleeper::SharedInterests;
@@ -313,7 +313,7 @@ impl Connection {
         true
     }
 
-    /// Parses and authorises a request. A command of a later release needs the highest role.
+    /// Parses and authorises a request. One that this release cannot parse may be valid in a later one, and needs the highest role.
     fn admit(&self, config: &Config, content: Vec<u8>) -> Result<Call, (u64, Problem)> {
         let request = Request::parse(&content);
         let (id, role, note) = match &request {
@@ -322,16 +322,15 @@ impl Connection {
                 request.command.attributes().role,
                 request.note.clone(),
             ),
-            Err((id, problem)) if self.role == Some(Role::Operate) && is_unknown(problem) => {
-                let envelope: serde_json::Value =
-                    serde_json::from_slice(&content).unwrap_or_default();
-                (
-                    *id,
-                    Role::Operate,
-                    envelope["note"].as_str().map(str::to_owned),
-                )
-            }
-            Err(invalid) => return Err(invalid.clone()),
+            Err((id, problem)) => match Envelope::parse(&content) {
+                // A version is refused by this node, so that the client falls back to one that this node serves.
+                Some(envelope)
+                    if self.role == Some(Role::Operate) && envelope.version <= VERSION =>
+                {
+                    (*id, Role::Operate, envelope.note)
+                }
+                _ => return Err((*id, problem.clone())),
+            },
         };
         let Peer { uid, pid, .. } = self.peer;
         if self.role < Some(role) {
@@ -371,12 +370,6 @@ fn is_transient(error: &io::Error) -> bool {
         error.kind(),
         io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted
     )
-}
-
-/// Returns whether a request failed to parse because of a name that a later release may have added. serde has no error kind for this.
-fn is_unknown(problem: &Problem) -> bool {
-    let reasons = ["request: unknown variant", "request: unknown field"];
-    reasons.iter().any(|it| problem.message.starts_with(it))
 }
 
 #[cfg(test)]
@@ -455,12 +448,17 @@ mod tests {
             let content = format!(r#"{{"version":0,"note":"why","command":{command}}}"#);
             connection.admit(&config, content.into_bytes())
         };
-        for later in [r#""settle""#, r#"{"halt":{"segment":1}}"#] {
+        let later = [
+            r#""settle""#,
+            r#"{"halt":{"segment":1}}"#,
+            r#"{"halt":{"symbol":["A"]}}"#,
+        ];
+        for later in later {
             let call = admit(Role::Operate, later).unwrap();
             assert!(call.request.is_err() && call.identity.ends_with("): why"));
             assert!(admit(Role::View, later).is_err());
         }
-        assert!(admit(Role::Operate, r#"{"halt":{"symbol":1}}"#).is_err());
+        assert!(admit(Role::Operate, r#"{"halt":"#).is_err());
         let denied = admit(Role::View, r#""close_day""#).unwrap_err();
         assert_eq!(denied.1.code, ProblemCode::NotPermitted);
     }

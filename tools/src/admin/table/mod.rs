@@ -110,6 +110,7 @@ fn feed_line(feed: &FeedView) -> String {
         FeedState::CatchingUp => "NOT LIVE (catching up)",
         FeedState::NoLeader => "NOT LIVE (no leader)",
         FeedState::Failed => "NOT LIVE (failed, see the event log)",
+        FeedState::Unknown => "NOT LIVE (a state of a later release, see the event log)",
         FeedState::Suppressed => "NOT LIVE (suppressed, see the event log)",
     };
     let mut line = format!("{state} on {}", feed.listen);

@@ -197,6 +197,9 @@ pub enum ChangeState {
     Reconfiguring,
     /// The change is complete.
     Done,
+    /// Stands for any step of a later release, and is never sent.
+    #[serde(other)]
+    Unknown,
 }
 
 /// The progress of a state sync, in bytes.
@@ -335,6 +338,9 @@ pub enum NodeRole {
     Learner,
     /// Until it has caught up, its acknowledgements do not count, and its vote counts only in a unanimous election.
     Recovering,
+    /// Stands for any role of a later release, and is never sent.
+    #[serde(other)]
+    Unknown,
 }
 
 impl fmt::Display for NodeRole {

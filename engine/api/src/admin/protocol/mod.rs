@@ -1,4 +1,5 @@
-//! The messages of the admin protocol: typed JSON, in which unknown request fields are errors.
+//! The messages of the admin protocol: typed JSON, in which unknown fields are errors in a request, and ignored in a
+//! response.
 //!
 //! `command.rs` lists the commands. The reference in docs/reference/admin-protocol.md is generated from these types.
 
@@ -26,11 +27,13 @@ use lockstep_runtime::notation::without_hashes;
 pub use query::*;
 pub use reply::*;
 use schemars::JsonSchema;
-use serde::de::DeserializeOwned;
+use schemars::generate::SchemaSettings;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 pub use view::*;
 
-/// The protocol version. A request with another version is refused.
+/// The newest protocol version. A later release also serves all earlier ones, and responds in the version of the request.
 pub const VERSION: u32 = 0;
 /// The maximum length of a request's note, in bytes.
 pub const NOTE_LENGTH_MAX: usize = 120;
@@ -61,6 +64,29 @@ pub struct Request {
     pub after: Option<u32>,
 }
 
+/// The fields that a request of any release has. They suffice to authorise and forward it.
+#[derive(Debug, Deserialize)]
+pub struct Envelope {
+    pub version: u32,
+    #[serde(default)]
+    pub id: u64,
+    pub note: Option<String>,
+    #[serde(rename = "command")]
+    _command: IgnoredAny,
+}
+
+impl Envelope {
+    /// `None` if a frame's payload is no request of any release.
+    pub fn parse(content: &[u8]) -> Option<Self> {
+        is_object(content).then(|| serde_json::from_slice(content).ok())?
+    }
+}
+
+/// serde also accepts a struct as an array of its fields.
+fn is_object(content: &[u8]) -> bool {
+    content.trim_ascii_start().starts_with(b"{")
+}
+
 impl Request {
     /// A request for the first page, without a note or an idempotency key.
     pub fn new(command: Command) -> Self {
@@ -77,7 +103,7 @@ impl Request {
     /// Parses a frame's payload. The error carries the request id, if it could be parsed.
     pub fn parse(content: &[u8]) -> Result<Self, (u64, Problem)> {
         let malformed = |why: String| {
-            let value = serde_json::from_slice::<serde_json::Value>(content).ok();
+            let value = serde_json::from_slice::<Value>(content).ok();
             let id = value.and_then(|value| value.get("id")?.as_u64());
             let problem = Problem::new(
                 ProblemCode::Malformed,
@@ -85,21 +111,23 @@ impl Request {
             );
             (id.unwrap_or(0), problem)
         };
-        // serde also accepts a struct as an array of its fields.
-        if !content.trim_ascii_start().starts_with(b"{") {
+        if !is_object(content) {
             return Err(malformed(
                 "expected a JSON object with `version` and `command`".to_owned(),
             ));
         }
+        // The version comes first, because it determines how the rest is read.
+        if let Some(Envelope { version, id, .. }) = Envelope::parse(content)
+            && version > VERSION
+        {
+            let what = format!(
+                "unsupported protocol version {version}; release {} supports up to {VERSION}",
+                env!("CARGO_PKG_VERSION")
+            );
+            return Err((id, Problem::new(ProblemCode::Version, what)));
+        }
         let request: Self =
             serde_json::from_slice(content).map_err(|e| malformed(e.to_string()))?;
-        if request.version != VERSION {
-            let what = format!(
-                "unsupported protocol version {}; this node supports {VERSION}",
-                request.version
-            );
-            return Err((request.id, Problem::new(ProblemCode::Version, what)));
-        }
         if serde_json::from_slice(content).is_ok_and(|value| has_float(&value)) {
             let why = "a number with a fraction or an exponent may have been rounded; write it in quotes, as \"0.25\"";
             return Err(malformed(why.to_owned()));
@@ -114,10 +142,10 @@ impl Request {
     }
 }
 
-fn has_float(value: &serde_json::Value) -> bool {
+fn has_float(value: &Value) -> bool {
     match value {
-        serde_json::Value::Array(items) => items.iter().any(has_float),
-        serde_json::Value::Object(fields) => fields.values().any(has_float),
+        Value::Array(items) => items.iter().any(has_float),
+        Value::Object(fields) => fields.values().any(has_float),
         other => other.is_f64(),
     }
 }
@@ -136,8 +164,20 @@ pub struct Response<R = Reply> {
 
 impl Response {
     /// Decodes the response to a command whose reply is an `R`.
-    fn decode<R: DeserializeOwned + Into<Reply>>(content: &[u8]) -> serde_json::Result<Self> {
-        let response: Response<R> = serde_json::from_slice(content)?;
+    fn decode<R>(content: &[u8]) -> serde_json::Result<Self>
+    where
+        R: JsonSchema + DeserializeOwned + Into<Reply>,
+    {
+        let response: Response<R> = serde_json::from_slice(content).or_else(|_| {
+            // The types that a reply shares with requests refuse the fields of a later release.
+            let mut response: Value = serde_json::from_slice(content)?;
+            if let Some(reply) = response.get_mut("ok") {
+                let settings = SchemaSettings::default().with(|it| it.inline_subschemas = true);
+                let schema = settings.into_generator().into_root_schema_for::<R>();
+                drop_unknown_fields(reply, schema.as_value());
+            }
+            serde_json::from_value(response)
+        })?;
         Ok(Self {
             version: response.version,
             id: response.id,
@@ -147,6 +187,25 @@ impl Response {
             },
             next: response.next,
         })
+    }
+}
+
+fn drop_unknown_fields(value: &mut Value, schema: &Value) {
+    // The schema of an `Option`.
+    let schema = schema["anyOf"].get(0).unwrap_or(schema);
+    match (value, schema["properties"].as_object()) {
+        (Value::Array(items), _) => {
+            for item in items {
+                drop_unknown_fields(item, &schema["items"]);
+            }
+        }
+        (Value::Object(fields), Some(known)) => {
+            fields.retain(|name, _| known.contains_key(name));
+            for (name, field) in fields {
+                drop_unknown_fields(field, &known[name]);
+            }
+        }
+        _ => {}
     }
 }
 
@@ -181,7 +240,7 @@ impl Problem {
 pub enum ProblemCode {
     /// The request is not valid JSON, or a field is missing, unknown or out of range.
     Malformed,
-    /// The request has another protocol version.
+    /// The request has a later protocol version. Repeat it in the `version` of this response, which is the node's newest.
     Version,
     /// The user does not have the required role.
     NotPermitted,
@@ -199,6 +258,9 @@ pub enum ProblemCode {
     NotLeader,
     /// The node or the cluster cannot execute the command now.
     Refused,
+    /// Stands for any code of a later release, and is never sent. The command may have taken effect.
+    #[serde(other)]
+    Unknown,
 }
 
 #[cfg(test)]

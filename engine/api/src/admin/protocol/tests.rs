@@ -98,6 +98,48 @@ fn decodes_a_response_by_the_type_of_its_command() {
     assert!(!round_trip(&Command::ShowSessions, &firms));
 }
 
+/// A client falls back to an older version only on this code, so it must not depend on the rest of the request.
+#[test]
+fn a_later_version_is_refused_before_the_command_is_read() {
+    let (id, problem) = parse(r#"{"version":1,"id":4,"command":["new"],"more":1}"#).unwrap_err();
+    assert_eq!((id, problem.code), (4, ProblemCode::Version));
+}
+
+#[test]
+fn decodes_the_response_of_a_later_release() {
+    let decode = |command: Command, outcome: &str| {
+        let content = format!(r#"{{"version":0,"id":1,"new":{{}},{outcome}}}"#);
+        let response = (command.declaration().decode_response)(content.as_bytes());
+        response.unwrap().outcome
+    };
+    let error = decode(
+        Command::CloseDay,
+        r#""error":{"code":"new","message":"why","new":1}"#,
+    );
+    assert_eq!(
+        error,
+        Outcome::Error(Problem::new(ProblemCode::Unknown, "why"))
+    );
+    // The change and its guard are also parts of requests.
+    let operators = |new: &str| {
+        let guard = format!(r#"{{{new}"counts":"rejects","threshold":1,"window_ns":2}}"#);
+        let feature = format!(r#"{{{new}"name":"f","value":"1","guards":[{guard}]}}"#);
+        let pending = format!(
+            r#"{{{new}"action":"activate","by":"anna","record":3,"until":4,"feature":{feature}}}"#
+        );
+        let reply = format!(r#""ok":{{{new}"operators":2,"pending":{pending}}}"#);
+        decode(Command::ShowFeatureOperators, &reply)
+    };
+    assert_eq!(operators(r#""new":[1],"#), operators(""));
+    let new = || serde_json::json!("new");
+    assert_eq!(NodeRole::deserialize(new()).unwrap(), NodeRole::Unknown);
+    assert_eq!(FeedState::deserialize(new()).unwrap(), FeedState::Unknown);
+    assert_eq!(
+        ChangeState::deserialize(new()).unwrap(),
+        ChangeState::Unknown
+    );
+}
+
 /// Parses a command line with the subcommands `G`, and returns the command as JSON.
 fn command_line<G: clap::Subcommand + Into<Command>>(line: &str) -> Result<String, clap::Error> {
     let parser = G::augment_subcommands(clap::Command::new("lockstep").no_binary_name(true));

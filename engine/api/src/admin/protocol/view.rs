@@ -100,6 +100,9 @@ pub enum FeedState {
     Failed,
     /// The node is fenced, or its state or its feed differs from its peers'.
     Suppressed,
+    /// Stands for any state of a later release, and is never sent.
+    #[serde(other)]
+    Unknown,
 }
 
 impl FeedState {
@@ -111,6 +114,7 @@ impl FeedState {
             Self::NoLeader => "no_leader",
             Self::Failed => "failed",
             Self::Suppressed => "suppressed",
+            Self::Unknown => "unknown",
         }
     }
 }

@@ -20,6 +20,7 @@ mod monitor;
 mod order;
 mod output;
 mod reference;
+mod restart;
 mod serve;
 mod setup;
 mod snapshotter;
@@ -145,6 +146,7 @@ fn main() -> std::process::ExitCode {
     match result {
         Ok(()) => std::process::ExitCode::SUCCESS,
         Err(fatal) => {
+            restart::report_failure(&fatal);
             lockstep_runtime::event_log::exit_message(&format!("lockstep: {fatal}"));
             std::process::ExitCode::from(fatal.code as u8)
         }

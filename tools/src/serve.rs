@@ -1,6 +1,7 @@
 //! `lockstep serve` and `lockstep format`.
 
 use crate::config_file::ConfigFile;
+use crate::restart::{Launch, NodeRestarter};
 use clap::Args;
 use lockstep_api::config;
 use lockstep_api::config::Config;
@@ -143,6 +144,10 @@ fn feed_line(config: &Config, node: &Node) -> Option<String> {
 
 pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
     let path = arguments.config.path()?;
+    let launch = Launch::new(path.clone(), arguments.end_with_parent);
+    if let Some(result) = launch.supervise_restart() {
+        return result;
+    }
     let config = Config::load(&path)?;
     let effective = format!(
         "# effective configuration, from {}\n{}",
@@ -160,6 +165,9 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
         return Ok(());
     }
     lockstep_node::refuse_second_start(&config)?;
+    if let Some(result) = launch.supervise_for_capabilities(&config) {
+        return result;
+    }
     // From here on only the logging thread writes to standard output and standard error.
     event_log::start(&config.log)?;
     let _ = JOURNAL.set(config::journal_directory(&config));
@@ -172,38 +180,49 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
     if let Some(line) = preload_line(preloaded.as_deref(), cfg!(target_feature = "crt-static")) {
         event_log::print(&line);
     }
-    signals::install().map_err(|e| Fatal::new(ExitCode::Setup, format!("signal handlers: {e}")))?;
-    if arguments.end_with_parent {
-        signals::end_with_parent()
-            .map_err(|e| Fatal::new(ExitCode::Setup, format!("--end-with-parent: {e}")))?;
-    }
-    if config.cluster.is_enabled()
-        && let Err(error) = quick_close::start()
-    {
+    launch.install_signals()?;
+    let quick_close = config.cluster.is_enabled().then(quick_close::start);
+    if let Some(Err(error)) = &quick_close {
         event_log::print(&format!(
             "warning: if this process is killed, its peers will detect that with a delay: {error}"
         ));
     }
     crate::setup::first_start::create_journal(&config)?;
+    let restarter = NodeRestarter::new(&path, &config);
     let options = NodeOptions {
         allocation_count: Some(crate::allocation::count),
         accept_clock: arguments.accept_clock,
         report: event_log::print,
+        restarter: restarter.clone(),
     };
-    let started = Node::start(&config, &options);
-    let mut node = match started {
-        Err(fatal) if fatal.is_stop() => {
-            event_log::print(&fatal.message);
-            event_log::finish(event_log::FLUSH_TIMEOUT);
-            return Ok(());
-        }
-        started => started?,
-    };
+    match Node::start(&config, &options) {
+        Err(fatal) if fatal.is_stop() => event_log::print(&fatal.message),
+        started => run(started?, &config, &restarter)?,
+    }
+    event_log::finish(event_log::FLUSH_TIMEOUT);
+    if !restarter.is_due() || signals::stop_requested() {
+        return Ok(());
+    }
+    if let Some(Ok(process)) = quick_close {
+        quick_close::stop(process)
+            .map_err(|e| Fatal::new(ExitCode::Setup, format!("restart: {e}")))?;
+    }
+    Err(launch.restart())
+}
+
+/// Runs the node until a signal, a fatal error or a restart, and stops it.
+fn run(mut node: Node, config: &Config, restarter: &NodeRestarter) -> Result<(), Fatal> {
+    let attached = restarter.attach(node.waker());
+    attached.map_err(|e| Fatal::new(ExitCode::Setup, format!("thread restart: {e}")))?;
     let mut listening = false;
     while !signals::stop_requested() && !node.has_stopped() {
+        if restarter.is_due() {
+            node.prepare_restart();
+            break;
+        }
         if !listening && let Some((address, driver)) = node.listening() {
             listening = true;
-            if let Some(line) = feed_line(&config, &node) {
+            if let Some(line) = feed_line(config, &node) {
                 event_log::print(&line);
             }
             event_log::print(&format!("listening on {address} driver {driver}"));
@@ -221,7 +240,6 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
         ));
     }
     event_log::print("stopped cleanly");
-    event_log::finish(event_log::FLUSH_TIMEOUT);
     Ok(())
 }
 

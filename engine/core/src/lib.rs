@@ -45,6 +45,8 @@ mod view;
 pub use error::{ApplyError, InvariantError, ShortText, TooSmall};
 pub use rules::confirmation::CONFIRMATION_TIME;
 pub use rules::feature::Changes;
+#[cfg(feature = "future")]
+pub use rules::future::SetOrderCount;
 pub use rules::revert::UNDO_TIME;
 pub use state::active::{
     AT_DAY_OPEN, Active, FeatureState, OVERRIDES_MAX, Override, Planned, PreviousValue, Since,

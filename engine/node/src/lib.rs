@@ -22,7 +22,7 @@ use crate::stage::MakeAgent;
 use lockstep_api::config::{
     AgentName, Config, SPARE_CONNECTIONS, ThreadConfig, counters_file, journal_directory,
 };
-use lockstep_control::admin::AdminServer;
+use lockstep_control::admin::{AdminServer, Restarter};
 use lockstep_journal::directory::{self, FormatOptions};
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
 use lockstep_order_entry::{Network, Sockets};
@@ -55,7 +55,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 /// What a node needs in addition to its configuration.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct NodeOptions {
     /// Reads the number of heap allocations of the process, if the binary counts them.
     pub allocation_count: Option<AllocationCount>,
@@ -64,6 +64,8 @@ pub struct NodeOptions {
     pub accept_clock: bool,
     /// Receives startup and recovery messages for the operator.
     pub report: fn(&str),
+    /// Executes the admin command `restart_node`.
+    pub restarter: Arc<dyn Restarter>,
 }
 
 /// A running node.
@@ -226,7 +228,7 @@ impl Node {
         parts.network.count(&counters);
         let sleeper = Sleeper::new().map_err(setup_fatal("eventfd of the main thread"))?;
         let worker_parts = WorkerParts {
-            admin: bind_admin(config, report)?,
+            admin: bind_admin(config, options)?,
             archiver: ArchiverParts::open(config)?,
             segments_nice: segments_nice(config, are_workers_isolated),
         };
@@ -321,6 +323,16 @@ impl Node {
     /// Sleeps until a signal arrives, the node stops, or `timeout` has passed.
     pub fn wait(&mut self, timeout: Duration) {
         self.sleeper.sleep(timeout);
+    }
+
+    /// Ends [`Self::wait`] from another thread.
+    pub fn waker(&self) -> lockstep_net::Waker {
+        self.sleeper.waker()
+    }
+
+    /// The process will outlive [`Self::stop`], so the service manager must not be notified of a shutdown.
+    pub fn prepare_restart(&self) {
+        self.health.set_restarting();
     }
 
     /// Returns whether a thread has requested shutdown.
@@ -538,9 +550,11 @@ fn start_threads(
 }
 
 /// Opens the admin socket, if it is enabled. A venue can run without it.
-fn bind_admin(config: &Config, report: fn(&str)) -> Result<Option<AdminServer>, Fatal> {
+fn bind_admin(config: &Config, options: &NodeOptions) -> Result<Option<AdminServer>, Fatal> {
+    let report = options.report;
     match AdminServer::bind(config)? {
-        Ok(server) => {
+        Ok(mut server) => {
+            server.restarter = Some(Arc::clone(&options.restarter));
             report(&format!("admin socket {}", server.path().display()));
             Ok(Some(server))
         }

@@ -6,6 +6,7 @@
 //! descriptors of the first one. It sleeps until the first one is dead. Then it ends all connections, and after that itself.
 #![allow(unsafe_code)]
 
+use rustix::process::{Pid, WaitOptions, waitpid};
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 
@@ -50,6 +51,19 @@ pub fn start() -> io::Result<u32> {
     // The second process uses it.
     std::mem::forget(this);
     Ok(pid.unsigned_abs())
+}
+
+/// Ends the second process, and waits for it. Call it before `execve`, after which that process would keep the old memory, the
+/// listeners and the journal's lock for ever.
+///
+/// # Errors
+/// If `process` is not the result of [`start`].
+pub fn stop(process: u32) -> io::Result<()> {
+    crate::signals::kill(process)?;
+    // It has no exit signal, so a plain `waitpid` would not find it.
+    let all = WaitOptions::from_bits_retain(libc::__WALL.cast_unsigned());
+    let process = Pid::from_raw(process.cast_signed());
+    Ok(rustix::io::retry_on_intr(|| waitpid(process, all)).map(drop)?)
 }
 
 /// Runs `work` while this thread takes no signals. A process that it starts takes none at all, except for SIGKILL.

@@ -17,6 +17,7 @@ mod feature;
 mod membership;
 mod pages;
 pub mod password;
+mod restart;
 mod site;
 mod socket;
 
@@ -192,6 +193,7 @@ fn execute(
 ) -> Result<(), Fatal> {
     let hint = with_verification_hint(&command);
     let reply = match command {
+        Command::RestartNode(request) => return restart::restart(options, connection, request),
         Command::ShowOrders(query) => pages::orders(query, connection)?.into(),
         Command::ShowBook(query) => pages::book(query, connection)?.into(),
         command => connection.execute(command).map_err(&hint)?,

@@ -201,7 +201,10 @@ pub fn assert_capabilities(venue: &VenueProcess, of_order_entry: u64) {
             let held = sets.iter().fold(0, |all, set| all | set) & FOR_BYPASS;
             // The kernel's io_uring workers are copies of the thread that submits.
             let may_keep = name == "agents-1" || name.starts_with("iou-wrk");
-            held == 0 && name != "agents-1" || may_keep && held == of_order_entry
+            // It passes them to the next binary after `admin restart`, and has no network socket.
+            name == "supervisor"
+                || held == 0 && name != "agents-1"
+                || may_keep && held == of_order_entry
         };
         let has = |wanted| last.iter().any(|(name, _)| name == wanted);
         ["log", "agents-0", "agents-1"].into_iter().all(has) && last.iter().all(is_right)

@@ -5,6 +5,7 @@ use super::followed::Followed;
 use super::forwarder::Forwarder;
 use super::monitor::ClusterMonitor;
 use super::repeat_filter::RepeatFilter;
+use super::restart::Restarts;
 use super::submit::Submitter;
 use super::uploads::Uploads;
 use crate::disk_space::SpaceMonitor;
@@ -54,6 +55,7 @@ pub struct CommandContext {
     pub forwarder: Forwarder,
     pub repeats: RepeatFilter,
     pub uploads: Uploads,
+    pub restarts: Restarts,
 }
 
 impl CommandContext {

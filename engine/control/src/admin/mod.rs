@@ -33,6 +33,7 @@ mod records;
 mod repeat_filter;
 mod request;
 mod response;
+mod restart;
 pub mod seed;
 pub mod server;
 mod state_follower;
@@ -51,6 +52,7 @@ pub use identity::identity;
 pub use members::members_in;
 pub use monitor::ClusterMonitor;
 pub use os::own_uid;
+pub use restart::{Restarter, Restarts};
 pub use server::AdminServer;
 pub use uploads::Uploads;
 

@@ -11,9 +11,10 @@
 use super::context::CommandContext;
 use super::forwarder::{Call, Ticket};
 use super::identity::identity;
+use super::restart::Restarter;
 use super::{command_log, os, response};
 use lockstep_api::admin::frame::{FrameReader, REQUEST_LENGTH_MAX, write_frame};
-use lockstep_api::admin::protocol::{Envelope, Problem, ProblemCode, Request, VERSION};
+use lockstep_api::admin::protocol::{Command, Envelope, Problem, ProblemCode, Request, VERSION};
 use lockstep_api::config::{AdminConfig, Config, Peer, Role, SOCKET_PATH_MAX};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::sleeper::SharedInterests;
@@ -23,6 +24,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Connection limit. When it is reached, a new connection evicts the one that has been idle
@@ -61,6 +63,8 @@ pub struct AdminServer {
     owner: u32,
     connections: Vec<Connection>,
     interests: SharedInterests,
+    /// Executes `restart_node`, which only this socket accepts.
+    pub restarter: Option<Arc<dyn Restarter>>,
 }
 
 fn setup(path: &Path, what: impl std::fmt::Display) -> Fatal {
@@ -120,6 +124,7 @@ impl AdminServer {
             owner: os::own_uid(),
             connections: Vec::with_capacity(CONNECTIONS_MAX),
             interests: SharedInterests::with_capacity(CONNECTIONS_MAX + 1),
+            restarter: None,
         }))
     }
 
@@ -339,6 +344,14 @@ impl Connection {
             );
             return Err((id, Problem::new(ProblemCode::NotPermitted, what)));
         }
+        let names_binary = |it: &Request| matches!(it.command, Command::RestartNode(_));
+        let owner = os::own_uid();
+        if request.as_ref().is_ok_and(names_binary) && ![0, owner].contains(&uid) {
+            let what = format!(
+                "user {uid} is not permitted to name the binary that this node runs; only root and the node's user {owner} are"
+            );
+            return Err((id, Problem::new(ProblemCode::NotPermitted, what)));
+        }
         let identity = identity(config, uid, pid, note.as_deref())
             .map_err(|what| (id, Problem::new(ProblemCode::Malformed, what)))?;
         Ok(Call {
@@ -426,6 +439,39 @@ mod tests {
         assert_eq!(refused.code, ExitCode::Configuration);
         let off = config(directory.path(), "[admin]\nenabled = false");
         assert!(AdminServer::bind(&off).unwrap().is_err());
+    }
+
+    /// The role `operate` must not become the right to run code as the node's user.
+    #[test]
+    fn only_root_and_the_owner_may_name_a_binary() {
+        let directory = tempfile::tempdir().unwrap();
+        let config = config(directory.path(), "");
+        let admit = |uid| {
+            let connection = Connection {
+                stream: UnixStream::pair().unwrap().0,
+                peer: Peer {
+                    uid,
+                    ..Peer::default()
+                },
+                role: Some(Role::Operate),
+                reader: FrameReader::new(0),
+                out: Vec::new(),
+                sent: 0,
+                ending: false,
+                last_active: Instant::now(),
+                forwarded: None,
+                has_executed: false,
+            };
+            let restart = r#"{"binary":"/x","start_timeout_ms":1,"probation_ms":0}"#;
+            let command = serde_json::from_str(restart).map(Command::RestartNode);
+            connection.admit(&config, Request::new(command.unwrap()).content())
+        };
+        for uid in [0, os::own_uid()] {
+            let command = admit(uid).unwrap().request.unwrap().command;
+            assert!(!command.attributes().is_forwarded);
+        }
+        let denied = admit(os::own_uid() + 1).unwrap_err();
+        assert_eq!(denied.1.code, ProblemCode::NotPermitted);
     }
 
     #[test]

@@ -38,6 +38,7 @@ impl CommandContext {
         let Some(start) = self.state_of(term, steps).await else {
             return false;
         };
+        self.restarts.begin_term(steps.now_ns());
         if let Some(monitor) = &mut self.monitor {
             monitor.begin_term();
         }

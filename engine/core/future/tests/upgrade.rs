@@ -1,5 +1,5 @@
 //! The current state machine and a future version apply the same log. `lockstep-core-future` has a
-//! feature, a state field and an image layout that the current build lacks.
+//! feature, a state field, a record kind and a snapshot section that the current build lacks.
 //!
 //! Until the feature is activated, both must be identical. Afterwards, the current build must stop
 //! with an error that names the feature.
@@ -38,38 +38,45 @@ fn activation(value: u64) -> Command {
     command
 }
 
-/// The future machine's image, with the section identifiers of the current build.
-#[derive(Default)]
-struct Image(SavedImage);
+/// The sections of an image by their tags, as a snapshot has them.
+#[derive(Default, PartialEq)]
+struct Image(Vec<(u32, Vec<u8>)>);
+
+impl Image {
+    fn of(machine: &StateMachine) -> Self {
+        let sections = SavedImage::of(machine).0.into_iter();
+        Self(sections.map(|(tag, bytes)| (tag as u32, bytes)).collect())
+    }
+
+    /// Like a node, it passes only the sections that a build knows to its state machine.
+    fn known<T>(&self, section: fn(u32) -> Option<T>) -> Vec<(T, &[u8])> {
+        let sections = self.0.iter();
+        let known = sections.filter_map(|(tag, bytes)| Some((section(*tag)?, &bytes[..])));
+        known.collect()
+    }
+}
 
 impl future::image::ImageSink for Image {
     fn section(&mut self, section: future::image::Section) {
-        let section = Section::from_u32(section as u32).unwrap();
-        self.0.0.push((section, Vec::new()));
+        self.0.push((section as u32, Vec::new()));
     }
     fn bytes(&mut self, bytes: &[u8]) {
-        self.0.0.last_mut().unwrap().1.extend_from_slice(bytes);
+        self.0.last_mut().unwrap().1.extend_from_slice(bytes);
     }
 }
 
-fn image(machine: &future::StateMachine) -> SavedImage {
+fn image(machine: &future::StateMachine) -> Image {
     let mut image = Image::default();
     machine.write_image(&mut image);
-    image.0
+    image
 }
 
-fn load(image: &SavedImage) -> Result<StateMachine, LoadError> {
-    let sections: Vec<_> = image.0.iter().map(|(tag, b)| (*tag, &b[..])).collect();
-    StateMachine::load_image(Capacity::default(), &sections)
+fn load(image: &Image) -> Result<StateMachine, LoadError> {
+    StateMachine::load_image(Capacity::default(), &image.known(Section::from_u32))
 }
 
-fn load_later(image: &SavedImage) -> future::StateMachine {
-    let later = |tag: Section| future::image::Section::from_u32(tag as u32).unwrap();
-    let sections: Vec<_> = image
-        .0
-        .iter()
-        .map(|(tag, b)| (later(*tag), &b[..]))
-        .collect();
+fn load_later(image: &Image) -> future::StateMachine {
+    let sections = image.known(future::image::Section::from_u32);
     future::StateMachine::load_image(future::Capacity::default(), &sections).unwrap()
 }
 
@@ -78,6 +85,16 @@ fn records(commands: &[Command]) -> Records {
     commands
         .iter()
         .for_each(|command| command.write(&mut records));
+    records
+}
+
+/// The record that only the future build has.
+fn set_order_count(count: u64) -> Records {
+    let (mut bytes, mut records) = ([0; 64], Records::default());
+    let source = lockstep_record::Source::default();
+    let body = future::SetOrderCount(count);
+    let length = lockstep_record::RecordWriter::new(&mut bytes, source, &body).finish();
+    records.push(&bytes[..length]);
     records
 }
 
@@ -140,7 +157,7 @@ fn builds_agree_until_activation() {
             assert_eq!(today.digest(), later.digest(), "batch {}", batch.index);
             // Each continues from the other's snapshot.
             if at % 97 == 96 {
-                let (of_today, of_later) = (SavedImage::of(&today), image(&later));
+                let (of_today, of_later) = (Image::of(&today), image(&later));
                 assert!(of_today == of_later, "batch {}", batch.index);
                 (today, later) = (load(&of_later).unwrap(), load_later(&of_today));
             }
@@ -156,15 +173,17 @@ fn builds_agree_until_activation() {
 #[test]
 fn current_build_refuses_activated_feature_by_name() {
     let mut today = venue();
-    let mut later = load_later(&SavedImage::of(&today.machine));
+    let mut later = load_later(&Image::of(&today.machine));
     let order = |number| command(1, 1, enter(number, b'B', 10, 10_000));
-    let before = records(&[order(1)]);
+    // Before the activation, both builds refuse the new record.
+    let mut before = set_order_count(5);
+    order(1).write(&mut before);
     let batch = today.batch(BatchKind::Commands, before.count);
     before
         .with(|bytes| today.machine.apply(&batch, bytes, &mut NullSink))
         .unwrap();
     apply(&mut later, &batch, &before);
-    assert_eq!(today.machine.digest(), later.digest());
+    assert_eq!(today.machine.state_hash(), later.state_hash());
 
     let activates = records(&[order(2), activation(2), order(3), order(4), order(5)]);
     let batch = today.batch(BatchKind::Commands, activates.count);
@@ -178,6 +197,17 @@ fn current_build_refuses_activated_feature_by_name() {
     apply(&mut later, &batch, &activates);
     // The new rule accepts two of the last three orders.
     assert_eq!(later.open_orders(lockstep_record::SessionId(1)).count(), 4);
+    // The count is in the new section, and the new record changes it.
+    let trial = future::image::Section::Trial as u32;
+    assert_eq!(Section::from_u32(trial), None);
+    let section = |count: u32| Some((trial, count.to_le_bytes().to_vec()));
+    assert_eq!(image(&later).0.pop(), section(2));
+    later = load_later(&image(&later));
+    assert_eq!(image(&later).0.pop(), section(2));
+    let sets = set_order_count(1);
+    let batch = today_batch(&later, batch.timestamp.0 + 1, sets.count);
+    apply(&mut later, &batch, &sets);
+    assert_eq!(image(&later).0.pop(), section(1));
     let Err(error) = load(&image(&later)) else {
         panic!("the current build loaded the future image");
     };

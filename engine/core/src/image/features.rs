@@ -86,10 +86,6 @@ impl StateMachine {
             walk_named(writer, &mut Named::of(own.feature), &mut own.since.sequence);
             walk_override(writer, &mut own);
         }
-        #[cfg(feature = "future")]
-        if self.features.orders_max != u32::MAX {
-            writer.put(self.active.orders);
-        }
     }
 
     /// Reads the per-instrument overrides. `check_overrides` validates their instruments once
@@ -178,10 +174,6 @@ impl StateMachine {
             }
             if count & OVERRIDES_FOLLOW != 0 {
                 self.read_overrides(reader)?;
-            }
-            #[cfg(feature = "future")]
-            if rules.orders_max != u32::MAX {
-                self.active.orders = reader.get()?;
             }
             rules.set_version = self.active.set_version(&rules);
         }

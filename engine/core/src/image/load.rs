@@ -132,6 +132,11 @@ impl StateMachine {
         self.read_risk(reader)?;
         reader.section(Section::Waiting)?;
         self.read_waiting(reader, &mut references)?;
+        #[cfg(feature = "future")]
+        if self.features.orders_max != u32::MAX {
+            reader.section(Section::Trial)?;
+            self.active.orders = reader.get()?;
+        }
         references.sort_unstable();
         self.link_sessions(&references);
         self.count_loaded(reader)?;

@@ -69,16 +69,21 @@ pub enum Section {
     Risk = 5,
     /// Live orders that are held outside the book: stops and pegged orders.
     Waiting = 6,
+    /// Only while `orders_max` is active. No release has this section, or may use its tag.
+    #[cfg(feature = "future")]
+    Trial = 15,
 }
 
 impl Section {
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 6 + cfg!(feature = "future") as usize] = [
         Self::Position,
         Self::Venue,
         Self::Sessions,
         Self::Books,
         Self::Risk,
         Self::Waiting,
+        #[cfg(feature = "future")]
+        Self::Trial,
     ];
 
     /// The section with this tag in a file.
@@ -246,6 +251,11 @@ impl StateMachine {
         self.write_risk(writer);
         writer.section(Section::Waiting);
         self.write_waiting(writer);
+        #[cfg(feature = "future")]
+        if self.features.orders_max != u32::MAX {
+            writer.section(Section::Trial);
+            writer.put(self.active.orders);
+        }
         writer.flush();
     }
 

@@ -7,6 +7,7 @@ mod notify;
 mod pulse;
 mod watch;
 
+pub use notify::Notifier;
 pub use pulse::Pulse;
 pub(crate) use pulse::scheduler_state;
 
@@ -16,7 +17,6 @@ use lockstep_runtime::counters::{Counter, Counters};
 use lockstep_runtime::health::{HEARTBEAT_PERIOD, NodeState, heartbeat_clock_ns};
 use lockstep_runtime::platform::SharedPlatform;
 use lockstep_runtime::worker::{Wake, Worker, start_worker};
-use notify::Notifier;
 use sd_notify::NotifyState;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -52,6 +52,7 @@ impl HealthReporter {
             notifier,
             sent: None,
             has_sent_ready: false,
+            is_restarting: false,
         }));
         let worker = HealthWorker {
             reporter: Arc::downgrade(&reporter),
@@ -66,6 +67,11 @@ impl HealthReporter {
         let mut reporter = lock(&self.0);
         let verdict = reporter.watch.set_state(state);
         reporter.report(verdict);
+    }
+
+    /// Suppresses `STOPPING=1`, after which systemd would wait for the process to exit, and then kill it.
+    pub fn set_restarting(&self) {
+        lock(&self.0).is_restarting = true;
     }
 
     /// Adds a thread of the order path.
@@ -138,6 +144,7 @@ struct Reporter {
     /// What the service manager has received. A notification that fails is repeated with the next report.
     sent: Option<Summary>,
     has_sent_ready: bool,
+    is_restarting: bool,
 }
 
 impl Reporter {
@@ -180,7 +187,9 @@ impl Reporter {
         };
         if let Some(line) = line
             && notifier.send(&NotifyState::Status(&line))
-            && (state != NodeState::Stopping || notifier.send(&NotifyState::Stopping))
+            && (state != NodeState::Stopping
+                || self.is_restarting
+                || notifier.send(&NotifyState::Stopping))
         {
             self.sent = Some(summary);
         }

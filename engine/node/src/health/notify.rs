@@ -11,7 +11,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 #[derive(Debug)]
-pub(super) struct Notifier {
+pub struct Notifier {
     /// Not connected, because the manager may bind its address anew.
     socket: UnixDatagram,
     address: SocketAddr,

@@ -18,7 +18,7 @@ use lockstep_cluster::{ClusterTime, LinkCounters};
 use lockstep_control::admin::BypassControl;
 use lockstep_control::admin::command_log::{REFUSALS_BURST, REFUSALS_PERIOD_NS};
 use lockstep_control::admin::submit::Submitter;
-use lockstep_control::admin::{AdminServer, ClusterMonitor, CommandContext};
+use lockstep_control::admin::{AdminServer, ClusterMonitor, CommandContext, Restarts};
 use lockstep_control::disk_space::Levels;
 use lockstep_control::run::{Commands, OperatorParts, OperatorWorker, Skips};
 use lockstep_journal::storage::Storage;
@@ -509,6 +509,7 @@ impl<'a> Builder<'a> {
             unfinished: Default::default(),
             forwarder: Default::default(),
             repeats: Default::default(),
+            restarts: Restarts::new(ends.server.as_ref().and_then(|it| it.restarter.clone())),
         };
         self.add_worker(OperatorWorker::new(OperatorParts {
             context,

@@ -9,8 +9,8 @@ pub mod site;
 use crate::journal::{fields, readable};
 use lockstep_api::admin::protocol::{
     Applied, BookView, CapacityView, CommandResult, CounterView, DayView, FeedState, FeedView,
-    FirmView, InstrumentView, LevelView, OrderView, RecordOutcome, Reply, SessionView, StatusView,
-    TransferView,
+    FirmView, InstrumentView, LevelView, OrderView, RecordOutcome, Reply, RestartState,
+    RestartView, SessionView, StatusView, TransferView,
 };
 use lockstep_record::command::SetInstrumentState;
 use lockstep_record::{Record, Scale};
@@ -47,6 +47,13 @@ pub fn render(reply: &Reply) -> String {
         Reply::Positions(list) => detail::positions(list),
         Reply::Statistics(list) => detail::statistics(list),
         Reply::Trade(view) => super::confirm::trade_text(view) + "\n",
+        Reply::RestartStatus(status) => pairs(&[
+            ("ready", yes(status.ready)),
+            (
+                "last restart",
+                status.last.as_ref().map_or("none".to_owned(), restart),
+            ),
+        ]),
         Reply::Bypass(view) => bypass::status(view),
         Reply::Transfer(TransferView { from, to, .. }) if from == to => {
             format!("node {to} is already the leader; nothing was changed\n")
@@ -57,6 +64,33 @@ pub fn render(reply: &Reply) -> String {
             )
         }
         _ => serde_json::to_string_pretty(reply).unwrap_or_default() + "\n",
+    }
+}
+
+/// The state of a restart, on one line.
+pub fn restart(restart: &RestartView) -> String {
+    let text = |it: &Option<String>| escaped(it.as_deref().unwrap_or("unknown")).into_owned();
+    let (new, previous) = (text(&restart.version), text(&restart.previous_version));
+    // The node has escaped it.
+    let reason = restart.reason.as_deref().unwrap_or("unknown");
+    let binary = escaped(&restart.binary);
+    match restart.state {
+        RestartState::Checking => format!("checking {binary}"),
+        RestartState::Starting => format!("stopping {previous} and starting {binary}, {new}"),
+        RestartState::RollingBack => {
+            format!("{binary} failed to start: {reason}; starting {previous} again")
+        }
+        RestartState::Checked => {
+            format!("the node could restart with {binary}, {new}; nothing was changed")
+        }
+        RestartState::Refused => format!("refused, and the node keeps running: {reason}"),
+        RestartState::Done => format!("the node runs {binary}, {new}"),
+        RestartState::RolledBack => {
+            format!("{binary} failed to start: {reason}; {previous} runs again")
+        }
+        RestartState::Interrupted => format!(
+            "the node was stopped or killed during its restart with {binary}, and runs the binary with which it was started since"
+        ),
     }
 }
 

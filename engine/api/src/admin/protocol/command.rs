@@ -185,6 +185,24 @@ commands! {
         /// Request a snapshot. Fails with `not_found` on a node without the agent `snapshot`.
         #[command(skip)]
         TakeSnapshot -> SnapshotView, OPERATE.on_this_node();
+
+        /// Restart this node with another binary; if that fails to start, the previous one runs again.
+        ///
+        /// Only root and the node's own user may run it. One node of a cluster restarts at a time, never if the quorum would be
+        /// lost, and a leader first transfers leadership. The node responds at once: poll `show_restart` for the outcome, as the
+        /// command line does.
+        #[command(name = "restart")]
+        RestartNode(RestartNode) -> RestartView, OPERATE.on_this_node().verify("admin show restart");
+
+        /// Request the leader's permission to stop a node. `restart_node` sends it; it writes nothing to the log.
+        ///
+        /// If the node is the leader, its successor grants the turn.
+        #[command(skip)]
+        TakeRestartTurn(TakeRestartTurn) -> (), OPERATE;
+
+        /// End a node's turn before it expires. Refused until the node has rejoined the cluster.
+        #[command(skip)]
+        ReturnRestartTurn(ReturnRestartTurn) -> (), OPERATE;
     }
 
     /// The subcommands of `lockstep admin show`.
@@ -252,6 +270,10 @@ commands! {
         /// The data path of each session, and the reason for any kernel fallback.
         #[command(name = "bypass")]
         ShowBypass -> BypassStatus, VIEW;
+
+        /// Whether the node has completed its start, and the outcome of its last `restart`.
+        #[command(name = "restart")]
+        ShowRestart -> RestartStatus, VIEW;
 
         /// The state of a requested snapshot. Poll until it is no longer `waiting`.
         #[command(skip)]
@@ -403,6 +425,7 @@ impl Command {
             Self::UploadDefinition(_) => false,
             Self::SetPolicy(set) => !set.dry_run,
             Self::PromoteNode(promote) => !promote.dry_run,
+            Self::RestartNode(restart) => !restart.dry_run,
             _ => !self.is_view(),
         }
     }

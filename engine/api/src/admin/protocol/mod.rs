@@ -13,6 +13,7 @@ mod id;
 pub mod parse;
 mod query;
 mod reply;
+mod restart;
 mod view;
 
 pub use crate::config::SetCapacity;
@@ -26,6 +27,7 @@ pub use id::{IdOrName, IdempotencyKey};
 use lockstep_runtime::notation::without_hashes;
 pub use query::*;
 pub use reply::*;
+pub use restart::*;
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde::de::{DeserializeOwned, IgnoredAny};

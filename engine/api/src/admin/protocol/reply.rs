@@ -60,6 +60,8 @@ replies! {
     Statistics(Vec<StatisticsView>),
     Trade(TradeView),
     Snapshot(SnapshotView),
+    Restart(RestartView),
+    RestartStatus(RestartStatus),
     Bypass(BypassStatus),
     Packets(PacketsView),
     Cluster(ClusterView),

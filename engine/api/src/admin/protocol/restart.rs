@@ -1,0 +1,132 @@
+//! The arguments and replies of the commands that restart a node with another binary (decision 0105).
+
+use super::parse;
+use clap::Args;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The maximum of [`RestartNode::start_timeout_ms`] and [`RestartNode::probation_ms`].
+pub const RESTART_WAIT_MS_MAX: u32 = 3_600_000;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[serde(deny_unknown_fields)]
+pub struct RestartNode {
+    /// The binary to start. Only root and the node's user may be able to change it, or any directory or link on its path.
+    #[arg(value_name = "BINARY")]
+    pub binary: String,
+    /// Refuse unless the binary has this SHA-256.
+    #[arg(long, value_name = "HEX")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sha256: Option<String>,
+    /// How long the binary may take to recover and to rejoin its cluster; at most one hour.
+    #[arg(long = "start-timeout", value_name = "DURATION", value_parser = parse::milliseconds::<u32>, default_value = "5m")]
+    pub start_timeout_ms: u32,
+    /// How long it must then keep running before the restart is final; at most one hour.
+    #[arg(long = "probation", value_name = "DURATION", value_parser = parse::milliseconds::<u32>, default_value = "2s")]
+    pub probation_ms: u32,
+    /// Restart a single node or the only voter, although trading stops meanwhile.
+    #[arg(long)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_downtime: bool,
+    /// Only check the binary, the configuration and the quorum.
+    #[arg(long)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
+}
+
+impl RestartNode {
+    /// The time after which the cluster no longer waits for this restart: a stop, a failed start and that of the previous binary.
+    pub fn lease_ms(&self) -> u32 {
+        const STOP_MS: u32 = 60_000;
+        let starts_ms = self.start_timeout_ms.saturating_mul(2);
+        starts_ms
+            .saturating_add(self.probation_ms)
+            .saturating_add(STOP_MS)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[serde(deny_unknown_fields)]
+pub struct TakeRestartTurn {
+    /// The node that is about to stop.
+    pub node: u64,
+    /// The turn expires after this time; at most four hours.
+    pub lease_ms: u32,
+    /// Grant the turn to the only voter too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_downtime: bool,
+    /// Only check whether the turn would be granted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[serde(deny_unknown_fields)]
+pub struct ReturnRestartTurn {
+    /// The node that has restarted.
+    pub node: u64,
+}
+
+/// Whether a node has completed its start, and its last restart.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RestartStatus {
+    /// The node has recovered and listens. In a cluster it has also caught up with the leader, and a quorum has the same digest.
+    pub ready: bool,
+    /// Absent if it was never restarted by `restart_node`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last: Option<RestartView>,
+}
+
+/// One restart.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RestartView {
+    /// Identifies the restart: the time of the request, in ms since the Unix epoch. It increases with each request.
+    pub id: u64,
+    pub state: RestartState,
+    /// Why it was refused, rolled back or interrupted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// The operator.
+    pub by: String,
+    /// The path of the new binary.
+    pub binary: String,
+    /// Its SHA-256, once it was checked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sha256: Option<String>,
+    /// The output of its `--version`, once it was checked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    /// The same for the previous binary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous_version: Option<String>,
+    pub start_timeout_ms: u32,
+    pub probation_ms: u32,
+}
+
+/// The progress or the outcome of a restart. No release adds a state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum RestartState {
+    /// The node checks the binary and requests its turn.
+    Checking,
+    /// The node stops, or the new binary starts.
+    Starting,
+    /// The new binary has failed, and the previous one starts.
+    RollingBack,
+    /// Outcome of a dry run: every check has passed.
+    Checked,
+    /// Outcome: the node was not stopped.
+    Refused,
+    /// Outcome: the new binary runs.
+    Done,
+    /// Outcome: the previous binary runs again.
+    RolledBack,
+    /// Outcome: the node was stopped or killed during the restart. It runs the binary with which it was started since.
+    Interrupted,
+}
+
+impl RestartState {
+    pub fn is_outcome(self) -> bool {
+        !matches!(self, Self::Checking | Self::Starting | Self::RollingBack)
+    }
+}

@@ -1,0 +1,306 @@
+//! The admin commands of a restart: the request, the node's readiness, and the turn that the leader grants (decision 0105).
+//!
+//! The turn is only in the leader's memory, because a restart must not change the log. It protects availability, never safety.
+
+use super::context::CommandContext;
+use super::records::malformed;
+use lockstep_api::admin::protocol::{
+    Problem, ProblemCode, RESTART_WAIT_MS_MAX, RestartNode, RestartStatus, RestartView,
+    TakeRestartTurn, TransferLeadership,
+};
+use lockstep_cluster::ClusterStatus;
+use lockstep_raft::{NodeId, Role};
+use std::sync::Arc;
+
+const MS: u64 = 1_000_000;
+const LEASE_MS_MAX: u32 = 4 * RESTART_WAIT_MS_MAX;
+/// For this long, a new leader assumes that an absent voter has a turn of the previous leader.
+const INHERITED_TURN_NS: u64 = 60_000 * MS;
+
+/// Replaces the node's process. Only `lockstep serve` has one. Neither method blocks.
+pub trait Restarter: std::fmt::Debug + Send + Sync {
+    /// Begins a restart. The error is the reason why it is refused.
+    fn begin(&self, request: &RestartNode, identity: &str) -> Result<RestartView, String>;
+    fn last(&self) -> Option<RestartView>;
+}
+
+/// The control worker's state for restarts.
+#[derive(Debug)]
+pub struct Restarts {
+    restarter: Option<Arc<dyn Restarter>>,
+    /// The batch that the leader had applied when it first reported to this process.
+    catch_up_index: Option<u64>,
+    turns: Turns,
+}
+
+impl Restarts {
+    pub fn new(restarter: Option<Arc<dyn Restarter>>) -> Self {
+        Self {
+            restarter,
+            catch_up_index: None,
+            turns: Turns::default(),
+        }
+    }
+
+    pub(super) fn begin_term(&mut self, now_ns: u64) {
+        self.turns = Turns {
+            since_ns: now_ns,
+            granted: None,
+        };
+    }
+}
+
+/// What a leader has granted in its term.
+#[derive(Debug, Default)]
+struct Turns {
+    /// The start of the term.
+    since_ns: u64,
+    /// The node, and when its turn expires.
+    granted: Option<(u64, u64)>,
+}
+
+/// The leader's view of the cluster, as far as it decides a turn.
+#[derive(Debug)]
+struct Quorum {
+    members: Vec<u64>,
+    voters: Vec<u64>,
+    /// The members that are disconnected, silent or still catching up.
+    absent: Vec<u64>,
+    is_reconfiguring: bool,
+}
+
+impl Quorum {
+    fn of(status: &ClusterStatus) -> Self {
+        let (consensus, membership) = (&status.consensus, &status.consensus.membership);
+        let is_present = |node: NodeId| {
+            let is_up = status.links.iter().any(|it| it.node == node && it.is_up);
+            let peer = consensus.peers.iter().find(|peer| peer.node == node);
+            let counts =
+                peer.is_some_and(|it| it.supports_quorum(status.now_ns, status.silence_ns));
+            node == consensus.node || is_up && counts
+        };
+        let members = membership.nodes();
+        let absent = members.iter().filter(|node| !is_present(**node));
+        Self {
+            members: members.iter().map(|node| node.0).collect(),
+            voters: membership.voters.iter().map(|node| node.0).collect(),
+            absent: absent.map(|node| node.0).collect(),
+            is_reconfiguring: !membership.leaving_voters.is_empty(),
+        }
+    }
+}
+
+impl Turns {
+    /// The error is the reason why the node must not stop now.
+    fn check(&self, request: &TakeRestartTurn, quorum: &Quorum, now_ns: u64) -> Result<(), String> {
+        let node = request.node;
+        let seconds_until = |until_ns: u64| (until_ns - now_ns).div_ceil(1_000 * MS);
+        if !quorum.members.contains(&node) {
+            return Err(format!("node {node} is not a member of the cluster"));
+        }
+        if let Some((holder, until_ns)) = self.granted
+            && holder != node
+            && now_ns < until_ns
+            && quorum.members.contains(&holder)
+        {
+            return Err(format!(
+                "node {holder} is restarting, and only one node restarts at a time: wait until it has rejoined, or for at most {} s",
+                seconds_until(until_ns)
+            ));
+        }
+        if quorum.is_reconfiguring {
+            return Err("the membership is changing: wait until that is complete".to_owned());
+        }
+        if quorum.voters == [node] {
+            return check_downtime(&format!("node {node} is the only voter"), request);
+        }
+        let others = quorum.voters.iter().filter(|voter| **voter != node);
+        let (absent, present): (Vec<u64>, Vec<u64>) =
+            others.partition(|voter| quorum.absent.contains(voter));
+        let names = Vec::from_iter(absent.iter().map(|voter| format!("node {voter}"))).join(", ");
+        let needed = quorum.voters.len() / 2 + 1;
+        if present.len() < needed {
+            let remedy = match absent[..] {
+                [] => "add a voter first".to_owned(),
+                _ => format!("first bring back {names}"),
+            };
+            return Err(format!(
+                "the cluster would lose its quorum: it needs {needed} voters, and has {} without node {node}; {remedy}",
+                present.len()
+            ));
+        }
+        let until_ns = self.since_ns + INHERITED_TURN_NS;
+        if !absent.is_empty() && now_ns < until_ns {
+            return Err(format!(
+                "{names} may be restarting with a turn of the previous leader: wait until it has rejoined, or for at most {} s",
+                seconds_until(until_ns)
+            ));
+        }
+        Ok(())
+    }
+}
+
+fn check_downtime(why: &str, request: &TakeRestartTurn) -> Result<(), String> {
+    if request.allow_downtime {
+        return Ok(());
+    }
+    Err(format!(
+        "{why}, so trading stops until it has restarted: confirm that with --allow-downtime"
+    ))
+}
+
+fn refused(why: impl std::fmt::Display) -> Problem {
+    Problem::new(ProblemCode::Refused, why.to_string())
+}
+
+fn check_range(field: &str, value_ms: u32, min_ms: u32, max_ms: u32) -> Result<(), Problem> {
+    if (min_ms..=max_ms).contains(&value_ms) {
+        return Ok(());
+    }
+    Err(malformed(format!(
+        "{field}: {value_ms} ms is out of range; choose {min_ms} to {max_ms} ms"
+    )))
+}
+
+impl CommandContext {
+    /// The admin server has checked the caller's user.
+    pub(super) fn restart_node(
+        &self,
+        request: &RestartNode,
+        identity: &str,
+    ) -> Result<RestartView, Problem> {
+        let max_ms = RESTART_WAIT_MS_MAX;
+        check_range("start_timeout_ms", request.start_timeout_ms, 1, max_ms)?;
+        check_range("probation_ms", request.probation_ms, 0, max_ms)?;
+        let restarter = self.restarts.restarter.as_ref();
+        let restarter = restarter.ok_or_else(|| refused("this node has no process of its own"))?;
+        let begun = restarter.begin(request, identity);
+        begun.map_err(|why| refused(format!("{why}; nothing was done")))
+    }
+
+    pub(super) async fn show_restart(&mut self) -> Result<RestartStatus, Problem> {
+        let has_rejoined = self.cluster.is_none() || self.has_rejoined().await?;
+        Ok(RestartStatus {
+            ready: has_rejoined && self.status.listening().is_some(),
+            last: self.restarts.restarter.as_ref().and_then(|it| it.last()),
+        })
+    }
+
+    async fn has_rejoined(&mut self) -> Result<bool, Problem> {
+        let status = self.cluster_status().await?;
+        let consensus = &status.consensus;
+        if consensus.role == Role::Leader {
+            return Ok(self.status.is_serving());
+        }
+        let mut reports = status.peer_reports.iter();
+        let leader = reports.find(|report| Some(report.node) == consensus.leader);
+        let Some(state) = leader.and_then(|leader| leader.state) else {
+            return Ok(false);
+        };
+        let index = *self.restarts.catch_up_index.get_or_insert(state.index);
+        Ok(consensus.role != Role::Recovering
+            && consensus.health.counts()
+            && self.status.applied_index().0 >= index
+            && self.status.confirmed_index().0 >= index)
+    }
+
+    pub(super) async fn take_restart_turn(
+        &mut self,
+        request: &TakeRestartTurn,
+        identity: &str,
+    ) -> Result<(), Problem> {
+        check_range("lease_ms", request.lease_ms, 1, LEASE_MS_MAX)?;
+        if self.cluster.is_none() {
+            return check_downtime("this is a single node", request).map_err(refused);
+        }
+        let status = self.cluster_status().await?;
+        if status.consensus.role != Role::Leader {
+            return Err(self.no_leader());
+        }
+        let (quorum, now_ns) = (Quorum::of(&status), self.queries.steps().now_ns());
+        let turns = &mut self.restarts.turns;
+        turns.check(request, &quorum, now_ns).map_err(refused)?;
+        if request.dry_run {
+            return Ok(());
+        }
+        let node = request.node;
+        if node != status.consensus.node.0 || quorum.voters == [node] {
+            turns.granted = Some((node, now_ns + u64::from(request.lease_ms) * MS));
+            return Ok(());
+        }
+        // A turn would end with this process. After this error, the request goes to the successor.
+        self.transfer_leadership(&TransferLeadership::default(), identity)
+            .await?;
+        Err(self.no_leader())
+    }
+
+    pub(super) async fn return_restart_turn(&mut self, node: u64) -> Result<(), Problem> {
+        let is_holder = |(holder, _): (u64, u64)| holder == node;
+        if !self.restarts.turns.granted.is_some_and(is_holder) {
+            return Ok(());
+        }
+        let quorum = Quorum::of(&self.cluster_status().await?);
+        if quorum.absent.contains(&node) {
+            return Err(refused(format!("node {node} has not rejoined yet")));
+        }
+        self.restarts.turns.granted = None;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LATER_NS: u64 = INHERITED_TURN_NS;
+
+    /// Nodes 1 to `voters` vote, and node 9 is a standby.
+    fn check(turns: &Turns, node: u64, voters: u64, absent: &[u64], now_ns: u64) -> String {
+        let request = TakeRestartTurn {
+            node,
+            lease_ms: 1,
+            allow_downtime: false,
+            dry_run: false,
+        };
+        let quorum = Quorum {
+            members: (1..=voters).chain([9]).collect(),
+            voters: (1..=voters).collect(),
+            absent: absent.to_vec(),
+            is_reconfiguring: false,
+        };
+        let checked = turns.check(&request, &quorum, now_ns);
+        checked.err().unwrap_or("granted".to_owned())
+    }
+
+    #[test]
+    fn a_turn_never_costs_the_quorum() {
+        for (node, voters, absent, now_ns, expected) in [
+            (2, 3, &[][..], 0, "granted"),
+            (2, 3, &[9], 0, "granted"),
+            (2, 3, &[2], 0, "granted"),
+            (2, 3, &[3], LATER_NS, "first bring back node 3"),
+            (2, 2, &[], LATER_NS, "add a voter"),
+            (1, 1, &[], LATER_NS, "--allow-downtime"),
+            (9, 1, &[], 0, "granted"),
+            (2, 5, &[3], LATER_NS - 1, "node 3 may be restarting"),
+            (2, 5, &[3], LATER_NS, "granted"),
+            (2, 5, &[3, 4], LATER_NS, "node 3, node 4"),
+            (7, 3, &[], 0, "not a member"),
+        ] {
+            let found = check(&Turns::default(), node, voters, absent, now_ns);
+            assert!(found.contains(expected), "{node} of {voters}: {found}");
+        }
+    }
+
+    #[test]
+    fn a_turn_excludes_other_nodes_until_it_expires_or_its_node_is_removed() {
+        let turns = Turns {
+            since_ns: 0,
+            granted: Some((4, 100)),
+        };
+        assert!(check(&turns, 2, 5, &[], 99).contains("node 4 is restarting"));
+        for (node, voters, now_ns) in [(2, 5, 100), (4, 5, 99), (2, 3, 99)] {
+            assert_eq!(check(&turns, node, voters, &[], now_ns), "granted");
+        }
+    }
+}

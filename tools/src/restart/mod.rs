@@ -1,0 +1,157 @@
+//! Restarts a node with another binary, and runs the previous one again if that fails (decision 0105).
+//!
+//! ```text
+//! node        checks the binary, takes its turn, stops cleanly, and executes its own binary as the supervisor   request.rs
+//! supervisor  starts the new binary as its child; if that fails, executes its own binary as the node again     supervisor.rs
+//! ```
+//! The process id never changes, so a restart works under every service manager. What a supervisor and a node of different
+//! releases expect of each other is frozen: docs/reference/compatibility.md, "Restart".
+
+mod binary;
+mod record;
+mod request;
+mod supervisor;
+
+pub use request::NodeRestarter;
+
+use crate::config_file::ConfigFile;
+use binary::Binary;
+use lockstep_api::config::{BypassChoice, Config, SOCKET_PATH_MAX};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::signals;
+use rustix::thread::{self, CapabilitySet, CpuSet};
+use sd_notify::NotifyState;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::Command;
+
+/// If set, `serve` supervises the restart in the data directory's record.
+const RESTART_VARIABLE: &str = "LOCKSTEP_RESTART";
+/// Set for the child of a supervisor: [`PRIVILEGED`], or any other value.
+const SUPERVISOR_VARIABLE: &str = "LOCKSTEP_SUPERVISOR";
+/// The supervisor has capabilities that the node's user lacks, and starts only root's binaries.
+const PRIVILEGED: &str = "privileged";
+/// Set for the new binary, whose restart the supervisor concludes.
+const CANDIDATE_VARIABLE: &str = "LOCKSTEP_CANDIDATE";
+/// The exit code by which a node that has stopped cleanly requests the restart from its supervisor. No other process sees it.
+const RESTART_EXIT_CODE: i32 = 100;
+/// The prefix of the notification in which a node passes its fatal error to its supervisor.
+const FAILURE_PREFIX: &str = "X_LOCKSTEP_FAILURE=";
+
+/// How this process was started, as far as the next binary must be started in the same way. `--accept-clock` applies to one start.
+#[derive(Clone, Debug)]
+pub struct Launch {
+    config: PathBuf,
+    ends_with_parent: bool,
+    /// The cores of the main thread before it left those of the pinned agents.
+    cores: Option<CpuSet>,
+}
+
+impl Launch {
+    /// Call it on the main thread, before any other thread starts.
+    pub fn new(config: PathBuf, ends_with_parent: bool) -> Self {
+        // The kernel names a process after the last component of the path that was executed.
+        if thread::name().is_ok_and(|name| name.as_c_str() == binary::PROCESS_NAME) {
+            let _ = thread::set_name(c"lockstep");
+        }
+        Self {
+            config,
+            ends_with_parent,
+            cores: thread::sched_getaffinity(None).ok(),
+        }
+    }
+
+    /// Supervises a restart, if this process was executed for that. `None`: it is to be a node.
+    pub fn supervise_restart(&self) -> Option<Result<(), Fatal>> {
+        std::env::var_os(RESTART_VARIABLE)?;
+        let file = ConfigFile::at(self.config.clone());
+        let supervise = || {
+            self.install_signals()?;
+            supervisor::restart(self, &file.data_directory()?, &file.admin_socket()?)
+        };
+        Some(supervise())
+    }
+
+    /// Runs the node as a child if it will drop capabilities that the next binary needs and `execve` would not restore.
+    /// `None`: this process is to be the node.
+    pub fn supervise_for_capabilities(&self, config: &Config) -> Option<Result<(), Fatal>> {
+        let socket = config.admin.socket_path(&config.data.directory);
+        let can_restart = config.admin.enabled
+            && socket.as_os_str().len() <= SOCKET_PATH_MAX
+            && socket.parent().is_some_and(|parent| parent.is_dir());
+        // Root regains them, and so does a binary with file capabilities.
+        let is_lost = if rustix::process::geteuid().is_root() {
+            thread::no_new_privs().unwrap_or(false)
+        } else {
+            thread::capability_is_in_ambient_set(CapabilitySet::NET_ADMIN).unwrap_or(false)
+        };
+        let is_needed = config.network.bypass != BypassChoice::Off
+            && is_lost
+            && can_restart
+            && !is_supervised();
+        is_needed.then(|| {
+            self.install_signals()?;
+            supervisor::start(self, &socket)
+        })
+    }
+
+    pub fn install_signals(&self) -> Result<(), Fatal> {
+        signals::install().map_err(setup_fatal("signal handlers"))?;
+        if self.ends_with_parent {
+            signals::end_with_parent().map_err(setup_fatal("--end-with-parent"))?;
+        }
+        Ok(())
+    }
+
+    /// `binary serve …`, without the variables of this process's own role.
+    fn serve(&self, binary: &Binary, ends_with_parent: bool) -> std::io::Result<Command> {
+        let mut command = binary.command()?;
+        command.args(["serve", "--config"]).arg(&self.config);
+        command.args(ends_with_parent.then_some("--end-with-parent"));
+        for variable in [RESTART_VARIABLE, SUPERVISOR_VARIABLE, CANDIDATE_VARIABLE] {
+            command.env_remove(variable);
+        }
+        Ok(command)
+    }
+
+    /// Replaces this process by `binary`, as a node or as the supervisor of a restart. Returns only if that fails.
+    fn execute(&self, binary: std::io::Result<Binary>, supervises: bool) -> Fatal {
+        if let Some(cores) = &self.cores {
+            // It fails only if all of them were taken away, and then the kernel has chosen others.
+            let _ = thread::sched_setaffinity(None, cores);
+        }
+        let command = binary.and_then(|binary| self.serve(&binary, self.ends_with_parent));
+        let error = match command {
+            Ok(mut command) => command
+                .envs(supervises.then_some((RESTART_VARIABLE, "1")))
+                .exec(),
+            Err(error) => error,
+        };
+        setup_fatal("restart: cannot execute the binary that ran last")(error)
+    }
+
+    /// Continues a restart once the node has stopped cleanly. Returns only if that fails.
+    pub fn restart(&self) -> Fatal {
+        if is_supervised() {
+            std::process::exit(RESTART_EXIT_CODE);
+        }
+        self.execute(Binary::running(), true)
+    }
+}
+
+fn is_supervised() -> bool {
+    std::env::var_os(SUPERVISOR_VARIABLE).is_some()
+}
+
+/// Passes the reason why this node ends to its supervisor, which passes it to the operator who requested the restart.
+pub fn report_failure(fatal: &Fatal) {
+    let socket = std::env::var_os("NOTIFY_SOCKET").filter(|_| is_supervised());
+    if let Some(Ok(mut notifier)) = socket.map(|it| lockstep_node::health::Notifier::new(&it)) {
+        let line = format!("{FAILURE_PREFIX}{}", fatal.message.replace('\n', " "));
+        notifier.send(&NotifyState::Custom(&line));
+    }
+}
+
+fn setup_fatal(what: &'static str) -> impl Fn(std::io::Error) -> Fatal {
+    move |error| Fatal::new(ExitCode::Setup, format!("{what}: {error}"))
+}

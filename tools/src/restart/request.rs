@@ -1,0 +1,243 @@
+//! The node's side of a restart: everything before it stops, and the conclusion after it has started again.
+//!
+//! Both run on a thread of their own, as clients of the node's admin socket, so the control worker never waits for them.
+
+use super::binary::{Binary, shown};
+use super::{CANDIDATE_VARIABLE, PRIVILEGED, SUPERVISOR_VARIABLE, record};
+use lockstep_api::admin::client::{AdminClient, ClientError};
+use lockstep_api::admin::protocol::{
+    Command, Reply, RestartNode, RestartState, RestartStatus, RestartView, ReturnRestartTurn,
+    TakeRestartTurn,
+};
+use lockstep_api::config::Config;
+use lockstep_control::admin::Restarter;
+use lockstep_net::Waker;
+use lockstep_runtime::event_log;
+use lockstep_runtime::platform::system_time_ns;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::time::{Duration, Instant};
+
+/// The limit of one admin request, and of the attempts to take or return the turn.
+const TURN_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Executes `restart_node` for the control worker.
+#[derive(Debug)]
+pub struct NodeRestarter {
+    this: Weak<Self>,
+    config: PathBuf,
+    data: PathBuf,
+    socket: PathBuf,
+    node: u64,
+    /// It has an outcome only after the turn was returned, so that the caller can go on to the next node.
+    last: Mutex<Option<RestartView>>,
+    is_due: AtomicBool,
+    main_thread: OnceLock<Waker>,
+}
+
+impl Restarter for NodeRestarter {
+    fn begin(&self, request: &RestartNode, identity: &str) -> Result<RestartView, String> {
+        let mut last = self.lock();
+        if let Some(last) = last.as_ref().filter(|last| !last.state.is_outcome()) {
+            return Err(format!(
+                "this node is already restarting with {}, at the request of {}",
+                shown(last.binary.as_ref()),
+                last.by
+            ));
+        }
+        let next_id = last.as_ref().map_or(0, |last| last.id.saturating_add(1));
+        let restart = RestartView {
+            id: next_id.max(system_time_ns() / 1_000_000),
+            state: RestartState::Checking,
+            reason: None,
+            by: identity.to_owned(),
+            binary: request.binary.clone(),
+            sha256: None,
+            version: None,
+            previous_version: None,
+            start_timeout_ms: request.start_timeout_ms,
+            probation_ms: request.probation_ms,
+        };
+        let (request, begun) = (request.clone(), restart.clone());
+        self.spawn(move |this| this.run(&request, begun))
+            .map_err(|error| format!("cannot start a thread: {error}"))?;
+        Ok(last.insert(restart).clone())
+    }
+
+    fn last(&self) -> Option<RestartView> {
+        self.lock().clone()
+    }
+}
+
+impl NodeRestarter {
+    /// `path` is the file of `config`.
+    pub fn new(path: &Path, config: &Config) -> Arc<Self> {
+        let data = &config.data.directory;
+        let last = record::read(data).inspect_err(|error| {
+            if error.kind() != io::ErrorKind::NotFound {
+                event_log::print(&format!(
+                    "warning: cannot read the record of the last restart: {error}"
+                ));
+            }
+        });
+        Arc::new_cyclic(|this| Self {
+            this: this.clone(),
+            config: path.to_owned(),
+            data: data.clone(),
+            socket: config.admin.socket_path(data),
+            node: config.cluster.node,
+            last: Mutex::new(last.ok()),
+            is_due: AtomicBool::new(false),
+            main_thread: OnceLock::new(),
+        })
+    }
+
+    /// Call it when the node has started. Concludes the restart that has led to this start, if any.
+    pub fn attach(&self, main_thread: Waker) -> io::Result<()> {
+        let _ = self.main_thread.set(main_thread);
+        let is_earlier = |it: &RestartView| {
+            matches!(it.state, RestartState::Starting | RestartState::RollingBack) && !self.is_due()
+        };
+        match self.last().filter(is_earlier) {
+            Some(restart) => self.spawn(move |this| this.conclude(restart)),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether the node has its turn, and must stop for the restart now.
+    pub fn is_due(&self) -> bool {
+        self.is_due.load(Ordering::SeqCst)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<RestartView>> {
+        self.last.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn spawn(&self, work: impl FnOnce(&Self) + Send + 'static) -> io::Result<()> {
+        let this = self.this.upgrade().expect("the caller has a reference");
+        let thread = std::thread::Builder::new().name("restart".into());
+        thread.spawn(move || work(&this)).map(drop)
+    }
+
+    fn publish(&self, restart: RestartView) {
+        event_log::print(&format!(
+            "restart: {}",
+            crate::admin::table::restart(&restart)
+        ));
+        *self.lock() = Some(restart);
+    }
+
+    fn run(&self, request: &RestartNode, mut restart: RestartView) {
+        if let Err(why) = self.prepare(request, &mut restart) {
+            let is_recorded = restart.state == RestartState::Starting;
+            (restart.state, restart.reason) = (RestartState::Refused, Some(why));
+            if is_recorded {
+                // Otherwise the next start reports it as interrupted.
+                let _ = record::write(&self.data, &restart);
+            }
+        }
+        self.is_due
+            .store(restart.state == RestartState::Starting, Ordering::SeqCst);
+        self.publish(restart);
+        self.main_thread.get().into_iter().for_each(Waker::wake);
+    }
+
+    /// The turn comes last, so that the node stops as soon as it is granted.
+    fn prepare(&self, request: &RestartNode, restart: &mut RestartView) -> Result<(), String> {
+        let is_privileged =
+            std::env::var_os(SUPERVISOR_VARIABLE).is_some_and(|it| it == PRIVILEGED);
+        let binary = Binary::open(request.binary.as_ref(), is_privileged)?;
+        restart.sha256 = Some(binary.verify(request.sha256.as_deref())?);
+        restart.version = Some(binary.check(&self.config)?);
+        let previous = self.check_way_back();
+        restart.previous_version = Some(
+            previous.map_err(|why| format!("the running binary could not start again: {why}"))?,
+        );
+        let mut turn = TakeRestartTurn {
+            node: self.node,
+            lease_ms: request.lease_ms(),
+            allow_downtime: request.allow_downtime,
+            dry_run: true,
+        };
+        send(&self.socket, Command::TakeRestartTurn(turn)).map_err(|error| error.to_string())?;
+        if request.dry_run {
+            restart.state = RestartState::Checked;
+            return Ok(());
+        }
+        restart.state = RestartState::Starting;
+        record::write(&self.data, restart)
+            .map_err(|error| format!("cannot write to {}: {error}", shown(&self.data)))?;
+        turn.dry_run = false;
+        // The successor of a leader needs a moment until every voter has responded to it.
+        self.send_until_accepted(&Command::TakeRestartTurn(turn))
+    }
+
+    /// Returns the version of the running binary.
+    fn check_way_back(&self) -> Result<String, String> {
+        let running = Binary::running().map_err(|error| error.to_string())?;
+        let version = running.check(&self.config)?;
+        let config = Config::load(&self.config).map_err(|fatal| fatal.message)?;
+        let data = &config.data.directory;
+        if !config.admin.enabled
+            || *data != self.data
+            || config.admin.socket_path(data) != self.socket
+        {
+            return Err("data.directory or the admin socket has changed in the configuration; stop and start the node for that".to_owned());
+        }
+        Ok(version)
+    }
+
+    fn send_until_accepted(&self, command: &Command) -> Result<(), String> {
+        let until = Instant::now() + TURN_TIMEOUT;
+        loop {
+            match send(&self.socket, command.clone()) {
+                Ok(_) => return Ok(()),
+                Err(error) if Instant::now() >= until => return Err(error.to_string()),
+                Err(_) => std::thread::sleep(POLL_INTERVAL),
+            }
+        }
+    }
+
+    /// Waits for the outcome, and returns the turn.
+    fn conclude(&self, mut restart: RestartView) {
+        if std::env::var_os(CANDIDATE_VARIABLE).is_some() {
+            while !restart.state.is_outcome() {
+                std::thread::sleep(POLL_INTERVAL);
+                restart = record::read(&self.data).unwrap_or(restart);
+            }
+        } else {
+            while !is_ready(&self.socket) {
+                std::thread::sleep(POLL_INTERVAL);
+            }
+            restart.state = match restart.state {
+                RestartState::RollingBack => RestartState::RolledBack,
+                _ => RestartState::Interrupted,
+            };
+            // Otherwise the next start concludes it again.
+            let _ = record::write(&self.data, &restart);
+        }
+        let turn = Command::ReturnRestartTurn(ReturnRestartTurn { node: self.node });
+        if let Err(why) = self.send_until_accepted(&turn) {
+            event_log::print(&format!(
+                "warning: restart: cannot return the turn, which will expire: {why}"
+            ));
+        }
+        self.publish(restart);
+    }
+}
+
+fn send(socket: &Path, command: Command) -> Result<Reply, ClientError> {
+    AdminClient::connect_within(socket, TURN_TIMEOUT)?.execute(command, None)
+}
+
+/// Whether the node at this admin socket has recovered and rejoined its cluster.
+pub(super) fn is_ready(socket: &Path) -> bool {
+    let reply = send(socket, Command::ShowRestart);
+    matches!(
+        reply,
+        Ok(Reply::RestartStatus(RestartStatus { ready: true, .. }))
+    )
+}

@@ -10,7 +10,7 @@ use std::time::Duration;
 /// Most nodes that a gateway watches, configured and learned.
 pub const NODES_MAX: usize = 32;
 /// The smallest [`Settings::request_buffer_bytes`]. It holds all requests between two confirmations.
-pub const REQUEST_BUFFER_BYTES_MIN: u32 = 16 << 10;
+pub const REQUEST_BUFFER_BYTES_MIN: u32 = 32 << 10;
 /// The smallest [`Settings::send_buffer_bytes`]. Half of it holds the longest packet and a final Debug packet.
 pub const SEND_BUFFER_BYTES_MIN: u32 = 8 << 10;
 const BACKLOG_MIN: u32 = 1_024;
@@ -68,5 +68,12 @@ impl Settings {
     /// The backlog with which the driver must listen. It limits how many connections can be older than a stall.
     pub fn backlog(&self) -> u32 {
         self.clients_max.max(BACKLOG_MIN)
+    }
+
+    pub(crate) fn assert_valid(&self) {
+        assert!((1..=NODES_MAX).contains(&self.nodes.len()));
+        assert!(self.stale_after >= Duration::from_millis(1) && !self.grace.is_zero());
+        assert!(self.request_buffer_bytes >= REQUEST_BUFFER_BYTES_MIN);
+        assert!(self.send_buffer_bytes >= SEND_BUFFER_BYTES_MIN);
     }
 }

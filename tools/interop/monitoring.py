@@ -23,6 +23,7 @@ from cluster import PASSWORD, Processes, eventually, expect
 SHIPPED = Path(__file__).resolve().parents[1] / "dist/monitoring"
 HOSTS = {1: "10.0.0.1", 2: "10.0.0.2", 3: "10.0.0.3", 4: "10.0.1.1"}
 STANDBY = 4
+GATEWAY = "10.0.0.1:9290"
 PROMETHEUS = "127.0.0.1:9090"
 TOKEN = os.urandom(24).hex()
 # What Grafana substitutes for the dashboard's variables.
@@ -131,6 +132,9 @@ class Site(Processes):
             self.nodes[node] = self.start(f"node-{node}", self.binary, "serve", "--end-with-parent", "--config", config)
             self.monitors[node] = self.start(f"monitor-{node}", self.binary, "monitor", "--config", config,
                                              "--listen", target(node), "--token-file", token)
+        config = self.directory / "gateway-1/gateway.toml"
+        self.start("gateway", self.binary, "gateway", "--end-with-parent", "--config", config)
+        self.start("monitor-gateway", self.binary, "monitor", "--config", config, "--listen", GATEWAY, "--token-file", token)
 
     def scrape(self):
         """Starts Prometheus with the shipped files. Only its intervals are shorter."""
@@ -169,7 +173,7 @@ async def rules_pass_their_unit_tests(site):
 async def prometheus_scrapes_a_loaded_cluster(site):
     await site.serve()
     site.scrape()
-    await eventually(lambda: expect(len(query("lockstep_ready == 1")), len(HOSTS), "ready nodes"))
+    await eventually(lambda: expect(len(query("lockstep_ready == 1")), len(HOSTS) + 1, "ready nodes and gateways"))
     await eventually(site.leader)
     await site.load()
     for traffic in ["rate(lockstep_trades_total[5s])", "rate(lockstep_order_latency_seconds_count[5s])"]:
@@ -179,6 +183,7 @@ async def prometheus_scrapes_a_loaded_cluster(site):
 async def metrics_pass_promtool(site):
     for node in HOSTS:
         await site.check_metrics(node)
+    await site.run("promtool", "check", "metrics", input=get(f"http://{GATEWAY}/metrics"))
 
 
 async def every_dashboard_query_returns_data(site):
@@ -229,7 +234,8 @@ async def a_killed_leader_is_down_and_replaced(site):
     await eventually(lambda: expect([value for _, value in query(down)], [0], down))
     await site.check_metrics(leader)
     # For 2 minutes the node could also be in a crash loop. That alert ends before it fires, as its unit test shows.
-    expected = {("LockstepNodeDown", target(leader)), ("LockstepQuorumAtRisk", None), ("LockstepNodeUnhealthy", target(leader))}
+    expected = {("LockstepNodeDown", target(leader)), ("LockstepQuorumAtRisk", None), ("LockstepNodeUnhealthy", target(leader)),
+                ("LockstepGatewayNodeUnreachable", GATEWAY)}
     await eventually(lambda: expect(alerts(), expected, "alerts"))
 
 

@@ -175,7 +175,7 @@ pub fn run(arguments: &[&str]) -> Output {
         .expect("the binary runs")
 }
 
-/// A page of docs/how-to/cluster.md or docs/how-to/disaster.md, whose blocks of commands are run exactly as they are written.
+/// A page of cluster.md, disaster.md or gateway.md in docs/how-to, whose blocks of commands are run exactly as they are written.
 pub struct Page {
     heading: &'static str,
     blocks: VecDeque<String>,
@@ -187,6 +187,7 @@ impl Page {
         let documents = [
             include_str!("../../../docs/how-to/cluster.md"),
             include_str!("../../../docs/how-to/disaster.md"),
+            include_str!("../../../docs/how-to/gateway.md"),
         ];
         let mut pages = documents
             .iter()

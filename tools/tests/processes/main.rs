@@ -30,6 +30,7 @@ mod feature;
 mod feed_replay;
 mod forwarding;
 mod full_disk;
+mod gateway;
 mod json_feed;
 mod key_rotation;
 mod login_storm;

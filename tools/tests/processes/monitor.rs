@@ -11,6 +11,7 @@ use lockstep_record::Side;
 use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::signals;
 use lockstep_testkit::child::{Running, WithDeadline};
+use lockstep_testkit::gateway::GatewayDir;
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -223,6 +224,47 @@ fn monitor_follows_a_node_that_is_absent_frozen_killed_and_restarted() {
     });
     monitor.stop();
     stop_cleanly(venue);
+}
+
+/// The gateway has the node's host name, and at first a key that the node does not know.
+#[test]
+fn a_gateway_is_ready_while_a_leader_accepts_its_key() {
+    let (fixture, node) = Fixture::serving(plan());
+    let name = format!("localhost:{}", node.address.port());
+    let gateway = GatewayDir::create(&fixture.directory.path.join("gateway"), &[name], "");
+    let gateway = gateway.expect("its files");
+    let monitor = Monitor::start(&[("--config", &gateway.config())]);
+    let await_ready = |status, body: &str| {
+        wait_until(body, || {
+            let response = monitor.get("/ready");
+            (response.status, response.body.trim()) == (status, body)
+        });
+    };
+    await_ready(503, "dead");
+    let process = gateway.start(binary()).expect("the gateway listens");
+    wait_until("a refusal", || {
+        gateway.counter(CounterId::GatewayNodeErrors) > 0
+    });
+    await_ready(503, "no_leader");
+    wait_until("a warning", || process.log_tail().contains("key"));
+
+    let copy = gateway.authorize(&fixture.directory).expect("the key");
+    await_ready(200, "running");
+    let metrics = monitor.get("/metrics").body;
+    assert!(
+        metrics.contains("\nlockstep_gateway_nodes 1\n"),
+        "{metrics}"
+    );
+    assert!(!metrics.contains("lockstep_has_leader"), "{metrics}");
+    let config = gateway.config().display().to_string();
+    let counters = run(&["counters", "--json", "--config", &config]).stdout;
+    let counters: Value = serde_json::from_slice(&counters).expect("JSON");
+    assert_eq!(counters["gateway_nodes"], 1);
+
+    std::fs::remove_file(copy).expect("a revocation");
+    await_ready(503, "no_leader");
+    process.kill().expect("an exit");
+    await_ready(503, "dead");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 use crate::cluster::free_addresses;
 use crate::common::{Page, TIMEOUT, assert_succeeds, shell, succeed, wait_until};
+use crate::gateway::Plain;
 use crate::raw::{Packet, Raw, bid, login_packet};
 use lockstep_api::admin::protocol::ClusterView;
 use lockstep_testkit::child::{Running, WithDeadline};
@@ -27,7 +28,9 @@ struct Machines {
     /// The first three bytes of all addresses.
     network: String,
     running: BTreeMap<&'static str, Running>,
+    /// Those of ALFA01 and BETA01.
     password: String,
+    beta_password: String,
     orders: u32,
 }
 
@@ -42,6 +45,7 @@ impl Machines {
             network: host.rsplit_once('.').expect("IPv4").0.to_owned(),
             running: BTreeMap::new(),
             password: String::new(),
+            beta_password: String::new(),
             orders: 0,
         }
     }
@@ -79,10 +83,10 @@ impl Machines {
     }
 
     fn read_password(&mut self, printed: &str) {
-        let line = printed
-            .lines()
-            .find_map(|it| it.trim().strip_prefix("ALFA01"));
-        self.password = line.expect("a password").trim().to_owned();
+        [self.password, self.beta_password] = ["ALFA01", "BETA01"].map(|user| {
+            let line = printed.lines().find_map(|it| it.trim().strip_prefix(user));
+            line.expect("a password").trim().to_owned()
+        });
     }
 
     /// Runs a command that does not return.
@@ -296,6 +300,40 @@ fn a_lost_site_takes_over_again() {
     let files = machines.shared_memory();
     let count = |state: &str| files.iter().filter(|it| it["state"] == state).count();
     assert_eq!((count("set_aside"), count("orphaned")), (3, 0), "{files:?}");
+}
+
+#[test]
+fn the_gateways_of_the_guide_survive_the_loss_of_the_leader() {
+    let mut machines = Machines::bootstrap();
+    let mut page = machines.page("Start a gateway");
+    let start = page.next_text("the gateway's host");
+    page.close();
+    machines.start("gateway-1", &start);
+
+    let mut page = machines.page("Several gateways");
+    succeed(&mut page.next_in("any node", &machines.at("node-1")));
+    page.close();
+    let key = |node| machines.at(node).join("gateway-keys/gateway-2.key");
+    for node in &BOOTSTRAPPED[1..] {
+        fs::copy(key("node-1"), key(node)).expect("the key");
+    }
+    fs::rename(machines.at("node-1/gateway-2"), machines.at("gateway-2")).expect("a move");
+    machines.start("gateway-2", &start);
+
+    let address = |host| format!("{}.{host}:9002", machines.network).parse();
+    let [first, second] = [1, 8].map(|host| address(host).expect("an address"));
+    let login = Login::new("BETA01", &machines.beta_password, 0).expect("a login");
+    let mut client = Plain::new(first, &login);
+    client.through(|| {
+        let mut leader = None;
+        wait_until("a leader", || {
+            leader = machines.status("node-1").leader;
+            leader.is_some()
+        });
+        machines.kill(BOOTSTRAPPED[leader.expect("a leader") as usize - 1]);
+    });
+    client.move_to(second, &login);
+    client.trade();
 }
 
 /// The ids of such a cluster are not derived from its key.

@@ -11,6 +11,7 @@ use lockstep_journal::storage::DirectStorage;
 use lockstep_runtime::counters::CountersView;
 use lockstep_runtime::health::{Health, NodeState};
 use lockstep_testkit::child::Running;
+use lockstep_testkit::gateway::GatewayDir;
 use std::fs;
 use std::os::unix::net::UnixDatagram;
 use std::process::{Command, Stdio};
@@ -225,6 +226,18 @@ fn a_node_without_peers_completes_its_start_and_feeds_the_watchdog() {
     manager.expect("READY=1");
     manager.expect(FEED);
     await_state(joining, NodeState::StateSync);
+}
+
+#[test]
+fn a_gateway_without_nodes_completes_its_start_and_feeds_the_watchdog() {
+    let manager = Manager::new();
+    let path = manager.directory.path().join("gateway");
+    let gateway = GatewayDir::create(&path, &["127.0.0.1:1"], "").expect("its files");
+    let process = gateway.spawn(manager.command()).expect("a process");
+    manager.expect("READY=1");
+    manager.expect_feeds();
+    assert_eq!(process.stop().expect("an exit").code(), Some(0));
+    manager.expect("STOPPING=1");
 }
 
 #[test]

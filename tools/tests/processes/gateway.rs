@@ -1,0 +1,408 @@
+//! `lockstep gateway` between real nodes and a client that cannot reconnect. `setup.rs` runs its guide.
+
+use crate::admin;
+use crate::cluster::{Cluster, free_addresses};
+use crate::common::{Fixture, TIMEOUT, assert_exit, binary, plan, stop_cleanly, wait_until};
+use crate::drop_copy::leader;
+use crate::raw::{Packet, Raw, bid, cancel, login_packet, user_ref_of};
+use crate::replace::{CLUSTER, NODES, cluster_command};
+use crate::venue::{VenueDir, VenueOptions, VenueProcess};
+use lockstep_record::ResumeRefusal;
+use lockstep_record::event::RejectReason;
+use lockstep_runtime::counters::CounterId;
+use lockstep_testkit::child::WithDeadline;
+use lockstep_testkit::gateway::GatewayDir;
+use lockstep_testkit::standby;
+use lockstep_wire::ouch::Outbound;
+use lockstep_wire::soup::{CLIENT_HEARTBEAT, Login};
+use std::net::SocketAddr;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
+
+/// The default could expire on a loaded host.
+const LONG_GRACE: &str = "grace = \"2m\"";
+/// Longer than the default of `gateway.stale_after`.
+const STALE: Duration = Duration::from_millis(1_300);
+const ACCOUNT_QUERY: &[u8] = b"Q";
+
+/// A client with one TCP connection for its whole life, which never resends.
+pub struct Plain {
+    raw: Raw,
+    /// The last UserRefNum that was sent, and the last one whose responses were checked.
+    sent: u32,
+    checked: u32,
+}
+
+impl Plain {
+    /// Logs in, and leaves an order in the book, which nothing may cancel.
+    pub fn new(address: SocketAddr, login: &Login) -> Self {
+        let mut this = Self {
+            raw: log_in(address, login),
+            sent: 0,
+            checked: 0,
+        };
+        wait_until("a resting order", || {
+            this.sent += 1;
+            this.raw.message(&bid(this.sent));
+            this.is_accepted(this.sent)
+        });
+        this.checked = this.sent;
+        this
+    }
+
+    fn of_session(gateway: &GatewayDir, venue: &VenueDir, session: u32) -> Self {
+        Self::new(gateway.address, &venue.login(session, 0).expect("a login"))
+    }
+
+    /// Continues on a new connection.
+    pub fn move_to(&mut self, address: SocketAddr, login: &Login) {
+        self.raw = log_in(address, login);
+    }
+
+    /// Sends one round of requests. If one of them were lost, repeated or reordered, the responses would differ: the first
+    /// cancel is silent only before the order, and each query has a response.
+    fn send_round(&mut self) {
+        self.sent += 1;
+        let (order, cancel) = (bid(self.sent), cancel(self.sent));
+        for request in [&cancel, &order, ACCOUNT_QUERY, &cancel] {
+            self.raw.message(request);
+        }
+    }
+
+    /// Checks the responses to all rounds. Returns the number of orders that were rejected as stale.
+    fn check_rounds(&mut self) -> u32 {
+        let mut stale = 0;
+        while self.checked < self.sent {
+            self.checked += 1;
+            let is_accepted = self.is_accepted(self.checked);
+            assert_eq!(self.response(), (b'Q', None), "round {}", self.checked);
+            if is_accepted {
+                assert_eq!(self.response(), (b'C', Some(self.checked)));
+            }
+            stale += u32::from(!is_accepted);
+        }
+        stale
+    }
+
+    /// Reads the response to an order, which is either accepted or stale.
+    fn is_accepted(&mut self, user_ref: u32) -> bool {
+        let message = self.message();
+        assert_eq!(user_ref_of(&message), Some(user_ref), "{message:?}");
+        match Outbound::parse(&message).expect("a valid message") {
+            Outbound::Accepted(_) => true,
+            Outbound::Rejected(it) if it.reason() == RejectReason::Stale as u16 => false,
+            _ => panic!("order {user_ref}: {message:?}"),
+        }
+    }
+
+    fn response(&mut self) -> (u8, Option<u32>) {
+        let message = self.message();
+        (message[0], user_ref_of(&message))
+    }
+
+    /// The next message that is not a System Event. Any other packet than a heartbeat is a failure.
+    fn message(&mut self) -> Vec<u8> {
+        loop {
+            match self.raw.next_packet() {
+                Packet::Message(_, message) if message[0] == b'S' => {}
+                Packet::Message(_, message) => return message,
+                other => panic!("after round {}: {other:?}", self.checked),
+            }
+        }
+    }
+
+    /// Checks that a new order is accepted.
+    #[track_caller]
+    pub fn trade(&mut self) {
+        wait_until("an order that is not stale", || {
+            self.send_round();
+            self.check_rounds() == 0
+        });
+    }
+
+    /// Sends rounds without waiting for responses while `fault` runs, then checks them all and trades. Returns the number of
+    /// stale orders.
+    pub fn through(&mut self, fault: impl FnOnce()) -> u32 {
+        struct SetOnDrop<'a>(&'a AtomicBool);
+        impl Drop for SetOnDrop<'_> {
+            fn drop(&mut self) {
+                self.0.store(true, Ordering::Relaxed);
+            }
+        }
+        let is_over = AtomicBool::new(false);
+        self.send_round();
+        thread::scope(|scope| {
+            scope.spawn(|| {
+                while !is_over.load(Ordering::Relaxed) {
+                    self.send_round();
+                    thread::sleep(Duration::from_millis(3));
+                }
+            });
+            // Also if `fault` panics.
+            let _over = SetOnDrop(&is_over);
+            fault();
+        });
+        let stale = self.check_rounds();
+        self.trade();
+        stale
+    }
+
+    /// Waits for the end of the connection, which must bring nothing but a Debug packet. Returns its text.
+    fn farewell(mut self) -> String {
+        match &self.raw.receive_until_closed()[..] {
+            [Packet::Debug(text)] => text.clone(),
+            other => panic!("expected one Debug packet: {other:?}"),
+        }
+    }
+}
+
+/// A gateway rejects logins while it has no leader, and after a stall.
+fn log_in(address: SocketAddr, login: &Login) -> Raw {
+    let mut accepted = None;
+    wait_until("a login", || {
+        let mut raw = Raw::connect(address);
+        raw.try_send(&login_packet(login));
+        accepted = matches!(raw.next_packet(), Packet::Accepted(_)).then_some(raw);
+        accepted.is_some()
+    });
+    accepted.expect("a connection")
+}
+
+fn cancel_on_disconnect(venue: &VenueDir, user: &str) {
+    let flag = "--cancel-on-disconnect=true";
+    admin::good(venue, &["define", "session", "--user", user, flag]);
+}
+
+/// A single node that keeps its address across restarts.
+fn single_node() -> Fixture {
+    Fixture::formatted(VenueOptions {
+        listen: free_addresses(1).expect("an address")[0].to_string(),
+        ..plan()
+    })
+}
+
+fn start_gateway(venue: &VenueDir, name: &str, more: &str) -> (GatewayDir, VenueProcess) {
+    let gateway = GatewayDir::for_venue(&venue.path.join(name), venue, more).expect("its files");
+    let process = gateway.start(binary()).expect("the gateway listens");
+    (gateway, process)
+}
+
+/// A running cluster with a gateway. Its client has cancel-on-disconnect.
+fn cluster_with_client(
+    path: &std::path::Path,
+    nodes: usize,
+) -> (Cluster, GatewayDir, VenueProcess, Plain) {
+    let mut cluster = Cluster::create(binary(), path, nodes, &plan(), CLUSTER).expect("nodes");
+    let gateway = GatewayDir::for_cluster(&path.join("gateway"), &cluster, LONG_GRACE);
+    let gateway = gateway.expect("its files");
+    let process = gateway.start(binary()).expect("the gateway listens");
+    (0..nodes).for_each(|at| cluster.start(at).expect("a node listens"));
+    gateway.await_leader().expect("a leader");
+    let venue = &cluster.nodes[0].directory;
+    cancel_on_disconnect(venue, "T1");
+    let client = Plain::of_session(&gateway, venue, 1);
+    (cluster, gateway, process, client)
+}
+
+/// The gateway's configuration does not have the standby, so it must learn of it. Returns its index.
+fn add_standby(cluster: &mut Cluster, gateway: &GatewayDir, leader: usize) -> usize {
+    let number = cluster.nodes.len() + 1;
+    let at = standby::add(cluster, leader, number, true).expect("a standby");
+    let authorized = gateway.authorize(&cluster.nodes[at].directory);
+    authorized.expect("a copy of the key");
+    wait_until("a connection to the standby", || {
+        gateway.counter(CounterId::GatewayNodesConnected) == number as u64
+    });
+    at
+}
+
+/// Runs `fault`, and waits until the gateway has resumed its client. Returns the index of the node that it follows then.
+fn resumed_after(gateway: &GatewayDir, fault: impl FnOnce()) -> usize {
+    let counters =
+        || [CounterId::GatewayTerm, CounterId::GatewayResumes].map(|id| gateway.counter(id));
+    gateway.await_leader().expect("a leader");
+    let [term, resumes] = counters();
+    fault();
+    let mut node = 0;
+    wait_until("a resume in a later term", || {
+        let [new_term, new_resumes] = counters();
+        node = gateway.counter(CounterId::GatewayLeaderId);
+        new_term > term && new_resumes > resumes && node != 0
+    });
+    node as usize - 1
+}
+
+#[test]
+fn a_client_stays_connected_through_a_kill_a_freeze_a_transfer_and_a_site_switch() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
+    let (mut cluster, gateway, _process, mut client) = cluster_with_client(temporary.path(), NODES);
+    let await_all = || {
+        wait_until("all voters", || {
+            gateway.counter(CounterId::GatewayNodesConnected) == NODES as u64
+        });
+    };
+    client.through(|| {
+        let old = leader(&cluster);
+        let new = resumed_after(&gateway, || cluster.kill(old).expect("an exit"));
+        assert_ne!(new, old);
+        cluster.start(old).expect("the node listens");
+        await_all();
+    });
+    client.through(|| {
+        let old = leader(&cluster);
+        let process = cluster.nodes[old].process.as_ref().expect("a process");
+        let new = resumed_after(&gateway, || process.freeze().expect("a signal"));
+        assert_ne!(new, old);
+        process.thaw().expect("a signal");
+        await_all();
+    });
+    client.through(|| {
+        let venue = &cluster.nodes[leader(&cluster)].directory;
+        resumed_after(&gateway, || {
+            wait_until("a transfer", || {
+                let output = cluster_command(venue, &["transfer"]).output_in_time();
+                output.expect("the binary runs").status.success()
+            });
+        });
+    });
+    client.through(|| {
+        let old = leader(&cluster);
+        let at = add_standby(&mut cluster, &gateway, old);
+        let mut operator = standby::operator(&cluster, old).expect("the admin socket");
+        let switch = || drop(standby::switch(&mut operator, at as u64 + 1).expect("a switch"));
+        assert_eq!(resumed_after(&gateway, switch), at);
+    });
+    assert_eq!(gateway.counter(CounterId::GatewayLoginsAccepted), 1);
+}
+
+#[test]
+fn a_client_stays_connected_while_a_single_node_restarts() {
+    let fixture = single_node();
+    let (gateway, process) = start_gateway(&fixture.directory, "gateway", LONG_GRACE);
+    let mut node = Some(fixture.start());
+    cancel_on_disconnect(&fixture.directory, "T1");
+    let mut client = Plain::of_session(&gateway, &fixture.directory, 1);
+    for is_clean in [true, false] {
+        let heartbeats = client.raw.heartbeats();
+        let stale = client.through(|| {
+            match node.take().expect("a process") {
+                old if is_clean => drop(stop_cleanly(old)),
+                old => drop(old.kill().expect("an exit")),
+            }
+            thread::sleep(STALE + STALE);
+            node = Some(fixture.start());
+        });
+        assert!(stale > 0, "an order from the outage was accepted");
+        assert!(client.raw.heartbeats() > heartbeats);
+    }
+
+    let second = gateway.spawn(Command::new(binary())).expect("a process");
+    assert_exit(
+        &second.ended(TIMEOUT).expect("an exit"),
+        22,
+        &["already running"],
+    );
+    client.trade();
+
+    // A gateway that stops has lost its clients, so their orders do not wait for the grace period.
+    let ended = process.stop().expect("an exit");
+    assert_eq!(ended.code(), Some(0), "{}", ended.log);
+    assert!(client.farewell().contains("gateway"));
+    wait_until("cancel-on-disconnect", || {
+        fixture.counter(CounterId::OpenOrders) == 0
+    });
+}
+
+#[test]
+fn an_outage_beyond_the_grace_period_disconnects_with_a_reason() {
+    let fixture = single_node();
+    let (gateway, _process) = start_gateway(&fixture.directory, "gateway", "grace = \"3s\"");
+    let node = fixture.start();
+    let client = Plain::of_session(&gateway, &fixture.directory, 1);
+    node.kill().expect("an exit");
+    let text = client.farewell();
+    assert!(text.contains("grace"), "{text}");
+    wait_until("the metric", || {
+        gateway.counter(CounterId::GatewayDropped) == 1
+    });
+}
+
+#[test]
+fn a_frozen_gateway_neither_displaces_a_newer_connection_nor_enters_old_orders() {
+    let fixture = single_node();
+    let venue = &fixture.directory;
+    let (gateway, process) = start_gateway(venue, "gateway", LONG_GRACE);
+    let node = fixture.start();
+    let [mut waiting, mut moving] = [1, 2].map(|it| Plain::of_session(&gateway, venue, it));
+    process.freeze().expect("a signal");
+    wait_until("the node closes the links", || {
+        fixture.counter(CounterId::SessionsLoggedIn) == 0
+    });
+    waiting.send_round();
+    moving.raw.message(&bid(moving.sent + 1));
+    let mut direct = Plain {
+        raw: Raw::logged_in(node.address, venue, 2, 0),
+        ..moving
+    };
+    thread::sleep(STALE);
+    process.thaw().expect("a signal");
+
+    assert_eq!(waiting.check_rounds(), 1);
+    waiting.trade();
+    let text = moving.farewell();
+    assert!(text.contains(ResumeRefusal::NewerLogin.text()), "{text}");
+    // This uses the UserRefNum of the order in the gateway, and would get no response if the venue had seen that.
+    direct.trade();
+}
+
+#[test]
+fn a_crash_of_a_gateway_disconnects_only_its_own_clients() {
+    let fixture = single_node();
+    let venue = &fixture.directory;
+    let (first, process) = start_gateway(venue, "first", "grace = \"3s\"");
+    let (second, _process) = start_gateway(venue, "second", LONG_GRACE);
+    let _node = fixture.start();
+    cancel_on_disconnect(venue, "T1");
+    cancel_on_disconnect(venue, "T2");
+    let mut lost = Plain::of_session(&first, venue, 1);
+    let mut other = Plain::of_session(&second, venue, 2);
+    other.through(|| {
+        process.kill().expect("an exit");
+        assert_eq!(lost.raw.receive_until_closed(), []);
+        wait_until("the end of the grace period", || {
+            let orders = admin::json(venue, &["show", "session", "T1"]);
+            orders["open_orders"] == 0
+        });
+        let login = venue.login(1, lost.raw.next_number()).expect("a login");
+        lost.move_to(second.address, &login);
+    });
+    assert_eq!(lost.response(), (b'C', Some(lost.sent)));
+    lost.trade();
+    assert_eq!(second.counter(CounterId::GatewayDropped), 0);
+}
+
+#[test]
+fn a_forced_promotion_disconnects_with_its_reason() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
+    let (mut cluster, gateway, _process, mut client) = cluster_with_client(temporary.path(), 1);
+    let mut at = 0;
+    client.through(|| at = add_standby(&mut cluster, &gateway, 0));
+    standby::await_caught_up(&cluster, 0, at).expect("equal logs");
+    cluster.kill(0).expect("an exit");
+    let mut operator = standby::operator(&cluster, at).expect("the admin socket");
+    wait_until("the promotion", || {
+        client.raw.try_send(&CLIENT_HEARTBEAT);
+        standby::promote(&mut operator)
+            .expect("a response")
+            .is_some()
+    });
+    let text = client.farewell();
+    assert!(
+        text.contains(ResumeRefusal::TimelineChanged.text()),
+        "{text}"
+    );
+    let venue = &cluster.nodes[at].directory;
+    Plain::of_session(&gateway, venue, 2).trade();
+}

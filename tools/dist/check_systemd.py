@@ -89,7 +89,34 @@ def check_gateway(machine):
         wait_until("it has a leader", lambda: machine.get("http://127.0.0.1:9290/ready"))
         assert machine.run(f"stat -c %U /proc/{unit(machine, 'MainPID', 'lockstep-gateway')}") == "lockstep-gateway"
         assert "denied" in machine.run(f"cat {CONFIG}", user="lockstep-gateway", code=1)
-        machine.run("systemctl disable --now lockstep-gateway lockstep-gateway-monitor")
+    check_gateway_upgrade(machine)
+    machine.run("systemctl disable --now lockstep-gateway lockstep-gateway-monitor")
+
+
+def check_gateway_upgrade(machine):
+    service, config = "lockstep-gateway", "/etc/lockstep-gateway/gateway.toml"
+    reload = f"systemctl reload {service}"
+
+    def links():
+        return machine.run("ss -Htn state established dport = :9001 | awk '{ print $3 }' | sort")
+
+    with check("a reload moves the gateway's connections to a new main process, which feeds the watchdog"):
+        before, pids = links(), [unit(machine, "MainPID", service)]
+        for _ in range(2):
+            machine.run(reload)
+            pids.append(unit(machine, "MainPID", service))
+        assert len(set(pids)) == 3 and before and links() == before
+        time.sleep(int(unit(machine, "WatchdogUSec", service).removesuffix("s")) + 5)
+        assert (unit(machine, "MainPID", service), unit(machine, "NRestarts", service)) == (pids[-1], "0")
+        assert machine.get("http://127.0.0.1:9290/ready")
+    with check("a reload with an invalid configuration fails, and the gateway continues"):
+        machine.run(f"echo 'speed = 1' >>{config}")
+        assert not machine.succeeds(reload)
+        machine.run(f"sed -i '$d' {config}")
+        assert (unit(machine, "MainPID", service), unit(machine, "ActiveState", service)) == (pids[-1], "active")
+    with check("systemd restarts a gateway that dies after an upgrade"):
+        machine.run(f"kill -KILL {pids[-1]}")
+        wait_until("it is restarted", lambda: (unit(machine, "NRestarts", service), unit(machine, "ActiveState", service)) == ("1", "active"))
 
 
 def check_sandbox(machine):

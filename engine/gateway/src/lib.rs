@@ -14,6 +14,7 @@ mod client;
 mod clients;
 mod clock;
 mod context;
+pub mod handover;
 mod nodes;
 mod requests;
 mod settings;

@@ -12,6 +12,7 @@ pub mod cluster;
 pub mod feed;
 pub mod feed_server;
 pub mod follower;
+pub mod handover;
 pub mod journal;
 pub mod machine;
 pub mod node;
@@ -71,6 +72,7 @@ targets! {
     bypass::bypass_frame
     bypass::bypass_flow
     cluster::peer_link
+    handover::handover_message
 }
 
 pub fn print_names() {

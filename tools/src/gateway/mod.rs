@@ -1,28 +1,62 @@
 //! `lockstep gateway`: holds the clients' connections, and follows the leader.
 
+mod upgrade;
+
 use crate::config_file::ConfigFile;
-use clap::Args;
+use clap::{Args, Subcommand};
 use lockstep_api::config::GatewayConfig;
 use lockstep_net::Driver;
-use lockstep_node::gateway::{self, Host, Start};
+use lockstep_node::gateway::{self, Control, Host, Predecessor, Start};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::escaped;
 use lockstep_runtime::{event_log, signals};
+use std::net::SocketAddr;
 
 #[derive(Args)]
 pub struct GatewayArguments {
+    #[command(subcommand)]
+    command: Option<GatewayCommand>,
     #[command(flatten)]
     config: ConfigFile,
     /// Validate the configuration and the key, print the configuration with all defaults, and exit
     #[arg(long)]
     check_config: bool,
-    /// Terminate immediately, as on SIGKILL, when the parent process exits
+    /// Terminate immediately, as on SIGKILL, when the parent process exits; an upgrade does not inherit this
     #[arg(long)]
     end_with_parent: bool,
+    /// Take over from the gateway at the other end of standard input
+    #[arg(long, hide = true)]
+    successor: bool,
 }
 
-/// Runs until SIGTERM or SIGINT, whether or not a node runs.
+#[derive(Subcommand)]
+enum GatewayCommand {
+    /// Replace the running gateway with a new process, without disconnecting a client
+    ///
+    /// The gateway starts the binary, which reads the configuration file again, and passes it all sockets. If the new process
+    /// fails before it has taken over, the old one continues. Only root and the gateway's own user may run this command.
+    Upgrade(upgrade::UpgradeArguments),
+}
+
 pub fn run(arguments: &GatewayArguments) -> Result<(), Fatal> {
+    match &arguments.command {
+        Some(GatewayCommand::Upgrade(_)) if arguments.check_config => Err(Fatal::new(
+            ExitCode::Usage,
+            "--check-config does not apply to `upgrade`; run it as a command of its own",
+        )),
+        Some(GatewayCommand::Upgrade(options)) => {
+            upgrade::run(&arguments.config.gateway_path()?, options)
+        }
+        None if arguments.successor => {
+            let predecessor = Predecessor::from_standard_input()?;
+            serve(arguments, Some(&predecessor)).inspect_err(|failure| predecessor.report(failure))
+        }
+        None => serve(arguments, None),
+    }
+}
+
+/// Runs until SIGTERM, SIGINT or an upgrade, whether or not a node runs.
+fn serve(arguments: &GatewayArguments, predecessor: Option<&Predecessor>) -> Result<(), Fatal> {
     let config = GatewayConfig::load(&arguments.config.gateway_path()?)?;
     let effective = format!(
         "# effective configuration, from {}\n{}",
@@ -33,7 +67,9 @@ pub fn run(arguments: &GatewayArguments) -> Result<(), Fatal> {
         gateway::settings(&config)?;
         return crate::output::print(&effective);
     }
-    gateway::refuse_second_start(&config)?;
+    if predecessor.is_none() {
+        gateway::refuse_second_start(&config)?;
+    }
     // From here on only the logging thread writes to standard output and standard error.
     event_log::start(&config.log)?;
     crate::serve::abort_on_panic();
@@ -43,14 +79,27 @@ pub fn run(arguments: &GatewayArguments) -> Result<(), Fatal> {
         signals::end_with_parent()
             .map_err(|e| Fatal::new(ExitCode::Setup, format!("--end-with-parent: {e}")))?;
     }
-    let mut host = Host::prepare(&config, Some(crate::allocation::count), Start::Fresh)?;
-    let address = host.listen()?;
-    host.begin();
+    let (mut host, control, address) = match predecessor {
+        Some(predecessor) => predecessor.take_over(&config, Some(crate::allocation::count))?,
+        None => start(&config)?,
+    };
     let driver = host.driver.name();
     event_log::print(&format!("listening on {address} driver {driver}"));
-    host.run(|| false);
-    host.stop();
-    event_log::print("stopped cleanly");
+    if let Some(upgraded) = control.run(&mut host)? {
+        event_log::print(&upgrade::describe(&upgraded));
+    } else {
+        host.stop();
+        event_log::print("stopped cleanly");
+    }
     event_log::finish(event_log::FLUSH_TIMEOUT);
     Ok(())
+}
+
+fn start(config: &GatewayConfig) -> Result<(Host, Control, SocketAddr), Fatal> {
+    let mut host = Host::prepare(config, Some(crate::allocation::count), Start::Fresh)?;
+    let control = Control::start(&host)?;
+    let address = host.listen()?;
+    control.bind(config, address);
+    host.begin();
+    Ok((host, control, address))
 }

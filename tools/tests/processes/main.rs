@@ -31,6 +31,7 @@ mod feed_replay;
 mod forwarding;
 mod full_disk;
 mod gateway;
+mod handover;
 mod json_feed;
 mod key_rotation;
 mod login_storm;

@@ -22,13 +22,13 @@ use tempfile::TempDir;
 const FEED: &str = "WATCHDOG=1";
 
 /// Receives the notifications of one process. A thread drains the socket, because a full one drops notifications.
-struct Manager {
+pub struct Manager {
     directory: TempDir,
     lines: Receiver<String>,
 }
 
 impl Manager {
-    fn new() -> Self {
+    pub fn new() -> Self {
         let directory = tempfile::tempdir().expect("temporary directory");
         let socket = UnixDatagram::bind(directory.path().join("notify")).expect("a socket");
         socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
@@ -49,7 +49,7 @@ impl Manager {
         Self { directory, lines }
     }
 
-    fn command(&self) -> Command {
+    pub fn command(&self) -> Command {
         let mut command = Command::new(binary());
         command.env("NOTIFY_SOCKET", self.directory.path().join("notify"));
         command
@@ -64,7 +64,7 @@ impl Manager {
 
     /// Waits for a notification, and returns those before it.
     #[track_caller]
-    fn expect(&self, wanted: &str) -> Vec<String> {
+    pub fn expect(&self, wanted: &str) -> Vec<String> {
         let (mut before, until) = (Vec::new(), Instant::now() + TIMEOUT);
         loop {
             match self

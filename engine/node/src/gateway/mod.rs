@@ -7,6 +7,7 @@
     reason = "only the real process runs this; the simulator steps the relay itself"
 )]
 
+mod handover;
 mod metrics;
 mod names;
 
@@ -34,6 +35,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use handover::{Control, Predecessor, request_upgrade};
+pub use lockstep_gateway::handover::Upgraded;
 pub use metrics::refuse_second_start;
 
 /// The interval between updates of the metrics and of the list of host names.

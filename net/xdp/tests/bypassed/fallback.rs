@@ -3,10 +3,10 @@
 use std::io::{ErrorKind, Write};
 use std::net::SocketAddr;
 
-use lockstep_net::{Close, CloseReason, ConnectionId, Driver};
+use lockstep_net::{Close, CloseReason, ConnectionId, Driver, Handover};
 use lockstep_xdp::FallbackReason;
 
-use super::common::{Callback, Kind, Peer, Topology, World, pattern};
+use super::common::{Callback, Kind, Peer, TestDriver, Topology, World, pattern};
 use super::regressions::bytes_of;
 use super::wire;
 use super::{driver, echoing, echoing_at, exchange, is_bypassed, until, until_bypassed};
@@ -24,6 +24,8 @@ crate::on_bypass!(
     a_connection_with_a_raised_mtu_stays_with_the_kernel,
     an_ecn_connection_is_reported_as_such,
     a_redirected_port_is_reported_as_nat,
+    a_successor_attaches_and_bypasses_the_adopted_connections,
+    nothing_is_released_while_the_fallback_fails,
 );
 
 /// The MSS of the established connection on the venue's side, as `ss` shows it.
@@ -323,4 +325,37 @@ fn a_redirected_port_is_reported_as_nat(kind: Kind) {
     assert_eq!(reason(&mut world, &mut peer, id), FallbackReason::Nat);
     let (mut direct, id) = world.peer();
     until_bypassed(&mut world, &mut direct, id);
+}
+
+fn a_successor_attaches_and_bypasses_the_adopted_connections(kind: Kind) {
+    let mut world = echoing(kind);
+    let (mut peer, id) = world.peer();
+    for _ in 0..2 {
+        until_bypassed(&mut world, &mut peer, id);
+        driver(&mut world).detach_bypass().unwrap();
+        let TestDriver::Kernel(mut new) = world.topology.driver(&super::limits()).unwrap() else {
+            unreachable!("it has a bypass");
+        };
+        exchange(&mut world, &mut peer);
+        assert!(!is_bypassed(&mut world, id));
+        new.adopt(driver(&mut world).release().unwrap()).unwrap();
+        *driver(&mut world) = new;
+    }
+    until_bypassed(&mut world, &mut peer, id);
+    // A release alone also returns the connection to the kernel, and only for the moment.
+    let sockets = driver(&mut world).release().unwrap();
+    assert_eq!(driver(&mut world).bypass_stats().unwrap().bypassed, 0);
+    driver(&mut world).adopt(sockets).unwrap();
+    until_bypassed(&mut world, &mut peer, id);
+    assert_eq!(wire::counter("Tcp", "OutRsts"), 0);
+}
+
+/// A socket in repair mode would be silent for ever in another process.
+fn nothing_is_released_while_the_fallback_fails(kind: Kind) {
+    let (mut world, mut peer, _) = without_fallback(kind);
+    let error = driver(&mut world).release().unwrap_err().to_string();
+    assert!(error.contains("find a route to the client"), "{error}");
+    driver(&mut world).detach_bypass().unwrap_err();
+    assert_fallback_failed(&mut world);
+    exchange(&mut world, &mut peer);
 }

@@ -1,0 +1,41 @@
+//! Upgrades a running gateway: it starts a new process and passes it its sockets and the relay's state (decision 0102).
+//!
+//! ```text
+//! command      old: control thread   old: relay thread            new process
+//!  Upgrade ──▶ spawn ───────────────────────────────────────────▶ reads its configuration
+//!              checks the version ◀──────────────────────────────  Hello
+//!                                    detaches the bypass
+//!              Prepare ─────────────────────────────────────────▶ creates its driver
+//!                                 ◀──────────────────────────────  Ready
+//!                                    releases the sockets                              ┐
+//!                                    Connections…, State ───────▶ adopts, without I/O  │ pause
+//!                                    closes its copies ◀────────  Commit               ┘
+//!  Upgraded ◀──────────────────────  exits ◀────────────────────  Running
+//! ```
+//! **Invariant:** at most one process uses the sockets. The kernel decides which. The old process gives up by shutting down
+//! its end of the channel for reading: `Commit` is then either in its queue, or its `send` fails. It kills the new process
+//! before it continues. So a new process that outlives the old one with the complete state may take over, too.
+
+mod channel;
+mod control;
+mod new_process;
+mod old_process;
+
+pub use control::{Control, request_upgrade};
+pub use new_process::Predecessor;
+
+use lockstep_runtime::signals;
+
+const RELEASE: &str = env!("CARGO_PKG_VERSION");
+
+/// Fault injection for tests: the process stops itself (SIGSTOP) at the step that this variable names.
+const STOP_AT_VARIABLE: &str = "LOCKSTEP_HANDOVER_STOP_AT";
+
+fn reach(step: &str) {
+    tracing::debug!(step, "handover");
+    if std::env::var_os(STOP_AT_VARIABLE).is_some_and(|name| name == step) {
+        let _ = signals::freeze(std::process::id());
+        // The signal may be taken by another thread, a moment later.
+        std::thread::sleep(std::time::Duration::from_millis(100));
+    }
+}

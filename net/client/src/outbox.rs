@@ -3,8 +3,8 @@
 //! The venue responds to a session's requests in order, so a response also settles all earlier
 //! requests: OUCH silently ignores redundant cancels, and replaces of ended orders. After a
 //! reconnect, the client first receives all messages that it missed. Requests that remain after
-//! that were never processed and can be resent unchanged, because OUCH ignores duplicate
-//! UserRefNums.
+//! that were either ignored or never processed, so they can be resent unchanged. Resending any
+//! earlier is not safe (`docs/reference/wire-protocol.md`, "Resending requests").
 
 use lockstep_wire::ouch::{Inbound, Outbound};
 use std::collections::VecDeque;

@@ -121,6 +121,13 @@ pub fn encode_open_orders_query(out: &mut [u8]) -> usize {
     AccountQuery {}.encode(pushed.expect("one option fits").appendage(), out)
 }
 
+/// Writes `Q` for a channel, which its response repeats; returns its length, 6.
+pub fn encode_channel_query(channel: u8, out: &mut [u8]) -> usize {
+    let mut options = AppendageBuffer::new();
+    let pushed = options.push(OptionTag::USER_REF_IDX, channel);
+    AccountQuery {}.encode(pushed.expect("one option fits").appendage(), out)
+}
+
 /// The UserRefNum after this one. It wraps around to 1, because 0 is never valid.
 pub const fn user_ref_after(user_ref: u32) -> u32 {
     user_ref % u32::MAX + 1

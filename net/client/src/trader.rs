@@ -8,16 +8,21 @@
 //! Down ──logged in: Q──▶ CatchingUp ──Q response───▶ Resending ──all in doubt are resent──▶ Ready
 //!  ▲────────────────────────────────── ended ───────────────────────────────────────────────┘
 //! ```
+//! The replay may contain responses to older queries. So if requests are in doubt, a second query, the *marker*, is sent
+//! on a channel that differs for each connection, and only its response ends `CatchingUp`.
+//!
 //! If the stream resumes after a gap, because the venue has trimmed it, the query asks for the open
 //! orders, and `CatchingUp` lasts until they are restated.
 
 use crate::history::{Receipt, StreamError, StreamHistory};
 use crate::orders::{Change, OrderId, OrderStateError, Orders};
 use crate::outbox::{Outbox, OutboxError};
-use crate::request::{encode_account_query, encode_open_orders_query, user_ref_after};
+use crate::request::{
+    encode_account_query, encode_channel_query, encode_open_orders_query, user_ref_after,
+};
 use crate::session::SessionEnd;
 use lockstep_record::SessionName;
-use lockstep_record::event::is_after;
+use lockstep_record::event::{SystemEventCode, is_after};
 use lockstep_wire::ouch::{OptionTag, OuchError, Outbound};
 use thiserror::Error;
 
@@ -67,6 +72,15 @@ enum View {
     Restating,
 }
 
+/// The state of this connection's marker query.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Marker {
+    /// It is not needed, or its response has arrived.
+    None,
+    Due,
+    Sent,
+}
+
 /// The venue sent an invalid or inconsistent message, or the trader reached a limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum TraderError {
@@ -114,6 +128,10 @@ pub struct Trader {
     query_due_ns: Option<u64>,
     /// When it was last sent, in ns.
     query_sent_ns: u64,
+    marker: Marker,
+    /// The channel of the latest marker, from 1.
+    marker_channel: u8,
+    is_cancel_only: bool,
     /// `None` until the venue has named one or the trader has used one.
     next_user_ref: Option<u32>,
     /// The trading session has outlasted a day, so its name does not have the current date.
@@ -141,6 +159,9 @@ impl Trader {
             view: View::Complete,
             query_due_ns: None,
             query_sent_ns: 0,
+            marker: Marker::None,
+            marker_channel: 0,
+            is_cancel_only: false,
             next_user_ref: None,
             has_rolled: false,
             verified: 0,
@@ -161,7 +182,7 @@ impl Trader {
         self.outbox = Outbox::new(self.limits.requests_max);
         self.phase = Phase::Down;
         (self.view, self.next_user_ref, self.has_rolled) = (View::Complete, None, false);
-        self.session_name = None;
+        (self.session_name, self.is_cancel_only) = (None, false);
         open
     }
 
@@ -179,6 +200,7 @@ impl Trader {
                     self.view = View::Lost;
                 }
                 self.orders.await_restatements();
+                self.is_cancel_only = false;
                 self.history = StreamHistory::new(self.limits.messages_max);
             } else {
                 self.begin_day();
@@ -190,6 +212,11 @@ impl Trader {
     /// The current recovery state.
     pub fn phase(&self) -> Phase {
         self.phase
+    }
+
+    /// Whether the venue is in a cancel-only window, as of the last message handled.
+    pub fn is_cancel_only(&self) -> bool {
+        self.is_cancel_only
     }
 
     /// The order state as of the last message handled.
@@ -246,19 +273,29 @@ impl Trader {
     }
 
     /// Call this when the login was accepted. The stream continues at `number`. The caller must then send the account
-    /// query of [`Self::poll_query`].
+    /// queries of [`Self::poll_query`].
     pub fn handle_logged_in(&mut self, number: u64) {
         if self.history.skip_to(number) {
             self.outbox.handle_gap();
             (self.view, self.has_rolled) = (View::Lost, true);
+            // The end of a window may be in the gap. One that continues is announced again.
+            self.is_cancel_only = false;
         }
         self.phase = Phase::CatchingUp;
         // A restatement continues on the new connection, and its end serves as the response.
         self.query_due_ns = (self.view != View::Restating).then_some(0);
+        self.marker = Marker::None;
+        if self.view == View::Complete && !self.outbox.is_empty() {
+            (self.marker, self.marker_channel) = (Marker::Due, self.marker_channel % u8::MAX + 1);
+        }
     }
 
-    /// Writes the account query that is due in phase `CatchingUp`, if any, and returns its length.
+    /// Writes the next account query that is due in phase `CatchingUp`, if any, and returns its length.
     pub fn poll_query(&mut self, now_ns: u64, out: &mut [u8]) -> Option<usize> {
+        if self.query_due_ns.is_none() && self.marker == Marker::Due {
+            self.marker = Marker::Sent;
+            return Some(encode_channel_query(self.marker_channel, out));
+        }
         self.query_due_ns.take_if(|due_ns| *due_ns <= now_ns)?;
         self.query_sent_ns = now_ns;
         Some(match self.view {
@@ -289,7 +326,7 @@ impl Trader {
             Outbound::AccountQueryResponse(response) => {
                 change = self.handle_query_response(&message, response.next_user_ref_num());
             }
-            Outbound::SystemEvent(event) => self.has_rolled = event.code() == b'S' && number > 1,
+            Outbound::SystemEvent(event) => self.handle_system_event(event.code(), number),
             _ => self.outbox.handle_response(&message),
         }
         self.settle_resends();
@@ -301,7 +338,25 @@ impl Trader {
         result.map_err(|error| TraderError::OrderState { number, error })
     }
 
+    fn handle_system_event(&mut self, code: u8, number: u64) {
+        if code == SystemEventCode::CancelOnly as u8 {
+            self.is_cancel_only = true;
+        } else if code == SystemEventCode::CancelOnlyEnded as u8 {
+            self.is_cancel_only = false;
+        } else if code == SystemEventCode::StartOfDay as u8 {
+            self.has_rolled = number > 1;
+        } else if code == SystemEventCode::EndOfDay as u8 {
+            self.has_rolled = false;
+        }
+    }
+
     fn handle_query_response(&mut self, response: &Outbound<'_>, next: u32) -> Change {
+        if self.marker == Marker::Sent && response.appendage().user_ref_idx() == self.marker_channel
+        {
+            self.marker = Marker::None;
+            self.begin_resending();
+            return Change::None;
+        }
         // Without requests in flight, a higher number cannot be from before a wrap-around.
         let is_idle = self.outbox.is_empty();
         let is_ahead = |own| is_after(next, own) || (is_idle && next > own);
@@ -335,10 +390,11 @@ impl Trader {
                 }
                 self.begin_resending();
             }
-            // The response to an older query may be replayed first. Resending too early is
-            // harmless: the venue ignores requests that it has processed, and their responses still
-            // arrive.
-            (View::Complete, None) if self.phase == Phase::CatchingUp => self.begin_resending(),
+            (View::Complete, None)
+                if self.phase == Phase::CatchingUp && self.marker == Marker::None =>
+            {
+                self.begin_resending()
+            }
             _ => {}
         }
         Change::None

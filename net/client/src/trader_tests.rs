@@ -5,7 +5,7 @@ use lockstep_record::{OrderReference, Price, Side};
 use lockstep_wire::ouch::outbound::{
     AccountQueryResponse, Canceled, OpenOrder, Rejected, SystemEvent,
 };
-use lockstep_wire::ouch::{Appendage, AppendageBuffer};
+use lockstep_wire::ouch::{Appendage, AppendageBuffer, Inbound};
 
 fn query_response(next_user_ref_num: u32) -> Vec<u8> {
     let message = AccountQueryResponse {
@@ -50,6 +50,7 @@ fn catches_up_after_reconnect() {
     trader
         .handle_message(2, &query_response(6))
         .expect("consistent");
+    pass_marker(&mut trader);
     assert_eq!((trader.phase(), trader.resent_count()), (Phase::Ready, 0));
 }
 
@@ -73,6 +74,7 @@ fn resends_in_doubt_requests_before_ready() {
     trader
         .handle_message(2, &query_response(1))
         .expect("consistent");
+    pass_marker(&mut trader);
     let user_ref = |trader: &Trader| trader.next_resend().map(|message| message[4]);
     assert_eq!(
         (trader.phase(), user_ref(&trader)),
@@ -112,6 +114,7 @@ fn post_login_query_settles_no_request() {
     trader
         .handle_message(2, &query_response(1))
         .expect("consistent");
+    pass_marker(&mut trader);
     assert_eq!(trader.next_resend().map(|message| message[0]), Some(b'X'));
 }
 
@@ -217,6 +220,28 @@ fn receive_all(trader: &mut Trader, payloads: &[Vec<u8>]) {
     for payload in payloads {
         receive(trader, payload).expect("consistent");
     }
+}
+
+/// Takes the two queries that follow a login with requests in doubt. Returns the response to the second.
+fn marker_response(trader: &mut Trader) -> Vec<u8> {
+    let mut poll = || encoded(|out| trader.poll_query(0, out).unwrap_or(0));
+    let [plain, marker, third] = [poll(), poll(), poll()];
+    assert_eq!((&plain[..], &third[..]), (&b"Q"[..], &[][..]));
+    let marker = Inbound::parse(&marker).expect("a query");
+    let response = AccountQueryResponse {
+        timestamp: 1,
+        next_user_ref_num: 1,
+    };
+    encoded(|out| response.encode(marker.appendage(), out))
+}
+
+fn pass_marker(trader: &mut Trader) {
+    let response = marker_response(trader);
+    receive_all(trader, &[response]);
+}
+
+fn system_event(code: u8) -> Vec<u8> {
+    encoded(|out| SystemEvent { timestamp: 1, code }.encode(Appendage::ABSENT, out))
 }
 
 fn enter(trader: &mut Trader) -> u32 {
@@ -358,4 +383,49 @@ fn an_idle_trader_adopts_a_next_number_that_is_far_ahead() {
     let responses = [query_response(1), query_response(3_000_000_000)];
     receive_all(&mut trader, &responses);
     assert_eq!(trader.next_user_ref(), 3_000_000_000);
+}
+
+/// Regression: the replayed response to an older query ended the catch-up, so requests that the venue had processed were
+/// resent. They counted against the throttle, and a resent cancel could hit an order that was entered after it.
+#[test]
+fn responses_to_older_queries_do_not_start_the_resend() {
+    let mut trader = Trader::new(TraderLimits::default(), false);
+    trader.handle_logged_in(1);
+    receive_all(&mut trader, &[query_response(1)]);
+    let [first, _] = [enter(&mut trader), enter(&mut trader)];
+    trader.handle_logged_in(2);
+    let older_marker = marker_response(&mut trader);
+    trader.handle_logged_in(2);
+    let marker = marker_response(&mut trader);
+    receive_all(&mut trader, &[query_response(1), older_marker]);
+    assert_eq!(
+        (trader.phase(), trader.next_resend()),
+        (Phase::CatchingUp, None)
+    );
+    let rejected = Rejected {
+        timestamp: 1,
+        user_ref_num: first,
+        reason: 15,
+        client_order_id: [b' '; 14],
+    };
+    let rejected = encoded(|out| rejected.encode(Appendage::ABSENT, out));
+    receive_all(&mut trader, &[rejected, query_response(2), marker]);
+    assert_eq!(
+        (trader.phase(), trader.in_doubt().count()),
+        (Phase::Resending, 1)
+    );
+}
+
+#[test]
+fn follows_the_cancel_only_window_and_still_knows_of_a_roll() {
+    let mut trader = Trader::new(TraderLimits::default(), false);
+    trader.handle_logged_in(1);
+    receive_all(&mut trader, &[query_response(1), system_event(b'S')]);
+    for (code, is_cancel_only) in [(b'C', true), (b'?', true), (b'R', false)] {
+        receive_all(&mut trader, &[system_event(code)]);
+        assert_eq!(
+            (trader.is_cancel_only(), trader.has_rolled),
+            (is_cancel_only, true)
+        );
+    }
 }

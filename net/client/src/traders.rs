@@ -376,7 +376,7 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
             return;
         }
         let (mut query, now_ns) = ([0; REQUEST_LENGTH_MAX], self.client.now_ns());
-        if let Some(length) = self.traders[trader].poll_query(now_ns, &mut query) {
+        while let Some(length) = self.traders[trader].poll_query(now_ns, &mut query) {
             // The connection has buffer space. If it is already closed, the query is sent after the
             // next login.
             let _ = self.client.send(trader, &query[..length], now_ns);

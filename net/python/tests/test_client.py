@@ -7,7 +7,8 @@ from decimal import Decimal
 from struct import pack
 from unittest.mock import patch
 
-from lockstep_client import DropCopy, Feed, Instrument, MessagesLost, NotAuthorized, Position, Scale, Unavailable, soup
+from lockstep_client import (REJECTED_CANCEL_ONLY, DropCopy, Feed, Instrument, MessagesLost, NotAuthorized, Orders, Position,
+                             Scale, Unavailable, soup)
 
 
 def packet(payload):
@@ -120,6 +121,53 @@ class Streams(unittest.IsolatedAsyncioTestCase):
             with self.subTest(response), self.assertRaises(error):
                 async with DropCopy(await self.node(response), "U", "P", Position("DAY1", 5), retry_seconds=0):
                     pass
+
+
+def ouch(kind, layout, *fields):
+    return kind + bytes(8) + pack(">" + layout, *fields)
+
+
+def query_response(tag, value):
+    return ouch(b"Q", "IHBBc", 1, 3, 2, tag, value)
+
+
+class Resending(unittest.IsolatedAsyncioTestCase):
+    async def test_only_requests_that_are_in_doubt_after_the_replay_are_resent(self):
+        """Regression: all were resent at once, so a cancel that the venue had ignored hit the order that followed it."""
+        connections = asyncio.Queue()
+        server = await asyncio.start_server(lambda *streams: connections.put_nowait(streams), "127.0.0.1", 0)
+        self.addCleanup(server.close)
+
+        async def login(number, *messages):
+            reader, writer = await connections.get()
+            self.addCleanup(writer.close)
+            await reader.readexactly(49)
+            writer.write(accepted(number, *messages))
+            return reader, writer
+
+        async def request(reader):
+            while (payload := await reader.readexactly(int.from_bytes(await reader.readexactly(2)))) == b"R":
+                pass
+            return payload[1:]
+
+        first = asyncio.create_task(login(1, ouch(b"S", "c", b"C"), query_response(208, b"B"), query_response(208, b"E")))
+        async with asyncio.timeout(60), Orders(f"127.0.0.1:{server.sockets[0].getsockname()[1]}", "U", "P") as orders:
+            self.assertTrue(orders.is_cancel_only)
+            orders.instruments["A"] = Instrument("A", Scale(0, 0), *map(Decimal, (1, 1, 1, 9, 9)))
+            orders.cancel(1)
+            self.assertEqual(orders.enter("buy", 1, "A", 1), 1)
+            orders.cancel(7)
+            orders.cancel(8)
+            (await first)[1].close()
+            reader, writer = await login(4, ouch(b"J", "IH14s", 1, 0x102, b""), query_response(28, b"\x09"),
+                                         ouch(b"C", "IIc", 7, 1, b"U"), ouch(b"S", "c", b"R"))
+            marker = await request(reader)
+            self.assertEqual(marker[:1], b"Q")
+            self.assertEqual((await anext(orders)).reason, REJECTED_CANCEL_ONLY)
+            orders.cancel(9)
+            writer.write(packet(b"S" + query_response(28, marker[-1:])))
+            self.assertEqual([await request(reader) for _ in range(2)], [pack(">cII", b"X", ref, 0) for ref in (8, 9)])
+            self.assertFalse(orders.is_cancel_only)
 
 
 if __name__ == "__main__":

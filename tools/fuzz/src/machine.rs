@@ -183,7 +183,8 @@ impl EventSink for Checker {
     fn control(&mut self, control: &Control) {
         match control {
             Control::DayOpened { .. } => self.numbers.clear(),
-            Control::LoginAccepted { session, epoch, .. } => {
+            Control::LoginAccepted { session, epoch, .. }
+            | Control::Resumed { session, epoch, .. } => {
                 if let Some(known) = self.epochs.get_mut(session.0 as usize) {
                     *known = epoch.0;
                 }
@@ -685,12 +686,13 @@ pub mod apply_orders {
             let from = source(session, run.checker.epochs[session as usize]);
             let connection = u64::from(session);
             match kind {
-                12 | 13 => login(session),
+                12 => login(session),
+                13 => gateway(session, script),
                 14 => record(&Logout { connection }, from),
                 15 => record(
                     &Disconnect {
                         connection,
-                        reason: 1,
+                        reason: script.pick(&[1, Disconnect::LINK_LOST, Disconnect::NODE_STOP]),
                         _reserved: [0; 7],
                     },
                     from,
@@ -767,11 +769,53 @@ pub mod apply_orders {
                     let message = self.message(session, kind, script);
                     let parsed = Inbound::parse(&message).expect("our own message");
                     let mut out = vec![0; RECORD_LENGTH_MAX];
-                    let length = parsed.write_record(from, &mut out);
+                    let mut length = parsed.write_record(from, &mut out);
+                    if script.u8() % 16 == 15 {
+                        length = mark_stale(&mut out, length);
+                    }
                     out.truncate(length);
                     out
                 }
             }
+        }
+    }
+
+    /// A login through a gateway, a resume, or the start of a cancel-only window.
+    fn gateway(session: u32, script: &mut Script<'_>) -> Vec<u8> {
+        let token = script.pick(&[1, 1, 2, 0]);
+        let time_ns = script.pick(&[5, 1_000_000, 0, u64::MAX]);
+        match script.u8() % 8 {
+            0..=3 => {
+                let (mut out, mut part) = (login(session), [0; 24]);
+                let value = GatewayLogin {
+                    token,
+                    grace_ns: time_ns,
+                }
+                .encode();
+                write_part(&mut part, PartTag::GATEWAY_LOGIN, Policy::Halt, &value);
+                out.extend(part);
+                let length = out.len() as u32;
+                out[..4].copy_from_slice(&length.to_le_bytes());
+                out
+            }
+            4..=6 => {
+                let body = Resume {
+                    connection: u64::from(session),
+                    requested_number: script.pick(&[1, 2, 0, u64::MAX]),
+                    peer_address: [0; 16],
+                    peer_port: 0,
+                    _reserved: [0; 6],
+                    token,
+                };
+                record(&body, source(session, 0))
+            }
+            _ => record(
+                &StartCancelOnly {
+                    duration: time_ns,
+                    _reserved: 0,
+                },
+                Source::default(),
+            ),
         }
     }
 

@@ -159,6 +159,10 @@ fn reject_reason(code: u16) -> String {
         Some(RejectReason::InvalidPrice) => {
             "the price is off the tick table or beyond a collar".into()
         }
+        Some(RejectReason::Stale) => {
+            "the gateway held it for too long, as during a failover".into()
+        }
+        Some(RejectReason::CancelOnly) => "the venue is in a cancel-only window".into(),
         Some(RejectReason::Other) => {
             "order entry is disabled, the expiry time has passed, or a capacity is exhausted".into()
         }

@@ -354,3 +354,41 @@ fn failure_after_sending_reports_unknown_outcome() {
     let (code, _, requests) = against(&[r#""ok":{"records":[]}"#], &halt);
     assert_eq!((code, requests.len()), (Some(0), 1), "{requests:?}");
 }
+
+/// No request arrives during the second window, so the leader must end it with an empty batch.
+#[test]
+fn a_cancel_only_window_is_announced_and_ends_by_itself_or_by_command() {
+    let (fixture, venue) = Fixture::serving(plan());
+    let directory = &fixture.directory;
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
+    let next = |client: &mut Raw, kind: u8| {
+        let (_, message) = client.receive();
+        assert_eq!(message[0], kind, "{message:?}");
+        message
+    };
+    let window = |duration| ["disable", "--venue", "--duration", duration];
+    assert_eq!(next(&mut client, b'S')[9], b'S');
+    bad(directory, &window("25h"), 2, "must be from 1ms to");
+    bad(
+        directory,
+        &["disable", "--firm", "DEMO", "--duration", "1s"],
+        2,
+        "cannot be used with",
+    );
+
+    good(directory, &window("1h"));
+    assert_eq!(next(&mut client, b'S')[9], b'C');
+    client.message(&bid(1));
+    assert_eq!(next(&mut client, b'J')[13..15], [1, 2]);
+    let status = good(directory, &["show", "status"]);
+    assert!(status.contains("CANCEL-ONLY WINDOW until"), "{status}");
+    good(directory, &["enable", "--venue"]);
+    assert_eq!(next(&mut client, b'S')[9], b'R');
+
+    good(directory, &window("50ms"));
+    assert_eq!([(); 2].map(|()| next(&mut client, b'S')[9]), *b"CR");
+    client.message(&bid(2));
+    next(&mut client, b'A');
+    assert!(json(directory, &["show", "status"])["cancel_only_until"].is_null());
+    stop_cleanly(venue);
+}

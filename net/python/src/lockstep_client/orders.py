@@ -1,7 +1,7 @@
 """Order entry: OUCH 5.0 with decimal prices and quantities (docs/reference/wire-protocol.md).
 
-Requests that are in doubt are sent again after a reconnect. That is idempotent, because the venue ignores a UserRefNum
-that it has seen.
+After a reconnect the client first receives the responses that it missed, and then sends the requests that are still in
+doubt again ("Resending requests" in that document).
 """
 
 import asyncio
@@ -22,6 +22,8 @@ TIMES_IN_FORCE = {"day": b"0", "gtc": b"1", "ioc": b"3"}
 MARKET_PRICE = 0x7FFFFFFF
 REF_MAX = 0xFFFFFFFF
 NO_CLIENT_ORDER_ID = b" " * 14
+#: The `reason` of a `rejected` event: a gateway held the order for too long; the venue is in a cancel-only window.
+REJECTED_STALE, REJECTED_CANCEL_ONLY = "0x0101", "0x0102"
 # Option tags.
 MAX_FLOOR, POST_ONLY, CHANNEL = 5, 12, 28
 STOP_PRICE, STOP_KIND, OPEN_ORDERS, INSTRUMENT = 200, 201, 208, 209
@@ -77,16 +79,21 @@ class Orders:
         self.instruments: dict[str, Instrument] = {}
         #: The live orders that the venue has acknowledged, by UserRefNum. It may be ahead of the iterator.
         self.open: dict[int, Order] = {}
+        #: True during a cancel-only window. It may be ahead of the iterator.
+        self.is_cancel_only = False
         self._login = Login(nodes, user, password, retry_seconds)
         self._names = list(instruments)
         self._next_ref = 1
         #: The requests that may not have arrived, oldest first: (the UserRefNum that it consumes or 0, message).
         self._in_doubt: deque[tuple[int, bytes]] = deque()
+        #: The channel of the latest query after a reconnect. Until its response arrives, requests are held.
+        self._marker = 0
+        self._is_catching_up = False
         self._events: asyncio.Queue[Event | Exception] = asyncio.Queue()
 
     async def __aenter__(self) -> Self:
         connection, messages = await self._login.run(Position(number=0), self._begin)
-        self._stream = Stream(self._login, connection.position, connection, self._resend)
+        self._stream = Stream(self._login, connection.position, connection, self._catch_up)
         for message in messages:
             self._handle(message)
         self._reader = asyncio.create_task(self._read())
@@ -153,15 +160,29 @@ class Orders:
         return ref
 
     def _send(self, ref: int, message: bytes) -> None:
-        self._stream.send(message)
+        if self._stream.is_closed or not self._is_catching_up:      # a closed stream raises
+            self._stream.send(message)
         self._in_doubt.append((ref, message))
 
-    async def _resend(self, connection: Connection) -> None:
-        for _, message in self._in_doubt:
-            connection.send(message)
+    async def _catch_up(self, connection: Connection) -> None:
+        """Sends a query whose response follows all missed ones. Its channel distinguishes it from older queries."""
+        self._marker, self._is_catching_up = self._marker % 255 + 1, True
+        connection.send(b"Q" + _encode_options({CHANNEL: bytes([self._marker])}))
+
+    def _settle(self, kind: str, ref: int, message: bytes) -> None:
+        """The venue handles requests in order, so a response also settles all earlier ones."""
+        is_requested_cancel = kind == "C" and message[17:18] == b"U"
+        if kind not in "AUJ" and not is_requested_cancel:
+            return
+        for at, (sent, request) in enumerate(self._in_doubt):
+            # A cancel and a replace both begin with the UserRefNum of the order that they cancel.
+            if (request[:1] in b"XU" and int.from_bytes(request[1:5]) == ref) if is_requested_cancel else sent == ref:
+                for _ in range(at + 1):
+                    self._in_doubt.popleft()
+                return
 
     async def _begin(self, connection: Connection) -> list[bytes]:
-        """Makes the queries of a new client. Returns the messages since the start of the restatement."""
+        """Makes the queries of a new client. Returns its System Events, and all messages since the start of the restatement."""
         messages: list[bytes] = []
 
         async def response() -> bytes:
@@ -178,7 +199,7 @@ class Orders:
             if marker == b"B":
                 break
             await asyncio.sleep(0.2)
-        messages.clear()
+        messages[:] = [message for message in messages if message[:1] == b"S"]
         await response()
         symbols = {_symbol(message) for message in messages if chr(message[0]) in SYMBOL_AT}
         for name in symbols.union(self._names):
@@ -201,13 +222,16 @@ class Orders:
 
     def _handle(self, message: bytes) -> None:
         kind = chr(message[0])
+        if kind == "S" and message[9:10] in (b"C", b"R"):
+            self.is_cancel_only = message[9:10] == b"C"
+        if kind == "Q" and self._is_catching_up and _decode_options(message).get(CHANNEL) == bytes([self._marker]):
+            self._is_catching_up = False
+            for _, request in self._in_doubt:
+                self._stream.send(request)
         if kind not in OPTIONS_AT or kind == "Q" or CHANNEL in _decode_options(message):
             return
         ref = int.from_bytes(message[13:17] if kind == "U" else message[9:13])
-        # The venue handles requests in order, so a response also confirms all earlier ones.
-        if kind in "AUJ" and any(ref == sent for sent, _ in self._in_doubt):
-            while self._in_doubt.popleft()[0] != ref:
-                pass
+        self._settle(kind, ref, message)
         event = self._decode(kind, ref, message)
         if event is None:
             return

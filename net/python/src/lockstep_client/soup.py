@@ -201,13 +201,13 @@ class Stream:
                  on_connect: Callable[[Connection], Awaitable[None]] = _nothing) -> None:
         self.position = position
         self._login, self._connection, self._on_connect = login, connection, on_connect
-        self._is_closed = False
+        self.is_closed = False
 
     async def connect(self) -> Connection:
-        if not self._connection and not self._is_closed:
+        if not self._connection and not self.is_closed:
             self._connection, _ = await self._login.run(self.position, self._on_connect)
             self.position = self._connection.position
-        if self._is_closed or not self._connection:
+        if self.is_closed or not self._connection:
             self._disconnect()
             raise VenueError("the client is closed")
         return self._connection
@@ -232,7 +232,7 @@ class Stream:
 
     def send(self, message: bytes) -> None:
         """Sends a request if there is a connection. It may be lost."""
-        if self._is_closed:
+        if self.is_closed:
             raise VenueError("the client is closed")
         if self._connection:
             self._connection.send(message)
@@ -243,5 +243,5 @@ class Stream:
         self._connection = None
 
     def close(self) -> None:
-        self._is_closed = True
+        self.is_closed = True
         self._disconnect()

@@ -8,11 +8,11 @@ use core::fmt;
 use lockstep_record::{MatchNumber, OrderReference, Price};
 
 messages! {
-    /// `S`: the trading day begins or ends.
+    /// `S`: the trading day or a cancel-only window begins or ends.
     SystemEvent / SystemEventView = b'S', 10 bytes, Never appendage {
         /// ns since midnight, as in every message of the venue.
         1 timestamp: u64,
-        /// `S` start of day, `E` end of day.
+        /// `S` start of day, `E` end of day. Venue extensions: `C` a cancel-only window is in force, `R` it has ended.
         9 code: u8,
     }
 

@@ -1,17 +1,18 @@
 //! Opens, verifies and replays a small journal and a snapshot that an earlier build wrote, and compares the state
 //! hash.
 //!
-//! These files guarantee that later builds can read the format and produce the same results. **Once
-//! released, they never change.** If a test here fails, the change that broke it must become a
-//! feature (docs/design/testing.md, "A change to matching"). Only a new format version gets new files, in
-//! its own directory:
+//! These files guarantee that later builds can read the format and produce the same results. `golden_files.rs` does the same
+//! for all other files of a node. **Once released, they never change.** If a test here fails, the change that broke it must
+//! become a feature (docs/design/testing.md, "A change to matching"). Only a new format version gets new files, in its own
+//! directory. This command writes them, and refuses to replace those of a release:
 //!
 //! ```sh
-//! cargo test --workspace --test journal_tools -- --ignored make_the_files_of_a_new_version
+//! LOCKSTEP_BLESS=1 cargo test -p lockstep --test journal_tools -- --ignored golden::bless
 //! ```
 
-use crate::busy::Busy;
+use crate::busy::{Busy, SECOND_DAY};
 use crate::fixture::{ClosedJournal, begin_with, fingerprint, run_tool};
+use crate::{golden_files, golden_metrics};
 use lockstep_journal::FORMAT_VERSION;
 use lockstep_record::event::NullSink;
 use serde_json::{Value, json};
@@ -21,7 +22,7 @@ use tempfile::TempDir;
 
 const REMEDY: &str = "released logs would now replay differently; make the change a feature (docs/design/testing.md)";
 
-fn golden(version: u16) -> PathBuf {
+pub fn golden(version: u16) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/golden")
         .join(format!("version-{version}"))
@@ -38,7 +39,7 @@ fn tool(directory: &Path, arguments: &[&str]) -> Value {
 }
 
 /// Copies the golden files. No test may write to the directory in the repository, not even a lock file.
-fn copy_of_golden(version: u16) -> TempDir {
+pub fn copy_of_golden(version: u16) -> TempDir {
     let directory = TempDir::new().unwrap();
     let journal = directory.path().join("journal");
     fs::create_dir(&journal).unwrap();
@@ -65,6 +66,7 @@ fn facts(directory: &Path) -> Value {
         "state_hash": replayed["state_hash"],
         "open_orders": replayed["open_orders"],
         "streams": replayed["streams"],
+        "checksums": golden_files::checksums(directory),
         "snapshot_index": snapshot["index"],
         "snapshot_state_hash": snapshot["state_hash"],
     })
@@ -146,6 +148,7 @@ fn another_format_is_refused_by_name() {
     let all = &["verify", "replay", "inspect"][..];
     for (name, version, code, commands, remedy) in [
         ("journal.meta", FORMAT_VERSION + 1, 17, all, "newer"),
+        ("hard.state", FORMAT_VERSION + 1, 17, &["verify"], "newer"),
         ("journal.meta", 0, 17, all, "before the first release"),
         (
             "0000000000000000.segment",
@@ -178,15 +181,42 @@ fn another_format_is_refused_by_name() {
     }
 }
 
-/// Creates the golden files of a new version: one and a half days, with a snapshot during the second day and a clean stop.
+/// Whether a build of version `build` may replace the files that one of version `wrote` has written: only while the release
+/// that they are for is in development.
+fn may_replace(wrote: &str, build: &str) -> bool {
+    wrote == build && build.ends_with("-dev")
+}
+
+#[test]
+fn the_files_of_a_release_are_never_blessed_again() {
+    assert!(may_replace("0.1.0-dev", "0.1.0-dev"));
+    for (wrote, build) in [
+        ("0.1.0-dev", "0.1.0"),
+        ("0.1.0-dev", "0.2.0-dev"),
+        ("0.1.0", "0.1.0"),
+    ] {
+        assert!(!may_replace(wrote, build), "{wrote} by {build}");
+    }
+}
+
 #[test]
 #[ignore = "creates files that are checked in"]
-fn make_the_files_of_a_new_version() {
-    let fixture = make();
-    let target = golden(FORMAT_VERSION);
-    assert!(!target.exists(), "the files of a version never change");
-    let journal = target.join("journal");
+fn bless() {
+    let is_wanted = std::env::var_os("LOCKSTEP_BLESS").is_some();
+    assert!(is_wanted, "set LOCKSTEP_BLESS=1 to write the golden files");
+    let (target, build) = (golden(FORMAT_VERSION), env!("CARGO_PKG_VERSION"));
+    if target.exists() {
+        let wrote = fs::read_to_string(target.join("written-by")).unwrap();
+        let wrote = wrote.trim();
+        assert!(
+            may_replace(wrote, build),
+            "{wrote} wrote the files of format version {FORMAT_VERSION}, and this is {build}: they are released, and never change"
+        );
+        fs::remove_dir_all(&target).unwrap();
+    }
+    let (fixture, journal) = (make(), target.join("journal"));
     fs::create_dir_all(&journal).unwrap();
+    fs::write(target.join("written-by"), format!("{build}\n")).unwrap();
     for entry in fs::read_dir(fixture.journal()).unwrap() {
         let entry = entry.unwrap();
         let name = entry.file_name().into_string().unwrap();
@@ -196,14 +226,26 @@ fn make_the_files_of_a_new_version() {
     }
     let expected = serde_json::to_string_pretty(&facts(fixture.directory.path())).unwrap();
     fs::write(target.join("expected.json"), expected + "\n").unwrap();
+    golden_files::bless(&target);
+    golden_metrics::write(&target.join(golden_metrics::NAME));
 }
 
+/// Two trading sessions and a roll, with a drop copy, and a clean stop. The snapshot is taken during a cancel-only window,
+/// while the links of a gateway are lost.
 fn make() -> ClosedJournal {
-    let mut open_journal = begin_with(8 << 10, &mut NullSink);
-    let mut busy = Busy::new(1);
-    busy.batches(&mut open_journal, 20, &mut NullSink);
-    busy.next_day(&mut open_journal, &mut NullSink);
-    busy.batches(&mut open_journal, 10, &mut NullSink);
+    const SECOND_NS: u64 = 1_000_000_000;
+    let (sink, mut busy) = (&mut NullSink, Busy::new(1));
+    let mut open_journal = begin_with(8 << 10, sink);
+    busy.define_drop_copy();
+    busy.batches(&mut open_journal, 20, sink);
+    busy.next_day(&mut open_journal, sink);
+    busy.batches(&mut open_journal, 10, sink);
+    busy.roll(&mut open_journal, SECOND_DAY + 1, sink);
+    busy.log_in_with(Some(10 * SECOND_NS), &mut open_journal, sink);
+    busy.batches(&mut open_journal, 15, sink);
+    busy.start_cancel_only(SECOND_NS);
+    busy.lose_links(&mut open_journal, sink);
+    assert!(open_journal.builder.machine.cancel_only_until().is_some());
     open_journal.builder.drain().unwrap();
     let arguments = [
         "snapshot",
@@ -214,6 +256,13 @@ fn make() -> ClosedJournal {
         "{log}",
     ];
     tool(open_journal.directory.path(), &arguments);
-    busy.batches(&mut open_journal, 10, &mut NullSink);
-    open_journal.stop()
+    busy.resume(&mut open_journal, sink);
+    busy.batches(&mut open_journal, 2, sink);
+    open_journal.builder.pause(2 * SECOND_NS);
+    busy.batches(&mut open_journal, 10, sink);
+    let fixture = open_journal.stop();
+    let sessions = fixture.machine.sessions();
+    let resumed = sessions.filter(|it| it.gateway_requests.is_some_and(|count| count > 32));
+    assert_eq!(resumed.count(), 4);
+    fixture
 }

@@ -7,12 +7,12 @@ use super::fixture::{OpenJournal, begin};
 use lockstep_bench::replay::builder::Records;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{
-    CancelOrder, DayClose, DayOpen, DayRoll, EnterOrder, Login, ModifyOrder, ReplaceOrder,
-    SetInstrumentState, StartTimeline,
+    CancelOrder, DayClose, DayOpen, DayRoll, DefineSession, Disconnect, EnterOrder, Login,
+    ModifyOrder, ReplaceOrder, Resume, SetInstrumentState, StartCancelOnly, StartTimeline,
 };
 use lockstep_record::event::EventSink;
 use lockstep_record::{
-    Body, ConnectionEpoch, Gateway, PartTag, Policy, RecordWriter, SessionId, Source,
+    Body, ConnectionEpoch, Gateway, GatewayLogin, PartTag, Policy, RecordWriter, SessionId, Source,
 };
 use lockstep_testkit::random::Random;
 
@@ -51,7 +51,11 @@ impl Busy {
         self.records.push(|out| {
             let mut writer = RecordWriter::new(out, source, body);
             for (tag, value) in parts {
-                writer.part(*tag, Policy::Reject, value);
+                let policy = match *tag {
+                    PartTag::STALE | PartTag::GATEWAY_LOGIN => Policy::Halt,
+                    _ => Policy::Reject,
+                };
+                writer.part(*tag, policy, value);
             }
             writer.finish()
         });
@@ -247,7 +251,78 @@ impl Busy {
         self.log_in(open_journal, sink);
     }
 
+    /// Defines session 5 as a drop copy of the whole venue, in the next batch.
+    pub fn define_drop_copy(&mut self) {
+        let session = DefineSession {
+            session: SESSIONS + 1,
+            firm: 1,
+            user: *b"COPY  ",
+            cancel_on_disconnect: 0,
+            order_entry: 0,
+            _reserved: [0; 8],
+        };
+        self.put(Source::default(), &session, &[(PartTag::DROP_COPY, b"V")]);
+    }
+
+    /// Starts a cancel-only window in the next batch.
+    pub fn start_cancel_only(&mut self, duration: u64) {
+        let window = StartCancelOnly {
+            duration,
+            _reserved: 0,
+        };
+        self.put(Source::default(), &window, &[]);
+    }
+
+    /// Ends the link of each session that has logged in through a gateway, after a stale request.
+    pub fn lose_links(&mut self, open_journal: &mut OpenJournal, sink: &mut dyn EventSink) {
+        for session in 1..=SESSIONS {
+            let cancel = CancelOrder {
+                user_ref_num: self.old(session),
+                quantity: 0,
+            };
+            self.put(self.source(session), &cancel, &[(PartTag::STALE, b"")]);
+            let lost = Disconnect {
+                connection: session.into(),
+                reason: Disconnect::LINK_LOST,
+                _reserved: [0; 7],
+            };
+            self.put(self.source(session), &lost, &[]);
+        }
+        self.append(open_journal, sink);
+    }
+
+    /// Resumes the sessions after [`Self::lose_links`].
+    pub fn resume(&mut self, open_journal: &mut OpenJournal, sink: &mut dyn EventSink) {
+        for session in 1..=SESSIONS {
+            let resume = Resume {
+                connection: session.into(),
+                requested_number: 1,
+                peer_address: [0; 16],
+                peer_port: 40_000,
+                _reserved: [0; 6],
+                token: session.into(),
+            };
+            let source = Source {
+                epoch: ConnectionEpoch(0),
+                ..self.source(session)
+            };
+            self.put(source, &resume, &[]);
+        }
+        self.append(open_journal, sink);
+        self.epoch += 1;
+    }
+
     fn log_in(&mut self, open_journal: &mut OpenJournal, sink: &mut dyn EventSink) {
+        self.log_in_with(None, open_journal, sink);
+    }
+
+    /// Logs in all sessions; through a gateway if `grace_ns` is set. The token is then the session's id.
+    pub fn log_in_with(
+        &mut self,
+        grace_ns: Option<u64>,
+        open_journal: &mut OpenJournal,
+        sink: &mut dyn EventSink,
+    ) {
         for session in 1..=SESSIONS {
             let mut user = *b"FLOW00";
             user[5] += session as u8;
@@ -260,7 +335,10 @@ impl Busy {
                 requested_session: [b' '; 10],
                 _reserved: [0; 14],
             };
-            self.put(self.source(session), &login, &[]);
+            let token = session.into();
+            let value = grace_ns.map(|grace_ns| GatewayLogin { token, grace_ns }.encode());
+            let part = value.as_ref().map(|it| (PartTag::GATEWAY_LOGIN, &it[..]));
+            self.put(self.source(session), &login, part.as_slice());
         }
         self.append(open_journal, sink);
         self.epoch += 1;

@@ -13,6 +13,8 @@ mod feed_store;
 mod fixture;
 #[path = "../golden.rs"]
 mod golden;
+mod golden_files;
+mod golden_metrics;
 mod inspect;
 mod itch_reader;
 mod pipes;

@@ -11,6 +11,7 @@ mod benches;
 mod bypass;
 mod bypass_preflight;
 mod capacity;
+mod checksums;
 mod clock;
 mod command_line;
 mod common;

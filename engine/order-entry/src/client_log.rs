@@ -1,6 +1,7 @@
 //! Writes client events to the event log, with a rate limit so that unauthenticated clients cannot
 //! flood it.
 
+use super::link::Role;
 use super::{OrderEntry, StreamSource, reason};
 use lockstep_net::ConnectionId;
 use lockstep_record::SessionId;
@@ -8,7 +9,7 @@ use lockstep_runtime::counters::DISCONNECT_CAUSES;
 use lockstep_runtime::event_log::{Bucket, DisconnectCause, LogEvent, LoginRefusal, emit};
 use std::net::SocketAddr;
 
-const _: () = assert!(DisconnectCause::TermEnded as usize + 1 == DISCONNECT_CAUSES.len());
+const _: () = assert!(DisconnectCause::LinkLost as usize + 1 == DISCONNECT_CAUSES.len());
 
 const SECOND_NS: u64 = 1_000_000_000;
 
@@ -36,6 +37,7 @@ fn disconnect_reason(why: u8) -> DisconnectCause {
         reason::VIOLATION => DisconnectCause::Violation,
         reason::IO_ERROR => DisconnectCause::NetworkError,
         reason::TERM_ENDED => DisconnectCause::TermEnded,
+        reason::LINK_LOST => DisconnectCause::LinkLost,
         _ => DisconnectCause::ClientClosed,
     }
 }
@@ -104,6 +106,44 @@ impl<S: StreamSource> OrderEntry<S> {
         if let Some(suppressed) = self.client_log.participants.take(self.now_ns) {
             emit(LogEvent::Disconnected {
                 session: session.0,
+                address,
+                why,
+                suppressed,
+            });
+        }
+    }
+
+    /// Logs an event of a gateway's connection. With a reason it is a warning.
+    pub(super) fn log_gateway(
+        &mut self,
+        id: ConnectionId,
+        what: &'static str,
+        why: Option<&'static str>,
+    ) {
+        if let Some(connection) = self.connection(id) {
+            let is_authenticated = !matches!(connection.role(), None | Some(Role::Challenged(_)));
+            let address = connection.peer;
+            self.log_gateway_at(address, is_authenticated, what, why);
+        }
+    }
+
+    pub(super) fn log_gateway_at(
+        &mut self,
+        address: SocketAddr,
+        is_authenticated: bool,
+        what: &'static str,
+        why: Option<&'static str>,
+    ) {
+        let bucket = if is_authenticated {
+            &mut self.client_log.participants
+        } else {
+            &mut self.client_log.unauthenticated
+        };
+        if let Some(suppressed) = bucket.take(self.now_ns) {
+            emit(LogEvent::GatewayClient {
+                what,
+                is_warning: why.is_some(),
+                user: [b' '; 6],
                 address,
                 why,
                 suppressed,

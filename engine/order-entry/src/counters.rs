@@ -26,6 +26,9 @@ pub(super) struct OrderEntryCounters {
     pub send_blocked: Counter,
     pub send_buffer_full: Counter,
     pub stalled: Counter,
+    pub gateways: Counter,
+    pub resumed: Counter,
+    pub resumes_refused: Counter,
     /// By the discriminant of `DisconnectCause`.
     pub disconnects: Vec<Counter>,
 }
@@ -55,6 +58,9 @@ impl OrderEntryCounters {
             send_blocked: counters.counter(CounterId::SessionsSendBlocked),
             send_buffer_full: counters.counter(CounterId::SendBufferFull),
             stalled: counters.counter(CounterId::ConnectionsStalled),
+            gateways: counters.counter(CounterId::GatewaysConnected),
+            resumed: counters.counter(CounterId::LinksResumed),
+            resumes_refused: counters.counter(CounterId::LinkResumesRefused),
             disconnects: counters.family(CounterId::Disconnects),
         }
     }

@@ -1,16 +1,18 @@
 //! Delivers sequenced messages and control events from the egress ring to connections. Lagging
 //! clients are served from their stream file.
 
+use super::link;
 use super::login::AcceptedLogin;
 use super::{Connection, OrderEntry, Out, StreamSource};
 use lockstep_net::ConnectionId;
 use lockstep_pipeline::egress::{self, Message, TAG_CONTROL, TAG_MESSAGE};
-use lockstep_record::SessionId;
 use lockstep_record::event::{ConnectionEnd, Control, LoginRejectReason};
+use lockstep_record::{ResumeRefusal, SessionId};
 use lockstep_runtime::counters::Counter;
 use lockstep_runtime::event_log::{DisconnectCause, LoginRefusal};
 use lockstep_runtime::fatal::Fatal;
 use lockstep_storage::streams::StreamDay;
+use lockstep_wire::link::{NodePacket, Refusal};
 use lockstep_wire::soup;
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -81,6 +83,41 @@ impl<S: StreamSource> OrderEntry<S> {
                 },
                 out,
             ),
+            Control::Resumed {
+                gateway,
+                connection,
+                session,
+                epoch,
+                session_name,
+                first_number,
+                next_number,
+                requests,
+            } if gateway == self.id => {
+                let accepted = AcceptedLogin {
+                    id: ConnectionId(connection),
+                    session,
+                    epoch,
+                    first: first_number,
+                    next: next_number,
+                    session_name,
+                };
+                self.accept_resume(&accepted, requests, out);
+            }
+            Control::ResumeRefused {
+                gateway,
+                connection,
+                reason,
+            } if gateway == self.id => {
+                self.refuse_resume(ConnectionId(connection), reason, out);
+            }
+            Control::RequestsConfirmed {
+                gateway,
+                connection,
+                token,
+                requests,
+            } if gateway == self.id => {
+                self.confirm(ConnectionId(connection), token, requests, out);
+            }
             Control::LoginRejected {
                 gateway,
                 connection,
@@ -102,32 +139,7 @@ impl<S: StreamSource> OrderEntry<S> {
                 connection,
                 why,
                 ..
-            } if gateway == self.id => {
-                let id = ConnectionId(connection);
-                if let Some(ended) = self.connection(id) {
-                    let (session, peer) = (ended.session, ended.peer);
-                    let why = match why {
-                        ConnectionEnd::Superseded | ConnectionEnd::Resumed => {
-                            DisconnectCause::Superseded
-                        }
-                        ConnectionEnd::Operator => DisconnectCause::Operator,
-                        ConnectionEnd::Logout => {
-                            ended.leaving.unwrap_or(DisconnectCause::LoggedOut)
-                        }
-                    };
-                    self.log_session_end(session, peer, why);
-                    if let Some(slow) = self.connection(id)
-                        && why != DisconnectCause::Operator
-                        && slow.leaving == Some(DisconnectCause::ClientClosed)
-                        && slow.lagging
-                    {
-                        // The client is still reading. Close the connection once it has caught up.
-                        slow.ending = true;
-                        return;
-                    }
-                }
-                self.end_connection(id, why == ConnectionEnd::Superseded, out);
-            }
+            } if gateway == self.id => self.handle_ended(ConnectionId(connection), why, out),
             Control::DayOpened { session_name, .. } => self.open_streams(&session_name, out),
             Control::DayRolled {
                 date, session_name, ..
@@ -136,6 +148,38 @@ impl<S: StreamSource> OrderEntry<S> {
             // The connection belongs to another instance of order entry.
             _ => {}
         }
+    }
+
+    fn handle_ended(&mut self, id: ConnectionId, end: ConnectionEnd, out: &mut impl Out) {
+        let Some(ended) = self.connection(id) else {
+            return;
+        };
+        let (session, peer, is_link) = (ended.session, ended.peer, ended.link.is_some());
+        let (why, refusal) = match end {
+            ConnectionEnd::Superseded => (DisconnectCause::Superseded, None),
+            ConnectionEnd::Resumed => (DisconnectCause::LinkLost, None),
+            ConnectionEnd::Operator => (DisconnectCause::Operator, Some(ResumeRefusal::Operator)),
+            ConnectionEnd::Logout => {
+                let why = ended.leaving.unwrap_or(DisconnectCause::LoggedOut);
+                (why, Some(ResumeRefusal::LoggedOut))
+            }
+        };
+        // A client that has only shut down its sending side is still reading. A gateway sends a logout for that. The
+        // connection is closed once it has caught up.
+        let is_reading = ended
+            .leaving
+            .is_some_and(|how| is_link || how == DisconnectCause::ClientClosed);
+        let must_catch_up = is_reading && ended.lagging && end != ConnectionEnd::Operator;
+        ended.ending |= must_catch_up;
+        self.log_session_end(session, peer, why);
+        if must_catch_up {
+            return;
+        }
+        if let Some(refusal) = refusal.filter(|_| is_link) {
+            let (reason, text) = (Refusal::Session, refusal.text());
+            link::send(id, &NodePacket::Refused { reason, text }, out);
+        }
+        self.end_connection(id, end == ConnectionEnd::Superseded, out);
     }
 
     /// Closes a connection that the state machine has ended, so no Disconnect record is needed.

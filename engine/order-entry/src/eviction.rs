@@ -130,7 +130,8 @@ impl<S: StreamSource> OrderEntry<S> {
         // A connection with a verified password is never evicted, even while its login is in flight
         // or it reads an earlier day.
         let is_evictable = |c: &&Connection| {
-            c.closing != Closing::No || c.verified == SessionId::NONE || is_newest(c)
+            let is_authenticated = c.verified != SessionId::NONE || c.is_watch();
+            c.closing != Closing::No || !is_authenticated || is_newest(c)
         };
         let mut candidates = staying().filter(is_evictable).map(|connection| Candidate {
             id: connection.id,

@@ -1,10 +1,12 @@
 //! Turns the bytes of a connection into command records.
 
-use super::proxy::Prelude;
-use super::{Connection, OrderEntry, Out, StreamSource, Waiting, reason};
+use super::link::Origin;
+use super::{OrderEntry, Out, StreamSource, Waiting, reason};
 use lockstep_net::ConnectionId;
 use lockstep_record::command::Logout;
-use lockstep_record::{ConnectionEpoch, RECORD_LENGTH_MAX, RecordWriter, SessionId, Source};
+use lockstep_record::{
+    ConnectionEpoch, RECORD_LENGTH_MAX, RecordWriter, SessionId, Source, mark_stale,
+};
 use lockstep_runtime::event_log::DisconnectCause;
 use lockstep_wire::ouch::Inbound;
 use lockstep_wire::soup::{self, Input, State};
@@ -19,19 +21,16 @@ impl<S: StreamSource> OrderEntry<S> {
     /// The driver offers the rest again: a partial packet, or everything while the connection is
     /// paused.
     pub fn handle_received(&mut self, id: ConnectionId, bytes: &[u8], out: &mut impl Out) -> usize {
-        let has_prelude = |c: &mut Connection| c.prelude != Prelude::Nothing;
-        let (passed, has_packets) = if self.connection(id).is_some_and(has_prelude) {
-            self.take_prelude(id, bytes, out)
-        } else {
-            (0, true)
+        let Some(connection) = self.connection(id) else {
+            return bytes.len();
         };
-        if !has_packets {
-            return passed;
-        }
-        let stalled_since_ns = self.connection(id).and_then(|c| c.stalled_since_ns);
+        let (origin, stalled_since_ns) = (connection.origin, connection.stalled_since_ns);
         let received_ns = stalled_since_ns.unwrap_or(self.polled_ns);
         let (first_frame, before) = (self.ingress.frames(), self.counters.messages_in.get());
-        let consumed = passed + self.take_packets(id, &bytes[passed..], out);
+        let consumed = match origin {
+            Origin::Client => self.take_packets(id, bytes, out),
+            Origin::Unknown | Origin::Gateway => self.take_other_packets(id, bytes, out),
+        };
         // The requests are consecutive frames: the only other record of this call is a logout, which comes last.
         let end_frame = first_frame + (self.counters.messages_in.get() - before);
         self.latency
@@ -45,7 +44,12 @@ impl<S: StreamSource> OrderEntry<S> {
         consumed
     }
 
-    fn take_packets(&mut self, id: ConnectionId, bytes: &[u8], out: &mut impl Out) -> usize {
+    pub(super) fn take_packets(
+        &mut self,
+        id: ConnectionId,
+        bytes: &[u8],
+        out: &mut impl Out,
+    ) -> usize {
         let mut consumed = 0;
         loop {
             let now_ns = self.now_ns;
@@ -69,7 +73,7 @@ impl<S: StreamSource> OrderEntry<S> {
             };
             let passed = match taken.input {
                 None => true,
-                Some(Input::Data(payload)) => match self.take_message(id, payload, out) {
+                Some(Input::Data(payload)) => match self.take_message::<false>(id, payload, out) {
                     Some(passed) => passed,
                     None => return bytes.len(),
                 },
@@ -95,7 +99,7 @@ impl<S: StreamSource> OrderEntry<S> {
     /// Writes an order-entry message as a record. `Some(false)`: backpressure, retry later. `None`:
     /// the message was invalid, and the connection is closed.
     #[inline]
-    fn take_message(
+    pub(super) fn take_message<const IS_STALE: bool>(
         &mut self,
         id: ConnectionId,
         payload: &[u8],
@@ -142,7 +146,10 @@ impl<S: StreamSource> OrderEntry<S> {
             return Some(false);
         };
         self.rate_limiter.count(connection, now_ns);
-        let length = message.write_record(source, space);
+        let mut length = message.write_record(source, space);
+        if IS_STALE {
+            length = mark_stale(space, length);
+        }
         self.ingress.commit(self.term_tag, length);
         self.counters.messages_in.add(1);
         Some(true)
@@ -172,6 +179,10 @@ impl<S: StreamSource> OrderEntry<S> {
     /// responses to its last orders.
     pub fn handle_finished(&mut self, id: ConnectionId, out: &mut impl Out) {
         match self.connection(id) {
+            // A gateway reports its client's departure in a packet. This is the end of the gateway itself.
+            Some(connection) if connection.link.is_some() => {
+                self.drop_connection(id, reason::PEER_CLOSED, false, out);
+            }
             // It is closed once the rest of the ended day has been sent.
             Some(connection) if connection.ending => {}
             Some(connection) if connection.session != SessionId::NONE => {

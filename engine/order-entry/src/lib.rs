@@ -15,6 +15,7 @@ pub mod eviction;
 mod history;
 mod intake;
 mod latency;
+mod link;
 mod login;
 mod login_limits;
 mod network;
@@ -25,6 +26,7 @@ mod redirect;
 mod rolled;
 #[cfg(test)]
 mod tests;
+mod watch;
 
 pub use agent::{OrderEntryAgent, OrderEntrySetup};
 use lockstep_api::config::{LoginsConfig, SPARE_CONNECTIONS};
@@ -32,12 +34,14 @@ use lockstep_storage::streams::StreamSource;
 pub use login_limits::{Allowance, LoginLimits};
 pub use network::{MemoryHost, Network, Sockets};
 pub use redirect::Redirector;
+pub use watch::Gateways;
 
 use crate::passwords::Verifier;
 use client_log::ClientLog;
 use counters::OrderEntryCounters;
 use history::Readers;
 use latency::LatencyRecorder;
+use link::{Link, Origin};
 use lockstep_api::config::AddressRange;
 use lockstep_net::ConnectionId;
 use lockstep_pipeline::batch_times::BatchTimes;
@@ -96,6 +100,9 @@ struct Connection {
     /// The client's address: from a proxy's header, or from the socket.
     peer: SocketAddr,
     prelude: Prelude,
+    origin: Origin,
+    /// Set for a connection from a gateway, by its hello.
+    link: Option<Link>,
     soup: ServerSession,
     /// Set when the login was accepted.
     session: SessionId,
@@ -165,6 +172,7 @@ struct SessionEntry {
 #[derive(Clone, Copy, Debug)]
 enum Waiting {
     Login(ConnectionId, SessionId),
+    Resume(ConnectionId),
     Logout(ConnectionId, SessionId, ConnectionEpoch),
     Disconnect(ConnectionId, SessionId, ConnectionEpoch, u8),
 }
@@ -177,6 +185,8 @@ mod reason {
     pub const IO_ERROR: u8 = 4;
     /// The client's next message is no longer retained.
     pub const TOO_SLOW: u8 = 6;
+    /// A gateway's link has ended, but its client may still be connected.
+    pub const LINK_LOST: u8 = lockstep_record::command::Disconnect::LINK_LOST;
     /// Only for the event log: no record is written after a term has ended.
     pub const TERM_ENDED: u8 = u8::MAX;
 }
@@ -246,6 +256,7 @@ pub struct OrderEntry<S> {
     day_over: bool,
     /// Redirects clients while another node leads; `None` on a standalone node.
     redirector: Option<Redirector>,
+    gateways: Gateways,
     latency: LatencyRecorder,
     counters: OrderEntryCounters,
 }
@@ -277,6 +288,7 @@ pub struct OrderEntryParts<S> {
     pub hash: KeyedHash,
     /// `None` on a standalone node.
     pub redirector: Option<Redirector>,
+    pub gateways: Gateways,
 }
 
 /// The id that order entry puts in its records. It is derived from the leader's term, so that no
@@ -332,6 +344,7 @@ impl<S: StreamSource> OrderEntry<S> {
             accepting: true,
             day_over: parts.day_over,
             redirector: parts.redirector,
+            gateways: parts.gateways,
             latency: LatencyRecorder::new(counters),
             counters: OrderEntryCounters::new(counters),
         }
@@ -344,6 +357,9 @@ impl<S: StreamSource> OrderEntry<S> {
         let mut work = self.poll_verdicts(out) + self.decide_logins(out);
         if self.eviction_due_ns.is_some_and(|due_ns| now_ns >= due_ns) {
             self.evict_excess(out);
+        }
+        if !self.gateways.is_empty() {
+            self.serve_watches(out);
         }
         work += self.retry_waiting();
         work += self.take_egress(out);
@@ -377,7 +393,8 @@ impl<S: StreamSource> OrderEntry<S> {
     fn change_term(&mut self, term_tag: u32, out: &mut impl Out) {
         let had_led = std::mem::replace(&mut self.term_tag, term_tag) != 0;
         self.id = gateway_id(term_tag);
-        let open = self.connections.iter().flatten().filter(|_| had_led);
+        let open = self.connections.iter().flatten();
+        let open = open.filter(|connection| had_led && !connection.is_watch());
         let open: Vec<ConnectionId> = open.map(|connection| connection.id).collect();
         for id in open {
             self.drop_connection(id, reason::TERM_ENDED, false, out);
@@ -438,6 +455,8 @@ impl<S: StreamSource> OrderEntry<S> {
             } else {
                 Prelude::Nothing
             },
+            origin: Origin::Unknown,
+            link: None,
             soup: ServerSession::new(self.now_ns, self.timing),
             session: SessionId::NONE,
             epoch: ConnectionEpoch(0),
@@ -471,6 +490,9 @@ impl<S: StreamSource> OrderEntry<S> {
             return;
         };
         self.verifier.cancel(id);
+        if connection.is_watch() {
+            self.end_watch(id, connection.peer);
+        }
         self.lagging_blocked -= usize::from(connection.is_send_blocked);
         self.open -= 1;
         self.counters.open.set(self.open as u64);
@@ -479,7 +501,7 @@ impl<S: StreamSource> OrderEntry<S> {
         } else {
             reason::PEER_CLOSED
         };
-        self.end_session(&connection, why);
+        self.end_session(&connection, connection.disconnect_reason(why));
     }
 
     /// Writes the disconnect of a logged-in connection to the log, and removes the connection from its session.
@@ -516,10 +538,12 @@ impl<S: StreamSource> OrderEntry<S> {
         };
         connection.soup.end();
         let (session, epoch) = (connection.session, connection.epoch);
-        let peer = connection.peer;
+        let (peer, why) = (connection.peer, connection.disconnect_reason(why));
         connection.session = SessionId::NONE;
         connection.login = None;
-        if session == SessionId::NONE {
+        if connection.is_watch() {
+            self.end_watch(id, peer);
+        } else if session == SessionId::NONE {
             self.log_unauthenticated_close(peer, why);
         }
         self.verifier.cancel(id);
@@ -589,6 +613,7 @@ impl<S: StreamSource> OrderEntry<S> {
         while let Some(waiting) = self.waiting.front().copied() {
             let done = match waiting {
                 Waiting::Login(id, session) => self.write_login(id, session),
+                Waiting::Resume(id) => self.write_resume(id),
                 Waiting::Logout(id, session, epoch) => self.write_logout(id, session, epoch),
                 Waiting::Disconnect(id, session, epoch, why) => {
                     self.write_disconnect(id, session, epoch, why)
@@ -626,11 +651,19 @@ impl<S: StreamSource> OrderEntry<S> {
             let Some(connection) = self.connections[slot].as_mut() else {
                 continue;
             };
-            let Some(action) = connection.soup.poll_timer(now_ns, self.read_ns) else {
+            let is_link_silent =
+                connection.link.is_some() && connection.soup.is_pending_in_silence(now_ns);
+            let action = connection.soup.poll_timer(now_ns, self.read_ns);
+            let Some(action) = action.or(is_link_silent.then_some(TimerAction::SendHeartbeat))
+            else {
                 continue;
             };
             let id = connection.id;
             match action {
+                TimerAction::SendHeartbeat if connection.is_watch() => {
+                    connection.soup.handle_sent(now_ns);
+                    self.send_status(id, out);
+                }
                 TimerAction::SendHeartbeat => {
                     // If the send buffer is full, its contents already show the client that the
                     // venue is alive.

@@ -1,6 +1,7 @@
 //! Login handling: a worker verifies the password, a record goes to the log, and the client gets
 //! its response after the commit.
 
+use super::link::{self, Role};
 use super::login_limits::Allowance;
 use super::redirect::LoginTarget;
 use super::{
@@ -16,6 +17,7 @@ use lockstep_record::{
     StreamNumber,
 };
 use lockstep_runtime::event_log::LoginRefusal;
+use lockstep_wire::link::NodePacket;
 use lockstep_wire::soup::{self, LoginRequest};
 
 impl<S: StreamSource> OrderEntry<S> {
@@ -61,7 +63,10 @@ impl<S: StreamSource> OrderEntry<S> {
 
     /// Drops a login whose client has shut down its sending side before the response.
     pub fn handle_left(&mut self, id: ConnectionId, out: &mut impl Out) {
-        if self.connection(id).is_some_and(|c| c.login.is_some()) {
+        if self
+            .connection(id)
+            .is_some_and(|c| c.login.is_some() || c.link.is_some())
+        {
             self.drop_connection(id, reason::PEER_CLOSED, false, out);
         }
     }
@@ -138,6 +143,7 @@ impl<S: StreamSource> OrderEntry<S> {
         else {
             return true;
         };
+        let role = connection.role();
         let source = Source {
             session,
             epoch: ConnectionEpoch(0),
@@ -148,9 +154,12 @@ impl<S: StreamSource> OrderEntry<S> {
         };
         // The state machine rejects the login if the credential changes before this record.
         let verified = credential_sequence.to_le_bytes();
-        let length = RecordWriter::new::<Login>(space, source, &body)
-            .part(PartTag::CREDENTIAL_SEQUENCE, Policy::Halt, &verified)
-            .finish();
+        let mut record = RecordWriter::new::<Login>(space, source, &body);
+        record.part(PartTag::CREDENTIAL_SEQUENCE, Policy::Halt, &verified);
+        if let Some(Role::Opening(login)) = role {
+            record.part(PartTag::GATEWAY_LOGIN, Policy::Halt, &login.encode());
+        }
+        let length = record.finish();
         self.ingress.commit(self.term_tag, length);
         true
     }
@@ -175,12 +184,47 @@ impl<S: StreamSource> OrderEntry<S> {
     /// Accepts a committed login, schedules the replay of missed messages, and resumes reading.
     pub(super) fn accept_login(&mut self, accepted: &AcceptedLogin, out: &mut impl Out) {
         let AcceptedLogin {
+            id, session, first, ..
+        } = *accepted;
+        let Some(connection) = self.bind_session(accepted, reason::PEER_CLOSED) else {
+            return;
+        };
+        let (peer, login) = (connection.peer, connection.login.take());
+        let (lagging, is_link) = (connection.lagging, connection.link.is_some());
+        if !is_link {
+            out.refund_accept();
+        }
+        if let Some(login) = login {
+            self.log_login(*login.user.padded(), session, peer, first.0, None);
+        }
+        let mut response = [0; soup::LOGIN_ACCEPTED_FRAME_LENGTH];
+        soup::encode_login_accepted(&accepted.session_name, first.0, &mut response);
+        if self.day_over {
+            self.read_closed_day(id, lagging, &response, out);
+            return;
+        }
+        self.counters.logins_accepted.add(1);
+        if is_link {
+            link::send(id, &NodePacket::Opened { session: session.0 }, out);
+        }
+        out.send_all(id, &response);
+        self.begin_session(id, session, out);
+    }
+
+    /// Gives a connection its session and its position in the stream. If it has ended meanwhile, the state machine still
+    /// considers it connected, so a Disconnect with the reason `if_gone` is written.
+    pub(super) fn bind_session(
+        &mut self,
+        accepted: &AcceptedLogin,
+        if_gone: u8,
+    ) -> Option<&mut Connection> {
+        let AcceptedLogin {
             id,
             session,
             epoch,
             first,
             next,
-            ref session_name,
+            ..
         } = *accepted;
         let at = session.0 as usize;
         if at >= self.sessions.len() {
@@ -189,42 +233,30 @@ impl<S: StreamSource> OrderEntry<S> {
         }
         self.sessions[at].next_number = next.0;
         let now_ns = self.now_ns;
-        let Some(connection) = self.connection(id) else {
-            // The connection closed while its login was in flight, so the state machine still
-            // considers it connected.
-            self.wait(Waiting::Disconnect(id, session, epoch, reason::PEER_CLOSED));
-            return;
-        };
-        let mut response = [0; soup::LOGIN_ACCEPTED_FRAME_LENGTH];
-        if connection
-            .soup
-            .login_accepted(session_name, first, now_ns, &mut response)
-            .is_none()
-        {
-            self.wait(Waiting::Disconnect(id, session, epoch, reason::PEER_CLOSED));
-            return;
+        if !self.connection(id).is_some_and(|c| c.soup.begin(now_ns)) {
+            self.wait(Waiting::Disconnect(id, session, epoch, if_gone));
+            return None;
         }
-        out.refund_accept();
-        connection.session = session;
-        connection.epoch = epoch;
-        let (peer, login) = (connection.peer, connection.login.take());
-        connection.next_to_send = first.0;
-        connection.lagging = first < next;
-        let lagging = connection.lagging;
-        if let Some(login) = login {
-            self.log_login(*login.user.padded(), session, peer, first.0, None);
-        }
-        if lagging {
+        if first < next {
             self.lagging.push_back(id.slot());
         }
-        if self.day_over {
-            self.read_closed_day(id, lagging, &response, out);
-            return;
-        }
-        let before = self.sessions[at].slot.replace(id.slot());
+        let connection = self.connection(id)?;
+        connection.session = session;
+        connection.epoch = epoch;
+        connection.next_to_send = first.0;
+        connection.lagging = first < next;
+        Some(connection)
+    }
+
+    /// Makes `id` the session's connection, and resumes reading.
+    pub(super) fn begin_session(
+        &mut self,
+        id: ConnectionId,
+        session: SessionId,
+        out: &mut impl Out,
+    ) {
+        let before = self.sessions[session.0 as usize].slot.replace(id.slot());
         self.counters.logged_in.add(before.is_none().into());
-        self.counters.logins_accepted.add(1);
-        out.send_all(id, &response);
         self.resume(id, out);
         out.allow_bypass(id, session);
     }

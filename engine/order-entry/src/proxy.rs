@@ -56,7 +56,6 @@ const _: () = assert!(PROXY_HEADER_PREFIX_LENGTH <= 2 * CLIENT_FRAME_LENGTH_MAX)
 
 impl<S: StreamSource> OrderEntry<S> {
     /// Skips what comes before the first packet. Returns the number of skipped bytes, and whether packets follow.
-    #[cold]
     pub(super) fn take_prelude(
         &mut self,
         id: ConnectionId,

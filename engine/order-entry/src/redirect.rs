@@ -8,6 +8,7 @@ use lockstep_net::ConnectionId;
 use lockstep_pipeline::status::Status;
 use lockstep_record::event::LoginRejectReason;
 use lockstep_runtime::host_port::HOST_PORT_LENGTH_MAX;
+use lockstep_wire::link;
 use lockstep_wire::soup::{DEBUG_PACKET_LENGTH_MAX, DEBUG_TEXT_LENGTH_MAX, encode_debug};
 use std::sync::Arc;
 
@@ -64,6 +65,20 @@ impl Redirector {
         }
     }
 
+    /// The status for gateways while the node serves in `term`, and the version of [`Self::order_ports`].
+    pub(super) fn for_gateways(&self, term: u64) -> (link::Status, u64) {
+        let status = link::Status {
+            node: self.node,
+            promotions: self.status.promotions() as u16,
+            term,
+        };
+        (status, self.status.order_ports.version())
+    }
+
+    pub(super) fn order_ports(&self) -> Arc<[(u64, String)]> {
+        self.status.order_ports.get()
+    }
+
     /// The text of the Debug packet that precedes Login Rejected.
     fn text(&self) -> String {
         let leader = self.leader;
@@ -118,8 +133,11 @@ impl<S: StreamSource> OrderEntry<S> {
         let Some(text) = self.redirector.as_ref().map(Redirector::text) else {
             return;
         };
-        if self.connection(id).is_none() {
+        let Some(connection) = self.connection(id) else {
             return;
+        };
+        if connection.link.is_some() {
+            return self.refuse_link(id, link::Refusal::NotLeader, &text, out);
         }
         let mut packet = [0; DEBUG_PACKET_LENGTH_MAX];
         let length = encode_debug(&text, &mut packet);

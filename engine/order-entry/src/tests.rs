@@ -2,6 +2,7 @@
 //! lost when rings are full or clients are slow.
 
 mod admission;
+mod gateway;
 mod overload;
 
 use super::*;
@@ -9,9 +10,10 @@ use crate::passwords::tests::on_threads;
 use crate::passwords::{Credential, LoginCache, Passwords, VerifierParts};
 use lockstep_api::config::{HashCost, StreamsConfig, hash_password};
 use lockstep_pipeline::egress;
+use lockstep_pipeline::gateway_keys::GatewayKeys;
 use lockstep_record::event::{ConnectionEnd, Control, LoginRejectReason};
 use lockstep_record::{Kind, Record, StreamNumber};
-use lockstep_runtime::platform::ThisMachine;
+use lockstep_runtime::platform::{SimulatedMachine, ThisMachine};
 use lockstep_runtime::worker::start_worker;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -132,6 +134,8 @@ struct Harness {
     other_reads: Arc<AtomicUsize>,
     now_ns: u64,
     next_number: u64,
+    gateway_keys: GatewayKeys,
+    clock: Arc<SimulatedMachine>,
     _directory: tempfile::TempDir,
 }
 
@@ -181,6 +185,8 @@ impl Harness {
             &StreamsConfig::default(),
         );
         start_worker(worker, &ThisMachine::shared(), &Arc::default()).unwrap();
+        let gateway_keys = GatewayKeys::new(vec![gateway::key()]);
+        let clock = Arc::new(SimulatedMachine::new(0, 0, directory.path()));
         let parts = OrderEntryParts {
             timing: Timing::default(),
             connections_max: 8,
@@ -198,6 +204,7 @@ impl Harness {
             flush_wanted: Arc::new(AtomicBool::new(false)),
             hash: KeyedHash([7; 16]),
             redirector: None,
+            gateways: Gateways::new(gateway_keys.clone(), clock.clone(), [8; 16]),
         };
         let mut order_entry = OrderEntry::new(parts, &counters);
         let records = records.pop().unwrap();
@@ -213,6 +220,8 @@ impl Harness {
             other_reads,
             now_ns,
             next_number,
+            gateway_keys,
+            clock,
             _directory: directory,
         }
     }

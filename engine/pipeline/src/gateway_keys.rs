@@ -4,14 +4,14 @@
 //! again while it runs. So a gateway is added, revoked or given a new key without a restart of the nodes.
 
 use crate::keys::{ClusterKeys, Fingerprint, WATCH_PERIOD, read_key_file};
+use crate::published::Published;
 use lockstep_journal::seal::SealKey;
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::worker::{Wake, Worker};
 use lockstep_wire::link::{Key, Mac};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The number of gateway keys that a node accepts.
@@ -45,6 +45,12 @@ impl GatewayKey {
     }
 }
 
+impl PartialEq for GatewayKey {
+    fn eq(&self, other: &Self) -> bool {
+        self.name() == other.name()
+    }
+}
+
 impl Key for GatewayKey {
     fn fingerprint(&self) -> u64 {
         self.0.id()
@@ -61,13 +67,7 @@ impl Key for GatewayKey {
 
 /// The keys that a node accepts. Clones see the same keys.
 #[derive(Clone, Debug, Default)]
-pub struct GatewayKeys(Arc<Shared>);
-
-#[derive(Debug, Default)]
-struct Shared {
-    keys: Mutex<Arc<[GatewayKey]>>,
-    version: AtomicU64,
-}
+pub struct GatewayKeys(Arc<Published<GatewayKey>>);
 
 impl GatewayKeys {
     /// Keys without a directory, for tests and the simulator.
@@ -79,22 +79,18 @@ impl GatewayKeys {
 
     /// A number that rises when the keys change. Reading it takes no lock.
     pub fn version(&self) -> u64 {
-        self.0.version.load(Ordering::Acquire)
+        self.0.version()
     }
 
     pub fn all(&self) -> Arc<[GatewayKey]> {
-        Arc::clone(&self.0.keys.lock().unwrap_or_else(PoisonError::into_inner))
+        self.0.get()
     }
 
     pub fn set(&self, keys: Vec<GatewayKey>) {
-        let names = || keys.iter().map(GatewayKey::name);
-        if names().eq(self.all().iter().map(GatewayKey::name)) {
-            return;
+        let names: Vec<String> = keys.iter().map(|key| key.name().to_string()).collect();
+        if self.0.set(keys) {
+            tracing::info!(keys = names.join(" "), "accepting these gateway keys");
         }
-        let names: Vec<String> = names().map(|name| name.to_string()).collect();
-        tracing::info!(keys = names.join(" "), "accepting these gateway keys");
-        *self.0.keys.lock().unwrap_or_else(PoisonError::into_inner) = keys.into();
-        self.0.version.fetch_add(1, Ordering::Release);
     }
 }
 
@@ -155,7 +151,7 @@ impl GatewayKeyWatcher {
         }
         if !is_complete {
             for key in self.keys.all().iter() {
-                if keys.iter().all(|other| other.name() != key.name()) {
+                if !keys.contains(key) {
                     keys.push(key.clone());
                 }
             }
@@ -206,6 +202,46 @@ impl Worker for GatewayKeyWatcher {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The bytes of version 1 never change. They were computed with Python's `hmac`.
+    #[test]
+    fn the_handshake_has_the_bytes_of_version_1() {
+        use lockstep_wire::link::{self, Hello, PACKET_LENGTH_MAX, Request, Transcript};
+        let golden = [
+            "002d8000010001fb07c422846ecd720202020202020202020202020202020200000000000000030000000000000004",
+            "003381a3f7b7c54c6bbb1d64a166f1b9263299ff861136b50021ea428d205febbe2f3a000105050505050505050505050505050505",
+            "0021820064d6a7b18b5eddca5356a04247d61f36d6ed7c9d9b178e6bfe1d2af6ac89ed",
+            "0043838b1f6a5f74e6311a01641251fa7cab654284860f1ae7b2345204a8efd2aca6c00000000000000006000000000000000700000000000000000000ffffc00002070009",
+            "0047843b5c6a7d36995d4a35b25c2e48707c6257a68200fc4464f55fa6f6896a65d22e000000000000000600000007000000000000000800000000000000000000ffffc00002070009",
+        ];
+        let [hello_bytes, challenge, requests @ ..] = golden.map(|text| hex::decode(text).unwrap());
+        let key = GatewayKey::new(&[1; 32]);
+        let frame = link::split(&hello_bytes).unwrap().unwrap();
+        let (hello, version) = Hello::parse(&frame).unwrap();
+        let fields = (hello.fingerprint, hello.instance, hello.stale_after_ns);
+        assert_eq!(fields, (key.fingerprint(), 3, 4));
+        let mut out = [0; PACKET_LENGTH_MAX];
+        let (transcript, length) = Transcript::challenge(&key, &frame, version, [5; 16], &mut out);
+        assert_eq!(out[..length], challenge);
+        let (token, client) = (6, "192.0.2.7:9".parse().unwrap());
+        let open = Request::Open {
+            token,
+            grace_ns: 7,
+            client,
+        };
+        let resume = Request::Resume {
+            token,
+            session: 7,
+            next_number: 8,
+            client,
+        };
+        for (request, bytes) in [Request::Watch, open, resume].iter().zip(requests) {
+            let length = transcript.encode_request(&key, request, &mut out);
+            assert_eq!(out[..length], bytes);
+            let frame = link::split(&bytes).unwrap().unwrap();
+            assert_eq!(transcript.parse_request(&key, &frame), Ok(*request));
+        }
+    }
 
     #[test]
     fn follows_the_directory_and_refuses_the_cluster_key() {

@@ -17,6 +17,7 @@ pub mod leadership;
 pub mod logins;
 pub mod pages;
 pub mod poison;
+pub mod published;
 pub mod queries;
 pub mod repairs;
 pub mod segments;

@@ -62,6 +62,8 @@ pub struct Status {
     pub leader_history: LeaderHistory,
     /// Cluster only: the addresses of the nodes.
     pub addresses: Addresses,
+    /// Cluster only: the id and the order port of each member, for gateways.
+    pub order_ports: crate::published::Published<(u64, String)>,
     /// Damaged files, and the requests of the worker that repairs them.
     pub repairs: Arc<Repairs>,
     /// Cluster only: the audit entry for an accepted data loss, until it is in the log.
@@ -125,6 +127,7 @@ impl Status {
             leader: AtomicU64::new(0),
             leader_history: LeaderHistory::default(),
             addresses: Addresses::default(),
+            order_ports: Default::default(),
             repairs: Arc::default(),
             audit: PendingAudit::default(),
             disk_is_full: AtomicBool::new(false),

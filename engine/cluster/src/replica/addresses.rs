@@ -97,6 +97,10 @@ impl<D: Driver> Replica<D> {
             node == self.node || self.peers.contains(node)
         });
         self.peers.set_fenced(&fenced);
+        let is_member = |known: &&NodeAddress| members::is_member(&current, NodeId(known.node));
+        let ports = table.iter().filter(is_member);
+        let ports = ports.map(|known| (known.node, known.clients.to_string()));
+        self.host.status.order_ports.set(ports.collect());
         let mut wanted = Vec::new();
         for known in &table {
             let node = NodeId(known.node);

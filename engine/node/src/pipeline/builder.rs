@@ -25,9 +25,10 @@ use lockstep_journal::storage::Storage;
 use lockstep_net::{Limits, Waker};
 use lockstep_order_entry::passwords::{LoginCache, Passwords, Verifier, VerifierParts};
 use lockstep_order_entry::{
-    Network, OrderEntry, OrderEntryAgent, OrderEntryParts, OrderEntrySetup, Redirector,
+    Gateways, Network, OrderEntry, OrderEntryAgent, OrderEntryParts, OrderEntrySetup, Redirector,
 };
 use lockstep_pipeline::consensus_agent::ConsensusParts;
+use lockstep_pipeline::gateway_keys::{GatewayKeyWatcher, GatewayKeys};
 use lockstep_pipeline::journal::storage_fatal;
 use lockstep_pipeline::logins::SharedLogins;
 use lockstep_pipeline::pages::StatePages;
@@ -424,10 +425,21 @@ impl<'a> Builder<'a> {
             .into_iter()
             .for_each(|hasher| self.add_worker(hasher));
 
-        let hash_key = self
-            .platform
-            .random_id()
-            .map_err(setup_fatal("random numbers"))?;
+        let gateway_keys = parts.gateway_keys.unwrap_or_else(|| {
+            let (keys, directory) = (GatewayKeys::default(), config.logins.gateway_keys.clone());
+            self.add_worker(GatewayKeyWatcher::new(
+                keys.clone(),
+                directory,
+                parts.cluster_key,
+            ));
+            keys
+        });
+        let random = || {
+            self.platform
+                .random_id()
+                .map_err(setup_fatal("random numbers"))
+        };
+        let (hash_key, nonce_key) = (random()?, random()?);
         let redirect = || Redirector::new(config.cluster.node, Arc::clone(&self.status));
         let order_entry = OrderEntryParts {
             timing: timing(&config.network),
@@ -446,6 +458,7 @@ impl<'a> Builder<'a> {
             flush_wanted,
             hash: KeyedHash(hash_key),
             redirector: config.cluster.is_enabled().then(redirect),
+            gateways: Gateways::new(gateway_keys, Arc::clone(&self.platform), nonce_key),
         };
         let order_entry = OrderEntry::new(order_entry, self.counters);
         let setup = OrderEntrySetup {

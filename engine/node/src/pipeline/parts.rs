@@ -104,7 +104,7 @@ impl<N: Network> Parts<N> {
                 "a cluster node needs `cluster.key_file`",
             )
         };
-        let key = self.cluster_key.take().ok_or_else(missing)?;
+        let key = self.cluster_key.clone().ok_or_else(missing)?;
         Ok((Arc::clone(&self.platform), self.network.for_nodes(), key))
     }
 

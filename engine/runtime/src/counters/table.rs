@@ -54,6 +54,7 @@ pub const DISCONNECT_CAUSES: &[&str] = &[
     "violation",
     "network_error",
     "term_ended",
+    "link_lost",
 ];
 /// Series of a metric with the label `peer`. A cluster has fewer nodes.
 pub const PEERS_MAX: usize = lockstep_core::MEMBERS_MAX;
@@ -296,6 +297,9 @@ metrics! {
     ConnectionsStalled = 234, "connections_backpressured", GAUGE, "Connections that the node does not read because the ingress ring is full";
     MessagesReplayed = 8, "replayed_bytes_total", COUNTER, "Bytes replayed to clients from stream files";
     EarlierDayReaders = 14, "previous_day_readers", GAUGE, "Connections currently reading an earlier trading day";
+    GatewaysConnected = 295, "gateways_connected", GAUGE, "Gateways with a watch connection to this node";
+    LinksResumed = 296, "links_resumed_total", COUNTER, "Times a gateway continued a client's connection on a new link";
+    LinkResumesRefused = 297, "link_resumes_refused_total", COUNTER, "Times a gateway could not continue a client's connection";
     // Kernel bypass
     BypassRefused = 18, "bypass_unavailable", GAUGE, "1 if kernel bypass is configured but this host does not allow it";
     BypassSessions = 240, "bypass_sessions", OPTIONAL, "Sessions that bypass the kernel now; while kernel bypass is on";

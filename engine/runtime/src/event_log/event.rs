@@ -50,6 +50,8 @@ pub enum DisconnectCause {
     NetworkError,
     /// This node is no longer the leader.
     TermEnded,
+    /// The link to its gateway has ended. The gateway may resume it.
+    LinkLost,
 }
 
 impl DisconnectCause {
@@ -64,6 +66,7 @@ impl DisconnectCause {
             Self::Violation => "protocol violation",
             Self::NetworkError => "network error",
             Self::TermEnded => "this node is no longer the leader",
+            Self::LinkLost => "the link to its gateway has ended, and may be resumed",
         }
     }
 }

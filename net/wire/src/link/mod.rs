@@ -101,6 +101,17 @@ pub enum LinkError {
     Mac,
 }
 
+impl LinkError {
+    /// The error without its numbers, for a log that must not format.
+    pub const fn summary(self) -> &'static str {
+        match self {
+            Self::Frame(_) | Self::Unexpected(_) | Self::Malformed(_) => "protocol violation",
+            Self::Version { .. } => "no common protocol version; the gateway's log has both ranges",
+            Self::Mac => "authentication failed",
+        }
+    }
+}
+
 /// The packet at the start of `bytes`, of any type. `None`: more bytes are needed.
 #[inline]
 pub fn split(bytes: &[u8]) -> Result<Option<Frame<'_>>, LinkError> {

@@ -264,6 +264,36 @@ impl ServerSession {
         self.sent_ns = now_ns;
     }
 
+    /// Call this for a packet that was not passed to [`Self::handle_bytes`].
+    pub fn handle_received(&mut self, now_ns: u64) {
+        self.received_ns = now_ns;
+    }
+
+    /// Continues as if a login had arrived, on a connection that was authenticated in another way.
+    pub fn skip_login(&mut self) {
+        if self.state == State::AwaitingLogin {
+            self.state = State::LoginPending;
+        }
+    }
+
+    /// Like [`Self::login_accepted`], without the packet. Returns false if no login is pending.
+    pub fn begin(&mut self, now_ns: u64) -> bool {
+        if self.state != State::LoginPending {
+            return false;
+        }
+        self.state = State::LoggedIn;
+        self.received_ns = now_ns;
+        self.sent_ns = now_ns;
+        true
+    }
+
+    /// Returns whether a login is pending and nothing was sent for the heartbeat interval. SoupBinTCP has no heartbeat then,
+    /// but a gateway needs one.
+    pub fn is_pending_in_silence(&self, now_ns: u64) -> bool {
+        self.state == State::LoginPending
+            && now_ns.saturating_sub(self.sent_ns) >= self.timing.heartbeat_interval_ns
+    }
+
     /// Call this when order entry stops reading. It suspends the idle timeout.
     pub fn handle_reading_paused(&mut self) {
         self.reading = false;
@@ -284,13 +314,8 @@ impl ServerSession {
         now_ns: u64,
         out: &mut [u8],
     ) -> Option<usize> {
-        if self.state != State::LoginPending {
-            return None;
-        }
-        self.state = State::LoggedIn;
-        self.received_ns = now_ns;
-        self.sent_ns = now_ns;
-        Some(encode_login_accepted(session_name, first_number.0, out))
+        self.begin(now_ns)
+            .then(|| encode_login_accepted(session_name, first_number.0, out))
     }
 
     /// Writes `J`, because the login was refused. Send it and close. `None` if no login is pending.

@@ -1,0 +1,332 @@
+//! The node's side of the gateway protocol, with a scripted gateway.
+
+use super::*;
+use lockstep_pipeline::gateway_keys::GatewayKey;
+use lockstep_record::command::Resume;
+use lockstep_record::{GatewayLogin, PartTag, ResumeRefusal};
+use lockstep_wire::link::{
+    self, Departure, GatewayPacket, Hello, Key, NodePacket, PACKET_LENGTH_MAX, Refusal, Request,
+    Status, Transcript,
+};
+use std::time::Duration;
+
+const SECOND_NS: u64 = 1_000_000_000;
+const WATCH: u64 = 7;
+const TOKEN: u64 = 0xfeed;
+const CLIENT: &str = "192.0.2.7:4711";
+
+pub(super) fn key() -> GatewayKey {
+    GatewayKey::new(&[1; 32])
+}
+
+fn encoded(encode: impl FnOnce(&mut [u8]) -> usize) -> Vec<u8> {
+    let mut bytes = [0; PACKET_LENGTH_MAX];
+    let length = encode(&mut bytes);
+    bytes[..length].to_vec()
+}
+
+fn packet(packet: NodePacket<'_>) -> Vec<u8> {
+    encoded(|out| packet.encode(out))
+}
+
+fn status(term: u64) -> Vec<u8> {
+    packet(NodePacket::Status(Status {
+        term,
+        ..Status::default()
+    }))
+}
+
+fn open() -> Request {
+    Request::Open {
+        token: TOKEN,
+        grace_ns: 10 * SECOND_NS,
+        client: CLIENT.parse().unwrap(),
+    }
+}
+
+fn resume() -> Request {
+    Request::Resume {
+        token: TOKEN,
+        session: SESSION.0,
+        next_number: 1,
+        client: CLIENT.parse().unwrap(),
+    }
+}
+
+fn resumed(slot: u64, next: u64) -> Control {
+    Control::Resumed {
+        gateway: GatewayId(1),
+        connection: id(slot).0,
+        session: SESSION,
+        epoch: ConnectionEpoch(6),
+        session_name: NAME,
+        first_number: StreamNumber(1),
+        next_number: StreamNumber(next),
+        requests: 40,
+    }
+}
+
+impl Harness {
+    fn watched() -> Self {
+        let mut harness = Self::new();
+        harness.request(WATCH, &Request::Watch);
+        assert_eq!(harness.sent(WATCH), status(1));
+        harness
+    }
+
+    /// A gateway whose client is logged in on slot 0.
+    fn linked() -> Self {
+        let mut harness = Self::watched();
+        harness.request(0, &open());
+        harness.feed(0, &login_packet("alice", "secret", 1));
+        harness.wait_record();
+        harness.control(&accepted(0, 5, 1, 1));
+        let opened = packet(NodePacket::Opened { session: SESSION.0 });
+        let accepted = b"\0\x1fA  20261121                   1";
+        assert_eq!(harness.sent(0), [&opened[..], accepted].concat());
+        harness
+    }
+
+    fn hello(&mut self, slot: u64, key: &GatewayKey) -> Hello {
+        let hello = Hello {
+            fingerprint: key.fingerprint(),
+            nonce: [2; 16],
+            instance: 9,
+            stale_after_ns: SECOND_NS,
+        };
+        self.accept(slot);
+        let bytes = encoded(|out| hello.encode(out));
+        for split in 1..bytes.len() {
+            assert_eq!(self.feed(slot, &bytes[..split]), 0);
+        }
+        self.feed(slot, &bytes);
+        hello
+    }
+
+    /// Performs the handshake. Returns the bytes of the request.
+    fn request(&mut self, slot: u64, request: &Request) -> Vec<u8> {
+        let hello = self.hello(slot, &key());
+        let challenge = self.sent(slot);
+        let challenge = link::split(&challenge).unwrap().unwrap();
+        let transcript = Transcript::verify(&key(), &hello, &challenge).unwrap();
+        let bytes = encoded(|out| transcript.encode_request(&key(), request, out));
+        assert_eq!(self.feed(slot, &bytes), bytes.len());
+        bytes
+    }
+
+    #[track_caller]
+    fn assert_refused(&mut self, slot: u64, expected: Refusal, words: &str) {
+        let bytes = self.sent(slot);
+        let packet = NodePacket::parse(&link::split(&bytes).unwrap().unwrap()).unwrap();
+        let is_expected = |reason, text: &str| reason == expected && text.contains(words);
+        assert!(
+            matches!(packet, NodePacket::Refused { reason, text } if is_expected(reason, text)),
+            "{packet:?}"
+        );
+        assert_eq!(self.out.closed[&id(slot).0], "flush");
+    }
+
+    /// Waits for the next record, and passes it to `read`.
+    fn read_record<T>(&mut self, read: impl FnOnce(&Record<'_>) -> T) -> T {
+        while self.records.peek().is_none() {
+            self.work();
+            std::thread::yield_now();
+        }
+        let frame = self.records.peek().unwrap();
+        let found = read(&Record::parse(frame.payload).unwrap().0);
+        self.next_record();
+        found
+    }
+
+    /// The reason of the Disconnect record that the next duty cycle writes.
+    fn disconnect_reason(&mut self) -> u8 {
+        self.work();
+        assert!(self.records.peek().is_some(), "no record");
+        self.read_record(|record| record.body::<Disconnect>().unwrap().reason)
+    }
+
+    /// Lets `tenths` of a second pass, in which the gateway sends heartbeats on `slots`.
+    fn pass(&mut self, tenths: u32, slots: &[u64]) {
+        for _ in 0..tenths {
+            self.now_ns += SECOND_NS / 10;
+            for &slot in slots {
+                self.feed(slot, b"\0\x01R");
+            }
+            self.work();
+        }
+    }
+}
+
+#[test]
+fn a_login_through_a_gateway_has_its_token_and_the_clients_address() {
+    let mut harness = Harness::watched();
+    harness.request(0, &open());
+    harness.feed(0, &login_packet("alice", "secret", 1));
+    harness.read_record(|record| {
+        let (token, grace_ns) = (TOKEN, 10 * SECOND_NS);
+        let expected = GatewayLogin { token, grace_ns };
+        assert_eq!(GatewayLogin::of(record), Some(expected));
+        let login = record.body::<Login>().unwrap();
+        assert_eq!(login.peer_address[12..], [192, 0, 2, 7]);
+        assert_eq!(login.peer_port.to_native(), 4711);
+    });
+}
+
+#[test]
+fn only_stale_requests_are_marked_and_confirmations_use_the_watch() {
+    let mut harness = Harness::linked();
+    let stale = encoded(|out| GatewayPacket::StaleRequest(b"Q").encode(out));
+    let ignorable = encoded(|out| GatewayPacket::Ignored.encode(out));
+    let bytes = [&stale[..], &ignorable, QUERY].concat();
+    assert_eq!(harness.feed(0, &bytes), bytes.len());
+    let is_marked = |record: &Record<'_>| record.parts().find(PartTag::STALE).is_some();
+    assert!(harness.read_record(is_marked));
+    assert!(!harness.read_record(is_marked));
+    harness.control(&Control::RequestsConfirmed {
+        gateway: GatewayId(1),
+        connection: id(0).0,
+        token: TOKEN,
+        requests: 32,
+    });
+    let (token, applied) = (TOKEN, 32);
+    let confirmed = packet(NodePacket::Confirmed { token, applied });
+    assert_eq!((harness.sent(WATCH), harness.sent(0)), (confirmed, vec![]));
+}
+
+#[test]
+fn a_direct_client_cannot_send_the_packets_of_a_gateway() {
+    let mut harness = Harness::new();
+    harness.log_in(0, 1, 1);
+    let stale = encoded(|out| GatewayPacket::StaleRequest(b"Q").encode(out));
+    harness.feed(0, &stale);
+    assert_eq!(harness.disconnect_reason(), reason::VIOLATION);
+}
+
+#[test]
+fn an_unknown_key_a_replayed_request_and_a_login_without_a_request_are_refused() {
+    let mut harness = Harness::watched();
+    harness.hello(0, &GatewayKey::new(&[3; 32]));
+    harness.assert_refused(0, Refusal::Key, "logins.gateway_keys");
+    let recorded = harness.request(1, &open());
+    for (slot, bytes, words) in [
+        (2, recorded, "wrong MAC"),
+        (3, login_packet("alice", "secret", 1), "unexpected packet"),
+    ] {
+        harness.hello(slot, &key());
+        harness.sent(slot);
+        harness.feed(slot, &bytes);
+        harness.assert_refused(slot, Refusal::Other, words);
+    }
+    harness.work();
+    assert_eq!(harness.next_record(), None);
+}
+
+#[test]
+fn a_resume_reports_the_count_before_it_replays_the_stream() {
+    let mut harness = Harness::watched();
+    let missed = harness.emit(20, true);
+    harness.request(0, &resume());
+    harness.read_record(|record| {
+        assert_eq!(record.header().source.session, SESSION);
+        assert_eq!(record.body::<Resume>().unwrap().token.to_native(), TOKEN);
+    });
+    assert_eq!(harness.feed(0, QUERY), 0, "nothing is read meanwhile");
+    harness.control(&resumed(0, 2));
+    let count = packet(NodePacket::Resumed { applied: 40 });
+    assert_eq!(harness.sent(0), [count, missed].concat());
+    harness.feed(0, QUERY);
+    assert_eq!(harness.wait_record(), (Kind::ACCOUNT_QUERY, SESSION.0, 6));
+
+    harness.request(1, &resume());
+    harness.wait_record();
+    harness.control(&Control::ResumeRefused {
+        gateway: GatewayId(1),
+        connection: id(1).0,
+        reason: ResumeRefusal::NewerLogin,
+    });
+    harness.assert_refused(1, Refusal::Session, "logged in again");
+    assert!(!harness.out.closed.contains_key(&id(0).0));
+}
+
+#[test]
+fn a_link_that_ends_while_its_resume_is_committed_can_be_resumed_again() {
+    let mut harness = Harness::watched();
+    harness.request(0, &resume());
+    harness.wait_record();
+    harness.order_entry.handle_closed(id(0), true);
+    harness.control(&resumed(0, 1));
+    assert_eq!(harness.disconnect_reason(), reason::LINK_LOST);
+}
+
+#[test]
+fn only_a_reported_departure_ends_the_clients_connection() {
+    let ends: [fn(&mut Harness); 7] = [
+        |h| h.order_entry.handle_closed(id(0), true),
+        |h| h.order_entry.handle_finished(id(0), &mut h.out),
+        |h| h.pass(12, &[WATCH]),
+        |h| h.pass(12, &[0]),
+        |h| h.order_entry.handle_closed(id(WATCH), false),
+        |h| drop(h.request(6, &Request::Watch)),
+        |h| h.gateway_keys.set(Vec::new()),
+    ];
+    for (case, end) in ends.into_iter().enumerate() {
+        let mut harness = Harness::linked();
+        harness.pass(30, &[0, WATCH]);
+        assert!(harness.out.closed.is_empty());
+        end(&mut harness);
+        assert_eq!(harness.disconnect_reason(), reason::LINK_LOST, "{case}");
+    }
+    let mut harness = Harness::linked();
+    let gone = GatewayPacket::ClientGone(Departure::TimedOut);
+    harness.feed(0, &encoded(|out| gone.encode(out)));
+    assert_eq!(harness.disconnect_reason(), reason::TIMED_OUT);
+}
+
+#[test]
+fn requests_that_waited_for_a_frozen_node_are_not_read() {
+    for is_within_cycle in [false, true] {
+        let mut harness = Harness::linked();
+        harness.clock.advance(Duration::from_secs(2));
+        if !is_within_cycle {
+            harness.now_ns += 2 * SECOND_NS;
+            harness.work();
+        }
+        harness.feed(0, QUERY);
+        assert_eq!(harness.disconnect_reason(), reason::LINK_LOST);
+        assert_eq!(harness.next_record(), None);
+    }
+}
+
+#[test]
+fn a_gateway_that_freezes_after_its_handshake_cannot_log_in_later() {
+    let mut harness = Harness::watched();
+    harness.request(0, &open());
+    harness.pass(12, &[WATCH]);
+    assert_eq!(harness.out.closed[&id(0).0], "now");
+}
+
+#[test]
+fn the_watch_outlives_a_term_and_links_need_a_leader_and_a_watch() {
+    let mut harness = Harness::new();
+    harness.request(1, &resume());
+    harness.assert_refused(1, Refusal::Other, "no watch connection");
+    let mut harness = Harness::linked();
+    harness.order_entry.set_term_tag(0, &mut harness.out);
+    harness.work();
+    assert_eq!(harness.out.closed, HashMap::from([(id(0).0, "now")]));
+    assert_eq!(harness.sent(WATCH), status(0));
+    harness.request(1, &resume());
+    harness.assert_refused(1, Refusal::NotLeader, "not the leader");
+    harness.order_entry.set_term_tag(2, &mut harness.out);
+    harness.work();
+    assert_eq!(harness.sent(WATCH), status(2));
+}
+
+#[test]
+fn heartbeats_continue_while_a_resume_waits() {
+    let mut harness = Harness::watched();
+    harness.request(0, &resume());
+    harness.pass(4, &[WATCH]);
+    assert_eq!(harness.sent(0), b"\0\x01H");
+    assert_eq!(harness.sent(WATCH), status(1));
+}

@@ -1,0 +1,239 @@
+//! The watch connections of gateways: they carry the node's status, and the confirmations for all links of a gateway.
+//!
+//! **Invariant:** a link ends with its watch connection. So a gateway that is frozen or revoked loses even the links that
+//! the node is not reading, such as one whose login waits for a hash, and a confirmation is never silently lost.
+
+use super::link::{Link, Role, send};
+use super::{Closing, Connection, OrderEntry, Out, StreamSource, reason};
+use lockstep_net::ConnectionId;
+use lockstep_pipeline::gateway_keys::{GatewayKey, GatewayKeys};
+use lockstep_runtime::keyed_hash::KeyedHash;
+use lockstep_runtime::platform::SharedPlatform;
+use lockstep_wire::link::{Hello, Key, NodePacket, Status};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+/// What order entry needs to serve gateways.
+#[derive(Debug)]
+pub struct Gateways {
+    keys: GatewayKeys,
+    /// A copy of `keys`, with its version.
+    known: (u64, Arc<[GatewayKey]>),
+    pub(super) platform: SharedPlatform,
+    /// Makes a nonce from each value of `nonces`.
+    random: KeyedHash,
+    nonces: u64,
+    watches: Vec<Watch>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Watch {
+    id: ConnectionId,
+    hello: Hello,
+    /// What it was sent last, with the version of the nodes' addresses.
+    sent: Option<(Status, u64)>,
+    /// True once its connection is closed or being closed. Its links are closed in the next duty cycle.
+    has_ended: bool,
+}
+
+impl Gateways {
+    /// `seed` must be random, and used for nothing else.
+    pub fn new(keys: GatewayKeys, platform: SharedPlatform, seed: [u8; 16]) -> Self {
+        Self {
+            known: (keys.version(), keys.all()),
+            keys,
+            platform,
+            random: KeyedHash(seed),
+            nonces: 0,
+            watches: Vec::new(),
+        }
+    }
+
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.watches.is_empty()
+    }
+
+    pub(super) fn key(&self, fingerprint: u64) -> Option<&GatewayKey> {
+        let mut keys = self.known.1.iter();
+        keys.find(|key| key.fingerprint() == fingerprint)
+    }
+
+    pub(super) fn next_nonce(&mut self) -> [u8; 16] {
+        self.nonces += 2;
+        let [low, high] = [self.nonces, self.nonces + 1].map(|n| u128::from(self.random.of(n)));
+        (high << 64 | low).to_le_bytes()
+    }
+
+    /// The watch connection of the gateway that sent `hello`.
+    pub(super) fn watch_of(&self, hello: &Hello) -> Option<ConnectionId> {
+        let name = |hello: &Hello| (hello.fingerprint, hello.instance);
+        let mut live = self.watches.iter().filter(|watch| !watch.has_ended);
+        let watch = live.find(|watch| name(&watch.hello) == name(hello));
+        watch.map(|watch| watch.id)
+    }
+}
+
+impl<S: StreamSource> OrderEntry<S> {
+    /// Makes `id` its gateway's watch connection, in place of any older one.
+    pub(super) fn begin_watch(&mut self, id: ConnectionId, link: Link, out: &mut impl Out) {
+        if let Some(older) = self.gateways.watch_of(&link.hello) {
+            self.drop_connection(older, reason::IO_ERROR, false, out);
+        }
+        let now_ns = self.now_ns;
+        let Some(connection) = self.connection(id) else {
+            return;
+        };
+        let role = Role::Watch;
+        connection.link = Some(Link { role, ..link });
+        connection.soup.skip_login();
+        connection.soup.begin(now_ns);
+        self.gateways.watches.push(Watch {
+            id,
+            hello: link.hello,
+            sent: None,
+            has_ended: false,
+        });
+        self.log_gateway(id, "gateway connected", None);
+        self.serve_watches(out);
+    }
+
+    /// Call it when a watch connection is closed, by either side.
+    pub(super) fn end_watch(&mut self, id: ConnectionId, peer: SocketAddr) {
+        let mut watches = self.gateways.watches.iter_mut();
+        if let Some(watch) = watches.find(|watch| watch.id == id && !watch.has_ended) {
+            watch.has_ended = true;
+            self.log_gateway_at(peer, true, "gateway disconnected", None);
+        }
+    }
+
+    /// Sends what has changed, and closes the links of gateways that are gone.
+    pub(super) fn serve_watches(&mut self, out: &mut impl Out) {
+        self.refresh_gateway_keys(out);
+        self.close_gateways_after(self.now_ns - self.read_ns, out);
+        let status = self.status_for_gateways();
+        for at in 0..self.gateways.watches.len() {
+            let watch = self.gateways.watches[at];
+            if !watch.has_ended && watch.sent != Some(status) {
+                self.send_status(watch.id, out);
+            }
+        }
+        self.close_orphaned_links(out);
+    }
+
+    /// Closes the connections of gateways for which a stall of this node was too long. Requests in their sockets may be
+    /// stale by now, and only the gateway knows their age. It resumes the links, and marks those requests.
+    pub(super) fn close_gateways_after(&mut self, stall_ns: u64, out: &mut impl Out) {
+        let is_too_long = |_: &Gateways, hello: &Hello| stall_ns >= hello.stale_after_ns;
+        self.close_watches(is_too_long, "this node was stalled", out);
+    }
+
+    /// Follows a change of the keys, and closes the connections of gateways whose key is gone.
+    pub(super) fn refresh_gateway_keys(&mut self, out: &mut impl Out) {
+        let gateways = &mut self.gateways;
+        let version = gateways.keys.version();
+        if version != gateways.known.0 {
+            gateways.known = (version, gateways.keys.all());
+            let is_revoked = |all: &Gateways, hello: &Hello| all.key(hello.fingerprint).is_none();
+            self.close_watches(is_revoked, "its key was removed", out);
+        }
+    }
+
+    fn close_watches(
+        &mut self,
+        must_close: impl Fn(&Gateways, &Hello) -> bool,
+        why: &'static str,
+        out: &mut impl Out,
+    ) {
+        for at in 0..self.gateways.watches.len() {
+            let watch = self.gateways.watches[at];
+            if !watch.has_ended && must_close(&self.gateways, &watch.hello) {
+                self.log_gateway(watch.id, "closing a gateway's connections", Some(why));
+                self.drop_connection(watch.id, reason::IO_ERROR, false, out);
+            }
+        }
+        self.close_orphaned_links(out);
+    }
+
+    fn close_orphaned_links(&mut self, out: &mut impl Out) {
+        while let Some(at) = self
+            .gateways
+            .watches
+            .iter()
+            .position(|watch| watch.has_ended)
+        {
+            let watch = Some(self.gateways.watches.swap_remove(at).id);
+            let is_orphan = |c: &&Connection| {
+                c.closing == Closing::No && c.link.is_some_and(|link| link.watch == watch)
+            };
+            for slot in 0..self.connections.len() {
+                if let Some(link) = self.connections[slot].as_ref().filter(is_orphan) {
+                    self.drop_connection(link.id, reason::IO_ERROR, false, out);
+                }
+            }
+        }
+        self.counters
+            .gateways
+            .set(self.gateways.watches.len() as u64);
+    }
+
+    fn status_for_gateways(&self) -> (Status, u64) {
+        let term = self.serving_term();
+        let single = Status {
+            term,
+            ..Status::default()
+        };
+        let cluster = self.redirector.as_ref();
+        cluster.map_or((single, 0), |cluster| cluster.for_gateways(term))
+    }
+
+    /// Sends the status, which is also the heartbeat, and before it the nodes' addresses if they have changed.
+    pub(super) fn send_status(&mut self, id: ConnectionId, out: &mut impl Out) {
+        let (status, version) = self.status_for_gateways();
+        let mut watches = self.gateways.watches.iter_mut();
+        let Some(watch) = watches.find(|watch| watch.id == id) else {
+            return;
+        };
+        let before = watch.sent.replace((status, version));
+        let mut is_sent = true;
+        if let Some(cluster) = &self.redirector
+            && before.is_none_or(|before| before.1 != version)
+        {
+            let nodes = cluster.order_ports();
+            for (index, (node, address)) in nodes.iter().enumerate() {
+                let packet = NodePacket::Address {
+                    index: index as u8,
+                    count: nodes.len() as u8,
+                    node: *node,
+                    address,
+                };
+                is_sent &= send(id, &packet, out);
+            }
+        }
+        if is_sent {
+            self.send_to_watch(id, &NodePacket::Status(status), out);
+        } else {
+            self.drop_connection(id, reason::IO_ERROR, false, out);
+        }
+    }
+
+    /// Passes a confirmation for the link `id` to its gateway.
+    pub(super) fn confirm(
+        &mut self,
+        id: ConnectionId,
+        token: u64,
+        applied: u64,
+        out: &mut impl Out,
+    ) {
+        if let Some(watch) = self.connection(id).and_then(|c| c.link?.watch) {
+            self.send_to_watch(watch, &NodePacket::Confirmed { token, applied }, out);
+        }
+    }
+
+    /// A gateway that does not read its watch connection loses it.
+    fn send_to_watch(&mut self, id: ConnectionId, packet: &NodePacket<'_>, out: &mut impl Out) {
+        if !send(id, packet, out) {
+            self.drop_connection(id, reason::IO_ERROR, false, out);
+        }
+    }
+}

@@ -59,7 +59,7 @@ pub struct DemoArguments {
     /// Then run a venue with a moving market and a web console until Ctrl-C; with --cluster, three nodes
     #[arg(long)]
     stay: bool,
-    /// Run a three-node cluster, kill its leader and fail over
+    /// Run a three-node cluster behind a gateway, kill its leader and fail over
     #[arg(long, conflicts_with = "keep")]
     cluster: bool,
     /// Run a three-node cluster, and activate and revert matching features under load
@@ -105,6 +105,8 @@ pub enum DemoError {
     Site(#[from] StandbyError),
     #[error("VERIFICATION FAILED: {0}")]
     Feature(String),
+    #[error("VERIFICATION FAILED: the gateway disconnected {0} clients; its log says why")]
+    Disconnected(u64),
 }
 
 impl DemoError {

@@ -139,6 +139,7 @@ pub struct Trader {
     /// Number of replayed messages that were verified as identical.
     verified: u64,
     resent: u64,
+    disconnects: u64,
     /// How many of the newest unacknowledged requests remain to be resent.
     resend_left: usize,
     last_end: Option<SessionEnd>,
@@ -166,6 +167,7 @@ impl Trader {
             has_rolled: false,
             verified: 0,
             resent: 0,
+            disconnects: 0,
             resend_left: 0,
             last_end: None,
             session_name: None,
@@ -244,6 +246,11 @@ impl Trader {
         self.resent
     }
 
+    /// Number of connections that ended after their login was accepted.
+    pub fn disconnect_count(&self) -> u64 {
+        self.disconnects
+    }
+
     /// Why the last connection ended.
     pub fn last_end(&self) -> Option<SessionEnd> {
         self.last_end
@@ -306,6 +313,7 @@ impl Trader {
 
     /// Call this when the connection has ended. Unacknowledged requests are then in doubt.
     pub fn handle_ended(&mut self, why: SessionEnd) {
+        self.disconnects += u64::from(self.phase != Phase::Down);
         self.phase = Phase::Down;
         self.last_end = Some(why);
     }

@@ -1,5 +1,5 @@
-//! `lockstep demo --cluster`: three nodes on one host. The leader is killed under load, and the
-//! cluster fails over.
+//! `lockstep demo --cluster`: three nodes and a gateway on one host. The leader is killed under load, the cluster fails
+//! over, and the clients stay connected.
 
 use super::{
     DemoArguments, DemoError, MESSAGES_MIN, Progress, SEED, SESSIONS, TIMEOUT, TRADES_MIN,
@@ -10,9 +10,11 @@ use lockstep_journal::storage::Volatility;
 use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::signals;
 use lockstep_testkit::audit;
-use lockstep_testkit::cluster::{Cluster, LAYOUT};
+use lockstep_testkit::cluster::{Cluster, ClusterNode, LAYOUT};
 use lockstep_testkit::flow::Flow;
-use lockstep_testkit::venue::{VenueError, VenueOptions};
+use lockstep_testkit::gateway::GatewayDir;
+use lockstep_testkit::standby::StandbyError;
+use lockstep_testkit::venue::{VenueError, VenueOptions, VenueProcess};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -33,12 +35,30 @@ pub fn run(binary: &Path, path: &Path, arguments: &DemoArguments) -> Result<(), 
     demo.verify()
 }
 
-/// Three nodes, and the clients that trade with them.
+/// Polls until `found` returns a value.
+pub(super) fn wait_for<T>(
+    what: &'static str,
+    mut found: impl FnMut() -> Option<T>,
+) -> Result<T, DemoError> {
+    let until = Instant::now() + TIMEOUT;
+    loop {
+        match found() {
+            Some(value) => return Ok(value),
+            None if signals::stop_requested() => return Err(DemoError::Interrupted),
+            None if Instant::now() >= until => return Err(StandbyError::Timeout { what }.into()),
+            None => std::thread::sleep(Duration::from_millis(5)),
+        }
+    }
+}
+
+/// Three nodes, a gateway, and the clients that trade through it.
 pub(super) struct ClusterDemo {
     pub cluster: Cluster,
+    pub gateway: GatewayDir,
+    _gateway_process: VenueProcess,
     pub flow: Flow,
     pub load: Duration,
-    /// Index of the node that the clients are connected to.
+    /// Index of the node that led at the last [`Self::find_leader`].
     pub leader: usize,
 }
 
@@ -61,7 +81,7 @@ impl Drop for ClusterDemo {
 }
 
 impl ClusterDemo {
-    /// Starts the nodes, and connects the clients to the leader.
+    /// Starts the nodes and the gateway, and connects the clients.
     pub fn start(binary: &Path, path: &Path, arguments: &DemoArguments) -> Result<Self, DemoError> {
         let volatility = Volatility::of(path).map_err(|error| DemoError::Directory {
             what: "cannot determine the file system of",
@@ -84,8 +104,11 @@ impl ClusterDemo {
         let mut flow =
             Flow::new(&cluster.nodes[0].directory, SEED).map_err(DemoError::of_clients)?;
         flow.stop_when(signals::stop_requested);
+        let gateway = GatewayDir::for_cluster(&path.join("gateway"), &cluster, "")?;
         let mut demo = Self {
             cluster,
+            _gateway_process: gateway.start(binary)?,
+            gateway,
             flow,
             load: arguments.duration,
             leader: 0,
@@ -93,69 +116,59 @@ impl ClusterDemo {
         for at in 0..NODES {
             demo.cluster.start(at)?;
         }
-        demo.find_leader()?;
+        demo.connect()?;
         Ok(demo)
     }
 
     fn fail_leader(&mut self) -> Result<(), DemoError> {
-        let leader = self.leader;
         print_line(&format!(
-            "three nodes; an order is acknowledged when it is durable on a quorum of two; node {} is the leader",
-            leader + 1
+            "three nodes; an order is acknowledged when it is durable on a quorum of two; {SESSIONS} clients trade through a gateway"
         ));
-        let before = self.flow.totals();
-        let killed = self.trade_until_killed(leader)?;
-        let unanswered = self.flow.totals().unanswered;
-        self.find_leader()?;
-        let (next, gap) = (self.leader, killed.elapsed());
-        let resent = self.flow.totals().resent - before.resent;
-        print_line(&format!(
-            "  SIGKILL to node {} under load, with {unanswered} requests in flight\n  \
-             node {} is the new leader: all {SESSIONS} sessions resumed after {} ms and resent {resent} requests",
-            leader + 1,
-            next + 1,
-            gap.as_millis()
-        ));
+        self.trade(self.load * 2 / 5)?;
+        let (leader, before) = (self.find_leader()?, self.flow.totals());
+        self.flow.take_responses();
+        self.cluster.kill(leader)?;
         self.trade(self.load / 5)?;
+        let disconnects = self.count_disconnects(before.disconnects)?;
+        let responses = self.flow.take_responses();
+        let pause = responses.iter().map(|response| response.took).max();
+        print_line(&format!(
+            "  SIGKILL to the leader, node {}, under load, with {} requests in flight\n  \
+             node {} is the new leader: {disconnects} disconnects; the slowest acknowledgement took {} ms",
+            leader + 1,
+            before.unanswered,
+            self.find_leader()? + 1,
+            pause.unwrap_or_default().as_millis()
+        ));
         // The old leader catches up under load.
         self.cluster.start(leader)?;
         print_line(&format!("  node {} restarted", leader + 1));
         self.trade(self.load * 2 / 5)
     }
 
-    /// Connects the clients to the leader. All sessions must be disconnected.
-    pub fn find_leader(&mut self) -> Result<(), DemoError> {
-        let found = self.flow.find_leader(&self.cluster.addresses(), TIMEOUT);
-        let address = found.map_err(DemoError::of_clients)?;
-        self.leader = self.cluster.node_at(address).unwrap_or_default();
-        Ok(())
+    /// Waits until every request has a response, and returns the disconnects since there were `before`. Fails if there is one.
+    pub fn count_disconnects(&mut self, before: u64) -> Result<u64, DemoError> {
+        let settled = self.flow.settle(TIMEOUT);
+        let count = self.flow.totals().disconnects - before;
+        if count > 0 {
+            return Err(DemoError::Disconnected(count));
+        }
+        settled.map(|()| count).map_err(DemoError::of_clients)
     }
 
-    /// Kills the leader under load. Returns the time of the kill.
-    fn trade_until_killed(&mut self, leader: usize) -> Result<Instant, DemoError> {
-        let (started, kill_after) = (Instant::now(), self.load * 2 / 5);
-        let (cluster, mut killed) = (&mut self.cluster, None);
-        let mut progress = Progress::new(self.flow.totals());
-        let traded = self.flow.trade(self.load, RATE_PER_S, &mut |totals| {
-            progress.show(totals);
-            if killed.is_none() && started.elapsed() >= kill_after {
-                killed = Some((Instant::now(), cluster.kill(leader)));
-            }
-            !signals::stop_requested()
-        });
-        progress.end();
-        traded.map_err(DemoError::of_clients)?;
-        if signals::stop_requested() {
-            return Err(DemoError::Interrupted);
-        }
-        // On a busy host, this process may not have been scheduled between the kill time and the
-        // end of the load.
-        let (at, ended) = killed.unwrap_or_else(|| (Instant::now(), self.cluster.kill(leader)));
-        ended?;
-        self.flow
-            .wait_down(TIMEOUT)
-            .map_err(DemoError::of_clients)?;
-        Ok(at)
+    /// Connects the clients to the gateway, which rejects logins until there is a leader.
+    pub fn connect(&mut self) -> Result<(), DemoError> {
+        let connected = self.flow.find_leader(&[self.gateway.address], TIMEOUT);
+        connected.map_err(DemoError::of_clients)?;
+        self.find_leader().map(drop)
+    }
+
+    /// Waits until a node serves, and returns its index.
+    pub fn find_leader(&mut self) -> Result<usize, DemoError> {
+        let serves =
+            |node: &ClusterNode| node.process.is_some() && node.counter(CounterId::Serving) == 1;
+        self.leader = wait_for("a leader", || self.cluster.nodes.iter().position(serves))?;
+        Ok(self.leader)
     }
 
     pub(super) fn trade(&mut self, duration: Duration) -> Result<(), DemoError> {
@@ -176,10 +189,9 @@ impl ClusterDemo {
     /// Compares the clients' records, the nodes' states and an independent replay.
     pub fn verify(&mut self) -> Result<(), DemoError> {
         super::trade_enough(&mut self.flow)?;
-        let leader = self.leader;
-        let address = self.cluster.nodes[leader].clients;
+        let leader = self.find_leader()?;
         let recorded = self.flow.totals().acknowledgements;
-        let reread = self.flow.reread_streams(address, TIMEOUT);
+        let reread = self.flow.reread_streams(self.gateway.address, TIMEOUT);
         let same = reread.map_err(DemoError::of_clients)?;
         print_line("verification");
         at_least("acknowledgements", recorded, MESSAGES_MIN)?;

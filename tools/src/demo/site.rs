@@ -1,21 +1,19 @@
 //! The second part of `lockstep demo --cluster`: all nodes of the primary site are killed, the
 //! standby at another site is force-promoted, and the cluster then fails back.
 
-use super::cluster::ClusterDemo;
-use super::{DemoError, SESSIONS, TIMEOUT, print_line};
+use super::cluster::{ClusterDemo, wait_for};
+use super::{DemoError, TIMEOUT, print_line};
+use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::child::WithDeadline;
-use lockstep_testkit::standby::{self, StandbyError};
+use lockstep_testkit::standby;
 use std::path::Path;
 use std::process;
-use std::time::{Duration, Instant};
-
-/// Retry interval for the promotion, until the standby has detected the failure.
-const PAUSE: Duration = Duration::from_millis(5);
+use std::time::Instant;
 
 impl ClusterDemo {
     pub(super) fn fail_site(&mut self, binary: &Path) -> Result<(), DemoError> {
         let site_of_leader = self.cluster.nodes.len();
-        let standby = standby::add(&mut self.cluster, self.leader, site_of_leader + 1, true)?;
+        let standby = self.add_standby(site_of_leader + 1)?;
         print_line(&format!(
             "node {} joins as a standby at a second site: it replicates every order but does not vote",
             standby + 1
@@ -23,37 +21,39 @@ impl ClusterDemo {
         self.trade(self.load / 5)?;
         self.flow.settle(TIMEOUT).map_err(DemoError::of_clients)?;
         standby::await_caught_up(&self.cluster, self.leader, standby)?;
-        let old = self.leader;
+        let (old, before) = (self.leader, self.flow.totals().disconnects);
         let mut operator = standby::operator(&self.cluster, standby)?;
         (0..site_of_leader).try_for_each(|at| self.cluster.kill(at))?;
-        self.flow
-            .wait_down(TIMEOUT)
-            .map_err(DemoError::of_clients)?;
-        let until = Instant::now() + TIMEOUT;
-        let (started, view) = loop {
+        // The standby refuses until it has detected the failure.
+        let (started, view) = wait_for("the promotion", || {
             let started = Instant::now();
-            if let Some(view) = standby::promote(&mut operator)? {
-                break (started, view);
-            }
-            if started >= until {
-                return Err(StandbyError::Timeout {
-                    what: "the promotion",
-                }
-                .into());
-            }
-            std::thread::sleep(PAUSE);
-        };
-        self.find_leader()?;
+            Some((started, standby::promote(&mut operator).transpose()?))
+        })?;
+        let sequence = view?.sequence + 1;
+        let down = self.flow.wait_down(TIMEOUT);
+        down.map_err(DemoError::of_clients)?;
+        self.connect()?;
         print_line(&format!(
-            "  SIGKILL to all nodes of the first site. `lockstep cluster promote --force` on node {}: promoted at record {}; \
-             all {SESSIONS} sessions resumed after {} ms",
+            "  SIGKILL to all nodes of the first site. `lockstep cluster promote --force` on node {}: promoted at record {sequence}\n  \
+             {} disconnects, on purpose, because a forced promotion may lose orders; all sessions traded again after {} ms",
             standby + 1,
-            view.sequence + 1,
+            self.flow.totals().disconnects - before,
             started.elapsed().as_millis()
         ));
         self.trade(self.load / 5)?;
         self.show_loss(binary, old, standby)?;
         self.fail_back(standby)
+    }
+
+    /// Adds a standby with this id, and waits until the gateway has learned of it. Returns its index.
+    fn add_standby(&mut self, node: usize) -> Result<usize, DemoError> {
+        let leader = self.find_leader()?;
+        let at = standby::add(&mut self.cluster, leader, node, true)?;
+        self.gateway.authorize(&self.cluster.nodes[at].directory)?;
+        let running = self.cluster.addresses().len() as u64;
+        wait_for("the gateway's connection to the standby", || {
+            (self.gateway.counter(CounterId::GatewayNodesConnected) == running).then_some(at)
+        })
     }
 
     /// Prints what the old site acknowledged and the new site never received.
@@ -81,20 +81,19 @@ impl ClusterDemo {
 
     /// Failback: a new node at the first site syncs the log, and the cluster switches over to it.
     fn fail_back(&mut self, standby: usize) -> Result<(), DemoError> {
-        let back = standby::add(&mut self.cluster, standby, standby + 2, true)?;
+        let back = self.add_standby(standby + 2)?;
         self.trade(self.load / 5)?;
         self.flow.settle(TIMEOUT).map_err(DemoError::of_clients)?;
         let mut operator = standby::operator(&self.cluster, standby)?;
+        let before = self.flow.totals().disconnects;
         let moved = standby::switch(&mut operator, back as u64 + 1)?;
-        self.flow
-            .wait_down(TIMEOUT)
-            .map_err(DemoError::of_clients)?;
-        self.find_leader()?;
+        self.trade(self.load / 5)?;
+        let disconnects = self.count_disconnects(before)?;
         print_line(&format!(
-            "  failback to node {} at the first site. `lockstep cluster switch-site {0}`: it is the leader after {} ms, without data loss",
+            "  failback to node {} at the first site. `lockstep cluster switch-site {0}`: it is the leader after {} ms, without data loss and with {disconnects} disconnects",
             back + 1,
             moved.after_ms
         ));
-        self.trade(self.load / 5)
+        Ok(())
     }
 }

@@ -208,8 +208,7 @@ fn trade(
             return Err(DemoError::Interrupted);
         }
         if demo.flow.traders().are_down() {
-            // Leadership has changed.
-            demo.find_leader()?;
+            return Err(DemoError::Disconnected(demo.flow.totals().disconnects));
         }
     }
     progress.end();

@@ -153,6 +153,7 @@ pub struct Totals {
     /// Number of retransmitted messages that matched the original.
     pub verified: u64,
     pub resent: u64,
+    pub disconnects: u64,
     pub unanswered: u64,
 }
 
@@ -216,6 +217,7 @@ impl Flow {
             sums.acknowledgements += trader.history().count();
             sums.verified += trader.verified_count();
             sums.resent += trader.resent_count();
+            sums.disconnects += trader.disconnect_count();
         }
         sums.trades = self.market.trades.len() as u64;
         sums.unanswered = self.traders.unanswered_count() as u64;

@@ -146,3 +146,22 @@ fn state_sync_at_a_roll_yields_the_state_of_the_log() {
     let fired = run_without(1, "rolls", 10_000, &without).fired;
     assert!(fired.contains_key(&FaultKind::RollStateSync), "{fired:?}");
 }
+
+/// Relays, their tokens and their handovers follow from the seed alone. `cargo xtask ci sim` runs the other scenarios.
+#[test]
+fn clients_keep_their_connections_through_gateways_repeatably() {
+    use FaultKind::{BrokenLinks, FrozenGateway, Handover, Kill};
+    let wanted = [Kill, BrokenLinks, FrozenGateway, Handover];
+    let mut without = FaultKind::ALL.to_vec();
+    without.retain(|kind| !wanted.contains(kind));
+    let scenario = Scenario::named("gateways-alone").unwrap();
+    let has_all = |seed: &u64| {
+        let further = scenario.choose_for_gateways(*seed, &without);
+        [scenario.choose(*seed, &without), further].concat() == wanted
+    };
+    let seed = (1..).find(has_all).unwrap();
+    let [first, second] = [(); 2].map(|()| run_without(seed, scenario.name, 30_000, &without));
+    assert_eq!(first.digest, second.digest);
+    assert!(first.fired.keys().eq(&wanted), "{first:?}");
+    assert!(first.resumes > 0 && first.stale_requests > 0, "{first:?}");
+}

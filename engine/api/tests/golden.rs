@@ -75,6 +75,7 @@ impl Facts {
 
     fn add_definitions(&mut self, area: &str, mut generator: SchemaGenerator) {
         for (name, schema) in generator.take_definitions(true) {
+            let name = type_name(&name);
             self.add_schema(&format!("{area} {name}"), &schema);
             for field in values(&schema["required"]).iter().filter_map(Value::as_str) {
                 self.add(format!("{area} {name}.{field} required"));
@@ -85,12 +86,10 @@ impl Facts {
     fn add_schema(&mut self, path: &str, schema: &Value) {
         let names = values(&schema["type"])
             .iter()
-            .chain(values(&schema["$ref"]));
-        for name in names
-            .chain(values(&schema["format"]))
-            .filter_map(Value::as_str)
-        {
-            self.add(format!("{path}: {}", name.trim_start_matches("#/$defs/")));
+            .chain(values(&schema["format"]));
+        let reference = schema["$ref"].as_str().map(type_name);
+        for name in names.filter_map(Value::as_str).chain(reference) {
+            self.add(format!("{path}: {name}"));
         }
         for value in values(&schema["enum"]).iter().chain(schema.get("const")) {
             self.add(format!("{path} = {value}"));
@@ -172,6 +171,12 @@ impl Facts {
     fn text(&self) -> String {
         self.0.iter().flat_map(|fact| [fact, "\n"]).collect()
     }
+}
+
+/// schemars numbers types of the same name in the order in which it finds them, which a new field would change.
+fn type_name(reference: &str) -> &str {
+    let name = reference.trim_start_matches("#/$defs/");
+    name.trim_end_matches(|c: char| c.is_ascii_digit())
 }
 
 /// The elements of a list, or a single value.

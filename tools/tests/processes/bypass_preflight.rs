@@ -1,9 +1,11 @@
 //! The preflight checks of kernel bypass at start-up and in `doctor`, and the capabilities that a
 //! venue needs and keeps. Needs root, `nft` and `setpriv`.
 
+use crate::admin::{bad, good};
 use crate::bypass::{bypass_plan, trade_until};
 use crate::common::{Fixture, TIMEOUT, assert_exit, binary, stop_cleanly, succeed, wait_until};
 use crate::flow::Flow;
+use crate::restart::{AT_ONCE, Binaries, node_process, restart};
 use crate::venue::{VenueOptions, VenueProcess};
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{BypassStatus, Command as Admin, SetBypass};
@@ -230,6 +232,75 @@ fn the_documented_capabilities_suffice_and_are_dropped_after_start_up() {
     trade_and_fall_back(&wire, &fixture, &venue);
     assert_capabilities(&venue, FOR_FALLBACK);
     stop_cleanly(venue);
+}
+
+/// The node has dropped what the next binary needs. Root regains it by `execve`, and an ordinary user from its supervisor.
+#[test]
+fn bypass_locked_memory_and_pinning_survive_a_restart_and_a_rollback() {
+    let Some(wire) = wire() else { return };
+    let core = lockstep_runtime::affinity::cores().expect("cores")[0];
+    for is_root in [true, false] {
+        let mut plan = plan("required");
+        plan.more = plan
+            .more
+            .replacen("[[thread]]", &format!("[[thread]]\ncore = {core}"), 1);
+        plan.more += "\n[memory]\nlock = true";
+        let (fixture, binaries) = (Fixture::formatted(plan), Binaries::new());
+        let (directory, release) = (&fixture.directory, binaries.good_release());
+        let venue = if is_root {
+            start(as_root(), &fixture)
+        } else {
+            let venue = start(
+                as_user(&fixture, &format!("{DOCUMENTED},+ipc_lock")),
+                &fixture,
+            );
+            let own = binaries.release("own", "");
+            succeed(Command::new("chown").args([UNPRIVILEGED_ID, &own]));
+            bad(
+                directory,
+                &restart(&own, &AT_ONCE),
+                1,
+                "where only root can write",
+            );
+            venue
+        };
+        // The cores of the main thread and of the agents' threads.
+        let placement = || {
+            let process = format!("/proc/{}", node_process(directory));
+            let status = fs::read_to_string(format!("{process}/status")).expect("its status");
+            assert!(
+                status
+                    .lines()
+                    .any(|it| it.starts_with("VmLck:") && !it.ends_with(" 0 kB"))
+            );
+            let tasks = fs::read_dir(format!("{process}/task")).expect("its threads");
+            let statuses =
+                tasks.filter_map(|task| fs::read_to_string(task.ok()?.path().join("status")).ok());
+            let agent = statuses
+                .into_iter()
+                .find(|it| it.starts_with("Name:\tagents-0"));
+            let cores = |status: &str| {
+                status
+                    .lines()
+                    .find(|it| it.starts_with("Cpus_allowed_list"))
+                    .map(str::to_owned)
+            };
+            (cores(&status), cores(&agent.expect("the pinned thread")))
+        };
+        assert_capabilities(&venue, FOR_FALLBACK);
+        let before = placement();
+        bad(
+            directory,
+            &restart(&binaries.release("faulty", "exit 3"), &AT_ONCE),
+            1,
+            "runs again",
+        );
+        good(directory, &restart(&release, &AT_ONCE));
+        assert_capabilities(&venue, FOR_FALLBACK);
+        assert_eq!(placement(), before);
+        trade_and_fall_back(&wire, &fixture, &venue);
+        stop_cleanly(venue);
+    }
 }
 
 /// Root may need its other capabilities for files of other users, for `thread.nice` and for `memory.lock`.

@@ -1,9 +1,11 @@
 //! What a node reports to systemd and in its metrics file: state, readiness and the watchdog. The test is the service manager.
 #![allow(unsafe_code)]
 
+use crate::admin::good;
 use crate::cluster::Cluster;
 use crate::common::{Fixture, TIMEOUT, binary, plan, stop_cleanly, wait_until};
 use crate::replace::{CLUSTER, NODES};
+use crate::restart::{AT_ONCE, Binaries, begin, restart};
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_api::config::ClusterIds;
 use lockstep_journal::directory::read_meta;
@@ -253,4 +255,43 @@ fn the_json_feed_is_ready_without_its_upstream() {
     ]);
     let _feed = Running::spawn(command.stdout(Stdio::piped())).expect("a process");
     manager.expect("READY=1");
+}
+
+/// After `STOPPING=1` systemd kills the service, and it ignores every process but the one that it has started.
+#[test]
+fn a_restart_is_no_shutdown_and_keeps_feeding_the_watchdog() {
+    let (fixture, manager, binaries) =
+        (Fixture::formatted(plan()), Manager::new(), Binaries::new());
+    let directory = &fixture.directory;
+    let mut command = Command::new("sh");
+    command
+        .args(["-c", r#"WATCHDOG_PID=$$ exec "$0" "$@""#])
+        .arg(binary());
+    command.envs(
+        manager
+            .command()
+            .get_envs()
+            .filter_map(|(name, value)| Some((name, value?))),
+    );
+    let venue = VenueProcess::spawn_command(command, directory, &[]).expect("a process");
+    manager.expect("READY=1");
+
+    // This release never feeds the watchdog itself.
+    let gate = binaries.path("gate");
+    let hangs = binaries.release(
+        "hangs",
+        &format!("until [ -e {gate} ]; do sleep 0.01; done"),
+    );
+    let mut failing = begin(directory, &restart(&hangs, &AT_ONCE));
+    let mut seen = manager.expect("STATUS=stopping");
+    (0..40).for_each(|_| seen.extend(manager.expect(FEED)));
+    fs::write(gate, "").expect("write");
+    assert_eq!(failing.finish().expect("an exit").status.code(), Some(1));
+    good(directory, &restart(&binaries.good_release(), &AT_ONCE));
+    seen.extend(manager.lines.try_iter());
+    assert!(!seen.iter().any(|line| line == "STOPPING=1"), "{seen:?}");
+
+    manager.expect_feeds();
+    stop_cleanly(venue);
+    manager.expect("STOPPING=1");
 }

@@ -3,7 +3,7 @@
 use crate::cargo::{release_binary, target_dir};
 use crate::step::{Selection, Step, run_all};
 use crate::transcript::Transcript;
-use crate::{dist, fuzz, mutants, ratchet, sim};
+use crate::{dist, fuzz, mutants, ratchet, sim, upgrade};
 use anyhow::{Context, Result, ensure};
 use std::fs::File;
 use std::process::Command;
@@ -64,6 +64,11 @@ const BACKGROUND: &[Step] = &[
         name: "mutants",
         about: "every mutant applies, and the simulator kills one",
         run: mutants::ci,
+    },
+    Step {
+        name: "upgrade",
+        about: "the patch of the trial build applies, and the list of releases is valid",
+        run: upgrade::ci,
     },
     Step {
         name: "fuzz",

@@ -13,6 +13,7 @@ mod ratchet;
 mod sim;
 mod step;
 mod transcript;
+mod upgrade;
 
 use anyhow::Result;
 use clap::Parser;

@@ -3,7 +3,7 @@
 use crate::ci::{expected_skips, run_trials};
 use crate::step::Step;
 use crate::transcript::Transcript;
-use crate::{dist, fuzz, mutants, qemu, sim};
+use crate::{dist, fuzz, mutants, qemu, sim, upgrade};
 use anyhow::Result;
 use std::time::{SystemTime, UNIX_EPOCH};
 use xshell::{Shell, cmd};
@@ -28,6 +28,11 @@ const PARTS: &[Step] = &[
         name: "systemd",
         about: "the packaged services under a real systemd: restarts, the watchdog, upgrades, a cluster",
         run: dist::check_systemd,
+    },
+    Step {
+        name: "upgrade",
+        about: "a trading cluster is upgraded to the trial build and from each release, and back",
+        run: upgrade::nightly,
     },
     Step {
         name: "differential",

@@ -1,0 +1,433 @@
+//! `lockstep admin restart`: a node changes its binary, and the previous one runs again if the new one fails.
+//!
+//! A faulty release is a script that passes the checks like the real binary, and then misbehaves.
+
+use crate::admin::{bad, good, json};
+use crate::cluster::Cluster;
+use crate::common::{Fixture, TIMEOUT, binary, plan, stop_cleanly, succeed, wait_until};
+use crate::flow::Flow;
+use crate::raw::{Raw, bid};
+use crate::replace::{CLUSTER, NODES, status};
+use crate::venue::{VenueDir, VenueProcess};
+use lockstep_api::admin::client::AdminClient;
+use lockstep_api::admin::protocol::{Command as Admin, TakeRestartTurn};
+use lockstep_runtime::signals;
+use lockstep_testkit::child::{Running, WithDeadline, children_of};
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+use tempfile::TempDir;
+
+/// For a single node, without waiting for the default probation.
+pub const AT_ONCE: [&str; 3] = ["--allow-downtime", "--probation", "0s"];
+
+/// A directory that a node trusts, which the build's directory need not be.
+pub struct Binaries(TempDir);
+
+impl Binaries {
+    pub fn new() -> Self {
+        let directory = tempfile::tempdir().expect("temporary directory");
+        chmod(directory.path(), 0o755);
+        Self(directory)
+    }
+
+    pub fn path(&self, name: &str) -> String {
+        self.0.path().join(name).display().to_string()
+    }
+
+    /// Another process writes the copy, or a concurrent `fork` could keep it open, which prevents its execution.
+    pub fn install(&self, name: &str, from: &Path) -> String {
+        let path = self.path(name);
+        succeed(Command::new("install").arg(from).arg(&path));
+        path
+    }
+
+    /// A shell script, in which `$REAL` is the binary under test.
+    fn script(&self, name: &str, text: &str) -> String {
+        let source = self.0.path().join("source");
+        fs::write(&source, format!("#!/bin/sh\nREAL={:?}\n{text}\n", binary())).expect("write");
+        self.install(name, &source)
+    }
+
+    /// A release that passes the checks, and runs `start` in place of the node.
+    pub fn release(&self, name: &str, start: &str) -> String {
+        let checks = r#"case "$*" in --version | *--check-config*) exec $REAL "$@" ;; esac"#;
+        self.script(name, &format!("{checks}\n{start}"))
+    }
+
+    pub fn good_release(&self) -> String {
+        self.release("good", r#"exec $REAL "$@""#)
+    }
+}
+
+fn chmod(path: impl AsRef<Path>, mode: u32) {
+    fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("chmod");
+}
+
+pub fn restart<'a>(binary: &'a str, flags: &[&'a str]) -> Vec<&'a str> {
+    [&["restart", binary], flags].concat()
+}
+
+/// Starts `lockstep admin ARGUMENTS` in the background.
+pub fn begin(directory: &VenueDir, arguments: &[&str]) -> Running {
+    let mut command = Command::new(binary());
+    command.arg("admin").args(arguments).arg("--config");
+    command.arg(directory.config()).start().expect("a process")
+}
+
+/// The process that is the node now.
+pub fn node_process(directory: &VenueDir) -> u32 {
+    let pid = json(directory, &["status"])["pid"].as_u64();
+    pid.expect("a process id") as u32
+}
+
+pub fn executable(directory: &VenueDir) -> PathBuf {
+    fs::read_link(format!("/proc/{}/exe", node_process(directory))).expect("its binary")
+}
+
+/// A venue with one resting order, on a port that survives a restart.
+fn venue_with_order(binary: &Path) -> (Fixture, VenueProcess, Raw) {
+    let mut plan = plan();
+    plan.listen = crate::cluster::free_addresses(1).expect("a port")[0].to_string();
+    let fixture = Fixture::formatted(plan);
+    let venue = VenueProcess::start(binary, &fixture.directory).expect("the venue listens");
+    let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 1);
+    client.message(&bid(1));
+    client.receive_for(b'A', 1);
+    (fixture, venue, client)
+}
+
+fn append_to_config(directory: &VenueDir, text: &str) {
+    let before = fs::read_to_string(directory.config()).expect("read");
+    fs::write(directory.config(), before + text).expect("write");
+}
+
+#[test]
+fn a_single_node_changes_its_binary_twice_and_proposes_nothing() {
+    let (binaries, (fixture, venue, _client)) = (Binaries::new(), venue_with_order(binary()));
+    let directory = &fixture.directory;
+    let new = binaries.install("new", binary());
+    append_to_config(directory, "[[instrument]]\nid = 9\nsymbol = \"EDIT\"\n");
+    assert!(good(directory, &restart(&new, &AT_ONCE)).contains("the node runs"));
+    assert_eq!(executable(directory), Path::new(&new));
+    let before = json(directory, &["status"]);
+    assert_eq!(
+        (&before["open_orders"], &before["instruments"]),
+        (&1.into(), &3.into())
+    );
+
+    let outcome = json(directory, &restart(&binaries.good_release(), &AT_ONCE));
+    assert_eq!(outcome["state"], "done");
+    assert_eq!(json(directory, &["show", "restart"])["last"], outcome);
+    assert_eq!(json(directory, &["status"])["sequence"], before["sequence"]);
+    // Supervisors do not nest, and the one that is left is the previous binary.
+    let node = node_process(directory);
+    assert_eq!(Vec::from_iter(children_of(venue.id())), [node]);
+    let supervisor = fs::read_link(format!("/proc/{}/exe", venue.id()));
+    assert_eq!(supervisor.expect("its binary"), Path::new(&new));
+
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
+    client.message(&bid(2));
+    client.receive_for(b'A', 2);
+    stop_cleanly(venue);
+}
+
+#[test]
+fn a_binary_that_cannot_work_is_refused_while_the_node_keeps_trading() {
+    let (binaries, (fixture, venue, mut client)) = (Binaries::new(), venue_with_order(binary()));
+    let directory = &fixture.directory;
+    let refused =
+        |binary: &str, flags: &[&str], why| bad(directory, &restart(binary, flags), 1, why);
+    let release = binaries.good_release();
+    refused(&release, &[], "--allow-downtime");
+    refused(
+        &release,
+        &["--allow-downtime", "--sha256", "00"],
+        "has the SHA-256",
+    );
+    refused(&binaries.path("missing"), &AT_ONCE, "No such file");
+    refused(
+        &binaries.script("other", "echo other 1.0"),
+        &AT_ONCE,
+        "not a Lockstep binary",
+    );
+    let strict = r#"[ $1 = --version ] && exec $REAL $1; echo unknown key >&2; exit 10"#;
+    refused(
+        &binaries.script("strict", strict),
+        &AT_ONCE,
+        "refuses the configuration: unknown key",
+    );
+    for (mode, why) in [
+        (0o644, "cannot execute"),
+        (0o775, "another user could replace"),
+    ] {
+        chmod(&release, mode);
+        refused(&release, &AT_ONCE, why);
+    }
+    chmod(&release, 0o755);
+    bad(
+        directory,
+        &restart(&release, &["--start-timeout", "2h"]),
+        2,
+        "start_timeout_ms",
+    );
+    good(
+        directory,
+        &restart(&release, &["--allow-downtime", "--dry-run"]),
+    );
+    // A key of the new release would close the way back.
+    append_to_config(directory, "[later]\nkey = 1\n");
+    let lenient = binaries.script("lenient", "echo lockstep 9.0.0");
+    refused(
+        &lenient,
+        &AT_ONCE,
+        "the running binary could not start again",
+    );
+
+    client.message(&bid(2));
+    client.receive_for(b'A', 2);
+    stop_cleanly(venue);
+}
+
+#[test]
+fn the_previous_binary_runs_again_although_its_file_was_replaced() {
+    let binaries = Binaries::new();
+    let previous = binaries.install("lockstep", binary());
+    let (fixture, venue, _client) = venue_with_order(previous.as_ref());
+    let directory = &fixture.directory;
+    binaries.script("lockstep", "exit 1");
+    let (config, socket) = (directory.config(), directory.admin_socket());
+    let leaves_the_lock = format!(
+        "$REAL serve --config {config:?} &\nuntil [ -S {socket:?} ]; do sleep 0.01; done; kill -STOP $!; exit 7"
+    );
+    for (start, timeout, why) in [
+        ("kill -ABRT $$", "1m", "SIGABRT"),
+        ("exit 0", "1m", "exit status: 0"),
+        (
+            "exec $REAL serve --config /missing.toml",
+            "1m",
+            "exit status: 10: ",
+        ),
+        ("trap '' TERM; sleep 3600", "200ms", "did not recover"),
+        (&leaves_the_lock, "1m", "exit status: 7"),
+    ] {
+        let release = binaries.release("faulty", start);
+        let flags = [&AT_ONCE[..], &["--start-timeout", timeout]].concat();
+        bad(directory, &restart(&release, &flags), 1, why);
+        assert_eq!(
+            json(directory, &["show", "restart"])["last"]["state"],
+            "rolled_back"
+        );
+        assert_eq!(node_process(directory), venue.id());
+        assert_eq!(json(directory, &["status"])["open_orders"], 1);
+    }
+    assert!(executable(directory).ends_with("lockstep (deleted)"));
+
+    // A crash during the probation loses no order that the new binary has acknowledged.
+    let release = binaries.good_release();
+    let flags = ["--allow-downtime", "--probation", "1h"];
+    let mut command = begin(directory, &restart(&release, &flags));
+    wait_until("the new binary is ready", || {
+        // The supervisor binds this socket after the previous binary has stopped.
+        let is_supervised = directory.data().join("admin.sup").exists();
+        let shown = crate::admin::admin(directory, &["--json", "show", "restart"]);
+        let shown: serde_json::Value = serde_json::from_slice(&shown.stdout).unwrap_or_default();
+        is_supervised && shown["ready"] == true
+    });
+    bad(
+        directory,
+        &restart(&release, &AT_ONCE),
+        1,
+        "already restarting",
+    );
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
+    client.message(&bid(2));
+    client.receive_for(b'A', 2);
+    signals::kill(node_process(directory)).expect("SIGKILL");
+    let output = command.finish().expect("an outcome");
+    assert!(
+        String::from_utf8_lossy(&output.stderr).contains("SIGKILL"),
+        "{output:?}"
+    );
+    assert_eq!(json(directory, &["status"])["open_orders"], 2);
+    stop_cleanly(venue);
+}
+
+/// A cluster of three whose clients have found the leader.
+pub struct Trading {
+    pub cluster: Cluster,
+    flow: Flow,
+    _temporary: TempDir,
+}
+
+impl Trading {
+    pub fn start(binary: &Path) -> Self {
+        let temporary = tempfile::tempdir().expect("temporary directory");
+        let cluster = Cluster::create(binary, temporary.path(), NODES, &plan(), CLUSTER);
+        let mut cluster = cluster.expect("three nodes");
+        (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
+        let mut trading = Self {
+            flow: Flow::new(&cluster.nodes[0].directory, 7).expect("clients"),
+            cluster,
+            _temporary: temporary,
+        };
+        trading.trade();
+        wait_until("every node can be spared", || {
+            let leader = trading.order()[NODES - 1];
+            let members = status(trading.node(leader)).members;
+            members.iter().all(|it| it.quorum_survives == Some(true))
+        });
+        trading
+    }
+
+    pub fn node(&self, at: usize) -> &VenueDir {
+        &self.cluster.nodes[at].directory
+    }
+
+    /// Trades for a moment. Returns the leader.
+    fn trade(&mut self) -> usize {
+        let address = self.flow.find_leader(&self.cluster.addresses(), TIMEOUT);
+        let traded = self
+            .flow
+            .trade(Duration::from_millis(100), 300, &mut |_| true);
+        traded.expect("trading");
+        self.cluster
+            .node_at(address.expect("a leader"))
+            .expect("a node")
+    }
+
+    /// The followers, then the leader.
+    pub fn order(&mut self) -> [usize; NODES] {
+        let leader = self.trade();
+        [1, 2, 3].map(|step| (leader + step) % NODES)
+    }
+
+    /// Restarts a node under load. Returns the error, if any.
+    pub fn restart(&mut self, at: usize, binary: &str) -> Result<(), String> {
+        let command = begin(self.node(at), &restart(binary, &["--probation", "100ms"]));
+        self.finish(command)
+    }
+
+    fn finish(&mut self, mut command: Running) -> Result<(), String> {
+        while !command.has_ended().expect("its status") {
+            self.trade();
+        }
+        let output = command.finish().expect("an exit");
+        let error = String::from_utf8_lossy(&output.stderr).into_owned();
+        output.status.success().then_some(()).ok_or(error)
+    }
+
+    /// Checks that the clients have received what the leader has now, and that all nodes have its state.
+    pub fn verify(&mut self) {
+        let leader = self.trade();
+        let (flow, address) = (&mut self.flow, self.cluster.nodes[leader].clients);
+        flow.settle(TIMEOUT).expect("responses");
+        assert!(
+            flow.reread_streams(address, TIMEOUT)
+                .expect("the same messages")
+                > 0
+        );
+        flow.check_trades().expect("two sides of each trade");
+        flow.log_out(TIMEOUT).expect("logout");
+        self.cluster.await_converged(TIMEOUT).expect("equal states");
+        succeed(&mut crate::replace::cluster_command(
+            self.node(leader),
+            &["digest"],
+        ));
+    }
+}
+
+#[test]
+fn a_cluster_restarts_one_node_at_a_time_and_its_leader_hands_over() {
+    let (binaries, mut trading) = (Binaries::new(), Trading::start(binary()));
+    let [first, second, leader] = trading.order();
+    let (reached, gate) = (binaries.path("reached"), binaries.path("gate"));
+    let waits =
+        format!("touch {reached}; until [ -e {gate} ]; do sleep 0.01; done; exec $REAL \"$@\"");
+    let (slow, release) = (binaries.release("slow", &waits), binaries.good_release());
+    let command = begin(trading.node(first), &restart(&slow, &AT_ONCE));
+    wait_until("the first node has stopped", || {
+        Path::new(&reached).exists()
+    });
+    for other in [second, leader] {
+        let why = trading.restart(other, &release).unwrap_err();
+        assert!(
+            why.contains(&format!("node {} is restarting", first + 1)),
+            "{why}"
+        );
+    }
+    fs::write(&gate, "").expect("write");
+    trading.finish(command).expect("the first restart");
+
+    // A rollback returns the turn too. Both need the lock and the ports that `quick_close` shares.
+    let why = trading.restart(second, &binaries.release("faulty", "exit 3"));
+    assert!(why.unwrap_err().contains("runs again"));
+    let [.., leader] = trading.order();
+    trading
+        .restart(leader, &release)
+        .expect("the leader's restart");
+    assert_ne!(trading.order()[NODES - 1], leader);
+    trading.verify();
+}
+
+#[test]
+fn a_turn_needs_a_quorum_and_does_not_outlive_its_lease() {
+    let (binaries, mut trading) = (Binaries::new(), Trading::start(binary()));
+    let [first, second, _] = trading.order();
+    let release = binaries.good_release();
+    let take = |directory: &VenueDir, lease_ms| {
+        let turn = TakeRestartTurn {
+            node: first as u64 + 1,
+            lease_ms,
+            allow_downtime: false,
+            dry_run: false,
+        };
+        let mut client = AdminClient::connect(&directory.admin_socket()).expect("the socket");
+        wait_until("a turn", || {
+            client.execute(Admin::TakeRestartTurn(turn), None).is_ok()
+        });
+    };
+    let dry_run = restart(&release, &["--dry-run", "--allow-downtime"]);
+    let await_turn = |directory: &VenueDir| {
+        wait_until("a free turn", || {
+            crate::admin::admin(directory, &dry_run).status.success()
+        });
+    };
+    take(trading.node(first), 3_600_000);
+    bad(trading.node(second), &dry_run, 1, "is restarting");
+    take(trading.node(first), 1);
+    await_turn(trading.node(second));
+
+    // The whole node is killed during its turn. Its next start reports that, and returns the turn.
+    let reached = binaries.path("reached");
+    let hangs = binaries.release(
+        "hangs",
+        &format!("touch {reached}; while kill -0 $PPID; do sleep 0.01; done"),
+    );
+    let command = begin(trading.node(first), &restart(&hangs, &[]));
+    wait_until("the node has stopped", || Path::new(&reached).exists());
+    trading.cluster.kill(first).expect("an exit");
+    trading.cluster.start(first).expect("the node listens");
+    assert!(
+        trading
+            .finish(command)
+            .unwrap_err()
+            .contains("stopped or killed")
+    );
+    await_turn(trading.node(second));
+
+    trading.cluster.kill(first).expect("an exit");
+    let remedy = format!("first bring back node {}", first + 1);
+    wait_until("the leader misses the node", || {
+        let output = crate::admin::admin(trading.node(second), &dry_run);
+        String::from_utf8_lossy(&output.stderr).contains(&remedy)
+    });
+    bad(
+        trading.node(second),
+        &restart(&release, &AT_ONCE),
+        1,
+        "would lose its quorum",
+    );
+}

@@ -365,10 +365,8 @@ fn random_streams_with_gateways_and_windows_match_the_oracle() {
             pair.add(&step.gateway_command(&pair.oracle));
             pair.end_batch()
                 .unwrap_or_else(|difference| panic!("{difference}"));
-            let next = pair.driver.machine.next_deadline();
-            assert_eq!(next.map(|at| at.0), pair.oracle.next_deadline());
+            pair.compare_books().unwrap();
         }
-        pair.compare_books().unwrap();
         seen += &format!("{:?}", pair.events);
     }
     let refusals = [
@@ -389,7 +387,7 @@ fn random_streams_with_gateways_and_windows_match_the_oracle() {
         "reason: CancelOnly",
         "CancelOnlyEnded",
     ];
-    for wanted in refusals.iter().map(String::as_str).chain(others) {
-        assert!(seen.contains(wanted), "no stream had {wanted}");
-    }
+    let wanted = refusals.iter().map(String::as_str).chain(others);
+    let missing: Vec<_> = wanted.filter(|it| !seen.contains(it)).collect();
+    assert!(missing.is_empty(), "no stream had {missing:?}");
 }

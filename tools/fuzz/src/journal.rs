@@ -497,6 +497,12 @@ pub mod stream {
         if let Some(marks) = StreamMarks::decode(data) {
             assert_eq!(marks.encode(), data);
         }
+        let files = lockstep_journal::storage::MemoryStorage::new();
+        for name in ["ended", lockstep_journal::archive::MANIFEST_NAME] {
+            files.put(name, data);
+        }
+        let _ = lockstep_journal::stream::DayEnd::read(&files);
+        let _ = lockstep_journal::archive::Archive::open(files);
         let name = String::from_utf8_lossy(data);
         assert!(StreamDay::parse(&name).is_none_or(|day| day.directory() == name));
         let mut script = Script(data);

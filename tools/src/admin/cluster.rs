@@ -30,7 +30,7 @@ pub struct ClusterArguments {
 enum Subcommands {
     #[command(flatten)]
     Protocol(ClusterCommand),
-    /// Check that all nodes have the same state
+    /// Check that all nodes have the same state and the same bytes for clients
     Digest,
     /// List the messages that a fenced site sent to clients and a forced promotion lost; needs no running node
     Loss(LossArguments),

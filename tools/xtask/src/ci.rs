@@ -265,7 +265,7 @@ fn interop(sh: &Shell) -> Result<()> {
     )
     .run()?;
     cmd!(sh, "timeout 5m {python} net/python/tests/test_client.py").run()?;
-    for script in ["interop", "market_data"] {
+    for script in ["interop", "market_data", "gateway"] {
         let output = target_dir(sh).join(script);
         let command = cmd!(
             sh,
@@ -283,7 +283,7 @@ fn console(sh: &Shell) -> Result<()> {
         sh,
         "timeout 10m python3 tools/console/check.py {lockstep} {output}"
     );
-    Ok(command.run()?)
+    Transcript::of(command)?.check_skips(&[])
 }
 
 fn monitoring(sh: &Shell) -> Result<()> {
@@ -293,7 +293,7 @@ fn monitoring(sh: &Shell) -> Result<()> {
         sh,
         "timeout 10m python3 -B tools/interop/monitoring.py {lockstep} {output}"
     );
-    Ok(command.run()?)
+    Transcript::of(command)?.check_skips(&[])
 }
 
 fn trials(sh: &Shell) -> Result<()> {

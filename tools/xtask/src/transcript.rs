@@ -5,6 +5,9 @@ use std::io::{BufRead, BufReader};
 use std::process::Command;
 use xshell::Cmd;
 
+/// The number of last lines of its output that the error of a failed command has.
+const ERROR_LINES: usize = 15;
+
 /// The standard output and standard error of a command that succeeded.
 pub struct Transcript(String);
 
@@ -27,7 +30,10 @@ impl Transcript {
             text += &line;
         }
         let status = child.wait()?;
-        ensure!(status.success(), "`{shown}` ended with {status}");
+        // The last lines say why. They are repeated because a CI service may show only the end of a long log.
+        let lines: Vec<_> = text.lines().collect();
+        let end = lines[lines.len().saturating_sub(ERROR_LINES)..].join("\n");
+        ensure!(status.success(), "`{shown}` ended with {status}:\n{end}");
         Ok(Self(text))
     }
 

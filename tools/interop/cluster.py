@@ -1,11 +1,14 @@
-"""The processes of the market data tests. They use fixed ports, so they run in a network namespace of their own."""
+"""The processes of the tests with a cluster. They use fixed ports, so they run in a network namespace of their own."""
 
 import asyncio
 import json
+import shutil
 import subprocess
+import sys
 import time
 from datetime import datetime, timezone
 from decimal import Decimal
+from pathlib import Path
 
 WAIT_SECONDS_MAX = 60
 PASSWORD = "Secret1"
@@ -79,6 +82,23 @@ agents = ["order_entry", "sequencer", "engine", "stream"]
 """
 
 
+def run_isolated(run_all, addresses=()):
+    """Runs the script again in network and mount namespaces of its own, and there `run_all(BINARY, DIRECTORY)`.
+
+    The loopback device gets `addresses`. DIRECTORY is removed first. Returns the exit code.
+    """
+    if sys.argv[1] != "--inside":
+        return subprocess.run(["unshare", "--net", "--mount", sys.executable, "-B", sys.argv[0], "--inside", *sys.argv[1:]]).returncode
+    subprocess.run(["ip", "link", "set", "lo", "up", "multicast", "on"], check=True)
+    for address in addresses:
+        subprocess.run(["ip", "address", "add", address, "dev", "lo"], check=True)
+    # The nodes' log buffers and metrics files disappear with the namespace.
+    subprocess.run(["mount", "-t", "tmpfs", "none", "/dev/shm"], check=True)
+    binary, directory = (Path(path).absolute() for path in sys.argv[2:4])
+    shutil.rmtree(directory, ignore_errors=True)
+    return asyncio.run(run_all(binary, directory))
+
+
 async def eventually(check):
     """Calls `check` until it raises no AssertionError, and returns its result."""
     deadline = time.monotonic() + WAIT_SECONDS_MAX
@@ -104,7 +124,7 @@ class Processes:
 
     def __init__(self, binary, directory):
         self.binary, self.directory, self.started = binary, directory, []
-        directory.mkdir()
+        directory.mkdir(parents=True)
 
     def __enter__(self):
         return self

@@ -10,11 +10,9 @@ import contextlib
 import logging
 import os
 import re
-import shutil
 import signal
 import socket
 import ssl
-import subprocess
 import sys
 import time
 import traceback
@@ -27,7 +25,7 @@ import aiohttp
 from lockstep_client import DropCopy, Feed, Orders, SessionEnded, reference_data
 
 from capture import Capture, mold_datagrams
-from cluster import DROP_COPY_PORT, FEED_PORT, NODES, ORDER_PORT, PASSWORD, Cluster, Processes, eventually, expect
+from cluster import DROP_COPY_PORT, FEED_PORT, NODES, ORDER_PORT, PASSWORD, Cluster, Processes, eventually, expect, run_isolated
 from flow import CENTERS, Flow
 from receivers import MARKETS, Ccxt, SoupReceiver, binary_file, ccxt_levels, decimal, rebuild
 
@@ -387,18 +385,6 @@ async def run_all(binary, directory):
     return 0 if all(results) else 1
 
 
-def main():
-    if sys.argv[1] != "--inside":
-        return subprocess.run(["unshare", "--net", "--mount", sys.executable, "-B", __file__, "--inside", *sys.argv[1:]]).returncode
-    logging.disable(logging.CRITICAL)
-    subprocess.run(["ip", "link", "set", "lo", "up", "multicast", "on"], check=True)
-    # The nodes' log buffers disappear with the namespace.
-    subprocess.run(["mount", "-t", "tmpfs", "none", "/dev/shm"], check=True)
-    binary, directory = (Path(path).absolute() for path in sys.argv[2:])
-    shutil.rmtree(directory, ignore_errors=True)
-    directory.mkdir(parents=True)
-    return asyncio.run(run_all(binary, directory))
-
-
 if __name__ == "__main__":
-    sys.exit(main())
+    logging.disable(logging.CRITICAL)
+    sys.exit(run_isolated(run_all))

@@ -10,7 +10,6 @@ import math
 import os
 import re
 import shutil
-import subprocess
 import sys
 import time
 import urllib.error
@@ -18,7 +17,7 @@ import urllib.parse
 import urllib.request
 from pathlib import Path
 
-from cluster import PASSWORD, Processes, eventually, expect
+from cluster import PASSWORD, Processes, eventually, expect, run_isolated
 
 SHIPPED = Path(__file__).resolve().parents[1] / "dist/monitoring"
 HOSTS = {1: "10.0.0.1", 2: "10.0.0.2", 3: "10.0.0.3", 4: "10.0.1.1"}
@@ -99,6 +98,10 @@ def alerts():
     """Returns the name and the instance, if it has one, of each pending or firing alert."""
     labels = [alert["labels"] for alert in api("alerts")["alerts"]]
     return {(one["alertname"], one.get("instance")) for one in labels if one["alertname"] != TIMED}
+
+
+def rules():
+    return [rule for group in api("rules")["groups"] for rule in group["rules"]]
 
 
 def dashboard_queries(value):
@@ -194,14 +197,14 @@ async def every_dashboard_query_returns_data(site):
 
 async def every_selector_of_the_rules_matches_a_series(site):
     """A rule with a wrong label value would pass its unit test, and never fire."""
-    rules = [rule for group in api("rules")["groups"] for rule in group["rules"]]
-    selectors = {one for rule in rules for one in re.findall(r"\blockstep_\w+(?:\{[^}]*\})?", rule["query"])}
+    selectors = {one for rule in rules() for one in re.findall(r"\blockstep_\w+(?:\{[^}]*\})?", rule["query"])}
     for selector in list(selectors):
         if choice := re.search(r'=~"([^"]*)"', selector):
             selectors.update(selector.replace(choice[0], f'="{value}"') for value in choice[1].split("|"))
     assert len(selectors) > 20, f"only {len(selectors)} selectors were found"
-    expect([one for one in sorted(selectors) if not query(one)], [], "selectors without a series")
-    expect([(rule["name"], rule.get("lastError")) for rule in rules if rule["health"] != "ok"], [], "failed rules")
+    await eventually(lambda: expect([one for one in sorted(selectors) if not query(one)], [], "selectors without a series"))
+    await eventually(lambda: expect([(rule["name"], rule.get("lastError")) for rule in rules() if rule["health"] != "ok"],
+                                    [], "rules that have failed or were never evaluated"))
 
 
 async def a_healthy_cluster_has_no_alert(site):
@@ -218,7 +221,7 @@ async def a_closed_venue_has_no_alert(site):
 
 
 async def a_lost_monitor_of_the_leader_is_not_an_outage(site):
-    leader = site.leader()
+    leader = await eventually(site.leader)
     monitor = site.monitors[leader]
     monitor.kill()
     monitor.wait()
@@ -228,7 +231,7 @@ async def a_lost_monitor_of_the_leader_is_not_an_outage(site):
 
 
 async def a_killed_leader_is_down_and_replaced(site):
-    leader = site.leader()
+    leader = await eventually(site.leader)
     site.nodes.pop(leader).kill()
     down = f'lockstep_up{{instance="{target(leader)}"}}'
     await eventually(lambda: expect([value for _, value in query(down)], [0], down))
@@ -241,7 +244,7 @@ async def a_killed_leader_is_down_and_replaced(site):
 
 async def a_lost_quorum_is_an_outage(site):
     """The standby and one voter remain. Unlike in a failover, the alert outlasts several election timeouts."""
-    site.nodes.pop(site.leader()).kill()
+    site.nodes.pop(await eventually(site.leader)).kill()
     outage = 'ALERTS{alertname="LockstepNotServing"}'
     await asyncio.sleep(7)
     await eventually(lambda: expect(len(query(f"{outage} and {outage} offset 6s")), 1, "lasting outages"))
@@ -274,19 +277,5 @@ async def run_all(binary, directory):
     return 0
 
 
-def main():
-    if sys.argv[1] != "--inside":
-        return subprocess.run(["unshare", "--net", "--mount", sys.executable, "-B", __file__, "--inside", *sys.argv[1:]]).returncode
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    for host in HOSTS.values():
-        subprocess.run(["ip", "address", "add", host, "dev", "lo"], check=True)
-    # The nodes' log buffers and metrics files disappear with the namespace.
-    subprocess.run(["mount", "-t", "tmpfs", "none", "/dev/shm"], check=True)
-    binary, directory = (Path(path).absolute() for path in sys.argv[2:])
-    shutil.rmtree(directory, ignore_errors=True)
-    directory.parent.mkdir(parents=True, exist_ok=True)
-    return asyncio.run(run_all(binary, directory))
-
-
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(run_isolated(run_all, HOSTS.values()))

@@ -1,0 +1,155 @@
+"""The `nasdaq-protocols` client, which has no reconnect logic, trades on one TCP connection through 100 leader kills.
+
+Usage: gateway.py BINARY DIRECTORY [KILLS], as root. It runs in network and mount namespaces of its own, with the files
+that `lockstep init --hosts` writes. DIRECTORY is created again, and keeps the configurations and logs.
+"""
+
+import asyncio
+import itertools
+import json
+import logging
+import sys
+from types import SimpleNamespace
+
+import ouch50
+from client import Client, Ledger
+from cluster import NODES, ORDER_PORT, PASSWORD, Processes, eventually, expect, run_isolated
+
+GATEWAY = SimpleNamespace(address=("10.0.0.1", 9002))
+HOSTS = {node: f"10.0.0.{node}" for node in NODES}
+USER = "ALFA01"
+STALE = 0x101
+
+TEMPLATE = """
+firm = [{{ id = 1, code = "ALFA" }}]
+session = [{{ id = 1, user = "ALFA01", firm = "ALFA", password_argon2id = "{hash}", cancel_on_disconnect = true }}]
+instrument = [{{ id = 1, symbol = "LKST" }}]
+[data]
+directory = "data"
+[acknowledge]
+policy = "durable"
+allow_volatile = true
+[network]
+listen = "127.0.0.1:9001"
+[journal]
+segment_bytes = "4MiB"
+log_buffer_bytes = "4MiB"
+[day]
+close_at = "never"
+[capacity]
+open_orders_max = 10000
+price_levels_max = 10000
+instruments_max = 4
+"""
+
+
+class Site(Processes):
+    """Three nodes and a gateway."""
+
+    async def serve(self):
+        password_hash = (await self.lockstep("admin", "hash-password", input=PASSWORD + "\n")).strip()
+        (self.directory / "template.toml").write_text(TEMPLATE.format(hash=password_hash))
+        await self.lockstep("init", "--hosts", ",".join(HOSTS.values()), "--template", "template.toml")
+        self.starts = itertools.count()
+        self.nodes = {node: self.start_node(node) for node in NODES}
+        self.start("gateway", self.binary, "gateway", "--config", "gateway-1/gateway.toml")
+
+    def start_node(self, node):
+        return self.start(f"node-{node}.{next(self.starts)}", self.binary, "serve", "--end-with-parent",
+                          "--config", f"node-{node}/venue.toml")
+
+    async def leader(self):
+        """Waits until all nodes run and follow one leader in one term. Returns it and the term."""
+        async def find():
+            views = [json.loads(await self.lockstep("cluster", "status", "--json", "--config", f"node-{node}/venue.toml"))
+                     for node in NODES]
+            expect(sorted(view["role"] for view in views), ["follower", "follower", "leader"], "roles")
+            expect(len({view["term"] for view in views}), 1, "terms")
+            return next((node, view["term"]) for node, view in zip(NODES, views) if view["role"] == "leader")
+
+        return await eventually(find)
+
+
+class Trader:
+    """Sends requests without waiting, and checks that each has exactly its responses, in order.
+
+    A repeated query would get a second response, and a lost one none. A lost cancel would leave its order unanswered.
+    """
+
+    def __init__(self, client):
+        self.client, self.sent, self.checked, self.stale = client, 1, 1, 0
+
+    async def send(self):
+        while True:
+            self.sent += 1
+            self.client.send(ouch50.enter(self.sent, "B", 100, "LKST", 1_000_000))
+            self.client.send(ouch50.encode("Q"))
+            self.client.send(ouch50.encode("X", ref=self.sent, quantity=0))
+            await asyncio.sleep(0.003)
+
+    async def next_message(self):
+        """Skips the System Event of a day roll."""
+        while (message := await self.client.receive()).kind == "S":
+            pass
+        return message
+
+    async def check_until(self, last):
+        for ref in range(self.checked + 1, last + 1):
+            first = await self.next_message()
+            is_stale = first.kind == "J" and first.reason == STALE
+            expect(("A" if is_stale else first.kind, first.get("ref")), ("A", ref), f"the response {first}")
+            query = await self.next_message()
+            expect((query.kind, query.get("next_ref")), ("Q", ref + 1), f"the response {query}")
+            if not is_stale:
+                cancel = await self.next_message()
+                expect((cancel.kind, cancel.get("ref"), cancel.get("reason")), ("C", ref, "U"), f"the response {cancel}")
+            self.checked, self.stale = ref, self.stale + is_stale
+
+
+async def trade_through_kills(site, kills):
+    await site.serve()
+    await site.leader()
+    ledger = Ledger()
+    client = await Client.log_in(GATEWAY, ledger, USER, 1, PASSWORD)
+    trader = Trader(client)
+    # Cancel-on-disconnect would cancel this order, and that message would be out of order.
+    client.send(ouch50.enter(1, "B", 100, "LKST", 900_000, time_in_force="1"))
+    expect((await trader.next_message()).kind, "A", "the resting order")
+    sender = asyncio.create_task(trader.send())
+    terms = set()
+    for _ in range(kills):
+        leader, term = await site.leader()
+        terms.add(term)
+        site.nodes[leader].kill()
+        await asyncio.to_thread(site.nodes[leader].wait)
+        await trader.check_until(trader.sent + 1)
+        site.nodes[leader] = site.start_node(leader)
+    sender.cancel()
+    await trader.check_until(trader.sent)
+    expect(len(terms), kills, "terms that were ended by a kill")
+    expect((client.session.is_closed(), client.debugs), (False, []), "closed, and debug packets")
+    client.send(ouch50.encode("X", ref=1, quantity=0))
+    expect((await trader.next_message()).get("reason"), "U", "the reason of the last cancel")
+    await client.log_out()
+
+    # The ledger compares the leader's stream with what the gateway has relayed.
+    leader, _ = await site.leader()
+    direct = await Client.log_in(SimpleNamespace(address=(HOSTS[leader], ORDER_PORT)), ledger, USER, 1, PASSWORD)
+    await direct.skip_to(client.next_number)
+    await direct.log_out()
+    print(f"PASS one connection, {kills} leader kills: {3 * (trader.sent - 1)} requests, {trader.stale} orders rejected as stale")
+
+
+async def run_all(binary, directory):
+    logging.disable(logging.CRITICAL)
+    with Site(binary, directory) as site:
+        try:
+            await trade_through_kills(site, int(sys.argv[4]) if sys.argv[4:] else 100)
+        except (AssertionError, TimeoutError) as error:
+            print(f"FAIL {error!r}\n{site.log('gateway')[-1000:]}\nThe logs are in {directory}")
+            return 1
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(run_isolated(run_all, HOSTS.values()))

@@ -4,9 +4,10 @@ use crate::cargo::{release_binary, target_dir};
 use crate::step::{Selection, Step, run_all};
 use crate::transcript::Transcript;
 use crate::{dist, fuzz, mutants, ratchet, sim, upgrade};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use std::fs::File;
-use std::process::Command;
+use std::path::PathBuf;
+use std::process::{Child, Command};
 use std::time::Instant;
 use xshell::{Shell, cmd};
 
@@ -44,7 +45,11 @@ const FOREGROUND: &[Step] = &[
 ];
 
 /// These steps only compute. They run at a low priority beside [`FOREGROUND`], whose tests mostly wait.
-const BACKGROUND: &[Step] = &[
+///
+/// There are two queues, because link-time optimisation keeps the first on one core for most of its time.
+const BACKGROUND: [&[Step]; 2] = [SHIPPED, INSTRUMENTED];
+
+const SHIPPED: &[Step] = &[
     Step {
         name: "release",
         about: "the shipped binary, and the hash of the reference workload",
@@ -56,13 +61,8 @@ const BACKGROUND: &[Step] = &[
         run: ratchet::ci,
     },
     Step {
-        name: "sim",
-        about: "simulations, with debug assertions and overflow checks",
-        run: sim::ci,
-    },
-    Step {
         name: "mutants",
-        about: "every mutant applies, and the simulator kills one",
+        about: "the patch of every mutant applies",
         run: mutants::ci,
     },
     Step {
@@ -70,10 +70,18 @@ const BACKGROUND: &[Step] = &[
         about: "the patch of the trial build applies, and the list of releases is valid",
         run: upgrade::ci,
     },
+];
+
+const INSTRUMENTED: &[Step] = &[
     Step {
         name: "fuzz",
         about: "every fuzz target, for some seconds",
         run: fuzz::ci,
+    },
+    Step {
+        name: "sim",
+        about: "simulations, with debug assertions and overflow checks",
+        run: sim::ci,
     },
 ];
 
@@ -113,36 +121,59 @@ const LAST: &[Step] = &[
 
 pub fn run(sh: &Shell, selection: &Selection) -> Result<()> {
     if selection.list || !selection.names.is_empty() {
-        return selection.run(sh, &[FOREGROUND, BACKGROUND, LAST].concat());
+        return selection.run(sh, &[FOREGROUND, SHIPPED, INSTRUMENTED, LAST].concat());
     }
     let start = Instant::now();
-    let log_path = sh.create_dir(target_dir(sh))?.join("ci-background.log");
-    let log = File::create(&log_path)?;
-    let xtask = std::env::current_exe()?;
-    let names = BACKGROUND.iter().map(|step| step.name);
-    let mut child = Command::from(cmd!(sh, "nice -n 15 {xtask} ci {names...}"))
-        .stdout(log.try_clone()?)
-        .stderr(log)
-        .spawn()?;
-    println!("the background steps write to {}", log_path.display());
-
+    let background = BACKGROUND.map(|steps| Background::start(sh, steps));
     let foreground = run_all(sh, FOREGROUND);
-    let status = child.wait()?;
-    print!(
-        "{}",
-        String::from_utf8_lossy(&sh.read_binary_file(&log_path)?)
-    );
-    let background = status.success().then_some(());
-    let background = background.with_context(|| format!("failed: see {}", log_path.display()));
+    let [shipped, instrumented] = background.map(|queue| queue?.finish(sh));
     let last = run_all(sh, LAST);
 
     println!("\neverything took {} s", start.elapsed().as_secs());
-    let errors = [foreground, background, last]
+    let errors = [foreground, shipped, instrumented, last]
         .into_iter()
         .filter_map(Result::err);
     let errors: Vec<_> = errors.map(|error| error.to_string()).collect();
     ensure!(errors.is_empty(), "{}", errors.join("; "));
     Ok(())
+}
+
+/// A child process that runs steps at a low priority, with its output in a file.
+struct Background {
+    child: Child,
+    log_path: PathBuf,
+}
+
+impl Background {
+    fn start(sh: &Shell, steps: &[Step]) -> Result<Self> {
+        let names: Vec<_> = steps.iter().map(|step| step.name).collect();
+        let directory = sh.create_dir(target_dir(sh))?;
+        let log_path = directory.join(format!("ci-{}.log", names[0]));
+        println!("{} write to {}", names.join(", "), log_path.display());
+        let log = File::create(&log_path)?;
+        let xtask = std::env::current_exe()?;
+        let child = Command::from(cmd!(sh, "nice -n 15 {xtask} ci {names...}"))
+            .stdout(log.try_clone()?)
+            .stderr(log)
+            .spawn()?;
+        Ok(Self { child, log_path })
+    }
+
+    /// Waits for the steps, and prints their output.
+    fn finish(mut self, sh: &Shell) -> Result<()> {
+        let status = self.child.wait()?;
+        let log = sh.read_binary_file(&self.log_path)?;
+        let log = String::from_utf8_lossy(&log);
+        print!("{log}");
+        let summary = log.lines().rfind(|line| line.starts_with("Error: failed"));
+        let summary = summary.map_or("failed", |line| line.trim_start_matches("Error: "));
+        ensure!(
+            status.success(),
+            "{summary} (see {})",
+            self.log_path.display()
+        );
+        Ok(())
+    }
 }
 
 fn format(sh: &Shell) -> Result<()> {

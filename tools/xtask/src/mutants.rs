@@ -4,7 +4,7 @@
 //! freshness by modification times, so in a shared directory a later normal build would reuse the mutated artifacts.
 
 use crate::cargo::{host, target_dir};
-use crate::sim::{commit_number, simulator};
+use crate::sim::simulator;
 use crate::step::Step;
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
@@ -21,7 +21,7 @@ const CONSENSUS: &str = "raft";
 const NO_PANIC: &str = "no-panic";
 /// The limit of one search, unless the patch has a line `Seeds:`.
 const SEEDS_MAX: u64 = 500;
-/// Searches for each mutant outside CI, each from where the last one ended.
+/// Searches for each mutant, each from where the last one ended.
 const SEARCHES: usize = 5;
 
 pub const NIGHTLY: &[Step] = &[
@@ -45,17 +45,16 @@ pub struct Arguments {
 
 pub fn ci(sh: &Shell) -> Result<()> {
     let mutants = Mutant::all(sh)?;
+    ensure!(!mutants.is_empty(), "{DIRECTORY} has no patch");
     for_each(mutants.iter(), |mutant| mutant.apply(sh, Some("--check")))?;
     println!("all {} patches apply", mutants.len());
-    let chosen = commit_number(sh)?.checked_rem(mutants.len() as u64);
-    let chosen = chosen.with_context(|| format!("{DIRECTORY} has no patch"))?;
-    kill_all(sh, &[&mutants[chosen as usize]], 1)
+    Ok(())
 }
 
 fn nightly(sh: &Shell, shard: usize) -> Result<()> {
     let mutants = Mutant::all(sh)?;
     let chosen: Vec<_> = mutants.iter().skip(shard).step_by(NIGHTLY.len()).collect();
-    kill_all(sh, &chosen, SEARCHES)
+    kill_all(sh, &chosen)
 }
 
 pub fn run(sh: &Shell, arguments: &Arguments) -> Result<()> {
@@ -65,10 +64,10 @@ pub fn run(sh: &Shell, arguments: &Arguments) -> Result<()> {
         mutant.with_context(|| format!("there is no {name}.patch in {DIRECTORY}"))
     };
     let chosen: Result<Vec<_>> = arguments.names.iter().map(find).collect();
-    kill_all(sh, &chosen?, SEARCHES)
+    kill_all(sh, &chosen?)
 }
 
-fn kill_all(sh: &Shell, mutants: &[&Mutant], searches: usize) -> Result<()> {
+fn kill_all(sh: &Shell, mutants: &[&Mutant]) -> Result<()> {
     // Built before the copy is made, so that a mutant recompiles only its own crate and those above it.
     for mutant in mutants {
         mutant.build(sh)?;
@@ -77,7 +76,7 @@ fn kill_all(sh: &Shell, mutants: &[&Mutant], searches: usize) -> Result<()> {
     for_each(mutants.iter().copied(), |mutant| {
         let (original, mutated) = (mutant.build(sh)?, sandbox.build(sh, mutant)?);
         let mut first = 1;
-        for _ in 0..searches {
+        for _ in 0..SEARCHES {
             let kill = mutant.kill(
                 first,
                 |seeds| mutant.simulate(sh, &mutated, seeds),

@@ -113,7 +113,7 @@ pub fn simulator(sh: &Shell) -> Result<PathBuf> {
 
 /// A number derived from the commit id, so that each commit tests new seeds and a rerun repeats
 /// them.
-pub fn commit_number(sh: &Shell) -> Result<u64> {
+fn commit_number(sh: &Shell) -> Result<u64> {
     let commit = cmd!(sh, "git rev-parse HEAD").read()?;
     let prefix = commit.get(..7).context("git printed no commit id")?;
     Ok(u64::from_str_radix(prefix, 16)?)

@@ -2,8 +2,9 @@
 //! transfers leadership.
 //!
 //! Three nodes run as processes on this machine, with parked threads. Clients trade continuously.
-//! They are not notified of the change, and must discover the new leader themselves.
+//! They are not notified of the change, and must discover the new leader themselves, unless they use a gateway.
 
+mod gateway;
 mod promotion;
 
 use crate::measure::latency::{Latency, Summary};
@@ -11,8 +12,9 @@ use crate::measure::setting::Setting;
 use crate::runner::options::DirArgs;
 use crate::runner::table::{cells, decimal, report_table};
 use crate::runner::{Report, Target, file_error, progress};
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use clap::{Args, ValueEnum};
+use gateway::Gateway;
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{Command, TransferLeadership, TransferView};
 use lockstep_journal::storage::Volatility;
@@ -36,7 +38,10 @@ pub struct FailoverArgs {
     /// What happens to the leader
     #[arg(long, value_enum, default_value_t = Event::Kill)]
     event: Event,
-    /// Number of leader changes
+    /// The clients trade through a gateway; for `kill` and `freeze`
+    #[arg(long)]
+    gateway: bool,
+    /// Number of events
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     rounds: u32,
     /// Number of trading sessions, each with its own connection
@@ -60,17 +65,20 @@ enum Event {
     Transfer,
     /// A single-node site is lost, and an operator force-promotes the standby at another site
     Promote,
+    /// Nothing: the gateway of a single node hands its connections over to a new process
+    Upgrade,
 }
 
 impl Event {
     /// Targets for p50 and p99, in ms: the time until the first new acknowledgement, or for a
-    /// transfer the acknowledgement gap.
+    /// transfer the acknowledgement gap, or for an upgrade the slowest response.
     const fn target_ms(self) -> (u64, Option<u64>) {
         match self {
             Self::Kill => (30, Some(250)),
             Self::Freeze => (150, Some(400)),
             Self::Transfer => (10, None),
             Self::Promote => (50, Some(50)),
+            Self::Upgrade => (50, None),
         }
     }
 }
@@ -90,6 +98,8 @@ pub struct FailoverReport {
     setting: Setting,
     event: Event,
     sessions: u32,
+    gateway: bool,
+    disconnects: u64,
     retry_pause_us: u128,
     /// Until the first session detected the disconnect.
     first_disconnect: Summary,
@@ -99,11 +109,19 @@ pub struct FailoverReport {
     gap: Summary,
     /// Until each session's first acknowledgement from the new leader.
     session_recovery: Summary,
+    /// The duration of an upgrade's pause, as the gateway reports it.
+    handover: Summary,
+    /// The longest time from an order to its response, during each upgrade.
+    slowest_response: Summary,
     /// Password hashes that the new leader calculated because of login cache misses.
     passwords_hashed: u64,
 }
 
 pub fn run(arguments: &FailoverArgs) -> Result<FailoverReport> {
+    ensure!(
+        !arguments.gateway || !matches!(arguments.event, Event::Transfer | Event::Promote),
+        "--gateway does not support this event; use --event kill, freeze or upgrade"
+    );
     arguments.dir.with(|dir| measure(arguments, dir))
 }
 
@@ -125,12 +143,20 @@ fn measure(arguments: &FailoverArgs, path: &Path) -> Result<FailoverReport> {
         ..VenueOptions::default()
     };
     let nodes = match arguments.event {
-        Event::Promote => 1,
+        Event::Promote | Event::Upgrade => 1,
         _ => NODES,
     };
     let mut cluster = Cluster::create(&binary, path, nodes, &plan, "")?;
+    let has_gateway = arguments.gateway || arguments.event == Event::Upgrade;
+    let gateway = has_gateway.then(|| Gateway::start(&binary, path, &cluster));
+    let mut gateway = gateway.transpose()?;
     (0..nodes).try_for_each(|at| cluster.start(at))?;
-    let clients = ReconnectingClients::new(&cluster.nodes[0].directory, cluster.addresses())?;
+    lockstep_node::descriptors::raise(u64::from(arguments.sessions) + 256)?;
+    let mut clients = ReconnectingClients::new(&cluster.nodes[0].directory, cluster.addresses())?;
+    if let Some(gateway) = &gateway {
+        gateway.directory.await_leader()?;
+        clients.set_gateway(gateway.directory.address);
+    }
     let mut run = Run {
         cluster,
         clients,
@@ -139,6 +165,8 @@ fn measure(arguments: &FailoverArgs, path: &Path) -> Result<FailoverReport> {
         first: Latency::new(),
         gap: Latency::new(),
         session_recovery: Latency::new(),
+        handover: Latency::new(),
+        slowest_response: Latency::new(),
         passwords_hashed: 0,
     };
     let mut leader = run.clients.await_leader("at the start", None, TIMEOUT)?;
@@ -149,15 +177,23 @@ fn measure(arguments: &FailoverArgs, path: &Path) -> Result<FailoverReport> {
         }
         let calm = CALM_MS + u64::from(number) * 37 % 100;
         run.clients.trade(Duration::from_millis(calm))?;
-        leader = run.change_leader(run.clients.leader().unwrap_or(leader))?;
+        leader = match &mut gateway {
+            Some(gateway) if arguments.event == Event::Upgrade => {
+                run.upgrade(gateway, &binary)?;
+                leader
+            }
+            Some(gateway) => run.change_leader_behind(gateway)?,
+            None => run.change_leader(run.clients.leader().unwrap_or(leader))?,
+        };
     }
+    drop(gateway);
     // A clean shutdown removes the log buffers. The leader stops last, so that no other node starts
     // a term.
     let nodes = run.cluster.nodes.len();
     for after in 1..=nodes {
         run.cluster.stop((leader + after) % nodes)?;
     }
-    Ok(run.report(arguments, plan.policy))
+    Ok(run.report(arguments, plan.policy, has_gateway))
 }
 
 struct Run {
@@ -168,6 +204,8 @@ struct Run {
     first: Latency,
     gap: Latency,
     session_recovery: Latency,
+    handover: Latency,
+    slowest_response: Latency,
     passwords_hashed: u64,
 }
 
@@ -181,11 +219,7 @@ impl Run {
             _ => None,
         };
         let begun_ns = self.clients.begin();
-        match (self.event, &mut self.cluster.nodes[leader].process) {
-            (Event::Kill, Some(process)) => process.kill_now()?,
-            (Event::Freeze, Some(process)) => process.freeze()?,
-            _ => {}
-        }
+        self.signal(leader)?;
         if let Some(operator) = &mut operator {
             let command = Command::TransferLeadership(TransferLeadership { to: None });
             let _: TransferView = operator.ask(command, None)?;
@@ -197,14 +231,31 @@ impl Run {
         self.first_disconnect
             .record(lost_ns.saturating_sub(begun_ns));
         self.gap.record(self.clients.gap_ns().unwrap_or_default());
-        let acknowledged = self.clients.first_ack_ns();
-        let waited: Vec<u64> = acknowledged.map(|at| at.saturating_sub(begun_ns)).collect();
-        self.first
-            .record(waited.iter().copied().min().unwrap_or_default());
-        waited
-            .iter()
-            .for_each(|ns| self.session_recovery.record(*ns));
+        self.record_recovery(begun_ns, self.clients.first_ack_ns().collect());
         self.passwords_hashed += self.hashed(next).saturating_sub(hashed_before[next]);
+        self.restore(leader, next)?;
+        Ok(next)
+    }
+
+    fn signal(&mut self, leader: usize) -> Result<()> {
+        match (self.event, &mut self.cluster.nodes[leader].process) {
+            (Event::Kill, Some(process)) => process.kill_now()?,
+            (Event::Freeze, Some(process)) => process.freeze()?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// `acknowledged_ns` has the time of each session's first acknowledgement from the new leader.
+    fn record_recovery(&mut self, begun_ns: u64, acknowledged_ns: Vec<u64>) {
+        let first_ns = acknowledged_ns.iter().copied().min().unwrap_or_default();
+        self.first.record(first_ns.saturating_sub(begun_ns));
+        for at_ns in acknowledged_ns {
+            self.session_recovery.record(at_ns.saturating_sub(begun_ns));
+        }
+    }
+
+    fn restore(&mut self, leader: usize, next: usize) -> Result<()> {
         match (self.event, &mut self.cluster.nodes[leader].process) {
             (Event::Kill, _) => {
                 self.cluster.kill(leader)?;
@@ -213,8 +264,7 @@ impl Run {
             (Event::Freeze, Some(process)) => process.thaw()?,
             _ => {}
         }
-        self.await_return(leader, next)?;
-        Ok(next)
+        self.await_return(leader, next)
     }
 
     fn hashed(&self, at: usize) -> u64 {
@@ -240,7 +290,7 @@ impl Run {
         Ok(())
     }
 
-    fn report(&self, arguments: &FailoverArgs, policy: &str) -> FailoverReport {
+    fn report(&self, arguments: &FailoverArgs, policy: &str, gateway: bool) -> FailoverReport {
         let (first, session_recovery) = (self.first.summary(), self.session_recovery.summary());
         let gap = self.gap.summary();
         FailoverReport {
@@ -249,16 +299,26 @@ impl Run {
                 policy,
                 match self.event {
                     Event::Promote => "two nodes and the clients on one machine, parked threads",
+                    Event::Upgrade => {
+                        "a node, a gateway and the clients on one machine, parked threads"
+                    }
+                    _ if gateway => {
+                        "three nodes, a gateway and the clients on one machine, parked threads"
+                    }
                     _ => "three nodes and the clients on one machine, parked threads",
                 },
             ),
             event: self.event,
             sessions: arguments.sessions,
+            gateway,
+            disconnects: self.clients.disconnects(),
             retry_pause_us: self.clients.retry_pause().as_micros(),
             first_disconnect: self.first_disconnect.summary(),
             first,
             gap,
             session_recovery,
+            handover: self.handover.summary(),
+            slowest_response: self.slowest_response.summary(),
             passwords_hashed: self.passwords_hashed,
         }
     }
@@ -269,12 +329,18 @@ impl Report for FailoverReport {
         Some(&self.setting)
     }
 
+    fn invalid_reasons(&self) -> Vec<String> {
+        let has_failed = self.gateway && self.disconnects > 0;
+        Vec::from_iter(has_failed.then(|| "the gateway disconnected a client".to_owned()))
+    }
+
     fn targets(&self) -> Vec<Target> {
         let target = |name: &str, ns: u64, limit_ms: u64| {
             Target::at_most(&format!("{name}, ms"), ns as f64 / 1e6, limit_ms as f64)
         };
         let (name, judged) = match self.event {
             Event::Transfer => ("acknowledgement gap", &self.gap),
+            Event::Upgrade => ("slowest response", &self.slowest_response),
             Event::Kill | Event::Freeze | Event::Promote => ("first acknowledgement", &self.first),
         };
         let mut targets = Vec::new();
@@ -301,11 +367,14 @@ impl fmt::Display for FailoverReport {
             Event::Freeze => "leader frozen",
             Event::Transfer => "leadership transferred",
             Event::Promote => "site lost and standby promoted, timed from the command",
+            Event::Upgrade => "gateway upgraded",
         };
         writeln!(
             f,
-            "{event}, {} times; {} sessions",
-            self.first.count, self.sessions
+            "{event}, {} times; {} sessions, {} disconnects",
+            self.first.count + self.handover.count,
+            self.sessions,
+            self.disconnects
         )?;
         let mut table = report_table(["ms", "p50", "p99", "max"]);
         let rows = [
@@ -313,10 +382,15 @@ impl fmt::Display for FailoverReport {
             ("first acknowledgement", &self.first),
             ("acknowledgement gap", &self.gap),
             ("session recovery", &self.session_recovery),
+            ("handover", &self.handover),
+            ("slowest response", &self.slowest_response),
         ];
         for (name, row) in rows.into_iter().filter(|(_, row)| row.count > 0) {
             let [p50, p99, max] = [row.p50, row.p99, row.max].map(|ns| decimal(ns as f64 / 1e6));
             table.row(cells![name, p50, p99, max]);
+        }
+        if self.gateway {
+            return write!(f, "{table}");
         }
         writeln!(
             f,

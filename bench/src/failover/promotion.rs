@@ -43,13 +43,7 @@ impl Run {
         };
         self.clients
             .await_leader("after the promotion", Some(0), TIMEOUT)?;
-        let acknowledged = self.clients.first_ack_ns();
-        let waited: Vec<u64> = acknowledged.map(|at| at.saturating_sub(begun_ns)).collect();
-        let first = waited.iter().copied().min();
-        self.first.record(first.unwrap_or_default());
-        waited
-            .iter()
-            .for_each(|ns| self.session_recovery.record(*ns));
+        self.record_recovery(begun_ns, self.clients.first_ack_ns().collect());
         Ok(standby)
     }
 }

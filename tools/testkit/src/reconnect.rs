@@ -3,7 +3,7 @@
 //! Each session has one order outstanding. After a disconnect it tries the nodes round-robin until
 //! one accepts its login, and pauses only after trying all. If an order gets no response within
 //! [`TIMEOUT_NS`], or a login within [`LOGIN_TIMEOUT_NS`], it disconnects and avoids that node
-//! until it trades again.
+//! until it trades again. At a gateway it has no timeouts.
 
 use crate::venue::VenueDir;
 use lockstep_client::request::{LimitOrder, REQUEST_LENGTH_MAX, TimeInForce, encode_enter, symbol};
@@ -59,6 +59,10 @@ struct Session {
     avoids_ns: Vec<u64>,
     /// Nodes that it has tried since the last pause.
     tried: usize,
+    /// When the order with the latest response was sent.
+    responded_sent_ns: u64,
+    /// The longest wait for a response since [`ReconnectingClients::begin`], and when it ended.
+    slowest_ns: (u64, u64),
 }
 
 #[derive(Debug)]
@@ -75,6 +79,8 @@ struct Sessions {
     retry_ns: u64,
     /// Time between a response and the next order.
     pace_ns: u64,
+    has_gateway: bool,
+    disconnects: u64,
 }
 
 /// A set of sessions that trade continuously and follow the leader.
@@ -110,6 +116,8 @@ impl ReconnectingClients {
             first_ack_ns: None,
             avoids_ns: vec![0; nodes.len()],
             tried: 0,
+            responded_sent_ns: 0,
+            slowest_ns: (0, 0),
         };
         let sessions = Sessions {
             all: (0..count).map(one).collect(),
@@ -120,6 +128,8 @@ impl ReconnectingClients {
             // Without a pause, many retrying clients would starve the nodes of CPU time.
             retry_ns: u64::from(count).max(20) * 50_000,
             pace_ns: u64::from(count).max(2) * 500_000,
+            has_gateway: false,
+            disconnects: 0,
         };
         let symbol = directory.plan.symbols.first().and_then(|name| symbol(name));
         Ok(Self {
@@ -140,6 +150,22 @@ impl ReconnectingClients {
         self.nodes = nodes;
     }
 
+    /// Makes all sessions connect to a gateway, and wait there for as long as a response takes.
+    pub fn set_gateway(&mut self, address: SocketAddr) {
+        self.set_nodes(vec![address]);
+        self.sessions.has_gateway = true;
+    }
+
+    /// Sets the time between a response and the next order, and spreads the sessions' next orders evenly over it.
+    pub fn set_pace(&mut self, pace: Duration) {
+        let (now_ns, all) = (self.now_ns(), self.sessions.all.len() as u64);
+        let pace_ns = pace.as_nanos() as u64;
+        self.sessions.pace_ns = pace_ns;
+        for (number, one) in (0..).zip(&mut self.sessions.all) {
+            one.due_ns = now_ns + pace_ns * number / all;
+        }
+    }
+
     /// The clock of [`Self::first_ack_ns`].
     pub fn now_ns(&self) -> u64 {
         self.client.now_ns()
@@ -153,7 +179,20 @@ impl ReconnectingClients {
     /// Starts a measurement and returns the current time.
     pub fn begin(&mut self) -> u64 {
         (self.sessions.lost_ns, self.sessions.gap_ns) = (None, None);
+        for one in &mut self.sessions.all {
+            one.slowest_ns = (0, 0);
+        }
         self.client.now_ns()
+    }
+
+    /// For each session, its longest wait for a response since [`Self::begin`], and when that ended.
+    pub fn slowest_ns(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.sessions.all.iter().map(|one| one.slowest_ns)
+    }
+
+    /// How often a session has lost its connection after a login.
+    pub fn disconnects(&self) -> u64 {
+        self.sessions.disconnects
     }
 
     /// The time from the old leader's last acknowledgement to the new leader's first, over all
@@ -216,6 +255,27 @@ impl ReconnectingClients {
         }
     }
 
+    /// Trades until each session has the response to an order that it sends from now on.
+    pub fn await_responses(&mut self, timeout: Duration) -> Result<(), ReconnectError> {
+        let (from_ns, until) = (self.now_ns(), Instant::now() + timeout);
+        loop {
+            let all = &self.sessions.all;
+            let missing = all.iter().filter(|one| one.responded_sent_ns < from_ns);
+            match missing.count() {
+                0 => return Ok(()),
+                missing if Instant::now() >= until => {
+                    return Err(ReconnectError::Timeout {
+                        what: "after the event",
+                        missing,
+                        all: all.len(),
+                        timeout,
+                    });
+                }
+                _ => self.poll()?,
+            }
+        }
+    }
+
     /// One duty cycle.
     fn poll(&mut self) -> Result<(), ReconnectError> {
         let now_ns = self.client.now_ns();
@@ -240,7 +300,8 @@ impl ReconnectingClients {
             } else {
                 LOGIN_TIMEOUT_NS
             };
-            if now_ns.saturating_sub(sent_ns) > timeout_ns * all / SESSIONS_FEW {
+            let is_late = now_ns.saturating_sub(sent_ns) > timeout_ns * all / SESSIONS_FEW;
+            if is_late && !self.sessions.has_gateway {
                 one.avoids_ns[one.at] = now_ns + AVOID_NS;
                 one.sent_ns = None;
                 one.due_ns = u64::MAX;
@@ -292,9 +353,15 @@ impl Listener for Sessions {
         // After a login, the messages for earlier orders are retransmitted.
         let is_mine = match Outbound::parse(payload) {
             Ok(Outbound::Accepted(accepted)) => accepted.user_ref_num() == one.user_ref,
+            // After a long outage, the order is stale.
+            Ok(Outbound::Rejected(rejected)) if self.has_gateway => {
+                rejected.user_ref_num() == one.user_ref
+            }
             _ => false,
         };
-        if is_mine && one.sent_ns.is_some() {
+        if is_mine && let Some(sent_ns) = one.sent_ns {
+            one.responded_sent_ns = sent_ns;
+            one.slowest_ns = one.slowest_ns.max((now_ns.saturating_sub(sent_ns), now_ns));
             if one.first_ack_ns.is_none() {
                 one.first_ack_ns = Some(now_ns);
                 if self.lost_ns.is_some() {
@@ -309,6 +376,7 @@ impl Listener for Sessions {
 
     fn ended(&mut self, session: usize, why: SessionEnd) {
         let one = &mut self.all[session];
+        self.disconnects += u64::from(one.is_logged_in);
         if matches!(why, SessionEnd::EndOfSession | SessionEnd::Truncated { .. }) {
             // This node is the leader, but has a different trading session.
             (one.is_logged_in, one.sent_ns, one.first_ack_ns, one.due_ns) = (false, None, None, 0);

@@ -53,6 +53,15 @@ fn restore_bench_runs() {
     assert!(report["start_ms"].as_u64() > Some(0), "{report}");
 }
 
+#[test]
+fn failover_bench_keeps_the_clients_of_a_gateway_connected() {
+    for (event, figure) in [("kill", "first"), ("upgrade", "slowest_response")] {
+        let report = bench(&["failover", "--gateway", "--rounds", "1", "--event", event]);
+        assert!(report[figure]["p50"].as_u64() > Some(0), "{report}");
+        assert_eq!(report["disconnects"], 0, "{report}");
+    }
+}
+
 const SHORT: [&str; 4] = ["--duration", "200ms", "--rounds", "1"];
 
 #[test]

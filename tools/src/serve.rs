@@ -144,7 +144,11 @@ fn feed_line(config: &Config, node: &Node) -> Option<String> {
 
 pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
     let path = arguments.config.path()?;
-    let launch = Launch::new(path.clone(), arguments.end_with_parent);
+    let launch = Launch::new(
+        path.clone(),
+        arguments.accept_clock,
+        arguments.end_with_parent,
+    );
     if let Some(result) = launch.supervise_restart() {
         return result;
     }

@@ -38,10 +38,12 @@ const RESTART_EXIT_CODE: i32 = 100;
 /// The prefix of the notification in which a node passes its fatal error to its supervisor.
 const FAILURE_PREFIX: &str = "X_LOCKSTEP_FAILURE=";
 
-/// How this process was started, as far as the next binary must be started in the same way. `--accept-clock` applies to one start.
+/// How this process was started, as far as the next binary must be started in the same way.
 #[derive(Clone, Debug)]
 pub struct Launch {
     config: PathBuf,
+    /// It applies to the node that this process starts first, and not to a restart.
+    accepts_clock: bool,
     ends_with_parent: bool,
     /// The cores of the main thread before it left those of the pinned agents.
     cores: Option<CpuSet>,
@@ -49,13 +51,14 @@ pub struct Launch {
 
 impl Launch {
     /// Call it on the main thread, before any other thread starts.
-    pub fn new(config: PathBuf, ends_with_parent: bool) -> Self {
+    pub fn new(config: PathBuf, accepts_clock: bool, ends_with_parent: bool) -> Self {
         // The kernel names a process after the last component of the path that was executed.
         if thread::name().is_ok_and(|name| name.as_c_str() == binary::PROCESS_NAME) {
             let _ = thread::set_name(c"lockstep");
         }
         Self {
             config,
+            accepts_clock,
             ends_with_parent,
             cores: thread::sched_getaffinity(None).ok(),
         }

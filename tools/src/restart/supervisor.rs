@@ -154,6 +154,7 @@ impl Child {
         let notifications = NotifySocket::bind(admin_socket)?;
         let mut command = launch.serve(&binary, true)?;
         command
+            .args((launch.accepts_clock && !is_candidate).then_some("--accept-clock"))
             .env(
                 SUPERVISOR_VARIABLE,
                 if is_privileged() { PRIVILEGED } else { "plain" },

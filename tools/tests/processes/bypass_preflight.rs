@@ -220,8 +220,14 @@ fn the_documented_capabilities_suffice_and_are_dropped_after_start_up() {
     let Some(wire) = wire() else { return };
     let fixture = Fixture::formatted(plan("required"));
     let user = || as_user(&fixture, DOCUMENTED);
-    let venue = start(user(), &fixture);
+    let venue = VenueProcess::spawn_command(user(), &fixture.directory, &["--accept-clock"]);
+    let mut venue = venue.expect("a process");
+    venue.wait_listening().expect("the venue listens");
     assert_capabilities(&venue, FOR_FALLBACK);
+    // Regression: the supervisor dropped this option, so such a node could not start again after a clock step.
+    let arguments = format!("/proc/{}/cmdline", node_process(&fixture.directory));
+    let arguments = fs::read_to_string(arguments).expect("its arguments");
+    assert!(arguments.contains("--accept-clock"), "{arguments}");
     // The self-test shares its port with the running venue.
     for check in ["XDP program", "kernel fallback", "connection tracking"] {
         assert_doctor(user(), &fixture, check, "pass");

@@ -204,12 +204,16 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
         started => run(started?, &config, &restarter)?,
     }
     event_log::finish(event_log::FLUSH_TIMEOUT);
-    if !restarter.is_due() || signals::stop_requested() {
+    if !restarter.is_due() {
         return Ok(());
     }
     if let Some(Ok(process)) = quick_close {
         quick_close::stop(process)
             .map_err(|e| Fatal::new(ExitCode::Setup, format!("restart: {e}")))?;
+    }
+    // This check comes last, because `execve` forgets the request.
+    if signals::stop_requested() {
+        return Ok(());
     }
     Err(launch.restart())
 }

@@ -21,6 +21,7 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::signals;
 use rustix::thread::{self, CapabilitySet, CpuSet};
 use sd_notify::NotifyState;
+use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
@@ -102,6 +103,11 @@ impl Launch {
         signals::install().map_err(setup_fatal("signal handlers"))?;
         if self.ends_with_parent {
             signals::end_with_parent().map_err(setup_fatal("--end-with-parent"))?;
+            // No signal comes for a supervisor that has died before, but its socket is closed.
+            if let Some(socket) = supervisor_socket() {
+                let connected = UnixDatagram::unbound().and_then(|it| it.connect(socket));
+                connected.map_err(setup_fatal("the supervisor of this node has exited"))?;
+            }
         }
         Ok(())
     }
@@ -146,9 +152,13 @@ fn is_supervised() -> bool {
     std::env::var_os(SUPERVISOR_VARIABLE).is_some()
 }
 
+fn supervisor_socket() -> Option<std::ffi::OsString> {
+    std::env::var_os("NOTIFY_SOCKET").filter(|_| is_supervised())
+}
+
 /// Passes the reason why this node ends to its supervisor, which passes it to the operator who requested the restart.
 pub fn report_failure(fatal: &Fatal) {
-    let socket = std::env::var_os("NOTIFY_SOCKET").filter(|_| is_supervised());
+    let socket = supervisor_socket();
     if let Some(Ok(mut notifier)) = socket.map(|it| lockstep_node::health::Notifier::new(&it)) {
         let line = format!("{FAILURE_PREFIX}{}", fatal.message.replace('\n', " "));
         notifier.send(&NotifyState::Custom(&line));

@@ -4,7 +4,9 @@
 
 use crate::admin::{bad, good, json};
 use crate::cluster::Cluster;
-use crate::common::{Fixture, TIMEOUT, binary, plan, stop_cleanly, succeed, wait_until};
+use crate::common::{
+    Fixture, TIMEOUT, assert_exit, binary, plan, stop_cleanly, succeed, wait_until,
+};
 use crate::flow::Flow;
 use crate::raw::{Raw, bid};
 use crate::replace::{CLUSTER, NODES, status};
@@ -15,6 +17,7 @@ use lockstep_runtime::signals;
 use lockstep_testkit::child::{Running, WithDeadline, children_of};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -253,6 +256,18 @@ fn the_previous_binary_runs_again_although_its_file_was_replaced() {
     );
     assert_eq!(json(directory, &["status"])["open_orders"], 2);
     stop_cleanly(venue);
+}
+
+/// Regression: if a supervisor was killed while its child was loading, that node ran on, and never concluded its restart.
+#[test]
+fn a_node_whose_supervisor_has_died_does_not_start() {
+    let (binaries, fixture) = (Binaries::new(), Fixture::formatted(plan()));
+    let socket = binaries.path("admin.sup");
+    drop(UnixDatagram::bind(&socket).expect("a socket"));
+    let mut command = Command::new(binary());
+    command.envs([("LOCKSTEP_SUPERVISOR", "plain"), ("NOTIFY_SOCKET", &socket)]);
+    let venue = VenueProcess::spawn_command(command, &fixture.directory, &[]).expect("a process");
+    assert_exit(&venue.ended(TIMEOUT).expect("an exit"), 21, &["supervisor"]);
 }
 
 /// A cluster of three whose clients have found the leader.

@@ -8,6 +8,8 @@ use std::time::Duration;
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// After this time in a state that may wait for peers, the start counts as complete. A bootstrap passes through it faster.
 const PEER_WAIT_MAX: Duration = Duration::from_secs(3);
+/// A longer shutdown starves the watchdog. It equals the unit's `TimeoutStopSec`, which does not apply to `admin restart`.
+const STOP_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// What was observed of one thread.
 #[derive(Clone, Copy, Debug)]
@@ -79,9 +81,9 @@ impl Watch {
         self.in_state += self.period;
         let may_wait = matches!(self.state, NodeState::StateSync | NodeState::Repairing);
         self.is_started |= may_wait && self.in_state >= PEER_WAIT_MAX;
-        // Threads end one by one, and the last state hash has no duty cycles. The stop timeout limits a shutdown.
+        // Threads end one by one, and the last state hash has no duty cycles.
         if self.state == NodeState::Stopping {
-            return self.verdict(None, true);
+            return self.verdict(None, self.in_state < STOP_TIMEOUT);
         }
         self.threads.resize(samples.len(), Thread::default());
         let (mut stall, mut feeds_watchdog) = (None, true);
@@ -167,8 +169,15 @@ mod tests {
         );
     }
 
+    /// Regression: a node that hung while it stopped for `admin restart` fed the watchdog for ever.
     #[test]
-    fn start_up_and_shutdown_feed_the_watchdog_however_long_they_take() {
+    fn a_shutdown_that_hangs_starves_the_watchdog() {
+        let verdicts = run(&mut watch_in(Stopping), &[7; 300], false);
+        assert_eq!(verdicts[298..], [(Stopping, true), (Stopping, false)]);
+    }
+
+    #[test]
+    fn start_up_and_shutdown_feed_the_watchdog_without_duty_cycles() {
         for (state, pulse) in [
             (StateSync, 0),
             (Recovering, 0),

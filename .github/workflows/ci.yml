@@ -76,6 +76,9 @@ jobs:
         part: ${{ fromJSON(needs.nightly-parts.outputs.names) }}
     steps:
       - uses: actions/checkout@v4
+        with:
+          # The part `upgrade` builds the commits of earlier releases.
+          fetch-depth: 0
       - run: git config --global --add safe.directory "$PWD"
       - run: .ci/install nightly
       - run: cargo xtask nightly ${{ matrix.part }}

@@ -1,5 +1,6 @@
 """check_systemd.py DIRECTORY: runs the Debian package that `cargo xtask dist` wrote there under a real systemd."""
 
+import json
 import re
 import shutil
 import time
@@ -29,6 +30,11 @@ mkdir /etc/systemd/system/lockstep.service.d
 printf '[Service]\\nCapabilityBoundingSet=%s\\nAmbientCapabilities=%s\\n' CAP_IPC_LOCK{,} CAP_SYS_NICE{,} \\
     >/etc/systemd/system/lockstep.service.d/limits.conf
 systemctl daemon-reload
+"""
+# A release that passes the checks of `admin restart`, and never starts.
+HANGS = """
+printf '%s\\n' '#!/bin/sh' 'case "$*" in --version | *--check-config*) exec lockstep "$@" ;; esac' 'sleep 3600' >/usr/local/bin/hangs
+chmod 755 /usr/local/bin/hangs
 """
 
 
@@ -162,6 +168,28 @@ def check_upgrade(machine, newer):
             assert "restarting" not in machine.run(command)
 
 
+def node_executable(machine):
+    return machine.run(f"readlink /proc/{json.loads(machine.admin('--json status'))['pid']}/exe")
+
+
+def check_restart(machine):
+    pid, restarts = unit(machine, "MainPID"), unit(machine, "NRestarts")
+    old, watchdog = node_executable(machine), int(unit(machine, "WatchdogUSec").removesuffix("s"))
+    with check("`admin restart` rolls back a binary that hangs for longer than the watchdog's timeout"):
+        machine.run(HANGS)
+        command = f"lockstep admin restart /usr/local/bin/hangs --allow-downtime --start-timeout {watchdog + 5}s"
+        assert "runs again" in machine.run(command, code=1)
+        assert node_executable(machine) == old
+    with check("`admin restart` changes the binary, which feeds the watchdog and which `activate` does not restart"):
+        machine.run("lockstep admin restart /usr/lib/lockstep/latest --allow-downtime")
+        machine.run("lockstep-release activate")
+        time.sleep(watchdog + 5)
+        assert node_executable(machine) == machine.release("latest") != old
+        assert [unit(machine, name) for name in ["MainPID", "NRestarts", "ActiveState"]] == [pid, restarts, "active"]
+        machine.run("lockstep-release rollback")
+        assert executable(machine) == old and "70.17" in machine.admin("show book AAPL")
+
+
 def check_failures(machine):
     with check("SIGSTOP trips the watchdog"):
         assert "Watchdog timeout" not in machine.run("journalctl -u lockstep")
@@ -195,6 +223,9 @@ def check_bypass(machine):
         wait_until("the reason is logged", lambda: "CAP_BPF" in machine.run("journalctl -u lockstep"))
         machine.run(*guide("Permit kernel bypass"))
         assert "xdp" in machine.run("ip link show eth0")
+    with check("the binary that `admin restart` starts has the capabilities for it"):
+        machine.run("lockstep admin restart /usr/lib/lockstep/latest --allow-downtime")
+        assert node_executable(machine) == machine.release("latest") and "xdp" in machine.run("ip link show eth0")
 
 
 def check_cluster(scratch, deb):
@@ -237,10 +268,11 @@ def main(packages, scratch):
     check_gateway(machine)
     check_sandbox(machine)
     check_upgrade(machine, next_release(deb, scratch))
+    check_restart(machine)
     check_failures(machine)
     check_bypass(machine)
     with check("removing the package stops the node cleanly"):
-        pid = unit(machine, "MainPID")
+        pid = json.loads(machine.admin("--json status"))["pid"]
         machine.run(*guide("Remove"))
         wait_until("the stop is logged", lambda: "stopped cleanly" in machine.run(f"journalctl _PID={pid}"))
     check_cluster(scratch, deb)

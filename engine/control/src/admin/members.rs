@@ -186,6 +186,7 @@ mod tests {
     fn refusal_names_the_node_to_upgrade() {
         let platform = SimulatedMachine::new(1, 1, Path::new("none"));
         let mut member = Member::reporting(capabilities::of_this_binary(3, &platform));
+        member.report.release = [0, 1, 0];
         let feature = Feature::of_name("quantity_max").unwrap();
         let text = explained(&member, feature);
         assert!(

@@ -224,10 +224,7 @@ impl<S: StreamSource> OrderEntry<S> {
         }
         self.counters.logged_in.set(0);
         for entry in &mut self.sessions {
-            *entry = super::SessionEntry {
-                slot: None,
-                next_number: 1,
-            };
+            (entry.slot, entry.next_number) = (None, 1);
         }
     }
 

@@ -166,6 +166,8 @@ struct SessionEntry {
     slot: Option<u32>,
     /// Number after the newest message on the egress ring. Each login sets it.
     next_number: u64,
+    /// True if its latest Login record came through a gateway.
+    is_login_linked: bool,
 }
 
 /// A record that could not be written to the ingress ring yet. These are retried in order.

@@ -161,7 +161,17 @@ impl<S: StreamSource> OrderEntry<S> {
         }
         let length = record.finish();
         self.ingress.commit(self.term_tag, length);
+        self.session_entry(session).is_login_linked = role.is_some();
         true
+    }
+
+    fn session_entry(&mut self, session: SessionId) -> &mut SessionEntry {
+        let at = session.0 as usize;
+        if at >= self.sessions.len() {
+            // `sessions_max` was raised after this node had started.
+            self.sessions.resize(at + 1, SessionEntry::default());
+        }
+        &mut self.sessions[at]
     }
 
     pub(super) fn reject_login(
@@ -186,7 +196,13 @@ impl<S: StreamSource> OrderEntry<S> {
         let AcceptedLogin {
             id, session, first, ..
         } = *accepted;
-        let Some(connection) = self.bind_session(accepted, reason::PEER_CLOSED) else {
+        // A gateway repeats a login whose link has ended, so the session's orders must not be cancelled yet.
+        let if_gone = if self.session_entry(session).is_login_linked {
+            reason::LINK_LOST
+        } else {
+            reason::PEER_CLOSED
+        };
+        let Some(connection) = self.bind_session(accepted, if_gone) else {
             return;
         };
         let (peer, login) = (connection.peer, connection.login.take());
@@ -226,12 +242,7 @@ impl<S: StreamSource> OrderEntry<S> {
             next,
             ..
         } = *accepted;
-        let at = session.0 as usize;
-        if at >= self.sessions.len() {
-            // `sessions_max` was raised after this node had started.
-            self.sessions.resize(at + 1, SessionEntry::default());
-        }
-        self.sessions[at].next_number = next.0;
+        self.session_entry(session).next_number = next.0;
         let now_ns = self.now_ns;
         if !self.connection(id).is_some_and(|c| c.soup.begin(now_ns)) {
             self.wait(Waiting::Disconnect(id, session, epoch, if_gone));

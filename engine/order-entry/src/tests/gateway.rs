@@ -258,6 +258,24 @@ fn a_link_that_ends_while_its_resume_is_committed_can_be_resumed_again() {
     assert_eq!(harness.disconnect_reason(), reason::LINK_LOST);
 }
 
+/// Regression: it was logged as the client's departure, so cancel-on-disconnect removed the orders of earlier connections.
+#[test]
+fn a_link_that_ends_while_its_login_is_committed_is_only_lost() {
+    let mut harness = Harness::watched();
+    for (slot, expected) in [(0, reason::LINK_LOST), (1, reason::PEER_CLOSED)] {
+        if expected == reason::LINK_LOST {
+            harness.request(slot, &open());
+        } else {
+            harness.accept(slot);
+        }
+        harness.feed(slot, &login_packet("alice", "secret", 1));
+        harness.wait_record();
+        harness.order_entry.handle_closed(id(slot), true);
+        harness.control(&accepted(slot, 5, 1, 1));
+        assert_eq!(harness.disconnect_reason(), expected);
+    }
+}
+
 #[test]
 fn only_a_reported_departure_ends_the_clients_connection() {
     let ends: [fn(&mut Harness); 7] = [

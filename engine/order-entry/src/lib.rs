@@ -232,6 +232,8 @@ pub struct OrderEntry<S> {
     limits: LoginLimits,
     client_log: ClientLog,
     waiting: VecDeque<Waiting>,
+    /// The last term tag, and the records that are still needed if this node serves in that term again.
+    suspended: (u32, Vec<Waiting>),
     /// Logins not yet passed to the password workers. They have their own queue, so that a flood of
     /// them delays nothing else.
     unverified: VecDeque<ConnectionId>,
@@ -327,6 +329,7 @@ impl<S: StreamSource> OrderEntry<S> {
             limits: LoginLimits::new(parts.logins, users_max, parts.hash),
             client_log: ClientLog::new(),
             waiting: VecDeque::with_capacity(3 * slots),
+            suspended: (0, Vec::new()),
             unverified: VecDeque::with_capacity(2 * slots),
             awaiting_leader: VecDeque::with_capacity(match parts.redirector {
                 Some(_) => 2 * slots,
@@ -390,10 +393,18 @@ impl<S: StreamSource> OrderEntry<S> {
 
     /// Closes the connections of a term that has ended. Their unacknowledged requests may never
     /// reach the log. No record is needed, because the start of the next term ends these
-    /// connections in the log.
+    /// connections in the log. But a leader whose output was suppressed may continue in the same term.
     #[cold]
     fn change_term(&mut self, term_tag: u32, out: &mut impl Out) {
-        let had_led = std::mem::replace(&mut self.term_tag, term_tag) != 0;
+        let before = std::mem::replace(&mut self.term_tag, term_tag);
+        let had_led = before != 0;
+        if had_led {
+            let links = self.connections.iter().flatten();
+            let lost = links
+                .filter(|c| c.link.is_some() && c.session != SessionId::NONE)
+                .map(|c| Waiting::Disconnect(c.id, c.session, c.epoch, reason::LINK_LOST));
+            self.suspended = (before, self.waiting.drain(..).chain(lost).collect());
+        }
         self.id = gateway_id(term_tag);
         let open = self.connections.iter().flatten();
         let open = open.filter(|connection| had_led && !connection.is_watch());
@@ -402,6 +413,9 @@ impl<S: StreamSource> OrderEntry<S> {
             self.drop_connection(id, reason::TERM_ENDED, false, out);
         }
         self.waiting.clear();
+        if self.suspended.0 == term_tag {
+            self.waiting.extend(self.suspended.1.drain(..));
+        }
         self.latency.abandon();
     }
 

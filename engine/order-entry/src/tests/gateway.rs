@@ -340,6 +340,22 @@ fn the_watch_outlives_a_term_and_links_need_a_leader_and_a_watch() {
     assert_eq!(harness.sent(WATCH), status(2));
 }
 
+/// Regression: the session stayed connected in the log, so its grace period never began.
+#[test]
+fn links_are_logged_as_lost_if_the_same_term_continues() {
+    for term in [1, 2] {
+        let mut harness = Harness::linked();
+        harness.order_entry.set_term_tag(0, &mut harness.out);
+        harness.work();
+        harness.order_entry.set_term_tag(term, &mut harness.out);
+        if term == 1 {
+            assert_eq!(harness.disconnect_reason(), reason::LINK_LOST);
+        }
+        harness.work();
+        assert_eq!(harness.next_record(), None);
+    }
+}
+
 #[test]
 fn heartbeats_continue_while_a_resume_waits() {
     let mut harness = Harness::watched();

@@ -659,8 +659,11 @@ impl<S: StreamSource> OrderEntry<S> {
         }
         self.publish_backlogs();
         let steps = self.connections.len().div_ceil(TIMER_SCAN) as u64;
-        self.timer_due_ns = self.now_ns + TIMER_PERIOD_NS / steps;
-        for _ in 0..TIMER_SCAN.min(self.connections.len()) {
+        let step_ns = TIMER_PERIOD_NS / steps;
+        // A parked thread may sleep through several steps.
+        let due_steps = (1 + (self.now_ns - self.timer_due_ns) / step_ns).min(steps);
+        self.timer_due_ns = self.now_ns + step_ns;
+        for _ in 0..(due_steps as usize * TIMER_SCAN).min(self.connections.len()) {
             let slot = self.timer_slot;
             self.timer_slot = (slot + 1) % self.connections.len();
             let now_ns = self.now_ns;

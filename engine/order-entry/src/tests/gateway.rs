@@ -364,3 +364,18 @@ fn heartbeats_continue_while_a_resume_waits() {
     assert_eq!(harness.sent(0), b"\0\x01H");
     assert_eq!(harness.sent(WATCH), status(1));
 }
+
+/// Regression: each duty cycle checked 32 slots. With 10,000, an idle node was silent for longer than `stale_after`.
+#[test]
+fn a_parked_node_with_many_slots_sends_its_status_in_time() {
+    let mut harness = Harness::watched();
+    harness.order_entry.connections.resize_with(10_000, || None);
+    for _ in 0..3 {
+        harness.feed(WATCH, b"\0\x01R");
+        for _ in 0..80 {
+            harness.now_ns += SECOND_NS / 200;
+            harness.work();
+        }
+        assert!(harness.sent(WATCH).starts_with(&status(1)));
+    }
+}

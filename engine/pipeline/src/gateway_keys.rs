@@ -9,6 +9,7 @@ use lockstep_journal::seal::SealKey;
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::worker::{Wake, Worker};
 use lockstep_wire::link::{Key, Mac};
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -100,6 +101,8 @@ pub struct GatewayKeyWatcher {
     keys: GatewayKeys,
     directory: PathBuf,
     cluster: Option<ClusterKeys>,
+    /// The accepted keys, by the file that had each.
+    files: BTreeMap<PathBuf, GatewayKey>,
     /// The problems of the last pass. Each is logged once.
     problems: Vec<String>,
     due_ns: u64,
@@ -112,6 +115,7 @@ impl GatewayKeyWatcher {
             keys,
             directory,
             cluster,
+            files: BTreeMap::new(),
             problems: Vec::new(),
             due_ns: 0,
         };
@@ -119,14 +123,15 @@ impl GatewayKeyWatcher {
         watcher
     }
 
-    /// Only removing or replacing a file revokes its key: after an I/O error, such as a lack of descriptors, the present
-    /// keys stay.
+    /// Only removing or replacing a file revokes its key: after an I/O error, such as a lack of descriptors, the key stays.
     fn reload(&mut self) {
-        let (mut keys, mut problems) = (Vec::new(), Vec::new());
-        let mut is_complete = true;
+        let (mut files, mut problems) = (BTreeMap::new(), Vec::new());
         let paths = key_files(&self.directory).unwrap_or_else(|error| {
-            problems.push(format!("cannot list {}: {error}", self.directory.display()));
-            is_complete = false;
+            problems.push(format!(
+                "cannot list {}: {error}. No key is added or revoked until this is fixed",
+                self.directory.display()
+            ));
+            files.clone_from(&self.files);
             Vec::new()
         });
         let cluster = self.cluster.as_ref().map(ClusterKeys::keyring);
@@ -134,38 +139,28 @@ impl GatewayKeyWatcher {
             (cluster.as_ref()).is_some_and(|keyring| keyring.find(key.name()).is_some())
         };
         for path in paths {
+            let read = GatewayKey::read(&path).map_err(|problem| problems.push(problem));
+            let Some(key) = read.ok().or_else(|| self.files.remove(&path)) else {
+                continue;
+            };
             let file = path.display();
-            match GatewayKey::read(&path) {
-                Ok(key) if is_cluster_key(&key) => problems.push(format!(
-                    "{file} is the cluster's key, which a gateway must not have; give the gateway a key of its own"
-                )),
-                Ok(_) if keys.len() == GATEWAY_KEYS_MAX => problems.push(format!(
-                    "{file} is beyond the limit of {GATEWAY_KEYS_MAX} keys; remove unused ones"
-                )),
-                Ok(key) => keys.push(key),
-                Err(problem) => {
-                    is_complete = false;
-                    problems.push(problem);
-                }
+            if is_cluster_key(&key) {
+                problems.push(format!(
+                    "{file} is the cluster's key, which a gateway must not have, and is ignored; give the gateway a key of its own"
+                ));
+            } else if files.len() == GATEWAY_KEYS_MAX {
+                problems.push(format!(
+                    "{file} is beyond the limit of {GATEWAY_KEYS_MAX} keys, and is ignored; remove unused ones"
+                ));
+            } else {
+                files.insert(path, key);
             }
         }
-        if !is_complete {
-            for key in self.keys.all().iter() {
-                if !keys.contains(key) {
-                    keys.push(key.clone());
-                }
-            }
-        }
-        let outcome = if is_complete {
-            "It is ignored"
-        } else {
-            "No key is revoked until this is fixed"
-        };
         for problem in problems.iter().filter(|new| !self.problems.contains(new)) {
-            tracing::warn!("logins.gateway_keys: {problem}. {outcome}");
+            tracing::warn!("logins.gateway_keys: {problem}");
         }
-        self.problems = problems;
-        self.keys.set(keys);
+        self.keys.set(files.values().cloned().collect());
+        (self.files, self.problems) = (files, problems);
     }
 }
 
@@ -269,6 +264,10 @@ mod tests {
         // As in the middle of a copy.
         write("b.key", &[]);
         expect(&[1, 2], "b.key has 0 bytes");
+        // Regression: one unreadable file prevented the revocation of all other keys.
+        std::fs::remove_file(directory.join("a.key")).unwrap();
+        expect(&[2], "b.key has 0 bytes");
+        write("a.key", &[1; 32]);
         write("b.key", &[9; 32]);
         expect(&[1], "b.key is the cluster's key");
         std::fs::remove_dir_all(&directory).unwrap();

@@ -5,16 +5,19 @@ use super::{OrderEntry, Out, StreamSource, Waiting, reason};
 use lockstep_net::ConnectionId;
 use lockstep_record::command::Logout;
 use lockstep_record::{
-    ConnectionEpoch, RECORD_LENGTH_MAX, RecordWriter, SessionId, Source, mark_stale,
+    ConnectionEpoch, RECORD_LENGTH_MAX, RecordWriter, STALE_PART_LENGTH, SessionId, Source,
+    mark_stale,
 };
 use lockstep_runtime::event_log::DisconnectCause;
-use lockstep_wire::ouch::Inbound;
+use lockstep_wire::ouch::{COMMAND_RECORD_LENGTH_MAX, Inbound};
 use lockstep_wire::soup::{self, Input, State};
 
 /// Ingress ring space needed to resume one stalled connection. It is half of the smallest
 /// configurable ring, and more than the records from one read budget of the driver (2 KiB of the
 /// shortest messages).
 pub(super) const RESUME_BUDGET_BYTES: u64 = 32 << 10;
+
+const _: () = assert!(COMMAND_RECORD_LENGTH_MAX + STALE_PART_LENGTH <= RECORD_LENGTH_MAX);
 
 impl<S: StreamSource> OrderEntry<S> {
     /// Consumes whole packets from the front of `bytes`, and returns the number of bytes consumed.

@@ -217,8 +217,8 @@ impl<S: StreamSource> OrderEntry<S> {
         let mut packet = [0; PACKET_LENGTH_MAX];
         let (transcript, length) = Transcript::challenge(key, frame, version, nonce, &mut packet);
         out.send_all(id, &packet[..length]);
-        // A gateway that freezes during the handshake cannot log its client in later. An unauthenticated hello can only
-        // shorten the login timeout.
+        // A gateway that freezes during the handshake cannot log its client in later. The hello is not authenticated,
+        // so it cannot ask for a longer login timeout.
         let timing = Timing {
             login_timeout_ns: hello.stale_after_ns.min(self.timing.login_timeout_ns),
             heartbeat_interval_ns: hello.stale_after_ns / 4,

@@ -14,6 +14,7 @@ pub mod feed_server;
 pub mod follower;
 pub mod handover;
 pub mod journal;
+pub mod link;
 pub mod machine;
 pub mod node;
 pub mod record;
@@ -47,6 +48,7 @@ targets! {
     wire::ouch_inbound
     wire::ouch_outbound
     wire::proxy_header
+    link::gateway_link
     feed::mold_packet
     feed::itch_message
     subscriber::feed_handler

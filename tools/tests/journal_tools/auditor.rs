@@ -1,18 +1,18 @@
 //! The exported tables that an auditor needs: firms, users, logins, rejects, operators' commands and broken trades.
 
 use crate::common::{
-    Command, Request, command, define_instrument, enter, login, open_day, operator, risk_bounds,
-    small_venue,
+    Command, Request, command, define_instrument, disconnected, enter, gateway_login, login,
+    open_day, operator, resume, risk_bounds, small_venue, stale, start_cancel_only,
 };
 use crate::export::csv;
 use crate::feed_book::put;
 use crate::fixture::{ClosedJournal, memory_directory};
 use crate::itch_reader::{Reader, messages};
 use lockstep_bench::replay::builder::{BuildOptions, JournalBuilder, Records};
-use lockstep_record::PartTag;
 use lockstep_record::batch::BatchKind;
-use lockstep_record::command::{BreakTrade, CommitDefinition};
+use lockstep_record::command::{BreakTrade, CommitDefinition, Disconnect};
 use lockstep_record::event::NullSink;
+use lockstep_record::{PartTag, ResumeRefusal};
 use std::collections::BTreeMap;
 use std::path::Path;
 use tempfile::TempDir;
@@ -161,6 +161,52 @@ fn tables_identify_firms_operators_and_broken_trades() {
     let reader = Reader::read(&messages(&directory.path().join("20250101.itch")).0);
     assert_eq!(reader.broken, [1]);
     assert!(reader.matches.contains(&1));
+}
+
+#[test]
+fn resumes_stale_requests_and_windows_are_exported_and_listed() {
+    let order = |number| command(1, 3, enter(number, b'B', 10, 100_000));
+    let fixture = journal(&[
+        small_venue(),
+        vec![
+            gateway_login(1, 77, 1_000_000_000),
+            disconnected(1, 2, Disconnect::LINK_LOST),
+            resume(1, 78, 1),
+            resume(1, 77, 1),
+            stale(order(1)),
+            start_cancel_only(1_000),
+            order(2),
+        ],
+    ]);
+    let directory = TempDir::new().unwrap();
+    let out = directory.path().to_str().unwrap();
+    let output = fixture.run(&["export", "{dir}", "--format", "csv", "--out", out]);
+    assert_eq!(output.code, 0, "{}", output.err);
+    let ends_with = |table, column: &str, expected: &[&str]| {
+        let rows = rows(directory.path(), table);
+        let cells: Vec<&str> = rows.iter().map(|row| &row[column][..]).collect();
+        assert!(cells.ends_with(expected), "{cells:?}");
+    };
+    ends_with(
+        "logins",
+        "event",
+        &["logged_in", "disconnected", "resume_refused", "resumed"],
+    );
+    ends_with(
+        "logins",
+        "reason",
+        &["gateway link lost", ResumeRefusal::NewerLogin.text(), ""],
+    );
+    ends_with("rejects", "reason_name", &["Stale", "CancelOnly"]);
+    let listed = fixture.run(&["inspect", "{dir}", "--show=records"]).out;
+    for words in [
+        "gateway_login=77:1000000000",
+        "token=78",
+        "stale=1",
+        "start_cancel_only",
+    ] {
+        assert!(listed.contains(words), "{words} in {listed}");
+    }
 }
 
 /// Regression: a refused definition got a row in the table of instruments.

@@ -6,6 +6,7 @@ use crate::common::{Fixture, plan, run, stop_cleanly, wait_until};
 use crate::raw::{Packet, Raw, bid, login_packet, order};
 use crate::venue::VenueOptions;
 use lockstep_record::Side;
+use lockstep_runtime::counters::CounterId;
 use std::os::unix::net::UnixStream;
 use std::process::Output;
 
@@ -382,8 +383,11 @@ fn a_cancel_only_window_is_announced_and_ends_by_itself_or_by_command() {
     assert_eq!(next(&mut client, b'J')[13..15], [1, 2]);
     let status = good(directory, &["show", "status"]);
     assert!(status.contains("CANCEL-ONLY WINDOW until"), "{status}");
+    let gauge = || fixture.counter(CounterId::CancelOnlyWindow);
+    wait_until("the gauge", || gauge() == 1);
     good(directory, &["enable", "--venue"]);
     assert_eq!(next(&mut client, b'S')[9], b'R');
+    wait_until("the gauge", || gauge() == 0);
 
     good(directory, &window("50ms"));
     assert_eq!([(); 2].map(|()| next(&mut client, b'S')[9]), *b"CR");

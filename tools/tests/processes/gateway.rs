@@ -336,10 +336,18 @@ fn a_frozen_gateway_neither_displaces_a_newer_connection_nor_enters_old_orders()
     let (gateway, process) = start_gateway(venue, "gateway", LONG_GRACE);
     let node = fixture.start();
     let [mut waiting, mut moving] = [1, 2].map(|it| Plain::of_session(&gateway, venue, it));
+    let await_listed = |what: &str, words: &str| {
+        wait_until(words, || {
+            admin::good(venue, &["show", what]).contains(words)
+        });
+    };
+    await_listed("status", "2 through a gateway");
+    await_listed("sessions", "gateway");
     process.freeze().expect("a signal");
     wait_until("the node closes the links", || {
         fixture.counter(CounterId::SessionsLoggedIn) == 0
     });
+    await_listed("sessions", "resumable");
     waiting.send_round();
     moving.raw.message(&bid(moving.sent + 1));
     let mut direct = Plain {

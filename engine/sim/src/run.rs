@@ -9,7 +9,7 @@ use std::str::FromStr;
 
 /// The version of the simulator. Raise it with every change after which an old seed gives a
 /// different run.
-pub const VERSION: u32 = 16;
+pub const VERSION: u32 = 17;
 
 /// Everything on which a run depends.
 #[derive(Clone, Debug)]
@@ -22,7 +22,7 @@ pub struct Run {
 }
 
 impl Run {
-    /// The command line of a self.
+    /// The arguments of `lockstep sim` that repeat this run.
     pub fn arguments(&self) -> Vec<String> {
         let mut arguments = vec![
             "--seed".to_owned(),

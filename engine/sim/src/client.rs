@@ -351,8 +351,11 @@ impl SimClient {
         if has_joined {
             self.logins += 1;
             self.rejections = 0;
-            let mut query = [0; REQUEST_LENGTH_MAX];
-            let length = encode_account_query(&mut query);
+        }
+        let mut query = [0; REQUEST_LENGTH_MAX];
+        while self.trader.phase() == Phase::CatchingUp
+            && let Some(length) = self.trader.poll_query(now_ns, &mut query)
+        {
             let _ = self.client.send(0, &query[..length], now_ns);
         }
         while let Some(message) = self.trader.next_resend() {

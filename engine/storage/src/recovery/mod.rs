@@ -309,7 +309,7 @@ pub fn try_recover<S: Storage>(
     {
         report(COPIED);
     }
-    if load.is_ok_and(wrote_last) {
+    if load.is_ok_and(wrote_last) && !poison::may_have_left_messages(&storage) {
         streams.continue_files();
     }
     // A replica's streams may be ahead of its known commit index, and its peers detect a rollback.

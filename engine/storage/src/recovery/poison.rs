@@ -92,6 +92,14 @@ fn describe(records: &[u8], first: Sequence, wanted: u64) -> Option<String> {
     None
 }
 
+/// Whether the stream files may have messages that a record caused before it aborted the process. If it is skipped, other
+/// messages get their numbers.
+pub(super) fn may_have_left_messages<S: Storage>(journal: &S) -> bool {
+    // `exclusions` reports the errors.
+    let has_unlogged = |skips: Vec<Skip>| skips.iter().any(|skip| skip.logged == 0);
+    read_poison(journal) != Ok(None) || read_skips(journal).is_ok_and(has_unlogged)
+}
+
 /// Determines which records a replay must exclude. A standalone node cannot start with an
 /// unresolved poison record.
 pub(super) fn exclusions<S: Storage>(

@@ -7,6 +7,7 @@ use crate::streams::StreamHistory;
 use lockstep_journal::BootId;
 use lockstep_journal::storage::{Fault, FaultyStorage, MemoryStorage};
 use lockstep_journal::stream::DayEnd;
+use lockstep_pipeline::poison::{Poison, write_poison};
 use lockstep_runtime::worker::Worker;
 
 const DAYS: [u32; 2] = [20_261_121, 20_261_122];
@@ -265,4 +266,25 @@ fn sealing_and_trimming_resume_after_a_transient_error() {
             "{operation}"
         );
     }
+}
+
+/// Regression: the files were continued, so they kept a message of the poison record under the number of its reject. Clients
+/// could replay it, and a replica halted because its stream checksum differed.
+#[test]
+fn messages_of_a_skipped_record_leave_the_stream_files() {
+    let fixture = Fixture::new();
+    let (venue, sequence) = (&fixture.venue, fixture.sequence);
+    let poison = Poison {
+        sequence,
+        binary_hash: [0; 16],
+        boot: FIRST_BOOT,
+        why: "a panic".to_owned(),
+    };
+    write_poison(&venue.storage(), &poison).unwrap();
+    crate::recovery::poison::skip_while_stopped(&venue.storage(), sequence, "anna").unwrap();
+    venue.start().kill();
+    let after_skip = venue.stream_files();
+    std::fs::remove_dir_all(stream_directory(&venue.config)).unwrap();
+    venue.start().kill();
+    assert!(after_skip == venue.stream_files() && after_skip != fixture.streams);
 }

@@ -194,7 +194,7 @@ impl<S: StreamSource> OrderEntry<S> {
                 };
                 self.drop_connection(id, why, true, out);
             }
-            GatewayPacket::Ignored => {}
+            GatewayPacket::Ignored => connection.soup.handle_received(now_ns),
             _ => return Err(LinkError::Unexpected(frame.packet_type)),
         }
         Ok(packet.len())

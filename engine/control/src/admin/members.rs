@@ -187,10 +187,11 @@ mod tests {
         let platform = SimulatedMachine::new(1, 1, Path::new("none"));
         let mut member = Member::reporting(capabilities::of_this_binary(3, &platform));
         member.report.release = [0, 1, 0];
+        member.report.release = [4, 5, 6];
         let feature = Feature::of_name("quantity_max").unwrap();
         let text = explained(&member, feature);
         assert!(
-            text.contains("node 3 runs release 0.1.0") && text.contains("--without 3"),
+            text.contains("node 3 runs release 4.5.6") && text.contains("--without 3"),
             "{text}"
         );
         member.report.release = [0; 3];

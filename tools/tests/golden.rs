@@ -227,7 +227,7 @@ fn bless() {
     let expected = serde_json::to_string_pretty(&facts(fixture.directory.path())).unwrap();
     fs::write(target.join("expected.json"), expected + "\n").unwrap();
     golden_files::bless(&target);
-    golden_metrics::write(&target.join(golden_metrics::NAME));
+    golden_metrics::bless(&target);
 }
 
 /// Two trading sessions and a roll, with a drop copy, and a clean stop. The snapshot is taken during a cancel-only window,

@@ -257,3 +257,16 @@ fn every_kind_has_a_sample() {
         assert_eq!(has_sample, is_known, "kind {kind}");
     }
 }
+
+/// Each node derives them by itself when it formats its journal. The values are from Python's `hmac`.
+#[test]
+fn the_ids_of_a_key_never_change() {
+    let (cluster, timeline) = crate::startup::ids(&keyring(&[1]).current);
+    assert_eq!(
+        [cluster.0, timeline.0].map(u128::from_be_bytes),
+        [
+            0x2e0631238bc0e277719e4cc488fa4701,
+            0x2a286f4b2de9fda7b38709ea6acbf6fb
+        ]
+    );
+}

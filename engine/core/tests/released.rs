@@ -4,7 +4,8 @@
 //! `released/*.log` has the records of short days, and the digest of all events after each batch:
 //!
 //! - random days of the differential test. Each oracle fault changes one rule, and at least one day detects it;
-//! - in `*-written.log` all scenarios of `scenarios/*.txt`, and days with the kinds of records that random days lack.
+//! - in `*-written.log` all scenarios of `scenarios/*.txt`, days with the kinds of records that random days lack, and days
+//!   through a gateway.
 //!
 //! **These files never change.** After the oracle gains a feature, or a fault that no day detects,
 //! this command adds a file with the missing days:
@@ -239,6 +240,36 @@ fn shortened(log: &[(BatchInfo, Records)], fault: Fault) -> Log {
     log
 }
 
+fn report(node: u64) -> Command {
+    operator(ReportMember {
+        node,
+        binary_hash: [node as u8; 16],
+        features: supported_features(&Capacity::default()),
+        state_bytes_max: 0,
+        release: [0, 1, 0],
+        image_version: lockstep_core::image::IMAGE_VERSION as u16,
+    })
+}
+
+/// Random days of a standalone node, with connections through a gateway and cancel-only windows.
+fn gateway_days() -> Vec<Log> {
+    let mut runner = TestRunner::deterministic();
+    let day = |number: usize| {
+        let mut pair = Pair::with(Driver::logging(), Fault::None, BOUNDS[number % 2], 7);
+        for _ in 0..400 {
+            let step = step().new_tree(&mut runner).unwrap().current();
+            pair.pass_time(&step).unwrap();
+            if step.variation % 50 == 2 {
+                pair.term_start().unwrap();
+            }
+            pair.send(&step.gateway_command(&pair.oracle)).unwrap();
+        }
+        pair.driver.send(&[report(0)]);
+        pair.driver.log.take().unwrap()
+    };
+    (0..8).map(day).collect()
+}
+
 /// A day with the kinds of records that neither the random days nor the scenarios have.
 fn rare() -> Log {
     let mut driver = venue_of(Driver::logging());
@@ -253,15 +284,7 @@ fn rare() -> Log {
     give("uid 1", members([1, 2, 3, 0, 0, 0, 0]));
     for node in 1..=3 {
         give("uid 1", activate("quantity_max", 50));
-        let report = ReportMember {
-            node,
-            binary_hash: [node as u8; 16],
-            features: supported_features(&Capacity::default()),
-            state_bytes_max: 0,
-            release: [0, 1, 0],
-            image_version: lockstep_core::image::IMAGE_VERSION as u16,
-        };
-        give("uid 1", operator(report));
+        give("uid 1", report(node));
     }
     let transfer = operator(ClusterCommand { node: 1 });
     give(
@@ -299,7 +322,7 @@ fn rare() -> Log {
         command(2, 1, enter(2, b'B', 60, 10_000)),
     ];
     driver.send(&orders);
-    driver.send(&[operator_disconnect(3)]);
+    driver.send(&[operator_disconnect(3), gateway_login(3, 5, 1_000)]);
     // At the position of an order that was removed from the log, and later.
     for sequence in [driver.machine.last_sequence().0 + 1, 20] {
         driver.send(&[operator(SkipRecord {
@@ -311,8 +334,9 @@ fn rare() -> Log {
         })]);
     }
     driver.send(&[command(1, 1, enter(3, b'S', 1, 10_000))]);
+    driver.send(&[resume(3, 5, 1), gateway_login(3, 6, 1_000)]);
     driver.start_timeline(7, 1 << 50);
-    driver.send(&[close_day()]);
+    driver.send(&[resume(3, 6, 1), close_day()]);
     driver.log.take().unwrap()
 }
 
@@ -449,6 +473,7 @@ fn generate_release_days() {
     let written = written.iter().map(|(_, one)| scenario::log_of(one));
     let written: Result<Vec<_>, _> = written
         .chain([rare(), access(), continuous()].map(Ok))
+        .chain(gateway_days().into_iter().map(Ok))
         .collect();
     let mut written = written.unwrap();
     written.retain(|log| !known.contains(&bytes(log)));

@@ -216,6 +216,10 @@ mod tests {
         let fields = (hello.fingerprint, hello.instance, hello.stale_after_ns);
         assert_eq!(fields, (key.fingerprint(), 3, 4));
         let mut out = [0; PACKET_LENGTH_MAX];
+        hello.encode(&mut out);
+        // A later release offers more versions, and may append fields.
+        out[5..7].copy_from_slice(&[0, 1]);
+        assert!(out[2..].starts_with(&hello_bytes[2..]));
         let (transcript, length) = Transcript::challenge(&key, &frame, version, [5; 16], &mut out);
         assert_eq!(out[..length], challenge);
         let (token, client) = (6, "192.0.2.7:9".parse().unwrap());
@@ -236,6 +240,13 @@ mod tests {
             let frame = link::split(&bytes).unwrap().unwrap();
             assert_eq!(transcript.parse_request(&key, &frame), Ok(*request));
         }
+    }
+
+    /// A gateway of any release recognises the end of a logout by this text of a refusal.
+    #[test]
+    fn the_refusal_after_a_logout_has_the_text_of_version_1() {
+        let text = lockstep_record::ResumeRefusal::LoggedOut.text();
+        assert_eq!(text, "the session has logged out");
     }
 
     #[test]

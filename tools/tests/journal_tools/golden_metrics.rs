@@ -1,4 +1,4 @@
-//! The golden metrics file. A later build may add metrics, so its file has other offsets; but both files must read the same.
+//! The golden metrics files of a node and of a gateway. A later build may add metrics, so its file has other offsets; but both files must read the same.
 
 use crate::golden::golden;
 use lockstep_journal::FORMAT_VERSION;
@@ -10,10 +10,21 @@ use lockstep_runtime::histogram::record;
 use std::fs;
 use std::path::Path;
 
-pub const NAME: &str = "node.metrics";
+const NAME: &str = "node.metrics";
+const GATEWAY_NAME: &str = "gateway.metrics";
+
+pub fn bless(target: &Path) {
+    write(&target.join(NAME));
+    write_for_gateway(&target.join(GATEWAY_NAME));
+}
+
+fn write_for_gateway(path: &Path) {
+    let staged = Counters::stage_for_gateway(path, Path::new("/golden/gateway.toml"));
+    staged.unwrap().1.publish().unwrap();
+}
 
 /// Writes a value into each kind of cell.
-pub fn write(path: &Path) {
+fn write(path: &Path) {
     let counters = Counters::create_for_node(path, Path::new("/golden/data")).unwrap();
     counters.state().set(NodeState::Running as u64);
     counters.heartbeat().set(31);
@@ -69,6 +80,21 @@ fn this_build_reads_and_writes_the_golden_metrics_file() {
     let (old, own) = (view.sample().unwrap(), Sample::parse(&own).unwrap());
     assert_eq!(old.value(CounterId::ReplicationLag), Some(34 + 35));
     assert_eq!(old.warnings[0].text, "an error");
+    assert_keeps_metrics(&old, &own);
+}
+
+#[test]
+fn a_gateway_keeps_its_golden_metrics() {
+    let directory = tempfile::tempdir().unwrap();
+    let own = directory.path().join("own");
+    write_for_gateway(&own);
+    let paths = [golden(FORMAT_VERSION).join(GATEWAY_NAME), own];
+    let [old, own] = paths.map(|path| Sample::parse(&words(&path)).unwrap());
+    assert_keeps_metrics(&old, &own);
+}
+
+fn assert_keeps_metrics(old: &Sample, own: &Sample) {
+    assert!(old.metrics.len() > 10);
     // The labels of `build_info` name the release.
     let metrics = old.metrics.iter();
     for old in metrics.filter(|it| it.id != CounterId::BuildInfo as u32) {

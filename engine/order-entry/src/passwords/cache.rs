@@ -457,6 +457,39 @@ mod tests {
         );
     }
 
+    /// After an upgrade or a failover, another release reads these entries. If they missed, every login would need a hash. The MACs
+    /// are from Python's `hmac`.
+    #[test]
+    fn golden_file_and_shared_entry() {
+        let bytes = |halves: [u128; 2]| halves.map(u128::to_be_bytes).concat();
+        let own = bytes([
+            0x2e79adb7f5f74d0bce754aaf52a5f3ad,
+            0x2248a9f6094009ea3286b183026da792,
+        ]);
+        let shared = bytes([
+            0xf7b0c6a4d4d52669a17cedf2b96b1ba2,
+            0xb7e497916c57d67badba46300cfa60d3,
+        ]);
+        let mut golden = [&b"LKSPROOF"[..], &[0; 8], &[1; 32], b"\x02\0/d"].concat();
+        golden.resize(4_096 + 3 * 64, 0);
+        let memory = tempfile::tempdir_in(DIRECTORY_OF_FILES).unwrap();
+        let (path, directory) = (memory.path().join("logins"), Path::new("/d"));
+        assert!(header(&[1; 32], directory)[..] == golden[..4_096]);
+        let file = open_private(&path).unwrap();
+        file.write_all_at(&golden, 0).unwrap();
+
+        let keys = ClusterKeys::new(SealKey::new(&[2; 32]).unwrap());
+        let logins = Arc::new(SharedLogins::default());
+        let cache = LoginCache::in_file(&path, directory, ThisMachine::shared()).unwrap();
+        let cache = cache.share(&keys, Arc::clone(&logins));
+        cache.insert(&credential("ALICE", 3, "hash"), &password("secret"), REMOTE);
+        let sent = logins.get(3).unwrap();
+        assert_eq!(sent.mac[..], shared);
+        let network = [1, 0, 0, 10, 255, 255, 255, 255];
+        golden.extend([&own[..], &network, &sent.used_s.to_le_bytes(), &[0; 16]].concat());
+        assert!(std::fs::read(&path).unwrap() == golden);
+    }
+
     /// Regression: after a failover, a thousand participants logged in to a node with a cold cache,
     /// at 50 ms each.
     #[test]

@@ -384,3 +384,25 @@ fn a_position_names_one_file_and_none_outside_the_directories() {
     assert_eq!(FileName::of(ChunkPosition::default()), None);
     assert_eq!(stream(b"../../ETC/").to_string(), "ETC/70000.stream");
 }
+
+/// Nodes of different releases must agree on these numbers (docs/reference/compatibility.md).
+#[test]
+fn golden_positions() {
+    let stream = FileName::Stream {
+        day: StreamDay::first(b" 20261217Z").rolled(4),
+        session: 3,
+    };
+    for (name, list, file) in [
+        (FileName::Segment(1), 8 << 60, 1),
+        (FileName::Snapshot(2), 9 << 60, 2),
+        (stream, 0xa012_4125_9149_15fa, 0x4_0000_0003),
+    ] {
+        let offset = 5;
+        assert_eq!(name.at(offset), ChunkPosition { list, file, offset });
+    }
+    let later = ChunkPosition {
+        list: 11 << 60,
+        ..ChunkPosition::default()
+    };
+    assert_eq!(FileName::of(later), None);
+}

@@ -62,10 +62,7 @@ fn challenge(hello: &[u8]) -> (Transcript, Vec<u8>) {
 
 #[test]
 fn packets_have_the_bytes_of_version_1_and_tolerate_more_fields() {
-    let refused = NodePacket::Refused {
-        reason: Refusal::Key,
-        text: "no",
-    };
+    let refused = |reason| NodePacket::Refused { reason, text: "no" };
     let status = NodePacket::Status(Status {
         node: 1,
         promotions: 2,
@@ -82,7 +79,10 @@ fn packets_have_the_bytes_of_version_1_and_tolerate_more_fields() {
         applied: 2,
     };
     for (packet, bytes) in [
-        (refused, "0006 87 03 0002 6e6f"),
+        (refused(Refusal::Session), "0006 87 01 0002 6e6f"),
+        (refused(Refusal::NotLeader), "0006 87 02 0002 6e6f"),
+        (refused(Refusal::Key), "0006 87 03 0002 6e6f"),
+        (refused(Refusal::Other), "0006 87 04 0002 6e6f"),
         (NodePacket::Opened { session: 1 }, "0005 88 00000001"),
         (
             NodePacket::Resumed { applied: 1 },
@@ -126,6 +126,17 @@ fn unknown_types_are_relayed_refused_or_ignored_by_their_range() {
     assert_eq!(NodePacket::parse(&ignorable), Ok(NodePacket::Ignored));
     assert_eq!(GatewayPacket::parse(&unknown), Err(unexpected));
     assert_eq!(GatewayPacket::parse(&ignorable), Ok(GatewayPacket::Ignored));
+    let (reason, text) = (Refusal::Other, "");
+    let refused = NodePacket::Refused { reason, text };
+    assert_eq!(
+        NodePacket::parse(&frame(&hex("0004 87 09 0000"))),
+        Ok(refused)
+    );
+    let gone = GatewayPacket::ClientGone(Departure::Lost);
+    assert_eq!(
+        GatewayPacket::parse(&frame(&hex("0003 86 09 ee"))),
+        Ok(gone)
+    );
 }
 
 #[test]

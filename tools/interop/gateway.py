@@ -1,6 +1,7 @@
-"""The `nasdaq-protocols` client, which has no reconnect logic, trades on one TCP connection through 100 leader kills.
+"""The `nasdaq-protocols` client, which has no reconnect logic, trades on one TCP connection through leader kills.
 
-Usage: gateway.py BINARY DIRECTORY [KILLS], as root. It runs in network and mount namespaces of its own, with the files
+Usage: gateway.py BINARY DIRECTORY [KILLS], as root; the default is 100 kills.
+It runs in network and mount namespaces of its own, with the files
 that `lockstep init --hosts` writes. DIRECTORY is created again, and keeps the configurations and logs.
 """
 
@@ -9,10 +10,11 @@ import itertools
 import json
 import logging
 import sys
+import time
 from types import SimpleNamespace
 
 import ouch50
-from client import Client, Ledger
+from client import Client, Ledger, RawClient
 from cluster import NODES, ORDER_PORT, PASSWORD, Processes, eventually, expect, run_isolated
 
 GATEWAY = SimpleNamespace(address=("10.0.0.1", 9002))
@@ -79,13 +81,17 @@ class Trader:
     def __init__(self, client):
         self.client, self.sent, self.checked, self.stale = client, 1, 1, 0
 
-    async def send(self):
+    def send(self):
+        self.sent += 1
+        self.client.send(ouch50.enter(self.sent, "B", 100, "LKST", 1_000_000))
+        self.client.send(ouch50.encode("Q"))
+        self.client.send(ouch50.encode("X", ref=self.sent, quantity=0))
+
+    async def keep_sending(self):
+        """The library reads less than one message per millisecond, so a higher rate would build a backlog."""
         while True:
-            self.sent += 1
-            self.client.send(ouch50.enter(self.sent, "B", 100, "LKST", 1_000_000))
-            self.client.send(ouch50.encode("Q"))
-            self.client.send(ouch50.encode("X", ref=self.sent, quantity=0))
-            await asyncio.sleep(0.003)
+            self.send()
+            await asyncio.sleep(0.03)
 
     async def next_message(self):
         """Skips the System Event of a day roll."""
@@ -115,11 +121,15 @@ async def trade_through_kills(site, kills):
     # Cancel-on-disconnect would cancel this order, and that message would be out of order.
     client.send(ouch50.enter(1, "B", 100, "LKST", 900_000, time_in_force="1"))
     expect((await trader.next_message()).kind, "A", "the resting order")
-    sender = asyncio.create_task(trader.send())
+    sender = asyncio.create_task(trader.keep_sending())
     terms = set()
-    for _ in range(kills):
+    for number in range(kills):
         leader, term = await site.leader()
         terms.add(term)
+        # The kill finds these requests at different stages: unread, uncommitted, or applied.
+        for _ in range(5):
+            trader.send()
+        time.sleep(number % 10 * 0.0002)
         site.nodes[leader].kill()
         await asyncio.to_thread(site.nodes[leader].wait)
         await trader.check_until(trader.sent + 1)
@@ -134,9 +144,12 @@ async def trade_through_kills(site, kills):
 
     # The ledger compares the leader's stream with what the gateway has relayed.
     leader, _ = await site.leader()
-    direct = await Client.log_in(SimpleNamespace(address=(HOSTS[leader], ORDER_PORT)), ledger, USER, 1, PASSWORD)
-    await direct.skip_to(client.next_number)
-    await direct.log_out()
+    direct = await RawClient.connect(SimpleNamespace(address=(HOSTS[leader], ORDER_PORT)), ledger)
+    direct.send_login(USER, 1, PASSWORD)
+    while direct.next_number != client.next_number:
+        assert await direct.packet(), f"the leader's stream ends before message {direct.next_number}"
+        direct.send_packet("R")
+    direct.close()
     print(f"PASS one connection, {kills} leader kills: {3 * (trader.sent - 1)} requests, {trader.stale} orders rejected as stale")
 
 

@@ -6,7 +6,7 @@ use crate::transcript::Transcript;
 use crate::{dist, fuzz, mutants, ratchet, sim, upgrade};
 use anyhow::{Result, ensure};
 use std::fs::File;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::Instant;
 use xshell::{Shell, cmd};
@@ -279,8 +279,8 @@ fn demos(sh: &Shell) -> Result<()> {
     Ok(())
 }
 
-fn interop(sh: &Shell) -> Result<()> {
-    let lockstep = release_binary(sh)?;
+/// Installs the third-party clients and our package in a virtual environment, and returns its interpreter.
+pub fn interop_python(sh: &Shell) -> Result<PathBuf> {
     let environment = target_dir(sh).join("interop-python");
     let python = environment.join("bin/python");
     cmd!(sh, "python3 -m venv {environment}").run()?;
@@ -289,22 +289,31 @@ fn interop(sh: &Shell) -> Result<()> {
         "{python} -m pip install --quiet --requirement tools/interop/requirements.txt ./net/python"
     )
     .run()?;
-    let cache = environment.join("mypy-cache");
+    Ok(python)
+}
+
+/// Runs `tools/interop/{script}.py` against the release binary.
+pub fn run_interop(sh: &Shell, python: &Path, script: &str, more: &[&str]) -> Result<()> {
+    let (lockstep, output) = (release_binary(sh)?, target_dir(sh).join(script));
+    let command = cmd!(
+        sh,
+        "timeout 20m {python} tools/interop/{script}.py {lockstep} {output} {more...}"
+    );
+    Transcript::of(command)?.check_skips(&[])
+}
+
+fn interop(sh: &Shell) -> Result<()> {
+    let python = interop_python(sh)?;
+    let cache = target_dir(sh).join("interop-python/mypy-cache");
     cmd!(
         sh,
         "{python} -m mypy --strict --cache-dir {cache} net/python/src net/python/examples"
     )
     .run()?;
     cmd!(sh, "timeout 5m {python} net/python/tests/test_client.py").run()?;
-    for script in ["interop", "market_data", "gateway"] {
-        let output = target_dir(sh).join(script);
-        let command = cmd!(
-            sh,
-            "timeout 20m {python} tools/interop/{script}.py {lockstep} {output}"
-        );
-        Transcript::of(command)?.check_skips(&[])?;
-    }
-    Ok(())
+    run_interop(sh, &python, "interop", &[])?;
+    run_interop(sh, &python, "market_data", &[])?;
+    run_interop(sh, &python, "gateway", &["10"])
 }
 
 fn console(sh: &Shell) -> Result<()> {

@@ -1,6 +1,6 @@
 //! `cargo xtask nightly`: the long checks. Each part can run separately, in about 30 minutes or less on two cores.
 
-use crate::ci::{expected_skips, run_trials};
+use crate::ci::{expected_skips, interop_python, run_interop, run_trials};
 use crate::step::Step;
 use crate::transcript::Transcript;
 use crate::{dist, fuzz, mutants, qemu, sim, upgrade};
@@ -23,6 +23,11 @@ const PARTS: &[Step] = &[
         name: "operations",
         about: "real clusters whose operator commands are interrupted by random faults",
         run: operations,
+    },
+    Step {
+        name: "gateway",
+        about: "a third-party client stays on one connection to a gateway through 100 leader kills",
+        run: |sh| run_interop(sh, &interop_python(sh)?, "gateway", &["100"]),
     },
     Step {
         name: "systemd",

@@ -84,15 +84,16 @@ impl PeerReport {
     }
 
     fn compare(&mut self, digests: &ChecksumHistory, applied: u64) {
-        let Some(state) = self.pending.take_if(|state| state.index <= applied) else {
-            return;
-        };
-        // If this node no longer has that digest, the peer is behind, and does the comparison
-        // itself.
-        match digests.get(state.index) {
-            Some(digest) if digest == state.digest => self.record_match(state.index),
-            Some(_) => self.record_mismatch(state.index),
-            None => {}
+        while let Some(state) = self.pending.take_if(|state| state.index <= applied) {
+            // If this node no longer has that digest, the peer is behind, and does the comparison
+            // itself.
+            match digests.get(state.index) {
+                Some(digest) if digest == state.digest => self.record_match(state.index),
+                Some(_) => self.record_mismatch(state.index),
+                None => {}
+            }
+            // The peer sends no further digest until it has applied another batch.
+            self.pending = self.state.filter(|newest| newest.index > state.index);
         }
     }
 
@@ -354,6 +355,20 @@ mod tests {
     }
 
     const NEVER: u64 = u64::MAX;
+
+    /// Regression: a digest that arrived while an earlier one was pending was dropped. If no batch followed, a new leader waited
+    /// for the election timeout, and a restarted node never became ready.
+    #[test]
+    fn the_last_digest_of_a_peer_is_compared() {
+        let (mut own, mut peer) = (Machine::new(1, 9, NEVER), Machine::new(2, 9, NEVER));
+        for index in [8, 9] {
+            let state = peer.peers.state_for(VOTERS[0], &peer.digests, index);
+            own.peers.handle_state(VOTERS[1], state.unwrap());
+            own.peers.compare(&own.digests, 7);
+        }
+        own.peers.compare(&own.digests, 9);
+        assert_eq!(own.peers.confirmed_index(&VOTERS, 9), 9);
+    }
 
     #[test]
     fn finds_diverged_node_and_batch() {

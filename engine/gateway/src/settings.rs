@@ -1,5 +1,6 @@
 //! What a relay is configured with, and the driver limits that follow from it.
 
+pub use lockstep_api::config::REQUEST_BUFFER_BYTES_MIN;
 use lockstep_api::config::{AddressRange, SPARE_CONNECTIONS};
 use lockstep_net::Limits;
 use lockstep_pipeline::gateway_keys::GatewayKey;
@@ -9,8 +10,6 @@ use std::time::Duration;
 
 /// Most nodes that a gateway watches, configured and learned.
 pub const NODES_MAX: usize = 32;
-/// The smallest [`Settings::request_buffer_bytes`]. It holds all requests between two confirmations.
-pub const REQUEST_BUFFER_BYTES_MIN: u32 = 32 << 10;
 /// The smallest [`Settings::send_buffer_bytes`]. Half of it holds the longest packet and a final Debug packet.
 pub const SEND_BUFFER_BYTES_MIN: u32 = 8 << 10;
 const BACKLOG_MIN: u32 = 1_024;

@@ -13,6 +13,8 @@ use toml::de::DeTable;
 
 /// The port on which `lockstep init` lets a gateway listen.
 pub const GATEWAY_PORT: u16 = 9002;
+/// The smallest `gateway.request_buffer_bytes`. It holds all requests between two confirmations.
+pub const REQUEST_BUFFER_BYTES_MIN: u32 = 32 << 10;
 /// Each client takes two of a driver's 10,000 connections. The rest is for spare slots and watch connections.
 const CLIENTS_MAX_MAX: u32 = 4_900;
 /// The keys of `[network]` that have no meaning in a gateway.
@@ -65,7 +67,7 @@ pub struct RelayConfig {
         with = "Milliseconds"
     )]
     pub grace_ms: u32,
-    /// Buffer per client for requests that the venue has not confirmed, 16KiB to 16MiB. While it is full, the client is not read.
+    /// Buffer per client for requests that the venue has not confirmed, 32KiB to 16MiB. While it is full, the client is not read.
     #[serde(default = "defaults::request_buffer_bytes", with = "Bytes")]
     pub request_buffer_bytes: u32,
 }
@@ -210,7 +212,7 @@ impl RelayConfig {
         within::<Bytes>(
             "gateway.request_buffer_bytes",
             buffer_bytes,
-            16 << 10..=16 << 20,
+            REQUEST_BUFFER_BYTES_MIN..=16 << 20,
         )
     }
 }
@@ -257,7 +259,7 @@ mod tests {
         let grace = "line 3: gateway.grace = 500ms: must be 1s to 10m";
         check(&with("grace = \"500ms\""), "", grace);
         check(&with("stale_after = \"0s\""), "", "must be 500ms to");
-        check(&with("request_buffer_bytes = 9"), "", "16KiB to 16MiB");
+        check(&with("request_buffer_bytes = 32767"), "", "32KiB to 16MiB");
         check(&with("speed = 1"), "", "unknown field `speed`");
         check(&with("speed = 1"), "", "remove the keys of later releases");
         check(NODES, "connections_max = 5000", "must be 1 to 4900");

@@ -266,7 +266,8 @@ pub fn request_upgrade(config: &Path, binary: PathBuf, timeout_ms: u32) -> Resul
     let is_refused = peer_of(&gateway.stream).is_ok_and(|peer| !may_upgrade(own_uid(), peer.uid));
     let error = match gateway.receive_known() {
         Ok(frame) => match frame.message {
-            Message::Upgraded(upgraded) => return Ok(upgraded),
+            // Any user can bind an abstract address, but no gateway of another user would have obeyed.
+            Message::Upgraded(upgraded) if !is_refused => return Ok(upgraded),
             Message::Failed { reason } if is_refused => {
                 return Err(Fatal::new(ExitCode::NotPermitted, reason));
             }

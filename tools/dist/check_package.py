@@ -53,6 +53,7 @@ def check_debian_package(machine, deb, scratch):
         verify_units(machine)
         machine.run("cd /usr/share; ls man/man1/lockstep-admin-halt.1.gz lockstep/{dashboard.json,alerts.yml} doc/lockstep/how-to/install.md"
                     " zsh/vendor-completions/_lockstep fish/vendor_completions.d/lockstep.fish")
+        machine.run("zgrep 'GNU LESSER GENERAL PUBLIC LICENSE' /usr/share/doc/lockstep/third-party-licenses.txt*")
         assert "journal" in machine.run("set +u; . /usr/share/bash-completion/completions/lockstep; COMP_WORDS=(lockstep jou); COMP_CWORD=1;"
                                         "_lockstep lockstep jou lockstep; echo $COMPREPLY")
     with check("the node trades as its own user, and the monitor's user can only view"):

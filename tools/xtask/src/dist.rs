@@ -21,6 +21,11 @@ const UNITS: [&str; 5] = [
     "lockstep-gateway-monitor",
 ];
 const DOCS: &str = "share/doc/lockstep";
+/// The licence and the notices of the GNU C library that this host links.
+const GLIBC_LICENSES: [&str; 2] = [
+    "/usr/share/common-licenses/LGPL-2.1",
+    "/usr/share/doc/libc6-dev/copyright",
+];
 
 /// Files and directories of the repository, and their paths in the staged tree.
 const FILES: &[(&str, &str)] = &[
@@ -126,7 +131,7 @@ fn stage(sh: &Shell, binary: &Path) -> Result<()> {
     Ok(sh.write_file(licenses, third_party_licenses(sh)?)?)
 }
 
-/// The licence texts of the crates in the binary and of the console's libraries, each distinct text once.
+/// The licence texts of the C library and the crates in the binary, and of the console's libraries, each distinct text once.
 fn third_party_licenses(sh: &Shell) -> Result<String> {
     let host = host(sh)?;
     let linked = cmd!(
@@ -139,10 +144,17 @@ fn third_party_licenses(sh: &Shell) -> Result<String> {
         "cargo metadata --locked --format-version 1 --filter-platform {host}"
     );
     let metadata: Value = serde_json::from_str(&metadata.read()?)?;
-    let mut page = "The binary is statically linked with the Rust standard library (MIT OR Apache-2.0), the GNU C library\n\
-        (LGPL-2.1-or-later) and these crates:\n\n"
-        .to_owned();
+    let format = "--showformat=${Version}";
+    let glibc = cmd!(sh, "dpkg-query --show {format} libc6-dev").read()?;
+    let mut page = format!(
+        "The binary is statically linked with the unmodified GNU C library {glibc} (LGPL-2.1-or-later), whose source is at\n\
+         https://snapshot.debian.org/package/glibc/. To link Lockstep with another version of it, build Lockstep from its source.\n\n\
+         It also contains the Rust standard library (MIT OR Apache-2.0) and these crates:\n\n"
+    );
     let mut texts = BTreeMap::<String, Vec<String>>::new();
+    for file in GLIBC_LICENSES {
+        texts.insert(sh.read_file(file)?, vec!["the GNU C library".to_owned()]);
+    }
     for package in metadata["packages"].as_array().context("no packages")? {
         let field = |name: &str| package[name].as_str().unwrap_or_default();
         let name = format!("{} v{}", field("name"), field("version"));

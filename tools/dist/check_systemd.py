@@ -10,6 +10,13 @@ from machines import Machine, check, guide, next_release, run_isolated, wait_unt
 MONITOR = "http://127.0.0.1:9190"
 UNITS = ["lockstep", "lockstep-monitor", "lockstep-feed"]
 CONFIG = "/etc/lockstep/venue.toml"
+GATEWAY, GATEWAY_CONFIG, GATEWAY_MONITOR = "lockstep-gateway", "/etc/lockstep-gateway/gateway.toml", "http://127.0.0.1:9290"
+# A client of the gateway that logs in once, sends heartbeats, and closes when the gateway does.
+CLIENT = r"""
+exec 3<>/dev/tcp/127.0.0.1/9002
+printf '\x00\x2fL%-6s%-10s%10s%20s' BETA01 "$LOCKSTEP_PASSWORD" '' 0 >&3
+{ while printf '\x00\x01R' >&3; do sleep 1; done & cat <&3; kill $!; } >/dev/null 2>&1 &
+"""
 # Everything that a sandbox could break. Under `local`, the log buffer holds acknowledged orders.
 DEMANDING = f"""
 sed -i -e 's/^policy = .*/policy = "local"/' -e 's/^.network.$/&\\ndriver = "io_uring"/' {CONFIG}
@@ -88,41 +95,52 @@ def check_start(machine):
         wait_until("the command is logged", lambda: "anna (uid" in machine.run("journalctl -u lockstep"))
 
 
-def check_gateway(machine):
+def gateway_connections(machine):
+    """The local addresses of the connections to the gateway, and of those to the node."""
+    return [machine.run(f"ss -Htn state established dport = :{port} | awk '{{ print $3 }}' | sort").split() for port in [9002, 9001]]
+
+
+def check_gateway_reload(machine):
+    """Leaves the gateway running, with one client."""
+    reload = f"systemctl reload {GATEWAY}"
     with check("the gateway serves as its own user, which cannot read the node's files"):
-        [start] = guide("Start a gateway")[:1]
-        machine.run(start)
-        wait_until("it has a leader", lambda: machine.get("http://127.0.0.1:9290/ready"))
-        assert machine.run(f"stat -c %U /proc/{unit(machine, 'MainPID', 'lockstep-gateway')}") == "lockstep-gateway"
-        assert "denied" in machine.run(f"cat {CONFIG}", user="lockstep-gateway", code=1)
-    check_gateway_upgrade(machine)
-    machine.run("systemctl disable --now lockstep-gateway lockstep-gateway-monitor")
-
-
-def check_gateway_upgrade(machine):
-    service, config = "lockstep-gateway", "/etc/lockstep-gateway/gateway.toml"
-    reload = f"systemctl reload {service}"
-
-    def links():
-        return machine.run("ss -Htn state established dport = :9001 | awk '{ print $3 }' | sort")
-
+        # The client must outlast a restart of the node on a loaded host.
+        machine.run(f"""sed -i 's/^.gateway.$/&\\nstale_after = "10s"\\ngrace = "2m"/' {GATEWAY_CONFIG}""")
+        machine.run(guide("Start a gateway")[0])
+        wait_until("it has a leader", lambda: machine.get(f"{GATEWAY_MONITOR}/ready"))
+        assert machine.run(f"stat -c %U /proc/{unit(machine, 'MainPID', GATEWAY)}") == GATEWAY
+        assert "denied" in machine.run(f"cat {CONFIG}", user=GATEWAY, code=1)
+        machine.run(CLIENT, password=machine.passwords["BETA01"])
+        wait_until("the client is logged in", lambda: "\nlockstep_gateway_sessions 1" in machine.get(f"{GATEWAY_MONITOR}/metrics"))
     with check("a reload moves the gateway's connections to a new main process, which feeds the watchdog"):
-        before, pids = links(), [unit(machine, "MainPID", service)]
+        before, pids = gateway_connections(machine), [unit(machine, "MainPID", GATEWAY)]
         for _ in range(2):
             machine.run(reload)
-            pids.append(unit(machine, "MainPID", service))
-        assert len(set(pids)) == 3 and before and links() == before
-        time.sleep(int(unit(machine, "WatchdogUSec", service).removesuffix("s")) + 5)
-        assert (unit(machine, "MainPID", service), unit(machine, "NRestarts", service)) == (pids[-1], "0")
-        assert machine.get("http://127.0.0.1:9290/ready")
+            pids.append(unit(machine, "MainPID", GATEWAY))
+        time.sleep(int(unit(machine, "WatchdogUSec", GATEWAY).removesuffix("s")) + 5)
+        assert len(set(pids)) == 3 and all(before) and gateway_connections(machine) == before
+        assert (unit(machine, "MainPID", GATEWAY), unit(machine, "NRestarts", GATEWAY)) == (pids[-1], "0")
+        assert machine.get(f"{GATEWAY_MONITOR}/ready")
     with check("a reload with an invalid configuration fails, and the gateway continues"):
-        machine.run(f"echo 'speed = 1' >>{config}")
+        machine.run(f"echo 'speed = 1' >>{GATEWAY_CONFIG}")
         assert not machine.succeeds(reload)
-        machine.run(f"sed -i '$d' {config}")
-        assert (unit(machine, "MainPID", service), unit(machine, "ActiveState", service)) == (pids[-1], "active")
+        machine.run(f"sed -i '$d' {GATEWAY_CONFIG}")
+        assert (unit(machine, "MainPID", GATEWAY), unit(machine, "ActiveState", GATEWAY)) == (pids[-1], "active")
+
+
+def check_gateway_end(machine):
+    # Regression: systemd does not wait for a main process that it has not started, and killed it right after SIGTERM.
+    with check("the client is still connected, and an upgraded gateway stops cleanly"):
+        assert len(gateway_connections(machine)[0]) == 1
+        machine.run(f"systemctl stop {GATEWAY}")
+        assert (unit(machine, "ActiveState", GATEWAY), unit(machine, "Result", GATEWAY)) == ("inactive", "success")
+        assert "SIGKILL" not in machine.run(f"journalctl --sync; journalctl -u {GATEWAY}")
+        wait_until("the stop is logged", lambda: "stopped cleanly" in machine.run(f"journalctl -u {GATEWAY}"))
     with check("systemd restarts a gateway that dies after an upgrade"):
-        machine.run(f"kill -KILL {pids[-1]}")
-        wait_until("it is restarted", lambda: (unit(machine, "NRestarts", service), unit(machine, "ActiveState", service)) == ("1", "active"))
+        machine.run(f"systemctl start {GATEWAY}; systemctl reload {GATEWAY}")
+        machine.run(f"kill -KILL {unit(machine, 'MainPID', GATEWAY)}")
+        wait_until("it is restarted", lambda: (unit(machine, "NRestarts", GATEWAY), unit(machine, "ActiveState", GATEWAY)) == ("1", "active"))
+    machine.run(f"systemctl disable --now {GATEWAY} {GATEWAY}-monitor")
 
 
 def check_sandbox(machine):
@@ -161,11 +179,11 @@ def check_upgrade(machine, newer):
         assert pids == [unit(machine, "MainPID", service) for service in UNITS]
         signal_and_await_restart(machine, "KILL")
         assert executable(machine) == old != machine.release("latest")
-    with check("activate and rollback restart all services, once"):
+    with check("activate and rollback restart or reload all services, once"):
         for command, expected in [(activate, machine.release("latest")), (rollback, old)]:
             machine.run(command)
-            assert [executable(machine, service) for service in UNITS] == [expected] * 3
-            assert "restarting" not in machine.run(command)
+            assert {executable(machine, service) for service in [*UNITS, GATEWAY, f"{GATEWAY}-monitor"]} == {expected}
+            assert not re.search("restarting|upgrading", machine.run(command))
 
 
 def node_executable(machine):
@@ -265,9 +283,10 @@ def main(packages, scratch):
     [deb] = packages.glob("*.deb")
     machine = boot(scratch, 9, deb)
     check_start(machine)
-    check_gateway(machine)
     check_sandbox(machine)
+    check_gateway_reload(machine)
     check_upgrade(machine, next_release(deb, scratch))
+    check_gateway_end(machine)
     check_restart(machine)
     check_failures(machine)
     check_bypass(machine)

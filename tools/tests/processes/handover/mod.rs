@@ -190,20 +190,26 @@ fn bypassed_clients_survive_and_are_bypassed_again() {
         .as_client(|| rig.log_in(1))
         .expect("the client namespace")];
     let mut user_ref = 0;
-    let mut until_bypassed = || {
-        wait_until("the session is bypassed", || {
+    let mut trade_until_bypassed = |sessions| {
+        wait_until("the number of bypassed sessions", || {
             user_ref += 1;
             trade(&mut clients, user_ref);
-            rig.gateway.counter(CounterId::BypassSessions) == 1
+            rig.gateway.counter(CounterId::BypassSessions) == sessions
         });
     };
-    until_bypassed();
+    trade_until_bypassed(1);
     let error = rig.failed_upgrade(&["--binary", &rig.script("new", "exit 1")]);
     assert!(!error.contains("bypass is off"), "{error}");
-    for _ in 0..2 {
-        until_bypassed();
-        rig.upgrade();
-    }
-    until_bypassed();
+    trade_until_bypassed(1);
+    rig.upgrade();
+    trade_until_bypassed(1);
+    // This fails after the detachment, so the old process continues through the kernel.
+    rig.configure("bypass = \"required\"\ninterface = \"lockstep-none\"");
+    let error = rig.failed_upgrade(&[]);
+    assert!(error.contains("bypass is off"), "{error}");
+    trade_until_bypassed(0);
+    rig.configure("bypass = \"required\"");
+    rig.upgrade();
+    trade_until_bypassed(1);
     assert_eq!(rig.log().matches("kernel bypass is on").count(), 3);
 }

@@ -46,7 +46,7 @@ const STOP_NS_MAX: u64 = 2_000_000_000;
 #[derive(Debug)]
 struct Takeover {
     abandoned: Vec<u64>,
-    /// True if the nodes were given another `stale_after` than the present one.
+    /// True if the nodes were given another key or `stale_after` than the present one.
     must_reconnect: bool,
 }
 
@@ -155,7 +155,7 @@ impl Relay {
             net.close(ConnectionId(id), Close::Now);
         }
         if takeover.must_reconnect {
-            self.reconnect("stale_after has changed", net);
+            self.reconnect("the key or stale_after has changed", net);
         }
     }
 
@@ -238,6 +238,7 @@ impl Relay {
             version: STATE_VERSION,
             now_ns: cx.clock.now_ns,
             instance: cx.instance,
+            key_fingerprint: cx.settings.key.fingerprint(),
             // No setting is 0, so the successor reconnects too.
             stale_after_ns: if must_reconnect { 0 } else { cx.stale_after_ns },
             followed_ns: self.nodes.followed_ns,
@@ -283,7 +284,8 @@ impl Relay {
         clients.follow(nodes.followed().map(|it| it.address), cx);
         relay.takeover = Some(Takeover {
             abandoned,
-            must_reconnect: state.stale_after_ns != relay.cx.stale_after_ns,
+            must_reconnect: state.stale_after_ns != relay.cx.stale_after_ns
+                || state.key_fingerprint != relay.cx.settings.key.fingerprint(),
         });
         Ok(relay)
     }

@@ -24,6 +24,7 @@ pub struct State {
     pub(crate) now_ns: u64,
     /// As in the handshake of the open connections.
     pub(crate) instance: u64,
+    pub(crate) key_fingerprint: u64,
     pub(crate) stale_after_ns: u64,
     /// When a leader was last followed, and the forced promotions of its cluster.
     pub(crate) followed_ns: u64,

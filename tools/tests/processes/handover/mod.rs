@@ -128,6 +128,21 @@ fn a_binary_that_cannot_take_over_is_refused_with_the_reason() {
     load.finish();
 }
 
+/// Regression: the watch connection kept the old key, so the node refused every new link.
+#[test]
+fn an_upgrade_replaces_the_key() {
+    let rig = Rig::new(2);
+    let _first = rig.start(Command::new(binary()));
+    let load = Load::start(vec![rig.log_in(1)]);
+    let copy = rig.fixture.directory.path.join("gateway-keys/new.key");
+    for file in [copy, rig.gateway.path.join("gateway.key")] {
+        fs::write(file, std::array::from_fn::<u8, 32, _>(|at| at as u8)).expect("write");
+    }
+    rig.upgrade();
+    load.finish();
+    trade(&mut [rig.log_in(2)], 1);
+}
+
 #[test]
 fn another_user_may_not_name_a_binary() {
     if fs::metadata("/proc/self").expect("/proc").uid() != 0 {

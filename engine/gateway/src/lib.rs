@@ -30,6 +30,7 @@ use clock::Clock;
 use context::{Context, nanoseconds};
 use lockstep_net::{Close, CloseReason, ConnectionId, Connections, Driver, Handler, ListenerId};
 use lockstep_runtime::host_port::HostPort;
+use lockstep_wire::link::Key;
 use nodes::{Nodes, RETRY_REFUSED_NS};
 use std::io::ErrorKind;
 use std::net::SocketAddr;

@@ -111,7 +111,7 @@ def check_gateway_reload(machine):
         assert machine.run(f"stat -c %U /proc/{unit(machine, 'MainPID', GATEWAY)}") == GATEWAY
         assert "denied" in machine.run(f"cat {CONFIG}", user=GATEWAY, code=1)
         machine.run(CLIENT, password=machine.passwords["BETA01"])
-        wait_until("the client is logged in", lambda: "\nlockstep_gateway_sessions 1" in machine.get(f"{GATEWAY_MONITOR}/metrics"))
+        wait_until("the client is logged in", lambda: "\nlockstep_gateway_sessions_logged_in 1" in machine.get(f"{GATEWAY_MONITOR}/metrics"))
     with check("a reload moves the gateway's connections to a new main process, which feeds the watchdog"):
         before, pids = gateway_connections(machine), [unit(machine, "MainPID", GATEWAY)]
         for _ in range(2):

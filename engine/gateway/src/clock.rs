@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 
 /// A backlog is drained when its connection has had no full read for this much [`Clock::read_ns`].
 const SETTLE_NS: u64 = 10_000_000;
+/// After this many reads that emptied the socket, full reads are new bursts. One is no proof: it may have begun before a stall, or
+/// the sender may be waiting for its TCP window.
+const SHORT_READS_MAX: u32 = 8;
 /// The most that a duty cycle with work adds to [`Clock::read_ns`]. One poll serves a limited number of connections, so a few
 /// long cycles do not show that a connection has nothing to read.
 const BUSY_CYCLE_NS_MAX: u64 = 100_000;
@@ -64,6 +67,9 @@ pub(crate) struct Backlog {
     /// In [`Clock::read_ns`].
     #[serde(skip)]
     until_ns: u64,
+    /// Reads that emptied the socket since it was last left unread.
+    #[serde(skip)]
+    short_reads: u32,
 }
 
 impl Backlog {
@@ -75,7 +81,16 @@ impl Backlog {
 
     /// Records that the backlog, if there is one, is not drained yet.
     pub fn extend(&mut self, clock: &Clock) {
-        self.until_ns = clock.read_ns + SETTLE_NS;
+        (self.until_ns, self.short_reads) = (clock.read_ns + SETTLE_NS, 0);
+    }
+
+    /// Records a read during the backlog. One that `is_full` has probably left bytes in the socket.
+    pub fn handle_read(&mut self, is_full: bool, clock: &Clock) {
+        if !is_full {
+            self.short_reads = self.short_reads.saturating_add(1);
+        } else if self.short_reads < SHORT_READS_MAX {
+            self.until_ns = clock.read_ns + SETTLE_NS;
+        }
     }
 
     /// The start of the backlog; `None` if it is drained. Do not call it while the socket is paused.
@@ -96,7 +111,7 @@ impl Backlog {
         };
         Self {
             since_ns,
-            until_ns: 0,
+            ..Self::default()
         }
     }
 }

@@ -231,13 +231,10 @@ impl Client {
         let Some(since_ns) = self.backlog.since_ns(&cx.clock) else {
             return cx.clock.now_ns;
         };
-        // A read that fills its budget has probably left bytes in the socket.
         let (read, limits) = (length.saturating_sub(self.kept_bytes), net.limits());
-        if read >= limits.receive_budget_bytes as usize
-            || read == limits.short_budget_bytes as usize
-        {
-            self.backlog.extend(&cx.clock);
-        }
+        let is_full = read >= limits.receive_budget_bytes as usize
+            || read == limits.short_budget_bytes as usize;
+        self.backlog.handle_read(is_full, &cx.clock);
         since_ns
     }
 

@@ -78,7 +78,7 @@ enum Phase {
 /// How a client has left. The venue learns it after the client's last request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Ending {
-    /// It has logged out or shut down its side, and still gets its responses.
+    /// It has logged out or shut down its side, and still gets its responses until the idle timeout.
     Logout,
     /// Its requests that are sent from now on are stale, and its messages are dropped.
     Gone(Departure),
@@ -248,6 +248,9 @@ impl Client {
         cx: &mut Context,
         net: &mut Connections,
     ) -> usize {
+        if self.has_left() {
+            return bytes.len();
+        }
         let decoded = match self.soup.handle_bytes(bytes, cx.clock.now_ns) {
             Ok(decoded) => decoded,
             Err(violation) => {
@@ -372,9 +375,10 @@ impl Client {
 impl Client {
     /// Called when the client has shut down its side. It may still expect responses, so this is a logout.
     pub fn handle_finished(&mut self, cx: &mut Context, net: &mut Connections) {
-        self.soup.end();
-        // The rest of a day that is over is still sent.
-        if !matches!(self.phase, Phase::Reading) {
+        if matches!(self.phase, Phase::Reading) {
+            // The rest of a day that is over is still sent.
+            self.soup.end();
+        } else if !self.has_left() {
             self.log_out("the client closed the connection", cx, net);
         }
     }
@@ -388,7 +392,9 @@ impl Client {
     fn log_out(&mut self, why: &'static str, cx: &mut Context, net: &mut Connections) {
         self.log_departure(why, false, cx);
         if matches!(self.phase, Phase::Trading { .. }) {
-            self.ending.get_or_insert(Ending::Logout);
+            self.ending = Some(Ending::Logout);
+            // The idle timeout limits how long a client that does not read its last messages occupies the gateway and the node.
+            self.soup = ServerSession::logged_in(cx.clock.now_ns, cx.settings.timing);
             self.forward(cx, net);
         } else {
             self.end(net);

@@ -173,6 +173,8 @@ fn import_session(state: &ClientState, cx: &Context) -> ServerSession {
     match state.phase {
         PhaseState::AwaitingLogin(_) => soup = ServerSession::new(state.accepted_ns, timing),
         PhaseState::Trading { .. } | PhaseState::Reading if state.ending.is_none() => {}
+        PhaseState::Trading { .. }
+            if state.ending == Some(EndingState::Logout) && state.connection.is_some() => {}
         // A pending login is not read and has no timers. Login Accepted replaces the session.
         _ => soup.end(),
     }

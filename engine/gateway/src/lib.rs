@@ -20,6 +20,8 @@ mod requests;
 mod settings;
 mod state;
 mod stats;
+#[cfg(test)]
+mod tests;
 
 pub use settings::{NODES_MAX, REQUEST_BUFFER_BYTES_MIN, SEND_BUFFER_BYTES_MIN, Settings};
 pub use state::{ImportError, STATE_VERSION, State};

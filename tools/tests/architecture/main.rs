@@ -43,7 +43,7 @@ const CRATES: &[Crate] = &[
     ("engine/storage",     "lockstep-storage",     "random record core journal wire feed runtime api pipeline"),
     ("engine/cluster",     "lockstep-cluster",     "record core raft journal net runtime api pipeline storage"),
     ("engine/order-entry", "lockstep-order-entry", "record core journal wire net xdp runtime api pipeline storage"),
-    ("engine/gateway",     "lockstep-gateway",     "random record wire net runtime api pipeline order-entry testkit-alloc"),
+    ("engine/gateway",     "lockstep-gateway",     "record wire net runtime api pipeline order-entry"),
     ("engine/publisher",   "lockstep-publisher",   "record core journal wire net feed runtime api pipeline storage order-entry"),
     ("engine/control",     "lockstep-control",     "record core raft journal wire net xdp runtime api pipeline storage cluster order-entry"),
     ("engine/node",        "lockstep-node",        "*"),

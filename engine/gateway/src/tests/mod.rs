@@ -1,0 +1,248 @@
+//! The relay against a model of a node, in simulated time. The simulator and the process tests use real nodes.
+
+mod rig;
+
+use crate::{ImportError, Relay, Settings, State};
+use lockstep_net::Driver;
+use lockstep_record::ResumeRefusal;
+use lockstep_wire::link::Departure;
+use lockstep_wire::soup::LOGOUT_REQUEST;
+use rig::{LOGIN, Rig, key, settings};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+#[test]
+fn a_resume_sends_exactly_the_requests_and_messages_that_are_missing() {
+    let mut rig = Rig::new();
+    rig.send(40);
+    rig.run(10);
+    rig.venue.withholds_messages = true;
+    rig.send(5);
+    rig.run(10);
+    rig.venue.loses_requests = true;
+    rig.send(3);
+    rig.run(10);
+    rig.venue.kill();
+    rig.send(2);
+    rig.run(100);
+    assert_eq!(rig.clients[0].messages().len(), 40);
+    rig.start_venue();
+    rig.run(30);
+    assert!(rig.check_answered().is_empty());
+    assert_eq!(rig.relay.stats().requests_resent, 5);
+}
+
+#[test]
+fn an_outage_has_heartbeats_and_marks_old_requests_also_beyond_the_buffer() {
+    let mut rig = Rig::new();
+    rig.venue.kill();
+    rig.send(2_000);
+    rig.run(2_500);
+    assert_eq!(rig.clients[0].received(b'H').len(), 2);
+    assert_eq!(rig.relay.stats().request_buffer_full, 1);
+    assert!(rig.relay.gauges().held_bytes <= settings().request_buffer_bytes.into());
+    rig.start_venue();
+    rig.run(200);
+    rig.send(1);
+    rig.run(10);
+    assert!(rig.check_answered().into_iter().eq(0..2_000));
+}
+
+#[test]
+fn a_stall_marks_what_waited_but_not_the_later_bursts() {
+    let mut rig = Rig::new();
+    rig.is_stalled = true;
+    rig.send(300);
+    rig.connect(LOGIN);
+    rig.run(1_200);
+    rig.is_stalled = false;
+    // Each burst fills a read, and follows the last before the backlog has settled.
+    for _ in 0..40 {
+        rig.run(5);
+        rig.send(50);
+    }
+    rig.run(20);
+    let stale = rig.check_answered();
+    assert!((300..1_000).contains(&stale.len()), "{}", stale.len());
+    assert!(stale.iter().copied().eq(0..stale.len() as u32));
+    assert_eq!(rig.clients[1].received(b'J'), [b"S"]);
+}
+
+#[test]
+fn a_client_that_is_lost_in_an_outage_is_reported_after_its_requests() {
+    let mut rig = Rig::new();
+    rig.venue.kill();
+    rig.send(2);
+    rig.run(10);
+    rig.clients.remove(0).stream.reset();
+    rig.run(10);
+    rig.start_venue();
+    rig.run(300);
+    assert_eq!(rig.check_applied(), [0, 1]);
+    assert_eq!(rig.venue.departure, Some(Departure::Lost));
+    assert!(rig.relay.export().clients.is_empty());
+}
+
+#[test]
+fn a_client_gets_the_reason_for_its_disconnect() {
+    let mut rig = Rig::new();
+    rig.venue.kill();
+    rig.connect(LOGIN);
+    rig.run(9_900);
+    assert!(rig.clients[1].farewell().contains("to a leader in time"));
+    assert!(!rig.clients[0].is_closed);
+    rig.run(300);
+    assert!(rig.clients[0].farewell().contains("grace period"));
+
+    let mut rig = Rig::new();
+    rig.venue.kill();
+    rig.venue.refusal = Some(ResumeRefusal::TimelineChanged);
+    rig.start_venue();
+    rig.run(100);
+    let text = ResumeRefusal::TimelineChanged.text();
+    assert_eq!(rig.clients[0].farewell(), text);
+
+    let mut rig = Rig::new();
+    rig.relay.stop(rig.driver.connections());
+    rig.run(10);
+    assert!(rig.clients[0].farewell().contains("stopping"));
+    assert_eq!(rig.venue.departure, Some(Departure::GatewayStop));
+}
+
+#[test]
+fn a_logout_follows_the_requests_and_ends_the_input() {
+    let mut rig = Rig::new();
+    rig.venue.kill();
+    rig.send(3);
+    rig.clients[0].output.extend(LOGOUT_REQUEST);
+    rig.clients[0].output.extend(rig::packet(b'U', 3));
+    rig.run(50);
+    rig.start_venue();
+    rig.run(50);
+    assert!(rig.check_applied().is_empty());
+    assert_eq!(rig.clients[0].farewell(), "");
+}
+
+/// A client that has sent so much that all buffers on the way back are full.
+fn stalled_reader() -> Rig {
+    let mut rig = Rig::new();
+    rig.clients[0].is_reading = false;
+    rig.send(7_000);
+    rig.run(200);
+    assert!(rig.check_applied().is_empty());
+    assert!(rig.relay.export().clients[0].is_link_paused);
+    rig
+}
+
+#[test]
+fn a_stalled_reader_can_send_and_loses_nothing_in_a_failover_or_a_handover() {
+    let mut rig = stalled_reader();
+    rig.venue.kill();
+    rig.start_venue();
+    rig.run(100);
+    rig.hand_over(settings());
+    rig.run(3_000);
+    rig.clients[0].is_reading = true;
+    rig.run(200);
+    assert!(rig.check_answered().is_empty());
+    assert_eq!(rig.relay.stats().resumes, 1);
+}
+
+#[test]
+fn a_stalled_reader_that_has_logged_out_times_out() {
+    for hands_over in [false, true] {
+        let mut rig = stalled_reader();
+        rig.clients[0].output.extend(LOGOUT_REQUEST);
+        rig.run(10);
+        if hands_over {
+            rig.hand_over(settings());
+        }
+        rig.run(15_200);
+        assert_eq!(rig.relay.stats().timed_out, 1);
+        assert!(rig.relay.export().clients.is_empty());
+    }
+}
+
+#[test]
+fn bad_input_and_a_flood_of_connections_do_not_affect_a_session() {
+    let mut rig = Rig::new();
+    rig.connect(b"\xff\xffU");
+    rig.run(10);
+    assert_ne!(rig.clients[1].farewell(), "");
+    for _ in 0..50 {
+        rig.connect(b"\x00");
+        rig.send(1);
+        rig.run(2);
+    }
+    rig.run(10);
+    assert!(rig.check_answered().is_empty());
+    let stats = rig.relay.stats();
+    assert_eq!((stats.violations, stats.evicted), (1, 50));
+}
+
+#[test]
+fn a_handover_at_any_step_of_a_resume_loses_nothing() {
+    let mut rig = Rig::new();
+    rig.venue.kill();
+    rig.send(1_000);
+    rig.run(30);
+    for delay_ms in 0..24 {
+        rig.start_venue();
+        rig.send(7);
+        rig.run(delay_ms);
+        rig.hand_over(settings());
+        rig.run(100);
+        assert!(rig.check_answered().is_empty());
+        rig.venue.kill();
+        rig.run(10);
+    }
+}
+
+#[test]
+fn links_can_be_opened_after_a_handover_to_another_key() {
+    let mut rig = Rig::new();
+    rig.hand_over(Settings {
+        key: key(2),
+        ..settings()
+    });
+    rig.send(1);
+    rig.run(100);
+    assert!(rig.check_answered().is_empty());
+    rig.connect(LOGIN);
+    rig.run(100);
+    assert_eq!(rig.clients[1].received(b'A').len(), 1);
+}
+
+/// Release 0.1.0 reads and writes this file, so it never changes. It has every variant.
+fn golden_state() -> Value {
+    serde_json::from_str(include_str!("../../golden/state-1.json")).unwrap()
+}
+
+fn import(state: Value) -> Result<Relay, ImportError> {
+    let state: State = serde_json::from_value(state).unwrap();
+    Relay::import(settings(), [1; 16], 0, &state, Duration::ZERO)
+}
+
+#[test]
+fn the_golden_state_is_imported_and_exported_unchanged() {
+    let mut later = golden_state();
+    later["more"] = json!(1);
+    later["clients"][0]["more"] = json!(1);
+    let exported = import(later).unwrap().export();
+    assert_eq!(serde_json::to_value(exported).unwrap(), golden_state());
+}
+
+#[test]
+fn an_invalid_state_is_refused() {
+    let refusal = |pointer, value| {
+        let mut state = golden_state();
+        *state.pointer_mut(pointer).unwrap() = value;
+        import(state).unwrap_err().to_string()
+    };
+    let text = refusal("/version", json!(2));
+    assert!(text.contains("version 2, and this release reads version 1"));
+    assert!(refusal("/clients/4/sent_bytes", json!(11)).contains("(requests)"));
+    assert!(refusal("/clients/5/token", json!(105)).contains("(token)"));
+    assert!(refusal("/clients/0/link", json!({"open": 1})).contains("(link)"));
+    assert!(refusal("/clients/0/connection", json!(9_999)).contains("connections_max"));
+}

@@ -284,7 +284,7 @@ impl Nodes {
             consumed += frame.length();
             match self.handle_packet(index, &frame, cx, net) {
                 Ok(NodePacket::Confirmed { token, applied }) => confirm(token, applied, cx, net),
-                Ok(NodePacket::Refused { text, .. }) => break text.escape_default().to_string(),
+                Ok(NodePacket::Refused { text, .. }) => break text.to_owned(),
                 Ok(_) => {}
                 Err(error) => break error.to_string(),
             }

@@ -12,6 +12,7 @@ pub mod cluster;
 pub mod feed;
 pub mod feed_server;
 pub mod follower;
+pub mod gateway;
 pub mod handover;
 pub mod journal;
 pub mod link;
@@ -74,6 +75,8 @@ targets! {
     bypass::bypass_frame
     bypass::bypass_flow
     cluster::peer_link
+    gateway::gateway_relay
+    gateway::gateway_state
     handover::handover_message
 }
 

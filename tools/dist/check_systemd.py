@@ -196,10 +196,10 @@ def check_restart(machine):
     with check("`admin restart` rolls back a binary that hangs for longer than the watchdog's timeout"):
         machine.run(HANGS)
         command = f"lockstep admin restart /usr/local/bin/hangs --allow-downtime --start-timeout {watchdog + 5}s"
-        assert "runs again" in machine.run(command, code=1)
+        assert "runs again" in machine.run(command, code=1, user="lockstep")
         assert node_executable(machine) == old
     with check("`admin restart` changes the binary, which feeds the watchdog and which `activate` does not restart"):
-        machine.run("lockstep admin restart /usr/lib/lockstep/latest --allow-downtime")
+        machine.admin("restart /usr/lib/lockstep/latest --allow-downtime")
         machine.run("lockstep-release activate")
         time.sleep(watchdog + 5)
         assert node_executable(machine) == machine.release("latest") != old
@@ -242,7 +242,7 @@ def check_bypass(machine):
         machine.run(*guide("Permit kernel bypass"))
         assert "xdp" in machine.run("ip link show eth0")
     with check("the binary that `admin restart` starts has the capabilities for it"):
-        machine.run("lockstep admin restart /usr/lib/lockstep/latest --allow-downtime")
+        machine.admin("restart /usr/lib/lockstep/latest --allow-downtime")
         assert node_executable(machine) == machine.release("latest") and "xdp" in machine.run("ip link show eth0")
 
 

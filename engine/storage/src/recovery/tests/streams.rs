@@ -281,7 +281,7 @@ fn messages_of_a_skipped_record_leave_the_stream_files() {
         why: "a panic".to_owned(),
     };
     write_poison(&venue.storage(), &poison).unwrap();
-    crate::recovery::poison::skip_while_stopped(&venue.storage(), sequence, "anna").unwrap();
+    skip_while_stopped(&venue.storage(), sequence, "anna").unwrap();
     venue.start().kill();
     let after_skip = venue.stream_files();
     std::fs::remove_dir_all(stream_directory(&venue.config)).unwrap();

@@ -380,8 +380,8 @@ fn a_crash_of_a_gateway_disconnects_only_its_own_clients() {
         process.kill().expect("an exit");
         assert_eq!(lost.raw.receive_until_closed(), []);
         wait_until("the end of the grace period", || {
-            let orders = admin::json(venue, &["show", "session", "T1"]);
-            orders["open_orders"] == 0
+            let shown = admin::json(venue, &["show", "session", "T1"]);
+            shown["session"]["open_orders"] == 0
         });
         let login = venue.login(1, lost.raw.next_number()).expect("a login");
         lost.move_to(second.address, &login);

@@ -274,6 +274,7 @@ fn a_node_whose_supervisor_has_died_does_not_start() {
 pub struct Trading {
     pub cluster: Cluster,
     flow: Flow,
+    leader: usize,
     _temporary: TempDir,
 }
 
@@ -286,6 +287,7 @@ impl Trading {
         let mut trading = Self {
             flow: Flow::new(&cluster.nodes[0].directory, 7).expect("clients"),
             cluster,
+            leader: 0,
             _temporary: temporary,
         };
         trading.trade();
@@ -303,14 +305,15 @@ impl Trading {
 
     /// Trades for a moment. Returns the leader.
     fn trade(&mut self) -> usize {
-        let address = self.flow.find_leader(&self.cluster.addresses(), TIMEOUT);
-        let traded = self
-            .flow
-            .trade(Duration::from_millis(100), 300, &mut |_| true);
-        traded.expect("trading");
-        self.cluster
-            .node_at(address.expect("a leader"))
-            .expect("a node")
+        // While the clients are logged in, the result is the first address.
+        let mut addresses = self.cluster.addresses();
+        addresses.rotate_left(self.leader);
+        let address = self.flow.find_leader(&addresses, TIMEOUT);
+        let leader = self.cluster.node_at(address.expect("a leader"));
+        self.leader = leader.expect("a node");
+        let time = Duration::from_millis(100);
+        self.flow.trade(time, 300, &mut |_| true).expect("trading");
+        self.leader
     }
 
     /// The followers, then the leader.

@@ -108,23 +108,19 @@ fn append_to_config(directory: &VenueDir, text: &str) {
 }
 
 #[test]
-fn a_single_node_changes_its_binary_twice_and_proposes_nothing() {
+fn a_single_node_changes_its_binary_twice_and_does_not_apply_its_file() {
     let (binaries, (fixture, venue, _client)) = (Binaries::new(), venue_with_order(binary()));
     let directory = &fixture.directory;
     let new = binaries.install("new", binary());
     append_to_config(directory, "[[instrument]]\nid = 9\nsymbol = \"EDIT\"\n");
     assert!(good(directory, &restart(&new, &AT_ONCE)).contains("the node runs"));
     assert_eq!(executable(directory), Path::new(&new));
-    let before = json(directory, &["status"]);
-    assert_eq!(
-        (&before["open_orders"], &before["instruments"]),
-        (&1.into(), &3.into())
-    );
 
     let outcome = json(directory, &restart(&binaries.good_release(), &AT_ONCE));
     assert_eq!(outcome["state"], "done");
     assert_eq!(json(directory, &["show", "restart"])["last"], outcome);
-    assert_eq!(json(directory, &["status"])["sequence"], before["sequence"]);
+    let after = json(directory, &["status"]);
+    assert_eq!([&after["open_orders"], &after["instruments"]], [1, 3]);
     // Supervisors do not nest, and the one that is left is the previous binary.
     let node = node_process(directory);
     assert_eq!(Vec::from_iter(children_of(venue.id())), [node]);

@@ -32,12 +32,12 @@ impl ClusterDemo {
         let sequence = view?.sequence + 1;
         let down = self.flow.wait_down(TIMEOUT);
         down.map_err(DemoError::of_clients)?;
+        let disconnects = self.flow.totals().disconnects - before;
         self.connect()?;
         print_line(&format!(
             "  SIGKILL to all nodes of the first site. `lockstep cluster promote --force` on node {}: promoted at record {sequence}\n  \
-             {} disconnects, on purpose, because a forced promotion may lose orders; all sessions traded again after {} ms",
+             {disconnects} disconnects, on purpose, because a forced promotion may lose orders; all sessions traded again after {} ms",
             standby + 1,
-            self.flow.totals().disconnects - before,
             started.elapsed().as_millis()
         ));
         self.trade(self.load / 5)?;

@@ -3,7 +3,7 @@
 use super::checker::{Checker, Connection, Departure, Sent};
 use super::host::GatewayHost;
 use super::requests::{Requests, message_fingerprint};
-use super::{MS, STALE_AFTER_NS};
+use super::{MS, SLACK_NS, STALE_AFTER_NS};
 use crate::auditor::StreamMessage;
 use crate::invariant::{Invariant, Violation};
 use crate::random::Random;
@@ -216,7 +216,10 @@ impl PlainClient {
         if socket.is_leaving || !socket.is_accepted {
             return Ok(());
         }
-        (cx.checker).handle_disconnect(address, cx.now_ns, socket.explanation, cx.gateways)
+        // A close waits only for a limited time, so the explanation may not reach a stalled reader. It still needs a cause.
+        let was_stalled = cx.now_ns < self.stalled_until_ns + SLACK_NS;
+        let explanation = (socket.explanation).or(was_stalled.then(|| "while stalled".to_owned()));
+        (cx.checker).handle_disconnect(address, cx.now_ns, explanation, cx.gateways)
     }
 
     /// Sends the login once the connection is open, and then heartbeats.

@@ -85,6 +85,8 @@ pub struct Ledger {
     /// The sessions with cancel-on-disconnect before this batch, and whether that is due in it.
     cancels: BTreeMap<u32, bool>,
     cancel_only_until_ns: u64,
+    /// Otherwise a login only reads the past day, and gets no token.
+    is_day_open: bool,
     /// With the log time of each, since they were last taken.
     pub entries: Vec<(SocketAddr, u64, Entry)>,
     violation: Option<Violation>,
@@ -105,6 +107,7 @@ impl Ledger {
     /// `machine` has not applied the batch yet.
     pub fn begin_batch(&mut self, header: &BatchHeader, machine: &StateMachine) {
         (self.now_ns, self.current) = (header.timestamp, Current::Other);
+        self.is_day_open = machine.day().open;
         self.cancels.clear();
         if self.live.is_empty() {
             return;
@@ -193,7 +196,9 @@ impl Ledger {
 
     pub fn handle_control(&mut self, control: &Control) {
         match (*control, self.current) {
-            (Control::LoginAccepted { session, epoch, .. }, Current::Login(address, login)) => {
+            (Control::LoginAccepted { session, epoch, .. }, Current::Login(address, login))
+                if self.is_day_open =>
+            {
                 self.end(session.0, Entry::Superseded(address));
                 let live = Live {
                     address,
@@ -230,7 +235,10 @@ impl Ledger {
             ) => {
                 self.end(session, Entry::Voided);
             }
-            (Control::DayOpened { .. } | Control::DayClosed { .. }, _) => self.void_all(),
+            (Control::DayOpened { .. } | Control::DayClosed { .. }, _) => {
+                self.is_day_open = matches!(control, Control::DayOpened { .. });
+                self.void_all();
+            }
             (Control::CancelOnly { until }, _) => self.cancel_only_until_ns = until.0,
             _ => {}
         }

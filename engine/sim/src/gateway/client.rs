@@ -180,7 +180,11 @@ impl PlainClient {
                 Some(ServerInput::LoginAccepted { session, number }) => {
                     let (name, number) = (text(&session), number.0);
                     let what = format!("is logged in to {name}, next message {number}");
-                    if self.position.0 != CURRENT_SESSION && self.position != (session, number) {
+                    // After a forced promotion, a lower number is the first message that was lost.
+                    let is_truncated = !cx.checker.forks.is_empty() && number < self.position.1;
+                    let is_requested =
+                        session == self.position.0 && (number == self.position.1 || is_truncated);
+                    if self.position.0 != CURRENT_SESSION && !is_requested {
                         return Err(broken(format!("{what}, but requested {:?}", self.position)));
                     }
                     cx.trace.note(format_args!("{address} {what}"));

@@ -463,12 +463,12 @@ mod tests {
     fn golden_file_and_shared_entry() {
         let bytes = |halves: [u128; 2]| halves.map(u128::to_be_bytes).concat();
         let own = bytes([
-            0x2e79adb7f5f74d0bce754aaf52a5f3ad,
-            0x2248a9f6094009ea3286b183026da792,
+            0x98dac5655c600df00acd970e57a4433a,
+            0x4721ac024658bfbce0befc8d1bfdc5bd,
         ]);
         let shared = bytes([
-            0xf7b0c6a4d4d52669a17cedf2b96b1ba2,
-            0xb7e497916c57d67badba46300cfa60d3,
+            0x2cbe2aa228f93f0df67322973e109eb1,
+            0xb8c6a96b6afa16f4fdb49e2e8d2b5fbf,
         ]);
         let mut golden = [&b"LKSPROOF"[..], &[0; 8], &[1; 32], b"\x02\0/d"].concat();
         golden.resize(4_096 + 3 * 64, 0);

@@ -221,6 +221,7 @@ impl Venue {
     fn take_packet(&mut self, at: usize, frame: &Frame<'_>) {
         let peer = &mut self.peers[at];
         match (GatewayPacket::parse(frame).unwrap(), frame.packet_type) {
+            _ if peer.end.is_closed => {}
             (_, b'R') => {}
             (_, b'L') => {
                 let mut accepted = [0; soup::LOGIN_ACCEPTED_FRAME_LENGTH];

@@ -23,8 +23,8 @@ enum Part {
 
 /// Scenario, seeds in each of CI's two batches, nightly part, seeds in each of its two batches.
 ///
-/// A seed costs 0.1 to 0.2 s of processor time with one node, and 0.8 to 2 s with a cluster. A nightly part has about 1,000 s for
-/// each of two cores.
+/// A seed costs 0.1 to 0.2 s of processor time with one node, and 0.8 to 2 s with a cluster; with gateways about four times as
+/// much. A nightly part has about 1,000 s for each of two cores.
 const SCENARIOS: &[(&str, u64, Part, u64)] = &[
     ("mixed", 15, Part::Node, 2_000),
     ("crashes", 15, Part::Node, 1_000),
@@ -47,10 +47,10 @@ const SCENARIOS: &[(&str, u64, Part, u64)] = &[
     ("sites", 8, Part::Sites, 400),
     ("poison-sites", 2, Part::Sites, 200),
     ("feed-sites", 2, Part::Sites, 100),
-    ("gateways", 6, Part::Gateways, 250),
-    ("gateways-alone", 8, Part::Gateways, 500),
-    ("gateways-sites", 2, Part::Gateways, 100),
-    ("gateways-poison", 2, Part::Gateways, 50),
+    ("gateways", 4, Part::Gateways, 100),
+    ("gateways-alone", 8, Part::Gateways, 400),
+    ("gateways-sites", 1, Part::Gateways, 20),
+    ("gateways-poison", 1, Part::Gateways, 15),
     // From 400 seeds on, the simulator requires every aimed fault at every step.
     ("membership", 8, Part::Membership, 400),
 ];

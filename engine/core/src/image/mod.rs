@@ -52,7 +52,7 @@ use walk::Writer;
 /// Version of the image layout, and its first field. It is frozen from the first release on,
 /// because released logs must keep their state hashes: a new field is then written only while its
 /// feature is active.
-pub const IMAGE_VERSION: u32 = 12;
+pub const IMAGE_VERSION: u32 = 13;
 
 /// A part of the image, and a section of a snapshot. An image has each section once, in this order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

@@ -639,6 +639,7 @@ fn every_operators_kind_has_a_command() {
         r#"{"start_auction":{"symbol":"AAPL","auction":"opening","duration_ms":1}}"#,
         r#"{"set_schedule":{"symbol":"AAPL","none":true}}"#,
         r#"{"set_reference_price":{"symbol":"AAPL","price":0}}"#,
+        r#"{"disable":{"venue":true,"duration_ms":1000}}"#,
         r#"{"enable":{"venue":true}}"#,
         r#"{"disconnect_session":{"session":1}}"#,
         r#"{"mass_cancel":{"all":true}}"#,

@@ -176,7 +176,7 @@ impl<S: StreamSource> OrderEntry<S> {
             return;
         }
         if let Some(refusal) = refusal.filter(|_| is_link) {
-            let (reason, text) = (Refusal::Session, refusal.text());
+            let (reason, text) = (Refusal::Session(refusal as u8), refusal.text());
             link::send(id, &NodePacket::Refused { reason, text }, out);
         }
         self.end_connection(id, end == ConnectionEnd::Superseded, out);

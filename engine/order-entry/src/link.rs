@@ -344,7 +344,7 @@ impl<S: StreamSource> OrderEntry<S> {
     ) {
         self.counters.resumes_refused.add(1);
         self.log_gateway(id, "resume refused", Some(why.text()));
-        self.refuse_link(id, Refusal::Session, why.text(), out);
+        self.refuse_link(id, Refusal::Session(why as u8), why.text(), out);
     }
 
     fn refuse_key(&mut self, id: ConnectionId, out: &mut impl Out) {

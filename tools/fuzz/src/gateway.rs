@@ -49,7 +49,7 @@ fn node_packets() -> [Vec<u8>; 6] {
             applied: 32,
         },
         NodePacket::Refused {
-            reason: Refusal::Session,
+            reason: Refusal::Session(7),
             text: "why",
         },
         NodePacket::Address {

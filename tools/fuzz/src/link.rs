@@ -104,7 +104,7 @@ pub mod gateway_link {
         ];
         let from_node = [
             NodePacket::Refused {
-                reason: Refusal::Session,
+                reason: Refusal::Session(7),
                 text: "why",
             },
             NodePacket::Opened { session: 1 },

@@ -315,13 +315,19 @@ impl Client {
     }
 
     /// Ends a session that the venue has ended.
-    fn handle_final_refusal(&mut self, text: &str, cx: &mut Context, net: &mut Connections) {
-        let known = ResumeRefusal::ALL.iter().find(|it| it.text() == text);
+    fn handle_final_refusal(
+        &mut self,
+        why: u8,
+        text: &str,
+        cx: &mut Context,
+        net: &mut Connections,
+    ) {
+        let known = ResumeRefusal::from_u8(why);
         let is_expected = match self.ending {
             Some(Ending::Gone(_)) => true,
             Some(Ending::Logout) => {
                 matches!(self.link.stage, Stage::Finished(_))
-                    || known == Some(&ResumeRefusal::LoggedOut)
+                    || known == Some(ResumeRefusal::LoggedOut)
             }
             None => false,
         };
@@ -329,7 +335,7 @@ impl Client {
             return self.end(net);
         }
         cx.stats.resumes_refused += u64::from(matches!(self.phase, Phase::Trading { .. }));
-        let why = known.map_or("the venue has ended the session", |it| it.text());
+        let why = known.map_or("the venue has ended the session", ResumeRefusal::text);
         self.disconnect(text, why, cx, net);
     }
 }
@@ -484,7 +490,7 @@ impl Client {
                 );
             }
             (NodePacket::Refused { reason, text }, _) => match reason {
-                Refusal::Session => self.handle_final_refusal(text, cx, net),
+                Refusal::Session(why) => self.handle_final_refusal(why, text, cx, net),
                 _ => self.handle_link_lost(routes, cx, net),
             },
             (NodePacket::Opened { session: opened }, Phase::LoggingIn { session, .. }) => {

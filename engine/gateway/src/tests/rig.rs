@@ -260,7 +260,7 @@ fn status(term: u64) -> NodePacket<'static> {
 
 fn refused(why: ResumeRefusal) -> NodePacket<'static> {
     NodePacket::Refused {
-        reason: Refusal::Session,
+        reason: Refusal::Session(why as u8),
         text: why.text(),
     }
 }

@@ -244,7 +244,7 @@ fn a_resume_reports_the_count_before_it_replays_the_stream() {
         connection: id(1).0,
         reason: ResumeRefusal::NewerLogin,
     });
-    harness.assert_refused(1, Refusal::Session, "logged in again");
+    harness.assert_refused(1, Refusal::Session(1), "logged in again");
     assert!(!harness.out.closed.contains_key(&id(0).0));
 }
 

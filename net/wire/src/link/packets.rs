@@ -8,13 +8,14 @@ use crate::soup::Frame;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Refusal {
     /// The client's session cannot be resumed, on any node. The gateway disconnects the client and passes on the text.
-    Session = 1,
+    /// The number is the state machine's reason (`lockstep_record::ResumeRefusal`).
+    Session(u8),
     /// The node does not serve clients now. The gateway tries again.
-    NotLeader = 2,
+    NotLeader,
     /// The node does not have the gateway's key.
-    Key = 3,
+    Key,
     /// A protocol error, no common version, or a reason of a later release. The gateway tries again.
-    Other = 4,
+    Other,
 }
 
 /// Why a client's connection to the gateway has ended. A logout and a half-close are sent as `O`.
@@ -96,10 +97,10 @@ impl<'a> NodePacket<'a> {
         Ok(match frame.packet_type {
             ..TYPE_MIN => Self::Soup(*frame),
             kind::REFUSED => Self::Refused {
-                reason: match fields.u8()? {
-                    1 => Refusal::Session,
-                    2 => Refusal::NotLeader,
-                    3 => Refusal::Key,
+                reason: match (fields.u8()?, fields.u8()?) {
+                    (1, why) => Refusal::Session(why),
+                    (2, _) => Refusal::NotLeader,
+                    (3, _) => Refusal::Key,
                     _ => Refusal::Other,
                 },
                 text: fields.text()?,
@@ -136,7 +137,13 @@ impl<'a> NodePacket<'a> {
         let packet = match *self {
             Self::Soup(frame) => Writer::new(frame.packet_type, out).bytes(frame.payload),
             Self::Refused { reason, text } => {
-                Writer::new(kind::REFUSED, out).u8(reason as u8).text(text)
+                let numbers = match reason {
+                    Refusal::Session(why) => [1, why],
+                    Refusal::NotLeader => [2, 0],
+                    Refusal::Key => [3, 0],
+                    Refusal::Other => [4, 0],
+                };
+                Writer::new(kind::REFUSED, out).bytes(&numbers).text(text)
             }
             Self::Opened { session } => Writer::new(kind::OPENED, out).u32(session),
             Self::Resumed { applied } => Writer::new(kind::RESUMED, out).u64(applied),

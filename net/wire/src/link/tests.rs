@@ -79,10 +79,10 @@ fn packets_have_the_bytes_of_version_1_and_tolerate_more_fields() {
         applied: 2,
     };
     for (packet, bytes) in [
-        (refused(Refusal::Session), "0006 87 01 0002 6e6f"),
-        (refused(Refusal::NotLeader), "0006 87 02 0002 6e6f"),
-        (refused(Refusal::Key), "0006 87 03 0002 6e6f"),
-        (refused(Refusal::Other), "0006 87 04 0002 6e6f"),
+        (refused(Refusal::Session(7)), "0007 87 0107 0002 6e6f"),
+        (refused(Refusal::NotLeader), "0007 87 0200 0002 6e6f"),
+        (refused(Refusal::Key), "0007 87 0300 0002 6e6f"),
+        (refused(Refusal::Other), "0007 87 0400 0002 6e6f"),
         (NodePacket::Opened { session: 1 }, "0005 88 00000001"),
         (
             NodePacket::Resumed { applied: 1 },
@@ -129,7 +129,7 @@ fn unknown_types_are_relayed_refused_or_ignored_by_their_range() {
     let (reason, text) = (Refusal::Other, "");
     let refused = NodePacket::Refused { reason, text };
     assert_eq!(
-        NodePacket::parse(&frame(&hex("0004 87 09 0000"))),
+        NodePacket::parse(&frame(&hex("0005 87 0900 0000"))),
         Ok(refused)
     );
     let gone = GatewayPacket::ClientGone(Departure::Lost);

@@ -23,7 +23,7 @@ enum Part {
 
 /// Scenario, seeds in each of CI's two batches, nightly part, seeds in each of its two batches.
 ///
-/// A seed costs 0.1 to 0.2 s of processor time with one node, and 0.8 to 2 s with a cluster; with gateways about four times as
+/// A seed costs 0.1 to 0.2 s of processor time with one node, and 0.8 to 2 s with a cluster; with gateways two to five times as
 /// much. A nightly part has about 1,000 s for each of two cores.
 const SCENARIOS: &[(&str, u64, Part, u64)] = &[
     ("mixed", 15, Part::Node, 2_000),

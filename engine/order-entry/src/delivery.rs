@@ -2,8 +2,7 @@
 //! clients are served from their stream file.
 
 use super::link;
-use super::login::AcceptedLogin;
-use super::{Connection, OrderEntry, Out, StreamSource};
+use super::{AcceptedLogin, Connection, OrderEntry, Out, StreamSource};
 use lockstep_net::ConnectionId;
 use lockstep_pipeline::egress::{self, Message, TAG_CONTROL, TAG_MESSAGE};
 use lockstep_record::event::{ConnectionEnd, Control, LoginRejectReason};

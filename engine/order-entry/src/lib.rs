@@ -46,7 +46,9 @@ use lockstep_api::config::AddressRange;
 use lockstep_net::ConnectionId;
 use lockstep_pipeline::batch_times::BatchTimes;
 use lockstep_record::command::{Disconnect, Login};
-use lockstep_record::{ConnectionEpoch, Gateway as GatewayId, RecordWriter, SessionId, Source};
+use lockstep_record::{
+    ConnectionEpoch, Gateway as GatewayId, RecordWriter, SessionId, Source, StreamNumber,
+};
 use lockstep_runtime::counters::Counters;
 use lockstep_runtime::event_log::DisconnectCause;
 use lockstep_runtime::fatal::Fatal;
@@ -157,6 +159,17 @@ struct PendingLogin {
     is_limited: bool,
     /// [`Credential::sequence`](passwords::Credential::sequence) of the credential against which the password was verified.
     credential_sequence: u64,
+}
+
+/// The fields of a `Control::LoginAccepted` for one of this node's connections.
+#[derive(Debug)]
+struct AcceptedLogin {
+    id: ConnectionId,
+    session: SessionId,
+    epoch: ConnectionEpoch,
+    first: StreamNumber,
+    next: StreamNumber,
+    session_name: [u8; 10],
 }
 
 /// Per-session delivery state.

@@ -4,8 +4,7 @@
 //! After its handshake a link is a client's connection like any other, with shorter timeouts. The difference is its end:
 //! unless the gateway reports that the client is gone, the log records a lost link, which the gateway may resume.
 
-use super::login::AcceptedLogin;
-use super::{Connection, OrderEntry, Out, StreamSource, Waiting, reason};
+use super::{AcceptedLogin, Connection, OrderEntry, Out, StreamSource, Waiting, reason};
 use crate::redirect::LoginTarget;
 use lockstep_net::ConnectionId;
 use lockstep_record::command::Resume;

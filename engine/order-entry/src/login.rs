@@ -5,7 +5,8 @@ use super::link::{self, Role};
 use super::login_limits::Allowance;
 use super::redirect::LoginTarget;
 use super::{
-    Connection, OrderEntry, Out, PendingLogin, SessionEntry, StreamSource, Waiting, reason,
+    AcceptedLogin, Connection, OrderEntry, Out, PendingLogin, SessionEntry, StreamSource, Waiting,
+    reason,
 };
 use crate::passwords;
 use crate::passwords::{Finding, Verdict};
@@ -14,7 +15,6 @@ use lockstep_record::command::Login;
 use lockstep_record::event::LoginRejectReason;
 use lockstep_record::{
     ConnectionEpoch, PartTag, Policy, RECORD_LENGTH_MAX, RecordWriter, SessionId, Source,
-    StreamNumber,
 };
 use lockstep_runtime::event_log::LoginRefusal;
 use lockstep_wire::link::NodePacket;
@@ -308,15 +308,4 @@ fn refusal(verdict: &Verdict) -> LoginRefusal {
         (_, true) => LoginRefusal::WrongPassword,
         (_, false) => LoginRefusal::UnknownUser,
     }
-}
-
-/// The fields of a `Control::LoginAccepted` for one of this node's connections.
-#[derive(Debug)]
-pub(super) struct AcceptedLogin {
-    pub id: ConnectionId,
-    pub session: SessionId,
-    pub epoch: ConnectionEpoch,
-    pub first: StreamNumber,
-    pub next: StreamNumber,
-    pub session_name: [u8; 10],
 }

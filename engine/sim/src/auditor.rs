@@ -11,7 +11,8 @@ use crate::gateway::Ledger;
 use crate::invariant::{Invariant, Violation};
 use crate::lifetimes::Lifetimes;
 use crate::machine::Recovery;
-use crate::summaries::{fingerprint, text};
+use crate::message::StreamMessage;
+use crate::summaries::text;
 use lockstep_api::config::JOURNAL_DIRECTORY;
 use lockstep_api::proposals::OPERATOR;
 use lockstep_core::image::{ImageSink, Section};
@@ -27,62 +28,9 @@ use lockstep_record::event::{Control, Delivery, Event, EventSink, FeatureChange,
 use lockstep_record::{Idempotency, Kind, PartTag, Record, Sequence};
 use lockstep_runtime::fatal::ExitCode;
 use lockstep_storage::replay::Replayer;
-use lockstep_wire::ouch::{Outbound, SEQUENCED_LENGTH_MAX, encode_sequenced};
+use lockstep_wire::ouch::{SEQUENCED_LENGTH_MAX, encode_sequenced};
 use lockstep_wire::soup::FRAME_HEADER_LENGTH;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Something that the venue must give only one meaning.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Key {
-    Message {
-        name: [u8; 10],
-        session: u32,
-        number: u64,
-    },
-    OrderReference(u64),
-    MatchNumber(u64),
-}
-
-/// One message of a session's stream, from the log or from a client.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct StreamMessage {
-    /// The name of the trading session.
-    pub name: [u8; 10],
-    pub session: u32,
-    pub number: u64,
-    pub fingerprint: u64,
-    /// The order reference or match number that it introduces, and a fingerprint of what that stands for.
-    pub id: Option<(Key, u64)>,
-}
-
-impl StreamMessage {
-    pub fn of(name: [u8; 10], session: u32, number: u64, payload: &[u8]) -> Self {
-        let whole = fingerprint(payload);
-        let order = |reference: u64| (Key::OrderReference(reference), whole ^ u64::from(session));
-        let id = match Outbound::parse(payload) {
-            Ok(Outbound::Accepted(accepted)) => Some(order(accepted.order_reference().0)),
-            Ok(Outbound::Replaced(replaced)) => Some(order(replaced.order_reference().0)),
-            Ok(Outbound::Executed(e)) => {
-                // What both sides have in common.
-                let terms = [
-                    e.timestamp(),
-                    e.price().0.cast_unsigned(),
-                    e.quantity().into(),
-                ];
-                let terms = fingerprint(terms.map(u64::to_le_bytes).as_flattened());
-                Some((Key::MatchNumber(e.match_number().0), terms))
-            }
-            _ => None,
-        };
-        Self {
-            name,
-            session,
-            number,
-            fingerprint: whole,
-            id,
-        }
-    }
-}
 
 /// The streams that follow from the log: fingerprints by session, from message 1.
 #[derive(Debug, Default)]

@@ -1,7 +1,7 @@
 //! A simulated client: it trades, loses its connection, reconnects, and records every response.
 
-use crate::auditor::StreamMessage;
 use crate::invariant::{Invariant, Violation};
+use crate::message::StreamMessage;
 use crate::random::Random;
 use crate::summaries::text;
 use crate::trace::Trace;

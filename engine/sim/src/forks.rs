@@ -1,8 +1,9 @@
 //! Checks that clients never see a fork, across all histories of a run, including those ended by a
 //! promotion or a power cut.
 
-use crate::auditor::{Auditor, Key, StreamMessage};
+use crate::auditor::Auditor;
 use crate::invariant::{Invariant, Violation};
+use crate::message::{Key, StreamMessage};
 use lockstep_api::config::JOURNAL_DIRECTORY;
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::recovery::{CommitMode, RecoveryError, RecoveryOptions, cut_at, recover};

@@ -9,7 +9,7 @@
 //! | `run`, `scenario`, `fault`, `aim` | the inputs of a run: seed, faults, and the steps of cluster commands to aim at |
 //! | `world` | the clock, the steps, fault injection, and the fault-free end of a run |
 //! | `machine`, `client`, `operator` | a host with its disk and node; a trading client; random admin commands |
-//! | `auditor`, `forks`, `log_observer` | the checkers |
+//! | `auditor`, `forks`, `log_observer`, `message` | the checkers; the stream messages that they compare |
 //! | `feed`, `subscriber` | the feed that follows from the log, and its comparison with what was published; a subscriber |
 //! | `gateway` | gateway processes, clients without recovery logic, and the checks of their connections |
 //! | `invariant`, `trace`, `summaries` | what must hold; the events of a run; fingerprints |
@@ -29,6 +29,7 @@ mod journals;
 mod lifetimes;
 mod log_observer;
 mod machine;
+mod message;
 mod operator;
 mod random;
 mod release;

@@ -1,7 +1,6 @@
 //! The reasons for which a handshake fails.
 
-use super::hello::PARTITION;
-use super::{LINK_VERSION, LINK_VERSION_OLDEST};
+use super::{LINK_VERSION, LINK_VERSION_OLDEST, PARTITION};
 use crate::fencing::timeline::TimelineRank;
 use lockstep_raft::{NodeId, NodeSet};
 use thiserror::Error;

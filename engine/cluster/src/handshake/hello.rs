@@ -1,6 +1,6 @@
 //! The payload of a handshake message, and the checks that decide whether its sender belongs to this cluster.
 
-use super::{HandshakeError, Versions};
+use super::{HandshakeError, PARTITION, Versions};
 use crate::fencing::timeline::TimelineRank;
 use crate::protocol::capabilities::BuildVersion;
 use crate::protocol::members;
@@ -12,8 +12,6 @@ use zerocopy::{FromBytes, Immutable, IntoBytes};
 
 /// Unit for the length of a log buffer.
 const BLOCK_LENGTH: u64 = 4096;
-/// The partition of the venue's instruments that this cluster matches. This release has only one.
-pub(super) const PARTITION: u16 = 0;
 
 /// What this node presents in a handshake.
 #[derive(Clone, Debug)]

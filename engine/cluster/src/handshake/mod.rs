@@ -31,6 +31,8 @@ const MAGIC: [u8; 8] = *b"LKSGROUP";
 /// one that both support.
 pub const LINK_VERSION: u8 = 0;
 const LINK_VERSION_OLDEST: u8 = 0;
+/// The partition of the venue's instruments that this cluster matches. This release has only one.
+const PARTITION: u16 = 0;
 
 pub const PREAMBLE_LENGTH: usize = size_of::<Preamble>();
 pub const OPENING_LENGTH: usize = size_of::<Opening>();

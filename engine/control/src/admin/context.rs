@@ -5,7 +5,7 @@ use super::followed::Followed;
 use super::forwarder::Forwarder;
 use super::monitor::ClusterMonitor;
 use super::repeat_filter::RepeatFilter;
-use super::restart::Restarts;
+use super::restart_state::Restarts;
 use super::submit::Submitter;
 use super::uploads::Uploads;
 use crate::disk_space::SpaceMonitor;

@@ -34,6 +34,7 @@ mod repeat_filter;
 mod request;
 mod response;
 mod restart;
+mod restart_state;
 pub mod seed;
 pub mod server;
 mod state_follower;
@@ -52,7 +53,7 @@ pub use identity::identity;
 pub use members::members_in;
 pub use monitor::ClusterMonitor;
 pub use os::own_uid;
-pub use restart::{Restarter, Restarts};
+pub use restart_state::{Restarter, Restarts};
 pub use server::AdminServer;
 pub use uploads::Uploads;
 

@@ -4,60 +4,18 @@
 
 use super::context::CommandContext;
 use super::records::malformed;
+use super::restart_state::Turns;
 use lockstep_api::admin::protocol::{
     Problem, ProblemCode, RESTART_WAIT_MS_MAX, RestartNode, RestartStatus, RestartView,
     TakeRestartTurn, TransferLeadership,
 };
 use lockstep_cluster::ClusterStatus;
 use lockstep_raft::{NodeId, Role};
-use std::sync::Arc;
 
 const MS: u64 = 1_000_000;
 const LEASE_MS_MAX: u32 = 4 * RESTART_WAIT_MS_MAX;
 /// For this long, a new leader assumes that an absent voter has a turn of the previous leader.
 const INHERITED_TURN_NS: u64 = 60_000 * MS;
-
-/// Replaces the node's process. Only `lockstep serve` has one. Neither method blocks.
-pub trait Restarter: std::fmt::Debug + Send + Sync {
-    /// Begins a restart. The error is the reason why it is refused.
-    fn begin(&self, request: &RestartNode, identity: &str) -> Result<RestartView, String>;
-    fn last(&self) -> Option<RestartView>;
-}
-
-/// The control worker's state for restarts.
-#[derive(Debug)]
-pub struct Restarts {
-    restarter: Option<Arc<dyn Restarter>>,
-    /// The batch that the leader had applied when it first reported to this process.
-    catch_up_index: Option<u64>,
-    turns: Turns,
-}
-
-impl Restarts {
-    pub fn new(restarter: Option<Arc<dyn Restarter>>) -> Self {
-        Self {
-            restarter,
-            catch_up_index: None,
-            turns: Turns::default(),
-        }
-    }
-
-    pub(super) fn begin_term(&mut self, now_ns: u64) {
-        self.turns = Turns {
-            since_ns: now_ns,
-            granted: None,
-        };
-    }
-}
-
-/// What a leader has granted in its term.
-#[derive(Debug, Default)]
-struct Turns {
-    /// The start of the term.
-    since_ns: u64,
-    /// The node, and when its turn expires.
-    granted: Option<(u64, u64)>,
-}
 
 /// The leader's view of the cluster, as far as it decides a turn.
 #[derive(Debug)]

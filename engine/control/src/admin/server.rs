@@ -11,7 +11,7 @@
 use super::context::CommandContext;
 use super::forwarder::{Call, Ticket};
 use super::identity::identity;
-use super::restart::Restarter;
+use super::restart_state::Restarter;
 use super::{command_log, os, response};
 use lockstep_api::admin::frame::{FrameReader, REQUEST_LENGTH_MAX, write_frame};
 use lockstep_api::admin::protocol::{Command, Envelope, Problem, ProblemCode, Request, VERSION};

@@ -204,8 +204,12 @@ impl StateMachine {
                 self.operator::<SetProtocolLevel, S>(record, out, Self::set_protocol_level)
             }
             #[cfg(feature = "future")]
-            crate::SetOrderCount::KIND if self.features.orders_max != u32::MAX => {
-                self.operator::<crate::SetOrderCount, S>(record, out, Self::set_order_count)
+            crate::rules::future::SetOrderCount::KIND if self.features.orders_max != u32::MAX => {
+                self.operator::<crate::rules::future::SetOrderCount, S>(
+                    record,
+                    out,
+                    Self::set_order_count,
+                )
             }
             Kind::REVERT_FEATURE => {
                 self.operator::<RevertFeature, S>(record, out, Self::revert_or_defer)

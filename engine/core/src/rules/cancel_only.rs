@@ -3,8 +3,8 @@
 //! It runs in log time, also between days and across terms. `screening.rs` rejects the requests.
 
 use crate::rules::outbox::Outbox;
+use crate::state::NEVER;
 use crate::state::machine::StateMachine;
-use crate::state::session::NEVER;
 use lockstep_record::command::{ArchivedStartCancelOnly, StartCancelOnly};
 use lockstep_record::event::{Control, EventSink, Refusal, SystemEventCode};
 use lockstep_record::{Record, SessionId, Timestamp};

@@ -1,9 +1,9 @@
 //! Logins, logouts and lost connections, and the cancels that follow when a connection ends.
 
 use crate::rules::outbox::Outbox;
+use crate::state::NEVER;
 use crate::state::gateway::GatewayConnection;
 use crate::state::machine::StateMachine;
-use crate::state::session::NEVER;
 use crate::state::sweep::OrderFilter;
 use lockstep_record::command::{
     ArchivedDisconnect, ArchivedLogin, ArchivedLogout, ArchivedOperatorDisconnect, Disconnect,

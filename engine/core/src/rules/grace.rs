@@ -2,8 +2,8 @@
 //! in time loses its token, and its orders if it uses cancel-on-disconnect.
 
 use crate::rules::outbox::Outbox;
+use crate::state::NEVER;
 use crate::state::machine::StateMachine;
-use crate::state::session::NEVER;
 use lockstep_record::command::ArchivedSetGrace;
 use lockstep_record::event::EventSink;
 use lockstep_record::event::Refusal;

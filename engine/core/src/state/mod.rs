@@ -47,3 +47,8 @@ pub(crate) mod timers;
 pub(crate) mod touched;
 pub(crate) mod trading_state;
 pub(crate) mod work;
+
+use lockstep_record::Timestamp;
+
+/// The value of a deadline that is not set.
+pub(crate) const NEVER: Timestamp = Timestamp(u64::MAX);

@@ -2,6 +2,7 @@
 //!
 //! They are in tables by session id, so that the hot path needs no hash lookup.
 
+use crate::state::NEVER;
 use crate::state::channel::Channel;
 use crate::state::credential::PasswordHash;
 use crate::state::drop_copy::DropCopy;
@@ -84,7 +85,7 @@ pub(crate) struct Session {
     /// day roll, when the stream held earlier days of the other user.
     pub first_readable: u64,
     /// Set if its connection ended with a leader, a day or a gateway's link, and it has not reconnected: when it loses its
-    /// orders. [`NEVER`] = no deadline yet.
+    /// orders. [`NEVER`] = no deadline yet; the next term or day sets one.
     pub reconnect_by: Option<Timestamp>,
     /// `None` if its latest login was direct.
     pub through_gateway: Option<GatewayConnection>,
@@ -96,9 +97,6 @@ pub(crate) struct Session {
     /// The earliest time at which its open orders may be restated again.
     pub restate_from: Timestamp,
 }
-
-/// The deadline of a session that has none. The next term or day gives it one.
-pub(crate) const NEVER: Timestamp = Timestamp(u64::MAX);
 
 const _: () =
     assert!(core::mem::offset_of!(Session, permitted) <= 64 && size_of::<Session>() == 448);

@@ -3,8 +3,8 @@
 use super::host::GatewayHost;
 use super::ledger::{Applied, Entry, Ledger};
 use super::{GRACE_NS, MS, RESUMES_WITHIN_NS, SLACK_NS, STALE_AFTER_NS};
-use crate::auditor::StreamMessage;
 use crate::invariant::{Invariant, Violation};
+use crate::message::StreamMessage;
 use crate::trace::Seconds;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -156,7 +156,7 @@ impl World {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auditor::StreamMessage;
+    use crate::message::StreamMessage;
     use crate::scenario::Scenario;
     use crate::trace::Trace;
     use lockstep_api::admin::protocol::{Command, OpenDay};

@@ -13,7 +13,7 @@ pub(crate) mod rates;
 pub(crate) mod throttle;
 pub(crate) mod trade;
 
-use crate::state::session::NEVER;
+use crate::state::NEVER;
 use crate::table::{Progress, grow_in_steps};
 use alloc::vec::Vec;
 use amount::Amount;

@@ -4,7 +4,7 @@
 //! of kernel bypass, because the new process inherits both from it.
 
 use super::channel::Channel;
-use super::old_process::{self, Successor};
+use super::old_process::{self, Failure, Successor};
 use crate::gateway::Host;
 use crate::thread_fatal;
 use lockstep_api::config::GatewayConfig;
@@ -46,15 +46,6 @@ enum Job {
     /// The result is whether there was a bypass.
     DetachBypass(Sender<Result<bool, Failure>>),
     Transfer(Successor, Sender<Result<Upgraded, Failure>>),
-}
-
-/// Why an upgrade has failed.
-#[derive(Debug)]
-pub(super) enum Failure {
-    /// This process still has all its sockets.
-    Aborted(String),
-    /// This process has no sockets any more, and must exit.
-    Lost(String),
 }
 
 impl Control {

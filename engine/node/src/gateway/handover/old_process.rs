@@ -1,7 +1,6 @@
 //! The old process's side of a handover. Until it has read `Commit`, every failure leaves it serving.
 
 use super::channel::Channel;
-use super::control::Failure;
 use super::{RELEASE, reach};
 use crate::gateway::Host;
 use lockstep_gateway::handover::{
@@ -25,6 +24,15 @@ const PAUSE_MAX: Duration = Duration::from_secs(3);
 const RUNNING_TIMEOUT: Duration = Duration::from_secs(10);
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 const EXIT_POLL: Duration = Duration::from_micros(200);
+
+/// Why an upgrade has failed.
+#[derive(Debug)]
+pub(super) enum Failure {
+    /// This process still has all its sockets.
+    Aborted(String),
+    /// This process has no sockets any more, and must exit.
+    Lost(String),
+}
 
 /// The new process. Dropping it before its commit kills it.
 #[derive(Debug)]

@@ -242,9 +242,9 @@ mod tests {
         }
     }
 
-    /// A gateway of any release recognises the end of a logout by this text of a refusal.
+    /// A gateway of any release recognises the end of a logout by this number in a refusal.
     #[test]
-    fn the_refusal_after_a_logout_has_the_text_of_version_1() {
+    fn the_refusal_after_a_logout_has_the_number_of_version_1() {
         assert_eq!(lockstep_record::ResumeRefusal::LoggedOut as u8, 7);
     }
 

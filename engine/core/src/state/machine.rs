@@ -28,6 +28,7 @@ use crate::state::timers::Timers;
 use crate::state::touched::Touched;
 use crate::state::work::Work;
 use crate::table::{NONE, Progress, grow_in_steps};
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use lockstep_random::Random;
 use lockstep_record::{InstrumentId, Locate, LogIndex, Sequence, Term, Timestamp};
@@ -126,7 +127,7 @@ pub struct StateMachine {
     pub(crate) bounds: Bounds,
     pub(crate) features: Features,
     pub(crate) active: ActiveFeatures,
-    pub(crate) members: Members,
+    pub(crate) members: Box<Members>,
     pub(crate) confirmation: Confirmation,
     pub(crate) staging: Staging,
     pub(crate) position: Position,
@@ -176,7 +177,7 @@ impl StateMachine {
             bounds: Bounds::default(),
             features: Features::default(),
             active: ActiveFeatures::new(),
-            members: Members::NONE,
+            members: Box::new(Members::NONE),
             confirmation: Confirmation::default(),
             staging: Staging::default(),
             position: Position {

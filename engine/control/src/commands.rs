@@ -28,7 +28,7 @@ impl Commands {
 
     /// Like [`Self::give`], for a whole request.
     pub fn request(&self, request: Request, identity: &str) -> Receiver<Outcome> {
-        self.queue(&request, Ok(request.clone()), identity)
+        self.queue(&request.clone(), Ok(request), identity)
     }
 
     /// Like [`Self::request`], but this node acts like an earlier release, which cannot parse the request.

@@ -330,7 +330,8 @@ impl Connection {
             Err((id, problem)) => match Envelope::parse(&content) {
                 // A version is refused by this node, so that the client falls back to one that this node serves.
                 Some(envelope)
-                    if self.role == Some(Role::Operate) && envelope.version <= VERSION =>
+                    if self.role == Some(Role::Operate)
+                        && (0..=VERSION).contains(&envelope.version) =>
                 {
                     (*id, Role::Operate, envelope.note)
                 }

@@ -228,7 +228,7 @@ impl Host {
     }
 }
 
-fn bind_fatal(error: lockstep_net::NetError) -> Fatal {
+fn bind_fatal(error: impl std::fmt::Display) -> Fatal {
     Fatal::new(ExitCode::Bind, format!("network.listen: {error}"))
 }
 

@@ -224,6 +224,33 @@ fn subscriber_returns_from_an_abandoned_timeline_once() {
     }
 }
 
+/// Regression: one answer of the lost site kept a subscriber stale for the rest of its session.
+#[test]
+fn probe_of_an_abandoned_timeline_is_forgotten() {
+    let (abandoned, promoted) = (*b"BZX01K7Q2X", *b"BZX0212345");
+    let mut world = World::new(1, Subscription::tcp);
+    world.nodes[1].lagging = Some(vec![Session::new(abandoned)]);
+    world.nodes[1].is_live = false;
+    world
+        .sessions
+        .extend([abandoned, promoted].map(Session::new));
+    world.run(100);
+    world.nodes[0].is_live = false;
+    world.run(6000);
+    assert_eq!(world.seen(), [Reset(promoted, 1), InSync, Stale]);
+
+    world.nodes[1].is_live = true;
+    let probes = world.stats().probes;
+    let probed = (0..10_000).any(|_| {
+        world.run(1);
+        world.stats().probes > probes
+    });
+    assert!(probed);
+    (world.nodes[0].is_live, world.nodes[1].is_live) = (true, false);
+    world.run(10_000);
+    assert_eq!(world.seen(), [InSync]);
+}
+
 #[test]
 fn subscription_begins_at_a_number() {
     let (session, number) = (FIRST, 4);

@@ -154,9 +154,9 @@ impl FeedHandler {
         let is_multicast = self.subscription.is_multicast();
         match self.phase {
             Phase::Following if !is_multicast => {
-                // If there is a newer session, this one is read to its end and is never in sync again.
-                let head = if is_same { head } else { u64::MAX };
-                self.known_number = self.known_number.max(head);
+                // If there is a newer session, this one is read to its end and is not in sync meanwhile. Only the last
+                // answer counts, because the other session may be that of an abandoned timeline.
+                self.known_number = if is_same { head } else { u64::MAX };
                 self.main.close();
             }
             Phase::Locating if is_same => self.enter(Phase::Following),

@@ -32,7 +32,7 @@ pub fn nightly(sh: &Shell) -> Result<()> {
     Ok(())
 }
 
-/// The version and the commit of each release. Only the first release itself may have none.
+/// The version and the commit of each release. The list is empty until the commit after the first release.
 fn releases<'a>(text: &'a str, this_version: &str) -> Result<Vec<(&'a str, &'a str)>> {
     let is_id = |id: &str| id.len() == 40 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
     let parse = |line: &'a str| {
@@ -46,7 +46,7 @@ fn releases<'a>(text: &'a str, this_version: &str) -> Result<Vec<(&'a str, &'a s
         .filter(|it| !it.is_empty() && !it.starts_with('#'));
     let releases: Vec<_> = lines.map(parse).collect::<Result<_>>()?;
     ensure!(
-        !releases.is_empty() || this_version == "0.1.0",
+        !releases.is_empty() || this_version.trim_end_matches("-dev") == "0.1.0",
         "tools/xtask/releases.txt lacks the commit of release 0.1.0"
     );
     Ok(releases)
@@ -97,6 +97,7 @@ mod tests {
         let text = format!("# comment\n0.1.0 {id}\n");
         assert_eq!(releases(&text, "0.2.0-dev").unwrap(), [("0.1.0", &*id)]);
         assert!(releases("# comment\n", "0.1.0").unwrap().is_empty());
+        assert!(releases("# comment\n", "0.1.0-dev").unwrap().is_empty());
         assert!(releases("# comment\n", "0.2.0-dev").is_err());
         assert!(releases("0.1.0 abc123\n", "0.2.0-dev").is_err());
     }

@@ -59,8 +59,7 @@ impl ConfigFile {
         let [nodes, gateways] = [DEFAULT_PATHS, GATEWAY_PATHS];
         let defaults = [nodes[0], gateways[0], nodes[1], gateways[1]];
         let path = self.named().or_else(|| first_existing(&defaults).ok())?;
-        let text = without_definitions(&std::fs::read_to_string(&path).ok()?);
-        GatewayConfig::is_in(&text).then_some(path)
+        is_gateway_file(&path).then_some(path)
     }
 
     /// The path of the file, for commands that also work without one.
@@ -70,7 +69,7 @@ impl ConfigFile {
 
     /// Reads and validates the whole file.
     pub fn load(&self) -> Result<Config, Fatal> {
-        Config::load(&self.path()?)
+        load_node(&self.path()?)
     }
 
     /// `data.directory`, even if the rest of the file is invalid.
@@ -113,7 +112,7 @@ impl ConfigFile {
         {
             return Ok(path);
         }
-        let error = match Config::load(&file) {
+        let error = match load_node(&file) {
             Ok(config) => return Ok(in_config(config)),
             Err(error) => error,
         };
@@ -127,6 +126,26 @@ impl ConfigFile {
         ));
         Ok(path)
     }
+}
+
+/// Reads and validates a node's file. The error for a gateway's file says so, instead of naming an unknown key.
+pub fn load_node(path: &Path) -> Result<Config, Fatal> {
+    Config::load(path).map_err(|error| {
+        if !is_gateway_file(path) {
+            return error;
+        }
+        let what = format!(
+            "configuration {}: it has a section [gateway], so it is a gateway's file, but this command needs a node's, such as \
+             venue.toml; `lockstep gateway --check-config` validates a gateway's file",
+            escaped(&path.to_string_lossy())
+        );
+        Fatal::new(ExitCode::Configuration, what)
+    })
+}
+
+fn is_gateway_file(path: &Path) -> bool {
+    std::fs::read_to_string(path)
+        .is_ok_and(|text| GatewayConfig::is_in(&without_definitions(&text)))
 }
 
 fn first_existing(paths: &[&str]) -> Result<PathBuf, Fatal> {
@@ -205,6 +224,20 @@ mod tests {
         assert_eq!(find().unwrap(), Path::new(&system));
         std::os::unix::fs::symlink("missing", &local).unwrap();
         assert_eq!(find().unwrap(), Path::new(&local));
+    }
+
+    /// Regression: the error advised removing `[gateway]`, as a key of a later release.
+    #[test]
+    fn a_gateways_file_is_named_as_such() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (text, expected) in [
+            ("[gateway]\n", "it is a gateway's file"),
+            ("[later]\n", "unknown field"),
+        ] {
+            std::fs::write(&file, text).unwrap();
+            let message = load_node(file.path()).unwrap_err().message;
+            assert!(message.contains(expected), "{message}");
+        }
     }
 
     /// Regression: a halt was needed while the file was being edited, but the command required a

@@ -14,7 +14,7 @@ mod memory;
 mod network;
 mod placement;
 
-use crate::config_file::ConfigFile;
+use crate::config_file::{ConfigFile, load_node};
 use crate::output::print;
 use crate::tuning::{host, nic};
 use bypass::BypassPlan;
@@ -125,7 +125,7 @@ pub fn run(arguments: &DoctorArguments) -> Result<(), Fatal> {
     let host = Host::new("/");
     // Without a configuration, only the host is checked.
     let file = arguments.config.find();
-    let config = file.as_deref().map(Config::load).transpose()?;
+    let config = file.as_deref().map(load_node).transpose()?;
     let plan = Plan::new(arguments, config.as_ref(), &host);
     let placement = config.as_ref().map(PlacementPlan::of_venue);
     let findings = check(&host, &plan, placement.as_ref());

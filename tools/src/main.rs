@@ -39,7 +39,8 @@ use std::path::PathBuf;
     max_term_width = 100
 )]
 struct Arguments {
-    /// Configuration file [default: $LOCKSTEP_CONFIG, then ./venue.toml, then /etc/lockstep/venue.toml]
+    /// Configuration file [default: $LOCKSTEP_CONFIG, then ./venue.toml, then /etc/lockstep/venue.toml; for a gateway,
+    /// ./gateway.toml and /etc/lockstep-gateway/gateway.toml replace these two]
     #[arg(long, value_name = "FILE", global = true)]
     config: Option<PathBuf>,
     #[command(subcommand)]

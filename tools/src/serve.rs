@@ -1,6 +1,6 @@
 //! `lockstep serve` and `lockstep format`.
 
-use crate::config_file::ConfigFile;
+use crate::config_file::{ConfigFile, load_node};
 use crate::restart::{Launch, NodeRestarter};
 use clap::Args;
 use lockstep_api::config;
@@ -152,7 +152,7 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
     if let Some(result) = launch.supervise_restart() {
         return result;
     }
-    let config = Config::load(&path)?;
+    let config = load_node(&path)?;
     let effective = format!(
         "# effective configuration, from {}\n{}",
         escaped(&path.to_string_lossy()),

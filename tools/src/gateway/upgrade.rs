@@ -38,7 +38,7 @@ pub fn run(config: &Path, arguments: &UpgradeArguments) -> Result<(), Fatal> {
 
 pub fn describe(upgraded: &Upgraded) -> String {
     format!(
-        "upgraded from {} to {}: process {} took over {} connections after a pause of {}.{:03} ms",
+        "upgraded from {} to {}: process {} took over {} connections (to clients and to nodes) after a pause of {}.{:03} ms",
         escaped(&upgraded.old_release),
         escaped(&upgraded.new_release),
         upgraded.pid,

@@ -12,7 +12,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 /// The binary is its own standard input. Unlike another inherited descriptor, that one is replaced by the next restart.
@@ -98,8 +98,13 @@ impl Binary {
             output(command, keeps_stdout, CHECK_TIMEOUT)
         };
         let cannot_run = |error: io::Error| format!("cannot execute {name}: {error}");
-        let (is_success, version) = run(&["--version".as_ref()], true).map_err(cannot_run)?;
-        if !is_success || !version.starts_with("lockstep ") {
+        let (status, version) = run(&["--version".as_ref()], true).map_err(cannot_run)?;
+        if !status.success() {
+            return Err(format!(
+                "{name} is damaged or not a Lockstep binary: its --version failed ({status})"
+            ));
+        }
+        if !version.starts_with("lockstep ") {
             return Err(format!(
                 "{name} is not a Lockstep binary: its --version prints \"{version}\""
             ));
@@ -107,8 +112,11 @@ impl Binary {
         let [serve, check, flag] =
             ["serve", "--check-config", "--config"].map(std::ffi::OsStr::new);
         match run(&[serve, check, flag, config.as_os_str()], false).map_err(cannot_run)? {
-            (true, _) => Ok(version),
-            (false, why) => Err(format!("{name} refuses the configuration: {why}")),
+            (status, _) if status.success() => Ok(version),
+            (status, why) if why.is_empty() => {
+                Err(format!("{name}: its --check-config failed ({status})"))
+            }
+            (_, why) => Err(format!("{name} refuses the configuration: {why}")),
         }
     }
 }
@@ -160,8 +168,12 @@ fn check_path(path: &Path, user: u32, links_left: &mut u32) -> Result<(), String
     Ok(())
 }
 
-/// Runs a command. Returns whether it succeeded, and the start of its output on one line: standard output or standard error.
-fn output(mut command: Command, is_stdout: bool, timeout: Duration) -> io::Result<(bool, String)> {
+/// Runs a command. Returns its exit status, and the start of its output on one line: standard output or standard error.
+fn output(
+    mut command: Command,
+    is_stdout: bool,
+    timeout: Duration,
+) -> io::Result<(ExitStatus, String)> {
     let (mut reader, writer) = UnixStream::pair()?;
     reader.set_nonblocking(true)?;
     let (kept, ignored) = (Stdio::from(OwnedFd::from(writer)), Stdio::null());
@@ -179,7 +191,7 @@ fn output(mut command: Command, is_stdout: bool, timeout: Duration) -> io::Resul
         bytes.truncate(OUTPUT_BYTES_MAX);
         if let Some(status) = status {
             let text = String::from_utf8_lossy(&bytes).trim().replace('\n', " ");
-            return Ok((status.success(), escaped(&text).into_owned()));
+            return Ok((status, escaped(&text).into_owned()));
         }
         if Instant::now() >= until {
             kill_process_group(Pid::from_child(&child), Signal::KILL)?;

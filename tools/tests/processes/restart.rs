@@ -152,6 +152,11 @@ fn a_binary_that_cannot_work_is_refused_while_the_node_keeps_trading() {
         &AT_ONCE,
         "not a Lockstep binary",
     );
+    refused(
+        &binaries.script("killed", "kill -KILL $$"),
+        &AT_ONCE,
+        "its --version failed (signal: 9",
+    );
     let strict = r#"[ $1 = --version ] && exec $REAL $1; echo unknown key >&2; exit 10"#;
     refused(
         &binaries.script("strict", strict),

@@ -140,7 +140,8 @@ impl Clients {
         }
     }
 
-    /// Evicts a connection that is not logged in: the `newest` one only if there is no other.
+    /// Evicts a connection that is not logged in; if there is none, the oldest client whose departure is overdue; else the `newest`
+    /// connection. In this order a flood of connections evicts its own, and not the departures that the venue must still learn.
     #[cold]
     fn evict_one(&mut self, newest: ConnectionId, cx: &mut Context, net: &mut Connections) {
         let shared = &*cx;
@@ -148,11 +149,14 @@ impl Clients {
             .iter()
             .filter_map(|it| it.candidate(it.socket == Some(newest), shared));
         let first = first_to_evict(candidates, cx.hash).expect("the newest is a candidate");
-        cx.stats.refused += u64::from(first.is_newest);
-        cx.stats.evicted += u64::from(!first.is_newest);
-        self.with(self.owners[first.id.slot() as usize], |client, _| {
-            client.evict(net)
-        });
+        let overdue = self.iter().filter_map(|it| it.overdue_rank(shared));
+        let (index, is_newest) = match first.is_newest.then(|| overdue.min()).flatten() {
+            Some((.., index)) => (index, false),
+            None => (self.owners[first.id.slot() as usize], first.is_newest),
+        };
+        cx.stats.refused += u64::from(is_newest);
+        cx.stats.evicted += u64::from(!is_newest);
+        self.with(index, |client, _| client.evict(cx, net));
     }
 
     pub fn handle_confirmed(

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub struct Stats {
     /// Client connections accepted.
     pub accepted: u64,
-    /// Unauthenticated connections closed to admit a new one.
+    /// Unauthenticated connections closed, and unreported departures dropped, to admit a new connection.
     pub evicted: u64,
     /// New connections closed because all others were logged in.
     pub refused: u64,

@@ -6,7 +6,7 @@
 //! ```
 //! No request is sent before the link is open, because only the response shows where to continue.
 
-use super::{Client, Ending, GRACE_OVER, NO_LEADER, Phase, RESERVE_BYTES};
+use super::{Client, Ending, NO_LEADER, Phase, RESERVE_BYTES};
 use crate::context::{Context, Nonce, Topic};
 use lockstep_net::{Close, ConnectionId, Connections};
 use lockstep_record::ResumeRefusal;
@@ -80,6 +80,11 @@ impl Link {
     #[inline]
     pub fn is_open(&self) -> bool {
         matches!(self.stage, Stage::Open(_) | Stage::Finished(_))
+    }
+
+    /// Returns whether a link that is needed has not been open for the grace period.
+    pub fn is_overdue(&self, cx: &Context) -> bool {
+        !self.is_open() && cx.clock.age_ns(self.unlinked_ns) >= cx.grace_ns
     }
 
     /// Resets the link, so that the kernel does not deliver its unsent requests at some later time.
@@ -174,7 +179,7 @@ impl Client {
         if link.stage == Stage::Unused {
             return;
         }
-        let is_overdue = !link.is_open() && cx.clock.age_ns(link.unlinked_ns) >= cx.grace_ns;
+        let is_overdue = link.is_overdue(cx);
         let is_requested = matches!(link.stage, Stage::Requested(_));
         let mut may_be_silent = link.is_paused;
         match self.phase {
@@ -185,10 +190,8 @@ impl Client {
                 // The password may wait long for its hash.
                 may_be_silent = is_requested;
             }
-            _ if is_overdue => {
-                cx.stats.grace_expired += 1;
-                return self.give_up(GRACE_OVER, cx, net);
-            }
+            // A new term starts a new grace period at the venue, so the departure must still be reported.
+            _ if is_overdue && !self.has_left() => self.expire(cx, net),
             _ => {}
         }
         let Some(id) = link.id() else {

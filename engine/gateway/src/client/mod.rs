@@ -1,12 +1,13 @@
 //! One client: its connection, its session, and the link that carries it.
 //!
 //! ```text
-//! AwaitingLogin ──L──▶ LoggingIn ──Opened, A──▶ Trading ──Z, refusal, grace period over──▶ Ended
+//! AwaitingLogin ──L──▶ LoggingIn ──Opened, A──▶ Trading ──Z, refusal, evicted──▶ Ended
 //!                          ├──A without Opened──▶ Reading ──Z, link lost──▶ Ended
 //!                          └──J, too old, client gone──▶ Ended
 //! ```
-//! A trading client outlives its connection until the venue has recorded its departure. This file has the client's side;
-//! `link` has the node's. Neither ever creates, drops, repeats or reorders a request or a sequenced message.
+//! A trading client outlives its connection until the venue has recorded its departure, however long that takes, unless a new
+//! connection needs its slot. This file has the client's side; `link` has the node's.
+//! Neither ever creates, drops, repeats or reorders a request or a sequenced message.
 
 mod link;
 mod saved;
@@ -169,7 +170,13 @@ impl Client {
             .filter(|_| !matches!(self.ending, Some(Ending::Gone(_))))
     }
 
-    /// `None` if it must not be evicted.
+    /// `Some` if it has left and has had no link for the grace period. The least is the oldest.
+    pub fn overdue_rank(&self, cx: &Context) -> Option<(u64, u64, u32)> {
+        let is_overdue = self.is_trading() && self.has_left() && self.link.is_overdue(cx);
+        is_overdue.then_some((self.link.unlinked_ns, self.number, self.index))
+    }
+
+    /// `None` if it has logged in and not ended.
     pub fn candidate(&self, is_newest: bool, cx: &Context) -> Option<Candidate> {
         let class = match self.phase {
             Phase::AwaitingLogin if cx.clock.age_ns(self.accepted_ns) < GRACE_PERIOD_NS => {
@@ -425,8 +432,21 @@ impl Client {
         }
     }
 
-    /// Resets a connection that is not logged in.
-    pub fn evict(&mut self, net: &mut Connections) {
+    /// Disconnects a trading client that has had no link for the grace period.
+    #[cold]
+    fn expire(&mut self, cx: &mut Context, net: &mut Connections) {
+        cx.stats.grace_expired += 1;
+        self.log(Topic::SessionEnded, "session ended", Some(GRACE_OVER), cx);
+        self.explain(GRACE_OVER, net);
+        self.depart(Departure::Lost, cx, net);
+    }
+
+    /// Frees the slot of a connection that is not logged in, or of a client with an [`Client::overdue_rank`].
+    pub fn evict(&mut self, cx: &mut Context, net: &mut Connections) {
+        if self.is_trading() {
+            let why = Some("a new connection needs its slot");
+            self.log(Topic::SessionEnded, "departure not reported", why, cx);
+        }
         self.reset(net);
         self.end(net);
     }

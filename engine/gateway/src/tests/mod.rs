@@ -84,6 +84,72 @@ fn a_client_that_is_lost_in_an_outage_is_reported_after_its_requests() {
 }
 
 #[test]
+fn a_departure_is_reported_after_an_outage_longer_than_the_grace_period() {
+    for (leaves, hands_over) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut rig = Rig::new();
+        rig.venue.kill();
+        rig.send(2);
+        rig.run(10);
+        if leaves {
+            rig.clients.remove(0).stream.reset();
+        }
+        rig.run(10_200);
+        if hands_over {
+            rig.hand_over(settings());
+        }
+        rig.run(20_000);
+        assert!(leaves || rig.clients[0].farewell().contains("no link to the venue"));
+        rig.start_venue();
+        rig.run(500);
+        assert_eq!(rig.venue.departure, Some(Departure::Lost));
+        assert_eq!(rig.check_applied(), [0, 1]);
+        assert_eq!(rig.relay.stats().grace_expired, u64::from(!leaves));
+        assert!(rig.relay.export().clients.is_empty());
+    }
+}
+
+#[test]
+fn a_logout_is_reported_after_an_outage_longer_than_the_grace_period() {
+    let mut rig = Rig::new();
+    rig.venue.kill();
+    rig.send(2);
+    rig.clients[0].output.extend(LOGOUT_REQUEST);
+    rig.run(20_000);
+    assert!(rig.clients[0].is_closed);
+    rig.start_venue();
+    rig.run(500);
+    assert_eq!(rig.check_applied(), [0, 1]);
+    assert!(rig.relay.export().clients.is_empty());
+}
+
+#[test]
+fn unreported_departures_block_neither_new_clients_nor_a_stop() {
+    let mut rig = Rig::new();
+    rig.connect(LOGIN);
+    rig.run(100);
+    rig.venue.kill();
+    rig.run(10_200);
+    let before = rig.relay.export().clients;
+    assert_eq!(before.len(), settings().clients_max as usize);
+    // The first evicts the older departure, and the others evict each other.
+    for _ in 0..5 {
+        rig.connect(LOGIN);
+        rig.run(10);
+    }
+    rig.run(1_200);
+    assert_eq!(rig.clients[6].received(b'J'), [b"S"]);
+    let stats = rig.relay.stats();
+    assert_eq!((stats.evicted, stats.refused), (5, 0));
+    let after = rig.relay.export().clients;
+    let is_kept = |at: usize| after.iter().any(|it| it.token == before[at].token);
+    assert_eq!((is_kept(0), is_kept(1)), (false, true));
+
+    rig.relay.stop(rig.driver.connections());
+    rig.run(2_000);
+    assert!(rig.relay.is_stopped());
+}
+
+#[test]
 fn a_client_gets_the_reason_for_its_disconnect() {
     let mut rig = Rig::new();
     rig.venue.kill();

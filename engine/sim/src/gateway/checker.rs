@@ -162,16 +162,20 @@ impl Checker {
                     return Err(Violation::new(Invariant::Connection, what));
                 }
             }
-            Entry::Left { requests } => {
+            Entry::Left {
+                requests,
+                is_logout,
+            } => {
                 let is_orderly = matches!(
                     connection.left,
                     Some((Departure::Logout | Departure::HalfClose, _))
                 );
-                let (sent, has_crashed) = (
-                    connection.sent.len(),
-                    gateways[connection.gateway].has_crashed_since(connection.opened_ns),
-                );
-                if is_orderly && requests != sent && !has_crashed {
+                let (sent, gateway) = (connection.sent.len(), &gateways[connection.gateway]);
+                let has_crashed = gateway.has_crashed_since(connection.opened_ns);
+                // At the end of its grace period, a gateway disconnects a client without reading the rest, which may have a logout.
+                let was_dropped = !is_logout
+                    && gateway.longest_outage_ns(&(connection.worked_ns()..u64::MAX)) >= GRACE_NS;
+                if is_orderly && requests != sent && !has_crashed && !was_dropped {
                     let what = format!(
                         "it has logged out after {sent} requests, of which the log has {requests}"
                     );

@@ -26,6 +26,7 @@ pub enum Entry {
     /// The gateway has reported that the client is gone, after this many requests.
     Left {
         requests: usize,
+        is_logout: bool,
     },
     /// It had no link for this long, in ns.
     Expired(u64),
@@ -164,6 +165,7 @@ impl Ledger {
         };
         let left = Entry::Left {
             requests: live.requests,
+            is_logout: kind == Kind::LOGOUT,
         };
         match record.body::<Disconnect>().map(|body| body.reason) {
             Some(Disconnect::LINK_LOST) => {

@@ -96,6 +96,8 @@ pub struct Producer {
 pub struct Consumer {
     memory: Arc<Memory>,
     head: Head,
+    /// The length of the frame at the head, with its header, once `peek` has returned it; else 0.
+    peeked_bytes: u64,
     frames: u64,
 }
 
@@ -145,6 +147,7 @@ pub fn create(capacity: usize, consumers: usize) -> io::Result<(Producer, Vec<Co
         .map(|i| Consumer {
             memory: Arc::clone(&memory),
             head: Head::new(capacity as u64, i),
+            peeked_bytes: 0,
             frames: 0,
         })
         .collect();
@@ -258,6 +261,7 @@ impl Consumer {
                 (FRAME_HEADER + length) as u64 <= self.head.available(),
                 "ring frame exceeds the published tail"
             );
+            self.peeked_bytes = (FRAME_HEADER + length.next_multiple_of(8)) as u64;
             let start = self.memory.data(position + FRAME_HEADER as u64);
             // SAFETY: the frame is published, contiguous, and not overwritten before `advance` and
             // `publish` move this consumer's head past it.
@@ -269,9 +273,8 @@ impl Consumer {
     /// Steps over the frame that `peek` returned. `publish` then releases its space.
     #[inline]
     pub fn advance(&mut self) {
-        if let Some(frame) = self.peek() {
-            let whole = FRAME_HEADER + frame.payload.len().next_multiple_of(8);
-            self.head.step(whole as u64);
+        if self.peeked_bytes != 0 || self.peek().is_some() {
+            self.head.step(std::mem::take(&mut self.peeked_bytes));
             self.frames += 1;
         }
     }

@@ -141,26 +141,29 @@ impl<T: LiveStore> StreamAgent<T> {
         }
     }
 
-    /// Takes a frame. If the disk is full, the frame stays in the ring and is taken when there is space.
-    #[inline]
-    fn take_frame_or_wait(&mut self, now: Now) -> Result<bool, Fatal> {
+    /// Takes frames, and returns their number. If the disk is full, a frame stays in the ring and is taken when there is space.
+    fn take_frames(&mut self, now: Now) -> Result<usize, Fatal> {
         if self.full.is_some_and(|(_, retry)| now.monotonic_ns < retry) {
-            return Ok(false);
+            return Ok(0);
         }
-        match self.take_frame() {
-            Err(fatal) if fatal.code == ExitCode::DiskFull => {
-                let since = self.full.map_or(now.monotonic_ns, |(since, _)| since);
-                if now.monotonic_ns - since >= DISK_FULL_TIMEOUT_NS {
-                    return Err(fatal);
+        let full = self.full.take();
+        for count in 0..FRAMES_MAX {
+            match self.take_frame() {
+                Ok(true) => {}
+                Ok(false) => return Ok(count),
+                Err(fatal) if fatal.code == ExitCode::DiskFull => {
+                    let same_frame = full.filter(|_| count == 0);
+                    let since = same_frame.map_or(now.monotonic_ns, |(since, _)| since);
+                    if now.monotonic_ns - since >= DISK_FULL_TIMEOUT_NS {
+                        return Err(fatal);
+                    }
+                    self.full = Some((since, now.monotonic_ns + DISK_FULL_RETRY_NS));
+                    return Ok(count);
                 }
-                self.full = Some((since, now.monotonic_ns + DISK_FULL_RETRY_NS));
-                Ok(false)
-            }
-            taken => {
-                self.full = None;
-                taken
+                Err(fatal) => return Err(fatal),
             }
         }
+        Ok(FRAMES_MAX)
     }
 
     fn take_frame(&mut self) -> Result<bool, Fatal> {
@@ -222,10 +225,7 @@ impl<T: LiveStore> Agent for StreamAgent<T> {
     }
 
     fn do_work(&mut self, now: Now) -> Result<usize, Fatal> {
-        let mut work = 0;
-        while work < FRAMES_MAX && self.take_frame_or_wait(now)? {
-            work += 1;
-        }
+        let mut work = self.take_frames(now)?;
         self.egress.publish();
         let wanted = self.flush_wanted.load(Ordering::Relaxed);
         if wanted || now.monotonic_ns >= self.flush_due_ns {

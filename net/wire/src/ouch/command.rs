@@ -79,7 +79,7 @@ impl Inbound<'_> {
     /// Writes the message as a command record and returns its length.
     ///
     /// Panics if `out` is shorter than [`record_length`](Self::record_length).
-    #[inline]
+    #[inline(always)]
     pub fn write_record(&self, source: Source, out: &mut [u8]) -> usize {
         let options = self.appendage();
         match self {

@@ -95,7 +95,7 @@ macro_rules! direction {
 
         impl<'a> $direction<'a> {
             /// Parses one message, validating its type, its length and the framing of its options.
-            #[inline]
+            #[inline(always)]
             pub fn parse(payload: &'a [u8]) -> Result<Self, OuchError> {
                 let Some(&message) = payload.first() else {
                     return Err(OuchError::Empty);

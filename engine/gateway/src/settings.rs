@@ -53,7 +53,7 @@ impl Settings {
         }
     }
 
-    /// The limits with which the relay's driver must be created. The caller may change `shares_wait`.
+    /// The limits with which the relay's driver must be created. The caller may change `shares_wait` and `prefaults`.
     pub fn limits(&self) -> Limits {
         Limits {
             connections_max: 2 * (self.clients_max + SPARE_CONNECTIONS) + NODES_MAX as u32,

@@ -111,6 +111,9 @@ pub(crate) struct ClientState {
     pub is_link_paused: bool,
     /// The start of the grace period, while the link is not open.
     pub unlinked_ns: u64,
+    /// The last send to the client, and on the link. Heartbeats are due from these times.
+    pub sent_ns: u64,
+    pub link_sent_ns: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -45,6 +45,7 @@ const LIMITS: Limits = Limits {
     accept_interval: Duration::ZERO,
     close_wait_max: Duration::from_secs(1),
     shares_wait: false,
+    prefaults: false,
 };
 const TRADER_LIMITS: TraderLimits = TraderLimits {
     orders_max: 1 << 20,

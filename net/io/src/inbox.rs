@@ -30,7 +30,7 @@ impl Inboxes {
         let tail_max = limits.receive_tail_max as usize;
         let budget_bytes = limits.receive_budget_bytes as usize;
         Ok(Self {
-            pool: Pool::map(limits.connections_max, tail_max + budget_bytes)?,
+            pool: Pool::for_slots(limits, tail_max + budget_bytes)?,
             kept: vec![Kept::default(); limits.connections_max as usize].into_boxed_slice(),
             budget_bytes,
             tail_max,

@@ -38,6 +38,9 @@ pub struct Limits {
     /// Whether the thread sleeps in a [`crate::WaitSet`]. An io_uring then cannot defer its task work, which is the faster
     /// mode for a thread that spins.
     pub shares_wait: bool,
+    /// Whether the first page of every buffer is faulted in at the start: 8 KiB for each slot. A connection that is not backed up
+    /// uses no other page, so thousands of them can begin at once without page faults.
+    pub prefaults: bool,
 }
 
 /// Each connection needs three operations. More connections would not fit into the largest submission queue.
@@ -63,6 +66,7 @@ impl Default for Limits {
             accept_interval: Duration::from_micros(500),
             close_wait_max: Duration::from_secs(2),
             shares_wait: false,
+            prefaults: false,
         }
     }
 }

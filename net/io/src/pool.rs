@@ -7,9 +7,10 @@ use std::io;
 use std::ops::Range;
 use std::slice;
 
-use memmap2::{MmapOptions, MmapRaw};
+use memmap2::{Advice, MmapOptions, MmapRaw};
 
 use crate::error::NetError;
+use crate::limits::Limits;
 
 /// One piece for each slot in a private anonymous mapping. Pages are zero until they are used.
 ///
@@ -25,8 +26,21 @@ pub(crate) struct Pool {
 const CACHE_LINE_BYTES: usize = 64;
 
 impl Pool {
+    /// Maps one piece for each slot. See [`Limits::prefaults`].
+    pub(crate) fn for_slots(limits: &Limits, piece_bytes: usize) -> Result<Self, NetError> {
+        let mut pool = Self::map(limits.connections_max, piece_bytes)?;
+        if limits.prefaults {
+            // Huge pages would make the whole pool resident. A kernel without them refuses the advice.
+            let _ = pool.mapping.advise(Advice::NoHugePage);
+            for slot in 0..limits.connections_max {
+                pool.bytes_mut(slot, 0..1)[0] = 0;
+            }
+        }
+        Ok(pool)
+    }
+
     /// Maps `pieces × piece_bytes` bytes.
-    pub(crate) fn map(pieces: u32, piece_bytes: usize) -> Result<Self, NetError> {
+    fn map(pieces: u32, piece_bytes: usize) -> Result<Self, NetError> {
         assert!(pieces > 0 && piece_bytes > 0);
         let stride = (piece_bytes.div_ceil(CACHE_LINE_BYTES) | 1) * CACHE_LINE_BYTES;
         let bytes = stride

@@ -362,6 +362,7 @@ fn smallest_limits_work(kind: Kind) {
         accept_interval: Duration::ZERO,
         close_wait_max: Duration::from_secs(5),
         shares_wait: false,
+        prefaults: false,
     };
     let mut world = World::new(kind, limits);
     let (mut peer, connection) = world.peer();

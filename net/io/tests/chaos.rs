@@ -221,6 +221,7 @@ impl Run {
             accept_interval: Duration::ZERO,
             close_wait_max: Duration::from_secs(30),
             shares_wait: seed.is_multiple_of(2),
+            prefaults: seed.is_multiple_of(3),
         };
         let topology = Topology::new(kind);
         if let Topology::Memory(network) = &topology {

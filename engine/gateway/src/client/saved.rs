@@ -54,6 +54,8 @@ impl Client {
             link,
             is_link_paused: self.link.is_paused,
             unlinked_ns: self.link.unlinked_ns,
+            sent_ns: self.soup.sent_ns(),
+            link_sent_ns: self.link.sent_ns,
         }
     }
 
@@ -85,7 +87,7 @@ impl Client {
         }
     }
 
-    /// The error names what is invalid. The client's idle timer starts again, and heartbeats are due at once.
+    /// The error names what is invalid. The client's idle timer starts again.
     pub fn import(
         index: u32,
         state: &ClientState,
@@ -166,7 +168,6 @@ fn import_phase(state: &PhaseState) -> Result<(Phase, Prelude), &'static str> {
 fn import_session(state: &ClientState, cx: &Context) -> ServerSession {
     let timing = cx.settings.timing;
     let mut soup = ServerSession::logged_in(cx.clock.now_ns, timing);
-    soup.handle_sent(0);
     if state.paused_ns.is_some() {
         soup.handle_reading_paused();
     }
@@ -178,6 +179,7 @@ fn import_session(state: &ClientState, cx: &Context) -> ServerSession {
         // A pending login is not read and has no timers. Login Accepted replaces the session.
         _ => soup.end(),
     }
+    soup.handle_sent(state.sent_ns);
     soup
 }
 
@@ -199,7 +201,7 @@ fn import_link(state: &ClientState, phase: &Phase, cx: &Context) -> Result<Link,
         is_paused: state.is_link_paused,
         attempt_ns: 0,
         heard_ns: cx.clock.now_ns,
-        sent_ns: 0,
+        sent_ns: state.link_sent_ns,
         unlinked_ns: state.unlinked_ns,
     })
 }

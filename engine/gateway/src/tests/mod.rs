@@ -246,6 +246,21 @@ fn bad_input_and_a_flood_of_connections_do_not_affect_a_session() {
     assert_eq!((stats.violations, stats.evicted), (1, 50));
 }
 
+/// The new process sent a heartbeat on every connection and every link at once, which delayed the orders that had waited.
+#[test]
+fn a_handover_keeps_the_heartbeat_interval() {
+    let mut rig = Rig::new();
+    rig.run(5_000);
+    rig.send(1);
+    rig.run(10);
+    let before = rig.clients[0].received(b'H').len();
+    rig.hand_over(settings());
+    rig.run(900);
+    assert_eq!(rig.clients[0].received(b'H').len(), before);
+    rig.run(200);
+    assert_eq!(rig.clients[0].received(b'H').len(), before + 1);
+}
+
 #[test]
 fn a_handover_at_any_step_of_a_resume_loses_nothing() {
     let mut rig = Rig::new();

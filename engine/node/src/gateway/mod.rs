@@ -106,6 +106,8 @@ impl Host {
         let parks = config.thread.idle == Idle::Park;
         let limits = Limits {
             shares_wait: parks,
+            // A handover and a failover start all connections at once.
+            prefaults: true,
             ..settings.limits()
         };
         let mut network = open_network(config, &limits, start)?;

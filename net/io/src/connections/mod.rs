@@ -73,7 +73,7 @@ impl Connections {
             free: (0..count).rev().collect(),
             dirty: Vec::with_capacity(count as usize),
             due: Vec::with_capacity(count as usize),
-            out: Pool::map(count, limits.send_buffer_bytes as usize)?,
+            out: Pool::for_slots(limits, limits.send_buffer_bytes as usize)?,
             closing: ClosingList::new(),
             lent: Lent::default(),
             accepts: Accepts::new(limits.accept_burst, limits.accept_interval, clock.now()),

@@ -174,6 +174,7 @@ pub fn small_limits() -> Limits {
         accept_interval: Duration::ZERO,
         close_wait_max: Duration::from_secs(5),
         shares_wait: false,
+        prefaults: false,
     }
 }
 

@@ -264,6 +264,11 @@ impl ServerSession {
         self.sent_ns = now_ns;
     }
 
+    /// The monotonic time from which the heartbeat interval runs.
+    pub fn sent_ns(&self) -> u64 {
+        self.sent_ns
+    }
+
     /// Call this for a packet that was not passed to [`Self::handle_bytes`].
     pub fn handle_received(&mut self, now_ns: u64) {
         self.received_ns = now_ns;

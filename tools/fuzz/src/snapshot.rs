@@ -226,7 +226,6 @@ pub mod snapshot_file {
             feature_set_version: 0,
             image_version: 1,
             state_hash: [0; 32],
-            engine_version: String::new(),
             stream_index: 0,
         };
         writer.finish(&info).expect("memory");

@@ -104,7 +104,6 @@ fn header_json(header: &SnapshotHeader) -> Value {
         "bytes": header.file_length,
         "state_hash": hex::encode(info.state_hash),
         "digest": format!("{:016x}", info.digest),
-        "engine_version": info.engine_version,
         "image_version": info.image_version,
         "feature_set_version": info.feature_set_version,
         "day_opened_by": (info.stream_index != 0).then_some(info.stream_index),
@@ -127,14 +126,7 @@ fn list(arguments: &ListArguments, out: &mut impl Write) -> Result<(), Failure> 
         writeln!(out, "{}", json!({ "snapshots": rows.collect::<Vec<_>>() }))?;
         return Ok(());
     }
-    let header = [
-        "index",
-        "sequence",
-        "time",
-        "bytes",
-        "version",
-        "state hash",
-    ];
+    let header = ["index", "sequence", "time", "bytes", "state hash"];
     let mut table = Table::new(header).align_numbers();
     for (index, header) in &rows {
         match header {
@@ -143,12 +135,11 @@ fn list(arguments: &ListArguments, out: &mut impl Write) -> Result<(), Failure> 
                 (header.info.tail.next_sequence - 1).to_string(),
                 Utc(header.info.tail.timestamp).to_string(),
                 header.file_length.to_string(),
-                header.info.engine_version.to_string(),
                 hex::encode(header.info.state_hash),
             ]),
             Err(error) => {
                 let reason = format!("unusable: {error}");
-                table.row([index.to_string().as_str(), "-", "-", "-", "-", &reason]);
+                table.row([index.to_string().as_str(), "-", "-", "-", &reason]);
             }
         }
     }

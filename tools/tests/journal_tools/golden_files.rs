@@ -356,17 +356,15 @@ fn this_build_writes_the_golden_bytes() {
     assert!(length(format!("feed/{LAST_DAY}/5.stream")) > 1_000);
 }
 
-/// This includes the stream marks and the feed's checkpoint.
+/// This includes the stream marks and the feed's checkpoint. Regression: the header had the writer's version, so a snapshot that
+/// another release had repaired no longer matched its seal.
 #[test]
 fn this_build_writes_the_golden_snapshot() {
     let source = Source::new();
     let path = source.path(&snapshot_name(source.snapshot));
     let take = || {
-        let mut bytes = fs::read(&path).unwrap();
+        let bytes = fs::read(&path).unwrap();
         fs::remove_file(&path).unwrap();
-        // The engine's version, and the checksum of the header.
-        bytes[192..224].fill(0);
-        bytes[112..128].fill(0);
         bytes
     };
     let golden = take();

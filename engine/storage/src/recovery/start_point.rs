@@ -152,10 +152,9 @@ fn choose_at_most<S: Storage>(
 fn after_snapshot(loaded: LoadedSnapshot, witness_index: u64, report: &dyn Fn(&str)) -> StartPoint {
     let info = &loaded.header.info;
     report(&format!(
-        "recovery: from the snapshot after batch {}, record {}, by version {}",
+        "recovery: from the snapshot after batch {}, record {}",
         info.tail.index,
         info.tail.next_sequence - 1,
-        info.engine_version,
     ));
     StartPoint {
         from: info.tail,

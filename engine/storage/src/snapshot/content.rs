@@ -128,7 +128,6 @@ pub fn save<S: Storage>(
         feature_set_version: machine.features().set_version,
         image_version: IMAGE_VERSION,
         state_hash: hash.finish(),
-        engine_version: env!("CARGO_PKG_VERSION").to_owned(),
         stream_index: streams.stream_index,
     })
 }

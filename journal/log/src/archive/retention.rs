@@ -94,7 +94,6 @@ mod tests {
             feature_set_version: 0,
             image_version: 2,
             state_hash: [0; 32],
-            engine_version: String::new(),
             stream_index,
         }
     }

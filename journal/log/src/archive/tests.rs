@@ -42,7 +42,6 @@ fn snapshot_of_day(storage: &MemoryStorage, tail: &LogTail, stream_index: u64) {
         feature_set_version: 0,
         image_version: 1,
         state_hash: [0; 32],
-        engine_version: "test".to_owned(),
         stream_index,
     };
     writer.finish(&info).unwrap();

@@ -27,8 +27,6 @@ const PREPARING_SUFFIX: &str = ".snapshot.preparing";
 pub const SNAPSHOT_LOCK_NAME: &str = "snapshot.lock";
 /// Maximum number of sections in a snapshot.
 pub const SECTIONS_MAX: usize = 32;
-/// Longest engine version, bytes.
-pub const ENGINE_VERSION_LENGTH_MAX: usize = 32;
 
 /// Name of the snapshot after batch `index`.
 pub fn snapshot_name(index: u64) -> String {
@@ -59,7 +57,8 @@ pub fn list<S: Storage>(storage: &S) -> Result<Vec<u64>, StorageError> {
     Ok(indices)
 }
 
-/// The content of a snapshot's header, except its sections.
+/// The content of a snapshot's header, except its sections. All of it follows from the log: a repair on any node, by any
+/// release, must restore the bytes that the snapshot's seal covers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SnapshotInfo {
     /// The cluster whose log the snapshot belongs to.
@@ -76,8 +75,6 @@ pub struct SnapshotInfo {
     pub image_version: u32,
     /// SHA-256 over the sections of the state image.
     pub state_hash: [u8; 32],
-    /// Version of the engine that wrote it, truncated to [`ENGINE_VERSION_LENGTH_MAX`] bytes.
-    pub engine_version: String,
     /// Index of the batch that opened the trading day whose streams are kept. This is the open day or, until the next
     /// one opens, the last day; 0 = no day was opened yet.
     pub stream_index: u64,
@@ -133,7 +130,7 @@ struct RawHeader {
     digest: U64,
     feature_set_version: U64,
     state_hash: [u8; 32],
-    engine_version: [u8; ENGINE_VERSION_LENGTH_MAX],
+    _reserved_middle: [u8; 32],
     file_length: U64,
     stream_index: U64,
     _reserved: [u8; 16],
@@ -179,9 +176,6 @@ impl SnapshotHeader {
             stream_index: info.stream_index.into(),
             ..RawHeader::new_zeroed()
         };
-        let version = info.engine_version.as_bytes();
-        let length = version.len().min(ENGINE_VERSION_LENGTH_MAX);
-        raw.engine_version[..length].copy_from_slice(&version[..length]);
         for (entry, section) in raw.sections.iter_mut().zip(&self.sections) {
             entry.tag = section.tag.into();
             entry.offset = section.offset.into();
@@ -198,7 +192,6 @@ impl SnapshotHeader {
             .get(..BLOCK_LENGTH as usize)
             .ok_or(HeaderBlockError::Empty)?;
         let raw: &RawHeader = header_block::decode(block, MAGIC)?;
-        let version = String::from_utf8_lossy(&raw.engine_version);
         let header = Self {
             info: SnapshotInfo {
                 cluster_id: raw.prefix.cluster_id,
@@ -215,7 +208,6 @@ impl SnapshotHeader {
                 feature_set_version: raw.feature_set_version.get(),
                 image_version: raw.image_version.get(),
                 state_hash: raw.state_hash,
-                engine_version: version.trim_end_matches('\0').to_owned(),
                 stream_index: raw.stream_index.get(),
             },
             file_length: raw.file_length.get(),

@@ -22,7 +22,6 @@ fn info(index: u64) -> SnapshotInfo {
         feature_set_version: 0,
         image_version: 2,
         state_hash: [8; 32],
-        engine_version: "0.1.0".to_owned(),
         stream_index: 1,
     }
 }

@@ -48,7 +48,6 @@ fn snapshot(harness: &Harness<MemoryStorage>, tail: LogTail, stream_index: u64) 
         feature_set_version: 0,
         image_version: 2,
         state_hash: [8; 32],
-        engine_version: "0.1.0".to_owned(),
         stream_index,
     };
     writer.finish(&info).unwrap();

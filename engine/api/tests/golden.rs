@@ -1,8 +1,8 @@
 //! Holds the admin protocol and the configuration files to what each release has published (docs/reference/compatibility.md).
 //!
 //! `golden/RELEASE` has sample files, sample commands, and `facts.txt`: one line for each field, value and key of that release, and
-//! for what it made of each sample. Every later build must produce all of these lines. To prepare a release, copy the newest
-//! directory, extend its samples, and run this test with `LOCKSTEP_BLESS=1`, which writes only the directory of this build's version.
+//! for what it made of each sample. Every later build must produce all of these lines. The directory of a `-dev` version
+//! begins as a copy of the last release's. Extend its samples, and run this test with `LOCKSTEP_BLESS=1`, which writes only that directory.
 //! The lines have the names of types, so a renamed type needs `#[schemars(rename)]`.
 #![allow(clippy::disallowed_methods)]
 
@@ -206,6 +206,7 @@ fn commands(release: &Path) -> Vec<(String, Command)> {
 fn every_release_is_still_understood() {
     let releases = entries(Path::new(GOLDEN));
     assert!(!releases.is_empty());
+    let is_unreleased = env!("CARGO_PKG_VERSION_PRE") == "dev";
     for release in releases {
         let (facts, file) = (Facts::of(&release), release.join("facts.txt"));
         if !release.ends_with(THIS_RELEASE) {
@@ -215,7 +216,7 @@ fn every_release_is_still_understood() {
                 "{}: {conflicts:#?}",
                 release.display()
             );
-        } else if std::env::var_os("LOCKSTEP_BLESS").is_some() {
+        } else if is_unreleased && std::env::var_os("LOCKSTEP_BLESS").is_some() {
             fs::write(file, facts.text()).unwrap();
         } else {
             assert!(
@@ -229,17 +230,12 @@ fn every_release_is_still_understood() {
 
 #[test]
 fn every_command_with_an_idempotency_key_has_a_sample_in_this_release() {
-    for release in entries(Path::new(GOLDEN))
-        .iter()
-        .filter(|it| it.ends_with(THIS_RELEASE))
-    {
-        let samples = commands(release);
-        for command in Command::ALL {
-            let reply = (command.reply_schema)(&mut SchemaGenerator::default());
-            let has_key = reply.as_value()["$ref"] == "#/$defs/CommandResult";
-            let is_it = |(_, it): &(_, Command)| it.declaration().variant == command.variant;
-            assert!(!has_key || samples.iter().any(is_it), "{}", command.variant);
-        }
+    let samples = commands(&Path::new(GOLDEN).join(THIS_RELEASE));
+    for command in Command::ALL {
+        let reply = (command.reply_schema)(&mut SchemaGenerator::default());
+        let has_key = reply.as_value()["$ref"] == "#/$defs/CommandResult";
+        let is_it = |(_, it): &(_, Command)| it.declaration().variant == command.variant;
+        assert!(!has_key || samples.iter().any(is_it), "{}", command.variant);
     }
 }
 

@@ -221,7 +221,10 @@ impl Run {
         let begun_ns = self.clients.begin();
         self.signal(leader)?;
         if let Some(operator) = &mut operator {
-            let command = Command::TransferLeadership(TransferLeadership { to: None });
+            let command = Command::TransferLeadership(TransferLeadership {
+                to: None,
+                force: false,
+            });
             let _: TransferView = operator.ask(command, None)?;
         }
         let next = self

@@ -115,6 +115,7 @@ impl Venue {
                 if at != wanted {
                     let transfer = TransferLeadership {
                         to: Some(wanted as u64 + 1),
+                        force: false,
                     };
                     admin.ask::<TransferView>(Command::TransferLeadership(transfer), None)?;
                 }

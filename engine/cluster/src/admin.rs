@@ -3,7 +3,7 @@
 use crate::fencing::fenced_nodes::FencedNode;
 use crate::forwarding::AdminChannel;
 use crate::health::peer_reports::PeerReport;
-use crate::keys::Fingerprints;
+use crate::keys::{Fingerprint, Fingerprints};
 use crate::mailbox::Requester;
 use crate::membership::change::{ChangeProgress, JoinRequest, SwitchProgress, SwitchRequest};
 use crate::membership::loss::{LossRefused, PromotionPreview};
@@ -68,6 +68,10 @@ pub struct ClusterStatus {
     pub links: Vec<LinkStatus>,
     /// The cluster keys that this node accepts.
     pub keys: Fingerprints,
+    /// The gateway keys that this node accepts.
+    pub gateway_keys: Vec<Fingerprint>,
+    /// The node that a leadership transfer without a target would choose.
+    pub successor: Option<NodeId>,
     /// The nodes whose host names did not resolve at the last lookup.
     pub unresolved: Vec<NodeId>,
     /// This node's capabilities.

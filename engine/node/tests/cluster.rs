@@ -210,6 +210,7 @@ fn status_shows_fault_tolerance_and_leadership_can_be_transferred() {
     let to = |at: usize| {
         Command::TransferLeadership(TransferLeadership {
             to: Some(at as u64 + 1),
+            force: false,
         })
     };
     let Outcome::Error(refused) = cluster.command(leader, to(down)) else {

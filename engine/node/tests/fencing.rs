@@ -100,7 +100,10 @@ fn promoted_and_replaced() -> Venue {
     let cluster = &mut venue.cluster;
     let five = add_voter(cluster, STANDBY, 5, &[4, 5]);
     let six = add_voter(cluster, STANDBY, 6, &[4, 5, 6]);
-    let to = Command::TransferLeadership(TransferLeadership { to: Some(6) });
+    let to = Command::TransferLeadership(TransferLeadership {
+        to: Some(6),
+        force: false,
+    });
     assert!(matches!(cluster.command(STANDBY, to), Outcome::Ok(_)));
     leads(cluster, six);
     cluster.nodes[STANDBY].may_exit = true;
@@ -179,7 +182,10 @@ fn two_lost_sites_are_both_fenced() {
     assert!(matches!(promoted, Outcome::Ok(_)), "{promoted:?}");
     leads(cluster, 5);
     let seven = add_voter(cluster, 5, 7, &[6, 7]);
-    let to = Command::TransferLeadership(TransferLeadership { to: Some(7) });
+    let to = Command::TransferLeadership(TransferLeadership {
+        to: Some(7),
+        force: false,
+    });
     assert!(matches!(cluster.command(5, to), Outcome::Ok(_)));
     leads(cluster, seven);
     cluster.nodes[5].may_exit = true;

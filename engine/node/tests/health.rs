@@ -65,7 +65,7 @@ fn stalled_follower_is_no_redundancy() {
         .contains(&MemberView::NO_PROGRESS.to_owned());
     assert!(member.connected && has_no_progress, "{member:?}");
     let to = Some(stalled as u64 + 1);
-    let transfer = Command::TransferLeadership(TransferLeadership { to });
+    let transfer = Command::TransferLeadership(TransferLeadership { to, force: false });
     let why = refusal(&mut cluster, leader, transfer);
     assert!(why.contains("makes no progress"), "{why}");
     let node = other as u64 + 1;
@@ -171,7 +171,13 @@ fn new_node_has_caught_up_only_when_it_has_applied_the_log() {
             state(cluster) == ChangeState::Done
         });
         if standby {
-            let moved = cluster.command(leader, Command::SwitchSite(SwitchSite { to: 4 }));
+            let moved = cluster.command(
+                leader,
+                Command::SwitchSite(SwitchSite {
+                    to: 4,
+                    force: false,
+                }),
+            );
             assert!(matches!(moved, Outcome::Ok(_)), "{moved:?}");
         }
     }

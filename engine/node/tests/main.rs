@@ -18,6 +18,7 @@ mod features;
 mod feed;
 mod fencing;
 mod forwarding;
+mod gateway_keys;
 mod harness;
 mod health;
 mod identity;

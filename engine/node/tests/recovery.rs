@@ -25,7 +25,7 @@ pub const ACCEPT_ANY_LOSS: Command = Command::AcceptLoss(AcceptLoss {
 });
 
 pub fn switch_to(to: u64) -> Command {
-    Command::SwitchSite(SwitchSite { to })
+    Command::SwitchSite(SwitchSite { to, force: false })
 }
 
 fn switch(cluster: &mut Cluster, at: usize, to: u64) -> Result<SwitchView, Problem> {

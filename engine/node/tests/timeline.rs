@@ -414,9 +414,13 @@ fn a_promotion_covers_a_loss_term_from_a_later_term() {
 fn a_site_switch_keeps_the_session() {
     let mut venue = Venue::with_standby();
     let (old, leader) = (name(&venue.clients[0]), venue.cluster.leader().unwrap());
-    let moved = venue
-        .cluster
-        .command(leader, Command::SwitchSite(SwitchSite { to: 4 }));
+    let moved = venue.cluster.command(
+        leader,
+        Command::SwitchSite(SwitchSite {
+            to: 4,
+            force: false,
+        }),
+    );
     assert!(matches!(moved, Outcome::Ok(_)), "{moved:?}");
     venue.await_standby();
     venue.log_in_at(STANDBY);

@@ -4,6 +4,7 @@ use crate::addresses::Addresses;
 use crate::audit::PendingAudit;
 use crate::batch_times::BatchTimes;
 use crate::feed_status::FeedStatus;
+use crate::gateway_keys::GatewayKeys;
 use crate::leader_history::LeaderHistory;
 use crate::repairs::Repairs;
 use crate::stream_status::StreamStatus;
@@ -64,6 +65,8 @@ pub struct Status {
     pub addresses: Addresses,
     /// Cluster only: the id and the order port of each member, for gateways.
     pub order_ports: crate::published::Published<(u64, String)>,
+    /// The gateway keys that this node accepts.
+    pub gateway_keys: GatewayKeys,
     /// Damaged files, and the requests of the worker that repairs them.
     pub repairs: Arc<Repairs>,
     /// Cluster only: the audit entry for an accepted data loss, until it is in the log.
@@ -128,6 +131,7 @@ impl Status {
             leader_history: LeaderHistory::default(),
             addresses: Addresses::default(),
             order_ports: Default::default(),
+            gateway_keys: GatewayKeys::default(),
             repairs: Arc::default(),
             audit: PendingAudit::default(),
             disk_is_full: AtomicBool::new(false),

@@ -15,7 +15,8 @@ use crate::log::Log;
 use crate::message::{Message, NodeState, Outgoing};
 use crate::store::Store;
 use crate::{
-    AcknowledgePolicy, Health, LogEnd, LogEntry, LogIndex, Membership, NodeId, Restriction, Term,
+    AcknowledgePolicy, Health, LogEnd, LogEntry, LogIndex, Membership, NodeId, NodeSet,
+    Restriction, Term,
 };
 use follower::{IncomingBatches, Recovery};
 use leader::Peer;
@@ -172,6 +173,8 @@ pub struct RaftNode {
     successor: Option<(NodeId, u64)>,
     /// When an unhealthy leader may next try to transfer leadership.
     next_attempt_ns: u64,
+    /// See [`Self::avoid_successors`].
+    avoided: NodeSet,
     /// Term and [`Self::membership_at`] for which the batch that leaves the joint configuration was
     /// requested.
     completion_requested: (u64, u64),
@@ -225,6 +228,7 @@ impl RaftNode {
             awaits_commit: false,
             successor: None,
             next_attempt_ns: 0,
+            avoided: NodeSet::default(),
             completion_requested: (0, 0),
         };
         for batch in &log.tail {

@@ -21,7 +21,6 @@ use lockstep_node::repair::RepairingNode;
 use lockstep_node::stepped::SteppedNode;
 use lockstep_order_entry::MemoryHost;
 use lockstep_pipeline::addresses::NodeAddress;
-use lockstep_pipeline::gateway_keys::GatewayKeys;
 use lockstep_pipeline::poison::{Poison, mark, write_poison};
 use lockstep_record::Term;
 use lockstep_runtime::counters::{CounterId, Counters};
@@ -340,9 +339,7 @@ impl Machine {
             accept_clock: false,
             uses_one_thread: true,
             cluster_key: self.config.cluster.is_enabled().then(|| self.keys.clone()),
-            gateway_keys: Some(GatewayKeys::new(
-                (1..=venue::GATEWAYS).map(venue::gateway_key).collect(),
-            )),
+            gateway_keys: Some((1..=venue::GATEWAYS).map(venue::gateway_key).collect()),
         };
         let counters = Counters::create(&self.memory.path().join("counters"))
             .map_err(|e| Fatal::new(ExitCode::Setup, format!("counters: {e}")))?;

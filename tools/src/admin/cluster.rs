@@ -82,7 +82,7 @@ pub fn cluster(arguments: &ClusterArguments) -> Result<(), Fatal> {
         .add(add),
         Command::RemoveNode(RemoveNode { node }) => remove(options, connection, node),
         Command::SetPolicy(set) => set_policy(options, connection, set.policy),
-        Command::SwitchSite(switch) => site::switch(options, connection, switch.to),
+        Command::SwitchSite(switch) => site::switch(options, connection, switch),
         Command::PromoteNode(promote) => site::promote(options, connection, promote),
         Command::SkipPoison(poison) => skip(options, connection, poison.sequence),
         command => execute(options, command, connection),

@@ -7,7 +7,7 @@ use crate::setup::join::command_line;
 use clap::Args;
 use lockstep_api::admin::protocol::{
     AddNode, ChangeState, ClusterView, Command, MemberView, MembershipChange, RemoveNode,
-    ReplaceNode,
+    ReplaceNode, SwitchSite,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::time::{Duration, Instant};
@@ -66,7 +66,8 @@ impl Membership<'_, '_> {
         let Some(standby) = standbys.find(|member| member.node == node) else {
             return self.join_one(Role::Replacement(node), by, Some(node));
         };
-        if standby.connected && standby.problems.is_empty() {
+        let is_harmless = |problem: &String| problem.starts_with(MemberView::LACKS_GATEWAY_KEY);
+        if standby.connected && standby.problems.iter().all(is_harmless) {
             return Err(refused(&format!(
                 "standby {node} is alive: stop it first, or use `lockstep cluster add --standby`, then `lockstep cluster remove {node}`"
             )));
@@ -107,7 +108,14 @@ impl Membership<'_, '_> {
             });
         }
         if arguments.switch_site {
-            site::switch(self.options, self.connection, first)?;
+            site::switch(
+                self.options,
+                self.connection,
+                SwitchSite {
+                    to: first,
+                    force: false,
+                },
+            )?;
         }
         Ok(())
     }

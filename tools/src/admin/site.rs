@@ -17,13 +17,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Time for a promoted node to start serving. If it takes longer, its event log has the reason.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Switches over to the site of node `to`.
+/// Switches over to the site of the requested node.
 pub fn switch(
     options: &ClientOptions,
     connection: &mut NodeConnection<'_>,
-    to: u64,
+    request: SwitchSite,
 ) -> Result<(), Fatal> {
-    let view: SwitchView = connection.view(Command::SwitchSite(SwitchSite { to }))?;
+    let to = request.to;
+    let view: SwitchView = connection.view(Command::SwitchSite(request))?;
     print(options, &view, || {
         let SwitchView {
             from,

@@ -99,7 +99,7 @@ pub fn await_caught_up(cluster: &Cluster, leader: usize, other: usize) -> Result
 pub fn switch(operator: &mut AdminClient, to: u64) -> Result<SwitchView, StandbyError> {
     let until = Instant::now() + TIMEOUT;
     loop {
-        match operator.ask(Command::SwitchSite(SwitchSite { to }), None) {
+        match operator.ask(Command::SwitchSite(SwitchSite { to, force: false }), None) {
             Err(ClientError::Problem(problem))
                 if problem.message.contains("has not caught up") && Instant::now() < until =>
             {

@@ -171,12 +171,21 @@ impl Machines {
         });
     }
 
-    /// Runs the command that `adding` prints on a machine that has only the key.
+    /// Runs the command that `adding` prints on a machine that has only the keys.
     fn join_new(&mut self, name: &'static str, node: u64, key_from: &str, adding: &mut Command) {
         let mut adding = adding.start().expect("bash");
         fs::create_dir(self.at(name)).expect("a machine");
         let [from, to] = [key_from, name].map(|it| self.at(it).join("cluster.key"));
         fs::copy(from, to).expect("the key");
+        let gateway_keys = self.at(key_from).join("gateway-keys");
+        if gateway_keys.exists() {
+            succeed(
+                Command::new("cp")
+                    .arg("-rp")
+                    .arg(gateway_keys)
+                    .arg(self.at(name)),
+            );
+        }
         self.start(name, &join_command(&mut adding, node));
         assert_succeeds(adding);
     }

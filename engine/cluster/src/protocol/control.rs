@@ -81,6 +81,19 @@ pub enum ControlMessage {
     Damage(DamageReport),
     /// The cluster keys that the sender accepts.
     Keys(Fingerprints),
+    GatewayKeys(GatewayKeysFragment),
+}
+
+/// Part of the list of the gateway keys that the sender accepts. The first fragment that is not full ends the list.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct GatewayKeysFragment {
+    /// Counts the fragments of a list from 0.
+    pub index: u8,
+    pub keys: [Option<Fingerprint>; Self::KEYS],
+}
+
+impl GatewayKeysFragment {
+    pub const KEYS: usize = WORDS;
 }
 
 /// The state of the sender's files.
@@ -223,6 +236,7 @@ enum Kind {
     Clock = 144,
     LossTerm = 145,
     Keys = 146,
+    GatewayKeys = 147,
     Ping = 150,
     Pong = 151,
     Audit = 155,
@@ -337,6 +351,9 @@ impl ControlMessage {
                 Layout::of_numbers(Kind::Chunk, &numbers).with(chunk.leads.into(), chunk.checksum)
             }
             Self::Keys(keys) => Layout::of_numbers(Kind::Keys, &keys.map(Fingerprint::encode)),
+            Self::GatewayKeys(GatewayKeysFragment { index, keys }) => {
+                Layout::of_numbers(Kind::GatewayKeys, &keys.map(Fingerprint::encode)).with(index, 0)
+            }
             Self::Admin(it) => {
                 let numbers = [it.number, it.offset, it.length, it.term, it.committed];
                 Layout::of_numbers(Kind::Admin, &numbers)
@@ -461,6 +478,10 @@ impl ControlMessage {
                 leads: flags == 1,
             }),
             Kind::Keys => Self::Keys([words[0], words[1]].map(Fingerprint::decode)),
+            Kind::GatewayKeys => Self::GatewayKeys(GatewayKeysFragment {
+                index: flags,
+                keys: words.map(Fingerprint::decode),
+            }),
             Kind::Admin => {
                 let [number, offset, length, term, committed, ..] = words;
                 let kind: Result<AdminKind, _> = try_transmute!(flags);
@@ -615,6 +636,10 @@ pub(crate) mod tests {
             }),
             ControlMessage::Keys([1, 2].map(Fingerprint::decode)),
             ControlMessage::StreamChecksum(StateDigest::of_numbers([1, 2, 3, 4, 0, 0, 0])),
+            ControlMessage::GatewayKeys(GatewayKeysFragment {
+                index: 2,
+                keys: [1, 2, 3, 4, 5, 6, 7].map(Fingerprint::decode),
+            }),
         ]
     }
 

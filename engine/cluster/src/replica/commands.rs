@@ -189,6 +189,8 @@ impl<D: Driver> Replica<D> {
                 consensus: self.log.raft.status(),
                 links: self.peers.links(),
                 keys: self.peers.accepted_keys(),
+                gateway_keys: self.peers.gateway_keys().to_vec(),
+                successor: self.log.raft.best_successor(),
                 unresolved: self.unresolved_nodes(),
                 report: self.host.capabilities,
                 position: self.health.position(&self.log),

@@ -25,6 +25,15 @@ impl<D: Driver> Replica<D> {
         }
     }
 
+    /// Reports this node's gateway keys, and steers leadership away from voters that lack one of them.
+    pub(super) fn exchange_gateway_keys(&mut self) {
+        let keys = &self.host.status.gateway_keys;
+        self.peers
+            .report_gateway_keys(keys, self.driver.connections());
+        let raft = &mut self.log.raft;
+        raft.avoid_successors(self.peers.lacking_gateway_keys(raft.membership().voters));
+    }
+
     fn respond_to_ping(&mut self, node: NodeId, number: u64) {
         let position = ControlMessage::LogReport(LogReport {
             known_start: self.persistence.stored.journals.start(node.0).id,
@@ -80,6 +89,7 @@ impl<D: Driver> Replica<D> {
                     self.health.handle(&event);
                     self.log.limit_uncommitted(self.peers.shortest_ring());
                     self.send_initial_gossip(node);
+                    self.exchange_gateway_keys();
                     self.send_fenced_nodes(Some(node));
                     self.send_addresses(node);
                     self.update_routes();

@@ -182,6 +182,7 @@ impl<D: Driver> Replica<D> {
         self.update_timeline_rank();
         self.peers.checkpoint_acknowledged_if_due();
         self.poll_addresses(now.monotonic_ns);
+        self.exchange_gateway_keys();
         let is_bootstrapping = self.is_bootstrapping();
         // A peer has a later membership, which this node has yet to replicate.
         let is_joining =

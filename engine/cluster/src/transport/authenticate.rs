@@ -352,6 +352,7 @@ impl Peers {
         let peer = &mut self.peers[at];
         (peer.connection, peer.is_up, peer.received_ns) = (Some(id), true, self.now_ns);
         (peer.channel, peer.keys) = (Some(channel), Some(LinkKeys::new(key, is_initiator)));
+        peer.gateway_keys = Default::default();
         (peer.is_paused, peer.has_other_key, peer.last_error) = (false, false, None);
         (peer.membership_index, peer.start) = (membership_index, theirs.start());
         peer.ring_length = theirs.ring_length();

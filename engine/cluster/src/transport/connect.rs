@@ -168,7 +168,7 @@ impl Peers {
             let is_silent = self.now_ns.saturating_sub(peer.received_ns) > SILENCE_NS_MAX;
             let is_truncated = peer.channel.take().is_some_and(|c| c.has_partial_input())
                 && (is_silent || why == CloseReason::PeerClosed);
-            peer.keys = None;
+            (peer.keys, peer.gateway_keys) = (None, Default::default());
             // The process may come back soon.
             let is_reverse = peer.node > self.identity.node;
             peer.retry_ns = self.now_ns

@@ -180,6 +180,10 @@ impl Peers {
                 }
                 None
             }
+            Content::Control(ControlMessage::GatewayKeys(fragment)) => {
+                peer.gateway_keys.handle_fragment(&fragment);
+                None
+            }
             Content::Control(ControlMessage::Admin(header)) => {
                 let bytes = frame.batches.to_vec();
                 self.events.push(PeerEvent::Admin(node, header, bytes));

@@ -7,6 +7,7 @@
 //! | `authenticate` | drives the handshake on a connection |
 //! | `fetch` | requests chunks of files for a repair |
 //! | `frames` | sends and receives: Raft messages go to the log, and everything else to the replica as an event |
+//! | `gateway_keys` | exchanges the fingerprints of the accepted gateway keys |
 //! | `rotation` | moves connections to another cluster key |
 //! | `probe` | checks that a peer is alive |
 //! | `status` | counters, errors and the view for `cluster status` |
@@ -16,7 +17,7 @@
 
 use crate::fencing::timeline::TimelineRank;
 use crate::handshake::{HandshakeError, Hello, Identity, Initiator, Responder, Session};
-use crate::keys::Fingerprints;
+use crate::keys::{Fingerprint, Fingerprints};
 use crate::protocol::capabilities::BuildVersion;
 use crate::protocol::channel::Channel;
 use crate::protocol::control::{AdminFragment, ControlMessage};
@@ -24,6 +25,7 @@ use crate::protocol::frame::{self, FRAME_LENGTH_MAX};
 use crate::protocol::members;
 use crate::replication::log::ReplicatedLog;
 use crate::replication::outbox::{Outbox, SEND_BUFFER_BYTES};
+use gateway_keys::LinkGatewayKeys;
 use lockstep_journal::directory::{Acknowledged, NodeStart, PeerJournals, StoredMembership};
 use lockstep_net::{Close, ConnectionId, Driver, Limits};
 use lockstep_raft::NodeId;
@@ -39,6 +41,7 @@ mod authenticate;
 mod connect;
 mod fetch;
 mod frames;
+mod gateway_keys;
 pub mod probe;
 mod rotation;
 mod route;
@@ -129,6 +132,7 @@ struct Peer {
     /// Encodes and decodes the bytes of `connection` while it is up.
     channel: Option<Channel>,
     keys: Option<LinkKeys>,
+    gateway_keys: LinkGatewayKeys,
     /// The keys that it has last reported, on any connection.
     last_keys: Fingerprints,
     /// It has refused this node's keys when this node dialled it. That outlasts its death, because it could not be fenced when it
@@ -189,6 +193,8 @@ pub enum PeerEvent {
 pub struct Peers {
     identity: Identity,
     keys: LocalKeys,
+    /// A copy of the gateway keys that this node accepts, with its version.
+    gateway_keys: (u64, Vec<Fingerprint>),
     /// Indices in this list are stable, because read requests refer to them.
     peers: Vec<Peer>,
     connections: Vec<Connection>,
@@ -265,6 +271,7 @@ impl Peer {
             is_up: false,
             channel: None,
             keys: None,
+            gateway_keys: LinkGatewayKeys::default(),
             last_keys: Fingerprints::default(),
             has_other_key: false,
             is_fenced: false,
@@ -297,6 +304,7 @@ impl Peers {
         Self {
             identity,
             keys,
+            gateway_keys: (0, Vec::new()),
             peers: members.iter().copied().map(Peer::new).collect(),
             connections: Vec::new(),
             journals,

@@ -30,6 +30,8 @@ pub struct LinkStatus {
     pub key: Option<Fingerprint>,
     /// The keys that the peer has reported on it.
     pub accepted_keys: Fingerprints,
+    /// The gateway keys that the peer accepts, once it has reported them on this connection.
+    pub gateway_keys: Option<Vec<Fingerprint>>,
 }
 
 /// The numbers of connected peers, and of refused handshakes and messages.
@@ -129,6 +131,7 @@ impl Peers {
             protocol: peer.channel.as_ref().map(Channel::version),
             key: peer.keys.map(|keys| keys.used),
             accepted_keys: peer.keys.and_then(|keys| keys.theirs).unwrap_or_default(),
+            gateway_keys: peer.gateway_keys.theirs.clone(),
         };
         self.peers.iter().map(to_status).collect()
     }

@@ -2,11 +2,12 @@
 //! forced promotion.
 
 use super::context::CommandContext;
+use super::gateway_keys;
 use super::views::timed_out;
 use lockstep_api::admin::protocol::{
     AcceptedLoss, ChangeState, ClusterPolicy, ClusterView, DigestView, FencedView, MemberView,
     MembershipChange, NodeRole, PolicyView, Problem, ProblemCode, PromoteNode, PromotionView,
-    SetPolicy, SwitchView, SyncProgress, TransferLeadership, TransferView,
+    SetPolicy, SwitchSite, SwitchView, SyncProgress, TransferLeadership, TransferView,
 };
 use lockstep_cluster::fencing::fenced_nodes::{FenceState, FencedNode};
 use lockstep_cluster::keys::Fingerprints;
@@ -66,7 +67,10 @@ impl CommandContext {
             serving: self.status.is_serving(),
             drill: status.is_drill,
             promotion: (consensus.role != Role::Leader).then(|| promotion_view(&status.preview)),
-            switch_refused: status.switch_refused.map(|why| why.to_string()),
+            switch_refused: status
+                .switch_refused
+                .map(|why| why.to_string())
+                .or_else(|| gateway_keys::switch_obstacle(&status)),
             members: members
                 .into_iter()
                 .map(|node| member_view(node, addresses, &status, applied, wall_ns))
@@ -232,15 +236,19 @@ impl CommandContext {
     /// Makes the site of node `to` the voting site. Returns when a node of that site is leader.
     pub(super) async fn switch_site(
         &mut self,
-        to: u64,
+        SwitchSite { to, force }: SwitchSite,
         identity: &str,
     ) -> Result<SwitchView, Problem> {
         let status = self.cluster_status().await?;
+        // It prevents only the beginning: the repeated command must still await a switch that is in progress.
+        let key_refusal = gateway_keys::check_switch(&status, to)
+            .err()
+            .filter(|_| !force);
         let mut request = SwitchRequest {
             to: NodeId(to),
             since_ns: status.now_ns,
             committed: status.consensus.committed,
-            may_begin: self.status.is_serving(),
+            may_begin: self.status.is_serving() && key_refusal.is_none(),
         };
         let cluster = self.cluster.as_mut().ok_or_else(timed_out)?;
         let requested_ns = cluster.steps().now_ns();
@@ -276,7 +284,9 @@ impl CommandContext {
                 // can no longer be reported.
                 _ if changing_ns.is_some() => {}
                 Ok(SwitchProgress::Waiting(_)) if now_ns < requested_ns + PROBE_TIMEOUT_NS => {}
-                Err(ChangeRefused::NotLeader) => return Err(self.no_leader()),
+                Err(ChangeRefused::NotLeader) => {
+                    return Err(key_refusal.unwrap_or_else(|| self.no_leader()));
+                }
                 Ok(SwitchProgress::Waiting(refused)) | Err(refused) => {
                     return Err(change_problem(refused));
                 }
@@ -305,6 +315,9 @@ impl CommandContext {
                 to: node,
                 after_ms: 0,
             });
+        }
+        if !requested.force {
+            gateway_keys::check_transfer(&status, requested.to)?;
         }
         let cluster = self.cluster.as_mut().ok_or_else(timed_out)?;
         let begun_ns = cluster.steps().now_ns();
@@ -516,6 +529,7 @@ fn member_view(
             view.problems.push(MemberView::DAMAGED_FILES.to_owned());
         }
     }
+    view.problems.extend(gateway_keys::problem(status, node));
     if status.feed_suspects.contains(&node) {
         view.problems.push(MemberView::FEED_DIFFERS.to_owned());
     }

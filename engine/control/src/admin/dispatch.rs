@@ -127,7 +127,7 @@ impl CommandContext {
                 Reply::Empty(self.accept_loss(accept.records, identity).await?)
             }
             Command::TransferLeadership(to) => self.transfer_leadership(to, identity).await?.into(),
-            Command::SwitchSite(switch) => self.switch_site(switch.to, identity).await?.into(),
+            Command::SwitchSite(switch) => self.switch_site(*switch, identity).await?.into(),
             Command::PromoteNode(promote) => self.promote(promote, identity).await?.into(),
             Command::ReplaceNode(old) => self.join(Some(old.node), old.by, false).await?.into(),
             Command::AddNode(add) => self.join(None, add.node, add.standby).await?.into(),

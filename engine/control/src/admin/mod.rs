@@ -22,6 +22,7 @@ mod feature;
 mod followed;
 mod forward;
 mod forwarder;
+mod gateway_keys;
 mod health;
 mod identity;
 mod join;

@@ -3,6 +3,7 @@
 //! The turn is only in the leader's memory, because a restart must not change the log. It protects availability, never safety.
 
 use super::context::CommandContext;
+use super::gateway_keys;
 use super::records::malformed;
 use super::restart_state::Turns;
 use lockstep_api::admin::protocol::{
@@ -178,6 +179,9 @@ impl CommandContext {
         let (quorum, now_ns) = (Quorum::of(&status), self.queries.steps().now_ns());
         let turns = &mut self.restarts.turns;
         turns.check(request, &quorum, now_ns).map_err(refused)?;
+        if request.node == status.consensus.node.0 {
+            gateway_keys::check_transfer(&status, None)?;
+        }
         if request.dry_run {
             return Ok(());
         }

@@ -9,6 +9,7 @@ mod tests;
 
 pub use connection::{ConnectionRecord, decode_connections, encode_connections};
 
+use lockstep_runtime::host_port::HostPort;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::SocketAddr;
@@ -65,6 +66,10 @@ pub enum Message {
         version: u32,
         release: String,
         listen: SocketAddr,
+        /// The old process's key.
+        key_fingerprint: u64,
+        /// The nodes that the old process watches, configured or learned.
+        nodes: Vec<HostPort>,
     },
     /// New to old: it is initialised.
     Ready,

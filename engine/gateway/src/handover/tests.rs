@@ -37,8 +37,10 @@ fn messages_have_their_golden_bytes() {
             version: 1,
             release: release(),
             listen: "[::1]:9002".parse().unwrap(),
+            key_fingerprint: 5,
+            nodes: vec!["a:9001".parse().unwrap()],
         },
-        r#"{"type":"prepare","version":1,"release":"0.1.0","listen":"[::1]:9002"}"#,
+        r#"{"type":"prepare","version":1,"release":"0.1.0","listen":"[::1]:9002","key_fingerprint":5,"nodes":["a:9001"]}"#,
     );
     check(&Message::Ready, r#"{"type":"ready"}"#);
     check(

@@ -28,7 +28,7 @@ use lockstep_order_entry::{
     Gateways, Network, OrderEntry, OrderEntryAgent, OrderEntryParts, OrderEntrySetup, Redirector,
 };
 use lockstep_pipeline::consensus_agent::ConsensusParts;
-use lockstep_pipeline::gateway_keys::{GatewayKeyWatcher, GatewayKeys};
+use lockstep_pipeline::gateway_keys::GatewayKeyWatcher;
 use lockstep_pipeline::journal::storage_fatal;
 use lockstep_pipeline::logins::SharedLogins;
 use lockstep_pipeline::pages::StatePages;
@@ -425,15 +425,15 @@ impl<'a> Builder<'a> {
             .into_iter()
             .for_each(|hasher| self.add_worker(hasher));
 
-        let gateway_keys = parts.gateway_keys.unwrap_or_else(|| {
-            let (keys, directory) = (GatewayKeys::default(), config.logins.gateway_keys.clone());
-            self.add_worker(GatewayKeyWatcher::new(
-                keys.clone(),
-                directory,
+        let gateway_keys = self.status.gateway_keys.clone();
+        match parts.gateway_keys {
+            Some(keys) => gateway_keys.set(keys),
+            None => self.add_worker(GatewayKeyWatcher::new(
+                gateway_keys.clone(),
+                config.logins.gateway_keys.clone(),
                 parts.cluster_key,
-            ));
-            keys
-        });
+            )),
+        }
         let random = || {
             self.platform
                 .random_id()

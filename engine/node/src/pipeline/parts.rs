@@ -8,7 +8,7 @@ use lockstep_journal::recovery::CommitMode;
 use lockstep_journal::storage::Storage;
 use lockstep_net::NetError;
 use lockstep_order_entry::Network;
-use lockstep_pipeline::gateway_keys::GatewayKeys;
+use lockstep_pipeline::gateway_keys::GatewayKey;
 use lockstep_runtime::clock::compare_with_log;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::platform::SharedPlatform;
@@ -36,7 +36,7 @@ pub struct Parts<N> {
     /// The key with which the nodes of a cluster authenticate each other. A single node needs none.
     pub cluster_key: Option<ClusterKeys>,
     /// The keys of the gateways. `None`: those in the directory `logins.gateway_keys`.
-    pub gateway_keys: Option<GatewayKeys>,
+    pub gateway_keys: Option<Vec<GatewayKey>>,
 }
 
 impl<N: Network> Parts<N> {

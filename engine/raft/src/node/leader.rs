@@ -557,13 +557,32 @@ impl RaftNode {
         self.peers.iter().filter(is_stalled).map(|peer| peer.node)
     }
 
-    /// The responsive voter with the longest log. Healthy voters come first.
+    /// A transfer without a target chooses one of these voters only if no other is as healthy.
+    pub fn avoid_successors(&mut self, nodes: NodeSet) {
+        self.avoided = nodes;
+    }
+
+    /// The node that a transfer without a target would choose now.
+    pub fn best_successor(&self) -> Option<NodeId> {
+        let at = self.successor(false).filter(|_| self.is_leader())?;
+        Some(self.peers[at].node)
+    }
+
+    /// The responsive voter with the longest log. Healthy voters come first, and among them those that are not avoided.
     fn successor(&self, only_healthy: bool) -> Option<usize> {
         let candidates = self.peers.iter().enumerate();
         candidates
             .filter(|(_, peer)| self.may_succeed(peer))
             .filter(|(_, peer)| !only_healthy || peer.state.health.is_healthy())
-            .max_by_key(|(_, peer)| (peer.state.health.is_healthy(), peer.buffered, peer.stored))
+            .max_by_key(|(_, peer)| {
+                let is_preferred = !self.avoided.contains(peer.node);
+                (
+                    peer.state.health.is_healthy(),
+                    is_preferred,
+                    peer.buffered,
+                    peer.stored,
+                )
+            })
             .map(|(at, _)| at)
     }
 

@@ -264,6 +264,7 @@ impl World {
             }),
             SwitchSite => Command::SwitchSite(protocol::SwitchSite {
                 to: membership.learners[0],
+                force: false,
             }),
             Transfer => Command::TransferLeadership(TransferLeadership::default()),
         };

@@ -167,7 +167,7 @@ fn return_leadership(world: &mut World) {
         {
             world.machines[at].awaits_leadership = false;
             let to = Some(world.machines[at].config.cluster.node);
-            let command = Command::TransferLeadership(TransferLeadership { to });
+            let command = Command::TransferLeadership(TransferLeadership { to, force: false });
             command_node(world, leader, command, None);
         }
     }

@@ -160,7 +160,7 @@ impl World {
             if let Some(node) = &self.machines[leader].node {
                 let fault = Some(FaultKind::Sites);
                 let to = self.machines[self.others(&voters)[0]].config.cluster.node;
-                let command = Command::SwitchSite(SwitchSite { to });
+                let command = Command::SwitchSite(SwitchSite { to, force: false });
                 (self.operator).send_as(fault, &node.commands, command, &self.trace);
             }
             let other = random.below(self.machines.len() as u64) as usize;
@@ -437,9 +437,10 @@ impl World {
                 node: Some(node),
                 standby: false,
             }),
-            [true, true] if leader == from => {
-                Command::TransferLeadership(TransferLeadership { to: Some(node) })
-            }
+            [true, true] if leader == from => Command::TransferLeadership(TransferLeadership {
+                to: Some(node),
+                force: false,
+            }),
             [true, true] => {
                 self.sites.removed = Some(from);
                 Command::RemoveNode(RemoveNode { node: old })

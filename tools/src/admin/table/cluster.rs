@@ -23,9 +23,10 @@ pub fn status(view: &ClusterView) -> String {
     let mut table = Table::new(names).align_numbers();
     table.extend(view.members.iter().map(|member| row(view, member)));
     format!(
-        "{}{table}{}{}{}{}",
+        "{}{table}{}{}{}{}{}",
         headline(view),
         keys(view),
+        gateway_keys(view),
         repairs(view),
         site::lines(view),
         hint(view)
@@ -116,6 +117,21 @@ fn keys(view: &ClusterView) -> String {
         text += &format!("the connection to node {node} is NOT ENCRYPTED (`cluster.encryption`)\n");
     }
     text
+}
+
+/// The remedy for nodes that lack a gateway key, unless the lines about standbys have it.
+fn gateway_keys(view: &ClusterView) -> String {
+    let is_leader = view.leader == Some(view.node);
+    let members = view.members.iter().filter(|it| !(it.standby && is_leader));
+    let lines = members.filter_map(|member| {
+        let mut problems = member.problems.iter();
+        let problem = problems.find(|it| it.starts_with(MemberView::LACKS_GATEWAY_KEY))?;
+        let (node, remedy) = (member.node, site::remedy(problem));
+        Some(format!(
+            "NODE {node} {problem}: if it leads, that gateway disconnects its clients. {remedy}.\n"
+        ))
+    });
+    lines.collect()
 }
 
 fn reaches(view: &ClusterView, node: u64) -> bool {
@@ -464,6 +480,18 @@ mod tests {
         let expected = "node 1 accepts key old\nnode 2 accepts key new and old; its connection uses old\n\
             the connection to node 2 is NOT ENCRYPTED (`cluster.encryption`)\n";
         assert_eq!(keys(&keyed), expected);
+
+        let mut lacking = view.clone();
+        lacking.members[1].problems = vec!["lacks gateway key 0a".to_owned()];
+        for is_standby in [false, true] {
+            lacking.members[1].standby = is_standby;
+            let text = status(&lacking);
+            assert_eq!(
+                text.matches(MemberView::GATEWAY_KEY_REMEDY).count(),
+                1,
+                "{text}"
+            );
+        }
 
         // Regression: a standby existed, but failover had been disabled for five years (Tokyo, 1
         // October 2020).

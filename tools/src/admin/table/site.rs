@@ -189,6 +189,7 @@ pub fn remedy(problem: &str) -> &'static str {
         }
         MemberView::UNRESOLVED => "Correct DNS, or /etc/hosts on this host",
         MemberView::BEHIND_RETENTION => "See \"A node cannot catch up\" in docs/how-to/cluster.md",
+        _ if problem.starts_with(MemberView::LACKS_GATEWAY_KEY) => MemberView::GATEWAY_KEY_REMEDY,
         _ => "See its event log, and \"Check cluster health\" in docs/how-to/cluster.md",
     }
 }

@@ -143,6 +143,43 @@ fn an_upgrade_replaces_the_key() {
     trade(&mut [rig.log_in(2)], 1);
 }
 
+/// Regression: an upgrade with a wrong key or address succeeded. With the key, all clients were disconnected after the grace period.
+#[test]
+fn an_upgrade_is_refused_unless_the_nodes_accept_the_new_settings() {
+    let mut rig = Rig::new(1);
+    let _first = rig.start(Command::new(binary()));
+    let load = Load::start(vec![rig.log_in(1)]);
+    let (key_file, config) = (rig.gateway.path.join("gateway.key"), rig.gateway.config());
+    let (key, text) = (
+        fs::read(&key_file).expect("read"),
+        fs::read_to_string(&config).expect("read"),
+    );
+    let node = rig.fixture.directory.plan.listen.clone();
+    let wrong_key = Vec::from_iter(key.iter().map(|byte| !byte));
+    let wrong_address = text.replace(&format!("\"{node}\""), "\"127.0.0.1:1\"");
+    fs::write(&key_file, &wrong_key).expect("write");
+    let error = rig.failed_upgrade(&[]);
+    assert!(
+        error.contains(&format!("is refused by {node}; copy it")),
+        "{error}"
+    );
+    fs::write(&key_file, &key).expect("write");
+    fs::write(&config, &wrong_address).expect("write");
+    let error = rig.failed_upgrade(&[]);
+    assert!(error.contains("127.0.0.1:1: Connection refused"), "{error}");
+    let _clients = load.finish();
+
+    // During an outage, only the key must stay the same.
+    rig.venue = None;
+    fs::write(&config, &text).expect("write");
+    rig.upgrade();
+    fs::write(&config, &wrong_address).expect("write");
+    rig.upgrade();
+    fs::write(&key_file, &wrong_key).expect("write");
+    let error = rig.failed_upgrade(&[]);
+    assert!(error.contains("only while a node runs"), "{error}");
+}
+
 #[test]
 fn another_user_may_not_name_a_binary() {
     if fs::metadata("/proc/self").expect("/proc").uid() != 0 {

@@ -16,7 +16,8 @@ use std::thread::JoinHandle;
 
 pub struct Rig {
     pub gateway: GatewayDir,
-    _venue: VenueProcess,
+    /// Dropping it kills the node.
+    pub venue: Option<VenueProcess>,
     pub fixture: Fixture,
 }
 
@@ -37,7 +38,7 @@ impl Rig {
         );
         Self {
             gateway: gateway.expect("a directory"),
-            _venue: venue,
+            venue: Some(venue),
             fixture,
         }
     }

@@ -13,6 +13,10 @@ pub struct TransferLeadership {
     #[arg(value_name = "NODE")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<u64>,
+    /// Proceed although the next leader lacks a gateway key that the leader has. That gateway then disconnects its clients.
+    #[arg(long)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
@@ -72,6 +76,10 @@ pub struct SwitchSite {
     /// Any node of the site that is to take over.
     #[arg(value_name = "NODE")]
     pub to: u64,
+    /// Proceed although a standby lacks a gateway key that the leader has. That gateway then disconnects its clients.
+    #[arg(long)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
@@ -429,7 +437,8 @@ pub struct MemberView {
     pub last_contact_ms: Option<u64>,
     /// Failed health checks, such as `engine lagging`, `disk stalled`, `disk nearly full`, `client interface down`, `no progress`,
     /// `clock skew`, `no cluster time`, `catching up`, `waiting for peers`,
-    /// `bootstrapping`, `possible data loss`, `log tail truncated`, `damaged files`, `feed differs` or `behind the leader's oldest batch`.
+    /// `bootstrapping`, `possible data loss`, `log tail truncated`, `damaged files`, `feed differs`, `behind the leader's oldest batch`,
+    /// or `lacks gateway key` with the fingerprints.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<String>,
     /// The files that it has repaired since its start.
@@ -475,6 +484,11 @@ impl MemberView {
     pub const DAMAGED_FILES: &str = "damaged files";
     /// The node's market data differs from another node's, and no majority shows that it is right.
     pub const FEED_DIFFERS: &str = "feed differs";
+    /// Another node accepts gateway keys that this one does not. Their fingerprints follow this text.
+    pub const LACKS_GATEWAY_KEY: &str = "lacks gateway key";
+    /// The remedy for [`Self::LACKS_GATEWAY_KEY`].
+    pub const GATEWAY_KEY_REMEDY: &str = "Copy the key from a node that has it to the same directory (`logins.gateway_keys`) on the one that lacks it; \
+        `sha256sum` of the file begins with the fingerprint. If the key is revoked, remove it on every node";
 }
 
 /// The event digest or stream checksum that a node last reported.

@@ -411,7 +411,7 @@ impl Command {
     pub fn is_safe_to_retry(&self) -> bool {
         let has_no_target = matches!(
             self,
-            Self::TransferLeadership(TransferLeadership { to: None })
+            Self::TransferLeadership(TransferLeadership { to: None, .. })
         );
         self.attributes().is_forwarded && !has_no_target
     }

@@ -5,6 +5,7 @@
 
 use super::channel::Channel;
 use super::old_process::{self, Failure, Successor};
+use super::preflight::Upstream;
 use crate::gateway::Host;
 use crate::thread_fatal;
 use lockstep_api::config::GatewayConfig;
@@ -40,11 +41,12 @@ pub struct Control {
     thread: JoinHandle<()>,
 }
 
-/// A step that needs the driver, with the way back for its result.
+/// A step that needs the driver or the relay, with the way back for its result.
 #[derive(Debug)]
 enum Job {
     /// The result is whether there was a bypass.
     DetachBypass(Sender<Result<bool, Failure>>),
+    DescribeUpstream(Sender<Result<Upstream, Failure>>),
     Transfer(Successor, Sender<Result<Upgraded, Failure>>),
 }
 
@@ -104,6 +106,10 @@ impl Control {
             self.has_job.store(false, Ordering::Release);
             let (successor, reply) = match self.jobs.recv().expect("the flag follows a job") {
                 Job::Transfer(successor, reply) => (successor, reply),
+                Job::DescribeUpstream(reply) => {
+                    let _ = reply.send(Ok(Upstream::of(host)));
+                    continue;
+                }
                 Job::DetachBypass(reply) => {
                     let _ = reply.send(old_process::detach_bypass(host));
                     continue;
@@ -172,7 +178,8 @@ impl Server {
         let mut steps = || {
             let mut successor = Successor::start(binary, &self.config, timeout)?;
             has_detached = self.on_relay_thread(Job::DetachBypass)?;
-            successor.prepare(listener, listen)?;
+            let upstream = self.on_relay_thread(Job::DescribeUpstream)?;
+            successor.prepare(listener, listen, upstream)?;
             self.on_relay_thread(|reply| Job::Transfer(successor, reply))
         };
         let mut result = steps();

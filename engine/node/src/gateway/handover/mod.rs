@@ -5,7 +5,7 @@
 //!  Upgrade ──▶ spawn ───────────────────────────────────────────▶ reads its configuration
 //!              checks the version ◀──────────────────────────────  Hello
 //!                                    detaches the bypass
-//!              Prepare ─────────────────────────────────────────▶ creates its driver
+//!              Prepare ─────────────────────────────────────────▶ checks a new key or node; creates its driver
 //!                                 ◀──────────────────────────────  Ready
 //!                                    releases the sockets                              ┐
 //!                                    Connections…, State ───────▶ adopts, without I/O  │ pause
@@ -20,6 +20,7 @@ mod channel;
 mod control;
 mod new_process;
 mod old_process;
+mod preflight;
 
 pub use control::{Control, request_upgrade};
 pub use new_process::Predecessor;

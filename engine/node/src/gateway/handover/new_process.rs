@@ -1,8 +1,9 @@
 //! The new process's side of a handover. It must not read, write or shut down a socket before its commit has succeeded.
 
 use super::channel::Channel;
+use super::preflight::Upstream;
 use super::{Control, RELEASE, reach};
-use crate::gateway::{FILES, Host, Start};
+use crate::gateway::{FILES, Host, Start, settings};
 use lockstep_api::config::GatewayConfig;
 use lockstep_gateway::handover::{Message, VERSIONS, decode_connections};
 use lockstep_gateway::{Relay, State};
@@ -58,8 +59,10 @@ impl Predecessor {
         allocations: Option<AllocationCount>,
     ) -> Result<(Host, Control, SocketAddr), Fatal> {
         let failed = |error: io::Error| Fatal::new(ExitCode::Setup, format!("handover: {error}"));
-        let (control_socket, listen, old_release) = self.introduce().map_err(failed)?;
+        let (control_socket, listen, old_release, upstream) = self.introduce().map_err(failed)?;
         check_address(config.network.listen, listen)?;
+        // Before the driver, because attaching kernel bypass may reset the link.
+        upstream.check(&settings(config)?)?;
         let mut host = Host::prepare(config, allocations, Start::Successor)?;
         let control = Control::start(&host)?;
         self.grow_descriptor_table(&host);
@@ -84,7 +87,7 @@ impl Predecessor {
         Ok((host, control, listen))
     }
 
-    fn introduce(&self) -> io::Result<(UnixListener, SocketAddr, String)> {
+    fn introduce(&self) -> io::Result<(UnixListener, SocketAddr, String, Upstream)> {
         reach("started");
         self.channel.send(&Message::Hello {
             versions: VERSIONS,
@@ -98,10 +101,16 @@ impl Predecessor {
                     version,
                     release,
                     listen,
+                    key_fingerprint,
+                    nodes,
                 },
                 Some(control),
             ) if (VERSIONS.min..=VERSIONS.max).contains(&version) => {
-                Ok((control.into(), listen, release))
+                let upstream = Upstream {
+                    key_fingerprint,
+                    nodes,
+                };
+                Ok((control.into(), listen, release, upstream))
             }
             _ => Err(frame.unexpected()),
         }

@@ -1,6 +1,7 @@
 //! The old process's side of a handover. Until it has read `Commit`, every failure leaves it serving.
 
 use super::channel::Channel;
+use super::preflight::Upstream;
 use super::{RELEASE, reach};
 use crate::gateway::Host;
 use lockstep_gateway::handover::{
@@ -120,11 +121,18 @@ impl Successor {
     }
 
     /// Waits until the new process is initialised.
-    pub fn prepare(&mut self, control: &UnixListener, listen: SocketAddr) -> Result<(), Failure> {
+    pub fn prepare(
+        &mut self,
+        control: &UnixListener,
+        listen: SocketAddr,
+        upstream: Upstream,
+    ) -> Result<(), Failure> {
         let prepare = Message::Prepare {
             version: self.version,
             release: RELEASE.to_owned(),
             listen,
+            key_fingerprint: upstream.key_fingerprint,
+            nodes: upstream.nodes,
         };
         let sent = self.channel.send_with(&prepare, &[], &[control.as_fd()]);
         sent.and_then(|()| self.expect(&Message::Ready))

@@ -281,6 +281,9 @@ impl Client {
         cx.stats.logins_accepted += 1;
         self.log(Topic::Session, "logged in", None, cx);
         net.refund_accept();
+        if let Some(paused_ns) = self.paused_ns.take() {
+            self.backlog.begin(paused_ns, &cx.clock);
+        }
         if let Some(socket) = self.socket {
             net.resume(socket);
             if let Some(session) = session {

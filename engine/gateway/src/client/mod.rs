@@ -57,7 +57,7 @@ impl std::fmt::Debug for LoginPacket {
 #[derive(Debug)]
 enum Phase {
     AwaitingLogin,
-    /// The connection is held until the node responds.
+    /// Input behind the login waits until the node responds.
     LoggingIn {
         packet: LoginPacket,
         received_ns: u64,
@@ -102,7 +102,7 @@ pub(crate) struct Client {
     phase: Phase,
     ending: Option<Ending>,
     pub requests: Requests,
-    /// Since when the connection is not read because `requests` is full.
+    /// Since when the connection is not read, because `requests` is full or input waits behind a pending login.
     paused_ns: Option<u64>,
     pub backlog: Backlog,
     /// The number of bytes that the driver has kept from the last offer.
@@ -258,6 +258,9 @@ impl Client {
         if self.has_left() {
             return bytes.len();
         }
+        if matches!(self.phase, Phase::LoggingIn { .. }) {
+            return self.hold_behind_login(bytes, received_ns, net);
+        }
         let decoded = match self.soup.handle_bytes(bytes, cx.clock.now_ns) {
             Ok(decoded) => decoded,
             Err(violation) => {
@@ -304,10 +307,26 @@ impl Client {
         if cx.is_stale(received_ns) {
             return self.give_up(NO_LEADER, cx, net);
         }
+        self.want_link(routes, cx);
+    }
+
+    /// Stops reading at the first input behind a pending login, and records its time. Until then the connection is read, so
+    /// that a slow login does not age the requests of a client that waits for it. Returns the number of bytes consumed.
+    #[cold]
+    fn hold_behind_login(
+        &mut self,
+        bytes: &[u8],
+        received_ns: u64,
+        net: &mut Connections,
+    ) -> usize {
+        if bytes.starts_with(&soup::CLIENT_HEARTBEAT) {
+            return soup::CLIENT_HEARTBEAT.len();
+        }
+        self.paused_ns.get_or_insert(received_ns);
         if let Some(socket) = self.socket {
             net.hold(socket);
         }
-        self.want_link(routes, cx);
+        0
     }
 
     #[cold]

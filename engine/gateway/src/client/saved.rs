@@ -176,7 +176,7 @@ fn import_session(state: &ClientState, cx: &Context) -> ServerSession {
         PhaseState::Trading { .. } | PhaseState::Reading if state.ending.is_none() => {}
         PhaseState::Trading { .. }
             if state.ending == Some(EndingState::Logout) && state.connection.is_some() => {}
-        // A pending login is not read and has no timers. Login Accepted replaces the session.
+        // A pending login decodes no input and has no timers. Login Accepted replaces the session.
         _ => soup.end(),
     }
     soup.handle_sent(state.sent_ns);

@@ -6,7 +6,7 @@ use crate::{ImportError, Relay, Settings, State};
 use lockstep_net::Driver;
 use lockstep_record::ResumeRefusal;
 use lockstep_wire::link::Departure;
-use lockstep_wire::soup::LOGOUT_REQUEST;
+use lockstep_wire::soup::{CLIENT_HEARTBEAT, LOGOUT_REQUEST};
 use rig::{LOGIN, Rig, key, settings};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -66,6 +66,43 @@ fn a_stall_marks_what_waited_but_not_the_later_bursts() {
     assert!((300..1_000).contains(&stale.len()), "{}", stale.len());
     assert!(stale.iter().copied().eq(0..stale.len() as u32));
     assert_eq!(rig.clients[1].received(b'J'), [b"S"]);
+}
+
+/// Regression: requests that were pipelined behind a slow login were dated to its acceptance, and so were never stale.
+#[test]
+fn requests_behind_a_slow_login_are_marked_by_their_own_age() {
+    for hands_over in [false, true] {
+        // Requests with the login, 1.2 s before its acceptance, and 0.2 s before it. Then the number of stale ones.
+        for (counts, stale) in [
+            ([2_000, 0, 0], 2_000),
+            ([0, 3, 0], 3),
+            ([0, 0, 3], 0),
+            ([0, 0, 0], 0),
+        ] {
+            let mut rig = Rig::logging_in();
+            rig.venue.delays_logins = true;
+            for (count, duration_ms) in counts.into_iter().zip([100, 1_000, 200]) {
+                rig.send(count);
+                rig.clients[0].output.extend(CLIENT_HEARTBEAT);
+                rig.run(duration_ms);
+                if hands_over {
+                    rig.hand_over(settings());
+                }
+            }
+            rig.venue.delays_logins = false;
+            while rig.clients[0].received(b'A').is_empty() {
+                assert!(!rig.clients[0].is_closed);
+                rig.run(1);
+            }
+            // The first order of a client that has waited for Login Accepted.
+            rig.send(u32::from(stale == 0));
+            rig.run(200);
+            rig.send(1);
+            rig.run(10);
+            let marked = rig.check_answered();
+            assert!(marked.into_iter().eq(0..stale), "{counts:?} {hands_over}");
+        }
+    }
 }
 
 #[test]

@@ -127,6 +127,8 @@ pub struct Venue {
     pub loses_requests: bool,
     /// While set, requests are applied but not answered.
     pub withholds_messages: bool,
+    /// While set, logins wait, as for a password's hash.
+    pub delays_logins: bool,
 }
 
 impl Venue {
@@ -150,6 +152,7 @@ impl Venue {
             let mut rest = &input[..];
             while let Some(frame) = link::split(rest).unwrap() {
                 match self.peers[at].request {
+                    Some(_) if self.delays_logins && frame.packet_type == b'L' => break,
                     None => self.take_handshake(at, &frame),
                     Some(_) => self.take_packet(at, &frame),
                 }
@@ -282,6 +285,14 @@ pub struct Rig {
 
 impl Rig {
     pub fn new() -> Self {
+        let mut rig = Self::logging_in();
+        rig.run(100);
+        assert_eq!(rig.clients[0].received(b'A').len(), 1);
+        rig
+    }
+
+    /// Nothing has run yet, so the first client's login is still to be sent.
+    pub fn logging_in() -> Self {
         let (network, settings) = (MemoryNetwork::new(1), settings());
         let mut driver = network.driver(GATEWAY.ip(), &settings.limits()).unwrap();
         driver.listen(GATEWAY, settings.backlog()).unwrap();
@@ -297,8 +308,6 @@ impl Rig {
         };
         rig.start_venue();
         rig.connect(LOGIN);
-        rig.run(100);
-        assert_eq!(rig.clients[0].received(b'A').len(), 1);
         rig
     }
 

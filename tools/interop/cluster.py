@@ -162,6 +162,7 @@ class Cluster(Processes):
     """Three nodes. Node N listens on 127.0.0.N and multicasts to 239.1.1.N."""
 
     async def serve(self):
+        (self.directory / "cluster.key").touch(0o600)
         (self.directory / "cluster.key").write_bytes(bytes(range(32)))
         password_hash = (await self.lockstep("admin", "hash-password", input=PASSWORD + "\n")).strip()
         members = ", ".join(f'{{ node = {n}, address = "127.0.0.{n}:9501", clients = "127.0.0.{n}:{ORDER_PORT}" }}'

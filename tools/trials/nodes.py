@@ -31,6 +31,7 @@ class Cluster:
         self.binary, self.directory, self.network = str(binary), directory, network
         self.users, self.policy = users, policy
         self.nodes = {}
+        (directory / "cluster.key").touch(0o600)
         (directory / "cluster.key").write_bytes(os.urandom(32))
         made = subprocess.run([self.binary, "admin", "hash-password"], input=PASSWORD + "\n",
                               text=True, capture_output=True, check=True)

@@ -46,6 +46,7 @@ def measure(name):
 
 
 (directory / "gateway-keys").mkdir(parents=True)
+(directory / "gateway.key").touch(0o600)
 (directory / "gateway.key").write_bytes(os.urandom(32))
 shutil.copy(directory / "gateway.key", directory / "gateway-keys")
 run("cc", "-O2", "-o", "relay", Path(__file__).absolute().with_name("relay.c"), check=True)

@@ -28,15 +28,15 @@ impl GatewayKey {
         Self(SealKey::new(bytes).expect("32 bytes are enough"))
     }
 
-    /// Reads a file of 32 to 4,096 random bytes. The error names the file and the remedy.
+    /// Reads a file of 32 to 4,096 random bytes that other users cannot access. The error names the file and the remedy.
     pub fn read(path: &Path) -> Result<Self, String> {
         let key = read_key_file(path).map(Self);
         key.map_err(|problem| {
-            format!(
-                "{} {problem}; create a gateway key with `head -c 32 /dev/urandom > NAME.key`, and copy it into the directory \
+            let remedy = problem.remedy(
+                "create a gateway key with `(umask 077; head -c 32 /dev/urandom > NAME.key)`, and copy it into the directory \
                  logins.gateway_keys of every node",
-                path.display()
-            )
+            );
+            format!("{} {problem}; {remedy}", path.display())
         })
     }
 
@@ -139,9 +139,21 @@ impl GatewayKeyWatcher {
             (cluster.as_ref()).is_some_and(|keyring| keyring.find(key.name()).is_some())
         };
         for path in paths {
-            let read = GatewayKey::read(&path).map_err(|problem| problems.push(problem));
-            let Some(key) = read.ok().or_else(|| self.files.remove(&path)) else {
-                continue;
+            let key = match (GatewayKey::read(&path), self.files.remove(&path)) {
+                (Ok(key), _) => key,
+                (Err(problem), Some(known)) => {
+                    problems.push(format!(
+                        "{problem}. Its previous key {} stays accepted until this node restarts",
+                        known.name()
+                    ));
+                    known
+                }
+                (Err(problem), None) => {
+                    problems.push(format!(
+                        "{problem}. The file is ignored, so its gateway cannot connect to this node"
+                    ));
+                    continue;
+                }
             };
             let file = path.display();
             if is_cluster_key(&key) {
@@ -197,6 +209,7 @@ impl Worker for GatewayKeyWatcher {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::keys::tests::write_key;
 
     /// The bytes of version 1 never change. They were computed with Python's `hmac`.
     #[test]
@@ -266,11 +279,17 @@ mod tests {
         };
         expect(&[], "");
         std::fs::create_dir(&directory).unwrap();
-        let write = |name, bytes: &[u8]| std::fs::write(directory.join(name), bytes).unwrap();
+        let write = |name, bytes: &[u8]| write_key(&directory.join(name), bytes, 0o600);
         write("a.key", &[1; 32]);
         write("b.key", &[2; 32]);
         write("b.key.old", &[3; 32]);
         expect(&[1, 2], "");
+        // Regression: a key that every user could read was accepted without a message. One in use must stay.
+        write_key(&directory.join("b.key"), &[2; 32], 0o644);
+        expect(&[1, 2], "stays accepted until this node restarts");
+        write_key(&directory.join("c.key"), &[4; 32], 0o644);
+        expect(&[1, 2], "c.key has mode 0644");
+        std::fs::remove_file(directory.join("c.key")).unwrap();
         // As in the middle of a copy.
         write("b.key", &[]);
         expect(&[1, 2], "b.key has 0 bytes");

@@ -9,6 +9,7 @@ use lockstep_runtime::worker::{Wake, Worker};
 use std::fmt;
 use std::io::{self, ErrorKind, Read};
 use std::num::NonZeroU64;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,7 +23,8 @@ pub const KEYS_MAX: usize = 2;
 const KEY_LENGTH_MIN: usize = 32;
 const KEY_LENGTH_MAX: usize = 4096;
 pub(crate) const WATCH_PERIOD: Duration = Duration::from_millis(500);
-const HINT: &str = "create it once (`head -c 32 /dev/urandom > FILE`) and copy it to all nodes";
+const CREATE: &str =
+    "create it once with `(umask 077; head -c 32 /dev/urandom > FILE)`, and copy it to all nodes";
 
 /// Names a key without revealing it. It is printed like the first 16 digits of `sha256sum FILE`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -102,7 +104,7 @@ impl Keyring {
 
 /// Why a cluster key cannot be used.
 #[derive(Debug, Error)]
-#[error("cluster.key_file: {} {problem}; {HINT}", path.display())]
+#[error("cluster.key_file: {} {problem}; {}", path.display(), problem.remedy(CREATE))]
 pub struct KeyFileError {
     pub path: PathBuf,
     pub problem: KeyProblem,
@@ -117,6 +119,21 @@ pub enum KeyProblem {
     Short(usize),
     #[error("has more than {KEY_LENGTH_MAX} bytes")]
     Long,
+    #[error("has mode {0:04o}, which gives all users access")]
+    Exposed(u32),
+}
+
+impl KeyProblem {
+    /// `create` is the remedy if the file holds no key.
+    pub(crate) fn remedy(&self, create: &'static str) -> &'static str {
+        match self {
+            Self::Exposed(_) => {
+                "run `chmod o= FILE` (for a Kubernetes secret, set `defaultMode: 0440` and `fsGroup`), and replace the key if \
+                 another user may have read it"
+            }
+            _ => create,
+        }
+    }
 }
 
 fn read_key(path: &Path) -> Result<SealKey, KeyFileError> {
@@ -133,10 +150,13 @@ fn read_key(path: &Path) -> Result<SealKey, KeyFileError> {
 pub(crate) fn read_key_file(path: &Path) -> Result<SealKey, KeyProblem> {
     // Sized for the longest read, because a reallocation would leave a copy of the key.
     let mut bytes = Zeroizing::new(Vec::with_capacity(2 * KEY_LENGTH_MAX));
-    let read = std::fs::File::open(path)
-        .and_then(|file| file.take(KEY_LENGTH_MAX as u64 + 1).read_to_end(&mut bytes));
+    let file = std::fs::File::open(path).map_err(KeyProblem::Read)?;
+    let mode = file.metadata().map_err(KeyProblem::Read)?.mode() & 0o777;
+    let read = file.take(KEY_LENGTH_MAX as u64 + 1).read_to_end(&mut bytes);
     match read.map_err(KeyProblem::Read)? {
         length @ ..KEY_LENGTH_MIN => Err(KeyProblem::Short(length)),
+        // The group may have access: the package, systemd credentials and Kubernetes secrets rely on that.
+        ..=KEY_LENGTH_MAX if mode & 0o007 != 0 => Err(KeyProblem::Exposed(mode)),
         ..=KEY_LENGTH_MAX => Ok(SealKey::new(&bytes).expect("the length was checked")),
         _ => Err(KeyProblem::Long),
     }
@@ -255,8 +275,34 @@ impl Worker for KeyWatcher {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
+    use std::os::unix::fs::PermissionsExt;
+
+    pub fn write_key(path: &Path, bytes: &[u8], mode: u32) {
+        std::fs::write(path, bytes).unwrap();
+        std::fs::set_permissions(path, PermissionsExt::from_mode(mode)).unwrap();
+    }
+
+    /// Regression: a key that every user could read was accepted without a message.
+    #[test]
+    fn a_key_that_other_users_can_access_is_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let [path, target] = ["key", "target"].map(|name| directory.path().join(name));
+        // As in a Kubernetes secret volume. A link's own mode is 0777.
+        std::os::unix::fs::symlink(&target, &path).unwrap();
+        for mode in [0o400, 0o440, 0o600, 0o640] {
+            write_key(&target, &[0; 32], mode);
+            ClusterKeys::read(&path).unwrap();
+            std::fs::remove_file(&target).unwrap();
+        }
+        for mode in [0o644, 0o602] {
+            write_key(&target, &[0; 32], mode);
+            let error = ClusterKeys::read(&path).unwrap_err().to_string();
+            assert!(error.contains(&format!("mode 0{mode:o}")), "{error}");
+            assert!(error.contains("chmod o="), "{error}");
+        }
+    }
 
     #[test]
     fn follows_the_files_and_keeps_the_keys_if_one_is_invalid() {
@@ -264,7 +310,7 @@ mod tests {
         let [path, new] = ["key", "key.new"].map(|name| directory.path().join(name));
         let missing = ClusterKeys::read(&path).unwrap_err().to_string();
         assert!(missing.contains("/dev/urandom"), "{missing}");
-        std::fs::write(&path, [0; 32]).unwrap();
+        write_key(&path, &[0; 32], 0o600);
         let keys = ClusterKeys::read(&path).unwrap();
         let [old, none] = keys.keyring().fingerprints();
         // `head -c 32 /dev/zero | sha256sum`
@@ -272,7 +318,7 @@ mod tests {
         assert_eq!(none, None);
 
         for (length, why) in [(31, "has 31 bytes"), (4097, "more than 4096")] {
-            std::fs::write(&new, vec![1; length]).unwrap();
+            write_key(&new, &vec![1; length], 0o600);
             let error = keys.reload().unwrap_err().to_string();
             assert!(error.contains("key.new") && error.contains(why), "{error}");
         }

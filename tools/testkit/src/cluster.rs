@@ -4,8 +4,9 @@ use crate::venue::{self, Ended, VenueDir, VenueError, VenueOptions, VenueProcess
 use lockstep_runtime::counters::{CounterId, read_counter};
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
-use std::io;
+use std::io::{self, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -15,6 +16,13 @@ pub const LAYOUT: &str = "[[thread]]\nidle = \"park\"\nagents = [\"consensus\", 
 
 /// Length of the cluster key.
 const KEY_BYTES: usize = 32;
+
+/// Writes a key file. Only its owner may access a new one, as nodes and gateways require.
+pub fn write_key(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut options = fs::File::options();
+    options.write(true).create(true).truncate(true).mode(0o600);
+    options.open(path)?.write_all(bytes)
+}
 
 /// One node: its directory, client address and process.
 #[derive(Debug)]
@@ -68,7 +76,7 @@ impl Cluster {
     ) -> Result<Self, VenueError> {
         let mut bytes = [0; KEY_BYTES];
         getrandom::fill(&mut bytes).map_err(io::Error::from)?;
-        fs::write(path.join("cluster.key"), bytes)?;
+        write_key(&path.join("cluster.key"), &bytes)?;
         let addresses = free_addresses(2 * nodes)?;
         let (links, clients) = addresses.split_at(nodes);
         let member = |at: usize| Member {

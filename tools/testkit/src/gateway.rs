@@ -1,6 +1,6 @@
 //! Runs a gateway as a child process, with its own directory and key, for the demo and for tests.
 
-use crate::cluster::{Cluster, free_addresses};
+use crate::cluster::{Cluster, free_addresses, write_key};
 use crate::venue::{START_MAX, VenueDir, VenueError, VenueProcess};
 use lockstep_api::config::GatewayConfig;
 use lockstep_runtime::counters::{CounterId, read_counter};
@@ -31,7 +31,7 @@ impl GatewayDir {
         let mut key = [0; 32];
         getrandom::fill(&mut key).map_err(io::Error::from)?;
         fs::create_dir(path)?;
-        fs::write(this.key(), key)?;
+        write_key(&this.key(), &key)?;
         let nodes = Vec::from_iter(nodes.iter().map(ToString::to_string));
         let text = format!(
             "[network]\nlisten = \"{}\"\n\n[gateway]\nnodes = {nodes:?}\n{more}\n",

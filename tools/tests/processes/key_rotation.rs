@@ -1,6 +1,6 @@
 //! Rotates the cluster key of real processes with the commands in docs/how-to/cluster.md.
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, write_key};
 use crate::common::{TIMEOUT, binary, plan, wait_until};
 use crate::flow::Flow;
 use crate::replace::{CLUSTER, NODES, status};
@@ -67,7 +67,7 @@ fn key_rotates_as_documented_while_clients_trade() {
     };
     let shows = |text: &str, times| shell(leading, show).matches(text).count() == times;
 
-    fs::write(leading.path.join("cluster.key.new"), "too short").expect("a file");
+    write_key(&leading.path.join("cluster.key.new"), b"too short").expect("a file");
     trade_until("the invalid file to be reported", &|| {
         let log = fs::read_to_string(leading.log()).expect("the log");
         log.contains("cluster.key.new has 9 bytes")

@@ -53,7 +53,7 @@ impl Machine {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("venue.toml");
         fs::write(&path, OLD_FILE).unwrap();
-        fs::write(directory.path().join("cluster.key"), [7; 32]).unwrap();
+        write_private(&directory.path().join("cluster.key"), &[7; 32]).unwrap();
         let mut old = Config::load(&path).unwrap();
         // The ids of a cluster that began as a single node are not those of its key.
         let cluster = "12".repeat(32);
@@ -193,7 +193,7 @@ fn a_journal_that_may_be_needed_is_not_set_aside() {
     let key = machine.directory.path().join("cluster.key");
     fs::remove_file(&key).unwrap();
     machine.assert_refused(Some(3), "a copy of the cluster's key");
-    fs::write(key, [7; 32]).unwrap();
+    write_private(&key, &[7; 32]).unwrap();
 
     // Both nodes were promoted, and each lists the other one as fenced.
     let journal = journal_directory(&machine.old);

@@ -136,7 +136,8 @@ fn an_upgrade_replaces_the_key() {
     let load = Load::start(vec![rig.log_in(1)]);
     let copy = rig.fixture.directory.path.join("gateway-keys/new.key");
     for file in [copy, rig.gateway.path.join("gateway.key")] {
-        fs::write(file, std::array::from_fn::<u8, 32, _>(|at| at as u8)).expect("write");
+        let key = std::array::from_fn::<u8, 32, _>(|at| at as u8);
+        crate::cluster::write_key(&file, &key).expect("write");
     }
     rig.upgrade();
     load.finish();

@@ -6,6 +6,8 @@ use crate::raw::Raw;
 use lockstep_runtime::signals;
 use lockstep_testkit::child::{Running, WithDeadline};
 use std::fs;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixListener};
 use std::process::Command;
 
 #[derive(Copy, Clone, PartialEq, Debug)]
@@ -139,4 +141,27 @@ fn an_old_process_that_hangs_after_it_has_sent_the_state_delays_no_client() {
     assert!(stopped.command.finish().expect("an exit").status.success());
     assert_eq!(rig.await_one_process(), stopped.new);
     load.finish();
+}
+
+/// Regression: the control socket had a predictable abstract name. Any user who bound it first prevented all upgrades.
+#[test]
+fn the_control_socket_cannot_be_squatted_and_survives_a_crash() {
+    let rig = Rig::new(1);
+    let metrics = rig.gateway.counters();
+    let name = metrics.file_stem().expect("a name").as_encoded_bytes();
+    let address = SocketAddr::from_abstract_name(name).expect("an address");
+    let _squatter = UnixListener::bind_addr(&address).expect("a free name");
+    let socket = rig.gateway.path.join("gateway.toml.sock");
+    let _first = rig.start(Command::new(binary()));
+    assert!(!rig.log().contains("control socket"), "{}", rig.log());
+    rig.upgrade();
+
+    rig.kill_all();
+    assert!(socket.exists());
+    let output = rig.upgrade_command().output_in_time().expect("an exit");
+    assert_eq!(output.status.code(), Some(24), "{output:?}");
+    let _second = rig.start(Command::new(binary()));
+    signals::terminate(rig.upgrade()).expect("SIGTERM");
+    wait_until("a clean stop", || rig.log().contains("stopped cleanly"));
+    assert!(!socket.exists());
 }

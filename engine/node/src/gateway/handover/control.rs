@@ -6,6 +6,7 @@
 use super::channel::Channel;
 use super::old_process::{self, Failure, Successor};
 use super::preflight::Upstream;
+use super::socket_file;
 use crate::gateway::Host;
 use crate::thread_fatal;
 use lockstep_api::config::GatewayConfig;
@@ -16,9 +17,7 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::signals;
 use std::io;
 use std::net::SocketAddr;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::net::{self, UnixListener, UnixStream};
+use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -80,11 +79,12 @@ impl Control {
 
     /// Binds the control socket of a gateway that listens on `listen`. The socket is not a condition of service.
     pub fn bind(&self, config: &GatewayConfig, listen: SocketAddr) {
-        match address_of(&config.file).and_then(|address| UnixListener::bind_addr(&address)) {
+        match socket_file::bind(&config.file) {
             Ok(listener) => self.serve(listener, listen),
             Err(error) => tracing::warn!(
                 %error,
-                "cannot bind the control socket (`ss -xlp` shows @lockstep-…), so `lockstep gateway upgrade` will not work"
+                "cannot create the control socket, so `lockstep gateway upgrade` will not work. Let the gateway's user write one of \
+                 these directories, and restart the gateway"
             ),
         }
     }
@@ -101,6 +101,7 @@ impl Control {
         loop {
             host.run(|| self.has_job.load(Ordering::Acquire));
             if signals::stop_requested() {
+                socket_file::remove(&host.config.file);
                 return Ok(None);
             }
             self.has_job.store(false, Ordering::Release);
@@ -241,21 +242,19 @@ fn may_upgrade(uid: u32, gateway_uid: u32) -> bool {
     uid == 0 || uid == gateway_uid
 }
 
-/// An abstract address, which leaves no file behind. Like the metrics file, it is named by the configuration file's path.
-fn address_of(config: &Path) -> io::Result<net::SocketAddr> {
-    let metrics = GatewayConfig::metrics_file_of(config);
-    net::SocketAddr::from_abstract_name(metrics.file_stem().unwrap_or_default().as_bytes())
-}
-
 /// Makes the gateway of the file `config` hand over to `binary`, an absolute path, which has `timeout_ms` to become ready.
 ///
 /// # Errors
 /// [`ExitCode::NotRunning`], [`ExitCode::NotPermitted`], [`ExitCode::CheckFailed`] with the gateway's reason, or
 /// [`ExitCode::Unconfirmed`] if it did not respond.
 pub fn request_upgrade(config: &Path, binary: PathBuf, timeout_ms: u32) -> Result<Upgraded, Fatal> {
-    let connected = address_of(config).and_then(|address| UnixStream::connect_addr(&address));
-    let mut gateway = Channel::new(connected.map_err(|error| {
-        let what = format!("no gateway with {config:?} runs in this network namespace ({error})");
+    let mut gateway = Channel::new(socket_file::connect(config).map_err(|error| {
+        if error.kind() == io::ErrorKind::PermissionDenied {
+            let what = format!("{error}; run the command as root or as the gateway's user");
+            return Fatal::new(ExitCode::NotPermitted, what);
+        }
+        let what =
+            format!("no gateway with {config:?} runs, or it has no control socket ({error})");
         Fatal::new(ExitCode::NotRunning, what)
     })?);
     gateway.allow(Duration::from_millis(timeout_ms.into()) + RESULT_MARGIN);
@@ -264,7 +263,7 @@ pub fn request_upgrade(config: &Path, binary: PathBuf, timeout_ms: u32) -> Resul
     let is_refused = peer_of(&gateway.stream).is_ok_and(|peer| !may_upgrade(own_uid(), peer.uid));
     let error = match gateway.receive_known() {
         Ok(frame) => match frame.message {
-            // Any user can bind an abstract address, but no gateway of another user would have obeyed.
+            // No gateway of another user would have obeyed.
             Message::Upgraded(upgraded) if !is_refused => return Ok(upgraded),
             Message::Failed { reason } if is_refused => {
                 return Err(Fatal::new(ExitCode::NotPermitted, reason));

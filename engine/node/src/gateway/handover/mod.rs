@@ -21,6 +21,7 @@ mod control;
 mod new_process;
 mod old_process;
 mod preflight;
+mod socket_file;
 
 pub use control::{Control, request_upgrade};
 pub use new_process::Predecessor;

@@ -1,0 +1,103 @@
+//! The file of the control socket.
+//!
+//! It is only ever in a directory that an administrator controls, so no other user can take its name or pose as the gateway.
+//! An abstract address, or a name in `/dev/shm`, would belong to whoever binds it first.
+
+use lockstep_api::config::GatewayConfig;
+use rustix::fs::{Mode, OFlags};
+use std::io::{self, ErrorKind};
+use std::os::fd::AsRawFd;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::{Path, PathBuf};
+
+/// `RuntimeDirectory=` of the systemd unit, under which the configuration is read-only.
+const RUNTIME_DIRECTORY: &str = "/run/lockstep-gateway";
+
+/// Replaces the socket of a gateway that has crashed.
+pub(super) fn bind(config: &Path) -> io::Result<UnixListener> {
+    first_of(&paths_of(config), |path| {
+        let _ = std::fs::remove_file(path);
+        UnixListener::bind(path)
+    })
+}
+
+pub(super) fn connect(config: &Path) -> io::Result<UnixStream> {
+    first_of(&paths_of(config), |path| UnixStream::connect(path))
+}
+
+pub(super) fn remove(config: &Path) {
+    for path in paths_of(config) {
+        let _ = with_short_path(&path, |path| std::fs::remove_file(path));
+    }
+}
+
+/// In the order of preference.
+fn paths_of(config: &Path) -> [PathBuf; 2] {
+    let resolved = config.canonicalize().unwrap_or_else(|_| config.to_owned());
+    let name = GatewayConfig::metrics_file_of(config).with_extension("sock");
+    [
+        resolved.with_added_extension("sock"),
+        Path::new(RUNTIME_DIRECTORY).join(name.file_name().unwrap_or_default()),
+    ]
+}
+
+/// The first success of `action`. The error names all paths, and is a denial if one of them was.
+fn first_of<T>(paths: &[PathBuf], action: impl Fn(&Path) -> io::Result<T>) -> io::Result<T> {
+    let (mut kind, mut errors) = (ErrorKind::Other, Vec::new());
+    for path in paths {
+        let error = match with_short_path(path, &action) {
+            Ok(value) => return Ok(value),
+            Err(error) => error,
+        };
+        if error.kind() == ErrorKind::PermissionDenied {
+            kind = error.kind();
+        }
+        errors.push(format!("{path:?}: {error}"));
+    }
+    Err(io::Error::new(kind, errors.join("; ")))
+}
+
+/// A socket's address has at most 107 bytes, so `action` gets a path through a descriptor of the directory.
+fn with_short_path<T>(path: &Path, action: impl Fn(&Path) -> io::Result<T>) -> io::Result<T> {
+    let (directory, name) = (path.parent().zip(path.file_name())).ok_or(ErrorKind::NotFound)?;
+    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let directory = rustix::fs::open(directory, flags, Mode::empty())?;
+    // In any other directory, whoever can take the name can also replace the configuration.
+    if Mode::from_raw_mode(rustix::fs::fstat(&directory)?.st_mode).contains(Mode::SVTX) {
+        return Err(io::Error::other(
+            "its directory has the sticky bit, so other users could take the name; move the configuration",
+        ));
+    }
+    action(&Path::new(&format!("/proc/self/fd/{}", directory.as_raw_fd())).join(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::PermissionsExt;
+
+    #[test]
+    fn a_shared_directory_is_skipped_and_a_long_path_works() {
+        let shared = tempfile::tempdir().unwrap();
+        std::fs::set_permissions(&shared, PermissionsExt::from_mode(0o1777)).unwrap();
+        let own = shared.path().join("x".repeat(200));
+        std::fs::create_dir(&own).unwrap();
+        let paths = [shared.path(), &own].map(|it| it.join("gateway.toml.sock"));
+        let _impostor = UnixListener::bind(&paths[0]).unwrap();
+        let connect = || first_of(&paths, |path| UnixStream::connect(path));
+        let error = connect().unwrap_err().to_string();
+        assert!(error.contains("sticky bit"), "{error}");
+
+        let gateway = first_of(&paths, |path| UnixListener::bind(path)).unwrap();
+        gateway.set_nonblocking(true).unwrap();
+        let _command = connect().unwrap();
+        gateway.accept().unwrap();
+    }
+
+    #[test]
+    fn the_systemd_unit_creates_the_runtime_directory() {
+        let unit = include_str!("../../../../../tools/dist/systemd/lockstep-gateway.service");
+        let line = RUNTIME_DIRECTORY.replace("/run/", "RuntimeDirectory=");
+        assert!(unit.lines().any(|it| it == line));
+    }
+}

@@ -41,7 +41,7 @@ pub fn roll(directory: &VenueDir) {
     );
 }
 
-fn gtc(user_ref: u32) -> Vec<u8> {
+pub fn gtc(user_ref: u32) -> Vec<u8> {
     let mut order = bid(user_ref);
     order[26] = b'1';
     order

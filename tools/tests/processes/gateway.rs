@@ -3,6 +3,7 @@
 use crate::admin;
 use crate::cluster::{Cluster, free_addresses};
 use crate::common::{Fixture, TIMEOUT, assert_exit, binary, plan, stop_cleanly, wait_until};
+use crate::continuous::{continuous, gtc, roll};
 use crate::drop_copy::leader;
 use crate::raw::{Packet, Raw, bid, cancel, login_packet, user_ref_of};
 use crate::replace::{CLUSTER, NODES, cluster_command};
@@ -30,6 +31,8 @@ const ACCOUNT_QUERY: &[u8] = b"Q";
 /// A client with one TCP connection for its whole life, which never resends.
 pub struct Plain {
     raw: Raw,
+    /// Encodes its order with a UserRefNum.
+    order: fn(u32) -> Vec<u8>,
     /// The last UserRefNum that was sent, and the last one whose responses were checked.
     sent: u32,
     checked: u32,
@@ -40,16 +43,21 @@ impl Plain {
     pub fn new(address: SocketAddr, login: &Login) -> Self {
         let mut this = Self {
             raw: log_in(address, login),
+            order: bid,
             sent: 0,
             checked: 0,
         };
-        wait_until("a resting order", || {
-            this.sent += 1;
-            this.raw.message(&bid(this.sent));
-            this.is_accepted(this.sent)
-        });
-        this.checked = this.sent;
+        this.leave_order();
         this
+    }
+
+    fn leave_order(&mut self) {
+        wait_until("a resting order", || {
+            self.sent += 1;
+            self.raw.message(&(self.order)(self.sent));
+            self.is_accepted(self.sent)
+        });
+        self.checked = self.sent;
     }
 
     fn of_session(gateway: &GatewayDir, venue: &VenueDir, session: u32) -> Self {
@@ -65,7 +73,7 @@ impl Plain {
     /// cancel is silent only before the order, and each query has a response.
     fn send_round(&mut self) {
         self.sent += 1;
-        let (order, cancel) = (bid(self.sent), cancel(self.sent));
+        let (order, cancel) = ((self.order)(self.sent), cancel(self.sent));
         for request in [&cancel, &order, ACCOUNT_QUERY, &cancel] {
             self.raw.message(request);
         }
@@ -193,8 +201,9 @@ fn start_gateway(venue: &VenueDir, name: &str, more: &str) -> (GatewayDir, Venue
 fn cluster_with_client(
     path: &std::path::Path,
     nodes: usize,
+    plan: &VenueOptions,
 ) -> (Cluster, GatewayDir, VenueProcess, Plain) {
-    let mut cluster = Cluster::create(binary(), path, nodes, &plan(), CLUSTER).expect("nodes");
+    let mut cluster = Cluster::create(binary(), path, nodes, plan, CLUSTER).expect("nodes");
     let gateway = GatewayDir::for_cluster(&path.join("gateway"), &cluster, LONG_GRACE);
     let gateway = gateway.expect("its files");
     let process = gateway.start(binary()).expect("the gateway listens");
@@ -237,7 +246,8 @@ fn resumed_after(gateway: &GatewayDir, fault: impl FnOnce()) -> usize {
 #[test]
 fn a_client_stays_connected_through_a_kill_a_freeze_a_transfer_and_a_site_switch() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut cluster, gateway, _process, mut client) = cluster_with_client(temporary.path(), NODES);
+    let (mut cluster, gateway, _process, mut client) =
+        cluster_with_client(temporary.path(), NODES, &plan());
     let await_all = || {
         wait_until("all voters", || {
             gateway.counter(CounterId::GatewayNodesConnected) == NODES as u64
@@ -275,6 +285,43 @@ fn a_client_stays_connected_through_a_kill_a_freeze_a_transfer_and_a_site_switch
         assert_eq!(resumed_after(&gateway, switch), at);
     });
     assert_eq!(gateway.counter(CounterId::GatewayLoginsAccepted), 1);
+}
+
+/// The leader is killed right after a roll. Then the day rolls between the next leader's death and the clients' resume.
+#[test]
+fn clients_stay_connected_through_rolls_and_leader_kills() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
+    let (mut cluster, gateway, process, mut idle) =
+        cluster_with_client(temporary.path(), NODES, &continuous(plan()));
+    let mut busy = Plain::of_session(&gateway, &cluster.nodes[0].directory, 2);
+    // Orders that outlast a roll, so that the responses to a round do not depend on its time.
+    busy.raw.message(&cancel(busy.sent));
+    assert_eq!(busy.response(), (b'C', Some(busy.sent)));
+    busy.order = gtc;
+    for rolls_first in [true, false] {
+        let old = leader(&cluster);
+        busy.through(|| {
+            resumed_after(&gateway, || {
+                if rolls_first {
+                    roll(&cluster.nodes[old].directory);
+                    cluster.kill(old).expect("an exit");
+                } else {
+                    process.freeze().expect("a signal");
+                    cluster.kill(old).expect("an exit");
+                    roll(&cluster.nodes[leader(&cluster)].directory);
+                    process.thaw().expect("a signal");
+                }
+            });
+        });
+        // The day order has expired, and is reported once.
+        assert_eq!(idle.response(), (b'C', Some(idle.sent)));
+        idle.leave_order();
+        if rolls_first {
+            cluster.start(old).expect("the node listens");
+            cluster.await_converged(TIMEOUT).expect("equal logs");
+        }
+    }
+    assert_eq!(gateway.counter(CounterId::GatewayLoginsAccepted), 2);
 }
 
 #[test]
@@ -394,7 +441,8 @@ fn a_crash_of_a_gateway_disconnects_only_its_own_clients() {
 #[test]
 fn a_forced_promotion_disconnects_with_its_reason() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut cluster, gateway, _process, mut client) = cluster_with_client(temporary.path(), 1);
+    let (mut cluster, gateway, _process, mut client) =
+        cluster_with_client(temporary.path(), 1, &plan());
     let mut at = 0;
     client.through(|| at = add_standby(&mut cluster, &gateway, 0));
     standby::await_caught_up(&cluster, 0, at).expect("equal logs");

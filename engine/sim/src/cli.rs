@@ -71,9 +71,21 @@ impl fmt::Display for Failure {
     }
 }
 
-fn names(faults: &[FaultKind], aims: &[Aim]) -> Vec<String> {
-    let faults = faults.iter().map(|fault| fault.name().to_owned());
-    faults.chain(aims.iter().map(Aim::to_string)).collect()
+fn names(faults: &[FaultKind], aims: &[Aim], rolls: &[&str]) -> Vec<String> {
+    let faults = faults.iter().map(|fault| fault.name());
+    let names = faults.chain(rolls.iter().copied()).map(str::to_owned);
+    names.chain(aims.iter().map(Aim::to_string)).collect()
+}
+
+/// The kinds of day roll that a connection through a gateway must outlast, and none has.
+fn missing_rolls(run: &Run, total: &Summary) -> Vec<&'static str> {
+    let has_rolls = run.scenario.has_gateways && run.scenario.days_min > 0;
+    let has_outages = has_rolls && !run.without.contains(&FaultKind::RollCrash);
+    let kinds = [
+        (has_rolls && total.rolls_with_link == 0).then_some("a roll while a gateway has a link"),
+        (has_outages && total.rolls_in_outage == 0).then_some("a roll during a gateway's outage"),
+    ];
+    kinds.into_iter().flatten().collect()
 }
 
 fn scenario_names() -> PossibleValuesParser {
@@ -155,17 +167,19 @@ pub fn run(
     missing.retain(|fault| !first.without.contains(fault));
     let mut missing_aims = Aim::all(&missing);
     missing_aims.retain(|_| arguments.seeds >= ALL_AIMS_SEEDS_MIN);
-    let (mut total, mut runs) = (Summary::default(), 0);
-    while runs < arguments.seeds || !missing.is_empty() || !missing_aims.is_empty() {
+    let (mut total, mut runs) = (Summary::default(), 0_u64);
+    loop {
+        let names = names(&missing, &missing_aims, &missing_rolls(&first, &total));
         match runs.checked_sub(arguments.seeds) {
+            Some(_) if names.is_empty() => break,
             Some(0) => writeln!(
                 out,
                 "not fired yet: {}; running more seeds",
-                names(&missing, &missing_aims).join(", ")
+                names.join(", ")
             )?,
             Some(EXTRA_SEEDS_MAX) => {
                 return Err(Failure::NeverFired {
-                    faults: names(&missing, &missing_aims),
+                    faults: names,
                     runs,
                 });
             }
@@ -189,6 +203,13 @@ pub fn run(
         if first.scenario.has_gateways {
             let (resumes, stale) = (total.resumes, total.stale_requests);
             writeln!(out, "gateways: {resumes} resumes, {stale} stale requests")?;
+            if first.scenario.days_min > 0 {
+                let (linked, unlinked) = (total.rolls_with_link, total.rolls_in_outage);
+                writeln!(
+                    out,
+                    "connections that outlasted a roll: {linked} with a link, {unlinked} during an outage"
+                )?;
+            }
         }
     }
     Ok(())

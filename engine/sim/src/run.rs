@@ -100,6 +100,9 @@ pub struct Summary {
     /// Connections that gateways resumed, and requests that they marked as stale, according to the logs.
     pub resumes: u64,
     pub stale_requests: u64,
+    /// How often a connection through a gateway continued after a day roll at which it had a link, or had none.
+    pub rolls_with_link: u64,
+    pub rolls_in_outage: u64,
     pub events: u64,
     /// How often each fault took effect. Those that never did have no entry.
     pub fired: BTreeMap<FaultKind, u64>,
@@ -125,6 +128,8 @@ impl Summary {
         self.raises_refused += other.raises_refused;
         self.resumes += other.resumes;
         self.stale_requests += other.stale_requests;
+        self.rolls_with_link += other.rolls_with_link;
+        self.rolls_in_outage += other.rolls_in_outage;
         self.events += other.events;
         for (fault, count) in &other.fired {
             *self.fired.entry(*fault).or_default() += count;

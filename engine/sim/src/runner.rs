@@ -60,6 +60,8 @@ fn summary(world: &World) -> Summary {
         raises_refused: world.operator.raises_refused,
         resumes: checker.map_or(0, |it| it.resumes),
         stale_requests: checker.map_or(0, |it| it.stale_requests),
+        rolls_with_link: checker.map_or(0, |it| it.rolls_with_link),
+        rolls_in_outage: checker.map_or(0, |it| it.rolls_in_outage),
         events: world.trace.event_count(),
         fired: world.trace.fired(),
         aimed: world.trace.aimed(),

@@ -352,6 +352,17 @@ pub const SCENARIOS: &[Scenario] = &[
         ..PLAIN
     },
     Scenario {
+        name: "gateways-rolls",
+        about: "the same with three nodes that never close, and failovers and outages aimed at the day roll",
+        faults: &[Kill, RollCrash, RollPowerLoss, RollPartition, RollOutage],
+        essential: &[RollCrash],
+        kill_interval: Some(Duration::from_secs(20)),
+        nodes: 3,
+        days_min: 1,
+        has_gateways: true,
+        ..PLAIN
+    },
+    Scenario {
         name: "journals",
         about: "three journals without a venue: log tails are truncated and replaced, and replicas crash at any moment",
         faults: &[Kill, PowerCut, Stop],

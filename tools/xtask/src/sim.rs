@@ -51,6 +51,7 @@ const SCENARIOS: &[(&str, u64, Part, u64)] = &[
     ("gateways-alone", 8, Part::Gateways, 400),
     ("gateways-sites", 1, Part::Gateways, 20),
     ("gateways-poison", 1, Part::Gateways, 15),
+    ("gateways-rolls", 1, Part::Gateways, 20),
     // From 400 seeds on, the simulator requires every aimed fault at every step.
     ("membership", 8, Part::Membership, 400),
 ];

@@ -27,7 +27,7 @@ pub struct Sent {
     pub at_ns: u64,
 }
 
-/// One TCP connection of a client to a gateway. All times are those of a correct wall clock.
+/// One TCP connection of a client to a gateway. All times are those of [`Checker::time_of`].
 #[derive(Debug)]
 pub struct Connection {
     pub gateway: usize,
@@ -41,8 +41,10 @@ pub struct Connection {
     /// Whether a log has its login. One that only replays a past day has none.
     is_logged: bool,
     is_voided: bool,
-    /// The log time at which its grace period ended, and the length of that.
+    /// When its grace period ended in the log, and the length of that.
     expired: Option<(u64, u64)>,
+    /// Whether it had a link at the last roll. `None` once a request has been applied after that.
+    had_link_at_roll: Option<bool>,
 }
 
 impl Connection {
@@ -57,6 +59,7 @@ impl Connection {
             is_logged: false,
             is_voided: false,
             expired: None,
+            had_link_at_roll: None,
         }
     }
 
@@ -77,11 +80,23 @@ pub struct Checker {
     pub has_true_clocks: bool,
     /// When a node of an abandoned history may have served. A connection in such a time may be in no later log.
     pub forks: Vec<Range<u64>>,
+    /// The log times that the nodes' clocks have skipped on their way to a roll.
+    pub skips: Vec<Range<u64>>,
     pub resumes: u64,
     pub stale_requests: u64,
+    /// How often a connection had a link at a roll, and a request applied after it.
+    pub rolls_with_link: u64,
+    /// The same without a link.
+    pub rolls_in_outage: u64,
 }
 
 impl Checker {
+    /// Converts the time of a correct wall clock to that of gateways and their clients, which see no skip.
+    pub fn time_of(&self, wall_ns: u64) -> u64 {
+        let skipped = |it: &Range<u64>| wall_ns.min(it.end).saturating_sub(it.start);
+        wall_ns - self.skips.iter().map(skipped).sum::<u64>()
+    }
+
     pub fn connection(&mut self, address: SocketAddr) -> &mut Connection {
         let connection = self.connections.get_mut(&address);
         connection.expect("each connection is recorded when it is opened")
@@ -118,7 +133,7 @@ impl Checker {
                     format!("the log has a login from {address}, which is no client's address");
                 return Err(Violation::new(Invariant::Connection, what));
             }
-            let checked = self.check_entry(address, log_ns, entry, gateways);
+            let checked = self.check_entry(address, self.time_of(log_ns), entry, gateways);
             checked
                 .map_err(|it| Violation::new(it.invariant, format!("{address}: {}", it.what)))?;
         }
@@ -137,7 +152,15 @@ impl Checker {
             Entry::LoggedIn => connection.is_logged = true,
             Entry::Resumed => self.resumes += 1,
             Entry::Voided => connection.is_voided = true,
-            Entry::Expired(period_ns) => connection.expired = Some((log_ns, period_ns)),
+            Entry::Rolled { has_link } => connection.had_link_at_roll = Some(has_link),
+            Entry::Expired {
+                since_ns,
+                period_ns,
+            } => {
+                // A skip cuts it short.
+                let period_ns = period_ns.min(log_ns - self.time_of(since_ns));
+                self.connection(address).expired = Some((log_ns, period_ns));
+            }
             Entry::Request(applied) => {
                 let (number, sent) = (applied.index + 1, connection.sent.get(applied.index));
                 if sent.is_none_or(|sent| sent.fingerprint != applied.fingerprint) {
@@ -147,6 +170,9 @@ impl Checker {
                     return Err(Violation::new(Invariant::Requests, what));
                 }
                 connection.applied = connection.applied.max(number);
+                let had_link = connection.had_link_at_roll.take();
+                self.rolls_with_link += u64::from(had_link == Some(true));
+                self.rolls_in_outage += u64::from(had_link == Some(false));
                 self.stale_requests += u64::from(applied.is_stale);
                 let connection = &self.connections[&address];
                 return self.check_mark(connection, applied, log_ns, &gateways[connection.gateway]);
@@ -196,6 +222,7 @@ impl Checker {
     ) -> Result<(), Violation> {
         let (number, sent_ns) = (applied.index + 1, connection.sent[applied.index].at_ns);
         let resumed_ns = applied.resumed_ns.filter(|_| self.has_true_clocks);
+        let resumed_ns = resumed_ns.map(|it| self.time_of(it));
         let thawed_ns = gateway.freezes.iter().find(|it| it.contains(&sent_ns));
         // The gateway has sent it after both of these.
         let forwarded_ns = resumed_ns.max(thawed_ns.map(|it| it.end)).unwrap_or(0);
@@ -237,16 +264,17 @@ impl Checker {
         ledger: &Ledger,
         gateways: &[GatewayHost],
     ) -> Result<(), Violation> {
+        let now_ns = self.time_of(ledger.now_ns);
         for address in ledger.linked().filter(|_| self.has_true_clocks) {
             let connection = &self.connections[&address];
-            let since_ns = ledger.now_ns - RESUMES_WITHIN_NS;
+            let since_ns = now_ns - RESUMES_WITHIN_NS;
             let gateway = &gateways[connection.gateway];
             if let Some((how, left_ns)) = connection.left
                 && how != Departure::Silent
                 && left_ns < since_ns
-                && gateway.longest_outage_ns(&(since_ns..ledger.now_ns)) == 0
+                && gateway.longest_outage_ns(&(since_ns..now_ns)) == 0
             {
-                let ms = (ledger.now_ns - left_ns) / MS;
+                let ms = (now_ns - left_ns) / MS;
                 let what = format!(
                     "{address} is still connected in the log {ms} ms after it has left: {how:?}"
                 );

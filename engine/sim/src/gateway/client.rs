@@ -26,7 +26,7 @@ const HEARTBEAT_NS_MAX: u64 = 1_300 * MS;
 const IDLE_TIMEOUT_NS: u64 = 15_000 * MS;
 const REQUEST_INTERVAL: Duration = Duration::from_millis(60);
 
-/// What a client uses in one step. All times are those of a correct wall clock.
+/// What a client uses in one step. All times are those of [`Checker::time_of`].
 #[derive(Debug)]
 pub struct Context<'a> {
     pub now_ns: u64,

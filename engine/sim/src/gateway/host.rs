@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
 use std::time::Duration;
 
-/// All times are those of a correct wall clock.
+/// All times are those of [`super::Checker::time_of`].
 #[derive(Debug)]
 pub struct GatewayHost {
     pub address: SocketAddr,

@@ -28,8 +28,15 @@ pub enum Entry {
         requests: usize,
         is_logout: bool,
     },
-    /// It had no link for this long, in ns.
-    Expired(u64),
+    /// The day has rolled.
+    Rolled {
+        has_link: bool,
+    },
+    /// Its grace period has ended.
+    Expired {
+        since_ns: u64,
+        period_ns: u64,
+    },
     /// The venue has ended it: by an operator, a new timeline, a skipped record or the close of the day.
     Voided,
 }
@@ -126,7 +133,11 @@ impl Ledger {
         }
         for (session, live) in self.live.clone() {
             if let Some(grace) = live.grace.filter(|it| self.now_ns >= it.end) {
-                self.end(session, Entry::Expired(grace.end - grace.start));
+                let expired = Entry::Expired {
+                    since_ns: grace.start,
+                    period_ns: grace.end - grace.start,
+                };
+                self.end(session, expired);
             }
         }
     }
@@ -240,6 +251,12 @@ impl Ledger {
             (Control::DayOpened { .. } | Control::DayClosed { .. }, _) => {
                 self.is_day_open = matches!(control, Control::DayOpened { .. });
                 self.void_all();
+            }
+            (Control::DayRolled { .. }, _) => {
+                for live in self.live.values() {
+                    let has_link = live.epoch.is_some();
+                    (self.entries).push((live.address, self.now_ns, Entry::Rolled { has_link }));
+                }
             }
             (Control::CancelOnly { until }, _) => self.cancel_only_until_ns = until.0,
             _ => {}

@@ -96,9 +96,23 @@ fn addresses(machines: &[Machine]) -> Vec<SocketAddr> {
 }
 
 impl World {
+    /// The time of the gateways and their clients.
+    fn gateway_ns(&self) -> u64 {
+        (self.gateways.as_ref()).map_or(0, |it| it.checker.time_of(self.true_ns()))
+    }
+
+    /// Call it before the nodes' clocks skip. The nodes then close all links as after a stall.
+    pub(super) fn hide_skip_from_gateways(&mut self, by_ns: u64) {
+        let (true_ns, now_ns) = (self.true_ns(), self.gateway_ns());
+        if let Some(Gateways { hosts, checker, .. }) = &mut self.gateways {
+            checker.skips.push(true_ns..true_ns + by_ns);
+            (hosts.iter_mut()).for_each(|it| it.note_outage(now_ns, now_ns));
+        }
+    }
+
     /// Calls `act` with each client of the gateways.
     fn with_plain_clients(&mut self, mut act: impl FnMut(&mut PlainClient, &mut Context<'_>)) {
-        let now_ns = self.true_ns();
+        let now_ns = self.gateway_ns();
         let Some(gateways) = &mut self.gateways else {
             return;
         };
@@ -114,7 +128,7 @@ impl World {
 
     /// Runs each gateway and each of their clients once. Returns the work count.
     pub(super) fn step_gateways(&mut self) -> Result<usize, Violation> {
-        let now_ns = self.true_ns();
+        let now_ns = self.gateway_ns();
         let Some(gateways) = &mut self.gateways else {
             return Ok(0);
         };
@@ -142,7 +156,7 @@ impl World {
 
     /// Records for each gateway whether a link could work now. This uses only the injected faults and the nodes' progress.
     fn track_outages(&mut self) {
-        let (now_ns, history) = (self.true_ns(), self.sites.history);
+        let (now_ns, history) = (self.gateway_ns(), self.sites.history);
         let leader = self.leader().and_then(|at| {
             let status = &self.machines[at].node.as_ref()?.status;
             Some(((at, status.leading()?.0), status.applied_index().0))
@@ -251,6 +265,6 @@ impl World {
             );
             return Err(Violation::new(Invariant::Durability, what));
         }
-        checker.check_causes(self.begin_ns, hosts)
+        checker.check_causes(self.gateway_ns() - self.now_ns, hosts)
     }
 }

@@ -1,7 +1,8 @@
 //! A venue that never closes: passes its days, and aims faults at its rolls.
 //!
-//! A simulated day has a few seconds of trading. Then the clocks of all hosts skip to shortly before the roll, as if the hosts had
-//! been suspended, and the leader rolls by its calendar. The network's clock does not skip, so clients see no pause.
+//! A simulated day has a few seconds of trading. Then the clocks of all nodes skip to shortly before the roll, as if the hosts had
+//! been suspended, and the leader rolls by its calendar. The network's clock does not skip, so clients and gateways see
+//! no pause.
 
 mod state_sync;
 mod usage;
@@ -144,7 +145,10 @@ impl World {
 
     fn skip_to_roll(&mut self, rolls: &mut Rolls) {
         // In a cluster the skip makes all timers fire, and a leader may have to be elected again.
-        let (before_ns, after_ns) = if self.is_cluster() {
+        let (before_ns, after_ns) = if self.gateways.is_some() {
+            // Otherwise the outages of the skip and of the roll would count as one, which could excuse a disconnect.
+            (3_000 * MS, 5_000 * MS)
+        } else if self.is_cluster() {
             (2_000 * MS, 4_000 * MS)
         } else {
             (500 * MS, 1_500 * MS)
@@ -154,7 +158,9 @@ impl World {
         rolls.skip_ns = Some(self.now_ns + before_ns + after_ns);
         rolls.days += 1;
         self.rush_until_ns = self.now_ns + RUSH_NS;
-        rolls.aim = (!rolls.faults.is_empty()).then(|| {
+        // Links must also outlast a roll.
+        let is_spared = self.gateways.is_some() && rolls.random.happens(20);
+        rolls.aim = (!rolls.faults.is_empty() && !is_spared).then(|| {
             use RollStep::*;
             let steps = [Due, Appended(1), Appended(2), Committed];
             (
@@ -169,6 +175,7 @@ impl World {
             "the clocks of all hosts skip {} s",
             by_ns / (1_000 * MS)
         ));
+        self.hide_skip_from_gateways(by_ns);
         self.begin_ns += by_ns;
         for machine in &mut self.machines {
             machine.advance(by_ns);

@@ -26,7 +26,7 @@ fn some_time_ns(random: &mut Random) -> u64 {
 
 impl World {
     pub(in crate::world) fn disturb_gateways(&mut self, kind: FaultKind, random: &mut Random) {
-        let (now_ns, leader) = (self.true_ns(), self.leader());
+        let (now_ns, leader) = (self.gateway_ns(), self.leader());
         let gateways = self.gateways.as_mut().expect("the scenario has gateways");
         let number = random.below(gateways.hosts.len() as u64) as usize;
         let mut clients = gateways.clients.iter().filter_map(|it| it.logged_in());
@@ -85,7 +85,7 @@ impl World {
 
     /// Damages the path between a gateway and node `at` for a while. Returns how.
     fn break_path(&mut self, number: usize, at: usize, random: &mut Random) -> &'static str {
-        let mut until_ns = self.true_ns() + some_time_ns(random);
+        let mut until_ns = self.gateway_ns() + some_time_ns(random);
         let gateways = self.gateways.as_mut().expect("the scenario has gateways");
         let (gateway, node) = (gateways.hosts[number].host(), self.machines[at].host);
         let mut link = Link::default();
@@ -128,7 +128,7 @@ impl World {
 
     /// Heals the paths whose time is over, and lets a client leave once its gateway has an outage.
     pub(super) fn continue_gateway_faults(&mut self) {
-        let now_ns = self.true_ns();
+        let now_ns = self.gateway_ns();
         let Some(gateways) = &mut self.gateways else {
             return;
         };

@@ -12,7 +12,7 @@ mod requests;
 
 pub use checker::{Checker, Departure};
 pub use client::{Context, PlainClient};
-pub use host::GatewayHost;
+pub use host::{GatewayHost, HandoverEnd};
 pub use ledger::Ledger;
 
 const MS: u64 = 1_000_000;

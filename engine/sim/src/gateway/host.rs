@@ -4,10 +4,23 @@ use super::{GRACE_NS, MS, RESUMES_WITHIN_NS, STALE_AFTER_NS};
 use crate::random::Random;
 use crate::venue;
 use lockstep_gateway::{REQUEST_BUFFER_BYTES_MIN, Relay, SEND_BUFFER_BYTES_MIN, Settings};
-use lockstep_net::{Driver, Handover, MemoryDriver, MemoryNetwork};
+use lockstep_net::{
+    Driver, Handover, MemoryDriver, MemoryListener, MemoryNetwork, MemoryStream, Sockets,
+};
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
 use std::time::Duration;
+
+/// How a handover ends. Whichever process is killed at whichever step, it is one of these.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum HandoverEnd {
+    /// The new process serves, even if the old one is killed after it has sent its state.
+    Committed,
+    /// The new process is killed before its commit, and the old one adopts its sockets again.
+    Aborted,
+    /// The old process is killed before it has sent its state, or the new one just after its commit.
+    Lost,
+}
 
 /// All times are those of [`super::Checker::time_of`].
 #[derive(Debug)]
@@ -16,6 +29,8 @@ pub struct GatewayHost {
     pub settings: Settings,
     /// `None` while it is down.
     process: Option<Process>,
+    /// Present during the pause of a handover.
+    handover: Option<(Sockets<MemoryStream, MemoryListener>, HandoverEnd)>,
     /// When its supervisor starts it.
     pub start_ns: u64,
     crashes_ns: Vec<u64>,
@@ -53,6 +68,7 @@ impl GatewayHost {
                 ..Settings::new(nodes, venue::gateway_key(number))
             },
             process: None,
+            handover: None,
             start_ns: 0,
             crashes_ns: Vec::new(),
             freezes: Vec::new(),
@@ -72,6 +88,7 @@ impl GatewayHost {
         if self.process.is_none() && now_ns >= self.start_ns {
             self.start(now_ns);
         }
+        self.continue_handover(now_ns);
         let is_running = self.is_running(now_ns);
         let process = self.process.as_mut().filter(|_| is_running);
         let work = process.map_or(0, |it| {
@@ -103,25 +120,43 @@ impl GatewayHost {
         (u128::from(self.random.next()) << 64 | u128::from(self.random.next())).to_le_bytes()
     }
 
-    /// Passes the sockets and the serialized state to a new process. If that fails, the old one adopts its sockets again.
-    pub fn hand_over(&mut self, now_ns: u64, succeeds: bool) {
-        let mut old = self.process.take().expect("it is running");
+    /// Releases the sockets. No process uses them for `pause_ns`.
+    pub fn hand_over(&mut self, now_ns: u64, pause_ns: u64, end: HandoverEnd) {
+        let old = self.process.as_mut().expect("it is running");
         let sockets = old.driver.release().expect("no operation is in flight");
-        let state = serde_json::to_vec(&old.relay.export()).expect("plain data");
-        let mut next = if succeeds {
-            let state = serde_json::from_slice(&state).expect("just written");
-            let elapsed = Duration::from_nanos(now_ns - old.ran_ns);
-            let uptime_ns = self.random.below(100 * MS);
-            let (settings, seed) = (self.settings.clone(), self.new_seed());
-            let relay = Relay::import(settings, seed, uptime_ns, &state, elapsed);
-            Process {
-                driver: self.new_driver(),
-                relay: relay.expect("the same version"),
-                started_ns: now_ns - uptime_ns,
-                ran_ns: now_ns,
+        self.handover = Some((sockets, end));
+        if pause_ns > 0 {
+            self.freezes.push(now_ns..now_ns + pause_ns);
+        }
+        self.continue_handover(now_ns);
+        // The process that continues may have work, although no packet arrives.
+        self.is_quiet = false;
+    }
+
+    /// Ends a handover whose pause is over.
+    fn continue_handover(&mut self, now_ns: u64) {
+        let is_due = self.is_running(now_ns);
+        let Some((sockets, end)) = self.handover.take_if(|_| is_due) else {
+            return;
+        };
+        let old = self.process.take().expect("it is running");
+        let mut next = match end {
+            HandoverEnd::Committed => {
+                let state = serde_json::to_vec(&old.relay.export()).expect("plain data");
+                let state = serde_json::from_slice(&state).expect("just written");
+                let elapsed = Duration::from_nanos(now_ns - old.ran_ns);
+                let uptime_ns = self.random.below(100 * MS);
+                let (settings, seed) = (self.settings.clone(), self.new_seed());
+                let relay = Relay::import(settings, seed, uptime_ns, &state, elapsed);
+                Process {
+                    driver: self.new_driver(),
+                    relay: relay.expect("the same version"),
+                    started_ns: now_ns - uptime_ns,
+                    ran_ns: now_ns,
+                }
             }
-        } else {
-            old
+            HandoverEnd::Aborted => old,
+            HandoverEnd::Lost => return self.crash(now_ns, true),
         };
         next.driver.adopt(sockets).expect("the same limits");
         self.process = Some(next);

@@ -2,7 +2,7 @@
 
 use super::{World, addresses};
 use crate::fault::FaultKind;
-use crate::gateway::Departure;
+use crate::gateway::{Departure, HandoverEnd};
 use crate::random::Random;
 use crate::venue;
 use crate::world::faults::command_node;
@@ -32,6 +32,8 @@ impl World {
         let mut clients = gateways.clients.iter().filter_map(|it| it.logged_in());
         let mut has_effect = clients.any(|(_, gateway)| gateway == number);
         let host = &mut gateways.hosts[number];
+        // The file of a gateway that restarts lists all nodes.
+        let all_nodes = || Vec::from_iter(addresses(&self.machines).into_iter().map(Into::into));
         let what = match kind {
             FaultKind::Departures => return self.plan_departure(random),
             FaultKind::CancelOnly => return self.start_cancel_only(random),
@@ -45,11 +47,7 @@ impl World {
             FaultKind::GatewayCrash => {
                 let has_power = random.happens(50);
                 host.crash(now_ns, has_power);
-                // Its file lists all nodes by now.
-                host.settings.nodes = addresses(&self.machines)
-                    .into_iter()
-                    .map(Into::into)
-                    .collect();
+                host.settings.nodes = all_nodes();
                 if has_power {
                     "is killed"
                 } else {
@@ -58,16 +56,18 @@ impl World {
                 .to_owned()
             }
             FaultKind::Handover => {
-                let succeeds = random.happens(75);
-                host.hand_over(now_ns, succeeds);
-                // The process that continues may have work, although no packet arrives.
-                host.is_quiet = false;
-                if succeeds {
-                    "hands over"
-                } else {
-                    "fails to hand over"
+                let end = match random.below(100) {
+                    0..70 => HandoverEnd::Committed,
+                    70..96 => HandoverEnd::Aborted,
+                    _ => HandoverEnd::Lost,
+                };
+                // A pause is an outage, and too many of those would excuse every disconnect.
+                let pause_ns = some_time_ns(random) * u64::from(random.happens(15));
+                host.hand_over(now_ns, pause_ns, end);
+                if end == HandoverEnd::Lost {
+                    host.settings.nodes = all_nodes();
                 }
-                .to_owned()
+                format!("hands over in {} ms: {end:?}", pause_ns / 1_000_000)
             }
             FaultKind::BrokenLinks => {
                 let other = random.below(self.machines.len() as u64) as usize;

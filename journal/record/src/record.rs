@@ -143,6 +143,8 @@ impl PartTag {
     /// In Account Query only: the symbol or name of an instrument whose trading terms are
     /// requested, padded right with spaces to 32 bytes.
     pub const INSTRUMENT: Self = Self(209);
+    /// In Account Query only: a u64, whose value is ignored, requests the end of the cancel-only window.
+    pub const CANCEL_ONLY_UNTIL: Self = Self(211);
     // Internal tags
     /// UTF-8 text that identifies the operator who gave the command.
     pub const OPERATOR: Self = Self(256);

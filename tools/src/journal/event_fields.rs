@@ -137,6 +137,8 @@ pub fn event_fields(event: &Event<'_>) -> Fields {
                 e.restatement
                     .map(|mark| ("open_orders", letter(mark as u8))),
             );
+            let until = e.cancel_only_until;
+            fields.extend(until.map(|until| ("cancel_only_until", until.into())));
         }
         Event::TradingTerms(e) => fields.push(("symbol", trimmed(&e.symbol).into())),
         Event::OpenOrder(e) => {

@@ -197,6 +197,7 @@ fn part_known(tag: PartTag) -> Option<(&'static str, PartValue)> {
         PartTag::FEATURE_LAST => ("feature_last", Integer),
         PartTag::FEATURE_LETTERS => ("feature_letters", Text),
         PartTag::FEATURE_VALUE => ("feature_value", Text),
+        PartTag::CANCEL_ONLY_UNTIL => ("cancel_only_until", Integer),
         PartTag::OPEN_ORDERS => ("open_orders", Text),
         PartTag::INSTRUMENT => ("instrument", Text),
         PartTag::SCALE => ("scale", PartValue::Scale),

@@ -357,6 +357,32 @@ fn failure_after_sending_reports_unknown_outcome() {
 }
 
 /// No request arrives during the second window, so the leader must end it with an empty batch.
+/// Regression: clients could not learn when a window ends (row X13).
+#[test]
+fn an_account_query_returns_the_end_of_a_cancel_only_window_on_request() {
+    const OPTION: &[u8] = b"\0\x0a\x09\xd3";
+    let (fixture, venue) = Fixture::serving(plan());
+    let directory = &fixture.directory;
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
+    let mut query = |options: &[u8]| {
+        client.message(&[b"Q", options].concat());
+        let mut messages = std::iter::repeat_with(|| client.receive().1);
+        messages.find(|it| it[0] == b'Q').expect("a response")[13..].to_vec()
+    };
+    let option = |until: u64| [OPTION, &until.to_be_bytes()].concat();
+    assert_eq!(query(&option(0)), option(0));
+    for duration in ["1h", "2h"] {
+        good(directory, &["disable", "--venue", "--duration", duration]);
+        let until = json(directory, &["show", "status"])["cancel_only_until"].as_u64();
+        assert_eq!(query(&option(0)), option(until.expect("a window")));
+        // A standard client gets a standard response.
+        assert_eq!(query(b""), b"");
+    }
+    good(directory, &["enable", "--venue"]);
+    assert_eq!(query(&option(0)), option(0));
+    stop_cleanly(venue);
+}
+
 #[test]
 fn a_cancel_only_window_is_announced_and_ends_by_itself_or_by_command() {
     let (fixture, venue) = Fixture::serving(plan());

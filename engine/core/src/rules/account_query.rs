@@ -1,5 +1,6 @@
 //! Account Query: returns the next user reference number that a client may use, and on request
-//! an instrument's trading terms or the session's open orders (`docs/reference/matching.md`, "Account Query").
+//! an instrument's trading terms, the end of the cancel-only window or the session's open orders
+//! (`docs/reference/matching.md`, "Account Query").
 //!
 //! A restatement walks the session's list of orders in slices, like a sweep. It ends at the end of
 //! the list, not at the newest order that existed when it began: an order that gets a new reference
@@ -22,7 +23,7 @@ use lockstep_record::{InstrumentName, PartTag, Parts, SessionId, Timestamp};
 const WAIT_PER_ORDER_NS: u64 = 100_000;
 
 impl StateMachine {
-    /// `parts` are those of the record. OpenOrders and Instrument are not among `options`, because
+    /// `parts` are those of the record. OpenOrders, Instrument and CancelOnlyUntil are not among `options`, because
     /// they are invalid in every other request.
     pub(crate) fn account_query<S: EventSink>(
         &mut self,
@@ -35,17 +36,20 @@ impl StateMachine {
         if let Some(terms) = self.trading_terms(session, parts) {
             out.deliver(&mut self.sessions, session, Event::TradingTerms(&terms));
         }
+        let asked = parts.find(PartTag::CANCEL_ONLY_UNTIL);
+        let until = (asked.and_then(|part| part.u64()))
+            .map(|_| self.cancel_only_until().map_or(0, |until| until.0));
         if parts.find(PartTag::OPEN_ORDERS).and_then(|part| part.u8()) != Some(b'Y') {
-            return self.respond_to_query(owner, None, out);
+            return self.respond_to_query(owner, None, until, out);
         }
         if !self.may_restate(session, out.timestamp) {
-            return self.respond_to_query(owner, Some(RestatementMark::Limited), out);
+            return self.respond_to_query(owner, Some(RestatementMark::Limited), until, out);
         }
         let session = self.sessions.get_mut(session);
         let wait = u64::from(session.open_orders) * WAIT_PER_ORDER_NS;
         session.restate_from = Timestamp(out.timestamp.0.saturating_add(wait));
         let slot = session.first_order;
-        self.respond_to_query(owner, Some(RestatementMark::Begin), out);
+        self.respond_to_query(owner, Some(RestatementMark::Begin), until, out);
         self.restate_some(Restatement { owner, slot }, self.features.sweep_first, out);
     }
 
@@ -105,7 +109,7 @@ impl StateMachine {
             slot = self.details[slot as usize].next;
         }
         if slot == NONE {
-            self.respond_to_query(owner, Some(RestatementMark::End), out);
+            self.respond_to_query(owner, Some(RestatementMark::End), None, out);
         } else {
             let restatements = &mut self.sessions.sweeps.restatements;
             restatements.push_back(Restatement { owner, slot });
@@ -138,11 +142,13 @@ impl StateMachine {
         &mut self,
         owner: u32,
         restatement: Option<RestatementMark>,
+        cancel_only_until: Option<u64>,
         out: &mut Outbox<'_, S>,
     ) {
         let response = AccountQueryResponse {
             next: owner_ref(owner, self.next_number(owner)),
             restatement,
+            cancel_only_until,
         };
         let event = Event::AccountQueryResponse(&response);
         out.deliver(&mut self.sessions, owner_session(owner), event);

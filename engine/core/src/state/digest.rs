@@ -387,7 +387,11 @@ fn rare_event(event: &Event<'_>) -> (u64, u64) {
         ),
         Event::AccountQueryResponse(a) => {
             let mark = a.restatement.map_or(0, |mark| mark as u64);
-            (17, fold([user_ref(a.next), mark]))
+            let next = user_ref(a.next);
+            match a.cancel_only_until {
+                None => (17, fold([next, mark])),
+                Some(until) => (17, fold([next, mark, until, 1])),
+            }
         }
         Event::TradingTerms(t) => {
             let scale = u64::from(u16::from_le_bytes(t.scale.to_bytes()));

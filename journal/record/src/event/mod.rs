@@ -460,6 +460,8 @@ pub struct AccountQueryResponse {
     pub next: UserRef,
     /// Set if the query asked for the open orders.
     pub restatement: Option<RestatementMark>,
+    /// Set if the query asked for it: the end of the cancel-only window in ns since the Unix epoch, or 0 if there is none.
+    pub cancel_only_until: Option<u64>,
 }
 
 /// The option OpenOrders of an Account Query Response. The value is the letter on the wire.

@@ -269,12 +269,17 @@ fn encode_rare(timestamp: u64, event: &Event<'_>, out: &mut [u8]) -> usize {
                 next_user_ref_num,
             };
             let length = message.write_fields(out);
-            let Some(mark) = response.restatement else {
+            if response.restatement.is_none() && response.cancel_only_until.is_none() {
                 let block = outbound::AccountQueryResponse::BLOCK;
                 return finish(length, block, response.next, out);
-            };
+            }
             let mut options = Options::after(length, out);
-            options.push(OptionTag::OPEN_ORDERS, mark as u8);
+            if let Some(mark) = response.restatement {
+                options.push(OptionTag::OPEN_ORDERS, mark as u8);
+            }
+            if let Some(until) = response.cancel_only_until {
+                options.push(OptionTag::CANCEL_ONLY_UNTIL, until);
+            }
             options.push_user_ref_idx(response.next);
             options.finish()
         }

@@ -27,7 +27,7 @@ pub struct OptionSpec {
     /// Determines whether the bytes are swapped between wire and record.
     pub encoding: Encoding,
     /// Whether it is invalid in an order, and never echoed. Of these, a client may send only
-    /// OpenOrders and Instrument, in Account Query.
+    /// OpenOrders, Instrument and CancelOnlyUntil, in Account Query.
     pub venue_only: bool,
 }
 
@@ -93,6 +93,7 @@ options! {
     207 OPEN_QUANTITY "OpenQty" 4 Integer Venue;
     208 OPEN_ORDERS "OpenOrders" 1 Text Venue;
     209 INSTRUMENT "Instrument" 32 Text Venue;
+    211 CANCEL_ONLY_UNTIL "CancelOnlyUntil" 8 Integer Venue;
 }
 
 /// From this tag on, a reader must not ignore unknown tags.

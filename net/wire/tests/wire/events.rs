@@ -342,8 +342,23 @@ fn mass_cancel_entry_and_query_responses() {
         encoded(&Event::AccountQueryResponse(&AccountQueryResponse {
             next,
             restatement: None,
+            cancel_only_until: None,
         }))
     });
+}
+
+#[test]
+fn the_end_of_the_window_is_between_the_mark_and_the_channel() {
+    let response = encoded(&Event::AccountQueryResponse(&AccountQueryResponse {
+        next: UserRef {
+            number: 7,
+            index: 3,
+        },
+        restatement: Some(RestatementMark::Begin),
+        cancel_only_until: Some(0x0102),
+    }));
+    let options = b"\0\x10\x02\xD0B\x09\xD3\0\0\0\0\0\0\x01\x02\x02\x1C\x03";
+    assert_eq!(response[13..], *options);
 }
 
 #[test]
@@ -356,6 +371,7 @@ fn open_orders_and_their_marks() {
     let response = encoded(&Event::AccountQueryResponse(&AccountQueryResponse {
         next,
         restatement,
+        cancel_only_until: None,
     }));
     assert_eq!(response[9..], *b"\0\0\0\x07\0\x03\x02\xD0E");
     let terms = OrderTerms {

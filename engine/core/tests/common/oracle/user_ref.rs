@@ -60,8 +60,13 @@ impl Oracle {
             _ => number.unwrap_or(0),
         };
         let next = UserRef { number, index };
-        let response =
-            |restatement| Message::AccountQueryResponse(AccountQueryResponse { next, restatement });
+        let response = |restatement| {
+            Message::AccountQueryResponse(AccountQueryResponse {
+                next,
+                restatement,
+                cancel_only_until: None,
+            })
+        };
         if !options.asks_for_open_orders {
             return self.emit(session, response(None));
         }

@@ -216,6 +216,20 @@ fn a_login_that_a_recovery_lost_cannot_be_resumed() {
     assert_eq!(try_resume(&mut driver, TOKEN, 1), Err(TimelineChanged));
 }
 
+/// Regression: the refusal reported a recovery with possible data loss, although there had been none.
+#[test]
+fn a_resume_of_an_undefined_session_is_refused_as_such() {
+    let refusal = |driver: &mut Driver| match driver.send(&[resume(9, TOKEN, 1)])[..] {
+        [Output::Control(Control::ResumeRefused { reason, .. })] => reason,
+        ref other => panic!("{other:?}"),
+    };
+    let mut driver = venue();
+    assert_eq!(refusal(&mut driver), UnknownSession);
+    // The recovery may have lost its definition.
+    driver.start_timeline(5, 1 << 40);
+    assert_eq!(refusal(&mut driver), TimelineChanged);
+}
+
 #[test]
 fn a_resume_outside_the_stream_is_refused_and_the_token_stays() {
     let mut driver = connected();
@@ -259,6 +273,26 @@ fn cancel_on_disconnect_applies_when_the_grace_period_ends() {
         driver.timestamp = deadline - 1;
         assert_eq!(try_resume(&mut driver, TOKEN, 1), Err(GraceOver));
         assert_eq!(driver.machine.open_order_count(), 0);
+    }
+}
+
+/// The client is not at fault, so it must not lose its orders earlier than after a failover.
+#[test]
+fn a_client_that_a_suppressed_leader_dropped_has_the_venues_grace_period() {
+    for grace in [0, 50] {
+        let mut driver = connected();
+        driver.send(&[
+            operator(SetGrace { grace }),
+            login(1, &USERS[0], 0),
+            disconnected(1, 3, Disconnect::SUPPRESSED),
+        ]);
+        assert_eq!(driver.machine.open_order_count(), 1);
+        let deadline = (grace != 0).then_some(Timestamp(driver.timestamp + grace));
+        assert_eq!(driver.machine.next_deadline(), deadline);
+        driver.reload().unwrap();
+        driver.timestamp += grace;
+        driver.send(&[]);
+        assert_eq!(driver.machine.open_order_count() == 0, grace != 0);
     }
 }
 

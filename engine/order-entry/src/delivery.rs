@@ -2,7 +2,7 @@
 //! clients are served from their stream file.
 
 use super::link;
-use super::{AcceptedLogin, Connection, OrderEntry, Out, StreamSource};
+use super::{AcceptedLogin, Connection, OrderEntry, Out, StreamSource, Waiting};
 use lockstep_net::ConnectionId;
 use lockstep_pipeline::egress::{self, Message, TAG_CONTROL, TAG_MESSAGE};
 use lockstep_record::event::{ConnectionEnd, Control, LoginRejectReason};
@@ -101,6 +101,26 @@ impl<S: StreamSource> OrderEntry<S> {
                     session_name,
                 };
                 self.accept_resume(&accepted, requests, out);
+            }
+            // The connection was dropped before its record was applied.
+            Control::LoginAccepted {
+                gateway,
+                connection,
+                session,
+                epoch,
+                ..
+            }
+            | Control::Resumed {
+                gateway,
+                connection,
+                session,
+                epoch,
+                ..
+            } if self.is_suspended(gateway) => {
+                let is_link = matches!(control, Control::Resumed { .. })
+                    || self.session_entry(session).is_login_linked;
+                let lost = Waiting::dropped(ConnectionId(connection), session, epoch, is_link);
+                self.suspended.1.push(lost);
             }
             Control::ResumeRefused {
                 gateway,

@@ -192,6 +192,23 @@ enum Waiting {
     Disconnect(ConnectionId, SessionId, ConnectionEpoch, u8),
 }
 
+impl Waiting {
+    /// The end of a connection that a suppressed leader has dropped. Its client gets a grace period.
+    fn dropped(
+        id: ConnectionId,
+        session: SessionId,
+        epoch: ConnectionEpoch,
+        is_link: bool,
+    ) -> Self {
+        let why = if is_link {
+            reason::LINK_LOST
+        } else {
+            reason::SUPPRESSED
+        };
+        Self::Disconnect(id, session, epoch, why)
+    }
+}
+
 /// Reasons of a Disconnect record (journal-format.md).
 mod reason {
     pub const PEER_CLOSED: u8 = 1;
@@ -202,6 +219,8 @@ mod reason {
     pub const TOO_SLOW: u8 = 6;
     /// A gateway's link has ended, but its client may still be connected.
     pub const LINK_LOST: u8 = lockstep_record::command::Disconnect::LINK_LOST;
+    /// The leader has dropped a direct client while its output was suppressed.
+    pub const SUPPRESSED: u8 = lockstep_record::command::Disconnect::SUPPRESSED;
     /// Only for the event log: no record is written after a term has ended.
     pub const TERM_ENDED: u8 = u8::MAX;
 }
@@ -412,10 +431,10 @@ impl<S: StreamSource> OrderEntry<S> {
         let before = std::mem::replace(&mut self.term_tag, term_tag);
         let had_led = before != 0;
         if had_led {
-            let links = self.connections.iter().flatten();
-            let lost = links
-                .filter(|c| c.link.is_some() && c.session != SessionId::NONE)
-                .map(|c| Waiting::Disconnect(c.id, c.session, c.epoch, reason::LINK_LOST));
+            let open = self.connections.iter().flatten();
+            let lost = open
+                .filter(|c| c.session != SessionId::NONE)
+                .map(|c| Waiting::dropped(c.id, c.session, c.epoch, c.link.is_some()));
             self.suspended = (before, self.waiting.drain(..).chain(lost).collect());
         }
         self.id = gateway_id(term_tag);
@@ -430,6 +449,11 @@ impl<S: StreamSource> OrderEntry<S> {
             self.waiting.extend(self.suspended.1.drain(..));
         }
         self.latency.abandon();
+    }
+
+    /// Whether this node wrote the records with this id in a term in which it may serve again.
+    fn is_suspended(&self, gateway: GatewayId) -> bool {
+        self.term_tag == 0 && self.suspended.0 != 0 && gateway == gateway_id(self.suspended.0)
     }
 
     /// Stops reading input for a shutdown. Messages are still delivered.

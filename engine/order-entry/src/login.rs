@@ -165,7 +165,7 @@ impl<S: StreamSource> OrderEntry<S> {
         true
     }
 
-    fn session_entry(&mut self, session: SessionId) -> &mut SessionEntry {
+    pub(super) fn session_entry(&mut self, session: SessionId) -> &mut SessionEntry {
         let at = session.0 as usize;
         if at >= self.sessions.len() {
             // `sessions_max` was raised after this node had started.

@@ -721,6 +721,9 @@ impl Disconnect {
     pub const NODE_STOP: u8 = 5;
     /// The `reason` when a gateway's link ends while its client may still be connected. The gateway's grace period begins.
     pub const LINK_LOST: u8 = 7;
+    /// The `reason` when a leader has dropped a direct client while its output was suppressed, and serves again in the same term. The
+    /// venue's grace period begins.
+    pub const SUPPRESSED: u8 = 8;
 }
 
 impl StartCancelOnly {

@@ -85,6 +85,7 @@ resume_refusals! {
     Violation = 8: "the venue closed the connection after a protocol violation",
     Disconnected = 9: "the venue has recorded the end of the connection",
     SequenceNumber = 10: "the next sequence number is not in the session's stream",
+    UnknownSession = 11: "the venue has no session with this id; check that the gateway's nodes belong to one venue",
 }
 
 impl ResumeRefusal {

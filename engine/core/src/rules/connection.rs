@@ -175,11 +175,18 @@ impl StateMachine {
         let session = self.sessions.get_mut(id);
         session.connected = false;
         match (body.reason, session.through_gateway) {
-            // The client is not at fault in these two cases, so no orders are cancelled yet.
+            // The client is not at fault in these three cases, so no orders are cancelled yet.
             (Disconnect::NODE_STOP, _) => self.await_reconnect(id, NEVER),
             (Disconnect::LINK_LOST, Some(through)) => {
                 let deadline = out.timestamp.0.saturating_add(through.login.grace_ns);
                 self.await_reconnect(id, Timestamp(deadline));
+            }
+            (Disconnect::SUPPRESSED, _) => {
+                let deadline = match self.risk.grace.period {
+                    0 => NEVER,
+                    period => Timestamp(out.timestamp.0.saturating_add(period)),
+                };
+                self.await_reconnect(id, deadline);
             }
             (Disconnect::VIOLATION, _) => self.finish_connection(id, ResumeRefusal::Violation, out),
             _ => self.finish_connection(id, ResumeRefusal::Disconnected, out),

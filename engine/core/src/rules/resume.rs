@@ -45,11 +45,12 @@ impl StateMachine {
 
     /// Returns the number of requests applied since the login.
     fn check_resume(&self, id: SessionId, body: &ArchivedResume) -> Result<u64, ResumeRefusal> {
-        // Only a recovery can undo the definition of a session that has logged in.
-        let session = self
-            .sessions
-            .find(id)
-            .ok_or(ResumeRefusal::TimelineChanged)?;
+        // A recovery may have lost the session's definition.
+        let undefined = match self.day.timeline {
+            0 => ResumeRefusal::UnknownSession,
+            _ => ResumeRefusal::TimelineChanged,
+        };
+        let session = self.sessions.find(id).ok_or(undefined)?;
         let token = body.token.to_native();
         let Some(through) = session.through_gateway.filter(|it| it.login.token == token) else {
             // The token was replaced, was lost with a part of the log, or belongs to a connection that read a past day.

@@ -356,6 +356,30 @@ fn links_are_logged_as_lost_if_the_same_term_continues() {
     }
 }
 
+/// Regression: a direct client's session stayed connected in the log, so cancel-on-disconnect waited for the next term. So did a
+/// session whose login was applied while the leader was suppressed.
+#[test]
+fn direct_clients_are_logged_as_dropped_if_the_same_term_continues() {
+    for (term, is_login_late) in [(1, false), (1, true), (2, false), (2, true)] {
+        let mut harness = Harness::new();
+        if !is_login_late {
+            harness.log_in(0, 1, 1);
+        }
+        harness.order_entry.set_term_tag(0, &mut harness.out);
+        if is_login_late {
+            harness.control(&accepted(0, 1, 1, 1));
+        }
+        harness.work();
+        assert_eq!(harness.next_record(), None);
+        harness.order_entry.set_term_tag(term, &mut harness.out);
+        if term == 1 {
+            assert_eq!(harness.disconnect_reason(), reason::SUPPRESSED);
+        }
+        harness.work();
+        assert_eq!(harness.next_record(), None);
+    }
+}
+
 #[test]
 fn heartbeats_continue_while_a_resume_waits() {
     let mut harness = Harness::watched();

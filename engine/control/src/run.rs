@@ -62,6 +62,8 @@ impl OperatorWorker {
     pub fn new(parts: OperatorParts) -> Self {
         let interests = parts.server.as_ref().map(AdminServer::interests);
         let (context, steps) = (parts.context, parts.steps.clone());
+        // Before consensus sends its first report.
+        context.report_restart();
         let operator = Operator {
             server: parts.server,
             commands: parts.commands,
@@ -181,6 +183,7 @@ impl Operator {
                     term = self.follow_leadership(&mut context, term).await;
                     next_check_ns = 0;
                 }
+                context.report_restart();
                 context.check_health(self.now()).await;
                 context.compare_file().await;
             }

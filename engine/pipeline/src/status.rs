@@ -85,6 +85,8 @@ pub struct Status {
     promotions: AtomicU64,
     /// Cluster only: this node's state may have diverged, so output to clients is suppressed.
     is_silent: AtomicBool,
+    /// Cluster only: the id of the restart for which this node has a turn; 0 = none.
+    restart_id: AtomicU64,
     /// Cluster only: the last batch after which a quorum had the same state and streams.
     confirmed_index: AtomicU64,
     /// Batches are acknowledged before they are on disk, so the journal may defer and coalesce
@@ -141,6 +143,7 @@ impl Status {
             serving_term: AtomicU64::new(0),
             promotions: AtomicU64::new(0),
             is_silent: AtomicBool::new(false),
+            restart_id: AtomicU64::new(0),
             confirmed_index: AtomicU64::new(0),
             may_defer_writes: AtomicBool::new(false),
             listening: OnceLock::new(),
@@ -326,6 +329,16 @@ impl Status {
     #[inline]
     pub fn is_silent(&self) -> bool {
         self.is_silent.load(Ordering::Acquire)
+    }
+
+    /// Only the control worker calls this.
+    pub fn set_restart_id(&self, id: u64) {
+        self.restart_id.store(id, Ordering::Relaxed);
+    }
+
+    /// The id of the restart for which this node has a turn; 0 = none.
+    pub fn restart_id(&self) -> u64 {
+        self.restart_id.load(Ordering::Relaxed)
     }
 
     /// Only cluster consensus calls this: a quorum has the same state and streams up to this batch.

@@ -5,11 +5,11 @@
 use crate::admin::{bad, good, json};
 use crate::cluster::Cluster;
 use crate::common::{
-    Fixture, TIMEOUT, assert_exit, binary, plan, stop_cleanly, succeed, wait_until,
+    Fixture, TIMEOUT, assert_exit, binary, plan, run, stop_cleanly, succeed, wait_until,
 };
 use crate::flow::Flow;
 use crate::raw::{Raw, bid};
-use crate::replace::{CLUSTER, NODES, status};
+use crate::replace::{CLUSTER, NODES, cluster_command, status};
 use crate::venue::{VenueDir, VenueProcess};
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{Command as Admin, TakeRestartTurn};
@@ -115,12 +115,21 @@ fn a_single_node_changes_its_binary_twice_and_does_not_apply_its_file() {
     append_to_config(directory, "[[instrument]]\nid = 9\nsymbol = \"EDIT\"\n");
     assert!(good(directory, &restart(&new, &AT_ONCE)).contains("the node runs"));
     assert_eq!(executable(directory), Path::new(&new));
+    let before = json(directory, &["status"]);
 
     let outcome = json(directory, &restart(&binaries.good_release(), &AT_ONCE));
     assert_eq!(outcome["state"], "done");
     assert_eq!(json(directory, &["show", "restart"])["last"], outcome);
     let after = json(directory, &["status"]);
     assert_eq!([&after["open_orders"], &after["instruments"]], [1, 3]);
+    // A start writes no record but the node's report, which it repeats if the binary or the host's memory has changed, or if the
+    // engine was too slow to say whether the log has it.
+    let config = directory.config().display().to_string();
+    let nodes = run(&["feature", "nodes", "--json", "--config", &config]);
+    let nodes: serde_json::Value = serde_json::from_slice(&nodes.stdout).expect("JSON");
+    let [first, last, report] = [&before["sequence"], &after["sequence"], &nodes[0]["since"]]
+        .map(|it| it.as_u64().expect("a sequence number"));
+    assert_eq!(last, first + u64::from(report > first));
     // Supervisors do not nest, and the one that is left is the previous binary.
     let node = node_process(directory);
     assert_eq!(Vec::from_iter(children_of(venue.id())), [node]);
@@ -351,10 +360,7 @@ impl Trading {
         flow.check_trades().expect("two sides of each trade");
         flow.log_out(TIMEOUT).expect("logout");
         self.cluster.await_converged(TIMEOUT).expect("equal states");
-        succeed(&mut crate::replace::cluster_command(
-            self.node(leader),
-            &["digest"],
-        ));
+        succeed(&mut cluster_command(self.node(leader), &["digest"]));
     }
 }
 
@@ -389,6 +395,43 @@ fn a_cluster_restarts_one_node_at_a_time_and_its_leader_hands_over() {
         .expect("the leader's restart");
     assert_ne!(trading.order()[NODES - 1], leader);
     trading.verify();
+}
+
+/// Regression: a new leader granted a second turn while a node that had rejoined was on probation, and could still be rolled back.
+#[test]
+fn a_turn_outlasts_a_change_of_leader() {
+    let (binaries, mut trading) = (Binaries::new(), Trading::start(binary()));
+    let [first, second, third] = trading.order();
+    let release = binaries.good_release();
+    let previous = node_process(trading.node(first));
+    let on_probation = restart(&release, &["--probation", "30m"]);
+    let _command = begin(trading.node(first), &on_probation);
+    wait_until("the new binary runs", || {
+        let output = crate::admin::admin(trading.node(first), &["status", "--json"]);
+        let status = serde_json::from_slice::<serde_json::Value>(&output.stdout);
+        status.is_ok_and(|it| {
+            it["pid"]
+                .as_u64()
+                .is_some_and(|pid| pid != u64::from(previous))
+        })
+    });
+    wait_until("it has rejoined", || {
+        json(trading.node(first), &["show", "restart"])["ready"] == true
+    });
+    let dry_run = restart(&release, &["--dry-run"]);
+    for leader in [second, first] {
+        let id = (leader + 1).to_string();
+        wait_until("a transfer", || {
+            let mut transfer = cluster_command(trading.node(leader), &["transfer", &id]);
+            transfer.output_in_time().expect("an exit").status.success()
+        });
+        let why = format!("node {} is restarting", first + 1);
+        wait_until("the new leader's refusal", || {
+            let output = crate::admin::admin(trading.node(third), &dry_run);
+            assert!(!output.status.success(), "node {id} grants a second turn");
+            String::from_utf8_lossy(&output.stderr).contains(&why)
+        });
+    }
 }
 
 #[test]

@@ -528,6 +528,7 @@ impl HealthMonitor {
             leader: log.raft.leader().map_or(0, |leader| leader.0),
             restriction: log.raft.restriction(),
             known_start: 0,
+            restart_id: self.status.restart_id(),
         }
     }
 }

@@ -169,6 +169,8 @@ pub struct LogReport {
     pub restriction: Option<Restriction>,
     /// The incarnation of the receiver that the sender has on stable storage; 0 = none.
     pub known_start: u64,
+    /// The restart for which the sender has a turn; 0 = none.
+    pub restart_id: u64,
 }
 
 impl LogReport {
@@ -307,6 +309,7 @@ impl ControlMessage {
                     p.timestamp,
                     p.sequence,
                     p.known_start,
+                    p.restart_id,
                 ];
                 let restriction = p.restriction.map_or(0, |restriction| restriction as u8);
                 let leader = u32::try_from(p.leader).unwrap_or(0);
@@ -433,7 +436,15 @@ impl ControlMessage {
         };
         Some(match kind {
             Kind::Position => {
-                let [term, last, last_term, timestamp, sequence, known_start, _] = words;
+                let [
+                    term,
+                    last,
+                    last_term,
+                    timestamp,
+                    sequence,
+                    known_start,
+                    restart_id,
+                ] = words;
                 let restrictions = [Restriction::TruncatedTail, Restriction::DataLoss];
                 let restriction = restrictions.into_iter().find(|known| *known as u8 == flags);
                 Self::LogReport(LogReport {
@@ -445,6 +456,7 @@ impl ControlMessage {
                     leader: extra.into(),
                     restriction,
                     known_start,
+                    restart_id,
                 })
             }
             Kind::Clock => Self::Clock(ClockReport {
@@ -566,6 +578,7 @@ pub(crate) mod tests {
                 leader: 6,
                 restriction: Some(Restriction::TruncatedTail),
                 known_start: 7,
+                restart_id: 8,
             }),
             ControlMessage::State(StateDigest {
                 index: 1,

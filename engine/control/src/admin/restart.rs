@@ -1,14 +1,15 @@
 //! The admin commands of a restart: the request, the node's readiness, and the turn that the leader grants (decision 0105).
 //!
 //! The turn is only in the leader's memory, because a restart must not change the log. It protects availability, never safety.
+//! A new leader learns it from the reports of its holder.
 
 use super::context::CommandContext;
 use super::gateway_keys;
 use super::records::malformed;
 use super::restart_state::Turns;
 use lockstep_api::admin::protocol::{
-    Problem, ProblemCode, RESTART_WAIT_MS_MAX, RestartNode, RestartStatus, RestartView,
-    TakeRestartTurn, TransferLeadership,
+    Problem, ProblemCode, RESTART_WAIT_MS_MAX, RestartNode, RestartState, RestartStatus,
+    RestartView, TakeRestartTurn, TransferLeadership,
 };
 use lockstep_cluster::ClusterStatus;
 use lockstep_raft::{NodeId, Role};
@@ -25,11 +26,13 @@ struct Quorum {
     voters: Vec<u64>,
     /// The members that are disconnected, silent or still catching up.
     absent: Vec<u64>,
+    /// The nodes that report a turn.
+    restarting: Vec<u64>,
     is_reconfiguring: bool,
 }
 
 impl Quorum {
-    fn of(status: &ClusterStatus) -> Self {
+    fn of(status: &ClusterStatus, own_restart_id: u64) -> Self {
         let (consensus, membership) = (&status.consensus, &status.consensus.membership);
         let is_present = |node: NodeId| {
             let is_up = status.links.iter().any(|it| it.node == node && it.is_up);
@@ -40,7 +43,12 @@ impl Quorum {
         };
         let members = membership.nodes();
         let absent = members.iter().filter(|node| !is_present(**node));
+        let restarts = (status.peer_reports.iter())
+            .filter_map(|peer| Some((peer.node, peer.position?.restart_id)))
+            .chain([(consensus.node, own_restart_id)]);
+        let restarting = restarts.filter(|(node, id)| *id != 0 && membership.is_member(*node));
         Self {
+            restarting: restarting.map(|(node, _)| node.0).collect(),
             members: members.iter().map(|node| node.0).collect(),
             voters: membership.voters.iter().map(|node| node.0).collect(),
             absent: absent.map(|node| node.0).collect(),
@@ -65,6 +73,13 @@ impl Turns {
             return Err(format!(
                 "node {holder} is restarting, and only one node restarts at a time: wait until it has rejoined, or for at most {} s",
                 seconds_until(until_ns)
+            ));
+        }
+        let is_inherited = |holder: &&u64| **holder != node && !self.known.contains(holder);
+        if let Some(holder) = quorum.restarting.iter().find(is_inherited) {
+            return Err(format!(
+                "node {holder} is restarting with a turn of an earlier leader: wait until `lockstep admin show restart` there has an \
+                 outcome, or stop that node"
             ));
         }
         if quorum.is_reconfiguring {
@@ -122,6 +137,16 @@ fn check_range(field: &str, value_ms: u32, min_ms: u32, max_ms: u32) -> Result<(
 }
 
 impl CommandContext {
+    /// Lets consensus report to the peers whether this node has a turn.
+    pub(crate) fn report_restart(&self) {
+        let last = self.restarts.restarter.as_ref().and_then(|it| it.last());
+        let has_turn = |it: &RestartView| {
+            matches!(it.state, RestartState::Starting | RestartState::RollingBack)
+        };
+        self.status
+            .set_restart_id(last.filter(has_turn).map_or(0, |it| it.id));
+    }
+
     /// The admin server has checked the caller's user.
     pub(super) fn restart_node(
         &self,
@@ -176,7 +201,8 @@ impl CommandContext {
         if status.consensus.role != Role::Leader {
             return Err(self.no_leader());
         }
-        let (quorum, now_ns) = (Quorum::of(&status), self.queries.steps().now_ns());
+        let quorum = Quorum::of(&status, self.status.restart_id());
+        let now_ns = self.queries.steps().now_ns();
         let turns = &mut self.restarts.turns;
         turns.check(request, &quorum, now_ns).map_err(refused)?;
         if request.node == status.consensus.node.0 {
@@ -188,6 +214,7 @@ impl CommandContext {
         let node = request.node;
         if node != status.consensus.node.0 || quorum.voters == [node] {
             turns.granted = Some((node, now_ns + u64::from(request.lease_ms) * MS));
+            turns.known.insert(node);
             return Ok(());
         }
         // A turn would end with this process. After this error, the request goes to the successor.
@@ -197,11 +224,12 @@ impl CommandContext {
     }
 
     pub(super) async fn return_restart_turn(&mut self, node: u64) -> Result<(), Problem> {
+        self.restarts.turns.known.insert(node);
         let is_holder = |(holder, _): (u64, u64)| holder == node;
         if !self.restarts.turns.granted.is_some_and(is_holder) {
             return Ok(());
         }
-        let quorum = Quorum::of(&self.cluster_status().await?);
+        let quorum = Quorum::of(&self.cluster_status().await?, self.status.restart_id());
         if quorum.absent.contains(&node) {
             return Err(refused(format!("node {node} has not rejoined yet")));
         }
@@ -228,6 +256,7 @@ mod tests {
             members: (1..=voters).chain([9]).collect(),
             voters: (1..=voters).collect(),
             absent: absent.to_vec(),
+            restarting: Vec::new(),
             is_reconfiguring: false,
         };
         let checked = turns.check(&request, &quorum, now_ns);
@@ -259,6 +288,7 @@ mod tests {
         let turns = Turns {
             since_ns: 0,
             granted: Some((4, 100)),
+            known: [4].into(),
         };
         assert!(check(&turns, 2, 5, &[], 99).contains("node 4 is restarting"));
         for (node, voters, now_ns) in [(2, 5, 100), (4, 5, 99), (2, 3, 99)] {

@@ -1,6 +1,7 @@
 //! What the control worker keeps for the commands in `restart`.
 
 use lockstep_api::admin::protocol::{RestartNode, RestartView};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Replaces the node's process. Only `lockstep serve` has one. Neither method blocks.
@@ -31,7 +32,7 @@ impl Restarts {
     pub(super) fn begin_term(&mut self, now_ns: u64) {
         self.turns = Turns {
             since_ns: now_ns,
-            granted: None,
+            ..Turns::default()
         };
     }
 }
@@ -43,4 +44,6 @@ pub(super) struct Turns {
     pub(super) since_ns: u64,
     /// The node, and when its turn expires.
     pub(super) granted: Option<(u64, u64)>,
+    /// The nodes that have taken or returned a turn. This leader knows better than their reports, which may be out of date.
+    pub(super) known: BTreeSet<u64>,
 }

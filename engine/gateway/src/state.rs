@@ -1,9 +1,9 @@
-//! The relay's part of a handover: plain data, serialized as JSON.
+//! The relay's part of a handover: plain data, serialized as JSON and followed by the clients' requests.
 //!
 //! The names of all fields and variants are a frozen format (`golden/state-1.json`). A later release may add a field with a
 //! default, which an older one ignores. For any other change it raises the version, and keeps reading the older ones.
 //!
-//! Times are in ns of the relay's own clock. Connections are the driver's ids, which a handover preserves. Bytes are Base64.
+//! Times are in ns of the relay's own clock. Connections are the driver's ids, which a handover preserves.
 
 use crate::clock::Backlog;
 use crate::stats::Stats;
@@ -36,6 +36,35 @@ pub struct State {
     pub(crate) stats: Stats,
     pub(crate) nodes: Vec<NodeState>,
     pub(crate) clients: Vec<ClientState>,
+}
+
+impl State {
+    /// One JSON object, and directly after it the requests of each client. These are most of the bytes, and Base64 in
+    /// JSON took a quarter of the pause.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut bytes = serde_json::to_vec(self).expect("plain data");
+        bytes.reserve(self.clients.iter().map(|it| it.requests.len()).sum());
+        for client in &self.clients {
+            bytes.extend_from_slice(&client.requests);
+        }
+        bytes
+    }
+
+    /// The inverse of [`State::encode`]. Bytes after the last client's requests are ignored.
+    ///
+    /// # Errors
+    /// The JSON is malformed, or the requests are shorter than it states.
+    pub fn decode(bytes: &[u8]) -> Result<Self, serde_json::Error> {
+        let mut values = serde_json::Deserializer::from_slice(bytes).into_iter();
+        let truncated = || serde::de::Error::custom("the gateway's state is truncated");
+        let mut state: Self = values.next().ok_or_else(truncated)??;
+        let mut rest = &bytes[values.byte_offset()..];
+        for client in &mut state.clients {
+            let requests = rest.split_off(..client.request_bytes);
+            client.requests = requests.ok_or_else(truncated)?.to_vec();
+        }
+        Ok(state)
+    }
 }
 
 impl fmt::Debug for State {
@@ -100,7 +129,10 @@ pub(crate) struct ClientState {
     /// The number of requests since the login that precede `requests`.
     pub confirmed: u64,
     /// For each unconfirmed request: its receive time in 8 bytes, big endian, and its packet as on the link.
-    pub requests: String,
+    #[serde(skip)]
+    pub requests: Vec<u8>,
+    /// The length of `requests`.
+    pub request_bytes: usize,
     /// The length of those entries that were sent on the open link.
     pub sent_bytes: u64,
     /// Since when the connection is paused because the request buffer is full.
@@ -121,7 +153,7 @@ pub(crate) struct ClientState {
 pub(crate) enum PhaseState {
     AwaitingLogin(PreludeState),
     LoggingIn {
-        /// The whole Login Request.
+        /// The whole Login Request, in Base64.
         packet: String,
         received_ns: u64,
         session: Option<u32>,

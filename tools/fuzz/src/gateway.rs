@@ -66,7 +66,12 @@ fn node_packets() -> [Vec<u8>; 6] {
 fn check_export(relay: &Relay) {
     let state = relay.export();
     let successor = Relay::import(settings(), [2; 16], 0, &state, Duration::ZERO);
-    let clients = |state: State| serde_json::to_value(state).expect("plain data")["clients"].take();
+    // The clients are the last field, and their requests follow it.
+    let clients = |state: State| {
+        let bytes = state.encode();
+        let start = bytes.windows(10).position(|it| it == b"\"clients\":");
+        bytes[start.expect("a field")..].to_vec()
+    };
     assert_eq!(
         clients(successor.expect("an exported state").export()),
         clients(state)
@@ -188,7 +193,7 @@ pub mod gateway_state {
     use super::*;
 
     pub fn run(data: &[u8]) {
-        let Ok(state) = serde_json::from_slice::<State>(data) else {
+        let Ok(state) = State::decode(data) else {
             return;
         };
         let Ok(mut relay) = Relay::import(settings(), [1; 16], 0, &state, Duration::ZERO) else {
@@ -205,11 +210,12 @@ pub mod gateway_state {
     /// The golden state, with one of its clients at a time.
     pub fn seeds() -> Vec<Vec<u8>> {
         let golden = include_str!("../../../engine/gateway/golden/state-1.json");
+        let requests = include_bytes!("../../../engine/gateway/golden/state-1.requests");
         let mut state: serde_json::Value = serde_json::from_str(golden).expect("valid JSON");
         let clients = state["clients"].take();
         let seed = |client| {
             state["clients"] = serde_json::json!([client]);
-            state.to_string().into_bytes()
+            [state.to_string().as_bytes(), requests].concat()
         };
         let clients = clients.as_array().expect("a list");
         clients.iter().map(seed).collect()

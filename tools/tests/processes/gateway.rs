@@ -158,7 +158,7 @@ impl Plain {
     }
 
     /// Waits for the end of the connection, which must bring nothing but a Debug packet. Returns its text.
-    fn farewell(mut self) -> String {
+    fn debug_text(mut self) -> String {
         match &self.raw.receive_until_closed()[..] {
             [Packet::Debug(text)] => text.clone(),
             other => panic!("expected one Debug packet: {other:?}"),
@@ -356,7 +356,7 @@ fn a_client_stays_connected_while_a_single_node_restarts() {
     // A gateway that stops has lost its clients, so their orders do not wait for the grace period.
     let ended = process.stop().expect("an exit");
     assert_eq!(ended.code(), Some(0), "{}", ended.log);
-    assert!(client.farewell().contains("gateway"));
+    assert!(client.debug_text().contains("gateway"));
     wait_until("cancel-on-disconnect", || {
         fixture.counter(CounterId::OpenOrders) == 0
     });
@@ -369,7 +369,7 @@ fn an_outage_beyond_the_grace_period_disconnects_with_a_reason() {
     let node = fixture.start();
     let client = Plain::of_session(&gateway, &fixture.directory, 1);
     node.kill().expect("an exit");
-    let text = client.farewell();
+    let text = client.debug_text();
     assert!(text.contains("grace"), "{text}");
     wait_until("the metric", || {
         gateway.counter(CounterId::GatewayDropped) == 1
@@ -406,7 +406,7 @@ fn a_frozen_gateway_neither_displaces_a_newer_connection_nor_enters_old_orders()
 
     assert_eq!(waiting.check_rounds(), 1);
     waiting.trade();
-    let text = moving.farewell();
+    let text = moving.debug_text();
     assert!(text.contains(ResumeRefusal::NewerLogin.text()), "{text}");
     // This uses the UserRefNum of the order in the gateway, and would get no response if the venue had seen that.
     direct.trade();
@@ -454,7 +454,7 @@ fn a_forced_promotion_disconnects_with_its_reason() {
             .expect("a response")
             .is_some()
     });
-    let text = client.farewell();
+    let text = client.debug_text();
     assert!(
         text.contains(ResumeRefusal::TimelineChanged.text()),
         "{text}"

@@ -47,7 +47,8 @@ impl Client {
             ending: ending.map(|it| it.1),
             token: self.token,
             confirmed: self.requests.confirmed(),
-            requests: BASE64.encode(self.requests.entries()),
+            requests: self.requests.entries().to_vec(),
+            request_bytes: self.requests.entries().len(),
             sent_bytes: self.requests.sent_bytes() as u64,
             paused_ns: self.paused_ns,
             backlog_ns: self.backlog.exported(self.paused_ns.is_some(), &cx.clock),
@@ -94,9 +95,8 @@ impl Client {
         mut requests: Requests,
         cx: &Context,
     ) -> Result<Self, &'static str> {
-        let entries = BASE64.decode(state.requests.as_bytes());
         let sent_bytes = usize::try_from(state.sent_bytes).unwrap_or(usize::MAX);
-        if !entries.is_ok_and(|entries| requests.restore(state.confirmed, &entries, sent_bytes)) {
+        if !requests.restore(state.confirmed, &state.requests, sent_bytes) {
             return Err("requests");
         }
         let (phase, prelude) = import_phase(&state.phase)?;

@@ -135,7 +135,7 @@ fn a_departure_is_reported_after_an_outage_longer_than_the_grace_period() {
             rig.hand_over(settings());
         }
         rig.run(20_000);
-        assert!(leaves || rig.clients[0].farewell().contains("no link to the venue"));
+        assert!(leaves || rig.clients[0].debug_text().contains("no link to the venue"));
         rig.start_venue();
         rig.run(500);
         assert_eq!(rig.venue.departure, Some(Departure::Lost));
@@ -192,10 +192,10 @@ fn a_client_gets_the_reason_for_its_disconnect() {
     rig.venue.kill();
     rig.connect(LOGIN);
     rig.run(9_900);
-    assert!(rig.clients[1].farewell().contains("to a leader in time"));
+    assert!(rig.clients[1].debug_text().contains("to a leader in time"));
     assert!(!rig.clients[0].is_closed);
     rig.run(300);
-    assert!(rig.clients[0].farewell().contains("grace period"));
+    assert!(rig.clients[0].debug_text().contains("grace period"));
 
     let mut rig = Rig::new();
     rig.venue.kill();
@@ -203,12 +203,12 @@ fn a_client_gets_the_reason_for_its_disconnect() {
     rig.start_venue();
     rig.run(100);
     let text = ResumeRefusal::TimelineChanged.text();
-    assert_eq!(rig.clients[0].farewell(), text);
+    assert_eq!(rig.clients[0].debug_text(), text);
 
     let mut rig = Rig::new();
     rig.relay.stop(rig.driver.connections());
     rig.run(10);
-    assert!(rig.clients[0].farewell().contains("stopping"));
+    assert!(rig.clients[0].debug_text().contains("stopping"));
     assert_eq!(rig.venue.departure, Some(Departure::GatewayStop));
 }
 
@@ -223,7 +223,7 @@ fn a_logout_follows_the_requests_and_ends_the_input() {
     rig.start_venue();
     rig.run(50);
     assert!(rig.check_applied().is_empty());
-    assert_eq!(rig.clients[0].farewell(), "");
+    assert_eq!(rig.clients[0].debug_text(), "");
 }
 
 /// A client that has sent so much that all buffers on the way back are full.
@@ -271,7 +271,7 @@ fn bad_input_and_a_flood_of_connections_do_not_affect_a_session() {
     let mut rig = Rig::new();
     rig.connect(b"\xff\xffU");
     rig.run(10);
-    assert_ne!(rig.clients[1].farewell(), "");
+    assert_ne!(rig.clients[1].debug_text(), "");
     for _ in 0..50 {
         rig.connect(b"\x00");
         rig.send(1);
@@ -336,8 +336,12 @@ fn golden_state() -> Value {
     serde_json::from_str(include_str!("../../golden/state-1.json")).unwrap()
 }
 
-fn import(state: Value) -> Result<Relay, ImportError> {
-    let state: State = serde_json::from_value(state).unwrap();
+const GOLDEN_REQUESTS: &[u8] = include_bytes!("../../golden/state-1.requests");
+
+fn import(state: &Value) -> Result<Relay, ImportError> {
+    let bytes = [state.to_string().as_bytes(), GOLDEN_REQUESTS, b"more"].concat();
+    assert!(State::decode(&bytes[..bytes.len() - 5]).is_err());
+    let state = State::decode(&bytes).unwrap();
     Relay::import(settings(), [1; 16], 0, &state, Duration::ZERO)
 }
 
@@ -346,8 +350,9 @@ fn the_golden_state_is_imported_and_exported_unchanged() {
     let mut later = golden_state();
     later["more"] = json!(1);
     later["clients"][0]["more"] = json!(1);
-    let exported = import(later).unwrap().export();
-    assert_eq!(serde_json::to_value(exported).unwrap(), golden_state());
+    let exported = import(&later).unwrap().export().encode();
+    let text = exported.strip_suffix(GOLDEN_REQUESTS).unwrap();
+    assert_eq!(serde_json::from_slice(text).ok(), Some(golden_state()));
 }
 
 #[test]
@@ -355,7 +360,7 @@ fn an_invalid_state_is_refused() {
     let refusal = |pointer, value| {
         let mut state = golden_state();
         *state.pointer_mut(pointer).unwrap() = value;
-        import(state).unwrap_err().to_string()
+        import(&state).unwrap_err().to_string()
     };
     let text = refusal("/version", json!(2));
     assert!(text.contains("version 2, and this release reads version 1"));

@@ -93,7 +93,7 @@ impl End {
     }
 
     /// The reason with which it was disconnected.
-    pub fn farewell(&self) -> String {
+    pub fn debug_text(&self) -> String {
         assert!(self.is_closed);
         String::from_utf8(self.received(b'+').concat()).unwrap()
     }
@@ -343,12 +343,12 @@ impl Rig {
 
     /// Passes the sockets and the state to a new relay, whose clock has the same origin.
     pub fn hand_over(&mut self, settings: Settings) {
-        let text = serde_json::to_string(&self.relay.export()).unwrap();
+        let bytes = self.relay.export().encode();
         let sockets = self.driver.release().unwrap();
         self.driver = (self.network.driver(GATEWAY.ip(), &settings.limits())).unwrap();
         self.driver.adopt(sockets).unwrap();
         let (state, now_ns) = (
-            serde_json::from_str(&text).unwrap(),
+            crate::State::decode(&bytes).unwrap(),
             self.now_ms * 1_000_000,
         );
         let seed = u128::from(now_ns).to_le_bytes();

@@ -142,8 +142,8 @@ impl GatewayHost {
         let old = self.process.take().expect("it is running");
         let mut next = match end {
             HandoverEnd::Committed => {
-                let state = serde_json::to_vec(&old.relay.export()).expect("plain data");
-                let state = serde_json::from_slice(&state).expect("just written");
+                let state = old.relay.export().encode();
+                let state = lockstep_gateway::State::decode(&state).expect("just written");
                 let elapsed = Duration::from_nanos(now_ns - old.ran_ns);
                 let uptime_ns = self.random.below(100 * MS);
                 let (settings, seed) = (self.settings.clone(), self.new_seed());

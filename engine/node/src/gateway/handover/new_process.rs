@@ -144,7 +144,7 @@ impl Predecessor {
             }
         };
         reach("received");
-        let state: State = serde_json::from_slice(&frame.payload)?;
+        let state = State::decode(&frame.payload)?;
         let elapsed = Duration::from_nanos(heartbeat_clock_ns().saturating_sub(paused_at_ns));
         let now_ns = host.platform.monotonic_ns();
         let relay = Relay::import(host.settings.clone(), seed, now_ns, &state, elapsed);

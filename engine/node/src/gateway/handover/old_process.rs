@@ -177,7 +177,7 @@ impl Successor {
             self.channel.send_with(&message, &payload, &descriptors)?;
         }
         reach("sent-connections");
-        let state = serde_json::to_vec(&host.relay.export())?;
+        let state = host.relay.export().encode();
         let listeners = Vec::from_iter(sockets.listeners.iter().map(AsFd::as_fd));
         self.channel
             .send_with(&Message::State { paused_at_ns }, &state, &listeners)?;

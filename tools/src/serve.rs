@@ -29,7 +29,7 @@ const IDLE_POLL: Duration = Duration::from_secs(60);
 pub struct ServeArguments {
     #[command(flatten)]
     config: ConfigFile,
-    /// Validate the configuration as for a new venue, print it with all defaults, and exit
+    /// Validate the configuration as for a new venue, and the cluster key; print the configuration with all defaults, and exit
     #[arg(long)]
     check_config: bool,
     /// Start although the clock is far from the time of the last batch; use it once, after verifying the clock
@@ -161,6 +161,7 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
     if arguments.check_config {
         config.check_seed()?;
         AdminServer::access(&config)?;
+        lockstep_cluster::startup::read_key(&config)?;
         feed::check_addresses(&config, feed::Ports::MayBeInUse)?;
         print_line(&effective);
         if let Some(warning) = config.redirect_warning() {

@@ -3,7 +3,9 @@
 //! A gateway has one key. A node accepts every `*.key` file in the directory `logins.gateway_keys`, and reads the directory
 //! again while it runs. So a gateway is added, revoked or given a new key without a restart of the nodes.
 
-use crate::keys::{ClusterKeys, Fingerprint, WATCH_PERIOD, read_key_file};
+use crate::keys::{
+    ClusterKeys, Fingerprint, KeyProblem, WATCH_PERIOD, read_key_file, read_key_file_of_any_mode,
+};
 use crate::published::Published;
 use lockstep_journal::seal::SealKey;
 use lockstep_runtime::agent::Now;
@@ -31,13 +33,15 @@ impl GatewayKey {
     /// Reads a file of 32 to 4,096 random bytes that other users cannot access. The error names the file and the remedy.
     pub fn read(path: &Path) -> Result<Self, String> {
         let key = read_key_file(path).map(Self);
-        key.map_err(|problem| {
-            let remedy = problem.remedy(
-                "create a gateway key with `(umask 077; head -c 32 /dev/urandom > NAME.key)`, and copy it into the directory \
-                 logins.gateway_keys of every node",
-            );
-            format!("{} {problem}; {remedy}", path.display())
-        })
+        key.map_err(|problem| Self::explain(path, &problem))
+    }
+
+    fn explain(path: &Path, problem: &KeyProblem) -> String {
+        let remedy = problem.remedy(
+            "create a gateway key with `(umask 077; head -c 32 /dev/urandom > NAME.key)`, and copy it into the directory \
+             logins.gateway_keys of every node",
+        );
+        format!("{} {problem}; {remedy}", path.display())
     }
 
     /// Names the key in messages.
@@ -139,8 +143,14 @@ impl GatewayKeyWatcher {
             (cluster.as_ref()).is_some_and(|keyring| keyring.find(key.name()).is_some())
         };
         for path in paths {
-            let key = match (GatewayKey::read(&path), self.files.remove(&path)) {
-                (Ok(key), _) => key,
+            let explain = |problem| GatewayKey::explain(&path, &problem);
+            let read = read_key_file_of_any_mode(&path).map_err(explain);
+            let key = match (read, self.files.remove(&path)) {
+                // Ignoring the file would not undo its exposure, but would disconnect the gateway's clients.
+                (Ok((key, exposed)), _) => {
+                    problems.extend(exposed.map(explain));
+                    GatewayKey(key)
+                }
                 (Err(problem), Some(known)) => {
                     problems.push(format!(
                         "{problem}. Its previous key {} stays accepted until this node restarts",
@@ -284,11 +294,10 @@ mod tests {
         write("b.key", &[2; 32]);
         write("b.key.old", &[3; 32]);
         expect(&[1, 2], "");
-        // Regression: a key that every user could read was accepted without a message. One in use must stay.
-        write_key(&directory.join("b.key"), &[2; 32], 0o644);
-        expect(&[1, 2], "stays accepted until this node restarts");
+        // Regression: a key that every user could read was first accepted without a message. Then it was ignored, so a rolling
+        // restart disconnected its gateway's clients.
         write_key(&directory.join("c.key"), &[4; 32], 0o644);
-        expect(&[1, 2], "c.key has mode 0644");
+        expect(&[1, 2, 4], "c.key has mode 0644");
         std::fs::remove_file(directory.join("c.key")).unwrap();
         // As in the middle of a copy.
         write("b.key", &[]);

@@ -143,11 +143,19 @@ fn read_key(path: &Path) -> Result<SealKey, KeyFileError> {
     })
 }
 
+pub(crate) fn read_key_file(path: &Path) -> Result<SealKey, KeyProblem> {
+    let (key, exposed) = read_key_file_of_any_mode(path)?;
+    exposed.map_or(Ok(key), Err)
+}
+
+/// Returns [`KeyProblem::Exposed`] beside the key.
 #[expect(
     clippy::disallowed_methods,
     reason = "the key file is not part of the node's data"
 )]
-pub(crate) fn read_key_file(path: &Path) -> Result<SealKey, KeyProblem> {
+pub(crate) fn read_key_file_of_any_mode(
+    path: &Path,
+) -> Result<(SealKey, Option<KeyProblem>), KeyProblem> {
     // Sized for the longest read, because a reallocation would leave a copy of the key.
     let mut bytes = Zeroizing::new(Vec::with_capacity(2 * KEY_LENGTH_MAX));
     let file = std::fs::File::open(path).map_err(KeyProblem::Read)?;
@@ -155,9 +163,14 @@ pub(crate) fn read_key_file(path: &Path) -> Result<SealKey, KeyProblem> {
     let read = file.take(KEY_LENGTH_MAX as u64 + 1).read_to_end(&mut bytes);
     match read.map_err(KeyProblem::Read)? {
         length @ ..KEY_LENGTH_MIN => Err(KeyProblem::Short(length)),
-        // The group may have access: the package, systemd credentials and Kubernetes secrets rely on that.
-        ..=KEY_LENGTH_MAX if mode & 0o007 != 0 => Err(KeyProblem::Exposed(mode)),
-        ..=KEY_LENGTH_MAX => Ok(SealKey::new(&bytes).expect("the length was checked")),
+        ..=KEY_LENGTH_MAX => {
+            let key = SealKey::new(&bytes).expect("the length was checked");
+            // The group may have access: the package, systemd credentials and Kubernetes secrets rely on that.
+            Ok((
+                key,
+                (mode & 0o007 != 0).then_some(KeyProblem::Exposed(mode)),
+            ))
+        }
         _ => Err(KeyProblem::Long),
     }
 }

@@ -1,6 +1,8 @@
 //! Valid and invalid configurations and command lines.
 
+use crate::cluster::Cluster;
 use crate::common::{Fixture, assert_exit, binary, plan, run, stop_cleanly};
+use crate::replace::CLUSTER;
 use crate::venue::{VenueDir, VenueOptions, format};
 use argon2::Argon2;
 use argon2::password_hash::PasswordVerifier;
@@ -9,6 +11,7 @@ use lockstep_api::config::Config;
 use lockstep_testkit::child::WithDeadline;
 use lockstep_wire::soup::Password;
 use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
@@ -24,6 +27,23 @@ fn check_config_refuses_an_unknown_admin_group() {
     let printed = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(10), "{printed}");
     assert!(printed.contains("no-such-group"), "{printed}");
+}
+
+/// Regression: the check passed, so `admin restart` stopped a node that neither binary could start again.
+#[test]
+fn check_config_refuses_an_unusable_cluster_key() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let cluster = Cluster::create(binary(), directory.path(), 3, &plan(), CLUSTER);
+    let config = cluster.expect("a cluster").nodes[0].directory.config();
+    let config = config.to_str().expect("UTF-8");
+    let check = || run(&["serve", "--check-config", "--config", config]);
+    assert_eq!(check().status.code(), Some(0));
+    let key = directory.path().join("cluster.key");
+    std::fs::set_permissions(key, PermissionsExt::from_mode(0o644)).expect("chmod");
+    let output = check();
+    let printed = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(10), "{printed}");
+    assert!(printed.contains("cluster.key has mode 0644"), "{printed}");
 }
 
 #[test]

@@ -82,7 +82,7 @@ pub mod handover_message {
                 "",
             ),
             (
-                r#"{"type":"prepare","version":1,"release":"0.1.0","listen":"[::1]:9002"}"#,
+                r#"{"type":"prepare","version":1,"release":"0.1.0","listen":"[::1]:9002","key_fingerprint":5,"nodes":["a:9001"]}"#,
                 "",
             ),
             (r#"{"type":"state","paused_at_ns":5}"#, "{}"),

@@ -61,7 +61,7 @@ pub enum Message {
         release: String,
         pid: u32,
     },
-    /// Old to new, with the control socket: the NIC is free. `listen` is the address of the listener that will follow.
+    /// Old to new, with the control socket. `listen` is the address of the listener that will follow.
     Prepare {
         version: u32,
         release: String,
@@ -71,11 +71,15 @@ pub enum Message {
         /// The nodes that the old process watches, configured or learned.
         nodes: Vec<HostPort>,
     },
+    /// New to old: it can keep the listener, and the nodes accept its key.
+    Checked,
+    /// Old to new: kernel bypass is detached, so the NIC is free.
+    Detached,
     /// New to old: it is initialised.
     Ready,
     /// Old to new, with one descriptor for each record that has a socket. The payload is their buffers.
     Connections { connections: Vec<ConnectionRecord> },
-    /// Old to new, with the listeners. The payload is the relay's state as JSON. `paused_at_ns` is the `CLOCK_MONOTONIC` of
+    /// Old to new, with the listeners. The payload is the relay's encoded state. `paused_at_ns` is the `CLOCK_MONOTONIC` of
     /// the relay's last duty cycle.
     State { paused_at_ns: u64 },
     /// New to old: it owns the sockets from the moment when the old process's end of the channel accepts this message.

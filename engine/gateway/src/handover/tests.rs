@@ -42,6 +42,8 @@ fn messages_have_their_golden_bytes() {
         },
         r#"{"type":"prepare","version":1,"release":"0.1.0","listen":"[::1]:9002","key_fingerprint":5,"nodes":["a:9001"]}"#,
     );
+    check(&Message::Checked, r#"{"type":"checked"}"#);
+    check(&Message::Detached, r#"{"type":"detached"}"#);
     check(&Message::Ready, r#"{"type":"ready"}"#);
     check(
         &Message::State { paused_at_ns: 5 },

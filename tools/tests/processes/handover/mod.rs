@@ -253,6 +253,14 @@ fn bypassed_clients_survive_and_are_bypassed_again() {
     trade_until_bypassed(1);
     let error = rig.failed_upgrade(&["--binary", &rig.script("new", "exit 1")]);
     assert!(!error.contains("bypass is off"), "{error}");
+    // Regression: the bypass was detached before the new process had compared its address and its key.
+    let text = fs::read_to_string(rig.gateway.config()).expect("read");
+    let moved = text.replace(&rig.gateway.address.to_string(), "127.0.0.1:1");
+    fs::write(rig.gateway.config(), moved).expect("write");
+    let error = rig.failed_upgrade(&[]);
+    assert!(error.contains("network.listen is"), "{error}");
+    assert!(!error.contains("bypass is off"), "{error}");
+    rig.configure("bypass = \"required\"");
     trade_until_bypassed(1);
     rig.upgrade();
     trade_until_bypassed(1);

@@ -178,9 +178,10 @@ impl Server {
         let mut has_detached = false;
         let mut steps = || {
             let mut successor = Successor::start(binary, &self.config, timeout)?;
-            has_detached = self.on_relay_thread(Job::DetachBypass)?;
             let upstream = self.on_relay_thread(Job::DescribeUpstream)?;
-            successor.prepare(listener, listen, upstream)?;
+            successor.check(listener, listen, upstream)?;
+            has_detached = self.on_relay_thread(Job::DetachBypass)?;
+            successor.prepare()?;
             self.on_relay_thread(|reply| Job::Transfer(successor, reply))
         };
         let mut result = steps();

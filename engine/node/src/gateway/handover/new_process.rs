@@ -61,8 +61,8 @@ impl Predecessor {
         let failed = |error: io::Error| Fatal::new(ExitCode::Setup, format!("handover: {error}"));
         let (control_socket, listen, old_release, upstream) = self.introduce().map_err(failed)?;
         check_address(config.network.listen, listen)?;
-        // Before the driver, because attaching kernel bypass may reset the link.
         upstream.check(&settings(config)?)?;
+        self.await_detachment().map_err(failed)?;
         let mut host = Host::prepare(config, allocations, Start::Successor)?;
         let control = Control::start(&host)?;
         self.grow_descriptor_table(&host);
@@ -112,6 +112,16 @@ impl Predecessor {
                 };
                 Ok((control.into(), listen, release, upstream))
             }
+            _ => Err(frame.unexpected()),
+        }
+    }
+
+    /// Until now, a refusal leaves the old process with its kernel bypass.
+    fn await_detachment(&self) -> io::Result<()> {
+        self.channel.send(&Message::Checked)?;
+        let frame = self.channel.receive_known()?;
+        match frame.message {
+            Message::Detached => Ok(()),
             _ => Err(frame.unexpected()),
         }
     }

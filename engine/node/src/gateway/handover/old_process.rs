@@ -63,7 +63,7 @@ pub(super) fn detach_bypass(host: &mut Host) -> Result<bool, Failure> {
 
 impl Successor {
     /// Starts `binary` with the channel as its standard input, and agrees on a version. `timeout` also covers
-    /// [`Self::prepare`].
+    /// [`Self::check`] and [`Self::prepare`].
     pub fn start(binary: &Path, config: &Path, timeout: Duration) -> Result<Self, Failure> {
         if std::process::id() == 1 {
             let why = "the gateway is process 1 of its container, which would end with it; restart it instead";
@@ -120,8 +120,8 @@ impl Successor {
         Ok(())
     }
 
-    /// Waits until the new process is initialised.
-    pub fn prepare(
+    /// Waits until the new process has made the checks that need no NIC.
+    pub fn check(
         &mut self,
         control: &UnixListener,
         listen: SocketAddr,
@@ -135,6 +135,13 @@ impl Successor {
             nodes: upstream.nodes,
         };
         let sent = self.channel.send_with(&prepare, &[], &[control.as_fd()]);
+        sent.and_then(|()| self.expect(&Message::Checked))
+            .map_err(|error| self.abort("did not become ready", &error))
+    }
+
+    /// Waits until the new process is initialised. Call [`detach_bypass`] first.
+    pub fn prepare(&mut self) -> Result<(), Failure> {
+        let sent = self.channel.send(&Message::Detached);
         sent.and_then(|()| self.expect(&Message::Ready))
             .map_err(|error| self.abort("did not become ready", &error))
     }

@@ -615,7 +615,8 @@ impl<S: StreamSource> OrderEntry<S> {
 
     fn close(&mut self, id: ConnectionId, flush: bool, out: &mut impl Out) {
         if let Some(connection) = self.connection(id) {
-            connection.closing = if flush {
+            // The driver does not take back an immediate close.
+            connection.closing = if flush && connection.closing != Closing::Now {
                 Closing::AfterFlush
             } else {
                 Closing::Now

@@ -112,6 +112,21 @@ fn cache_misses_are_evicted_before_new_connections() {
     assert_eq!(harness.wait_record().0, Kind::LOGIN);
 }
 
+/// Regression: the hash of an evicted login finished before the driver reported the close. Its rejection made the connection
+/// count as open again, so it was evicted and counted twice.
+#[test]
+fn a_late_rejection_does_not_revive_an_evicted_connection() {
+    let mut harness = Harness::new();
+    for slot in 0..9 {
+        harness.accept_from(slot, ATTACKER);
+    }
+    assert_eq!(harness.closed(), [0]);
+    let why = LoginRejectReason::NotAuthorized;
+    (harness.order_entry).reject_login(id(0), why, &mut harness.out);
+    harness.accept_from(9, ATTACKER);
+    assert_eq!(harness.counter(CounterId::ConnectionsEvicted), 2);
+}
+
 /// Regression: on a busy host the cache worker was descheduled for a few milliseconds. Meanwhile an
 /// attacker's logins counted as valid, and its next connection evicted a participant whose login
 /// had not arrived yet.

@@ -7,7 +7,7 @@ use lockstep_runtime::signals;
 use lockstep_testkit::child::{Running, WithDeadline};
 use std::fs;
 use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr, UnixListener};
+use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::process::Command;
 
 #[derive(Copy, Clone, PartialEq, Debug)]
@@ -157,6 +157,10 @@ fn the_control_socket_cannot_be_squatted_and_survives_a_crash() {
     rig.upgrade();
 
     rig.kill_all();
+    // A killed process loses its command line before its descriptors.
+    wait_until("the socket is closed", || {
+        UnixStream::connect(&socket).is_err()
+    });
     assert!(socket.exists());
     let output = rig.upgrade_command().output_in_time().expect("an exit");
     assert_eq!(output.status.code(), Some(24), "{output:?}");

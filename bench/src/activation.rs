@@ -78,18 +78,12 @@ pub fn run(arguments: &ActivationArgs) -> Result<ActivationReport> {
     let windows = u64::from(arguments.activations) * 4 + 10;
     let count = windows * WINDOW_NS * u64::from(arguments.rate) / 1_000_000_000;
     let stream = harness::commands(count as u32, arguments.live_orders, arguments.seed)?;
-    arguments
-        .dir
-        .with(|dir| in_own_thread(|| measure(arguments, &stream, dir)))
+    arguments.dir.with(|dir| in_own_thread(|| measure(arguments, &stream, dir)))
 }
 
 /// A value that differs from the default but does not affect the stream's orders.
 fn harmless(feature: &Feature) -> u64 {
-    if feature.default > feature.lowest {
-        feature.default - 1
-    } else {
-        feature.default + 1
-    }
+    if feature.default > feature.lowest { feature.default - 1 } else { feature.default + 1 }
 }
 
 /// Whether this window starts with an activation. The order alternates between pairs: with,
@@ -99,11 +93,7 @@ const fn has_activation(window: u64) -> bool {
 }
 
 /// Runs on its own thread, because it pins the thread to a core.
-fn measure(
-    arguments: &ActivationArgs,
-    stream: &Stream,
-    directory: &Path,
-) -> Result<ActivationReport> {
+fn measure(arguments: &ActivationArgs, stream: &Stream, directory: &Path) -> Result<ActivationReport> {
     let harness = Harness::pinned(directory, arguments.core, arguments.worker_core)?;
     let mut load = Load::new(harness, stream)?;
     // Features with a migration take effect later; `bench migration` measures them.
@@ -160,14 +150,10 @@ fn measure(
 }
 
 fn report(arguments: &ActivationArgs, parts: &[[Latency; 2]]) -> ActivationReport {
-    let ratio = |[without, with]: &[Latency; 2]| {
-        with.at_ppm(999_000) as f64 / without.at_ppm(999_000).max(1) as f64
-    };
+    let ratio = |[without, with]: &[Latency; 2]| with.at_ppm(999_000) as f64 / without.at_ppm(999_000).max(1) as f64;
     let mut all = [Latency::new(), Latency::new()];
     for part in parts {
-        all.iter_mut()
-            .zip(part)
-            .for_each(|(all, part)| all.add(part));
+        all.iter_mut().zip(part).for_each(|(all, part)| all.add(part));
     }
     let layout = format!("agents fused on {}", describe_core(arguments.core));
     ActivationReport {
@@ -188,11 +174,7 @@ impl Report for ActivationReport {
     }
 
     fn targets(&self) -> Vec<Target> {
-        vec![Target::at_most(
-            "p99.9, activation / baseline",
-            self.ratio,
-            RATIO_MAX,
-        )]
+        vec![Target::at_most("p99.9, activation / baseline", self.ratio, RATIO_MAX)]
     }
 }
 
@@ -203,11 +185,7 @@ impl fmt::Display for ActivationReport {
             "{} activations under {} requests/s, about {} live orders; ring-to-ring latency within 10 ms",
             self.activations, self.rate, self.live_orders
         )?;
-        write!(
-            f,
-            "{}",
-            latency_table([("activation", &self.with), ("baseline", &self.without)])
-        )?;
+        write!(f, "{}", latency_table([("activation", &self.with), ("baseline", &self.without)]))?;
         let parts = list(self.parts.iter().copied().map(decimal));
         writeln!(f, "p99.9 ratio in each fifth of the run: {parts}")
     }

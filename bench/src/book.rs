@@ -75,35 +75,19 @@ pub fn run(arguments: &BookArgs) -> Result<BookReport> {
     }
     let layout = describe(arguments.core, Idle::Spin);
     let setting = Setting::new("none", "none", &format!("one thread, {layout}"));
-    Ok(BookReport::new(
-        &measured,
-        &stream,
-        shape_reports,
-        &ticks,
-        setting,
-    ))
+    Ok(BookReport::new(&measured, &stream, shape_reports, &ticks, setting))
 }
 
 /// Runs the validation pass.
 fn validate(records: &[WorkRecord], expected: Option<TradeHash>) -> Result<Stream> {
-    let ample = BookCapacity {
-        orders_max: CHECK_ORDERS_MAX.min(records.len() as u32),
-        levels_max: CHECK_LEVELS_MAX,
-    };
+    let ample = BookCapacity { orders_max: CHECK_ORDERS_MAX.min(records.len() as u32), levels_max: CHECK_LEVELS_MAX };
     let (book, checked) = check::<One>(records, ample, 1)?;
-    same(
-        "the validation pass",
-        checked.trades,
-        expected.unwrap_or(checked.trades),
-    )?;
+    same("the validation pass", checked.trades, expected.unwrap_or(checked.trades))?;
     Ok(Stream {
         operations: records.len() as u64,
         checked,
         final_book: final_book(&book.0),
-        capacity: BookCapacity {
-            orders_max: round_up(checked.live_max),
-            levels_max: round_up(levels(&book.0)),
-        },
+        capacity: BookCapacity { orders_max: round_up(checked.live_max), levels_max: round_up(levels(&book.0)) },
     })
 }
 
@@ -151,12 +135,7 @@ pub(crate) struct Measured {
     pub latency: Vec<TickHistogram>,
 }
 
-fn measure(
-    records: &[WorkRecord],
-    stream: &Stream,
-    rounds: u16,
-    ticks: &Ticks,
-) -> Result<Measured> {
+fn measure(records: &[WorkRecord], stream: &Stream, rounds: u16, ticks: &Ticks) -> Result<Measured> {
     let (capacity, expected) = (stream.capacity, stream.checked.trades);
     let mut measured = Measured::default();
     for _ in progress::track("rounds", 0..rounds) {
@@ -225,12 +204,7 @@ fn play_all<B: Driven>(book: &mut B, begin: usize, records: &[WorkRecord], trade
 }
 
 #[inline(never)]
-fn play_prefetched<B: Driven>(
-    book: &mut B,
-    begin: usize,
-    records: &[WorkRecord],
-    trades: &mut Trades,
-) {
+fn play_prefetched<B: Driven>(book: &mut B, begin: usize, records: &[WorkRecord], trades: &mut Trades) {
     let mut ahead = Prefetcher::default();
     for (at, record) in records.iter().enumerate() {
         let coming = at + Prefetcher::DISTANCE;
@@ -242,11 +216,7 @@ fn play_prefetched<B: Driven>(
 }
 
 #[inline(never)]
-fn latency(
-    records: &[WorkRecord],
-    capacity: BookCapacity,
-    ticks: &Ticks,
-) -> (TickHistogram, TradeHash) {
+fn latency(records: &[WorkRecord], capacity: BookCapacity, ticks: &Ticks) -> (TickHistogram, TradeHash) {
     let mut book = One::new(capacity, 1);
     let mut trades = Trades::default();
     let mut histogram = TickHistogram::new();
@@ -269,11 +239,7 @@ fn run_shape(shape: &Shape, rounds: u16) -> Result<ShapeReport> {
         let got = TradeHash {
             // With many books, trades are interleaved, so the order-dependent hash cannot be
             // compared.
-            hash: if shape.books == 1 {
-                trades.hash
-            } else {
-                shape.trades.hash
-            },
+            hash: if shape.books == 1 { trades.hash } else { shape.trades.hash },
             ..trades
         };
         same(shape.name, got, shape.trades)?;

@@ -118,11 +118,7 @@ fn measure(arguments: &CatchUpArgs, path: &Path) -> Result<CatchUpReport> {
         default_log_buffer: true,
         ..VenueOptions::default()
     };
-    let mut run = Run {
-        binary: &binary,
-        cluster: Cluster::create(&binary, path, 1, &plan, "")?,
-        arguments,
-    };
+    let mut run = Run { binary: &binary, cluster: Cluster::create(&binary, path, 1, &plan, "")?, arguments };
     run.pin(LEADER)?;
     run.cluster.start(LEADER)?;
     standby::await_serving(&run.cluster, LEADER)?;
@@ -222,9 +218,7 @@ impl Run<'_> {
                 return Ok((has, Instant::now()));
             }
             if Instant::now() > until {
-                bail!(
-                    "the standby did not catch up within {TIMEOUT:?}: it has applied record {has} of {goal}"
-                );
+                bail!("the standby did not catch up within {TIMEOUT:?}: it has applied record {has} of {goal}");
             }
             std::thread::sleep(POLL_INTERVAL);
         }
@@ -252,16 +246,11 @@ impl Run<'_> {
         let (before_ns, begun) = (agents_ns(process), Instant::now());
         let p99_ns = load(&self.light_options()?)?;
         let used_ns = agents_ns(process).saturating_sub(before_ns);
-        Ok(Light {
-            p99_ns,
-            leader_share: used_ns as f64 / begun.elapsed().as_nanos() as f64,
-        })
+        Ok(Light { p99_ns, leader_share: used_ns as f64 / begun.elapsed().as_nanos() as f64 })
     }
 
     fn light_options(&self) -> Result<LoadOptions> {
-        let pace = Pace::Rate {
-            per_s: self.arguments.rate,
-        };
+        let pace = Pace::Rate { per_s: self.arguments.rate };
         self.options(pace, self.arguments.duration)
     }
 
@@ -271,10 +260,7 @@ impl Run<'_> {
             driver: DriverKind::Epoll,
             core: self.leader_core(),
             idle: Idle::Park,
-            limits: Limits {
-                connections_max: SESSIONS,
-                ..Limits::default()
-            },
+            limits: Limits { connections_max: SESSIONS, ..Limits::default() },
         };
         let options = self.light_options()?;
         let outcome = in_own_thread(|| run_baseline(&options, &echo));
@@ -295,12 +281,7 @@ impl Run<'_> {
             driver: DriverKind::Epoll,
             logins,
             idle_logins: Vec::new(),
-            markets: vec![Market {
-                symbol: *b"DEMO    ",
-                price: 1_000_000,
-                tick: 100,
-                quantity: 100,
-            }],
+            markets: vec![Market { symbol: *b"DEMO    ", price: 1_000_000, tick: 100, quantity: 100 }],
             pace,
             profile: Profile::Even,
             mix: Mix::default(),
@@ -373,32 +354,16 @@ impl Report for CatchUpReport {
 
     fn targets(&self) -> Vec<Target> {
         vec![
-            Target::at_least(
-                "records/s",
-                self.records_per_s as f64,
-                RECORDS_PER_S_MIN as f64,
-            ),
-            Target::at_most(
-                "leader's extra CPU, % of a core",
-                self.leader_percent,
-                LEADER_PERCENT_MAX,
-            ),
-            Target::at_most(
-                "p99, during / before, in quiet rounds",
-                self.p99_ratio,
-                P99_RATIO_MAX,
-            ),
+            Target::at_least("records/s", self.records_per_s as f64, RECORDS_PER_S_MIN as f64),
+            Target::at_most("leader's extra CPU, % of a core", self.leader_percent, LEADER_PERCENT_MAX),
+            Target::at_most("p99, during / before, in quiet rounds", self.p99_ratio, P99_RATIO_MAX),
         ]
     }
 }
 
 impl fmt::Display for CatchUpReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(
-            f,
-            "a standby catches up while clients send {} requests/s",
-            self.rate
-        )?;
+        writeln!(f, "a standby catches up while clients send {} requests/s", self.rate)?;
         let mut table = report_table([
             "records",
             "ms",
@@ -410,11 +375,7 @@ impl fmt::Display for CatchUpReport {
             "",
         ]);
         for it in &self.rounds {
-            let note = if it.covers_load {
-                ""
-            } else {
-                "caught up before the load ended: increase --records"
-            };
+            let note = if it.covers_load { "" } else { "caught up before the load ended: increase --records" };
             table.row(cells![
                 it.records,
                 it.catch_up_ms,

@@ -54,19 +54,9 @@ const SETTINGS: [&[&str]; 8] = [
     &["machine", "clock_source"],
 ];
 /// Options that must be equal, as fields of the whole report.
-const OPTIONS: [&str; 7] = [
-    "bench",
-    "pace",
-    "profile",
-    "mix",
-    "sessions",
-    "duration_ns",
-    "range",
-];
+const OPTIONS: [&str; 7] = ["bench", "pace", "profile", "mix", "sessions", "duration_ns", "range"];
 /// Names of latencies without a unit.
-const PERCENTILES: [&str; 11] = [
-    "min", "mean", "max", "p50", "p90", "p99", "p99_9", "p99_99", "p95", "p75", "median",
-];
+const PERCENTILES: [&str; 11] = ["min", "mean", "max", "p50", "p90", "p99", "p99_9", "p99_99", "p95", "p75", "median"];
 
 #[derive(Clone, Debug, Args)]
 pub struct CompareArgs {
@@ -140,12 +130,7 @@ impl CompareReport {
 
 pub fn run(arguments: &CompareArgs) -> Result<CompareReport> {
     let (before, after) = (read(&arguments.before)?, read(&arguments.after)?);
-    Ok(compare(
-        &before,
-        &after,
-        f64::from(arguments.tolerance) / 100.0,
-        arguments.any_setting,
-    ))
+    Ok(compare(&before, &after, f64::from(arguments.tolerance) / 100.0, arguments.any_setting))
 }
 
 fn read(path: &Path) -> Result<Vec<Value>> {
@@ -164,12 +149,7 @@ fn read(path: &Path) -> Result<Vec<Value>> {
 }
 
 /// Compares `after` with `before`.
-pub fn compare(
-    before: &[Value],
-    after: &[Value],
-    tolerance_percent: f64,
-    any_setting: bool,
-) -> CompareReport {
+pub fn compare(before: &[Value], after: &[Value], tolerance_percent: f64, any_setting: bool) -> CompareReport {
     let (old, new) = (figures_of(before), figures_of(after));
     let mut not_comparable = Vec::new();
     for (side, reports) in [("before", before), ("after", after)] {
@@ -191,11 +171,7 @@ pub fn compare(
     if figures.is_empty() {
         not_comparable.push("the reports have no figure in common".to_owned());
     }
-    CompareReport {
-        tolerance_percent,
-        figures,
-        not_comparable,
-    }
+    CompareReport { tolerance_percent, figures, not_comparable }
 }
 
 /// Each figure's direction and samples, by name.
@@ -203,9 +179,7 @@ type Figures = BTreeMap<String, (Better, Vec<u64>)>;
 
 fn figures_of(reports: &[Value]) -> Figures {
     let mut figures = Figures::new();
-    reports
-        .iter()
-        .for_each(|report| collect(report, &mut Vec::new(), &mut figures));
+    reports.iter().for_each(|report| collect(report, &mut Vec::new(), &mut figures));
     figures
 }
 
@@ -237,13 +211,9 @@ fn collect<'a>(value: &'a Value, path: &mut Vec<&'a str>, figures: &mut Figures)
                 }
             }
         }
-        Value::Array(values) => values
-            .iter()
-            .for_each(|value| collect(value, path, figures)),
+        Value::Array(values) => values.iter().for_each(|value| collect(value, path, figures)),
         Value::Number(number) => {
-            let sample = number
-                .as_u64()
-                .or_else(|| number.as_f64().map(|f| f as u64));
+            let sample = number.as_u64().or_else(|| number.as_f64().map(|f| f as u64));
             if let (Some(better), Some(sample)) = (better_of(path), sample) {
                 let entry = figures.entry(path.join("."));
                 entry.or_insert((better, Vec::new())).1.push(sample);
@@ -268,14 +238,8 @@ fn better_of(path: &[&str]) -> Option<Better> {
 }
 
 fn samples(values: &[u64]) -> Samples {
-    let [min, median, max] =
-        [0, 50, 100].map(|percent| percentile(values.iter().copied(), percent));
-    Samples {
-        count: values.len(),
-        min,
-        median,
-        max,
-    }
+    let [min, median, max] = [0, 50, 100].map(|percent| percentile(values.iter().copied(), percent));
+    Samples { count: values.len(), min, median, max }
 }
 
 fn figure(name: &str, better: Better, before: &[u64], after: &[u64], tolerance: f64) -> Figure {
@@ -286,22 +250,14 @@ fn figure(name: &str, better: Better, before: &[u64], after: &[u64], tolerance: 
     // A single sample has no spread that could overlap.
     let is_noise = overlap && before.count.max(after.count) > 1;
     let is_same = before.median == after.median;
-    let change = if is_same || is_noise || ratio_per_mille.abs_diff(1000) as f64 <= tolerance * 10.0
-    {
+    let change = if is_same || is_noise || ratio_per_mille.abs_diff(1000) as f64 <= tolerance * 10.0 {
         Change::None
     } else if (ratio_per_mille < 1000) == (better == Better::Low) {
         Change::Better
     } else {
         Change::Worse
     };
-    Figure {
-        name: name.to_owned(),
-        better,
-        before,
-        after,
-        ratio_per_mille,
-        change,
-    }
+    Figure { name: name.to_owned(), better, before, after, ratio_per_mille, change }
 }
 
 /// Returns whether the report, or a run in it, is marked invalid.
@@ -321,9 +277,7 @@ fn is_invalid(value: &Value) -> bool {
 /// The first `setting` in a report.
 fn setting(value: &Value) -> Option<&Value> {
     match value {
-        Value::Object(fields) => fields
-            .get("setting")
-            .or_else(|| fields.values().find_map(setting)),
+        Value::Object(fields) => fields.get("setting").or_else(|| fields.values().find_map(setting)),
         Value::Array(values) => values.iter().find_map(setting),
         _ => None,
     }
@@ -340,9 +294,7 @@ fn differences(before: &[Value], after: &[Value]) -> Vec<String> {
     };
     for path in SETTINGS {
         let at = |report: &Value| {
-            let value = path
-                .iter()
-                .try_fold(setting(report)?, |value, name| value.get(name))?;
+            let value = path.iter().try_fold(setting(report)?, |value, name| value.get(name))?;
             Some(value.to_string())
         };
         let values = all().map(|report| at(report).unwrap_or_default());
@@ -350,10 +302,7 @@ fn differences(before: &[Value], after: &[Value]) -> Vec<String> {
     }
     for name in OPTIONS {
         let values = all().map(|report| report.get(name).map(Value::to_string));
-        note(
-            name.to_owned(),
-            values.map(Option::unwrap_or_default).collect(),
-        );
+        note(name.to_owned(), values.map(Option::unwrap_or_default).collect());
     }
     found
 }
@@ -368,25 +317,14 @@ impl Report for CompareReport {
     }
 
     fn targets(&self) -> Vec<Target> {
-        vec![Target::at_most(
-            "figures that are worse",
-            self.count(Change::Worse) as f64,
-            0.0,
-        )]
+        vec![Target::at_most("figures that are worse", self.count(Change::Worse) as f64, 0.0)]
     }
 }
 
 impl fmt::Display for CompareReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut table = report_table([
-            "figure",
-            "before",
-            "after",
-            "ratio",
-            "range before (samples)",
-            "range after",
-            "",
-        ]);
+        let mut table =
+            report_table(["figure", "before", "after", "ratio", "range before (samples)", "range after", ""]);
         let range = |it: &Samples| format!("{}..{} ({})", it.min, it.max, it.count);
         for it in &self.figures {
             let change = match it.change {
@@ -461,20 +399,14 @@ mod tests {
         let other = [report(100, 1_000, "durable")];
         let refused = compare(&before, &other, 5.0, false);
         assert_eq!(refused.verdict(), Verdict::Invalid, "{refused}");
-        assert!(
-            refused.invalid_reasons()[0].contains("policy differs"),
-            "{refused}"
-        );
+        assert!(refused.invalid_reasons()[0].contains("policy differs"), "{refused}");
         assert_eq!(compare(&before, &other, 5.0, true).verdict(), Verdict::Ok);
         let mut invalid = report(100, 1_000, "local");
         invalid["invalid"] = json!(["the generator was late"]);
         let refused = compare(&before, &[invalid], 5.0, true);
         assert_eq!(refused.verdict(), Verdict::Invalid, "{refused}");
         let strange = [json!({"bench": "other", "text": "x"})];
-        assert_eq!(
-            compare(&before, &strange, 5.0, true).verdict(),
-            Verdict::Invalid
-        );
+        assert_eq!(compare(&before, &strange, 5.0, true).verdict(), Verdict::Invalid);
     }
 
     #[test]
@@ -486,14 +418,8 @@ mod tests {
         let sweep = json!({"knee_per_s": 7, "steps": [step(10, 1), step(20, 2)]});
         let figures = figures_of(&[sweep]);
         assert_eq!(figures["knee_per_s"], (Better::High, vec![7]));
-        assert_eq!(
-            figures["steps[10/s].report.all.p50"],
-            (Better::Low, vec![1])
-        );
-        assert_eq!(
-            figures["steps[20/s].report.all.p50"],
-            (Better::Low, vec![2])
-        );
+        assert_eq!(figures["steps[10/s].report.all.p50"], (Better::Low, vec![1]));
+        assert_eq!(figures["steps[20/s].report.all.p50"], (Better::Low, vec![2]));
     }
 
     #[test]
@@ -506,14 +432,9 @@ mod tests {
         for wrong in ["", "[1]", "{", "{} x"] {
             std::fs::write(&path, wrong).expect("written");
             let error = read(&path).expect_err(wrong);
-            assert!(
-                error.to_string().contains("not a file of JSON reports"),
-                "{error}"
-            );
+            assert!(error.to_string().contains("not a file of JSON reports"), "{error}");
         }
-        let error = read(&directory.path().join("absent"))
-            .unwrap_err()
-            .to_string();
+        let error = read(&directory.path().join("absent")).unwrap_err().to_string();
         assert!(error.contains("absent: No such file"), "{error}");
     }
 }

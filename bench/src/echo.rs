@@ -11,15 +11,14 @@
 
 use crate::measure::thread::{Idle, PinError, pin};
 use lockstep_net::{
-    AnyDriver, Close, CloseReason, ConnectionId, Connections, Driver, DriverKind, Handler, Limits,
-    ListenerId, NetError,
+    AnyDriver, Close, CloseReason, ConnectionId, Connections, Driver, DriverKind, Handler, Limits, ListenerId, NetError,
 };
 use lockstep_record::{MatchNumber, OrderReference, Price};
 use lockstep_wire::ouch::Appendage;
 use lockstep_wire::ouch::outbound::{Accepted, AccountQueryResponse, Canceled, Executed, Replaced};
 use lockstep_wire::soup::{
-    FRAME_HEADER_LENGTH, LOGIN_ACCEPTED_FRAME_LENGTH, SERVER_HEARTBEAT, encode_login_accepted,
-    encode_sequenced_header, split_client,
+    FRAME_HEADER_LENGTH, LOGIN_ACCEPTED_FRAME_LENGTH, SERVER_HEARTBEAT, encode_login_accepted, encode_sequenced_header,
+    split_client,
 };
 use std::io;
 use std::net::SocketAddr;
@@ -98,12 +97,7 @@ impl EchoServer {
             })
             .map_err(EchoError::Thread)?;
         let (address, driver) = listening_at.recv().map_err(|_| EchoError::Ended)??;
-        Ok(Self {
-            address,
-            driver,
-            stop,
-            thread: Some(thread),
-        })
+        Ok(Self { address, driver, stop, thread: Some(thread) })
     }
 
     pub fn address(&self) -> SocketAddr {
@@ -160,11 +154,7 @@ impl Template {
         let mut bytes = [0; RESPONSE_LENGTH_MAX];
         let payload = encode(&mut bytes[FRAME_HEADER_LENGTH..]);
         let length = encode_sequenced_header(payload, &mut bytes);
-        Self {
-            bytes,
-            length,
-            user_ref_offset,
-        }
+        Self { bytes, length, user_ref_offset }
     }
 
     #[inline]
@@ -209,8 +199,7 @@ impl Echo {
     fn resume(&mut self, connections: &mut Connections) {
         let enough = connections.limits().send_buffer_bytes as usize / 2;
         self.paused.retain(|connection| {
-            let waits =
-                connections.is_open(*connection) && connections.send_capacity(*connection) < enough;
+            let waits = connections.is_open(*connection) && connections.send_capacity(*connection) < enough;
             if !waits {
                 connections.resume(*connection);
             }
@@ -268,12 +257,7 @@ impl Handler for Echo {
     fn connected(&mut self, _: &mut Connections, _: ConnectionId, _: Result<(), io::ErrorKind>) {}
 
     #[inline]
-    fn received(
-        &mut self,
-        connections: &mut Connections,
-        connection: ConnectionId,
-        bytes: &[u8],
-    ) -> usize {
+    fn received(&mut self, connections: &mut Connections, connection: ConnectionId, bytes: &[u8]) -> usize {
         let mut consumed = 0;
         loop {
             // Sends all responses to a request or none. A client that does not read gets
@@ -334,12 +318,7 @@ const EXECUTED: Executed = Executed {
     match_number: MatchNumber(1),
 };
 
-const CANCELED: Canceled = Canceled {
-    timestamp: 1,
-    user_ref_num: 0,
-    quantity: 100,
-    reason: b'U',
-};
+const CANCELED: Canceled = Canceled { timestamp: 1, user_ref_num: 0, quantity: 100, reason: b'U' };
 
 const REPLACED: Replaced = Replaced {
     timestamp: 1,
@@ -359,10 +338,7 @@ const REPLACED: Replaced = Replaced {
     client_order_id: [b' '; 14],
 };
 
-const QUERY: AccountQueryResponse = AccountQueryResponse {
-    timestamp: 1,
-    next_user_ref_num: 1,
-};
+const QUERY: AccountQueryResponse = AccountQueryResponse { timestamp: 1, next_user_ref_num: 1 };
 
 #[cfg(test)]
 mod tests {
@@ -378,11 +354,7 @@ mod tests {
         let mut request = [0; 64];
         let length = encode(&mut request);
         let mut responses = Vec::new();
-        assert!(
-            Echo::new().packet(b'U', &request[..length], &mut |response| {
-                responses.push(response.to_vec())
-            })
-        );
+        assert!(Echo::new().packet(b'U', &request[..length], &mut |response| { responses.push(response.to_vec()) }));
         responses
             .iter()
             .map(|response| {
@@ -411,27 +383,17 @@ mod tests {
     fn responses_match_venue_sizes_and_user_refs() {
         let got = responses(enter(false));
         assert_eq!(got.iter().map(Vec::len).collect::<Vec<_>>(), [64]);
-        assert!(
-            matches!(Outbound::parse(&got[0]), Ok(Outbound::Accepted(a)) if a.user_ref_num() == 77)
-        );
+        assert!(matches!(Outbound::parse(&got[0]), Ok(Outbound::Accepted(a)) if a.user_ref_num() == 77));
         let got = responses(enter(true));
         assert_eq!(got.iter().map(Vec::len).collect::<Vec<_>>(), [64, 36, 36]);
-        assert!(
-            matches!(Outbound::parse(&got[1]), Ok(Outbound::Executed(e)) if e.user_ref_num() == 0)
-        );
-        assert!(
-            matches!(Outbound::parse(&got[2]), Ok(Outbound::Executed(e)) if e.user_ref_num() == 77)
-        );
+        assert!(matches!(Outbound::parse(&got[1]), Ok(Outbound::Executed(e)) if e.user_ref_num() == 0));
+        assert!(matches!(Outbound::parse(&got[2]), Ok(Outbound::Executed(e)) if e.user_ref_num() == 77));
         let got = responses(|out| encode_cancel(78, 0, out));
         assert_eq!(got.iter().map(Vec::len).collect::<Vec<_>>(), [18]);
-        assert!(
-            matches!(Outbound::parse(&got[0]), Ok(Outbound::Canceled(c)) if c.user_ref_num() == 78)
-        );
+        assert!(matches!(Outbound::parse(&got[0]), Ok(Outbound::Canceled(c)) if c.user_ref_num() == 78));
         let got = responses(|out| encode_replace(78, 79, 1, Price(1), TimeInForce::Day, out));
         assert_eq!(got.iter().map(Vec::len).collect::<Vec<_>>(), [68]);
-        assert!(
-            matches!(Outbound::parse(&got[0]), Ok(Outbound::Replaced(r)) if r.user_ref_num() == 79)
-        );
+        assert!(matches!(Outbound::parse(&got[0]), Ok(Outbound::Replaced(r)) if r.user_ref_num() == 79));
         let got = responses(encode_account_query);
         assert_eq!(got.iter().map(Vec::len).collect::<Vec<_>>(), [13]);
     }

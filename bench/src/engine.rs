@@ -114,11 +114,8 @@ struct Ready {
 
 impl Ready {
     fn new(stream: &Stream) -> Result<Self, ApplyError> {
-        let mut ready = Self {
-            machine: StateMachine::new(Capacity::default()),
-            wire: Wire::default(),
-            log: Log::default(),
-        };
+        let mut ready =
+            Self { machine: StateMachine::new(Capacity::default()), wire: Wire::default(), log: Log::default() };
         ready.apply(stream, 0, stream.prefill, 1)?;
         (ready.wire.messages, ready.wire.bytes) = (0, 0);
         Ok(ready)
@@ -126,19 +123,12 @@ impl Ready {
 
     /// Applies the records in batches of `batch`.
     #[inline(always)]
-    fn apply(
-        &mut self,
-        stream: &Stream,
-        mut at: usize,
-        end: usize,
-        batch: usize,
-    ) -> Result<(), ApplyError> {
+    fn apply(&mut self, stream: &Stream, mut at: usize, end: usize, batch: usize) -> Result<(), ApplyError> {
         while at < end {
             let count = batch.min(end - at);
             let info = self.log.batch(count as u32);
             let records = stream.records.range(at, count);
-            self.machine
-                .apply_for(&info, records, &[], &mut self.wire)?;
+            self.machine.apply_for(&info, records, &[], &mut self.wire)?;
             at += count;
         }
         Ok(())
@@ -164,18 +154,13 @@ pub fn run(arguments: &EngineArgs) -> Result<EngineReport> {
     let stream = make(arguments)?;
     let refused = stream.counts.rejected * 100 > u64::from(arguments.commands);
     if refused || stream.counts.accepted == 0 {
-        bail!(
-            "the generated stream has too many rejects or no accepted order: {:?}",
-            stream.counts
-        );
+        bail!("the generated stream has too many rejects or no accepted order: {:?}", stream.counts);
     }
     let ticks = Ticks::calibrate();
     let measured = measure(&stream, arguments, &ticks)?;
     let layout = describe(arguments.core, Idle::Spin);
     let setting = Setting::new("none", "none", &format!("one thread, {layout}"));
-    Ok(EngineReport::new(
-        &measured, &stream, arguments, &ticks, setting,
-    ))
+    Ok(EngineReport::new(&measured, &stream, arguments, &ticks, setting))
 }
 
 fn measure(stream: &Stream, arguments: &EngineArgs, ticks: &Ticks) -> Result<Measured> {
@@ -271,23 +256,11 @@ mod tests {
             let report = run(&arguments(protections)).expect("runs");
             let counts = report.events;
             assert_eq!(counts.rejected, 0, "{report}");
-            assert!(
-                counts.accepted > 8_000 && counts.canceled > 6_000,
-                "{report}"
-            );
+            assert!(counts.accepted > 8_000 && counts.canceled > 6_000, "{report}");
             assert!(counts.executed > 2_000 && counts.replaced > 700, "{report}");
-            assert!(
-                counts.self_trades_prevented > 0 && counts.silent < 400,
-                "{report}"
-            );
+            assert!(counts.self_trades_prevented > 0 && counts.silent < 400, "{report}");
             let json = serde_json::to_value(&report).expect("json");
-            for field in [
-                "commands_per_s",
-                "digest",
-                "page_faults",
-                "bytes_per_order",
-                "setting",
-            ] {
+            for field in ["commands_per_s", "digest", "page_faults", "bytes_per_order", "setting"] {
                 assert!(!json[field].is_null(), "{field}");
             }
             assert!(json["latency_ns"]["p99_9"].as_u64() > Some(0));

@@ -221,18 +221,12 @@ impl Run {
         let begun_ns = self.clients.begin();
         self.signal(leader)?;
         if let Some(operator) = &mut operator {
-            let command = Command::TransferLeadership(TransferLeadership {
-                to: None,
-                force: false,
-            });
+            let command = Command::TransferLeadership(TransferLeadership { to: None, force: false });
             let _: TransferView = operator.ask(command, None)?;
         }
-        let next = self
-            .clients
-            .await_leader("after the event", Some(leader), TIMEOUT)?;
+        let next = self.clients.await_leader("after the event", Some(leader), TIMEOUT)?;
         let lost_ns = self.clients.lost_ns().unwrap_or(begun_ns);
-        self.first_disconnect
-            .record(lost_ns.saturating_sub(begun_ns));
+        self.first_disconnect.record(lost_ns.saturating_sub(begun_ns));
         self.gap.record(self.clients.gap_ns().unwrap_or_default());
         self.record_recovery(begun_ns, self.clients.first_ack_ns().collect());
         self.passwords_hashed += self.hashed(next).saturating_sub(hashed_before[next]);
@@ -281,8 +275,7 @@ impl Run {
 
     /// Trades until the node has caught up with the leader's current applied index.
     fn await_return(&mut self, node: usize, leader: usize) -> Result<()> {
-        let applied =
-            |cluster: &Cluster, at: usize| cluster.nodes[at].counter(CounterId::AppliedIndex);
+        let applied = |cluster: &Cluster, at: usize| cluster.nodes[at].counter(CounterId::AppliedIndex);
         let (goal, until) = (applied(&self.cluster, leader), Instant::now() + TIMEOUT);
         while applied(&self.cluster, node) < goal {
             if Instant::now() >= until {
@@ -302,12 +295,8 @@ impl Run {
                 policy,
                 match self.event {
                     Event::Promote => "two nodes and the clients on one machine, parked threads",
-                    Event::Upgrade => {
-                        "a node, a gateway and the clients on one machine, parked threads"
-                    }
-                    _ if gateway => {
-                        "three nodes, a gateway and the clients on one machine, parked threads"
-                    }
+                    Event::Upgrade => "a node, a gateway and the clients on one machine, parked threads",
+                    _ if gateway => "three nodes, a gateway and the clients on one machine, parked threads",
                     _ => "three nodes and the clients on one machine, parked threads",
                 },
             ),
@@ -353,11 +342,7 @@ impl Report for FailoverReport {
             targets.extend(p99_ms.map(|ms| target(&format!("{name}, p99"), judged.p99, ms)));
         }
         if self.event == Event::Kill {
-            targets.push(target(
-                "session recovery, p99",
-                self.session_recovery.p99,
-                SESSION_RECOVERY_MS_MAX,
-            ));
+            targets.push(target("session recovery, p99", self.session_recovery.p99, SESSION_RECOVERY_MS_MAX));
         }
         targets
     }
@@ -395,10 +380,6 @@ impl fmt::Display for FailoverReport {
         if self.gateway {
             return write!(f, "{table}");
         }
-        writeln!(
-            f,
-            "{table}passwords hashed by the new leader: {}",
-            self.passwords_hashed
-        )
+        writeln!(f, "{table}passwords hashed by the new leader: {}", self.passwords_hashed)
     }
 }

@@ -101,11 +101,7 @@ pub(crate) fn commands(count: u32, live_orders: u32, seed: u64) -> Result<Stream
 impl Harness {
     /// Creates a harness without snapshots. Pins the calling thread to `core` and the segment
     /// worker to `worker_core`.
-    pub fn pinned(
-        directory: &Path,
-        core: Option<usize>,
-        worker_core: Option<usize>,
-    ) -> Result<Self> {
+    pub fn pinned(directory: &Path, core: Option<usize>, worker_core: Option<usize>) -> Result<Self> {
         // The worker inherits the affinity of the thread that spawns it.
         worker_core.map(pin).transpose()?;
         let (harness, _) = Self::create(directory, u64::MAX)?;
@@ -118,69 +114,23 @@ impl Harness {
     pub fn create(directory: &Path, every_records: u64) -> Result<(Self, SnapshotParts)> {
         let config = config(directory)?;
         format_journal(&config)?;
-        let Recovered {
-            machine,
-            log,
-            finish,
-            ..
-        } = recover(&config, |_| ())?;
+        let Recovered { machine, log, finish, .. } = recover(&config, |_| ())?;
         let counters = Counters::create(&directory.join("counters"))?;
         let platform = ThisMachine::shared();
-        let path = OrderPath::new(
-            &config,
-            machine,
-            log,
-            1,
-            Default::default(),
-            &platform,
-            &counters,
-        )?;
-        let LogAccess {
-            buffer,
-            storage,
-            meta,
-            preparer,
-            ..
-        } = path.log;
+        let path = OrderPath::new(&config, machine, log, 1, Default::default(), &platform, &counters)?;
+        let LogAccess { buffer, storage, meta, preparer, .. } = path.log;
         let done = Arc::new(AtomicBool::new(false));
         let thread = start_worker(SegmentWorker::new(preparer, None), &platform, &done)?;
-        let preparer = Preparer {
-            thread: Some(thread),
-            done,
-        };
+        let preparer = Preparer { thread: Some(thread), done };
         // Snapshots are triggered by record count and not by request: an agent that follows
         // single-record batches may never reach the end of the log, which a request would wait for.
-        let config = SnapshotConfig {
-            every_records,
-            ..SnapshotConfig::default()
-        };
-        let agent = SnapshotAgent::new(
-            storage.clone(),
-            meta,
-            config,
-            Arc::clone(&buffer),
-            Arc::default(),
-            &counters,
-        );
-        let snapshot_parts = SnapshotParts {
-            agent,
-            storage,
-            newest: counters.counter(CounterId::SnapshotIndex),
-        };
-        let upstream: Vec<Box<dyn Agent>> = vec![
-            Box::new(path.sequencer),
-            Box::new(path.consensus.into_agent(path.solo)),
-            Box::new(path.journal),
-        ];
+        let config = SnapshotConfig { every_records, ..SnapshotConfig::default() };
+        let agent = SnapshotAgent::new(storage.clone(), meta, config, Arc::clone(&buffer), Arc::default(), &counters);
+        let snapshot_parts = SnapshotParts { agent, storage, newest: counters.counter(CounterId::SnapshotIndex) };
+        let upstream: Vec<Box<dyn Agent>> =
+            vec![Box::new(path.sequencer), Box::new(path.consensus.into_agent(path.solo)), Box::new(path.journal)];
         let ends = Ends::new(path.ends);
-        let agents = Agents {
-            upstream,
-            engine: path.engine,
-            begun: Instant::now(),
-            finish,
-            buffer,
-            preparer,
-        };
+        let agents = Agents { upstream, engine: path.engine, begun: Instant::now(), finish, buffer, preparer };
         let mut harness = Self { ends, agents };
         // Only a leader accepts records.
         while harness.ends.status.leading().is_none() {
@@ -206,9 +156,7 @@ impl Preparer {
         match self.thread.take() {
             Some(thread) => {
                 thread.thread().unpark();
-                thread
-                    .join()
-                    .map_err(|_| anyhow!("the thread that preallocates segments panicked"))
+                thread.join().map_err(|_| anyhow!("the thread that preallocates segments panicked"))
             }
             None => Ok(()),
         }
@@ -224,11 +172,7 @@ impl Drop for Preparer {
 
 impl Ends {
     pub fn new(mut ends: PathEnds) -> Self {
-        Self {
-            ingress: ends.ingress,
-            egress: ends.egress.remove(0),
-            status: ends.status,
-        }
+        Self { ingress: ends.ingress, egress: ends.egress.remove(0), status: ends.status }
     }
 
     /// Adds a record. Returns false if the ring is full.
@@ -266,9 +210,7 @@ impl Agents {
     /// Runs one duty cycle of each agent. Returns whether a batch was applied.
     #[inline(always)]
     pub fn cycle(&mut self) -> Result<bool, Fatal> {
-        let now = Now {
-            monotonic_ns: self.begun.elapsed().as_nanos() as u64,
-        };
+        let now = Now { monotonic_ns: self.begun.elapsed().as_nanos() as u64 };
         for agent in &mut self.upstream {
             agent.do_work(now)?;
         }
@@ -277,9 +219,7 @@ impl Agents {
 
     /// Like `cycle`. If a batch was applied, returns the engine's CPU time for it, in ns.
     pub fn timed_cycle(&mut self) -> Result<Option<u64>, Fatal> {
-        let now = Now {
-            monotonic_ns: self.begun.elapsed().as_nanos() as u64,
-        };
+        let now = Now { monotonic_ns: self.begun.elapsed().as_nanos() as u64 };
         for agent in &mut self.upstream {
             agent.do_work(now)?;
         }

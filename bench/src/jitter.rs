@@ -101,11 +101,7 @@ impl Spin {
             stolen_ns: 0,
             stolen: gaps.clone(),
             gaps,
-            decades: DECADES_NS.map(|from_ns| Decade {
-                from_ns,
-                count: 0,
-                total_ns: 0,
-            }),
+            decades: DECADES_NS.map(|from_ns| Decade { from_ns, count: 0, total_ns: 0 }),
         }
     }
 
@@ -167,18 +163,10 @@ impl fmt::Display for JitterReport {
             self.stolen_ppm,
             self.stolen_gaps_per_s
         )?;
-        writeln!(
-            f,
-            "{}",
-            latency_table([("all gaps", &self.gaps), ("stolen", &self.stolen)])
-        )?;
+        writeln!(f, "{}", latency_table([("all gaps", &self.gaps), ("stolen", &self.stolen)]))?;
         let mut table = report_table(["from µs", "gaps", "total µs"]);
         for decade in &self.decades {
-            table.row(cells![
-                decade.from_ns / 1000,
-                decade.count,
-                decade.total_ns / 1000
-            ]);
+            table.row(cells![decade.from_ns / 1000, decade.count, decade.total_ns / 1000]);
         }
         table.fmt(f)
     }
@@ -205,16 +193,10 @@ mod tests {
 
     #[test]
     fn spin_accounts_for_elapsed_time() {
-        let arguments = JitterArgs {
-            core: None,
-            duration: Duration::from_secs(1),
-            threshold: Duration::from_micros(1),
-        };
+        let arguments =
+            JitterArgs { core: None, duration: Duration::from_secs(1), threshold: Duration::from_micros(1) };
         let report = run(&arguments).expect("runs unpinned");
-        assert!(
-            report.duration_ns >= 1_000_000_000 && report.reads > 1_000,
-            "{report}"
-        );
+        assert!(report.duration_ns >= 1_000_000_000 && report.reads > 1_000, "{report}");
         assert!(report.stolen_ns <= report.duration_ns, "{report}");
         let decades: u64 = report.decades.iter().map(|decade| decade.count).sum();
         assert_eq!(decades, report.stolen_gaps);

@@ -24,8 +24,7 @@ use lockstep_journal::segment::{SegmentSupply, prepare_now};
 use lockstep_journal::storage::{DirectStorage, Storage};
 use lockstep_journal::writer::{JournalWriter, WriterOptions};
 use lockstep_journal::{
-    Appender, BATCH_HEADER_LENGTH, BootId, LogBuffer, LogBufferId, LogBufferOptions, LogTail,
-    SealFields,
+    Appender, BATCH_HEADER_LENGTH, BootId, LogBuffer, LogBufferId, LogBufferOptions, LogTail, SealFields,
 };
 use serde::Serialize;
 use std::fmt;
@@ -114,10 +113,7 @@ pub fn run(arguments: &JournalArgs) -> Result<JournalReport> {
 fn measure(arguments: &JournalArgs, dir: &Path) -> Result<JournalReport> {
     arguments.core.map(pin).transpose()?;
     let raw = Raw::create(&dir.join("raw.zeros"), arguments.size)?;
-    let (writing, appending) = (
-        describe_core(arguments.core),
-        describe_core(arguments.worker_core),
-    );
+    let (writing, appending) = (describe_core(arguments.core), describe_core(arguments.worker_core));
     let layout = format!("writing on {writing}, appending in the stream on {appending}");
     let mut report = JournalReport {
         setting: Setting::new("none", "durable", &layout),
@@ -138,9 +134,7 @@ fn measure(arguments: &JournalArgs, dir: &Path) -> Result<JournalReport> {
                 report.driver = journal.writer.driver().unwrap_or("none").to_owned();
                 report.journal_memory = journal.buffer.memory().to_string();
             }
-            report
-                .stream
-                .push(stream_row(size, depth, &raws, &journals));
+            report.stream.push(stream_row(size, depth, &raws, &journals));
         }
         let (mut raws, mut journals) = (Vec::new(), Vec::new());
         let count = arguments.singles.min((arguments.size / size as u64) as u32);
@@ -154,10 +148,7 @@ fn measure(arguments: &JournalArgs, dir: &Path) -> Result<JournalReport> {
 }
 
 fn stream_row(batch_bytes: usize, depth: u32, raws: &[u64], journals: &[u64]) -> StreamRow {
-    let (raw, journal) = (
-        median(raws.iter().copied()),
-        median(journals.iter().copied()),
-    );
+    let (raw, journal) = (median(raws.iter().copied()), median(journals.iter().copied()));
     StreamRow {
         batch_bytes,
         depth,
@@ -168,10 +159,7 @@ fn stream_row(batch_bytes: usize, depth: u32, raws: &[u64], journals: &[u64]) ->
 }
 
 fn single_row(batch_bytes: usize, raws: &[u64], journals: &[u64]) -> SingleRow {
-    let (raw, journal) = (
-        percentile(raws.iter().copied(), 50),
-        percentile(journals.iter().copied(), 50),
-    );
+    let (raw, journal) = (percentile(raws.iter().copied(), 50), percentile(journals.iter().copied(), 50));
     SingleRow {
         batch_bytes,
         raw_p50_ns: raw,
@@ -228,12 +216,7 @@ impl Raw {
         options.write(true).custom_flags(O_DIRECT | O_DSYNC);
         let buffer = vec![0x5a; RING_LENGTH as usize + BLOCK];
         let skip = buffer.as_ptr().align_offset(BLOCK);
-        Ok(Self {
-            file: options.open(path)?,
-            path: path.to_owned(),
-            buffer,
-            skip,
-        })
+        Ok(Self { file: options.open(path)?, path: path.to_owned(), buffer, skip })
     }
 
     fn write(&self, size: usize, offset: u64) -> Result<()> {
@@ -306,10 +289,7 @@ impl TestJournal {
         options.segment_data_length = (2 * arguments.size).next_power_of_two();
         format(&storage, &options)?;
         let policy = AcknowledgementPolicy::Durable;
-        let open = OpenOptions {
-            policy,
-            allow_volatile: true,
-        };
+        let open = OpenOptions { policy, allow_volatile: true };
         let opened = JournalDirectory::open(storage.clone(), open)?;
         let meta = *opened.meta();
         prepare_now(&storage, &meta, 0)?;
@@ -318,10 +298,7 @@ impl TestJournal {
         let options = LogBufferOptions {
             path: log_buffer.clone(),
             log_buffer_id,
-            owner: Owner {
-                directory: directory.clone(),
-                hard_state: storage.file_id(HARD_STATE_NAME)?,
-            },
+            owner: Owner { directory: directory.clone(), hard_state: storage.file_id(HARD_STATE_NAME)? },
             ring_length: RING_LENGTH,
             ring_length_min: RING_LENGTH,
             cluster_id: meta.cluster_id,
@@ -363,9 +340,7 @@ impl TestJournal {
             let appending = scope.spawn(|| {
                 let pinned = worker_core.map(pin).transpose().map(drop);
                 for _ in 0..count {
-                    let ahead = |buffer: &LogBuffer| {
-                        buffer.published_position().0 - buffer.durable_position().0
-                    };
+                    let ahead = |buffer: &LogBuffer| buffer.published_position().0 - buffer.durable_position().0;
                     while ahead(buffer) > AHEAD_LENGTH || !append(appender, body, size) {
                         if failed.load(Ordering::Relaxed) {
                             return pinned;
@@ -451,8 +426,7 @@ impl fmt::Display for JournalReport {
             self.raw_memory_bytes >> 20,
             self.raw_huge_bytes >> 20
         )?;
-        let mut stream =
-            report_table(["batch bytes", "depth", "raw MB/s", "journal MB/s", "ratio"]);
+        let mut stream = report_table(["batch bytes", "depth", "raw MB/s", "journal MB/s", "ratio"]);
         for row in &self.stream {
             stream.row(cells![
                 row.batch_bytes,
@@ -462,14 +436,8 @@ impl fmt::Display for JournalReport {
                 decimal(row.ratio)
             ]);
         }
-        let mut single = report_table([
-            "batch bytes",
-            "raw p50 ns",
-            "journal p50 ns",
-            "ratio",
-            "raw p99 ns",
-            "journal p99 ns",
-        ]);
+        let mut single =
+            report_table(["batch bytes", "raw p50 ns", "journal p50 ns", "ratio", "raw p99 ns", "journal p99 ns"]);
         for row in &self.single {
             single.row(cells![
                 row.batch_bytes,

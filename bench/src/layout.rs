@@ -75,9 +75,7 @@ pub struct LayoutReport {
 pub fn run(arguments: &LayoutArgs) -> Result<LayoutReport> {
     let count = arguments.commands * u32::from(arguments.rounds);
     let stream = harness::commands(count, LIVE_ORDERS, arguments.seed)?;
-    arguments
-        .dir
-        .with(|dir| in_own_thread(|| measure(arguments, &stream, dir)))
+    arguments.dir.with(|dir| in_own_thread(|| measure(arguments, &stream, dir)))
 }
 
 /// Signals between the two threads.
@@ -90,12 +88,7 @@ struct Signals {
 }
 
 /// The agents' thread of the split layout: runs them while `running` is set.
-fn run_agents(
-    directory: &Path,
-    placement: Placement,
-    signals: &Signals,
-    sender: &mpsc::Sender<Ends>,
-) -> Result<()> {
+fn run_agents(directory: &Path, placement: Placement, signals: &Signals, sender: &mpsc::Sender<Ends>) -> Result<()> {
     placement.enter()?;
     let (Harness { ends, mut agents }, _) = Harness::create(directory, u64::MAX)?;
     sender.send(ends).map_err(|_| anyhow!(THREAD_ENDED))?;
@@ -277,9 +270,8 @@ fn report(
     let of = |rounds: &[Latency]| median(rounds.iter().map(p50));
     let hand_offs_ns: Vec<f64> = hand_offs_ps.iter().map(|ps| *ps as f64 / 1e3).collect();
     let pairs = fused.iter().zip(split).zip(&hand_offs_ns);
-    let hand_offs_by_round: Vec<f64> = pairs
-        .map(|((fused, split), hand_off)| (p50(split) - p50(fused)) / hand_off)
-        .collect();
+    let hand_offs_by_round: Vec<f64> =
+        pairs.map(|((fused, split), hand_off)| (p50(split) - p50(fused)) / hand_off).collect();
     let all = |rounds: &[Latency]| {
         let mut all = Latency::new();
         rounds.iter().for_each(|round| all.add(round));
@@ -314,22 +306,14 @@ impl Report for LayoutReport {
 
 impl fmt::Display for LayoutReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{}",
-            latency_table([("fused", &self.fused), ("split", &self.split)])
-        )?;
+        write!(f, "{}", latency_table([("fused", &self.fused), ("split", &self.split)]))?;
         writeln!(
             f,
             "p50 of rounds: fused {} ns, split {} ns; one hand-off {:.0} ns",
             self.fused_p50_ns, self.split_p50_ns, self.hand_off_ns
         )?;
         let rounds = list(self.hand_offs_by_round.iter().copied().map(decimal));
-        writeln!(
-            f,
-            "split costs {:.2} hand-offs more (rounds: {rounds})",
-            self.hand_offs
-        )?;
+        writeln!(f, "split costs {:.2} hand-offs more (rounds: {rounds})", self.hand_offs)?;
         writeln!(f, "result hash {}", self.result_hash)
     }
 }

@@ -6,13 +6,11 @@
 use crate::market::link::{LinkError, VenueLink};
 use lockstep_core::{ApplyError, Capacity, StateMachine};
 use lockstep_record::batch::BatchKind;
-use lockstep_record::command::{
-    DayOpen, DefineFirm, DefineInstrument, DefineSession, Login, SetBounds,
-};
+use lockstep_record::command::{DayOpen, DefineFirm, DefineInstrument, DefineSession, Login, SetBounds};
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{
-    BatchInfo, Body, ConnectionEpoch, LogIndex, RECORD_LENGTH_MAX, RecordWriter, Sequence,
-    SessionId, Source, Term, Timestamp,
+    BatchInfo, Body, ConnectionEpoch, LogIndex, RECORD_LENGTH_MAX, RecordWriter, Sequence, SessionId, Source, Term,
+    Timestamp,
 };
 use lockstep_wire::ouch::{Inbound, OUTBOUND_LENGTH_MAX, encode_event};
 use std::collections::VecDeque;
@@ -32,10 +30,7 @@ pub struct LocalLimits {
 
 impl Default for LocalLimits {
     fn default() -> Self {
-        Self {
-            open_orders_max: 1 << 16,
-            price_levels_max: 1 << 12,
-        }
+        Self { open_orders_max: 1 << 16, price_levels_max: 1 << 12 }
     }
 }
 
@@ -88,39 +83,22 @@ pub struct LocalVenue {
 impl LocalVenue {
     /// Defines a firm, these users (as sessions numbered from 0, all logged in) and these symbols
     /// (tick and lot size 1), and opens the day.
-    pub fn new(
-        users: &[[u8; 6]],
-        symbols: &[[u8; 8]],
-        limits: LocalLimits,
-    ) -> Result<Self, ApplyError> {
+    pub fn new(users: &[[u8; 6]], symbols: &[[u8; 8]], limits: LocalLimits) -> Result<Self, ApplyError> {
         let mut venue = Self {
             machine: StateMachine::new(Capacity::default()),
-            responses: Responses {
-                queue: VecDeque::new(),
-                epochs: vec![ConnectionEpoch(0); users.len()],
-            },
+            responses: Responses { queue: VecDeque::new(), epochs: vec![ConnectionEpoch(0); users.len()] },
             index: 0,
             sequence: 0,
         };
         venue.define(users, symbols, limits)?;
-        venue.command(&DayOpen {
-            midnight: MIDNIGHT,
-            date: DATE,
-            session_name: *b"     LOCAL",
-            _reserved: [0; 10],
-        })?;
+        venue.command(&DayOpen { midnight: MIDNIGHT, date: DATE, session_name: *b"     LOCAL", _reserved: [0; 10] })?;
         for (number, user) in (1..).zip(users) {
             venue.log_in(number, *user)?;
         }
         Ok(venue)
     }
 
-    fn define(
-        &mut self,
-        users: &[[u8; 6]],
-        symbols: &[[u8; 8]],
-        limits: LocalLimits,
-    ) -> Result<(), ApplyError> {
+    fn define(&mut self, users: &[[u8; 6]], symbols: &[[u8; 8]], limits: LocalLimits) -> Result<(), ApplyError> {
         self.command(&SetBounds {
             open_orders_max: limits.open_orders_max,
             instruments_max: (symbols.len() as u32).max(1),
@@ -169,15 +147,10 @@ impl LocalVenue {
         let Some(epoch) = self.responses.epochs.get(session) else {
             return Err(refused("there is no such session".to_owned()));
         };
-        let source = Source {
-            session: SessionId(session as u32 + 1),
-            epoch: *epoch,
-            ..Source::default()
-        };
+        let source = Source { session: SessionId(session as u32 + 1), epoch: *epoch, ..Source::default() };
         let mut record = Record([0; RECORD_LENGTH_MAX]);
         let length = request.write_record(source, &mut record.0);
-        self.apply(&record, length)
-            .map_err(|error| refused(error.to_string()))
+        self.apply(&record, length).map_err(|error| refused(error.to_string()))
     }
 
     /// Removes the oldest unread response: session (from 0) and OUCH message.
@@ -201,10 +174,7 @@ impl LocalVenue {
             requested_session: [b' '; 10],
             _reserved: [0; 14],
         };
-        let source = Source {
-            session: SessionId(session),
-            ..Source::default()
-        };
+        let source = Source { session: SessionId(session), ..Source::default() };
         let mut record = Record([0; RECORD_LENGTH_MAX]);
         let length = RecordWriter::new(&mut record.0, source, &login).finish();
         self.apply(&record, length)
@@ -222,8 +192,7 @@ impl LocalVenue {
             feature_set_version: 0,
         };
         self.sequence += 1;
-        self.machine
-            .apply(&batch, &record.0[..length], &mut self.responses)
+        self.machine.apply(&batch, &record.0[..length], &mut self.responses)
     }
 }
 

@@ -107,8 +107,7 @@ fn measure(arguments: &MigrationArgs, dir: &Path) -> Result<MigrationReport> {
             let venue = dir.join("venue");
             std::fs::create_dir(&venue).map_err(file_error(&venue))?;
             let latencies = (&mut before, &mut during);
-            let migration =
-                in_own_thread(|| migrate(arguments, &stream, feature, rate, &venue, latencies))?;
+            let migration = in_own_thread(|| migrate(arguments, &stream, feature, rate, &venue, latencies))?;
             std::fs::remove_dir_all(&venue).map_err(file_error(&venue))?;
             match rate {
                 0 => idle.push(migration),
@@ -157,11 +156,7 @@ fn migrate(
     let begun_ns = load.now_ns();
     let mut requested_ns = u64::MAX;
     let mut note = |due_ns: u64, took_ns: u64, requested_ns: u64| {
-        if due_ns < requested_ns {
-            before.record(took_ns)
-        } else {
-            during.record(took_ns)
-        }
+        if due_ns < requested_ns { before.record(took_ns) } else { during.record(took_ns) }
     };
     while rate != 0 && load.now_ns() < begun_ns + BEFORE_NS {
         load.cycle(&mut |due_ns, took_ns| note(due_ns, took_ns, requested_ns))?;
@@ -173,10 +168,7 @@ fn migrate(
         let took = load.cycle(&mut |due_ns, took_ns| note(due_ns, took_ns, requested_ns))?;
         let Some(took_ns) = took else {
             if load.now_ns() > requested_ns + TIMEOUT_NS {
-                bail!(
-                    "the migration was not complete after {} s",
-                    TIMEOUT_NS / 1_000_000_000
-                );
+                bail!("the migration was not complete after {} s", TIMEOUT_NS / 1_000_000_000);
             }
             continue;
         };
@@ -208,8 +200,7 @@ impl Report for MigrationReport {
     }
 
     fn targets(&self) -> Vec<Target> {
-        let batch =
-            |name, ns: u64| Target::at_most(name, ns as f64 / 1e3, BATCH_NS_MAX as f64 / 1e3);
+        let batch = |name, ns: u64| Target::at_most(name, ns as f64 / 1e3, BATCH_NS_MAX as f64 / 1e3);
         let totals = self.idle.iter().chain(&self.loaded).map(|m| m.total_ns);
         let total_ms = totals.max().map(|ns| ns as f64 / 1e6);
         vec![
@@ -222,29 +213,13 @@ impl Report for MigrationReport {
 
 impl fmt::Display for MigrationReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut table = report_table([
-            "venue",
-            "batches",
-            "longest batch µs",
-            "all batches ms",
-            "complete ms",
-        ]);
+        let mut table = report_table(["venue", "batches", "longest batch µs", "all batches ms", "complete ms"]);
         let idle = self.idle.iter().map(|m| ("idle", m));
         for (name, m) in idle.chain(self.loaded.iter().map(|m| ("loaded", m))) {
-            table.row(cells![
-                name,
-                m.batches,
-                us(m.longest_batch_ns),
-                m.cpu_ns / 1_000_000,
-                m.total_ns / 1_000_000
-            ]);
+            table.row(cells![name, m.batches, us(m.longest_batch_ns), m.cpu_ns / 1_000_000, m.total_ns / 1_000_000]);
         }
         writeln!(f, "{table}")?;
-        writeln!(
-            f,
-            "{} live orders; ring-to-ring latency under {} requests/s",
-            self.live_orders, self.rate
-        )?;
+        writeln!(f, "{} live orders; ring-to-ring latency under {} requests/s", self.live_orders, self.rate)?;
         latency_table([("before", &self.before), ("migration", &self.during)]).fmt(f)
     }
 }

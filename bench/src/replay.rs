@@ -104,10 +104,7 @@ impl Stopwatch {
     fn start() -> Self {
         let cpu_begun_ns = cpu_ns();
         let begun = Instant::now();
-        Self {
-            begun,
-            cpu_begun_ns,
-        }
+        Self { begun, cpu_begun_ns }
     }
 
     fn stop(&self) -> Elapsed {
@@ -212,11 +209,7 @@ fn run_in(arguments: &ReplayArgs, directory: &Path) -> Result<ReplayReport> {
 }
 
 /// Creates the journal in `directory/journal`. Returns the resulting state.
-fn make(
-    arguments: &ReplayArgs,
-    directory: &Path,
-    counts: &mut EventCounts,
-) -> Result<StateMachine> {
+fn make(arguments: &ReplayArgs, directory: &Path, counts: &mut EventCounts) -> Result<StateMachine> {
     let mut builder = JournalBuilder::create(&BuildOptions {
         directory: directory.join("journal"),
         log_buffer: directory.join("log-buffer"),
@@ -256,10 +249,7 @@ struct Passes {
 
 impl Passes {
     fn reader(&self, verify: bool) -> JournalReader<DirectStorage> {
-        let options = ReadOptions {
-            verify,
-            ..ReadOptions::ALL
-        };
+        let options = ReadOptions { verify, ..ReadOptions::ALL };
         JournalReader::new(self.storage.clone(), &self.meta, options)
     }
 
@@ -291,9 +281,7 @@ impl Passes {
         let (replayed, expected) = (replayer.machine.state_hash(), expected.state_hash());
         if replayed != expected {
             let (replayed, expected) = (hex::encode(replayed), hex::encode(expected));
-            bail!(
-                "the replayed state hash is {replayed}, but the journal was written with {expected}"
-            );
+            bail!("the replayed state hash is {replayed}, but the journal was written with {expected}");
         }
         Ok(result)
     }
@@ -321,36 +309,16 @@ impl fmt::Display for ReplayReport {
             self.rejected,
             self.open_orders
         )?;
-        let mut table = report_table([
-            "pass",
-            "records/s",
-            "MiB/s",
-            "ns/record",
-            "rounds, ms (CPU ms)",
-        ]);
-        for (name, pass) in [
-            ("touch", &self.touch),
-            ("verify", &self.verify),
-            ("apply", &self.apply),
-            ("replay", &self.replay),
-        ] {
+        let mut table = report_table(["pass", "records/s", "MiB/s", "ns/record", "rounds, ms (CPU ms)"]);
+        for (name, pass) in
+            [("touch", &self.touch), ("verify", &self.verify), ("apply", &self.apply), ("replay", &self.replay)]
+        {
             let rounds = pass.rounds_ns.iter().zip(&pass.rounds_cpu_ns);
-            let rounds =
-                rounds.map(|(wall, cpu)| format!("{} ({})", wall / 1_000_000, cpu / 1_000_000));
+            let rounds = rounds.map(|(wall, cpu)| format!("{} ({})", wall / 1_000_000, cpu / 1_000_000));
             let ns_per_record = pass.best_ns.checked_div(self.records).unwrap_or(0);
-            table.row(cells![
-                name,
-                pass.records_per_s,
-                pass.bytes_per_s >> 20,
-                ns_per_record,
-                list(rounds)
-            ]);
+            table.row(cells![name, pass.records_per_s, pass.bytes_per_s >> 20, ns_per_record, list(rounds)]);
         }
-        writeln!(
-            f,
-            "{table}state hash {}  digest {}",
-            self.state_hash, self.digest
-        )
+        writeln!(f, "{table}state hash {}  digest {}", self.state_hash, self.digest)
     }
 }
 
@@ -381,10 +349,7 @@ mod tests {
         assert!((100..2_000).contains(&report.open_orders), "{report}");
         // The same seed gives the same records.
         let again = tempfile::tempdir().unwrap();
-        let other = ReplayArgs {
-            dir: DirArgs::below(again.path()),
-            ..arguments
-        };
+        let other = ReplayArgs { dir: DirArgs::below(again.path()), ..arguments };
         assert_eq!(run(&other).unwrap().state_hash, report.state_hash);
     }
 }

@@ -74,22 +74,15 @@ struct Round {
 pub fn run(arguments: &SnapshotsArgs) -> Result<SnapshotsReport> {
     let count = arguments.commands * ARMS.len() as u32 * u32::from(arguments.rounds);
     let stream = harness::commands(count, arguments.live_orders, arguments.seed)?;
-    arguments
-        .dir
-        .with(|dir| in_own_thread(|| measure(arguments, &stream, dir)))
+    arguments.dir.with(|dir| in_own_thread(|| measure(arguments, &stream, dir)))
 }
 
 /// Runs on its own thread, because it pins the thread to a core.
-fn measure(
-    arguments: &SnapshotsArgs,
-    stream: &Stream,
-    directory: &Path,
-) -> Result<SnapshotsReport> {
+fn measure(arguments: &SnapshotsArgs, stream: &Stream, directory: &Path) -> Result<SnapshotsReport> {
     // A new thread inherits the affinity of the thread that spawns it, so this thread first moves
     // to the workers' core.
     arguments.worker_core.map(pin).transpose()?;
-    let (mut harness, snapshot_parts) =
-        Harness::create(directory, u64::from(arguments.commands) / SNAPSHOTS_DUE)?;
+    let (mut harness, snapshot_parts) = Harness::create(directory, u64::from(arguments.commands) / SNAPSHOTS_DUE)?;
     let mut snapshotter = Snapshotter::new(snapshot_parts);
     arguments.core.map(pin).transpose()?;
     let ticks = Ticks::calibrate();
@@ -104,18 +97,13 @@ fn measure(
             let arm = (round + offset) % ARMS.len();
             let range = at..at + arguments.commands as usize;
             at = range.end;
-            let mut timed =
-                |range: Range<usize>| timed(arguments, &mut harness, stream, range, &ticks);
+            let mut timed = |range: Range<usize>| timed(arguments, &mut harness, stream, range, &ticks);
             rounds[arm].push(match ARMS[arm] {
                 Arm::Idle => timed(range)?,
                 Arm::Loop => concurrently(arguments, spin_until, || timed(range))?,
                 Arm::Snapshots => {
                     snapshotter.catch_up()?;
-                    concurrently(
-                        arguments,
-                        |over| snapshotter.take_until(over),
-                        || timed(range),
-                    )?
+                    concurrently(arguments, |over| snapshotter.take_until(over), || timed(range))?
                 }
             });
         }
@@ -139,12 +127,7 @@ fn timed(
 }
 
 #[inline(never)]
-fn one_at_a_time(
-    harness: &mut Harness,
-    stream: &Stream,
-    range: Range<usize>,
-    ticks: &Ticks,
-) -> Result<Latency, Fatal> {
+fn one_at_a_time(harness: &mut Harness, stream: &Stream, range: Range<usize>, ticks: &Ticks) -> Result<Latency, Fatal> {
     let mut latency = Latency::new();
     for at in range {
         let record = stream.records.range(at, 1);
@@ -207,10 +190,7 @@ mod tests {
         // On a busy machine, the snapshot agent may get no time in such a short round.
         let report = loop {
             match run(&arguments) {
-                Err(error)
-                    if error.to_string().contains("increase --commands")
-                        && arguments.commands < 5_000_000 =>
-                {
+                Err(error) if error.to_string().contains("increase --commands") && arguments.commands < 5_000_000 => {
                     arguments.commands *= 4;
                     directory = tempfile::tempdir().unwrap();
                     arguments.dir = DirArgs::below(directory.path());
@@ -218,17 +198,11 @@ mod tests {
                 other => break other.unwrap(),
             }
         };
-        assert!(
-            report.snapshots > 0 && report.snapshot_bytes > 20_000,
-            "{report}"
-        );
+        assert!(report.snapshots > 0 && report.snapshot_bytes > 20_000, "{report}");
         let arms = [&report.idle, &report.busy_loop, &report.with_snapshots];
         for arm in arms {
             assert_eq!(arm.latency.count, u64::from(arguments.commands), "{report}");
-            assert!(
-                arm.latency.p50 > 0 && arm.latency.saturated == 0,
-                "{report}"
-            );
+            assert!(arm.latency.p50 > 0 && arm.latency.saturated == 0, "{report}");
         }
         assert_eq!(report.rows.len(), 4);
         assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);

@@ -67,15 +67,10 @@ fn measure(arguments: &StartArgs, path: &Path) -> Result<StartReport> {
     let [of_previous, same] = ["previous", "same"].map(|name| path.join(name));
     let log = of_previous.join("data");
     let of_log = log.display().to_string();
-    let (records, orders) = (
-        u64::from(arguments.live_orders) * RECORDS_PER_ORDER,
-        arguments.live_orders,
-    );
+    let (records, orders) = (u64::from(arguments.live_orders) * RECORDS_PER_ORDER, arguments.live_orders);
     std::fs::create_dir(&of_previous).map_err(file_error(&of_previous))?;
     let (records, orders) = (records.to_string(), orders.to_string());
-    let make = [
-        "bench", "replay", "--rounds", "1", "--keep", "--dir", &of_log,
-    ];
+    let make = ["bench", "replay", "--rounds", "1", "--keep", "--dir", &of_log];
     let size = ["--records", &records, "--live-orders", &orders];
     // The previous release writes the log, because it may be unable to read this release's.
     call(&previous, &[&make[..], &size].concat())?;
@@ -120,11 +115,7 @@ fn measure(arguments: &StartArgs, path: &Path) -> Result<StartReport> {
 
 /// Runs a binary to completion.
 fn call(binary: &Path, arguments: &[&str]) -> Result<()> {
-    let output = Command::new(binary)
-        .args(arguments)
-        .stdin(Stdio::null())
-        .output()
-        .map_err(file_error(binary))?;
+    let output = Command::new(binary).args(arguments).stdin(Stdio::null()).output().map_err(file_error(binary))?;
     let stderr = String::from_utf8_lossy(&output.stderr);
     ensure!(
         output.status.success(),
@@ -142,8 +133,7 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
     for entry in std::fs::read_dir(from).map_err(file_error(from))? {
         let entry = entry.map_err(file_error(from))?;
         if entry.path().is_file() {
-            std::fs::copy(entry.path(), to.join(entry.file_name()))
-                .map_err(file_error(&entry.path()))?;
+            std::fs::copy(entry.path(), to.join(entry.file_name())).map_err(file_error(&entry.path()))?;
         }
     }
     Ok(())
@@ -151,10 +141,7 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
 
 /// A configuration that defines nothing: the log has all definitions. The day of the log stays open.
 fn venue(path: &Path) -> Result<VenueDir> {
-    let options = VenueOptions {
-        default_log_buffer: true,
-        ..VenueOptions::default()
-    };
+    let options = VenueOptions { default_log_buffer: true, ..VenueOptions::default() };
     let directory = VenueDir::create(path, options)?;
     let text = format!(
         "[data]\ndirectory = \"data\"\n\n[network]\nlisten = \"127.0.0.1:0\"\n\n\
@@ -189,11 +176,7 @@ fn start(binary: &Path, directory: &VenueDir) -> Result<(u64, u64)> {
     let (ms, orders, output) = serve_once(binary, directory)?;
     let mut lines = output.iter();
     if !lines.any(|line| line.contains("from the snapshot after batch")) {
-        bail!(
-            "the start in {} did not use its snapshot; its output:\n{}",
-            directory.path.display(),
-            output.join("\n")
-        );
+        bail!("the start in {} did not use its snapshot; its output:\n{}", directory.path.display(), output.join("\n"));
     }
     Ok((ms, orders))
 }
@@ -204,26 +187,15 @@ impl Report for StartReport {
     }
 
     fn targets(&self) -> Vec<Target> {
-        vec![Target::at_most(
-            "start time, previous / this release",
-            self.ratio,
-            RATIO_MAX,
-        )]
+        vec![Target::at_most("start time, previous / this release", self.ratio, RATIO_MAX)]
     }
 }
 
 impl fmt::Display for StartReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(
-            f,
-            "{} live orders; the previous release is {}",
-            self.live_orders, self.previous
-        )?;
+        writeln!(f, "{} live orders; the previous release is {}", self.live_orders, self.previous)?;
         let mut table = report_table(["snapshot written by", "median ms", "rounds"]);
-        for (name, ms) in [
-            ("the previous release", &self.from_previous_ms),
-            ("this release", &self.from_same_ms),
-        ] {
+        for (name, ms) in [("the previous release", &self.from_previous_ms), ("this release", &self.from_same_ms)] {
             table.row(cells![name, median(ms.iter().copied()), list(ms)]);
         }
         table.fmt(f)

@@ -35,21 +35,14 @@ fn echo_options(driver: DriverKind) -> EchoOptions {
 }
 
 fn load_options(address: SocketAddr, driver: DriverKind, sessions: usize) -> LoadOptions {
-    let login = |name: &str, number: usize| {
-        Login::new(&format!("{name}{number}"), "SECRET", 0).expect("valid")
-    };
+    let login = |name: &str, number: usize| Login::new(&format!("{name}{number}"), "SECRET", 0).expect("valid");
     LoadOptions {
         address,
         other_addresses: Vec::new(),
         driver,
         logins: (0..sessions).map(|number| login("LD", number)).collect(),
         idle_logins: (0..2).map(|number| login("ID", number)).collect(),
-        markets: vec![Market {
-            symbol: *b"TEST    ",
-            price: 1_000_000,
-            tick: 100,
-            quantity: 100,
-        }],
+        markets: vec![Market { symbol: *b"TEST    ", price: 1_000_000, tick: 100, quantity: 100 }],
         pace: Pace::Rate { per_s: 2_000 },
         profile: Profile::Even,
         mix: Mix::default(),
@@ -77,16 +70,8 @@ fn an_open_loop_sends_at_its_rate_and_accounts_for_everything() {
         // 300 ms at 2,000 requests per second: all 600 are sent, even if some are late.
         assert_eq!(report.counts.sent, 600, "{report}");
         assert_eq!(report.counts.completed, 600, "{report}");
-        assert_eq!(
-            (report.counts.timed_out, report.counts.out_of_order),
-            (0, 0),
-            "{report}"
-        );
-        assert_eq!(
-            (report.all.count, report.send_delay.count),
-            (500, 500),
-            "{report}"
-        );
+        assert_eq!((report.counts.timed_out, report.counts.out_of_order), (0, 0), "{report}");
+        assert_eq!((report.all.count, report.send_delay.count), (500, 500), "{report}");
         let classes: u64 = report.classes.values().map(|summary| summary.count).sum();
         assert_eq!(classes, 500);
         assert!(report.classes.contains_key(&Class::Cross) && report.all.p50 > 0);
@@ -119,10 +104,7 @@ fn a_closed_loop_keeps_its_window() {
         options.duration = Duration::from_millis(100);
         let report = run(&options).expect("run").report;
         assert!(report.is_valid(), "{report}");
-        assert!(
-            report.counts.sent > 16 && report.counts.sent == report.counts.completed,
-            "{report}"
-        );
+        assert!(report.counts.sent > 16 && report.counts.sent == report.counts.completed, "{report}");
     }
 }
 
@@ -136,18 +118,8 @@ fn venue_and_baseline_are_interleaved() {
         subjects.push(subject);
         Ok(())
     };
-    let report = against_baseline(&options, &echo_options(DriverKind::Auto), 2, &mut switch_to)
-        .expect("both run");
-    assert_eq!(
-        subjects,
-        [
-            Subject::Venue,
-            Subject::Baseline,
-            Subject::Venue,
-            Subject::Baseline,
-            Subject::Venue
-        ]
-    );
+    let report = against_baseline(&options, &echo_options(DriverKind::Auto), 2, &mut switch_to).expect("both run");
+    assert_eq!(subjects, [Subject::Venue, Subject::Baseline, Subject::Venue, Subject::Baseline, Subject::Venue]);
     assert_eq!((report.venue.len(), report.baseline.len()), (2, 2));
     assert_eq!(report.baseline[0].setting.policy, "none (echo)");
     assert!(report.p50.baseline_ns > 0 && report.p50.ratio_per_mille > 0);
@@ -158,10 +130,7 @@ fn venue_and_baseline_are_interleaved() {
         assert!(text.contains(&row), "{text}");
     }
     assert_eq!(report.segment_changes, None);
-    serde_json::to_value(&report)
-        .expect("json")
-        .get("p99_9")
-        .expect("ratios");
+    serde_json::to_value(&report).expect("json").get("p99_9").expect("ratios");
 }
 
 #[test]
@@ -175,15 +144,7 @@ fn idle_sessions_stay_logged_in_under_load() {
         options.duration = Duration::from_millis(1_200);
         options.pace = Pace::Rate { per_s: 500 };
         let report = run(&options).expect("no session is disconnected").report;
-        assert_eq!(
-            (
-                report.idle_sessions,
-                report.counts.sent,
-                report.counts.completed
-            ),
-            (300, 625, 625),
-            "{report}"
-        );
+        assert_eq!((report.idle_sessions, report.counts.sent, report.counts.completed), (300, 625, 625), "{report}");
     }
 }
 
@@ -197,8 +158,7 @@ fn the_venue_is_never_left_stopped() {
         subjects.push(subject);
         Ok(())
     };
-    against_baseline(&options, &echo_options(DriverKind::Auto), 2, &mut switch_to)
-        .expect_err("the port is closed");
+    against_baseline(&options, &echo_options(DriverKind::Auto), 2, &mut switch_to).expect_err("the port is closed");
     assert_eq!(subjects.last(), Some(&Subject::Venue));
 }
 
@@ -211,22 +171,11 @@ fn histograms_are_written_to_files() {
     options.duration = Duration::from_millis(50);
     let outcome = run(&options).expect("run");
     let directory = tempfile::tempdir().expect("temporary directory");
-    let paths = outcome
-        .write_hgrm_files(&directory.path().join("run"))
-        .expect("written");
-    let names: Vec<_> = paths
-        .iter()
-        .map(|path| path.file_name().expect("name").to_owned())
-        .collect();
+    let paths = outcome.write_hgrm_files(&directory.path().join("run")).expect("written");
+    let names: Vec<_> = paths.iter().map(|path| path.file_name().expect("name").to_owned()).collect();
     assert_eq!(names, ["run-enter.hgrm", "run-all.hgrm"]);
     let text = std::fs::read_to_string(&paths[1]).expect("readable");
-    assert!(
-        text.contains(&format!(
-            "Total count    = {:12}]",
-            outcome.report.all.count
-        )),
-        "{text}"
-    );
+    assert!(text.contains(&format!("Total count    = {:12}]", outcome.report.all.count)), "{text}");
 }
 
 #[test]
@@ -235,10 +184,7 @@ fn closed_port_and_invalid_options_are_typed_errors() {
     let address = listener.local_addr().expect("address");
     drop(listener);
     let options = load_options(address, DriverKind::Auto, 1);
-    assert!(matches!(
-        run(&options),
-        Err(LoadError::Ended { session: 0, .. })
-    ));
+    assert!(matches!(run(&options), Err(LoadError::Ended { session: 0, .. })));
     let mutations: [fn(&mut LoadOptions); 4] = [
         |options| options.pace = Pace::Rate { per_s: 0 },
         |options| options.pace = Pace::Window { requests: 1_001 },
@@ -267,9 +213,7 @@ fn half_of_the_throughput_is_measured_after_the_rounds() {
     let half = report.half.as_ref().expect("half load report");
     assert_eq!(half.offered_per_s, report.throughput.venue_per_s / 2);
     assert!(half.offered_per_s > 0 && half.runs.len() == 2, "{report}");
-    let paced = Pace::Rate {
-        per_s: half.offered_per_s,
-    };
+    let paced = Pace::Rate { per_s: half.offered_per_s };
     assert!(half.runs.iter().all(|run| run.pace == paced), "{report}");
     assert!(report.to_string().contains("half load, "), "{report}");
 }

@@ -44,12 +44,8 @@ impl Recorder {
         let [bids, asks] = levels;
         let (mut bids, mut asks) = (bids.iter().rev(), asks.iter());
         for level in 0..self.depth {
-            let (ask, ask_size) = asks
-                .next()
-                .map_or((9_999_999_999, 0), |(price, size)| (*price as i64, *size));
-            let (bid, bid_size) = bids
-                .next()
-                .map_or((-9_999_999_999, 0), |(price, size)| (*price as i64, *size));
+            let (ask, ask_size) = asks.next().map_or((9_999_999_999, 0), |(price, size)| (*price as i64, *size));
+            let (bid, bid_size) = bids.next().map_or((-9_999_999_999, 0), |(price, size)| (*price as i64, *size));
             let comma = if level == 0 { "" } else { "," };
             write!(self.books, "{comma}{ask},{ask_size},{bid},{bid_size}").expect("memory");
         }
@@ -90,24 +86,14 @@ impl Recorder {
         while left > 0 {
             let opposite = self.orders.iter().filter(|order| order.1 != side);
             let best = match side {
-                Side::Buy => opposite
-                    .map(|order| order.2)
-                    .min()
-                    .filter(|price| *price <= limit),
-                Side::Sell => opposite
-                    .map(|order| order.2)
-                    .max()
-                    .filter(|price| *price >= limit),
+                Side::Buy => opposite.map(|order| order.2).min().filter(|price| *price <= limit),
+                Side::Sell => opposite.map(|order| order.2).max().filter(|price| *price >= limit),
             };
             let Some(best) = best else {
                 return left;
             };
             let is_front = |order: &(u64, Side, u64, u32)| order.1 != side && order.2 == best;
-            let at = self
-                .orders
-                .iter()
-                .position(is_front)
-                .expect("the best level holds an order");
+            let at = self.orders.iter().position(is_front).expect("the best level holds an order");
             let (id, maker, price, open) = self.orders[at];
             let traded = left.min(open);
             left -= traded;
@@ -128,34 +114,15 @@ fn record(seed: u64, events: usize, depth: usize) -> Recorder {
         seed,
         events_per_s: 1_000,
         traders: 3,
-        symbols: vec![SymbolOptions {
-            live_orders: 30,
-            ..SymbolOptions::new(*b"TEST    ", 1_000_000)
-        }],
-        behaviour: Behaviour {
-            partial_cancel_per_mille: 200,
-            ..Behaviour::default()
-        },
+        symbols: vec![SymbolOptions { live_orders: 30, ..SymbolOptions::new(*b"TEST    ", 1_000_000) }],
+        behaviour: Behaviour { partial_cancel_per_mille: 200, ..Behaviour::default() },
     })
     .expect("valid");
-    let mut recorder = Recorder {
-        depth,
-        ..Recorder::default()
-    };
+    let mut recorder = Recorder { depth, ..Recorder::default() };
     for _ in 0..events {
         match flow.next_event().action {
-            FlowAction::Enter {
-                slot,
-                side,
-                price,
-                quantity,
-            } => recorder.new_order(slot.0, side, price, quantity),
-            FlowAction::Aggress {
-                side,
-                price,
-                quantity,
-                ..
-            } => {
+            FlowAction::Enter { slot, side, price, quantity } => recorder.new_order(slot.0, side, price, quantity),
+            FlowAction::Aggress { side, price, quantity, .. } => {
                 recorder.aggress(side, price, quantity);
             }
             FlowAction::Cancel { slot, new_total: 0 } => drop(recorder.reduce(slot.0, 0)),
@@ -163,9 +130,7 @@ fn record(seed: u64, events: usize, depth: usize) -> Recorder {
             // reduction is valid.
             FlowAction::Cancel { slot, new_total } => drop(recorder.reduce(slot.0, new_total)),
             // In market data, a replacement is a deletion and a new order.
-            FlowAction::Replace {
-                slot, price, total, ..
-            } => {
+            FlowAction::Replace { slot, price, total, .. } => {
                 if let Some((side, _)) = recorder.reduce(slot.0, 0) {
                     recorder.new_order(slot.0, side, price, total);
                 }

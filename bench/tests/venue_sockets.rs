@@ -54,11 +54,7 @@ fn traders(kind: DriverKind) -> Traders<AnyDriver> {
     traders
 }
 
-fn poll_until(
-    traders: &mut Traders<AnyDriver>,
-    what: &str,
-    done: impl Fn(&Traders<AnyDriver>) -> bool,
-) {
+fn poll_until(traders: &mut Traders<AnyDriver>, what: &str, done: impl Fn(&Traders<AnyDriver>) -> bool) {
     let started = Instant::now();
     while !done(traders) {
         let work = traders.poll(&mut |_, _| {}).expect("a valid venue");
@@ -66,20 +62,10 @@ fn poll_until(
             traders.wait(Duration::from_millis(1));
         }
         let state = || -> Vec<_> {
-            let describe = |trader: &Trader| {
-                (
-                    trader.phase(),
-                    trader.last_end(),
-                    trader.history().next_number(),
-                )
-            };
+            let describe = |trader: &Trader| (trader.phase(), trader.last_end(), trader.history().next_number());
             traders.traders().iter().map(describe).collect()
         };
-        assert!(
-            started.elapsed() < TIMEOUT,
-            "waited for {what}: {:?}",
-            state()
-        );
+        assert!(started.elapsed() < TIMEOUT, "waited for {what}: {:?}", state());
     }
 }
 
@@ -91,11 +77,7 @@ fn send_one(traders: &mut Traders<AnyDriver>, random: &mut Random) -> Result<(),
     match random.below(10) {
         0..6 => {
             let order = NewOrder {
-                side: if random.chance(500) {
-                    Side::Buy
-                } else {
-                    Side::Sell
-                },
+                side: if random.chance(500) { Side::Buy } else { Side::Sell },
                 quantity: 1 + random.below(100) as u32,
                 symbol: SYMBOL,
                 price,
@@ -104,9 +86,7 @@ fn send_one(traders: &mut Traders<AnyDriver>, random: &mut Random) -> Result<(),
             traders.enter(trader, &order).map(drop)
         }
         6..9 => traders.cancel(trader, user_ref, random.below(3) as u32),
-        _ => traders
-            .replace(trader, user_ref, 50, price, TimeInForce::Day)
-            .map(drop),
+        _ => traders.replace(trader, user_ref, 50, price, TimeInForce::Day).map(drop),
     }
 }
 
@@ -140,49 +120,23 @@ fn traders_receive_everything_exactly_once_across_crashes() {
             }
         }
         durable.lock().expect("lock").dies_after = u64::MAX;
-        let received: u64 = traders
-            .traders()
-            .iter()
-            .map(|trader| trader.history().count())
-            .sum();
+        let received: u64 = traders.traders().iter().map(|trader| trader.history().count()).sum();
         // The last server replays the whole day to every client.
         let server = Server::start(&durable, kind);
         traders.rewind();
         traders.connect(server.address).expect("connect");
         poll_until(&mut traders, "ready", Traders::are_ready);
         (0..USERS.len()).for_each(|trader| traders.settle(trader).expect("sent"));
-        poll_until(&mut traders, "the responses", |traders| {
-            traders.unanswered_count() == 0
-        });
+        poll_until(&mut traders, "the responses", |traders| traders.unanswered_count() == 0);
         // Executions caused by other traders' last requests may still be in flight.
-        let published: Vec<u64> = durable
-            .lock()
-            .expect("lock")
-            .streams
-            .iter()
-            .map(|stream| stream.len() as u64)
-            .collect();
+        let published: Vec<u64> =
+            durable.lock().expect("lock").streams.iter().map(|stream| stream.len() as u64).collect();
         poll_until(&mut traders, "the end", |traders| {
-            traders
-                .traders()
-                .iter()
-                .zip(&published)
-                .all(|(trader, published)| trader.history().count() >= *published)
+            traders.traders().iter().zip(&published).all(|(trader, published)| trader.history().count() >= *published)
         });
-        let verified: u64 = traders
-            .traders()
-            .iter()
-            .map(|trader| trader.verified_count())
-            .sum();
-        let resent: u64 = traders
-            .traders()
-            .iter()
-            .map(|trader| trader.resent_count())
-            .sum();
-        assert_eq!(
-            verified, received,
-            "every received message must be replayed identically"
-        );
+        let verified: u64 = traders.traders().iter().map(|trader| trader.verified_count()).sum();
+        let resent: u64 = traders.traders().iter().map(|trader| trader.resent_count()).sum();
+        assert_eq!(verified, received, "every received message must be replayed identically");
         assert!(resent > 50, "{resent} requests were in doubt");
         check_accounts(&traders, &durable.lock().expect("lock"));
     }
@@ -194,17 +148,11 @@ fn check_accounts(traders: &Traders<AnyDriver>, durable: &Durable) {
     machine.check_invariants().expect("valid books");
     for (session, trader) in traders.traders().iter().enumerate() {
         assert_eq!(trader.phase(), Phase::Ready);
-        assert_eq!(
-            trader.history().count(),
-            durable.streams[session].len() as u64
-        );
+        assert_eq!(trader.history().count(), durable.streams[session].len() as u64);
         // No user reference was used twice, and the venue has none that the trader did not use.
         let tally = trader.orders().tally();
         let used = u64::from(trader.next_user_ref()) - 1;
-        assert!(
-            tally.accepted > 20 && tally.accepted + tally.replaced + tally.rejected <= used,
-            "{tally:?}"
-        );
+        assert!(tally.accepted > 20 && tally.accepted + tally.replaced + tally.rejected <= used, "{tally:?}");
         let id = SessionId(session as u32 + 1);
         assert!(u64::from(machine.last_user_ref(id, 0)) <= used);
         let tracked: BTreeMap<u32, u32> = trader
@@ -213,14 +161,9 @@ fn check_accounts(traders: &Traders<AnyDriver>, durable: &Durable) {
             .filter(|(_, order)| order.open > 0)
             .map(|(id, order)| (id.user_ref, order.open))
             .collect();
-        let resting: BTreeMap<u32, u32> = machine
-            .open_orders(id)
-            .map(|order| (order.user_ref.number, order.open))
-            .collect();
-        assert_eq!(
-            tracked, resting,
-            "the trader's open orders must match the venue's"
-        );
+        let resting: BTreeMap<u32, u32> =
+            machine.open_orders(id).map(|order| (order.user_ref.number, order.open)).collect();
+        assert_eq!(tracked, resting, "the trader's open orders must match the venue's");
     }
 }
 
@@ -228,16 +171,7 @@ fn check_accounts(traders: &Traders<AnyDriver>, durable: &Durable) {
 fn requests_before_the_trader_is_ready_are_refused() {
     let mut traders = traders(DriverKind::Auto);
     let error = traders.cancel(0, 1, 0).expect_err("not connected");
-    assert!(
-        matches!(
-            error,
-            RequestError::NotReady {
-                trader: 0,
-                phase: Phase::Down
-            }
-        ),
-        "{error}"
-    );
+    assert!(matches!(error, RequestError::NotReady { trader: 0, phase: Phase::Down }), "{error}");
 }
 
 #[test]
@@ -247,17 +181,10 @@ fn changes_are_observed_in_the_order_of_the_messages() {
     let mut traders = traders(DriverKind::Auto);
     traders.connect(server.address).expect("connect");
     poll_until(&mut traders, "ready", Traders::are_ready);
-    let order = |side| NewOrder {
-        side,
-        quantity: 10,
-        symbol: SYMBOL,
-        price: Price(100),
-        time_in_force: TimeInForce::Day,
-    };
+    let order =
+        |side| NewOrder { side, quantity: 10, symbol: SYMBOL, price: Price(100), time_in_force: TimeInForce::Day };
     traders.enter(0, &order(Side::Buy)).expect("sent");
-    poll_until(&mut traders, "the response", |traders| {
-        traders.unanswered_count() == 0
-    });
+    poll_until(&mut traders, "the response", |traders| traders.unanswered_count() == 0);
     traders.enter(1, &order(Side::Sell)).expect("sent");
     let mut executed = [0; 3];
     let started = Instant::now();
@@ -275,12 +202,7 @@ fn changes_are_observed_in_the_order_of_the_messages() {
 }
 
 fn link(server: &Server, driver: DriverKind) -> SocketLink {
-    let options = SocketOptions {
-        address: server.address,
-        logins: USERS.map(login),
-        driver,
-        idle: Idle::Yield,
-    };
+    let options = SocketOptions { address: server.address, logins: USERS.map(login), driver, idle: Idle::Yield };
     SocketLink::connect(&options).expect("logged in")
 }
 
@@ -296,8 +218,7 @@ fn small_files() -> LobsterFiles {
         ("1.0,5,0,9,10300,-1", "10500,5,10000,14,10600,6,9900,30"),
         ("1.0,3,50,5,10500,-1", "10600,6,10000,14,10700,1,9900,30"),
     ];
-    let column =
-        |pick: fn(&(&str, &str)) -> String| rows.iter().map(pick).collect::<String>().into_bytes();
+    let column = |pick: fn(&(&str, &str)) -> String| rows.iter().map(pick).collect::<String>().into_bytes();
     LobsterFiles::from_bytes(
         ("m.csv".into(), column(|row| format!("{}\n", row.0))),
         ("b.csv".into(), column(|row| format!("{}\n", row.1))),
@@ -312,10 +233,7 @@ fn the_replay_runs_over_sockets_and_again_on_the_same_day() {
         let mut hashes = Vec::new();
         for _ in 0..2 {
             let mut link = link(&server, kind);
-            let options = ReplayOptions {
-                last_user_refs: link.last_user_refs(),
-                ..ReplayOptions::default()
-            };
+            let options = ReplayOptions { last_user_refs: link.last_user_refs(), ..ReplayOptions::default() };
             let recording = LobsterRecording::new(small_files(), SYMBOL);
             let report = run(recording, &mut link, options, &mut |_| {}).expect("link");
             assert!(report.is_clean() && report.compared.rows == 7, "{report}");
@@ -349,12 +267,7 @@ fn load_options(address: SocketAddr, driver: DriverKind, logins: Vec<Login>) -> 
         driver,
         logins,
         idle_logins: Vec::new(),
-        markets: vec![Market {
-            symbol: SYMBOL,
-            price: 1_000_000,
-            tick: 100,
-            quantity: 100,
-        }],
+        markets: vec![Market { symbol: SYMBOL, price: 1_000_000, tick: 100, quantity: 100 }],
         pace: Pace::Rate { per_s: 4_000 },
         profile: Profile::Even,
         mix: Mix::default(),
@@ -381,26 +294,13 @@ fn the_load_generator_trades_with_a_matching_engine() {
         let report = run_load(&options).expect("run").report;
         let counts = report.counts;
         assert_eq!((counts.sent, counts.completed), (2_000, 2_000), "{report}");
-        assert_eq!(
-            (counts.unfilled, counts.rejected, counts.out_of_order),
-            (0, 0, 0),
-            "{report}"
-        );
+        assert_eq!((counts.unfilled, counts.rejected, counts.out_of_order), (0, 0, 0), "{report}");
         assert_eq!(report.classes.len(), 4, "{report}");
         // The resting orders are cancelled. Each session may have at most one bait order left.
-        let left = durable
-            .lock()
-            .expect("lock")
-            .venue
-            .machine()
-            .open_order_count();
+        let left = durable.lock().expect("lock").venue.machine().open_order_count();
         assert!(left <= 3, "{left} orders left");
         let again = run_load(&options).expect("run").report;
-        assert_eq!(
-            (again.counts.sent, again.counts.completed),
-            (2_000, 2_000),
-            "{again}"
-        );
+        assert_eq!((again.counts.sent, again.counts.completed), (2_000, 2_000), "{again}");
         assert_eq!(
             again.request_hash, report.request_hash,
             "the requests must be equal apart from their user references"
@@ -431,9 +331,7 @@ fn noisy_neighbours_do_not_affect_measured_counts() {
         // A run that is too short is repeated with twice the duration.
         let report = loop {
             let report = run_rounds(&options, &neighbours, 1).expect("run");
-            let counts = report.with_neighbours[0]
-                .neighbours
-                .expect("neighbour counts");
+            let counts = report.with_neighbours[0].neighbours.expect("neighbour counts");
             let ms = options.duration.as_millis() as u64;
             let count = |per_s: u64| per_s * ms / 1000;
             let is_enough = counts.polls > 100
@@ -455,27 +353,15 @@ fn noisy_neighbours_do_not_affect_measured_counts() {
         assert_eq!(undisturbed.neighbours, None);
         let counts = disturbed.neighbours.expect("neighbour counts");
         assert!(counts.stalled_sent > 500, "{disturbed}");
-        assert!(
-            disturbed.to_string().contains("that never read"),
-            "{disturbed}"
-        );
+        assert!(disturbed.to_string().contains("that never read"), "{disturbed}");
     }
 }
 
 #[test]
 fn neighbours_need_an_open_loop() {
-    let mut options = load_options(
-        SocketAddr::from(([127, 0, 0, 1], 1)),
-        DriverKind::Epoll,
-        vec![login(USERS[0])],
-    );
+    let mut options = load_options(SocketAddr::from(([127, 0, 0, 1], 1)), DriverKind::Epoll, vec![login(USERS[0])]);
     options.pace = Pace::Window { requests: 5 };
-    let neighbours = NeighbourOptions {
-        login_floods: 1,
-        ..NeighbourOptions::default()
-    };
-    let error = run_with_neighbours(&options, &neighbours)
-        .expect_err("closed")
-        .to_string();
+    let neighbours = NeighbourOptions { login_floods: 1, ..NeighbourOptions::default() };
+    let error = run_with_neighbours(&options, &neighbours).expect_err("closed").to_string();
     assert!(error.contains("open loop"), "{error}");
 }

@@ -36,21 +36,17 @@ impl ConfigFile {
     /// The file that `--config` or the variable names, whether or not it exists.
     pub fn named(&self) -> Option<PathBuf> {
         let variable = || std::env::var_os(VARIABLE).filter(|value| !value.is_empty());
-        self.config
-            .clone()
-            .or_else(|| variable().map(PathBuf::from))
+        self.config.clone().or_else(|| variable().map(PathBuf::from))
     }
 
     /// The path of the file. A named file never falls back to a default path, which could belong to another node.
     pub fn path(&self) -> Result<PathBuf, Fatal> {
-        self.named()
-            .map_or_else(|| first_existing(&DEFAULT_PATHS), Ok)
+        self.named().map_or_else(|| first_existing(&DEFAULT_PATHS), Ok)
     }
 
     /// The path of a gateway's file.
     pub fn gateway_path(&self) -> Result<PathBuf, Fatal> {
-        self.named()
-            .map_or_else(|| first_existing(&GATEWAY_PATHS), Ok)
+        self.named().map_or_else(|| first_existing(&GATEWAY_PATHS), Ok)
     }
 
     /// For commands that serve nodes and gateways: the path of the file if it is a gateway's. Among the default paths, a
@@ -74,9 +70,7 @@ impl ConfigFile {
 
     /// `data.directory`, even if the rest of the file is invalid.
     pub fn data_directory(&self) -> Result<PathBuf, Fatal> {
-        self.lenient("data directory", data_directory_in, |config| {
-            config.data.directory
-        })
+        self.lenient("data directory", data_directory_in, |config| config.data.directory)
     }
 
     /// `data.directory` and the path of its metrics file, even if the rest of the file is invalid.
@@ -91,9 +85,7 @@ impl ConfigFile {
 
     /// The path of the admin socket, even if the rest of the file is invalid.
     pub fn admin_socket(&self) -> Result<PathBuf, Fatal> {
-        self.lenient("admin socket", admin_socket_in, |config| {
-            config.admin.socket_path(&config.data.directory)
-        })
+        self.lenient("admin socket", admin_socket_in, |config| config.admin.socket_path(&config.data.directory))
     }
 
     /// One path from the file. If the file is invalid but `in_text` finds the path, prints a warning.
@@ -144,8 +136,7 @@ pub fn load_node(path: &Path) -> Result<Config, Fatal> {
 }
 
 fn is_gateway_file(path: &Path) -> bool {
-    std::fs::read_to_string(path)
-        .is_ok_and(|text| GatewayConfig::is_in(&without_definitions(&text)))
+    std::fs::read_to_string(path).is_ok_and(|text| GatewayConfig::is_in(&without_definitions(&text)))
 }
 
 fn first_existing(paths: &[&str]) -> Result<PathBuf, Fatal> {
@@ -171,9 +162,7 @@ fn without_definitions(text: &str) -> String {
             is_definition = true;
         } else if line.starts_with('[') {
             let name = line.trim_start_matches('[');
-            is_definition &= ["firm.", "session.", "instrument."]
-                .iter()
-                .any(|it| name.starts_with(it));
+            is_definition &= ["firm.", "session.", "instrument."].iter().any(|it| name.starts_with(it));
         }
         !is_definition
     };
@@ -213,8 +202,7 @@ mod tests {
     #[test]
     fn takes_first_existing_default_path_or_lists_all() {
         let directory = tempfile::tempdir().unwrap();
-        let [local, system] =
-            ["local", "system"].map(|name| format!("{}/{name}", directory.path().display()));
+        let [local, system] = ["local", "system"].map(|name| format!("{}/{name}", directory.path().display()));
         let find = || first_existing(&[&local, &system]);
         let message = find().unwrap_err().message;
         for place in ["--config", VARIABLE, &local, &system] {
@@ -230,10 +218,7 @@ mod tests {
     #[test]
     fn a_gateways_file_is_named_as_such() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        for (text, expected) in [
-            ("[gateway]\n", "it is a gateway's file"),
-            ("[later]\n", "unknown field"),
-        ] {
+        for (text, expected) in [("[gateway]\n", "it is a gateway's file"), ("[later]\n", "unknown field")] {
             std::fs::write(&file, text).unwrap();
             let message = load_node(file.path()).unwrap_err().message;
             assert!(message.contains(expected), "{message}");
@@ -269,9 +254,6 @@ mod tests {
     fn definitions_are_not_parsed() {
         let instrument = "[[instrument]]\nid = 1\n[instrument.schedule]\ntrading = \"09:30\"\n";
         let text = format!("[data]\na = 1\n{instrument}[admin]\nb = 2\n[[session]]\nid = 1\n");
-        assert_eq!(
-            without_definitions(&text),
-            "[data]\na = 1\n[admin]\nb = 2\n"
-        );
+        assert_eq!(without_definitions(&text), "[data]\na = 1\n[admin]\nb = 2\n");
     }
 }

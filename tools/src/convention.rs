@@ -21,9 +21,8 @@ const SYNONYMS: [(&str, &str); 9] = [
 /// A unit belongs in the value, not in the name.
 const UNITS: [&str; 7] = ["ns", "us", "ms", "seconds", "minutes", "bytes", "percent"];
 /// Words for which the project has a standard term.
-const PARAPHRASES: [&str; 9] = [
-    "answer", "floor", "folder", "helper", "member", "members", "program", "proofs", "trouble",
-];
+const PARAPHRASES: [&str; 9] =
+    ["answer", "floor", "folder", "helper", "member", "members", "program", "proofs", "trouble"];
 
 /// Every command with its path, such as `lockstep journal verify`.
 fn commands() -> Vec<(String, Command)> {
@@ -55,14 +54,8 @@ fn check_arguments(check: impl Fn(&Arg) -> Option<String>) {
 
 /// The value names, such as `DIR`; empty for a switch.
 fn value_name(arg: &Arg) -> String {
-    let names = arg
-        .get_value_names()
-        .filter(|_| arg.get_action().takes_values());
-    let names: Vec<_> = names
-        .unwrap_or_default()
-        .iter()
-        .map(|name| name.as_str())
-        .collect();
+    let names = arg.get_value_names().filter(|_| arg.get_action().takes_values());
+    let names: Vec<_> = names.unwrap_or_default().iter().map(|name| name.as_str()).collect();
     names.join(" ")
 }
 

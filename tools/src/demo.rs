@@ -90,11 +90,7 @@ pub enum DemoError {
     #[error("VERIFICATION FAILED: {0}")]
     Clients(FlowError),
     #[error("{what} {}: {error}", path.display())]
-    Directory {
-        what: &'static str,
-        path: PathBuf,
-        error: std::io::Error,
-    },
+    Directory { what: &'static str, path: PathBuf, error: std::io::Error },
     #[error("interrupted; the venue was stopped")]
     Interrupted,
     #[error("cannot set up virtual NICs: {0}; --bypass requires root and the `ip` command")]
@@ -114,9 +110,7 @@ impl DemoError {
     /// errors are environmental.
     fn of_clients(error: FlowError) -> Self {
         match error {
-            FlowError::Venue(_) | FlowError::Trade { .. } | FlowError::Timeout { .. } => {
-                Self::Clients(error)
-            }
+            FlowError::Venue(_) | FlowError::Trade { .. } | FlowError::Timeout { .. } => Self::Clients(error),
             FlowError::Interrupted => Self::Interrupted,
             other => Self::Flow(other),
         }
@@ -145,10 +139,7 @@ pub fn run(arguments: &DemoArguments) -> Result<(), Fatal> {
     if let Err(error) = &result
         && !matches!(error, DemoError::Interrupted)
     {
-        print_line(&format!(
-            "journal, configuration and log are kept in {}",
-            path.display()
-        ));
+        print_line(&format!("journal, configuration and log are kept in {}", path.display()));
     }
     result.map_err(failed)
 }
@@ -196,11 +187,8 @@ struct Demo<'a> {
 impl<'a> Demo<'a> {
     fn new(binary: &'a Path, path: &'a Path, arguments: &DemoArguments) -> Result<Self, DemoError> {
         let what = "cannot determine the file system of";
-        let volatility = Volatility::of(path).map_err(|error| DemoError::Directory {
-            what,
-            path: path.to_owned(),
-            error,
-        })?;
+        let volatility =
+            Volatility::of(path).map_err(|error| DemoError::Directory { what, path: path.to_owned(), error })?;
         let allow_volatile = volatility != Volatility::Durable;
         if let Volatility::Volatile(file_system) = volatility {
             print_line(&format!(
@@ -210,9 +198,7 @@ impl<'a> Demo<'a> {
         let log_buffer = TempLogBuffer::new(path, "venue");
         let plan = VenueOptions {
             sessions: SESSIONS,
-            symbols: ["AAPL", "AMZN", "GOOG", "INTC", "MSFT"]
-                .map(str::to_owned)
-                .into(),
+            symbols: ["AAPL", "AMZN", "GOOG", "INTC", "MSFT"].map(str::to_owned).into(),
             more: venue::ONE_THREAD.to_owned(),
             allow_volatile,
             segment_bytes: 16 << 20,
@@ -299,9 +285,7 @@ impl<'a> Demo<'a> {
         }
         trade_enough(flow)?;
         let recorded = flow.totals().acknowledgements;
-        let same = flow
-            .reread_streams(venue.address, TIMEOUT)
-            .map_err(DemoError::of_clients)?;
+        let same = flow.reread_streams(venue.address, TIMEOUT).map_err(DemoError::of_clients)?;
         print_line("verification");
         at_least("acknowledgements", recorded, MESSAGES_MIN)?;
         // Each session's account query after login adds a message, so the stream may be longer than
@@ -313,9 +297,7 @@ impl<'a> Demo<'a> {
         ));
         let trades = flow.check_trades().map_err(DemoError::of_clients)?;
         at_least("trades", trades, TRADES_MIN)?;
-        print_line(&format!(
-            "  each of {trades} trades was reported to one buyer and one seller with identical terms"
-        ));
+        print_line(&format!("  each of {trades} trades was reported to one buyer and one seller with identical terms"));
         flow.log_out(TIMEOUT).map_err(DemoError::of_clients)?;
         Ok(venue.stop()?)
     }
@@ -355,32 +337,18 @@ impl<'a> Demo<'a> {
     /// Prints the latency table. A failed measurement does not fail the demo.
     fn latency(&self) {
         let cores = latency::Cores::of_this_machine();
-        print_line(&format!(
-            "round-trip latency, one order in flight, {}, µs",
-            cores.describe()
-        ));
+        print_line(&format!("round-trip latency, one order in flight, {}, µs", cores.describe()));
         let header = ["policy", "driver", "orders/s", "p50", "p99", "p99.9", "max"];
         let mut table = Table::new(header).align_numbers();
         for policy in ["durable", "local"] {
             let path = self.path.join(format!("latency-{policy}"));
             let temp = TempLogBuffer::new(&path, policy);
             let row = std::fs::create_dir(&path)
-                .map_err(|error| VenueError::File {
-                    what: "create",
-                    path: path.clone(),
-                    error,
-                })
+                .map_err(|error| VenueError::File { what: "create", path: path.clone(), error })
                 .map_err(latency::LatencyError::from)
                 .and_then(|()| {
                     let log_buffer = temp.0.clone();
-                    latency::measure(
-                        self.binary,
-                        &path,
-                        policy,
-                        cores,
-                        log_buffer,
-                        self.allow_volatile,
-                    )
+                    latency::measure(self.binary, &path, policy, cores, log_buffer, self.allow_volatile)
                 });
             match row {
                 Ok(row) => table.row(table_row(&row)),
@@ -392,9 +360,7 @@ impl<'a> Demo<'a> {
         }
         print_table(&table);
         if cfg!(debug_assertions) {
-            print_line(
-                "  (this build is not optimised; `cargo run --release -- demo` gives realistic figures)",
-            );
+            print_line("  (this build is not optimised; `cargo run --release -- demo` gives realistic figures)");
         }
     }
 
@@ -413,11 +379,7 @@ impl<'a> Demo<'a> {
         self.directory.write_config()?;
         let started = Instant::now();
         let venue = VenueProcess::start(self.binary, &self.directory)?;
-        for line in venue
-            .lines()
-            .iter()
-            .filter(|line| line.starts_with("recover"))
-        {
+        for line in venue.lines().iter().filter(|line| line.starts_with("recover")) {
             print_line(&format!("  {line}"));
         }
         print_line(&format!(
@@ -432,8 +394,7 @@ impl<'a> Demo<'a> {
 
     fn connect(&self, flow: &mut Flow, venue: &VenueProcess) -> Result<(), DemoError> {
         let before = flow.totals();
-        flow.connect(venue.address, TIMEOUT)
-            .map_err(DemoError::of_clients)?;
+        flow.connect(venue.address, TIMEOUT).map_err(DemoError::of_clients)?;
         let after = flow.totals();
         let missed = after.acknowledgements - before.acknowledgements;
         print_line(&format!(
@@ -447,8 +408,7 @@ impl<'a> Demo<'a> {
 /// Keeps trading if a busy host produced too few messages for verification, then waits for all
 /// responses.
 fn trade_enough(flow: &mut Flow) -> Result<(), DemoError> {
-    let is_short =
-        |totals: &Totals| totals.acknowledgements < MESSAGES_MIN || totals.trades < TRADES_MIN;
+    let is_short = |totals: &Totals| totals.acknowledgements < MESSAGES_MIN || totals.trades < TRADES_MIN;
     if is_short(&flow.totals()) {
         let mut keep_trading = |totals: &Totals| is_short(totals) && !signals::stop_requested();
         let traded = flow.trade(TIMEOUT, cluster::RATE_PER_S, &mut keep_trading);
@@ -459,12 +419,7 @@ fn trade_enough(flow: &mut Flow) -> Result<(), DemoError> {
 
 fn at_least(what: &'static str, compared: u64, least: u64) -> Result<(), DemoError> {
     if compared < least {
-        return Err(AuditError::TooFew {
-            what,
-            compared,
-            least,
-        }
-        .into());
+        return Err(AuditError::TooFew { what, compared, least }.into());
     }
     Ok(())
 }
@@ -502,13 +457,7 @@ impl Progress {
         let is_terminal = std::io::stdout().is_terminal();
         let period = Duration::from_millis(if is_terminal { 100 } else { 1000 });
         let now = Instant::now();
-        Self {
-            started: now,
-            shown: now,
-            period,
-            is_terminal,
-            before,
-        }
+        Self { started: now, shown: now, period, is_terminal, before }
     }
 
     fn show(&mut self, totals: &Totals) {

@@ -80,18 +80,11 @@ impl Plan {
                 spins: true,
                 busy_poll_us: 0,
                 data: PathBuf::from("."),
-                levels: Levels::new(
-                    &DiskConfig::default(),
-                    JournalConfig::default().segment_bytes,
-                ),
+                levels: Levels::new(&DiskConfig::default(), JournalConfig::default().segment_bytes),
                 log_buffer_bytes: 64 << 20,
                 connections_max: 1024,
                 open_files: Requirement::new(1024, 0),
-                bypass: if arguments.bypass {
-                    BypassPlan::of_interfaces(&interfaces)
-                } else {
-                    BypassPlan::default()
-                },
+                bypass: if arguments.bypass { BypassPlan::of_interfaces(&interfaces) } else { BypassPlan::default() },
                 interfaces,
                 cluster: None,
                 feed: None,
@@ -101,8 +94,7 @@ impl Plan {
         let pinned = || config.threads.iter().filter(|t| t.core.is_some());
         Self {
             cluster: ClusterPlan::of_venue(config),
-            feed: (config.feed.as_ref())
-                .map(|_| check_addresses(config, Ports::MayBeInUse).map_err(|why| why.message)),
+            feed: (config.feed.as_ref()).map(|_| check_addresses(config, Ports::MayBeInUse).map_err(|why| why.message)),
             cores: config.pinned_cores(),
             spins: pinned().any(|t| t.idle == Idle::Spin),
             busy_poll_us: config.network.busy_poll_us,
@@ -112,11 +104,7 @@ impl Plan {
             connections_max: u64::from(config.network.connections_max),
             open_files: Requirement::of(config),
             interfaces,
-            bypass: if wants_bypass {
-                BypassPlan::of_venue(config)
-            } else {
-                BypassPlan::default()
-            },
+            bypass: if wants_bypass { BypassPlan::of_venue(config) } else { BypassPlan::default() },
         }
     }
 }
@@ -166,12 +154,8 @@ mod tests {
     /// On any host, each check yields one finding, and each warning or failure has a remedy.
     #[test]
     fn each_check_reports_once() {
-        let arguments = DoctorArguments {
-            config: ConfigFile::default(),
-            interface: Vec::new(),
-            bypass: false,
-            json: false,
-        };
+        let arguments =
+            DoctorArguments { config: ConfigFile::default(), interface: Vec::new(), bypass: false, json: false };
         let host = Host::new("/");
         let plan = Plan::new(&arguments, None, &host);
         let findings = check(&host, &plan, None);
@@ -206,12 +190,8 @@ mod tests {
             feed: None,
         };
         for finding in check(&host, &plan, None) {
-            let uses_syscall =
-                ["io_uring", "storage", "disk space"].contains(&finding.name.as_str());
-            assert!(
-                uses_syscall || finding.status != Status::Pass,
-                "{finding:?}"
-            );
+            let uses_syscall = ["io_uring", "storage", "disk space"].contains(&finding.name.as_str());
+            assert!(uses_syscall || finding.status != Status::Pass, "{finding:?}");
         }
     }
 }

@@ -18,12 +18,7 @@ const SIZE_MIN: u64 = 64 << 10;
 #[derive(Args)]
 pub struct FeedArguments {
     /// `feed.listen` of one or more nodes, separated by commas; names are resolved once, at the start
-    #[arg(
-        long,
-        value_name = "ADDRESS",
-        value_delimiter = ',',
-        default_value = "127.0.0.1:9100"
-    )]
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',', default_value = "127.0.0.1:9100")]
     upstream: Vec<HostPort>,
     /// IP address and port for WebSocket and REST; port 0 picks a free one
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:9180")]
@@ -67,17 +62,15 @@ pub fn run(arguments: &FeedArguments) -> Result<(), Fatal> {
         backlog_bytes_max: arguments.backlog_max,
         memory_bytes_max: arguments.memory_max,
     });
-    let mut upstream = Upstream::new(&nodes, &hub)
-        .map_err(|e| Fatal::new(ExitCode::Setup, format!("network driver: {e}")))?;
+    let mut upstream =
+        Upstream::new(&nodes, &hub).map_err(|e| Fatal::new(ExitCode::Setup, format!("network driver: {e}")))?;
     let server = Server::start(arguments.listen, &hub).map_err(|error| {
         let what = format!("cannot listen on {} (--listen): {error}", arguments.listen);
         Fatal::new(ExitCode::Bind, what)
     })?;
     event_log::print(&format!("listening on {}", server.address()));
     if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
-        event_log::print(&format!(
-            "warning: cannot notify the service manager at NOTIFY_SOCKET: {error}"
-        ));
+        event_log::print(&format!("warning: cannot notify the service manager at NOTIFY_SOCKET: {error}"));
     }
     while !signals::stop_requested() {
         upstream.poll();
@@ -92,12 +85,10 @@ pub fn resolve(names: &[HostPort]) -> Result<Vec<SocketAddr>, Fatal> {
     let platform = ThisMachine::shared();
     let mut nodes = Vec::new();
     for name in names {
-        nodes.extend(name.resolve(&*platform).map_err(|error| {
-            Fatal::new(
-                ExitCode::Usage,
-                format!("cannot resolve {name} (--upstream): {error}"),
-            )
-        })?);
+        nodes
+            .extend(name.resolve(&*platform).map_err(|error| {
+                Fatal::new(ExitCode::Usage, format!("cannot resolve {name} (--upstream): {error}"))
+            })?);
     }
     Ok(nodes)
 }
@@ -105,12 +96,8 @@ pub fn resolve(names: &[HostPort]) -> Result<Vec<SocketAddr>, Fatal> {
 /// Raises the limit of open files. Returns how many connections it allows, so that they cannot displace the upstream's.
 fn reserve_descriptors(connections_max: u32) -> Result<u32, Fatal> {
     let wanted = connections_max + DESCRIPTORS_RESERVED;
-    let limit = lockstep_node::descriptors::raise(wanted.into()).map_err(|error| {
-        Fatal::new(
-            ExitCode::Setup,
-            format!("cannot raise the open files limit: {error}"),
-        )
-    })?;
+    let limit = lockstep_node::descriptors::raise(wanted.into())
+        .map_err(|error| Fatal::new(ExitCode::Setup, format!("cannot raise the open files limit: {error}")))?;
     let allowed = (limit.min(wanted.into()) as u32).saturating_sub(DESCRIPTORS_RESERVED);
     if allowed < connections_max {
         let what = format!(

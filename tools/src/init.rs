@@ -18,9 +18,11 @@ use std::path::Path;
 use toml_edit::DocumentMut;
 
 /// Replaces the example's comment on its passwords.
-const PASSWORD_COMMENT: &str = "\n# Only password hashes are stored here. `lockstep admin hash-password` reads a password and prints its hash.\n";
+const PASSWORD_COMMENT: &str =
+    "\n# Only password hashes are stored here. `lockstep admin hash-password` reads a password and prints its hash.\n";
 /// Replaces the example's comment on its calendar, which is disabled so that the venue can be tried at any hour.
-const CALENDAR_COMMENT: &str = "\n# Trading hours. Without these keys, the venue trades every day from midnight to midnight UTC.\n";
+const CALENDAR_COMMENT: &str =
+    "\n# Trading hours. Without these keys, the venue trades every day from midnight to midnight UTC.\n";
 /// Replaces the example's introduction.
 const CLUSTER_COMMENT: &str = "# A node of a cluster, written by `lockstep init`. Start it with `lockstep serve` in this directory.\n\
     # docs/reference/configuration.md lists all settings.\n\n";
@@ -74,11 +76,7 @@ pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
     if !arguments.cluster.hosts.is_empty() {
         return run_for_cluster(arguments);
     }
-    let default_path = if arguments.system {
-        system::CONFIG
-    } else {
-        DEFAULT_PATHS[0]
-    };
+    let default_path = if arguments.system { system::CONFIG } else { DEFAULT_PATHS[0] };
     let path = arguments.config.named().unwrap_or(default_path.into());
     if !arguments.cluster.gateways.is_empty() {
         return add_gateways(arguments, &path);
@@ -124,9 +122,7 @@ pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
         }
     }
     let passwords = password_list(&passwords);
-    crate::output::print(&format!(
-        "wrote {written}\n\n{report}{passwords}\nnext:\n{next}"
-    ))
+    crate::output::print(&format!("wrote {written}\n\n{report}{passwords}\nnext:\n{next}"))
 }
 
 /// `--gateways` without `--hosts`.
@@ -212,9 +208,7 @@ fn configuration(preset: Preset) -> Result<(String, Vec<(String, String)>), Fata
             key.leaf_decor_mut().set_prefix("#");
         }
     }
-    let sessions = document["session"]
-        .as_array_of_tables_mut()
-        .ok_or_else(malformed)?;
+    let sessions = document["session"].as_array_of_tables_mut().ok_or_else(malformed)?;
     let mut passwords = Vec::new();
     for session in sessions.iter_mut() {
         if passwords.is_empty() {
@@ -242,10 +236,7 @@ mod tests {
     fn the_continuous_preset_never_closes_and_deletes_no_archive() {
         let (text, passwords) = configuration(Preset::Continuous).unwrap();
         let config = Config::parse(&text).unwrap();
-        assert!(
-            config.day.never_closes() && !text.contains("test-only"),
-            "{text}"
-        );
+        assert!(config.day.never_closes() && !text.contains("test-only"), "{text}");
         assert_eq!((config.instruments.len(), passwords.len()), (3, 2));
         assert_eq!(config.archive.keep_days, 0);
     }
@@ -257,22 +248,9 @@ mod tests {
         assert_eq!(config.sessions.len(), passwords.len());
         assert!(!text.contains("test-only"), "{text}");
         assert!(text.contains(CALENDAR_COMMENT) && text.contains(PASSWORD_COMMENT));
-        assert_eq!(
-            config.day,
-            Config::parse(MINIMAL).unwrap().day,
-            "open at any hour"
-        );
-        let mut all: Vec<_> = passwords
-            .into_iter()
-            .map(|(_, password)| password)
-            .collect();
-        all.extend(
-            configuration(Preset::Equities)
-                .unwrap()
-                .1
-                .into_iter()
-                .map(|(_, p)| p),
-        );
+        assert_eq!(config.day, Config::parse(MINIMAL).unwrap().day, "open at any hour");
+        let mut all: Vec<_> = passwords.into_iter().map(|(_, password)| password).collect();
+        all.extend(configuration(Preset::Equities).unwrap().1.into_iter().map(|(_, p)| p));
         let count = all.len();
         all.sort_unstable();
         all.dedup();

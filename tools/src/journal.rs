@@ -74,11 +74,7 @@ pub enum JournalCommand {
 }
 
 /// Prints every change of a feature in a journal.
-pub fn feature_history(
-    directory: &Path,
-    archive: &ArchiveArguments,
-    is_json: bool,
-) -> Result<(), Fatal> {
+pub fn feature_history(directory: &Path, archive: &ArchiveArguments, is_json: bool) -> Result<(), Fatal> {
     let mut out = std::io::BufWriter::new(std::io::stdout().lock());
     match features::run(directory, archive, is_json, &mut out) {
         Ok(()) => Ok(()),

@@ -119,8 +119,7 @@ fn main() -> std::process::ExitCode {
             Err(Fatal::new(ExitCode::Usage, message))
         }
         Command::Feed(_) if arguments.config.is_some() => {
-            let message =
-                "`feed` reads no configuration: omit --config, and name the nodes with --upstream";
+            let message = "`feed` reads no configuration: omit --config, and name the nodes with --upstream";
             Err(Fatal::new(ExitCode::Usage, message))
         }
         Command::Init(a) => init::run(&a),
@@ -157,8 +156,7 @@ fn main() -> std::process::ExitCode {
 fn sim(arguments: &lockstep_sim::cli::SimArguments) -> Result<(), Fatal> {
     use lockstep_sim::cli::Failure;
     let failed = |message: String| Fatal::new(ExitCode::CheckFailed, message);
-    let this =
-        std::env::current_exe().map_err(|e| failed(format!("cannot locate this binary: {e}")))?;
+    let this = std::env::current_exe().map_err(|e| failed(format!("cannot locate this binary: {e}")))?;
     let command_line = [this.to_string_lossy().into_owned(), "sim".to_owned()];
     match lockstep_sim::cli::run(arguments, &command_line, &mut std::io::stdout()) {
         Ok(()) => Ok(()),

@@ -41,8 +41,7 @@ pub struct MonitorArguments {
 pub fn run(arguments: &MonitorArguments) -> Result<(), Fatal> {
     signals::install().map_err(|e| Fatal::new(ExitCode::Setup, format!("signal handlers: {e}")))?;
     if arguments.end_with_parent {
-        signals::end_with_parent()
-            .map_err(|e| Fatal::new(ExitCode::Setup, format!("--end-with-parent: {e}")))?;
+        signals::end_with_parent().map_err(|e| Fatal::new(ExitCode::Setup, format!("--end-with-parent: {e}")))?;
     }
     let (settings, sources) = arguments.resolve()?;
     event_log::start(&LogConfig::default())?;
@@ -64,15 +63,9 @@ pub fn run(arguments: &MonitorArguments) -> Result<(), Fatal> {
 impl MonitorArguments {
     /// The configuration's values, overridden by the flags. Also moves this process off the node's pinned cores.
     fn resolve(&self) -> Result<(MonitorConfig, Sources), Fatal> {
-        let only = |metrics_file| Sources {
-            metrics_file,
-            admin_socket: None,
-            feeds: Vec::new(),
-        };
+        let only = |metrics_file| Sources { metrics_file, admin_socket: None, feeds: Vec::new() };
         let (mut settings, mut sources) = match (&self.metrics, self.config.find_gateway()) {
-            (Some(file), _) if self.config.named().is_none() => {
-                (MonitorConfig::default(), only(file.clone()))
-            }
+            (Some(file), _) if self.config.named().is_none() => (MonitorConfig::default(), only(file.clone())),
             (_, Some(file)) => {
                 let config = GatewayConfig::load(&file)?;
                 let _ = affinity::keep_off(config.thread.core.as_slice());

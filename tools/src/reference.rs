@@ -81,11 +81,7 @@ pub fn markdown(mut root: Command) -> String {
 }
 
 fn describe(command: &Command, parent: Option<&Command>, path: &str, page: &mut String) {
-    let level = if path.matches(' ').count() > 1 {
-        "###"
-    } else {
-        "##"
-    };
+    let level = if path.matches(' ').count() > 1 { "###" } else { "##" };
     let about = sentence(command.get_long_about().or(command.get_about()));
     let usage = command.clone().render_usage().to_string();
     let usage = usage.trim_start_matches("Usage: ");
@@ -99,16 +95,9 @@ fn describe(command: &Command, parent: Option<&Command>, path: &str, page: &mut 
         let mut above = parent.into_iter().flat_map(Command::get_arguments);
         arg.is_global_set() && above.any(|other| other.get_id() == arg.get_id())
     };
-    let is_listed = |arg: &&Arg| {
-        !is_inherited(arg)
-            && !arg.is_hide_set()
-            && !matches!(arg.get_long(), Some("help" | "version"))
-    };
-    let mut items: String = command
-        .get_arguments()
-        .filter(is_listed)
-        .map(item)
-        .collect();
+    let is_listed =
+        |arg: &&Arg| !is_inherited(arg) && !arg.is_hide_set() && !matches!(arg.get_long(), Some("help" | "version"));
+    let mut items: String = command.get_arguments().filter(is_listed).map(item).collect();
     let subcommands = || command.get_subcommands().filter(|c| c.get_name() != "help");
     for name in subcommands().map(Command::get_name) {
         items += &format!("- [`{name}`](#{}-{name})\n", path.replace(' ', "-"));
@@ -134,11 +123,7 @@ fn item(arg: &Arg) -> String {
     if !defaults.is_empty() {
         text += &format!(" Default: `{}`.", defaults.join(" "));
     }
-    for value in arg
-        .get_possible_values()
-        .iter()
-        .filter(|v| !v.is_hide_set())
-    {
+    for value in arg.get_possible_values().iter().filter(|v| !v.is_hide_set()) {
         text += &format!("\n  - `{}`", value.get_name());
         if value.get_help().is_some() {
             text += &format!(": {}", sentence(value.get_help()));

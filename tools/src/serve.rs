@@ -43,10 +43,7 @@ pub struct ServeArguments {
 impl ServeArguments {
     /// A plain `lockstep serve --config FILE`.
     pub fn of_file(path: PathBuf) -> Self {
-        Self {
-            config: ConfigFile::at(path),
-            ..Self::default()
-        }
+        Self { config: ConfigFile::at(path), ..Self::default() }
     }
 }
 
@@ -79,13 +76,9 @@ fn mark_poison(why: &str) -> Option<String> {
     let written = DirectStorage::open(journal).and_then(|journal| write_poison(&journal, &poison));
     Some(match written {
         Ok(()) => {
-            format!(
-                "panicked while applying record {sequence}; the next start will not apply it again"
-            )
+            format!("panicked while applying record {sequence}; the next start will not apply it again")
         }
-        Err(error) => format!(
-            "panicked while applying record {sequence}; cannot write the poison marker: {error}"
-        ),
+        Err(error) => format!("panicked while applying record {sequence}; cannot write the poison marker: {error}"),
     })
 }
 
@@ -131,33 +124,20 @@ fn preload_line(preloaded: Option<&OsStr>, is_static: bool) -> Option<String> {
 fn feed_line(config: &Config, node: &Node) -> Option<String> {
     let (public, drop_copy) = node.feed_addresses()?;
     let mut line = format!("feed on {public}");
-    line.extend(
-        config
-            .feed
-            .as_ref()?
-            .multicast
-            .map(|group| format!(" multicast {group}")),
-    );
+    line.extend(config.feed.as_ref()?.multicast.map(|group| format!(" multicast {group}")));
     line.extend(drop_copy.map(|address| format!(" drop-copy {address}")));
     Some(line)
 }
 
 pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
     let path = arguments.config.path()?;
-    let launch = Launch::new(
-        path.clone(),
-        arguments.accept_clock,
-        arguments.end_with_parent,
-    );
+    let launch = Launch::new(path.clone(), arguments.accept_clock, arguments.end_with_parent);
     if let Some(result) = launch.supervise_restart() {
         return result;
     }
     let config = load_node(&path)?;
-    let effective = format!(
-        "# effective configuration, from {}\n{}",
-        escaped(&path.to_string_lossy()),
-        config.effective()
-    );
+    let effective =
+        format!("# effective configuration, from {}\n{}", escaped(&path.to_string_lossy()), config.effective());
     if arguments.check_config {
         config.check_seed()?;
         AdminServer::access(&config)?;
@@ -209,8 +189,7 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
         return Ok(());
     }
     if let Some(Ok(process)) = quick_close {
-        quick_close::stop(process)
-            .map_err(|e| Fatal::new(ExitCode::Setup, format!("restart: {e}")))?;
+        quick_close::stop(process).map_err(|e| Fatal::new(ExitCode::Setup, format!("restart: {e}")))?;
     }
     // This check comes last, because `execve` forgets the request.
     if signals::stop_requested() {
@@ -242,11 +221,7 @@ fn run(mut node: Node, config: &Config, restarter: &NodeRestarter) -> Result<(),
         node.wait(if listening { IDLE_POLL } else { STARTUP_POLL });
     }
     if let Some(state) = node.stop()? {
-        event_log::print(&format!(
-            "state hash {} sequence {}",
-            hex::encode(state.hash),
-            state.sequence.0
-        ));
+        event_log::print(&format!("state hash {} sequence {}", hex::encode(state.hash), state.sequence.0));
     }
     event_log::print("stopped cleanly");
     Ok(())

@@ -29,11 +29,7 @@ pub fn run(arguments: &SnapshotterArguments) -> Result<(), Fatal> {
     signals::install().map_err(|e| Fatal::new(ExitCode::Setup, format!("signal handlers: {e}")))?;
     let directory = arguments.journal.directory.path()?;
     let nested = directory.join("journal");
-    let dir = if nested.join(META_NAME).is_file() {
-        &nested
-    } else {
-        &directory
-    };
+    let dir = if nested.join(META_NAME).is_file() { &nested } else { &directory };
     let storage = DirectStorage::open(dir).map_err(|e| storage_fatal(&e))?;
     let options = FollowOptions {
         every_records: arguments.every_records,

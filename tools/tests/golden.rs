@@ -23,18 +23,12 @@ use tempfile::TempDir;
 const REMEDY: &str = "released logs would now replay differently; make the change a feature (docs/design/testing.md)";
 
 pub fn golden(version: u16) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("tests/golden")
-        .join(format!("version-{version}"))
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(format!("version-{version}"))
 }
 
 fn tool(directory: &Path, arguments: &[&str]) -> Value {
     let output = run_tool(directory, arguments);
-    assert_eq!(
-        output.code, 0,
-        "{arguments:?}: {} {}\n{REMEDY}",
-        output.out, output.err
-    );
+    assert_eq!(output.code, 0, "{arguments:?}: {} {}\n{REMEDY}", output.out, output.err);
     serde_json::from_str(&output.out).unwrap_or_else(|error| panic!("{error}: {}", output.out))
 }
 
@@ -52,10 +46,7 @@ pub fn copy_of_golden(version: u16) -> TempDir {
 
 /// The expected values, whichever tool reads the journal.
 fn facts(directory: &Path) -> Value {
-    let replayed = tool(
-        directory,
-        &["journal", "replay", "{dir}", "--json", "--show=streams"],
-    );
+    let replayed = tool(directory, &["journal", "replay", "{dir}", "--json", "--show=streams"]);
     let snapshots = tool(directory, &["snapshot", "list", "{dir}", "--json"]);
     let snapshot = &snapshots["snapshots"][0];
     json!({
@@ -84,23 +75,10 @@ fn golden_journal_replays_to_expected_state() {
         assert_eq!(&found[name], value, "{name}: {REMEDY}");
     }
     // Checks the checksums, the hash chain, and the snapshot against the replay.
-    let verified = tool(
-        directory.path(),
-        &["journal", "verify", "{dir}", "--replay", "--json"],
-    );
-    assert_eq!(
-        (&verified["outcome"], &verified["snapshots"]),
-        (&"clean_stop".into(), &1.into())
-    );
-    assert_eq!(
-        verified["findings"].as_array().unwrap().len(),
-        0,
-        "{verified}"
-    );
-    tool(
-        directory.path(),
-        &["snapshot", "verify", "{dir}", "--replay", "--json"],
-    );
+    let verified = tool(directory.path(), &["journal", "verify", "{dir}", "--replay", "--json"]);
+    assert_eq!((&verified["outcome"], &verified["snapshots"]), (&"clean_stop".into(), &1.into()));
+    assert_eq!(verified["findings"].as_array().unwrap().len(), 0, "{verified}");
+    tool(directory.path(), &["snapshot", "verify", "{dir}", "--replay", "--json"]);
 }
 
 /// A replay from the snapshot gives the same final state as a replay from the start.
@@ -110,14 +88,7 @@ fn replay_from_golden_snapshot_matches_full_replay() {
     let whole = tool(directory.path(), &["journal", "replay", "{dir}", "--json"]);
     let snapshots = tool(directory.path(), &["snapshot", "list", "{dir}", "--json"]);
     let index = snapshots["snapshots"][0]["index"].to_string();
-    let arguments = [
-        "journal",
-        "replay",
-        "{dir}",
-        "--json",
-        "--from-snapshot",
-        &index,
-    ];
+    let arguments = ["journal", "replay", "{dir}", "--json", "--from-snapshot", &index];
     let behind = tool(directory.path(), &arguments);
     assert!(behind["batches"].as_u64() < whole["batches"].as_u64());
     assert_eq!(behind["state_hash"], whole["state_hash"]);
@@ -150,13 +121,7 @@ fn another_format_is_refused_by_name() {
         ("journal.meta", FORMAT_VERSION + 1, 17, all, "newer"),
         ("hard.state", FORMAT_VERSION + 1, 17, &["verify"], "newer"),
         ("journal.meta", 0, 17, all, "before the first release"),
-        (
-            "0000000000000000.segment",
-            FORMAT_VERSION + 1,
-            1,
-            &["verify"],
-            "newer",
-        ),
+        ("0000000000000000.segment", FORMAT_VERSION + 1, 1, &["verify"], "newer"),
     ] {
         let directory = copy_of_golden(FORMAT_VERSION);
         crate::fixture::patch(&directory.path().join("journal").join(name), |bytes| {
@@ -166,11 +131,7 @@ fn another_format_is_refused_by_name() {
         });
         for command in commands {
             let output = run_tool(directory.path(), &["journal", command, "{dir}"]);
-            assert!(
-                [code, 17].contains(&output.code),
-                "{name} {command}: {}",
-                output.err
-            );
+            assert!([code, 17].contains(&output.code), "{name} {command}: {}", output.err);
             let printed = output.out + &output.err;
             let version = format!("version {version}");
             let is_clear = printed.contains(&version) && printed.contains(remedy);
@@ -190,11 +151,7 @@ fn may_replace(wrote: &str, build: &str) -> bool {
 #[test]
 fn the_files_of_a_release_are_never_blessed_again() {
     assert!(may_replace("0.1.0-dev", "0.1.0-dev"));
-    for (wrote, build) in [
-        ("0.1.0-dev", "0.1.0"),
-        ("0.1.0-dev", "0.2.0-dev"),
-        ("0.1.0", "0.1.0"),
-    ] {
+    for (wrote, build) in [("0.1.0-dev", "0.1.0"), ("0.1.0-dev", "0.2.0-dev"), ("0.1.0", "0.1.0")] {
         assert!(!may_replace(wrote, build), "{wrote} by {build}");
     }
 }
@@ -247,14 +204,7 @@ fn make() -> ClosedJournal {
     busy.lose_links(&mut open_journal, sink);
     assert!(open_journal.builder.machine.cancel_only_until().is_some());
     open_journal.builder.drain().unwrap();
-    let arguments = [
-        "snapshot",
-        "take",
-        "{dir}",
-        "--json",
-        "--log-buffer",
-        "{log}",
-    ];
+    let arguments = ["snapshot", "take", "{dir}", "--json", "--log-buffer", "{log}"];
     tool(open_journal.directory.path(), &arguments);
     busy.resume(&mut open_journal, sink);
     busy.batches(&mut open_journal, 2, sink);

@@ -46,9 +46,8 @@ fn configuration(instruments: &str) -> String {
          {instruments}\n"
     );
     for (id, user) in [(1, "MAKER"), (2, "TAKER"), (3, "REVEAL")] {
-        text += &format!(
-            "[[session]]\nid = {id}\nuser = \"{user}\"\nfirm = \"ACME\"\npassword_argon2id = \"{hash}\"\n"
-        );
+        text +=
+            &format!("[[session]]\nid = {id}\nuser = \"{user}\"\nfirm = \"ACME\"\npassword_argon2id = \"{hash}\"\n");
     }
     text
 }
@@ -61,18 +60,10 @@ impl Venue {
         let mut format = Command::new(LOCKSTEP);
         let formatted = format.args(["format", "--config"]).arg(&file);
         assert!(formatted.output_in_time().unwrap().status.success());
-        let mut child = Command::new(LOCKSTEP)
-            .args(["serve", "--config"])
-            .arg(&file)
-            .start()
-            .unwrap();
+        let mut child = Command::new(LOCKSTEP).args(["serve", "--config"]).arg(&file).start().unwrap();
         let address = child.wait_for_line("listening on ").unwrap();
         let address = address.split(' ').next().unwrap().to_owned();
-        Self {
-            child,
-            address,
-            directory,
-        }
+        Self { child, address, directory }
     }
 
     /// Stops the venue cleanly and returns the state hash that it prints.
@@ -110,30 +101,16 @@ fn replay_and_compare(file: &Path, instruments: &str, rows_min: &str) {
     let mut venue = Venue::start(instruments);
     let replay = Command::new(LOCKSTEP)
         .args(["bench", "replay-market", "--address", &venue.address])
-        .args([
-            "--maker",
-            "maker:secret",
-            "--taker",
-            "taker:secret",
-            "--reveal",
-            "reveal:secret",
-        ])
+        .args(["--maker", "maker:secret", "--taker", "taker:secret", "--reveal", "reveal:secret"])
         .args(["--rows-min", rows_min, "--mismatches-max", "1"])
         .arg(file)
         .output_in_time()
         .unwrap();
     let report = String::from_utf8_lossy(&replay.stdout);
     println!("{report}");
-    assert!(
-        replay.status.success(),
-        "{report}\n{}",
-        String::from_utf8_lossy(&replay.stderr)
-    );
+    assert!(replay.status.success(), "{report}\n{}", String::from_utf8_lossy(&replay.stderr));
     let live = venue.stop();
-    assert_eq!(
-        replayed_hash(&venue.directory.path().join("data/journal")),
-        live
-    );
+    assert_eq!(replayed_hash(&venue.directory.path().join("data/journal")), live);
 }
 
 #[test]

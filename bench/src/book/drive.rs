@@ -4,8 +4,7 @@
 
 use crate::workload::record::{Operation, TradeHash, WorkRecord};
 use lockstep_core::book::{
-    BookCapacity, BookError, OrderBook, OrderBooks, OrderKey, PrefetchHint, Prefetcher, TICK_MAX,
-    Trade, TradeSink,
+    BookCapacity, BookError, OrderBook, OrderBooks, OrderKey, PrefetchHint, Prefetcher, TICK_MAX, Trade, TradeSink,
 };
 use std::hint::select_unpredictable;
 use thiserror::Error;
@@ -37,8 +36,7 @@ impl TradeSink for Trades {
     #[inline(always)]
     fn traded(&mut self, trade: &Trade) {
         let (taker, maker) = (id(trade.aggressor), id(trade.resting));
-        self.0
-            .trade(taker, maker, trade.quantity, i64::from(trade.tick));
+        self.0.trade(taker, maker, trade.quantity, i64::from(trade.tick));
     }
 }
 
@@ -47,10 +45,7 @@ const OWNER: u32 = 1;
 
 #[inline(always)]
 fn key(record: &WorkRecord) -> OrderKey {
-    OrderKey {
-        owner: OWNER.wrapping_add((record.id >> 32) as u32),
-        number: record.id as u32,
-    }
+    OrderKey { owner: OWNER.wrapping_add((record.id >> 32) as u32), number: record.id as u32 }
 }
 
 /// One or many books that execute records.
@@ -66,11 +61,7 @@ pub trait Driven {
 
 #[inline(always)]
 fn coming(record: &WorkRecord) -> PrefetchHint {
-    PrefetchHint {
-        key: key(record),
-        side: record.side,
-        tick: record.price as u32,
-    }
+    PrefetchHint { key: key(record), side: record.side, tick: record.price as u32 }
 }
 
 /// A single book.
@@ -126,10 +117,7 @@ impl Driven for One {
 
 impl Driven for Many {
     fn new(capacity: BookCapacity, books: u32) -> Self {
-        Self {
-            books: OrderBooks::new(capacity, books),
-            count: books,
-        }
+        Self { books: OrderBooks::new(capacity, books), count: books }
     }
 
     #[inline(always)]
@@ -141,9 +129,7 @@ impl Driven for Many {
             Operation::Replace => self.books.replace(key, key, tick, quantity, trades).is_ok(),
             _ => {
                 let book = self.book_of(at);
-                let added = self
-                    .books
-                    .add(book, key, record.side, tick, quantity, trades);
+                let added = self.books.add(book, key, record.side, tick, quantity, trades);
                 added.is_ok()
             }
         }
@@ -209,10 +195,6 @@ pub fn check<B: Driven>(
         }
         live_max = live_max.max(book.live());
     }
-    let checked = Checked {
-        trades: trades.0,
-        live_max,
-        live_end: book.live(),
-    };
+    let checked = Checked { trades: trades.0, live_max, live_end: book.live() };
     Ok((book, checked))
 }

@@ -170,12 +170,7 @@ impl BookReport {
         ticks: &Ticks,
         setting: Setting,
     ) -> Self {
-        let Stream {
-            operations,
-            checked,
-            final_book,
-            capacity,
-        } = *stream;
+        let Stream { operations, checked, final_book, capacity } = *stream;
         let wall_ns = median(measured.book.iter().map(|run| run.wall_ns));
         let empty_ns = median(measured.empty.iter().map(|run| run.wall_ns));
         let each = |ns: u64| ns as f64 / operations.max(1) as f64;
@@ -189,10 +184,8 @@ impl BookReport {
         };
         for shape in &mut shapes {
             shape.percent_of_default = share(shape.operations_per_s, operations_per_s);
-            shape.prefetched_percent_of_default = share(
-                shape.prefetched_operations_per_s,
-                operations_per_s.max(prefetched_per_s),
-            );
+            shape.prefetched_percent_of_default =
+                share(shape.prefetched_operations_per_s, operations_per_s.max(prefetched_per_s));
         }
         let runs = measured.book.iter().chain(&measured.prefetched);
         let most = Cost::most(runs.map(|run| run.cost));
@@ -234,28 +227,15 @@ impl Report for BookReport {
 
 impl fmt::Display for BookReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let FinalBook {
-            orders,
-            quantity,
-            bid,
-            ask,
-        } = self.final_book;
+        let FinalBook { orders, quantity, bid, ask } = self.final_book;
         writeln!(
             f,
             "{} operations: {} trades, quantity {}, hash {}",
             self.operations, self.trade_count, self.trade_quantity, self.trade_hash
         )?;
-        writeln!(
-            f,
-            "final book: {orders} orders, quantity {quantity}, bid {}, ask {}",
-            price(bid),
-            price(ask)
-        )?;
-        let rounds: Vec<String> = self
-            .rounds_ns
-            .iter()
-            .map(|ns| format!("{:.2}", *ns as f64 / self.operations.max(1) as f64))
-            .collect();
+        writeln!(f, "final book: {orders} orders, quantity {quantity}, bid {}, ask {}", price(bid), price(ask))?;
+        let rounds: Vec<String> =
+            self.rounds_ns.iter().map(|ns| format!("{:.2}", *ns as f64 / self.operations.max(1) as f64)).collect();
         writeln!(
             f,
             "book      {} operations/s, {:.2} ns each (rounds {}); empty loop {:.2} ns",
@@ -264,30 +244,17 @@ impl fmt::Display for BookReport {
             rounds.join(" "),
             self.empty_ns_per_operation
         )?;
-        if let (Some(rate), Some(ns)) = (
-            self.prefetched_operations_per_s,
-            self.prefetched_ns_per_operation,
-        ) {
+        if let (Some(rate), Some(ns)) = (self.prefetched_operations_per_s, self.prefetched_ns_per_operation) {
             writeln!(f, "prefetch  {rate} operations/s, {ns:.2} ns each")?;
         }
         writeln!(f, "latency  ns: {}", self.latency_ns)?;
-        writeln!(
-            f,
-            "timer    ns: {} (included in every latency)",
-            self.timer_ns
-        )?;
-        let allocations = self
-            .allocations
-            .map_or("not counted".to_owned(), |count| count.to_string());
+        writeln!(f, "timer    ns: {} (included in every latency)", self.timer_ns)?;
+        let allocations = self.allocations.map_or("not counted".to_owned(), |count| count.to_string());
         writeln!(
             f,
             "memory   {} bytes per order with its index (peak {}, capacity {} orders and {} levels); page faults \
              {}, allocations {allocations}",
-            self.bytes_per_order,
-            self.live_orders_max,
-            self.orders_max,
-            self.levels_max,
-            self.page_faults
+            self.bytes_per_order, self.live_orders_max, self.orders_max, self.levels_max, self.page_faults
         )?;
         if self.shapes.is_empty() {
             return Ok(());

@@ -62,40 +62,18 @@ pub fn shapes(sizes: &Sizes, seed: u64) -> impl Iterator<Item = Shape> {
 type Market = (&'static str, &'static str, Path);
 
 fn markets(sizes: &Sizes) -> [Market; 5] {
-    let swing = |per_cent, legs: usize| Path::Swing {
-        per_cent,
-        leg: (sizes.operations / legs).max(1) as u64,
-    };
+    let swing = |per_cent, legs: usize| Path::Swing { per_cent, leg: (sizes.operations / legs).max(1) as u64 };
     [
         ("still", "static levels with many orders each", Path::Still),
-        (
-            "walk",
-            "the price moves by up to 16 ticks per operation",
-            Path::Walk(16),
-        ),
-        (
-            "swing 25",
-            "the price loses 25 % and recovers, 4 times",
-            swing(25, 8),
-        ),
-        (
-            "swing 40",
-            "the price loses 40 % and recovers, 4 times",
-            swing(40, 8),
-        ),
-        (
-            "crash",
-            "the price loses 60 % within 1 % of the operations",
-            swing(60, 100),
-        ),
+        ("walk", "the price moves by up to 16 ticks per operation", Path::Walk(16)),
+        ("swing 25", "the price loses 25 % and recovers, 4 times", swing(25, 8)),
+        ("swing 40", "the price loses 40 % and recovers, 4 times", swing(40, 8)),
+        ("crash", "the price loses 60 % within 1 % of the operations", swing(60, 100)),
     ]
 }
 
 fn market_shape(sizes: &Sizes, seed: u64, (name, what, path): Market) -> Shape {
-    let mut shape = StreamShape {
-        path,
-        ..StreamShape::default()
-    };
+    let mut shape = StreamShape { path, ..StreamShape::default() };
     if path == Path::Still {
         shape.live_orders = sizes.level_orders as usize;
     }
@@ -126,19 +104,9 @@ const FLICKER_LEVELS: i64 = 200;
 /// A single bid at the best price is repeatedly added and removed. One in eight trades instead of
 /// being cancelled.
 fn flicker(sizes: &Sizes, name: &'static str, ticks: i64) -> Shape {
-    let order = |operation, side, id, price| WorkRecord {
-        price,
-        ..record(operation, side, 1, id)
-    };
+    let order = |operation, side, id, price| WorkRecord { price, ..record(operation, side, 1, id) };
     let mut records: Vec<WorkRecord> = (0..FLICKER_LEVELS)
-        .map(|level| {
-            order(
-                Operation::Add,
-                Side::Buy,
-                level as u64 + 1,
-                PRICE - 16 * level,
-            )
-        })
+        .map(|level| order(Operation::Add, Side::Buy, level as u64 + 1, PRICE - 16 * level))
         .collect();
     let (mut trades, mut next_id) = (TradeHash::default(), records.len() as u64 + 1);
     let best = PRICE + ticks;
@@ -173,11 +141,7 @@ fn stream(sizes: &Sizes, seed: u64, shape: StreamShape) -> (Vec<WorkRecord>, Tra
 /// Prices are spread over a wide range, so nearly every order has its own level.
 fn wide(sizes: &Sizes, seed: u64) -> Shape {
     let live = StreamShape::default().live_orders;
-    let shape = StreamShape {
-        price: PRICE,
-        away: Away::Anywhere(sizes.wide_ticks / 2),
-        ..StreamShape::default()
-    };
+    let shape = StreamShape { price: PRICE, away: Away::Anywhere(sizes.wide_ticks / 2), ..StreamShape::default() };
     let (records, trades) = stream(sizes, seed, shape);
     Shape {
         name: "wide",
@@ -229,21 +193,12 @@ fn one_level(sizes: &Sizes, seed: u64) -> Shape {
 }
 
 fn record(operation: Operation, side: Side, quantity: u32, id: u64) -> WorkRecord {
-    WorkRecord {
-        operation,
-        side,
-        quantity,
-        id,
-        price: PRICE,
-    }
+    WorkRecord { operation, side, quantity, id, price: PRICE }
 }
 
 /// The prices of the default stream, with a hundred times as many orders.
 fn many_orders(sizes: &Sizes, seed: u64) -> Shape {
-    let shape = StreamShape {
-        live_orders: sizes.live_orders as usize,
-        ..StreamShape::default()
-    };
+    let shape = StreamShape { live_orders: sizes.live_orders as usize, ..StreamShape::default() };
     let (records, trades) = stream(sizes, seed, shape);
     Shape {
         name: "many orders",
@@ -258,16 +213,11 @@ fn many_orders(sizes: &Sizes, seed: u64) -> Shape {
 
 /// A small market for each instrument, visited round-robin with one operation each.
 fn many_instruments(sizes: &Sizes, seed: u64) -> Shape {
-    let shape = StreamShape {
-        live_orders: INSTRUMENT_ORDERS,
-        ..StreamShape::default()
-    };
+    let shape = StreamShape { live_orders: INSTRUMENT_ORDERS, ..StreamShape::default() };
     let count = sizes.instruments as usize;
     // Any seed except 0 is valid.
     let seed_of = |at: usize| Random::part(seed, at as u64).next() | 1;
-    let mut markets: Vec<Generator> = (0..count)
-        .map(|at| Generator::new(seed_of(at), shape))
-        .collect();
+    let mut markets: Vec<Generator> = (0..count).map(|at| Generator::new(seed_of(at), shape)).collect();
     // Each market numbers its ids from 1. They are renumbered in the order of the merged stream.
     let mut ids: Vec<Vec<u64>> = vec![Vec::new(); count];
     let (mut next_id, mut records) = (1, Vec::new());
@@ -302,8 +252,5 @@ fn many_instruments(sizes: &Sizes, seed: u64) -> Shape {
 }
 
 fn capacity(orders_max: u32, levels_max: u32) -> BookCapacity {
-    BookCapacity {
-        orders_max,
-        levels_max,
-    }
+    BookCapacity { orders_max, levels_max }
 }

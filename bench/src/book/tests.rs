@@ -7,14 +7,7 @@ use crate::workload::record::Operation;
 use std::process::Command;
 
 fn arguments(seed: u64, operations: u64) -> BookArgs {
-    BookArgs {
-        workload: None,
-        seed,
-        operations,
-        rounds: 1,
-        no_shapes: true,
-        core: None,
-    }
+    BookArgs { workload: None, seed, operations, rounds: 1, no_shapes: true, core: None }
 }
 
 /// `run` fails if any pass produces a different hash from the generator's.
@@ -26,19 +19,9 @@ fn book_matches_generator_for_many_seeds() {
         assert_eq!(report.trade_hash, format!("{:016x}", generated.trades.hash));
         assert!(report.trade_count > 4_000, "{report}");
         let last = report.final_book;
-        let wanted = (
-            generated.live_orders,
-            generated.live_quantity,
-            generated.bid,
-            generated.ask,
-        );
+        let wanted = (generated.live_orders, generated.live_quantity, generated.bid, generated.ask);
         let price = |tick: Option<u32>| tick.map(i64::from);
-        let got = (
-            last.orders as usize,
-            last.quantity,
-            price(last.bid),
-            price(last.ask),
-        );
+        let got = (last.orders as usize, last.quantity, price(last.bid), price(last.ask));
         assert_eq!(got, wanted);
     }
 }
@@ -63,32 +46,13 @@ fn book_matches_published_generator() {
     assert!(compiled.success(), "g++ cannot compile the generator");
     for seed in ["11400714819323198485", "3", "99"] {
         let file = directory.path().join("stream");
-        let output = Command::new("timeout")
-            .arg("10m")
-            .arg(&binary)
-            .arg(&file)
-            .args(["40000", seed])
-            .output();
+        let output = Command::new("timeout").arg("10m").arg(&binary).arg(&file).args(["40000", seed]).output();
         let printed = String::from_utf8(output.expect("runs").stdout).expect("text");
-        let report = run(&BookArgs {
-            workload: Some(file),
-            ..arguments(1, 1)
-        })
-        .expect("a valid file");
-        let trades = format!(
-            "trades {} qty {} hash {}\n",
-            report.trade_count, report.trade_quantity, report.trade_hash
-        );
-        assert!(
-            printed.contains(&trades),
-            "seed {seed}: {trades} in {printed}"
-        );
-        let FinalBook {
-            orders,
-            quantity,
-            bid,
-            ask,
-        } = report.final_book;
+        let report = run(&BookArgs { workload: Some(file), ..arguments(1, 1) }).expect("a valid file");
+        let trades =
+            format!("trades {} qty {} hash {}\n", report.trade_count, report.trade_quantity, report.trade_hash);
+        assert!(printed.contains(&trades), "seed {seed}: {trades} in {printed}");
+        let FinalBook { orders, quantity, bid, ask } = report.final_book;
         let (bid, ask) = (bid.expect("bids"), ask.expect("asks"));
         let last = format!("final live {orders} liveqty {quantity} bid {bid} ask {ask} ");
         assert!(printed.contains(&last), "seed {seed}: {last} in {printed}");
@@ -97,13 +61,8 @@ fn book_matches_published_generator() {
 
 #[test]
 fn shapes_produce_expected_trades() {
-    let sizes = Sizes {
-        operations: 20_000,
-        wide_ticks: 200_000,
-        level_orders: 2_000,
-        live_orders: 5_000,
-        instruments: 100,
-    };
+    let sizes =
+        Sizes { operations: 20_000, wide_ticks: 200_000, level_orders: 2_000, live_orders: 5_000, instruments: 100 };
     let mut names = Vec::new();
     for shape in shapes(&sizes, 5) {
         check_shape(&shape).unwrap_or_else(|error| panic!("{}: {error}", shape.name));
@@ -118,10 +77,7 @@ fn shapes_produce_expected_trades() {
 #[test]
 fn rejects_invalid_streams() {
     let good = generate_shape(100, 1, Default::default()).records;
-    let capacity = BookCapacity {
-        orders_max: 1_000,
-        levels_max: 1_000,
-    };
+    let capacity = BookCapacity { orders_max: 1_000, levels_max: 1_000 };
     let error = |at: usize, change: &dyn Fn(&mut WorkRecord)| {
         let mut records = good.clone();
         change(&mut records[at]);
@@ -130,18 +86,12 @@ fn rejects_invalid_streams() {
     let (number, id) = (7, 3);
     assert_eq!(error(7, &|r| r.id = 3), StreamError::Live { number, id });
     let id = 1 << 33;
-    assert_eq!(
-        error(7, &|r| r.id = 1 << 33),
-        StreamError::Id { number, id }
-    );
+    assert_eq!(error(7, &|r| r.id = 1 << 33), StreamError::Id { number, id });
     let cancel = |r: &mut WorkRecord| (r.operation, r.id) = (Operation::Cancel, 999);
     let id = 999;
     assert_eq!(error(7, &cancel), StreamError::NotLive { number, id });
     for price in [-1, 1 << 31, i64::MAX] {
-        assert_eq!(
-            error(7, &|r| r.price = price),
-            StreamError::Price { number, price }
-        );
+        assert_eq!(error(7, &|r| r.price = price), StreamError::Price { number, price });
     }
     // Ids above u32 are separate orders.
     let mut records = good.clone();
@@ -154,13 +104,7 @@ fn a_report_has_its_fields() {
     let report = run(&arguments(1, 30_000)).expect("runs");
     assert!(report.bytes_per_order <= 96, "{}", report.bytes_per_order);
     let json = serde_json::to_value(&report).expect("json");
-    for field in [
-        "operations_per_s",
-        "trade_hash",
-        "page_faults",
-        "bytes_per_order",
-        "setting",
-    ] {
+    for field in ["operations_per_s", "trade_hash", "page_faults", "bytes_per_order", "setting"] {
         assert!(!json[field].is_null(), "{field}");
     }
     for field in ["p50", "p99", "p99_9", "p99_99", "max"] {

@@ -63,20 +63,12 @@ impl Client {
                 Ok(stream)
             })?),
             Some(interface) => {
-                let mut driver = Box::new(driver(
-                    interface,
-                    &few_connections(),
-                    BypassRequests::default(),
-                )?);
+                let mut driver = Box::new(driver(interface, &few_connections(), BypassRequests::default())?);
                 let (id, responses) = retry_connect(address, || open(&mut driver, address))?;
                 Transport::Bypass(driver, id, responses)
             }
         };
-        Ok(Self {
-            transport,
-            message: [b' '; MESSAGE_BYTES],
-            fallback: None,
-        })
+        Ok(Self { transport, message: [b' '; MESSAGE_BYTES], fallback: None })
     }
 
     /// The driver of this side, for the report.
@@ -125,9 +117,7 @@ impl Client {
     /// Why the server fell back to the kernel while bypass was selected.
     pub fn reason(&self) -> String {
         let text = self.fallback.as_ref().map(|response| &response[1..]);
-        String::from_utf8_lossy(text.unwrap_or_default())
-            .trim()
-            .to_owned()
+        String::from_utf8_lossy(text.unwrap_or_default()).trim().to_owned()
     }
 }
 
@@ -144,9 +134,7 @@ fn retry_connect<T>(address: SocketAddr, mut connect: impl FnMut() -> io::Result
         };
         let may_pass = [HostUnreachable, NetworkUnreachable, NetworkDown].contains(&source.kind());
         if !may_pass || began.elapsed() > TIMEOUT {
-            bail!(
-                "cannot connect to {address} ({source}); first run `lockstep bench bypass --interface NIC` there"
-            );
+            bail!("cannot connect to {address} ({source}); first run `lockstep bench bypass --interface NIC` there");
         }
         std::thread::sleep(PAUSE);
     }

@@ -120,11 +120,7 @@ impl fmt::Display for BypassReport {
 }
 
 /// Measures, or runs the echo server until `stop` is set and returns `None`.
-pub fn run(
-    args: &BypassArgs,
-    out: &mut dyn Write,
-    stop: &AtomicBool,
-) -> Result<Option<BypassReport>> {
+pub fn run(args: &BypassArgs, out: &mut dyn Write, stop: &AtomicBool) -> Result<Option<BypassReport>> {
     if let Some(core) = args.core {
         pin(core)?;
     }
@@ -138,11 +134,7 @@ pub fn run(
             let any = SocketAddr::from(([0, 0, 0, 0], args.port));
             let mut server = Server::new(interface, any)?;
             let line = server.describe();
-            writeln!(
-                out,
-                "{line}\non the other machine: lockstep bench bypass --peer ADDRESS --port {}",
-                args.port
-            )?;
+            writeln!(out, "{line}\non the other machine: lockstep bench bypass --peer ADDRESS --port {}", args.port)?;
             server.serve(stop);
             Ok(None)
         }
@@ -153,13 +145,9 @@ pub fn run(
 /// Runs both sides on this machine, in separate threads because they leave the host's network
 /// namespace.
 fn on_this_machine(args: &BypassArgs) -> Result<BypassReport> {
-    let cable_error = |error| {
-        anyhow!("cannot take these NICs for the measurement ({error}); it needs root and `ip`")
-    };
+    let cable_error = |error| anyhow!("cannot take these NICs for the measurement ({error}); it needs root and `ip`");
     let virtual_error = |error: io::Error| {
-        anyhow!(
-            "virtual NICs need root and `ip` ({error}); for real ones, use --cable, or --interface and --peer"
-        )
+        anyhow!("virtual NICs need root and `ip` ({error}); for real ones, use --cable, or --interface and --peer")
     };
     let stop = AtomicBool::new(false);
     let both = || {
@@ -200,11 +188,7 @@ fn on_this_machine(args: &BypassArgs) -> Result<BypassReport> {
     in_own_thread(both)
 }
 
-fn measure(
-    address: SocketAddr,
-    interface: Option<&str>,
-    args: &BypassArgs,
-) -> Result<BypassReport> {
+fn measure(address: SocketAddr, interface: Option<&str>, args: &BypassArgs) -> Result<BypassReport> {
     let mut client = Client::connect(address, interface)?;
     let (mut times, mut changes) = ([Latency::new(), Latency::new()], Latency::new());
     let mut uncounted = 0;
@@ -219,11 +203,7 @@ fn measure(
             }
             while changed.elapsed() < SWITCH_TIME + ROUND {
                 let (ns, data_path) = client.round()?;
-                if data_path == chosen {
-                    times[usize::from(chosen)].record(ns)
-                } else {
-                    uncounted += 1
-                }
+                if data_path == chosen { times[usize::from(chosen)].record(ns) } else { uncounted += 1 }
             }
         }
     }
@@ -286,10 +266,7 @@ mod tests {
                 ip.args("10m ip link add port0 type veth peer name port1".split(' '));
                 assert!(ip.status().unwrap().success());
             }
-            let args = BypassArgs {
-                cable: cable.iter().map(|&nic| nic.to_owned()).collect(),
-                ..args()
-            };
+            let args = BypassArgs { cable: cable.iter().map(|&nic| nic.to_owned()).collect(), ..args() };
             let measured = run(&args, &mut Vec::new(), &AtomicBool::new(false));
             let measured = measured.unwrap().unwrap();
             assert!(measured.nic.starts_with(nic), "{measured}");
@@ -306,23 +283,13 @@ mod tests {
         let stop = AtomicBool::new(true);
         let of = |args: BypassArgs| run(&args, &mut Vec::new(), &stop).unwrap_err().to_string();
         let interface = Some("lockstep-none".to_owned());
-        let error = of(BypassArgs {
-            interface,
-            ..args()
-        });
+        let error = of(BypassArgs { interface, ..args() });
         assert!(error.contains("lockstep-none"), "{error}");
-        let error = of(BypassArgs {
-            cable: ["lockstep-a", "lockstep-b"].map(str::to_owned).into(),
-            ..args()
-        });
+        let error = of(BypassArgs { cable: ["lockstep-a", "lockstep-b"].map(str::to_owned).into(), ..args() });
         assert!(error.contains("root"), "{error}");
         // Nothing listens on this loopback port.
         let peer = Some(IpAddr::from([127, 0, 0, 1]));
-        let error = of(BypassArgs {
-            peer,
-            port: 1,
-            ..args()
-        });
+        let error = of(BypassArgs { peer, port: 1, ..args() });
         assert!(error.contains("--interface NIC"), "{error}");
     }
 }

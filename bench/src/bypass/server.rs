@@ -1,36 +1,20 @@
 //! The echo server, which uses kernel bypass when the client requests it.
 
 use super::{BYPASS, KERNEL, MESSAGE_BYTES};
-use lockstep_net::{
-    CloseReason, ConnectionId, Connections, Driver, DriverKind, Handler, Limits, ListenerId,
-    NetError,
-};
+use lockstep_net::{CloseReason, ConnectionId, Connections, Driver, DriverKind, Handler, Limits, ListenerId, NetError};
 use lockstep_xdp::{BypassRequests, BypassSetup, HostDriver};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// A driver with kernel bypass for all its connections.
-pub fn driver(
-    nic: &str,
-    limits: &Limits,
-    requests: BypassRequests,
-) -> Result<HostDriver, NetError> {
-    let setup = BypassSetup {
-        nic: nic.to_owned(),
-        listen: None,
-        bypasses_all: true,
-        bypassed_max: u32::MAX,
-        requests,
-    };
+pub fn driver(nic: &str, limits: &Limits, requests: BypassRequests) -> Result<HostDriver, NetError> {
+    let setup = BypassSetup { nic: nic.to_owned(), listen: None, bypasses_all: true, bypassed_max: u32::MAX, requests };
     HostDriver::with_bypass(DriverKind::Auto, limits, &setup)
 }
 
 pub fn few_connections() -> Limits {
-    Limits {
-        connections_max: 16,
-        ..Limits::default()
-    }
+    Limits { connections_max: 16, ..Limits::default() }
 }
 
 #[derive(Debug)]
@@ -114,10 +98,7 @@ impl Server {
         response[0] = if is_bypassed { BYPASS } else { KERNEL };
         let reason = path_status.and_then(|status| status.reason);
         let text = reason.map_or("", |reason| reason.text()).bytes();
-        response[1..]
-            .iter_mut()
-            .zip(text)
-            .for_each(|(to, from)| *to = from);
+        response[1..].iter_mut().zip(text).for_each(|(to, from)| *to = from);
         self.driver.send(id, &response);
     }
 }

@@ -114,12 +114,7 @@ pub struct OrderArgs {
     #[arg(long, value_name = "N", requires = "pattern", conflicts_with = "logins", value_parser = clap::value_parser!(u64).range(1..=10_000))]
     pub sessions: Option<u64>,
     /// USER:PASSWORD for these sessions; % in USER stands for 1, 2, 3 …
-    #[arg(
-        long = "login-pattern",
-        value_name = "USER:PASSWORD",
-        id = "pattern",
-        requires = "sessions"
-    )]
+    #[arg(long = "login-pattern", value_name = "USER:PASSWORD", id = "pattern", requires = "sessions")]
     pub pattern: Option<String>,
     /// USER:PASSWORD of a session that only stays logged in; can be repeated.
     #[arg(long = "idle-login", value_name = "USER:PASSWORD", value_parser = parse_login)]
@@ -139,12 +134,7 @@ pub struct OrderArgs {
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub baseline_rounds: usize,
     /// Number of additional open-loop runs at half of the venue's median throughput.
-    #[arg(
-        long,
-        value_name = "N",
-        default_value_t = 0,
-        requires = "baseline_rounds"
-    )]
+    #[arg(long, value_name = "N", default_value_t = 0, requires = "baseline_rounds")]
     pub half_rounds: usize,
     /// Process id of the venue, which is stopped (SIGSTOP) while the echo server is measured.
     #[arg(long, value_name = "PID")]
@@ -260,8 +250,7 @@ impl OrderArgs {
 
     /// The sessions that only stay logged in.
     pub fn idle(&self) -> Result<Vec<Login>, String> {
-        let patterned =
-            self.patterned(self.sessions.unwrap_or(0), self.neighbours.idle_sessions)?;
+        let patterned = self.patterned(self.sessions.unwrap_or(0), self.neighbours.idle_sessions)?;
         Ok([self.idle_logins.as_slice(), &patterned].concat())
     }
 
@@ -306,12 +295,7 @@ fn parse_address(text: &str) -> Result<SocketAddr, String> {
 
 impl LoadArgs {
     /// The options for a load on `address`.
-    pub fn options(
-        &self,
-        address: SocketAddr,
-        logins: Vec<Login>,
-        idle_logins: Vec<Login>,
-    ) -> LoadOptions {
+    pub fn options(&self, address: SocketAddr, logins: Vec<Login>, idle_logins: Vec<Login>) -> LoadOptions {
         let market = |Symbol(symbol): &Symbol| Market {
             symbol: *symbol,
             price: self.price,
@@ -353,10 +337,7 @@ impl ServerArgs {
             driver,
             core: self.server_core,
             idle: self.server_idle,
-            limits: Limits {
-                connections_max: u32::try_from(sessions.max(1)).unwrap_or(u32::MAX),
-                ..Limits::default()
-            },
+            limits: Limits { connections_max: u32::try_from(sessions.max(1)).unwrap_or(u32::MAX), ..Limits::default() },
         }
     }
 }
@@ -366,9 +347,7 @@ impl ServerArgs {
 pub struct Symbol(pub [u8; 8]);
 
 pub(super) fn parse_symbol(text: &str) -> Result<Symbol, String> {
-    symbol(text)
-        .map(Symbol)
-        .ok_or_else(|| "a symbol has 1 to 8 printable characters without spaces".to_owned())
+    symbol(text).map(Symbol).ok_or_else(|| "a symbol has 1 to 8 printable characters without spaces".to_owned())
 }
 
 /// Parses `USER:PASSWORD`. The login requests only new messages.
@@ -389,20 +368,10 @@ fn parse_tick_size(text: &str) -> Result<u64, String> {
 }
 
 fn parse_mix(text: &str) -> Result<Mix, String> {
-    let weights: Vec<u32> = text
-        .split(':')
-        .filter_map(|weight| weight.parse().ok())
-        .collect();
+    let weights: Vec<u32> = text.split(':').filter_map(|weight| weight.parse().ok()).collect();
     match weights.as_slice() {
-        [enter, cancel, replace, cross]
-            if text.split(':').count() == 4 && weights.iter().any(|weight| *weight > 0) =>
-        {
-            Ok(Mix {
-                enter: *enter,
-                cancel: *cancel,
-                replace: *replace,
-                cross: *cross,
-            })
+        [enter, cancel, replace, cross] if text.split(':').count() == 4 && weights.iter().any(|weight| *weight > 0) => {
+            Ok(Mix { enter: *enter, cancel: *cancel, replace: *replace, cross: *cross })
         }
         _ => Err("a mix is four weights, not all 0: enter:cancel:replace:cross".to_owned()),
     }

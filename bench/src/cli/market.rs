@@ -49,23 +49,12 @@ impl runner::Report for MarketReport {
 
     fn invalid_reasons(&self) -> Vec<String> {
         let mut reasons = Vec::new();
-        for FileReport {
-            file,
-            is_clean,
-            compared,
-            ..
-        } in &self.files
-        {
+        for FileReport { file, is_clean, compared, .. } in &self.files {
             if !is_clean {
-                reasons.push(format!(
-                    "{file}: the venue's responses do not match the file"
-                ));
+                reasons.push(format!("{file}: the venue's responses do not match the file"));
             }
             if *compared < self.rows_min {
-                reasons.push(format!(
-                    "{file}: {compared} rows compared, fewer than --rows-min {}",
-                    self.rows_min
-                ));
+                reasons.push(format!("{file}: {compared} rows compared, fewer than --rows-min {}", self.rows_min));
             }
         }
         reasons
@@ -74,9 +63,7 @@ impl runner::Report for MarketReport {
 
 impl fmt::Display for MarketReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.files
-            .iter()
-            .try_for_each(|file| writeln!(f, "{}\n", file.text))
+        self.files.iter().try_for_each(|file| writeln!(f, "{}\n", file.text))
     }
 }
 
@@ -87,20 +74,10 @@ pub(super) fn replay_market(args: &ReplayMarketArgs, out: &mut Output<'_>) -> Re
     }
     let mut files = Vec::new();
     for path in &args.files {
-        let replay_file = if is_itch(path) {
-            replay_itch
-        } else {
-            replay_lobster
-        };
+        let replay_file = if is_itch(path) { replay_itch } else { replay_lobster };
         files.push(replay_file(args, path, file_name(path))?);
     }
-    out.report(
-        "replay-market",
-        &MarketReport {
-            files,
-            rows_min: args.rows_min,
-        },
-    )
+    out.report("replay-market", &MarketReport { files, rows_min: args.rows_min })
 }
 
 fn file_name(path: &Path) -> String {
@@ -123,9 +100,7 @@ fn instrument_tables(args: &ReplayMarketArgs) -> Result<String> {
     symbols.dedup_by(|a, b| a.0 == b.0);
     let mut tables = String::new();
     for (id, (symbol, what)) in (1..).zip(&symbols) {
-        tables += &format!(
-            "[[instrument]] # {what}\nid = {id}\nsymbol = \"{symbol}\"\ntick_size = 0.0001\n\n"
-        );
+        tables += &format!("[[instrument]] # {what}\nid = {id}\nsymbol = \"{symbol}\"\ntick_size = 0.0001\n\n");
     }
     Ok(tables)
 }
@@ -203,11 +178,7 @@ fn replay<R: Recording>(
         is_clean: report.is_clean(),
         compared: report.compared.rows + report.compared.events(),
         report: serde_json::to_value(report)?,
-        setting: Setting::new(
-            &driver,
-            "not stated",
-            &format!("client unpinned {}", args.idle),
-        ),
+        setting: Setting::new(&driver, "not stated", &format!("client unpinned {}", args.idle)),
         file,
         symbol,
     })

@@ -8,8 +8,8 @@ use crate::micro::{codec, ring};
 use crate::runner::{Output, OutputArgs, Verdict, exit_status, progress};
 use crate::start::restore;
 use crate::{
-    activation, book, bypass, catch_up, cluster, compare, engine, failover, feed, flow, jitter,
-    journal, layout, migration, replay, snapshots, start,
+    activation, book, bypass, catch_up, cluster, compare, engine, failover, feed, flow, jitter, journal, layout,
+    migration, replay, snapshots, start,
 };
 use anyhow::Result;
 use args::{EchoArgs, FlowArgs, OrderArgs, ReplayMarketArgs};
@@ -105,10 +105,7 @@ pub fn run(args: &BenchArgs) -> Result<(), Fatal> {
 }
 
 fn run_to(args: &BenchArgs, stdout: &mut dyn Write) -> Result<Verdict> {
-    let out = &mut Output {
-        args: &args.output,
-        stdout,
-    };
+    let out = &mut Output { args: &args.output, stdout };
     match &args.command {
         BenchCommand::Order(args) => order::order(args, out),
         BenchCommand::Echo(args) => order::echo(args, out),
@@ -131,16 +128,13 @@ fn run_to(args: &BenchArgs, stdout: &mut dyn Write) -> Result<Verdict> {
         BenchCommand::Layout(args) => out.report("layout", &layout::run(args)?),
         BenchCommand::Ring(args) => out.report("ring", &ring::run(args)?),
         BenchCommand::Codec(args) => out.report("codec", &codec::run(args)?),
-        BenchCommand::BypassTargets(args) => {
-            out.report("bypass-targets", &bypass::targets::run(args)?)
-        }
+        BenchCommand::BypassTargets(args) => out.report("bypass-targets", &bypass::targets::run(args)?),
         BenchCommand::Flow(args) => {
             let files: Vec<_> = args.files.iter().map(PathBuf::as_path).collect();
             out.report("flow", &flow::compare::compare(&files, args.seed)?)
         }
         // The echo side runs until Ctrl-C ends the process. The kernel then detaches the XDP program.
-        BenchCommand::Bypass(args) => match bypass::run(args, out.stdout, &AtomicBool::new(false))?
-        {
+        BenchCommand::Bypass(args) => match bypass::run(args, out.stdout, &AtomicBool::new(false))? {
             Some(report) => out.report("bypass", &report),
             None => Ok(Verdict::Ok),
         },

@@ -24,13 +24,8 @@ pub(super) fn order(args: &OrderArgs, out: &mut Output<'_>) -> Result<Verdict> {
     options.counters.clone_from(&args.counters);
     options.venue_pid = args.venue_pid;
     if let Some(range) = args.load.sweep {
-        ensure!(
-            args.baseline_rounds == 0,
-            "--sweep measures one server: omit --baseline-rounds"
-        );
-        let report = sweep(&options, range, &mut |options| {
-            run_load(options).map(|outcome| outcome.report)
-        })?;
+        ensure!(args.baseline_rounds == 0, "--sweep measures one server: omit --baseline-rounds");
+        let report = sweep(&options, range, &mut |options| run_load(options).map(|outcome| outcome.report))?;
         return finish("order-sweep", &report, &args.load, out);
     }
     if args.baseline_rounds > 0 {
@@ -49,18 +44,11 @@ pub(super) fn order(args: &OrderArgs, out: &mut Output<'_>) -> Result<Verdict> {
         return finish("order-neighbours", &report, &args.load, out);
     }
     show_status(&options);
-    finish_single(
-        "order",
-        &run_with_neighbours(&options, &neighbours)?,
-        &args.load,
-        out,
-    )
+    finish_single("order", &run_with_neighbours(&options, &neighbours)?, &args.load, out)
 }
 
 pub(super) fn echo(args: &EchoArgs, out: &mut Output<'_>) -> Result<Verdict> {
-    let login = |number: usize| {
-        parse_login(&format!("E{number}:ECHO")).unwrap_or_else(|_| unreachable!("legal"))
-    };
+    let login = |number: usize| parse_login(&format!("E{number}:ECHO")).unwrap_or_else(|_| unreachable!("legal"));
     let (sessions, idle) = (args.sessions.min(99_999), args.idle_sessions.min(99_999));
     let logins = (0..sessions).map(login).collect();
     let idle_logins = (sessions..sessions + idle).map(login).collect();
@@ -70,9 +58,8 @@ pub(super) fn echo(args: &EchoArgs, out: &mut Output<'_>) -> Result<Verdict> {
     if let Some(range) = args.load.sweep {
         // Each step starts its own server: one with a low connection limit may not yet have
         // detected that the previous step's connections are closed.
-        let report = sweep(&options, range, &mut |options| {
-            run_baseline(options, &server).map(|outcome| outcome.report)
-        })?;
+        let report =
+            sweep(&options, range, &mut |options| run_baseline(options, &server).map(|outcome| outcome.report))?;
         return finish("echo-sweep", &report, &args.load, out);
     }
     show_status(&options);
@@ -80,23 +67,13 @@ pub(super) fn echo(args: &EchoArgs, out: &mut Output<'_>) -> Result<Verdict> {
 }
 
 fn show_status(options: &LoadOptions) {
-    progress::status(format!(
-        "measuring for {:?} after a warm-up of {:?}",
-        options.duration, options.warm_up
-    ));
+    progress::status(format!("measuring for {:?} after a warm-up of {:?}", options.duration, options.warm_up));
 }
 
 /// Writes the raw histograms, which only a single run has, and then the report.
-fn finish_single(
-    name: &str,
-    outcome: &LoadOutcome,
-    args: &LoadArgs,
-    out: &mut Output<'_>,
-) -> Result<Verdict> {
+fn finish_single(name: &str, outcome: &LoadOutcome, args: &LoadArgs, out: &mut Output<'_>) -> Result<Verdict> {
     if let Some(prefix) = &args.hgrm {
-        outcome
-            .write_hgrm_files(prefix)
-            .map_err(file_error(prefix))?;
+        outcome.write_hgrm_files(prefix).map_err(file_error(prefix))?;
     }
     if let Some(path) = &args.hlog {
         outcome.write_hlog_file(path).map_err(file_error(path))?;
@@ -104,12 +81,7 @@ fn finish_single(
     finish(name, &outcome.report, args, out)
 }
 
-fn finish(
-    name: &str,
-    report: &impl Page,
-    args: &LoadArgs,
-    out: &mut Output<'_>,
-) -> Result<Verdict> {
+fn finish(name: &str, report: &impl Page, args: &LoadArgs, out: &mut Output<'_>) -> Result<Verdict> {
     if let Some(path) = &args.html {
         std::fs::write(path, page(name, report)?).map_err(file_error(path))?;
     }

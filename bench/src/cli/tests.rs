@@ -17,9 +17,7 @@ struct Cli {
 
 fn parse(line: &str) -> Result<BenchArgs, String> {
     let words = std::iter::once("bench").chain(line.split_whitespace());
-    Cli::try_parse_from(words)
-        .map(|cli| cli.args)
-        .map_err(|error| error.to_string())
+    Cli::try_parse_from(words).map(|cli| cli.args).map_err(|error| error.to_string())
 }
 
 #[test]
@@ -35,10 +33,7 @@ fn every_bench_is_documented() {
     let document = include_str!("../../../docs/how-to/bench.md");
     for bench in Cli::command().get_subcommands() {
         let row = format!("\n| `{}` |", bench.get_name());
-        assert!(
-            document.contains(&row),
-            "docs/how-to/bench.md is missing {row}"
-        );
+        assert!(document.contains(&row), "docs/how-to/bench.md is missing {row}");
     }
 }
 
@@ -50,31 +45,14 @@ fn parses_order_options() {
     let Ok(BenchCommand::Order(args)) = parse(line).map(|args| args.command) else {
         panic!("{:?}", parse(line));
     };
-    let options = args.load.options(
-        args.addresses[0],
-        args.logins.clone(),
-        args.idle_logins.clone(),
-    );
-    assert_eq!(
-        (
-            options.logins.len(),
-            options.idle_logins.len(),
-            options.markets.len()
-        ),
-        (2, 1, 2)
-    );
+    let options = args.load.options(args.addresses[0], args.logins.clone(), args.idle_logins.clone());
+    assert_eq!((options.logins.len(), options.idle_logins.len(), options.markets.len()), (2, 1, 2));
     assert_eq!(options.pace, Pace::Rate { per_s: 5000 });
     assert_eq!((options.mix.enter, options.mix.cross), (1, 4));
     assert_eq!(options.warm_up, Duration::from_millis(250));
     assert_eq!(options.duration, Duration::from_millis(1500));
-    assert_eq!(
-        (options.core, options.idle, options.driver),
-        (Some(1), Idle::Park, DriverKind::Epoll)
-    );
-    assert_eq!(
-        (options.markets[0].price, options.markets[0].tick),
-        (1_012_500, 100)
-    );
+    assert_eq!((options.core, options.idle, options.driver), (Some(1), Idle::Park, DriverKind::Epoll));
+    assert_eq!((options.markets[0].price, options.markets[0].tick), (1_012_500, 100));
     assert_eq!(options.markets[1].symbol, *b"B       ");
 }
 
@@ -83,10 +61,7 @@ fn invalid_options_report_expected_form() {
     let cases = [
         ("order --address 127.0.0.1:9000", "--login"),
         ("order --address 127.0.0.1:9000 --login a", "USER:PASSWORD"),
-        (
-            "order --address 127.0.0.1:9000 --login toolong:pw",
-            "toolong:pw",
-        ),
+        ("order --address 127.0.0.1:9000 --login toolong:pw", "toolong:pw"),
         ("order --address nowhere --login a:b", "nowhere"),
         ("echo --mix 1:2:3", "four weights"),
         ("echo --mix 0:0:0:0", "not all 0"),
@@ -106,22 +81,10 @@ fn invalid_options_report_expected_form() {
         ("echo --profile bursts:0", "bursts:N"),
         ("echo --sweep 5:4", "FROM:TO"),
         ("echo --sweep 1:2 --rate 5", "cannot be used with"),
-        (
-            "order --address 127.0.0.1:9000 --sessions 2",
-            "--login-pattern",
-        ),
-        (
-            "order --address 127.0.0.1:9000 --login-pattern A%:b",
-            "--sessions",
-        ),
-        (
-            "order --address 127.0.0.1:9000 --login a:b --neighbour-rounds 1 --baseline-rounds 1",
-            "cannot be used with",
-        ),
-        (
-            "order --address 127.0.0.1:9000 --login a:b --flooders 1001",
-            "0..=1000",
-        ),
+        ("order --address 127.0.0.1:9000 --sessions 2", "--login-pattern"),
+        ("order --address 127.0.0.1:9000 --login-pattern A%:b", "--sessions"),
+        ("order --address 127.0.0.1:9000 --login a:b --neighbour-rounds 1 --baseline-rounds 1", "cannot be used with"),
+        ("order --address 127.0.0.1:9000 --login a:b --flooders 1001", "0..=1000"),
         ("jitter --duration 0s", "from 1ms to 24h"),
         ("compare a.json", "<AFTER>"),
         ("replay-market", "<FILES>"),
@@ -144,11 +107,7 @@ fn a_login_pattern_names_every_session() {
     let users: Vec<_> = senders(line)
         .expect("valid")
         .iter()
-        .map(|login| {
-            String::from_utf8_lossy(login.user.as_bytes())
-                .trim()
-                .to_owned()
-        })
+        .map(|login| String::from_utf8_lossy(login.user.as_bytes()).trim().to_owned())
         .collect();
     assert_eq!(users, ["T1", "T2", "T3"]);
     let line = "order --address 127.0.0.1:9000 --sessions 2 --login-pattern T:secret";
@@ -164,11 +123,7 @@ fn neighbours_use_the_login_pattern() {
         panic!("{:?}", parse(line));
     };
     let names = |logins: &[Login]| -> Vec<String> {
-        let name = |login: &Login| {
-            String::from_utf8_lossy(login.user.as_bytes())
-                .trim()
-                .to_owned()
-        };
+        let name = |login: &Login| String::from_utf8_lossy(login.user.as_bytes()).trim().to_owned();
         logins.iter().map(name).collect()
     };
     let neighbours = args.neighbours().expect("valid");
@@ -210,15 +165,10 @@ fn assert_page(page: &str) {
     assert_eq!(page.matches("<svg ").count(), 4);
     for chart in page.split("<svg ").skip(1) {
         // The legend has one mark in the first series' colour. Any other is data.
-        assert!(
-            chart.matches("#1F5FA8").count() > 1,
-            "an empty chart: {chart}"
-        );
+        assert!(chart.matches("#1F5FA8").count() > 1, "an empty chart: {chart}");
     }
     let foreign = page.replace("http://www.w3.org/2000/svg", "");
-    for word in [
-        "http", "<script", "<link", "<img", "src=", "url(", "@import",
-    ] {
+    for word in ["http", "<script", "<link", "<img", "src=", "url(", "@import"] {
         assert!(!foreign.contains(word), "the page refers to {word}");
     }
 }
@@ -271,38 +221,25 @@ fn an_echo_run_from_the_command_line_is_complete() {
 #[test]
 fn replay_market_reports_verdict() {
     let directory = tempfile::tempdir().expect("temporary directory");
-    let write =
-        |name: &str, text: &str| std::fs::write(directory.path().join(name), text).expect("write");
+    let write = |name: &str, text: &str| std::fs::write(directory.path().join(name), text).expect("write");
     write("X_message_1.csv", "1.0,7,0,0,-1,1\n2.0,1,5,10,10000,1\n");
     write("X_orderbook_1.csv", "10500,5,10000,1\n10500,5,10000,11\n");
     let verdict = |options: &str| {
-        let line = format!(
-            "replay-market {options} {}",
-            directory.path().join("X_message_1.csv").display()
-        );
+        let line = format!("replay-market {options} {}", directory.path().join("X_message_1.csv").display());
         let mut out = Vec::new();
         let verdict = run_to(&parse(&line).expect("valid"), &mut out).expect("run");
         (verdict, String::from_utf8(out).expect("text"))
     };
     let (good, table) = verdict("");
-    assert!(
-        good == Verdict::Ok && table.contains("\nX_message_1.csv (X, "),
-        "{table}"
-    );
+    assert!(good == Verdict::Ok && table.contains("\nX_message_1.csv (X, "), "{table}");
     let (good, json) = verdict("--json --rows-min 1");
     let json: serde_json::Value = serde_json::from_str(&json).expect("one JSON object");
-    assert!(
-        good == Verdict::Ok && json["files"][0]["report"]["compared"]["rows"] == 1,
-        "{json}"
-    );
+    assert!(good == Verdict::Ok && json["files"][0]["report"]["compared"]["rows"] == 1, "{json}");
     assert_eq!(verdict("--rows-min 2").0, Verdict::Invalid);
     assert_eq!(verdict("--limit 1").0, Verdict::Invalid);
     let missing = parse("replay-market absent_message.csv").expect("valid");
     let error = run_to(&missing, &mut Vec::new()).expect_err("no such file");
-    assert!(
-        matches!(error.downcast_ref(), Some(LobsterError::Read { .. })),
-        "{error}"
-    );
+    assert!(matches!(error.downcast_ref(), Some(LobsterError::Read { .. })), "{error}");
 }
 
 #[test]

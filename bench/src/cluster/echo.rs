@@ -76,21 +76,12 @@ impl Handler for Side {
         self.connection = Some(id);
     }
 
-    fn connected(
-        &mut self,
-        _: &mut Connections,
-        id: ConnectionId,
-        result: Result<(), io::ErrorKind>,
-    ) {
+    fn connected(&mut self, _: &mut Connections, id: ConnectionId, result: Result<(), io::ErrorKind>) {
         self.connection = result.is_ok().then_some(id);
     }
 
     fn received(&mut self, to: &mut Connections, id: ConnectionId, bytes: &[u8]) -> usize {
-        let length = if self.is_client {
-            self.response
-        } else {
-            self.request
-        };
+        let length = if self.is_client { self.response } else { self.request };
         let whole = bytes.len() / length;
         for _ in 0..whole {
             if self.is_client {

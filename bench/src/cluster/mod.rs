@@ -118,16 +118,10 @@ fn run_in(arguments: &ClusterArgs, dir: &Path) -> Result<ClusterReport> {
     };
     for policy in progress::track("policies", ["replicated", "durable"].into_iter()) {
         let dir = subdir(policy)?;
-        commit_latency.push(in_own_thread(|| {
-            measure(arguments, &stream, policy, rounds, &dir)
-        })?);
+        commit_latency.push(in_own_thread(|| measure(arguments, &stream, policy, rounds, &dir))?);
     }
     let work = work::measure(&subdir("work")?, arguments.batches)?;
-    Ok(ClusterReport {
-        setting: Setting::new("auto", "replicated and durable", &layout),
-        commit_latency,
-        work,
-    })
+    Ok(ClusterReport { setting: Setting::new("auto", "replicated and durable", &layout), commit_latency, work })
 }
 
 /// The follower's modes.
@@ -166,8 +160,7 @@ fn measure(
     let addresses: Vec<_> = free_addresses(2 * cluster_count)?;
     let placements = Placement::two(&arguments.cores);
     // The longest batch of one record.
-    let lengths =
-        (stream.prefill..stream.records.len()).map(|at| stream.records.range(at, 1).len());
+    let lengths = (stream.prefill..stream.records.len()).map(|at| stream.records.range(at, 1).len());
     let record = lengths.max().unwrap_or_default() as u64;
     let bytes = HEAD_LENGTH + lockstep_journal::batch_length(record) as usize;
     let shared = Shared {
@@ -187,26 +180,13 @@ fn measure(
             config.cluster.election_timeout_ms *= 1 + 9 * at as u64;
             let disk = DirectStorage::create(&directory)?;
             let sockets = Sockets::new(&config.network);
-            nodes.push(Node::new(
-                &config,
-                &disk,
-                sockets,
-                ThisMachine::shared(),
-                &directory,
-            )?);
+            nodes.push(Node::new(&config, &disk, sockets, ThisMachine::shared(), &directory)?);
         }
         let network = config(directory, at + 1, &addresses, policy)?.network;
         let driver = Sockets::new(&network).for_nodes().driver(&limits(1))?;
         let echo = Echo::new(driver, bytes, HEAD_LENGTH)?;
         let raw = Raw::create(&directory.join(format!("raw-{}", at + 1)), 1 << 20)?;
-        let mut side = MeasuringSide {
-            at,
-            nodes,
-            echo,
-            raw,
-            shared: &shared,
-            placement: placements[at],
-        };
+        let mut side = MeasuringSide { at, nodes, echo, raw, shared: &shared, placement: placements[at] };
         side.run(stream, rounds)
     };
     // Signals the end, so that the peer does not wait for a side that has exited.
@@ -363,10 +343,7 @@ impl<D: lockstep_net::Driver> MeasuringSide<'_, D> {
         match self.shared.mode.load(Ordering::Relaxed) {
             END => bail!(LEADER_CHANGED),
             mode if mode == FOLLOW_ONLY[cluster] => {}
-            _ => self
-                .shared
-                .mode
-                .store(FOLLOW_ONLY[cluster], Ordering::Release),
+            _ => self.shared.mode.store(FOLLOW_ONLY[cluster], Ordering::Release),
         }
         let node = &mut self.nodes[cluster];
         while !node.ends.push(record) {
@@ -400,11 +377,7 @@ impl CommitLatency {
     fn new(policy: &'static str, bytes: usize, times: &Times) -> Self {
         let mut raw = Latency::new();
         times.raw_write_ns.iter().for_each(|ns| raw.record(*ns));
-        let (cluster, echo, raw_write) = (
-            times.clusters[0].summary(),
-            times.echo.summary(),
-            raw.summary(),
-        );
+        let (cluster, echo, raw_write) = (times.clusters[0].summary(), times.echo.summary(), raw.summary());
         let (p50_target_ns, p99_target_ns) = match policy {
             "durable" => (raw_write.p50 * 115 / 100 + echo.p50 * 3 / 2, None),
             _ => (echo.p50 * 3 / 2, Some(echo.p99 * 2)),
@@ -436,29 +409,17 @@ impl Report for ClusterReport {
         for it in &self.commit_latency {
             let mut add = |percentile, ns: u64, limit_ns: u64| {
                 let name = format!("{}, {percentile}, µs", it.policy);
-                targets.push(Target::at_most(
-                    &name,
-                    ns as f64 / 1e3,
-                    limit_ns as f64 / 1e3,
-                ));
+                targets.push(Target::at_most(&name, ns as f64 / 1e3, limit_ns as f64 / 1e3));
             };
             add("p50", it.cluster.p50, it.p50_target_ns);
             if let Some(limit_ns) = it.p99_target_ns {
                 add("p99", it.cluster.p99, limit_ns);
             }
             if let Some(cleartext) = &it.cleartext {
-                add(
-                    "p50 with encryption",
-                    it.cluster.p50,
-                    cleartext.p50 * 110 / 100,
-                );
+                add("p50 with encryption", it.cluster.p50, cleartext.p50 * 110 / 100);
             }
         }
-        targets.push(Target::at_most(
-            "consensus, ns per record",
-            self.work.ns_per_record,
-            RECORD_NS_MAX,
-        ));
+        targets.push(Target::at_most("consensus, ns per record", self.work.ns_per_record, RECORD_NS_MAX));
         targets
     }
 }
@@ -466,16 +427,8 @@ impl Report for ClusterReport {
 impl fmt::Display for ClusterReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for it in &self.commit_latency {
-            writeln!(
-                f,
-                "commit latency, policy {}, {} bytes",
-                it.policy, it.bytes
-            )?;
-            let rows = [
-                ("cluster", &it.cluster),
-                ("echo", &it.echo),
-                ("raw write", &it.raw_write),
-            ];
+            writeln!(f, "commit latency, policy {}, {} bytes", it.policy, it.bytes)?;
+            let rows = [("cluster", &it.cluster), ("echo", &it.echo), ("raw write", &it.raw_write)];
             let cleartext = it.cleartext.iter().map(|summary| ("cleartext", summary));
             writeln!(f, "{}", latency_table(rows.into_iter().chain(cleartext)))?;
         }

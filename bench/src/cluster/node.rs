@@ -34,20 +34,11 @@ use std::sync::Arc;
 const KEY: &[u8] = b"the key of a measurement";
 
 /// The configuration of node `node`, counted from 1. `nodes` holds the peer addresses.
-pub(super) fn config(
-    directory: &Path,
-    node: usize,
-    nodes: &[SocketAddr],
-    policy: &str,
-) -> Result<Config> {
+pub(super) fn config(directory: &Path, node: usize, nodes: &[SocketAddr], policy: &str) -> Result<Config> {
     let mut list = String::new();
     for (at, address) in nodes.iter().enumerate() {
         // Writing to a string cannot fail.
-        let _ = write!(
-            list,
-            "{{ node = {}, address = \"{address}\", clients = \"none:1\" }},",
-            at + 1
-        );
+        let _ = write!(list, "{{ node = {}, address = \"{address}\", clients = \"none:1\" }},", at + 1);
     }
     // Long timeouts, so that a host stall does not trigger an election.
     let text = format!(
@@ -105,21 +96,10 @@ impl<S: Storage> Node<S> {
         };
         let recovered = parts.recover(config, data)?;
         let log = recovered.log;
-        let ends = LogEnds {
-            committed: log.committed,
-            tail: log.tail,
-        };
+        let ends = LogEnds { committed: log.committed, tail: log.tail };
         let counters = Counters::create(&directory.join("counters"))?;
         let machine = recovered.machine;
-        let path = OrderPath::new(
-            config,
-            machine,
-            log,
-            1,
-            Default::default(),
-            &platform,
-            &counters,
-        )?;
+        let path = OrderPath::new(config, machine, log, 1, Default::default(), &platform, &counters)?;
         let Some(log) = path.replica else {
             bail!("the configuration has no [cluster] section");
         };
@@ -138,15 +118,9 @@ impl<S: Storage> Node<S> {
             ends,
             &path.log,
             shared,
-            (
-                Arc::clone(&platform),
-                parts.network.for_nodes(),
-                ClusterKeys::new(key),
-            ),
+            (Arc::clone(&platform), parts.network.for_nodes(), ClusterKeys::new(key)),
         )?;
-        let LogAccess {
-            buffer, preparer, ..
-        } = path.log;
+        let LogAccess { buffer, preparer, .. } = path.log;
         let mut workers = built.workers;
         workers.push(Box::new(SegmentWorker::new(preparer, None)));
         let mut node = Self {
@@ -167,9 +141,7 @@ impl<S: Storage> Node<S> {
     }
 
     pub fn now(&self) -> Now {
-        Now {
-            monotonic_ns: self.platform.monotonic_ns(),
-        }
+        Now { monotonic_ns: self.platform.monotonic_ns() }
     }
 
     /// Runs the workers, which persist votes and prepare segments. May block on the disk. Returns

@@ -74,30 +74,16 @@ impl Trio {
     fn new(directory: &Path) -> Result<Self> {
         let network = MemoryNetwork::new(1);
         let nodes: Vec<_> = (0..NODES).map(|at| SocketAddr::new(host(at), 9)).collect();
-        let mut trio = Self {
-            network,
-            machines: Vec::new(),
-            nodes: Vec::new(),
-            now: Duration::ZERO,
-            spent_ns: Vec::new(),
-        };
+        let mut trio =
+            Self { network, machines: Vec::new(), nodes: Vec::new(), now: Duration::ZERO, spent_ns: Vec::new() };
         for at in 0..NODES {
             let directory = directory.join(format!("work-{}", at + 1));
             std::fs::create_dir(&directory)?;
             let config = config(&directory, at + 1, &nodes, "replicated")?;
             let machine = Arc::new(SimulatedMachine::new(at as u64 + 1, BEGIN_NS, &directory));
-            let network = MemoryHost {
-                network: trio.network.clone(),
-                address: host(at),
-            };
+            let network = MemoryHost { network: trio.network.clone(), address: host(at) };
             let disk = MemoryStorage::new();
-            let node = Node::new(
-                &config,
-                &disk,
-                network,
-                Arc::clone(&machine) as _,
-                &directory,
-            )?;
+            let node = Node::new(&config, &disk, network, Arc::clone(&machine) as _, &directory)?;
             trio.machines.push(machine);
             trio.nodes.push(node);
         }
@@ -107,9 +93,7 @@ impl Trio {
     fn pass(&mut self) {
         self.now += STEP;
         self.network.advance(self.now);
-        self.machines
-            .iter()
-            .for_each(|machine| machine.advance(STEP));
+        self.machines.iter().for_each(|machine| machine.advance(STEP));
     }
 
     fn await_leader(&mut self) -> Result<usize> {

@@ -88,15 +88,7 @@ impl Report for EngineReport {
 
 impl fmt::Display for EngineReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Counts {
-            accepted,
-            executed,
-            canceled,
-            replaced,
-            rejected,
-            self_trades_prevented,
-            silent,
-        } = self.events;
+        let Counts { accepted, executed, canceled, replaced, rejected, self_trades_prevented, silent } = self.events;
         writeln!(
             f,
             "{} commands of {} sessions on {} instruments, about {} orders live, batches of {}; self-trade \
@@ -106,27 +98,16 @@ impl fmt::Display for EngineReport {
             self.instruments,
             self.live_orders,
             self.batch,
-            if self.protections {
-                "on"
-            } else {
-                "not defined"
-            }
+            if self.protections { "on" } else { "not defined" }
         )?;
         writeln!(
             f,
             "events   accepted {accepted} · executed {executed} · canceled {canceled} · replaced {replaced} · \
              rejected {rejected} · self-match {self_trades_prevented} · silent {silent}"
         )?;
-        writeln!(
-            f,
-            "wire     {} messages, {} bytes; digest {}",
-            self.messages, self.message_bytes, self.digest
-        )?;
-        let rounds: Vec<String> = self
-            .rounds_ns
-            .iter()
-            .map(|ns| format!("{:.1}", *ns as f64 / self.commands.max(1) as f64))
-            .collect();
+        writeln!(f, "wire     {} messages, {} bytes; digest {}", self.messages, self.message_bytes, self.digest)?;
+        let rounds: Vec<String> =
+            self.rounds_ns.iter().map(|ns| format!("{:.1}", *ns as f64 / self.commands.max(1) as f64)).collect();
         writeln!(
             f,
             "engine   {} commands/s, {:.1} ns each (rounds {}); parsing only {:.1} ns",
@@ -136,14 +117,8 @@ impl fmt::Display for EngineReport {
             self.empty_ns_per_command
         )?;
         writeln!(f, "latency  ns, one record per batch: {}", self.latency_ns)?;
-        writeln!(
-            f,
-            "timer    ns: {} (included in every latency)",
-            self.timer_ns
-        )?;
-        let allocations = self
-            .allocations
-            .map_or("not counted".to_owned(), |count| count.to_string());
+        writeln!(f, "timer    ns: {} (included in every latency)", self.timer_ns)?;
+        let allocations = self.allocations.map_or("not counted".to_owned(), |count| count.to_string());
         writeln!(
             f,
             "memory   {} bytes per order with index and details; page faults {}, allocations {allocations}",

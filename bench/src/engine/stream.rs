@@ -13,13 +13,13 @@ use lockstep_core::{ApplyError, Capacity, StateMachine};
 use lockstep_record::Side;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{
-    CancelOrder, DayOpen, DefineFirm, DefineInstrument, DefineSession, EnterOrder, Login,
-    ReplaceOrder, SetBounds, SetLimits, SetRiskBounds, SetThrottle,
+    CancelOrder, DayOpen, DefineFirm, DefineInstrument, DefineSession, EnterOrder, Login, ReplaceOrder, SetBounds,
+    SetLimits, SetRiskBounds, SetThrottle,
 };
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{
-    BatchInfo, Body, ConnectionEpoch, LogIndex, PartTag, Policy, RECORD_LENGTH_MAX, RecordWriter,
-    Sequence, SessionId, Source, Term, Timestamp,
+    BatchInfo, Body, ConnectionEpoch, LogIndex, PartTag, Policy, RECORD_LENGTH_MAX, RecordWriter, Sequence, SessionId,
+    Source, Term, Timestamp,
 };
 use lockstep_testkit::random::Random;
 
@@ -42,11 +42,7 @@ impl Records {
         // An order without options has 72 bytes. No record here is longer than 128.
         let bytes = vec![0; records * 128 + RECORD_LENGTH_MAX + 8];
         let skip = bytes.as_ptr().align_offset(8);
-        Self {
-            bytes,
-            skip,
-            ends: Vec::with_capacity(records),
-        }
+        Self { bytes, skip, ends: Vec::with_capacity(records) }
     }
 
     fn push(&mut self, write: impl FnOnce(&mut [u8]) -> usize) {
@@ -136,8 +132,7 @@ impl EventSink for Observer {
             Event::Executed(executed) => {
                 self.counts.executed += 1;
                 let number = executed.user_ref.number;
-                self.executed
-                    .push((to.session.0, number, executed.quantity));
+                self.executed.push((to.session.0, number, executed.quantity));
             }
             Event::Canceled(_) => self.counts.canceled += 1,
             Event::Replaced(_) => self.counts.replaced += 1,
@@ -180,16 +175,11 @@ struct StreamBuilder {
 /// Generates the stream.
 pub fn make(arguments: &EngineArgs) -> Result<Stream, ApplyError> {
     let (sessions, instruments) = (arguments.sessions, arguments.instruments);
-    let shape = StreamShape {
-        live_orders: (arguments.live_orders / instruments).max(1) as usize,
-        ..StreamShape::default()
-    };
+    let shape =
+        StreamShape { live_orders: (arguments.live_orders / instruments).max(1) as usize, ..StreamShape::default() };
     let fill = shape.live_orders * instruments as usize;
     let markets = (0..instruments).map(|at| Market {
-        generator: Generator::new(
-            Random::part(arguments.seed, u64::from(at)).next() | 1,
-            shape,
-        ),
+        generator: Generator::new(Random::part(arguments.seed, u64::from(at)).next() | 1, shape),
         orders: vec![Chain::default()],
     });
     let total = (sessions * 4 + instruments * 2) as usize + fill + arguments.commands as usize + 64;
@@ -215,11 +205,7 @@ pub fn make(arguments: &EngineArgs) -> Result<Stream, ApplyError> {
         builder.command(market)?;
     }
     builder.observer.counts.silent = builder.machine.counters().silent - silent;
-    Ok(Stream {
-        counts: builder.observer.counts,
-        records: builder.records,
-        prefill,
-    })
+    Ok(Stream { counts: builder.observer.counts, records: builder.records, prefill })
 }
 
 fn symbol(instrument: u32) -> [u8; 8] {
@@ -238,12 +224,7 @@ fn user(session: u32) -> [u8; 6] {
 
 impl StreamBuilder {
     /// Writes a record, and applies it as a separate batch.
-    fn put<B: Body>(
-        &mut self,
-        source: Source,
-        body: &B,
-        parts: &[(PartTag, &[u8])],
-    ) -> Result<(), ApplyError> {
+    fn put<B: Body>(&mut self, source: Source, body: &B, parts: &[(PartTag, &[u8])]) -> Result<(), ApplyError> {
         self.records.push(|out| {
             let mut writer = RecordWriter::new(out, source, body);
             for (tag, value) in parts {
@@ -288,12 +269,7 @@ impl StreamBuilder {
         if arguments.protections {
             self.protect(arguments)?;
         }
-        let day = DayOpen {
-            midnight: MIDNIGHT,
-            date: 20_260_102,
-            session_name: *b"    ENGINE",
-            _reserved: [0; 10],
-        };
+        let day = DayOpen { midnight: MIDNIGHT, date: 20_260_102, session_name: *b"    ENGINE", _reserved: [0; 10] };
         self.put(system, &day, &[])?;
         for session in 1..=arguments.sessions {
             self.log_in(session)?;
@@ -311,11 +287,7 @@ impl StreamBuilder {
             _reserved: [0; 8],
         };
         let newest: &[u8] = b"N";
-        self.put(
-            Source::default(),
-            &defined,
-            &[(PartTag::SELF_TRADE_MODE, newest)],
-        )
+        self.put(Source::default(), &defined, &[(PartTag::SELF_TRADE_MODE, newest)])
     }
 
     /// Sets limits that are checked for every order but never reached.
@@ -345,11 +317,7 @@ impl StreamBuilder {
         }
         for session in 1..=arguments.sessions {
             self.put(system, &limits(b'S', session), &[])?;
-            let throttle = SetThrottle {
-                window: 1_000_000_000,
-                session,
-                messages_max: 1 << 30,
-            };
+            let throttle = SetThrottle { window: 1_000_000_000, session, messages_max: 1 << 30 };
             self.put(system, &throttle, &[])?;
         }
         Ok(())
@@ -365,10 +333,7 @@ impl StreamBuilder {
             requested_session: [b' '; 10],
             _reserved: [0; 14],
         };
-        let source = Source {
-            session: SessionId(session),
-            ..Source::default()
-        };
+        let source = Source { session: SessionId(session), ..Source::default() };
         self.put(source, &login, &[])
     }
 
@@ -388,11 +353,7 @@ impl StreamBuilder {
     }
 
     fn source(session: u32) -> Source {
-        Source {
-            session: SessionId(session),
-            epoch: ConnectionEpoch(1),
-            ..Source::default()
-        }
+        Source { session: SessionId(session), epoch: ConnectionEpoch(1), ..Source::default() }
     }
 
     /// Allocates a session's next user reference for an order in a market.
@@ -407,11 +368,7 @@ impl StreamBuilder {
         let session = 1 + self.random.below(self.numbers.len() as u64 - 1) as u32;
         let user_ref_num = self.number(session, market, record.id);
         // Ids have no gaps, so this order's id is the next one.
-        self.markets[market].orders.push(Chain {
-            session,
-            number: user_ref_num,
-            executed: 0,
-        });
+        self.markets[market].orders.push(Chain { session, number: user_ref_num, executed: 0 });
         let order = EnterOrder {
             price: record.price * TICK.cast_signed(),
             symbol: symbol(market as u32 + 1),
@@ -431,10 +388,7 @@ impl StreamBuilder {
 
     fn cancel(&mut self, market: usize, record: &WorkRecord) -> Result<(), ApplyError> {
         let chain = self.markets[market].orders[record.id as usize];
-        let cancel = CancelOrder {
-            user_ref_num: chain.number,
-            quantity: 0,
-        };
+        let cancel = CancelOrder { user_ref_num: chain.number, quantity: 0 };
         self.put(Self::source(chain.session), &cancel, &[])
     }
 

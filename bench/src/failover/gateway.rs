@@ -26,11 +26,7 @@ impl Gateway {
     /// Call it before the nodes start, so that they know its key at once.
     pub fn start(binary: &Path, path: &Path, cluster: &Cluster) -> Result<Self> {
         let directory = GatewayDir::for_cluster(&path.join("gateway"), cluster, "")?;
-        Ok(Self {
-            _first: directory.start(binary)?,
-            successor: None,
-            directory,
-        })
+        Ok(Self { _first: directory.start(binary)?, successor: None, directory })
     }
 }
 
@@ -65,10 +61,7 @@ impl Run {
             if let Some(at) = at.filter(|at| Some(*at) != except) {
                 return Ok(at);
             }
-            ensure!(
-                Instant::now() < until,
-                "the gateway found no leader within {TIMEOUT:?}"
-            );
+            ensure!(Instant::now() < until, "the gateway found no leader within {TIMEOUT:?}");
             self.clients.trade(POLL)?;
         }
     }

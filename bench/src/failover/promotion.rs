@@ -35,14 +35,10 @@ impl Run {
                 break begun_ns;
             }
             if Instant::now() > until {
-                bail!(
-                    "node {} could not be promoted within {TIMEOUT:?}",
-                    standby + 1
-                );
+                bail!("node {} could not be promoted within {TIMEOUT:?}", standby + 1);
             }
         };
-        self.clients
-            .await_leader("after the promotion", Some(0), TIMEOUT)?;
+        self.clients.await_leader("after the promotion", Some(0), TIMEOUT)?;
         self.record_recovery(begun_ns, self.clients.first_ack_ns().collect());
         Ok(standby)
     }

@@ -14,11 +14,7 @@ use std::fmt;
 use std::path::Path;
 
 /// Where the publisher runs, whether in a cluster, and the leader's index.
-const PLACEMENTS: [(&str, bool, usize); 3] = [
-    ("single node", false, 0),
-    ("leader", true, 0),
-    ("follower", true, 1),
-];
+const PLACEMENTS: [(&str, bool, usize); 3] = [("single node", false, 0), ("leader", true, 0), ("follower", true, 1)];
 const PERCENTS: [usize; 5] = [1, 10, 50, 90, 99];
 
 #[derive(Debug, Serialize)]
@@ -57,28 +53,17 @@ pub fn run(args: &FeedArgs, dir: &Path) -> Result<DatagramsReport> {
             "nodes and clients on one machine, parked threads",
         ),
         rate_per_s: args.rate(),
-        placements: venues
-            .iter()
-            .map(|(name, _, traced)| Placement::new(name, traced))
-            .collect(),
+        placements: venues.iter().map(|(name, _, traced)| Placement::new(name, traced)).collect(),
     })
 }
 
 impl Placement {
     fn new(publisher: &'static str, traced: &[Traced]) -> Self {
-        let differences = || {
-            traced
-                .iter()
-                .map(|it| it.datagram_ns.cast_signed() - it.response_ns.cast_signed())
-        };
+        let differences = || traced.iter().map(|it| it.datagram_ns.cast_signed() - it.response_ns.cast_signed());
         Self {
             publisher,
             requests: traced.len(),
-            round_trip_p50_ns: median(
-                traced
-                    .iter()
-                    .map(|it| (it.response_ns - it.sent_ns).cast_signed()),
-            ),
+            round_trip_p50_ns: median(traced.iter().map(|it| (it.response_ns - it.sent_ns).cast_signed())),
             difference_ns: PERCENTS.map(|percent| percentile(differences(), percent)),
         }
     }
@@ -101,22 +86,9 @@ impl Report for DatagramsReport {
 
 impl fmt::Display for DatagramsReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(
-            f,
-            "datagram minus acknowledgement in µs, at {} requests/s",
-            self.rate_per_s
-        )?;
+        writeln!(f, "datagram minus acknowledgement in µs, at {} requests/s", self.rate_per_s)?;
         let us = |ns: i64| format!("{:.1}", ns as f64 / 1e3);
-        let mut table = report_table([
-            "publisher",
-            "requests",
-            "round trip p50",
-            "p1",
-            "p10",
-            "p50",
-            "p90",
-            "p99",
-        ]);
+        let mut table = report_table(["publisher", "requests", "round trip p50", "p1", "p10", "p50", "p90", "p99"]);
         for it in &self.placements {
             let cells = cells![it.publisher, it.requests, us(it.round_trip_p50_ns)];
             table.row(cells.into_iter().chain(it.difference_ns.map(us)));

@@ -56,11 +56,7 @@ pub fn run(args: &FeedArgs, dir: &Path) -> Result<InstructionsReport> {
             it.feed_on.push(on.measure(args, it.window)?);
         }
     }
-    let setting = Setting::new(
-        "epoll",
-        "local",
-        "one parked thread for the order path, under callgrind",
-    );
+    let setting = Setting::new("epoll", "local", "one parked thread for the order path, under callgrind");
     Ok(InstructionsReport { setting, windows })
 }
 
@@ -77,40 +73,24 @@ impl Profiled {
         fs::create_dir(&profiles)?;
         let mut command = Command::new("valgrind");
         command
-            .args([
-                "--tool=callgrind",
-                "--separate-threads=yes",
-                "--compress-strings=no",
-                "--fair-sched=yes",
-            ])
-            .arg(format!(
-                "--callgrind-out-file={}/profile",
-                profiles.display()
-            ))
+            .args(["--tool=callgrind", "--separate-threads=yes", "--compress-strings=no", "--fair-sched=yes"])
+            .arg(format!("--callgrind-out-file={}/profile", profiles.display()))
             .arg(std::env::current_exe()?);
         let mut process = VenueProcess::spawn_command(command, &venue.nodes[0].directory, &[])
             .map_err(|error| anyhow::anyhow!("cannot run valgrind: {error}; install it"))?;
         process.wait_listening()?;
         let pid = process.id();
         venue.nodes[0].process = Some(process);
-        Ok(Self {
-            venue,
-            pid,
-            profiles,
-        })
+        Ok(Self { venue, pid, profiles })
     }
 
     /// Returns the instructions per request of one run, including its login and its clean-up.
     fn measure(&self, args: &FeedArgs, requests: usize) -> Result<u64> {
-        let options = self
-            .venue
-            .load(1..=1, Pace::Window { requests }, args.duration())?;
+        let options = self.venue.load(1..=1, Pace::Window { requests }, args.duration())?;
         let published = self.venue.wait_published()?;
         self.dump()?;
         let outcome = run_traced(&options, Clock::start(), 0)?;
-        let instructions = self
-            .dump()?
-            .context("no profile has the engine: does the binary have symbols?")?;
+        let instructions = self.dump()?.context("no profile has the engine: does the binary have symbols?")?;
         check_complete(&outcome)?;
         let requests = outcome.recorder.trace.map_or(0, |trace| trace.len() as u64);
         let messages = self.venue.wait_published()? - published;
@@ -123,22 +103,15 @@ impl Profiled {
 
     /// Returns the order path's instructions since the last call, if it has run.
     fn dump(&self) -> Result<Option<u64>> {
-        let output = Command::new("vgdb")
-            .args([&format!("--pid={}", self.pid), "dump"])
-            .output_in_time()?;
+        let output = Command::new("vgdb").args([&format!("--pid={}", self.pid), "dump"]).output_in_time()?;
         ensure!(output.status.success(), "vgdb failed: {output:?}");
         let mut found = Vec::new();
         for entry in fs::read_dir(&self.profiles)? {
             let path = entry?.path();
             let profile = String::from_utf8_lossy(&fs::read(&path)?).into_owned();
             fs::remove_file(path)?;
-            if profile
-                .lines()
-                .any(|line| ORDER_PATH.iter().all(|name| line.contains(name)))
-            {
-                let total = profile
-                    .lines()
-                    .find_map(|line| line.strip_prefix("totals: "));
+            if profile.lines().any(|line| ORDER_PATH.iter().all(|name| line.contains(name))) {
+                let total = profile.lines().find_map(|line| line.strip_prefix("totals: "));
                 found.push(total.context("a profile has no totals")?.trim().parse()?);
             }
         }
@@ -156,8 +129,7 @@ impl Report for InstructionsReport {
 
     fn targets(&self) -> Vec<Target> {
         let target = |it: &Window| {
-            let [off, on] =
-                [&it.feed_off, &it.feed_on].map(|rounds| median(rounds.iter().copied()) as f64);
+            let [off, on] = [&it.feed_off, &it.feed_on].map(|rounds| median(rounds.iter().copied()) as f64);
             Target::at_most(
                 &format!("more instructions with {} in flight, %", it.window),
                 (on / off - 1.0) * 100.0,
@@ -174,9 +146,6 @@ impl fmt::Display for InstructionsReport {
         for it in &self.windows {
             table.row(cells![it.window, list(&it.feed_off), list(&it.feed_on)]);
         }
-        write!(
-            f,
-            "instructions per request on the order path, by round\n{table}"
-        )
+        write!(f, "instructions per request on the order path, by round\n{table}")
     }
 }

@@ -66,29 +66,17 @@ enum Figure {
 
 impl FeedArgs {
     fn duration(&self) -> Duration {
-        let default_s = if self.figure == Figure::Websocket {
-            20
-        } else {
-            1
-        };
+        let default_s = if self.figure == Figure::Websocket { 20 } else { 1 };
         self.duration.unwrap_or(Duration::from_secs(default_s))
     }
 
     fn windows(&self, default: &[u16]) -> Vec<usize> {
-        let windows = if self.in_flight.is_empty() {
-            default
-        } else {
-            &self.in_flight
-        };
+        let windows = if self.in_flight.is_empty() { default } else { &self.in_flight };
         windows.iter().copied().map(usize::from).collect()
     }
 
     fn rate(&self) -> u64 {
-        let default = if self.figure == Figure::Websocket {
-            50
-        } else {
-            1_000
-        };
+        let default = if self.figure == Figure::Websocket { 50 } else { 1_000 };
         self.rate.unwrap_or(default)
     }
 }

@@ -54,22 +54,11 @@ pub fn run(args: &FeedArgs, dir: &Path) -> Result<RateReport> {
             let after = publisher_totals(&on)?;
             let [messages, datagrams, cpu_ns] = [0, 1, 2].map(|at| after[at] - before[at]);
             let publisher_per_cpu_s = per_second(messages, cpu_ns);
-            runs.push(Run {
-                window,
-                feed_off_per_s,
-                feed_on_per_s,
-                publisher_per_cpu_s,
-                messages,
-                datagrams,
-            });
+            runs.push(Run { window, feed_off_per_s, feed_on_per_s, publisher_per_cpu_s, messages, datagrams });
         }
     }
     Ok(RateReport {
-        setting: Setting::new(
-            "epoll",
-            "replicated",
-            "three nodes and the clients on one machine, parked threads",
-        ),
+        setting: Setting::new("epoll", "replicated", "three nodes and the clients on one machine, parked threads"),
         runs,
         datagrams_dropped: on.nodes[0].counter(CounterId::FeedDatagramsDropped),
     })
@@ -77,8 +66,7 @@ pub fn run(args: &FeedArgs, dir: &Path) -> Result<RateReport> {
 
 /// Returns the completed requests per second.
 fn saturate(args: &FeedArgs, venue: &Venue, requests: usize) -> Result<u64> {
-    let outcome =
-        run_load(&venue.load(1..=SESSIONS, Pace::Window { requests }, args.duration())?)?;
+    let outcome = run_load(&venue.load(1..=SESSIONS, Pace::Window { requests }, args.duration())?)?;
     check_complete(&outcome)?;
     Ok(outcome.report.completed_per_s)
 }
@@ -98,39 +86,25 @@ impl Report for RateReport {
 
     fn invalid_reasons(&self) -> Vec<String> {
         // An ITCH message takes at least 21 of a datagram's 1,400 bytes.
-        let is_muted = self
-            .runs
-            .iter()
-            .any(|run| run.datagrams < run.messages / 66);
+        let is_muted = self.runs.iter().any(|run| run.datagrams < run.messages / 66);
         let has_omitted = is_muted || self.datagrams_dropped > 0;
-        Vec::from_iter(
-            has_omitted.then(|| "the publisher did not multicast every message".to_owned()),
-        )
+        Vec::from_iter(has_omitted.then(|| "the publisher did not multicast every message".to_owned()))
     }
 
     /// The best run without the feed, against the publisher's median at the same window.
     fn targets(&self) -> Vec<Target> {
         let target = |best: &Run| {
             let alike = self.runs.iter().filter(|run| run.window == best.window);
-            let ratio = median(alike.map(|run| run.publisher_per_cpu_s)) as f64
-                / best.feed_off_per_s.max(1) as f64;
+            let ratio = median(alike.map(|run| run.publisher_per_cpu_s)) as f64 / best.feed_off_per_s.max(1) as f64;
             Target::at_least("publisher's rate / highest order-entry rate", ratio, 1.3)
         };
-        Vec::from_iter(
-            self.runs
-                .iter()
-                .max_by_key(|run| run.feed_off_per_s)
-                .map(target),
-        )
+        Vec::from_iter(self.runs.iter().max_by_key(|run| run.feed_off_per_s).map(target))
     }
 }
 
 impl fmt::Display for RateReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(
-            f,
-            "requests per second, from {SESSIONS} sessions in a closed loop"
-        )?;
+        writeln!(f, "requests per second, from {SESSIONS} sessions in a closed loop")?;
         let mut table = report_table([
             "in flight each",
             "feed off",
@@ -140,13 +114,7 @@ impl fmt::Display for RateReport {
         ]);
         for run in &self.runs {
             let packed = run.messages / run.datagrams.max(1);
-            table.row(cells![
-                run.window,
-                run.feed_off_per_s,
-                run.feed_on_per_s,
-                run.publisher_per_cpu_s,
-                packed
-            ]);
+            table.row(cells![run.window, run.feed_off_per_s, run.feed_on_per_s, run.publisher_per_cpu_s, packed]);
         }
         write!(f, "{table}")
     }

@@ -53,13 +53,10 @@ impl Subscriber {
         let stream = TcpStream::connect(address)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
         let config = WebSocketConfig::default().read_buffer_size(4096);
-        let (mut socket, _) = tungstenite::client::client_with_config(
-            format!("ws://{address}/"),
-            stream,
-            Some(config),
-        )
-        .map_err(|error| anyhow!("WebSocket handshake: {error}"))?;
-        let request = serde_json::json!({"type": "subscribe", "product_ids": products, "channels": ["level2", "matches"]});
+        let (mut socket, _) = tungstenite::client::client_with_config(format!("ws://{address}/"), stream, Some(config))
+            .map_err(|error| anyhow!("WebSocket handshake: {error}"))?;
+        let request =
+            serde_json::json!({"type": "subscribe", "product_ids": products, "channels": ["level2", "matches"]});
         socket.send(Message::text(request.to_string()))?;
         Ok(Self {
             socket,
@@ -74,10 +71,7 @@ impl Subscriber {
 
     /// Blocks until it has the snapshots of the first `products` products.
     pub fn read_snapshots(&mut self, products: usize, clock: Clock) -> Result<()> {
-        while self.sequences[..products]
-            .iter()
-            .any(|[level2, _]| level2.is_none())
-        {
+        while self.sequences[..products].iter().any(|[level2, _]| level2.is_none()) {
             if !self.read(clock)? || self.gaps > 0 {
                 bail!("a subscription got no snapshot: {:?}", self.end);
             }
@@ -90,9 +84,7 @@ impl Subscriber {
         match self.socket.read() {
             Ok(Message::Text(text)) => self.handle(&serde_json::from_str(&text)?, clock.now_ns()),
             Ok(Message::Close(frame)) => {
-                self.end = Some(frame.map_or_else(String::new, |it| {
-                    format!("{} {}", u16::from(it.code), it.reason)
-                }));
+                self.end = Some(frame.map_or_else(String::new, |it| format!("{} {}", u16::from(it.code), it.reason)));
             }
             Ok(_) => {}
             Err(Error::Io(error)) if error.kind() == ErrorKind::WouldBlock => return Ok(false),
@@ -111,10 +103,7 @@ impl Subscriber {
         let previous = self.sequences[product][usize::from(is_match)].replace(message.sequence);
         let is_gap = |previous| message.sequence != previous + 1 || message.kind == "snapshot";
         self.gaps += u64::from(previous.is_some_and(is_gap));
-        let arrival = Arrival {
-            number: message.itch_sequence,
-            at_ns,
-        };
+        let arrival = Arrival { number: message.itch_sequence, at_ns };
         match (product, message.kind) {
             (0, "l2update") => self.updates.push(arrival),
             (0, "match") => self.matches.push(arrival),
@@ -147,17 +136,9 @@ impl Readers {
 
     /// Waits for at most 20 ms.
     pub fn poll(&mut self, clock: Clock) -> Result<()> {
-        let mut events = [epoll::Event {
-            flags: EventFlags::empty(),
-            data: EventData::new_u64(0),
-        }; 256];
-        let timeout = Timespec {
-            tv_sec: 0,
-            tv_nsec: 20_000_000,
-        };
-        let count = rustix::io::retry_on_intr(|| {
-            epoll::wait(&self.epoll, &mut events[..], Some(&timeout))
-        })?;
+        let mut events = [epoll::Event { flags: EventFlags::empty(), data: EventData::new_u64(0) }; 256];
+        let timeout = Timespec { tv_sec: 0, tv_nsec: 20_000_000 };
+        let count = rustix::io::retry_on_intr(|| epoll::wait(&self.epoll, &mut events[..], Some(&timeout)))?;
         for event in &events[..count] {
             let data = event.data;
             let subscriber = &mut self.all[data.u64() as usize];

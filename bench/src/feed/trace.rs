@@ -44,18 +44,12 @@ pub fn run(args: &FeedArgs, venue: &Venue, clock: Clock) -> Result<Vec<Traced>> 
     let (completions, arrivals) = std::thread::scope(|scope| {
         let load = scope.spawn(|| {
             let completions = run_traced(&options, clock, capacity).map_err(Into::into);
-            let completions = completions
-                .and_then(|it| check_complete(&it).map(|()| it.recorder.trace.unwrap_or_default()));
+            let completions =
+                completions.and_then(|it| check_complete(&it).map(|()| it.recorder.trace.unwrap_or_default()));
             expected.store(completions.as_ref().map_or(0, Vec::len), Ordering::Relaxed);
             completions
         });
-        let arrivals = receive(
-            &mut feed,
-            clock,
-            capacity,
-            &expected,
-            args.duration() + TIMEOUT,
-        );
+        let arrivals = receive(&mut feed, clock, capacity, &expected, args.duration() + TIMEOUT);
         (join(load), arrivals)
     });
     pair(&completions?, &arrivals)
@@ -64,15 +58,10 @@ pub fn run(args: &FeedArgs, venue: &Venue, clock: Clock) -> Result<Vec<Traced>> 
 fn subscribe(venue: &Venue) -> Result<Subscriber> {
     let group = venue.group.context("the venue has no feed")?;
     let sockets = MulticastSockets::join(&[group], Ipv4Addr::LOCALHOST)?;
-    let mut feed =
-        Subscriber::open(Subscription::multicast(&[venue.nodes[0].feed]))?.with_multicast(sockets);
+    let mut feed = Subscriber::open(Subscription::multicast(&[venue.nodes[0].feed]))?.with_multicast(sockets);
     let until = Instant::now() + TIMEOUT;
     while !feed.is_in_sync() {
-        ensure!(
-            Instant::now() < until,
-            "cannot subscribe: {:?}",
-            feed.handler().last_failure()
-        );
+        ensure!(Instant::now() < until, "cannot subscribe: {:?}", feed.handler().last_failure());
         feed.wait(PARK_MAX);
         feed.poll(|_| {});
     }
@@ -94,11 +83,7 @@ fn receive(
             if let FeedEvent::Message { number, payload } = event
                 && Message::parse(payload).is_ok_and(|message| message.header().locate == 1)
             {
-                arrivals.push(Arrival {
-                    number,
-                    kind: payload[0],
-                    at_ns: clock.now_ns(),
-                });
+                arrivals.push(Arrival { number, kind: payload[0], at_ns: clock.now_ns() });
             }
         });
     }
@@ -107,10 +92,7 @@ fn receive(
 
 fn pair(completions: &[Completion], arrivals: &[Arrival]) -> Result<Vec<Traced>> {
     let (requests, messages) = (completions.len(), arrivals.len());
-    ensure!(
-        requests == messages,
-        "{requests} requests caused {messages} ITCH messages"
-    );
+    ensure!(requests == messages, "{requests} requests caused {messages} ITCH messages");
     let mut traced = Vec::new();
     for (completion, arrival) in completions.iter().zip(arrivals) {
         let class = completion.request.class;
@@ -121,11 +103,7 @@ fn pair(completions: &[Completion], arrivals: &[Arrival]) -> Result<Vec<Traced>>
             Class::Cross => b'E',
         };
         let (number, found) = (arrival.number, char::from(arrival.kind));
-        ensure!(
-            arrival.kind == kind,
-            "ITCH message {number} has type {found}, but its request is a {}",
-            class.name()
-        );
+        ensure!(arrival.kind == kind, "ITCH message {number} has type {found}, but its request is a {}", class.name());
         traced.extend(completion.is_measured.then_some(Traced {
             due_ns: completion.request.due_ns,
             sent_ns: completion.sent_ns,
@@ -134,9 +112,6 @@ fn pair(completions: &[Completion], arrivals: &[Arrival]) -> Result<Vec<Traced>>
             datagram_ns: arrival.at_ns,
         }));
     }
-    ensure!(
-        !traced.is_empty(),
-        "nothing was measured: raise --rate or --duration"
-    );
+    ensure!(!traced.is_empty(), "nothing was measured: raise --rate or --duration");
     Ok(traced)
 }

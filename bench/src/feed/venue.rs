@@ -46,9 +46,7 @@ impl Venue {
         let plan = VenueOptions {
             policy: if is_cluster { "replicated" } else { "local" },
             sessions: SESSIONS,
-            symbols: SYMBOLS
-                .map(|it| String::from_utf8_lossy(&it[..4]).into_owned())
-                .into(),
+            symbols: SYMBOLS.map(|it| String::from_utf8_lossy(&it[..4]).into_owned()).into(),
             more: ONE_THREAD.to_owned(),
             network: "driver = \"epoll\"".to_owned(),
             allow_volatile: Volatility::of(path).map_err(file_error(path))? != Volatility::Durable,
@@ -66,12 +64,7 @@ impl Venue {
         } else {
             let directory = VenueDir::create(path, plan)?;
             venue::format(&binary, &directory)?;
-            vec![ClusterNode {
-                directory,
-                clients,
-                feed,
-                process: None,
-            }]
+            vec![ClusterNode { directory, clients, feed, process: None }]
         };
         // Concurrent runs differ in the port and in the group.
         let [a, b, ..] = std::process::id().to_le_bytes();
@@ -85,10 +78,7 @@ impl Venue {
             first.plan.more += "\n[[thread]]\nidle = \"park\"\nagents = [\"publisher\"]";
             first.write_config()?;
         }
-        Ok(Self {
-            nodes,
-            group: has_feed.then_some(group),
-        })
+        Ok(Self { nodes, group: has_feed.then_some(group) })
     }
 
     /// Starts the nodes. In a cluster, the node at index `leader` leads.
@@ -108,15 +98,9 @@ impl Venue {
     fn poll_leader(&self, wanted: usize) -> Result<bool> {
         for (at, node) in self.nodes.iter().enumerate() {
             let mut admin = AdminClient::connect(&node.directory.admin_socket())?;
-            if admin
-                .ask::<ClusterView>(Command::ShowCluster, None)?
-                .serving
-            {
+            if admin.ask::<ClusterView>(Command::ShowCluster, None)?.serving {
                 if at != wanted {
-                    let transfer = TransferLeadership {
-                        to: Some(wanted as u64 + 1),
-                        force: false,
-                    };
+                    let transfer = TransferLeadership { to: Some(wanted as u64 + 1), force: false };
                     admin.ask::<TransferView>(Command::TransferLeadership(transfer), None)?;
                 }
                 return Ok(at == wanted);
@@ -130,25 +114,15 @@ impl Venue {
         let first = &self.nodes[0];
         if self.group.is_some() {
             wait_for("a live feed", || first.counter(CounterId::FeedLive) == 1)?;
-            let applied = self
-                .nodes
-                .iter()
-                .map(|it| it.counter(CounterId::AppliedIndex));
+            let applied = self.nodes.iter().map(|it| it.counter(CounterId::AppliedIndex));
             let applied = applied.max().unwrap_or(0);
-            wait_for("the publisher", || {
-                first.counter(CounterId::FeedIndex) >= applied
-            })?;
+            wait_for("the publisher", || first.counter(CounterId::FeedIndex) >= applied)?;
         }
         Ok(first.counter(CounterId::FeedMessages))
     }
 
     /// The usual mix of requests from these sessions, in the first instrument.
-    pub fn load(
-        &self,
-        sessions: RangeInclusive<u32>,
-        pace: Pace,
-        duration: Duration,
-    ) -> Result<LoadOptions> {
+    pub fn load(&self, sessions: RangeInclusive<u32>, pace: Pace, duration: Duration) -> Result<LoadOptions> {
         let first = &self.nodes[0];
         let logins = sessions.map(|session| first.directory.login(session, 0));
         Ok(LoadOptions {
@@ -157,12 +131,7 @@ impl Venue {
             driver: DriverKind::Epoll,
             logins: logins.collect::<Result<_, _>>()?,
             idle_logins: Vec::new(),
-            markets: vec![Market {
-                symbol: *SYMBOLS[0],
-                price: 1_000_000,
-                tick: 100,
-                quantity: 100,
-            }],
+            markets: vec![Market { symbol: *SYMBOLS[0], price: 1_000_000, tick: 100, quantity: 100 }],
             pace,
             profile: Profile::Even,
             mix: Mix::default(),
@@ -194,9 +163,7 @@ impl Drop for Venue {
 pub fn check_complete(outcome: &LoadOutcome) -> Result<()> {
     let counts = outcome.report.counts;
     ensure!(
-        counts.completed == counts.sent
-            && counts.sent > 0
-            && counts.failovers + counts.out_of_order == 0,
+        counts.completed == counts.sent && counts.sent > 0 && counts.failovers + counts.out_of_order == 0,
         "the load did not run cleanly: {counts:?}"
     );
     Ok(())
@@ -205,10 +172,7 @@ pub fn check_complete(outcome: &LoadOutcome) -> Result<()> {
 pub fn wait_for(what: &str, mut is_done: impl FnMut() -> bool) -> Result<()> {
     let until = Instant::now() + TIMEOUT;
     while !is_done() {
-        ensure!(
-            Instant::now() < until,
-            "timed out after {TIMEOUT:?} waiting for {what}"
-        );
+        ensure!(Instant::now() < until, "timed out after {TIMEOUT:?} waiting for {what}");
         std::thread::sleep(Duration::from_millis(10));
     }
     Ok(())

@@ -62,13 +62,7 @@ pub fn run(args: &FeedArgs, dir: &Path) -> Result<WebsocketReport> {
     lockstep_node::descriptors::raise(u64::from(args.subscribers) + 256)?;
     let venue = Venue::create(&dir.join("node"), false, true)?.start(0)?;
     let mut process = Command::new(std::env::current_exe()?)
-        .args([
-            "feed",
-            "--listen",
-            "127.0.0.1:0",
-            "--upstream",
-            &venue.nodes[0].feed.to_string(),
-        ])
+        .args(["feed", "--listen", "127.0.0.1:0", "--upstream", &venue.nodes[0].feed.to_string()])
         .args(["--backlog-max", &format!("{}KiB", args.backlog_max >> 10)])
         .start()?;
     let address = process.wait_for_line("listening on ")?;
@@ -79,11 +73,7 @@ pub fn run(args: &FeedArgs, dir: &Path) -> Result<WebsocketReport> {
     let idle_kib = memory_kib(process.id(), "VmRSS:")?;
     progress::status("measuring".to_owned());
     let traced = measure(args, &venue, &mut readers, clock)?;
-    let rss_kib = [
-        idle_kib,
-        memory_kib(process.id(), "VmHWM:")?,
-        memory_kib(process.id(), "VmRSS:")?,
-    ];
+    let rss_kib = [idle_kib, memory_kib(process.id(), "VmHWM:")?, memory_kib(process.id(), "VmRSS:")?];
     let (all, last) = (&readers.all, traced[traced.len() - 1].number);
     let [level2, matches] = latencies(all, &traced);
     Ok(WebsocketReport {
@@ -96,14 +86,8 @@ pub fn run(args: &FeedArgs, dir: &Path) -> Result<WebsocketReport> {
         readers: all.len(),
         messages: all.iter().map(|it| it.messages).sum(),
         gaps: all.iter().map(|it| it.gaps).sum(),
-        incomplete: all
-            .iter()
-            .filter(|it| it.end.is_some() || !it.has_reached(last))
-            .count(),
-        stalled: stalled
-            .into_iter()
-            .map(|it| read_stalled(it, clock))
-            .collect::<Result<_>>()?,
+        incomplete: all.iter().filter(|it| it.end.is_some() || !it.has_reached(last)).count(),
+        stalled: stalled.into_iter().map(|it| read_stalled(it, clock)).collect::<Result<_>>()?,
         level2,
         matches,
         rss_kib,
@@ -122,18 +106,12 @@ fn is_ready(address: &str) -> io::Result<bool> {
 fn subscribe(address: &str, count: u32, products: usize, clock: Clock) -> Result<Vec<Subscriber>> {
     let all = (0..count).map(|_| Subscriber::connect(address, &PRODUCTS[..products]));
     let mut all = all.collect::<Result<Vec<_>>>()?;
-    all.iter_mut()
-        .try_for_each(|it| it.read_snapshots(products, clock))?;
+    all.iter_mut().try_for_each(|it| it.read_snapshots(products, clock))?;
     Ok(all)
 }
 
 /// Runs both loads, and reads until every reader has the last measured request.
-fn measure(
-    args: &FeedArgs,
-    venue: &Venue,
-    readers: &mut Readers,
-    clock: Clock,
-) -> Result<Vec<Traced>> {
+fn measure(args: &FeedArgs, venue: &Venue, readers: &mut Readers, clock: Clock) -> Result<Vec<Traced>> {
     let traced = std::thread::scope(|scope| {
         let busy = scope.spawn(|| overflow(args, venue));
         let traced = scope.spawn(|| trace::run(args, venue, clock));
@@ -142,16 +120,8 @@ fn measure(
         }
         join(busy).and(join(traced))
     })?;
-    let (last, until) = (
-        traced[traced.len() - 1].number,
-        Instant::now() + TIMEOUT / 4,
-    );
-    while readers
-        .all
-        .iter()
-        .any(|it| it.end.is_none() && !it.has_reached(last))
-        && Instant::now() < until
-    {
+    let (last, until) = (traced[traced.len() - 1].number, Instant::now() + TIMEOUT / 4);
+    while readers.all.iter().any(|it| it.end.is_none() && !it.has_reached(last)) && Instant::now() < until {
         readers.poll(clock)?;
     }
     Ok(traced)
@@ -163,12 +133,7 @@ fn overflow(args: &FeedArgs, venue: &Venue) -> Result<()> {
     let per_s = ((wanted as f64 / args.duration().as_secs_f64()) as u64).clamp(1, 10_000);
     let mut options = venue.load(2..=2, Pace::Rate { per_s }, args.duration())?;
     options.markets[0].symbol = *SYMBOLS[1];
-    options.mix = Mix {
-        enter: 0,
-        cancel: 0,
-        replace: 0,
-        cross: 1,
-    };
+    options.mix = Mix { enter: 0, cancel: 0, replace: 0, cross: 1 };
     let mut completed = 0;
     while completed < wanted {
         completed += run_load(&options)?.report.counts.completed;
@@ -178,17 +143,8 @@ fn overflow(args: &FeedArgs, venue: &Venue) -> Result<()> {
 
 fn read_stalled(mut subscriber: Subscriber, clock: Clock) -> Result<Stalled> {
     while subscriber.read(clock)? {}
-    let Subscriber {
-        messages,
-        gaps,
-        end,
-        ..
-    } = subscriber;
-    Ok(Stalled {
-        messages,
-        gaps,
-        end,
-    })
+    let Subscriber { messages, gaps, end, .. } = subscriber;
+    Ok(Stalled { messages, gaps, end })
 }
 
 /// The latencies of `level2` and of `matches`.
@@ -196,16 +152,11 @@ fn latencies(readers: &[Subscriber], traced: &[Traced]) -> [Summary; 2] {
     let (mut level2, mut matches) = (Latency::new(), Latency::new());
     for reader in readers {
         for request in traced {
-            let first = reader
-                .updates
-                .partition_point(|it| it.number < request.number);
+            let first = reader.updates.partition_point(|it| it.number < request.number);
             if let Some(update) = reader.updates.get(first) {
                 level2.record(update.at_ns.saturating_sub(request.due_ns));
             }
-            if let Ok(at) = reader
-                .matches
-                .binary_search_by_key(&request.number, |it| it.number)
-            {
+            if let Ok(at) = reader.matches.binary_search_by_key(&request.number, |it| it.number) {
                 matches.record(reader.matches[at].at_ns.saturating_sub(request.due_ns));
             }
         }
@@ -215,12 +166,8 @@ fn latencies(readers: &[Subscriber], traced: &[Traced]) -> [Summary; 2] {
 
 fn memory_kib(pid: u32, field: &str) -> Result<u64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let value = status
-        .lines()
-        .find_map(|line| line.strip_prefix(field)?.split_whitespace().next());
-    Ok(value
-        .with_context(|| format!("`lockstep feed` has no {field}"))?
-        .parse()?)
+    let value = status.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().next());
+    Ok(value.with_context(|| format!("`lockstep feed` has no {field}"))?.parse()?)
 }
 
 impl Report for WebsocketReport {
@@ -231,9 +178,7 @@ impl Report for WebsocketReport {
     fn invalid_reasons(&self) -> Vec<String> {
         let is_closed = |it: &&Stalled| it.end.as_ref().is_some_and(|end| end.starts_with("1008 "));
         let others = self.stalled.iter().filter(|it| !is_closed(it));
-        others
-            .map(|it| format!("a stalled subscriber was not closed with code 1008: {it:?}"))
-            .collect()
+        others.map(|it| format!("a stalled subscriber was not closed with code 1008: {it:?}")).collect()
     }
 
     fn targets(&self) -> Vec<Target> {
@@ -241,11 +186,7 @@ impl Report for WebsocketReport {
         vec![
             Target::at_most("gaps", gaps as f64, 0.0),
             Target::at_most("incomplete readers", self.incomplete as f64, 0.0),
-            Target::at_most(
-                "peak RSS, MiB",
-                self.rss_kib[1] as f64 / 1024.0,
-                MEMORY_MIB_MAX,
-            ),
+            Target::at_most("peak RSS, MiB", self.rss_kib[1] as f64 / 1024.0, MEMORY_MIB_MAX),
         ]
     }
 }
@@ -253,27 +194,13 @@ impl Report for WebsocketReport {
 impl fmt::Display for WebsocketReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (readers, messages, rate) = (self.readers, self.messages, self.rate_per_s);
-        writeln!(
-            f,
-            "{readers} readers got {messages} messages, at {rate} requests/s"
-        )?;
+        writeln!(f, "{readers} readers got {messages} messages, at {rate} requests/s")?;
         let [idle, peak, last] = self.rss_kib.map(|kib| kib as f64 / 1024.0);
-        writeln!(
-            f,
-            "RSS in MiB: {idle:.1} before the load, {peak:.1} at the peak, {last:.1} after it"
-        )?;
+        writeln!(f, "RSS in MiB: {idle:.1} before the load, {peak:.1} at the peak, {last:.1} after it")?;
         for it in &self.stalled {
             let end = it.end.as_deref().unwrap_or("still open");
-            writeln!(
-                f,
-                "stalled: {} messages, {} gaps, then: {end}",
-                it.messages, it.gaps
-            )?;
+            writeln!(f, "stalled: {} messages, {} gaps, then: {end}", it.messages, it.gaps)?;
         }
-        write!(
-            f,
-            "{}",
-            latency_table([("level2", &self.level2), ("matches", &self.matches)])
-        )
+        write!(f, "{}", latency_table([("level2", &self.level2), ("matches", &self.matches)]))
     }
 }

@@ -24,99 +24,35 @@ struct Row {
 }
 
 const fn row(name: &'static str, of: fn(&Statistics) -> Option<u64>, low: u64, high: u64) -> Row {
-    Row {
-        name,
-        of,
-        band: (low, high),
-    }
+    Row { name, of, band: (low, high) }
 }
 
 /// Every statistic of the table.
 const ROWS: [Row; 25] = [
-    row(
-        "new orders, ‰ of events",
-        |s| Some(s.new_per_mille),
-        470,
-        540,
-    ),
+    row("new orders, ‰ of events", |s| Some(s.new_per_mille), 470, 540),
     row("cancels, ‰", |s| Some(s.cancel_per_mille), 320, 420),
     row("executions, ‰", |s| Some(s.execution_per_mille), 100, 170),
-    row(
-        "partial cancels, ‰ of cancels",
-        |s| Some(s.partial_per_mille),
-        0,
-        10,
-    ),
+    row("partial cancels, ‰ of cancels", |s| Some(s.partial_per_mille), 0, 10),
     row("replaces, ‰ of cancels", |s| s.replace_per_mille, 5, 250),
-    row(
-        "executions per aggressor, ‰",
-        |s| Some(s.fills_per_mille),
-        1_100,
-        1_600,
-    ),
-    row(
-        "aggressors on the previous one's side, ‰",
-        |s| Some(s.same_side_per_mille),
-        740,
-        840,
-    ),
-    row(
-        "new orders that improve, ‰",
-        |s| Some(s.improving_per_mille),
-        270,
-        450,
-    ),
-    row(
-        "new orders that join the best, ‰",
-        |s| Some(s.joining_per_mille),
-        110,
-        170,
-    ),
-    row(
-        "gap p25, ‰ of its mean",
-        |s| Some(s.gap_per_mille_of_mean[1]),
-        0,
-        10,
-    ),
+    row("executions per aggressor, ‰", |s| Some(s.fills_per_mille), 1_100, 1_600),
+    row("aggressors on the previous one's side, ‰", |s| Some(s.same_side_per_mille), 740, 840),
+    row("new orders that improve, ‰", |s| Some(s.improving_per_mille), 270, 450),
+    row("new orders that join the best, ‰", |s| Some(s.joining_per_mille), 110, 170),
+    row("gap p25, ‰ of its mean", |s| Some(s.gap_per_mille_of_mean[1]), 0, 10),
     row("gap p50", |s| Some(s.gap_per_mille_of_mean[2]), 1, 10),
     row("gap p75", |s| Some(s.gap_per_mille_of_mean[3]), 130, 550),
-    row(
-        "gap p95",
-        |s| Some(s.gap_per_mille_of_mean[4]),
-        5_000,
-        6_000,
-    ),
-    row(
-        "gap p99",
-        |s| Some(s.gap_per_mille_of_mean[5]),
-        14_000,
-        18_000,
-    ),
-    row(
-        "gaps below 1 % of the mean, ‰",
-        |s| Some(s.short_gaps_per_mille),
-        500,
-        650,
-    ),
+    row("gap p95", |s| Some(s.gap_per_mille_of_mean[4]), 5_000, 6_000),
+    row("gap p99", |s| Some(s.gap_per_mille_of_mean[5]), 14_000, 18_000),
+    row("gaps below 1 % of the mean, ‰", |s| Some(s.short_gaps_per_mille), 500, 650),
     row("size p25", |s| Some(s.size[1]), 15, 22),
     row("size p50", |s| Some(s.size[2]), 18, 100),
     row("size p95", |s| Some(s.size[4]), 190, 310),
     row("size, mean", |s| Some(s.size_mean), 50, 130),
     row("execution size p50", |s| Some(s.execution_size[2]), 25, 80),
-    row(
-        "execution size p95",
-        |s| Some(s.execution_size[4]),
-        130,
-        220,
-    ),
+    row("execution size p95", |s| Some(s.execution_size[4]), 130, 220),
     row("spread p50, ticks", |s| Some(s.spread_ticks[2]), 12, 23),
     row("spread p95", |s| Some(s.spread_ticks[4]), 22, 44),
-    row(
-        "mid move over 100 events p50, half ticks",
-        |s| Some(s.move_half_ticks[2]),
-        12,
-        24,
-    ),
+    row("mid move over 100 events p50, half ticks", |s| Some(s.move_half_ticks[2]), 12, 24),
     row("mid move p95", |s| Some(s.move_half_ticks[4]), 40, 70),
 ];
 
@@ -153,10 +89,7 @@ pub fn described(seed: u64) -> FlowOptions {
 
 /// Calculates the statistics of the files and of the model.
 pub fn compare(files: &[&Path], seed: u64) -> Result<FlowReport> {
-    let recorded: Vec<Statistics> = files
-        .iter()
-        .map(|path| of_file(path))
-        .collect::<Result<_, _>>()?;
+    let recorded: Vec<Statistics> = files.iter().map(|path| of_file(path)).collect::<Result<_, _>>()?;
     let model = of_flow(&described(seed), EVENTS)?;
     let name = |path: &&Path| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -171,11 +104,7 @@ pub fn compare(files: &[&Path], seed: u64) -> Result<FlowReport> {
         high: row.band.1,
     });
     Ok(FlowReport {
-        files: files
-            .iter()
-            .map(name)
-            .zip(recorded.iter().map(|statistics| statistics.events))
-            .collect(),
+        files: files.iter().map(name).zip(recorded.iter().map(|statistics| statistics.events)).collect(),
         model_events: model.events,
         lines: lines.collect(),
     })
@@ -188,9 +117,7 @@ impl Report for FlowReport {
 
     fn invalid_reasons(&self) -> Vec<String> {
         let outside = self.lines.iter().filter(|line| !line.is_within());
-        outside
-            .map(|line| format!("`{}` is outside its band", line.statistic))
-            .collect()
+        outside.map(|line| format!("`{}` is outside its band", line.statistic)).collect()
     }
 }
 
@@ -238,10 +165,7 @@ mod tests {
             "data/AAPL_2012-06-21_34200000_57600000_message_10_head.csv.xz",
             "data/ritch_example_framed.itch.gz",
         ];
-        names
-            .into_iter()
-            .map(lockstep_testkit::test_data::file)
-            .collect()
+        names.into_iter().map(lockstep_testkit::test_data::file).collect()
     }
 
     #[test]
@@ -275,9 +199,6 @@ mod tests {
         println!("{report}");
         let document = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/design/flow-model.md");
         let text = std::fs::read_to_string(document).expect("docs/design/flow-model.md");
-        assert!(
-            text.contains(&report.to_string()),
-            "docs/design/flow-model.md is out of date; expected:\n{report}"
-        );
+        assert!(text.contains(&report.to_string()), "docs/design/flow-model.md is out of date; expected:\n{report}");
     }
 }

@@ -51,14 +51,8 @@ pub fn of_lobster(files: &mut LobsterFiles) -> Result<Statistics, LobsterError> 
     Ok(collector.finish())
 }
 
-fn observe_row(
-    message: &Message,
-    before: &BookRow,
-    last_ns: &mut Option<u64>,
-) -> Option<Observation> {
-    let Message {
-        side, size, price, ..
-    } = *message;
+fn observe_row(message: &Message, before: &BookRow, last_ns: &mut Option<u64>) -> Option<Observation> {
+    let Message { side, size, price, .. } = *message;
     match message.kind {
         EventKind::New => {
             let best = before.side(side).best();
@@ -113,13 +107,7 @@ fn follow(message: &ItchMessage, book: &mut FileBook, stock: &mut Stock) {
         Some(towards(side, price, best, TICK))
     };
     match message.kind {
-        ItchKind::Add {
-            order,
-            side,
-            shares,
-            price,
-            ..
-        } => {
+        ItchKind::Add { order, side, shares, price, .. } => {
             let towards = best(book, side, price);
             let terms = FileOrder::new(locate, order, side, shares, price);
             if book.add(order, terms) {
@@ -131,11 +119,7 @@ fn follow(message: &ItchMessage, book: &mut FileBook, stock: &mut Stock) {
         ItchKind::Execute { order, shares, .. } => {
             if let Some(terms) = book.take(order, shares) {
                 let is_first = stock.last_execution_ns.replace(at_ns) != Some(at_ns);
-                let observation = Observation::Execution {
-                    size: shares,
-                    side: terms.side,
-                    is_first,
-                };
+                let observation = Observation::Execution { size: shares, side: terms.side, is_first };
                 stock.collector.event(at_ns, observation, touch(book));
             }
         }
@@ -152,19 +136,10 @@ fn follow(message: &ItchMessage, book: &mut FileBook, stock: &mut Stock) {
                 stock.collector.event(at_ns, observation, touch(book));
             }
         }
-        ItchKind::Replace {
-            original,
-            order,
-            shares,
-            price,
-        } => {
+        ItchKind::Replace { original, order, shares, price } => {
             if let Some(terms) = book.remove(original) {
                 let towards = best(book, terms.side, price);
-                let terms = FileOrder {
-                    price,
-                    open: shares,
-                    ..terms
-                };
+                let terms = FileOrder { price, open: shares, ..terms };
                 // If the new reference is already in use, the original order is still removed.
                 book.add(order, terms);
                 stock.collector.replace(at_ns, shares, towards, touch(book));

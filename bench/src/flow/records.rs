@@ -6,14 +6,11 @@
 use crate::replay::builder::{BuildError, JournalBuilder, Records};
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{
-    CancelOrder, DayOpen, DefineFirm, DefineInstrument, DefineSession, EnterOrder, Login,
-    ReplaceOrder, SetBounds,
+    CancelOrder, DayOpen, DefineFirm, DefineInstrument, DefineSession, EnterOrder, Login, ReplaceOrder, SetBounds,
 };
 use lockstep_record::event::EventSink;
 use lockstep_record::{Body, ConnectionEpoch, Gateway, RecordWriter, SessionId, Side, Source};
-use lockstep_testkit::model::options::{
-    FlowOptions as ModelOptions, LIVE_ORDERS_MAX, SymbolOptions,
-};
+use lockstep_testkit::model::options::{FlowOptions as ModelOptions, LIVE_ORDERS_MAX, SymbolOptions};
 use lockstep_testkit::model::{Flow as Model, FlowAction, FlowEvent};
 use lockstep_testkit::random::Random;
 
@@ -41,13 +38,7 @@ pub struct FlowOptions {
 
 impl Default for FlowOptions {
     fn default() -> Self {
-        Self {
-            seed: 1,
-            sessions: 16,
-            instruments: 8,
-            live_orders: 10_000,
-            open_orders_max: 1 << 20,
-        }
+        Self { seed: 1, sessions: 16, instruments: 8, live_orders: 10_000, open_orders_max: 1 << 20 }
     }
 }
 
@@ -86,15 +77,11 @@ impl Flow {
         let live_orders = (options.live_orders / options.instruments).max(1);
         let symbols = (0..options.instruments).map(|instrument| SymbolOptions {
             live_orders,
-            ..SymbolOptions::new(
-                symbol(instrument),
-                1_000_000 + u64::from(instrument) * 50_000,
-            )
+            ..SymbolOptions::new(symbol(instrument), 1_000_000 + u64::from(instrument) * 50_000)
         });
         let mut wanted = ModelOptions::new(options.seed, symbols.collect());
         wanted.traders = options.sessions as u16;
-        let model =
-            Model::new(&wanted).unwrap_or_else(|_| unreachable!("clamped options are valid"));
+        let model = Model::new(&wanted).unwrap_or_else(|_| unreachable!("clamped options are valid"));
         Self {
             random: Random::part(options.seed, 1),
             last_user_refs: vec![0; options.sessions as usize],
@@ -106,11 +93,7 @@ impl Flow {
     }
 
     /// Writes the first records of the log: definitions, the opening of the day, and every session's login.
-    pub fn open(
-        &mut self,
-        builder: &mut JournalBuilder,
-        sink: &mut dyn EventSink,
-    ) -> Result<(), BuildError> {
+    pub fn open(&mut self, builder: &mut JournalBuilder, sink: &mut dyn EventSink) -> Result<(), BuildError> {
         self.define();
         builder.append(BatchKind::Commands, &self.records, sink)?;
         self.records.clear();
@@ -124,11 +107,7 @@ impl Flow {
                 requested_session: [b' '; 10],
                 _reserved: [0; 14],
             };
-            let source = Source {
-                session,
-                epoch: ConnectionEpoch(0),
-                gateway: Gateway(1),
-            };
+            let source = Source { session, epoch: ConnectionEpoch(0), gateway: Gateway(1) };
             put(&mut self.records, source, &login);
         }
         builder.append(BatchKind::Commands, &self.records, sink)?;
@@ -148,10 +127,7 @@ impl Flow {
             _reserved: [0; 12],
         };
         put(records, system, &bounds);
-        let firm = DefineFirm {
-            firm: 1,
-            code: *b"LKST",
-        };
+        let firm = DefineFirm { firm: 1, code: *b"LKST" };
         put(records, system, &firm);
         for session in sessions {
             let session = DefineSession {
@@ -174,12 +150,7 @@ impl Flow {
             };
             put(records, system, &defined);
         }
-        let day = DayOpen {
-            midnight: MIDNIGHT_NS,
-            date: 20_260_102,
-            session_name: *b"  20260102",
-            _reserved: [0; 10],
-        };
+        let day = DayOpen { midnight: MIDNIGHT_NS, date: 20_260_102, session_name: *b"  20260102", _reserved: [0; 10] };
         put(records, system, &day);
     }
 
@@ -208,50 +179,27 @@ impl Flow {
     }
 
     fn command(&mut self) {
-        let FlowEvent {
-            symbol: instrument,
-            trader,
-            action,
-            ..
-        } = self.model.next_event();
-        let source = Source {
-            session: SessionId(u32::from(trader) + 1),
-            epoch: ConnectionEpoch(1),
-            gateway: Gateway(1),
-        };
+        let FlowEvent { symbol: instrument, trader, action, .. } = self.model.next_event();
+        let source =
+            Source { session: SessionId(u32::from(trader) + 1), epoch: ConnectionEpoch(1), gateway: Gateway(1) };
         let user_ref_num = self.last_user_refs[usize::from(trader)] + 1;
         let mut takes_number = true;
         match action {
-            FlowAction::Enter {
-                slot,
-                side,
-                price,
-                quantity,
-            } => {
+            FlowAction::Enter { slot, side, price, quantity } => {
                 self.user_refs[slot.0 as usize] = user_ref_num;
                 let terms = (side, price, quantity);
                 self.put_enter(source, user_ref_num, instrument, terms, b'0');
             }
-            FlowAction::Aggress {
-                side,
-                price,
-                quantity,
-                ..
-            } => {
+            FlowAction::Aggress { side, price, quantity, .. } => {
                 let terms = (side, price, quantity);
                 self.put_enter(source, user_ref_num, instrument, terms, b'3');
             }
             FlowAction::Cancel { slot, new_total } => {
                 takes_number = false;
-                let cancel = CancelOrder {
-                    user_ref_num: self.user_refs[slot.0 as usize],
-                    quantity: new_total,
-                };
+                let cancel = CancelOrder { user_ref_num: self.user_refs[slot.0 as usize], quantity: new_total };
                 put(&mut self.records, source, &cancel);
             }
-            FlowAction::Replace {
-                slot, price, total, ..
-            } => {
+            FlowAction::Replace { slot, price, total, .. } => {
                 let original = &mut self.user_refs[slot.0 as usize];
                 let replace = ReplaceOrder {
                     price: price.cast_signed(),

@@ -94,10 +94,7 @@ pub struct Statistics {
 impl Collector {
     /// For data that shows replaces.
     pub fn with_replaces() -> Self {
-        Self {
-            replace: Some(0),
-            ..Self::default()
-        }
+        Self { replace: Some(0), ..Self::default() }
     }
 
     /// Adds one event, with the best prices after it.
@@ -122,11 +119,7 @@ impl Collector {
                 self.cancel += 1;
                 self.partial += u64::from(is_partial);
             }
-            Observation::Execution {
-                size,
-                side,
-                is_first,
-            } => {
+            Observation::Execution { size, side, is_first } => {
                 self.execution += 1;
                 self.execution_sizes.push(u64::from(size));
                 if is_first {
@@ -180,8 +173,7 @@ impl Collector {
             joining_per_mille: per_mille(self.joining, self.placed),
             same_side_per_mille: per_mille(self.same_side, self.side_pairs),
             short_gaps_per_mille: per_mille(short, self.gaps_ns.len() as u64),
-            gap_per_mille_of_mean: quantiles(&mut self.gaps_ns)
-                .map(|gap| per_mille(gap, gap_mean_ns)),
+            gap_per_mille_of_mean: quantiles(&mut self.gaps_ns).map(|gap| per_mille(gap, gap_mean_ns)),
             gap_mean_ns,
             size_mean: mean(&self.sizes),
             size: quantiles(&mut self.sizes),
@@ -221,33 +213,21 @@ pub fn of_flow(options: &FlowOptions, events: usize) -> Result<Statistics, FlowE
 fn observe(flow: &mut Flow, tick: u64, collector: &mut Collector) {
     let before = [Side::Buy, Side::Sell].map(|side| flow.best(0, side));
     let event = flow.next_event();
-    let touch = flow
-        .best(0, Side::Buy)
-        .zip(flow.best(0, Side::Sell))
-        .map(|(bid, ask)| (bid / tick, ask / tick));
+    let touch = flow.best(0, Side::Buy).zip(flow.best(0, Side::Sell)).map(|(bid, ask)| (bid / tick, ask / tick));
     let at_ns = event.at_ns;
     let towards = |side: Side, price: u64| {
         let best = before[side as usize]?;
         Some(towards(side, price, best, tick))
     };
     match event.action {
-        FlowAction::Enter {
-            side,
-            price,
-            quantity,
-            ..
-        } => {
+        FlowAction::Enter { side, price, quantity, .. } => {
             let towards = towards(side, price);
             let size = quantity;
             collector.event(at_ns, Observation::New { size, towards }, touch);
         }
         FlowAction::Aggress { side, .. } => {
             for (at, size) in flow.last_fills().iter().enumerate() {
-                let observation = Observation::Execution {
-                    size: *size,
-                    side: side.opposite(),
-                    is_first: at == 0,
-                };
+                let observation = Observation::Execution { size: *size, side: side.opposite(), is_first: at == 0 };
                 collector.event(at_ns, observation, touch);
             }
         }
@@ -255,9 +235,7 @@ fn observe(flow: &mut Flow, tick: u64, collector: &mut Collector) {
             let is_partial = new_total > 0;
             collector.event(at_ns, Observation::Cancel { is_partial }, touch);
         }
-        FlowAction::Replace {
-            side, price, open, ..
-        } => collector.replace(at_ns, open, towards(side, price), touch),
+        FlowAction::Replace { side, price, open, .. } => collector.replace(at_ns, open, towards(side, price), touch),
     }
 }
 

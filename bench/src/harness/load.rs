@@ -79,10 +79,7 @@ impl<'a> Load<'a> {
     }
 
     pub fn revert(&mut self, feature: &Feature) {
-        let body = RevertFeature {
-            feature: feature.number,
-            instrument: 0,
-        };
+        let body = RevertFeature { feature: feature.number, instrument: 0 };
         self.commands.push_back(record(&body, &[], "bench"));
     }
 
@@ -93,11 +90,7 @@ impl<'a> Load<'a> {
     pub fn cycle(&mut self, on_applied: &mut impl FnMut(u64, u64)) -> Result<Option<u64>, Fatal> {
         self.send();
         let agents = &mut self.harness.agents;
-        let took = if self.is_timed {
-            agents.timed_cycle()?
-        } else {
-            agents.cycle()?.then_some(0)
-        };
+        let took = if self.is_timed { agents.timed_cycle()? } else { agents.cycle()?.then_some(0) };
         let applied = self.harness.ends.applied();
         if applied != self.applied {
             let now_ns = self.now_ns();
@@ -126,11 +119,7 @@ impl<'a> Load<'a> {
         };
         let now_ns = self.now_ns();
         while self.due_ns <= now_ns && self.next < self.stream.records.len() {
-            if !self
-                .harness
-                .ends
-                .push(self.stream.records.range(self.next, 1))
-            {
+            if !self.harness.ends.push(self.stream.records.range(self.next, 1)) {
                 break;
             }
             self.sent.push_back(self.due_ns);

@@ -58,9 +58,7 @@ impl Chart {
     /// The chart as an `<svg>` element.
     pub fn svg(mut self) -> Result<String> {
         for series in &mut self.series {
-            series
-                .points
-                .retain(|&(x, y)| self.x_scale.shows(x) && Scale::Log.shows(y));
+            series.points.retain(|&(x, y)| self.x_scale.shows(x) && Scale::Log.shows(y));
         }
         let points = || self.series.iter().flat_map(|series| &series.points);
         let x = self.x_scale.range(points().map(|point| point.0));
@@ -98,20 +96,14 @@ impl Chart {
                 .draw()?;
             for (series, colour) in self.series.iter().zip(COLOURS.into_iter().cycle()) {
                 let points = series.points.iter().copied();
-                let bar = |pair: &[(f64, f64)]| {
-                    Rectangle::new([pair[0], (pair[1].0, bottom)], colour.mix(0.5).filled())
-                };
+                let bar =
+                    |pair: &[(f64, f64)]| Rectangle::new([pair[0], (pair[1].0, bottom)], colour.mix(0.5).filled());
                 let drawn = match series.mark {
-                    Mark::Line => {
-                        chart.draw_series([PathElement::new(series.points.clone(), colour)])?
-                    }
-                    Mark::Dots => chart
-                        .draw_series(points.map(|point| Circle::new(point, 3, colour.filled())))?,
+                    Mark::Line => chart.draw_series([PathElement::new(series.points.clone(), colour)])?,
+                    Mark::Dots => chart.draw_series(points.map(|point| Circle::new(point, 3, colour.filled())))?,
                     Mark::Bars => chart.draw_series(series.points.windows(2).map(bar))?,
                 };
-                drawn
-                    .label(&series.name)
-                    .legend(move |(x, y)| Circle::new((x + 10, y), 4, colour.filled()));
+                drawn.label(&series.name).legend(move |(x, y)| Circle::new((x + 10, y), 4, colour.filled()));
             }
             chart
                 .configure_series_labels()
@@ -132,9 +124,7 @@ impl Scale {
 
     /// A range that is never empty and covers `values`: from zero, or over whole decades.
     fn range(self, values: impl Iterator<Item = f64>) -> Range<f64> {
-        let extremes = values
-            .map(|value| (value, value))
-            .reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
+        let extremes = values.map(|value| (value, value)).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
         let (min, max) = extremes.unwrap_or((1.0, 10.0));
         match self {
             Self::Linear => 0.0..max.max(1.0),

@@ -48,40 +48,22 @@ pub fn page(bench: &str, report: &impl Page) -> Result<String> {
     let charts = [
         ("Percentiles", "all runs", curve(&runs)),
         ("Latency over time", of.as_str(), over_time),
-        (
-            "Throughput against latency",
-            "",
-            throughput(report.throughput()),
-        ),
+        ("Throughput against latency", "", throughput(report.throughput())),
         ("Histogram", of.as_str(), histogram),
     ];
     for (heading, note, chart) in charts {
-        let _ = writeln!(
-            out,
-            "<h2>{heading}</h2>\n<p>{}</p>\n{}",
-            escape(note),
-            chart.svg()?
-        );
+        let _ = writeln!(out, "<h2>{heading}</h2>\n<p>{}</p>\n{}", escape(note), chart.svg()?);
     }
-    let _ = writeln!(
-        out,
-        "<h2>Report</h2>\n<pre>{}</pre>",
-        escape(&Document::new(bench, report).to_string())
-    );
+    let _ = writeln!(out, "<h2>Report</h2>\n<pre>{}</pre>", escape(&Document::new(bench, report).to_string()));
     out.push_str("</body></html>\n");
     Ok(out)
 }
 
 fn escape(text: &str) -> String {
-    text.replace('&', "&amp;")
-        .replace('<', "&lt;")
-        .replace('>', "&gt;")
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
-const LATENCY: Axis = Axis {
-    label: "latency",
-    format: duration,
-};
+const LATENCY: Axis = Axis { label: "latency", format: duration };
 
 /// `250 ns`, `1.5 µs`, `20 ms`.
 fn duration(ns: f64) -> String {
@@ -113,17 +95,10 @@ fn curve(runs: &[(String, &LoadReport)]) -> Chart {
     let series = runs.iter().map(|(name, run)| Series {
         name: name.clone(),
         mark: Mark::Line,
-        points: run
-            .curve
-            .iter()
-            .map(|point| (point.one_in as f64, point.ns as f64))
-            .collect(),
+        points: run.curve.iter().map(|point| (point.one_in as f64, point.ns as f64)).collect(),
     });
     Chart {
-        x: Axis {
-            label: "percentile",
-            format: percentile,
-        },
+        x: Axis { label: "percentile", format: percentile },
         x_scale: Scale::Log,
         y: LATENCY,
         series: series.collect(),
@@ -137,22 +112,12 @@ fn over_time(runs: &[(String, &LoadReport)]) -> (Chart, String) {
         type Pick = fn(&Summary) -> u64;
         let picks: [(&str, Pick); 3] = [("p50", |s| s.p50), ("p99", |s| s.p99), ("max", |s| s.max)];
         for (name, pick) in picks {
-            let points = run
-                .intervals
-                .iter()
-                .map(|i| (i.from_ns as f64, pick(&i.summary) as f64));
-            series.push(Series {
-                name: name.to_owned(),
-                mark: Mark::Line,
-                points: points.collect(),
-            });
+            let points = run.intervals.iter().map(|i| (i.from_ns as f64, pick(&i.summary) as f64));
+            series.push(Series { name: name.to_owned(), mark: Mark::Line, points: points.collect() });
         }
     }
     let chart = Chart {
-        x: Axis {
-            label: "time since the start of the measurement",
-            format: duration,
-        },
+        x: Axis { label: "time since the start of the measurement", format: duration },
         x_scale: Scale::Linear,
         y: LATENCY,
         series,
@@ -162,58 +127,33 @@ fn over_time(runs: &[(String, &LoadReport)]) -> (Chart, String) {
 }
 
 fn throughput(series: Vec<Series>) -> Chart {
-    Chart {
-        x: Axis {
-            label: "responses/s",
-            format: number,
-        },
-        x_scale: Scale::Linear,
-        y: LATENCY,
-        series,
-    }
+    Chart { x: Axis { label: "responses/s", format: number }, x_scale: Scale::Linear, y: LATENCY, series }
 }
 
 fn histogram(runs: &[(String, &LoadReport)]) -> Chart {
     let series = runs.first().map(|(name, run)| {
         // A bar ends where the next one begins, so one more point is needed for the last.
         let ends = run.buckets.last().map(|bucket| (bucket.to_ns as f64, 1.0));
-        let points = run
-            .buckets
-            .iter()
-            .map(|bucket| (bucket.from_ns.max(1) as f64, bucket.count as f64));
-        Series {
-            name: name.clone(),
-            mark: Mark::Bars,
-            points: points.chain(ends).collect(),
-        }
+        let points = run.buckets.iter().map(|bucket| (bucket.from_ns.max(1) as f64, bucket.count as f64));
+        Series { name: name.clone(), mark: Mark::Bars, points: points.chain(ends).collect() }
     });
     Chart {
         x: LATENCY,
         x_scale: Scale::Log,
-        y: Axis {
-            label: "requests",
-            format: number,
-        },
+        y: Axis { label: "requests", format: number },
         series: series.into_iter().collect(),
     }
 }
 
 fn dots(name: &str, points: impl Iterator<Item = (f64, f64)>, mark: Mark) -> Series {
-    Series {
-        name: name.to_owned(),
-        mark,
-        points: points.collect(),
-    }
+    Series { name: name.to_owned(), mark, points: points.collect() }
 }
 
 /// For each interval of a run: the rate of responses, and their latency.
 fn interval_dots(name: &str, run: &LoadReport) -> Vec<Series> {
     let rate = |count: u64, ns: u64| count as f64 * 1e9 / ns.max(1) as f64;
     let of = |suffix: &str, pick: fn(&Summary) -> u64| {
-        let points = run
-            .intervals
-            .iter()
-            .map(|i| (rate(i.summary.count, i.length_ns), pick(&i.summary) as f64));
+        let points = run.intervals.iter().map(|i| (rate(i.summary.count, i.length_ns), pick(&i.summary) as f64));
         dots(&format!("{name} {suffix}"), points, Mark::Dots)
     };
     vec![of("p50", |s| s.p50), of("p99", |s| s.p99)]
@@ -246,37 +186,24 @@ impl Page for BaselineReport {
     }
 
     fn throughput(&self) -> Vec<Series> {
-        vec![
-            p99_by_rate("venue", &self.venue),
-            p99_by_rate("baseline", &self.baseline),
-        ]
+        vec![p99_by_rate("venue", &self.venue), p99_by_rate("baseline", &self.baseline)]
     }
 }
 
 /// The runs of one side, numbered from 1.
-fn named<'a>(
-    name: &'static str,
-    runs: &'a [LoadReport],
-) -> impl Iterator<Item = (String, &'a LoadReport)> {
-    (1..)
-        .zip(runs)
-        .map(move |(i, run): (usize, _)| (format!("{name} {i}"), run))
+fn named<'a>(name: &'static str, runs: &'a [LoadReport]) -> impl Iterator<Item = (String, &'a LoadReport)> {
+    (1..).zip(runs).map(move |(i, run): (usize, _)| (format!("{name} {i}"), run))
 }
 
 /// p99 against the rate of responses, with a dot for each run of one side.
 fn p99_by_rate(name: &str, runs: &[LoadReport]) -> Series {
-    let points = runs
-        .iter()
-        .map(|run| (run.completed_per_s as f64, run.all.p99 as f64));
+    let points = runs.iter().map(|run| (run.completed_per_s as f64, run.all.p99 as f64));
     dots(&format!("{name} p99"), points, Mark::Dots)
 }
 
 impl Page for IsolationReport {
     fn title(&self) -> String {
-        format!(
-            "With and without neighbours, {} rounds",
-            self.with_neighbours.len()
-        )
+        format!("With and without neighbours, {} rounds", self.with_neighbours.len())
     }
 
     fn runs(&self) -> Vec<(String, &LoadReport)> {
@@ -302,10 +229,7 @@ impl Page for SweepReport {
     fn runs(&self) -> Vec<(String, &LoadReport)> {
         let mut steps: Vec<_> = self.steps.iter().collect();
         steps.sort_by_key(|step| step.offered_per_s != self.knee_per_s);
-        steps
-            .into_iter()
-            .map(|step| (format!("{}/s", step.offered_per_s), &step.report))
-            .collect()
+        steps.into_iter().map(|step| (format!("{}/s", step.offered_per_s), &step.report)).collect()
     }
 
     fn throughput(&self) -> Vec<Series> {
@@ -316,11 +240,7 @@ impl Page for SweepReport {
             });
             dots(name, points, Mark::Line)
         };
-        vec![
-            of("p50", |r| r.all.p50),
-            of("p99", |r| r.all.p99),
-            of("p99.9", |r| r.all.p99_9),
-        ]
+        vec![of("p50", |r| r.all.p50), of("p99", |r| r.all.p99), of("p99.9", |r| r.all.p99_9)]
     }
 }
 
@@ -354,27 +274,15 @@ mod tests {
 
     #[test]
     fn charts_are_well_formed_for_any_points() {
-        let axis = Axis {
-            label: "a & <b>",
-            format: duration,
-        };
+        let axis = Axis { label: "a & <b>", format: duration };
         for x_scale in [Scale::Linear, Scale::Log] {
-            for points in [
-                vec![],
-                vec![(5.0, 5.0)],
-                vec![(0.0, 0.0), (1.0, f64::NAN), (1e9, 1e12), (3.0, 0.1)],
-            ] {
+            for points in [vec![], vec![(5.0, 5.0)], vec![(0.0, 0.0), (1.0, f64::NAN), (1e9, 1e12), (3.0, 0.1)]] {
                 let series = [Mark::Line, Mark::Dots, Mark::Bars].map(|mark| Series {
                     name: "<\"s\">".to_owned(),
                     mark,
                     points: points.clone(),
                 });
-                let chart = Chart {
-                    x: axis,
-                    x_scale,
-                    y: axis,
-                    series: series.to_vec(),
-                };
+                let chart = Chart { x: axis, x_scale, y: axis, series: series.to_vec() };
                 let svg = chart.svg().unwrap();
                 assert_well_formed(&svg);
                 assert!(!svg.contains("NaN") && !svg.contains("inf"), "{svg}");

@@ -112,26 +112,14 @@ impl Counts for ItchCounts {
         }
         lines.extend([
             line("orders in their stock's book", self.orders_in_stock, ""),
-            line(
-                "orders in lanes: crossing",
-                self.orders_crossing,
-                "marketable on entry",
-            ),
+            line("orders in lanes: crossing", self.orders_crossing, "marketable on entry"),
             line(
                 "orders in lanes: out of priority",
                 self.orders_out_of_priority,
                 "execute while another order has priority",
             ),
-            line(
-                "split replaces",
-                self.replaces_split,
-                "cancel and new order",
-            ),
-            line(
-                "printed at another price",
-                self.printed_at_other_price,
-                "type C, traded at the order's price",
-            ),
+            line("split replaces", self.replaces_split, "cancel and new order"),
+            line("printed at another price", self.printed_at_other_price, "type C, traded at the order's price"),
             line("instruments", self.instruments, "stocks and lanes"),
         ]);
         lines

@@ -51,11 +51,7 @@ pub fn needs(path: &Path, messages_max: u64) -> Result<Needs, ItchError> {
         planner.steps.clear();
         live_max = live_max.max(planner.book().live_count());
     }
-    Ok(Needs {
-        survey: recording.survey,
-        instruments: recording.instruments,
-        live_max,
-    })
+    Ok(Needs { survey: recording.survey, instruments: recording.instruments, live_max })
 }
 
 #[derive(Debug, Default)]
@@ -90,11 +86,7 @@ impl Recording for ItchRecording {
 
     fn into_counts(self) -> ItchCounts {
         let stocks: BTreeSet<_> = self.instruments.keys().map(|(locate, _)| *locate).collect();
-        ItchCounts {
-            stocks: stocks.len() as u64,
-            instruments: self.instruments.len() as u64,
-            ..self.counts
-        }
+        ItchCounts { stocks: stocks.len() as u64, instruments: self.instruments.len() as u64, ..self.counts }
     }
 }
 
@@ -114,13 +106,7 @@ impl ItchRecording {
     fn plan_message(&mut self, message: &ItchMessage, planner: &mut Planner) {
         self.counts.messages += 1;
         match message.kind {
-            ItchKind::Add {
-                order,
-                side,
-                shares,
-                symbol,
-                price,
-            } => {
+            ItchKind::Add { order, side, shares, symbol, price } => {
                 self.symbols.insert(message.locate, symbol);
                 let terms = FileOrder::new(message.locate, order, side, shares, price);
                 if planner.book().get(order).is_some() {
@@ -129,11 +115,7 @@ impl ItchRecording {
                     self.enter(Event::Add, order, terms, planner);
                 }
             }
-            ItchKind::Execute {
-                order,
-                shares,
-                printed,
-            } => {
+            ItchKind::Execute { order, shares, printed } => {
                 let terms = self.reduce(Event::Execute, order, Some(shares), planner);
                 if let (Some(terms), Some(printed)) = (terms, printed) {
                     self.counts.printed_at_other_price += u64::from(printed != terms.price);
@@ -145,12 +127,9 @@ impl ItchRecording {
             ItchKind::Delete { order } => {
                 self.reduce(Event::Delete, order, None, planner);
             }
-            ItchKind::Replace {
-                original,
-                order,
-                shares,
-                price,
-            } => self.replace(original, (order, shares, price), planner),
+            ItchKind::Replace { original, order, shares, price } => {
+                self.replace(original, (order, shares, price), planner)
+            }
             ItchKind::Stock { .. } => self.counts.skip(Skip::Other('R')),
             ItchKind::Other(kind) => self.counts.skip(match kind {
                 b'P' => Skip::HiddenTrade,
@@ -175,13 +154,7 @@ impl ItchRecording {
 
     /// Executes or cancels a quantity of an order, or all of it for `None`. Returns the order's
     /// previous state.
-    fn reduce(
-        &mut self,
-        event: Event,
-        order: u64,
-        shares: Option<u32>,
-        planner: &mut Planner,
-    ) -> Option<FileOrder> {
+    fn reduce(&mut self, event: Event, order: u64, shares: Option<u32>, planner: &mut Planner) -> Option<FileOrder> {
         let before = self.find(order, shares.unwrap_or(0), planner)?;
         let shares = shares.unwrap_or(before.open);
         if event == Event::Execute {
@@ -195,12 +168,7 @@ impl ItchRecording {
         Some(before)
     }
 
-    fn replace(
-        &mut self,
-        original: u64,
-        (order, shares, price): (u64, u32, u64),
-        planner: &mut Planner,
-    ) {
+    fn replace(&mut self, original: u64, (order, shares, price): (u64, u32, u64), planner: &mut Planner) {
         if order != original && planner.book().get(order).is_some() {
             return self.counts.skip(Skip::Duplicate);
         }
@@ -217,11 +185,7 @@ impl ItchRecording {
         self.counts.replaces_split += 1;
         planner.cancel(None, original, before.open);
         self.free_lane(&before);
-        let terms = FileOrder {
-            open: shares,
-            price,
-            ..before
-        };
+        let terms = FileOrder { open: shares, price, ..before };
         self.enter(Event::Replace, order, terms, planner);
     }
 
@@ -291,21 +255,13 @@ fn base36(mut number: u16) -> String {
     let mut digits = Vec::new();
     loop {
         let digit = (number % 36) as u8;
-        digits.push(if digit < 10 {
-            b'0' + digit
-        } else {
-            b'A' + digit - 10
-        });
+        digits.push(if digit < 10 { b'0' + digit } else { b'A' + digit - 10 });
         number /= 36;
         if number == 0 {
             break;
         }
     }
-    digits
-        .iter()
-        .rev()
-        .map(|digit| char::from(*digit))
-        .collect()
+    digits.iter().rev().map(|digit| char::from(*digit)).collect()
 }
 
 #[cfg(test)]

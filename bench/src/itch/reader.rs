@@ -20,30 +20,15 @@ pub enum ItchKind {
     /// `R`: the name of a stock.
     Stock { symbol: [u8; 8] },
     /// `A` and `F`.
-    Add {
-        order: u64,
-        side: Side,
-        shares: u32,
-        symbol: [u8; 8],
-        price: u64,
-    },
+    Add { order: u64, side: Side, shares: u32, symbol: [u8; 8], price: u64 },
     /// `E`, or `C` with its own price.
-    Execute {
-        order: u64,
-        shares: u32,
-        printed: Option<u64>,
-    },
+    Execute { order: u64, shares: u32, printed: Option<u64> },
     /// `X`: a partial cancel.
     Cancel { order: u64, shares: u32 },
     /// `D`: the rest of the order is removed.
     Delete { order: u64 },
     /// `U`
-    Replace {
-        original: u64,
-        order: u64,
-        shares: u32,
-        price: u64,
-    },
+    Replace { original: u64, order: u64, shares: u32, price: u64 },
     /// Any other type, known or not.
     Other(u8),
 }
@@ -66,19 +51,9 @@ pub enum ItchError {
     #[error("{path} message {number}: the message is truncated")]
     Truncated { path: PathBuf, number: u64 },
     #[error("{path} message {number}: type `{kind}` has {found} bytes, expected {expected}")]
-    Length {
-        path: PathBuf,
-        number: u64,
-        kind: char,
-        found: usize,
-        expected: usize,
-    },
+    Length { path: PathBuf, number: u64, kind: char, found: usize, expected: usize },
     #[error("{path} message {number}: {what}")]
-    Field {
-        path: PathBuf,
-        number: u64,
-        what: &'static str,
-    },
+    Field { path: PathBuf, number: u64, what: &'static str },
 }
 
 /// A file, read message by message.
@@ -105,17 +80,11 @@ pub fn is_itch(path: &Path) -> bool {
 impl ItchFile {
     /// Opens a file. `.gz` is decompressed while reading.
     pub fn open(path: &Path) -> Result<Self, ItchError> {
-        let file = File::open(path).map_err(|source| ItchError::Read {
-            path: path.to_owned(),
-            source,
-        })?;
+        let file = File::open(path).map_err(|source| ItchError::Read { path: path.to_owned(), source })?;
         let is_gz = path.extension().is_some_and(|extension| extension == "gz");
         let file = BufReader::with_capacity(READ_BYTES, file);
         let input: Box<dyn Read> = if is_gz {
-            Box::new(BufReader::with_capacity(
-                READ_BYTES,
-                MultiGzDecoder::new(file),
-            ))
+            Box::new(BufReader::with_capacity(READ_BYTES, MultiGzDecoder::new(file)))
         } else {
             Box::new(file)
         };
@@ -124,13 +93,7 @@ impl ItchFile {
 
     /// Reads from decompressed bytes. The path is only used in error messages.
     pub fn from_input(path: &Path, input: Box<dyn Read>) -> Self {
-        Self {
-            path: path.to_owned(),
-            input,
-            buffer: Vec::with_capacity(64),
-            number: 0,
-            is_over: false,
-        }
+        Self { path: path.to_owned(), input, buffer: Vec::with_capacity(64), number: 0, is_over: false }
     }
 
     /// The next message; `None` at the end.
@@ -162,17 +125,11 @@ impl ItchFile {
     }
 
     fn truncated(&self, number: u64) -> ItchError {
-        ItchError::Truncated {
-            path: self.path.clone(),
-            number,
-        }
+        ItchError::Truncated { path: self.path.clone(), number }
     }
 
     fn unreadable(&self, source: io::Error) -> ItchError {
-        ItchError::Read {
-            path: self.path.clone(),
-            source,
-        }
+        ItchError::Read { path: self.path.clone(), source }
     }
 
     /// Reads the length field. Returns the number of available bytes.
@@ -192,12 +149,7 @@ impl ItchFile {
     fn decode(&self, number: u64) -> Result<ItchMessage, ItchError> {
         let message = match Message::parse(&self.buffer) {
             Ok(message) => message,
-            Err(itch::ItchError::Length {
-                message,
-                length,
-                expected,
-                ..
-            }) => {
+            Err(itch::ItchError::Length { message, length, expected, .. }) => {
                 return Err(ItchError::Length {
                     path: self.path.clone(),
                     number,
@@ -210,19 +162,10 @@ impl ItchFile {
             // orders.
             Err(_) => {
                 let kind = self.buffer.first().copied().unwrap_or(0);
-                return Ok(ItchMessage {
-                    number,
-                    locate: 0,
-                    time_ns: 0,
-                    kind: ItchKind::Other(kind),
-                });
+                return Ok(ItchMessage { number, locate: 0, time_ns: 0, kind: ItchKind::Other(kind) });
             }
         };
-        let kind = order_event(&message).map_err(|what| ItchError::Field {
-            path: self.path.clone(),
-            number,
-            what,
-        })?;
+        let kind = order_event(&message).map_err(|what| ItchError::Field { path: self.path.clone(), number, what })?;
         let header = message.header();
         Ok(ItchMessage {
             number,
@@ -236,11 +179,7 @@ impl ItchFile {
 /// The message's effect on displayed orders, if any.
 fn order_event(message: &Message<'_>) -> Result<Option<ItchKind>, &'static str> {
     let some = |shares: u32| {
-        if shares == 0 {
-            Err("the quantity is 0")
-        } else {
-            Ok(shares)
-        }
+        if shares == 0 { Err("the quantity is 0") } else { Ok(shares) }
     };
     let add = |order, side, shares, symbol, price: i32| {
         Ok(ItchKind::Add {
@@ -265,23 +204,16 @@ fn order_event(message: &Message<'_>) -> Result<Option<ItchKind>, &'static str> 
             let order = m.order_reference().0;
             add(order, m.side(), m.shares(), m.stock(), m.price())?
         }
-        Message::OrderExecuted(m) => ItchKind::Execute {
-            order: m.order_reference().0,
-            shares: some(m.shares())?,
-            printed: None,
-        },
+        Message::OrderExecuted(m) => {
+            ItchKind::Execute { order: m.order_reference().0, shares: some(m.shares())?, printed: None }
+        }
         Message::OrderExecutedWithPrice(m) => ItchKind::Execute {
             order: m.order_reference().0,
             shares: some(m.shares())?,
             printed: Some(u64::from(m.price().cast_unsigned())),
         },
-        Message::OrderCancel(m) => ItchKind::Cancel {
-            order: m.order_reference().0,
-            shares: some(m.shares())?,
-        },
-        Message::OrderDelete(m) => ItchKind::Delete {
-            order: m.order_reference().0,
-        },
+        Message::OrderCancel(m) => ItchKind::Cancel { order: m.order_reference().0, shares: some(m.shares())? },
+        Message::OrderDelete(m) => ItchKind::Delete { order: m.order_reference().0 },
         Message::OrderReplace(m) => ItchKind::Replace {
             original: m.original_reference().0,
             order: m.order_reference().0,

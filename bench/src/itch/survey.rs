@@ -23,13 +23,7 @@ pub fn survey(file: &mut ItchFile, messages_max: u64) -> Result<Survey, ItchErro
         }
         // Inconsistent messages are ignored here; the plan counts them.
         match message.kind {
-            ItchKind::Add {
-                order,
-                side,
-                shares,
-                price,
-                ..
-            } => {
+            ItchKind::Add { order, side, shares, price, .. } => {
                 let terms = FileOrder::new(message.locate, order, side, shares, price);
                 book.add(order, terms);
             }
@@ -47,21 +41,12 @@ pub fn survey(file: &mut ItchFile, messages_max: u64) -> Result<Survey, ItchErro
             ItchKind::Delete { order } => {
                 book.remove(order);
             }
-            ItchKind::Replace {
-                original,
-                order,
-                shares,
-                price,
-            } => {
+            ItchKind::Replace { original, order, shares, price } => {
                 // The plan skips a replace whose new reference is live, and keeps the original.
                 if (order == original || book.get(order).is_none())
                     && let Some(before) = book.remove(original)
                 {
-                    let terms = FileOrder {
-                        price,
-                        open: shares,
-                        ..before
-                    };
+                    let terms = FileOrder { price, open: shares, ..before };
                     book.add(order, terms);
                 }
             }

@@ -19,11 +19,7 @@ use std::time::Duration;
 const USERS: [[u8; 6]; 3] = [*b"MAKER ", *b"TAKER ", *b"REVEAL"];
 
 fn options() -> ReplayOptions {
-    ReplayOptions {
-        mismatches_max: 5,
-        response_timeout: Duration::from_millis(200),
-        ..ReplayOptions::default()
-    }
+    ReplayOptions { mismatches_max: 5, response_timeout: Duration::from_millis(200), ..ReplayOptions::default() }
 }
 
 fn venue(needs: &Needs) -> LocalVenue {
@@ -81,12 +77,7 @@ impl Writer {
 
     fn replace(&mut self, locate: u16, original: u64, order: u64, shares: u32, price: u32) {
         let (original, order) = (original.to_be_bytes(), order.to_be_bytes());
-        let fields: [&[u8]; 4] = [
-            &original,
-            &order,
-            &shares.to_be_bytes(),
-            &price.to_be_bytes(),
-        ];
+        let fields: [&[u8]; 4] = [&original, &order, &shares.to_be_bytes(), &price.to_be_bytes()];
         self.message(b'U', locate, &fields);
     }
 
@@ -172,18 +163,8 @@ impl Recorder {
     fn event(&mut self, symbol: usize, action: FlowAction) {
         let locate = symbol as u16 + 1;
         match action {
-            FlowAction::Enter {
-                slot,
-                side,
-                price,
-                quantity,
-            } => self.enter(symbol, slot.0, side, price, quantity),
-            FlowAction::Aggress {
-                side,
-                price,
-                quantity,
-                ..
-            } => {
+            FlowAction::Enter { slot, side, price, quantity } => self.enter(symbol, slot.0, side, price, quantity),
+            FlowAction::Aggress { side, price, quantity, .. } => {
                 self.aggress(symbol, side, price, quantity);
             }
             FlowAction::Cancel { slot, new_total } => {
@@ -193,11 +174,7 @@ impl Recorder {
                 let (reference, _, _, open) = self.books[symbol][at];
                 // Any quantity will do, because only the model tracks how much the chain has
                 // executed.
-                let removes = if new_total == 0 {
-                    open
-                } else {
-                    open.div_ceil(3)
-                };
+                let removes = if new_total == 0 { open } else { open.div_ceil(3) };
                 if removes < open {
                     self.books[symbol][at].3 -= removes;
                     self.writer.cancel(locate, reference, removes);
@@ -208,9 +185,7 @@ impl Recorder {
                     self.count(Event::Delete);
                 }
             }
-            FlowAction::Replace {
-                slot, price, total, ..
-            } => {
+            FlowAction::Replace { slot, price, total, .. } => {
                 let Some(at) = self.find(symbol, slot.0) else {
                     return;
                 };
@@ -225,8 +200,7 @@ impl Recorder {
                 self.references.insert(slot.0, self.next);
                 self.books[symbol].push((self.next, side, price, total));
                 let reference = self.next;
-                self.writer
-                    .replace(locate, original, reference, total, price as u32);
+                self.writer.replace(locate, original, reference, total, price as u32);
                 self.count(Event::Replace);
             }
         }
@@ -234,10 +208,7 @@ impl Recorder {
 }
 
 fn recorded(seed: u64, events: usize) -> Recorder {
-    let symbol = |letter: u8, price| SymbolOptions {
-        live_orders: 60,
-        ..SymbolOptions::new([letter; 8], price)
-    };
+    let symbol = |letter: u8, price| SymbolOptions { live_orders: 60, ..SymbolOptions::new([letter; 8], price) };
     let mut options = FlowOptions::new(seed, vec![symbol(b'B', 900_000), symbol(b'C', 1_100_000)]);
     options.behaviour.partial_cancel_per_mille = 200;
     let mut flow = Flow::new(&options).expect("valid");
@@ -264,10 +235,7 @@ fn reproduces_a_venue_file_without_lanes() {
         assert_eq!(report.compared.reproduced, recorder.counts, "{report}");
         let open: usize = recorder.books.iter().map(Vec::len).sum();
         assert_eq!(report.compared.open_orders, open as u64);
-        assert!(
-            recorder.counts.values().all(|count| *count > 50),
-            "{report}"
-        );
+        assert!(recorder.counts.values().all(|count| *count > 50), "{report}");
         assert!(report.plan.skipped.is_empty());
         venue.machine().check_invariants().expect("valid books");
         assert_eq!(venue.machine().open_order_count(), 0, "cleaned up");
@@ -331,17 +299,9 @@ fn reproduces_impossible_events_in_lanes() {
     let report = replay(&path, &needs, &mut venue);
     assert!(report.is_clean(), "{report}");
     let reproduced: Vec<u64> = report.compared.reproduced.values().copied().collect();
-    assert_eq!(
-        reproduced,
-        [5, 3, 1, 3],
-        "adds, executions, cancels, replaces"
-    );
+    assert_eq!(reproduced, [5, 3, 1, 3], "adds, executions, cancels, replaces");
     let plan = &report.plan;
-    let lanes = (
-        plan.orders_in_stock,
-        plan.orders_crossing,
-        plan.orders_out_of_priority,
-    );
+    let lanes = (plan.orders_in_stock, plan.orders_crossing, plan.orders_out_of_priority);
     assert_eq!(lanes, (2, 2, 2), "{report}");
     assert_eq!(plan.replaces_split, 1);
     let skipped: Vec<_> = plan.skipped.iter().map(|(why, n)| (*why, *n)).collect();
@@ -435,24 +395,14 @@ fn detects_every_injected_fault() {
     let path = recorded(9, 4_000).writer.save(&directory);
     let needs = needs(&path, u64::MAX).expect("valid");
     let run_with = |letter, fault, left| {
-        let mut faulty = Faulty {
-            venue: venue(&needs),
-            letter,
-            fault,
-            left,
-            queue: VecDeque::new(),
-        };
+        let mut faulty = Faulty { venue: venue(&needs), letter, fault, left, queue: VecDeque::new() };
         let report = replay(&path, &needs, &mut faulty);
         (report, faulty.left)
     };
     // Offsets of the last bytes of quantity and price in each response (field order: type,
     // timestamp 8, UserRefNum 4, …).
-    let spots: [(u8, &[usize]); 4] = [
-        (b'A', &[12, 13, 17, 33]),
-        (b'E', &[12, 16, 24, 33]),
-        (b'C', &[12, 16, 17]),
-        (b'U', &[12, 16, 17, 21, 37]),
-    ];
+    let spots: [(u8, &[usize]); 4] =
+        [(b'A', &[12, 13, 17, 33]), (b'E', &[12, 16, 24, 33]), (b'C', &[12, 16, 17]), (b'U', &[12, 16, 17, 21, 37])];
     let mut found = 0;
     for (letter, bytes) in spots {
         let faults = bytes.iter().map(|at| Fault::OtherByte(*at));
@@ -465,10 +415,7 @@ fn detects_every_injected_fault() {
         }
     }
     assert_eq!(found, 28);
-    assert!(
-        run_with(b'A', Fault::Drops, 0).0.is_clean(),
-        "a run without faults must be clean"
-    );
+    assert!(run_with(b'A', Fault::Drops, 0).0.is_clean(), "a run without faults must be clean");
 }
 
 #[test]
@@ -518,20 +465,11 @@ fn corrupt_files_report_the_message_number() {
     assert_eq!(read_all(&ended).expect("a length of zero ends it").len(), 2);
     let mut short = whole.clone();
     short[1] -= 1;
-    assert!(matches!(
-        read_all(&short),
-        Err(ItchError::Length { number: 1, .. })
-    ));
+    assert!(matches!(read_all(&short), Err(ItchError::Length { number: 1, .. })));
     let mut writer = Writer::default();
     writer.add(1, 1, Side::Buy, 0, 5);
-    assert!(matches!(
-        read_all(&writer.bytes),
-        Err(ItchError::Field { number: 1, .. })
-    ));
-    assert!(matches!(
-        ItchFile::open(Path::new("/absent.itch")),
-        Err(ItchError::Read { .. })
-    ));
+    assert!(matches!(read_all(&writer.bytes), Err(ItchError::Field { number: 1, .. })));
+    assert!(matches!(ItchFile::open(Path::new("/absent.itch")), Err(ItchError::Read { .. })));
 }
 
 proptest::proptest! {

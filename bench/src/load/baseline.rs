@@ -87,10 +87,7 @@ impl BaselineReport {
     fn new(venue: Vec<LoadReport>, baseline: Vec<LoadReport>) -> Self {
         let against = |pick: fn(&LoadReport) -> u64| against(&venue, &baseline, pick);
         let rate = |report: &LoadReport| report.completed_per_s;
-        let (venue_per_s, baseline_per_s) = (
-            median(venue.iter().map(rate)),
-            median(baseline.iter().map(rate)),
-        );
+        let (venue_per_s, baseline_per_s) = (median(venue.iter().map(rate)), median(baseline.iter().map(rate)));
         Self {
             throughput: Throughput {
                 venue_per_s,
@@ -101,10 +98,7 @@ impl BaselineReport {
             p99: against(|report| report.all.p99),
             p99_9: against(|report| report.all.p99_9),
             tail: tail(&venue, &baseline),
-            segment_changes: venue
-                .iter()
-                .map(|report| Some(report.server.as_ref()?.segment_changes))
-                .sum(),
+            segment_changes: venue.iter().map(|report| Some(report.server.as_ref()?.segment_changes)).sum(),
             venue,
             baseline,
             half: None,
@@ -119,12 +113,7 @@ impl BaselineReport {
     /// Runs the venue at half of the throughput in this report, `rounds` times.
     pub fn add_half(&mut self, options: &LoadOptions, rounds: usize) -> Result<(), LoadError> {
         let offered_per_s = (self.throughput.venue_per_s / 2).max(1);
-        let options = LoadOptions {
-            pace: Pace::Rate {
-                per_s: offered_per_s,
-            },
-            ..options.clone()
-        };
+        let options = LoadOptions { pace: Pace::Rate { per_s: offered_per_s }, ..options.clone() };
         let mut runs = Vec::new();
         for _ in progress::track("rounds", 0..rounds.clamp(1, ROUNDS_MAX)) {
             runs.push(run(&options)?.report);
@@ -195,11 +184,7 @@ pub fn run_baseline(options: &LoadOptions, echo: &EchoOptions) -> Result<LoadOut
         address: server.address(),
         other_addresses: Vec::new(),
         policy: "none (echo)".to_owned(),
-        server_layout: format!(
-            "echo {} {}",
-            server.driver(),
-            describe(echo.core, echo.idle)
-        ),
+        server_layout: format!("echo {} {}", server.driver(), describe(echo.core, echo.idle)),
         // The echo server is in this process and has no counters.
         counters: None,
         venue_pid: None,
@@ -216,53 +201,27 @@ fn tail(venue: &[LoadReport], baseline: &[LoadReport]) -> Vec<TailShare> {
         slow.saturating_mul(1_000_000) / all.max(1)
     };
     let thresholds = SLOW_NS.into_iter().enumerate();
-    thresholds
-        .map(|(at, ns)| TailShare::new(ns, ppm(venue, at), ppm(baseline, at)))
-        .collect()
+    thresholds.map(|(at, ns)| TailShare::new(ns, ppm(venue, at), ppm(baseline, at))).collect()
 }
 
 impl TailShare {
     fn new(slower_than_ns: u64, venue_ppm: u64, baseline_ppm: u64) -> Self {
         let own_ppm = venue_ppm.saturating_sub(baseline_ppm);
-        Self {
-            slower_than_ns,
-            venue_ppm,
-            baseline_ppm,
-            own_per_mille: own_ppm * 1000 / venue_ppm.max(1),
-        }
+        Self { slower_than_ns, venue_ppm, baseline_ppm, own_per_mille: own_ppm * 1000 / venue_ppm.max(1) }
     }
 }
 
 /// Medians of a latency over two sets of runs.
-pub(super) fn against(
-    venue: &[LoadReport],
-    baseline: &[LoadReport],
-    pick: fn(&LoadReport) -> u64,
-) -> LatencyRatio {
-    let (venue_ns, baseline_ns) = (
-        median(venue.iter().map(pick)),
-        median(baseline.iter().map(pick)),
-    );
-    LatencyRatio {
-        venue_ns,
-        baseline_ns,
-        ratio_per_mille: venue_ns.saturating_mul(1000) / baseline_ns.max(1),
-    }
+pub(super) fn against(venue: &[LoadReport], baseline: &[LoadReport], pick: fn(&LoadReport) -> u64) -> LatencyRatio {
+    let (venue_ns, baseline_ns) = (median(venue.iter().map(pick)), median(baseline.iter().map(pick)));
+    LatencyRatio { venue_ns, baseline_ns, ratio_per_mille: venue_ns.saturating_mul(1000) / baseline_ns.max(1) }
 }
 
 /// A table of the median percentiles of two sides, and their ratios.
 pub(super) fn ratio_table([side, baseline]: [&str; 2], percentiles: [LatencyRatio; 3]) -> Table {
     let mut table = report_table(["median of the rounds", side, baseline, "ratio"]);
-    for (name, it) in ["p50 µs", "p99 µs", "p99.9 µs"]
-        .into_iter()
-        .zip(percentiles)
-    {
-        table.row(cells![
-            name,
-            us(it.venue_ns),
-            us(it.baseline_ns),
-            per_mille(it.ratio_per_mille)
-        ]);
+    for (name, it) in ["p50 µs", "p99 µs", "p99.9 µs"].into_iter().zip(percentiles) {
+        table.row(cells![name, us(it.venue_ns), us(it.baseline_ns), per_mille(it.ratio_per_mille)]);
     }
     table
 }
@@ -289,26 +248,11 @@ impl fmt::Display for BaselineReport {
         write_runs(f, "half load", self.half_runs())?;
         let mut medians = ratio_table(["venue", "baseline"], [self.p50, self.p99, self.p99_9]);
         let rate = self.throughput;
-        medians.row(cells![
-            "responses/s",
-            rate.venue_per_s,
-            rate.baseline_per_s,
-            per_mille(rate.ratio_per_mille)
-        ]);
-        let mut tail = report_table([
-            "slow responses",
-            "venue ppm",
-            "baseline ppm",
-            "the venue's share %",
-        ]);
+        medians.row(cells!["responses/s", rate.venue_per_s, rate.baseline_per_s, per_mille(rate.ratio_per_mille)]);
+        let mut tail = report_table(["slow responses", "venue ppm", "baseline ppm", "the venue's share %"]);
         for it in &self.tail {
             let name = format!("over {} µs", it.slower_than_ns / 1000);
-            tail.row(cells![
-                name,
-                it.venue_ppm,
-                it.baseline_ppm,
-                decimal(it.own_per_mille as f64 / 10.0)
-            ]);
+            tail.row(cells![name, it.venue_ppm, it.baseline_ppm, decimal(it.own_per_mille as f64 / 10.0)]);
         }
         writeln!(f, "{medians}\n{tail}")?;
         if let Some(half) = &self.half {
@@ -322,10 +266,9 @@ impl fmt::Display for BaselineReport {
             )?;
         }
         match self.segment_changes {
-            Some(0) => writeln!(
-                f,
-                "no segment change occurred: increase --duration, or give the venue smaller segments"
-            ),
+            Some(0) => {
+                writeln!(f, "no segment change occurred: increase --duration, or give the venue smaller segments")
+            }
             Some(count) => writeln!(f, "{count} segment change(s) in all rounds"),
             None => writeln!(f, "segment changes: not counted (use --counters)"),
         }

@@ -55,11 +55,7 @@ pub(super) fn user_name(login: &Login) -> String {
 }
 
 /// Sends one account query for each logged-in session. Returns how many sessions are not ready.
-fn query_user_refs(
-    client: &mut Client<AnyDriver>,
-    recorder: &Recorder,
-    queried: &mut [bool],
-) -> usize {
+fn query_user_refs(client: &mut Client<AnyDriver>, recorder: &Recorder, queried: &mut [bool]) -> usize {
     let mut query = [0; 8];
     let length = encode_account_query(&mut query);
     let now_ns = client.clock().now_ns();

@@ -38,11 +38,7 @@ impl IdleSessions {
         let mut client = Client::new(driver, Clock::start());
         let mut recorder = Recorder::new(logins.len(), 1, 0);
         entry::enter(&mut client, &mut recorder, logins, options)?;
-        Ok(Self {
-            client,
-            recorder,
-            due_ns: 0,
-        })
+        Ok(Self { client, recorder, due_ns: 0 })
     }
 
     /// Called in every cycle of the measuring loop, with the number of measured requests in flight

@@ -39,11 +39,7 @@ impl Intervals {
             latency.clear();
             latency
         };
-        Self {
-            from_ns: 0,
-            length_ns,
-            latencies: (0..count).map(|_| touched()).collect(),
-        }
+        Self { from_ns: 0, length_ns, latencies: (0..count).map(|_| touched()).collect() }
     }
 
     pub(super) fn begin(&mut self, span: &Span) {
@@ -65,9 +61,7 @@ impl Intervals {
 
     /// For each interval: its start in ns since the start of the measurement, and its latencies.
     pub fn iter(&self) -> impl Iterator<Item = (u64, &Latency)> {
-        (0..)
-            .map(|i: u64| i * self.length_ns)
-            .zip(self.latencies.iter())
+        (0..).map(|i: u64| i * self.length_ns).zip(self.latencies.iter())
     }
 
     pub fn summaries(&self) -> Vec<IntervalSummary> {
@@ -88,10 +82,7 @@ mod tests {
     #[test]
     fn records_latency_in_due_interval() {
         let mut intervals = Intervals::new(1_000_000_000);
-        intervals.begin(&Span {
-            from_ns: 500,
-            to_ns: 1_000_000_500,
-        });
+        intervals.begin(&Span { from_ns: 500, to_ns: 1_000_000_500 });
         intervals.record(500, 7);
         intervals.record(500 + 9_999_999, 8);
         intervals.record(500 + 10_000_000, 9);
@@ -99,10 +90,7 @@ mod tests {
         intervals.record(u64::MAX, 11);
         let summaries = intervals.summaries();
         let counts: Vec<_> = summaries.iter().map(|s| s.summary.count).collect();
-        assert_eq!(
-            (counts.len(), counts[0], counts[1], counts[99]),
-            (100, 2, 1, 1)
-        );
+        assert_eq!((counts.len(), counts[0], counts[1], counts[99]), (100, 2, 1, 1));
         assert_eq!(counts.iter().sum::<u64>(), 4);
         assert_eq!(summaries[1].from_ns, 10_000_000);
     }

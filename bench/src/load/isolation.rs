@@ -31,15 +31,9 @@ pub struct IsolationReport {
 impl IsolationReport {
     fn new(with_neighbours: Vec<LoadReport>, without_neighbours: Vec<LoadReport>) -> Self {
         Self {
-            p50: against(&with_neighbours, &without_neighbours, |report| {
-                report.all.p50
-            }),
-            p99: against(&with_neighbours, &without_neighbours, |report| {
-                report.all.p99
-            }),
-            p99_9: against(&with_neighbours, &without_neighbours, |report| {
-                report.all.p99_9
-            }),
+            p50: against(&with_neighbours, &without_neighbours, |report| report.all.p50),
+            p99: against(&with_neighbours, &without_neighbours, |report| report.all.p99),
+            p99_9: against(&with_neighbours, &without_neighbours, |report| report.all.p99_9),
             with_neighbours,
             without_neighbours,
         }
@@ -52,14 +46,10 @@ pub fn run_rounds(
     neighbours: &NeighbourOptions,
     rounds: usize,
 ) -> Result<IsolationReport, LoadError> {
-    let undisturbed_options = LoadOptions {
-        idle_logins: Vec::new(),
-        ..options.clone()
-    };
+    let undisturbed_options = LoadOptions { idle_logins: Vec::new(), ..options.clone() };
     let (mut with_neighbours, mut without_neighbours) = (Vec::new(), Vec::new());
     for _ in progress::track("rounds", 0..rounds.clamp(1, ROUNDS_MAX)) {
-        without_neighbours
-            .push(run_with_neighbours(&undisturbed_options, &NeighbourOptions::default())?.report);
+        without_neighbours.push(run_with_neighbours(&undisturbed_options, &NeighbourOptions::default())?.report);
         with_neighbours.push(run_with_neighbours(options, neighbours)?.report);
         let refused = with_neighbours.last().and_then(|run| run.neighbours);
         if refused.is_some_and(|counts| counts.logins_refused_per_s > 100) {
@@ -87,10 +77,6 @@ impl fmt::Display for IsolationReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write_runs(f, "without neighbours", &self.without_neighbours)?;
         write_runs(f, "with neighbours", &self.with_neighbours)?;
-        ratio_table(
-            ["with neighbours", "without neighbours"],
-            [self.p50, self.p99, self.p99_9],
-        )
-        .fmt(f)
+        ratio_table(["with neighbours", "without neighbours"], [self.p50, self.p99, self.p99_9]).fmt(f)
     }
 }

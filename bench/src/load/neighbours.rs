@@ -89,24 +89,12 @@ impl fmt::Display for NeighbourCounts {
             )?;
         }
         if self.stalled_readers > 0 {
-            write!(
-                f,
-                " {} that never read, {} requests ·",
-                self.stalled_readers, self.stalled_sent
-            )?;
+            write!(f, " {} that never read, {} requests ·", self.stalled_readers, self.stalled_sent)?;
         }
         if self.login_floods > 0 {
-            write!(
-                f,
-                " {} connections refused {} times/s ·",
-                self.login_floods, self.logins_refused_per_s
-            )?;
+            write!(f, " {} connections refused {} times/s ·", self.login_floods, self.logins_refused_per_s)?;
         }
-        write!(
-            f,
-            " {} polls, {} of them while a measured request was in flight",
-            self.polls, self.forced_polls
-        )
+        write!(f, " {} polls, {} of them while a measured request was in flight", self.polls, self.forced_polls)
     }
 }
 
@@ -144,10 +132,7 @@ trait NeighbourKind {
 
 impl Neighbours {
     /// Connects the neighbours. When this returns, flooders are logged in and stalled readers are stalled.
-    pub(super) fn enter(
-        options: &LoadOptions,
-        neighbours: &NeighbourOptions,
-    ) -> Result<Self, LoadError> {
+    pub(super) fn enter(options: &LoadOptions, neighbours: &NeighbourOptions) -> Result<Self, LoadError> {
         let mut kinds: Vec<Box<dyn NeighbourKind>> = Vec::new();
         // In this order, no kind of neighbour prevents a later one from logging in.
         if !neighbours.stalled_readers.is_empty() {
@@ -157,11 +142,7 @@ impl Neighbours {
         if !neighbours.flooders.is_empty() {
             let window = neighbours.flood_window.max(1);
             let set = Senders::enter(options, &neighbours.flooders, window)?;
-            kinds.push(Box::new(Flood {
-                set,
-                window,
-                next: 0,
-            }));
+            kinds.push(Box::new(Flood { set, window, next: 0 }));
         }
         if neighbours.login_floods > 0 {
             let login = neighbours.wrong_login.ok_or(LoadError::Option {
@@ -244,20 +225,9 @@ impl Senders {
         // Neighbours do not resend, so a failover ends the run.
         client.follow_leader(&[]);
         // The seeds differ from those of the measured sessions.
-        let others = LoadOptions {
-            seed: options.seed ^ 0x5EED_0F07,
-            ..options.clone()
-        };
-        let streams = (0..logins.len())
-            .map(|session| new_stream(&others, session, recorder.ready[session]))
-            .collect();
-        Ok(Self {
-            client,
-            recorder,
-            streams,
-            held: vec![None; logins.len()],
-            sent: 0,
-        })
+        let others = LoadOptions { seed: options.seed ^ 0x5EED_0F07, ..options.clone() };
+        let streams = (0..logins.len()).map(|session| new_stream(&others, session, recorder.ready[session])).collect();
+        Ok(Self { client, recorder, streams, held: vec![None; logins.len()], sent: 0 })
     }
 
     /// Sends the session's next request. Returns false if it cannot be sent now.
@@ -266,18 +236,10 @@ impl Senders {
         let (pending, message, length) = self.held[session].take().unwrap_or_else(|| {
             let mut message = [0; REQUEST_LENGTH_MAX];
             let written = stream.next(&mut message);
-            let pending = Pending {
-                class: written.class,
-                user_ref: written.user_ref,
-                due_ns: now_ns,
-            };
+            let pending = Pending { class: written.class, user_ref: written.user_ref, due_ns: now_ns };
             (pending, message, written.length)
         });
-        if self
-            .client
-            .send(session, &message[..length], now_ns)
-            .is_err()
-        {
+        if self.client.send(session, &message[..length], now_ns).is_err() {
             self.held[session] = Some((pending, message, length));
             return false;
         }
@@ -311,17 +273,11 @@ impl Senders {
                     self.wait()?;
                 }
                 let now_ns = clock.now_ns();
-                let sent = self
-                    .client
-                    .send(session, &message[..written.length], now_ns);
+                let sent = self.client.send(session, &message[..written.length], now_ns);
                 if sent.is_err() {
                     self.wait()?;
                 } else if awaits_responses {
-                    let pending = Pending {
-                        class: written.class,
-                        user_ref: written.user_ref,
-                        due_ns: now_ns,
-                    };
+                    let pending = Pending { class: written.class, user_ref: written.user_ref, due_ns: now_ns };
                     self.recorder.handle_sent(session, pending, now_ns);
                 }
             }
@@ -344,10 +300,7 @@ impl Senders {
 }
 
 fn new_client(options: &LoadOptions, connections: usize) -> Result<Client<AnyDriver>, LoadError> {
-    let limits = Limits {
-        connections_max: connections.max(1) as u32,
-        ..Limits::default()
-    };
+    let limits = Limits { connections_max: connections.max(1) as u32, ..Limits::default() };
     let driver = AnyDriver::new(options.driver, &limits)?;
     Ok(Client::new(driver, Clock::start()))
 }
@@ -365,9 +318,7 @@ impl NeighbourKind for Flood {
         self.next = (session + 1) % self.set.streams.len();
         let now_ns = self.set.client.clock().now_ns();
         for _ in 0..FLOOD_SENDS_MAX {
-            if !self.set.recorder.in_flight[session].has_capacity()
-                || !self.set.send(session, now_ns)
-            {
+            if !self.set.recorder.in_flight[session].has_capacity() || !self.set.send(session, now_ns) {
                 break;
             }
         }
@@ -466,11 +417,7 @@ impl LoginFlood {
     fn new(options: &LoadOptions, login: Login, connections: usize) -> Result<Self, LoadError> {
         let mut client = new_client(options, connections)?;
         let again = (0..connections).map(|_| client.add(login)).collect();
-        Ok(Self {
-            client,
-            address: options.address,
-            refused: Refused { again, count: 0 },
-        })
+        Ok(Self { client, address: options.address, refused: Refused { again, count: 0 } })
     }
 }
 

@@ -90,9 +90,7 @@ impl Recorder {
     /// each, and a measurement of this length.
     pub fn new(sessions: usize, in_flight_max: usize, duration_ns: u64) -> Self {
         Self {
-            in_flight: (0..sessions)
-                .map(|_| InFlight::new(in_flight_max))
-                .collect(),
+            in_flight: (0..sessions).map(|_| InFlight::new(in_flight_max)).collect(),
             ready: vec![Ready::No; sessions],
             recovering: BTreeMap::new(),
             latencies: [(); 4].map(|()| Latency::new()),
@@ -165,8 +163,7 @@ impl Recorder {
             });
         }
         if self.span.holds(pending.due_ns) {
-            self.send_delay
-                .record(now_ns.saturating_sub(pending.due_ns));
+            self.send_delay.record(now_ns.saturating_sub(pending.due_ns));
         }
     }
 

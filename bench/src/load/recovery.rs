@@ -24,22 +24,12 @@ pub(super) struct SentRequests(Vec<VecDeque<([u8; REQUEST_LENGTH_MAX], usize)>>)
 impl SentRequests {
     /// The queues grow only if a backlog builds up: the limit for 10,000 sessions would take gigabytes.
     pub(super) fn new(sessions: usize, in_flight_max: usize) -> Self {
-        Self(
-            (0..sessions)
-                .map(|_| VecDeque::with_capacity(in_flight_max.min(256)))
-                .collect(),
-        )
+        Self((0..sessions).map(|_| VecDeque::with_capacity(in_flight_max.min(256))).collect())
     }
 
     /// Stores a request. `in_flight` is the number of earlier ones that have no response.
     #[inline]
-    pub(super) fn push(
-        &mut self,
-        session: usize,
-        in_flight: usize,
-        message: [u8; REQUEST_LENGTH_MAX],
-        length: usize,
-    ) {
+    pub(super) fn push(&mut self, session: usize, in_flight: usize, message: [u8; REQUEST_LENGTH_MAX], length: usize) {
         let sent = &mut self.0[session];
         sent.drain(..sent.len() - in_flight);
         sent.push_back((message, length));

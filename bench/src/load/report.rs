@@ -91,12 +91,7 @@ pub(super) struct Observed {
 }
 
 impl LoadReport {
-    pub(super) fn new(
-        options: &LoadOptions,
-        setting: Setting,
-        recorder: &Recorder,
-        observed: Observed,
-    ) -> Self {
+    pub(super) fn new(options: &LoadOptions, setting: Setting, recorder: &Recorder, observed: Observed) -> Self {
         let mut all = Latency::new();
         let mut classes = BTreeMap::new();
         for class in Class::ALL {
@@ -107,17 +102,8 @@ impl LoadReport {
             }
         }
         let mut request_hash = ResultHash::default();
-        let Observed {
-            fingerprints,
-            stats,
-            server,
-            neighbours,
-            threads,
-            own_threads,
-        } = observed;
-        fingerprints
-            .into_iter()
-            .for_each(|fingerprint| request_hash.number(fingerprint));
+        let Observed { fingerprints, stats, server, neighbours, threads, own_threads } = observed;
+        fingerprints.into_iter().for_each(|fingerprint| request_hash.number(fingerprint));
         let (curve, buckets) = (all.curve(), all.buckets());
         let slower = SLOW_NS.map(|ns| all.count_above(ns));
         let (all, send_delay) = (all.summary(), recorder.send_delay().summary());
@@ -159,17 +145,10 @@ impl LoadReport {
 }
 
 /// Prints the runs of one side of an interleaved comparison.
-pub(super) fn write_runs(
-    f: &mut fmt::Formatter<'_>,
-    side: &str,
-    runs: &[LoadReport],
-) -> fmt::Result {
+pub(super) fn write_runs(f: &mut fmt::Formatter<'_>, side: &str, runs: &[LoadReport]) -> fmt::Result {
     for (round, run) in (1..).zip(runs) {
         let Setting { policy, layout, .. } = &run.setting;
-        writeln!(
-            f,
-            "--- {side}, round {round} · policy {policy} · {layout}\n{run}"
-        )?;
+        writeln!(f, "--- {side}, round {round} · policy {policy} · {layout}\n{run}")?;
     }
     Ok(())
 }
@@ -177,9 +156,7 @@ pub(super) fn write_runs(
 /// Why the runs of one side are invalid.
 pub(super) fn invalid_runs(side: &str, runs: &[LoadReport]) -> Vec<String> {
     let invalid = (1..).zip(runs).filter(|(_, run)| !run.is_valid());
-    invalid
-        .map(|(round, run)| format!("{side}, round {round}: {}", run.invalid.join(", ")))
-        .collect()
+    invalid.map(|(round, run)| format!("{side}, round {round}: {}", run.invalid.join(", "))).collect()
 }
 
 impl LoadOutcome {
@@ -203,9 +180,7 @@ impl LoadOutcome {
         let mut file = BufWriter::new(File::create(path)?);
         let intervals = self.recorder.intervals();
         let length = Duration::from_nanos(intervals.length_ns());
-        let pieces = intervals
-            .iter()
-            .map(|(from_ns, latency)| (Duration::from_nanos(from_ns), length, latency));
+        let pieces = intervals.iter().map(|(from_ns, latency)| (Duration::from_nanos(from_ns), length, latency));
         write_hlog(pieces, &mut file)?;
         file.flush()
     }
@@ -239,15 +214,9 @@ fn invalid(pace: Pace, counts: &Counts, all: &Summary, send_delay: &Summary) -> 
     for (count, what) in [
         (counts.timed_out, "requests got no response"),
         (counts.rejected, "requests were rejected"),
-        (
-            counts.out_of_order,
-            "responses were out of order or unsolicited",
-        ),
+        (counts.out_of_order, "responses were out of order or unsolicited"),
         (counts.unreadable, "responses could not be parsed"),
-        (
-            counts.unfilled,
-            "marketable orders were not filled: another client trades in this market",
-        ),
+        (counts.unfilled, "marketable orders were not filled: another client trades in this market"),
     ] {
         if count > 0 {
             why.push(format!("{count} {what}"));
@@ -276,16 +245,9 @@ impl fmt::Display for LoadReport {
             Pace::Rate { per_s } => {
                 write!(f, "open loop, {per_s} requests/s, {}", self.profile)?;
             }
-            Pace::Window { requests } => {
-                write!(f, "closed loop, {requests} in flight per session")?
-            }
+            Pace::Window { requests } => write!(f, "closed loop, {requests} in flight per session")?,
         }
-        let Counts {
-            sent,
-            completed,
-            stalls,
-            ..
-        } = self.counts;
+        let Counts { sent, completed, stalls, .. } = self.counts;
         writeln!(
             f,
             " · {} session(s), {} idle · {} ms measured after {} ms · seed {}",
@@ -297,15 +259,9 @@ impl fmt::Display for LoadReport {
         )?;
         if self.counts.failovers > 0 {
             let count = self.counts.failovers;
-            writeln!(
-                f,
-                "sessions followed a new leader {count} time(s); the latencies include the outage"
-            )?;
+            writeln!(f, "sessions followed a new leader {count} time(s); the latencies include the outage")?;
         }
-        let classes = self
-            .classes
-            .iter()
-            .map(|(class, summary)| (class.name(), summary));
+        let classes = self.classes.iter().map(|(class, summary)| (class.name(), summary));
         let totals = [("all", &self.all), ("send delay", &self.send_delay)];
         write!(f, "{}", latency_table(classes.chain(totals)))?;
         writeln!(
@@ -336,11 +292,7 @@ mod tests {
     const PACE: Pace = Pace::Rate { per_s: 1 };
 
     fn summary(p99: u64) -> Summary {
-        Summary {
-            count: 1,
-            p99,
-            ..Summary::default()
-        }
+        Summary { count: 1, p99, ..Summary::default() }
     }
 
     #[test]
@@ -348,28 +300,16 @@ mod tests {
         let counts = Counts::default();
         assert!(invalid(PACE, &counts, &summary(1000), &summary(100)).is_empty());
         let why = invalid(PACE, &counts, &summary(1000), &summary(101));
-        assert!(
-            why.len() == 1 && why[0].contains("send delay of 101 ns"),
-            "{why:?}"
-        );
+        assert!(why.len() == 1 && why[0].contains("send delay of 101 ns"), "{why:?}");
         let closed = Pace::Window { requests: 1 };
         assert!(invalid(closed, &counts, &summary(1000), &summary(101)).is_empty());
     }
 
     #[test]
     fn everything_unexpected_makes_a_run_invalid() {
-        let counts = Counts {
-            rejected: 1,
-            unfilled: 2,
-            out_of_order: 3,
-            unreadable: 4,
-            timed_out: 5,
-            ..Counts::default()
-        };
+        let counts =
+            Counts { rejected: 1, unfilled: 2, out_of_order: 3, unreadable: 4, timed_out: 5, ..Counts::default() };
         assert_eq!(invalid(PACE, &counts, &summary(1000), &summary(1)).len(), 5);
-        assert_eq!(
-            invalid(PACE, &Counts::default(), &Summary::default(), &summary(0)),
-            ["nothing was measured"]
-        );
+        assert_eq!(invalid(PACE, &Counts::default(), &Summary::default(), &summary(0)), ["nothing was measured"]);
     }
 }

@@ -100,33 +100,20 @@ pub struct LoadOptions {
 #[derive(Debug, Error)]
 pub enum LoadError {
     #[error("{what} is {given}; choose {legal}")]
-    Option {
-        what: &'static str,
-        given: u64,
-        legal: &'static str,
-    },
+    Option { what: &'static str, given: u64, legal: &'static str },
     #[error(transparent)]
     Net(#[from] NetError),
     #[error(transparent)]
     Pin(#[from] PinError),
     #[error("session {session} (user {user}) ended: {why:?}; see the venue's log")]
-    Ended {
-        session: usize,
-        user: String,
-        why: SessionEnd,
-    },
+    Ended { session: usize, user: String, why: SessionEnd },
     #[error("neighbour {session} ended: {why:?}; see the venue's log")]
     NeighbourEnded { session: usize, why: SessionEnd },
     #[error(
         "the venue rejected the first request of session {session} (user {user}) with reason {reason:#04x}: \
          check that {symbol} is defined, the day is open, and the price is within its limits"
     )]
-    Rejected {
-        session: usize,
-        user: String,
-        reason: u16,
-        symbol: String,
-    },
+    Rejected { session: usize, user: String, reason: u16, symbol: String },
     #[error("cannot read the venue's counters: {0}")]
     Counters(io::Error),
     #[error("cannot read the venue's thread statistics: {0}")]
@@ -144,49 +131,15 @@ impl LoadOptions {
         let sessions = self.logins.len() + self.idle_logins.len();
         let in_flight = self.in_flight_max;
         let checks = [
-            (
-                "rate",
-                rate,
-                (1..=RATE_PER_S_MAX).contains(&rate),
-                "1 to 50,000,000 per second",
-            ),
-            (
-                "window",
-                window as u64,
-                (1..=in_flight).contains(&window),
-                "1 up to the in-flight limit",
-            ),
-            (
-                "in-flight limit",
-                in_flight as u64,
-                (1..=IN_FLIGHT_MAX).contains(&in_flight),
-                "1 to 1,048,576",
-            ),
-            (
-                "number of sessions",
-                sessions as u64,
-                sessions <= SESSIONS_MAX,
-                "at most 10,000",
-            ),
-            (
-                "number of sending sessions",
-                self.logins.len() as u64,
-                !self.logins.is_empty(),
-                "at least 1",
-            ),
-            (
-                "number of markets",
-                self.markets.len() as u64,
-                !self.markets.is_empty(),
-                "at least 1",
-            ),
+            ("rate", rate, (1..=RATE_PER_S_MAX).contains(&rate), "1 to 50,000,000 per second"),
+            ("window", window as u64, (1..=in_flight).contains(&window), "1 up to the in-flight limit"),
+            ("in-flight limit", in_flight as u64, (1..=IN_FLIGHT_MAX).contains(&in_flight), "1 to 1,048,576"),
+            ("number of sessions", sessions as u64, sessions <= SESSIONS_MAX, "at most 10,000"),
+            ("number of sending sessions", self.logins.len() as u64, !self.logins.is_empty(), "at least 1"),
+            ("number of markets", self.markets.len() as u64, !self.markets.is_empty(), "at least 1"),
         ];
         match checks.iter().find(|(_, _, is_legal, _)| !is_legal) {
-            Some((what, given, _, legal)) => Err(LoadError::Option {
-                what,
-                given: *given,
-                legal,
-            }),
+            Some((what, given, _, legal)) => Err(LoadError::Option { what, given: *given, legal }),
             None => Ok(()),
         }
     }
@@ -198,21 +151,14 @@ pub fn run(options: &LoadOptions) -> Result<LoadOutcome, LoadError> {
 }
 
 /// Like `run`, with neighbours of the measured sessions.
-pub fn run_with_neighbours(
-    options: &LoadOptions,
-    neighbours: &NeighbourOptions,
-) -> Result<LoadOutcome, LoadError> {
+pub fn run_with_neighbours(options: &LoadOptions, neighbours: &NeighbourOptions) -> Result<LoadOutcome, LoadError> {
     run_on(Clock::start(), options, neighbours, None)
 }
 
 /// Like `run`, on the caller's clock, and fills [`Recorder::trace`], for which it reserves `capacity` entries.
 ///
 /// Panics unless there is one session, whose responses come in the order of its requests.
-pub fn run_traced(
-    options: &LoadOptions,
-    clock: Clock,
-    capacity: usize,
-) -> Result<LoadOutcome, LoadError> {
+pub fn run_traced(options: &LoadOptions, clock: Clock, capacity: usize) -> Result<LoadOutcome, LoadError> {
     assert_eq!(options.logins.len(), 1, "a trace has one session");
     let trace = Some(Vec::with_capacity(capacity));
     run_on(clock, options, &NeighbourOptions::default(), trace)
@@ -231,10 +177,7 @@ fn run_on(
     if let Some(core) = options.core {
         pin(core)?;
     }
-    let limits = Limits {
-        connections_max: options.logins.len().max(1) as u32,
-        ..Limits::default()
-    };
+    let limits = Limits { connections_max: options.logins.len().max(1) as u32, ..Limits::default() };
     let driver = AnyDriver::new(options.driver, &limits)?;
     let driver_name = driver.kind().name();
     let mut load = Load::log_in(options, driver, clock)?;
@@ -244,21 +187,14 @@ fn run_on(
     }
     if !neighbours.is_empty() {
         let address = load.client.leader().unwrap_or(options.address);
-        let at_leader = LoadOptions {
-            address,
-            ..options.clone()
-        };
+        let at_leader = LoadOptions { address, ..options.clone() };
         load.neighbours = Some(Neighbours::enter(&at_leader, neighbours)?);
     }
     let sampler = options.counters.as_deref().map(ServerSampler::start);
     load.server = sampler.transpose().map_err(LoadError::Counters)?;
     load.run(options)?;
     let server = load.server.take().map(ServerSampler::finish);
-    let layout = format!(
-        "client {} · server {}",
-        describe(options.core, options.idle),
-        options.server_layout
-    );
+    let layout = format!("client {} · server {}", describe(options.core, options.idle), options.server_layout);
     let setting = Setting::new(driver_name, &options.policy, &layout);
     load.finish(options, setting, server)
 }
@@ -289,12 +225,10 @@ impl Load {
     fn log_in(options: &LoadOptions, driver: AnyDriver, clock: Clock) -> Result<Self, LoadError> {
         let mut client = Client::new(driver, clock);
         let logins = &options.logins;
-        let mut recorder =
-            Recorder::new(logins.len(), options.in_flight_max, nanos(options.duration));
+        let mut recorder = Recorder::new(logins.len(), options.in_flight_max, nanos(options.duration));
         entry::enter(&mut client, &mut recorder, logins, options)?;
-        let streams = (0..options.logins.len())
-            .map(|session| new_stream(options, session, recorder.ready[session]))
-            .collect();
+        let streams =
+            (0..options.logins.len()).map(|session| new_stream(options, session, recorder.ready[session])).collect();
         let held = vec![None; options.logins.len()];
         Ok(Self {
             client,
@@ -321,9 +255,7 @@ impl Load {
             Pace::Window { requests } => self.run_closed(options, start_ns, requests)?,
         }
         self.threads.sample_after().map_err(LoadError::Threads)?;
-        self.own_threads
-            .sample_after()
-            .map_err(LoadError::Threads)?;
+        self.own_threads.sample_after().map_err(LoadError::Threads)?;
         self.drain(options)?;
         self.recorder.counts.timed_out = self.recorder.outstanding() as u64;
         let counts = self.recorder.counts;
@@ -345,16 +277,8 @@ impl Load {
                     self.drain(options)?;
                 }
                 let now_ns = self.clock.now_ns();
-                let pending = Pending {
-                    class: written.class,
-                    user_ref: written.user_ref,
-                    due_ns: now_ns,
-                };
-                let request = Held {
-                    pending,
-                    length: written.length,
-                    message,
-                };
+                let pending = Pending { class: written.class, user_ref: written.user_ref, due_ns: now_ns };
+                let request = Held { pending, length: written.length, message };
                 if self.transmit(session, &request, now_ns).is_err() {
                     return self.drain(options);
                 }
@@ -366,12 +290,7 @@ impl Load {
         self.drain(options)
     }
 
-    fn run_open(
-        &mut self,
-        options: &LoadOptions,
-        start_ns: u64,
-        per_s: u64,
-    ) -> Result<(), LoadError> {
+    fn run_open(&mut self, options: &LoadOptions, start_ns: u64, per_s: u64) -> Result<(), LoadError> {
         let mut schedule = Schedule::new(options.profile, per_s, options.seed);
         let Span { from_ns, to_ns } = self.recorder.span();
         let sessions = self.streams.len() as u64;
@@ -408,19 +327,12 @@ impl Load {
         let is_waiting = self.threads.is_waiting() || self.own_threads.is_waiting();
         if is_waiting && self.clock.now_ns() + SAMPLE_LEAD_NS >= from_ns {
             self.threads.sample_before().map_err(LoadError::Threads)?;
-            self.own_threads
-                .sample_before()
-                .map_err(LoadError::Threads)?;
+            self.own_threads.sample_before().map_err(LoadError::Threads)?;
         }
         Ok(())
     }
 
-    fn run_closed(
-        &mut self,
-        options: &LoadOptions,
-        start_ns: u64,
-        window: usize,
-    ) -> Result<(), LoadError> {
+    fn run_closed(&mut self, options: &LoadOptions, start_ns: u64, window: usize) -> Result<(), LoadError> {
         while self.clock.now_ns() < start_ns {
             self.poll(options, 0, PARK_MAX)?;
         }
@@ -429,8 +341,7 @@ impl Load {
             self.sample_before(from_ns)?;
             let mut sends = 0;
             for session in 0..self.streams.len() {
-                while self.recorder.in_flight[session].len() < window && sends < SENDS_PER_CYCLE_MAX
-                {
+                while self.recorder.in_flight[session].len() < window && sends < SENDS_PER_CYCLE_MAX {
                     let now_ns = self.clock.now_ns();
                     if now_ns >= self.recorder.span().to_ns {
                         return Ok(());
@@ -474,12 +385,7 @@ impl Load {
 
     /// Flushes, reads responses, and idles if there was nothing to do.
     #[inline]
-    fn poll(
-        &mut self,
-        options: &LoadOptions,
-        sends: usize,
-        park: Duration,
-    ) -> Result<(), LoadError> {
+    fn poll(&mut self, options: &LoadOptions, sends: usize, park: Duration) -> Result<(), LoadError> {
         self.client.flush();
         let work = self.client.poll(&mut self.recorder);
         if !self.recorder.recovering.is_empty() {
@@ -498,9 +404,7 @@ impl Load {
                 session,
                 user: user_of(options, session),
                 reason,
-                symbol: String::from_utf8_lossy(&market.symbol)
-                    .trim_end()
-                    .to_owned(),
+                symbol: String::from_utf8_lossy(&market.symbol).trim_end().to_owned(),
             });
         }
         if work == 0 && sends == 0 {
@@ -524,16 +428,8 @@ impl Load {
         let mut held = self.held[session].take().unwrap_or_else(|| {
             let mut message = [0; REQUEST_LENGTH_MAX];
             let written = stream.next(&mut message);
-            let pending = Pending {
-                class: written.class,
-                user_ref: written.user_ref,
-                due_ns,
-            };
-            Held {
-                pending,
-                length: written.length,
-                message,
-            }
+            let pending = Pending { class: written.class, user_ref: written.user_ref, due_ns };
+            Held { pending, length: written.length, message }
         });
         held.pending.due_ns = due_ns;
         match self.transmit(session, &held, now_ns) {
@@ -553,11 +449,9 @@ impl Load {
         if self.recorder.recovering.contains_key(&session) {
             return Err(SendError::NotLoggedIn { session });
         }
-        self.client
-            .send(session, &request.message[..request.length], now_ns)?;
+        self.client.send(session, &request.message[..request.length], now_ns)?;
         let in_flight = self.recorder.in_flight[session].len();
-        self.sent
-            .push(session, in_flight, request.message, request.length);
+        self.sent.push(session, in_flight, request.message, request.length);
         self.recorder.handle_sent(session, request.pending, now_ns);
         Ok(())
     }
@@ -587,10 +481,7 @@ impl Load {
                 own_threads: self.own_threads.finish(),
             },
         );
-        Ok(LoadOutcome {
-            report,
-            recorder: self.recorder,
-        })
+        Ok(LoadOutcome { report, recorder: self.recorder })
     }
 }
 

@@ -34,15 +34,12 @@ impl FromStr for Profile {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let invalid =
-            || "a profile is even, market, or bursts:N with N from 1 to 1,000,000".to_owned();
+        let invalid = || "a profile is even, market, or bursts:N with N from 1 to 1,000,000".to_owned();
         match (text, text.strip_prefix("bursts:")) {
             ("even", _) => Ok(Self::Even),
             ("market", _) => Ok(Self::Market),
             (_, Some(requests)) => match requests.parse() {
-                Ok(requests) if (1..=BURST_MAX).contains(&requests) => {
-                    Ok(Self::Bursts { requests })
-                }
+                Ok(requests) if (1..=BURST_MAX).contains(&requests) => Ok(Self::Bursts { requests }),
                 _ => Err(invalid()),
             },
             _ => Err(invalid()),
@@ -101,9 +98,7 @@ impl Schedule {
         let due = match self.profile {
             Profile::Even => even(self.number),
             Profile::Bursts { requests } => even(self.number - self.number % requests.max(1)),
-            Profile::Market => {
-                self.gaps_ppm * 1_000_000_000 / (per_s * u128::from(self.gap_mean_ppm))
-            }
+            Profile::Market => self.gaps_ppm * 1_000_000_000 / (per_s * u128::from(self.gap_mean_ppm)),
         };
         // Only half of the range is used, so that a start time can be added.
         u64::try_from(due).unwrap_or(u64::MAX).min(u64::MAX / 2)
@@ -134,11 +129,7 @@ mod tests {
 
     #[test]
     fn profiles_keep_rate_and_are_monotonic() {
-        for profile in [
-            Profile::Even,
-            Profile::Bursts { requests: 50 },
-            Profile::Market,
-        ] {
+        for profile in [Profile::Even, Profile::Bursts { requests: 50 }, Profile::Market] {
             let times = times(profile, 200_000, 1);
             assert!(times.is_sorted(), "{profile}");
             let mean_ns = times[199_999] / 199_999;
@@ -149,18 +140,10 @@ mod tests {
     #[test]
     fn burst_and_market_profiles_are_bursty() {
         let times = times(Profile::Bursts { requests: 4 }, 9, 1);
-        assert_eq!(
-            times,
-            [
-                0, 0, 0, 0, 4_000_000, 4_000_000, 4_000_000, 4_000_000, 8_000_000
-            ]
-        );
+        assert_eq!(times, [0, 0, 0, 0, 4_000_000, 4_000_000, 4_000_000, 4_000_000, 8_000_000]);
         let market = self::times(Profile::Market, 10_000, 1);
         let short = market.windows(2).filter(|pair| pair[1] - pair[0] < 100_000);
-        assert!(
-            short.count() > 4_000,
-            "most gaps are far below the mean of 1 ms"
-        );
+        assert!(short.count() > 4_000, "most gaps are far below the mean of 1 ms");
         assert_eq!(market, self::times(Profile::Market, 10_000, 1));
         assert_ne!(market, self::times(Profile::Market, 10_000, 2));
     }

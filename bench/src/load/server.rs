@@ -5,9 +5,7 @@
 //! p99 (100 preemptions per second, 20 to 130 µs each).
 
 use crate::runner::table::{cells, report_table};
-use lockstep_runtime::counters::{
-    CounterId, CounterOffset, CounterValue, CountersView, MetricType,
-};
+use lockstep_runtime::counters::{CounterId, CounterOffset, CounterValue, CountersView, MetricType};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -74,10 +72,7 @@ impl Sum {
     }
 
     fn depth(self, samples: u64) -> Depth {
-        Depth {
-            mean: self.sum / samples.max(1),
-            max: self.max,
-        }
+        Depth { mean: self.sum / samples.max(1), max: self.max }
     }
 }
 
@@ -90,8 +85,7 @@ impl Depths {
         self.samples += 1;
         // The stages are not read atomically, so a later one may appear to be ahead.
         self.ingress.add(taken.saturating_sub(sequenced));
-        self.engine
-            .add(sequenced.saturating_sub(increase(|s| s.applied)));
+        self.engine.add(sequenced.saturating_sub(increase(|s| s.applied)));
     }
 }
 
@@ -109,23 +103,13 @@ struct Offsets([Option<CounterOffset>; 3]);
 
 impl Offsets {
     fn find(view: &CountersView) -> Self {
-        let stages = [
-            CounterId::MessagesIn,
-            CounterId::Records,
-            CounterId::AppliedSequence,
-        ];
+        let stages = [CounterId::MessagesIn, CounterId::Records, CounterId::AppliedSequence];
         Self(stages.map(|id| view.find(id)))
     }
 
     fn read(&self, view: &CountersView) -> Stages {
-        let [taken, sequenced, applied] = self
-            .0
-            .map(|offset| offset.map_or(0, |offset| view.value(offset)));
-        Stages {
-            taken,
-            sequenced,
-            applied,
-        }
+        let [taken, sequenced, applied] = self.0.map(|offset| offset.map_or(0, |offset| view.value(offset)));
+        Stages { taken, sequenced, applied }
     }
 }
 
@@ -150,8 +134,7 @@ impl ServerSampler {
     pub fn poll(&mut self, now_ns: u64) {
         if now_ns >= self.next_sample_ns {
             self.next_sample_ns = now_ns + SAMPLE_INTERVAL_NS;
-            self.depths
-                .sample(&self.from, &self.offsets.read(&self.view));
+            self.depths.sample(&self.from, &self.offsets.read(&self.view));
         }
     }
 
@@ -170,12 +153,7 @@ fn report(before: &[CounterValue], after: &[CounterValue], depths: Depths) -> Se
     let increase: BTreeMap<_, _> = after
         .iter()
         .filter(|counter| counter.metric_type == MetricType::Counter && counter.decimals == 0)
-        .map(|counter| {
-            (
-                counter.name.clone(),
-                counter.value.saturating_sub(was(&counter.name)),
-            )
-        })
+        .map(|counter| (counter.name.clone(), counter.value.saturating_sub(was(&counter.name))))
         // Most reasons of a reject never occur.
         .filter(|(name, increase)| *increase > 0 || !name.contains('{'))
         .collect();
@@ -232,12 +210,7 @@ mod tests {
         set(CounterId::MessagesIn, 13);
         set(CounterId::AppliedSequence, 8);
         set(CounterId::OpenOrders, 50);
-        for now_ns in [
-            5,
-            SAMPLE_INTERVAL_NS,
-            SAMPLE_INTERVAL_NS + 5,
-            SAMPLE_INTERVAL_NS + 6,
-        ] {
+        for now_ns in [5, SAMPLE_INTERVAL_NS, SAMPLE_INTERVAL_NS + 5, SAMPLE_INTERVAL_NS + 6] {
             sampler.poll(now_ns);
         }
         let report = sampler.finish();

@@ -43,10 +43,7 @@ pub struct InFlight {
 impl InFlight {
     /// Preallocates capacity for `max` requests.
     pub fn new(max: usize) -> Self {
-        Self {
-            pending: VecDeque::with_capacity(max),
-            max,
-        }
+        Self { pending: VecDeque::with_capacity(max), max }
     }
 
     pub fn len(&self) -> usize {
@@ -75,33 +72,18 @@ impl InFlight {
             return Outcome::Unreadable;
         };
         let head = self.pending.front().copied();
-        let is = |class: Class, user_ref: u32| {
-            head.is_some_and(|head| head.class == class && head.user_ref == user_ref)
-        };
+        let is =
+            |class: Class, user_ref: u32| head.is_some_and(|head| head.class == class && head.user_ref == user_ref);
         match response {
-            Outbound::Accepted(accepted) if is(Class::Enter, accepted.user_ref_num()) => {
-                self.end(Outcome::Completed)
-            }
+            Outbound::Accepted(accepted) if is(Class::Enter, accepted.user_ref_num()) => self.end(Outcome::Completed),
             // An aggressor is completed by its execution.
-            Outbound::Accepted(accepted) if is(Class::Cross, accepted.user_ref_num()) => {
-                Outcome::Informational
-            }
-            Outbound::Executed(executed) if is(Class::Cross, executed.user_ref_num()) => {
-                self.end(Outcome::Completed)
-            }
+            Outbound::Accepted(accepted) if is(Class::Cross, accepted.user_ref_num()) => Outcome::Informational,
+            Outbound::Executed(executed) if is(Class::Cross, executed.user_ref_num()) => self.end(Outcome::Completed),
             Outbound::Executed(_) => Outcome::Informational,
-            Outbound::Canceled(canceled) if is(Class::Cancel, canceled.user_ref_num()) => {
-                self.end(Outcome::Completed)
-            }
-            Outbound::Canceled(canceled) if is(Class::Cross, canceled.user_ref_num()) => {
-                self.end(Outcome::Unfilled)
-            }
-            Outbound::Replaced(replaced) if is(Class::Replace, replaced.user_ref_num()) => {
-                self.end(Outcome::Completed)
-            }
-            Outbound::Rejected(rejected)
-                if head.is_some_and(|head| head.user_ref == rejected.user_ref_num()) =>
-            {
+            Outbound::Canceled(canceled) if is(Class::Cancel, canceled.user_ref_num()) => self.end(Outcome::Completed),
+            Outbound::Canceled(canceled) if is(Class::Cross, canceled.user_ref_num()) => self.end(Outcome::Unfilled),
+            Outbound::Replaced(replaced) if is(Class::Replace, replaced.user_ref_num()) => self.end(Outcome::Completed),
+            Outbound::Rejected(rejected) if head.is_some_and(|head| head.user_ref == rejected.user_ref_num()) => {
                 self.end(|pending| Outcome::Rejected(pending, rejected.reason()))
             }
             Outbound::SystemEvent(_) | Outbound::AccountQueryResponse(_) => Outcome::Informational,
@@ -122,20 +104,11 @@ mod tests {
     use lockstep_wire::ouch::outbound::{Canceled, Executed, Rejected};
 
     fn pending(class: Class, user_ref: u32) -> Pending {
-        Pending {
-            class,
-            user_ref,
-            due_ns: 5,
-        }
+        Pending { class, user_ref, due_ns: 5 }
     }
 
     fn canceled(user_ref_num: u32, reason: u8) -> Vec<u8> {
-        let message = Canceled {
-            timestamp: 1,
-            user_ref_num,
-            quantity: 1,
-            reason,
-        };
+        let message = Canceled { timestamp: 1, user_ref_num, quantity: 1, reason };
         let mut bytes = vec![0; 64];
         let length = message.encode(Appendage::ABSENT, &mut bytes);
         bytes.truncate(length);
@@ -163,46 +136,23 @@ mod tests {
         in_flight.push(pending(Class::Cancel, 1));
         in_flight.push(pending(Class::Cross, 2));
         in_flight.push(pending(Class::Cross, 3));
-        assert_eq!(
-            in_flight.handle_response(&executed(2)),
-            Outcome::Informational
-        );
-        assert_eq!(
-            in_flight.handle_response(&canceled(3, b'I')),
-            Outcome::OutOfOrder
-        );
+        assert_eq!(in_flight.handle_response(&executed(2)), Outcome::Informational);
+        assert_eq!(in_flight.handle_response(&canceled(3, b'I')), Outcome::OutOfOrder);
         let first = pending(Class::Cancel, 1);
-        assert_eq!(
-            in_flight.handle_response(&canceled(1, b'U')),
-            Outcome::Completed(first)
-        );
+        assert_eq!(in_flight.handle_response(&canceled(1, b'U')), Outcome::Completed(first));
         let second = pending(Class::Cross, 2);
-        assert_eq!(
-            in_flight.handle_response(&executed(2)),
-            Outcome::Completed(second)
-        );
+        assert_eq!(in_flight.handle_response(&executed(2)), Outcome::Completed(second));
         let third = pending(Class::Cross, 3);
-        assert_eq!(
-            in_flight.handle_response(&canceled(3, b'I')),
-            Outcome::Unfilled(third)
-        );
+        assert_eq!(in_flight.handle_response(&canceled(3, b'I')), Outcome::Unfilled(third));
         assert!(in_flight.is_empty());
-        assert_eq!(
-            in_flight.handle_response(&canceled(3, b'I')),
-            Outcome::OutOfOrder
-        );
+        assert_eq!(in_flight.handle_response(&canceled(3, b'I')), Outcome::OutOfOrder);
         assert_eq!(in_flight.handle_response(b"?"), Outcome::Unreadable);
     }
 
     #[test]
     fn rejects_complete_only_the_oldest_request() {
         let rejected = |user_ref_num| {
-            let message = Rejected {
-                timestamp: 1,
-                user_ref_num,
-                reason: 2,
-                client_order_id: [b' '; 14],
-            };
+            let message = Rejected { timestamp: 1, user_ref_num, reason: 2, client_order_id: [b' '; 14] };
             let mut bytes = vec![0; 64];
             let length = message.encode(Appendage::ABSENT, &mut bytes);
             bytes.truncate(length);
@@ -212,9 +162,6 @@ mod tests {
         in_flight.push(pending(Class::Enter, 9));
         assert!(!in_flight.has_capacity());
         assert_eq!(in_flight.handle_response(&rejected(8)), Outcome::OutOfOrder);
-        assert_eq!(
-            in_flight.handle_response(&rejected(9)),
-            Outcome::Rejected(pending(Class::Enter, 9), 2)
-        );
+        assert_eq!(in_flight.handle_response(&rejected(9)), Outcome::Rejected(pending(Class::Enter, 9), 2));
     }
 }

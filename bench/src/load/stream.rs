@@ -10,9 +10,7 @@
 //! Every request gets a response: other resting orders never trade, and a session sends no more
 //! crosses than targets, so each cross finds one.
 
-use lockstep_client::request::{
-    LimitOrder, TimeInForce, encode_cancel, encode_enter, encode_replace,
-};
+use lockstep_client::request::{LimitOrder, TimeInForce, encode_cancel, encode_enter, encode_replace};
 use lockstep_record::{Price, Side};
 use lockstep_testkit::random::Random;
 use serde::Serialize;
@@ -58,23 +56,13 @@ pub struct Mix {
 impl Default for Mix {
     /// Similar to the LOBSTER samples: 48 % new, 37 % cancelled, 10 to 16 % executed.
     fn default() -> Self {
-        Self {
-            enter: 430,
-            cancel: 390,
-            replace: 50,
-            cross: 130,
-        }
+        Self { enter: 430, cancel: 390, replace: 50, cross: 130 }
     }
 }
 
 impl Mix {
     /// New orders only.
-    pub const ENTER_ONLY: Self = Self {
-        enter: 1,
-        cancel: 0,
-        replace: 0,
-        cross: 0,
-    };
+    pub const ENTER_ONLY: Self = Self { enter: 1, cancel: 0, replace: 0, cross: 0 };
 }
 
 /// The market in which a session trades.
@@ -156,19 +144,14 @@ impl RequestStream {
         };
         let number = written.user_ref.wrapping_sub(self.first_user_ref);
         let word = u64::from(number) << 8 | written.class as u64;
-        self.fingerprint =
-            (self.fingerprint.rotate_left(5) ^ word).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        self.fingerprint = (self.fingerprint.rotate_left(5) ^ word).wrapping_mul(0x9E37_79B9_7F4A_7C15);
         written
     }
 
     /// Writes the cancel of a resting order. `None` when none is left.
     pub fn next_clean_up(&mut self, out: &mut [u8]) -> Option<Written> {
         let (user_ref, _) = self.resting.pop_front()?;
-        Some(Written {
-            class: Class::Cancel,
-            user_ref,
-            length: encode_cancel(user_ref, 0, out),
-        })
+        Some(Written { class: Class::Cancel, user_ref, length: encode_cancel(user_ref, 0, out) })
     }
 
     fn take_user_ref(&mut self) -> u32 {
@@ -188,11 +171,7 @@ impl RequestStream {
     }
 
     fn enter(&mut self, out: &mut [u8]) -> Written {
-        let side = if self.random.chance(500) {
-            Side::Buy
-        } else {
-            Side::Sell
-        };
+        let side = if self.random.chance(500) { Side::Buy } else { Side::Sell };
         let price = self.resting_price(side);
         let written = self.write_enter(side, price, false, out);
         self.resting.push_back((written.user_ref, side));
@@ -201,35 +180,16 @@ impl RequestStream {
 
     fn target_bid(&mut self, out: &mut [u8]) -> Written {
         self.target_bids += 1;
-        self.write_enter(
-            Side::Buy,
-            Price(self.market.price.cast_signed()),
-            false,
-            out,
-        )
+        self.write_enter(Side::Buy, Price(self.market.price.cast_signed()), false, out)
     }
 
     fn cross(&mut self, out: &mut [u8]) -> Written {
         self.target_bids -= 1;
-        let written = self.write_enter(
-            Side::Sell,
-            Price(self.market.price.cast_signed()),
-            true,
-            out,
-        );
-        Written {
-            class: Class::Cross,
-            ..written
-        }
+        let written = self.write_enter(Side::Sell, Price(self.market.price.cast_signed()), true, out);
+        Written { class: Class::Cross, ..written }
     }
 
-    fn write_enter(
-        &mut self,
-        side: Side,
-        price: Price,
-        is_immediate: bool,
-        out: &mut [u8],
-    ) -> Written {
+    fn write_enter(&mut self, side: Side, price: Price, is_immediate: bool, out: &mut [u8]) -> Written {
         let user_ref = self.take_user_ref();
         let order = LimitOrder {
             user_ref,
@@ -239,20 +199,12 @@ impl RequestStream {
             price,
             time_in_force: TimeInForce::ioc_if(is_immediate),
         };
-        Written {
-            class: Class::Enter,
-            user_ref,
-            length: encode_enter(&order, out),
-        }
+        Written { class: Class::Enter, user_ref, length: encode_enter(&order, out) }
     }
 
     fn cancel(&mut self, out: &mut [u8]) -> Written {
         let user_ref = self.pick().map_or(0, |(user_ref, _)| user_ref);
-        Written {
-            class: Class::Cancel,
-            user_ref,
-            length: encode_cancel(user_ref, 0, out),
-        }
+        Written { class: Class::Cancel, user_ref, length: encode_cancel(user_ref, 0, out) }
     }
 
     fn replace(&mut self, out: &mut [u8]) -> Written {
@@ -263,14 +215,7 @@ impl RequestStream {
         Written {
             class: Class::Replace,
             user_ref,
-            length: encode_replace(
-                original,
-                user_ref,
-                self.market.quantity,
-                price,
-                TimeInForce::Day,
-                out,
-            ),
+            length: encode_replace(original, user_ref, self.market.quantity, price, TimeInForce::Day, out),
         }
     }
 
@@ -278,11 +223,7 @@ impl RequestStream {
     /// because real cancels mostly hit recent orders.
     fn pick(&mut self) -> Option<(u32, Side)> {
         let count = self.resting.len();
-        let span = if self.random.chance(500) {
-            count.min(4)
-        } else {
-            count
-        };
+        let span = if self.random.chance(500) { count.min(4) } else { count };
         let back = self.random.below(span.max(1) as u64) as usize;
         self.resting.swap_remove_back(count.checked_sub(1 + back)?)
     }
@@ -294,12 +235,7 @@ mod tests {
     use lockstep_wire::ouch::Inbound;
     use std::collections::BTreeSet;
 
-    const MARKET: Market = Market {
-        symbol: *b"TEST    ",
-        price: 1_000_000,
-        tick: 100,
-        quantity: 100,
-    };
+    const MARKET: Market = Market { symbol: *b"TEST    ", price: 1_000_000, tick: 100, quantity: 100 };
 
     fn stream(seed: u64) -> RequestStream {
         RequestStream::new(Mix::default(), MARKET, 100, Random::part(seed, 0))
@@ -323,10 +259,7 @@ mod tests {
                     match (order.time_in_force(), order.side(), price) {
                         (b'3', b'S', 1_000_000) => {
                             assert_eq!(written.class, Class::Cross);
-                            assert!(
-                                target_bids.pop_first().is_some(),
-                                "a cross without a target bid"
-                            );
+                            assert!(target_bids.pop_first().is_some(), "a cross without a target bid");
                         }
                         (b'0', b'B', 1_000_000) => assert!(target_bids.insert(number)),
                         (b'0', b'B', _) => assert!(price < 1_000_000 && open.insert(number)),
@@ -337,10 +270,7 @@ mod tests {
                 }
                 Inbound::CancelOrder(cancel) => {
                     assert_eq!(written.class, Class::Cancel);
-                    assert!(
-                        open.remove(&cancel.user_ref_num()),
-                        "cancel of an order that is not open"
-                    );
+                    assert!(open.remove(&cancel.user_ref_num()), "cancel of an order that is not open");
                 }
                 Inbound::ReplaceOrder(replace) => {
                     assert!(open.remove(&replace.original_user_ref_num()));
@@ -367,10 +297,7 @@ mod tests {
                 }
                 Inbound::CancelOrder(_) => assert!(open.remove(&written.user_ref)),
                 Inbound::ReplaceOrder(replace) => {
-                    assert!(
-                        open.remove(&replace.original_user_ref_num())
-                            && open.insert(written.user_ref)
-                    );
+                    assert!(open.remove(&replace.original_user_ref_num()) && open.insert(written.user_ref));
                 }
                 _ => {}
             }

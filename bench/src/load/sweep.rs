@@ -34,14 +34,11 @@ impl FromStr for Range {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let parsed = text
-            .split_once(':')
-            .and_then(|(from, to)| Some((from.parse().ok()?, to.parse().ok()?)));
+        let parsed = text.split_once(':').and_then(|(from, to)| Some((from.parse().ok()?, to.parse().ok()?)));
         match parsed {
-            Some((from_per_s, to_per_s)) if from_per_s >= 1 && to_per_s >= from_per_s => Ok(Self {
-                from_per_s,
-                to_per_s,
-            }),
+            Some((from_per_s, to_per_s)) if from_per_s >= 1 && to_per_s >= from_per_s => {
+                Ok(Self { from_per_s, to_per_s })
+            }
             _ => Err("a sweep is FROM:TO, in requests per second, with FROM at most TO".to_owned()),
         }
     }
@@ -116,26 +113,16 @@ pub fn sweep<E>(
     let mut steps: Vec<Step> = Vec::new();
     let (mut knee_per_s, mut p99_min_ns) = (0, u64::MAX);
     for offered_per_s in progress::track("rates", range.rates().into_iter()) {
-        let pace = Pace::Rate {
-            per_s: offered_per_s,
-        };
-        let report = run(&LoadOptions {
-            pace,
-            ..options.clone()
-        })?;
+        let pace = Pace::Rate { per_s: offered_per_s };
+        let report = run(&LoadOptions { pace, ..options.clone() })?;
         let saturation = judge(&report, offered_per_s, p99_min_ns);
         if saturation.is_none() {
             knee_per_s = offered_per_s;
             p99_min_ns = p99_min_ns.min(report.all.p99);
         }
-        steps.push(Step {
-            offered_per_s,
-            saturation,
-            report,
-        });
+        steps.push(Step { offered_per_s, saturation, report });
         let is_over = |steps: &[Step]| steps.iter().all(|step| step.saturation.is_some());
-        if steps.len() > SATURATED_STEPS_MAX && is_over(&steps[steps.len() - SATURATED_STEPS_MAX..])
-        {
+        if steps.len() > SATURATED_STEPS_MAX && is_over(&steps[steps.len() - SATURATED_STEPS_MAX..]) {
             break;
         }
     }
@@ -153,9 +140,7 @@ impl Report for SweepReport {
     }
 
     fn invalid_reasons(&self) -> Vec<String> {
-        Vec::from_iter(
-            (self.knee_per_s == 0).then(|| "the server sustained none of the rates".to_owned()),
-        )
+        Vec::from_iter((self.knee_per_s == 0).then(|| "the server sustained none of the rates".to_owned()))
     }
 }
 
@@ -164,15 +149,7 @@ impl fmt::Display for SweepReport {
         if let Some(Step { report, .. }) = self.steps.first() {
             writeln!(f, "{} session(s), {}", report.sessions, report.profile)?;
         }
-        let mut table = report_table([
-            "offered/s",
-            "completed/s",
-            "p50 µs",
-            "p99",
-            "p99.9",
-            "max",
-            "",
-        ]);
+        let mut table = report_table(["offered/s", "completed/s", "p50 µs", "p99", "p99.9", "max", ""]);
         for step in &self.steps {
             let all = &step.report.all;
             let note = match step.saturation {
@@ -193,11 +170,7 @@ impl fmt::Display for SweepReport {
                 note
             ]);
         }
-        let knee = if self.is_knee_found {
-            "knee:"
-        } else {
-            "no knee up to"
-        };
+        let knee = if self.is_knee_found { "knee:" } else { "no knee up to" };
         writeln!(f, "{table}{knee} {} requests/s", self.knee_per_s)
     }
 }

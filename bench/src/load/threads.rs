@@ -80,11 +80,7 @@ struct ProcessSample {
 pub(crate) fn cpu_time_ns(process: u32, name: &str) -> io::Result<u64> {
     let thread = threads_of(process)?.into_iter().find(|it| it.name == name);
     let ran_ns = thread.map(|it| it.schedule.ran_ns).filter(|ns| *ns > 0);
-    ran_ns.ok_or_else(|| {
-        io::Error::other(format!(
-            "process {process} has no schedstat for a thread {name}"
-        ))
-    })
+    ran_ns.ok_or_else(|| io::Error::other(format!("process {process} has no schedstat for a thread {name}")))
 }
 
 /// Samples the threads before and after the measurement.
@@ -99,12 +95,7 @@ pub(super) struct ThreadSampler {
 impl ThreadSampler {
     /// Without a process it reads nothing.
     pub(super) fn new(process: Option<u32>, counters: Option<&Path>) -> Self {
-        Self {
-            process,
-            counters: counters.map(Path::to_owned),
-            before: None,
-            after: None,
-        }
+        Self { process, counters: counters.map(Path::to_owned), before: None, after: None }
     }
 
     /// Returns whether the first sample is still to be taken.
@@ -131,10 +122,7 @@ impl ThreadSampler {
             Some(path) => Some(read_counter(path, CounterId::Allocations)?),
             None => None,
         };
-        Ok(Some(ProcessSample {
-            threads: threads_of(process)?,
-            allocations,
-        }))
+        Ok(Some(ProcessSample { threads: threads_of(process)?, allocations }))
     }
 
     /// The difference between both samples. Threads that exited in between are omitted; new ones
@@ -188,8 +176,7 @@ impl VenueThreads {
     }
 
     fn pinned_agents(&self) -> impl Iterator<Item = &ThreadCost> {
-        self.pinned()
-            .filter(|thread| thread.name.starts_with(AGENTS))
+        self.pinned().filter(|thread| thread.name.starts_with(AGENTS))
     }
 }
 
@@ -223,11 +210,7 @@ impl Schedule {
     fn parse(text: &str) -> Self {
         let mut fields = text.split_whitespace().map(|field| field.parse().ok());
         let mut next = || fields.next().flatten().unwrap_or(0);
-        Self {
-            ran_ns: next(),
-            waited_ns: next(),
-            runs: next(),
-        }
+        Self { ran_ns: next(), waited_ns: next(), runs: next() }
     }
 }
 
@@ -275,10 +258,7 @@ fn parse(thread: u32, status: &str, stat: &str, schedule: &str) -> Option<Thread
     })
 }
 
-fn write_pinned<'a>(
-    f: &mut fmt::Formatter<'_>,
-    threads: impl Iterator<Item = &'a ThreadCost>,
-) -> fmt::Result {
+fn write_pinned<'a>(f: &mut fmt::Formatter<'_>, threads: impl Iterator<Item = &'a ThreadCost>) -> fmt::Result {
     let mut threads = threads.peekable();
     if threads.peek().is_none() {
         return writeln!(f, "no thread is pinned");
@@ -339,10 +319,7 @@ mod tests {
         assert_eq!((sample.voluntary, sample.involuntary), (5, 7));
         assert_eq!((sample.minor, sample.major), (99, 3));
         assert_eq!(sample.schedule.waited_ns, 2500);
-        assert_eq!(
-            (sample.name.as_str(), sample.cores.as_str()),
-            ("agents-0", "1")
-        );
+        assert_eq!((sample.name.as_str(), sample.cores.as_str()), ("agents-0", "1"));
         assert_eq!(parse(42, STATUS, STAT, "").expect("valid").schedule.runs, 0);
         for (status, stat) in [("", STAT), (STATUS, ""), (STATUS, "42 (x) R 1 2")] {
             assert_eq!(parse(42, status, stat, ""), None);
@@ -361,17 +338,10 @@ mod tests {
         }
         let touched = vec![1_u8; 16 << 20];
         sampler.sample_after().expect("own process");
-        assert_eq!(
-            touched.iter().map(|byte| u64::from(*byte)).sum::<u64>(),
-            16 << 20
-        );
+        assert_eq!(touched.iter().map(|byte| u64::from(*byte)).sum::<u64>(), 16 << 20);
         let report = sampler.finish().expect("two samples");
         let name = std::thread::current().name().unwrap_or_default().to_owned();
-        let mine = report
-            .threads
-            .iter()
-            .find(|cost| name.starts_with(&cost.name))
-            .expect("this thread");
+        let mine = report.threads.iter().find(|cost| name.starts_with(&cost.name)).expect("this thread");
         assert!(mine.voluntary_switches >= 20, "{report:?}");
         let is_counted = Path::new("/proc/self/schedstat").exists();
         assert_eq!(mine.runs >= 20, is_counted, "{report:?}");

@@ -31,10 +31,7 @@ impl AcknowledgedLevels {
     pub fn levels(&self, symbol: [u8; 8], side: Side, depth: usize, out: &mut Vec<Level>) {
         out.clear();
         let levels = self.0[side as usize].range((symbol, 0)..=(symbol, u64::MAX));
-        let level = |((_, price), quantity): (&([u8; 8], u64), &u64)| Level {
-            price: *price,
-            quantity: *quantity,
-        };
+        let level = |((_, price), quantity): (&([u8; 8], u64), &u64)| Level { price: *price, quantity: *quantity };
         match side {
             Side::Buy => out.extend(levels.rev().take(depth).map(level)),
             Side::Sell => out.extend(levels.take(depth).map(level)),
@@ -44,9 +41,7 @@ impl AcknowledgedLevels {
     fn add(&mut self, order: &Order) {
         if !order.is_immediate && order.open > 0 {
             let levels = &mut self.0[order.side as usize];
-            *levels
-                .entry((order.symbol, order.price.0.cast_unsigned()))
-                .or_default() += u64::from(order.open);
+            *levels.entry((order.symbol, order.price.0.cast_unsigned())).or_default() += u64::from(order.open);
         }
     }
 

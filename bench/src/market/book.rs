@@ -23,14 +23,7 @@ pub struct FileOrder {
 impl FileOrder {
     /// A new order in the stock's own book.
     pub const fn new(locate: u16, order: u64, side: Side, open: u32, price: u64) -> Self {
-        Self {
-            locate,
-            lane: 0,
-            side,
-            price,
-            open,
-            root: order,
-        }
+        Self { locate, lane: 0, side, price, open, root: order }
     }
 }
 
@@ -64,8 +57,7 @@ impl FileBook {
 
     /// Returns whether an order at this price would be marketable in that book.
     pub fn would_trade(&self, locate: u16, lane: u16, side: Side, price: u64) -> bool {
-        self.best(locate, lane, side.opposite())
-            .is_some_and(|best| !is_better(side, best, price))
+        self.best(locate, lane, side.opposite()).is_some_and(|best| !is_better(side, best, price))
     }
 
     /// Returns whether no order has priority over it: it has the best price, and is the oldest there.
@@ -97,11 +89,7 @@ impl FileBook {
         let queue = self.queues(locate, lane, side);
         let queue = queue.and_then(|queues| queues.get(&price));
         let open = |order: &u64| self.orders.get(order).map_or(0, |found| found.open);
-        queue
-            .into_iter()
-            .flatten()
-            .map(|order| u64::from(open(order)))
-            .sum()
+        queue.into_iter().flatten().map(|order| u64::from(open(order))).sum()
     }
 
     /// Adds an order. Returns false and does nothing if its reference is in use.

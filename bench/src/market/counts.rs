@@ -24,9 +24,7 @@ impl fmt::Display for NotCompared {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::FirstRow => "first row: no row before it",
-            Self::OnlyLevelRevealed => {
-                "a side's only visible level emptied: the next one cannot be predicted"
-            }
+            Self::OnlyLevelRevealed => "a side's only visible level emptied: the next one cannot be predicted",
             Self::FileContradictsItself => "the file contradicts itself",
             Self::OutOfStep => "an earlier row could not be entered",
         })
@@ -153,10 +151,7 @@ impl PlanCounts {
     }
 
     pub fn cancels(&self) -> u64 {
-        self.cancels_direct
-            + self.cancels_predating_file
-            + self.cancels_left_view
-            + self.cancels_queue_diverged
+        self.cancels_direct + self.cancels_predating_file + self.cancels_left_view + self.cancels_queue_diverged
     }
 
     pub fn skipped(&self) -> u64 {
@@ -175,18 +170,10 @@ impl Counts for PlanCounts {
             line("rows", self.rows, &depth),
             line("rows compared", compared.rows, ""),
             line("  every visible level", compared.rows_in_full, ""),
-            line(
-                "  all but one side's last level",
-                compared.rows_but_last_level,
-                last_level,
-            ),
+            line("  all but one side's last level", compared.rows_but_last_level, last_level),
             line("levels compared", compared.levels, ""),
             line("executions compared", compared.fills, fills),
-            line(
-                "open orders compared",
-                compared.open_orders,
-                "at the file's end",
-            ),
+            line("open orders compared", compared.open_orders, "at the file's end"),
         ]
     }
 
@@ -199,37 +186,13 @@ impl Counts for PlanCounts {
         let diverged = "queues had diverged";
         lines.extend([
             line("orders entered", self.new_orders, "type 1"),
-            line(
-                "cancels of the named order",
-                self.cancels_direct,
-                "types 2 and 3",
-            ),
-            line(
-                cancels,
-                self.cancels_predating_file,
-                "order predates the file",
-            ),
+            line("cancels of the named order", self.cancels_direct, "types 2 and 3"),
+            line(cancels, self.cancels_predating_file, "order predates the file"),
             line(cancels, self.cancels_left_view, "order had left the view"),
-            line(
-                "cancels of another order",
-                self.cancels_queue_diverged,
-                diverged,
-            ),
-            line(
-                "executions, named order in front",
-                self.executions_named_in_front,
-                "type 4",
-            ),
-            line(
-                "executions, named order behind",
-                self.executions_named_behind,
-                diverged,
-            ),
-            line(
-                "executions of revealed liquidity",
-                self.executions_revealed,
-                "",
-            ),
+            line("cancels of another order", self.cancels_queue_diverged, diverged),
+            line("executions, named order in front", self.executions_named_in_front, "type 4"),
+            line("executions, named order behind", self.executions_named_behind, diverged),
+            line("executions of revealed liquidity", self.executions_revealed, ""),
             line("  not in front", self.executions_revealed_behind, diverged),
         ]);
         for (why, count) in &self.messages_skipped {
@@ -240,23 +203,11 @@ impl Counts for PlanCounts {
         lines.extend([
             line(revealed, self.levels_revealed_first_row, "by the first row"),
             line(revealed, self.levels_revealed_into_view, "came into view"),
-            line(
-                revealed,
-                self.levels_revealed_grown,
-                "grew without a message",
-            ),
-            line(
-                "levels not revealed",
-                self.levels_not_revealed_crossed,
-                "would have crossed",
-            ),
+            line(revealed, self.levels_revealed_grown, "grew without a message"),
+            line("levels not revealed", self.levels_not_revealed_crossed, "would have crossed"),
             line("quantity revealed", self.quantity_revealed, ""),
             line("levels left the view", self.levels_left_view, &left),
-            line(
-                "levels trimmed",
-                self.levels_trimmed,
-                "larger than the file shows",
-            ),
+            line("levels trimmed", self.levels_trimmed, "larger than the file shows"),
         ]);
         lines
     }

@@ -14,13 +14,9 @@ const USERS: [[u8; 6]; 3] = [*b"MAKER ", *b"TAKER ", *b"REVEAL"];
 /// Replays a recorded file and returns the state hash.
 fn replay(path: &Path, rows_min: u64) -> [u8; 32] {
     let ticker = symbol(&symbol_of(path).expect("a LOBSTER name")).expect("a symbol");
-    let mut venue =
-        LocalVenue::new(&USERS, &[ticker], LocalLimits::default()).expect("definitions");
+    let mut venue = LocalVenue::new(&USERS, &[ticker], LocalLimits::default()).expect("definitions");
     let files = LobsterFiles::open(path).expect("readable files");
-    let options = ReplayOptions {
-        cancels_at_end: false,
-        ..ReplayOptions::default()
-    };
+    let options = ReplayOptions { cancels_at_end: false, ..ReplayOptions::default() };
     let recording = LobsterRecording::new(files, ticker);
     let report = run(recording, &mut venue, options, &mut |_| {}).expect("valid");
     println!("{}\n{report}", path.display());

@@ -37,13 +37,7 @@ pub(super) struct InFlight {
 
 impl InFlight {
     pub fn new(request: Request) -> Self {
-        Self {
-            request,
-            comparisons: Vec::new(),
-            settled: 0,
-            takers: Vec::new(),
-            makers: Vec::new(),
-        }
+        Self { request, comparisons: Vec::new(), settled: 0, takers: Vec::new(), makers: Vec::new() }
     }
 
     /// Handles a change of an order of the session with this `role`.
@@ -51,9 +45,7 @@ impl InFlight {
         let key = self.request.key;
         let is_own = |id: &OrderId| role == key.role && *id == OrderId::new(key.user_ref);
         let is_right = match (&self.request.action, change) {
-            (Action::Enter(want), Change::Opened { id, order }) => {
-                is_own(id) && terms(id, order) == *want
-            }
+            (Action::Enter(want), Change::Opened { id, order }) => is_own(id) && terms(id, order) == *want,
             (Action::Cross(want, _), Change::Opened { id, order }) => {
                 let is_right = is_own(id) && terms(id, order) == *want;
                 return if is_right { Match::More } else { Match::Wrong };
@@ -64,28 +56,10 @@ impl InFlight {
                 let from = OrderKey { role, user_ref };
                 return self.handle_trade(quantity, from, is_own(id), *by, *cause);
             }
-            (
-                Action::Cancel { removes, .. },
-                Change::Reduced {
-                    id,
-                    by,
-                    cause: Cause::Canceled(b'U'),
-                    ..
-                },
-            ) => is_own(id) && by == removes,
-            (
-                Action::Replace {
-                    original,
-                    order: want,
-                    ..
-                },
-                Change::Replaced {
-                    original: replaced,
-                    id,
-                    order,
-                    ..
-                },
-            ) => {
+            (Action::Cancel { removes, .. }, Change::Reduced { id, by, cause: Cause::Canceled(b'U'), .. }) => {
+                is_own(id) && by == removes
+            }
+            (Action::Replace { original, order: want, .. }, Change::Replaced { original: replaced, id, order, .. }) => {
                 let is_original = *replaced == OrderId::new(*original);
                 is_own(id) && is_original && terms(id, order) == *want
             }
@@ -95,26 +69,10 @@ impl InFlight {
     }
 
     /// Handles one side of an aggressor's execution. Both sides of every execution must arrive.
-    fn handle_trade(
-        &mut self,
-        wanted: u32,
-        key: OrderKey,
-        is_own: bool,
-        quantity: u32,
-        cause: Cause,
-    ) -> Match {
+    fn handle_trade(&mut self, wanted: u32, key: OrderKey, is_own: bool, quantity: u32, cause: Cause) -> Match {
         match cause {
-            Cause::Executed {
-                price,
-                match_number,
-                ..
-            } => {
-                let half = HalfTrade {
-                    match_number,
-                    key,
-                    quantity,
-                    price,
-                };
+            Cause::Executed { price, match_number, .. } => {
+                let half = HalfTrade { match_number, key, quantity, price };
                 if is_own {
                     self.takers.push(half);
                     self.settled += quantity;
@@ -127,11 +85,7 @@ impl InFlight {
             Cause::Canceled(_) if is_own => self.settled += quantity,
             _ => return Match::Wrong,
         }
-        if self.settled >= wanted && self.takers.len() == self.makers.len() {
-            Match::Done
-        } else {
-            Match::More
-        }
+        if self.settled >= wanted && self.takers.len() == self.makers.len() { Match::Done } else { Match::More }
     }
 
     /// Returns the orders that the aggressor traded with, in order, and whether both sides of each execution agree with
@@ -143,10 +97,7 @@ impl InFlight {
             (maker.match_number, maker.quantity) == (taker.match_number, taker.quantity)
                 && (maker.price, taker.price) == (price, price)
         });
-        let fill = |half: HalfTrade| Fill {
-            key: half.key,
-            quantity: half.quantity,
-        };
+        let fill = |half: HalfTrade| Fill { key: half.key, quantity: half.quantity };
         (self.makers.drain(..).map(fill).collect(), are_paired)
     }
 }

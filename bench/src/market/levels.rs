@@ -23,10 +23,7 @@ pub struct Levels(Vec<Level>);
 impl Levels {
     /// Appends a level. Returns false and does nothing if it is not worse than the last one.
     pub fn push_worst(&mut self, side: Side, level: Level) -> bool {
-        let sorted = self
-            .0
-            .last()
-            .is_none_or(|last| is_better(side, last.price, level.price));
+        let sorted = self.0.last().is_none_or(|last| is_better(side, last.price, level.price));
         if sorted {
             self.0.push(level);
         }
@@ -52,9 +49,7 @@ impl Levels {
 
     /// Adds quantity at a price.
     fn add(&mut self, side: Side, price: u64, quantity: u64) {
-        let at = self
-            .0
-            .partition_point(|level| is_better(side, level.price, price));
+        let at = self.0.partition_point(|level| is_better(side, level.price, price));
         match self.0.get_mut(at) {
             Some(level) if level.price == price => level.quantity += quantity,
             _ => self.0.insert(at, Level { price, quantity }),
@@ -116,11 +111,7 @@ impl Determined {
     /// Returns whether `shown`, the whole visible side, agrees with everything that is known.
     pub fn agrees_with(&self, shown: &[Level]) -> bool {
         let levels = self.levels.as_slice();
-        if self.is_complete {
-            shown == levels
-        } else {
-            shown.len() >= levels.len() && shown[..levels.len()] == *levels
-        }
+        if self.is_complete { shown == levels } else { shown.len() >= levels.len() && shown[..levels.len()] == *levels }
     }
 }
 
@@ -155,20 +146,14 @@ pub fn effect(before: &BookRow, message: &Message, depth: usize) -> Effect {
     let Message { side, price, .. } = *message;
     let own = before.side(side);
     let is_full = own.as_slice().len() == depth;
-    let is_outside = own
-        .worst()
-        .is_some_and(|worst| is_better(side, worst.price, price));
+    let is_outside = own.worst().is_some_and(|worst| is_better(side, worst.price, price));
     if is_full && is_outside {
         return Effect::Inapplicable(Inapplicable::OutsideView);
     }
     if message.kind == EventKind::New {
         let opposite = before.side(side.opposite()).best();
         let crosses = opposite.is_some_and(|best| !is_better(side, best.price, price));
-        return if crosses {
-            Effect::Inapplicable(Inapplicable::Crossing)
-        } else {
-            Effect::Adds
-        };
+        return if crosses { Effect::Inapplicable(Inapplicable::Crossing) } else { Effect::Adds };
     }
     if own.quantity_at(price) < u64::from(message.size) {
         return Effect::Inapplicable(Inapplicable::NotInBook);
@@ -181,13 +166,7 @@ pub fn effect(before: &BookRow, message: &Message, depth: usize) -> Effect {
 
 /// Returns what `before` and `message` determine of one side afterwards. `message` must be valid according to `effect`,
 /// or have no effect.
-pub fn determine(
-    before: &BookRow,
-    message: &Message,
-    effect: Effect,
-    side: Side,
-    depth: usize,
-) -> Determined {
+pub fn determine(before: &BookRow, message: &Message, effect: Effect, side: Side, depth: usize) -> Determined {
     let mut levels = before.side(side).clone();
     let mut is_complete = true;
     let quantity = u64::from(message.size);
@@ -205,10 +184,7 @@ pub fn determine(
             Effect::None | Effect::Inapplicable(_) => {}
         }
     }
-    Determined {
-        levels,
-        is_complete,
-    }
+    Determined { levels, is_complete }
 }
 
 #[cfg(test)]
@@ -220,24 +196,14 @@ mod tests {
         for (side, levels) in [(Side::Buy, bids), (Side::Sell, asks)] {
             for (price, quantity) in levels {
                 let (price, quantity) = (*price, *quantity);
-                assert!(
-                    row.side_mut(side)
-                        .push_worst(side, Level { price, quantity })
-                );
+                assert!(row.side_mut(side).push_worst(side, Level { price, quantity }));
             }
         }
         row
     }
 
     fn message(kind: EventKind, side: Side, size: u32, price: u64) -> Message {
-        Message {
-            time_ns: 0,
-            kind,
-            order_id: 1,
-            size,
-            price,
-            side,
-        }
+        Message { time_ns: 0, kind, order_id: 1, size, price, side }
     }
 
     /// (name, message, effect, levels of the message's side after it, complete)
@@ -246,87 +212,20 @@ mod tests {
     const CASES: &[Case] = {
         use EventKind::{Delete, Execution, Halt, HiddenExecution, New};
         const fn of(kind: EventKind, side: Side, size: u32, price: u64) -> Message {
-            Message {
-                time_ns: 0,
-                kind,
-                order_id: 1,
-                size,
-                price,
-                side,
-            }
+            Message { time_ns: 0, kind, order_id: 1, size, price, side }
         }
         const BIDS: &[(u64, u64)] = &[(100, 10), (99, 20)];
         &[
-            (
-                "improves",
-                of(New, Side::Buy, 5, 101),
-                Effect::Adds,
-                &[(101, 5), (100, 10)],
-                true,
-            ),
-            (
-                "joins",
-                of(New, Side::Buy, 5, 99),
-                Effect::Adds,
-                &[(100, 10), (99, 25)],
-                true,
-            ),
-            (
-                "below view",
-                of(New, Side::Buy, 5, 98),
-                Effect::Inapplicable(Inapplicable::OutsideView),
-                BIDS,
-                true,
-            ),
-            (
-                "crosses",
-                of(New, Side::Buy, 5, 105),
-                Effect::Inapplicable(Inapplicable::Crossing),
-                BIDS,
-                true,
-            ),
-            (
-                "part",
-                of(Delete, Side::Buy, 15, 99),
-                Effect::Takes,
-                &[(100, 10), (99, 5)],
-                true,
-            ),
-            (
-                "empties",
-                of(Delete, Side::Buy, 10, 100),
-                Effect::Takes,
-                &[(99, 20)],
-                false,
-            ),
-            (
-                "too much",
-                of(Delete, Side::Buy, 11, 100),
-                Effect::Inapplicable(Inapplicable::NotInBook),
-                BIDS,
-                true,
-            ),
-            (
-                "trades",
-                of(Execution, Side::Buy, 4, 100),
-                Effect::Takes,
-                &[(100, 6), (99, 20)],
-                true,
-            ),
-            (
-                "away",
-                of(Execution, Side::Buy, 4, 99),
-                Effect::Inapplicable(Inapplicable::NotAtBest),
-                BIDS,
-                true,
-            ),
-            (
-                "hidden",
-                of(HiddenExecution, Side::Buy, 4, 102),
-                Effect::None,
-                BIDS,
-                true,
-            ),
+            ("improves", of(New, Side::Buy, 5, 101), Effect::Adds, &[(101, 5), (100, 10)], true),
+            ("joins", of(New, Side::Buy, 5, 99), Effect::Adds, &[(100, 10), (99, 25)], true),
+            ("below view", of(New, Side::Buy, 5, 98), Effect::Inapplicable(Inapplicable::OutsideView), BIDS, true),
+            ("crosses", of(New, Side::Buy, 5, 105), Effect::Inapplicable(Inapplicable::Crossing), BIDS, true),
+            ("part", of(Delete, Side::Buy, 15, 99), Effect::Takes, &[(100, 10), (99, 5)], true),
+            ("empties", of(Delete, Side::Buy, 10, 100), Effect::Takes, &[(99, 20)], false),
+            ("too much", of(Delete, Side::Buy, 11, 100), Effect::Inapplicable(Inapplicable::NotInBook), BIDS, true),
+            ("trades", of(Execution, Side::Buy, 4, 100), Effect::Takes, &[(100, 6), (99, 20)], true),
+            ("away", of(Execution, Side::Buy, 4, 99), Effect::Inapplicable(Inapplicable::NotAtBest), BIDS, true),
+            ("hidden", of(HiddenExecution, Side::Buy, 4, 102), Effect::None, BIDS, true),
             ("halt", of(Halt, Side::Buy, 0, 0), Effect::None, BIDS, true),
         ]
     };
@@ -353,19 +252,13 @@ mod tests {
         let side = determine(&before, &delete, effect(&before, &delete, 2), Side::Buy, 2);
         assert!(side.levels.as_slice().is_empty() && side.is_complete);
         assert!(side.agrees_with(&[]));
-        let stray = Level {
-            price: 99,
-            quantity: 1,
-        };
+        let stray = Level { price: 99, quantity: 1 };
         assert!(!side.agrees_with(&[stray]));
     }
 
     #[test]
     fn an_incomplete_side_is_compared_as_far_as_it_goes() {
-        let side = Determined {
-            levels: book(&[(100, 10)], &[]).bids,
-            is_complete: false,
-        };
+        let side = Determined { levels: book(&[(100, 10)], &[]).bids, is_complete: false };
         assert!(side.agrees_with(book(&[(100, 10), (98, 1)], &[]).bids.as_slice()));
         assert!(side.agrees_with(book(&[(100, 10)], &[]).bids.as_slice()));
         assert!(!side.agrees_with(book(&[(100, 11), (98, 1)], &[]).bids.as_slice()));

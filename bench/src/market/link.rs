@@ -29,18 +29,14 @@ pub trait Conversation {
 }
 
 /// Sends the requests that may be sent, and handles the responses that have arrived. Returns whether there were any.
-pub fn exchange(
-    conversation: &mut impl Conversation,
-    link: &mut impl VenueLink,
-) -> Result<bool, LinkError> {
+pub fn exchange(conversation: &mut impl Conversation, link: &mut impl VenueLink) -> Result<bool, LinkError> {
     let mut message = [0; REQUEST_LENGTH_MAX];
     let mut is_busy = false;
     while let Some((session, length)) = conversation.poll_request(&mut message) {
         link.send(session, &message[..length])?;
         is_busy = true;
     }
-    let responses =
-        link.poll(&mut |session, payload| conversation.handle_response(session, payload))?;
+    let responses = link.poll(&mut |session, payload| conversation.handle_response(session, payload))?;
     Ok(is_busy || responses > 0)
 }
 

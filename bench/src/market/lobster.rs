@@ -58,10 +58,7 @@ impl EventKind {
 
     /// Returns whether the row concerns the visible book.
     pub const fn is_visible(self) -> bool {
-        matches!(
-            self,
-            Self::New | Self::PartialCancel | Self::Delete | Self::Execution
-        )
+        matches!(self, Self::New | Self::PartialCancel | Self::Delete | Self::Execution)
     }
 }
 
@@ -93,40 +90,21 @@ pub struct Row {
 #[derive(Debug, Error)]
 pub enum LobsterError {
     #[error("cannot read {path}: {source}")]
-    Read {
-        path: PathBuf,
-        source: std::io::Error,
-    },
+    Read { path: PathBuf, source: std::io::Error },
     #[error("{path} is not a valid .xz file: {reason}")]
     Compressed { path: PathBuf, reason: String },
     #[error("{path} is longer than {FILE_BYTES_MAX} bytes; split it by time")]
     TooLong { path: PathBuf },
     #[error("{path} row {row}: {what}: `{text}`")]
-    Field {
-        path: PathBuf,
-        row: u64,
-        what: &'static str,
-        text: String,
-    },
+    Field { path: PathBuf, row: u64, what: &'static str, text: String },
     #[error("{path} row {row}: {found} fields; expected {expected}")]
-    FieldCount {
-        path: PathBuf,
-        row: u64,
-        found: usize,
-        expected: &'static str,
-    },
+    FieldCount { path: PathBuf, row: u64, found: usize, expected: &'static str },
     #[error("{path} row {row}: levels are not sorted from best to worst")]
     LevelOrder { path: PathBuf, row: u64 },
     #[error("{path} row {row}: time runs backwards")]
     TimeOrder { path: PathBuf, row: u64 },
-    #[error(
-        "{longer} continues after row {rows}, but {shorter} ends there; both must have the same number of rows"
-    )]
-    RowCount {
-        longer: PathBuf,
-        shorter: PathBuf,
-        rows: u64,
-    },
+    #[error("{longer} continues after row {rows}, but {shorter} ends there; both must have the same number of rows")]
+    RowCount { longer: PathBuf, shorter: PathBuf, rows: u64 },
     #[error(
         "{path}: the name of a message file must contain `message`, and that of its order-book file `orderbook` instead"
     )]
@@ -141,9 +119,7 @@ pub fn orderbook_path(message_path: &Path) -> Result<PathBuf, LobsterError> {
             let partner = format!("{}orderbook{}", &name[..at], &name[at + "message".len()..]);
             Ok(message_path.with_file_name(partner))
         }
-        None => Err(LobsterError::Name {
-            path: message_path.to_path_buf(),
-        }),
+        None => Err(LobsterError::Name { path: message_path.to_path_buf() }),
     }
 }
 
@@ -151,16 +127,8 @@ pub fn orderbook_path(message_path: &Path) -> Result<PathBuf, LobsterError> {
 pub fn symbol_of(message_path: &Path) -> Result<String, LobsterError> {
     let name = message_path.file_name().and_then(|name| name.to_str());
     let symbol = name.and_then(|name| name.split('_').next()).unwrap_or("");
-    let legal = !symbol.is_empty()
-        && symbol.len() <= 8
-        && symbol.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    if legal {
-        Ok(symbol.to_ascii_uppercase())
-    } else {
-        Err(LobsterError::Name {
-            path: message_path.to_path_buf(),
-        })
-    }
+    let legal = !symbol.is_empty() && symbol.len() <= 8 && symbol.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    if legal { Ok(symbol.to_ascii_uppercase()) } else { Err(LobsterError::Name { path: message_path.to_path_buf() }) }
 }
 
 /// A LOBSTER message file and its order-book file. They are in memory and are read row by row.
@@ -185,13 +153,7 @@ impl LobsterFiles {
 
     /// Reads from decompressed bytes. The paths are only used in error messages.
     pub fn from_bytes(messages: (PathBuf, Vec<u8>), books: (PathBuf, Vec<u8>)) -> Self {
-        Self {
-            messages: Text::new(messages),
-            books: Text::new(books),
-            rows: 0,
-            depth: None,
-            time_ns: 0,
-        }
+        Self { messages: Text::new(messages), books: Text::new(books), rows: 0, depth: None, time_ns: 0 }
     }
 
     /// Number of levels on each side; `None` until a row was read.
@@ -207,10 +169,7 @@ impl LobsterFiles {
             (message, _) => return Err(self.row_count_error(message.is_some())),
         };
         let number = self.rows + 1;
-        let message = parse_message(
-            &At::new(&self.messages, number),
-            &self.messages.bytes[message],
-        )?;
+        let message = parse_message(&At::new(&self.messages, number), &self.messages.bytes[message])?;
         let at = At::new(&self.books, number);
         let after = parse_book(&at, &self.books.bytes[book], self.depth)?;
         if message.time_ns < self.time_ns {
@@ -220,24 +179,13 @@ impl LobsterFiles {
         self.depth = Some(after.depth);
         self.rows = number;
         self.time_ns = message.time_ns;
-        Ok(Some(Row {
-            number,
-            message,
-            after: after.row,
-        }))
+        Ok(Some(Row { number, message, after: after.row }))
     }
 
     fn row_count_error(&self, messages_longer: bool) -> LobsterError {
-        let (longer, shorter) = if messages_longer {
-            (&self.messages, &self.books)
-        } else {
-            (&self.books, &self.messages)
-        };
-        LobsterError::RowCount {
-            longer: longer.path.clone(),
-            shorter: shorter.path.clone(),
-            rows: self.rows,
-        }
+        let (longer, shorter) =
+            if messages_longer { (&self.messages, &self.books) } else { (&self.books, &self.messages) };
+        LobsterError::RowCount { longer: longer.path.clone(), shorter: shorter.path.clone(), rows: self.rows }
     }
 }
 
@@ -250,11 +198,7 @@ struct Text {
 
 impl Text {
     fn new((path, bytes): (PathBuf, Vec<u8>)) -> Self {
-        Self {
-            path,
-            bytes,
-            position: 0,
-        }
+        Self { path, bytes, position: 0 }
     }
 
     /// Range of the next line without its end. A newline at the end of the file does not begin another line.
@@ -282,10 +226,7 @@ struct At<'a> {
 
 impl<'a> At<'a> {
     fn new(text: &'a Text, row: u64) -> Self {
-        Self {
-            path: &text.path,
-            row,
-        }
+        Self { path: &text.path, row }
     }
 
     fn bad(&self, what: &'static str, text: &[u8]) -> LobsterError {
@@ -322,10 +263,9 @@ fn parse_message(at: &At<'_>, line: &[u8]) -> Result<Message, LobsterError> {
     }
     let [time, kind, order_id, size, price, direction] = fields;
     let code = at.integer("not a type", kind)?;
-    let kind_known =
-        EventKind::from_field(code).ok_or_else(|| at.bad("not a type of 1 to 7", kind))?;
-    let order_id = u64::try_from(at.integer("not an order id", order_id)?)
-        .map_err(|_| at.bad("negative order id", order_id))?;
+    let kind_known = EventKind::from_field(code).ok_or_else(|| at.bad("not a type of 1 to 7", kind))?;
+    let order_id =
+        u64::try_from(at.integer("not an order id", order_id)?).map_err(|_| at.bad("negative order id", order_id))?;
     let (size, price) = parse_amounts(at, kind_known, size, price)?;
     let side = match at.integer("not a direction", direction)? {
         1 => Side::Buy,
@@ -343,12 +283,7 @@ fn parse_message(at: &At<'_>, line: &[u8]) -> Result<Message, LobsterError> {
 }
 
 /// Size and price. Rows about the visible book need both; other rows may contain markers (-1, 0).
-fn parse_amounts(
-    at: &At<'_>,
-    kind: EventKind,
-    size: &[u8],
-    price: &[u8],
-) -> Result<(u32, u64), LobsterError> {
+fn parse_amounts(at: &At<'_>, kind: EventKind, size: &[u8], price: &[u8]) -> Result<(u32, u64), LobsterError> {
     let size_value = at.integer("not a size", size)?;
     let price_value = at.integer("not a price", price)?;
     if kind.is_visible() && size_value == 0 {
@@ -389,26 +324,16 @@ fn parse_book(at: &At<'_>, line: &[u8], depth: Option<usize>) -> Result<ParsedBo
     Ok(ParsedBook { depth: levels, row })
 }
 
-fn push_level(
-    at: &At<'_>,
-    levels: &mut Levels,
-    side: Side,
-    price: &[u8],
-    size: &[u8],
-) -> Result<(), LobsterError> {
+fn push_level(at: &At<'_>, levels: &mut Levels, side: Side, price: &[u8], size: &[u8]) -> Result<(), LobsterError> {
     let price_value = at.integer("not a price", price)?;
-    let quantity = u64::try_from(at.integer("not a size", size)?)
-        .map_err(|_| at.bad("negative size", size))?;
+    let quantity = u64::try_from(at.integer("not a size", size)?).map_err(|_| at.bad("negative size", size))?;
     if quantity == 0 && (price_value == 0 || price_value.abs() == EMPTY_PRICE) {
         return Ok(());
     }
     if quantity == 0 {
         return Err(at.bad("size of zero", size));
     }
-    let level = Level {
-        price: u64::try_from(price_value).map_err(|_| at.bad("negative price", price))?,
-        quantity,
-    };
+    let level = Level { price: u64::try_from(price_value).map_err(|_| at.bad("negative price", price))?, quantity };
     if !levels.push_worst(side, level) {
         let path = at.path.to_path_buf();
         return Err(LobsterError::LevelOrder { path, row: at.row });
@@ -452,25 +377,17 @@ fn parse_time(text: &[u8]) -> Option<u64> {
 
 /// Whole file, decompressed if its name ends in `.xz`.
 fn read_file(path: &Path) -> Result<Vec<u8>, LobsterError> {
-    let read = |source| LobsterError::Read {
-        path: path.to_path_buf(),
-        source,
-    };
+    let read = |source| LobsterError::Read { path: path.to_path_buf(), source };
     let file = File::open(path).map_err(read)?;
     let mut bytes = Bounded::default();
     if path.extension().is_some_and(|extension| extension == "xz") {
         let result = lzma_rs::xz_decompress(&mut BufReader::new(file), &mut bytes);
         if !bytes.overflowed {
-            result.map_err(|error| LobsterError::Compressed {
-                path: path.to_path_buf(),
-                reason: error.to_string(),
-            })?;
+            result.map_err(|error| LobsterError::Compressed { path: path.to_path_buf(), reason: error.to_string() })?;
         }
     } else {
         let limit = FILE_BYTES_MAX as u64 + 1;
-        file.take(limit)
-            .read_to_end(&mut bytes.bytes)
-            .map_err(read)?;
+        file.take(limit).read_to_end(&mut bytes.bytes).map_err(read)?;
         bytes.overflowed = bytes.bytes.len() > FILE_BYTES_MAX;
     }
     if bytes.overflowed {

@@ -21,13 +21,7 @@ const BOOK: &str = "105,7,100,10\n";
 #[test]
 fn rows_are_read_with_every_kind() {
     let messages: String = (1..=7)
-        .map(|kind| {
-            format!(
-                "34200.5,{kind},{},10,1000000,{}\r\n",
-                kind * 11,
-                if kind == 3 { 1 } else { -1 }
-            )
-        })
+        .map(|kind| format!("34200.5,{kind},{},10,1000000,{}\r\n", kind * 11, if kind == 3 { 1 } else { -1 }))
         .collect();
     let rows = all(&messages, &BOOK.repeat(7)).expect("valid files");
     assert_eq!(rows.len(), 7);
@@ -73,10 +67,7 @@ fn bad_message_rows_name_file_row_and_field() {
     for (bad, expected) in cases {
         let error = all(&format!("{good}{bad}\n"), &BOOK.repeat(2)).expect_err(bad);
         let text = error.to_string();
-        assert!(
-            text.contains("m.csv row 2") && text.contains(expected),
-            "{bad}: {text}"
-        );
+        assert!(text.contains("m.csv row 2") && text.contains(expected), "{bad}: {text}");
     }
 }
 
@@ -93,10 +84,7 @@ fn bad_book_rows_name_file_row_and_field() {
     for (bad, expected) in cases {
         let error = all(&"1.0,1,1,1,100,1\n".repeat(2), &format!("{BOOK}{bad}\n")).expect_err(bad);
         let text = error.to_string();
-        assert!(
-            text.contains("b.csv row 2") && text.contains(expected),
-            "{bad}: {text}"
-        );
+        assert!(text.contains("b.csv row 2") && text.contains(expected), "{bad}: {text}");
     }
     let unsorted = "105,7,100,10,105,7,99,10\n";
     let error = all("1.0,1,1,1,100,1\n", unsorted).expect_err("unsorted");
@@ -107,15 +95,9 @@ fn bad_book_rows_name_file_row_and_field() {
 fn files_of_different_length_are_refused() {
     let rows = |n: usize| "1.0,1,1,1,100,1\n".repeat(n);
     let error = all(&rows(2), BOOK).expect_err("books shorter");
-    assert!(
-        error.to_string().starts_with("m.csv continues after row 1"),
-        "{error}"
-    );
+    assert!(error.to_string().starts_with("m.csv continues after row 1"), "{error}");
     let error = all(&rows(1), &BOOK.repeat(2)).expect_err("messages shorter");
-    assert!(
-        error.to_string().starts_with("b.csv continues after row 1"),
-        "{error}"
-    );
+    assert!(error.to_string().starts_with("b.csv continues after row 1"), "{error}");
 }
 
 #[test]
@@ -148,8 +130,5 @@ fn compressed_files_are_read_and_damaged_ones_are_typed_errors() {
     assert!(files.next_row().expect("end").is_none());
     std::fs::write(&path, &packed[..packed.len() / 2]).expect("damage");
     let damaged = LobsterFiles::open(&path).expect_err("truncated");
-    assert!(
-        matches!(damaged, LobsterError::Compressed { .. }),
-        "{damaged}"
-    );
+    assert!(matches!(damaged, LobsterError::Compressed { .. }), "{damaged}");
 }

@@ -5,12 +5,10 @@
 
 use super::link::{LinkError, VenueLink};
 use lockstep_record::event::{
-    Accepted, CancelReason, Canceled, Delivery, Event, Executed, OrderState, OrderTerms,
-    RejectReason, Rejected, UserRef,
+    Accepted, CancelReason, Canceled, Delivery, Event, Executed, OrderState, OrderTerms, RejectReason, Rejected,
+    UserRef,
 };
-use lockstep_record::{
-    InstrumentId, MatchNumber, OrderReference, Parts, Price, SessionId, Side, StreamNumber,
-};
+use lockstep_record::{InstrumentId, MatchNumber, OrderReference, Parts, Price, SessionId, Side, StreamNumber};
 use lockstep_wire::ouch::inbound::EnterOrder;
 use lockstep_wire::ouch::{Inbound, OUTBOUND_LENGTH_MAX, encode_event};
 use std::collections::VecDeque;
@@ -67,13 +65,7 @@ pub struct NaiveVenue {
 
 impl NaiveVenue {
     pub fn new(bug: Bug) -> Self {
-        Self {
-            bug,
-            book: Vec::new(),
-            responses: VecDeque::new(),
-            next_match: 1,
-            orders: 0,
-        }
+        Self { bug, book: Vec::new(), responses: VecDeque::new(), next_match: 1, orders: 0 }
     }
 
     pub fn resting(&self) -> usize {
@@ -81,11 +73,7 @@ impl NaiveVenue {
     }
 
     fn respond(&mut self, session: usize, event: Event<'_>) {
-        let to = Delivery {
-            session: SessionId(1 + session as u32),
-            number: StreamNumber(1),
-            time_ns: 1,
-        };
+        let to = Delivery { session: SessionId(1 + session as u32), number: StreamNumber(1), time_ns: 1 };
         let mut bytes = vec![0; OUTBOUND_LENGTH_MAX];
         let length = encode_event(&to, &event, &mut bytes);
         bytes.truncate(length);
@@ -95,24 +83,10 @@ impl NaiveVenue {
         self.responses.push_back((session, bytes));
     }
 
-    fn executed(
-        &mut self,
-        session: usize,
-        user_ref: u32,
-        quantity: u32,
-        price: u64,
-        liquidity: u8,
-    ) {
-        let price = if self.bug == Bug::WrongPrice {
-            price + 100
-        } else {
-            price
-        };
+    fn executed(&mut self, session: usize, user_ref: u32, quantity: u32, price: u64, liquidity: u8) {
+        let price = if self.bug == Bug::WrongPrice { price + 100 } else { price };
         let executed = Executed {
-            user_ref: UserRef {
-                number: user_ref,
-                index: 0,
-            },
+            user_ref: UserRef { number: user_ref, index: 0 },
             quantity,
             price: Price(price.cast_signed()),
             liquidity,
@@ -122,29 +96,15 @@ impl NaiveVenue {
     }
 
     fn canceled(&mut self, session: usize, user_ref: u32, quantity: u32, reason: CancelReason) {
-        let canceled = Canceled {
-            user_ref: UserRef {
-                number: user_ref,
-                index: 0,
-            },
-            quantity,
-            reason,
-        };
+        let canceled = Canceled { user_ref: UserRef { number: user_ref, index: 0 }, quantity, reason };
         self.respond(session, Event::Canceled(&canceled));
     }
 
     fn enter(&mut self, session: usize, order: &EnterOrder) {
         self.orders += 1;
-        let user_ref = UserRef {
-            number: order.user_ref_num,
-            index: 0,
-        };
+        let user_ref = UserRef { number: order.user_ref_num, index: 0 };
         if self.bug == Bug::Refuses && self.orders.is_multiple_of(100) {
-            let rejected = Rejected {
-                user_ref,
-                reason: RejectReason::Other,
-                client_order_id: [b' '; 14],
-            };
+            let rejected = Rejected { user_ref, reason: RejectReason::Other, client_order_id: [b' '; 14] };
             return self.respond(session, Event::Rejected(&rejected));
         }
         let less = u32::from(self.bug == Bug::AcceptsLess && order.quantity > 1);
@@ -176,11 +136,7 @@ impl NaiveVenue {
     }
 
     fn match_and_rest(&mut self, session: usize, order: &EnterOrder, quantity: u32) {
-        let side = if order.side == b'B' {
-            Side::Buy
-        } else {
-            Side::Sell
-        };
+        let side = if order.side == b'B' { Side::Buy } else { Side::Sell };
         let price = order.price.0.cast_unsigned();
         let mut open = quantity;
         let is_short = matches!(self.bug, Bug::TradesLess | Bug::ImmediateRests);
@@ -206,21 +162,9 @@ impl NaiveVenue {
             return;
         }
         if order.time_in_force == b'3' && self.bug != Bug::ImmediateRests {
-            return self.canceled(
-                session,
-                order.user_ref_num,
-                open,
-                CancelReason::ImmediateOrCancel,
-            );
+            return self.canceled(session, order.user_ref_num, open, CancelReason::ImmediateOrCancel);
         }
-        self.book.push(Resting {
-            session,
-            user_ref: order.user_ref_num,
-            side,
-            price,
-            total: quantity,
-            open,
-        });
+        self.book.push(Resting { session, user_ref: order.user_ref_num, side, price, total: quantity, open });
     }
 
     /// Returns the order with the best price, and of these the oldest.
@@ -232,11 +176,7 @@ impl NaiveVenue {
                     Side::Sell => order.price >= limit,
                 }
         };
-        let prices = self
-            .book
-            .iter()
-            .filter(is_marketable)
-            .map(|order| order.price);
+        let prices = self.book.iter().filter(is_marketable).map(|order| order.price);
         let best = match side {
             Side::Buy => prices.min(),
             Side::Sell => prices.max(),

@@ -169,23 +169,12 @@ impl Planner {
     }
 
     /// Enters an order that rests. The reference `order` must not be in use.
-    pub fn enter(
-        &mut self,
-        event: Option<Event>,
-        role: Role,
-        symbol: [u8; 8],
-        order: u64,
-        terms: FileOrder,
-    ) {
+    pub fn enter(&mut self, event: Option<Event>, role: Role, symbol: [u8; 8], order: u64, terms: FileOrder) {
         let is_new = self.book.add(order, terms);
         debug_assert!(is_new, "order {order} is already at the venue");
         let key = self.next_key(role);
         let executed = 0;
-        let sent = Sent {
-            key,
-            symbol,
-            executed,
-        };
+        let sent = Sent { key, symbol, executed };
         self.sent.insert(order, sent);
         self.push(event, key, Action::Enter(sent.order(&terms)));
     }
@@ -208,15 +197,9 @@ impl Planner {
         }
         let Some((terms, maker)) = maker else { return };
         let key = self.next_key(Role::Taker);
-        let terms = FileOrder {
-            side: terms.side.opposite(),
-            open: fills.iter().map(|fill| fill.quantity).sum(),
-            ..terms
-        };
-        let order = LimitOrder {
-            time_in_force: TimeInForce::Ioc,
-            ..Sent { key, ..maker }.order(&terms)
-        };
+        let terms =
+            FileOrder { side: terms.side.opposite(), open: fills.iter().map(|fill| fill.quantity).sum(), ..terms };
+        let order = LimitOrder { time_in_force: TimeInForce::Ioc, ..Sent { key, ..maker }.order(&terms) };
         self.push(event, key, Action::Cross(order, fills));
     }
 
@@ -231,34 +214,18 @@ impl Planner {
     }
 
     /// Replaces the order `original` by `order` in the same book. The new reference must not be in use.
-    pub fn replace(
-        &mut self,
-        event: Option<Event>,
-        original: u64,
-        order: u64,
-        open: u32,
-        price: u64,
-    ) {
-        let (Some(before), Some(replaced)) =
-            (self.book.remove(original), self.sent.remove(&original))
-        else {
+    pub fn replace(&mut self, event: Option<Event>, original: u64, order: u64, open: u32, price: u64) {
+        let (Some(before), Some(replaced)) = (self.book.remove(original), self.sent.remove(&original)) else {
             return;
         };
-        let terms = FileOrder {
-            open,
-            price,
-            ..before
-        };
+        let terms = FileOrder { open, price, ..before };
         let is_new = self.book.add(order, terms);
         debug_assert!(is_new, "order {order} is already at the venue");
         let key = self.next_key(replaced.key.role);
         let sent = Sent { key, ..replaced };
         self.sent.insert(order, sent);
-        let action = Action::Replace {
-            original: replaced.key.user_ref,
-            total: sent.executed + open,
-            order: sent.order(&terms),
-        };
+        let action =
+            Action::Replace { original: replaced.key.user_ref, total: sent.executed + open, order: sent.order(&terms) };
         self.push(event, key, action);
     }
 
@@ -295,12 +262,7 @@ impl Planner {
 
     fn push(&mut self, event: Option<Event>, key: OrderKey, action: Action) {
         let row = self.row;
-        self.steps.push_back(Step::Send(Request {
-            row,
-            event,
-            key,
-            action,
-        }));
+        self.steps.push_back(Step::Send(Request { row, event, key, action }));
     }
 }
 

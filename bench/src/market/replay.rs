@@ -12,9 +12,7 @@ use super::levels::{Determined, Level};
 use super::link::Conversation;
 use super::plan::{Action, Comparison, OpenOrder, Planner, Request, Role, Step};
 use super::report::{Compared, Mismatch, Shown};
-use lockstep_client::request::{
-    REQUEST_LENGTH_MAX, TimeInForce, encode_cancel, encode_enter, encode_replace,
-};
+use lockstep_client::request::{REQUEST_LENGTH_MAX, TimeInForce, encode_cancel, encode_enter, encode_replace};
 use lockstep_client::{Change, OrderId, Orders};
 use lockstep_record::{Price, Side};
 use lockstep_wire::ouch::Outbound;
@@ -192,11 +190,7 @@ impl Replay {
             let (got, are_paired) = head.take_fills(price);
             self.compared.fills += want.len() as u64;
             if got != want || !are_paired {
-                let paired = if are_paired {
-                    ""
-                } else {
-                    "; the price or the two sides differ"
-                };
+                let paired = if are_paired { "" } else { "; the price or the two sides differ" };
                 let what = format!("executions: expected {want:?}, got {got:?}{paired}");
                 return self.note(row, what);
             }
@@ -218,12 +212,7 @@ impl Replay {
     fn compare(&mut self, comparison: &Comparison) {
         match comparison {
             Comparison::Orders(orders) => self.compare_orders(orders),
-            Comparison::Levels {
-                row,
-                symbol,
-                depth,
-                sides: [bids, asks],
-            } => {
+            Comparison::Levels { row, symbol, depth, sides: [bids, asks] } => {
                 self.compare_side(*row, *symbol, *depth, (Side::Buy, bids));
                 self.compare_side(*row, *symbol, *depth, (Side::Sell, asks));
                 self.compared.row(bids, asks);
@@ -231,21 +220,10 @@ impl Replay {
         }
     }
 
-    fn compare_side(
-        &mut self,
-        row: u64,
-        symbol: [u8; 8],
-        depth: usize,
-        (side, determined): (Side, &Determined),
-    ) {
+    fn compare_side(&mut self, row: u64, symbol: [u8; 8], depth: usize, (side, determined): (Side, &Determined)) {
         let want = determined.levels.as_slice();
-        let depth = if determined.is_complete {
-            depth
-        } else {
-            want.len()
-        };
-        self.acknowledged
-            .levels(symbol, side, depth, &mut self.levels);
+        let depth = if determined.is_complete { depth } else { want.len() };
+        self.acknowledged.levels(symbol, side, depth, &mut self.levels);
         self.compared.levels += want.len() as u64;
         self.compared.hash.number(row << 1 | side as u64);
         for level in &self.levels {
@@ -266,8 +244,7 @@ impl Replay {
         let is_hashed = self.compared.events() > 0;
         for (order, key, terms) in orders {
             let tracked = self.orders[key.role.session()].get(OrderId::new(key.user_ref));
-            let reported =
-                tracked.map(|order| (order.side, order.price.0.cast_unsigned(), order.open));
+            let reported = tracked.map(|order| (order.side, order.price.0.cast_unsigned(), order.open));
             if reported == Some((terms.side, terms.price, terms.open)) {
                 self.compared.open_orders += 1;
                 if is_hashed {
@@ -338,18 +315,9 @@ fn encode(request: &Request, out: &mut [u8]) -> usize {
     match &request.action {
         Action::Enter(order) | Action::Cross(order, _) => encode_enter(order, out),
         Action::Cancel { new_total, .. } => encode_cancel(request.key.user_ref, *new_total, out),
-        Action::Replace {
-            original,
-            total,
-            order,
-        } => encode_replace(
-            *original,
-            order.user_ref,
-            *total,
-            order.price,
-            TimeInForce::Day,
-            out,
-        ),
+        Action::Replace { original, total, order } => {
+            encode_replace(*original, order.user_ref, *total, order.price, TimeInForce::Day, out)
+        }
     }
 }
 

@@ -9,15 +9,11 @@ use lockstep_client::request::symbol;
 use std::time::Duration;
 
 fn options() -> ReplayOptions {
-    ReplayOptions {
-        response_timeout: Duration::from_millis(50),
-        ..ReplayOptions::default()
-    }
+    ReplayOptions { response_timeout: Duration::from_millis(50), ..ReplayOptions::default() }
 }
 
 fn recording(rows: &[(&str, &str)]) -> LobsterRecording {
-    let column =
-        |pick: fn(&(&str, &str)) -> String| rows.iter().map(pick).collect::<String>().into_bytes();
+    let column = |pick: fn(&(&str, &str)) -> String| rows.iter().map(pick).collect::<String>().into_bytes();
     let files = LobsterFiles::from_bytes(
         ("m.csv".into(), column(|row| format!("1.0,{}\n", row.0))),
         ("b.csv".into(), column(|row| format!("{}\n", row.1))),
@@ -63,52 +59,23 @@ fn every_kind_of_row_is_replayed_and_counted() {
     assert!(report.is_clean(), "{report}");
     let plan = &report.plan;
     assert_eq!(plan.rows, 13);
-    assert_eq!(
-        (report.compared.rows, report.compared.rows_in_full),
-        (12, 10)
-    );
+    assert_eq!((report.compared.rows, report.compared.rows_in_full), (12, 10));
     assert_eq!(report.compared.rows_but_last_level, 2);
     assert_eq!(plan.rows_not_compared.get(&NotCompared::FirstRow), Some(&1));
     assert_eq!((plan.new_orders, plan.executions()), (2, 3));
-    assert_eq!(
-        (plan.executions_named_in_front, plan.executions_revealed),
-        (2, 1)
-    );
-    assert_eq!(
-        (
-            plan.cancels_direct,
-            plan.cancels_left_view,
-            plan.cancels_predating_file
-        ),
-        (1, 1, 1)
-    );
-    for skip in [
-        Skip::OutsideView,
-        Skip::HiddenExecution,
-        Skip::CrossTrade,
-        Skip::Halt,
-        Skip::FirstRow,
-    ] {
+    assert_eq!((plan.executions_named_in_front, plan.executions_revealed), (2, 1));
+    assert_eq!((plan.cancels_direct, plan.cancels_left_view, plan.cancels_predating_file), (1, 1, 1));
+    for skip in [Skip::OutsideView, Skip::HiddenExecution, Skip::CrossTrade, Skip::Halt, Skip::FirstRow] {
         assert_eq!(plan.messages_skipped.get(&skip), Some(&1), "{skip}");
     }
-    assert_eq!(
-        (
-            plan.levels_revealed_first_row,
-            plan.levels_revealed_into_view
-        ),
-        (4, 2)
-    );
+    assert_eq!((plan.levels_revealed_first_row, plan.levels_revealed_into_view), (4, 2));
     assert_eq!((plan.levels_left_view, plan.orders_left_view), (1, 1));
     assert_eq!(report.compared.fills, 3);
     assert_eq!(venue.resting(), 0, "everything is cancelled at the end");
     let messages = plan.new_orders + plan.executions() + plan.cancels() + plan.skipped();
     assert_eq!(messages, plan.rows, "every message is in one count");
     let rows: u64 = plan.rows_not_compared.values().sum();
-    assert_eq!(
-        rows + report.compared.rows,
-        plan.rows,
-        "every row is in one count"
-    );
+    assert_eq!(rows + report.compared.rows, plan.rows, "every row is in one count");
 }
 
 #[test]
@@ -168,10 +135,7 @@ fn inconsistent_row_is_not_a_venue_mismatch() {
     let (report, _) = replay(&rows, Bug::None);
     assert!(report.is_clean(), "{report}");
     // Row 4 contradicts row 3, and the message of row 5 contradicts both.
-    let contradictions = report
-        .plan
-        .rows_not_compared
-        .get(&NotCompared::FileContradictsItself);
+    let contradictions = report.plan.rows_not_compared.get(&NotCompared::FileContradictsItself);
     assert_eq!(contradictions, Some(&2), "{report}");
     assert_eq!(report.plan.levels_revealed_grown, 1);
 }
@@ -189,11 +153,7 @@ fn skips_rows_while_the_book_is_crossed() {
     let (report, _) = replay(&rows, Bug::None);
     assert!(report.is_clean(), "{report}");
     assert_eq!(report.compared.rows, 1, "{report}");
-    assert_eq!(
-        report.plan.rows_not_compared.get(&NotCompared::OutOfStep),
-        Some(&2),
-        "{report}"
-    );
+    assert_eq!(report.plan.rows_not_compared.get(&NotCompared::OutOfStep), Some(&2), "{report}");
     assert_eq!(report.plan.levels_not_revealed_crossed, 2, "{report}");
 }
 
@@ -209,12 +169,7 @@ fn skips_inapplicable_messages_with_reason() {
     ];
     let (report, _) = replay(&rows, Bug::None);
     assert!(report.is_clean(), "{report}");
-    for skip in [
-        Skip::Crossing,
-        Skip::NotInBook,
-        Skip::NotAtBest,
-        Skip::OutsideView,
-    ] {
+    for skip in [Skip::Crossing, Skip::NotInBook, Skip::NotAtBest, Skip::OutsideView] {
         assert_eq!(report.plan.messages_skipped.get(&skip), Some(&1), "{skip}");
     }
 }
@@ -236,10 +191,7 @@ fn sizes_beyond_one_order_are_split() {
 #[test]
 fn window_does_not_affect_the_result() {
     let outcome = |window| {
-        let options = ReplayOptions {
-            window,
-            ..options()
-        };
+        let options = ReplayOptions { window, ..options() };
         let mut venue = NaiveVenue::new(Bug::None);
         let report = run(recording(DAY), &mut venue, options, &mut |_| {}).expect("valid");
         assert!(report.is_clean(), "{report}");
@@ -265,11 +217,7 @@ fn an_empty_file_is_an_empty_report() {
 fn the_real_files_agree_with_a_naive_venue() {
     let targets = [
         ("data/AMZN_message_kv6003.csv.xz", "AMZN", 43_500),
-        (
-            "data/AAPL_2012-06-21_34200000_57600000_message_10_head.csv.xz",
-            "AAPL",
-            950,
-        ),
+        ("data/AAPL_2012-06-21_34200000_57600000_message_10_head.csv.xz", "AAPL", 950),
     ];
     for (name, ticker, rows_min) in targets {
         let Some(path) = lockstep_testkit::test_data::file(name) else {

@@ -147,26 +147,16 @@ impl LobsterRecording {
         let found = cancel_at(level, named, u64::from(message.size), planner);
         let is_named = found.iter().all(|found| *found == Found::Named);
         let was_added = self.added.contains(&message.order_id);
-        self.counts
-            .cancel(is_named, was_added, found.contains(&Found::Other));
+        self.counts.cancel(is_named, was_added, found.contains(&Found::Other));
     }
 
-    fn plan_comparison(
-        &mut self,
-        before: &BookRow,
-        row: &Row,
-        effect: Effect,
-        planner: &mut Planner,
-    ) {
+    fn plan_comparison(&mut self, before: &BookRow, row: &Row, effect: Effect, planner: &mut Planner) {
         if !self.in_step {
             return self.counts.not_compared(NotCompared::OutOfStep);
         }
         let depth = self.counts.depth;
-        let [bids, asks] = [Side::Buy, Side::Sell]
-            .map(|side| determine(before, &row.message, effect, side, depth));
-        if !bids.agrees_with(row.after.bids.as_slice())
-            || !asks.agrees_with(row.after.asks.as_slice())
-        {
+        let [bids, asks] = [Side::Buy, Side::Sell].map(|side| determine(before, &row.message, effect, side, depth));
+        if !bids.agrees_with(row.after.bids.as_slice()) || !asks.agrees_with(row.after.asks.as_slice()) {
             return self.counts.not_compared(NotCompared::FileContradictsItself);
         }
         if bids.is_something() && asks.is_something() {
@@ -200,11 +190,7 @@ impl LobsterRecording {
             if surplus == 0 {
                 continue;
             }
-            let levels = if shown == 0 {
-                &mut self.counts.levels_left_view
-            } else {
-                &mut self.counts.levels_trimmed
-            };
+            let levels = if shown == 0 { &mut self.counts.levels_left_view } else { &mut self.counts.levels_trimmed };
             *levels += 1;
             let cancelled = cancel_at((side, price), None, surplus, planner);
             self.counts.orders_left_view += cancelled.len() as u64;
@@ -231,14 +217,7 @@ impl LobsterRecording {
 
     /// Enters a quantity at a level, split into orders within the OUCH quantity limit. The first
     /// one gets the file's id.
-    fn enter(
-        &mut self,
-        role: Role,
-        (side, price): (Side, u64),
-        quantity: u64,
-        id: Option<u64>,
-        planner: &mut Planner,
-    ) {
+    fn enter(&mut self, role: Role, (side, price): (Side, u64), quantity: u64, id: Option<u64>, planner: &mut Planner) {
         let mut left = quantity;
         let mut id = id.filter(|id| planner.book().get(*id).is_none());
         while left > 0 {
@@ -275,12 +254,7 @@ fn allocate(orders: &[(u64, u32)], quantity: u64) -> Vec<(u64, u32)> {
 
 /// Cancels a quantity at a level: first from the referenced order, then from revealed liquidity,
 /// then from any order, oldest first. Returns which orders were used.
-fn cancel_at(
-    (side, price): (Side, u64),
-    named: Option<u64>,
-    quantity: u64,
-    planner: &mut Planner,
-) -> Vec<Found> {
+fn cancel_at((side, price): (Side, u64), named: Option<u64>, quantity: u64, planner: &mut Planner) -> Vec<Found> {
     let found = |order: u64| match order {
         _ if Some(order) == named => Found::Named,
         REVEALED.. => Found::Revealed,

@@ -46,11 +46,7 @@ pub fn run<R: Recording, L: VenueLink>(
     let mut last_activity = started;
     let ended = loop {
         while !at_end && replay.wants_rows() {
-            let row = if rows < options.rows_max {
-                recording.plan_row(replay.planner())?
-            } else {
-                None
-            };
+            let row = if rows < options.rows_max { recording.plan_row(replay.planner())? } else { None };
             at_end = row.is_none();
             rows = row.unwrap_or(rows);
             if at_end {

@@ -72,9 +72,7 @@ impl SocketLink {
 
     /// Logs all sessions out.
     pub fn log_out(mut self) {
-        Role::ALL
-            .iter()
-            .for_each(|role| self.client.log_out(role.session()));
+        Role::ALL.iter().for_each(|role| self.client.log_out(role.session()));
         self.client.flush();
     }
 
@@ -87,15 +85,11 @@ impl SocketLink {
         let deadline_ns = clock.now_ns() + LOGIN_NS_MAX;
         while next.contains(&None) {
             if clock.now_ns() > deadline_ns {
-                return Err(LinkError::Other(
-                    "the logins did not complete within 20 s".to_owned(),
-                ));
+                return Err(LinkError::Other("the logins did not complete within 20 s".to_owned()));
             }
             for (session, queried) in queried.iter_mut().enumerate() {
                 if self.client.is_logged_in(session) && !*queried {
-                    self.client
-                        .send(session, &query[..length], clock.now_ns())
-                        .map_err(refused)?;
+                    self.client.send(session, &query[..length], clock.now_ns()).map_err(refused)?;
                     *queried = true;
                 }
             }
@@ -114,13 +108,8 @@ impl SocketLink {
 }
 
 fn refused(error: SendError) -> LinkError {
-    let (SendError::NotLoggedIn { session }
-    | SendError::Full { session }
-    | SendError::TooLong { session, .. }) = error;
-    LinkError::Refused {
-        session,
-        reason: error.to_string(),
-    }
+    let (SendError::NotLoggedIn { session } | SendError::Full { session } | SendError::TooLong { session, .. }) = error;
+    LinkError::Refused { session, reason: error.to_string() }
 }
 
 impl VenueLink for SocketLink {
@@ -133,20 +122,11 @@ impl VenueLink for SocketLink {
 
     fn poll(&mut self, response: &mut dyn FnMut(usize, &[u8])) -> Result<usize, LinkError> {
         self.client.flush();
-        let mut forward = Forward {
-            response,
-            responses: 0,
-            ended: None,
-        };
+        let mut forward = Forward { response, responses: 0, ended: None };
         self.client.poll(&mut forward);
-        let Forward {
-            responses, ended, ..
-        } = forward;
+        let Forward { responses, ended, .. } = forward;
         match ended {
-            Some((session, why)) => Err(LinkError::Closed {
-                session,
-                reason: format!("{why:?}"),
-            }),
+            Some((session, why)) => Err(LinkError::Closed { session, reason: format!("{why:?}") }),
             None => Ok(responses),
         }
     }

@@ -25,16 +25,12 @@ impl Cost {
         // This is read before the file, because reading the file allocates.
         let allocations = ALLOCATION_COUNT.get().map(|count| count());
         let text = std::fs::read_to_string("/proc/thread-self/stat").unwrap_or_default();
-        Self {
-            page_faults: page_faults(&text).unwrap_or(0),
-            allocations,
-        }
+        Self { page_faults: page_faults(&text).unwrap_or(0), allocations }
     }
 
     /// The difference from `earlier`, minus `idle`, the overhead of the readings themselves.
     pub fn since(&self, earlier: &Self, idle: &Self) -> Self {
-        let allocations =
-            |later: u64, earlier: u64, idle: u64| (later - earlier).saturating_sub(idle);
+        let allocations = |later: u64, earlier: u64, idle: u64| (later - earlier).saturating_sub(idle);
         Self {
             page_faults: (self.page_faults - earlier.page_faults).saturating_sub(idle.page_faults),
             allocations: match (self.allocations, earlier.allocations, idle.allocations) {
@@ -46,10 +42,7 @@ impl Cost {
 
     /// The maximum of each field over several measurements.
     pub fn most(costs: impl Iterator<Item = Self>) -> Self {
-        let none = Self {
-            page_faults: 0,
-            allocations: None,
-        };
+        let none = Self { page_faults: 0, allocations: None };
         costs.fold(none, |most, cost| Self {
             page_faults: most.page_faults.max(cost.page_faults),
             allocations: most.allocations.max(cost.allocations),
@@ -58,10 +51,7 @@ impl Cost {
 
     /// The overhead of two back-to-back readings.
     pub fn of_reading() -> Self {
-        let none = Self {
-            page_faults: 0,
-            allocations: Some(0),
-        };
+        let none = Self { page_faults: 0, allocations: Some(0) };
         // The first reading may cause page faults for code and buffers.
         Self::now();
         let earlier = Self::now();
@@ -90,10 +80,7 @@ mod tests {
 
     #[test]
     fn takes_the_maximum_of_each_field() {
-        let cost = |page_faults, allocations| Cost {
-            page_faults,
-            allocations,
-        };
+        let cost = |page_faults, allocations| Cost { page_faults, allocations };
         assert_eq!(Cost::most([].into_iter()), cost(0, None));
         let costs = [cost(3, Some(1)), cost(1, None), cost(2, Some(5))];
         assert_eq!(Cost::most(costs.into_iter()), cost(3, Some(5)));

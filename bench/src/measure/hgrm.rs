@@ -23,11 +23,7 @@ const SUB_BUCKETS: u32 = 2048;
 /// Writes the distribution of `latency`.
 pub fn write_hgrm(latency: &Latency, out: &mut dyn Write) -> io::Result<()> {
     let histogram = latency.histogram();
-    writeln!(
-        out,
-        "{:>12} {:>14} {:>10} {:>14}\n",
-        "Value", "Percentile", "TotalCount", "1/(1-Percentile)"
-    )?;
+    writeln!(out, "{:>12} {:>14} {:>10} {:>14}\n", "Value", "Percentile", "TotalCount", "1/(1-Percentile)")?;
     let mut total = 0;
     for step in histogram.iter_quantiles(TICKS_PER_HALF_DISTANCE) {
         total += step.count_since_last_iteration();
@@ -35,25 +31,16 @@ pub fn write_hgrm(latency: &Latency, out: &mut dyn Write) -> io::Result<()> {
         let quantile = step.quantile_iterated_to();
         if quantile < 1.0 {
             let inverse = 1.0 / (1.0 - quantile);
-            writeln!(
-                out,
-                "{value:12.3} {quantile:14.12} {total:10} {inverse:14.2}"
-            )?;
+            writeln!(out, "{value:12.3} {quantile:14.12} {total:10} {inverse:14.2}")?;
         } else {
             writeln!(out, "{value:12.3} {quantile:14.12} {total:10}")?;
         }
     }
     let (mean, deviation) = (histogram.mean() / 1e3, histogram.stdev() / 1e3);
     let (max, count) = (histogram.max() as f64 / 1e3, latency.count());
-    writeln!(
-        out,
-        "#[Mean    = {mean:12.3}, StdDeviation   = {deviation:12.3}]"
-    )?;
+    writeln!(out, "#[Mean    = {mean:12.3}, StdDeviation   = {deviation:12.3}]")?;
     writeln!(out, "#[Max     = {max:12.3}, Total count    = {count:12}]")?;
-    writeln!(
-        out,
-        "#[Buckets = {BUCKETS:12}, SubBuckets     = {SUB_BUCKETS:12}]"
-    )
+    writeln!(out, "#[Buckets = {BUCKETS:12}, SubBuckets     = {SUB_BUCKETS:12}]")
 }
 
 #[cfg(test)]
@@ -75,19 +62,12 @@ mod tests {
     }
 
     fn read(text: &str) -> Read {
-        let mut read = Read {
-            rows: Vec::new(),
-            max_ns: 0,
-            count: 0,
-        };
+        let mut read = Read { rows: Vec::new(), max_ns: 0, count: 0 };
         for (number, line) in text.lines().enumerate() {
             let words: Vec<_> = line.split_whitespace().collect();
             match (number, words.as_slice()) {
                 (0, [a, b, c, d]) => {
-                    assert_eq!(
-                        [*a, *b, *c, *d],
-                        ["Value", "Percentile", "TotalCount", "1/(1-Percentile)"]
-                    );
+                    assert_eq!([*a, *b, *c, *d], ["Value", "Percentile", "TotalCount", "1/(1-Percentile)"]);
                 }
                 (1, []) => {}
                 (_, ["#[Max", "=", max, "Total", "count", "=", count]) => {
@@ -99,14 +79,11 @@ mod tests {
                     let percentile: f64 = percentile.parse().expect("percentile");
                     if let [inverse] = rest {
                         let inverse: f64 = inverse.parse().expect("inverse");
-                        assert!(
-                            (inverse - 1.0 / (1.0 - percentile)).abs() <= inverse * 1e-2 + 0.01
-                        );
+                        assert!((inverse - 1.0 / (1.0 - percentile)).abs() <= inverse * 1e-2 + 0.01);
                     } else {
                         assert!(percentile == 1.0 && rest.is_empty());
                     }
-                    read.rows
-                        .push((ns(value), percentile, total.parse().expect("total")));
+                    read.rows.push((ns(value), percentile, total.parse().expect("total")));
                 }
                 other => panic!("unreadable line {other:?}"),
             }
@@ -131,10 +108,7 @@ mod tests {
             // The file's count of values up to `value` must be right, within the histogram's
             // precision.
             let at_most = |bound: u64| values.partition_point(|v| *v <= bound) as u64;
-            assert!(
-                at_most(value - value / 1000 - 1) <= *total
-                    && *total <= at_most(value + value / 1000 + 1)
-            );
+            assert!(at_most(value - value / 1000 - 1) <= *total && *total <= at_most(value + value / 1000 + 1));
             assert!(*total as f64 >= percentile * 10_000.0 - 1.0);
         }
         assert!(read.rows.is_sorted());

@@ -31,11 +31,10 @@ pub fn write_hlog<'a>(
         .with_max_value_divisor(MAX_VALUE_DIVISOR);
     let mut log = builder.begin_log_with(&mut out, &mut serializer)?;
     for (start, length, latency) in intervals {
-        log.write_histogram(latency.histogram(), start, length, None)
-            .map_err(|error| match error {
-                IntervalLogWriterError::IoError(error) => error,
-                other => io::Error::other(format!("{other:?}")),
-            })?;
+        log.write_histogram(latency.histogram(), start, length, None).map_err(|error| match error {
+            IntervalLogWriterError::IoError(error) => error,
+            other => io::Error::other(format!("{other:?}")),
+        })?;
     }
     Ok(())
 }
@@ -102,9 +101,7 @@ mod tests {
         assert_eq!(word(&outer, 0), 0x1C84_9314, "compressed V2 cookie");
         assert_eq!(word(&outer, 4) as usize, outer.len() - 8);
         let mut inner = Vec::new();
-        flate2::read::ZlibDecoder::new(&outer[8..])
-            .read_to_end(&mut inner)
-            .expect("zlib");
+        flate2::read::ZlibDecoder::new(&outer[8..]).read_to_end(&mut inner).expect("zlib");
         assert_eq!(word(&inner, 0), 0x1C84_9313, "V2 cookie");
         assert_eq!(word(&inner, 8), 0, "no normalising offset");
         assert_eq!(word(&inner, 12), 3, "significant digits");
@@ -152,21 +149,14 @@ mod tests {
     /// significant digits (2048 sub-buckets).
     fn value_at(index: usize) -> u64 {
         let bucket = (index >> 10).saturating_sub(1);
-        let sub = if index < 2048 {
-            index
-        } else {
-            (index & 1023) + 1024
-        };
+        let sub = if index < 2048 { index } else { (index & 1023) + 1024 };
         (sub as u64) << bucket
     }
 
     #[test]
     fn every_interval_contains_the_recorded_values() {
-        let values: Vec<Vec<u64>> = vec![
-            (0..5_000_u64).map(|i| 800 + i * i % 90_001).collect(),
-            Vec::new(),
-            vec![1, 2047, 2048, 2_500_000],
-        ];
+        let values: Vec<Vec<u64>> =
+            vec![(0..5_000_u64).map(|i| 800 + i * i % 90_001).collect(), Vec::new(), vec![1, 2047, 2048, 2_500_000]];
         let latencies: Vec<_> = values
             .iter()
             .map(|values| {
@@ -180,10 +170,7 @@ mod tests {
         let mut text = Vec::new();
         write_hlog(pieces, &mut text).expect("memory");
         let text = String::from_utf8(text).expect("text");
-        assert!(
-            text.starts_with("#lockstep bench: latencies in ns"),
-            "{text}"
-        );
+        assert!(text.starts_with("#lockstep bench: latencies in ns"), "{text}");
         let lines = read(&text);
         assert_eq!(lines.len(), 3, "{text}");
         for ((i, line), values) in (0_u64..).zip(&lines).zip(&values) {
@@ -191,21 +178,14 @@ mod tests {
             let mut sorted = values.clone();
             sorted.sort_unstable();
             // Expands the file's counts to one value per recorded value, in order.
-            let decoded: Vec<u64> = line
-                .counts
-                .iter()
-                .flat_map(|(at, count)| (0..*count).map(|_| value_at(*at)))
-                .collect();
+            let decoded: Vec<u64> =
+                line.counts.iter().flat_map(|(at, count)| (0..*count).map(|_| value_at(*at))).collect();
             assert_eq!(decoded.len(), sorted.len());
             for (decoded, value) in decoded.iter().zip(&sorted) {
                 assert!(value - decoded <= value / 1000, "{decoded} for {value}");
             }
             let max = sorted.last().copied().unwrap_or(0) as f64 / 1e6;
-            assert!(
-                (line.max_ms - max).abs() <= max / 500.0 + 0.001,
-                "{}",
-                line.max_ms
-            );
+            assert!((line.max_ms - max).abs() <= max / 500.0 + 0.001, "{}", line.max_ms);
         }
     }
 }

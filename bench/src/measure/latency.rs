@@ -25,10 +25,7 @@ impl Latency {
     pub fn new() -> Self {
         let histogram = Histogram::new_with_bounds(1, LATENCY_NS_MAX, DIGITS)
             .unwrap_or_else(|_| unreachable!("constant bounds are valid"));
-        Self {
-            histogram,
-            saturated: 0,
-        }
+        Self { histogram, saturated: 0 }
     }
 
     #[inline]
@@ -69,15 +66,11 @@ impl Latency {
 
     /// The percentile curve.
     pub fn curve(&self) -> Vec<CurvePoint> {
-        let decades = (0..7_u32).flat_map(|power| {
-            [10, 15, 20, 30, 50, 70].map(|tenths: u64| tenths * 10_u64.pow(power) / 10)
-        });
+        let decades =
+            (0..7_u32).flat_map(|power| [10, 15, 20, 30, 50, 70].map(|tenths: u64| tenths * 10_u64.pow(power) / 10));
         decades
             .take_while(|one_in| *one_in <= self.count())
-            .map(|one_in| CurvePoint {
-                one_in,
-                ns: self.histogram.value_at_quantile(1.0 - 1.0 / one_in as f64),
-            })
+            .map(|one_in| CurvePoint { one_in, ns: self.histogram.value_at_quantile(1.0 - 1.0 / one_in as f64) })
             .collect()
     }
 
@@ -87,17 +80,10 @@ impl Latency {
         let mut buckets = Vec::new();
         for step in self.histogram.iter_log(BUCKET_NS_MIN, BUCKET_FACTOR) {
             let to_ns = step.value_iterated_to();
-            buckets.push(Bucket {
-                from_ns,
-                to_ns,
-                count: step.count_since_last_iteration(),
-            });
+            buckets.push(Bucket { from_ns, to_ns, count: step.count_since_last_iteration() });
             from_ns = to_ns + 1;
         }
-        let first = buckets
-            .iter()
-            .position(|bucket| bucket.count > 0)
-            .unwrap_or(buckets.len());
+        let first = buckets.iter().position(|bucket| bucket.count > 0).unwrap_or(buckets.len());
         buckets.split_off(first)
     }
 
@@ -181,10 +167,7 @@ mod tests {
         ] {
             assert!(got.abs_diff(exact) <= exact / 1000, "{got} for {exact}");
         }
-        assert_eq!(
-            (summary.count, summary.min, summary.saturated),
-            (100_000, 1, 0)
-        );
+        assert_eq!((summary.count, summary.min, summary.saturated), (100_000, 1, 0));
         // A value counts together with those that the histogram cannot distinguish from it.
         assert!(latency.count_above(50_000).abs_diff(50_000) <= 50);
         assert_eq!(latency.count_above(100_000), 0);
@@ -198,25 +181,12 @@ mod tests {
         }
         let curve = latency.curve();
         let at = |one_in| curve.iter().find(|p| p.one_in == one_in).map(|p| p.ns);
-        assert!(
-            at(2).is_some_and(|ns| ns.abs_diff(50_000) <= 50),
-            "{curve:?}"
-        );
-        assert!(
-            at(1000).is_some_and(|ns| ns.abs_diff(99_900) <= 100),
-            "{curve:?}"
-        );
+        assert!(at(2).is_some_and(|ns| ns.abs_diff(50_000) <= 50), "{curve:?}");
+        assert!(at(1000).is_some_and(|ns| ns.abs_diff(99_900) <= 100), "{curve:?}");
         assert_eq!(curve.last().map(|point| point.one_in), Some(100_000));
         let buckets = latency.buckets();
-        assert_eq!(
-            buckets.iter().map(|bucket| bucket.count).sum::<u64>(),
-            100_000
-        );
-        assert!(
-            buckets
-                .windows(2)
-                .all(|pair| pair[0].to_ns + 1 == pair[1].from_ns)
-        );
+        assert_eq!(buckets.iter().map(|bucket| bucket.count).sum::<u64>(), 100_000);
+        assert!(buckets.windows(2).all(|pair| pair[0].to_ns + 1 == pair[1].from_ns));
         assert!(Latency::new().curve().is_empty() && Latency::new().buckets().is_empty());
     }
 

@@ -66,13 +66,8 @@ impl Machine {
         let cpu_info = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         let clock_source = "/sys/devices/system/clocksource/clocksource0/current_clocksource";
         Self {
-            cpu_model: cpu_field(&cpu_info, "model name")
-                .unwrap_or("unknown")
-                .to_owned(),
-            cores: cpu_info
-                .lines()
-                .filter(|line| line.starts_with("processor"))
-                .count(),
+            cpu_model: cpu_field(&cpu_info, "model name").unwrap_or("unknown").to_owned(),
+            cores: cpu_info.lines().filter(|line| line.starts_with("processor")).count(),
             kernel: read_line("/proc/sys/kernel/osrelease"),
             clock_source: read_line(clock_source),
             is_virtual: cpu_field(&cpu_info, "flags")
@@ -97,29 +92,15 @@ fn cpu_field<'a>(cpu_info: &'a str, name: &str) -> Option<&'a str> {
 
 impl fmt::Display for Setting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Machine {
-            cpu_model,
-            cores,
-            kernel,
-            clock_source,
-            is_virtual,
-        } = &self.machine;
+        let Machine { cpu_model, cores, kernel, clock_source, is_virtual } = &self.machine;
         let kind = if *is_virtual { "virtual" } else { "physical" };
-        writeln!(
-            f,
-            "driver {} · policy {} · {}",
-            self.driver, self.policy, self.layout
-        )?;
+        writeln!(f, "driver {} · policy {} · {}", self.driver, self.policy, self.layout)?;
         writeln!(
             f,
             "{cpu_model}, {cores} {kind} cores · Linux {kernel} · clock {clock_source}, {} ns per read",
             self.clock_read_ns
         )?;
-        write!(
-            f,
-            "commit {} · {} build for {}",
-            self.commit, self.build, self.target_cpu
-        )
+        write!(f, "commit {} · {} build for {}", self.commit, self.build, self.target_cpu)
     }
 }
 
@@ -133,20 +114,9 @@ mod tests {
         assert!(setting.machine.cores > 0);
         assert_ne!(setting.machine.kernel, "");
         let text = setting.to_string();
-        assert!(
-            text.contains("driver epoll · policy local · client core 0 spin"),
-            "{text}"
-        );
+        assert!(text.contains("driver epoll · policy local · client core 0 spin"), "{text}");
         let json = serde_json::to_value(&setting).expect("json");
-        for field in [
-            "driver",
-            "policy",
-            "layout",
-            "machine",
-            "commit",
-            "build",
-            "clock_read_ns",
-        ] {
+        for field in ["driver", "policy", "layout", "machine", "commit", "build", "clock_read_ns"] {
             assert!(json.get(field).is_some(), "{field}");
         }
     }

@@ -3,10 +3,7 @@
 use std::cmp::Ordering;
 
 /// The smallest value that is larger than `percent` % of all values, or else the largest. Zero if there are none.
-pub fn percentile<T: Copy + PartialOrd + Default>(
-    values: impl IntoIterator<Item = T>,
-    percent: usize,
-) -> T {
+pub fn percentile<T: Copy + PartialOrd + Default>(values: impl IntoIterator<Item = T>, percent: usize) -> T {
     let mut values = Vec::from_iter(values);
     values.sort_by(|a, b| a.partial_cmp(b).unwrap_or(Ordering::Equal));
     let value = values.get(values.len() * percent / 100).or(values.last());
@@ -30,10 +27,7 @@ mod tests {
 
     #[test]
     fn percentiles_and_rates() {
-        assert_eq!(
-            [0, 50, 99, 100].map(|percent| percentile((0..200).rev(), percent)),
-            [0, 100, 198, 199]
-        );
+        assert_eq!([0, 50, 99, 100].map(|percent| percentile((0..200).rev(), percent)), [0, 100, 198, 199]);
         assert_eq!(median([3.0, 1.0, 2.0]), 2.0);
         assert_eq!(median::<u64>([]), 0);
         assert_eq!((per_second(500, 250_000_000), per_second(1, 0)), (2_000, 0));

@@ -44,9 +44,7 @@ impl Idle {
 
 /// The thread could not be pinned to the core.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-#[error(
-    "cannot pin a thread to core {core}; this process may use {cores} cores (see taskset -p, cpusets)"
-)]
+#[error("cannot pin a thread to core {core}; this process may use {cores} cores (see taskset -p, cpusets)")]
 pub struct PinError {
     pub core: usize,
     pub cores: usize,
@@ -71,9 +69,7 @@ pub fn in_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
 
 /// Waits for a thread and propagates its panic.
 pub fn join<T>(thread: std::thread::ScopedJoinHandle<'_, T>) -> T {
-    thread
-        .join()
-        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 /// `core 1`, for reports.
@@ -95,10 +91,7 @@ mod tests {
         std::thread::spawn(|| {
             for core in [CORES_MAX - 1, CORES_MAX, usize::MAX] {
                 let error = pin(core).expect_err("no such core");
-                assert!(
-                    error.to_string().contains(&format!("core {core};")),
-                    "{error}"
-                );
+                assert!(error.to_string().contains(&format!("core {core};")), "{error}");
             }
         })
         .join()

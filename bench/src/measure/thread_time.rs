@@ -20,10 +20,7 @@ mod tests {
         let slept = thread_time_ns() - before;
         let begun = Instant::now();
         while thread_time_ns() - before < slept + 5_000_000 {
-            assert!(
-                begun.elapsed() < Duration::from_secs(60),
-                "CPU time does not advance"
-            );
+            assert!(begun.elapsed() < Duration::from_secs(60), "CPU time does not advance");
         }
         assert!(slept < 50_000_000, "{slept} ns for a sleep");
     }

@@ -24,10 +24,7 @@ const COST_READS: usize = 100_000;
 impl Ticks {
     /// Measures the counter's rate against the monotonic clock.
     pub fn calibrate() -> Self {
-        let mut ticks = Self {
-            per_ms: 1_000_000,
-            clock: Clock::start(),
-        };
+        let mut ticks = Self { per_ms: 1_000_000, clock: Clock::start() };
         if cfg!(target_arch = "x86_64") {
             let (from, begun) = (ticks.begin(), Instant::now());
             while begun.elapsed() < CALIBRATION {
@@ -165,10 +162,7 @@ mod tests {
         std::thread::sleep(Duration::from_millis(20));
         let measured = ticks.ns(ticks.end() - from);
         let longest = begun.elapsed().as_nanos() as u64;
-        assert!(
-            measured <= longest + longest / 10,
-            "{measured} of {longest} ns"
-        );
+        assert!(measured <= longest + longest / 10, "{measured} of {longest} ns");
         assert!(measured >= 10_000_000, "{measured} ns for a sleep of 20 ms");
         assert!(ticks.own_cost().max() > 0);
     }

@@ -9,13 +9,9 @@ use crate::measure::thread::{Idle, describe, pin};
 use crate::runner::progress;
 use anyhow::Result;
 use clap::Args;
-use lockstep_client::request::{
-    LimitOrder, TimeInForce, encode_cancel, encode_enter, encode_replace,
-};
+use lockstep_client::request::{LimitOrder, TimeInForce, encode_cancel, encode_enter, encode_replace};
 use lockstep_record::event::{CancelReason, Canceled, Delivery, Event, Executed, UserRef};
-use lockstep_record::{
-    ConnectionEpoch, MatchNumber, Price, Record, SessionId, Side, Source, StreamNumber,
-};
+use lockstep_record::{ConnectionEpoch, MatchNumber, Price, Record, SessionId, Side, Source, StreamNumber};
 use lockstep_wire::ouch::{encode_sequenced, write_command};
 use lockstep_wire::soup::{encode_unsequenced, split_client};
 use std::hint::black_box;
@@ -60,12 +56,8 @@ pub fn run(arguments: &CodecArgs) -> Result<MicroReport> {
         time(&mut rows[0], |at, out| copy(&packets[at], out));
         time(&mut rows[1], |at, out| decode(&packets[at], out));
         time(&mut rows[2], |at, _| check(records[at].bytes()));
-        time(&mut rows[3], |at, out| {
-            encode_sequenced(&delivery(at), &Event::Executed(&executed[at]), out)
-        });
-        time(&mut rows[4], |at, out| {
-            encode_sequenced(&delivery(at), &Event::Canceled(&canceled[at]), out)
-        });
+        time(&mut rows[3], |at, out| encode_sequenced(&delivery(at), &Event::Executed(&executed[at]), out));
+        time(&mut rows[4], |at, out| encode_sequenced(&delivery(at), &Event::Canceled(&canceled[at]), out));
     }
     Ok(MicroReport { setting, rows })
 }
@@ -102,14 +94,7 @@ fn packets() -> Vec<Vec<u8>> {
             let price = Price(1_000_000 + i64::from(number) * 100);
             let length = match number % 10 {
                 8 => encode_cancel(number, 0, &mut payload),
-                9 => encode_replace(
-                    number,
-                    number + 1,
-                    200,
-                    price,
-                    TimeInForce::Day,
-                    &mut payload,
-                ),
+                9 => encode_replace(number, number + 1, 200, price, TimeInForce::Day, &mut payload),
                 _ => encode_enter(&order(number, price), &mut payload),
             };
             let whole = encode_unsequenced(&payload[..length], &mut out);
@@ -121,11 +106,7 @@ fn packets() -> Vec<Vec<u8>> {
 fn order(number: u32, price: Price) -> LimitOrder {
     LimitOrder {
         user_ref: number,
-        side: if number.is_multiple_of(2) {
-            Side::Buy
-        } else {
-            Side::Sell
-        },
+        side: if number.is_multiple_of(2) { Side::Buy } else { Side::Sell },
         quantity: 100,
         symbol: *b"LOCK    ",
         price,
@@ -134,11 +115,7 @@ fn order(number: u32, price: Price) -> LimitOrder {
 }
 
 fn source() -> Source {
-    Source {
-        session: SessionId(7),
-        epoch: ConnectionEpoch(3),
-        ..Source::default()
-    }
+    Source { session: SessionId(7), epoch: ConnectionEpoch(3), ..Source::default() }
 }
 
 #[inline]
@@ -150,11 +127,8 @@ fn copy(packet: &[u8], out: &mut [u8]) -> usize {
 /// What order entry does with one packet.
 #[inline]
 fn decode(packet: &[u8], out: &mut [u8]) -> usize {
-    let Ok(Some(frame)) = split_client(packet) else {
-        unreachable!("the generated packets are complete")
-    };
-    write_command(frame.payload, source(), out)
-        .unwrap_or_else(|_| unreachable!("the generated packets are valid"))
+    let Ok(Some(frame)) = split_client(packet) else { unreachable!("the generated packets are complete") };
+    write_command(frame.payload, source(), out).unwrap_or_else(|_| unreachable!("the generated packets are valid"))
 }
 
 /// A record with the alignment of a journal: 8 bytes.
@@ -181,17 +155,12 @@ impl AlignedRecord {
 /// The state machine's first check of a record.
 #[inline]
 fn check(record: &[u8]) -> usize {
-    let (record, _) =
-        Record::parse(record).unwrap_or_else(|_| unreachable!("the generated records are valid"));
+    let (record, _) = Record::parse(record).unwrap_or_else(|_| unreachable!("the generated records are valid"));
     usize::from(black_box(record.header().kind.0))
 }
 
 fn delivery(at: usize) -> Delivery {
-    Delivery {
-        session: SessionId(7),
-        number: StreamNumber(at as u64 + 1),
-        time_ns: 34_200_000_000_000 + at as u64,
-    }
+    Delivery { session: SessionId(7), number: StreamNumber(at as u64 + 1), time_ns: 34_200_000_000_000 + at as u64 }
 }
 
 fn executed(number: u32) -> Executed {
@@ -205,11 +174,7 @@ fn executed(number: u32) -> Executed {
 }
 
 fn canceled(number: u32) -> Canceled {
-    Canceled {
-        user_ref: UserRef { number, index: 0 },
-        quantity: 100,
-        reason: CancelReason::User,
-    }
+    Canceled { user_ref: UserRef { number, index: 0 }, quantity: 100, reason: CancelReason::User }
 }
 
 #[cfg(test)]
@@ -219,11 +184,7 @@ mod tests {
     /// Smoke test: each row is timed and does its work.
     #[test]
     fn every_row_is_timed_and_does_its_work() {
-        let arguments = CodecArgs {
-            operations: 1_000,
-            rounds: 2,
-            core: None,
-        };
+        let arguments = CodecArgs { operations: 1_000, rounds: 2, core: None };
         let report = run(&arguments).expect("runs unpinned");
         assert_eq!(report.rows.len(), 5);
         let mut hashes: Vec<_> = report.rows.iter().map(|r| r.result_hash.value()).collect();

@@ -72,14 +72,7 @@ impl Report for MicroReport {
 
 impl fmt::Display for MicroReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut table = report_table([
-            "operation",
-            "count",
-            "median ns",
-            "best",
-            "worst",
-            "result hash",
-        ]);
+        let mut table = report_table(["operation", "count", "median ns", "best", "worst", "result hash"]);
         let ns = |ps: u64| decimal(ps as f64 / 1e3);
         for row in &self.rows {
             table.row(cells![

@@ -44,9 +44,7 @@ pub(crate) struct Placement {
 impl Placement {
     /// The placements of two threads: on the given cores, or not pinned.
     pub(crate) fn two(cores: &[usize]) -> [Self; 2] {
-        [0, 1].map(|at| Self {
-            core: cores.get(at).copied(),
-        })
+        [0, 1].map(|at| Self { core: cores.get(at).copied() })
     }
 
     pub(crate) fn enter(self) -> Result<(), PinError> {
@@ -85,10 +83,7 @@ pub fn run(arguments: &RingArgs) -> Result<MicroReport> {
         hand_off(&mut rows[3], here, there)?;
         stream(&mut rows[4], here, there)?;
     }
-    Ok(MicroReport {
-        setting: Setting::new("none", "none", &layout),
-        rows,
-    })
+    Ok(MicroReport { setting: Setting::new("none", "none", &layout), rows })
 }
 
 fn frame(number: u64) -> [u8; PAYLOAD_BYTES] {
@@ -125,10 +120,7 @@ fn baseline(row: &mut Row) {
 fn pair() -> io::Result<(Producer, Consumer)> {
     let (producer, mut consumers) = ring::create(RING_BYTES, 1)?;
     let consumer = consumers.pop();
-    Ok((
-        producer,
-        consumer.unwrap_or_else(|| unreachable!("the ring has one consumer")),
-    ))
+    Ok((producer, consumer.unwrap_or_else(|| unreachable!("the ring has one consumer"))))
 }
 
 /// The cost in a fused layout, where one core writes and reads.
@@ -138,10 +130,7 @@ fn one_thread(row: &mut Row) -> io::Result<()> {
     let begun_ns = clock.now_ns();
     let mut sum = 0u64;
     for number in 0..row.operations {
-        assert!(
-            producer.push(TAG, &frame(number)),
-            "an emptied ring is full"
-        );
+        assert!(producer.push(TAG, &frame(number)), "an emptied ring is full");
         sum = sum.wrapping_add(take(&mut consumer).unwrap_or(0));
         consumer.publish();
     }
@@ -152,11 +141,7 @@ fn one_thread(row: &mut Row) -> io::Result<()> {
 
 /// Times `first` on this thread while `second` runs on another thread and sums what it receives.
 /// Neither starts until both are pinned. If pinning fails, `first` is skipped.
-fn both(
-    there: Placement,
-    first: impl FnOnce(),
-    second: impl FnOnce() -> u64 + Send,
-) -> Result<(u64, u64), PinError> {
+fn both(there: Placement, first: impl FnOnce(), second: impl FnOnce() -> u64 + Send) -> Result<(u64, u64), PinError> {
     const GOOD: u64 = 1;
     const BAD: u64 = 2;
     let ready = AtomicU64::new(0);
@@ -287,11 +272,7 @@ mod tests {
     /// Smoke test: each row transfers all frames.
     #[test]
     fn every_row_transfers_all_frames() {
-        let arguments = RingArgs {
-            operations: 2_000,
-            rounds: 2,
-            cores: Vec::new(),
-        };
+        let arguments = RingArgs { operations: 2_000, rounds: 2, cores: Vec::new() };
         let report = run(&arguments).expect("runs unpinned");
         let hashes: Vec<_> = report.rows.iter().map(|row| row.result_hash).collect();
         assert_eq!(hashes[0], hashes[1], "the same numbers: {report}");
@@ -301,11 +282,7 @@ mod tests {
 
     #[test]
     fn missing_core_fails_without_hanging() {
-        let arguments = RingArgs {
-            operations: 1_000,
-            rounds: 1,
-            cores: vec![0, 100_000],
-        };
+        let arguments = RingArgs { operations: 1_000, rounds: 1, cores: vec![0, 100_000] };
         let error = run(&arguments).expect_err("no such core");
         assert!(error.to_string().contains("100000"), "{error}");
     }

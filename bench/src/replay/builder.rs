@@ -12,8 +12,7 @@ use lockstep_journal::segment::SegmentPreparer;
 use lockstep_journal::storage::{DirectStorage, StorageError};
 use lockstep_journal::writer::{JournalError, JournalWriter};
 use lockstep_journal::{
-    Appender, BATCH_LENGTH_MAX, Journal, LogBufferError, LogTail, OpenError, Published, SealFields,
-    StartOptions,
+    Appender, BATCH_LENGTH_MAX, Journal, LogBufferError, LogTail, OpenError, Published, SealFields, StartOptions,
 };
 use lockstep_record::batch::BatchKind;
 use lockstep_record::event::EventSink;
@@ -79,11 +78,7 @@ impl Default for Records {
     fn default() -> Self {
         let bytes = vec![0; BATCH_LENGTH_MAX as usize + 8];
         let skip = bytes.as_ptr().align_offset(8);
-        Self {
-            bytes,
-            skip,
-            ends: Vec::new(),
-        }
+        Self { bytes, skip, ends: Vec::new() }
     }
 }
 
@@ -114,9 +109,7 @@ impl Records {
 
     fn each(&self) -> impl Iterator<Item = &[u8]> {
         let begins = std::iter::once(0).chain(self.ends.iter().copied());
-        begins
-            .zip(&self.ends)
-            .map(|(begin, end)| &self.bytes()[begin..*end])
+        begins.zip(&self.ends).map(|(begin, end)| &self.bytes()[begin..*end])
     }
 }
 
@@ -142,10 +135,7 @@ impl JournalBuilder {
         wanted.segment_data_length = options.segment_data_length;
         format(&storage, &wanted)?;
         let start = StartOptions {
-            open: OpenOptions {
-                policy: AcknowledgementPolicy::Local,
-                allow_volatile: true,
-            },
+            open: OpenOptions { policy: AcknowledgementPolicy::Local, allow_volatile: true },
             host: None,
             log_buffer_path: Some(options.log_buffer.clone()),
             ring_length: options.ring_length,
@@ -157,9 +147,7 @@ impl JournalBuilder {
         };
         let mut journal = Journal::open(&storage, &start)?;
         store_term(&mut journal, 1)?;
-        let appender = journal
-            .buffer
-            .appender(journal.directory.meta().timeline_id)?;
+        let appender = journal.buffer.appender(journal.directory.meta().timeline_id)?;
         let (writer, preparer) = (journal.writer(), journal.preparer());
         let mut builder = Self {
             journal,

@@ -80,11 +80,7 @@ impl Target {
     }
 
     pub fn at_least(name: &str, measured: f64, limit: f64) -> Self {
-        Self {
-            comparison: ">=",
-            is_met: measured >= limit,
-            ..Self::at_most(name, measured, limit)
-        }
+        Self { comparison: ">=", is_met: measured >= limit, ..Self::at_most(name, measured, limit) }
     }
 }
 
@@ -109,11 +105,7 @@ impl Output<'_> {
     /// Writes the report of the bench `name` and returns its verdict.
     pub fn report(&mut self, name: &str, report: &impl Report) -> Result<Verdict> {
         let document = Document::new(name, report);
-        let text = if self.args.json {
-            serde_json::to_string_pretty(&document)? + "\n"
-        } else {
-            document.to_string()
-        };
+        let text = if self.args.json { serde_json::to_string_pretty(&document)? + "\n" } else { document.to_string() };
         self.write(&text)?;
         Ok(document.verdict)
     }
@@ -167,17 +159,9 @@ impl<R: Report> Display for Document<'_, R> {
             let number = |value: f64| (value * 100.0).round() / 100.0;
             let mut table = report_table(["target", "measured", "", "limit", ""]);
             for target in &self.targets {
-                let measured = target
-                    .measured
-                    .map_or("-".to_owned(), |value| number(value).to_string());
+                let measured = target.measured.map_or("-".to_owned(), |value| number(value).to_string());
                 let outcome = if target.is_met { "met" } else { "MISSED" };
-                table.row(cells![
-                    target.name,
-                    measured,
-                    target.comparison,
-                    number(target.limit),
-                    outcome
-                ]);
+                table.row(cells![target.name, measured, target.comparison, number(target.limit), outcome]);
             }
             writeln!(f, "{table}")?;
         }
@@ -195,14 +179,8 @@ impl<R: Report> Display for Document<'_, R> {
 pub(crate) fn exit_status(outcome: Result<Verdict>) -> Result<(), Fatal> {
     let (code, message) = match outcome {
         Ok(Verdict::Ok) => return Ok(()),
-        Ok(Verdict::TargetMissed) => (
-            ExitCode::TargetMissed,
-            "a target was missed; see the report".to_owned(),
-        ),
-        Ok(Verdict::Invalid) => (
-            ExitCode::CheckFailed,
-            "invalid run; see the report".to_owned(),
-        ),
+        Ok(Verdict::TargetMissed) => (ExitCode::TargetMissed, "a target was missed; see the report".to_owned()),
+        Ok(Verdict::Invalid) => (ExitCode::CheckFailed, "invalid run; see the report".to_owned()),
         Err(error) => (ExitCode::CheckFailed, error.to_string()),
     };
     Err(Fatal::new(code, format!("bench: {message}")))

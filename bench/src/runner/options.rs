@@ -46,21 +46,15 @@ impl DirArgs {
     /// A directory below `parent`, which is empty again after the run.
     #[cfg(test)]
     pub(crate) fn below(parent: &Path) -> Self {
-        Self {
-            dir: Some(parent.join("bench")),
-            keep: false,
-        }
+        Self { dir: Some(parent.join("bench")), keep: false }
     }
 }
 
 /// Parses a duration such as `2s` or `1m30s` that must be within `range`.
-pub(crate) fn duration_in(
-    range: RangeInclusive<Duration>,
-) -> impl Fn(&str) -> Result<Duration, String> + Clone {
+pub(crate) fn duration_in(range: RangeInclusive<Duration>) -> impl Fn(&str) -> Result<Duration, String> + Clone {
     move |text| {
         let ns = notation::parse_duration(text).map_err(|error| error.to_string())?;
-        let [min, max] =
-            [range.start(), range.end()].map(|limit| notation::duration(limit.as_nanos() as u64));
+        let [min, max] = [range.start(), range.end()].map(|limit| notation::duration(limit.as_nanos() as u64));
         let duration = Some(Duration::from_nanos(ns)).filter(|duration| range.contains(duration));
         duration.ok_or_else(|| format!("choose a duration from {min} to {max}"))
     }
@@ -71,10 +65,7 @@ pub(crate) fn size_in(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64
     move |text| {
         let bytes = Bytes::parse(text)?;
         let [min, max] = [*range.start(), *range.end()].map(Bytes::format);
-        range
-            .contains(&bytes)
-            .then_some(bytes)
-            .ok_or_else(|| format!("choose a size from {min} to {max}"))
+        range.contains(&bytes).then_some(bytes).ok_or_else(|| format!("choose a size from {min} to {max}"))
     }
 }
 
@@ -84,16 +75,9 @@ mod tests {
 
     #[test]
     fn the_directory_stays_only_on_request_or_after_an_error() {
-        for (keep, fails, stays) in [
-            (false, false, false),
-            (true, false, true),
-            (false, true, true),
-        ] {
+        for (keep, fails, stays) in [(false, false, false), (true, false, true), (false, true, true)] {
             let parent = tempfile::tempdir().unwrap();
-            let args = DirArgs {
-                keep,
-                ..DirArgs::below(parent.path())
-            };
+            let args = DirArgs { keep, ..DirArgs::below(parent.path()) };
             let result = args.with(|dir| {
                 std::fs::write(dir.join("serve.log"), "")?;
                 anyhow::ensure!(!fails, "failed");

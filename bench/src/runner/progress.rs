@@ -34,10 +34,7 @@ pub(crate) fn enable() {
 }
 
 /// Yields `items`, and advances the bar before each one.
-pub(crate) fn track<I: ExactSizeIterator>(
-    unit: &'static str,
-    items: I,
-) -> impl Iterator<Item = I::Item> {
+pub(crate) fn track<I: ExactSizeIterator>(unit: &'static str, items: I) -> impl Iterator<Item = I::Item> {
     let total = items.len();
     items.enumerate().map(move |(done, item)| {
         send(Update::Steps { unit, done, total });
@@ -57,9 +54,7 @@ pub(crate) fn clear() {
 
 fn send(update: Update) {
     if let Some(drawer) = DRAWER.get() {
-        let _ = drawer
-            .send(update)
-            .and_then(|()| drawer.send(Update::Barrier));
+        let _ = drawer.send(update).and_then(|()| drawer.send(Update::Barrier));
     }
 }
 

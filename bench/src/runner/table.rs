@@ -17,9 +17,7 @@ pub(crate) fn report_table<const N: usize>(header: [&str; N]) -> Table {
 
 /// A table with the percentiles of each named histogram, in µs.
 pub(crate) fn latency_table<'a>(rows: impl IntoIterator<Item = (&'a str, &'a Summary)>) -> Table {
-    let mut table = report_table([
-        "µs", "count", "min", "p50", "p90", "p99", "p99.9", "p99.99", "max",
-    ]);
+    let mut table = report_table(["µs", "count", "min", "p50", "p90", "p99", "p99.9", "p99.99", "max"]);
     for (name, it) in rows {
         let percentiles = [it.min, it.p50, it.p90, it.p99, it.p99_9, it.p99_99, it.max];
         let cells = cells![name, it.count].into_iter();
@@ -53,9 +51,6 @@ mod tests {
         let mut table = report_table(["pass", "ratio", "note"]);
         table.row(cells!["verify", decimal(0.5), "slow"]);
         table.row(cells!["apply", 1000, ""]);
-        assert_eq!(
-            table.to_string(),
-            "pass    ratio  note\nverify   0.50  slow\napply    1000\n"
-        );
+        assert_eq!(table.to_string(), "pass    ratio  note\nverify   0.50  slow\napply    1000\n");
     }
 }

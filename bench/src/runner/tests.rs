@@ -29,69 +29,39 @@ impl Display for Sample {
 
 fn emit(report: &Sample, json: bool, out: Option<PathBuf>) -> (Result<Verdict>, String) {
     let (args, mut stdout) = (OutputArgs { json, out }, Vec::new());
-    let mut output = Output {
-        args: &args,
-        stdout: &mut stdout,
-    };
-    (
-        output.report("sample", report),
-        String::from_utf8(stdout).unwrap(),
-    )
+    let mut output = Output { args: &args, stdout: &mut stdout };
+    (output.report("sample", report), String::from_utf8(stdout).unwrap())
 }
 
 #[test]
 fn text_json_and_exit_code_agree() {
     for (p99_ns, is_late, code, verdict, last_line) in [
         (Some(10.0), false, 0, "ok", "verdict: ok"),
-        (
-            Some(10.1),
-            false,
-            3,
-            "target_missed",
-            "verdict: TARGET MISSED",
-        ),
+        (Some(10.1), false, 3, "target_missed", "verdict: TARGET MISSED"),
         (None, false, 3, "target_missed", "verdict: TARGET MISSED"),
-        (
-            Some(11.0),
-            true,
-            1,
-            "invalid",
-            "verdict: INVALID: the generator was late",
-        ),
+        (Some(11.0), true, 1, "invalid", "verdict: INVALID: the generator was late"),
     ] {
         let report = Sample { p99_ns, is_late };
         let (outcome, text) = emit(&report, false, None);
         assert!(text.starts_with("bench sample\n\nfigures\n"), "{text}");
         assert_eq!(text.lines().last(), Some(last_line));
-        assert_eq!(
-            exit_status(outcome).map_or_else(|fatal| fatal.code as u8, |()| 0),
-            code
-        );
+        assert_eq!(exit_status(outcome).map_or_else(|fatal| fatal.code as u8, |()| 0), code);
         let document: Value = serde_json::from_str(&emit(&report, true, None).1).unwrap();
         assert_eq!(document["bench"], "sample");
         assert_eq!(document["verdict"], verdict);
         assert_eq!(document["p99_ns"], json!(p99_ns));
     }
-    assert!(
-        Target::at_least("rate", 3.0, 3.0).is_met && !Target::at_least("rate", 2.9, 3.0).is_met
-    );
+    assert!(Target::at_least("rate", 3.0, 3.0).is_met && !Target::at_least("rate", 2.9, 3.0).is_met);
 }
 
 #[test]
 fn out_redirects_the_report_and_a_failure_names_the_file() {
     let dir = tempfile::tempdir().unwrap();
-    let report = Sample {
-        p99_ns: None,
-        is_late: false,
-    };
+    let report = Sample { p99_ns: None, is_late: false };
     let path = dir.path().join("report");
     assert_eq!(emit(&report, false, Some(path.clone())).1, "");
-    assert_eq!(
-        std::fs::read_to_string(path).unwrap(),
-        emit(&report, false, None).1
-    );
-    let fatal =
-        exit_status(emit(&report, false, Some(dir.path().join("absent/report"))).0).unwrap_err();
+    assert_eq!(std::fs::read_to_string(path).unwrap(), emit(&report, false, None).1);
+    let fatal = exit_status(emit(&report, false, Some(dir.path().join("absent/report"))).0).unwrap_err();
     assert_eq!(fatal.code, ExitCode::CheckFailed);
     assert!(fatal.message.contains("absent/report"), "{fatal}");
 }

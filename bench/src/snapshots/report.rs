@@ -11,12 +11,7 @@ use serde::Serialize;
 use std::fmt;
 
 /// The compared quantiles, in parts per million.
-const QUANTILES: [(&str, u32); 4] = [
-    ("p50", 500_000),
-    ("p99", 990_000),
-    ("p99.9", 999_000),
-    ("p99.99", 999_900),
-];
+const QUANTILES: [(&str, u32); 4] = [("p50", 500_000), ("p99", 990_000), ("p99.9", 999_000), ("p99.99", 999_900)];
 
 /// The result of all rounds of one kind.
 #[derive(Clone, Debug, Serialize)]
@@ -61,15 +56,10 @@ fn of(rounds: &[Vec<Round>; ARMS.len()], arm: Arm) -> &[Round] {
 fn row(rounds: &[Vec<Round>; ARMS.len()], (quantile, ppm): (&'static str, u32)) -> QuantileRow {
     let [nothing, looping, with] = ARMS.map(|arm| {
         let each = of(rounds, arm).iter();
-        each.map(|round| round.latency.at_ppm(ppm))
-            .collect::<Vec<u64>>()
+        each.map(|round| round.latency.at_ppm(ppm)).collect::<Vec<u64>>()
     });
     let ratio = |of: u64, to: u64| of as f64 / to.max(1) as f64;
-    let ratios: Vec<f64> = with
-        .iter()
-        .zip(&nothing)
-        .map(|(with, nothing)| ratio(*with, *nothing))
-        .collect();
+    let ratios: Vec<f64> = with.iter().zip(&nothing).map(|(with, nothing)| ratio(*with, *nothing)).collect();
     let (idle_ns, loop_ns, snapshots_ns) = (median(nothing), median(looping), median(with));
     QuantileRow {
         quantile,
@@ -87,8 +77,7 @@ fn arm(rounds: &[Round]) -> ArmReport {
     for round in rounds {
         all.add(&round.latency);
     }
-    let median_of =
-        |field: fn(&Stalls) -> u64| median(rounds.iter().map(|round| field(&round.stalls)));
+    let median_of = |field: fn(&Stalls) -> u64| median(rounds.iter().map(|round| field(&round.stalls)));
     ArmReport {
         latency: all.summary(),
         stalls: Stalls {
@@ -135,15 +124,8 @@ impl fmt::Display for SnapshotsReport {
             "{} commands per round, about {} live orders; {} snapshots, the last of {} bytes",
             self.commands, self.live_orders, self.snapshots, self.snapshot_bytes
         )?;
-        let mut quantiles = report_table([
-            "ring to ring",
-            "idle ns",
-            "loop ns",
-            "ratio",
-            "snapshots ns",
-            "ratio",
-            "ratio by round",
-        ]);
+        let mut quantiles =
+            report_table(["ring to ring", "idle ns", "loop ns", "ratio", "snapshots ns", "ratio", "ratio by round"]);
         for row in &self.rows {
             let ratios = list(row.ratios.iter().copied().map(decimal));
             quantiles.row(cells![
@@ -156,25 +138,11 @@ impl fmt::Display for SnapshotsReport {
                 ratios
             ]);
         }
-        let arms = [
-            ("idle", &self.idle),
-            ("loop", &self.busy_loop),
-            ("snapshots", &self.with_snapshots),
-        ];
+        let arms = [("idle", &self.idle), ("loop", &self.busy_loop), ("snapshots", &self.with_snapshots)];
         let latencies = latency_table(arms.map(|(name, arm)| (name, &arm.latency)));
-        let mut stalls = report_table([
-            "median round",
-            "run queue µs",
-            "involuntary switches",
-            "steal ms",
-        ]);
+        let mut stalls = report_table(["median round", "run queue µs", "involuntary switches", "steal ms"]);
         for (name, ArmReport { stalls: it, .. }) in arms {
-            stalls.row(cells![
-                name,
-                it.waited_ns / 1000,
-                it.involuntary_switches,
-                it.stolen_ms
-            ]);
+            stalls.row(cells![name, it.waited_ns / 1000, it.involuntary_switches, it.stolen_ms]);
         }
         write!(f, "{quantiles}\n{latencies}\n{stalls}")
     }

@@ -25,20 +25,8 @@ pub(super) struct Snapshotter {
 
 impl Snapshotter {
     pub fn new(snapshot_parts: SnapshotParts) -> Self {
-        let SnapshotParts {
-            agent,
-            storage,
-            newest,
-        } = snapshot_parts;
-        Self {
-            agent,
-            newest,
-            last: 0,
-            storage,
-            begun: Instant::now(),
-            taken: 0,
-            bytes: 0,
-        }
+        let SnapshotParts { agent, storage, newest } = snapshot_parts;
+        Self { agent, newest, last: 0, storage, begun: Instant::now(), taken: 0, bytes: 0 }
     }
 
     fn now(&self) -> Now {

@@ -32,9 +32,7 @@ impl StallCounter {
         let (now, then) = (read_stalls(self.core), self.initial);
         Stalls {
             waited_ns: now.waited_ns.saturating_sub(then.waited_ns),
-            involuntary_switches: now
-                .involuntary_switches
-                .saturating_sub(then.involuntary_switches),
+            involuntary_switches: now.involuntary_switches.saturating_sub(then.involuntary_switches),
             stolen_ms: now.stolen_ms.saturating_sub(then.stolen_ms),
         }
     }

@@ -54,14 +54,9 @@ fn measure(arguments: &RestoreArgs, path: &Path) -> Result<RestoreReport> {
     let binary = std::env::current_exe()?;
     let (data, copy) = (path.join("data"), path.join("copy"));
     let [of_data, of_copy] = [&data, &copy].map(|directory| directory.display().to_string());
-    let (records, orders) = (
-        arguments.records.to_string(),
-        arguments.live_orders.to_string(),
-    );
+    let (records, orders) = (arguments.records.to_string(), arguments.live_orders.to_string());
     progress::status("writing the journal and its backup".to_owned());
-    let make = [
-        "bench", "replay", "--rounds", "1", "--keep", "--dir", &of_data,
-    ];
+    let make = ["bench", "replay", "--rounds", "1", "--keep", "--dir", &of_data];
     let size = ["--records", &records, "--live-orders", &orders];
     call(&binary, &[&make[..], &size].concat())?;
     let directory = venue(path)?;
@@ -76,14 +71,7 @@ fn measure(arguments: &RestoreArgs, path: &Path) -> Result<RestoreReport> {
         let begun = Instant::now();
         call(&binary, command).map(|()| begun.elapsed())
     };
-    let restore = timed(&[
-        "journal",
-        "restore",
-        &of_data,
-        "--archive",
-        &of_copy,
-        "--rebuild",
-    ])?;
+    let restore = timed(&["journal", "restore", &of_data, "--archive", &of_copy, "--rebuild"])?;
     let verify = timed(&["journal", "verify", &of_data])?;
     let begun = Instant::now();
     let process = start(&binary, &directory)?;

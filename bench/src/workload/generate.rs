@@ -47,12 +47,7 @@ pub enum Away {
 
 impl Default for StreamShape {
     fn default() -> Self {
-        Self {
-            live_orders: 10_000,
-            price: 100_000,
-            away: Away::Near,
-            path: Path::Calm,
-        }
+        Self { live_orders: 10_000, price: 100_000, away: Away::Near, path: Path::Calm }
     }
 }
 
@@ -87,11 +82,7 @@ pub fn generate_shape(operations: usize, seed: u64, shape: StreamShape) -> Workl
         records,
         trades: book.trades,
         live_orders: book.live.len(),
-        live_quantity: book
-            .live
-            .iter()
-            .map(|id| u64::from(book.order(*id).quantity))
-            .sum(),
+        live_quantity: book.live.iter().map(|id| u64::from(book.order(*id).quantity)).sum(),
         bid: book.best(Side::Buy),
         ask: book.best(Side::Sell),
     }
@@ -130,11 +121,7 @@ impl Draws {
     }
 
     fn side(&mut self) -> Side {
-        if self.below(2) == 0 {
-            Side::Buy
-        } else {
-            Side::Sell
-        }
+        if self.below(2) == 0 { Side::Buy } else { Side::Sell }
     }
 
     fn quantity(&mut self) -> u32 {
@@ -195,11 +182,7 @@ impl ReferenceBook {
         let at = self.order(id).live_at;
         self.live.swap_remove(at);
         self.orders[id as usize] = None;
-        if let Some(moved) = self
-            .live
-            .get(at)
-            .and_then(|id| self.orders[*id as usize].as_mut())
-        {
+        if let Some(moved) = self.live.get(at).and_then(|id| self.orders[*id as usize].as_mut()) {
             moved.live_at = at;
         }
     }
@@ -230,12 +213,7 @@ impl ReferenceBook {
         }
         let index = id as usize;
         self.orders.resize(self.orders.len().max(index + 1), None);
-        self.orders[index] = Some(Order {
-            side,
-            price,
-            quantity: left,
-            live_at: self.live.len(),
-        });
+        self.orders[index] = Some(Order { side, price, quantity: left, live_at: self.live.len() });
         self.live.push(id);
         self.side_mut(side).entry(price).or_default().push_back(id);
     }
@@ -292,14 +270,7 @@ impl std::fmt::Debug for Generator {
 
 impl Generator {
     pub fn new(seed: u64, shape: StreamShape) -> Self {
-        Self {
-            draws: Draws(seed),
-            book: ReferenceBook::default(),
-            fair: shape.price,
-            shape,
-            next_id: 1,
-            written: 0,
-        }
+        Self { draws: Draws(seed), book: ReferenceBook::default(), fair: shape.price, shape, next_id: 1, written: 0 }
     }
 
     /// The trades so far.
@@ -313,11 +284,7 @@ impl Generator {
         if !is_prefill {
             self.move_price();
         }
-        let operation = if is_prefill {
-            Operation::Add
-        } else {
-            self.draw_operation()
-        };
+        let operation = if is_prefill { Operation::Add } else { self.draw_operation() };
         let is_one_sided = self.book.bids.is_empty() || self.book.asks.is_empty();
         match operation {
             Operation::Aggress if is_one_sided => self.add(),
@@ -354,11 +321,7 @@ impl Generator {
             _ => {
                 let (target, live) = (self.shape.live_orders as f64, self.book.live.len() as f64);
                 let adds = (0.53 + 4.0 * (target - live) / target).clamp(0.1, 0.9);
-                if self.draws.unit() < adds {
-                    Operation::Add
-                } else {
-                    Operation::Cancel
-                }
+                if self.draws.unit() < adds { Operation::Add } else { Operation::Cancel }
             }
         }
     }
@@ -382,11 +345,7 @@ impl Generator {
         match opposite {
             Some(opposite) if self.shape.path == Path::Calm && crosses(side, price, opposite) => {
                 let clear = 1 + self.draws.geometric(2.0);
-                if side == Side::Buy {
-                    opposite - clear
-                } else {
-                    opposite + clear
-                }
+                if side == Side::Buy { opposite - clear } else { opposite + clear }
             }
             _ => price,
         }
@@ -419,38 +378,19 @@ impl Generator {
         let price = self.price(side);
         let quantity = self.draws.quantity();
         self.book.add(side, id, quantity, price);
-        WorkRecord {
-            operation: Operation::Add,
-            side,
-            quantity,
-            id,
-            price,
-        }
+        WorkRecord { operation: Operation::Add, side, quantity, id, price }
     }
 
     fn cancel(&mut self) -> WorkRecord {
         let id = self.pick();
-        let Order {
-            side,
-            price,
-            quantity,
-            ..
-        } = self.book.order(id);
+        let Order { side, price, quantity, .. } = self.book.order(id);
         self.book.cancel(id);
-        WorkRecord {
-            operation: Operation::Cancel,
-            side,
-            quantity,
-            id,
-            price,
-        }
+        WorkRecord { operation: Operation::Cancel, side, quantity, id, price }
     }
 
     fn replace(&mut self) -> WorkRecord {
         let id = self.pick();
-        let Order {
-            side, price: old, ..
-        } = self.book.order(id);
+        let Order { side, price: old, .. } = self.book.order(id);
         self.book.cancel(id);
         let mut price = self.price(side);
         if price == old {
@@ -458,29 +398,15 @@ impl Generator {
         }
         let quantity = self.draws.quantity();
         self.book.add(side, id, quantity, price);
-        WorkRecord {
-            operation: Operation::Replace,
-            side,
-            quantity,
-            id,
-            price,
-        }
+        WorkRecord { operation: Operation::Replace, side, quantity, id, price }
     }
 
     fn aggress(&mut self) -> WorkRecord {
         let (bid, ask) = (self.book.best(Side::Buy), self.book.best(Side::Sell));
         let (bid, ask) = (bid.unwrap_or(self.fair), ask.unwrap_or(self.fair));
         let (bid_away, ask_away) = (self.fair - bid, ask - self.fair);
-        let stale = if ask_away < bid_away {
-            Side::Buy
-        } else {
-            Side::Sell
-        };
-        let mut side = if self.draws.below(100) < 70 {
-            stale
-        } else {
-            self.draws.side()
-        };
+        let stale = if ask_away < bid_away { Side::Buy } else { Side::Sell };
+        let mut side = if self.draws.below(100) < 70 { stale } else { self.draws.side() };
         if ask_away == bid_away {
             side = self.draws.side();
         }
@@ -491,11 +417,7 @@ impl Generator {
             80..95 => 1 + self.draws.below(3) as i64,
             _ => 4 + self.draws.below(8) as i64,
         };
-        let price = if side == Side::Buy {
-            ask + through
-        } else {
-            bid - through
-        };
+        let price = if side == Side::Buy { ask + through } else { bid - through };
         let times = match kind {
             0..80 => 1,
             80..95 => 3,
@@ -503,13 +425,7 @@ impl Generator {
         };
         let quantity = 1 + (self.draws.geometric(40.0) * times) as u32;
         self.book.add(side, id, quantity, price);
-        WorkRecord {
-            operation: Operation::Aggress,
-            side,
-            quantity,
-            id,
-            price,
-        }
+        WorkRecord { operation: Operation::Aggress, side, quantity, id, price }
     }
 }
 
@@ -522,84 +438,41 @@ mod tests {
 
     fn sha256(records: &[WorkRecord]) -> String {
         let mut sha = Sha256::new();
-        records
-            .iter()
-            .for_each(|record| sha.update(record.to_bytes()));
+        records.iter().for_each(|record| sha.update(record.to_bytes()));
         hex::encode(sha.finalize())
     }
 
     /// Output of the C++ generator: operations, seed, sha256, trades, quantity, hash, live orders, live quantity, bid,
     /// ask.
-    type Published = (
-        usize,
-        u64,
-        &'static str,
-        u64,
-        u64,
-        u64,
-        usize,
-        u64,
-        i64,
-        i64,
-    );
+    type Published = (usize, u64, &'static str, u64, u64, u64, usize, u64, i64, i64);
 
     fn check(published: Published) {
-        let (operations, seed, sha, trades, quantity, hash, live, live_quantity, bid, ask) =
-            published;
+        let (operations, seed, sha, trades, quantity, hash, live, live_quantity, bid, ask) = published;
         let generated = generate(operations, seed);
         assert_eq!(sha256(&generated.records), sha);
-        assert_eq!(
-            generated.trades,
-            TradeHash {
-                trades,
-                quantity,
-                hash
-            }
-        );
-        assert_eq!(
-            (generated.live_orders, generated.live_quantity),
-            (live, live_quantity)
-        );
+        assert_eq!(generated.trades, TradeHash { trades, quantity, hash });
+        assert_eq!((generated.live_orders, generated.live_quantity), (live, live_quantity));
         assert_eq!((generated.bid, generated.ask), (Some(bid), Some(ask)));
     }
 
     /// Plays a stream through the engine's order book, and compares each result and the final depth with the reference book.
     fn check_order_book(operations: usize, seed: u64, published: TradeHash, live: u32) {
         let mut generator = Generator::new(seed, StreamShape::default());
-        let mut book = OrderBook::new(BookCapacity {
-            orders_max: 12_000,
-            levels_max: 600,
-        });
+        let mut book = OrderBook::new(BookCapacity { orders_max: 12_000, levels_max: 600 });
         let mut trades = Trades::default();
         for done in 0..operations {
             let record = generator.next_record();
-            let key = OrderKey {
-                owner: 1,
-                number: record.id as u32,
-            };
+            let key = OrderKey { owner: 1, number: record.id as u32 };
             let (side, tick, quantity) = (record.side, record.price as u32, record.quantity);
             match record.operation {
-                Operation::Add => assert_eq!(
-                    book.add(key, side, tick, quantity, &mut trades),
-                    Ok(quantity)
-                ),
+                Operation::Add => assert_eq!(book.add(key, side, tick, quantity, &mut trades), Ok(quantity)),
                 Operation::Aggress => {
                     assert!(book.add(key, side, tick, quantity, &mut trades).unwrap() < quantity)
                 }
-                Operation::Replace => assert_eq!(
-                    book.replace(key, key, tick, quantity, &mut trades),
-                    Ok(quantity)
-                ),
+                Operation::Replace => assert_eq!(book.replace(key, key, tick, quantity, &mut trades), Ok(quantity)),
                 Operation::Cancel => {
-                    let order = Some(LiveOrder {
-                        side,
-                        tick,
-                        quantity,
-                    });
-                    assert_eq!(
-                        (book.order(key), book.cancel(key), book.order(key)),
-                        (order, order, None)
-                    );
+                    let order = Some(LiveOrder { side, tick, quantity });
+                    assert_eq!((book.order(key), book.cancel(key), book.order(key)), (order, order, None));
                 }
             }
             if done % 10_000 == 0 {
@@ -610,19 +483,14 @@ mod tests {
         assert_eq!(book.len(), live);
         let reference = &generator.book;
         for side in [Side::Buy, Side::Sell] {
-            let total = |ids: &VecDeque<u64>| {
-                ids.iter()
-                    .map(|id| u64::from(reference.order(*id).quantity))
-                    .sum::<u64>()
-            };
+            let total =
+                |ids: &VecDeque<u64>| ids.iter().map(|id| u64::from(reference.order(*id).quantity)).sum::<u64>();
             let levels = reference.side(side).iter();
             let mut expected: Vec<_> = levels.map(|(price, ids)| (*price, total(ids))).collect();
             if side == Side::Buy {
                 expected.reverse();
             }
-            let depth = book
-                .depth(side)
-                .map(|(tick, quantity, _)| (i64::from(tick), quantity));
+            let depth = book.depth(side).map(|(tick, quantity, _)| (i64::from(tick), quantity));
             assert_eq!(depth.collect::<Vec<_>>(), expected);
         }
         book.check_invariants().unwrap();
@@ -631,23 +499,9 @@ mod tests {
     /// The expected figures are those that the C++ generator printed.
     #[test]
     fn the_order_book_agrees_with_the_reference_book() {
-        let published = |trades, quantity, hash| TradeHash {
-            trades,
-            quantity,
-            hash,
-        };
-        check_order_book(
-            200_000,
-            SEED_DEFAULT,
-            published(21_280, 663_464, 0x40c6_824d_4872_a1c7),
-            10_013,
-        );
-        check_order_book(
-            100_000,
-            42,
-            published(10_362, 314_415, 0xe42a_e735_4983_10d3),
-            9_993,
-        );
+        let published = |trades, quantity, hash| TradeHash { trades, quantity, hash };
+        check_order_book(200_000, SEED_DEFAULT, published(21_280, 663_464, 0x40c6_824d_4872_a1c7), 10_013);
+        check_order_book(100_000, 42, published(10_362, 314_415, 0xe42a_e735_4983_10d3), 9_993);
     }
 
     #[test]

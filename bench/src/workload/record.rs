@@ -34,9 +34,7 @@ pub struct WorkRecord {
 pub enum WorkloadError {
     #[error("cannot read {path}: {source}")]
     Read { path: PathBuf, source: io::Error },
-    #[error(
-        "{path} has {length} bytes; a workload is a multiple of {RECORD_LENGTH}, at most {RECORDS_MAX} records"
-    )]
+    #[error("{path} has {length} bytes; a workload is a multiple of {RECORD_LENGTH}, at most {RECORDS_MAX} records")]
     Length { path: PathBuf, length: u64 },
     #[error("{path} record {number}: {what} {value}")]
     Record {
@@ -61,17 +59,7 @@ impl WorkRecord {
 
     /// Reads a record. An error names the field and its value.
     pub fn from_bytes(bytes: &[u8; RECORD_LENGTH]) -> Result<Self, (&'static str, u64)> {
-        let [
-            operation,
-            side,
-            pad_low,
-            pad_high,
-            q0,
-            q1,
-            q2,
-            q3,
-            rest @ ..,
-        ] = *bytes;
+        let [operation, side, pad_low, pad_high, q0, q1, q2, q3, rest @ ..] = *bytes;
         let operation = match operation {
             0 => Operation::Add,
             1 => Operation::Cancel,
@@ -92,24 +80,7 @@ impl WorkRecord {
         if quantity == 0 {
             return Err(("quantity is", 0));
         }
-        let [
-            i0,
-            i1,
-            i2,
-            i3,
-            i4,
-            i5,
-            i6,
-            i7,
-            p0,
-            p1,
-            p2,
-            p3,
-            p4,
-            p5,
-            p6,
-            p7,
-        ] = rest;
+        let [i0, i1, i2, i3, i4, i5, i6, i7, p0, p1, p2, p3, p4, p5, p6, p7] = rest;
         Ok(Self {
             operation,
             side,
@@ -122,10 +93,7 @@ impl WorkRecord {
 
 /// Reads a whole file, because the benches work from memory.
 pub fn read_file(path: &Path) -> Result<Vec<WorkRecord>, WorkloadError> {
-    let failed = |source| WorkloadError::Read {
-        path: path.to_path_buf(),
-        source,
-    };
+    let failed = |source| WorkloadError::Read { path: path.to_path_buf(), source };
     let file = std::fs::File::open(path).map_err(failed)?;
     let length = file.metadata().map_err(failed)?.len();
     let count = length / RECORD_LENGTH as u64;
@@ -138,13 +106,12 @@ pub fn read_file(path: &Path) -> Result<Vec<WorkRecord>, WorkloadError> {
     for number in 0..count {
         let mut bytes = [0; RECORD_LENGTH];
         reader.read_exact(&mut bytes).map_err(failed)?;
-        let record =
-            WorkRecord::from_bytes(&bytes).map_err(|(what, value)| WorkloadError::Record {
-                path: path.to_path_buf(),
-                number,
-                what,
-                value,
-            })?;
+        let record = WorkRecord::from_bytes(&bytes).map_err(|(what, value)| WorkloadError::Record {
+            path: path.to_path_buf(),
+            number,
+            what,
+            value,
+        })?;
         records.push(record);
     }
     Ok(records)
@@ -161,11 +128,7 @@ pub struct TradeHash {
 
 impl Default for TradeHash {
     fn default() -> Self {
-        Self {
-            trades: 0,
-            quantity: 0,
-            hash: 1_469_598_103_934_665_603,
-        }
+        Self { trades: 0, quantity: 0, hash: 1_469_598_103_934_665_603 }
     }
 }
 
@@ -188,42 +151,21 @@ impl TradeHash {
 mod tests {
     use super::*;
 
-    const RECORD: WorkRecord = WorkRecord {
-        operation: Operation::Aggress,
-        side: Side::Sell,
-        quantity: 0x0102_0304,
-        id: 5,
-        price: -2,
-    };
+    const RECORD: WorkRecord =
+        WorkRecord { operation: Operation::Aggress, side: Side::Sell, quantity: 0x0102_0304, id: 5, price: -2 };
 
     #[test]
     fn records_are_read_as_written_and_invalid_ones_are_reported() {
         let bytes = RECORD.to_bytes();
         assert_eq!(bytes[..8], [3, 1, 0, 0, 4, 3, 2, 1]);
         assert_eq!(WorkRecord::from_bytes(&bytes), Ok(RECORD));
-        for (at, value, what) in [
-            (0, 4, "operation"),
-            (1, 2, "side"),
-            (2, 1, "padding"),
-            (3, 1, "padding"),
-        ] {
+        for (at, value, what) in [(0, 4, "operation"), (1, 2, "side"), (2, 1, "padding"), (3, 1, "padding")] {
             let mut bad = bytes;
             bad[at] = value;
-            assert!(
-                WorkRecord::from_bytes(&bad)
-                    .expect_err(what)
-                    .0
-                    .starts_with(what)
-            );
+            assert!(WorkRecord::from_bytes(&bad).expect_err(what).0.starts_with(what));
         }
-        let empty = WorkRecord {
-            quantity: 0,
-            ..RECORD
-        };
-        assert_eq!(
-            WorkRecord::from_bytes(&empty.to_bytes()),
-            Err(("quantity is", 0))
-        );
+        let empty = WorkRecord { quantity: 0, ..RECORD };
+        assert_eq!(WorkRecord::from_bytes(&empty.to_bytes()), Err(("quantity is", 0)));
     }
 
     #[test]
@@ -238,13 +180,7 @@ mod tests {
         let error = read_file(&path).expect_err("bad operation");
         assert!(error.to_string().contains("record 1: operation"), "{error}");
         std::fs::write(&path, &bytes[..40]).expect("write");
-        assert!(matches!(
-            read_file(&path),
-            Err(WorkloadError::Length { length: 40, .. })
-        ));
-        assert!(matches!(
-            read_file(&directory.path().join("none")),
-            Err(WorkloadError::Read { .. })
-        ));
+        assert!(matches!(read_file(&path), Err(WorkloadError::Length { length: 40, .. })));
+        assert!(matches!(read_file(&directory.path().join("none")), Err(WorkloadError::Read { .. })));
     }
 }

@@ -5,14 +5,13 @@
 
 use lockstep_bench::local::{LocalLimits, LocalVenue};
 use lockstep_net::{
-    AnyDriver, Close, CloseReason, ConnectionId, Connections, Driver, DriverKind, Handler, Limits,
-    ListenerId,
+    AnyDriver, Close, CloseReason, ConnectionId, Connections, Driver, DriverKind, Handler, Limits, ListenerId,
 };
 use lockstep_record::StreamNumber;
 use lockstep_record::event::LoginRejectReason;
 use lockstep_wire::soup::{
-    FRAME_HEADER_LENGTH, Input, LOGIN_ACCEPTED_FRAME_LENGTH, LOGIN_REJECTED_FRAME_LENGTH,
-    SERVER_HEARTBEAT, ServerSession, TimerAction, Timing, encode_sequenced_header,
+    FRAME_HEADER_LENGTH, Input, LOGIN_ACCEPTED_FRAME_LENGTH, LOGIN_REJECTED_FRAME_LENGTH, SERVER_HEARTBEAT,
+    ServerSession, TimerAction, Timing, encode_sequenced_header,
 };
 use std::collections::BTreeMap;
 use std::io;
@@ -76,9 +75,7 @@ impl Server {
             serve(&mut driver, &durable, &stop_too);
         });
         Self {
-            address: listening
-                .recv_timeout(Duration::from_secs(60))
-                .expect("listening"),
+            address: listening.recv_timeout(Duration::from_secs(60)).expect("listening"),
             stop,
             thread: Some(thread),
         }
@@ -143,15 +140,11 @@ impl OrderEntry<'_> {
                 continue;
             };
             let stream = &self.durable.streams[session];
-            while connection.sent < stream.len()
-                && out.send_capacity(*id) >= stream[connection.sent].len()
-            {
+            while connection.sent < stream.len() && out.send_capacity(*id) >= stream[connection.sent].len() {
                 out.send(*id, &stream[connection.sent]);
                 connection.sent += 1;
             }
-            if connection.soup.poll_timer(self.now_ns, self.now_ns)
-                == Some(TimerAction::SendHeartbeat)
-            {
+            if connection.soup.poll_timer(self.now_ns, self.now_ns) == Some(TimerAction::SendHeartbeat) {
                 out.send(*id, &SERVER_HEARTBEAT);
                 connection.soup.handle_sent(self.now_ns);
             }
@@ -173,10 +166,7 @@ impl OrderEntry<'_> {
         let connection = self.connections.get_mut(&id).expect("live");
         let mut accepted = [0; LOGIN_ACCEPTED_FRAME_LENGTH];
         let first = StreamNumber(number);
-        let length =
-            connection
-                .soup
-                .login_accepted(b"     LOCAL", first, self.now_ns, &mut accepted);
+        let length = connection.soup.login_accepted(b"     LOCAL", first, self.now_ns, &mut accepted);
         out.send(id, &accepted[..length.expect("a login is pending")]);
         connection.session = Some(session);
         connection.sent = number as usize - 1;
@@ -190,10 +180,7 @@ impl OrderEntry<'_> {
                 return bytes.len();
             }
             let connection = self.connections.get_mut(&id).expect("live");
-            let taken = connection
-                .soup
-                .handle_bytes(&bytes[consumed..], self.now_ns)
-                .expect("a valid client");
+            let taken = connection.soup.handle_bytes(&bytes[consumed..], self.now_ns).expect("a valid client");
             consumed += taken.consumed;
             match taken.input {
                 Some(Input::Login(login)) => {
@@ -203,10 +190,7 @@ impl OrderEntry<'_> {
                 Some(Input::Data(payload)) => {
                     let session = connection.session.expect("logged in");
                     self.durable.requests += 1;
-                    self.durable
-                        .venue
-                        .submit(session, payload)
-                        .expect("valid requests");
+                    self.durable.venue.submit(session, payload).expect("valid requests");
                     self.durable.store_responses();
                 }
                 Some(Input::Logout) => {
@@ -224,11 +208,8 @@ impl OrderEntry<'_> {
 
 impl Handler for OrderEntry<'_> {
     fn accepted(&mut self, _: &mut Connections, _: ListenerId, id: ConnectionId, _: SocketAddr) {
-        let connection = Connection {
-            soup: ServerSession::new(self.now_ns, Timing::default()),
-            session: None,
-            sent: 0,
-        };
+        let connection =
+            Connection { soup: ServerSession::new(self.now_ns, Timing::default()), session: None, sent: 0 };
         self.connections.insert(id, connection);
     }
 

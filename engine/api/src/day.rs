@@ -56,11 +56,7 @@ pub fn venue_day(config: &DayConfig, date: u32) -> Option<VenueDay> {
             times_from: clock_zero(on, &zone)?,
             evening_times_from: clock_zero(first, &zone)?,
             date,
-            evening_ms: if is_evening {
-                config.open_at.ms()
-            } else {
-                u32::MAX
-            },
+            evening_ms: if is_evening { config.open_at.ms() } else { u32::MAX },
             early_ms: early_ms.map_or(0, |(usual, today)| usual.ms().saturating_sub(today.ms())),
             _reserved: 0,
         },
@@ -74,9 +70,8 @@ pub fn dates_from(date: u32) -> impl Iterator<Item = u32> {
 
 /// Returns whether the calendar has a trading day on this date.
 pub fn is_trading_day(config: &DayConfig, date: u32) -> bool {
-    date_of(date).is_some_and(|date| {
-        !config.holidays.contains(&date) && !config.closed_weekdays.contains(&Weekday::of(date))
-    })
+    date_of(date)
+        .is_some_and(|date| !config.holidays.contains(&date) && !config.closed_weekdays.contains(&Weekday::of(date)))
 }
 
 /// The trading day at `now_ns`. In the evening this may be tomorrow's.
@@ -84,9 +79,7 @@ pub fn day_at(config: &DayConfig, now_ns: u64) -> Option<VenueDay> {
     let today = calendar_date(config, now_ns)?;
     let tomorrow = date_of(today)?.tomorrow().ok().map(number_of);
     let begun = tomorrow.and_then(|date| venue_day(config, date));
-    begun
-        .filter(|day| day.opens_ns <= now_ns)
-        .or_else(|| venue_day(config, today))
+    begun.filter(|day| day.opens_ns <= now_ns).or_else(|| venue_day(config, today))
 }
 
 /// The day of a date that an operator opens at `now_ns`, which may be long before the calendar would open it.
@@ -104,9 +97,8 @@ pub fn next_break_ns(config: &DayConfig, now_ns: u64) -> Option<u64> {
     let tomorrow = today.tomorrow().ok()?;
     let midnight = instant(tomorrow, TimeOfDay::MIDNIGHT, &config.time_zone.zone());
     let dates = [today, tomorrow].map(number_of).into_iter();
-    let openings = dates
-        .filter(|date| is_trading_day(config, *date))
-        .filter_map(|date| Some(venue_day(config, date)?.opens_ns));
+    let openings =
+        dates.filter(|date| is_trading_day(config, *date)).filter_map(|date| Some(venue_day(config, date)?.opens_ns));
     openings.chain(midnight).filter(|at| *at > now_ns).min()
 }
 
@@ -126,9 +118,7 @@ fn calendar_date(config: &DayConfig, now_ns: u64) -> Option<u32> {
 /// The timestamp of local time `at`. A time in a DST gap is shifted forward by the length of the
 /// gap.
 fn instant(date: Date, at: TimeOfDay, zone: &TimeZone) -> Option<u64> {
-    let clock = date
-        .at(0, 0, 0, 0)
-        .checked_add(i64::from(at.ms()).milliseconds());
+    let clock = date.at(0, 0, 0, 0).checked_add(i64::from(at.ms()).milliseconds());
     let zoned = zone.to_zoned(clock.ok()?).ok()?;
     u64::try_from(zoned.timestamp().as_nanosecond()).ok()
 }
@@ -157,12 +147,7 @@ pub fn day_open(day: &VenueDay) -> DayOpen {
         *digit = b'0' + (rest % 10) as u8;
         rest /= 10;
     }
-    DayOpen {
-        midnight: day.midnight_ns,
-        date: day.date,
-        session_name,
-        _reserved: [0; 10],
-    }
+    DayOpen { midnight: day.midnight_ns, date: day.date, session_name, _reserved: [0; 10] }
 }
 
 /// The record that rolls the open day to `day`.
@@ -239,8 +224,7 @@ mod tests {
 
     #[test]
     fn an_evening_session_belongs_to_the_next_date() {
-        let futures =
-            config("time_zone = \"America/Chicago\"\nopen_at = \"17:00\"\nclose_at = \"16:00\"");
+        let futures = config("time_zone = \"America/Chicago\"\nopen_at = \"17:00\"\nclose_at = \"16:00\"");
         let evening = ns("2026-12-17T23:30:00Z");
         let friday = day_at(&futures, evening).unwrap();
         assert_eq!(friday.date, 20_261_218);
@@ -257,8 +241,8 @@ mod tests {
             "close_at = \"17:30\"\nclosed_weekdays = [\"saturday\", \"sunday\"]\nholidays = [\"2026-12-25\"]\n\
              half_days = { \"2026-12-24\" = \"13:00\" }",
         );
-        let open = [20_261_218, 20_261_219, 20_261_220, 20_261_221, 20_261_225]
-            .map(|date| is_trading_day(&config, date));
+        let open =
+            [20_261_218, 20_261_219, 20_261_220, 20_261_221, 20_261_225].map(|date| is_trading_day(&config, date));
         assert_eq!(open, [true, false, false, true, false]);
         let half = venue_day(&config, 20_261_224).unwrap();
         assert_eq!(half.close_ns, Some(ns("2026-12-24T13:00:00Z")));

@@ -8,16 +8,10 @@ use std::path::Path;
 
 impl Config {
     /// Reads, parses and checks a file. Relative paths in it are resolved against the file's directory.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the configuration file is not part of the node's data"
-    )]
+    #[expect(clippy::disallowed_methods, reason = "the configuration file is not part of the node's data")]
     pub fn load(path: &Path) -> Result<Self, Fatal> {
         let text = std::fs::read_to_string(path).map_err(|e| {
-            let what = format!(
-                "configuration {}: {e}; specify a readable file",
-                path.display()
-            );
+            let what = format!("configuration {}: {e}; specify a readable file", path.display());
             Fatal::new(ExitCode::Configuration, what)
         })?;
         let config = Self::parse(&text).map_err(|e| {
@@ -37,15 +31,9 @@ impl Config {
 
     /// Checks that this file can seed a new venue: the node must have the memory, and the state machine must accept
     /// all records.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the configuration file is not part of the node's data"
-    )]
+    #[expect(clippy::disallowed_methods, reason = "the configuration file is not part of the node's data")]
     pub fn check_seed(&self) -> Result<(), Fatal> {
-        let capacity = Capacity {
-            state_bytes_max: self.state_bytes_max(),
-            ..Capacity::default()
-        };
+        let capacity = Capacity { state_bytes_max: self.state_bytes_max(), ..Capacity::default() };
         let machine = StateMachine::new(capacity);
         let plan = proposals::plan(&self.definition(), &VenueDefinition::of(&machine), false);
         let checked = plan.and_then(|plan| {

@@ -6,11 +6,9 @@ use lockstep_api::config::Role;
 use schemars::SchemaGenerator;
 use serde_json::{Map, Value};
 
-const DOCUMENT: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../../docs/reference/admin-protocol.md"
-);
-const MARKER: &str = "<!-- Generated from engine/api/src/admin/protocol. To update: LOCKSTEP_BLESS=1 cargo test -p lockstep-api -->\n";
+const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/admin-protocol.md");
+const MARKER: &str =
+    "<!-- Generated from engine/api/src/admin/protocol. To update: LOCKSTEP_BLESS=1 cargo test -p lockstep-api -->\n";
 
 /// A command with its schemas.
 struct Entry {
@@ -27,19 +25,13 @@ fn schemas() -> (Vec<Entry>, Map<String, Value>) {
     generator.subschema_for::<Command>();
     generator.subschema_for::<Problem>();
     let replies = Command::ALL.iter();
-    let replies: Vec<_> = replies
-        .map(|it| (it.reply_schema)(&mut generator).to_value())
-        .collect();
+    let replies: Vec<_> = replies.map(|it| (it.reply_schema)(&mut generator).to_value()).collect();
     let mut types = generator.take_definitions(true);
     let command = types.remove("Command").unwrap();
     let variants = command["oneOf"].as_array().unwrap();
     assert_eq!(variants.len(), Command::ALL.len());
     let entry = |(declaration, reply): (&Declaration, Value)| {
-        let has_name = |variant: &&Value| {
-            tag(variant)
-                .replace('_', "")
-                .eq_ignore_ascii_case(declaration.variant)
-        };
+        let has_name = |variant: &&Value| tag(variant).replace('_', "").eq_ignore_ascii_case(declaration.variant);
         let variant = variants.iter().find(has_name).expect(declaration.variant);
         let arguments = reference(&variant["properties"][tag(variant)]);
         Entry {
@@ -55,9 +47,7 @@ fn schemas() -> (Vec<Entry>, Map<String, Value>) {
 
 /// The name of an enum variant, with or without content.
 fn tag(variant: &Value) -> &str {
-    let name = variant["const"]
-        .as_str()
-        .or(variant["required"][0].as_str());
+    let name = variant["const"].as_str().or(variant["required"][0].as_str());
     name.unwrap_or_default()
 }
 
@@ -66,10 +56,7 @@ fn reference(schema: &Value) -> Option<&str> {
 }
 
 fn description(schema: &Value) -> String {
-    let words = schema["description"]
-        .as_str()
-        .unwrap_or_default()
-        .split_whitespace();
+    let words = schema["description"].as_str().unwrap_or_default().split_whitespace();
     words.collect::<Vec<_>>().join(" ")
 }
 
@@ -108,10 +95,7 @@ impl Page {
             Some("array") => format!("list of {}", self.type_of(&schema["items"])),
             Some("object") if schema.get("properties").is_some() => {
                 let name = tag(schema);
-                format!(
-                    "`{{\"{name}\":…}}` with {}",
-                    self.type_of(&schema["properties"][name])
-                )
+                format!("`{{\"{name}\":…}}` with {}", self.type_of(&schema["properties"][name]))
             }
             Some("object") => format!("map to {}", self.type_of(&schema["additionalProperties"])),
             Some("integer") => schema["format"].as_str().unwrap_or("integer").to_owned(),
@@ -129,17 +113,11 @@ impl Page {
             self.text += "\n| field | type | description |\n|---|---|---|\n";
             let required = list(&schema["required"]).iter().filter_map(Value::as_str);
             let required: Vec<_> = required.collect();
-            let optional = fields
-                .keys()
-                .map(String::as_str)
-                .filter(|name| !required.contains(name));
+            let optional = fields.keys().map(String::as_str).filter(|name| !required.contains(name));
             for name in required.iter().copied().chain(optional) {
                 let mark = if required.contains(&name) { "" } else { "?" };
                 let (kind, text) = (self.type_of(&fields[name]), description(&fields[name]));
-                self.text += &format!(
-                    "| `{name}`{mark} | {kind} | {} |\n",
-                    text.replace('|', "\\|")
-                );
+                self.text += &format!("| `{name}`{mark} | {kind} | {} |\n", text.replace('|', "\\|"));
             }
         } else if alternatives(schema).any(|variant| variant.get("description").is_some()) {
             self.text += "\n| value | description |\n|---|---|\n";
@@ -209,24 +187,12 @@ fn reference_is_current() {
 fn every_command_is_described_and_rejects_unknown_fields() {
     let (commands, _) = schemas();
     assert!(commands.len() > 35);
-    for Entry {
-        name,
-        description,
-        arguments,
-        ..
-    } in commands
-    {
+    for Entry { name, description, arguments, .. } in commands {
         assert!(!description.is_empty(), "{name}");
         // A command with flattened fields reports a missing `id` before an unknown field.
         let json = format!(r#"{{"{name}":{{"no_such_field":1,"id":1}}}}"#);
-        let error = serde_json::from_str::<Command>(&json)
-            .unwrap_err()
-            .to_string();
-        let expected = if arguments.is_some() {
-            "unknown field"
-        } else {
-            "unit"
-        };
+        let error = serde_json::from_str::<Command>(&json).unwrap_err().to_string();
+        let expected = if arguments.is_some() { "unknown field" } else { "unit" };
         assert!(error.contains(expected), "{name}: {error}");
     }
 }

@@ -64,9 +64,7 @@ impl Facts {
         for command in Command::ALL {
             let (name, attributes) = (command.variant, command.attributes);
             let (role, is_forwarded) = (attributes.role, attributes.is_forwarded);
-            self.add(format!(
-                "command {name}: role {role:?}, forwarded {is_forwarded}"
-            ));
+            self.add(format!("command {name}: role {role:?}, forwarded {is_forwarded}"));
             let reply = (command.reply_schema)(&mut generator);
             self.add_schema(&format!("command {name} reply"), reply.as_value());
         }
@@ -84,9 +82,7 @@ impl Facts {
     }
 
     fn add_schema(&mut self, path: &str, schema: &Value) {
-        let names = values(&schema["type"])
-            .iter()
-            .chain(values(&schema["format"]));
+        let names = values(&schema["type"]).iter().chain(values(&schema["format"]));
         let reference = schema["$ref"].as_str().map(type_name);
         for name in names.filter_map(Value::as_str).chain(reference) {
             self.add(format!("{path}: {name}"));
@@ -94,29 +90,20 @@ impl Facts {
         for value in values(&schema["enum"]).iter().chain(schema.get("const")) {
             self.add(format!("{path} = {value}"));
         }
-        for alternative in values(&schema["oneOf"])
-            .iter()
-            .chain(values(&schema["anyOf"]))
-        {
+        for alternative in values(&schema["oneOf"]).iter().chain(values(&schema["anyOf"])) {
             self.add_schema(path, alternative);
         }
         for (name, field) in schema["properties"].as_object().into_iter().flatten() {
             self.add_schema(&format!("{path}.{name}"), field);
         }
-        for element in ["items", "additionalProperties"]
-            .iter()
-            .filter_map(|key| schema.get(key))
-        {
+        for element in ["items", "additionalProperties"].iter().filter_map(|key| schema.get(key)) {
             self.add_schema(&format!("{path}[]"), element);
         }
     }
 
     /// The value of each setting that the file has, and the records with which it seeds a venue.
     fn add_configuration(&mut self, file: &Path) {
-        let (name, text) = (
-            file.file_name().unwrap().display(),
-            fs::read_to_string(file).unwrap(),
-        );
+        let (name, text) = (file.file_name().unwrap().display(), fs::read_to_string(file).unwrap());
         let mut written: Value = toml::from_str(&text).unwrap();
         let read = if GatewayConfig::is_in(&text) {
             json!(GatewayConfig::parse(&text).unwrap_or_else(|why| panic!("{name}: {why}")))
@@ -154,9 +141,7 @@ impl Facts {
         let old: BTreeSet<_> = released.lines().collect();
         // An input may become optional.
         let may_go = |fact: &str| fact.ends_with(" required") && !fact.starts_with("reply ");
-        let gone = old
-            .iter()
-            .filter(|fact| !self.0.contains(**fact) && !may_go(fact));
+        let gone = old.iter().filter(|fact| !self.0.contains(**fact) && !may_go(fact));
         let is_in_old_type = |fact: &str| {
             let owner = fact.split_inclusive('.').next().unwrap();
             old.iter().any(|fact| fact.starts_with(owner))
@@ -164,8 +149,7 @@ impl Facts {
         let new = self.0.iter().filter(|fact| !old.contains(fact.as_str()));
         let required = new.filter(|fact| fact.ends_with(" required") && is_in_old_type(fact));
         let gone = gone.map(|fact| format!("changed or removed: {fact}"));
-        gone.chain(required.map(|fact| format!("new: {fact}")))
-            .collect()
+        gone.chain(required.map(|fact| format!("new: {fact}"))).collect()
     }
 
     fn text(&self) -> String {
@@ -211,11 +195,7 @@ fn every_release_is_still_understood() {
         let (facts, file) = (Facts::of(&release), release.join("facts.txt"));
         if !release.ends_with(THIS_RELEASE) {
             let conflicts = facts.conflicts(&fs::read_to_string(file).unwrap());
-            assert!(
-                conflicts.is_empty(),
-                "{}: {conflicts:#?}",
-                release.display()
-            );
+            assert!(conflicts.is_empty(), "{}: {conflicts:#?}", release.display());
         } else if is_unreleased && std::env::var_os("LOCKSTEP_BLESS").is_some() {
             fs::write(file, facts.text()).unwrap();
         } else {
@@ -247,11 +227,7 @@ fn only_incompatible_changes_are_conflicts() {
     assert_eq!(conflicts(extended), [""; 0]);
     assert_eq!(
         conflicts("reply A.x: integer\nreply A.z required"),
-        [
-            "changed or removed: reply A.x required",
-            "changed or removed: reply A.x: string",
-            "new: reply A.z required"
-        ]
+        ["changed or removed: reply A.x required", "changed or removed: reply A.x: string", "new: reply A.z required"]
     );
 }
 

@@ -122,9 +122,7 @@ impl ClusterStatus {
     pub fn reported_leader(&self) -> Option<u64> {
         let positions = self.peer_reports.iter().filter_map(|other| other.position);
         let leading = positions.filter(|p| p.leader != 0 && p.term >= self.consensus.term.0);
-        leading
-            .max_by_key(|position| position.term)
-            .map(|position| position.leader)
+        leading.max_by_key(|position| position.term).map(|position| position.leader)
     }
 
     /// Whether the cluster would keep its quorum without `node`. `None` unless this node is the
@@ -153,11 +151,7 @@ pub struct ReplicaClient {
 impl ReplicaClient {
     /// `steps` belongs to the requesting task.
     pub fn new(AdminRequester { requests, channel }: AdminRequester, steps: Steps) -> Self {
-        Self {
-            requests,
-            channel,
-            steps,
-        }
+        Self { requests, channel, steps }
     }
 
     /// The channel to the control threads of the peers.

@@ -82,10 +82,7 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
         let Some(this) = config.cluster.this_node() else {
             unreachable!("the configuration was validated");
         };
-        transport::listen(
-            &mut driver,
-            listen_address(config.cluster.listen, &this.address),
-        )?;
+        transport::listen(&mut driver, listen_address(config.cluster.listen, &this.address))?;
         let known = address::file::read(journal).map_err(|e| storage_fatal(&e))?;
         let known = known.into_iter().map(|known| (known.node, known.peer));
         let configured = config.cluster.nodes.iter();
@@ -117,9 +114,7 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
         self.names.set(&wanted.collect::<Vec<_>>());
         for (node, _) in &self.addresses {
             let own = self.addresses.iter().filter(|(other, _)| other == node);
-            let route: Vec<_> = own
-                .flat_map(|(_, name)| self.names.addresses(name))
-                .collect();
+            let route: Vec<_> = own.flat_map(|(_, name)| self.names.addresses(name)).collect();
             self.peers.set_addresses(*node, &route);
         }
     }
@@ -128,10 +123,7 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
     pub fn do_work(&mut self, now: Now) -> usize {
         self.peers.set_now(now.monotonic_ns);
         self.peers.maintain(&mut None, &mut self.driver);
-        let mut work = self.driver.poll(&mut Callbacks {
-            peers: &mut self.peers,
-            log: None,
-        });
+        let mut work = self.driver.poll(&mut Callbacks { peers: &mut self.peers, log: None });
         let events = self.peers.take_events();
         let is_link = |event: &PeerEvent| matches!(event, PeerEvent::Connection(_));
         if self.names.poll(now.monotonic_ns) || events.iter().any(is_link) {
@@ -142,22 +134,14 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
         for event in events {
             if matches!(event, PeerEvent::Connection(node) if self.peers.is_up(node)) {
                 self.has_new_peer = true;
-                let report = ControlMessage::Damage(DamageReport {
-                    damaged_files: 1,
-                    repaired_files: 0,
-                });
+                let report = ControlMessage::Damage(DamageReport { damaged_files: 1, repaired_files: 0 });
                 self.peers.send_control(connections, |_| Some(report));
             }
         }
         work += self.peers.poll_fetch(&self.repairs, connections);
         let end = (self.commit_index, LogPosition(u64::MAX));
         work += self.peers.serve_chunks(connections, |at| {
-            read_file(
-                &mut self.files,
-                at,
-                end,
-                (&mut self.warnings, now.monotonic_ns),
-            )
+            read_file(&mut self.files, at, end, (&mut self.warnings, now.monotonic_ns))
         });
         self.driver.flush();
         work

@@ -61,18 +61,8 @@ enum Input {
 pub fn create() -> (AdminChannel, Relay) {
     let (to_relay, from_control) = sync_channel(QUEUE_MAX);
     let (to_control, from_relay) = sync_channel(QUEUE_MAX);
-    let channel = AdminChannel {
-        to_relay,
-        from_relay,
-        outgoing: Vec::new(),
-        incoming: Vec::new(),
-        events: Vec::new(),
-    };
-    let relay = Relay {
-        to_control,
-        from_control,
-        waiting: Vec::new(),
-    };
+    let channel = AdminChannel { to_relay, from_relay, outgoing: Vec::new(), incoming: Vec::new(), events: Vec::new() };
+    let relay = Relay { to_control, from_control, waiting: Vec::new() };
     (channel, relay)
 }
 
@@ -157,14 +147,7 @@ impl AdminChannel {
     }
 
     /// Drops the message if the fragment does not continue it, or if it is too long.
-    fn receive(
-        &mut self,
-        Fragment {
-            peer,
-            header,
-            bytes,
-        }: Fragment,
-    ) {
+    fn receive(&mut self, Fragment { peer, header, bytes }: Fragment) {
         let at = self.incoming.iter().position(|it| it.has(peer, &header));
         let begun = at.map(|at| self.incoming.remove(at));
         let mut message = begun.unwrap_or(AdminMessage {
@@ -189,17 +172,10 @@ impl AdminChannel {
             self.incoming.remove(0);
         }
         self.incoming.push(message);
-        let header = AdminFragment {
-            is_acknowledgement: true,
-            ..header
-        };
+        let header = AdminFragment { is_acknowledgement: true, ..header };
         let bytes = Vec::new();
         // Without the acknowledgement, the request times out.
-        let _ = self.to_relay.try_send(Fragment {
-            peer,
-            header,
-            bytes,
-        });
+        let _ = self.to_relay.try_send(Fragment { peer, header, bytes });
     }
 
     fn disconnect(&mut self, peer: NodeId) {
@@ -238,11 +214,7 @@ pub struct Relay {
 impl Relay {
     pub fn handle_fragment(&self, peer: NodeId, header: AdminFragment, bytes: Vec<u8>) {
         if bytes.len() <= FRAGMENT_BYTES {
-            let fragment = Fragment {
-                peer,
-                header,
-                bytes,
-            };
+            let fragment = Fragment { peer, header, bytes };
             let _ = self.to_control.try_send(Input::Received(fragment));
         }
     }
@@ -259,8 +231,7 @@ impl Relay {
         mut send: impl FnMut(NodeId, AdminFragment, &[u8]) -> FragmentSent,
     ) -> usize {
         let space = QUEUE_MAX - self.waiting.len();
-        self.waiting
-            .extend(self.from_control.try_iter().take(space));
+        self.waiting.extend(self.from_control.try_iter().take(space));
         let (mut at, before) = (0, self.waiting.len());
         while let Some(fragment) = self.waiting.get_mut(at) {
             fragment.header.committed = committed;
@@ -320,22 +291,11 @@ mod tests {
 
     #[test]
     fn only_an_incomplete_request_is_reported_as_undelivered() {
-        let (undelivered, lost) = (
-            ChannelEvent::Undelivered(7),
-            ChannelEvent::Disconnected(PEER),
-        );
+        let (undelivered, lost) = (ChannelEvent::Undelivered(7), ChannelEvent::Disconnected(PEER));
         for (length, sent, events) in [
             (1, FragmentSent::Yes, vec![lost.clone()]),
-            (
-                1,
-                FragmentSent::NotConnected,
-                vec![undelivered.clone(), lost.clone()],
-            ),
-            (
-                FRAGMENT_BYTES + 1,
-                FragmentSent::Yes,
-                vec![undelivered, lost],
-            ),
+            (1, FragmentSent::NotConnected, vec![undelivered.clone(), lost.clone()]),
+            (FRAGMENT_BYTES + 1, FragmentSent::Yes, vec![undelivered, lost]),
         ] {
             let (mut sender, mut relay) = create();
             sender.send(request(length));
@@ -350,15 +310,7 @@ mod tests {
         let (mut receiver, relay) = create();
         let mut receive = |number, offset, length, count| {
             let (kind, is_acknowledgement) = (AdminKind::Request, false);
-            let header = AdminFragment {
-                kind,
-                is_acknowledgement,
-                number,
-                offset,
-                length,
-                term: 1,
-                committed: 1,
-            };
+            let header = AdminFragment { kind, is_acknowledgement, number, offset, length, term: 1, committed: 1 };
             relay.handle_fragment(PEER, header, vec![0; count]);
             assert_eq!(receiver.poll().unwrap_or_default(), []);
             receiver.incoming.len()

@@ -8,8 +8,8 @@ use crate::protocol::control::{self, ControlError, ControlMessage};
 use crate::protocol::frame::{self, Content, FRAME_LENGTH_MAX};
 use lockstep_journal::{BootId, ClusterId};
 use lockstep_raft::message::{
-    Append, AppendReply, Body, Heartbeat, HeartbeatReply, MESSAGE_LENGTH, Mismatch, NodeState,
-    RestrictedVote, VoteReply, VoteRequest,
+    Append, AppendReply, Body, Heartbeat, HeartbeatReply, MESSAGE_LENGTH, Mismatch, NodeState, RestrictedVote,
+    VoteReply, VoteRequest,
 };
 use lockstep_raft::{Health, LogIndex, Message, NodeId, Restriction, Term};
 use lockstep_runtime::platform::{Interface, Platform, SharedPlatform};
@@ -24,25 +24,11 @@ type Samples = Vec<(String, Vec<u8>)>;
 
 fn raft_messages() -> Vec<Message> {
     let (commit, commit_term) = (LogIndex(2), Term(3));
-    let request = |is_transfer| VoteRequest {
-        last_index: LogIndex(4),
-        last_term: Term(5),
-        commit,
-        commit_term,
-        is_transfer,
-    };
-    let reply = |granted| VoteReply {
-        granted,
-        commit,
-        commit_term,
-    };
+    let request =
+        |is_transfer| VoteRequest { last_index: LogIndex(4), last_term: Term(5), commit, commit_term, is_transfer };
+    let reply = |granted| VoteReply { granted, commit, commit_term };
     let restricted = |is_pre_vote, restriction| {
-        Body::RestrictedVote(RestrictedVote {
-            is_pre_vote,
-            restriction,
-            commit,
-            commit_term,
-        })
+        Body::RestrictedVote(RestrictedVote { is_pre_vote, restriction, commit, commit_term })
     };
     // Each sample sets one bit, so that two bits cannot swap their places.
     let state = |bit: u8| NodeState {
@@ -66,49 +52,18 @@ fn raft_messages() -> Vec<Message> {
         Body::PreVoteReply(reply(false)),
         Body::Vote(request(true)),
         Body::VoteReply(reply(true)),
-        Body::Append(Append {
-            previous: low,
-            previous_term: Term(4),
-            last: high,
-            batch_term: Term(5),
-            commit,
-        }),
-        Body::AppendReply(AppendReply {
-            buffered: high,
-            stored: low,
-            commit,
-            state: state(9),
-        }),
-        Body::Mismatch(Mismatch {
-            refused: high,
-            hint: low,
-            hint_term: Term(4),
-            commit,
-            state: state(8),
-        }),
-        Body::Heartbeat(Heartbeat {
-            commit,
-            last: high,
-            incarnation,
-        }),
+        Body::Append(Append { previous: low, previous_term: Term(4), last: high, batch_term: Term(5), commit }),
+        Body::AppendReply(AppendReply { buffered: high, stored: low, commit, state: state(9) }),
+        Body::Mismatch(Mismatch { refused: high, hint: low, hint_term: Term(4), commit, state: state(8) }),
+        Body::Heartbeat(Heartbeat { commit, last: high, incarnation }),
         Body::TimeoutNow,
         Body::Successor(NodeId(8)),
         restricted(true, Restriction::TruncatedTail),
         restricted(false, Restriction::DataLoss),
     ];
-    let replies = (0..=10).map(|bit| {
-        Body::HeartbeatReply(HeartbeatReply {
-            commit,
-            incarnation,
-            state: state(bit),
-        })
-    });
+    let replies = (0..=10).map(|bit| Body::HeartbeatReply(HeartbeatReply { commit, incarnation, state: state(bit) }));
     let term = Term(9);
-    bodies
-        .into_iter()
-        .chain(replies)
-        .map(|body| Message { term, body })
-        .collect()
+    bodies.into_iter().chain(replies).map(|body| Message { term, body }).collect()
 }
 
 /// A frame of each kind, which decodes to what was encoded.
@@ -119,30 +74,15 @@ fn frames() -> Samples {
         assert_eq!((decoded.content, decoded.length), (content, bytes.len()));
         samples.push((name, bytes));
     };
-    add(
-        "keepalive".to_owned(),
-        Content::Keepalive,
-        frame::encode_keepalive(1).into(),
-    );
+    add("keepalive".to_owned(), Content::Keepalive, frame::encode_keepalive(1).into());
     for message in raft_messages() {
         let name = format!("raft-{}", message.encode()[2]);
-        add(
-            name,
-            Content::Message(message),
-            frame::encode(1, &message, 0).into(),
-        );
+        add(name, Content::Message(message), frame::encode(1, &message, 0).into());
     }
     for control in control::tests::messages() {
-        let (name, payload) = (
-            format!("control-{}", control.encode()[2]),
-            control.payload(),
-        );
+        let (name, payload) = (format!("control-{}", control.encode()[2]), control.payload());
         let head = frame::encode_control(1, &control, payload.len());
-        add(
-            name,
-            Content::Control(control),
-            [&head[..], payload].concat(),
-        );
+        add(name, Content::Control(control), [&head[..], payload].concat());
     }
     samples
 }
@@ -202,9 +142,7 @@ fn handshake() -> Samples {
         ("encrypted", &encrypted),
         ("refusal", &refused),
     ];
-    samples
-        .map(|(name, bytes)| (name.to_owned(), bytes.to_vec()))
-        .into()
+    samples.map(|(name, bytes)| (name.to_owned(), bytes.to_vec())).into()
 }
 
 #[test]
@@ -222,18 +160,11 @@ fn version_0_has_its_golden_bytes() {
         );
     }
     let is_new = |line: &String| !golden.lines().any(|old| old == line);
-    let new: String = lines
-        .into_iter()
-        .filter(is_new)
-        .map(|line| line + "\n")
-        .collect();
+    let new: String = lines.into_iter().filter(is_new).map(|line| line + "\n").collect();
     if std::env::var_os("LOCKSTEP_BLESS").is_some() {
         return std::fs::write(FILE, golden + &new).unwrap();
     }
-    assert_eq!(
-        new, "",
-        "add the new samples: run this test with LOCKSTEP_BLESS=1"
-    );
+    assert_eq!(new, "", "add the new samples: run this test with LOCKSTEP_BLESS=1");
 }
 
 #[test]
@@ -243,17 +174,11 @@ fn every_kind_has_a_sample() {
         let mut bytes = [0; MESSAGE_LENGTH];
         (bytes[2], bytes[8]) = (kind, 1);
         let is_known = if kind < control::FIRST_KIND {
-            Message::decode(&bytes)
-                != Err(lockstep_raft::message::DecodeError::Kind { found: kind })
+            Message::decode(&bytes) != Err(lockstep_raft::message::DecodeError::Kind { found: kind })
         } else {
-            !matches!(
-                ControlMessage::decode(&bytes, &[]),
-                Ok(None) | Err(ControlError::Kind { .. })
-            )
+            !matches!(ControlMessage::decode(&bytes, &[]), Ok(None) | Err(ControlError::Kind { .. }))
         };
-        let has_sample = samples
-            .iter()
-            .any(|(name, _)| name.ends_with(&format!("-{kind}")));
+        let has_sample = samples.iter().any(|(name, _)| name.ends_with(&format!("-{kind}")));
         assert_eq!(has_sample, is_known, "kind {kind}");
     }
 }
@@ -264,9 +189,6 @@ fn the_ids_of_a_key_never_change() {
     let (cluster, timeline) = crate::startup::ids(&keyring(&[1]).current);
     assert_eq!(
         [cluster.0, timeline.0].map(u128::from_be_bytes),
-        [
-            0x2e0631238bc0e277719e4cc488fa4701,
-            0x2a286f4b2de9fda7b38709ea6acbf6fb
-        ]
+        [0x2e0631238bc0e277719e4cc488fa4701, 0x2a286f4b2de9fda7b38709ea6acbf6fb]
     );
 }

@@ -55,11 +55,7 @@ pub struct Lifecycle {
 impl Lifecycle {
     pub fn new(now_ns: u64) -> Self {
         let until_ns = now_ns + PEER_WAIT_NS;
-        Self {
-            state: State::AwaitingPeers { until_ns },
-            removal: Stopwatch::default(),
-            handover: Stopwatch::default(),
-        }
+        Self { state: State::AwaitingPeers { until_ns }, removal: Stopwatch::default(), handover: Stopwatch::default() }
     }
 
     /// `AwaitingPeers` → `Running`: all peers are connected, another node leads, or the wait has timed out.
@@ -72,10 +68,7 @@ impl Lifecycle {
     ///
     /// A second promotion is refused because a sole voter is a quorum, and a fenced node serves no admin requests.
     pub fn begin_promotion(&mut self, promotion: Promotion) {
-        self.assert_legal(
-            "begin_promotion",
-            self.is_awaiting_peers() || self.may_commit(),
-        );
+        self.assert_legal("begin_promotion", self.is_awaiting_peers() || self.may_commit());
         self.state = State::Promoting(promotion);
     }
 
@@ -89,19 +82,12 @@ impl Lifecycle {
     /// Any other state → `Fenced`, which is final.
     pub fn fence(&mut self, now_ns: u64) {
         self.assert_legal("fence", !self.is_fenced());
-        self.state = State::Fenced {
-            until_ns: now_ns + FENCED_NS,
-            promotion: self.promotion().cloned(),
-        };
+        self.state = State::Fenced { until_ns: now_ns + FENCED_NS, promotion: self.promotion().cloned() };
     }
 
     #[track_caller]
     fn assert_legal(&self, transition: &str, is_legal: bool) {
-        assert!(
-            is_legal,
-            "illegal transition {transition} from {:?}",
-            self.state
-        );
+        assert!(is_legal, "illegal transition {transition} from {:?}", self.state);
     }
 
     /// Whether the commit index may advance.
@@ -132,9 +118,7 @@ impl Lifecycle {
     /// Whether the current state has a deadline that has passed.
     pub fn has_timed_out(&self, now_ns: u64) -> bool {
         match self.state {
-            State::AwaitingPeers { until_ns } | State::Fenced { until_ns, .. } => {
-                now_ns >= until_ns
-            }
+            State::AwaitingPeers { until_ns } | State::Fenced { until_ns, .. } => now_ns >= until_ns,
             State::Running | State::Promoting(_) => false,
         }
     }
@@ -171,10 +155,7 @@ mod tests {
     }
 
     fn in_state(state: &State) -> Lifecycle {
-        Lifecycle {
-            state: state.clone(),
-            ..Lifecycle::new(0)
-        }
+        Lifecycle { state: state.clone(), ..Lifecycle::new(0) }
     }
 
     /// Every transition from every state. `None`: it is illegal, and panics.
@@ -187,10 +168,7 @@ mod tests {
             |lifecycle| lifecycle.finish_promotion(TIMELINE + 1),
             |lifecycle| lifecycle.fence(0),
         ];
-        let fenced = |promotion| State::Fenced {
-            until_ns: FENCED_NS,
-            promotion,
-        };
+        let fenced = |promotion| State::Fenced { until_ns: FENCED_NS, promotion };
         let (waiting, running) = (&Lifecycle::new(0).state, &State::Running);
         let promoting = &State::Promoting(promotion());
         let (fenced, interrupted) = (&fenced(None), &fenced(Some(promotion())));
@@ -207,8 +185,7 @@ mod tests {
             assert_eq!(in_state(from).may_commit(), commits, "{from:?}");
             for (column, (transition, expected)) in transitions.iter().zip(row).enumerate() {
                 let mut lifecycle = in_state(from);
-                let is_legal =
-                    catch_unwind(AssertUnwindSafe(|| transition(&mut lifecycle))).is_ok();
+                let is_legal = catch_unwind(AssertUnwindSafe(|| transition(&mut lifecycle))).is_ok();
                 let found = is_legal.then_some(&lifecycle.state);
                 assert_eq!(found, expected, "transition {column} from {from:?}");
             }
@@ -224,17 +201,12 @@ mod tests {
         assert!(!lifecycle.has_timed_out(u64::MAX));
 
         let start = 2 * PEER_WAIT_NS;
-        let removal =
-            [0, REMOVED_NS - 1, REMOVED_NS].map(|ns| lifecycle.poll_removal_timeout(start + ns));
+        let removal = [0, REMOVED_NS - 1, REMOVED_NS].map(|ns| lifecycle.poll_removal_timeout(start + ns));
         assert_eq!(removal, [false, false, true]);
         let start = 3 * PEER_WAIT_NS;
-        let handover = [0, HANDOVER_NS_MAX, HANDOVER_NS_MAX + 1]
-            .map(|ns| lifecycle.poll_handover_timeout(start + ns));
+        let handover = [0, HANDOVER_NS_MAX, HANDOVER_NS_MAX + 1].map(|ns| lifecycle.poll_handover_timeout(start + ns));
         assert_eq!(handover, [false, false, true]);
-        assert!(
-            lifecycle.may_commit(),
-            "a node that is about to exit still commits"
-        );
+        assert!(lifecycle.may_commit(), "a node that is about to exit still commits");
 
         lifecycle.fence(start);
         assert!(!lifecycle.has_timed_out(start + FENCED_NS - 1));

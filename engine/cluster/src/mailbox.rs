@@ -49,10 +49,7 @@ pub fn create<Q, A>() -> (Requester<Q, A>, Responder<Q, A>) {
         worker: OnceLock::new(),
         requester: OnceLock::new(),
     });
-    let requester = Requester {
-        requests: Arc::clone(&requests),
-        is_waiting: false,
-    };
+    let requester = Requester { requests: Arc::clone(&requests), is_waiting: false };
     (requester, Responder(requests))
 }
 

@@ -16,9 +16,7 @@ use crate::replication::catch_up::CatchUpReader;
 use crate::replication::hard_state::{HardStateWriter, PersistentState};
 use crate::transport::{LinkCounters, LocalKeys};
 use lockstep_api::config::{Config, HostPort};
-use lockstep_journal::directory::{
-    AcknowledgementPolicy, JournalMeta, LOSS_TERM_NEXT, NodeStart, OWED_UNKNOWN,
-};
+use lockstep_journal::directory::{AcknowledgementPolicy, JournalMeta, LOSS_TERM_NEXT, NodeStart, OWED_UNKNOWN};
 use lockstep_journal::reader::{JournalReader, ReadError, ReadOptions, oldest_index};
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::{Storage, StorageError, Volatility};
@@ -28,8 +26,7 @@ use lockstep_pipeline::journal::{read_fatal, storage_code, storage_fatal};
 use lockstep_pipeline::logins::SharedLogins;
 use lockstep_pipeline::status::Status;
 use lockstep_raft::{
-    HardState, LogEnd, LogEntry, LogIndex, LogState, Membership, NodeId, Restriction, TailBatch,
-    Term,
+    HardState, LogEnd, LogEntry, LogIndex, LogState, Membership, NodeId, Restriction, TailBatch, Term,
 };
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::ReportMember;
@@ -107,10 +104,7 @@ pub fn prepare<S: Storage>(
     };
     let stored = *recovered.hard_state.state();
     let [id, _] = halves(stored.log_buffer_id.0);
-    let start = NodeStart {
-        generation: recovered.hard_state.generation(),
-        id,
-    };
+    let start = NodeStart { generation: recovered.hard_state.generation(), id };
     let logged = &shared.logged_members;
     let is_member_in_log = logged.contains(&NodeId(this.node));
     let mut assumed = configured_membership(config);
@@ -121,10 +115,7 @@ pub fn prepare<S: Storage>(
             None
         });
         assumed.timeline_id = last_timeline(ends, log).map_err(|e| read_fatal(&e))?;
-        assumed.highest_node = logged
-            .iter()
-            .copied()
-            .fold(assumed.highest_node, NodeId::max);
+        assumed.highest_node = logged.iter().copied().fold(assumed.highest_node, NodeId::max);
     }
     let (changed_at, membership) = membership(assumed, &recovered)?;
     let timeline_id = log.meta.timeline_id.numbered(membership.timeline_id);
@@ -135,27 +126,17 @@ pub fn prepare<S: Storage>(
     };
     let superseded_by = marker::read(&log.storage)?;
     // Batches that a node has although it never connected to a peer, and that name no cluster, were written by a single node.
-    let was_single = !stored.membership.is_cluster()
-        && logged.is_empty()
-        && stored.members.highest() == 0
-        && ends.tail.index != 0;
+    let was_single =
+        !stored.membership.is_cluster() && logged.is_empty() && stored.members.highest() == 0 && ends.tail.index != 0;
     let is_only_copy = was_single || membership.nodes() == [NodeId(this.node)];
     let loss_term = resolve_loss(&mut recovered, ends.tail.term, is_only_copy);
     let state = log_state((changed_at, membership), &recovered, ends, log)?;
     recovered.follower.set_timeline(timeline_id);
     let fenced = FencedNodes::read(&log.storage).map_err(|e| storage_fatal(&e))?;
-    let (writer, to_writer) = HardStateWriter::new(
-        recovered.hard_state,
-        log.storage.clone(),
-        fenced,
-        Arc::clone(&status),
-    );
+    let (writer, to_writer) =
+        HardStateWriter::new(recovered.hard_state, log.storage.clone(), fenced, Arc::clone(&status));
     let (reader, to_catch_up) = CatchUpReader::new(
-        (
-            log.storage.clone(),
-            log.archive.clone(),
-            log.streams.clone(),
-        ),
+        (log.storage.clone(), log.archive.clone(), log.streams.clone()),
         log.meta,
         Arc::clone(&log.buffer),
         Arc::clone(&status.repairs),
@@ -168,8 +149,7 @@ pub fn prepare<S: Storage>(
     let addresses = AddressBook::new(&config.cluster, &known, Arc::clone(&status), names);
     let current = members::to_stored(changed_at, &membership);
     let election_timeout_ns = config.cluster.election_timeout_ms * 1_000_000;
-    let mut workers: Vec<Box<dyn Worker>> =
-        vec![Box::new(writer), Box::new(reader), Box::new(resolver)];
+    let mut workers: Vec<Box<dyn Worker>> = vec![Box::new(writer), Box::new(reader), Box::new(resolver)];
     workers.extend(keys.watcher().map(|watcher| Box::new(watcher) as _));
     let parts = ReplicaParts {
         config: lockstep_raft::Config {
@@ -184,8 +164,7 @@ pub fn prepare<S: Storage>(
             segment_data_length: log.meta.segment_data_length,
             ring_length: log.buffer.identity().ring_length,
             membership: current,
-            timeline_id: members::has_timeline(&stored.membership, NodeId(this.node))
-                .then_some(membership.timeline_id),
+            timeline_id: members::has_timeline(&stored.membership, NodeId(this.node)).then_some(membership.timeline_id),
             records_log2: 0,
             start,
             allows_cleartext: !config.cluster.encryption,
@@ -241,29 +220,16 @@ pub fn prepare<S: Storage>(
             leading: None,
             silence_ns: election_timeout_ns,
         },
-        host: Host {
-            status,
-            platform,
-            logins: shared.logins,
-            capabilities: shared.report,
-        },
+        host: Host { status, platform, logins: shared.logins, capabilities: shared.report },
     };
-    Ok(Prepared {
-        parts,
-        workers,
-        requests,
-    })
+    Ok(Prepared { parts, workers, requests })
 }
 
 /// Returns the loss term to start with (decision 0054). After possible data loss, the only copy of a log starts a new timeline. A replica
 /// is restricted instead: it either catches up, or an operator runs `recover` or `promote`, which start a timeline themselves.
 ///
 /// The evidence stays in the hard state until consensus replaces it by the result, in one write.
-fn resolve_loss<S: Storage>(
-    recovered: &mut ReplicaLog<S>,
-    log_term: u64,
-    is_only_copy: bool,
-) -> u64 {
+fn resolve_loss<S: Storage>(recovered: &mut ReplicaLog<S>, log_term: u64, is_only_copy: bool) -> u64 {
     let stored = recovered.hard_state.state();
     let has_lost_data = recovered.owed_index == OWED_UNKNOWN;
     if is_only_copy && stored.needs_new_loss_term(log_term, has_lost_data) {
@@ -283,10 +249,7 @@ fn halves(id: [u8; 16]) -> [u64; 2] {
 
 /// Returns the membership and the index of its batch. The configuration applies only at bootstrap.
 /// Otherwise two nodes with different files could count two disjoint quorums.
-fn membership<S: Storage>(
-    configured: Membership,
-    recovered: &ReplicaLog<S>,
-) -> Result<(u64, Membership), Fatal> {
+fn membership<S: Storage>(configured: Membership, recovered: &ReplicaLog<S>) -> Result<(u64, Membership), Fatal> {
     let stored = recovered.hard_state.state().membership;
     let (index, membership) = match (&recovered.members, members::of_stored(&stored)) {
         (Some((index, records)), _) if *index > stored.index => {
@@ -310,23 +273,13 @@ fn membership<S: Storage>(
 }
 
 /// Reads the committed log from batch `first` on.
-fn committed_from<S: Storage>(
-    first: u64,
-    ends: LogEnds,
-    log: &LogFiles<S>,
-) -> Result<JournalReader<S>, ReadError> {
-    let read = ReadOptions {
-        until: Some(ends.committed.position),
-        ..ReadOptions::ALL
-    };
+fn committed_from<S: Storage>(first: u64, ends: LogEnds, log: &LogFiles<S>) -> Result<JournalReader<S>, ReadError> {
+    let read = ReadOptions { until: Some(ends.committed.position), ..ReadOptions::ALL };
     JournalReader::new(log.storage.clone(), &log.meta, read).seek_index(first)
 }
 
 /// Index and records of the last committed membership change in the journal.
-fn last_membership<S: Storage>(
-    ends: LogEnds,
-    log: &LogFiles<S>,
-) -> Result<Option<(u64, Vec<u8>)>, ReadError> {
+fn last_membership<S: Storage>(ends: LogEnds, log: &LogFiles<S>) -> Result<Option<(u64, Vec<u8>)>, ReadError> {
     let Some(oldest) = oldest_index(&log.storage, &log.meta)? else {
         return Ok(None);
     };
@@ -369,10 +322,7 @@ pub(crate) fn listen_address(
     let port = advertised.port();
     match configured.or(advertised.socket_addr()) {
         Some(address) => (address, None),
-        None => (
-            (Ipv6Addr::UNSPECIFIED, port).into(),
-            Some((Ipv4Addr::UNSPECIFIED, port).into()),
-        ),
+        None => ((Ipv6Addr::UNSPECIFIED, port).into(), Some((Ipv4Addr::UNSPECIFIED, port).into())),
     }
 }
 
@@ -402,19 +352,13 @@ fn log_state<S: Storage>(
     } else if has_lost_data {
         Some(Restriction::DataLoss)
     } else {
-        (recovered.has_truncated_tail || recovered.owed_index != 0)
-            .then_some(Restriction::TruncatedTail)
+        (recovered.has_truncated_tail || recovered.owed_index != 0).then_some(Restriction::TruncatedTail)
     };
     let terms = recovered.terms.iter();
     let (tail, committed_membership) = tail((changed_at, membership), ends, log)?;
     Ok(LogState {
-        terms: terms
-            .map(|(index, term)| (LogIndex(*index), Term(*term)))
-            .collect(),
-        committed: LogEnd {
-            index: LogIndex(ends.committed.index),
-            position: ends.committed.position.0,
-        },
+        terms: terms.map(|(index, term)| (LogIndex(*index), Term(*term))).collect(),
+        committed: LogEnd { index: LogIndex(ends.committed.index), position: ends.committed.position.0 },
         membership,
         committed_membership,
         tail,
@@ -431,11 +375,7 @@ fn truncate_after<S: Storage>(
     ends: LogEnds,
     log: &LogFiles<S>,
 ) -> Result<Option<LogIndex>, Fatal> {
-    let read = ReadOptions {
-        from: ends.committed,
-        until: Some(ends.tail.position),
-        verify: false,
-    };
+    let read = ReadOptions { from: ends.committed, until: Some(ends.tail.position), verify: false };
     let mut reader = JournalReader::new(log.storage.clone(), &log.meta, read);
     while let Some(batch) = reader.next_batch().map_err(|e| read_fatal(&e))? {
         let header = &batch.header;
@@ -458,11 +398,7 @@ fn tail<S: Storage>(
     ends: LogEnds,
     log: &LogFiles<S>,
 ) -> Result<(Vec<TailBatch>, LogIndex), Fatal> {
-    let read = ReadOptions {
-        from: ends.committed,
-        until: Some(ends.tail.position),
-        verify: false,
-    };
+    let read = ReadOptions { from: ends.committed, until: Some(ends.tail.position), verify: false };
     let mut reader = JournalReader::new(log.storage.clone(), &log.meta, read);
     let mut tail = Vec::new();
     let (mut last_membership, mut committed) = (0, 0);
@@ -479,11 +415,7 @@ fn tail<S: Storage>(
             committed = changed_at;
         }
         tail.push(TailBatch {
-            entry: LogEntry {
-                index: LogIndex(header.index),
-                term: Term(header.term),
-                position: batch.end().0,
-            },
+            entry: LogEntry { index: LogIndex(header.index), term: Term(header.term), position: batch.end().0 },
             membership: membership.filter(|_| header.index > changed_at),
         });
     }
@@ -498,23 +430,16 @@ pub fn ids(key: &SealKey) -> (ClusterId, TimelineId) {
         id.copy_from_slice(&key.mac(what)[..16]);
         id
     };
-    (
-        ClusterId(id(b"id of the cluster")),
-        TimelineId(id(b"first lineage")),
-    )
+    (ClusterId(id(b"id of the cluster")), TimelineId(id(b"first lineage")))
 }
 
 /// Reads the cluster keys; `None`: this is a single node.
 pub fn read_key(config: &Config) -> Result<Option<ClusterKeys>, Fatal> {
     let path = config.cluster.key_file.as_deref();
-    let keys = path
-        .filter(|_| config.cluster.is_enabled())
-        .map(ClusterKeys::read);
+    let keys = path.filter(|_| config.cluster.is_enabled()).map(ClusterKeys::read);
     keys.transpose().map_err(|why| {
         let code = match &why.problem {
-            KeyProblem::Read(error) => {
-                storage_code(&StorageError::from_io("read", &why.path, error))
-            }
+            KeyProblem::Read(error) => storage_code(&StorageError::from_io("read", &why.path, error)),
             _ => ExitCode::Configuration,
         };
         Fatal::new(code, why.to_string())

@@ -37,35 +37,24 @@ impl Commands {
         self.queue(request, Err((request.id, problem)), identity)
     }
 
-    fn queue(
-        &self,
-        request: &Request,
-        parsed: Result<Request, (u64, Problem)>,
-        identity: &str,
-    ) -> Receiver<Outcome> {
+    fn queue(&self, request: &Request, parsed: Result<Request, (u64, Problem)>, identity: &str) -> Receiver<Outcome> {
         let ((outcome, reply), declaration) = (channel(), request.command.declaration());
-        let call = Call {
-            content: request.content(),
-            request: parsed,
-            identity: identity.to_owned(),
-        };
+        let call = Call { content: request.content(), request: parsed, identity: identity.to_owned() };
         self.queues().new.push_back((call, declaration, outcome));
         reply
     }
 
     pub(crate) async fn serve(&self, context: &mut CommandContext) {
         loop {
-            self.queues()
-                .waiting
-                .retain(|(ticket, declaration, outcome)| {
-                    let Some(response) = ticket.take() else {
-                        return true;
-                    };
-                    let response = (declaration.decode_response)(&response);
-                    // The sender need not wait for the result.
-                    let _ = outcome.send(response.expect("a response of this release").outcome);
-                    false
-                });
+            self.queues().waiting.retain(|(ticket, declaration, outcome)| {
+                let Some(response) = ticket.take() else {
+                    return true;
+                };
+                let response = (declaration.decode_response)(&response);
+                // The sender need not wait for the result.
+                let _ = outcome.send(response.expect("a response of this release").outcome);
+                false
+            });
             let Some((call, declaration, outcome)) = self.queues().new.pop_front() else {
                 return;
             };

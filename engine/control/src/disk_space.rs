@@ -56,11 +56,8 @@ impl Levels {
     /// Returns whether new orders are refused. Hysteresis: from below the limit until free space is
     /// 1.5 times the limit.
     fn refuses_orders(&self, is_refusing: bool, free: u64) -> bool {
-        let threshold = if is_refusing {
-            self.cancel_only.saturating_add(self.cancel_only / 2)
-        } else {
-            self.cancel_only
-        };
+        let threshold =
+            if is_refusing { self.cancel_only.saturating_add(self.cancel_only / 2) } else { self.cancel_only };
         free < threshold
     }
 }
@@ -109,16 +106,7 @@ impl<S: Storage> Volume for JournalVolume<S> {
 
     fn day_growth(&self, input: &GrowthInput) -> u64 {
         let since_ns = input.wall_ns.saturating_sub(DAY_NS);
-        if self.is_archived {
-            0
-        } else {
-            log_growth(
-                &self.directory,
-                input.position,
-                self.segment_bytes,
-                since_ns,
-            )
-        }
+        if self.is_archived { 0 } else { log_growth(&self.directory, input.position, self.segment_bytes, since_ns) }
     }
 }
 
@@ -166,13 +154,7 @@ impl<S: Storage> Volume for FeedVolume<S> {
     fn day_growth(&self, input: &GrowthInput) -> u64 {
         let keep_days = self.keep_days;
         let directory = self.data.open_directory(FEED_DIRECTORY);
-        directory.map_or(0, |directory| {
-            StreamsVolume {
-                directory,
-                keep_days,
-            }
-            .day_growth(input)
-        })
+        directory.map_or(0, |directory| StreamsVolume { directory, keep_days }.day_growth(input))
     }
 }
 
@@ -254,21 +236,14 @@ impl SpaceMonitor {
                 segment_bytes,
                 is_archived: config.archive.directory.is_some(),
             }),
-            Box::new(StreamsVolume {
-                directory: streams.clone(),
-                keep_days: config.streams.keep_days as usize,
-            }),
+            Box::new(StreamsVolume { directory: streams.clone(), keep_days: config.streams.keep_days as usize }),
         ];
         Self {
             levels: Levels::new(&config.disk, segment_bytes),
             volumes: volumes.into_iter().filter(|p| is_watched(&**p)).collect(),
             buffer: Arc::clone(&log.buffer),
             is_cancel_only,
-            entry: Entry {
-                is_cancel_only,
-                is_cluster: config.cluster.is_enabled(),
-                had_time: false,
-            },
+            entry: Entry { is_cancel_only, is_cluster: config.cluster.is_enabled(), had_time: false },
             growth: 0,
             next_growth_ns: 0,
             next_warning_ns: 0,
@@ -288,10 +263,8 @@ impl SpaceMonitor {
     /// Also counts the growth of the feed store in the data directory, if the feed is on.
     pub fn with_feed<S: Storage>(mut self, config: &Config, data: &S) -> Self {
         if config.feed.is_some() {
-            self.volumes.push(Box::new(FeedVolume {
-                data: data.clone(),
-                keep_days: config.streams.keep_days as usize,
-            }));
+            self.volumes
+                .push(Box::new(FeedVolume { data: data.clone(), keep_days: config.streams.keep_days as usize }));
         }
         self
     }
@@ -377,11 +350,7 @@ impl SpaceMonitor {
         self.space = Some(Space { disk, days_left });
         self.is_cancel_only = self.levels.refuses_orders(self.is_cancel_only, free);
         self.publish(self.space);
-        Some(Measurement {
-            fullest,
-            free,
-            days_left,
-        })
+        Some(Measurement { fullest, free, days_left })
     }
 
     fn publish(&self, space: Option<Space>) {
@@ -397,11 +366,7 @@ impl SpaceMonitor {
     }
 
     fn log_status(&mut self, measurement: &Measurement, changed: bool, now: Now) {
-        let Measurement {
-            fullest,
-            free,
-            days_left,
-        } = *measurement;
+        let Measurement { fullest, free, days_left } = *measurement;
         // Formatted only if it is logged, so that a check allocates nothing.
         let directory = || self.volumes[fullest].describe();
         let is_low = self.levels.is_low(free, days_left);
@@ -469,12 +434,7 @@ fn log_growth<S: Storage>(directory: &S, position: u64, segment_bytes: u64, sinc
 }
 
 fn entry_record(is_cancel_only: bool) -> Vec<u8> {
-    let body = SetEntryState {
-        id: 0,
-        scope: b'N',
-        state: if is_cancel_only { b'D' } else { b'E' },
-        _reserved: [0; 2],
-    };
+    let body = SetEntryState { id: 0, scope: b'N', state: if is_cancel_only { b'D' } else { b'E' }, _reserved: [0; 2] };
     record(&body, &[], SPACE)
 }
 
@@ -488,10 +448,7 @@ mod tests {
     #[test]
     fn cancel_only_has_hysteresis() {
         let levels = Levels::new(&DiskConfig::default(), SEGMENT);
-        assert_eq!(
-            (levels.cancel_only, levels.warn),
-            (2 * SEGMENT, 16 * SEGMENT)
-        );
+        assert_eq!((levels.cancel_only, levels.warn), (2 * SEGMENT, 16 * SEGMENT));
         let mut is_refusing = false;
         let mut at = |free| {
             is_refusing = levels.refuses_orders(is_refusing, free);
@@ -502,10 +459,7 @@ mod tests {
         assert!(at(2 * SEGMENT + 1), "a few more bytes are not enough");
         assert!(!at(3 * SEGMENT));
         assert!(!at(2 * SEGMENT));
-        let never = DiskConfig {
-            cancel_only_bytes: Some(0),
-            ..DiskConfig::default()
-        };
+        let never = DiskConfig { cancel_only_bytes: Some(0), ..DiskConfig::default() };
         assert!(!Levels::new(&never, SEGMENT).refuses_orders(false, 0));
     }
 
@@ -513,11 +467,7 @@ mod tests {
     /// orders at once, although another node had space.
     #[test]
     fn a_full_leader_has_time_to_hand_over_in_each_term() {
-        let mut entry = Entry {
-            is_cancel_only: false,
-            is_cluster: true,
-            had_time: false,
-        };
+        let mut entry = Entry { is_cancel_only: false, is_cluster: true, had_time: false };
         assert!(!entry.must_change(true));
         entry.begin_term(false);
         assert!(!entry.must_change(true));

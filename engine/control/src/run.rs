@@ -64,12 +64,8 @@ impl OperatorWorker {
         let (context, steps) = (parts.context, parts.steps.clone());
         // Before consensus sends its first report.
         context.report_restart();
-        let operator = Operator {
-            server: parts.server,
-            commands: parts.commands,
-            stop: parts.stop,
-            steps: parts.steps,
-        };
+        let operator =
+            Operator { server: parts.server, commands: parts.commands, stop: parts.stop, steps: parts.steps };
         Self {
             task: Task::new(steps, operator.run(context, parts.skips, parts.begun)),
             sleeper: parts.sleeper,
@@ -87,10 +83,7 @@ impl Worker for OperatorWorker {
         self.task.do_work(now)
     }
 
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the simulator never calls `sleep`"
-    )]
+    #[expect(clippy::disallowed_methods, reason = "the simulator never calls `sleep`")]
     fn sleep(&mut self, timeout: Duration) {
         if timeout < TERM_PAUSE {
             // A command is waiting for the engine, and new requests wait until it has finished.
@@ -105,11 +98,7 @@ impl Worker for OperatorWorker {
 /// How long the worker may sleep unless it is woken.
 fn pause(context: &CommandContext) -> Duration {
     let then_ns = context.venue_now_ns() + PERIOD.as_nanos() as u64;
-    if context.schedule.is_due_by(then_ns) {
-        PERIOD_MIN
-    } else {
-        context.space.next_check().clamp(PERIOD_MIN, PERIOD)
-    }
+    if context.schedule.is_due_by(then_ns) { PERIOD_MIN } else { context.space.next_check().clamp(PERIOD_MIN, PERIOD) }
 }
 
 /// Receives pairs of sequence numbers: a skipped record, and the record that logs the skip.
@@ -129,10 +118,7 @@ impl std::fmt::Debug for Skips {
 
 impl Skips {
     pub fn new<S: Storage>(unlogged: Unlogged<S>) -> Self {
-        Self {
-            skips: unlogged.skips.clone(),
-            note: Box::new(move |logged| unlogged.mark_logged(logged)),
-        }
+        Self { skips: unlogged.skips.clone(), note: Box::new(move |logged| unlogged.mark_logged(logged)) }
     }
 
     async fn log(&self, submitter: &mut Submitter) {
@@ -146,9 +132,7 @@ impl Skips {
         if !logged.is_empty()
             && let Err(fatal) = (self.note)(&logged)
         {
-            tracing::warn!(
-                "cannot mark a poison record skip as logged; the next start will log it again: {fatal}"
-            );
+            tracing::warn!("cannot mark a poison record skip as logged; the next start will log it again: {fatal}");
         }
     }
 }
@@ -227,17 +211,11 @@ impl Operator {
     }
 
     fn now(&self) -> Now {
-        Now {
-            monotonic_ns: self.steps.now_ns(),
-        }
+        Now { monotonic_ns: self.steps.now_ns() }
     }
 
     /// Handles a role change. Returns the term in which this node is now leader and serves clients.
-    async fn follow_leadership(
-        &self,
-        context: &mut CommandContext,
-        before: Option<Term>,
-    ) -> Option<Term> {
+    async fn follow_leadership(&self, context: &mut CommandContext, before: Option<Term>) -> Option<Term> {
         if let Some(term) = before {
             tracing::warn!(%term, "cluster: this node is no longer leader");
         }

@@ -56,21 +56,8 @@ enum Due {
 }
 
 impl Schedule {
-    pub fn new(
-        config: DayConfig,
-        open_date: Option<u32>,
-        last_date: u32,
-        platform: SharedPlatform,
-    ) -> Self {
-        Self {
-            config,
-            open_date,
-            last_date,
-            announced: None,
-            left_open: None,
-            has_unconfirmed_roll: false,
-            platform,
-        }
+    pub fn new(config: DayConfig, open_date: Option<u32>, last_date: u32, platform: SharedPlatform) -> Self {
+        Self { config, open_date, last_date, announced: None, left_open: None, has_unconfirmed_roll: false, platform }
     }
 
     /// The calendar in force.
@@ -129,8 +116,7 @@ impl Schedule {
 
     /// When the open day rolls. `None` if the venue has opening hours.
     pub fn rolls_at_ns(&self) -> Option<u64> {
-        self.calendar_end_ns()
-            .filter(|_| self.config.never_closes())
+        self.calendar_end_ns().filter(|_| self.config.never_closes())
     }
 
     /// Whether a roll was due since the last [`Self::note_state`].
@@ -172,10 +158,7 @@ impl Schedule {
 
     /// Closes the open day at `at_ns`, unless that is cancelled before.
     pub fn announce_close(&mut self, at_ns: u64, identity: &str) {
-        self.announced = Some(AnnouncedClose {
-            at_ns,
-            identity: identity.to_owned(),
-        });
+        self.announced = Some(AnnouncedClose { at_ns, identity: identity.to_owned() });
     }
 
     /// Closes the open day at `at_ns`, as announced before this node started or became leader.
@@ -218,8 +201,7 @@ impl Schedule {
             .take(SEARCHED_DATES)
             .filter(|date| *date > self.last_date && day::is_trading_day(&self.config, *date))
             .filter_map(|date| day::venue_day(&self.config, date));
-        days.find(|day| now_ns < day.ends_ns)
-            .map(|day| day.opens_ns.max(now_ns))
+        days.find(|day| now_ns < day.ends_ns).map(|day| day.opens_ns.max(now_ns))
     }
 
     /// The records that are due at `now_ns`: a roll, or a close and possibly an opening.
@@ -269,8 +251,7 @@ impl Schedule {
             let day = day::day_at(&self.config, now_ns)?;
             let is_due = day.opens_ns <= now_ns && now_ns < day.ends_ns;
             let is_new = day.date > self.last_date;
-            let opens =
-                automatic && is_due && is_new && day::is_trading_day(&self.config, day.date);
+            let opens = automatic && is_due && is_new && day::is_trading_day(&self.config, day.date);
             return opens.then_some(Due::Open(day));
         }
         let announced = self.announced.as_ref();
@@ -305,17 +286,9 @@ impl Schedule {
     }
 
     /// The records that open a day. Its times come first, because schedules begin with the opening.
-    pub fn opening(
-        &self,
-        day: &VenueDay,
-        parts: &[(PartTag, Vec<u8>)],
-        identity: &str,
-    ) -> [Vec<u8>; 2] {
+    pub fn opening(&self, day: &VenueDay, parts: &[(PartTag, Vec<u8>)], identity: &str) -> [Vec<u8>; 2] {
         let parts = [day::random_seed(&self.platform), parts.to_vec()].concat();
-        [
-            record(&day.times, &[], identity),
-            record(&day::day_open(day), &parts, identity),
-        ]
+        [record(&day.times, &[], identity), record(&day::day_open(day), &parts, identity)]
     }
 
     /// The record that rolls the open day to `day`.

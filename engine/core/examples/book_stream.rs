@@ -26,15 +26,8 @@ fn field<const N: usize>(record: &[u8], at: usize) -> [u8; N] {
 
 /// Applies one record. Returns false if the book is full or the order is unknown.
 fn play(book: &mut OrderBook, record: &[u8], tape: &mut Tape) -> bool {
-    let key = OrderKey {
-        owner: 1,
-        number: u64::from_le_bytes(field(record, 8)) as u32,
-    };
-    let side = if record[1] == 0 {
-        Side::Buy
-    } else {
-        Side::Sell
-    };
+    let key = OrderKey { owner: 1, number: u64::from_le_bytes(field(record, 8)) as u32 };
+    let side = if record[1] == 0 { Side::Buy } else { Side::Sell };
     let quantity = u32::from_le_bytes(field(record, 4));
     let tick = i64::from_le_bytes(field(record, 16)) as u32;
     match record[0] {
@@ -46,39 +39,19 @@ fn play(book: &mut OrderBook, record: &[u8], tape: &mut Tape) -> bool {
 
 fn record(operation: u8, side: u8, quantity: u32, id: u64, price: i64) -> Vec<u8> {
     let head = [operation, side, 0, 0];
-    [
-        &head[..],
-        &quantity.to_le_bytes(),
-        &id.to_le_bytes(),
-        &price.to_le_bytes(),
-    ]
-    .concat()
+    [&head[..], &quantity.to_le_bytes(), &id.to_le_bytes(), &price.to_le_bytes()].concat()
 }
 
 fn main() {
     let stream = match std::env::args().nth(1) {
         Some(path) => std::fs::read(path).expect("a file of 24-byte records"),
-        None => [
-            record(0, 1, 30, 1, 100),
-            record(0, 1, 30, 2, 101),
-            record(3, 0, 40, 3, 101),
-        ]
-        .concat(),
+        None => [record(0, 1, 30, 1, 100), record(0, 1, 30, 2, 101), record(3, 0, 40, 3, 101)].concat(),
     };
-    let bounds = BookCapacity {
-        orders_max: 1 << 16,
-        levels_max: 1 << 12,
-    };
+    let bounds = BookCapacity { orders_max: 1 << 16, levels_max: 1 << 12 };
     let mut book = OrderBook::new(bounds);
     let mut tape = Tape::default();
-    let refused = stream
-        .chunks_exact(24)
-        .filter(|record| !play(&mut book, record, &mut tape))
-        .count();
-    println!(
-        "{} trades, quantity {}, {refused} refused",
-        tape.trades, tape.quantity
-    );
+    let refused = stream.chunks_exact(24).filter(|record| !play(&mut book, record, &mut tape)).count();
+    println!("{} trades, quantity {}, {refused} refused", tape.trades, tape.quantity);
     let (bid, ask) = (book.best(Side::Buy), book.best(Side::Sell));
     println!("{} orders rest, bid {bid:?}, ask {ask:?}", book.len());
 }

@@ -22,12 +22,7 @@ impl StateMachine {
     ///
     /// After an error the node must stop: the batch may be partially applied, and every later call
     /// fails.
-    pub fn apply(
-        &mut self,
-        batch: &BatchInfo,
-        records: &[u8],
-        sink: &mut dyn EventSink,
-    ) -> Result<(), ApplyError> {
+    pub fn apply(&mut self, batch: &BatchInfo, records: &[u8], sink: &mut dyn EventSink) -> Result<(), ApplyError> {
         self.apply_with_prefetch(batch, records, &[], sink)
     }
 
@@ -66,8 +61,7 @@ impl StateMachine {
             digest: self.digest,
             time_ns: batch.timestamp.0.saturating_sub(self.day.midnight),
             timestamp: batch.timestamp,
-            after_outage: batch.kind == BatchKind::TermStartAfterOutage
-                && self.calendar.halts_after_outage(),
+            after_outage: batch.kind == BatchKind::TermStartAfterOutage && self.calendar.halts_after_outage(),
             changes_members: batch.kind == BatchKind::Membership,
         };
         let (mut rest, mut record_count) = (records, batch.record_count);
@@ -110,8 +104,7 @@ impl StateMachine {
             ahead.step(self);
             let sequence = Sequence(self.position.sequence.0 + 1);
             let parsed = Record::parse(rest);
-            let (record, after) =
-                parsed.map_err(|error| ApplyError::Malformed { sequence, error })?;
+            let (record, after) = parsed.map_err(|error| ApplyError::Malformed { sequence, error })?;
             self.position.sequence = sequence;
             self.work = Work::default();
             out.sink.record(sequence, &record);
@@ -121,10 +114,7 @@ impl StateMachine {
             rest = after;
         }
         if !rest.is_empty() {
-            return Err(ApplyError::TrailingBytes {
-                index: batch.index,
-                bytes: rest.len(),
-            });
+            return Err(ApplyError::TrailingBytes { index: batch.index, bytes: rest.len() });
         }
         self.digest = out.digest;
         self.stopped = false;
@@ -159,31 +149,17 @@ impl StateMachine {
         let last = &self.position;
         let expected = LogIndex(last.index.0.saturating_add(1));
         if index != expected {
-            return Err(ApplyError::IndexOutOfOrder {
-                expected,
-                found: index,
-            });
+            return Err(ApplyError::IndexOutOfOrder { expected, found: index });
         }
         let expected = Sequence(last.sequence.0.saturating_add(1));
         // The sequences of the batch must not overflow.
-        let ends = batch
-            .first_sequence
-            .0
-            .checked_add(u64::from(batch.record_count));
+        let ends = batch.first_sequence.0.checked_add(u64::from(batch.record_count));
         if batch.first_sequence != expected || ends.is_none() {
             let found = batch.first_sequence;
-            return Err(ApplyError::SequenceOutOfOrder {
-                index,
-                expected,
-                found,
-            });
+            return Err(ApplyError::SequenceOutOfOrder { index, expected, found });
         }
         if batch.term < last.term {
-            return Err(ApplyError::TermOutOfOrder {
-                index,
-                last: last.term,
-                found: batch.term,
-            });
+            return Err(ApplyError::TermOutOfOrder { index, last: last.term, found: batch.term });
         }
         if batch.timestamp <= last.timestamp {
             let (last, found) = (last.timestamp, batch.timestamp);
@@ -213,17 +189,10 @@ impl StateMachine {
     /// While a sweep, an expiry, a migration, a purge of positions or a backlog of triggered orders is in progress, the deadline is
     /// the current time, because each batch advances that work by one slice.
     pub fn next_deadline(&self) -> Option<Timestamp> {
-        let sweeps = (self.day.open && self.sessions.sweeps.any())
-            || self.is_migrating()
-            || self.is_purging_positions();
+        let sweeps =
+            (self.day.open && self.sessions.sweeps.any()) || self.is_migrating() || self.is_purging_positions();
         let slice = (sweeps || self.has_backlog()).then_some(self.position.timestamp);
-        let due = || {
-            [
-                self.next_due(),
-                self.active.next_change(),
-                self.cancel_only_until(),
-            ]
-        };
+        let due = || [self.next_due(), self.active.next_change(), self.cancel_only_until()];
         slice.or_else(|| due().into_iter().flatten().min())
     }
 }

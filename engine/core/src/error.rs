@@ -5,9 +5,7 @@
 //! the node stops.
 
 use core::fmt;
-use lockstep_record::{
-    InstrumentId, Kind, LogIndex, Partition, RecordError, Sequence, Term, Timestamp,
-};
+use lockstep_record::{InstrumentId, Kind, LogIndex, Partition, RecordError, Sequence, Term, Timestamp};
 use thiserror::Error;
 
 /// A name from a record or an image, for error messages. Longer text is truncated, and bytes other
@@ -49,74 +47,33 @@ impl fmt::Debug for ShortText {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum ApplyError {
-    #[error(
-        "record {sequence}: {error}; the log is corrupt or has another format version: verify the journal"
-    )]
-    Malformed {
-        sequence: Sequence,
-        error: RecordError,
-    },
+    #[error("record {sequence}: {error}; the log is corrupt or has another format version: verify the journal")]
+    Malformed { sequence: Sequence, error: RecordError },
     #[error("record {sequence}: body of {length} bytes does not match kind {} version {version}; verify the journal", kind.0)]
-    BodyLength {
-        sequence: Sequence,
-        kind: Kind,
-        version: u8,
-        length: u16,
-    },
+    BodyLength { sequence: Sequence, kind: Kind, version: u8, length: u16 },
     #[error("batch {index}: {bytes} bytes follow its last record; verify the journal")]
     TrailingBytes { index: LogIndex, bytes: usize },
     #[error("batch has index {found}, expected {expected}")]
     IndexOutOfOrder { expected: LogIndex, found: LogIndex },
     #[error("batch {index} begins at record {found}, expected {expected}")]
-    SequenceOutOfOrder {
-        index: LogIndex,
-        expected: Sequence,
-        found: Sequence,
-    },
+    SequenceOutOfOrder { index: LogIndex, expected: Sequence, found: Sequence },
     #[error("batch {index} has term {found}, below the previous term {last}")]
-    TermOutOfOrder {
-        index: LogIndex,
-        last: Term,
-        found: Term,
-    },
+    TermOutOfOrder { index: LogIndex, last: Term, found: Term },
     #[error("batch {index} has timestamp {found}, which is not after the previous batch's {last}")]
-    TimestampOutOfOrder {
-        index: LogIndex,
-        last: Timestamp,
-        found: Timestamp,
-    },
+    TimestampOutOfOrder { index: LogIndex, last: Timestamp, found: Timestamp },
     #[error(
         "record {sequence} activates the feature {name} (number {number}), which this binary does not have: run release \
          {release} or a newer one"
     )]
-    Feature {
-        sequence: Sequence,
-        number: u32,
-        name: ShortText,
-        release: ShortText,
-    },
+    Feature { sequence: Sequence, number: u32, name: ShortText, release: ShortText },
     #[error("record {sequence}: {source}")]
-    BoundsExceedNode {
-        sequence: Sequence,
-        source: TooSmall,
-    },
+    BoundsExceedNode { sequence: Sequence, source: TooSmall },
     #[error("record {sequence} of kind {} version {version} is unknown and marked halt: run a newer binary", kind.0)]
-    HaltPolicy {
-        sequence: Sequence,
-        kind: Kind,
-        version: u8,
-    },
+    HaltPolicy { sequence: Sequence, kind: Kind, version: u8 },
     #[error("record {sequence} of kind {} has an unknown part {tag} marked halt: run a newer binary", kind.0)]
-    HaltPart {
-        sequence: Sequence,
-        kind: Kind,
-        tag: u16,
-    },
+    HaltPart { sequence: Sequence, kind: Kind, tag: u16 },
     #[error("record {sequence} is for partition {partition}, but only partition 0 exists")]
-    Partition {
-        sequence: Sequence,
-        partition: Partition,
-    },
+    Partition { sequence: Sequence, partition: Partition },
     #[error("an earlier batch could not be applied: restart from the journal")]
     Stopped,
 }
@@ -126,10 +83,7 @@ pub enum ApplyError {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum InvariantError {
     #[error("book of instrument {instrument}: {what}")]
-    Book {
-        instrument: InstrumentId,
-        what: &'static str,
-    },
+    Book { instrument: InstrumentId, what: &'static str },
     #[error("{what}")]
     State { what: &'static str },
 }

@@ -48,9 +48,7 @@ pub use rules::feature::Changes;
 #[cfg(feature = "future")]
 pub use rules::future::SetOrderCount;
 pub use rules::revert::UNDO_TIME;
-pub use state::active::{
-    AT_DAY_OPEN, Active, FeatureState, OVERRIDES_MAX, Override, Planned, PreviousValue, Since,
-};
+pub use state::active::{AT_DAY_OPEN, Active, FeatureState, OVERRIDES_MAX, Override, Planned, PreviousValue, Since};
 pub use state::bounds::{Bounds, Capacity, SESSIONS_MAX, state_bytes};
 pub use state::calendar::{Calendar, HALF_DAYS_MAX, HOLIDAYS_MAX, TIME_ZONE_MAX};
 pub use state::confirmation::UnconfirmedChange;

@@ -21,12 +21,7 @@ const STEP_BYTES: usize = 16 << 10;
 const STEP_ENTRIES: usize = 128;
 
 /// [`grow_table`] for a table that may have gigabytes. It also moves the existing entries in steps.
-pub(crate) fn grow_in_steps<T: Clone>(
-    table: &mut Vec<T>,
-    length: usize,
-    value: T,
-    progress: Progress<'_>,
-) {
+pub(crate) fn grow_in_steps<T: Clone>(table: &mut Vec<T>, length: usize, value: T, progress: Progress<'_>) {
     assert!(length >= table.len(), "a table never shrinks");
     let step = STEP_BYTES.div_ceil(size_of::<T>());
     if length > table.capacity() {
@@ -43,10 +38,7 @@ pub(crate) fn grow_in_steps<T: Clone>(
 }
 
 /// Reports progress while `entries` are visited.
-pub(crate) fn in_steps<I: IntoIterator>(
-    entries: I,
-    progress: Progress<'_>,
-) -> impl Iterator<Item = I::Item> {
+pub(crate) fn in_steps<I: IntoIterator>(entries: I, progress: Progress<'_>) -> impl Iterator<Item = I::Item> {
     entries.into_iter().enumerate().map(|(at, entry)| {
         if at % STEP_ENTRIES == STEP_ENTRIES - 1 {
             progress();

@@ -74,15 +74,10 @@ fn replacement_inherits_attribution() {
         order(2, 2, b'B', None),
         set_state(1, b'T'),
     ]);
-    let attributed = lines(&output)
-        .into_iter()
-        .filter(|line| line.contains(" with "));
+    let attributed = lines(&output).into_iter().filter(|line| line.contains(" with "));
     assert_eq!(
         attributed.collect::<Vec<_>>(),
-        [
-            "2: executed #1 10 @10000 H match 1 with 'ACME'",
-            "2: executed #2 10 @10000 H match 2 with ''",
-        ]
+        ["2: executed #1 10 @10000 H match 1 with 'ACME'", "2: executed #2 10 @10000 H match 2 with ''",]
     );
 }
 
@@ -96,24 +91,11 @@ fn without_the_feature_its_option_and_its_record_are_unknown() {
     let output = driver.send(&[order(1, 1, b'S', Some("Y"))]);
     assert_eq!(lines(&output), ["1: rejected #1 0x0F"]);
     driver.send(&[activate(FEATURE, 1), order(1, 2, b'S', Some("Y"))]);
-    assert_eq!(
-        refusal(&mut driver, set_protocol_level(2, 2)),
-        Some(Refusal::Value)
-    );
-    assert_eq!(
-        refusal(&mut driver, set_protocol_level(7, 1)),
-        Some(Refusal::Undefined)
-    );
+    assert_eq!(refusal(&mut driver, set_protocol_level(2, 2)), Some(Refusal::Value));
+    assert_eq!(refusal(&mut driver, set_protocol_level(7, 1)), Some(Refusal::Undefined));
     assert_eq!(refusal(&mut driver, set_protocol_level(2, 1)), None);
     driver.reload().unwrap();
-    assert_eq!(
-        driver
-            .machine
-            .session(lockstep_record::SessionId(2))
-            .unwrap()
-            .protocol_level,
-        1
-    );
+    assert_eq!(driver.machine.session(lockstep_record::SessionId(2)).unwrap().protocol_level, 1);
     // The revert resets all protocol levels, and no message has the field any more.
     driver.send(&[revert(FEATURE)]);
     driver.reload().unwrap();
@@ -141,20 +123,10 @@ fn level_0_streams_are_unchanged() {
     let mut attributed = 0;
     for (old, new) in old.into_iter().zip(new) {
         let plain = match new {
-            Output::Event {
-                session: 2,
-                number,
-                time_ns,
-                message: Message::ExecutedWith(with),
-            } => {
+            Output::Event { session: 2, number, time_ns, message: Message::ExecutedWith(with) } => {
                 attributed += 1;
                 let message = Message::Executed(with.executed);
-                Output::Event {
-                    session: 2,
-                    number,
-                    time_ns,
-                    message,
-                }
+                Output::Event { session: 2, number, time_ns, message }
             }
             other => other,
         };
@@ -175,7 +147,6 @@ fn a_level_without_the_feature_does_not_load() {
     // Combine the sessions section of one image with the remaining sections of the other.
     forged.0[2] = with.0[2].clone();
     let sections: Vec<_> = forged.0.iter().map(|(tag, b)| (*tag, &b[..])).collect();
-    let error =
-        lockstep_core::StateMachine::load_image(Capacity::default(), &sections).unwrap_err();
+    let error = lockstep_core::StateMachine::load_image(Capacity::default(), &sections).unwrap_err();
     assert!(matches!(error, LoadError::Value { .. }), "{error}");
 }

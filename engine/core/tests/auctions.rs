@@ -11,9 +11,7 @@ fn limit(session: u32, number: u32, side: u8, quantity: u32, price: i64) -> Comm
 }
 
 fn for_auction(mut order: Command, cross_type: u8) -> Command {
-    let Request::EnterOrder(body) = &mut order.request else {
-        unreachable!()
-    };
+    let Request::EnterOrder(body) = &mut order.request else { unreachable!() };
     body.cross_type = cross_type;
     order
 }
@@ -23,14 +21,7 @@ fn called(reference: i64, bids: &[(u32, i64)], asks: &[(u32, i64)]) -> Driver {
     let mut driver = venue();
     let closed = [set_state(1, b'C'), set_state(1, b'P')];
     driver.send(&closed);
-    driver.send(&[set_reference(
-        1,
-        if reference == 0 {
-            Price::NONE.0
-        } else {
-            reference
-        },
-    )]);
+    driver.send(&[set_reference(1, if reference == 0 { Price::NONE.0 } else { reference })]);
     for (session, side, orders) in [(1, b'B', bids), (2, b'S', asks)] {
         for (number, (quantity, price)) in (1..).zip(orders) {
             let output = driver.send(&[limit(session, number, side, *quantity, *price)]);
@@ -49,16 +40,10 @@ fn outcome(driver: &mut Driver) -> (i64, u64, u64, char) {
     assert_eq!(lines(&output)[0], "-: 1 is O");
     let (price, quantity) = (outcome.price.0, outcome.quantity);
     let side = outcome.imbalance_side as char;
-    let indicated = format!(
-        "-: 1 would trade {quantity} @{price}, {} {side} over",
-        outcome.imbalance
-    );
+    let indicated = format!("-: 1 would trade {quantity} @{price}, {} {side} over", outcome.imbalance);
     assert_eq!(lines(&output)[1], indicated);
     let output = lines(&driver.send(&[set_state(1, b'T')]));
-    assert!(
-        output.contains(&format!("-: 1 uncrossed {quantity} @{price} O")),
-        "{output:?}"
-    );
+    assert!(output.contains(&format!("-: 1 uncrossed {quantity} @{price} O")), "{output:?}");
     (price, quantity, outcome.imbalance, side)
 }
 
@@ -71,10 +56,7 @@ fn events_due_within_a_batch_wait_for_the_next() {
     let late_bid = limit(1, 2, b'B', 50, 1_000_000);
     let output = lines(&driver.send(&[start_auction(1, b'O', 0, 0), late_bid]));
     assert_eq!(output[0], "-: 1 is O");
-    assert!(
-        !output.iter().any(|line| line.contains("uncrossed")),
-        "{output:?}"
-    );
+    assert!(!output.iter().any(|line| line.contains("uncrossed")), "{output:?}");
     let due = driver.machine.next_deadline();
     assert_eq!(due, Some(Timestamp(driver.timestamp)));
     let output = lines(&driver.send(&[]));
@@ -107,12 +89,7 @@ fn tie_break_follows_market_pressure() {
 
 #[test]
 fn tie_break_uses_reference_price() {
-    for (reference, price) in [
-        (1_003_000, 1_003_000),
-        (1_050_000, 1_010_000),
-        (900_000, 1_000_000),
-        (0, 1_005_000),
-    ] {
+    for (reference, price) in [(1_003_000, 1_003_000), (1_050_000, 1_010_000), (900_000, 1_000_000), (0, 1_005_000)] {
         let mut driver = called(reference, &[(100, 1_010_000)], &[(100, 1_000_000)]);
         assert_eq!(outcome(&mut driver), (price, 100, 0, 'N'), "{reference}");
     }
@@ -138,11 +115,7 @@ fn an_opening_auction_fills_the_market_first() {
     ];
     assert_eq!(lines(&output), wanted);
     let prices = driver.machine.statistics(InstrumentId(1)).unwrap();
-    let all = (
-        prices.open_price.get().unwrap(),
-        prices.high_price.get().unwrap(),
-        prices.low_price.get().unwrap(),
-    );
+    let all = (prices.open_price.get().unwrap(), prices.high_price.get().unwrap(), prices.low_price.get().unwrap());
     assert_eq!(all, (10_100, 10_100, 10_100));
     assert_eq!((prices.volume, prices.trade_count), (30, 2));
 }
@@ -202,10 +175,7 @@ fn each_state_accepts_its_order_types() {
             let state = state as char;
             match wanted {
                 0 => assert!(output[0].contains("accepted"), "{state}: {output:?}"),
-                why => assert!(
-                    output[0].ends_with(&format!("0x{why:02X}")),
-                    "{state}: {output:?}"
-                ),
+                why => assert!(output[0].ends_with(&format!("0x{why:02X}")), "{state}: {output:?}"),
             }
         }
     }
@@ -231,15 +201,7 @@ fn schedule_drives_the_day() {
     let (seen, digest) = play();
     let states: Vec<TradingState> = seen.iter().map(|(_, state, _)| *state).collect();
     use TradingState::*;
-    let wanted = [
-        PreOpen,
-        OpeningAuction,
-        OpeningAuction,
-        Trading,
-        ClosingAuction,
-        ClosingAuction,
-        Closed,
-    ];
+    let wanted = [PreOpen, OpeningAuction, OpeningAuction, Trading, ClosingAuction, ClosingAuction, Closed];
     assert_eq!(states, wanted);
     assert!((30 * MS..=35 * MS).contains(&seen[3].0), "{seen:?}");
     assert!((50 * MS..=55 * MS).contains(&seen[6].0), "{seen:?}");
@@ -287,10 +249,7 @@ fn a_collar_rejects_limits_and_stops_the_market() {
 fn a_collar_calls_an_auction() {
     let mut driver = collared("V");
     let output = driver.send(&[limit(2, 1, b'B', 10, 11_100)]);
-    assert_eq!(
-        lines(&output)[3..],
-        ["-: 1 is V", "-: 1 would trade 5 @11100, 0 N over"]
-    );
+    assert_eq!(lines(&output)[3..], ["-: 1 is V", "-: 1 would trade 5 @11100, 0 N over"]);
     driver.timestamp += 3 * MS;
     let output = driver.send(&[]);
     assert_eq!(lines(&output)[0], "2: executed #1 5 @11100 H match 2");
@@ -311,26 +270,11 @@ fn the_close_is_the_next_days_reference() {
     let output = driver.send(&[close_day()]);
     assert_eq!(lines(&output)[0], "2: executed #2 7 @10000 C match 2");
     let prices = driver.machine.statistics(InstrumentId(1)).unwrap();
-    assert_eq!(
-        (
-            prices.last_price.get().unwrap(),
-            prices.closing_price.get().unwrap()
-        ),
-        (10_000, 10_000)
-    );
-    assert_eq!(
-        (
-            prices.open_price.get().unwrap(),
-            prices.high_price.get().unwrap()
-        ),
-        (10_300, 10_300)
-    );
+    assert_eq!((prices.last_price.get().unwrap(), prices.closing_price.get().unwrap()), (10_000, 10_000));
+    assert_eq!((prices.open_price.get().unwrap(), prices.high_price.get().unwrap()), (10_300, 10_300));
     driver.send(&[open_day(20_250_102)]);
     let prices = driver.machine.statistics(InstrumentId(1)).unwrap();
-    assert_eq!(
-        (prices.volume, prices.previous_close_price.get().unwrap()),
-        (0, 10_000)
-    );
+    assert_eq!((prices.volume, prices.previous_close_price.get().unwrap()), (0, 10_000));
     let view = driver.machine.auction(InstrumentId(1)).unwrap();
     assert_eq!(view.reference_price, Some(Price(10_000)));
     assert_eq!(view.state, TradingState::Closed);
@@ -384,11 +328,7 @@ fn a_pegged_order_trades_with_a_hidden_one_that_came_during_an_auction() {
     let output = driver.send(&[set_state(1, b'T')]);
     assert_eq!(
         lines(&output),
-        [
-            "-: 1 is T",
-            "3: executed #1 10 @10200 J match 1",
-            "2: executed #1 10 @10200 R match 1",
-        ]
+        ["-: 1 is T", "3: executed #1 10 @10200 J match 1", "2: executed #1 10 @10200 R match 1",]
     );
     assert_eq!(started.send(&[set_state(1, b'T')]), output);
 }
@@ -422,11 +362,7 @@ fn new_pegged_order_invalidates_cached_quote() {
     let output = driver.send(&[command(1, 1, cancel(3, 0))]);
     assert_eq!(
         lines(&output),
-        [
-            "1: canceled #3 10 U",
-            "3: executed #1 10 @10300 J match 1",
-            "2: executed #2 10 @10300 R match 1",
-        ]
+        ["1: canceled #3 10 U", "3: executed #1 10 @10300 J match 1", "2: executed #2 10 @10300 R match 1",]
     );
     assert_eq!(started.send(&[command(1, 1, cancel(3, 0))]), output);
 }

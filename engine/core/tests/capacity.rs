@@ -7,16 +7,7 @@ use lockstep_testkit_alloc::thread_bytes;
 
 /// The estimate and the real allocation for the eight limits, in the order of their records.
 fn estimated_and_allocated(limits: [u32; 8]) -> (i64, i64) {
-    let [
-        orders,
-        instruments,
-        sessions,
-        firms,
-        levels,
-        positions,
-        trades,
-        protections,
-    ] = limits;
+    let [orders, instruments, sessions, firms, levels, positions, trades, protections] = limits;
     let mut driver = Driver::default();
     let before = thread_bytes();
     driver.send(&[
@@ -61,9 +52,6 @@ fn the_estimate_covers_each_table_and_is_close() {
     });
     let growth: Vec<_> = growth.collect();
     for [estimated, real] in &growth {
-        assert!(
-            (*real..=real + real * 3 / 10).contains(estimated),
-            "{growth:?}"
-        );
+        assert!((*real..=real + real * 3 / 10).contains(estimated), "{growth:?}");
     }
 }

@@ -19,18 +19,12 @@ fn refusal(driver: &mut Driver, who: &str, command: Command) -> Option<Refusal> 
 }
 
 fn operators(operators: u8) -> Command {
-    operator(SetFeatureOperators {
-        operators,
-        _reserved: [0; 7],
-    })
+    operator(SetFeatureOperators { operators, _reserved: [0; 7] })
 }
 
 /// `feature`: 0 confirms the return to one operator.
 fn confirm(feature: u32) -> Command {
-    operator(ConfirmFeature {
-        feature,
-        _reserved: [0; 4],
-    })
+    operator(ConfirmFeature { feature, _reserved: [0; 4] })
 }
 
 fn quantity_max(driver: &Driver) -> u32 {
@@ -125,22 +119,13 @@ fn revert_removes_active_and_pending_values() {
         assert_eq!(refusal(&mut driver, two, revert("quantity_max")), None);
         assert_eq!(quantity_max(&driver), 999_999);
         assert_eq!(refusal(&mut driver, two, confirm(1)), none);
-        assert_eq!(
-            refusal(&mut driver, one, activate("quantity_max", 100)),
-            None
-        );
+        assert_eq!(refusal(&mut driver, one, activate("quantity_max", 100)), None);
         assert_eq!(refusal(&mut driver, two, confirm(1)), None);
     }
     // An instrument's override is independent of the venue's value.
-    assert_eq!(
-        refusal(&mut driver, one, activate("quantity_max", 200)),
-        None
-    );
+    assert_eq!(refusal(&mut driver, one, activate("quantity_max", 200)), None);
     let own = only_for(1, revert("quantity_max"));
-    assert_eq!(
-        refusal(&mut driver, two, own),
-        Some(Refusal::FeatureInactive)
-    );
+    assert_eq!(refusal(&mut driver, two, own), Some(Refusal::FeatureInactive));
     assert_eq!(refusal(&mut driver, two, confirm(1)), None);
     assert_eq!(quantity_max(&driver), 200);
 }
@@ -158,58 +143,18 @@ fn one_operator_can_undo_the_latest_change_and_nothing_else() {
     // Changes, ns until the reverts, reverts of one operator, and instrument 1's limit without and with a second one.
     let cases = [
         (vec![limit(500), limit(1_000)], 0, vec![last()], [500, 500]),
-        (
-            vec![limit(500), limit(1_000)],
-            0,
-            vec![end()],
-            [1_000, 999_999],
-        ),
-        (
-            vec![limit(500), limit(1_000)],
-            0,
-            vec![last(), last(), end()],
-            [500, 999_999],
-        ),
+        (vec![limit(500), limit(1_000)], 0, vec![end()], [1_000, 999_999]),
+        (vec![limit(500), limit(1_000)], 0, vec![last(), last(), end()], [500, 999_999]),
         (vec![limit(500)], 0, vec![planned], [500, 999_999]),
-        (
-            vec![limit(500)],
-            day - MINUTE,
-            vec![last()],
-            [999_999, 999_999],
-        ),
+        (vec![limit(500)], day - MINUTE, vec![last()], [999_999, 999_999]),
         (vec![limit(500)], day + MINUTE, vec![last()], [500, 999_999]),
-        (
-            vec![own(limit(500)), own(limit(700))],
-            0,
-            vec![own(last())],
-            [500, 500],
-        ),
-        (
-            vec![own(limit(500)), own(limit(700))],
-            0,
-            vec![own(end())],
-            [700, 999_999],
-        ),
-        (
-            vec![own(limit(500))],
-            day + MINUTE,
-            vec![own(last())],
-            [500, 999_999],
-        ),
+        (vec![own(limit(500)), own(limit(700))], 0, vec![own(last())], [500, 500]),
+        (vec![own(limit(500)), own(limit(700))], 0, vec![own(end())], [700, 999_999]),
+        (vec![own(limit(500))], day + MINUTE, vec![own(last())], [500, 999_999]),
         // The instrument never had the venue's current value.
-        (
-            vec![limit(900), own(limit(500)), limit(5_000)],
-            0,
-            vec![own(last())],
-            [500, 5_000],
-        ),
+        (vec![limit(900), own(limit(500)), limit(5_000)], 0, vec![own(last())], [500, 5_000]),
         // One undo does not make the change before it the latest one.
-        (
-            vec![limit(900), own(limit(500))],
-            0,
-            vec![own(last()), last()],
-            [900, 999_999],
-        ),
+        (vec![limit(900), own(limit(500))], 0, vec![own(last()), last()], [900, 999_999]),
     ];
     for (case, (changes, age, reverts, expected)) in cases.into_iter().enumerate() {
         let mut driver = venue();

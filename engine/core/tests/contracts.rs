@@ -13,18 +13,12 @@ const EXPIRY: u64 = 1_000;
 fn venue() -> Driver {
     let mut driver = Driver::default();
     driver.send(&small_venue());
-    driver.send(&[
-        risk_bounds(16, 16, 0),
-        define_contract(70_000, WINS, EXPIRY),
-    ]);
+    driver.send(&[risk_bounds(16, 16, 0), define_contract(70_000, WINS, EXPIRY)]);
     driver
 }
 
 fn order(session: u32, number: u32, side: u8, quantity: u32) -> Command {
-    let body = EnterOrder {
-        symbol: *WINS,
-        ..enter(number, side, quantity, 6_000)
-    };
+    let body = EnterOrder { symbol: *WINS, ..enter(number, side, quantity, 6_000) };
     command(session, 1, body)
 }
 
@@ -79,9 +73,7 @@ fn reports(driver: &mut Driver, command: &Command) -> Vec<String> {
     let (mut records, mut sink) = (Records::default(), Reports::default());
     command.write(&mut records);
     let batch = driver.batch(BatchKind::Commands, 1);
-    records
-        .with(|bytes| driver.machine.apply(&batch, bytes, &mut sink))
-        .unwrap();
+    records.with(|bytes| driver.machine.apply(&batch, bytes, &mut sink)).unwrap();
     sink.0
 }
 
@@ -93,18 +85,10 @@ fn a_contract_closes_for_good_at_its_expiry_time() {
     assert!(driver.send(&[]).is_empty());
     let mut output = lines(&driver.send(&[order(2, 2, b'S', 4)]));
     output.sort();
-    let wanted = [
-        "-: 70000 expired",
-        "-: 70000 is C",
-        "1: canceled #1 4 E",
-        "2: rejected #2 0x02",
-    ];
+    let wanted = ["-: 70000 expired", "-: 70000 is C", "1: canceled #1 4 E", "2: rejected #2 0x02"];
     assert_eq!(output, wanted);
     assert_eq!(driver.machine.next_deadline(), None);
-    assert_eq!(
-        refusal(&mut driver, set_state(70_000, b'T')),
-        Some(Refusal::Undefined)
-    );
+    assert_eq!(refusal(&mut driver, set_state(70_000, b'T')), Some(Refusal::Undefined));
     let later = define_contract(70_000, WINS, 2 * EXPIRY);
     assert_eq!(refusal(&mut driver, later), Some(Refusal::Retired));
 }
@@ -131,22 +115,12 @@ fn an_unsettled_contract_keeps_its_positions_and_stays_closed() {
 #[test]
 fn a_settlement_is_idempotent_and_is_repeated_after_a_correction() {
     let mut driver = traded();
-    assert_eq!(
-        refusal(&mut driver, settle_instrument(70_000, 0)),
-        Some(Refusal::NotExpired)
-    );
+    assert_eq!(refusal(&mut driver, settle_instrument(70_000, 0)), Some(Refusal::NotExpired));
     driver.timestamp = EXPIRY;
     assert_eq!(reports(&mut driver, &settle_instrument(70_000, 0)).len(), 3);
     assert!(reports(&mut driver, &settle_instrument(70_000, 0)).is_empty());
-    assert_eq!(
-        reports(&mut driver, &settle_instrument(70_000, -1))[0],
-        "70000 at -1"
-    );
-    let broken = operator(BreakTrade {
-        match_number: 1,
-        reason: b'E',
-        _reserved: [0; 7],
-    });
+    assert_eq!(reports(&mut driver, &settle_instrument(70_000, -1))[0], "70000 at -1");
+    let broken = operator(BreakTrade { match_number: 1, reason: b'E', _reserved: [0; 7] });
     assert_eq!(reports(&mut driver, &broken), ["70000 at -1"]);
     driver.reload().unwrap();
     let view = driver.machine.instrument(InstrumentId(70_000)).unwrap();
@@ -156,11 +130,7 @@ fn a_settlement_is_idempotent_and_is_repeated_after_a_correction() {
 #[test]
 fn a_contract_that_expires_between_days_is_settled_at_once_and_never_trades_again() {
     let mut driver = venue();
-    let body = EnterOrder {
-        symbol: *WINS,
-        time_in_force: b'6',
-        ..enter(1, b'B', 5, 6_000)
-    };
+    let body = EnterOrder { symbol: *WINS, time_in_force: b'6', ..enter(1, b'B', 5, 6_000) };
     let carried = command(1, 1, body).option(PartTag::EXPIRE_DATE_TIME, (1u64 << 60).to_le_bytes());
     driver.send(&[carried, close_day()]);
     driver.timestamp = EXPIRY;
@@ -169,14 +139,8 @@ fn a_contract_that_expires_between_days_is_settled_at_once_and_never_trades_agai
     assert_eq!(refusal(&mut driver, settle_instrument(70_000, 0)), None);
     driver.reload().unwrap();
     let output = lines(&driver.send(&[open_day(20_250_102)]));
-    assert!(
-        output.contains(&"1: canceled #1 5 E".to_owned()),
-        "{output:?}"
-    );
-    assert!(
-        !output.iter().any(|line| line.contains("restated")),
-        "{output:?}"
-    );
+    assert!(output.contains(&"1: canceled #1 5 E".to_owned()), "{output:?}");
+    assert!(!output.iter().any(|line| line.contains("restated")), "{output:?}");
 }
 
 #[test]
@@ -184,10 +148,7 @@ fn a_contract_needs_a_future_expiry_time_and_positions() {
     let mut driver = Driver::default();
     driver.send(&small_venue());
     let contract = define_contract(3, WINS, EXPIRY);
-    assert_eq!(
-        refusal(&mut driver, contract.clone()),
-        Some(Refusal::PositionCapacity)
-    );
+    assert_eq!(refusal(&mut driver, contract.clone()), Some(Refusal::PositionCapacity));
     driver.send(&[risk_bounds(16, 0, 0)]);
     driver.timestamp = EXPIRY - 1;
     assert_eq!(refusal(&mut driver, contract), Some(Refusal::ExpiryPassed));
@@ -197,13 +158,8 @@ fn a_contract_needs_a_future_expiry_time_and_positions() {
 fn a_locate_is_reused_on_a_later_day_but_an_id_never() {
     let mut driver = traded();
     assert_eq!(locate(&driver, 70_000), Some(3));
-    let collared =
-        define_contract(70_000, WINS, EXPIRY).option(PartTag::STATIC_COLLAR, 500u32.to_le_bytes());
-    driver.send(&[
-        collared,
-        set_reference(70_000, 6_000),
-        only_for(70_000, activate("quantity_max", 10)),
-    ]);
+    let collared = define_contract(70_000, WINS, EXPIRY).option(PartTag::STATIC_COLLAR, 500u32.to_le_bytes());
+    driver.send(&[collared, set_reference(70_000, 6_000), only_for(70_000, activate("quantity_max", 10))]);
     driver.send(&[crate::risk::retire(70_000), settle_instrument(70_000, 0)]);
     let other = define_instrument(70_001, b"OTHER   ", 100, 1);
     assert_eq!(reports(&mut driver, &other), ["70001 in 4"]);
@@ -215,24 +171,12 @@ fn a_locate_is_reused_on_a_later_day_but_an_id_never() {
     }
     let (new, fresh) = (InstrumentId(70_002), InstrumentId(70_001));
     assert_eq!(driver.machine.next_instrument_id(), Some(new));
-    assert_eq!(
-        reports(&mut driver, &define_instrument(new.0, WINS, 100, 1)),
-        ["70002 in 3"]
-    );
+    assert_eq!(reports(&mut driver, &define_instrument(new.0, WINS, 100, 1)), ["70002 in 3"]);
     let machine = &driver.machine;
     let state = |id| {
         let view = machine.instrument(id).unwrap();
-        let rules = (
-            machine.auction_rules(id),
-            machine.feature_limits(id),
-            view.expires_at,
-        );
-        (
-            rules,
-            machine.auction(id),
-            machine.statistics(id),
-            machine.position(FirmId(1), id),
-        )
+        let rules = (machine.auction_rules(id), machine.feature_limits(id), view.expires_at);
+        (rules, machine.auction(id), machine.statistics(id), machine.position(FirmId(1), id))
     };
     assert_eq!(state(new), state(fresh));
 }
@@ -259,32 +203,20 @@ fn a_roll_deletes_a_contract_only_when_its_orders_are_gone() {
 /// Regression: an unknown id resolved to locate 0, which a mass cancel reads as "all instruments".
 #[test]
 fn a_mass_cancel_in_an_unknown_instrument_cancels_nothing() {
-    let cancel = operator(OperatorMassCancel {
-        session: 0,
-        firm: 0,
-        instrument: 69_999,
-        group_id: 0,
-        by_group: 0,
-        side: 0,
-    });
+    let cancel =
+        operator(OperatorMassCancel { session: 0, firm: 0, instrument: 69_999, group_id: 0, by_group: 0, side: 0 });
     assert_eq!(refusal(&mut traded(), cancel), Some(Refusal::Undefined));
 }
 
 #[test]
 fn after_the_last_id_nothing_is_listed_and_trading_continues() {
     let mut driver = venue();
-    driver.send(&[
-        define_instrument(u32::MAX, b"LAST    ", 100, 1),
-        crate::risk::retire(u32::MAX),
-    ]);
+    driver.send(&[define_instrument(u32::MAX, b"LAST    ", 100, 1), crate::risk::retire(u32::MAX)]);
     next_day(&mut driver);
     assert_eq!(driver.machine.next_instrument_id(), None);
     let again = define_instrument(u32::MAX, b"LAST    ", 100, 1);
     assert_eq!(refusal(&mut driver, again), Some(Refusal::InstrumentIdUsed));
-    assert_eq!(
-        refusal(&mut driver, define_contract(70_000, WINS, 2 * EXPIRY)),
-        None
-    );
+    assert_eq!(refusal(&mut driver, define_contract(70_000, WINS, 2 * EXPIRY)), None);
 }
 
 /// 14 days with 5,000 contracts each use 70,000 ids in a table of 5,002.
@@ -311,10 +243,7 @@ fn a_venue_lists_more_contracts_than_it_has_locates() {
             define_contract(id, if id == first { WINS } else { &symbol }, expires_at)
         };
         driver.send(&ids.clone().map(list).collect::<Vec<_>>());
-        assert_eq!(
-            refusal(&mut driver, list(ids.end)),
-            Some(Refusal::InstrumentCapacity)
-        );
+        assert_eq!(refusal(&mut driver, list(ids.end)), Some(Refusal::InstrumentCapacity));
         let mut trade = [order(2, 1, b'S', 5), order(1, 1, b'B', 9)];
         trade.iter_mut().for_each(|order| order.epoch = day + 1);
         driver.send(&trade);
@@ -331,10 +260,7 @@ fn a_venue_lists_more_contracts_than_it_has_locates() {
         let image = SavedImage::of(&driver.machine);
         sizes.push(image.0.iter().map(|(_, bytes)| bytes.len()).sum::<usize>());
     }
-    assert_eq!(
-        driver.machine.next_instrument_id(),
-        Some(InstrumentId(70_003))
-    );
+    assert_eq!(driver.machine.next_instrument_id(), Some(InstrumentId(70_003)));
     assert!(sizes.iter().all(|size| *size == sizes[0]), "{sizes:?}");
 }
 
@@ -342,15 +268,10 @@ fn a_venue_lists_more_contracts_than_it_has_locates() {
 #[test]
 fn a_node_that_loaded_a_snapshot_cancels_the_stops_of_a_contract_in_the_same_order() {
     let trailing = |number, offset: i32| {
-        order(2, number, b'S', 1)
-            .option(PartTag::STOP_KIND, *b"T")
-            .option(PartTag::TRAIL_OFFSET, offset.to_le_bytes())
+        order(2, number, b'S', 1).option(PartTag::STOP_KIND, *b"T").option(PartTag::TRAIL_OFFSET, offset.to_le_bytes())
     };
     let higher = |session, number, side| {
-        let body = EnterOrder {
-            symbol: *WINS,
-            ..enter(number, side, 1, 6_100)
-        };
+        let body = EnterOrder { symbol: *WINS, ..enter(number, side, 1, 6_100) };
         command(session, 1, body)
     };
     let mut running = traded();

@@ -46,10 +46,7 @@ fn an_auction_that_fell_due_in_an_outage_halts_its_instrument_instead_of_trading
     driver.send(&[set_calendar(b'T')]);
     driver.timestamp += 60 * MS;
     let output = lines(&driver.term_start_after_outage());
-    assert_eq!(
-        output[0], "1: executed #1 5 @10000 H match 1",
-        "overdue auctions trade if so configured"
-    );
+    assert_eq!(output[0], "1: executed #1 5 @10000 H match 1", "overdue auctions trade if so configured");
 }
 
 #[test]
@@ -68,14 +65,8 @@ fn a_close_that_fell_into_an_outage_does_not_trade() {
     driver.send(&[limit(1, b'B', 10_000), limit(2, b'S', 10_000)]);
     let output = driver.send(&[close_day().option(PartTag::AFTER_OUTAGE, [1])]);
     let output = lines(&output);
-    assert!(
-        !output.iter().any(|line| line.contains("executed")),
-        "{output:?}"
-    );
-    assert!(
-        output.contains(&"1: canceled #1 5 E".to_owned()),
-        "{output:?}"
-    );
+    assert!(!output.iter().any(|line| line.contains("executed")), "{output:?}");
+    assert!(output.contains(&"1: canceled #1 5 E".to_owned()), "{output:?}");
     assert_eq!(state(&driver), TradingState::Halted);
 }
 
@@ -107,11 +98,7 @@ fn an_announced_close_and_the_last_term_that_served_clients_outlive_the_leader()
     assert_eq!(driver.machine.handover(), handover(2, until, 0));
     let refused = driver.machine.counters().refused;
     driver.send(&[hand_over(99)]);
-    assert_eq!(
-        driver.machine.counters().refused,
-        refused + 1,
-        "no day is open"
-    );
+    assert_eq!(driver.machine.counters().refused, refused + 1, "no day is open");
     driver.send(&[hand_over(0)]);
     assert_eq!(driver.machine.handover(), handover(4, 0, 0));
 }
@@ -121,10 +108,7 @@ fn an_announced_close_and_the_last_term_that_served_clients_outlive_the_leader()
 fn call_phase_interrupted_by_day_end_restarts() {
     let mut driver = called();
     let output = lines(&driver.send(&[close_day()]));
-    assert!(
-        !output.iter().any(|line| line.contains("executed")),
-        "{output:?}"
-    );
+    assert!(!output.iter().any(|line| line.contains("executed")), "{output:?}");
     driver.timestamp += 60 * MS;
     driver.send(&[open_day(20_250_102)]);
     assert_eq!(state(&driver), TradingState::VolatilityAuction);
@@ -137,14 +121,7 @@ fn call_phase_interrupted_by_day_end_restarts() {
 }
 
 fn day_times(date: u32, evening_ms: u32, early_ms: u32) -> Command {
-    operator(SetDayTimes {
-        times_from: 1_000 * MS,
-        evening_times_from: 0,
-        date,
-        evening_ms,
-        early_ms,
-        _reserved: 0,
-    })
+    operator(SetDayTimes { times_from: 1_000 * MS, evening_times_from: 0, date, evening_ms, early_ms, _reserved: 0 })
 }
 
 /// Time and state of each change on the open day.
@@ -167,12 +144,7 @@ fn an_evening_session_has_its_evening_before_its_morning() {
     driver.send(&[close_day(), set_state(1, b'C')]);
     driver.send(&[set_schedule(1, [0, 0, 900, 400, 500], 0)]);
     driver.send(&[day_times(20_250_102, 800, 0), open_day(20_250_102)]);
-    let wanted = [
-        (900, Trading),
-        (1_400, ClosingAuction),
-        (1_500, Closed),
-        (1_500, Closed),
-    ];
+    let wanted = [(900, Trading), (1_400, ClosingAuction), (1_500, Closed), (1_500, Closed)];
     assert_eq!(changes(&mut driver)[..3], wanted[..3]);
 }
 
@@ -197,12 +169,7 @@ fn on_a_half_day_only_the_close_is_earlier() {
 #[test]
 fn a_closed_date_opens_again_under_a_later_name() {
     let named = |session_name: &[u8; 10]| {
-        operator(DayOpen {
-            midnight: 0,
-            date: 20_250_102,
-            session_name: *session_name,
-            _reserved: [0; 10],
-        })
+        operator(DayOpen { midnight: 0, date: 20_250_102, session_name: *session_name, _reserved: [0; 10] })
     };
     let mut driver = venue();
     driver.send(&[close_day(), named(b"  20250102"), close_day()]);

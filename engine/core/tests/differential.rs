@@ -22,10 +22,7 @@ const BATCH_MAX: usize = 80;
 fn operations() -> usize {
     let name = "LOCKSTEP_OPERATIONS";
     let set = std::env::var(name).ok();
-    set.map_or(100_000, |text| {
-        text.parse()
-            .unwrap_or_else(|_| panic!("{name} is not a number"))
-    })
+    set.map_or(100_000, |text| text.parse().unwrap_or_else(|_| panic!("{name} is not a number")))
 }
 
 /// Applies the steps in batches, cycling through these sizes. Rolls, expiring contracts and cancels keep the books thin,
@@ -39,12 +36,7 @@ fn run(steps: &[Step], sizes: &[usize], mix: Mix, fault: Fault) -> Result<Covera
 }
 
 /// Applies the steps with a work limit of 1 to 4. No order of a small venue reaches the default.
-fn run_limited(
-    steps: &[Step],
-    sizes: &[usize],
-    mix: Mix,
-    fault: Fault,
-) -> Result<Coverage, String> {
+fn run_limited(steps: &[Step], sizes: &[usize], mix: Mix, fault: Fault) -> Result<Coverage, String> {
     let mut pair = pair_for(steps, mix, fault);
     pair.send(&activate("work_max", u64::from(1 + steps[2].pick % 4)))?;
     play(pair, steps, sizes, mix)
@@ -53,15 +45,12 @@ fn run_limited(
 /// Applies the steps at prices around zero.
 fn run_signed(steps: &[Step], mix: Mix, fault: Fault) -> Result<Coverage, String> {
     let floor = FLOORS[usize::from(steps[2].pick % 4)];
-    let new =
-        |bounds, allocation| Pair::signed(Driver::default(), fault, bounds, allocation, floor);
+    let new = |bounds, allocation| Pair::signed(Driver::default(), fault, bounds, allocation, floor);
     play(venue_for(steps, mix, new), steps, &[1], mix)
 }
 
 fn pair_for(steps: &[Step], mix: Mix, fault: Fault) -> Pair {
-    venue_for(steps, mix, |bounds, allocation| {
-        Pair::new(fault, bounds, allocation)
-    })
+    venue_for(steps, mix, |bounds, allocation| Pair::new(fault, bounds, allocation))
 }
 
 fn venue_for(steps: &[Step], mix: Mix, new: impl Fn((u32, u32), u16) -> Pair) -> Pair {
@@ -115,12 +104,7 @@ fn between_batches(pair: &mut Pair, step: &Step) -> Result<(), String> {
 }
 
 fn runner(cases: u32, seed: &[u8; 32]) -> TestRunner {
-    let config = Config {
-        cases,
-        failure_persistence: None,
-        max_shrink_iters: 4_000,
-        ..Config::default()
-    };
+    let config = Config { cases, failure_persistence: None, max_shrink_iters: 4_000, ..Config::default() };
     TestRunner::new_with_rng(config, TestRng::from_seed(RngAlgorithm::ChaCha, seed))
 }
 
@@ -152,13 +136,7 @@ fn matches_oracle_with_pegs() {
 #[test]
 fn matches_oracle_around_zero() {
     let mut total = Coverage::default();
-    for mix in [
-        Mix::All,
-        Mix::Stops,
-        Mix::Auctions,
-        Mix::Allocations,
-        Mix::Pegs,
-    ] {
+    for mix in [Mix::All, Mix::Stops, Mix::Auctions, Mix::Allocations, Mix::Pegs] {
         let cases = operations().div_ceil(STREAM_LENGTH * 6) as u32;
         let steps = proptest::collection::vec(step(), STREAM_LENGTH);
         let coverage = std::cell::RefCell::new(Coverage::default());
@@ -173,17 +151,9 @@ fn matches_oracle_around_zero() {
         total.add(&coverage.into_inner());
     }
     println!("around zero: {total:?}");
-    let reached = [
-        total.uncrossed,
-        total.stopped,
-        total.triggered,
-        total.pegged,
-    ];
+    let reached = [total.uncrossed, total.stopped, total.triggered, total.pegged];
     let mut counts = total.by_sign.iter().chain(&reached);
-    assert!(
-        counts.all(|count| count * 5_000 > total.commands),
-        "{total:?}"
-    );
+    assert!(counts.all(|count| count * 5_000 > total.commands), "{total:?}");
 }
 
 /// Applies the steps in other units, with more commands about limits and rates between them.
@@ -209,13 +179,7 @@ fn run_scaled(steps: &[Step], mix: Mix) -> Result<Coverage, String> {
 #[test]
 fn matches_oracle_across_scales() {
     let mut total = Coverage::default();
-    for mix in [
-        Mix::All,
-        Mix::Stops,
-        Mix::Auctions,
-        Mix::Allocations,
-        Mix::Pegs,
-    ] {
+    for mix in [Mix::All, Mix::Stops, Mix::Auctions, Mix::Allocations, Mix::Pegs] {
         let cases = operations().div_ceil(STREAM_LENGTH * 8) as u32;
         let steps = proptest::collection::vec(step(), STREAM_LENGTH);
         let coverage = std::cell::RefCell::new(Coverage::default());
@@ -230,17 +194,8 @@ fn matches_oracle_across_scales() {
         total.add(&coverage.into_inner());
     }
     println!("across scales: {total:?}");
-    let reached = [
-        total.large,
-        total.over_notional,
-        total.uncrossed,
-        total.rounds,
-        total.pegged,
-    ];
-    assert!(
-        reached.iter().all(|count| count * 5_000 > total.commands),
-        "{total:?}"
-    );
+    let reached = [total.large, total.over_notional, total.uncrossed, total.rounds, total.pegged];
+    assert!(reached.iter().all(|count| count * 5_000 > total.commands), "{total:?}");
 }
 
 #[test]
@@ -288,10 +243,7 @@ fn compare(mix: Mix) {
         Mix::Pegs => commands / 60,
         _ => 0,
     };
-    assert!(
-        coverage.pegged >= pegged,
-        "too few trades with pegged orders"
-    );
+    assert!(coverage.pegged >= pegged, "too few trades with pegged orders");
     let (triggered, rounds) = match mix {
         Mix::All => (commands / 400, commands / 3_000),
         Mix::Stops => (commands / 100, 0),
@@ -300,40 +252,26 @@ fn compare(mix: Mix) {
         Mix::Auctions => (commands / 2_000, 0),
     };
     assert!(
-        coverage.triggered >= triggered
-            && coverage.chained >= triggered / 20
-            && coverage.rounds >= rounds,
+        coverage.triggered >= triggered && coverage.chained >= triggered / 20 && coverage.rounds >= rounds,
         "too few triggered stops or allocations"
     );
     assert!(coverage.commands >= operations());
     assert!(coverage.rolled * 1_000 > commands, "too few day rolls");
-    assert!(
-        coverage.reloads * 200 > coverage.commands,
-        "{}",
-        coverage.reloads
-    );
+    assert!(coverage.reloads * 200 > coverage.commands, "{}", coverage.reloads);
     assert!(coverage.events * 2 > coverage.commands, "too few events");
     let (auctions, collars) = match mix {
         Mix::All => (commands / 1_000, commands / 4_000),
         Mix::Auctions => (commands / 300, commands / 1_200),
         Mix::Stops | Mix::Allocations | Mix::Pegs => (0, 0),
     };
-    assert!(
-        coverage.uncrossed >= auctions && coverage.stopped >= collars,
-        "too few auction trades or collar hits"
-    );
+    assert!(coverage.uncrossed >= auctions && coverage.stopped >= collars, "too few auction trades or collar hits");
     let enough = |count: &usize| *count > commands / 20_000;
     assert!(
         mix != Mix::All || coverage.contracts.iter().all(enough),
         "too few expiries, settlements or reused locates"
     );
     assert!(
-        mix != Mix::All
-            || coverage
-                .changed
-                .iter()
-                .chain(&coverage.changed_while)
-                .all(enough),
+        mix != Mix::All || coverage.changed.iter().chain(&coverage.changed_while).all(enough),
         "too few feature changes, or none in a busy venue"
     );
     assert!(
@@ -341,32 +279,19 @@ fn compare(mix: Mix) {
         "too few wrapped numbers of live orders, or too few restated orders"
     );
     assert!(coverage.without_trace * 400 > commands);
-    assert!(
-        mix != Mix::All || coverage.live_max >= BOUNDS[0].0 as usize,
-        "the open-order capacity was never reached"
-    );
+    assert!(mix != Mix::All || coverage.live_max >= BOUNDS[0].0 as usize, "the open-order capacity was never reached");
 }
 
 #[test]
 fn matches_oracle_under_small_work_limits() {
-    for mix in [
-        Mix::All,
-        Mix::Stops,
-        Mix::Auctions,
-        Mix::Allocations,
-        Mix::Pegs,
-    ] {
+    for mix in [Mix::All, Mix::Stops, Mix::Auctions, Mix::Allocations, Mix::Pegs] {
         let cases = operations().div_ceil(STREAM_LENGTH * 2) as u32;
         let coverage = std::cell::RefCell::new(Coverage::default());
-        let outcome = runner(cases, b"lockstep differential stream 007").run(
-            &batched(3),
-            |(steps, sizes)| {
-                let one =
-                    run_limited(&steps, &sizes, mix, Fault::None).map_err(TestCaseError::fail)?;
-                coverage.borrow_mut().add(&one);
-                Ok(())
-            },
-        );
+        let outcome = runner(cases, b"lockstep differential stream 007").run(&batched(3), |(steps, sizes)| {
+            let one = run_limited(&steps, &sizes, mix, Fault::None).map_err(TestCaseError::fail)?;
+            coverage.borrow_mut().add(&one);
+            Ok(())
+        });
         if let Err(error) = outcome {
             panic!("{mix:?}: {error}");
         }
@@ -397,13 +322,7 @@ fn run_sliced(steps: &[Step], sizes: &[usize], mix: Mix, fault: Fault) -> Result
 #[test]
 fn matches_oracle_while_expired_orders_wait() {
     let total = std::cell::RefCell::new(Coverage::default());
-    for mix in [
-        Mix::All,
-        Mix::Stops,
-        Mix::Auctions,
-        Mix::Allocations,
-        Mix::Pegs,
-    ] {
+    for mix in [Mix::All, Mix::Stops, Mix::Auctions, Mix::Allocations, Mix::Pegs] {
         let cases = operations().div_ceil(STREAM_LENGTH * 8) as u32;
         let mut runner = runner(cases, b"lockstep differential stream 082");
         let outcome = runner.run(&batched(40), |(steps, sizes)| {
@@ -419,30 +338,19 @@ fn matches_oracle_while_expired_orders_wait() {
     println!("with expired orders: {total:?}");
     let rare = [total.too_many_expired, total.overlapping_rolls];
     let mut counts = total.expired_met.iter().chain(&rare);
-    assert!(
-        counts.all(|count| count * 20_000 > total.commands),
-        "{total:?}"
-    );
+    assert!(counts.all(|count| count * 20_000 > total.commands), "{total:?}");
 }
 
 #[test]
 fn detects_each_injected_fault_of_expiry() {
     for fault in EXPIRY_FAULTS {
-        let config = Config {
-            cases: 100,
-            failure_persistence: None,
-            max_shrink_iters: 0,
-            ..Config::default()
-        };
+        let config = Config { cases: 100, failure_persistence: None, max_shrink_iters: 0, ..Config::default() };
         let rng = TestRng::from_seed(RngAlgorithm::ChaCha, b"lockstep differential stream 083");
         let outcome = TestRunner::new_with_rng(config, rng).run(&batched(40), |(steps, sizes)| {
             let coverage = run_sliced(&steps, &sizes, Mix::All, fault);
             coverage.map(|_| ()).map_err(TestCaseError::fail)
         });
-        assert!(
-            matches!(outcome, Err(TestError::Fail(..))),
-            "{fault:?} was not detected"
-        );
+        assert!(matches!(outcome, Err(TestError::Fail(..))), "{fault:?} was not detected");
     }
 }
 
@@ -461,22 +369,12 @@ fn detects_each_injected_fault() {
             _ => Mix::All,
         };
         let run = match fault {
-            Fault::WorkLimitOffByOne | Fault::NoBacklog | Fault::MinimumIgnoresWorkLimit => {
-                run_limited
-            }
+            Fault::WorkLimitOffByOne | Fault::NoBacklog | Fault::MinimumIgnoresWorkLimit => run_limited,
             _ => run,
         };
-        let is_of_guards = matches!(
-            fault,
-            Fault::GuardOffByOne | Fault::GuardWindowOffByOne | Fault::PreviousValueDropped
-        );
-        let step = step().prop_map(move |step| {
-            if is_of_guards {
-                step.about_limits()
-            } else {
-                step
-            }
-        });
+        let is_of_guards =
+            matches!(fault, Fault::GuardOffByOne | Fault::GuardWindowOffByOne | Fault::PreviousValueDropped);
+        let step = step().prop_map(move |step| if is_of_guards { step.about_limits() } else { step });
         let steps = proptest::collection::vec(step, STREAM_LENGTH);
         let config = Config {
             // As many streams as in a normal run.
@@ -489,14 +387,9 @@ fn detects_each_injected_fault() {
         let streams = std::cell::Cell::new(0);
         let outcome = TestRunner::new_with_rng(config, rng).run(&steps, |steps| {
             streams.set(streams.get() + 1);
-            run(&steps, &[1], mix, fault)
-                .map(|_| ())
-                .map_err(TestCaseError::fail)
+            run(&steps, &[1], mix, fault).map(|_| ()).map_err(TestCaseError::fail)
         });
-        assert!(
-            matches!(outcome, Err(TestError::Fail(..))),
-            "{fault:?} was not detected"
-        );
+        assert!(matches!(outcome, Err(TestError::Fail(..))), "{fault:?} was not detected");
         println!("{fault:?}: detected by stream {}", streams.get());
     }
 }
@@ -507,44 +400,26 @@ fn detects_each_injected_fault() {
 #[test]
 fn matches_oracle_with_large_batches() {
     let mut total = Coverage::default();
-    for mix in [
-        Mix::All,
-        Mix::Stops,
-        Mix::Auctions,
-        Mix::Allocations,
-        Mix::Pegs,
-    ] {
+    for mix in [Mix::All, Mix::Stops, Mix::Auctions, Mix::Allocations, Mix::Pegs] {
         let share = if mix == Mix::All { 1 } else { 4 };
         let cases = operations().div_ceil(STREAM_LENGTH * share) as u32;
         let coverage = std::cell::RefCell::new(Coverage::default());
-        let outcome = runner(cases, b"lockstep differential stream 003").run(
-            &batched(BATCH_MAX),
-            |(steps, sizes)| {
-                let one = run(&steps, &sizes, mix, Fault::None).map_err(TestCaseError::fail)?;
-                coverage.borrow_mut().add(&one);
-                Ok(())
-            },
-        );
+        let outcome = runner(cases, b"lockstep differential stream 003").run(&batched(BATCH_MAX), |(steps, sizes)| {
+            let one = run(&steps, &sizes, mix, Fault::None).map_err(TestCaseError::fail)?;
+            coverage.borrow_mut().add(&one);
+            Ok(())
+        });
         if let Err(error) = outcome {
             panic!("{mix:?}: {error}");
         }
         let coverage = coverage.into_inner();
         println!("{mix:?} in batches: {coverage:?}");
-        assert!(
-            coverage.events * 3 > coverage.commands,
-            "{mix:?}: too few events"
-        );
+        assert!(coverage.events * 3 > coverage.commands, "{mix:?}: too few events");
         total.add(&coverage);
     }
     assert!(total.commands >= operations());
-    assert!(
-        total.before_due * 4_000 > total.commands,
-        "too few records while an event was due"
-    );
-    assert!(
-        total.opened_inside * 20_000 > total.commands,
-        "too few days opened in the middle of a batch"
-    );
+    assert!(total.before_due * 4_000 > total.commands, "too few records while an event was due");
+    assert!(total.opened_inside * 20_000 > total.commands, "too few days opened in the middle of a batch");
     assert!(total.in_long_batches * 4 > total.commands);
 }
 
@@ -553,19 +428,11 @@ fn matches_oracle_with_large_batches() {
 fn detects_each_injected_fault_within_batches() {
     for fault in BATCH_FAULTS {
         let fails = |longest: usize| {
-            let config = Config {
-                cases: 60,
-                failure_persistence: None,
-                max_shrink_iters: 0,
-                ..Config::default()
-            };
+            let config = Config { cases: 60, failure_persistence: None, max_shrink_iters: 0, ..Config::default() };
             let rng = TestRng::from_seed(RngAlgorithm::ChaCha, b"lockstep differential stream 004");
-            let outcome =
-                TestRunner::new_with_rng(config, rng).run(&batched(longest), |(steps, sizes)| {
-                    run(&steps, &sizes, Mix::All, fault)
-                        .map(|_| ())
-                        .map_err(TestCaseError::fail)
-                });
+            let outcome = TestRunner::new_with_rng(config, rng).run(&batched(longest), |(steps, sizes)| {
+                run(&steps, &sizes, Mix::All, fault).map(|_| ()).map_err(TestCaseError::fail)
+            });
             matches!(outcome, Err(TestError::Fail(..)))
         };
         assert!(fails(BATCH_MAX), "{fault:?} was not detected");

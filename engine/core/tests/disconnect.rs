@@ -18,15 +18,9 @@ fn with_cancel_on_disconnect(firm: u32, user: &[u8; 6]) -> Command {
 /// Session 1 uses cancel-on-disconnect, session 2 does not. Each has a GTD order.
 fn venue_with_orders(grace: u64) -> Driver {
     let mut driver = venue();
-    driver.send(&[
-        with_cancel_on_disconnect(1, &USERS[0]),
-        operator(SetGrace { grace }),
-    ]);
+    driver.send(&[with_cancel_on_disconnect(1, &USERS[0]), operator(SetGrace { grace })]);
     for session in [1, 2] {
-        let body = EnterOrder {
-            time_in_force: b'6',
-            ..enter(1, b'S', 7, 10_000)
-        };
+        let body = EnterOrder { time_in_force: b'6', ..enter(1, b'S', 7, 10_000) };
         let order = command(session, 1, body);
         driver.send(&[order.option(PartTag::EXPIRE_DATE_TIME, u64::MAX.to_le_bytes())]);
     }
@@ -64,10 +58,7 @@ fn grace_period_starts_when_the_next_day_opens() {
         driver.timestamp = deadline - 2;
         output.extend(driver.send(&[]));
         assert_eq!(cancels(&output), [""; 0]);
-        assert_eq!(
-            cancels(&driver.send(&[])),
-            [CANCELED][usize::from(returns)..]
-        );
+        assert_eq!(cancels(&driver.send(&[])), [CANCELED][usize::from(returns)..]);
     }
 }
 
@@ -83,11 +74,7 @@ fn without_a_grace_period_or_after_it_the_orders_do_not_reach_the_next_day() {
         driver.timestamp += GRACE;
         let output = driver.send(&[open_day(20_250_102)]);
         assert_eq!(cancels(&output), [CANCELED]);
-        assert!(
-            !lines(&output)
-                .iter()
-                .any(|line| line.starts_with("1: restated"))
-        );
+        assert!(!lines(&output).iter().any(|line| line.starts_with("1: restated")));
     }
 }
 
@@ -95,18 +82,11 @@ fn without_a_grace_period_or_after_it_the_orders_do_not_reach_the_next_day() {
 /// its new orders belonged to the new firm, and no command could disconnect it.
 #[test]
 fn reassignment_or_forced_disconnect_drops_requests_in_flight() {
-    for change in [
-        define_session(1, 1, b"DAVE  "),
-        define_session(1, 2, &USERS[0]),
-        operator_disconnect(1),
-    ] {
+    for change in [define_session(1, 1, b"DAVE  "), define_session(1, 2, &USERS[0]), operator_disconnect(1)] {
         let mut driver = venue_with_orders(GRACE);
         let in_flight = command(1, 1, enter(2, b'B', 7, 10_000));
         let output = driver.send(&[change.clone(), in_flight.clone()]);
-        assert_eq!(
-            lines(&output),
-            ["-: connection of 1 ended by an operator", CANCELED]
-        );
+        assert_eq!(lines(&output), ["-: connection of 1 ended by an operator", CANCELED]);
         assert_eq!(driver.send(&[change]), []);
         // This still holds after the next login, by either user.
         let output = driver.send(&[login(1, b"DAVE  ", 0), login(1, &USERS[0], 0)]);
@@ -122,10 +102,7 @@ fn a_reassignment_ends_the_grace_period() {
     let reassign = with_cancel_on_disconnect(2, b"DAVE  ");
     let mut driver = venue_with_orders(GRACE);
     driver.term_start();
-    assert_eq!(
-        lines(&driver.send(std::slice::from_ref(&reassign))),
-        [CANCELED]
-    );
+    assert_eq!(lines(&driver.send(std::slice::from_ref(&reassign))), [CANCELED]);
     let mut driver = venue_with_orders(GRACE);
     driver.send(&[close_day()]);
     assert_eq!(driver.send(&[reassign]), []);

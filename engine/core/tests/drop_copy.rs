@@ -38,10 +38,7 @@ fn kind_user_and_firm_never_change() {
     let changes = [
         (renamed, Refusal::DropCopyOwnerFixed),
         (define_drop_copy(5, b'O', &[2]), Refusal::DropCopyOwnerFixed),
-        (
-            define_session(5, 1, &drop_copy_user(5)),
-            Refusal::SessionKindFixed,
-        ),
+        (define_session(5, 1, &drop_copy_user(5)), Refusal::SessionKindFixed),
         (define_drop_copy(2, b'F', &[2]), Refusal::SessionKindFixed),
         (define_drop_copy(5, b'X', &[1]), Refusal::Value),
     ];
@@ -65,11 +62,7 @@ fn number_of_streams_is_limited() {
     }
     driver.send(&[larger]);
     let limit = DROP_COPY_SESSIONS_MAX;
-    assert!(
-        Refusal::DropCopyCapacity
-            .text()
-            .contains(&limit.to_string())
-    );
+    assert!(Refusal::DropCopyCapacity.text().contains(&limit.to_string()));
     let define = |id| define_drop_copy(id, b'F', &[1]);
     let all: Vec<_> = (10..).take(limit + 1).map(define).collect();
     let full = Refusal::DropCopyCapacity;
@@ -102,11 +95,7 @@ fn operator_commands_renew_the_credential() {
         assert_eq!(machine.counters().refused, 0, "{command:?}");
         let credential = machine.credential(SessionId(5)).unwrap();
         assert_eq!(credential.access, access, "{command:?}");
-        assert_eq!(
-            credential.sequence == machine.last_sequence(),
-            is_renewed,
-            "{command:?}"
-        );
+        assert_eq!(credential.sequence == machine.last_sequence(), is_renewed, "{command:?}");
         assert_eq!(machine.access_sequence(), credential.sequence);
     }
 }
@@ -119,11 +108,7 @@ fn random_definitions_agree_with_the_oracle() {
         let mut pair = Pair::new(Fault::None, BOUNDS[1], 7);
         pair.events = Some(Vec::new());
         for _ in 0..200 {
-            let step = step()
-                .new_tree(&mut runner)
-                .unwrap()
-                .current()
-                .about_rolls();
+            let step = step().new_tree(&mut runner).unwrap().current().about_rolls();
             pair.send(&step.drop_copy_command()).unwrap();
             pair.send(&step.command_of(&pair.oracle, Mix::All)).unwrap();
         }

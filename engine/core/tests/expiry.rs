@@ -56,32 +56,21 @@ fn orders_good_till_a_date_outlive_the_day_and_are_restated() {
     ]);
     let output = driver.send(&[close_day()]);
     // Good-till-time orders end with the day, like day orders.
-    assert_eq!(
-        lines(&output)[..3],
-        ["1: canceled #9 5 E", "1: canceled #10 5 E", "1: system E"]
-    );
+    assert_eq!(lines(&output)[..3], ["1: canceled #9 5 E", "1: canceled #10 5 E", "1: system E"]);
     // Between days, no events are emitted and nothing falls due.
     assert_eq!(driver.machine.next_deadline(), None);
     driver.timestamp = 60 * SECOND;
     assert_eq!(driver.send(&[]), []);
     let output = driver.send(&[open_day(20_250_102)]);
-    let wanted = [
-        "1: system S",
-        "2: system S",
-        "3: system S",
-        "1: canceled #8 5 T",
-        "1: restated #7 R shows 5 @10000 ref 1",
-    ];
+    let wanted =
+        ["1: system S", "2: system S", "3: system S", "1: canceled #8 5 T", "1: restated #7 R shows 5 @10000 ref 1"];
     assert_eq!(lines(&output)[1..], wanted);
     assert_eq!(numbers(&output, 1), [1, 2, 3]);
     // Its number is used on this day, too.
     assert_eq!(driver.machine.last_user_ref(SessionId(1), 0), 7);
     driver.send(&[login(1, &USERS[0], 0)]);
     assert_eq!(driver.send(&[command(1, 2, enter(7, b'B', 1, 10_000))]), []);
-    let output = driver.send(&[
-        command(2, 1, enter(1, b'S', 5, 10_000)),
-        command(1, 2, cancel(7, 3)),
-    ]);
+    let output = driver.send(&[command(2, 1, enter(1, b'S', 5, 10_000)), command(1, 2, cancel(7, 3))]);
     assert_eq!(lines(&output), ["1: canceled #7 2 U"]);
 }
 
@@ -95,20 +84,13 @@ fn replacement_inherits_deadline_by_default() {
     let mut body = replace(1, 2, 5, 10_100);
     body.time_in_force = b'6';
     let output = driver.send(&[command(1, 1, body)]);
-    assert!(
-        lines(&output)[0].ends_with(" seconds=10"),
-        "{:?}",
-        lines(&output)
-    );
+    assert!(lines(&output)[0].ends_with(" seconds=10"), "{:?}", lines(&output));
     assert_eq!(driver.machine.next_deadline(), due);
     let mut body = replace(2, 3, 5, 10_100);
     body.time_in_force = b'6';
     let again = command(1, 1, body).option(PartTag::EXPIRE_TIME, 20u32.to_le_bytes());
     driver.send(&[again]);
-    assert_eq!(
-        driver.machine.next_deadline(),
-        Some(Timestamp(driver.timestamp + 20 * SECOND))
-    );
+    assert_eq!(driver.machine.next_deadline(), Some(Timestamp(driver.timestamp + 20 * SECOND)));
     driver.send(&[command(1, 1, replace(3, 4, 5, 10_100))]);
     assert_eq!(driver.machine.next_deadline(), None);
 }
@@ -228,21 +210,12 @@ fn a_request_for_an_expired_order_gets_the_cancel_of_the_expiry() {
 #[test]
 fn slices_continue_after_a_snapshot_a_failover_and_a_second_roll() {
     let mut driver = with_day_bids(99, 4);
-    driver.send(&[
-        roll_day(20_250_102),
-        command(2, 1, enter(1, b'B', 5, 9_000)),
-    ]);
+    driver.send(&[roll_day(20_250_102), command(2, 1, enter(1, b'B', 5, 9_000))]);
     assert_eq!(lines(&driver.send(&[])), ["1: canceled #1 5 E"]);
     driver.reload().unwrap();
     assert_eq!(lines(&driver.term_start()), ["1: canceled #2 5 E"]);
-    assert_eq!(
-        lines(&driver.send(&[roll_day(20_250_103)]))[0],
-        "1: canceled #3 5 E"
-    );
+    assert_eq!(lines(&driver.send(&[roll_day(20_250_103)]))[0], "1: canceled #3 5 E");
     driver.reload().unwrap();
-    assert_eq!(
-        drain(&mut driver),
-        ["1: canceled #4 5 E", "2: canceled #1 5 E"]
-    );
+    assert_eq!(drain(&mut driver), ["1: canceled #4 5 E", "2: canceled #1 5 E"]);
     assert_eq!(driver.machine.open_order_count(), 1);
 }

@@ -23,11 +23,7 @@ fn draws() -> impl Strategy<Value = Vec<Draw>> {
 fn venue_with(work_max: u64, allocation: u8) -> Driver {
     let mut driver = venue();
     let instrument = flow::allocated(define_instrument(1, b"AAAA    ", 100, 1), allocation.into());
-    driver.send(&[
-        bounds(1_000, 200),
-        activate("work_max", work_max),
-        instrument,
-    ]);
+    driver.send(&[bounds(1_000, 200), activate("work_max", work_max), instrument]);
     driver
 }
 
@@ -49,34 +45,22 @@ fn command_of(draw: Draw, number: u32, now: u64, has_pegs: bool) -> Command {
         8..=11 => {
             (body.time_in_force, body.quantity) = (b'3', quantity * 2);
             body.price = [10_800, 10_000][usize::from(kind % 2)];
-            parts.push((
-                PartTag::MIN_QUANTITY,
-                (quantity * u32::from(variation % 3)).to_le_bytes().into(),
-            ));
+            parts.push((PartTag::MIN_QUANTITY, (quantity * u32::from(variation % 3)).to_le_bytes().into()));
         }
         12 | 13 => parts.push((PartTag::POST_ONLY, "P".into())),
         14 | 15 => parts.push((PartTag::MAX_FLOOR, 2u32.to_le_bytes().into())),
         16 | 17 => parts.push((PartTag::STOP_PRICE, 10_400u64.to_le_bytes().into())),
-        18..=21 => parts.push((
-            PartTag::SELF_TRADE_PREVENTION,
-            vec![b"NOBD"[usize::from(variation / 12)]],
-        )),
+        18..=21 => parts.push((PartTag::SELF_TRADE_PREVENTION, vec![b"NOBD"[usize::from(variation / 12)]])),
         22 | 23 => body.display = b'N',
         24..=27 if has_pegs => {
             body.display = b'N';
-            parts.push((
-                PartTag::PRICE_TYPE,
-                vec![b"MMRP"[usize::from(variation / 12)]],
-            ));
+            parts.push((PartTag::PRICE_TYPE, vec![b"MMRP"[usize::from(variation / 12)]]));
         }
         _ => {}
     }
     if body.time_in_force == b'6' {
         // Many orders share a deadline.
-        parts.push((
-            PartTag::EXPIRE_DATE_TIME,
-            (now + 2).next_multiple_of(40).to_le_bytes().into(),
-        ));
+        parts.push((PartTag::EXPIRE_DATE_TIME, (now + 2).next_multiple_of(40).to_le_bytes().into()));
     }
     let with = |command: Command, (tag, value)| command.option(tag, value);
     parts.into_iter().fold(command(session, 1, body), with)
@@ -90,14 +74,9 @@ impl Lifetimes {
     fn check(&mut self, now: u64, outputs: &[Output]) {
         for output in outputs {
             let (session, message) = match output {
-                Output::Event {
-                    session, message, ..
-                } => (*session, message),
+                Output::Event { session, message, .. } => (*session, message),
                 Output::Control(Control::DayRolled { .. }) => {
-                    let days = self
-                        .0
-                        .values_mut()
-                        .filter(|(time_in_force, _)| *time_in_force == b'0');
+                    let days = self.0.values_mut().filter(|(time_in_force, _)| *time_in_force == b'0');
                     days.for_each(|(_, end)| *end = now.min(*end));
                     continue;
                 }
@@ -105,11 +84,8 @@ impl Lifetimes {
             };
             if let Message::Accepted(terms) | Message::Replaced(_, terms) = message {
                 let deadline = terms.options.iter().find(|(tag, _)| *tag == 204);
-                let end = deadline.map_or(u64::MAX, |(_, it)| {
-                    u64::from_le_bytes(it[..].try_into().unwrap())
-                });
-                self.0
-                    .insert((session, terms.user_ref.number), (terms.time_in_force, end));
+                let end = deadline.map_or(u64::MAX, |(_, it)| u64::from_le_bytes(it[..].try_into().unwrap()));
+                self.0.insert((session, terms.user_ref.number), (terms.time_in_force, end));
             }
             let acting = match message {
                 Message::Executed(it) => it.user_ref.number,
@@ -120,10 +96,7 @@ impl Lifetimes {
                 Message::Replaced(original, _) => *original,
                 _ => continue,
             };
-            assert!(
-                now < self.0[&(session, acting)].1,
-                "after the expiry: {output}"
-            );
+            assert!(now < self.0[&(session, acting)].1, "after the expiry: {output}");
         }
     }
 
@@ -136,11 +109,7 @@ impl Lifetimes {
 }
 
 fn for_each_stream(test: impl Fn(Vec<Draw>, u8)) {
-    let config = Config {
-        cases: 150,
-        failure_persistence: None,
-        ..Config::default()
-    };
+    let config = Config { cases: 150, failure_persistence: None, ..Config::default() };
     let rng = TestRng::from_seed(RngAlgorithm::ChaCha, b"lockstep expiry property test 01");
     let streams = (draws(), proptest::sample::select(&[0, 3, 7, 7][..]));
     let outcome = TestRunner::new_with_rng(config, rng).run(&streams, |(draws, allocation)| {
@@ -167,11 +136,7 @@ fn no_order_executes_after_its_expiry() {
         }
         assert_eq!(lifetimes.waiting(&driver), 0);
     });
-    assert!(
-        exposed.get() > 200,
-        "only {} trades beside expired orders",
-        exposed.get()
-    );
+    assert!(exposed.get() > 200, "only {} trades beside expired orders", exposed.get());
 }
 
 /// Pegged orders are left out, because they cross when the expired quote is removed, which is later with small slices.
@@ -183,31 +148,16 @@ fn the_size_of_the_slices_changes_only_when_expired_orders_are_reported() {
             matches!(output, Output::Event { message: Message::Canceled(it), .. }
                 if matches!(it.reason, CancelReason::Timeout | CancelReason::Closed))
         };
-        outputs
-            .iter()
-            .filter(|output| !is_expiry(output))
-            .map(Output::to_string)
-            .collect()
+        outputs.iter().filter(|output| !is_expiry(output)).map(Output::to_string).collect()
     };
     for_each_stream(|draws, allocation| {
-        let (mut slow, mut fast) = (
-            venue_with(199, allocation),
-            venue_with(1_000_000, allocation),
-        );
+        let (mut slow, mut fast) = (venue_with(199, allocation), venue_with(1_000_000, allocation));
         for (number, draw) in (1..).zip(draws) {
             let command = [command_of(draw, number, slow.timestamp, false)];
-            assert_eq!(
-                effects(slow.send(&command)),
-                effects(fast.send(&command)),
-                "{command:?}"
-            );
+            assert_eq!(effects(slow.send(&command)), effects(fast.send(&command)), "{command:?}");
             let lags = slow.machine.open_order_count() > fast.machine.open_order_count();
             lagged.set(lagged.get() + usize::from(lags));
         }
     });
-    assert!(
-        lagged.get() > 2_000,
-        "only {} steps with expired orders",
-        lagged.get()
-    );
+    assert!(lagged.get() > 2_000, "only {} steps with expired orders", lagged.get());
 }

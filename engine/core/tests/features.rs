@@ -14,10 +14,7 @@ fn order(number: u32, quantity: u32) -> Command {
 
 /// A guard that one firm can exceed.
 fn of_one_firm(counts: Guarded, reason: u16, most: u32, window: u64) -> Guard {
-    Guard {
-        firms: 1,
-        ..Guard::new(counts, reason, most, window)
-    }
+    Guard { firms: 1, ..Guard::new(counts, reason, most, window) }
 }
 
 fn refusal(driver: &mut Driver, command: Command) -> Option<Refusal> {
@@ -118,10 +115,7 @@ fn orders_above_a_new_value_stay_trade_and_survive_a_snapshot() {
     driver.reload().unwrap();
     // The order releases the exposure that it added, although the maximum price has changed since.
     driver.send(&[command(1, 1, cancel(1, 0))]);
-    let exposure = driver
-        .machine
-        .tracked_session_exposure(SessionId(1))
-        .unwrap();
+    let exposure = driver.machine.tracked_session_exposure(SessionId(1)).unwrap();
     assert_eq!((exposure.open_orders, exposure.open_notional), (0, 0));
 }
 
@@ -129,23 +123,14 @@ fn orders_above_a_new_value_stay_trade_and_survive_a_snapshot() {
 fn invalid_feature_commands_are_refused_with_a_reason() {
     let mut driver = venue();
     let mut refused = |command| refusal(&mut driver, command);
-    assert_eq!(
-        refused(revert("quantity_max")),
-        Some(Refusal::FeatureInactive)
-    );
+    assert_eq!(refused(revert("quantity_max")), Some(Refusal::FeatureInactive));
     for value in [0, 1_000_000, u64::MAX] {
-        assert_eq!(
-            refused(activate("quantity_max", value)),
-            Some(Refusal::Value)
-        );
+        assert_eq!(refused(activate("quantity_max", value)), Some(Refusal::Value));
     }
     let same = Some(Refusal::FeatureUnchanged);
     assert_eq!(refused(activate("quantity_max", 999_999)), same);
     // BBBB has lots of 10.
-    assert_eq!(
-        refused(activate("quantity_max", 9)),
-        Some(Refusal::FeatureLot)
-    );
+    assert_eq!(refused(activate("quantity_max", 9)), Some(Refusal::FeatureLot));
     assert_eq!(refused(activate("quantity_max", 10)), None);
     // A client retries after a lost response: the command takes effect once.
     assert_eq!(refused(activate("quantity_max", 10)), same);
@@ -154,15 +139,9 @@ fn invalid_feature_commands_are_refused_with_a_reason() {
     let mut of_client = activate("quantity_max", 50);
     of_client.session = 1;
     assert_eq!(refused(of_client), Some(Refusal::NotOperator));
-    assert_eq!(
-        refused(define_instrument(2, b"BBBB    ", 5, 11)),
-        Some(Refusal::Value)
-    );
+    assert_eq!(refused(define_instrument(2, b"BBBB    ", 5, 11)), Some(Refusal::Value));
     assert_eq!(refused(revert("quantity_max")), None);
-    assert_eq!(
-        refused(revert("quantity_max")),
-        Some(Refusal::FeatureInactive)
-    );
+    assert_eq!(refused(revert("quantity_max")), Some(Refusal::FeatureInactive));
 }
 
 /// Scenario: old nodes ignored a command that new nodes applied, and diverged (tikv#8967). One
@@ -197,10 +176,7 @@ fn a_feature_that_this_binary_lacks_stops_it_by_name() {
         |command| edit(command).default_value += 1,
     ];
     for change in others {
-        assert!(matches!(
-            error(change),
-            ApplyError::Feature { number: 4, .. }
-        ));
+        assert!(matches!(error(change), ApplyError::Feature { number: 4, .. }));
     }
 }
 
@@ -228,18 +204,12 @@ fn an_image_names_the_features_that_it_needs() {
     // The number is before the name; release, record and flags are between name and value.
     let (number, value) = (name - 4, name + 24 + 12 + 8 + 1);
     let error = load(&|bytes| bytes[number] = 77).unwrap_err();
-    assert!(
-        matches!(error, LoadError::Feature { number: 77, .. }),
-        "{error}"
-    );
+    assert!(matches!(error, LoadError::Feature { number: 77, .. }), "{error}");
     for part in ["looks_max", "release 0.1.0", "since record 13"] {
         assert!(error.to_string().contains(part), "{error}");
     }
     let renamed = load(&|bytes| bytes[name] = b'b').unwrap_err();
-    assert!(
-        matches!(renamed, LoadError::Feature { number: 4, .. }),
-        "{renamed}"
-    );
+    assert!(matches!(renamed, LoadError::Feature { number: 4, .. }), "{renamed}");
     for at in [value, value + 7] {
         let error = load(&|bytes| bytes[at] ^= 0x80).unwrap_err();
         assert!(matches!(error, LoadError::Value { .. }), "{error}");
@@ -254,10 +224,7 @@ fn at(command: Command, time: u64) -> Command {
 fn a_planned_change_waits_for_its_time_or_the_next_day() {
     let mut driver = venue();
     let now = driver.timestamp;
-    assert_eq!(
-        refusal(&mut driver, at(activate("looks_max", 5), now)),
-        Some(Refusal::FeatureTime)
-    );
+    assert_eq!(refusal(&mut driver, at(activate("looks_max", 5), now)), Some(Refusal::FeatureTime));
     let output = driver.send(&[
         at(activate("quantity_max", 100), now + 1_000),
         at(activate("price_max", 500), 0),
@@ -277,26 +244,13 @@ fn a_planned_change_waits_for_its_time_or_the_next_day() {
     driver.timestamp = now + 999;
     assert_eq!(lines(&driver.send(&[])), ["-: feature 1: 999999 -> 100 A"]);
     assert_eq!(driver.machine.next_deadline(), None);
-    assert_eq!(
-        lines(&driver.send(&[order(2, 101)])),
-        ["1: rejected #2 0x13"]
-    );
-    let output = driver.send(&[
-        close_day(),
-        at(revert("quantity_max"), 0),
-        open_day(20_250_102),
-    ]);
-    let changes = lines(&output)
-        .into_iter()
-        .filter(|line| line.contains("feature"));
+    assert_eq!(lines(&driver.send(&[order(2, 101)])), ["1: rejected #2 0x13"]);
+    let output = driver.send(&[close_day(), at(revert("quantity_max"), 0), open_day(20_250_102)]);
+    let changes = lines(&output).into_iter().filter(|line| line.contains("feature"));
     let changes: Vec<_> = changes.collect();
     assert_eq!(
         changes,
-        [
-            "-: feature 1: 100 -> 999999 P",
-            "-: feature 1: 100 -> 999999 R",
-            "-: feature 2: 1999999900 -> 500 A",
-        ]
+        ["-: feature 1: 100 -> 999999 P", "-: feature 1: 100 -> 999999 R", "-: feature 2: 1999999900 -> 500 A",]
     );
 }
 
@@ -311,21 +265,13 @@ fn plan_can_be_dropped_replaced_or_invalidated() {
     assert!(content(&driver.machine) == untouched);
     // Meanwhile an instrument's lot size grows, which invalidates the change.
     let soon = driver.timestamp + 10;
-    driver.send(&[
-        at(activate("quantity_max", 100), soon),
-        define_instrument(2, b"BBBB    ", 5, 200),
-    ]);
+    driver.send(&[at(activate("quantity_max", 100), soon), define_instrument(2, b"BBBB    ", 5, 200)]);
     driver.timestamp = soon;
-    assert_eq!(
-        lines(&driver.send(&[])),
-        ["-: feature 1: 999999 -> 999999 D FeatureLot"]
-    );
+    assert_eq!(lines(&driver.send(&[])), ["-: feature 1: 999999 -> 999999 D FeatureLot"]);
     // The last command wins.
     let output = driver.send(&[at(activate("looks_max", 9), 0), activate("looks_max", 8)]);
     assert_eq!(output.len(), 3);
-    let state = driver
-        .machine
-        .feature_state(Feature::of_name("looks_max").unwrap());
+    let state = driver.machine.feature_state(Feature::of_name("looks_max").unwrap());
     assert!(state.active.is_some() && state.planned.is_none());
 }
 
@@ -334,17 +280,12 @@ fn plan_can_be_dropped_replaced_or_invalidated() {
 #[test]
 fn guard_reverts_after_the_record_that_trips_it() {
     let guard = |most, window| of_one_firm(Guarded::Rejects, 0x13, most, window).bytes();
-    let guarded =
-        |most| activate("quantity_max", 100).option(PartTag::FEATURE_GUARD, guard(most, 1_000_000));
+    let guarded = |most| activate("quantity_max", 100).option(PartTag::FEATURE_GUARD, guard(most, 1_000_000));
     let mut driver = venue();
     driver.send(&[guarded(2), order(1, 101), order(2, 101)]);
     driver.reload().unwrap();
     // A reject for another reason does not count.
-    let output = driver.send(&[
-        command(1, 1, enter(3, b'B', 1, 33)),
-        order(4, 101),
-        order(5, 101),
-    ]);
+    let output = driver.send(&[command(1, 1, enter(3, b'B', 1, 33)), order(4, 101), order(5, 101)]);
     assert_eq!(
         lines(&output),
         [
@@ -362,9 +303,8 @@ fn guard_reverts_after_the_record_that_trips_it() {
     }
     let wrong = activate("looks_max", 5).option(PartTag::FEATURE_GUARD, guard(1, 0));
     assert_eq!(refusal(&mut driver, wrong), Some(Refusal::FeatureGuard));
-    let many = (0..5).fold(activate("looks_max", 5), |command, most| {
-        command.option(PartTag::FEATURE_GUARD, guard(most, 1))
-    });
+    let many =
+        (0..5).fold(activate("looks_max", 5), |command, most| command.option(PartTag::FEATURE_GUARD, guard(most, 1)));
     assert_eq!(refusal(&mut driver, many), Some(Refusal::FeatureGuard));
 }
 
@@ -406,34 +346,20 @@ fn a_post_only_order_rests_at_the_next_price_instead_of_being_cancelled() {
 #[test]
 fn an_allocation_changes_while_orders_rest() {
     let mut driver = venue();
-    let shares = |letter: &[u8]| {
-        define_instrument(1, b"AAAA    ", 100, 1).option(PartTag::ALLOCATION, letter)
-    };
-    let sell =
-        |session, number, quantity| command(session, 1, enter(number, b'S', quantity, 10_000));
+    let shares = |letter: &[u8]| define_instrument(1, b"AAAA    ", 100, 1).option(PartTag::ALLOCATION, letter);
+    let sell = |session, number, quantity| command(session, 1, enter(number, b'S', quantity, 10_000));
     driver.send(&[sell(1, 1, 100), sell(2, 1, 300)]);
-    assert_eq!(
-        refusal(&mut driver, shares(b"P")),
-        Some(Refusal::LiveOrders)
-    );
+    assert_eq!(refusal(&mut driver, shares(b"P")), Some(Refusal::LiveOrders));
     driver.send(&[activate("live_allocation", 1), shares(b"P")]);
     let traded = |driver: &mut Driver, number| {
         let output = driver.send(&[command(3, 1, enter(number, b'B', 40, 10_000))]);
-        let added = lines(&output)
-            .into_iter()
-            .filter(|line| line.contains(" A match"));
+        let added = lines(&output).into_iter().filter(|line| line.contains(" A match"));
         added.map(|line| line[..16].to_owned()).collect::<Vec<_>>()
     };
-    assert_eq!(
-        traded(&mut driver, 1),
-        ["1: executed #1 1", "2: executed #1 3"]
-    );
+    assert_eq!(traded(&mut driver, 1), ["1: executed #1 1", "2: executed #1 3"]);
     driver.send(&[shares(b"F"), revert("live_allocation")]);
     assert_eq!(traded(&mut driver, 2), ["1: executed #1 4"]);
-    assert_eq!(
-        refusal(&mut driver, shares(b"P")),
-        Some(Refusal::LiveOrders)
-    );
+    assert_eq!(refusal(&mut driver, shares(b"P")), Some(Refusal::LiveOrders));
 }
 
 #[test]
@@ -442,10 +368,7 @@ fn final_feature_cannot_change() {
     let guard = of_one_firm(Guarded::Rejects, 0, 0, 1_000).bytes();
     let inactive = Some(Refusal::FeatureInactive);
     assert_eq!(refusal(&mut driver, finalise("looks_max")), inactive);
-    driver.send(&[
-        activate("quantity_max", 100).option(PartTag::FEATURE_GUARD, guard),
-        at(revert("quantity_max"), 0),
-    ]);
+    driver.send(&[activate("quantity_max", 100).option(PartTag::FEATURE_GUARD, guard), at(revert("quantity_max"), 0)]);
     // Regression: the history did not show that the planned change was dropped.
     assert_eq!(
         lines(&driver.send(&[finalise("quantity_max")])),
@@ -499,10 +422,7 @@ fn dependent_features_begin_and_end_at_the_same_opening() {
     let needs = Some(Refusal::FeatureNeeds);
     driver.send(&[at(activate(first, 1), soon)]);
     for too_early in [soon - 1, 0] {
-        assert_eq!(
-            refusal(&mut driver, at(activate(second, 5), too_early)),
-            needs
-        );
+        assert_eq!(refusal(&mut driver, at(activate(second, 5), too_early)), needs);
     }
     let open = |driver: &mut Driver, date| {
         let output = lines(&driver.send(&[close_day(), open_day(date)]));
@@ -514,15 +434,9 @@ fn dependent_features_begin_and_end_at_the_same_opening() {
     let later = at(activate(second, 5), soon + 1_000_000);
     assert_eq!(refusal(&mut driver, later), needs);
     driver.send(&[at(activate(second, 5), 0)]);
-    assert_eq!(
-        open(&mut driver, 20_250_102),
-        ["-: feature 5: 0 -> 1 A", "-: feature 8: 1999999900 -> 5 A"]
-    );
+    assert_eq!(open(&mut driver, 20_250_102), ["-: feature 5: 0 -> 1 A", "-: feature 8: 1999999900 -> 5 A"]);
     driver.send(&[at(revert(second), 0), at(revert(first), 0)]);
-    assert_eq!(
-        open(&mut driver, 20_250_103),
-        ["-: feature 8: 5 -> 1999999900 R", "-: feature 5: 1 -> 0 R"]
-    );
+    assert_eq!(open(&mut driver, 20_250_103), ["-: feature 8: 5 -> 1999999900 R", "-: feature 5: 1 -> 0 R"]);
 }
 
 /// Regressions: `price_max=0.0001` was accepted, after which even an order at one tick was
@@ -557,46 +471,28 @@ fn revert_cancels_feature_only_orders() {
         activate(name, 1),
         professional(2, |_| {}),
         order(3, 10),
-        professional(4, |order| order.time_in_force = b'6')
-            .option(PartTag::EXPIRE_DATE_TIME, until),
+        professional(4, |order| order.time_in_force = b'6').option(PartTag::EXPIRE_DATE_TIME, until),
     ]);
     assert_eq!(lines(&output)[0], "1: rejected #1 0x0F");
     let feature = Feature::of_name(name).unwrap();
     let places = 0..driver.machine.order_slots();
     let tried = places.filter_map(|place| driver.machine.dry_run_order(feature, place));
     let count = |wanted| tried.clone().filter(|tried| *tried == wanted).count();
-    assert_eq!(
-        [DryRunResult::Kept, DryRunResult::FeatureOnly].map(count),
-        [1, 2]
-    );
+    assert_eq!([DryRunResult::Kept, DryRunResult::FeatureOnly].map(count), [1, 2]);
     let output = driver.send(&[revert(name)]);
-    assert_eq!(
-        lines(&output),
-        [
-            "-: feature 9: 1 -> 0 R",
-            "1: canceled #2 10 W",
-            "1: canceled #4 10 W",
-        ]
-    );
+    assert_eq!(lines(&output), ["-: feature 9: 1 -> 0 R", "1: canceled #2 10 W", "1: canceled #4 10 W",]);
     // Between days no stream can report the cancel, so it waits for the next day.
     driver.send(&[
         activate(name, 1),
-        professional(5, |order| order.time_in_force = b'6')
-            .option(PartTag::EXPIRE_DATE_TIME, until),
+        professional(5, |order| order.time_in_force = b'6').option(PartTag::EXPIRE_DATE_TIME, until),
         close_day(),
         revert(name),
     ]);
     driver.reload().unwrap();
     let output = lines(&driver.send(&[open_day(20_250_102)]));
-    assert!(
-        output.contains(&"1: canceled #5 10 W".to_owned()),
-        "{output:?}"
-    );
+    assert!(output.contains(&"1: canceled #5 10 W".to_owned()), "{output:?}");
     // The order is cancelled before the day restates the carried-over orders.
-    assert!(
-        !output.iter().any(|line| line.contains("restated")),
-        "{output:?}"
-    );
+    assert!(!output.iter().any(|line| line.contains("restated")), "{output:?}");
 }
 
 #[test]
@@ -636,16 +532,10 @@ fn instrument_can_override_a_value() {
     let inactive = Some(Refusal::FeatureInactive);
     assert_eq!(refused(only_for(2, revert("looks_max"))), inactive);
     let mut other = venue();
-    other.send(&[
-        only_for(2, activate("quantity_max", 50)),
-        only_for(2, revert("quantity_max")),
-    ]);
+    other.send(&[only_for(2, activate("quantity_max", 50)), only_for(2, revert("quantity_max"))]);
     assert!(content(&other.machine) == untouched);
     // The override ends with its instrument.
-    let retire = operator(command::RetireInstrument {
-        instrument: 2,
-        _reserved: [0; 4],
-    });
+    let retire = operator(command::RetireInstrument { instrument: 2, _reserved: [0; 4] });
     other.send(&[only_for(2, activate("quantity_max", 50)), retire]);
     other.reload().unwrap();
     other.send(&[close_day(), open_day(20_250_102)]);
@@ -690,10 +580,7 @@ fn released_features_never_change() {
         )
     };
     let entries: Vec<_> = REGISTRY.iter().map(entry).collect();
-    assert_eq!(
-        entries, released,
-        "a released feature changed, or a new one is not listed"
-    );
+    assert_eq!(entries, released, "a released feature changed, or a new one is not listed");
 }
 
 /// Regression: `quantity_max=400` was in force, and another operator planned 50. The only way to
@@ -726,20 +613,11 @@ fn a_feature_in_force_can_get_other_guards() {
     assert_eq!(lines(&output)[1], "-: feature 1: 90 -> 90 A");
     let same = Some(Refusal::FeatureUnchanged);
     assert_eq!(refusal(&mut driver, guarded(90, 0)), same);
-    let state = driver
-        .machine
-        .feature_state(Feature::of_name("quantity_max").unwrap());
+    let state = driver.machine.feature_state(Feature::of_name("quantity_max").unwrap());
     assert!(state.planned.is_some() && state.active.unwrap().guards.iter().count() == 1);
     driver.reload().unwrap();
     let output = driver.send(&[order(1, 91)]);
-    assert_eq!(
-        lines(&output),
-        [
-            "1: rejected #1 0x13",
-            "-: feature 1: 90 -> 90 D",
-            "-: feature 1: 90 -> 100 G",
-        ]
-    );
+    assert_eq!(lines(&output), ["1: rejected #1 0x13", "-: feature 1: 90 -> 90 D", "-: feature 1: 90 -> 100 G",]);
 }
 
 /// Regression: a change was planned for the next day. The day was closed by mistake and reopened,
@@ -777,28 +655,17 @@ fn guard_reverts_only_its_own_change() {
     let output = driver.send(&[order(1, 101), order(2, 51), order(3, 101)]);
     assert_eq!(
         lines(&output),
-        [
-            "1: rejected #1 0x13",
-            "1: rejected #2 0x13",
-            "-: feature 1: 50 -> 100 G",
-            "1: rejected #3 0x13",
-        ]
+        ["1: rejected #1 0x13", "1: rejected #2 0x13", "-: feature 1: 50 -> 100 G", "1: rejected #3 0x13",]
     );
     // An operator reverts just after the guard, or sets another guard. Neither may remove the
     // limit.
     driver.reload().unwrap();
     for command in [revert_last("quantity_max"), guarded(100, Guarded::Rejects)] {
-        assert_eq!(
-            refusal(&mut driver, command),
-            Some(Refusal::FeatureRestored)
-        );
+        assert_eq!(refusal(&mut driver, command), Some(Refusal::FeatureRestored));
     }
     // Meanwhile an instrument's lot size has grown above the previous value. The limit stays.
     let sell = |number, price| command(2, 1, enter(number, b'S', 1, price));
-    driver.send(&[
-        guarded(300, Guarded::TradesThrough),
-        define_instrument(2, b"BBBB    ", 5, 200),
-    ]);
+    driver.send(&[guarded(300, Guarded::TradesThrough), define_instrument(2, b"BBBB    ", 5, 200)]);
     let mut trade_through = |number, quantity| {
         let output = driver.send(&[
             sell(2 * number, 9_000),
@@ -806,9 +673,7 @@ fn guard_reverts_only_its_own_change() {
             order(number, quantity),
             command(1, 1, cancel(number, 0)),
         ]);
-        lines(&output)
-            .into_iter()
-            .find(|line| line.contains("feature"))
+        lines(&output).into_iter().find(|line| line.contains("feature"))
     };
     assert_eq!(trade_through(4, 100), None);
     let warned = trade_through(5, 101).unwrap();
@@ -840,10 +705,7 @@ fn operator_reverts_last_change_or_all() {
     assert!(content(&driver.machine) == untouched);
     driver.send(&[activate("looks_max", 5), activate("looks_max", 6)]);
     let output = driver.send(&[revert_last("looks_max"), revert("looks_max")]);
-    assert_eq!(
-        lines(&output),
-        ["-: feature 4: 6 -> 5 R", "-: feature 4: 5 -> 1000 R"]
-    );
+    assert_eq!(lines(&output), ["-: feature 4: 6 -> 5 R", "-: feature 4: 5 -> 1000 R"]);
     assert!(content(&driver.machine) == untouched);
     driver.send(&[activate("looks_max", 5)]);
     let later = at(revert_last("looks_max"), 0);
@@ -874,16 +736,9 @@ fn a_plan_that_another_command_ends_is_reported() {
 #[test]
 fn the_value_of_a_retired_instrument_ends_with_an_event() {
     let mut driver = venue();
-    driver.send(&[
-        only_for(2, activate("quantity_max", 50)),
-        crate::risk::retire(2),
-        close_day(),
-    ]);
+    driver.send(&[only_for(2, activate("quantity_max", 50)), crate::risk::retire(2), close_day()]);
     let output = lines(&driver.send(&[open_day(20_250_102)]));
     let ended = output.iter().filter(|line| line.contains("feature"));
-    assert_eq!(
-        ended.collect::<Vec<_>>(),
-        ["-: feature 1 of 2: 50 -> 999999 E"]
-    );
+    assert_eq!(ended.collect::<Vec<_>>(), ["-: feature 1 of 2: 50 -> 999999 E"]);
     assert_eq!(driver.machine.features().set_version, 0);
 }

@@ -28,15 +28,8 @@ fn with_cancel_on_disconnect(user: &[u8; 6]) -> Command {
 /// Session 1 has cancel-on-disconnect, is connected through a gateway in epoch 2, and has entered one GTC order.
 fn connected() -> Driver {
     let mut driver = venue();
-    let order = EnterOrder {
-        time_in_force: b'1',
-        ..enter(1, b'B', 10, 100)
-    };
-    driver.send(&[
-        with_cancel_on_disconnect(&USERS[0]),
-        gateway_login(1, TOKEN, GRACE),
-        command(1, 2, order),
-    ]);
+    let order = EnterOrder { time_in_force: b'1', ..enter(1, b'B', 10, 100) };
+    driver.send(&[with_cancel_on_disconnect(&USERS[0]), gateway_login(1, TOKEN, GRACE), command(1, 2, order)]);
     assert_eq!(driver.machine.open_order_count(), 1);
     driver
 }
@@ -57,10 +50,7 @@ fn lines(output: &[Output]) -> Vec<String> {
 
 fn rejects(output: &[Output]) -> Vec<RejectReason> {
     let reason = |output: &Output| match output {
-        Output::Event {
-            message: Message::Rejected(it),
-            ..
-        } => Some(it.reason),
+        Output::Event { message: Message::Rejected(it), .. } => Some(it.reason),
         _ => None,
     };
     output.iter().filter_map(reason).collect()
@@ -72,45 +62,23 @@ fn lose_link(driver: &mut Driver) {
 
 fn skip_next(driver: &mut Driver) {
     let sequence = driver.machine.last_sequence().0 + 1;
-    driver.send(&[operator(SkipRecord {
-        sequence,
-        session: 2,
-        user_ref_num: 0,
-        user_ref_idx: 0,
-        _reserved: [0; 7],
-    })]);
+    driver.send(&[operator(SkipRecord { sequence, session: 2, user_ref_num: 0, user_ref_idx: 0, _reserved: [0; 7] })]);
 }
 
 #[test]
 fn requests_of_every_kind_count_and_those_of_an_older_link_do_not() {
     let mut driver = connected();
-    let silent = [
-        command(1, 2, cancel(9, 0)),
-        command(1, 2, enter(1, b'B', 10, 100)),
-    ];
+    let silent = [command(1, 2, cancel(9, 0)), command(1, 2, enter(1, b'B', 10, 100))];
     assert!(driver.send(&silent).is_empty());
-    driver.send(&[
-        command(1, 2, AccountQuery { _reserved: 0 }),
-        command(1, 2, enter(2, b'X', 10, 100)),
-    ]);
-    let output = driver.send(&[
-        resume(1, TOKEN, 2),
-        command(1, 2, cancel(1, 0)),
-        disconnected(1, 2, 1),
-    ]);
+    driver.send(&[command(1, 2, AccountQuery { _reserved: 0 }), command(1, 2, enter(2, b'X', 10, 100))]);
+    let output = driver.send(&[resume(1, TOKEN, 2), command(1, 2, cancel(1, 0)), disconnected(1, 2, 1)]);
     assert_eq!(
         lines(&output),
-        [
-            "-: link of 1 ended by a resume",
-            "-: 1 resumed, connection 3, from 2, after 5 requests"
-        ]
+        ["-: link of 1 ended by a resume", "-: 1 resumed, connection 3, from 2, after 5 requests"]
     );
     assert_eq!(driver.machine.open_order_count(), 1);
     let output = driver.send(&vec![command(1, 3, cancel(9, 0)); 60]);
-    assert_eq!(
-        lines(&output),
-        ["-: token 77: 32 requests", "-: token 77: 64 requests"]
-    );
+    assert_eq!(lines(&output), ["-: token 77: 32 requests", "-: token 77: 64 requests"]);
     assert_eq!(try_resume(&mut driver, TOKEN, 1), Ok(65));
     driver.send(&[gateway_login(1, TOKEN + 1, GRACE)]);
     assert_eq!(try_resume(&mut driver, TOKEN + 1, 1), Ok(0));
@@ -125,10 +93,7 @@ fn a_token_survives_what_is_not_the_clients_doing() {
         |it| drop(it.send(&[bounds(128, 64)])),
         |it| drop(it.send(&[with_cancel_on_disconnect(&USERS[0])])),
         |it| {
-            it.send(&[
-                disconnected(1, 2, Disconnect::NODE_STOP),
-                roll_day(20_250_102),
-            ]);
+            it.send(&[disconnected(1, 2, Disconnect::NODE_STOP), roll_day(20_250_102)]);
             it.timestamp += 5 * GRACE;
             it.term_start();
         },
@@ -147,54 +112,21 @@ fn a_token_survives_what_is_not_the_clients_doing() {
 fn each_other_end_of_a_connection_refuses_a_resume_with_its_reason() {
     type Case = (fn(&mut Driver), ResumeRefusal, u32);
     let while_connected: [Case; 3] = [
-        (
-            |it| drop(it.send(&[command(1, 2, Logout { connection: 0 })])),
-            LoggedOut,
-            0,
-        ),
-        (
-            |it| drop(it.send(&[disconnected(1, 2, 1)])),
-            Disconnected,
-            0,
-        ),
-        (
-            |it| drop(it.send(&[disconnected(1, 2, Disconnect::VIOLATION)])),
-            Violation,
-            0,
-        ),
+        (|it| drop(it.send(&[command(1, 2, Logout { connection: 0 })])), LoggedOut, 0),
+        (|it| drop(it.send(&[disconnected(1, 2, 1)])), Disconnected, 0),
+        (|it| drop(it.send(&[disconnected(1, 2, Disconnect::VIOLATION)])), Violation, 0),
     ];
     let at_any_time: [Case; 8] = [
         (|it| drop(it.send(&[login(1, &USERS[0], 0)])), NewerLogin, 1),
-        (
-            |it| drop(it.send(&[gateway_login(1, TOKEN + 1, GRACE)])),
-            NewerLogin,
-            1,
-        ),
+        (|it| drop(it.send(&[gateway_login(1, TOKEN + 1, GRACE)])), NewerLogin, 1),
         (|it| drop(it.send(&[operator_disconnect(1)])), Operator, 0),
-        (
-            |it| drop(it.send(&[with_cancel_on_disconnect(b"DAVE  ")])),
-            Operator,
-            0,
-        ),
+        (|it| drop(it.send(&[with_cancel_on_disconnect(b"DAVE  ")])), Operator, 0),
         (|it| drop(it.send(&[close_day()])), DayClosed, 1),
-        (
-            |it| {
-                drop(it.send(&[
-                    operator(SetGrace { grace: GRACE }),
-                    close_day(),
-                    open_day(20_250_102),
-                ]))
-            },
-            DayClosed,
-            1,
-        ),
+        (|it| drop(it.send(&[operator(SetGrace { grace: GRACE }), close_day(), open_day(20_250_102)])), DayClosed, 1),
         (|it| drop(it.start_timeline(5, 1 << 40)), TimelineChanged, 1),
         (skip_next, RecordSkipped, 1),
     ];
-    let cases = while_connected
-        .iter()
-        .chain(&at_any_time)
-        .map(|case| (case, false));
+    let cases = while_connected.iter().chain(&at_any_time).map(|case| (case, false));
     let cases = cases.chain(at_any_time.iter().map(|case| (case, true)));
     for (at, (&(end, reason, orders), is_link_lost)) in cases.enumerate() {
         let mut driver = connected();
@@ -233,12 +165,7 @@ fn a_resume_of_an_undefined_session_is_refused_as_such() {
 #[test]
 fn a_resume_outside_the_stream_is_refused_and_the_token_stays() {
     let mut driver = connected();
-    let next = driver
-        .machine
-        .session(SessionId(1))
-        .unwrap()
-        .next_outbound
-        .0;
+    let next = driver.machine.session(SessionId(1)).unwrap().next_outbound.0;
     for number in [0, next + 1] {
         assert_eq!(try_resume(&mut driver, TOKEN, number), Err(SequenceNumber));
     }
@@ -258,11 +185,7 @@ fn cancel_on_disconnect_applies_when_the_grace_period_ends() {
     for (interrupt, venue_grace, wanted) in cases {
         let mut driver = connected();
         // The other sessions would have deadlines of their own.
-        driver.send(&[
-            operator(SetGrace { grace: venue_grace }),
-            operator_disconnect(2),
-            operator_disconnect(3),
-        ]);
+        driver.send(&[operator(SetGrace { grace: venue_grace }), operator_disconnect(2), operator_disconnect(3)]);
         interrupt(&mut driver);
         let deadline = driver.timestamp + wanted;
         // A later term does not extend it.
@@ -299,10 +222,7 @@ fn a_client_that_a_suppressed_leader_dropped_has_the_venues_grace_period() {
 #[test]
 fn a_direct_connection_has_no_link_to_lose() {
     let mut driver = connected();
-    driver.send(&[
-        login(1, &USERS[0], 0),
-        disconnected(1, 3, Disconnect::LINK_LOST),
-    ]);
+    driver.send(&[login(1, &USERS[0], 0), disconnected(1, 3, Disconnect::LINK_LOST)]);
     assert_eq!(driver.machine.open_order_count(), 0);
 }
 
@@ -326,57 +246,21 @@ fn a_stale_request_takes_effect_only_if_it_reduces_risk() {
     assert_eq!(send(cancel(1, 8).into()), (vec![], 1));
     assert_eq!(send(modify(1, b'B', 5).into()), (vec![], 1));
     assert_eq!(send(AccountQuery { _reserved: 0 }.into()), (vec![], 1));
-    assert_eq!(
-        send(
-            DisableEntry {
-                user_ref_num: 3,
-                firm
-            }
-            .into()
-        ),
-        (vec![], 1)
-    );
-    assert_eq!(
-        send(
-            EnableEntry {
-                user_ref_num: 4,
-                firm
-            }
-            .into()
-        ),
-        (rejected, 1)
-    );
+    assert_eq!(send(DisableEntry { user_ref_num: 3, firm }.into()), (vec![], 1));
+    assert_eq!(send(EnableEntry { user_ref_num: 4, firm }.into()), (rejected, 1));
     // Order entry is disabled, so a fresh replace would be rejected and leave the original.
     assert_eq!(send(replace(1, 5, 10, 200).into()), (vec![], 0));
-    assert_eq!(
-        send(
-            MassCancel {
-                user_ref_num: 5,
-                firm,
-                symbol: [b' '; 8]
-            }
-            .into()
-        ),
-        (vec![], 0)
-    );
+    assert_eq!(send(MassCancel { user_ref_num: 5, firm, symbol: [b' '; 8] }.into()), (vec![], 0));
     assert_eq!(try_resume(&mut driver, TOKEN, 1), Ok(9));
 }
 
 #[test]
 fn a_throttle_applies_through_a_gateway_and_only_above_its_limit() {
     let mut driver = connected();
-    driver.send(&[operator(SetThrottle {
-        window: GRACE,
-        session: 1,
-        messages_max: 2,
-    })]);
-    let on_channel =
-        |number| command(1, 2, enter(number, b'B', 10, 100)).option(PartTag::USER_REF_IDX, [1]);
+    driver.send(&[operator(SetThrottle { window: GRACE, session: 1, messages_max: 2 })]);
+    let on_channel = |number| command(1, 2, enter(number, b'B', 10, 100)).option(PartTag::USER_REF_IDX, [1]);
     let output = driver.send(&[stale(on_channel(1)), on_channel(2), on_channel(3)]);
-    assert_eq!(
-        rejects(&output),
-        [RejectReason::Stale, RejectReason::RiskPortMessageRate]
-    );
+    assert_eq!(rejects(&output), [RejectReason::Stale, RejectReason::RiskPortMessageRate]);
     assert_eq!(try_resume(&mut driver, TOKEN, 1), Ok(4));
 }
 
@@ -397,30 +281,14 @@ fn random_streams_with_gateways_and_windows_match_the_oracle() {
             }
             pair.begin_batch();
             pair.add(&step.gateway_command(&pair.oracle));
-            pair.end_batch()
-                .unwrap_or_else(|difference| panic!("{difference}"));
+            pair.end_batch().unwrap_or_else(|difference| panic!("{difference}"));
             pair.compare_books().unwrap();
         }
         seen += &format!("{:?}", pair.events);
     }
-    let refusals = [
-        NewerLogin,
-        GraceOver,
-        DayClosed,
-        Operator,
-        LoggedOut,
-        Violation,
-        Disconnected,
-        SequenceNumber,
-    ];
+    let refusals = [NewerLogin, GraceOver, DayClosed, Operator, LoggedOut, Violation, Disconnected, SequenceNumber];
     let refusals = refusals.map(|reason| format!("reason: {reason:?} }}"));
-    let others = [
-        "Resumed {",
-        "RequestsConfirmed",
-        "reason: Stale",
-        "reason: CancelOnly",
-        "CancelOnlyEnded",
-    ];
+    let others = ["Resumed {", "RequestsConfirmed", "reason: Stale", "reason: CancelOnly", "CancelOnlyEnded"];
     let wanted = refusals.iter().map(String::as_str).chain(others);
     let missing: Vec<_> = wanted.filter(|it| !seen.contains(it)).collect();
     assert!(missing.is_empty(), "no stream had {missing:?}");

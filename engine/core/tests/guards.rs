@@ -30,10 +30,7 @@ impl Venue {
         commands.splice(logins..logins, third);
         commands.push(guarded("quantity_max", 50_000, guard));
         driver.send(&commands);
-        assert_eq!(
-            driver.machine.session(SessionId(3)).unwrap().firm,
-            FirmId(3)
-        );
+        assert_eq!(driver.machine.session(SessionId(3)).unwrap().firm, FirmId(3));
         Self { driver, number: 0 }
     }
 
@@ -60,20 +57,10 @@ const REVERTED: [&str; 1] = ["-: feature 1: 50000 -> 999999 G"];
 /// cancelled another firm's orders.
 #[test]
 fn rejects_that_the_change_did_not_cause_are_not_counted() {
-    let guard = Guard {
-        firms: 1,
-        ..rejects(0)
-    };
+    let guard = Guard { firms: 1, ..rejects(0) };
     let mut venue = Venue::new(guard);
-    let kill = operator(SetEntryState {
-        id: 1,
-        scope: b'S',
-        state: b'K',
-        _reserved: [0; 2],
-    });
-    venue
-        .driver
-        .send(&[guarded("professional_customers", 1, guard), kill]);
+    let kill = operator(SetEntryState { id: 1, scope: b'S', state: b'K', _reserved: [0; 2] });
+    venue.driver.send(&[guarded("professional_customers", 1, guard), kill]);
     for quantity in [1, 60_000] {
         assert_eq!(venue.reject(1, 2, quantity), NOTHING);
     }
@@ -86,17 +73,12 @@ fn rejects_that_the_change_did_not_cause_are_not_counted() {
 /// value.
 #[test]
 fn trades_that_the_change_did_not_permit_are_not_counted() {
-    let guard = Guard {
-        firms: 1,
-        ..Guard::new(Guarded::TradesThrough, 0, 0, SECOND)
-    };
+    let guard = Guard { firms: 1, ..Guard::new(Guarded::TradesThrough, 0, 0, SECOND) };
     let raise = |name| vec![activate(name, 100), guarded(name, 300, guard)];
     let own = only_for(1, activate("quantity_max", 500));
-    for (changes, expected) in [
-        (raise("quantity_max"), 1),
-        (raise("looks_max"), 0),
-        ([raise("quantity_max"), vec![own]].concat(), 0),
-    ] {
+    for (changes, expected) in
+        [(raise("quantity_max"), 1), (raise("looks_max"), 0), ([raise("quantity_max"), vec![own]].concat(), 0)]
+    {
         let mut driver = Driver::default();
         driver.send(&[small_venue(), changes].concat());
         let output = lines(&driver.send(&[
@@ -126,15 +108,9 @@ fn one_firm_cannot_exceed_a_guard_even_while_others_are_rejected_too() {
 /// Session 1 may enter orders for firm 2 too.
 #[test]
 fn a_session_that_names_several_firms_is_one_participant() {
-    let mut venue = Venue::new(Guard {
-        firms: 2,
-        ..rejects(0)
-    });
+    let mut venue = Venue::new(Guard { firms: 2, ..rejects(0) });
     let for_other = command(1, 1, enter(1, b'B', 60_000, 10_000)).option(PartTag::FIRM, "BEST");
-    assert_eq!(
-        lines(&venue.driver.send(&[for_other])),
-        ["1: rejected #1 0x13"]
-    );
+    assert_eq!(lines(&venue.driver.send(&[for_other])), ["1: rejected #1 0x13"]);
     venue.number = 1;
     assert_eq!(venue.reject(1, 1, 60_000), NOTHING);
     assert_eq!(venue.reject(2, 1, 60_000), REVERTED);
@@ -144,10 +120,7 @@ fn a_session_that_names_several_firms_is_one_participant() {
 /// removed.
 #[test]
 fn a_guard_expires_and_can_be_renewed_or_removed() {
-    let guard = Guard {
-        firms: 1,
-        ..rejects(0)
-    };
+    let guard = Guard { firms: 1, ..rejects(0) };
     let mut venue = Venue::new(guard);
     venue.driver.timestamp += 24 * 3_600 * SECOND;
     assert_eq!(venue.reject(1, 1, 60_000), NOTHING);
@@ -162,16 +135,9 @@ fn a_guard_expires_and_can_be_renewed_or_removed() {
 
 #[test]
 fn a_warn_only_guard_reports_once_per_window_and_changes_nothing() {
-    let mut venue = Venue::new(Guard {
-        firms: 1,
-        warn_only: true,
-        ..rejects(1)
-    });
+    let mut venue = Venue::new(Guard { firms: 1, warn_only: true, ..rejects(1) });
     for _ in 0..2 {
-        assert_eq!(
-            venue.reject(1, 5, 60_000),
-            ["-: feature 1: 50000 -> 50000 W"]
-        );
+        assert_eq!(venue.reject(1, 5, 60_000), ["-: feature 1: 50000 -> 50000 W"]);
         venue.driver.reload().unwrap();
         venue.driver.timestamp += 10 * SECOND;
     }

@@ -7,12 +7,9 @@ use lockstep_record::*;
 
 fn accepted(output: &[Output]) -> (u32, u64, u64) {
     match output.last() {
-        Some(Output::Control(Control::LoginAccepted {
-            epoch,
-            first_number,
-            next_number,
-            ..
-        })) => (epoch.0, first_number.0, next_number.0),
+        Some(Output::Control(Control::LoginAccepted { epoch, first_number, next_number, .. })) => {
+            (epoch.0, first_number.0, next_number.0)
+        }
         other => panic!("not accepted: {other:?}"),
     }
 }
@@ -48,21 +45,13 @@ fn a_day_begins_and_ends_on_every_stream() {
             "3: system E",
         ]
     );
-    assert_eq!(
-        output[7],
-        Output::Control(Control::DayClosed {
-            session_name: *b"     DAY01"
-        })
-    );
+    assert_eq!(output[7], Output::Control(Control::DayClosed { session_name: *b"     DAY01" }));
     assert_eq!(numbers(&output, 1), [4, 5, 6]);
     // The streams have ended, so requests from the old connections are stale.
     let stale = driver.machine.counters().stale;
     assert_eq!(driver.send(&[command(1, 1, enter(3, b'B', 5, 10_000))]), []);
     assert_eq!(driver.machine.counters().stale, stale + 1);
-    assert_eq!(
-        rejected(&driver.send(&[login(1, &USERS[0], 0)])),
-        LoginRejectReason::SessionNotAvailable
-    );
+    assert_eq!(rejected(&driver.send(&[login(1, &USERS[0], 0)])), LoginRejectReason::SessionNotAvailable);
     // A login that names the closed day may read its stream, but does not become the session's
     // connection.
     let mut named = login(1, &USERS[0], 2);
@@ -79,23 +68,14 @@ fn a_day_begins_and_ends_on_every_stream() {
     assert_eq!(accepted(&output), (1, 2, 7));
     assert!(!driver.machine.session(SessionId(1)).unwrap().connected);
     assert_eq!(driver.send(&[command(1, 1, enter(3, b'B', 5, 10_000))]), []);
-    assert_eq!(
-        rejected(&driver.send(&[beyond])),
-        LoginRejectReason::SessionNotAvailable
-    );
+    assert_eq!(rejected(&driver.send(&[beyond])), LoginRejectReason::SessionNotAvailable);
     // On a new day, stream numbers restart; references and match numbers do not.
     let output = driver.send(&[open_day(20_250_102), login(1, &USERS[0], 1)]);
-    assert_eq!(
-        lines(&output)[1..4],
-        ["1: system S", "2: system S", "3: system S"]
-    );
+    assert_eq!(lines(&output)[1..4], ["1: system S", "2: system S", "3: system S"]);
     assert_eq!(numbers(&output, 1), [1]);
     assert_eq!(accepted(&output), (2, 1, 2));
     let output = driver.send(&[command(1, 2, enter(1, b'B', 5, 10_000))]);
-    assert_eq!(
-        lines(&output),
-        ["1: accepted #1 B 5 AAAA @10000 tif 0 ref 5"]
-    );
+    assert_eq!(lines(&output), ["1: accepted #1 B 5 AAAA @10000 tif 0 ref 5"]);
 }
 
 #[test]
@@ -112,12 +92,7 @@ fn days_open_in_order_and_after_midnight() {
     refused(&mut driver, open_day(20_250_101));
     let later = |midnight, session_name| {
         let date = 20_250_102;
-        operator(DayOpen {
-            midnight,
-            date,
-            session_name,
-            _reserved: [0; 10],
-        })
+        operator(DayOpen { midnight, date, session_name, _reserved: [0; 10] })
     };
     refused(&mut driver, later(u64::MAX, *b"     DAY02"));
     refused(&mut driver, later(0, *b"       \0\0\0"));
@@ -138,12 +113,7 @@ fn login_validates_requested_sequence_number() {
     let beyond = driver.send(&[login(1, &USERS[0], 4)]);
     assert_eq!(rejected(&beyond), LoginRejectReason::SessionNotAvailable);
     // A rejected login does not affect the existing connection.
-    assert_eq!(
-        driver
-            .send(&[command(1, 4, enter(2, b'B', 5, 10_000))])
-            .len(),
-        1
-    );
+    assert_eq!(driver.send(&[command(1, 4, enter(2, b'B', 5, 10_000))]).len(), 1);
 }
 
 #[test]
@@ -156,23 +126,12 @@ fn a_login_names_its_session_and_user() {
         }
         command
     };
-    for name in [
-        b"     DAY01",
-        b"DAY01     ",
-        b"DAY01\0\0\0\0\0",
-        b"          ",
-        b"\0\0\0\0\0\0\0\0\0\0",
-    ] {
+    for name in [b"     DAY01", b"DAY01     ", b"DAY01\0\0\0\0\0", b"          ", b"\0\0\0\0\0\0\0\0\0\0"] {
         accepted(&driver.send(&[ask(name, b"alice ", 1)]));
     }
     let output = driver.send(&[ask(b"     DAY02", b"ALICE ", 1)]);
     assert_eq!(rejected(&output), LoginRejectReason::SessionNotAvailable);
-    for (user, session) in [
-        (b"BOB   ", 1),
-        (b"ALICE ", 7),
-        (b"ALICE ", 0),
-        (b"ALICE ", 4_000_000_000),
-    ] {
+    for (user, session) in [(b"BOB   ", 1), (b"ALICE ", 7), (b"ALICE ", 0), (b"ALICE ", 4_000_000_000)] {
         let output = driver.send(&[ask(b"          ", user, session)]);
         assert_eq!(rejected(&output), LoginRejectReason::NotAuthorized);
     }
@@ -194,15 +153,7 @@ fn the_newest_login_wins_and_the_old_connection_is_stale() {
     let stale = driver.machine.counters().stale;
     let old: [Command; 3] = [
         command(1, 1, enter(1, b'B', 5, 10_000)),
-        command(
-            1,
-            1,
-            Disconnect {
-                connection: 1,
-                reason: 1,
-                _reserved: [0; 7],
-            },
-        ),
+        command(1, 1, Disconnect { connection: 1, reason: 1, _reserved: [0; 7] }),
         command(1, 1, Logout { connection: 1 }),
     ];
     assert_eq!(driver.send(&old), []);
@@ -211,11 +162,7 @@ fn the_newest_login_wins_and_the_old_connection_is_stale() {
     let output = driver.send(&[command(1, 2, Logout { connection: 77 })]);
     assert!(matches!(
         output[..],
-        [Output::Control(Control::ConnectionEnded {
-            connection: 77,
-            why: ConnectionEnd::Logout,
-            ..
-        })]
+        [Output::Control(Control::ConnectionEnded { connection: 77, why: ConnectionEnd::Logout, .. })]
     ));
     assert_eq!(driver.send(&[command(1, 2, enter(1, b'B', 5, 10_000))]), []);
     assert_eq!(driver.machine.last_user_ref(SessionId(1), 0), 0);
@@ -224,21 +171,8 @@ fn the_newest_login_wins_and_the_old_connection_is_stale() {
 #[test]
 fn orders_survive_disconnect_unless_cancel_on_disconnect() {
     let mut driver = venue();
-    let gone = |epoch, reason| {
-        command(
-            1,
-            epoch,
-            Disconnect {
-                connection: 1,
-                reason,
-                _reserved: [0; 7],
-            },
-        )
-    };
-    driver.send(&[
-        command(1, 1, enter(1, b'B', 5, 10_000)),
-        command(1, 1, enter(2, b'B', 6, 10_100)),
-    ]);
+    let gone = |epoch, reason| command(1, epoch, Disconnect { connection: 1, reason, _reserved: [0; 7] });
+    driver.send(&[command(1, 1, enter(1, b'B', 5, 10_000)), command(1, 1, enter(2, b'B', 6, 10_100))]);
     assert_eq!(driver.send(&[gone(1, 1)]), []);
     // Its orders trade while it is disconnected, and its stream continues.
     let output = driver.send(&[command(2, 1, enter(1, b'S', 1, 10_100))]);
@@ -260,10 +194,7 @@ fn orders_survive_disconnect_unless_cancel_on_disconnect() {
     assert!(!driver.machine.session(SessionId(1)).unwrap().connected);
     assert_eq!(driver.machine.open_order_count(), 2);
     driver.send(&[login(1, &USERS[0], 0)]);
-    assert_eq!(
-        driver.machine.session(SessionId(1)).unwrap().epoch,
-        ConnectionEpoch(5)
-    );
+    assert_eq!(driver.machine.session(SessionId(1)).unwrap().epoch, ConnectionEpoch(5));
     let output = driver.send(&[gone(5, 1)]);
     assert_eq!(lines(&output), ["1: canceled #1 5 Z", "1: canceled #2 5 Z"]);
 }
@@ -283,12 +214,7 @@ fn a_session_defined_during_the_day_begins_its_stream_with_it() {
 fn each_session_of_a_date_that_was_opened_again_can_be_read() {
     let mut driver = venue();
     let open = |date: u32, session_name: &[u8; 10]| {
-        operator(DayOpen {
-            midnight: 0,
-            date,
-            session_name: *session_name,
-            _reserved: [0; 10],
-        })
+        operator(DayOpen { midnight: 0, date, session_name: *session_name, _reserved: [0; 10] })
     };
     let ask = |driver: &mut Driver, name: &[u8; 10]| {
         let mut named = login(1, &USERS[0], 1);
@@ -330,19 +256,10 @@ fn an_earlier_day_is_distinguished_from_one_that_never_existed() {
     let unavailable = LoginRejectReason::SessionNotAvailable;
     assert_eq!(ask(&USERS[0], b"  20250101"), earlier);
     assert_eq!(ask(&USERS[0], b"20250102  "), earlier);
-    for name in [
-        b"  20250103",
-        b"  20250104",
-        b"  2025010A",
-        b"   2025010",
-        b"0020250101",
-    ] {
+    for name in [b"  20250103", b"  20250104", b"  2025010A", b"   2025010", b"0020250101"] {
         assert_eq!(ask(&USERS[0], name), unavailable, "{name:?}");
     }
-    assert_eq!(
-        ask(&USERS[1], b"  20250101"),
-        LoginRejectReason::NotAuthorized
-    );
+    assert_eq!(ask(&USERS[1], b"  20250101"), LoginRejectReason::NotAuthorized);
     // This does not become the session's connection: the live connection, its orders and its epoch
     // are unaffected.
     assert_eq!(driver.machine.session(SessionId(1)).unwrap().epoch.0, 1);

@@ -8,14 +8,8 @@ use lockstep_record::*;
 
 #[test]
 fn limits_above_node_capacity_stop_the_node() {
-    let capacity = Capacity {
-        state_bytes_max: 10_000,
-        ..Capacity::default()
-    };
-    let mut driver = Driver {
-        machine: StateMachine::new(capacity),
-        ..Driver::default()
-    };
+    let capacity = Capacity { state_bytes_max: 10_000, ..Capacity::default() };
+    let mut driver = Driver { machine: StateMachine::new(capacity), ..Driver::default() };
     let mut records = Records::default();
     bounds(64, 32).write(&mut records);
     let error = driver.try_apply(BatchKind::Commands, &records).unwrap_err();
@@ -31,28 +25,16 @@ fn limits_above_node_capacity_stop_the_node() {
 #[test]
 fn raising_limits_preserves_state() {
     let mut driver = venue();
-    let commands: Vec<_> = (1..=64)
-        .map(|n| command(1, 1, enter(n, b'B', n, 10_000 + i64::from(n % 20) * 100)))
-        .collect();
+    let commands: Vec<_> =
+        (1..=64).map(|n| command(1, 1, enter(n, b'B', n, 10_000 + i64::from(n % 20) * 100))).collect();
     driver.send(&commands);
-    let orders: Vec<_> = driver
-        .machine
-        .book_orders(InstrumentId(1), Side::Buy)
-        .collect();
+    let orders: Vec<_> = driver.machine.book_orders(InstrumentId(1), Side::Buy).collect();
     assert_eq!(orders.len(), 64);
     let output = driver.send(&[command(1, 1, enter(65, b'B', 1, 10_000))]);
     assert_eq!(lines(&output), ["1: rejected #65 0x0F"]);
     driver.send(&[bounds(1_000, 100)]);
-    assert!(
-        driver
-            .machine
-            .book_orders(InstrumentId(1), Side::Buy)
-            .eq(orders)
-    );
-    let output = driver.send(&[
-        command(1, 1, enter(66, b'B', 1, 10_000)),
-        command(1, 1, cancel(3, 0)),
-    ]);
+    assert!(driver.machine.book_orders(InstrumentId(1), Side::Buy).eq(orders));
+    let output = driver.send(&[command(1, 1, enter(66, b'B', 1, 10_000)), command(1, 1, cancel(3, 0))]);
     assert_eq!(lines(&output)[1], "1: canceled #3 3 U");
 }
 
@@ -71,11 +53,7 @@ fn batches_must_continue_the_log() {
         let mut driver = venue();
         let mut batch = good(&mut driver);
         change(&mut batch);
-        let error = driver
-            .machine
-            .apply(&batch, &[], &mut NullSink)
-            .unwrap_err()
-            .to_string();
+        let error = driver.machine.apply(&batch, &[], &mut NullSink).unwrap_err().to_string();
         // u32::MAX records in no bytes: the first is missing.
         let short = batch.record_count != 0 && error.contains("record 13");
         assert!(error.contains(expected) || short, "{expected}: {error}");
@@ -98,39 +76,17 @@ fn unknown_records_follow_their_policy() {
         records
     };
     let refused = driver.machine.counters().refused;
-    driver
-        .try_apply(BatchKind::Commands, &raw(999, 1, 1, 8))
-        .unwrap();
+    driver.try_apply(BatchKind::Commands, &raw(999, 1, 1, 8)).unwrap();
     assert_eq!(driver.machine.counters().refused, refused);
-    driver
-        .try_apply(BatchKind::Commands, &raw(999, 1, 0, 8))
-        .unwrap();
-    driver
-        .try_apply(BatchKind::Commands, &raw(Kind::ENTER_ORDER.0, 2, 0, 48))
-        .unwrap();
+    driver.try_apply(BatchKind::Commands, &raw(999, 1, 0, 8)).unwrap();
+    driver.try_apply(BatchKind::Commands, &raw(Kind::ENTER_ORDER.0, 2, 0, 48)).unwrap();
     assert_eq!(driver.machine.counters().refused, refused + 2);
-    let halted = |kind, version, body| {
-        venue()
-            .try_apply(BatchKind::Commands, &raw(kind, version, 2, body))
-            .unwrap_err()
-    };
-    assert!(matches!(
-        halted(999, 1, 8),
-        ApplyError::HaltPolicy {
-            kind: Kind(999),
-            version: 1,
-            ..
-        }
-    ));
-    assert!(matches!(
-        halted(68, 9, 32),
-        ApplyError::HaltPolicy { version: 9, .. }
-    ));
+    let halted =
+        |kind, version, body| venue().try_apply(BatchKind::Commands, &raw(kind, version, 2, body)).unwrap_err();
+    assert!(matches!(halted(999, 1, 8), ApplyError::HaltPolicy { kind: Kind(999), version: 1, .. }));
+    assert!(matches!(halted(68, 9, 32), ApplyError::HaltPolicy { version: 9, .. }));
     // A known kind and version with a different body is corruption, not schema evolution.
-    assert!(matches!(
-        halted(68, 1, 40),
-        ApplyError::BodyLength { length: 40, .. }
-    ));
+    assert!(matches!(halted(68, 1, 40), ApplyError::BodyLength { length: 40, .. }));
     let mut records = Records::default();
     let mut order = command(1, 1, enter(1, b'B', 1, 100));
     order.parts.push((500, Policy::Halt, vec![]));
@@ -175,8 +131,5 @@ fn requests_of_an_unknown_kind_are_rejected_by_their_number() {
     });
     assert_eq!(send(&newer), ["2: rejected #9 0x0F"]);
     let command = close_day().option(PartTag::OPERATOR_REQUEST, 7u64.to_le_bytes());
-    assert_eq!(
-        send(&of_kind(4_000, command)),
-        ["-: operator's request 7: Some(UnknownKind)"]
-    );
+    assert_eq!(send(&of_kind(4_000, command)), ["-: operator's request 7: Some(UnknownKind)"]);
 }

@@ -76,23 +76,14 @@ fn planned_change_is_dropped_if_a_node_lacks_support() {
     let mut driver = group();
     let soon = driver.timestamp + 100;
     driver.send(&[report(3, known())]);
-    driver.send(&[
-        at(activate("looks_max", 5), soon),
-        at(activate("displays_max", 5), soon),
-    ]);
+    driver.send(&[at(activate("looks_max", 5), soon), at(activate("displays_max", 5), soon)]);
     driver.reload().unwrap();
     // Node 3 restarts with an older binary.
     let mut older = known();
     older[3] = 0;
     driver.send(&[report(3, older)]);
     driver.timestamp = soon;
-    assert_eq!(
-        lines(&driver.send(&[])),
-        [
-            "-: feature 3: 100 -> 5 A",
-            "-: feature 4: 1000 -> 1000 D FeatureMember"
-        ]
-    );
+    assert_eq!(lines(&driver.send(&[])), ["-: feature 3: 100 -> 5 A", "-: feature 4: 1000 -> 1000 D FeatureMember"]);
     // An operator exempts it.
     let later = soon + 100;
     driver.send(&[without(at(activate("looks_max", 5), later), 3)]);
@@ -107,18 +98,11 @@ fn only_consensus_changes_membership() {
     let mut driver = group();
     let other = || members([1, 2, 4, 0, 0, 0, 0]);
     assert_eq!(refusal(&mut driver, other()), Some(Refusal::Taken));
-    assert_eq!(
-        refusal(&mut driver, report(4, known())),
-        Some(Refusal::Undefined)
-    );
+    assert_eq!(refusal(&mut driver, report(4, known())), Some(Refusal::Undefined));
     let mut records = Records::default();
     other().write(&mut records);
     driver.try_apply(BatchKind::Membership, &records).unwrap();
-    let nodes = driver
-        .machine
-        .members()
-        .iter()
-        .map(|m| (m.report.node, m.since.sequence.0 != 0));
+    let nodes = driver.machine.members().iter().map(|m| (m.report.node, m.since.sequence.0 != 0));
     assert!(nodes.eq([(1, true), (2, true), (4, false)]));
     assert_eq!(refusal(&mut driver, report(4, known())), None);
     assert_eq!(refusal(&mut driver, activate("quantity_max", 100)), None);
@@ -140,15 +124,9 @@ fn binary_without_the_feature_refuses_identically() {
     driver.reload().unwrap();
     // If the log permits the activation, the node must stop.
     let mut records = Records::default();
-    [1, 2, 3]
-        .into_iter()
-        .fold(newer(), without)
-        .write(&mut records);
+    [1, 2, 3].into_iter().fold(newer(), without).write(&mut records);
     let error = driver.try_apply(BatchKind::Commands, &records).unwrap_err();
-    assert!(
-        error.to_string().contains("quantity_max (number 31)"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("quantity_max (number 31)"), "{error}");
 }
 
 #[test]

@@ -49,9 +49,7 @@ fn one_of_each_kind() -> Vec<Command> {
         order(7, |body| body.display = b'N')
             .option(PartTag::PRICE_TYPE, "R")
             .option(PartTag::PEG_OFFSET, 0i32.to_le_bytes()),
-        order(8, |_| {})
-            .option(PartTag::STOP_KIND, "T")
-            .option(PartTag::TRAIL_OFFSET, 500i32.to_le_bytes()),
+        order(8, |_| {}).option(PartTag::STOP_KIND, "T").option(PartTag::TRAIL_OFFSET, 500i32.to_le_bytes()),
     ]
 }
 
@@ -67,15 +65,8 @@ fn wait_for_activation(driver: &mut Driver) {
 /// Reduces, cancels and enters some orders, in all parts of the table.
 fn trade(at: u32) -> Vec<Command> {
     let number = |part: u32| 1 + (at * 37 + part * 1_100) % ORDERS;
-    let mut commands: Vec<_> = (0..8)
-        .map(|part| {
-            command(
-                1,
-                1,
-                cancel(number(part), [70, 50, 30, 0][part as usize % 4]),
-            )
-        })
-        .collect();
+    let mut commands: Vec<_> =
+        (0..8).map(|part| command(1, 1, cancel(number(part), [70, 50, 30, 0][part as usize % 4]))).collect();
     commands.push(command(3, 1, cancel(1 + at % KINDS, 80)));
     commands.push(command(2, 1, enter(9_001 + at, b'S', 130, 10_000)));
     commands.push(command(1, 1, enter(ORDERS + at + 1, b'B', 80, 10_000)));
@@ -111,12 +102,7 @@ fn restart_at_any_batch_of_a_migration_converges() {
     }
     assert!(batches >= 3, "the sweep had only {batches} batches");
     // Another activation after a revert, with a restart in between.
-    let more = [
-        &[revert(FEATURE)][..],
-        &trade(50),
-        &[activate(FEATURE, 60)],
-        &trade(60),
-    ];
+    let more = [&[revert(FEATURE)][..], &trade(50), &[activate(FEATURE, 60)], &trade(60)];
     for commands in more {
         let output = driver.send(commands);
         for other in &mut started {
@@ -222,9 +208,7 @@ fn a_million_orders_are_migrated_in_short_batches() {
         let mut batch = |driver: &mut Driver| {
             let info = driver.batch(BatchKind::Commands, 0);
             let start = Instant::now();
-            let applied = driver
-                .machine
-                .apply(&info, &[], &mut lockstep_record::event::NullSink);
+            let applied = driver.machine.apply(&info, &[], &mut lockstep_record::event::NullSink);
             took.push(start.elapsed());
             applied.unwrap();
         };
@@ -250,8 +234,5 @@ fn a_million_orders_are_migrated_in_short_batches() {
     }
     let longest = least.iter().max().unwrap();
     let total: Duration = least.iter().sum();
-    println!(
-        "{} batches, longest {longest:?}, total {total:?}; first with allocation {first_memory:?}",
-        least.len()
-    );
+    println!("{} batches, longest {longest:?}, total {total:?}; first with allocation {first_memory:?}", least.len());
 }

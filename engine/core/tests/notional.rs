@@ -50,10 +50,7 @@ fn order(session: u32, number: u32, side: u8, quantity: u32, price: i64) -> Comm
 }
 
 fn hidden(session: u32, number: u32, side: u8, quantity: u32, price: i64) -> Command {
-    let body = EnterOrder {
-        display: b'N',
-        ..enter(number, side, quantity, price)
-    };
+    let body = EnterOrder { display: b'N', ..enter(number, side, quantity, price) };
     command(session, 1, body)
 }
 
@@ -76,14 +73,8 @@ fn a_buy_at_zero_is_limited_at_the_negative_price_of_its_trade() {
         let canceled = CancelReason::NotionalLimit as u8 as char;
         assert_eq!(output, [format!("canceled #1 11 {canceled}")]);
         driver.send(&[order(2, 2, b'S', 50, -10_000)]);
-        let output = outcome(
-            driver,
-            &[order(1, 2, b'B', 11, 0), order(1, 3, b'B', 10, 0)],
-        );
-        assert_eq!(
-            output,
-            [&format!("rejected #2 {reason}"), "executed #3 10 @-10000 R"]
-        );
+        let output = outcome(driver, &[order(1, 2, b'B', 11, 0), order(1, 3, b'B', 10, 0)]);
+        assert_eq!(output, [&format!("rejected #2 {reason}"), "executed #3 10 @-10000 R"]);
     });
 }
 
@@ -95,14 +86,8 @@ fn o25_a_sell_is_valued_at_the_bid() {
             let output = outcome(driver, &[order(1, number, b'S', 11, price)]);
             assert_eq!(output, [format!("rejected #{number} {reason}")]);
         }
-        let replaced = [
-            order(1, 3, b'S', 1, 20_000),
-            command(1, 1, replace(3, 4, 11, 100)),
-        ];
-        assert_eq!(
-            outcome(driver, &replaced),
-            [format!("rejected #4 {reason}")]
-        );
+        let replaced = [order(1, 3, b'S', 1, 20_000), command(1, 1, replace(3, 4, 11, 100))];
+        assert_eq!(outcome(driver, &replaced), [format!("rejected #4 {reason}")]);
         let output = outcome(driver, &[command(1, 1, replace(3, 5, 10, 100))]);
         assert_eq!(output[1..], ["executed #5 10 @10000 R"]);
     });
@@ -122,12 +107,8 @@ fn o26_a_market_buy_trades_up_to_its_cap() {
         driver.send(&[order(2, 1, b'S', 5, 9_000), order(2, 2, b'S', 50, 10_100)]);
         let output = outcome(driver, &[order(1, 1, b'B', 1, MARKET)]);
         assert_eq!(output, ["executed #1 1 @9000 R"]);
-        let fill_or_kill = EnterOrder {
-            time_in_force: b'3',
-            ..enter(2, b'B', 10, MARKET)
-        };
-        let fill_or_kill =
-            command(1, 1, fill_or_kill).option(PartTag::MIN_QUANTITY, 10u32.to_le_bytes());
+        let fill_or_kill = EnterOrder { time_in_force: b'3', ..enter(2, b'B', 10, MARKET) };
+        let fill_or_kill = command(1, 1, fill_or_kill).option(PartTag::MIN_QUANTITY, 10u32.to_le_bytes());
         assert_eq!(outcome(driver, &[fill_or_kill]), ["canceled #2 10 I"]);
         let output = outcome(driver, &[order(1, 3, b'B', 10, MARKET)]);
         assert_eq!(output, ["executed #3 4 @9000 R", "canceled #3 6 N"]);
@@ -138,17 +119,10 @@ fn o26_a_market_buy_trades_up_to_its_cap() {
 fn a_stop_is_valued_at_its_trigger_and_checked_again_when_it_acts() {
     under_each_limit(|driver, reason| {
         let stop = |number, quantity| {
-            order(1, number, b'B', quantity, MARKET)
-                .option(PartTag::STOP_PRICE, 10_000u64.to_le_bytes())
+            order(1, number, b'B', quantity, MARKET).option(PartTag::STOP_PRICE, 10_000u64.to_le_bytes())
         };
-        assert_eq!(
-            outcome(driver, &[stop(1, 11), stop(2, 10)]),
-            [format!("rejected #1 {reason}")]
-        );
-        assert_eq!(
-            driver.machine.session_exposure(SessionId(1)).open_notional,
-            100_000
-        );
+        assert_eq!(outcome(driver, &[stop(1, 11), stop(2, 10)]), [format!("rejected #1 {reason}")]);
+        assert_eq!(driver.machine.session_exposure(SessionId(1)).open_notional, 100_000);
         let gap = [order(2, 1, b'S', 50, 20_000), order(3, 1, b'B', 1, 20_000)];
         assert_eq!(outcome(driver, &gap), ["canceled #2 10 N"]);
     });
@@ -158,36 +132,19 @@ fn a_stop_is_valued_at_its_trigger_and_checked_again_when_it_acts() {
 fn a_pegged_order_that_rose_above_its_cap_is_cancelled_and_fills_no_minimum() {
     under_each_limit(|driver, _| {
         let peg = hidden(1, 1, b'S', 10, 100).option(PartTag::PRICE_TYPE, "M");
-        driver.send(&[
-            order(2, 1, b'B', 1, 9_000),
-            order(2, 2, b'S', 1, 31_000),
-            peg,
-        ]);
+        driver.send(&[order(2, 1, b'B', 1, 9_000), order(2, 2, b'S', 1, 31_000), peg]);
         driver.send(&[hidden(2, 3, b'S', 1, 19_000)]);
-        let fill_or_kill = EnterOrder {
-            time_in_force: b'3',
-            ..enter(1, b'B', 5, 20_000)
-        };
-        let fill_or_kill =
-            command(3, 1, fill_or_kill).option(PartTag::MIN_QUANTITY, 5u32.to_le_bytes());
-        assert_eq!(
-            lines(&driver.send(&[fill_or_kill]))[1..],
-            ["3: canceled #1 5 I"]
-        );
-        assert_eq!(
-            outcome(driver, &[order(3, 2, b'B', 5, 20_000)]),
-            ["canceled #1 10 N"]
-        );
+        let fill_or_kill = EnterOrder { time_in_force: b'3', ..enter(1, b'B', 5, 20_000) };
+        let fill_or_kill = command(3, 1, fill_or_kill).option(PartTag::MIN_QUANTITY, 5u32.to_le_bytes());
+        assert_eq!(lines(&driver.send(&[fill_or_kill]))[1..], ["3: canceled #1 5 I"]);
+        assert_eq!(outcome(driver, &[order(3, 2, b'B', 5, 20_000)]), ["canceled #1 10 N"]);
     });
 }
 
 #[test]
 fn a_post_only_sell_is_not_repriced_above_its_cap() {
     under_each_limit(|driver, _| {
-        driver.send(&[
-            activate("post_only_reprice", 1),
-            order(2, 1, b'B', 1, 10_000),
-        ]);
+        driver.send(&[activate("post_only_reprice", 1), order(2, 1, b'B', 1, 10_000)]);
         let sell = order(1, 1, b'S', 10, 100).option(PartTag::POST_ONLY, "P");
         assert_eq!(outcome(driver, &[sell]), ["canceled #1 10 G"]);
     });
@@ -196,16 +153,8 @@ fn a_post_only_sell_is_not_repriced_above_its_cap() {
 #[test]
 fn the_orders_of_an_auction_must_fit_the_open_notional_together() {
     let mut driver = venue();
-    driver.send(&[
-        limits(b'F', 1, (0, 100_000)),
-        set_state(1, b'H'),
-        set_state(1, b'P'),
-    ]);
-    driver.send(&[
-        order(1, 1, b'S', 6, 100),
-        order(1, 2, b'S', 6, 100),
-        order(2, 1, b'B', 100, 10_000),
-    ]);
+    driver.send(&[limits(b'F', 1, (0, 100_000)), set_state(1, b'H'), set_state(1, b'P')]);
+    driver.send(&[order(1, 1, b'S', 6, 100), order(1, 2, b'S', 6, 100), order(2, 1, b'B', 100, 10_000)]);
     let output = outcome(&mut driver, &[set_state(1, b'T')]);
     assert_eq!(output, ["canceled #2 6 N", "executed #1 6 @10000 O"]);
 }
@@ -214,11 +163,7 @@ fn the_orders_of_an_auction_must_fit_the_open_notional_together() {
 #[test]
 fn auction_cancel_chain_takes_few_rounds() {
     let mut pair = Pair::new(Fault::None, (200, 100), 7);
-    let mut commands = vec![
-        limits(b'S', 1, (1_000_000, 0)),
-        set_state(1, b'H'),
-        set_state(1, b'P'),
-    ];
+    let mut commands = vec![limits(b'S', 1, (1_000_000, 0)), set_state(1, b'H'), set_state(1, b'P')];
     for at in 0..20 {
         // The sells have caps of 10,000, 10,101, 10,204 and so on. Each bid takes one of them, at a rising price.
         let quantity = 100 - at;
@@ -227,10 +172,7 @@ fn auction_cancel_chain_takes_few_rounds() {
         commands.push(order(2, at + 1, b'B', quantity, price));
     }
     // The first bid starts the chain. The sell of 50 fits the auction's price, but not twice that price.
-    commands.extend([
-        order(2, 21, b'B', 1, 10_100),
-        order(2, 22, b'B', 51, 13_000),
-    ]);
+    commands.extend([order(2, 21, b'B', 1, 10_100), order(2, 22, b'B', 51, 13_000)]);
     commands.extend([order(1, 21, b'S', 1, 100), order(1, 22, b'S', 50, 100)]);
     for command in &commands {
         pair.send(command).unwrap();
@@ -240,11 +182,7 @@ fn auction_cancel_chain_takes_few_rounds() {
     let output = lines(&pair.events.unwrap());
     let cancelled = output.iter().filter(|line| line.ends_with(" N"));
     assert_eq!(cancelled.count(), 21, "{output:#?}");
-    assert!(
-        output
-            .iter()
-            .any(|line| line.starts_with("1: executed #21 1 "))
-    );
+    assert!(output.iter().any(|line| line.starts_with("1: executed #21 1 ")));
 }
 
 /// The limits for the random streams: quantities of about 30 and 90 at their usual prices.
@@ -256,20 +194,10 @@ const SIGNED_MAX: (u64, u64) = (15_000, 45_000);
 /// Applies random steps, with many market orders and sells far below the bids, under per-session
 /// (`S`) or per-firm (`F`) limits. Compares with the oracle and sums the executions. Returns the
 /// number of cancels for a notional limit. The venue enforces `factor` times the limits that are checked.
-fn play(
-    steps: &[Step],
-    mix: Mix,
-    scope: u8,
-    factor: u64,
-    fault: Fault,
-    signed: bool,
-) -> Result<usize, String> {
+fn play(steps: &[Step], mix: Mix, scope: u8, factor: u64, fault: Fault, signed: bool) -> Result<usize, String> {
     let (bounds, allocation) = ((BOUNDS[1].0, 60), steps[0].pick % 14);
     let (mut pair, (order_max, open_max)) = if signed {
-        (
-            Pair::signed(Driver::default(), fault, bounds, allocation, -2_000),
-            SIGNED_MAX,
-        )
+        (Pair::signed(Driver::default(), fault, bounds, allocation, -2_000), SIGNED_MAX)
     } else {
         (Pair::new(fault, bounds, allocation), (ORDER_MAX, OPEN_MAX))
     };
@@ -304,9 +232,7 @@ fn play(
         let mut in_auction = BTreeMap::new();
         for output in pair.events.take().unwrap() {
             let (session, message) = match output {
-                Output::Event {
-                    session, message, ..
-                } => (session, message),
+                Output::Event { session, message, .. } => (session, message),
                 Output::Control(Control::Uncrossed { .. }) => {
                     in_auction.clear();
                     continue;
@@ -322,8 +248,7 @@ fn play(
                 Message::ExecutedWith(with) => with.executed,
                 other => {
                     let reason = CancelReason::NotionalLimit;
-                    cancels +=
-                        usize::from(matches!(other, Message::Canceled(c) if c.reason == reason));
+                    cancels += usize::from(matches!(other, Message::Canceled(c) if c.reason == reason));
                     continue;
                 }
             };
@@ -338,9 +263,7 @@ fn play(
                 let sum = in_auction.entry(session).or_insert(0);
                 *sum += notional;
                 if *sum > open_max {
-                    return Err(format!(
-                        "over the limit: session {session} executed {sum} in an auction"
-                    ));
+                    return Err(format!("over the limit: session {session} executed {sum} in an auction"));
                 }
             }
         }
@@ -376,13 +299,7 @@ fn executed_notional_never_exceeds_the_limit_around_zero() {
 fn check_executed_notional(signed: bool) {
     let mut runner = TestRunner::deterministic();
     let streams = proptest::collection::vec(step(), 400);
-    for mix in [
-        Mix::All,
-        Mix::Stops,
-        Mix::Auctions,
-        Mix::Allocations,
-        Mix::Pegs,
-    ] {
+    for mix in [Mix::All, Mix::Stops, Mix::Auctions, Mix::Allocations, Mix::Pegs] {
         let (mut cancels, mut violations) = (0, 0);
         for stream in 0..40 {
             let steps = streams.new_tree(&mut runner).unwrap().current();
@@ -392,8 +309,7 @@ fn check_executed_notional(signed: bool) {
             if violations == 0 {
                 // Negative control: the check fails if the venue enforces higher limits.
                 let played = play(&steps, mix, scope, 2, Fault::None, signed);
-                violations +=
-                    usize::from(played.is_err_and(|error| error.starts_with("over the limit")));
+                violations += usize::from(played.is_err_and(|error| error.starts_with("over the limit")));
             }
         }
         println!("{mix:?}: {cancels} cancels");
@@ -429,11 +345,7 @@ fn the_check_of_an_auction_reports_progress() {
     set_state(1, b'T').write(&mut records);
     let batch = driver.batch(BatchKind::Commands, records.count);
     let mut steps = Steps::default();
-    let applied = records.with(|bytes| {
-        driver
-            .machine
-            .apply_with_prefetch(&batch, bytes, &[], &mut steps)
-    });
+    let applied = records.with(|bytes| driver.machine.apply_with_prefetch(&batch, bytes, &[], &mut steps));
     applied.unwrap();
     assert!(steps.0 >= 2 * SELLS, "{} steps", steps.0);
 }

@@ -11,12 +11,7 @@ fn with_request(command: Command, request: u64) -> Command {
 fn result_of(driver: &mut Driver, command: Command) -> Option<Refusal> {
     let sequence = Sequence(driver.machine.last_sequence().0 + 1);
     let output = driver.send(&[with_request(command, 77)]);
-    let Some(Output::Control(Control::OperatorResult {
-        request,
-        sequence: at,
-        refusal,
-    })) = output.last()
-    else {
+    let Some(Output::Control(Control::OperatorResult { request, sequence: at, refusal })) = output.last() else {
         panic!("no result among {output:?}");
     };
     assert_eq!((*request, *at), (77, sequence));
@@ -37,42 +32,21 @@ fn each_refusal_has_its_reason() {
         (define_firm(3, b"    "), Some(Refusal::Value)),
         (define_firm(3, b"ACME"), Some(Refusal::Taken)),
         (define_firm(3, b"GOOD"), None),
-        (
-            define_session(9, 1, b"NINE  "),
-            Some(Refusal::SessionCapacity),
-        ),
+        (define_session(9, 1, b"NINE  "), Some(Refusal::SessionCapacity)),
         (define_session(4, 8, b"FOUR  "), Some(Refusal::Undefined)),
         (define_session(4, 1, b"      "), Some(Refusal::Value)),
         (define_session(4, 1, b"alice "), Some(Refusal::Taken)),
         (define_session(4, 1, b"FOUR  "), None),
-        (
-            define_instrument(0, b"ZERO    ", 1, 1),
-            Some(Refusal::OutOfBounds),
-        ),
-        (
-            define_instrument(3, b"CCCC    ", 0, 1),
-            Some(Refusal::Value),
-        ),
-        (
-            define_instrument(3, b"AAAA    ", 1, 1),
-            Some(Refusal::Taken),
-        ),
-        (
-            define_instrument(1, b"AAAA    ", 50, 1),
-            Some(Refusal::LiveOrders),
-        ),
+        (define_instrument(0, b"ZERO    ", 1, 1), Some(Refusal::OutOfBounds)),
+        (define_instrument(3, b"CCCC    ", 0, 1), Some(Refusal::Value)),
+        (define_instrument(3, b"AAAA    ", 1, 1), Some(Refusal::Taken)),
+        (define_instrument(1, b"AAAA    ", 50, 1), Some(Refusal::LiveOrders)),
         (define_instrument(3, b"CCCC    ", 1, 1), None),
         (set_state(7, b'H'), Some(Refusal::Undefined)),
         (set_state(1, b'X'), Some(Refusal::Value)),
         (set_state(1, b'H'), None),
-        (
-            command(1, 1, command::DayClose { _reserved: 0 }),
-            Some(Refusal::NotOperator),
-        ),
-        (
-            close_day().option(PartTag(399), [1]),
-            Some(Refusal::UnknownPart),
-        ),
+        (command(1, 1, command::DayClose { _reserved: 0 }), Some(Refusal::NotOperator)),
+        (close_day().option(PartTag(399), [1]), Some(Refusal::UnknownPart)),
         (open_day(20_250_102), Some(Refusal::DayOpen)),
         (close_day(), None),
         (close_day(), Some(Refusal::NoDay)),
@@ -104,11 +78,7 @@ fn break_trade_reports_the_specific_reason() {
     };
     let break_trade = |driver: &mut Driver, match_number| {
         driver.reload().unwrap();
-        let body = command::BreakTrade {
-            match_number,
-            reason: b'E',
-            _reserved: [0; 7],
-        };
+        let body = command::BreakTrade { match_number, reason: b'E', _reserved: [0; 7] };
         result_of(driver, operator(body))
     };
     trade(&mut driver, 1);
@@ -122,10 +92,7 @@ fn break_trade_reports_the_specific_reason() {
     assert_eq!(break_trade(&mut driver, 2), Some(Refusal::TradeCapacity));
     assert_eq!(break_trade(&mut driver, 5), Some(Refusal::UnknownTrade));
     driver.send(&[close_day(), open_day(20_250_102)]);
-    assert_eq!(
-        break_trade(&mut driver, 3),
-        Some(Refusal::TradeOfEarlierDay)
-    );
+    assert_eq!(break_trade(&mut driver, 3), Some(Refusal::TradeOfEarlierDay));
 }
 
 #[test]
@@ -156,16 +123,9 @@ fn refusals_keep_their_numbers() {
 
 /// `position` is the record's index in its command, and the number of records.
 fn with_key(mut command: Command, key: u64, position: (u32, u32)) -> Command {
-    let part = Idempotency {
-        key,
-        fingerprint: 7,
-        is_first: position.0 == 0,
-        is_last: position.0 + 1 == position.1,
-    };
+    let part = Idempotency { key, fingerprint: 7, is_first: position.0 == 0, is_last: position.0 + 1 == position.1 };
     let value = part.encode().to_vec();
-    command
-        .parts
-        .push((PartTag::IDEMPOTENCY_KEY.0, Policy::Ignore, value));
+    command.parts.push((PartTag::IDEMPOTENCY_KEY.0, Policy::Ignore, value));
     command
 }
 
@@ -191,10 +151,7 @@ fn command_is_executed_at_its_last_record_and_keeps_its_first_refusal() {
     driver.reload().unwrap();
     assert_eq!(driver.machine.execution(5), None, "it was cut short");
     for (key, instrument, refusal) in [(5, 2, None), (6, 7, Some(Refusal::Undefined))] {
-        driver.send(&[
-            with_key(set_state(instrument, b'H'), key, (0, 2)),
-            with_key(set_state(1, b'H'), key, (1, 2)),
-        ]);
+        driver.send(&[with_key(set_state(instrument, b'H'), key, (0, 2)), with_key(set_state(1, b'H'), key, (1, 2))]);
         assert_eq!(driver.machine.execution(key).unwrap().refusal, refusal);
     }
 }

@@ -25,25 +25,15 @@ fn add(command: &mut Command, tag: PartTag, value: impl AsRef<[u8]>) {
 const ROWS: &[(&str, u16, Break)] = &[
     ("closed instrument", 0x02, |c| body(c).symbol = *b"CLOSED  "),
     ("session's entry disabled", 0x0F, |c| c.session = 3),
-    ("unknown option to reject", 0x0F, |c| {
-        c.parts.push((210, Policy::Reject, vec![1]))
-    }),
-    ("option of the wrong width", 0x0F, |c| {
-        add(c, PartTag::MIN_QUANTITY, [1, 0])
-    }),
+    ("unknown option to reject", 0x0F, |c| c.parts.push((210, Policy::Reject, vec![1]))),
+    ("option of the wrong width", 0x0F, |c| add(c, PartTag::MIN_QUANTITY, [1, 0])),
     ("repeated option", 0x0F, |c| {
         add(c, PartTag::TRADE_NOW, "N");
         add(c, PartTag::TRADE_NOW, "N");
     }),
-    ("side as an option of an entry", 0x0F, |c| {
-        add(c, PartTag::SIDE, "B")
-    }),
-    ("unknown stop kind", 0x0F, |c| {
-        add(c, PartTag::STOP_KIND, "X")
-    }),
-    ("firm not authorized", 0x0C, |c| {
-        add(c, PartTag::FIRM, "NONE")
-    }),
+    ("side as an option of an entry", 0x0F, |c| add(c, PartTag::SIDE, "B")),
+    ("unknown stop kind", 0x0F, |c| add(c, PartTag::STOP_KIND, "X")),
+    ("firm not authorized", 0x0C, |c| add(c, PartTag::FIRM, "NONE")),
     ("unknown symbol", 0x17, |c| body(c).symbol = *b"ZZZZ    "),
     ("halted", 0x07, |c| body(c).symbol = *b"HALTED  "),
     ("side", 0x09, |c| body(c).side = b'X'),
@@ -51,9 +41,7 @@ const ROWS: &[(&str, u16, Break)] = &[
     ("quantity too large", 0x13, |c| body(c).quantity = 1_000_000),
     ("quantity off lot", 0x13, |c| body(c).quantity = 15),
     ("time in force", 0x0F, |c| body(c).time_in_force = b'5'),
-    ("day order with an expiry", 0x0F, |c| {
-        add(c, PartTag::EXPIRE_TIME, 9u32.to_le_bytes())
-    }),
+    ("day order with an expiry", 0x0F, |c| add(c, PartTag::EXPIRE_TIME, 9u32.to_le_bytes())),
     ("two expiries", 0x0F, |c| {
         body(c).time_in_force = b'6';
         add(c, PartTag::EXPIRE_TIME, 9u32.to_le_bytes());
@@ -70,9 +58,7 @@ const ROWS: &[(&str, u16, Break)] = &[
     ("capacity", 0x0F, |c| body(c).capacity = b'X'),
     ("cross type", 0x14, |c| body(c).cross_type = b'O'),
     ("display", 0x03, |c| body(c).display = b'Z'),
-    ("max floor off lot", 0x04, |c| {
-        add(c, PartTag::MAX_FLOOR, 15u32.to_le_bytes())
-    }),
+    ("max floor off lot", 0x04, |c| add(c, PartTag::MAX_FLOOR, 15u32.to_le_bytes())),
     ("max floor with too many refreshes", 0x04, |c| {
         body(c).quantity = 1_010;
         add(c, PartTag::MAX_FLOOR, 10u32.to_le_bytes());
@@ -85,22 +71,16 @@ const ROWS: &[(&str, u16, Break)] = &[
         add(c, PartTag::MAX_FLOOR, 10u32.to_le_bytes());
         add(c, PartTag::RANDOM_RESERVES, 10u32.to_le_bytes());
     }),
-    ("unknown price type", 0x05, |c| {
-        add(c, PartTag::PRICE_TYPE, "Q")
-    }),
+    ("unknown price type", 0x05, |c| add(c, PartTag::PRICE_TYPE, "Q")),
     ("displayed peg", 0x11, |c| add(c, PartTag::PRICE_TYPE, "P")),
-    ("peg offset without a peg", 0x11, |c| {
-        add(c, PartTag::PEG_OFFSET, 5i32.to_le_bytes())
-    }),
+    ("peg offset without a peg", 0x11, |c| add(c, PartTag::PEG_OFFSET, 5i32.to_le_bytes())),
     ("peg offset off tick", 0x11, |c| {
         body(c).display = b'N';
         add(c, PartTag::PRICE_TYPE, "M");
         add(c, PartTag::PEG_OFFSET, (-4i32).to_le_bytes());
     }),
     ("route", 0x16, |c| add(c, PartTag::ROUTE, "XNYS")),
-    ("intermarket sweep", 0x08, |c| {
-        body(c).intermarket_sweep = b'Y'
-    }),
+    ("intermarket sweep", 0x08, |c| body(c).intermarket_sweep = b'Y'),
     ("post-only and immediate", 0x0F, |c| {
         body(c).time_in_force = b'3';
         add(c, PartTag::POST_ONLY, "P");
@@ -115,18 +95,10 @@ const ROWS: &[(&str, u16, Break)] = &[
         body(c).price = 2_000_000_000;
         add(c, PartTag::POST_ONLY, "P");
     }),
-    ("price below market", 0x1D, |c| {
-        body(c).price = 1_999_999_999
-    }),
-    ("stop without a price", 0x1D, |c| {
-        add(c, PartTag::STOP_KIND, "S")
-    }),
-    ("stop price off tick", 0x1D, |c| {
-        add(c, PartTag::STOP_PRICE, 10_001u64.to_le_bytes())
-    }),
-    ("stop price too high", 0x1D, |c| {
-        add(c, PartTag::STOP_PRICE, 2_000_000_000u64.to_le_bytes())
-    }),
+    ("price below market", 0x1D, |c| body(c).price = 1_999_999_999),
+    ("stop without a price", 0x1D, |c| add(c, PartTag::STOP_KIND, "S")),
+    ("stop price off tick", 0x1D, |c| add(c, PartTag::STOP_PRICE, 10_001u64.to_le_bytes())),
+    ("stop price too high", 0x1D, |c| add(c, PartTag::STOP_PRICE, 2_000_000_000u64.to_le_bytes())),
     ("stop price without a stop", 0x1D, |c| {
         add(c, PartTag::STOP_KIND, "N");
         add(c, PartTag::STOP_PRICE, 10_000u64.to_le_bytes());
@@ -135,9 +107,7 @@ const ROWS: &[(&str, u16, Break)] = &[
         body(c).time_in_force = b'3';
         add(c, PartTag::STOP_PRICE, 10_000u64.to_le_bytes());
     }),
-    ("trail offset without a trailing stop", 0x1D, |c| {
-        add(c, PartTag::TRAIL_OFFSET, 10i32.to_le_bytes())
-    }),
+    ("trail offset without a trailing stop", 0x1D, |c| add(c, PartTag::TRAIL_OFFSET, 10i32.to_le_bytes())),
     ("trailing stop without a starting price", 0x1D, |c| {
         add(c, PartTag::STOP_KIND, "T");
         add(c, PartTag::TRAIL_OFFSET, 10i32.to_le_bytes());
@@ -194,25 +164,11 @@ fn good(number: u32) -> Command {
 fn outcome(driver: &mut Driver, command: &Command) -> Option<RejectReason> {
     let output = driver.send(std::slice::from_ref(command));
     match &output[..] {
-        [
-            Output::Event {
-                message: Message::Rejected(rejected),
-                ..
-            },
-        ] => {
-            assert_eq!(
-                rejected.client_order_id,
-                enter(1, b'B', 1, 1).client_order_id
-            );
+        [Output::Event { message: Message::Rejected(rejected), .. }] => {
+            assert_eq!(rejected.client_order_id, enter(1, b'B', 1, 1).client_order_id);
             Some(rejected.reason)
         }
-        [
-            Output::Event {
-                message: Message::Accepted(_),
-                ..
-            },
-            ..,
-        ] => None,
+        [Output::Event { message: Message::Accepted(_), .. }, ..] => None,
         other => panic!("neither accepted nor rejected: {other:?}"),
     }
 }
@@ -233,25 +189,15 @@ fn each_check_rejects_with_its_reason_and_consumes_the_number() {
         }
         let given = outcome(&mut driver, &command);
         assert_eq!(given.map(|given| given as u16), Some(*reason), "{name}");
-        assert_eq!(
-            driver.send(&[command.clone()]),
-            [],
-            "{name}: the number is used"
-        );
-        assert_eq!(
-            driver.machine.open_order_count() != 0,
-            *name == "engine full",
-            "{name}"
-        );
+        assert_eq!(driver.send(&[command.clone()]), [], "{name}: the number is used");
+        assert_eq!(driver.machine.open_order_count() != 0, *name == "engine full", "{name}");
     }
 }
 
 #[test]
 fn the_first_failing_check_decides() {
     for pair in ROWS.windows(2) {
-        let [(name, reason, first), (next, _, second)] = pair else {
-            unreachable!()
-        };
+        let [(name, reason, first), (next, _, second)] = pair else { unreachable!() };
         // Two rules on the same field cannot be violated at once.
         let mut command = good(3);
         second(&mut command);
@@ -275,11 +221,7 @@ fn the_first_failing_check_decides() {
             fill(&mut driver);
         }
         let given = outcome(&mut driver, &command);
-        assert_eq!(
-            given.map(|given| given as u16),
-            Some(*reason),
-            "{name} before {next}"
-        );
+        assert_eq!(given.map(|given| given as u16), Some(*reason), "{name} before {next}");
     }
 }
 
@@ -294,9 +236,7 @@ fn an_order_that_violates_no_rule_is_accepted() {
         ("own firm by name", |c| add(c, PartTag::FIRM, "ACME")),
         ("permitted firm", |c| add(c, PartTag::FIRM, "BEST")),
         ("blank firm", |c| add(c, PartTag::FIRM, "    ")),
-        ("unassigned option to ignore", |c| {
-            c.parts.push((99, Policy::Ignore, vec![1, 2, 3]))
-        }),
+        ("unassigned option to ignore", |c| c.parts.push((99, Policy::Ignore, vec![1, 2, 3]))),
         ("options at their defaults", |c| {
             add(c, PartTag::MAX_FLOOR, [0; 4]);
             add(c, PartTag::PRICE_TYPE, "L");
@@ -305,9 +245,7 @@ fn an_order_that_violates_no_rule_is_accepted() {
             add(c, PartTag::MIN_QUANTITY, [0; 4]);
         }),
         ("hidden", |c| body(c).display = b'N'),
-        ("a display size", |c| {
-            add(c, PartTag::MAX_FLOOR, 10u32.to_le_bytes())
-        }),
+        ("a display size", |c| add(c, PartTag::MAX_FLOOR, 10u32.to_le_bytes())),
         ("good till a time", |c| {
             body(c).time_in_force = b'6';
             add(c, PartTag::EXPIRE_TIME, 86_399u32.to_le_bytes());
@@ -316,9 +254,7 @@ fn an_order_that_violates_no_rule_is_accepted() {
             body(c).time_in_force = b'6';
             add(c, PartTag::EXPIRE_DATE_TIME, u64::MAX.to_le_bytes());
         }),
-        ("a stop", |c| {
-            add(c, PartTag::STOP_PRICE, 10_000u64.to_le_bytes())
-        }),
+        ("a stop", |c| add(c, PartTag::STOP_PRICE, 10_000u64.to_le_bytes())),
         ("a trailing stop", |c| {
             add(c, PartTag::STOP_KIND, "T");
             add(c, PartTag::STOP_PRICE, 10_000u64.to_le_bytes());
@@ -368,10 +304,7 @@ fn full_ladder_accepts_orders_at_existing_prices() {
         order
     };
     assert_eq!(outcome(&mut driver, &at(1, 10_000)), None);
-    assert_eq!(
-        outcome(&mut driver, &at(2, 10_005)),
-        Some(RejectReason::Other)
-    );
+    assert_eq!(outcome(&mut driver, &at(2, 10_005)), Some(RejectReason::Other));
     assert_eq!(outcome(&mut driver, &at(3, 10_000)), None);
     // The original shares its level with another order: no level is freed for the new price.
     let output = driver.send(&[command(1, 1, replace(3, 4, 10, 10_005))]);
@@ -379,10 +312,7 @@ fn full_ladder_accepts_orders_at_existing_prices() {
     // It is alone on its level, so the replacement frees that level.
     driver.send(&[command(1, 1, cancel(1, 0))]);
     let output = driver.send(&[command(1, 1, replace(3, 5, 10, 10_005))]);
-    assert_eq!(
-        output[0].to_string(),
-        "1: replaced #3 by #5 B 10 BBBB @10005 tif 0 ref 3"
-    );
+    assert_eq!(output[0].to_string(), "1: replaced #3 by #5 B 10 BBBB @10005 tif 0 ref 3");
 }
 
 /// Regression: every price from 200,000 up meant "market". A sell at 250,000 filled at 95,000, and
@@ -405,27 +335,17 @@ fn o21_only_two_prices_mean_market() {
     ];
     for price in invalid {
         let mut driver = venue();
-        driver.send(&[
-            command(2, 1, enter(1, b'B', 10, 9_000)),
-            command(2, 1, enter(2, b'S', 10, 11_000)),
-        ]);
+        driver.send(&[command(2, 1, enter(1, b'B', 10, 9_000)), command(2, 1, enter(2, b'S', 10, 11_000))]);
         let order = |number, side| command(1, 1, enter(number, side, 1, price));
-        let hidden = EnterOrder {
-            display: b'N',
-            ..enter(4, b'S', 1, price)
-        };
-        let on_close = EnterOrder {
-            cross_type: b'C',
-            ..enter(5, b'S', 1, price)
-        };
+        let hidden = EnterOrder { display: b'N', ..enter(4, b'S', 1, price) };
+        let on_close = EnterOrder { cross_type: b'C', ..enter(5, b'S', 1, price) };
         let orders = [
             order(1, b'B'),
             order(2, b'S'),
             order(3, b'S').option(PartTag::STOP_PRICE, 9_000u64.to_le_bytes()),
             command(1, 1, hidden).option(PartTag::PRICE_TYPE, "M"),
             command(1, 1, on_close),
-            command(1, 1, enter(6, b'S', 1, 9_000))
-                .option(PartTag::STOP_PRICE, price.to_le_bytes()),
+            command(1, 1, enter(6, b'S', 1, 9_000)).option(PartTag::STOP_PRICE, price.to_le_bytes()),
         ];
         for (number, order) in (1..).zip(orders) {
             let output = lines(&driver.send(&[order]));

@@ -15,9 +15,7 @@
 //! ```
 
 use crate::common::flow::{Mix, step};
-use crate::common::oracle::fault::{
-    BATCH_FAULTS, EXPIRY_FAULTS, FAULTS, Fault, RARE_FAULTS, SIGNED_FAULTS,
-};
+use crate::common::oracle::fault::{BATCH_FAULTS, EXPIRY_FAULTS, FAULTS, Fault, RARE_FAULTS, SIGNED_FAULTS};
 use crate::common::pair::{BOUNDS, Pair};
 use crate::common::released::{Stream, all, directory, encode};
 use crate::common::scaled::{set_rates, with_scale};
@@ -27,8 +25,8 @@ use crate::common::*;
 use crate::scenarios;
 use lockstep_core::{Capacity, StateMachine, supported_features};
 use lockstep_record::command::{
-    ClusterCommand, CommitDefinition, ConfirmFeature, EnterOrder, Handover, ReportMember,
-    SetFeatureOperators, SetLimits, SkipRecord,
+    ClusterCommand, CommitDefinition, ConfirmFeature, EnterOrder, Handover, ReportMember, SetFeatureOperators,
+    SetLimits, SkipRecord,
 };
 use lockstep_record::event::NullSink;
 use lockstep_record::{BatchInfo, InstrumentId, Kind, PartTag, Record};
@@ -59,11 +57,7 @@ fn released_logs_replay_identically() {
                 );
                 records += body.count;
             }
-            assert_eq!(
-                machine.state_hash(),
-                stream.state_hash,
-                "{release}, day {day}"
-            );
+            assert_eq!(machine.state_hash(), stream.state_hash, "{release}, day {day}");
         }
     }
     assert!(records > 1_000, "only {records} records");
@@ -81,9 +75,7 @@ fn released_days_cover_every_record_kind() {
             }
         });
     }
-    let known = (1..=u16::MAX)
-        .map(Kind)
-        .filter(|kind| kind.name().is_some());
+    let known = (1..=u16::MAX).map(Kind).filter(|kind| kind.name().is_some());
     let lacking: Vec<_> = known.filter(|kind| !kinds.contains(kind)).collect();
     assert!(lacking.is_empty(), "no day has {lacking:?}");
 }
@@ -97,10 +89,7 @@ fn shows(stream: &[(BatchInfo, Records)], fault: Fault) -> bool {
             pair.term_start()
         } else {
             pair.begin_batch();
-            records
-                .commands()
-                .iter()
-                .for_each(|command| pair.add(command));
+            records.commands().iter().for_each(|command| pair.add(command));
             pair.end_batch()
         };
         if played.is_err() {
@@ -116,15 +105,7 @@ const DAYS_DRAWN_MAX: usize = 3_000;
 
 fn faults() -> impl Iterator<Item = Fault> {
     let signed = SIGNED_FAULTS.map(|(fault, _)| fault);
-    [
-        &FAULTS[..],
-        &BATCH_FAULTS,
-        &RARE_FAULTS,
-        &EXPIRY_FAULTS,
-        &signed,
-    ]
-    .concat()
-    .into_iter()
+    [&FAULTS[..], &BATCH_FAULTS, &RARE_FAULTS, &EXPIRY_FAULTS, &signed].concat().into_iter()
 }
 
 type Log = Vec<(BatchInfo, Records)>;
@@ -136,9 +117,7 @@ fn logs(are_written: bool) -> Vec<Log> {
     let files = files.filter(|(name, _)| name.ends_with(WRITTEN) == are_written);
     let log = |stream: Stream| {
         let batches = stream.batches.into_iter();
-        batches
-            .map(|(batch, records, _)| (batch, records))
-            .collect()
+        batches.map(|(batch, records, _)| (batch, records)).collect()
     };
     files.flat_map(|(_, streams)| streams).map(log).collect()
 }
@@ -149,10 +128,7 @@ fn released_days_detect_every_fault() {
     let logs = logs(false);
     assert!(logs.iter().all(|log| !shows(log, Fault::None)));
     for fault in faults() {
-        assert!(
-            logs.iter().any(|log| shows(log, fault)),
-            "{fault:?} is not detected"
-        );
+        assert!(logs.iter().any(|log| shows(log, fault)), "{fault:?} is not detected");
     }
 }
 
@@ -185,13 +161,7 @@ fn day(runner: &mut TestRunner, mix: Mix, longest: u16, subject: Subject) -> Log
         Mix::Stops | Mix::Auctions | Mix::Pegs => 7,
     };
     let mut pair = match subject {
-        Subject::Signs => Pair::signed(
-            Driver::logging(),
-            Fault::None,
-            bounds,
-            allocation,
-            FLOORS[0],
-        ),
+        Subject::Signs => Pair::signed(Driver::logging(), Fault::None, bounds, allocation, FLOORS[0]),
         _ => Pair::with(Driver::logging(), Fault::None, bounds, allocation),
     };
     if subject == Subject::Rolls {
@@ -287,22 +257,9 @@ fn rare() -> Log {
         give("uid 1", report(node));
     }
     let transfer = operator(ClusterCommand { node: 1 });
-    give(
-        "uid 1",
-        transfer.option(PartTag::COMMAND, "transfer_leadership"),
-    );
-    let operators = |operators| {
-        operator(SetFeatureOperators {
-            operators,
-            _reserved: [0; 7],
-        })
-    };
-    let confirm = |feature| {
-        operator(ConfirmFeature {
-            feature,
-            _reserved: [0; 4],
-        })
-    };
+    give("uid 1", transfer.option(PartTag::COMMAND, "transfer_leadership"));
+    let operators = |operators| operator(SetFeatureOperators { operators, _reserved: [0; 7] });
+    let confirm = |feature| operator(ConfirmFeature { feature, _reserved: [0; 4] });
     give("uid 1", operators(2));
     give("uid 1", activate("quantity_max", 60));
     for who in ["uid 1", "uid 2"] {
@@ -344,21 +301,11 @@ fn rare() -> Log {
 fn access() -> Log {
     let mut driver = venue_of(Driver::logging());
     let bob = || define_session(2, 2, &USERS[1]);
-    let verified = |sequence: u64| {
-        login(2, &USERS[1], 0).option(PartTag::CREDENTIAL_SEQUENCE, sequence.to_le_bytes())
-    };
+    let verified = |sequence: u64| login(2, &USERS[1], 0).option(PartTag::CREDENTIAL_SEQUENCE, sequence.to_le_bytes());
     let calendar = set_calendar(b'T').option(PartTag::HOLIDAYS, 20_250_102u32.to_le_bytes());
-    let commit = CommitDefinition {
-        revision: driver.machine.definition_revision().0,
-        records: 2,
-        _reserved: 0,
-    };
+    let commit = CommitDefinition { revision: driver.machine.definition_revision().0, records: 2, _reserved: 0 };
     let staged = |command: Command, at: u32| command.option(PartTag::STAGED, at.to_le_bytes());
-    driver.send(&[
-        staged(calendar, 0),
-        staged(bob().option(PartTag::PASSWORD_HASH, "$first"), 1),
-        operator(commit),
-    ]);
+    driver.send(&[staged(calendar, 0), staged(bob().option(PartTag::PASSWORD_HASH, "$first"), 1), operator(commit)]);
     let first = driver.machine.last_sequence().0;
     driver.send(&[verified(first)]);
     driver.send(&[bob().option(PartTag::PASSWORD_HASH, "$second")]);
@@ -372,11 +319,7 @@ fn continuous() -> Log {
     const CONTRACT: u32 = 70_000;
     const EXPIRY: u64 = 1_000;
     let order = |session, number, symbol: &[u8; 8], side, quantity, price| {
-        let body = EnterOrder {
-            symbol: *symbol,
-            time_in_force: b'1',
-            ..enter(number, side, quantity, price)
-        };
+        let body = EnterOrder { symbol: *symbol, time_in_force: b'1', ..enter(number, side, quantity, price) };
         command(session, 1, body)
     };
     let mut driver = venue_of(Driver::logging());
@@ -407,33 +350,15 @@ fn continuous() -> Log {
         assert!(output.contains(wanted), "no {wanted:?} in\n{output}");
     };
     // 1 at EUR 250,000.01 is within the limit. Another 0.15 exceeds it only because of the rate.
-    send(
-        &[order(1, 1, b"COIN    ", b'B', 100_000, 25_000_001)],
-        "1: accepted",
-    );
-    send(
-        &[order(1, 2, b"COIN    ", b'B', 15_000, 25_000_001)],
-        "1: rejected",
-    );
+    send(&[order(1, 1, b"COIN    ", b'B', 100_000, 25_000_001)], "1: accepted");
+    send(&[order(1, 2, b"COIN    ", b'B', 15_000, 25_000_001)], "1: rejected");
     send(&[order(2, 1, b"POWER   ", b'S', 9, -52_500)], "2: accepted");
     send(&[order(1, 3, b"POWER   ", b'B', 5, 0)], "1: executed");
-    send(
-        &[
-            command(1, 1, enter(4, b'B', 5, 10_000)),
-            roll_day(20_250_102),
-        ],
-        "rolled",
-    );
+    send(&[command(1, 1, enter(4, b'B', 5, 10_000)), roll_day(20_250_102)], "rolled");
     send(&[query_open_orders(1, 1)], "1: canceled #4");
-    send(
-        &[order(2, 2, b"COIN    ", b'S', 1, 25_000_001)],
-        "1: executed",
-    );
+    send(&[order(2, 2, b"COIN    ", b'S', 1, 25_000_001)], "1: executed");
     for number in [1 << 31, u32::MAX] {
-        send(
-            &[command(1, 1, enter(number, b'B', 1, 10_000))],
-            "1: accepted",
-        );
+        send(&[command(1, 1, enter(number, b'B', 1, 10_000))], "1: accepted");
     }
     send(&[command(1, 1, enter(1, b'B', 1, 10_000))], "1: rejected");
     driver.timestamp = EXPIRY;
@@ -464,17 +389,13 @@ fn write(days: &[Log], name: &str) {
 fn generate_release_days() {
     let bytes = |log: &Log| -> Vec<Vec<u8>> {
         let records = log.iter().map(|(_, records)| records);
-        records
-            .map(|records| records.with(<[u8]>::to_vec))
-            .collect()
+        records.map(|records| records.with(<[u8]>::to_vec)).collect()
     };
     let known: BTreeSet<_> = logs(true).iter().map(bytes).collect();
     let written = scenarios::all();
     let written = written.iter().map(|(_, one)| scenario::log_of(one));
-    let written: Result<Vec<_>, _> = written
-        .chain([rare(), access(), continuous()].map(Ok))
-        .chain(gateway_days().into_iter().map(Ok))
-        .collect();
+    let written: Result<Vec<_>, _> =
+        written.chain([rare(), access(), continuous()].map(Ok)).chain(gateway_days().into_iter().map(Ok)).collect();
     let mut written = written.unwrap();
     written.retain(|log| !known.contains(&bytes(log)));
     write(&written, WRITTEN);
@@ -484,13 +405,7 @@ fn generate_release_days() {
     let mut drawn: BTreeMap<Subject, Vec<Log>> = BTreeMap::new();
     let known = logs(false);
     // Whole days, also for rules that no fault changes.
-    let mixes = [
-        Mix::All,
-        Mix::Stops,
-        Mix::Auctions,
-        Mix::Allocations,
-        Mix::Pegs,
-    ];
+    let mixes = [Mix::All, Mix::Stops, Mix::Auctions, Mix::Allocations, Mix::Pegs];
     let whole = mixes.into_iter().zip([2, 8].into_iter().cycle());
     let whole = whole.map(|(mix, longest)| day(&mut runner, mix, longest, Subject::Any));
     let mut days: Vec<Log> = whole.collect();

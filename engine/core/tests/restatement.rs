@@ -21,12 +21,11 @@ fn busy_venue(sessions: u32) -> Driver {
         commands.extend([define_session(session, 1, &user), login(session, &user, 0)]);
     }
     for session in 1..=sessions {
-        commands.extend((1..=ORDERS).map(|number| {
-            match (session, number) {
-                (1, 1_400) => command(1, 1, enter(number, b'S', 2, 20_000))
-                    .option(PartTag::STOP_PRICE, 10_000u64.to_le_bytes()),
-                _ => command(session, 1, enter(number, b'S', 2, 10_000)),
+        commands.extend((1..=ORDERS).map(|number| match (session, number) {
+            (1, 1_400) => {
+                command(1, 1, enter(number, b'S', 2, 20_000)).option(PartTag::STOP_PRICE, 10_000u64.to_le_bytes())
             }
+            _ => command(session, 1, enter(number, b'S', 2, 10_000)),
         }));
     }
     driver.send(&commands);
@@ -36,9 +35,7 @@ fn busy_venue(sessions: u32) -> Driver {
 
 fn messages(output: &[Output], of: u32) -> impl Iterator<Item = &Message> {
     output.iter().filter_map(move |output| match output {
-        Output::Event {
-            session, message, ..
-        } if *session == of => Some(message),
+        Output::Event { session, message, .. } if *session == of => Some(message),
         _ => None,
     })
 }
@@ -54,11 +51,7 @@ fn marks(output: &[Output], session: u32) -> Vec<RestatementMark> {
 /// Applies empty batches while work is due, like an idle leader.
 fn idle(driver: &mut Driver) -> Vec<Output> {
     let mut output = Vec::new();
-    while driver
-        .machine
-        .next_deadline()
-        .is_some_and(|at| at.0 <= driver.timestamp)
-    {
+    while driver.machine.next_deadline().is_some_and(|at| at.0 <= driver.timestamp) {
         let slice = driver.send(&[]);
         assert!(slice.len() <= 101, "a slice has {} messages", slice.len());
         output.extend(slice);
@@ -89,26 +82,16 @@ fn view(output: &[Output]) -> BTreeMap<u32, u32> {
 fn a_restatement_is_exact_across_trading_a_snapshot_and_a_failover() {
     let mut driver = busy_venue(1);
     let mut output = driver.send(&[query_open_orders(1, 1)]);
-    assert_eq!(
-        output.len(),
-        1 + 1_100,
-        "the first slice, and one after the record"
-    );
+    assert_eq!(output.len(), 1 + 1_100, "the first slice, and one after the record");
     // The batch begins with a slice, after which order 1,201 is the next one to be restated.
-    output.extend(driver.send(&[
-        command(1, 1, cancel(1_201, 0)),
-        command(2, 1, enter(1, b'B', 3, 10_000)),
-    ]));
+    output.extend(driver.send(&[command(1, 1, cancel(1_201, 0)), command(2, 1, enter(1, b'B', 3, 10_000))]));
     let is_trigger = |message: &Message| matches!(message, Message::PriorityUpdate(_));
     assert!(messages(&output, 1).any(is_trigger));
     assert_eq!(marks(&output, 1), [RestatementMark::Begin]);
     driver.reload().unwrap();
     output.extend(driver.term_start());
     output.extend(idle(&mut driver));
-    assert_eq!(
-        marks(&output, 1),
-        [RestatementMark::Begin, RestatementMark::End]
-    );
+    assert_eq!(marks(&output, 1), [RestatementMark::Begin, RestatementMark::End]);
     let open = driver.machine.open_orders(SessionId(1));
     let open: BTreeMap<_, _> = open.map(|it| (it.user_ref.number, it.open)).collect();
     assert_eq!((open.len(), view(&output)), (ORDERS as usize - 2, open));
@@ -135,16 +118,11 @@ fn a_session_waits_for_its_next_restatement_in_proportion_to_its_orders() {
 #[test]
 fn sixteen_restatements_are_in_progress_at_most() {
     let mut driver = busy_venue(17);
-    let queries: Vec<_> = (1..=17)
-        .map(|session| query_open_orders(session, 1))
-        .collect();
+    let queries: Vec<_> = (1..=17).map(|session| query_open_orders(session, 1)).collect();
     let mut output = driver.send(&queries);
     output.extend(idle(&mut driver));
     for session in 1..=16 {
-        assert_eq!(
-            marks(&output, session),
-            [RestatementMark::Begin, RestatementMark::End]
-        );
+        assert_eq!(marks(&output, session), [RestatementMark::Begin, RestatementMark::End]);
     }
     assert_eq!(marks(&output, 17), [RestatementMark::Limited]);
 }
@@ -154,10 +132,7 @@ fn a_restatement_ends_before_the_day_and_is_dropped_with_its_timeline() {
     let mut driver = busy_venue(1);
     driver.send(&[query_open_orders(1, 1)]);
     let mut forked = driver.copy();
-    assert_eq!(
-        marks(&driver.send(&[close_day()]), 1),
-        [RestatementMark::End]
-    );
+    assert_eq!(marks(&driver.send(&[close_day()]), 1), [RestatementMark::End]);
     let mut output = forked.start_timeline(7, 1 << 52);
     output.extend(idle(&mut forked));
     assert_eq!(marks(&output, 1), []);
@@ -182,10 +157,7 @@ fn trading_terms_precede_the_response_if_the_instrument_exists() {
         cancel_on_disconnect: false,
     };
     let output = ask("BBBB");
-    assert_eq!(
-        messages(&output, 1).next(),
-        Some(&Message::TradingTerms(terms))
-    );
+    assert_eq!(messages(&output, 1).next(), Some(&Message::TradingTerms(terms)));
     assert_eq!(lines(&output[1..]), ["1: next #1"]);
     for unknown in ["ZZZZ", ""] {
         assert_eq!(lines(&ask(unknown)), ["1: next #1"]);
@@ -211,9 +183,7 @@ fn trading_terms_are_found_by_any_symbol() {
 fn the_last_order_is_restated_after_it_has_moved_to_the_end_again() {
     let mut driver = busy_venue(1);
     let cancels = (1_201..=ORDERS).filter(|number| *number != 1_400);
-    driver.send(&Vec::from_iter(
-        cancels.map(|number| command(1, 1, cancel(number, 0))),
-    ));
+    driver.send(&Vec::from_iter(cancels.map(|number| command(1, 1, cancel(number, 0)))));
     let mut output = driver.send(&[query_open_orders(1, 1)]);
     // The batch begins with a slice, after which only the stop is left. The trade triggers it.
     output.extend(driver.send(&[command(2, 1, enter(1, b'B', 1, 10_000))]));

@@ -44,21 +44,10 @@ fn any_record() -> impl Strategy<Value = Vec<u8>> {
         1 => Just((91, 8)),
         1 => Just((999, 16)),
     ];
-    let part = (
-        0..300u16,
-        0..3u8,
-        proptest::collection::vec(any::<u8>(), 0..12),
-    );
+    let part = (0..300u16, 0..3u8, proptest::collection::vec(any::<u8>(), 0..12));
     let parts = proptest::collection::vec(part, 0..3);
-    (
-        kinds,
-        proptest::collection::vec(0..8u8, 64),
-        any::<[u8; 4]>(),
-        parts,
-        0..4u32,
-        0..3u32,
-    )
-        .prop_map(|((kind, length), small, wild, parts, session, epoch)| {
+    (kinds, proptest::collection::vec(0..8u8, 64), any::<[u8; 4]>(), parts, 0..4u32, 0..3u32).prop_map(
+        |((kind, length), small, wild, parts, session, epoch)| {
             let mut record = vec![0u8; 24];
             record[4..6].copy_from_slice(&kind.to_le_bytes());
             record[6] = 1;
@@ -83,7 +72,8 @@ fn any_record() -> impl Strategy<Value = Vec<u8>> {
             let length = record.len() as u32;
             record[0..4].copy_from_slice(&length.to_le_bytes());
             record
-        })
+        },
+    )
 }
 
 proptest! {

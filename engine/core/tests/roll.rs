@@ -21,11 +21,7 @@ fn trade(driver: &mut Driver, number: u32, buys: bool) {
 }
 
 fn break_trade(match_number: u64) -> Command {
-    operator(BreakTrade {
-        match_number,
-        reason: b'E',
-        _reserved: [0; 7],
-    })
+    operator(BreakTrade { match_number, reason: b'E', _reserved: [0; 7] })
 }
 
 /// Net, bought and sold quantity of firm 1 in instrument 1.
@@ -45,18 +41,10 @@ fn connections_and_numbers_continue_and_timestamps_restart() {
     trade(&mut driver, 7, true);
     let midnight = driver.timestamp;
     let output = driver.send(&[roll_day_at(SECOND, midnight)]);
-    let expected = [
-        "-: day rolled to 20250102",
-        "1: system S",
-        "2: system S",
-        "3: system S",
-    ];
+    let expected = ["-: day rolled to 20250102", "1: system S", "2: system S", "3: system S"];
     assert_eq!(lines(&output), expected);
     let since_midnight = driver.timestamp - midnight;
-    assert!(
-        matches!(output[1], Output::Event { number: 4, time_ns, .. } if time_ns == since_midnight),
-        "{output:?}"
-    );
+    assert!(matches!(output[1], Output::Event { number: 4, time_ns, .. } if time_ns == since_midnight), "{output:?}");
     assert_eq!(&driver.machine.day().session_name, b"     DAY01");
     assert!(driver.send(&[order(1, 7, b'B')]).is_empty(), "a duplicate");
     assert_eq!(driver.send(&[order(1, 8, b'B')]).len(), 1);
@@ -101,11 +89,7 @@ fn a_break_restores_a_position_that_was_flat_at_the_roll() {
     assert_eq!(position(&driver), None);
 
     let mut full = driver.copy();
-    full.send(&[operator(SetPosition {
-        firm: 1,
-        instrument: 2,
-        position: 10,
-    })]);
+    full.send(&[operator(SetPosition { firm: 1, instrument: 2, position: 10 })]);
     assert!(full.send(&[break_trade(2)]).is_empty(), "no capacity");
 
     driver.send(&[break_trade(2)]);
@@ -118,10 +102,7 @@ fn a_new_instrument_inherits_no_position_and_no_trade() {
     let mut driver = venue();
     driver.send(&[risk_bounds(1 << 15, 8, 0)]);
     trade(&mut driver, 1, true);
-    let retire = operator(RetireInstrument {
-        instrument: 1,
-        _reserved: [0; 4],
-    });
+    let retire = operator(RetireInstrument { instrument: 1, _reserved: [0; 4] });
     driver.send(&[retire, roll_day(SECOND)]);
     assert!(driver.machine.next_deadline().is_some());
     assert_eq!(driver.machine.positions().count(), 0);
@@ -160,10 +141,7 @@ fn halts_and_running_auctions_continue() {
 #[test]
 fn a_scheduled_closing_auction_trades_and_the_schedule_starts_again() {
     let mut driver = venue();
-    driver.send(&[
-        set_schedule(1, [NEVER, NEVER, 10, NEVER, NEVER], 0),
-        set_state(1, b'L'),
-    ]);
+    driver.send(&[set_schedule(1, [NEVER, NEVER, 10, NEVER, NEVER], 0), set_state(1, b'L')]);
     trade(&mut driver, 1, true);
     let midnight = driver.timestamp;
     let output = lines(&driver.send(&[roll_day_at(SECOND, midnight)]));

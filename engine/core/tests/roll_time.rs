@@ -41,9 +41,7 @@ impl EventSink for Counts {
         match event {
             Event::Executed(_) => self.executions += 1,
             Event::Canceled(it) if it.reason == CancelReason::WorkLimit => self.limited += 1,
-            Event::Canceled(it) if it.reason != CancelReason::ImmediateOrCancel => {
-                self.expired += 1
-            }
+            Event::Canceled(it) if it.reason != CancelReason::ImmediateOrCancel => self.expired += 1,
             _ => {}
         }
     }
@@ -52,11 +50,7 @@ impl EventSink for Counts {
 }
 
 #[allow(clippy::disallowed_methods)] // a measurement
-fn timed(
-    driver: &mut Driver,
-    commands: impl Iterator<Item = Command>,
-    counts: &mut Counts,
-) -> Duration {
+fn timed(driver: &mut Driver, commands: impl Iterator<Item = Command>, counts: &mut Counts) -> Duration {
     let mut records = Records::default();
     commands.for_each(|command| command.write(&mut records));
     let batch = driver.batch(BatchKind::Commands, records.count);
@@ -89,32 +83,17 @@ fn venue(case: Case, instruments: u32, sessions: u32) -> Driver {
     let mut driver = Driver::default();
     driver.send(&commands);
     let bid = |at: u32| {
-        let (is_day, level) = (
-            at.is_multiple_of(11),
-            at / instruments % (LEVELS / instruments.min(10)),
-        );
-        let level = if is_day && case == Case::DayOrdersAhead {
-            level + LEVELS
-        } else {
-            level
-        };
+        let (is_day, level) = (at.is_multiple_of(11), at / instruments % (LEVELS / instruments.min(10)));
+        let level = if is_day && case == Case::DayOrdersAhead { level + LEVELS } else { level };
         let mut body = enter(at + 1, b'B', 10, 10_000 + i64::from(level) * 100);
         body.symbol = crate::symbol(1 + at % instruments);
         let is_gtd = !is_day && case == Case::OneDeadline;
         body.time_in_force = b"106"[usize::from(is_day) + 2 * usize::from(is_gtd)];
         let order = command(1 + at / 7 % sessions, 1, body);
-        if is_gtd {
-            order.option(PartTag::EXPIRE_DATE_TIME, DEADLINE.to_le_bytes())
-        } else {
-            order
-        }
+        if is_gtd { order.option(PartTag::EXPIRE_DATE_TIME, DEADLINE.to_le_bytes()) } else { order }
     };
     for first in (0..ORDERS).step_by(1_000) {
-        timed(
-            &mut driver,
-            (first..first + 1_000).map(bid),
-            &mut Counts::default(),
-        );
+        timed(&mut driver, (first..first + 1_000).map(bid), &mut Counts::default());
     }
     assert_eq!(driver.machine.open_order_count(), ORDERS);
     driver
@@ -122,18 +101,10 @@ fn venue(case: Case, instruments: u32, sessions: u32) -> Driver {
 
 /// The time of the roll's batch and of each later one until the expired orders are gone.
 fn run(case: Case) -> (Vec<Duration>, Counts) {
-    let (instruments, sessions) = if case == Case::Spread {
-        (1_000, 100)
-    } else {
-        (1, 1)
-    };
+    let (instruments, sessions) = if case == Case::Spread { (1_000, 100) } else { (1, 1) };
     let (mut driver, mut counts) = (venue(case, instruments, sessions), Counts::default());
     driver.timestamp = DEADLINE;
-    let mut times = vec![timed(
-        &mut driver,
-        [roll_day(20_250_102)].into_iter(),
-        &mut counts,
-    )];
+    let mut times = vec![timed(&mut driver, [roll_day(20_250_102)].into_iter(), &mut counts)];
     let request = |number: u32| {
         let mut body = enter(number, b'S', 10, 900_000);
         if case != Case::OneDeadline && number.is_multiple_of(REQUESTS / 2) {
@@ -144,11 +115,7 @@ fn run(case: Case) -> (Vec<Duration>, Counts) {
     };
     while driver.machine.next_deadline() == Some(Timestamp(driver.timestamp)) {
         let first = times.len() as u32 * REQUESTS;
-        times.push(timed(
-            &mut driver,
-            (first..first + REQUESTS).map(request),
-            &mut counts,
-        ));
+        times.push(timed(&mut driver, (first..first + REQUESTS).map(request), &mut counts));
     }
     let is_gtd = case == Case::OneDeadline;
     assert_eq!(counts.expired, if is_gtd { ORDERS } else { ORDERS / 11 });
@@ -159,12 +126,7 @@ fn run(case: Case) -> (Vec<Duration>, Counts) {
 #[test]
 #[ignore = "a measurement for a release build"]
 fn longest_batch_of_a_roll() {
-    for case in [
-        Case::Spread,
-        Case::OneBook,
-        Case::DayOrdersAhead,
-        Case::OneDeadline,
-    ] {
+    for case in [Case::Spread, Case::OneBook, Case::DayOrdersAhead, Case::OneDeadline] {
         let (mut times, counts) = run(case);
         for _ in 0..2 {
             let again = times.iter_mut().zip(run(case).0);
@@ -173,10 +135,7 @@ fn longest_batch_of_a_roll() {
         let roll = times[0];
         times.sort_unstable();
         let (median, longest) = (times[times.len() / 2], times[times.len() - 1]);
-        let over = times
-            .iter()
-            .filter(|time| **time > Duration::from_millis(1))
-            .count();
+        let over = times.iter().filter(|time| **time > Duration::from_millis(1)).count();
         println!(
             "{case:?}: roll {roll:?}; {} batches: median {median:?}, longest {longest:?}, {over} above 1 ms; \
              {} orders cancelled for the work limit",
@@ -197,19 +156,11 @@ fn roll_with_deletions() -> Duration {
         _reserved: [0; 12],
     };
     let mut driver = Driver::default();
-    driver.send(&[
-        operator(bounds),
-        risk_bounds(10_000, 0, 0),
-        open_day(20_250_101),
-    ]);
+    driver.send(&[operator(bounds), risk_bounds(10_000, 0, 0), open_day(20_250_101)]);
     let list = |id| define_contract(id, &crate::symbol(id), DEADLINE << (id % 2));
     driver.send(&(1..=10_000).map(list).collect::<Vec<_>>());
     driver.timestamp = DEADLINE;
-    driver.send(
-        &(1..=5_000)
-            .map(|at| settle_instrument(2 * at, 0))
-            .collect::<Vec<_>>(),
-    );
+    driver.send(&(1..=5_000).map(|at| settle_instrument(2 * at, 0)).collect::<Vec<_>>());
     let roll = [roll_day(20_250_102)].into_iter();
     let time = timed(&mut driver, roll, &mut Counts::default());
     assert_eq!(driver.machine.instruments().count(), 5_000);

@@ -58,10 +58,7 @@ fn definitions() -> Vec<Command> {
     };
     let mut commands = vec![operator(bounds), risk_bounds(100_000, 50_000, SESSIONS)];
     for firm in 1..=FIRMS {
-        commands.push(define_firm(
-            firm,
-            &format!("{firm:<4}").into_bytes().try_into().unwrap(),
-        ));
+        commands.push(define_firm(firm, &format!("{firm:<4}").into_bytes().try_into().unwrap()));
         commands.push(operator(SetLimits {
             order_notional_max: 1 << 40,
             open_notional_max: 1 << 50,
@@ -77,11 +74,7 @@ fn definitions() -> Vec<Command> {
     }
     for session in 1..=SESSIONS {
         commands.push(define_session(session, 1 + session % FIRMS, &user(session)));
-        commands.push(operator(SetThrottle {
-            window: 1_000,
-            session,
-            messages_max: 1_000,
-        }));
+        commands.push(operator(SetThrottle { window: 1_000, session, messages_max: 1_000 }));
         commands.push(operator(SetProtection {
             window: 1_000,
             quantity_max: 1_000_000,
@@ -139,15 +132,11 @@ fn ten_thousand_instruments_and_a_thousand_sessions_trade() {
     let output = send_in_batches(&mut driver, &orders);
     assert_eq!(output.len(), orders.len());
     assert_eq!(driver.machine.open_order_count(), SESSIONS * ORDERS);
-    assert_eq!(
-        driver.machine.open_orders(SessionId(7)).count(),
-        ORDERS as usize
-    );
+    assert_eq!(driver.machine.open_orders(SessionId(7)).count(), ORDERS as usize);
     trade_and_change(&mut driver);
     let mut image = Captured::default();
     driver.machine.write_image(&mut image);
-    let sections: Vec<(Section, &[u8])> =
-        image.0.iter().map(|(s, bytes)| (*s, &bytes[..])).collect();
+    let sections: Vec<(Section, &[u8])> = image.0.iter().map(|(s, bytes)| (*s, &bytes[..])).collect();
     let loaded = StateMachine::load_image(lockstep_core::Capacity::default(), &sections).unwrap();
     assert_eq!(loaded.state_hash(), driver.machine.state_hash());
 }
@@ -167,33 +156,21 @@ fn trade_and_change(driver: &mut Driver) {
             driver,
             &[
                 command(seller, 1, sell),
-                operator(RetireInstrument {
-                    instrument: old,
-                    _reserved: [0; 4],
-                }),
+                operator(RetireInstrument { instrument: old, _reserved: [0; 4] }),
                 define_instrument(new, &symbol(new), 100 + round, 1),
                 define_instrument(1 + round * 100, &symbol(1 + round * 100), 100, 1 + round),
             ],
         );
         let is = |output: &&Output, wanted: &str| output.to_string().contains(wanted);
-        executions += output
-            .iter()
-            .filter(|output| is(output, "executed"))
-            .count();
+        executions += output.iter().filter(|output| is(output, "executed")).count();
     }
     assert!(executions >= 200, "{executions} executions");
     let retired = driver.machine.instruments().filter(|i| i.retired).count();
     assert_eq!(retired, 100);
     assert!(driver.machine.positions().count() > 30_000);
     send_in_batches(driver, &[close_day(), open_day(20_250_102)]);
-    assert_eq!(
-        driver.machine.instruments().count(),
-        INSTRUMENTS as usize + 10 - 100
-    );
+    assert_eq!(driver.machine.instruments().count(), INSTRUMENTS as usize + 10 - 100);
     // Only positions with trades are carried over.
     let carried = driver.machine.positions().count();
-    assert!(
-        (1..=2 * executions).contains(&carried),
-        "{carried} positions"
-    );
+    assert!((1..=2 * executions).contains(&carried), "{carried} positions");
 }

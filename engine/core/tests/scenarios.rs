@@ -10,9 +10,7 @@ use std::path::PathBuf;
 const SCENARIOS_MIN: usize = 44;
 
 fn directory() -> PathBuf {
-    [env!("CARGO_MANIFEST_DIR"), "tests", "scenarios"]
-        .iter()
-        .collect()
+    [env!("CARGO_MANIFEST_DIR"), "tests", "scenarios"].iter().collect()
 }
 
 /// All scenarios with the name of their file.
@@ -43,10 +41,7 @@ fn all_scenarios_pass() {
     let mut ran = 0;
     for (file, scenario) in &all {
         let name = format!("{file}: {}", scenario.title);
-        if only
-            .as_ref()
-            .is_some_and(|only| !name.contains(only.as_str()))
-        {
+        if only.as_ref().is_some_and(|only| !name.contains(only.as_str())) {
             continue;
         }
         ran += 1;
@@ -55,12 +50,7 @@ fn all_scenarios_pass() {
         }
     }
     println!("{ran} scenarios of {}", all.len());
-    assert!(
-        wrong.is_empty(),
-        "{} of {ran} fail:\n{}",
-        wrong.len(),
-        wrong.join("\n")
-    );
+    assert!(wrong.is_empty(), "{} of {ran} fail:\n{}", wrong.len(), wrong.join("\n"));
 }
 
 /// Changes, removes or repeats any single expected line. The scenario must then fail.
@@ -68,9 +58,8 @@ fn all_scenarios_pass() {
 fn a_scenario_with_one_wrong_line_fails() {
     let mut mutations = 0;
     for (file, scenario) in all().iter().step_by(4) {
-        let demands: Vec<usize> = (0..scenario.lines.len())
-            .filter(|&at| scenario.lines[at].1.starts_with('>'))
-            .collect();
+        let demands: Vec<usize> =
+            (0..scenario.lines.len()).filter(|&at| scenario.lines[at].1.starts_with('>')).collect();
         for at in demands {
             let number = scenario.lines[at].0;
             let mut changed = scenario.clone();
@@ -80,10 +69,7 @@ fn a_scenario_with_one_wrong_line_fails() {
             let mut twice = scenario.clone();
             twice.lines.insert(at, scenario.lines[at].clone());
             for other in [changed, missing, twice] {
-                assert!(
-                    run(&other).is_err(),
-                    "{file} line {number}: mutation not detected"
-                );
+                assert!(run(&other).is_err(), "{file} line {number}: mutation not detected");
                 mutations += 1;
             }
         }
@@ -112,10 +98,7 @@ fn a_script_that_cannot_be_read_is_an_error() {
     }
     for (text, wanted) in [
         ("1 query\n== one\n> 1: next #1", "before the first"),
-        (
-            "== one\n1 query\n> 1: next #1\n== one\n1 query\n> 1: next #1",
-            "a second",
-        ),
+        ("== one\n1 query\n> 1: next #1\n== one\n1 query\n> 1: next #1", "a second"),
         ("== one\n1 query\n", "demands nothing"),
     ] {
         let wrong = scenarios(text).unwrap_err();

@@ -48,16 +48,8 @@ fn an_order_trades_through_zero_in_price_order() {
     let wanted = [-52_500, -100, 0].map(|price| format!("executed #1 1 @{price} R"));
     assert_eq!(messages(&mut driver, &[order(1, 1, b'B', 4, 0)]), wanted);
     let day = driver.machine.statistics(POWER).unwrap();
-    let prices = [
-        day.open_price,
-        day.high_price,
-        day.low_price,
-        day.last_price,
-    ];
-    assert_eq!(
-        prices.map(|price| price.get()),
-        [-52_500, 0, -52_500, 0].map(Some)
-    );
+    let prices = [day.open_price, day.high_price, day.low_price, day.last_price];
+    assert_eq!(prices.map(|price| price.get()), [-52_500, 0, -52_500, 0].map(Some));
     driver.send(&[close_day(), open_day(20_990_101)]);
     let reference = driver.machine.auction(POWER).unwrap().reference_price;
     assert_eq!(reference, Some(Price(0)), "a close at zero is a close");
@@ -82,16 +74,10 @@ fn a_price_outside_the_range_is_rejected_and_never_truncated() {
         let output = messages(&mut driver, &[order(1, number, b'S', 1, price)]);
         assert_eq!(output, [format!("rejected #{number} 0x1D")], "{price}");
     }
-    let ends = [
-        order(1, 20, b'B', 1, -5_000_000),
-        order(1, 21, b'S', 1, 1_994_999_800),
-    ];
+    let ends = [order(1, 20, b'B', 1, -5_000_000), order(1, 21, b'S', 1, 1_994_999_800)];
     assert_eq!(messages(&mut driver, &ends), [""; 0]);
     let view = driver.machine.instrument(POWER).unwrap();
-    assert_eq!(
-        (view.price_min, view.price_ceiling),
-        (Some(-5_000_000), Price(1_994_999_800))
-    );
+    assert_eq!((view.price_min, view.price_ceiling), (Some(-5_000_000), Price(1_994_999_800)));
 }
 
 #[test]
@@ -105,18 +91,11 @@ fn an_auction_uncrosses_at_and_below_zero() {
         (-5_000_000, MARKET, 0, -5_000_000),
     ] {
         let mut driver = power();
-        driver.send(&[
-            set_state(1, b'C'),
-            set_state(1, b'P'),
-            set_reference(1, reference),
-        ]);
+        driver.send(&[set_state(1, b'C'), set_state(1, b'P'), set_reference(1, reference)]);
         driver.send(&[order(1, 1, b'B', 7, bid), order(2, 1, b'S', 7, ask)]);
         let output = messages(&mut driver, &[set_state(1, b'T')]);
         assert_eq!(output, [format!("executed #1 7 @{price} O")]);
-        assert_eq!(
-            driver.machine.instrument(POWER).unwrap().state,
-            TradingState::Trading
-        );
+        assert_eq!(driver.machine.instrument(POWER).unwrap().state, TradingState::Trading);
     }
 }
 
@@ -138,20 +117,14 @@ fn a_collar_in_ticks_applies_on_both_sides_of_zero() {
     driver.send(&[collared, set_reference(1, 0)]);
     let sells = [order(1, 1, b'S', 1, -600), order(1, 2, b'S', 1, -500)];
     assert_eq!(messages(&mut driver, &sells), ["rejected #1 0x1D"]);
-    assert_eq!(
-        messages(&mut driver, &[order(1, 3, b'B', 1, 600)]),
-        ["rejected #3 0x1D"]
-    );
+    assert_eq!(messages(&mut driver, &[order(1, 3, b'B', 1, 600)]), ["rejected #3 0x1D"]);
 }
 
 #[test]
 fn invalid_definitions_are_refused() {
     let mut driver = power();
     for price_min in [100, -50, -1_999_999_900, i32::MIN] {
-        assert_eq!(
-            refusal(&mut driver, define(price_min)),
-            Some(Refusal::PriceMin)
-        );
+        assert_eq!(refusal(&mut driver, define(price_min)), Some(Refusal::PriceMin));
     }
     for tag in [PartTag::STATIC_COLLAR, PartTag::DYNAMIC_COLLAR] {
         let percent = define(0).option(tag, 500u32.to_le_bytes());
@@ -173,28 +146,10 @@ fn only_one_value_means_market_with_other_price_decimals() {
     let twenty = 2_000_000_000;
     let stop = order(1, 3, b'S', 1, twenty).option(PartTag::STOP_PRICE, 100i64.to_le_bytes());
     let replacement = command(1, 1, replace(1, 4, 1, twenty));
-    let requests = [
-        order(1, 2, b'S', 1, twenty),
-        stop,
-        replacement,
-        order(1, 5, b'S', 1, MARKET),
-    ];
-    let wanted = [
-        "rejected #2 0x1D",
-        "rejected #3 0x1D",
-        "canceled #1 1 U",
-        "executed #5 1 @10000 R",
-    ];
+    let requests = [order(1, 2, b'S', 1, twenty), stop, replacement, order(1, 5, b'S', 1, MARKET)];
+    let wanted = ["rejected #2 0x1D", "rejected #3 0x1D", "canceled #1 1 U", "executed #5 1 @10000 R"];
     assert_eq!(messages(&mut driver, &requests), wanted);
-    driver.send(&[
-        set_state(1, b'C'),
-        set_state(1, b'P'),
-        order(1, 6, b'S', 1, MARKET),
-    ]);
-    let waiting = driver
-        .machine
-        .book_orders(POWER, Side::Sell)
-        .next()
-        .unwrap();
+    driver.send(&[set_state(1, b'C'), set_state(1, b'P'), order(1, 6, b'S', 1, MARKET)]);
+    let waiting = driver.machine.book_orders(POWER, Side::Sell).next().unwrap();
     assert_eq!(waiting.price, Price(MARKET));
 }

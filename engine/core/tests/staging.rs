@@ -8,17 +8,12 @@ use lockstep_record::event::{Control, Refusal};
 use lockstep_record::*;
 
 fn staged(commands: &[Command]) -> Vec<Command> {
-    let stage =
-        |(command, at): (&Command, u32)| command.clone().option(PartTag::STAGED, at.to_le_bytes());
+    let stage = |(command, at): (&Command, u32)| command.clone().option(PartTag::STAGED, at.to_le_bytes());
     commands.iter().zip(0..).map(stage).collect()
 }
 
 fn commit(driver: &mut Driver, revision: Sequence, records: usize) -> Option<Refusal> {
-    let commit = operator(CommitDefinition {
-        revision: revision.0,
-        records: records as u32,
-        _reserved: 0,
-    });
+    let commit = operator(CommitDefinition { revision: revision.0, records: records as u32, _reserved: 0 });
     refusal(driver, commit)
 }
 
@@ -46,18 +41,11 @@ fn definition(driver: &Driver) -> String {
 }
 
 fn retire(instrument: u32) -> Command {
-    operator(RetireInstrument {
-        instrument,
-        _reserved: [0; 4],
-    })
+    operator(RetireInstrument { instrument, _reserved: [0; 4] })
 }
 
 fn additions() -> [Command; 3] {
-    [
-        define_firm(3, b"NEW "),
-        define_session(4, 3, b"DAVE  "),
-        define_instrument(3, b"CCCC    ", 100, 1),
-    ]
+    [define_firm(3, b"NEW "), define_session(4, 3, b"DAVE  "), define_instrument(3, b"CCCC    ", 100, 1)]
 }
 
 #[test]
@@ -140,10 +128,7 @@ fn a_commit_counts_its_own_listings_against_the_capacity() {
     let listings: Vec<_> = [0].into_iter().chain(0..7).map(list).collect();
     let revision = driver.machine.definition_revision();
     driver.send(&staged(&listings));
-    assert_eq!(
-        commit(&mut driver, revision, 8),
-        Some(Refusal::InstrumentCapacity)
-    );
+    assert_eq!(commit(&mut driver, revision, 8), Some(Refusal::InstrumentCapacity));
     assert_eq!(driver.machine.refused_definition(), Some(7));
 }
 
@@ -160,11 +145,7 @@ fn random_definition(random: &mut Random) -> Command {
         }
         4 => set_schedule(id, [0, 0, 1_000, 0, 0], 0),
         5 => retire(id),
-        6 => operator(SetThrottle {
-            window: 1_000,
-            session: id,
-            messages_max: below(3),
-        }),
+        6 => operator(SetThrottle { window: 1_000, session: id, messages_max: below(3) }),
         7 => operator(SetLimits {
             order_notional_max: 0,
             open_notional_max: 0,
@@ -195,10 +176,7 @@ fn a_commit_equals_its_records_in_sequence_or_changes_nothing() {
     for seed in 0..1_500 {
         let mut random = Random(seed);
         let mut driver = venue();
-        driver.send(&[
-            command(1, 1, enter(1, b'B', 5, 10_000)),
-            command(3, 1, enter(1, b'B', 5, 10_000)),
-        ]);
+        driver.send(&[command(1, 1, enter(1, b'B', 5, 10_000)), command(3, 1, enter(1, b'B', 5, 10_000))]);
         let count = 2 + random.below(3) as usize;
         let commands: Vec<_> = (0..count).map(|_| random_definition(&mut random)).collect();
         let (before, revision) = (definition(&driver), driver.machine.definition_revision());
@@ -207,18 +185,12 @@ fn a_commit_equals_its_records_in_sequence_or_changes_nothing() {
         sequential.send(&commands);
         if commit(&mut driver, revision, count).is_none() {
             assert_eq!(sequential.machine.counters().refused, 0, "seed {seed}");
-            assert!(
-                definition(&driver) == definition(&sequential),
-                "seed {seed}"
-            );
+            assert!(definition(&driver) == definition(&sequential), "seed {seed}");
             applied += 1;
         } else {
             assert!(definition(&driver) == before, "seed {seed}");
             refused_late += u32::from(driver.machine.refused_definition() > Some(0));
         }
     }
-    assert!(
-        applied > 50 && refused_late > 200,
-        "{applied} {refused_late}"
-    );
+    assert!(applied > 50 && refused_late > 200, "{applied} {refused_late}");
 }

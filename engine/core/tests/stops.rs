@@ -40,8 +40,7 @@ fn a_triggered_stop_without_a_price_level_is_cancelled() {
 fn stops_expire_end_with_the_day_or_outlive_it() {
     let mut driver = venue();
     let stop = |number, price: i64| {
-        command(1, 1, enter(number, b'S', 5, 9_000))
-            .option(PartTag::STOP_PRICE, price.to_le_bytes())
+        command(1, 1, enter(number, b'S', 5, 9_000)).option(PartTag::STOP_PRICE, price.to_le_bytes())
     };
     let until = |number, time: u64| {
         let mut command = stop(number, 9_100).option(PartTag::EXPIRE_DATE_TIME, time.to_le_bytes());
@@ -50,27 +49,16 @@ fn stops_expire_end_with_the_day_or_outlive_it() {
         }
         command
     };
-    driver.send(&[
-        stop(1, 9_200),
-        until(2, 5_000),
-        until(3, 1_000_000),
-        stop(4, 9_300),
-    ]);
+    driver.send(&[stop(1, 9_200), until(2, 5_000), until(3, 1_000_000), stop(4, 9_300)]);
     driver.timestamp = 6_000;
     assert_eq!(lines(&driver.send(&[])), ["1: canceled #2 5 T"]);
     let output = driver.send(&[close_day()]);
-    assert_eq!(
-        lines(&output)[..2],
-        ["1: canceled #1 5 E", "1: canceled #4 5 E"]
-    );
+    assert_eq!(lines(&output)[..2], ["1: canceled #1 5 E", "1: canceled #4 5 E"]);
     let output = driver.send(&[open_day(20_250_102)]);
     assert_eq!(lines(&output)[4], "1: restated #3 R shows 0 @9000 ref 3");
     // It is still held, and the new day's trades trigger it.
     driver.send(&[login(2, &USERS[1], 0), login(3, &USERS[2], 0)]);
-    let output = driver.send(&[
-        command(2, 2, enter(1, b'B', 9, 9_100)),
-        command(3, 2, enter(1, b'S', 1, 9_100)),
-    ]);
+    let output = driver.send(&[command(2, 2, enter(1, b'B', 9, 9_100)), command(3, 2, enter(1, b'S', 1, 9_100))]);
     assert_eq!(lines(&output)[4], "1: active #3 @9000 Y ref 7");
 }
 
@@ -113,15 +101,8 @@ fn a_lost_connection_cancels_waiting_stops() {
     };
     session.cancel_on_disconnect = 1;
     let trigger = 9_000u64.to_le_bytes();
-    driver.send(&[
-        operator(session),
-        command(1, 1, enter(1, b'S', 5, 9_000)).option(PartTag::STOP_PRICE, trigger),
-    ]);
-    let lost = Disconnect {
-        connection: 1,
-        reason: 1,
-        _reserved: [0; 7],
-    };
+    driver.send(&[operator(session), command(1, 1, enter(1, b'S', 5, 9_000)).option(PartTag::STOP_PRICE, trigger)]);
+    let lost = Disconnect { connection: 1, reason: 1, _reserved: [0; 7] };
     let output = driver.send(&[command(1, 1, lost)]);
     assert_eq!(lines(&output), ["1: canceled #1 5 Z"]);
 }
@@ -135,10 +116,7 @@ fn stops_act_between_the_records_of_a_batch() {
         command(1, 1, enter(1, b'B', 9, 10_000)),
         command(3, 1, enter(1, b'S', 3, 10_000)).option(PartTag::STOP_PRICE, trigger),
     ]);
-    let output = driver.send(&[
-        command(2, 1, enter(1, b'S', 1, 10_000)),
-        command(2, 1, enter(2, b'S', 9, 10_000)),
-    ]);
+    let output = driver.send(&[command(2, 1, enter(1, b'S', 1, 10_000)), command(2, 1, enter(2, b'S', 9, 10_000))]);
     let wanted = [
         "2: accepted #1 S 1 AAAA @10000 tif 0 ref 3",
         "1: executed #1 1 @10000 A match 1",

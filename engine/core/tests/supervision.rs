@@ -6,24 +6,11 @@ use lockstep_record::command::*;
 use lockstep_record::*;
 
 fn mass_cancel(session: u32, firm: u32, instrument: u32, side: u8) -> OperatorMassCancel {
-    OperatorMassCancel {
-        session,
-        firm,
-        instrument,
-        group_id: 0,
-        by_group: 0,
-        side,
-    }
+    OperatorMassCancel { session, firm, instrument, group_id: 0, by_group: 0, side }
 }
 
 fn one(session: u32, user_ref_num: u32, reference: u64) -> Command {
-    operator(OperatorCancel {
-        reference,
-        session,
-        user_ref_num,
-        user_ref_idx: 0,
-        _reserved: [0; 7],
-    })
+    operator(OperatorCancel { reference, session, user_ref_num, user_ref_idx: 0, _reserved: [0; 7] })
 }
 
 /// Session 1 has an order for its own firm and one for firm 2, session 2 one for firm 2.
@@ -42,10 +29,7 @@ fn a_killed_session_loses_its_orders_and_enters_nothing_until_it_is_released() {
     let mut driver = three_orders();
     let output = driver.send(&[set_entry_state(b'S', 1, b'K')]);
     assert_eq!(lines(&output), ["1: canceled #1 5 S", "1: canceled #2 6 S"]);
-    let output = driver.send(&[
-        command(1, 1, enter(3, b'B', 5, 10_000)),
-        command(2, 1, enter(2, b'S', 1, 10_200)),
-    ]);
+    let output = driver.send(&[command(1, 1, enter(3, b'B', 5, 10_000)), command(2, 1, enter(2, b'S', 1, 10_200))]);
     let other = "2: accepted #2 S 1 AAAA @10200 tif 0 ref 4";
     assert_eq!(lines(&output), ["1: rejected #3 0x0F", other]);
     let view = driver.machine.session(SessionId(1)).unwrap();
@@ -76,11 +60,7 @@ fn a_killed_firm_loses_its_orders_on_every_session() {
 fn killed_venue_has_no_orders_and_accepts_none() {
     let mut driver = three_orders();
     let output = driver.send(&[set_entry_state(b'V', 0, b'K')]);
-    let all = [
-        "1: canceled #1 5 S",
-        "1: canceled #2 6 S",
-        "2: canceled #1 7 S",
-    ];
+    let all = ["1: canceled #1 5 S", "1: canceled #2 6 S", "2: canceled #1 7 S"];
     assert_eq!(lines(&output), all);
     assert_eq!(driver.machine.venue_entry(), EntryState::Killed);
     let output = driver.send(&[command(3, 1, enter(1, b'B', 5, 10_000))]);
@@ -118,56 +98,27 @@ fn a_kill_between_days_cancels_when_the_next_day_opens() {
     assert_eq!(driver.send(&[set_entry_state(b'S', 1, b'K')]), []);
     assert_eq!(driver.machine.open_order_count(), 1);
     let output = lines(&driver.send(&[open_day(20_250_102)]));
-    assert_eq!(
-        output[1..],
-        [
-            "1: system S",
-            "2: system S",
-            "3: system S",
-            "1: canceled #1 5 S"
-        ]
-    );
+    assert_eq!(output[1..], ["1: system S", "2: system S", "3: system S", "1: canceled #1 5 S"]);
 }
 
 #[test]
 fn the_operator_cancels_by_session_firm_symbol_side_and_group() {
     let cases: [(OperatorMassCancel, &[&str]); 6] = [
-        (
-            mass_cancel(1, 0, 0, 0),
-            &["1: canceled #1 5 S", "1: canceled #2 6 S"],
-        ),
-        (
-            mass_cancel(0, 2, 0, 0),
-            &["1: canceled #2 6 S", "2: canceled #1 7 S"],
-        ),
+        (mass_cancel(1, 0, 0, 0), &["1: canceled #1 5 S", "1: canceled #2 6 S"]),
+        (mass_cancel(0, 2, 0, 0), &["1: canceled #2 6 S", "2: canceled #1 7 S"]),
         (mass_cancel(0, 0, 2, 0), &[]),
         (mass_cancel(0, 0, 1, b'S'), &["2: canceled #1 7 S"]),
         (mass_cancel(1, 2, 1, b'B'), &["1: canceled #2 6 S"]),
-        (
-            mass_cancel(0, 0, 0, 0),
-            &[
-                "1: canceled #1 5 S",
-                "1: canceled #2 6 S",
-                "2: canceled #1 7 S",
-            ],
-        ),
+        (mass_cancel(0, 0, 0, 0), &["1: canceled #1 5 S", "1: canceled #2 6 S", "2: canceled #1 7 S"]),
     ];
     for (body, wanted) in cases {
-        assert_eq!(
-            lines(&three_orders().send(&[operator(body)])),
-            wanted,
-            "{body:?}"
-        );
+        assert_eq!(lines(&three_orders().send(&[operator(body)])), wanted, "{body:?}");
     }
     let mut driver = venue();
     let grouped = command(1, 1, enter(1, b'B', 5, 10_000));
     let grouped = grouped.option(PartTag::GROUP_ID, 9u16.to_le_bytes());
     driver.send(&[grouped, command(1, 1, enter(2, b'B', 6, 10_000))]);
-    let of_group = |group_id| OperatorMassCancel {
-        group_id,
-        by_group: 1,
-        ..mass_cancel(0, 0, 0, 0)
-    };
+    let of_group = |group_id| OperatorMassCancel { group_id, by_group: 1, ..mass_cancel(0, 0, 0, 0) };
     let output = driver.send(&[operator(of_group(8)), operator(of_group(9))]);
     assert_eq!(lines(&output), ["1: canceled #1 5 S"]);
     let output = driver.send(&[operator(of_group(0))]);
@@ -188,11 +139,7 @@ fn the_operator_cancels_one_order() {
 #[test]
 fn a_command_with_an_unknown_target_is_refused_as_a_whole() {
     let entry = set_entry_state;
-    let grouped = |by_group, group_id| OperatorMassCancel {
-        by_group,
-        group_id,
-        ..mass_cancel(0, 0, 0, 0)
-    };
+    let grouped = |by_group, group_id| OperatorMassCancel { by_group, group_id, ..mass_cancel(0, 0, 0, 0) };
     let cases = [
         entry(b'S', 0, b'K'),
         entry(b'S', 4, b'K'),
@@ -236,10 +183,7 @@ fn node_and_operator_entry_states_are_independent() {
     let mut is_accepted = |driver: &mut Driver| {
         next += 1;
         let output = lines(&driver.send(&[command(3, 1, enter(next, b'B', 1, 9_000))])).concat();
-        assert!(
-            output.contains("accepted") || output.ends_with("0x0F"),
-            "{output}"
-        );
+        assert!(output.contains("accepted") || output.ends_with("0x0F"), "{output}");
         output.contains("accepted")
     };
     assert_eq!(driver.send(&[set_entry_state(b'N', 0, b'D')]), []);
@@ -247,21 +191,11 @@ fn node_and_operator_entry_states_are_independent() {
     assert_eq!(driver.machine.venue_entry(), EntryState::Enabled);
     assert!(!is_accepted(&mut driver));
     let output = driver.send(&[command(1, 1, cancel(1, 0))]);
-    assert_eq!(
-        lines(&output),
-        ["1: canceled #1 5 U"],
-        "participants can still cancel"
-    );
+    assert_eq!(lines(&output), ["1: canceled #1 5 U"], "participants can still cancel");
     driver.send(&[set_entry_state(b'V', 0, b'E')]);
     assert!(!is_accepted(&mut driver), "the node still disables entry");
-    driver.send(&[
-        set_entry_state(b'V', 0, b'D'),
-        set_entry_state(b'N', 0, b'E'),
-    ]);
-    assert!(
-        !is_accepted(&mut driver),
-        "the operator still disables entry"
-    );
+    driver.send(&[set_entry_state(b'V', 0, b'D'), set_entry_state(b'N', 0, b'E')]);
+    assert!(!is_accepted(&mut driver), "the operator still disables entry");
     driver.send(&[set_entry_state(b'V', 0, b'E')]);
     assert!(is_accepted(&mut driver));
     // The node cancels nothing.

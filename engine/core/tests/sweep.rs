@@ -29,11 +29,7 @@ fn venue_with(orders: u32) -> Driver {
     }
     commands.extend((1..=orders).map(|number| {
         let order = command(1, 1, enter(number, b'S', 1, 10_000));
-        if number <= orders - 3 {
-            order
-        } else {
-            order.option(PartTag::STOP_PRICE, 9_000u64.to_le_bytes())
-        }
+        if number <= orders - 3 { order } else { order.option(PartTag::STOP_PRICE, 9_000u64.to_le_bytes()) }
     }));
     driver.send(&commands);
     assert_eq!(driver.machine.open_order_count(), orders);
@@ -41,30 +37,19 @@ fn venue_with(orders: u32) -> Driver {
 }
 
 fn mass_cancel(number: u32) -> Command {
-    let body = MassCancel {
-        user_ref_num: number,
-        firm: *b"    ",
-        symbol: *b"        ",
-    };
+    let body = MassCancel { user_ref_num: number, firm: *b"    ", symbol: *b"        " };
     command(1, 1, body)
 }
 
 fn canceled(output: &[Output]) -> usize {
     let lines = lines(output);
-    lines
-        .iter()
-        .filter(|line| line.contains("canceled"))
-        .count()
+    lines.iter().filter(|line| line.contains("canceled")).count()
 }
 
 /// Applies empty batches while work is due, like an idle leader.
 fn idle(driver: &mut Driver) -> usize {
     let mut count = 0;
-    while driver
-        .machine
-        .next_deadline()
-        .is_some_and(|at| at.0 <= driver.timestamp)
-    {
+    while driver.machine.next_deadline().is_some_and(|at| at.0 <= driver.timestamp) {
         count += canceled(&driver.send(&[]));
     }
     count
@@ -78,11 +63,7 @@ fn other_sessions_trade_between_the_slices_of_a_mass_cancel() {
     assert!((1_000..1_200).contains(&first), "{first}");
     // Another session trades with the next order that the cancel has not reached.
     let order = driver.send(&[command(2, 1, enter(1, b'B', 1, 10_000))]);
-    assert!(
-        lines(&order)
-            .iter()
-            .any(|line| line.starts_with("1: executed"))
-    );
+    assert!(lines(&order).iter().any(|line| line.starts_with("1: executed")));
     // Orders that come later are not cancelled.
     driver.send(&[command(1, 1, enter(ORDERS + 2, b'S', 1, 10_000))]);
     driver.reload().unwrap();
@@ -98,22 +79,12 @@ fn order_cannot_escape_a_mass_cancel_in_progress() {
     let mut driver = busy_venue();
     driver.send(&[mass_cancel(ORDERS + 1)]);
     let output = driver.send(&[command(1, 1, replace(ORDERS - 3, ORDERS + 2, 5, 20_000))]);
-    assert!(
-        lines(&output).iter().all(|line| line.contains("canceled")),
-        "{:?}",
-        lines(&output)
-    );
+    assert!(lines(&output).iter().all(|line| line.contains("canceled")), "{:?}", lines(&output));
     // A trade at 0.9000 triggers the stops.
-    let output = driver.send(&[
-        command(2, 1, enter(1, b'B', 1, 9_000)),
-        command(3, 1, enter(1, b'S', 1, 9_000)),
-    ]);
+    let output = driver.send(&[command(2, 1, enter(1, b'B', 1, 9_000)), command(3, 1, enter(1, b'S', 1, 9_000))]);
     let lines = lines(&output);
     assert!(lines.iter().any(|line| line.contains("executed")));
-    assert!(
-        lines.iter().all(|line| !line.contains("active")),
-        "{lines:?}"
-    );
+    assert!(lines.iter().all(|line| !line.contains("active")), "{lines:?}");
     idle(&mut driver);
     assert_eq!(driver.machine.open_order_count(), 0);
 }
@@ -121,15 +92,7 @@ fn order_cannot_escape_a_mass_cancel_in_progress() {
 #[test]
 fn cancel_on_disconnect_runs_in_slices_and_ends_before_the_close() {
     let mut driver = busy_venue();
-    let output = driver.send(&[command(
-        1,
-        1,
-        Disconnect {
-            connection: 0,
-            reason: 1,
-            _reserved: [0; 7],
-        },
-    )]);
+    let output = driver.send(&[command(1, 1, Disconnect { connection: 0, reason: 1, _reserved: [0; 7] })]);
     let first = canceled(&output);
     assert!((1_000..1_200).contains(&first), "{first}");
     let output = driver.send(&[close_day()]);
@@ -146,16 +109,9 @@ fn a_ninth_mass_cancel_at_the_same_time_is_rejected() {
     driver.send(&[command(1, 1, enter(MANY + 1, b'B', 1, 5_000))]);
     let after = (2..=2_000).map(|at| command(1, 1, enter(MANY + at, b'S', 1, 10_000)));
     driver.send(&after.collect::<Vec<_>>());
-    let cancels: Vec<Command> = (2_001..=2_020)
-        .map(|at| mass_cancel(MANY + at).option(PartTag::SIDE, "B"))
-        .collect();
+    let cancels: Vec<Command> = (2_001..=2_020).map(|at| mass_cancel(MANY + at).option(PartTag::SIDE, "B")).collect();
     let output = lines(&driver.send(&cancels));
-    assert!(
-        output
-            .iter()
-            .any(|line| line.contains("rejected") && line.contains("0x0F")),
-        "{output:?}"
-    );
+    assert!(output.iter().any(|line| line.contains("rejected") && line.contains("0x0F")), "{output:?}");
     idle(&mut driver);
     let output = driver.send(&[mass_cancel(MANY + 2_030)]);
     assert!(canceled(&output) >= 1_000);
@@ -187,18 +143,9 @@ fn feature_only_orders_are_cancelled_in_slices() {
         command(3, 1, replace(EACH, EACH + 1, 5, 21_000)),
         professional(3, EACH + 2),
     ]));
-    assert!(
-        output.iter().any(|line| line.contains("executed")),
-        "{output:?}"
-    );
-    assert!(
-        output.contains(&format!("3: canceled #{EACH} 1 W")),
-        "{output:?}"
-    );
-    assert!(
-        output.iter().any(|line| line.contains("rejected")),
-        "{output:?}"
-    );
+    assert!(output.iter().any(|line| line.contains("executed")), "{output:?}");
+    assert!(output.contains(&format!("3: canceled #{EACH} 1 W")), "{output:?}");
+    assert!(output.iter().any(|line| line.contains("rejected")), "{output:?}");
     let mut slices = 0;
     while driver.machine.next_deadline().is_some() {
         let canceled = canceled(&driver.send(&[]));

@@ -52,11 +52,7 @@ fn trade(driver: &mut Driver, epoch: u32, user_ref: u32) {
 }
 
 fn breakable(driver: &Driver) -> Vec<u64> {
-    driver
-        .machine
-        .breakable_trades()
-        .map(|trade| trade.0)
-        .collect()
+    driver.machine.breakable_trades().map(|trade| trade.0).collect()
 }
 
 /// Regression: a client had received a message that was lost in a promotion. Once its stream had
@@ -125,10 +121,7 @@ fn events_due_at_recovery_use_the_new_timeline() {
     trade(&mut driver, 2, 1);
     driver.timestamp += 1_000_000_000;
     let output = driver.start_timeline(7, FIRST);
-    assert!(matches!(
-        output[0],
-        Output::Control(Control::DayOpened { .. })
-    ));
+    assert!(matches!(output[0], Output::Control(Control::DayOpened { .. })));
     assert_eq!(numbers(&output, 1), [1, 2], "{:?}", lines(&output));
     assert!(matches!(breakable(&driver)[..], [number] if number >= FIRST));
 }
@@ -148,11 +141,7 @@ fn the_latest_trades_can_be_broken_across_the_fork() {
     assert_eq!(refusal(1), Some(Refusal::TradeCapacity));
     assert_eq!(refusal(5), Some(Refusal::TradeCapacity));
     assert!(Refusal::TradeCapacity.text().contains("a recovery lost it"));
-    let output = driver.send(&[operator(BreakTrade {
-        match_number: 2,
-        reason: b'E',
-        _reserved: [0; 7],
-    })]);
+    let output = driver.send(&[operator(BreakTrade { match_number: 2, reason: b'E', _reserved: [0; 7] })]);
     assert_eq!(output.len(), 2, "{:?}", lines(&output));
 }
 
@@ -185,10 +174,7 @@ fn a_moved_user_does_not_resume_on_the_stream_of_its_new_session() {
             body.requested_session = *name;
         }
         let output = driver.send(&[attempt]);
-        matches!(
-            output.last(),
-            Some(Output::Control(Control::LoginAccepted { .. }))
-        )
+        matches!(output.last(), Some(Output::Control(Control::LoginAccepted { .. })))
     };
     assert!(!is_accepted(OLD, 3) && !is_accepted(BLANK, 3));
     assert!(is_accepted(OLD, 1) && is_accepted(OLD, 3));
@@ -210,10 +196,7 @@ fn a_restatement_has_the_open_quantity_if_it_is_not_the_displayed_one() {
     ]);
     let output = driver.start_timeline(7, FIRST);
     let quantities = output.iter().filter_map(|output| match output {
-        Output::Event {
-            message: Message::Restated(r),
-            ..
-        } => Some((r.display_quantity?, r.open_quantity)),
+        Output::Event { message: Message::Restated(r), .. } => Some((r.display_quantity?, r.open_quantity)),
         _ => None,
     });
     let expected = [(50, None), (10, Some(50)), (0, Some(50)), (0, Some(50))];

@@ -58,14 +58,9 @@ fn only_the_default_scale_has_the_quantity_limit_of_ouch() {
     driver.send(&[listing(2, (2, -5), "USD")]);
     assert!(bid(&mut driver, 1, 999_999, 100) && !bid(&mut driver, 1, 1_000_000, 100));
     assert!(bid(&mut driver, 2, QUANTITY_MAX, 1) && !bid(&mut driver, 2, QUANTITY_MAX + 1, 1));
-    let raised = |most: u32| {
-        define_instrument(1, b"AAAA    ", 100, 1)
-            .option(PartTag::ORDER_QUANTITY_MAX, most.to_le_bytes())
-    };
-    assert_eq!(
-        refusal(&mut driver, raised(QUANTITY_MAX + 1)),
-        Some(Refusal::Value)
-    );
+    let raised =
+        |most: u32| define_instrument(1, b"AAAA    ", 100, 1).option(PartTag::ORDER_QUANTITY_MAX, most.to_le_bytes());
+    assert_eq!(refusal(&mut driver, raised(QUANTITY_MAX + 1)), Some(Refusal::Value));
     assert_eq!(refusal(&mut driver, raised(QUANTITY_MAX)), None);
     assert!(bid(&mut driver, 1, QUANTITY_MAX, 100));
     driver.reload().unwrap();
@@ -88,16 +83,8 @@ fn features_limit_real_values() {
 fn notionals_are_exact_at_both_extremes() {
     let mut driver = venue();
     let rates = set_rates("USD", &[("BIG", RATE_MAX), ("TINY", 1)]);
-    driver.send(&[
-        rates,
-        listing(1, (0, 9), "BIG"),
-        listing(2, (12, -9), "TINY"),
-        open_notional_max(0),
-    ]);
-    assert!(
-        bid(&mut driver, 1, QUANTITY_MAX, PRICE_MAX)
-            && bid(&mut driver, 1, QUANTITY_MAX, PRICE_MAX)
-    );
+    driver.send(&[rates, listing(1, (0, 9), "BIG"), listing(2, (12, -9), "TINY"), open_notional_max(0)]);
+    assert!(bid(&mut driver, 1, QUANTITY_MAX, PRICE_MAX) && bid(&mut driver, 1, QUANTITY_MAX, PRICE_MAX));
     assert!(bid(&mut driver, 2, 1, 1));
     let whole = 2 * i128::from(QUANTITY_MAX) * i128::from(PRICE_MAX);
     let total = format!("{whole}{}.{}1", "0".repeat(18), "0".repeat(29));
@@ -112,11 +99,7 @@ fn notionals_are_exact_at_both_extremes() {
 fn a_new_rate_revalues_open_orders() {
     let mut driver = venue();
     let btc = |rate: u64| set_rates("USD", &[("BTC", rate)]);
-    driver.send(&[
-        btc(96_000_000_000_000),
-        listing(1, (2, -5), "USD"),
-        listing(2, (5, -4), "BTC"),
-    ]);
+    driver.send(&[btc(96_000_000_000_000), listing(1, (2, -5), "USD"), listing(2, (5, -4), "BTC")]);
     driver.send(&[open_notional_max(30_025_001)]);
     // 1 ETH at 0.03125 BTC is 3,000 USD, and 0.00001 BTC at 250,010 USD is 2.5001.
     assert!(bid(&mut driver, 2, 10_000, 3_125));
@@ -150,14 +133,8 @@ fn no_notional_limit_covers_a_currency_without_a_rate() {
     // The check of a commit must see its earlier records.
     for (commands, wanted) in [
         (vec![eur(), open_notional_max(1)], Ok(())),
-        (
-            vec![eur(), open_notional_max(1), listing(2, (4, 0), "JPY")],
-            Err((2, Refusal::NoRate)),
-        ),
-        (
-            vec![eur(), listing(2, (4, 0), "JPY"), open_notional_max(1)],
-            Err((2, Refusal::NoRate)),
-        ),
+        (vec![eur(), open_notional_max(1), listing(2, (4, 0), "JPY")], Err((2, Refusal::NoRate))),
+        (vec![eur(), listing(2, (4, 0), "JPY"), open_notional_max(1)], Err((2, Refusal::NoRate))),
     ] {
         let bytes = |command: &Command| {
             let mut records = Records::default();
@@ -165,12 +142,7 @@ fn no_notional_limit_covers_a_currency_without_a_rate() {
             records.with(<[u8]>::to_vec)
         };
         let records: Vec<_> = commands.iter().map(bytes).collect();
-        assert_eq!(
-            driver
-                .machine
-                .check_definition(records.iter().map(Vec::as_slice)),
-            wanted
-        );
+        assert_eq!(driver.machine.check_definition(records.iter().map(Vec::as_slice)), wanted);
     }
 }
 
@@ -179,25 +151,13 @@ fn the_first_order_fixes_scale_and_currencies() {
     let mut driver = venue();
     driver.send(&[set_reference(1, 100)]);
     assert_eq!(refusal(&mut driver, listing(1, (2, -5), "USD")), None);
-    assert_eq!(
-        driver
-            .machine
-            .auction(InstrumentId(1))
-            .unwrap()
-            .reference_price,
-        None
-    );
+    assert_eq!(driver.machine.auction(InstrumentId(1)).unwrap().reference_price, None);
     let mut order = enter(1, b'B', 1, 1);
     order.time_in_force = b'3';
     driver.send(&[command(1, 1, order)]);
     driver.reload().unwrap();
     let with_base = listing(1, (2, -5), "USD").option(PartTag::BASE_CURRENCY, "BTC");
-    for other in [
-        listing(1, (3, -5), "USD"),
-        listing(1, (2, -4), "USD"),
-        listing(1, (2, -5), "EUR"),
-        with_base,
-    ] {
+    for other in [listing(1, (3, -5), "USD"), listing(1, (2, -4), "USD"), listing(1, (2, -5), "EUR"), with_base] {
         assert_eq!(refusal(&mut driver, other), Some(Refusal::ScaleFixed));
     }
     let named = listing(1, (2, -5), "USD").option(PartTag::INSTRUMENT_NAME, "BTC-USD");
@@ -213,25 +173,16 @@ fn a_name_is_unique_among_names_and_symbols() {
         (named(1, "AAAA"), None),
         (named(1, "ONE"), None),
         (named(2, "ONE"), Some(Refusal::Taken)),
-        (
-            define_instrument(3, b"ONE     ", 1, 1),
-            Some(Refusal::Taken),
-        ),
+        (define_instrument(3, b"ONE     ", 1, 1), Some(Refusal::Taken)),
         (named(1, "SHIB-USDT"), None),
         (named(2, "ONE"), None),
-        (
-            named(2, "TWO").option(PartTag::ISIN, "US0378331006"),
-            Some(Refusal::Value),
-        ),
+        (named(2, "TWO").option(PartTag::ISIN, "US0378331006"), Some(Refusal::Value)),
     ] {
         assert_eq!(refusal(&mut driver, command.clone()), wanted, "{command:?}");
         driver.reload().unwrap();
     }
     let name = InstrumentName::new(b"SHIB-USDT").unwrap();
-    assert_eq!(
-        driver.machine.find_instrument_by_name(&name),
-        Some(InstrumentId(1))
-    );
+    assert_eq!(driver.machine.find_instrument_by_name(&name), Some(InstrumentId(1)));
 }
 
 /// Regression: the smallest order with a pro-rata share was clamped to 2^31 - 1. An order of exactly that size counted as
@@ -239,10 +190,7 @@ fn a_name_is_unique_among_names_and_symbols() {
 #[test]
 fn the_largest_orders_get_no_empty_pro_rata_share() {
     let mut driver = venue();
-    driver.send(&[
-        listing(1, (2, -5), "USD").option(PartTag::ALLOCATION, "P"),
-        activate("work_max", 2),
-    ]);
+    driver.send(&[listing(1, (2, -5), "USD").option(PartTag::ALLOCATION, "P"), activate("work_max", 2)]);
     for _ in 0..3 {
         assert!(bid(&mut driver, 1, QUANTITY_MAX, 100));
     }

@@ -49,10 +49,7 @@ impl Venue {
             }
         }
         apply(&mut driver, &commands);
-        Self {
-            driver,
-            numbers: [0; 4],
-        }
+        Self { driver, numbers: [0; 4] }
     }
 
     fn order(&mut self, session: u32, side: u8, quantity: u32, price: i64) -> Command {
@@ -79,12 +76,7 @@ impl Venue {
     }
 
     /// A mass cancel of session 1.
-    fn mass_cancel(
-        &mut self,
-        firm: &str,
-        symbol: &str,
-        options: &[(PartTag, Vec<u8>)],
-    ) -> (u64, Vec<String>) {
+    fn mass_cancel(&mut self, firm: &str, symbol: &str, options: &[(PartTag, Vec<u8>)]) -> (u64, Vec<String>) {
         self.numbers[1] += 1;
         let body = MassCancel {
             user_ref_num: self.numbers[1],
@@ -145,10 +137,7 @@ fn a_request_costs_no_more_with_ten_times_as_many_orders() {
 /// An order next to pegged orders with many different limits, while quotes move.
 fn beside_pegged_orders(count: u32) {
     let mut venue = Venue::new(b'F');
-    let quote = [
-        venue.order(2, b'B', 1, 50_000),
-        venue.order(2, b'S', 1, 900_000),
-    ];
+    let quote = [venue.order(2, b'B', 1, 50_000), venue.order(2, b'S', 1, 900_000)];
     apply(&mut venue.driver, &quote);
     venue.rest(count, |venue, at| {
         let order = venue.order(1, b'B', 1, 10_000 + i64::from(at % 5_000) * 100);
@@ -160,29 +149,21 @@ fn beside_pegged_orders(count: u32) {
     // A better quote, and back.
     let order = venue.order(3, b'B', 1, 400_000);
     let (steps, output) = venue.steps(order);
-    assert!(
-        steps < SEARCH_MAX && output.len() == 1,
-        "{count}: {steps}, {output:?}"
-    );
+    assert!(steps < SEARCH_MAX && output.len() == 1, "{count}: {steps}, {output:?}");
     let number = venue.numbers[3];
     let (steps, output) = venue.steps(command(3, 1, cancel(number, 0)));
     assert!(steps < SEARCH_MAX && output.len() == 1, "{count}: {steps}");
     // Trade a quantity of 3 with them.
     let order = venue.order(3, b'S', 4, 50_000);
     let (steps, output) = venue.steps(immediate(order));
-    assert!(
-        steps < SEARCH_MAX && output.len() == 9,
-        "{count}: {steps}, {output:?}"
-    );
+    assert!(steps < SEARCH_MAX && output.len() == 9, "{count}: {steps}, {output:?}");
 }
 
 /// Fill-or-kill orders that cannot trade enough, with all orders at one price and at many.
 fn with_a_minimum(count: u32) {
     for spread in [0, 100] {
         let mut venue = Venue::new(b'F');
-        venue.rest(count, |venue, at| {
-            venue.order(1, b'S', 1, 10_000 + i64::from(at) * spread)
-        });
+        venue.rest(count, |venue, at| venue.order(1, b'S', 1, 10_000 + i64::from(at) * spread));
         for mode in ["", "N", "O", "D"] {
             let order = venue.order(2, b'B', count + 1, 199_999_000);
             let mut order = fill_or_kill(order, count + 1);
@@ -191,10 +172,7 @@ fn with_a_minimum(count: u32) {
             }
             let (steps, output) = venue.steps(order);
             let killed = output.len() == 2 && output[1].contains("canceled");
-            assert!(
-                steps < STEPS_MAX && killed,
-                "{count} {mode}: {steps}, {output:?}"
-            );
+            assert!(steps < STEPS_MAX && killed, "{count} {mode}: {steps}, {output:?}");
         }
     }
 }
@@ -239,17 +217,11 @@ fn cancels_of_many(count: u32) {
     ];
     for (firm, symbol, options) in none {
         let (steps, output) = venue.mass_cancel(firm, symbol, &options);
-        assert!(
-            steps < SEARCH_MAX && output.len() == 1,
-            "{count} {firm} {symbol} {options:?}: {steps}, {output:?}"
-        );
+        assert!(steps < SEARCH_MAX && output.len() == 1, "{count} {firm} {symbol} {options:?}: {steps}, {output:?}");
     }
     for (symbol, options) in [("BBBB    ", vec![]), (any, group(7))] {
         let (steps, output) = venue.mass_cancel("    ", symbol, &options);
-        assert!(
-            steps < SEARCH_MAX && output.len() == 2,
-            "{count} {symbol} {options:?}: {steps}, {output:?}"
-        );
+        assert!(steps < SEARCH_MAX && output.len() == 2, "{count} {symbol} {options:?}: {steps}, {output:?}");
     }
     let (steps, output) = venue.mass_cancel("    ", any, &[]);
     assert!(steps < 8 * STEPS_MAX, "{count}: {steps}");
@@ -380,19 +352,12 @@ fn triggered_stops_beyond_the_work_limit_act_later_in_their_order() {
     // 10,000.
     assert_eq!(count(&first, "1: active"), 0);
     let later = venue.drain();
-    let acted: Vec<_> = later
-        .iter()
-        .map(|output| count(output, "1: active"))
-        .collect();
+    let acted: Vec<_> = later.iter().map(|output| count(output, "1: active")).collect();
     assert_eq!(acted, [4_000, 5_000, 3_000]);
     let output = first.iter().chain(later.iter().flatten());
     let executed = output.filter(|line| line.starts_with("1: executed"));
     let in_order = (1..=12_000).map(|number| format!("#{number}"));
-    assert!(
-        executed
-            .map(|line| line.split(' ').nth(2).unwrap())
-            .eq(in_order)
-    );
+    assert!(executed.map(|line| line.split(' ').nth(2).unwrap()).eq(in_order));
 }
 
 /// Finding the stops that a trade reaches also counts as work.
@@ -426,10 +391,7 @@ fn a_trade_triggers_no_more_stops_than_the_work_limit() {
 fn pegged_orders_beyond_the_work_limit_trade_later() {
     let _exclusive = run_exclusively();
     let mut venue = Venue::new(b'F');
-    let quote = [
-        venue.order(3, b'B', 1, 10_000),
-        venue.order(3, b'S', 1, 10_300),
-    ];
+    let quote = [venue.order(3, b'B', 1, 10_000), venue.order(3, b'S', 1, 10_300)];
     venue.driver.send(&quote);
     venue.rest(24_000, |venue, at| {
         let (session, side, limit) = [(1, b'B', 20_000), (2, b'S', 100)][at as usize % 2];
@@ -467,11 +429,7 @@ fn an_order_at_the_work_limit_calls_no_volatility_auction() {
 fn a_new_pegged_order_is_cancelled_at_the_work_limit() {
     let _exclusive = run_exclusively();
     let mut venue = Venue::new(b'F');
-    let commands = [
-        activate("work_max", 3),
-        venue.order(3, b'B', 1, 10_000),
-        venue.order(3, b'S', 1, 10_200),
-    ];
+    let commands = [activate("work_max", 3), venue.order(3, b'B', 1, 10_000), venue.order(3, b'S', 1, 10_200)];
     venue.driver.send(&commands);
     venue.rest(5, |venue, _| at_midpoint(venue.order(1, b'S', 1, 100)));
     let order = at_midpoint(venue.order(2, b'B', 5, 20_000));
@@ -511,23 +469,11 @@ fn a_roll_its_slices_and_the_orders_between_them_cost_no_more_with_ten_times_as_
         // The first slice has removed the expired orders among the first 500 or so.
         let sell = venue.order(2, b'S', 1_000, 10_000);
         let (steps, output) = venue.steps(fill_or_kill(sell, 1_000));
-        let executed = output
-            .iter()
-            .filter(|line| line.contains("executed"))
-            .count();
-        assert!(
-            steps < 4 * STEPS_MAX && executed == 2_000,
-            "{count}: {steps}, {executed}"
-        );
+        let executed = output.iter().filter(|line| line.contains("executed")).count();
+        assert!(steps < 4 * STEPS_MAX && executed == 2_000, "{count}: {steps}, {executed}");
         let (steps, events) = longest_slice(&mut venue);
-        assert!(
-            steps < STEPS_MAX && (1..=100).contains(&events),
-            "{count}: {steps}, {events}"
-        );
-        assert_eq!(
-            venue.driver.machine.open_order_count(),
-            count / 11 * 10 - 1_000
-        );
+        assert!(steps < STEPS_MAX && (1..=100).contains(&events), "{count}: {steps}, {events}");
+        assert_eq!(venue.driver.machine.open_order_count(), count / 11 * 10 - 1_000);
     }
 }
 

@@ -27,10 +27,7 @@ fn on(channel: u8, command: Command) -> Command {
 
 fn accepted(output: &[Output]) -> Vec<u32> {
     let number = |output: &Output| match output {
-        Output::Event {
-            message: Message::Accepted(terms),
-            ..
-        } => Some(terms.user_ref.number),
+        Output::Event { message: Message::Accepted(terms), .. } => Some(terms.user_ref.number),
         _ => None,
     };
     output.iter().filter_map(number).collect()
@@ -44,10 +41,7 @@ fn query() -> Command {
 #[test]
 fn requests_around_the_wrap_execute_exactly_once_across_a_failover() {
     for numbers in [[MAX - 1, MAX, 1, 2], [0xBFFF_FFFF, 0xC000_0000, 1, 2]] {
-        for (channel, processed) in [0, 200]
-            .into_iter()
-            .flat_map(|it| (0..=4).map(move |n| (it, n)))
-        {
+        for (channel, processed) in [0, 200].into_iter().flat_map(|it| (0..=4).map(move |n| (it, n))) {
             let mut driver = continuous();
             let bids = |epoch| numbers.map(|number| bid(epoch, channel, number));
             let mut all = accepted(&driver.send(&bids(1)[..processed]));
@@ -65,36 +59,19 @@ fn the_number_of_a_live_order_is_rejected_once_and_skipped_by_account_query() {
     let mut driver = continuous();
     driver.send(&[1, 2, 3, 9, 1 << 31, MAX].map(|number| bid(1, 0, number)));
     assert_eq!(lines(&driver.send(&[query()])), ["1: next #7"]);
-    assert_eq!(
-        lines(&driver.send(&[bid(1, 0, 1)])),
-        ["1: rejected #1 0x100"]
-    );
+    assert_eq!(lines(&driver.send(&[bid(1, 0, 1)])), ["1: rejected #1 0x100"]);
     let replace_by = |number| command(1, 1, replace(9, number, 1, 10_000));
-    assert_eq!(
-        lines(&driver.send(&[replace_by(2)])),
-        ["1: rejected #2 0x100"]
-    );
+    assert_eq!(lines(&driver.send(&[replace_by(2)])), ["1: rejected #2 0x100"]);
     assert_eq!(driver.machine.open_order_count(), 6);
 
     driver.send(&[command(1, 1, cancel(1, 0)), command(1, 1, cancel(2, 0))]);
     let resent = driver.send(&[bid(1, 0, 1), replace_by(2)]);
-    assert_eq!(
-        resent,
-        [],
-        "a rejected request must not execute when it is resent"
-    );
+    assert_eq!(resent, [], "a rejected request must not execute when it is resent");
 
     // A mass cancel creates no order, so the number of a live one does not hold it up.
     let (firm, symbol) = (*b"    ", *b"BBBB    ");
-    let body = MassCancel {
-        user_ref_num: 3,
-        firm,
-        symbol,
-    };
-    assert_eq!(
-        lines(&driver.send(&[command(1, 1, body)])),
-        ["1: mass cancel #3  BBBB"]
-    );
+    let body = MassCancel { user_ref_num: 3, firm, symbol };
+    assert_eq!(lines(&driver.send(&[command(1, 1, body)])), ["1: mass cancel #3  BBBB"]);
     assert!(lines(&driver.send(&[replace_by(4)]))[0].starts_with("1: replaced #9 by #4"));
 }
 
@@ -122,9 +99,6 @@ fn a_new_timeline_does_not_move_a_wrapped_channel() {
 fn numbers_do_not_wrap_in_a_venue_with_opening_hours() {
     let mut driver = venue();
     driver.send(&[bid(1, 0, MAX)]);
-    assert_eq!(
-        lines(&driver.send(&[bid(1, 0, 1), query()])),
-        ["1: next #0"]
-    );
+    assert_eq!(lines(&driver.send(&[bid(1, 0, 1), query()])), ["1: next #0"]);
     assert_eq!(accepted(&driver.send(&[bid(1, 1, 1)])), [1]);
 }

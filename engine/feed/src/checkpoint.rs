@@ -130,9 +130,7 @@ impl Checkpoint {
     pub fn checksum(&self) -> u64 {
         let mut name = Mark::default();
         name.add(&self.day.unwrap_or_default().session_name);
-        let words = self
-            .marks()
-            .flat_map(|(id, mark)| [id.0.into(), mark.count, mark.checksum]);
+        let words = self.marks().flat_map(|(id, mark)| [id.0.into(), mark.count, mark.checksum]);
         words.fold(name.checksum, mix)
     }
 
@@ -164,17 +162,11 @@ impl Checkpoint {
             midnight: u64::from_le_bytes(take(rest)?),
             is_rolled: flags & IS_ROLLED != 0,
         };
-        let mut checkpoint = Self {
-            day: (flags & HAS_DAY != 0).then_some(day),
-            is_open: flags & IS_OPEN != 0,
-            ..Self::default()
-        };
+        let mut checkpoint =
+            Self { day: (flags & HAS_DAY != 0).then_some(day), is_open: flags & IS_OPEN != 0, ..Self::default() };
         for _ in 0..u32::from_le_bytes(take(rest)?) {
             let stream = StreamId(u32::from_le_bytes(take(rest)?));
-            let mark = Mark {
-                count: u64::from_le_bytes(take(rest)?),
-                checksum: u64::from_le_bytes(take(rest)?),
-            };
+            let mark = Mark { count: u64::from_le_bytes(take(rest)?), checksum: u64::from_le_bytes(take(rest)?) };
             if !(1..=i64::MAX as u64).contains(&mark.count) {
                 return Err(CheckpointError("a message count is out of range"));
             }
@@ -184,18 +176,14 @@ impl Checkpoint {
             }
         }
         if checkpoint.encode() != bytes {
-            return Err(CheckpointError(
-                "it has unknown flags, unordered marks or trailing bytes",
-            ));
+            return Err(CheckpointError("it has unknown flags, unordered marks or trailing bytes"));
         }
         Ok(checkpoint)
     }
 }
 
 fn take<const N: usize>(bytes: &mut &[u8]) -> Result<[u8; N], CheckpointError> {
-    let (taken, rest) = bytes
-        .split_first_chunk()
-        .ok_or(CheckpointError("it is truncated"))?;
+    let (taken, rest) = bytes.split_first_chunk().ok_or(CheckpointError("it is truncated"))?;
     *bytes = rest;
     Ok(*taken)
 }

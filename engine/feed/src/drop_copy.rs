@@ -36,10 +36,7 @@ pub(crate) struct DropCopies {
 
 impl DropCopies {
     pub fn resume(machine: &StateMachine) -> Self {
-        Self {
-            active: Active::read(machine),
-            ..Self::default()
-        }
+        Self { active: Active::read(machine), ..Self::default() }
     }
 
     #[inline(always)]
@@ -82,12 +79,7 @@ impl DropCopies {
     }
 
     #[inline(always)]
-    pub fn deliver(
-        &mut self,
-        session: SessionId,
-        event: Event<'_>,
-        streams: &mut Streams<impl Output>,
-    ) {
+    pub fn deliver(&mut self, session: SessionId, event: Event<'_>, streams: &mut Streams<impl Output>) {
         if let Some(active) = &mut self.active {
             active.deliver(session, event, &mut Sender::new(self.timestamp, streams));
         }
@@ -121,8 +113,7 @@ impl DropCopies {
                 Some(_) => {}
                 None => out.system_event(entitlement, SystemEventCode::StartOfDay),
             }
-            let is_added =
-                |firm| entitlement.covers(firm) && !former.is_some_and(|it| it.covers(firm));
+            let is_added = |firm| entitlement.covers(firm) && !former.is_some_and(|it| it.covers(firm));
             for view in live_orders(machine).filter(|view| is_added(view.firm)) {
                 let order = Order::of_view(&view);
                 let report = out.report(&active.directory, &order, event::OPEN);
@@ -171,12 +162,9 @@ impl Active {
         match event.plain() {
             Event::Accepted(accepted) => {
                 let named = accepted.terms.options.find(PartTag::FIRM);
-                let firm = self
-                    .directory
-                    .firm_of_order(session, named.map(|part| part.value));
+                let firm = self.directory.firm_of_order(session, named.map(|part| part.value));
                 if self.entitlements.is_covered(firm) {
-                    let order =
-                        Order::of_terms(session, firm, accepted.instrument, &accepted.terms);
+                    let order = Order::of_terms(session, firm, accepted.instrument, &accepted.terms);
                     let report = out.report(&self.directory, &order, event::ACCEPTED);
                     self.open(order, accepted.terms.quantity, report, out);
                 }
@@ -187,16 +175,8 @@ impl Active {
         }
     }
 
-    fn replace(
-        &mut self,
-        session: SessionId,
-        replaced: &Replaced<'_>,
-        out: &mut Sender<'_, impl Output>,
-    ) {
-        let user_ref = UserRef {
-            number: replaced.original,
-            ..replaced.terms.user_ref
-        };
+    fn replace(&mut self, session: SessionId, replaced: &Replaced<'_>, out: &mut Sender<'_, impl Output>) {
+        let user_ref = UserRef { number: replaced.original, ..replaced.terms.user_ref };
         let Some(original) = self.orders.remove(&key(session, user_ref)) else {
             return;
         };
@@ -212,17 +192,10 @@ impl Active {
         self.open(order, replaced.terms.quantity, report, out);
     }
 
-    fn open(
-        &mut self,
-        order: Order,
-        quantity: u32,
-        report: Report,
-        out: &mut Sender<'_, impl Output>,
-    ) {
+    fn open(&mut self, order: Order, quantity: u32, report: Report, out: &mut Sender<'_, impl Output>) {
         self.publish(&order, Report { quantity, ..report }, out);
         if order.leaves != 0 {
-            self.orders
-                .insert(key(order.session, order.user_ref), order);
+            self.orders.insert(key(order.session, order.user_ref), order);
         }
     }
 
@@ -258,9 +231,7 @@ impl Active {
                 (report.quantity, report.execution_price) = (it.quantity, it.price);
                 (report.match_number, report.liquidity) = (it.match_number, it.liquidity);
             }
-            Event::Canceled(it) => {
-                (report.quantity, report.reason) = (it.quantity, it.reason as u8)
-            }
+            Event::Canceled(it) => (report.quantity, report.reason) = (it.quantity, it.reason as u8),
             Event::SelfMatchCanceled(it) => {
                 (report.quantity, report.reason) = (it.decrement, CancelReason::SelfMatch as u8);
             }

@@ -6,9 +6,8 @@ use lockstep_core::StateMachine;
 use lockstep_record::event::{BookEvent, DisplayedOrder, Listing};
 use lockstep_record::{Locate, OrderReference, Price, Side};
 use lockstep_wire::itch::{
-    AddOrder, BrokenTrade, CrossTrade, Header, NetOrderImbalance, OrderCancel, OrderDelete,
-    OrderExecuted, OrderExecutedWithPrice, OrderReplace, StockDirectory, SystemEvent, Trade,
-    TradingAction, scale_field,
+    AddOrder, BrokenTrade, CrossTrade, Header, NetOrderImbalance, OrderCancel, OrderDelete, OrderExecuted,
+    OrderExecutedWithPrice, OrderReplace, StockDirectory, SystemEvent, Trade, TradingAction, scale_field,
 };
 
 /// Encodes a message of a type on the stack and passes it to `$write`.
@@ -63,10 +62,8 @@ impl Encoder {
     pub fn resume(machine: &StateMachine) -> Self {
         let mut encoder = Self::default();
         for instrument in machine.instruments() {
-            *encoder.reported(instrument.locate) = Reported {
-                symbol: instrument.symbol,
-                state: instrument.state as u8,
-            };
+            *encoder.reported(instrument.locate) =
+                Reported { symbol: instrument.symbol, state: instrument.state as u8 };
         }
         encoder
     }
@@ -120,21 +117,10 @@ impl Encoder {
         self.flush(write);
         match *event {
             BookEvent::Deleted(reference) => self.delete(locate, reference, write),
-            BookEvent::Replaced {
-                original,
-                replacement,
-            } => {
-                self.replacing = Some(Replacing {
-                    locate,
-                    original,
-                    replacement,
-                });
+            BookEvent::Replaced { original, replacement } => {
+                self.replacing = Some(Replacing { locate, original, replacement });
             }
-            BookEvent::Executed {
-                reference,
-                quantity,
-                match_number,
-            } => emit!(
+            BookEvent::Executed { reference, quantity, match_number } => emit!(
                 write,
                 OrderExecuted {
                     header: self.header(locate),
@@ -143,22 +129,10 @@ impl Encoder {
                     match_number,
                 }
             ),
-            BookEvent::Reduced {
-                reference,
-                quantity,
-            } => emit!(
-                write,
-                OrderCancel {
-                    header: self.header(locate),
-                    order_reference: reference,
-                    shares: quantity,
-                }
-            ),
-            BookEvent::HiddenTrade {
-                quantity,
-                price,
-                match_number,
-            } => emit!(
+            BookEvent::Reduced { reference, quantity } => {
+                emit!(write, OrderCancel { header: self.header(locate), order_reference: reference, shares: quantity })
+            }
+            BookEvent::HiddenTrade { quantity, price, match_number } => emit!(
                 write,
                 Trade {
                     header: self.header(locate),
@@ -178,19 +152,11 @@ impl Encoder {
     fn add(&mut self, locate: Locate, order: &DisplayedOrder, write: &mut impl FnMut(&[u8])) {
         let (header, order_reference) = (self.header(locate), order.reference);
         let (shares, price) = (order.quantity, narrow(order.price));
-        let replaced = self
-            .replacing
-            .take_if(|it| it.replacement == order_reference);
+        let replaced = self.replacing.take_if(|it| it.replacement == order_reference);
         if let Some(replaced) = replaced {
             return emit!(
                 write,
-                OrderReplace {
-                    header,
-                    original_reference: replaced.original,
-                    order_reference,
-                    shares,
-                    price,
-                }
+                OrderReplace { header, original_reference: replaced.original, order_reference, shares, price }
             );
         }
         self.flush(write);
@@ -209,13 +175,7 @@ impl Encoder {
 
     #[inline(always)]
     fn delete(&self, locate: Locate, order: OrderReference, write: &mut impl FnMut(&[u8])) {
-        emit!(
-            write,
-            OrderDelete {
-                header: self.header(locate),
-                order_reference: order,
-            }
-        );
+        emit!(write, OrderDelete { header: self.header(locate), order_reference: order });
     }
 
     /// The events that continuous trading does not cause.
@@ -226,19 +186,8 @@ impl Encoder {
             BookEvent::Listed(listing) => self.directory(locate, &listing, write),
             BookEvent::State(state) => self.trading_action(locate, state, write),
             BookEvent::Opened => self.system(SystemCode::StartOfMarketHours, write),
-            BookEvent::Broken(match_number) => emit!(
-                write,
-                BrokenTrade {
-                    header,
-                    match_number
-                }
-            ),
-            BookEvent::AuctionExecuted {
-                reference,
-                quantity,
-                price,
-                match_number,
-            } => emit!(
+            BookEvent::Broken(match_number) => emit!(write, BrokenTrade { header, match_number }),
+            BookEvent::AuctionExecuted { reference, quantity, price, match_number } => emit!(
                 write,
                 OrderExecutedWithPrice {
                     header,
@@ -250,12 +199,7 @@ impl Encoder {
                     price: narrow(price),
                 }
             ),
-            BookEvent::Uncrossed {
-                quantity,
-                price,
-                match_number,
-                cross_type,
-            } => emit!(
+            BookEvent::Uncrossed { quantity, price, match_number, cross_type } => emit!(
                 write,
                 CrossTrade {
                     header,
@@ -266,13 +210,7 @@ impl Encoder {
                     cross_type,
                 }
             ),
-            BookEvent::Indication {
-                price,
-                quantity,
-                imbalance,
-                imbalance_side,
-                cross_type,
-            } => emit!(
+            BookEvent::Indication { price, quantity, imbalance, imbalance_side, cross_type } => emit!(
                 write,
                 NetOrderImbalance {
                     header,

@@ -21,11 +21,7 @@ pub struct OrderKey {
 
 impl OrderKey {
     pub fn new(session: u32, user_ref: UserRef) -> Self {
-        Self {
-            session,
-            index: user_ref.index,
-            number: user_ref.number,
-        }
+        Self { session, index: user_ref.index, number: user_ref.number }
     }
 }
 
@@ -38,11 +34,7 @@ impl OrderKey {
             [session, index, number] => (session, index, number),
             _ => return None,
         };
-        Some(Self {
-            session: session.parse().ok()?,
-            index: index.parse().ok()?,
-            number: number.parse().ok()?,
-        })
+        Some(Self { session: session.parse().ok()?, index: index.parse().ok()?, number: number.parse().ok()? })
     }
 }
 
@@ -108,10 +100,8 @@ impl Ledger {
     /// not available.
     pub fn begin(&mut self, machine: &StateMachine) {
         self.scales.begin(machine);
-        let symbols: HashMap<u32, [u8; 8]> = machine
-            .instruments()
-            .map(|instrument| (instrument.instrument.0, instrument.symbol))
-            .collect();
+        let symbols: HashMap<u32, [u8; 8]> =
+            machine.instruments().map(|instrument| (instrument.instrument.0, instrument.symbol)).collect();
         for session in machine.sessions() {
             for order in machine.open_orders(session.session) {
                 let key = OrderKey::new(session.session.0, order.user_ref);
@@ -120,10 +110,7 @@ impl Ledger {
                     life: LIFE_BEFORE | order.reference.0,
                     reference: order.reference,
                     instrument: order.instrument,
-                    symbol: symbols
-                        .get(&order.instrument.0)
-                        .copied()
-                        .unwrap_or([b' '; 8]),
+                    symbol: symbols.get(&order.instrument.0).copied().unwrap_or([b' '; 8]),
                     scale: self.scales.of(order.instrument).unwrap_or_default(),
                     side: order.side,
                     price: order.price,
@@ -132,9 +119,7 @@ impl Ledger {
                     time_in_force: order.time_in_force,
                     display: order.display,
                     capacity: b' ',
-                    firm: machine
-                        .firm_of(order.firm.0)
-                        .map_or([b' '; 4], |firm| firm.code),
+                    firm: machine.firm_of(order.firm.0).map_or([b' '; 4], |firm| firm.code),
                     client_order_id: order.client_order_id,
                 };
                 self.live.insert(key, live);
@@ -180,10 +165,7 @@ impl Ledger {
                 self.open(opened, None)
             }
             Event::Replaced(replaced) => {
-                let user_ref = UserRef {
-                    number: replaced.original,
-                    index: replaced.terms.user_ref.index,
-                };
+                let user_ref = UserRef { number: replaced.original, index: replaced.terms.user_ref.index };
                 let original = self.live.remove(&key(user_ref));
                 let mut opened = self.order(session, replaced.instrument, &replaced.terms);
                 if let Some(original) = &original {
@@ -215,9 +197,7 @@ impl Ledger {
                     order.price = price;
                 }
             }),
-            Event::CancelPending(user_ref) | Event::CancelReject(user_ref) => {
-                self.change(key(*user_ref), |_| {})
-            }
+            Event::CancelPending(user_ref) | Event::CancelReject(user_ref) => self.change(key(*user_ref), |_| {}),
             _ => None,
         }
     }
@@ -249,11 +229,7 @@ impl Ledger {
         if opened.open > 0 {
             self.live.insert(opened.key, opened);
         }
-        Some(Touched {
-            original,
-            before: None,
-            after: opened,
-        })
+        Some(Touched { original, before: None, after: opened })
     }
 
     fn change(&mut self, key: OrderKey, change: impl FnOnce(&mut LiveOrder)) -> Option<Touched> {
@@ -264,10 +240,6 @@ impl Ledger {
         if after.open == 0 {
             self.live.remove(&key);
         }
-        Some(Touched {
-            original: None,
-            before: Some(before),
-            after,
-        })
+        Some(Touched { original: None, before: Some(before), after })
     }
 }

@@ -129,22 +129,13 @@ impl<O: Output> EventSink for Feed<O> {
 
     #[inline]
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
-        self.drop_copies
-            .deliver(to.session, event, &mut self.streams);
+        self.drop_copies.deliver(to.session, event, &mut self.streams);
     }
 
     fn control(&mut self, control: &Control) {
         match *control {
-            Control::DayOpened {
-                date,
-                midnight,
-                session_name,
-            }
-            | Control::DayRolled {
-                date,
-                midnight,
-                session_name,
-            } => self.begin_day(&FeedDay {
+            Control::DayOpened { date, midnight, session_name }
+            | Control::DayRolled { date, midnight, session_name } => self.begin_day(&FeedDay {
                 session_name,
                 date,
                 midnight,

@@ -71,11 +71,7 @@ fn reference(machine: &StateMachine, view: &InstrumentView, header: Header) -> I
     let data = machine.reference_data(view.instrument).unwrap_or_default();
     let (limits, day) = (machine.order_limits(view), machine.day());
     let mut tick_bands = TickBands::default();
-    for (entry, band) in tick_bands
-        .0
-        .iter_mut()
-        .zip(machine.tick_bands(view.instrument))
-    {
+    for (entry, band) in tick_bands.0.iter_mut().zip(machine.tick_bands(view.instrument)) {
         *entry = (band.from_price, band.tick_size);
     }
     InstrumentReference {

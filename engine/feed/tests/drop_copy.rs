@@ -56,9 +56,7 @@ impl Sent {
             drop_copy::Message::SystemEvent(view) => view.code().to_ascii_lowercase(),
             drop_copy::Message::Unknown(letter) => panic!("type {letter}"),
         };
-        let all = self
-            .of(stream)
-            .map(|(number, it)| format!("{number}{}", char::from(letter(it))));
+        let all = self.of(stream).map(|(number, it)| format!("{number}{}", char::from(letter(it))));
         all.collect::<Vec<_>>().join(" ")
     }
 }
@@ -81,9 +79,7 @@ impl Nodes {
         let mut resumed = Feed::resume(&self.machines[1], checkpoint, Sent::default());
         for (machine, feed) in self.machines.iter_mut().zip([&mut self.feed, &mut resumed]) {
             feed.batch(batch.timestamp.0);
-            records
-                .with(|bytes| machine.apply(batch, bytes, feed))
-                .unwrap();
+            records.with(|bytes| machine.apply(batch, bytes, feed)).unwrap();
             feed.batch_applied(machine);
         }
         let sent = std::mem::take(self.feed.output_mut());
@@ -111,10 +107,7 @@ fn covered(machine: &StateMachine, session: u32) -> Vec<[u8; 4]> {
 type Shared = (u32, u32, u8, u8, u32, i64, u64);
 
 fn shared_of_private(output: &Output) -> Option<Shared> {
-    let Output::Event {
-        session, message, ..
-    } = output
-    else {
+    let Output::Event { session, message, .. } = output else {
         return None;
     };
     let (id, letter, quantity, price, number) = match message {
@@ -123,28 +116,15 @@ fn shared_of_private(output: &Output) -> Option<Shared> {
         Message::Modified(it) => (it.user_ref, event::MODIFIED, it.quantity, 0, 0),
         Message::Canceled(it) => (it.user_ref, event::CANCELED, it.quantity, 0, 0),
         Message::SelfMatchCanceled(it) => (it.user_ref, event::CANCELED, it.decrement, 0, 0),
-        Message::Executed(it)
-        | Message::ExecutedWith(lockstep_record::event::ExecutedWith { executed: it, .. }) => (
-            it.user_ref,
-            event::EXECUTED,
-            it.quantity,
-            it.price.0,
-            it.match_number.0,
-        ),
-        Message::Broken(it) => (
-            it.user_ref,
-            event::BROKEN,
-            it.quantity,
-            0,
-            it.match_number.0,
-        ),
+        Message::Executed(it) | Message::ExecutedWith(lockstep_record::event::ExecutedWith { executed: it, .. }) => {
+            (it.user_ref, event::EXECUTED, it.quantity, it.price.0, it.match_number.0)
+        }
+        Message::Broken(it) => (it.user_ref, event::BROKEN, it.quantity, 0, it.match_number.0),
         Message::PriorityUpdate(it) => (it.user_ref, event::RESTATED, 0, 0, 0),
         Message::Restated(it) => (it.user_ref, event::RESTATED, 0, 0, 0),
         _ => return None,
     };
-    Some((
-        *session, id.number, id.index, letter, quantity, price, number,
-    ))
+    Some((*session, id.number, id.index, letter, quantity, price, number))
 }
 
 fn shared_of_report(it: &Report) -> Shared {
@@ -153,15 +133,7 @@ fn shared_of_report(it: &Report) -> Shared {
         letter => (letter, it.quantity),
     };
     let (price, number) = (it.execution_price.0, it.match_number.0);
-    (
-        it.session,
-        it.user_ref_num,
-        it.user_ref_idx,
-        letter,
-        quantity,
-        price,
-        number,
-    )
+    (it.session, it.user_ref_num, it.user_ref_idx, letter, quantity, price, number)
 }
 
 /// A risk desk's view: the last report of each live order, by order reference.
@@ -179,38 +151,15 @@ impl Desk {
 
     /// Checks that it has each live order of these firms. Returns their number.
     fn check(&self, machine: &StateMachine, firms: &[[u8; 4]]) -> usize {
-        let orders = machine
-            .sessions()
-            .flat_map(|it| machine.open_orders(it.session));
+        let orders = machine.sessions().flat_map(|it| machine.open_orders(it.session));
         let own = orders.filter(|it| firms.contains(&machine.firm_of(it.firm.0).unwrap().code));
         own.inspect(|order| {
-            let report = self
-                .0
-                .get(&order.reference)
-                .unwrap_or_else(|| panic!("no {order:?}"));
+            let report = self.0.get(&order.reference).unwrap_or_else(|| panic!("no {order:?}"));
             let scale = machine.instrument(order.instrument).unwrap().scale;
-            let price = if order.price.is_market() {
-                Price::market(scale)
-            } else {
-                order.price
-            };
+            let price = if order.price.is_market() { Price::market(scale) } else { order.price };
             assert_eq!(
-                (
-                    report.instrument,
-                    report.scale,
-                    report.side,
-                    report.order_price,
-                    report.leaves,
-                    report.executed
-                ),
-                (
-                    order.instrument.0,
-                    scale.to_bytes(),
-                    order.side,
-                    price,
-                    order.open,
-                    order.executed
-                )
+                (report.instrument, report.scale, report.side, report.order_price, report.leaves, report.executed),
+                (order.instrument.0, scale.to_bytes(), order.side, price, order.open, order.executed)
             );
         })
         .count()
@@ -218,36 +167,20 @@ impl Desk {
 }
 
 /// A random log. Batches have up to `batch_max` records.
-fn random_log(
-    runner: &mut TestRunner,
-    mix: Mix,
-    batch_max: usize,
-    at: usize,
-) -> Vec<(BatchInfo, Records)> {
-    let allocation = if mix == Mix::Allocations {
-        at as u16 % 5
-    } else {
-        7
-    };
+fn random_log(runner: &mut TestRunner, mix: Mix, batch_max: usize, at: usize) -> Vec<(BatchInfo, Records)> {
+    let allocation = if mix == Mix::Allocations { at as u16 % 5 } else { 7 };
     let mut pair = Pair::with(Driver::logging(), Fault::None, BOUNDS[at % 2], allocation);
     pair.send(&define_drop_copy(VENUE, b'V', &[1])).unwrap();
     pair.send(&risk_bounds(8, 9, 3)).unwrap();
     if at % 3 == 2 {
         pair.send(&continuous_calendar()).unwrap();
     }
-    let steps = proptest::collection::vec(step(), 400)
-        .new_tree(runner)
-        .unwrap()
-        .current();
+    let steps = proptest::collection::vec(step(), 400).new_tree(runner).unwrap().current();
     for batch in steps.chunks(batch_max) {
         pair.pass_time(&batch[0]).unwrap();
         pair.begin_batch();
         for step in batch {
-            let step = if at % 4 < 2 {
-                step.about_depth()
-            } else {
-                *step
-            };
+            let step = if at % 4 < 2 { step.about_depth() } else { *step };
             let command = match step.pick % 23 {
                 0 => step.drop_copy_command(),
                 _ => step.command_of(&pair.oracle, mix),
@@ -266,9 +199,7 @@ fn check_log(log: &[(BatchInfo, Records)], counts: &mut BTreeMap<char, usize>) {
     for entry @ (batch, records) in log {
         let revision = reference.definition_revision();
         let mut private = Recorder::default();
-        records
-            .with(|bytes| reference.apply(batch, bytes, &mut private))
-            .unwrap();
+        records.with(|bytes| reference.apply(batch, bytes, &mut private)).unwrap();
         let sent = nodes.apply(entry);
         let all = sent.reports(VENUE);
         let wanted: Vec<_> = private.0.iter().filter_map(shared_of_private).collect();
@@ -280,9 +211,7 @@ fn check_log(log: &[(BatchInfo, Records)], counts: &mut BTreeMap<char, usize>) {
             let (reports, firms) = (sent.reports(stream), covered(&reference, stream));
             if reference.definition_revision() == revision {
                 let entitled = all.iter().filter(|it| firms.contains(&it.firm));
-                let wanted: Vec<_> = entitled
-                    .map(|it| as_shown(&reference, it, &firms))
-                    .collect();
+                let wanted: Vec<_> = entitled.map(|it| as_shown(&reference, it, &firms)).collect();
                 assert_eq!(reports, wanted, "stream {stream}");
             }
             *counts.entry('?').or_default() += reports.iter().filter(|it| it.session == 0).count();
@@ -303,11 +232,7 @@ fn as_shown(machine: &StateMachine, report: &Report, firms: &[[u8; 4]]) -> Repor
     if firms.contains(&machine.firm_of(session.firm.0).unwrap().code) {
         return *report;
     }
-    Report {
-        session: 0,
-        user: [b' '; 6],
-        ..*report
-    }
+    Report { session: 0, user: [b' '; 6], ..*report }
 }
 
 #[test]
@@ -315,23 +240,14 @@ fn streams_equal_the_private_streams_of_the_entitled_firms_from_any_checkpoint()
     let operations = std::env::var("LOCKSTEP_OPERATIONS");
     let logs = operations.map_or(12, |text| text.parse::<usize>().unwrap() / 2_000);
     let (mut runner, mut counts) = (TestRunner::deterministic(), BTreeMap::new());
-    for mix in [
-        Mix::All,
-        Mix::Stops,
-        Mix::Auctions,
-        Mix::Allocations,
-        Mix::Pegs,
-    ] {
+    for mix in [Mix::All, Mix::Stops, Mix::Auctions, Mix::Allocations, Mix::Pegs] {
         for at in 0..logs {
             let batch_max = [1, 1, 3, 5, 20][at % 5];
             check_log(&random_log(&mut runner, mix, batch_max, at), &mut counts);
         }
     }
     println!("{counts:?}");
-    assert!(
-        "AUMROCEB?".chars().all(|it| counts.get(&it) > Some(&0)),
-        "{counts:?}"
-    );
+    assert!("AUMROCEB?".chars().all(|it| counts.get(&it) > Some(&0)), "{counts:?}");
 }
 
 /// The small venue, where session 1 of ACME may trade for BEST. Streams 5 and 6 are those of ACME and of BEST.
@@ -342,15 +258,9 @@ struct Script {
 
 impl Script {
     fn new() -> Self {
-        let mut script = Self {
-            driver: venue_of(Driver::logging()),
-            nodes: Nodes::new(),
-        };
-        let sent = script.send(&[
-            risk_bounds(8, 8, 2),
-            define_drop_copy(5, b'F', &[1]),
-            define_drop_copy(6, b'F', &[2]),
-        ]);
+        let mut script = Self { driver: venue_of(Driver::logging()), nodes: Nodes::new() };
+        let sent =
+            script.send(&[risk_bounds(8, 8, 2), define_drop_copy(5, b'F', &[1]), define_drop_copy(6, b'F', &[2])]);
         assert_eq!([sent.outline(5), sent.outline(6)], ["1s", "1s"]);
         script
     }
@@ -363,11 +273,7 @@ impl Script {
 
     fn follow(&mut self) -> Sent {
         let log = self.driver.log.replace(Vec::new()).unwrap();
-        Sent(
-            log.iter()
-                .flat_map(|entry| self.nodes.apply(entry).0)
-                .collect(),
-        )
+        Sent(log.iter().flat_map(|entry| self.nodes.apply(entry).0).collect())
     }
 }
 
@@ -411,11 +317,7 @@ fn execution_and_break_can_be_booked_without_other_messages() {
         previous_user_ref_num: 0,
     };
     assert_eq!(sent.reports(6), [executed]);
-    let sent = script.send(&[operator(BreakTrade {
-        match_number: 1,
-        reason: b'E',
-        _reserved: [0; 7],
-    })]);
+    let sent = script.send(&[operator(BreakTrade { match_number: 1, reason: b'E', _reserved: [0; 7] })]);
     let broken = Report {
         timestamp: script.driver.timestamp,
         event: event::BROKEN,
@@ -442,10 +344,7 @@ fn order_for_another_firm_goes_to_that_firm_without_the_session() {
     let [report] = sent.reports(6)[..] else {
         panic!("{sent:?}");
     };
-    assert_eq!(
-        (&report.firm, report.session, &report.user),
-        (b"BEST", 0, b"      ")
-    );
+    assert_eq!((&report.firm, report.session, &report.user), (b"BEST", 0, b"      "));
 }
 
 #[test]

@@ -40,12 +40,7 @@ pub(crate) struct Clients {
 impl Clients {
     pub fn new(cx: &Context) -> Self {
         let count = cx.settings.clients_max + SPARE_CONNECTIONS;
-        let buffer = |index| {
-            (
-                index,
-                Requests::new(cx.settings.request_buffer_bytes as usize),
-            )
-        };
+        let buffer = |index| (index, Requests::new(cx.settings.request_buffer_bytes as usize));
         Self {
             table: (0..count).map(|_| None).collect(),
             free: (0..count).rev().map(buffer).collect(),
@@ -82,11 +77,7 @@ impl Clients {
 
     /// Calls `action` on the client at `index`, if there is one, and frees its place if that has finished it.
     #[inline]
-    pub fn with<T: Default>(
-        &mut self,
-        index: u32,
-        action: impl FnOnce(&mut Client, &mut Routes) -> T,
-    ) -> T {
+    pub fn with<T: Default>(&mut self, index: u32, action: impl FnOnce(&mut Client, &mut Routes) -> T) -> T {
         let Some(client) = &mut self.table[index as usize] else {
             return T::default();
         };
@@ -105,21 +96,13 @@ impl Clients {
 
     #[cold]
     fn remove(&mut self, index: u32) {
-        let mut client = self.table[index as usize]
-            .take()
-            .expect("a finished client");
+        let mut client = self.table[index as usize].take().expect("a finished client");
         self.routes.tokens.remove(&client.token);
         client.requests.clear();
         self.free.push((index, client.requests));
     }
 
-    pub fn handle_accepted(
-        &mut self,
-        id: ConnectionId,
-        peer: SocketAddr,
-        cx: &mut Context,
-        net: &mut Connections,
-    ) {
+    pub fn handle_accepted(&mut self, id: ConnectionId, peer: SocketAddr, cx: &mut Context, net: &mut Connections) {
         cx.stats.accepted += 1;
         let Some((index, requests)) = self.free.pop() else {
             cx.stats.refused += 1;
@@ -145,9 +128,7 @@ impl Clients {
     #[cold]
     fn evict_one(&mut self, newest: ConnectionId, cx: &mut Context, net: &mut Connections) {
         let shared = &*cx;
-        let candidates = self
-            .iter()
-            .filter_map(|it| it.candidate(it.socket == Some(newest), shared));
+        let candidates = self.iter().filter_map(|it| it.candidate(it.socket == Some(newest), shared));
         let first = first_to_evict(candidates, cx.hash).expect("the newest is a candidate");
         let overdue = self.iter().filter_map(|it| it.overdue_rank(shared));
         let (index, is_newest) = match first.is_newest.then(|| overdue.min()).flatten() {
@@ -159,13 +140,7 @@ impl Clients {
         self.with(index, |client, _| client.evict(cx, net));
     }
 
-    pub fn handle_confirmed(
-        &mut self,
-        token: u64,
-        applied: u64,
-        cx: &mut Context,
-        net: &mut Connections,
-    ) {
+    pub fn handle_confirmed(&mut self, token: u64, applied: u64, cx: &mut Context, net: &mut Connections) {
         if let Some(&index) = self.routes.tokens.get(&token) {
             self.with(index, |client, _| client.handle_confirmed(applied, cx, net));
         }
@@ -210,10 +185,7 @@ impl Clients {
             && let (Some(&index), Some(leader)) = (self.routes.queue.front(), self.routes.leader)
         {
             work += 1;
-            if let Some(client) = self.table[index as usize]
-                .as_mut()
-                .filter(|it| it.is_queued())
-            {
+            if let Some(client) = self.table[index as usize].as_mut().filter(|it| it.is_queued()) {
                 let id = match driver.connect(leader) {
                     // The slots of the old links become free in the next duty cycles.
                     Err(NetError::ConnectionsFull { .. }) => break,
@@ -241,19 +213,12 @@ impl Clients {
     }
 
     pub fn import(&mut self, states: &[ClientState], cx: &Context) -> Result<(), ImportError> {
-        let too_many = ImportError::Capacity {
-            clients: states.len(),
-            clients_max: cx.settings.clients_max,
-        };
+        let too_many = ImportError::Capacity { clients: states.len(), clients_max: cx.settings.clients_max };
         for state in states {
             let (index, requests) = self.free.pop().ok_or(too_many.clone())?;
-            let client =
-                Client::import(index, state, requests, cx).map_err(ImportError::Invalid)?;
+            let client = Client::import(index, state, requests, cx).map_err(ImportError::Invalid)?;
             for id in [client.socket, client.link_id()].into_iter().flatten() {
-                *self
-                    .owners
-                    .get_mut(id.slot() as usize)
-                    .ok_or(too_many.clone())? = index;
+                *self.owners.get_mut(id.slot() as usize).ok_or(too_many.clone())? = index;
             }
             if client.is_trading() && self.routes.tokens.insert(client.token, index).is_some() {
                 return Err(ImportError::Invalid("token"));

@@ -31,12 +31,7 @@ pub(crate) struct Clock {
 impl Clock {
     /// A clock whose last duty cycle was at `now_ns`, `elapsed_ns` before the caller's time `caller_ns`.
     pub fn new(now_ns: u64, elapsed_ns: u64, caller_ns: u64) -> Self {
-        Self {
-            now_ns,
-            read_ns: 0,
-            offset_ns: (now_ns + elapsed_ns).wrapping_sub(caller_ns),
-            was_idle: false,
-        }
+        Self { now_ns, read_ns: 0, offset_ns: (now_ns + elapsed_ns).wrapping_sub(caller_ns), was_idle: false }
     }
 
     /// Begins a duty cycle. Returns the time since the start of the last one.
@@ -45,11 +40,7 @@ impl Clock {
         let now_ns = caller_ns.wrapping_add(self.offset_ns);
         let gap_ns = now_ns.saturating_sub(self.now_ns);
         self.now_ns += gap_ns;
-        self.read_ns += if self.was_idle {
-            gap_ns
-        } else {
-            gap_ns.min(BUSY_CYCLE_NS_MAX)
-        };
+        self.read_ns += if self.was_idle { gap_ns } else { gap_ns.min(BUSY_CYCLE_NS_MAX) };
         gap_ns
     }
 
@@ -104,14 +95,7 @@ impl Backlog {
 
     /// The value to export: without a backlog that is drained, unless the socket `is_paused`.
     pub fn exported(mut self, is_paused: bool, clock: &Clock) -> Self {
-        let since_ns = if is_paused {
-            self.since_ns
-        } else {
-            self.since_ns(clock)
-        };
-        Self {
-            since_ns,
-            ..Self::default()
-        }
+        let since_ns = if is_paused { self.since_ns } else { self.since_ns(clock) };
+        Self { since_ns, ..Self::default() }
     }
 }

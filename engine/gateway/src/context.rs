@@ -126,14 +126,7 @@ impl Context {
         why: Option<&'static str>,
     ) {
         if let Some(suppressed) = self.client_lines[topic as usize].take(self.clock.now_ns) {
-            emit(LogEvent::GatewayClient {
-                what,
-                is_warning: topic != Topic::Session,
-                user,
-                address,
-                why,
-                suppressed,
-            });
+            emit(LogEvent::GatewayClient { what, is_warning: topic != Topic::Session, user, address, why, suppressed });
         }
     }
 

@@ -104,16 +104,13 @@ impl Relay {
         }
         let mut work = driver.poll(&mut Callbacks(self));
         self.cx.clock.was_idle = work == 0;
-        let elapsed_ns = self
-            .tick_ns
-            .map_or(TICK_NS, |tick_ns| self.cx.clock.age_ns(tick_ns));
+        let elapsed_ns = self.tick_ns.map_or(TICK_NS, |tick_ns| self.cx.clock.age_ns(tick_ns));
         if elapsed_ns >= TICK_NS {
             // Messages do not wait for the timers.
             driver.flush();
             self.tick_ns = Some(self.cx.clock.now_ns);
             self.nodes.poll_timers(&mut self.cx, driver);
-            self.clients
-                .poll_timers(elapsed_ns, &mut self.cx, driver.connections());
+            self.clients.poll_timers(elapsed_ns, &mut self.cx, driver.connections());
         }
         if self.nodes.has_changed {
             self.follow_leader(driver.connections());
@@ -164,11 +161,7 @@ impl Relay {
 
     /// The longest time that the caller may sleep after a duty cycle without work, if the driver does not wake it.
     pub fn wait_max(&self) -> Duration {
-        let wait_ns = if self.nodes.is_urgent(&self.cx) {
-            RETRY_REFUSED_NS
-        } else {
-            WAIT_NS_MAX
-        };
+        let wait_ns = if self.nodes.is_urgent(&self.cx) { RETRY_REFUSED_NS } else { WAIT_NS_MAX };
         Duration::from_nanos(wait_ns.min(self.cx.stale_after_ns / 16))
     }
 
@@ -184,10 +177,7 @@ impl Relay {
 
     /// `None` while no node serves clients.
     pub fn leader(&self) -> Option<Leader> {
-        self.nodes.followed().map(|it| Leader {
-            node: it.status.node,
-            term: it.status.term,
-        })
+        self.nodes.followed().map(|it| Leader { node: it.status.node, term: it.status.term })
     }
 
     pub fn stats(&self) -> &Stats {
@@ -216,14 +206,12 @@ impl Relay {
         if self.stop_began_ns.is_none() {
             self.stop_began_ns = Some(self.cx.clock.now_ns);
             connections.suspend_accepts(true);
-            self.clients
-                .for_each(|client, _| client.stop(&mut self.cx, connections));
+            self.clients.for_each(|client, _| client.stop(&mut self.cx, connections));
         }
     }
 
     pub fn is_stopped(&self) -> bool {
-        let is_done =
-            |began_ns| self.clients.count() == 0 || self.cx.clock.age_ns(began_ns) >= STOP_NS_MAX;
+        let is_done = |began_ns| self.clients.count() == 0 || self.cx.clock.age_ns(began_ns) >= STOP_NS_MAX;
         self.stop_began_ns.is_some_and(is_done)
     }
 
@@ -272,9 +260,7 @@ impl Relay {
         }
         let clock = Clock::new(state.now_ns, nanoseconds(elapsed), now_ns);
         let mut relay = Self::with_clock(settings, seed, clock);
-        let Self {
-            cx, clients, nodes, ..
-        } = &mut relay;
+        let Self { cx, clients, nodes, .. } = &mut relay;
         (cx.instance, cx.stats) = (state.instance, state.stats);
         (nodes.followed_ns, nodes.promotions_min) = (state.followed_ns, state.promotions_min);
         let mut abandoned = state.abandoned.clone();
@@ -297,12 +283,9 @@ impl Relay {
     fn handle_node_closed(&mut self, id: ConnectionId, net: &mut Connections) {
         let cx = &mut self.cx;
         if let Some((index, Side::Link)) = self.clients.find(id) {
-            self.clients.with(index, |client, routes| {
-                client.handle_link_lost(routes, cx, net)
-            });
+            self.clients.with(index, |client, routes| client.handle_link_lost(routes, cx, net));
         } else if let Some(index) = self.nodes.index_of(id) {
-            self.nodes
-                .disconnect(index, "the connection has ended", cx, net);
+            self.nodes.disconnect(index, "the connection has ended", cx, net);
         }
     }
 }
@@ -311,33 +294,18 @@ impl Relay {
 struct Callbacks<'a>(&'a mut Relay);
 
 impl Handler for Callbacks<'_> {
-    fn accepted(
-        &mut self,
-        net: &mut Connections,
-        _: ListenerId,
-        id: ConnectionId,
-        peer: SocketAddr,
-    ) {
+    fn accepted(&mut self, net: &mut Connections, _: ListenerId, id: ConnectionId, peer: SocketAddr) {
         if self.0.stop_began_ns.is_some() {
             return net.close(id, Close::Now);
         }
-        self.0
-            .clients
-            .handle_accepted(id, peer, &mut self.0.cx, net);
+        self.0.clients.handle_accepted(id, peer, &mut self.0.cx, net);
     }
 
-    fn connected(
-        &mut self,
-        net: &mut Connections,
-        id: ConnectionId,
-        result: Result<(), ErrorKind>,
-    ) {
+    fn connected(&mut self, net: &mut Connections, id: ConnectionId, result: Result<(), ErrorKind>) {
         if result.is_err() {
             return self.0.handle_node_closed(id, net);
         }
-        let Relay {
-            cx, clients, nodes, ..
-        } = self.0;
+        let Relay { cx, clients, nodes, .. } = self.0;
         if let Some((index, _)) = clients.find(id) {
             clients.with(index, |client, _| client.handle_connected(cx, net));
         } else if let Some(index) = nodes.index_of(id) {
@@ -347,9 +315,7 @@ impl Handler for Callbacks<'_> {
 
     #[inline]
     fn received(&mut self, net: &mut Connections, id: ConnectionId, bytes: &[u8]) -> usize {
-        let Relay {
-            cx, clients, nodes, ..
-        } = self.0;
+        let Relay { cx, clients, nodes, .. } = self.0;
         if let Some((index, side)) = clients.find(id) {
             return clients.with(index, |client, routes| match side {
                 Side::Socket => client.handle_received(bytes, routes, cx, net),
@@ -377,9 +343,7 @@ impl Handler for Callbacks<'_> {
     fn peer_finished(&mut self, net: &mut Connections, id: ConnectionId) {
         let Relay { cx, clients, .. } = self.0;
         match clients.find(id) {
-            Some((index, Side::Socket)) => {
-                clients.with(index, |client, _| client.handle_finished(cx, net))
-            }
+            Some((index, Side::Socket)) => clients.with(index, |client, _| client.handle_finished(cx, net)),
             _ => self.0.handle_node_closed(id, net),
         }
     }
@@ -392,9 +356,7 @@ impl Handler for Callbacks<'_> {
     fn closed(&mut self, net: &mut Connections, id: ConnectionId, _: CloseReason) {
         let Relay { cx, clients, .. } = self.0;
         match clients.find(id) {
-            Some((index, Side::Socket)) => {
-                clients.with(index, |client, _| client.handle_closed(cx, net))
-            }
+            Some((index, Side::Socket)) => clients.with(index, |client, _| client.handle_closed(cx, net)),
             _ => self.0.handle_node_closed(id, net),
         }
     }

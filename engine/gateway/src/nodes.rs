@@ -69,17 +69,11 @@ impl Node {
 
     /// Its working watch connection.
     fn up(&self) -> Option<Followed> {
-        let Watch {
-            id, address, stage, ..
-        } = self.watch?;
+        let Watch { id, address, stage, .. } = self.watch?;
         let Stage::Up(status) = stage else {
             return None;
         };
-        Some(Followed {
-            watch: id,
-            address,
-            status,
-        })
+        Some(Followed { watch: id, address, status })
     }
 }
 
@@ -148,17 +142,13 @@ impl Nodes {
 
     pub fn views(&self) -> impl Iterator<Item = NodeView<'_>> {
         let nodes = self.nodes.iter().filter(|node| !self.is_alias(node));
-        nodes.map(|node| NodeView {
-            name: &node.name,
-            is_connected: node.up().is_some(),
-        })
+        nodes.map(|node| NodeView { name: &node.name, is_connected: node.up().is_some() })
     }
 
     pub fn handle_resolved(&mut self, name: &HostPort, addresses: &[SocketAddr]) {
         // The order of known addresses stays, so that a failed one is not tried first again.
         let is_new = |node: &&mut Node| {
-            node.addresses.len() != addresses.len()
-                || addresses.iter().any(|new| !node.addresses.contains(new))
+            node.addresses.len() != addresses.len() || addresses.iter().any(|new| !node.addresses.contains(new))
         };
         let node = self.nodes.iter_mut().find(|node| node.name == *name);
         if let Some(node) = node.filter(is_new) {
@@ -211,13 +201,7 @@ impl Nodes {
         node.listed = (Vec::new(), false);
         match driver.connect(address) {
             Ok(id) => {
-                node.watch = Some(Watch {
-                    id,
-                    address,
-                    stage: Stage::Connecting,
-                    heard_ns: now_ns,
-                    sent_ns: now_ns,
-                });
+                node.watch = Some(Watch { id, address, stage: Stage::Connecting, heard_ns: now_ns, sent_ns: now_ns });
             }
             Err(_) => node.addresses.rotate_left(1),
         }
@@ -243,9 +227,7 @@ impl Nodes {
             return node.addresses.rotate_left(failed);
         };
         self.has_changed = true;
-        self.must_relink |= self
-            .followed
-            .is_some_and(|it| it.status.node == status.node);
+        self.must_relink |= self.followed.is_some_and(|it| it.status.node == status.node);
         if let Some(suppressed) = cx.may_log() {
             let (address, node) = (&node.name, status.node);
             tracing::warn!(node, %address, reason = why, suppressed, "lost the watch connection to a node");
@@ -322,19 +304,13 @@ impl Nodes {
                 self.has_changed |= watch.stage != Stage::Up(status);
                 (watch.stage, node.id) = (Stage::Up(status), Some(status.node));
             }
-            NodePacket::Address {
-                index: position,
-                count,
-                node: id,
-                address,
-            } => self.handle_address(index, (position, count), id, address),
+            NodePacket::Address { index: position, count, node: id, address } => {
+                self.handle_address(index, (position, count), id, address)
+            }
             NodePacket::Opened { .. } | NodePacket::Resumed { .. } => {
                 return Err(LinkError::Unexpected(frame.packet_type));
             }
-            NodePacket::Confirmed { .. }
-            | NodePacket::Refused { .. }
-            | NodePacket::Soup(_)
-            | NodePacket::Ignored => {}
+            NodePacket::Confirmed { .. } | NodePacket::Refused { .. } | NodePacket::Soup(_) | NodePacket::Ignored => {}
         }
         Ok(packet)
     }
@@ -365,15 +341,8 @@ impl Nodes {
     /// Follows the serving node with the highest promotions and term. Returns whether all links must be replaced.
     pub fn choose_leader(&mut self, cx: &mut Context, net: &mut Connections) -> bool {
         self.has_changed = false;
-        let is_serving =
-            |it: &Followed| it.status.term != 0 && it.status.promotions >= self.promotions_min;
-        let rank = |it: &Followed| {
-            (
-                it.status.promotions,
-                it.status.term,
-                Some(*it) == self.followed,
-            )
-        };
+        let is_serving = |it: &Followed| it.status.term != 0 && it.status.promotions >= self.promotions_min;
+        let rank = |it: &Followed| (it.status.promotions, it.status.term, Some(*it) == self.followed);
         let serving = self.nodes.iter().filter_map(Node::up).filter(is_serving);
         let best = serving.max_by_key(rank);
         let before = std::mem::replace(&mut self.followed, best);
@@ -389,12 +358,7 @@ impl Nodes {
             cx.stats.leader_changes += 1;
         }
         match (best, cx.may_log()) {
-            (
-                Some(Followed {
-                    address, status, ..
-                }),
-                Some(_),
-            ) => {
+            (Some(Followed { address, status, .. }), Some(_)) => {
                 let Status { node, term, .. } = status;
                 tracing::info!(node, term, %address, outage_ms, "following the leader");
             }
@@ -455,11 +419,7 @@ impl Nodes {
         node.watch = state.watch.map(|watch| Watch {
             id: ConnectionId(watch.connection),
             address: watch.address,
-            stage: Stage::Up(Status {
-                node: watch.node,
-                promotions: watch.promotions,
-                term: watch.term,
-            }),
+            stage: Stage::Up(Status { node: watch.node, promotions: watch.promotions, term: watch.term }),
             heard_ns: cx.clock.now_ns,
             sent_ns: 0,
         });

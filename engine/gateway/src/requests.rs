@@ -18,8 +18,7 @@ const ENTRY_LENGTH_MAX: usize = TIME_LENGTH + CLIENT_FRAME_LENGTH_MAX;
 
 // Otherwise a full buffer could wait for a confirmation that needs more requests. A longer request ends the session.
 const _: () = assert!(
-    CONFIRM_INTERVAL as usize * (TIME_LENGTH + FRAME_HEADER_LENGTH + INBOUND_LENGTH_MAX)
-        + ENTRY_LENGTH_MAX
+    CONFIRM_INTERVAL as usize * (TIME_LENGTH + FRAME_HEADER_LENGTH + INBOUND_LENGTH_MAX) + ENTRY_LENGTH_MAX
         <= REQUEST_BUFFER_BYTES_MIN as usize
 );
 
@@ -39,14 +38,7 @@ pub(crate) struct Requests {
 
 impl Requests {
     pub fn new(limit: usize) -> Self {
-        Self {
-            bytes: Vec::with_capacity(limit),
-            limit,
-            start: 0,
-            cursor: 0,
-            confirmed: 0,
-            count: 0,
-        }
+        Self { bytes: Vec::with_capacity(limit), limit, start: 0, cursor: 0, confirmed: 0, count: 0 }
     }
 
     pub fn clear(&mut self) {
@@ -145,9 +137,7 @@ impl Requests {
         while at < entries.len() {
             let packet = entries.get(at + TIME_LENGTH..).map(link::split);
             match packet {
-                Some(Ok(Some(frame)))
-                    if matches!(frame.packet_type, b'U' | kind::STALE_REQUEST) =>
-                {
+                Some(Ok(Some(frame))) if matches!(frame.packet_type, b'U' | kind::STALE_REQUEST) => {
                     at += TIME_LENGTH + frame.length();
                 }
                 _ => return false,

@@ -41,8 +41,7 @@ impl Requirement {
     pub fn of(config: &Config) -> Self {
         let mut required = Self::new(config.network.connections_max, config.sessions.len());
         if let Some(feed) = &config.feed {
-            required.files +=
-                (PUBLISHER + store::DESCRIPTORS_MAX + server::descriptors_max(feed)) as u64;
+            required.files += (PUBLISHER + store::DESCRIPTORS_MAX + server::descriptors_max(feed)) as u64;
         }
         required
     }
@@ -96,16 +95,9 @@ pub fn prepare(config: &Config, report: fn(&str)) -> Result<Allocation, Fatal> {
     // allows it.
     let connections_max = config.network.connections_max;
     let sessions = config.sessions.len().max(connections_max as usize);
-    let desired = Requirement {
-        streams: Requirement::new(connections_max, sessions).streams,
-        ..required
-    };
-    let limit = raise(desired.sum()).map_err(|e| {
-        Fatal::new(
-            ExitCode::Setup,
-            format!("cannot raise the open files limit: {e}"),
-        )
-    })?;
+    let desired = Requirement { streams: Requirement::new(connections_max, sessions).streams, ..required };
+    let limit = raise(desired.sum())
+        .map_err(|e| Fatal::new(ExitCode::Setup, format!("cannot raise the open files limit: {e}")))?;
     let remedy = format!("ulimit -n {0} (systemd: LimitNOFILE={0})", required.sum());
     let allocation = allocate(&desired, limit).map_err(|minimum| {
         let what = format!(
@@ -148,28 +140,18 @@ pub fn raise(wanted: u64) -> io::Result<u64> {
 mod tests {
     use super::*;
 
-    const REQUIRED: Requirement = Requirement {
-        files: 600,
-        connections: 1_000 + SPARE_CONNECTIONS as u64,
-        streams: 400,
-        sessions: 300,
-    };
+    const REQUIRED: Requirement =
+        Requirement { files: 600, connections: 1_000 + SPARE_CONNECTIONS as u64, streams: 400, sessions: 300 };
 
     #[test]
     fn prioritises_journal_then_connections_then_stream_files() {
         let of = |limit| allocate(&REQUIRED, limit);
-        let all = Allocation {
-            connections_max: 1_000,
-            open_writers_max: 328,
-        };
+        let all = Allocation { connections_max: 1_000, open_writers_max: 328 };
         assert_eq!(of(REQUIRED.sum()), Ok(all));
         assert_eq!(of(u64::MAX), Ok(all));
         let spare = u64::from(SPARE_CONNECTIONS);
         let fewer_files = of(1_700 + spare).unwrap();
-        assert_eq!(
-            (fewer_files.connections_max, fewer_files.open_writers_max),
-            (1_000, 178)
-        );
+        assert_eq!((fewer_files.connections_max, fewer_files.open_writers_max), (1_000, 178));
         assert_eq!(of(1_024).unwrap().connections_max, 424 - SPARE_CONNECTIONS);
         // Every session must be able to connect, or the start is refused.
         assert_eq!(of(900 + spare).unwrap().connections_max, 300);

@@ -22,12 +22,7 @@ pub enum Ports {
 #[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
 pub fn check_addresses(config: &Config, ports: Ports) -> Result<(), Fatal> {
     // A drill has production's file and publishes nothing. Recovery reports a marker that cannot be read.
-    let is_drill = || {
-        matches!(
-            Drill::read(&DirectStorage::at(&journal_directory(config))),
-            Ok(Some(_))
-        )
-    };
+    let is_drill = || matches!(Drill::read(&DirectStorage::at(&journal_directory(config))), Ok(Some(_)));
     let Some(feed) = config.feed.as_ref().filter(|_| !is_drill()) else {
         return Ok(());
     };
@@ -36,22 +31,17 @@ pub fn check_addresses(config: &Config, ports: Ports) -> Result<(), Fatal> {
         Ports::MayBeInUse => SocketAddr::new(address.ip(), 0),
     };
     let unusable = |key: &str, address: SocketAddr, error: &dyn Display| {
-        let what = format!(
-            "{key} = \"{address}\": {error}; name an address of this host, with a free port"
-        );
+        let what = format!("{key} = \"{address}\": {error}; name an address of this host, with a free port");
         Fatal::new(ExitCode::Bind, what)
     };
-    let drop_copy = feed
-        .drop_copy_listen
-        .map(|it| ("feed.drop_copy_listen", it));
+    let drop_copy = feed.drop_copy_listen.map(|it| ("feed.drop_copy_listen", it));
     for (key, address) in [("feed.listen", feed.listen)].into_iter().chain(drop_copy) {
         ReservedAddress::new(probed(address)).map_err(|error| unusable(key, address, &error))?;
     }
     let network = Sockets::new(&config.network);
     if !feed.retransmit_networks.is_empty() {
         let bound = network.bind_datagram(Endpoint::Unicast(probed(feed.listen)), 0);
-        bound
-            .map_err(|error| unusable("feed.listen", feed.listen, &format_args!("UDP: {error}")))?;
+        bound.map_err(|error| unusable("feed.listen", feed.listen, &format_args!("UDP: {error}")))?;
     }
     MulticastSocket::bind(feed, &network).map(drop)
 }

@@ -16,9 +16,7 @@ pub(crate) fn set_identity(config: &Config, counters: &Counters) {
         counters.counter(CounterId::NodeId).set(config.cluster.node);
     }
     let has_feed = config.feed.is_some();
-    counters
-        .counter(CounterId::FeedEnabled)
-        .set(has_feed.into());
+    counters.counter(CounterId::FeedEnabled).set(has_feed.into());
 }
 
 #[derive(Debug)]
@@ -49,9 +47,7 @@ impl Gauges {
     ) -> Self {
         let counter = |id| counters.counter(id);
         let queue = |name, size_bytes| {
-            counters
-                .labelled(CounterId::QueueSize, name)
-                .set(size_bytes);
+            counters.labelled(CounterId::QueueSize, name).set(size_bytes);
             counters.labelled(CounterId::QueueDepth, name)
         };
         let ring = |name, ring: DepthGauge| {
@@ -61,12 +57,7 @@ impl Gauges {
         let is_single = !config.cluster.is_enabled();
         if is_single {
             counters.labelled(CounterId::Role, "leader").set(1);
-            for id in [
-                CounterId::HasLeader,
-                CounterId::Voters,
-                CounterId::Quorum,
-                CounterId::VotersHealthy,
-            ] {
+            for id in [CounterId::HasLeader, CounterId::Voters, CounterId::Quorum, CounterId::VotersHealthy] {
                 counter(id).set(1);
             }
         }

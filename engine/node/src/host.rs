@@ -1,8 +1,5 @@
 //! Runs agents on threads: CPU pinning, the duty cycle, idle strategies and clean shutdown.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "runs agents on threads; the simulator steps them instead"
-)]
+#![expect(clippy::disallowed_methods, reason = "runs agents on threads; the simulator steps them instead")]
 
 use crate::health::Pulse;
 use crate::stage::MakeAgent;
@@ -32,11 +29,7 @@ pub fn run_thread(
     if !config.agents.contains(&AgentName::OrderEntry) {
         capabilities::restrict(Retain::Nothing);
     }
-    let timeout_max = if config
-        .agents
-        .iter()
-        .all(|name| AgentName::FEED.contains(name))
-    {
+    let timeout_max = if config.agents.iter().all(|name| AgentName::FEED.contains(name)) {
         Parker::FEED_TIMEOUT_MAX
     } else {
         Parker::TIMEOUT_MAX
@@ -65,9 +58,7 @@ fn prepare_wait(stages: &mut [Stage], wait: &mut WaitSet) {
 }
 
 fn now(platform: &SharedPlatform) -> Now {
-    Now {
-        monotonic_ns: platform.monotonic_ns(),
-    }
+    Now { monotonic_ns: platform.monotonic_ns() }
 }
 
 fn run_stages(
@@ -138,12 +129,7 @@ impl Parker {
     const FEED_TIMEOUT_MAX: Duration = Duration::from_millis(50);
 
     fn new(waker: Waker, timeout_max: Duration) -> Self {
-        Self {
-            wait: WaitSet::new(waker),
-            is_announced: false,
-            timeout: Self::TIMEOUT_MIN,
-            timeout_max,
-        }
+        Self { wait: WaitSet::new(waker), is_announced: false, timeout: Self::TIMEOUT_MIN, timeout_max }
     }
 
     #[inline]
@@ -171,11 +157,7 @@ impl Idler {
     const BACKOFF_YIELDS: u64 = 1_100;
 
     pub(crate) fn new(idle: Idle, waker: Option<Waker>, timeout_max: Duration) -> Self {
-        Self {
-            idle,
-            empty: 0,
-            parker: waker.map(|waker| Parker::new(waker, timeout_max)),
-        }
+        Self { idle, empty: 0, parker: waker.map(|waker| Parker::new(waker, timeout_max)) }
     }
 
     /// `prepare` adds the thread's event sources to a wait.
@@ -196,10 +178,7 @@ impl Idler {
             Idle::Backoff if self.empty < Self::BACKOFF_YIELDS => std::thread::yield_now(),
             Idle::Backoff => std::thread::sleep(Duration::from_micros(50)),
             Idle::Park => {
-                let parker = self
-                    .parker
-                    .as_mut()
-                    .expect("a thread that parks has a waker");
+                let parker = self.parker.as_mut().expect("a thread that parks has a waker");
                 parker.after_empty_cycle(prepare);
             }
         }
@@ -279,11 +258,7 @@ mod tests {
         fn do_work(&mut self, _: Now) -> Result<usize, Fatal> {
             Ok(0)
         }
-        fn do_work_yielding(
-            &mut self,
-            _: Now,
-            yield_now: &mut dyn FnMut(),
-        ) -> Result<usize, Fatal> {
+        fn do_work_yielding(&mut self, _: Now, yield_now: &mut dyn FnMut()) -> Result<usize, Fatal> {
             for _ in 0..3 {
                 let before = self.0.get();
                 std::thread::sleep(Duration::from_millis(1));
@@ -317,34 +292,14 @@ mod tests {
         stop.expect(1);
         stop.request();
         let counted = Arc::clone(&cycles);
-        let make: MakeAgent = Box::new(|| {
-            Ok(Box::new(Waiting {
-                since_ns: None,
-                cycles: counted,
-            }))
-        });
-        let thread = ThreadConfig {
-            core: None,
-            nice: None,
-            idle: Idle::Yield,
-            agents: Vec::new(),
-        };
+        let make: MakeAgent = Box::new(|| Ok(Box::new(Waiting { since_ns: None, cycles: counted })));
+        let thread = ThreadConfig { core: None, nice: None, idle: Idle::Yield, agents: Vec::new() };
         let begun = Instant::now();
-        run_thread(
-            &thread,
-            vec![(AgentName::Sequencer, make)],
-            None,
-            &stop,
-            &ThisMachine::shared(),
-            &Pulse::default(),
-        );
+        run_thread(&thread, vec![(AgentName::Sequencer, make)], None, &stop, &ThisMachine::shared(), &Pulse::default());
         assert!(!stop.has_failed());
         // A sleep takes at least the requested time.
         let cycles_max = begun.elapsed().as_nanos() / STOP_PAUSE.as_nanos() + 2;
         let cycles = cycles.load(Ordering::Relaxed);
-        assert!(
-            (2..=cycles_max).contains(&(cycles as u128)),
-            "{cycles} cycles"
-        );
+        assert!((2..=cycles_max).contains(&(cycles as u128)), "{cycles} cycles");
     }
 }

@@ -19,9 +19,7 @@ use crate::host::run_thread;
 use crate::pipeline::{Parts, Pipeline, WorkerParts};
 use crate::repair::RepairingNode;
 use crate::stage::MakeAgent;
-use lockstep_api::config::{
-    AgentName, Config, SPARE_CONNECTIONS, ThreadConfig, counters_file, journal_directory,
-};
+use lockstep_api::config::{AgentName, Config, SPARE_CONNECTIONS, ThreadConfig, counters_file, journal_directory};
 use lockstep_control::admin::{AdminServer, Restarter};
 use lockstep_journal::directory::{self, FormatOptions};
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
@@ -93,8 +91,7 @@ pub struct Node {
 #[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
 pub fn format_journal(config: &Config) -> Result<PathBuf, Fatal> {
     let path = journal_directory(config);
-    let storage = DirectStorage::create(&path)
-        .map_err(|e| Fatal::new(journal::storage_code(&e), e.to_string()))?;
+    let storage = DirectStorage::create(&path).map_err(|e| Fatal::new(journal::storage_code(&e), e.to_string()))?;
     let mut options = FormatOptions::new_cluster(system_time_ns())
         .map_err(|e| Fatal::new(ExitCode::Io, format!("random ids: {e}")))?;
     if let Some(key) = lockstep_cluster::startup::read_key(config)? {
@@ -127,8 +124,7 @@ pub fn refuse_second_start(config: &Config) -> Result<(), Fatal> {
     let until = Instant::now() + STALE_LOCK_TIMEOUT;
     let process = loop {
         // Recovery reports any other problem with the directory, with a better message.
-        let lock =
-            DirectStorage::open(&directory).and_then(|storage| storage.lock(directory::LOCK_NAME));
+        let lock = DirectStorage::open(&directory).and_then(|storage| storage.lock(directory::LOCK_NAME));
         let Err(StorageError::Locked { process, .. }) = lock else {
             return Ok(());
         };
@@ -143,10 +139,7 @@ pub fn refuse_second_start(config: &Config) -> Result<(), Fatal> {
     };
     let command = process.and_then(command_line).unwrap_or_default();
     let process = process.map_or("another process".to_owned(), |id| format!("process {id}"));
-    let is_tool = command
-        .split(' ')
-        .nth(1)
-        .is_some_and(|word| word == "journal");
+    let is_tool = command.split(' ').nth(1).is_some_and(|word| word == "journal");
     let what = if is_tool {
         format!("{} is in use by {process}", directory.display())
     } else {
@@ -189,8 +182,7 @@ impl Node {
         let network = Sockets::new(&config.network);
         // This forks, so it comes before the large allocations, the journal's lock and the listeners.
         if let Some(bypass) = network.bypass()
-            && let Err(error) =
-                bypass.start_reset_watcher(descriptors.connections_max + SPARE_CONNECTIONS)
+            && let Err(error) = bypass.start_reset_watcher(descriptors.connections_max + SPARE_CONNECTIONS)
         {
             tracing::warn!(
                 %error,
@@ -198,8 +190,7 @@ impl Node {
             );
         }
         let counters = create_counters(config)?;
-        let health =
-            HealthReporter::start(&counters, &platform).map_err(|e| thread_fatal("health", &e))?;
+        let health = HealthReporter::start(&counters, &platform).map_err(|e| thread_fatal("health", &e))?;
         let mut parts = Parts {
             platform: Arc::clone(&platform),
             network,
@@ -239,41 +230,22 @@ impl Node {
         wakers.extend(pipeline.status.wakers.all());
         pipeline.stop.wake_on_request(wakers);
         let allocations = options.allocation_count;
-        let housekeeping = Housekeeping::new(
-            &counters,
-            allocations,
-            signals::page_bytes(),
-            Box::new(pipeline.gauges),
-        )
-        .map_err(|e| thread_fatal("housekeeping", &e))?;
+        let housekeeping = Housekeeping::new(&counters, allocations, signals::page_bytes(), Box::new(pipeline.gauges))
+            .map_err(|e| thread_fatal("housekeeping", &e))?;
         let agents_done = Arc::<AtomicBool>::default();
         let mut worker_threads = Vec::new();
-        for worker in pipeline
-            .workers
-            .into_iter()
-            .chain([Box::new(housekeeping) as _])
-        {
+        for worker in pipeline.workers.into_iter().chain([Box::new(housekeeping) as _]) {
             let (name, is_awaited) = (worker.name(), worker.is_awaited_at_stop());
             let started = start_worker(worker, &platform, &agents_done);
             worker_threads.push((started.map_err(|e| thread_fatal(name, &e))?, is_awaited));
         }
-        let has_feed = pipeline
-            .agents
-            .iter()
-            .any(|(name, _)| *name == AgentName::FeedServer);
+        let has_feed = pipeline.agents.iter().any(|(name, _)| *name == AgentName::FeedServer);
         let agents = pipeline.agents.into_iter().map(|(name, make)| match name {
             AgentName::OrderEntry => (name, restricting_capabilities(make, bypass.clone())),
             _ => (name, make),
         });
         let wakers = &pipeline.status.wakers;
-        let agents = start_threads(
-            config,
-            agents.collect(),
-            wakers,
-            &pipeline.stop,
-            &platform,
-            &health,
-        )?;
+        let agents = start_threads(config, agents.collect(), wakers, &pipeline.stop, &platform, &health)?;
         if config.cluster.is_enabled() {
             health.show_leader(Arc::clone(&pipeline.status));
         }
@@ -347,13 +319,10 @@ impl Node {
         self.stop.request();
         join(self.agents, &self.stop);
         self.agents_done.store(true, Ordering::Release);
-        let awaited = self
-            .worker_threads
-            .into_iter()
-            .filter_map(|(worker, is_awaited)| {
-                worker.thread().unpark();
-                is_awaited.then_some(worker)
-            });
+        let awaited = self.worker_threads.into_iter().filter_map(|(worker, is_awaited)| {
+            worker.thread().unpark();
+            is_awaited.then_some(worker)
+        });
         join(awaited.collect(), &self.stop);
         match self.stop.take_fatal() {
             Some(fatal) => Err(fatal),
@@ -416,25 +385,19 @@ fn recover_and_repair(
         let failure = match parts.try_recover(config, data) {
             Ok(recovered) => {
                 counters.counter(CounterId::DamagedFiles).set(0);
-                return Ok(Recovered {
-                    repaired_files,
-                    ..recovered
-                });
+                return Ok(Recovered { repaired_files, ..recovered });
             }
             Err(failure) if failure.missing.is_none() => return Err(failure.fatal),
             Err(failure) => failure,
         };
-        let default = Some(lockstep_api::config::default_archive_directory(config))
-            .filter(|path| path.exists());
+        let default = Some(lockstep_api::config::default_archive_directory(config)).filter(|path| path.exists());
         let archive = config.archive.directory.clone().or(default);
         let archive = archive.as_deref().map(DirectStorage::at);
         let mut node = RepairingNode::new(config, parts, (data, archive), failure, counters)?;
         health.set_state(NodeState::Repairing);
         repaired_files += loop {
             if parts.platform.must_stop() {
-                return Err(Fatal::stop(
-                    "stopped during the repair of the journal; the next start resumes it",
-                ));
+                return Err(Fatal::stop("stopped during the repair of the journal; the next start resumes it"));
             }
             let monotonic_ns = parts.platform.monotonic_ns();
             match node.do_work(Now { monotonic_ns })? {
@@ -465,10 +428,7 @@ fn keep_workers_off(pinned: &[u32]) -> bool {
     event_log::keep_off(pinned);
     match affinity::keep_off(pinned) {
         Ok(true) => return true,
-        Ok(false) => tracing::warn!(
-            ?pinned,
-            "all cores are pinned to agents: worker threads will preempt them"
-        ),
+        Ok(false) => tracing::warn!(?pinned, "all cores are pinned to agents: worker threads will preempt them"),
         Err(error) => tracing::warn!(%error, "worker threads may run on the agents' cores"),
     }
     false
@@ -533,10 +493,7 @@ fn start_threads(
         let name = format!("agents-{i}");
         let pulse = Arc::<Pulse>::default();
         // The other agents may block on the disk, and no order waits for them.
-        if AgentName::ALL
-            .iter()
-            .any(|agent| thread.agents.contains(agent))
-        {
+        if AgentName::ALL.iter().any(|agent| thread.agents.contains(agent)) {
             let names = Vec::from_iter(thread.agents.iter().map(ToString::to_string));
             health.watch(format!("{name} ({})", names.join(", ")), Arc::clone(&pulse));
         }

@@ -94,17 +94,12 @@ impl<S: Storage> OrderPath<S> {
             created.map_err(|e| Fatal::new(ExitCode::Setup, format!("{what}: {e}")))
         };
         let network = &config.network;
-        let (ingress, from_order_entry) =
-            new_ring(network.ingress_ring_bytes as usize, 1, "ingress ring")?;
+        let (ingress, from_order_entry) = new_ring(network.ingress_ring_bytes as usize, 1, "ingress ring")?;
         let (operator, from_operator) = new_ring(OPERATOR_RING_BYTES, 1, "operator ring")?;
-        let (to_clients, egress) = new_ring(
-            network.egress_ring_bytes as usize,
-            egress_readers,
-            "egress ring",
-        )?;
+        let (to_clients, egress) = new_ring(network.egress_ring_bytes as usize, egress_readers, "egress ring")?;
         let depths = [ingress.gauge(), to_clients.gauge()];
-        let (results, results_out, queries) = queries::create()
-            .map_err(|e| Fatal::new(ExitCode::Setup, format!("operator result ring: {e}")))?;
+        let (results, results_out, queries) =
+            queries::create().map_err(|e| Fatal::new(ExitCode::Setup, format!("operator result ring: {e}")))?;
         let status = status_of(&machine, wakers, platform, counters);
         let (buffer, committed) = (Arc::clone(&log.buffer), log.end());
         let leadership = Arc::new(match log.member {
@@ -116,8 +111,7 @@ impl<S: Storage> OrderPath<S> {
         let batch_limits = BatchLimits {
             records_max: config.journal.batch_records_max,
             // The journal may have been formatted with smaller segments than are configured now.
-            bytes_max: (config.journal.batch_bytes_max as usize)
-                .min(log.appender.body_length_max()),
+            bytes_max: (config.journal.batch_bytes_max as usize).min(log.appender.body_length_max()),
         };
         let sequencer = Sequencer::new(
             log.appender,
@@ -127,9 +121,7 @@ impl<S: Storage> OrderPath<S> {
             Arc::clone(&status),
             counters,
         );
-        let writer = log.writer.with_options(WriterOptions {
-            depth: config.journal.writes_in_flight as usize,
-        });
+        let writer = log.writer.with_options(WriterOptions { depth: config.journal.writes_in_flight as usize });
         let consensus = ConsensusParts {
             log: log.consensus_reader,
             buffer: Arc::clone(&buffer),
@@ -158,15 +150,7 @@ impl<S: Storage> OrderPath<S> {
             solo: Solo::new(Term(log.term), policy, committed).with_timeline(timeline),
             replica: log.member,
             engine,
-            ends: PathEnds {
-                ingress,
-                operator,
-                egress,
-                depths,
-                results: results_out,
-                queries,
-                status,
-            },
+            ends: PathEnds { ingress, operator, egress, depths, results: results_out, queries, status },
             log: LogAccess {
                 buffer,
                 storage: log.storage,
@@ -179,12 +163,7 @@ impl<S: Storage> OrderPath<S> {
     }
 }
 
-fn status_of(
-    machine: &StateMachine,
-    wakers: Wakers,
-    platform: &SharedPlatform,
-    counters: &Counters,
-) -> Arc<Status> {
+fn status_of(machine: &StateMachine, wakers: Wakers, platform: &SharedPlatform, counters: &Counters) -> Arc<Status> {
     let applied = AppliedDigest {
         index: machine.last_index(),
         digest: machine.digest(),
@@ -203,9 +182,6 @@ fn status_of(
 /// Returns the address space for the messages that one batch can produce: two executions for each
 /// order that can rest, and a few messages for each record.
 fn spill_bytes(config: &Config, machine: &StateMachine) -> usize {
-    let orders = machine
-        .bounds()
-        .open_orders_max
-        .max(config.capacity.open_orders_max) as usize;
+    let orders = machine.bounds().open_orders_max.max(config.capacity.open_orders_max) as usize;
     (2 * orders + 8 * config.journal.batch_records_max as usize) * (FRAME_MAX + 8)
 }

@@ -58,9 +58,7 @@ pub struct Pipeline<S: Storage = DirectStorage> {
 
 impl<S: Storage> std::fmt::Debug for Pipeline<S> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Pipeline")
-            .field("status", &self.status)
-            .finish_non_exhaustive()
+        f.debug_struct("Pipeline").field("status", &self.status).finish_non_exhaustive()
     }
 }
 
@@ -76,37 +74,14 @@ impl<S: Storage> Pipeline<S> {
         let time = cluster_time(config, &mut parts);
         let platform = Arc::clone(&parts.platform);
         let wakers = Wakers::new(&config.threads).map_err(setup_fatal("eventfd of a thread"))?;
-        let venue = Venue::new(
-            config,
-            &recovered,
-            &parts,
-            wakers.of(AgentName::OrderEntry),
-            counters,
-        )?;
+        let venue = Venue::new(config, &recovered, &parts, wakers.of(AgentName::OrderEntry), counters)?;
         let sleeper = Sleeper::new().map_err(setup_fatal("eventfd of the control worker"))?;
         let operator_waker = sleeper.waker();
-        let cluster = time.map(|time| {
-            ClusterEnds::new(&recovered, &mut parts, time, venue.logins, sleeper.waker())
-        });
-        let Recovered {
-            machine,
-            data,
-            log,
-            streams,
-            reader,
-            finish,
-            unlogged,
-            repaired_files,
-        } = recovered;
+        let cluster = time.map(|time| ClusterEnds::new(&recovered, &mut parts, time, venue.logins, sleeper.waker()));
+        let Recovered { machine, data, log, streams, reader, finish, unlogged, repaired_files } = recovered;
 
         let mut path = OrderPath::new(config, machine, log, 2, wakers, &platform, counters)?;
-        let gauges = Gauges::new(
-            config,
-            &path.ends.status,
-            &path.log.buffer,
-            path.ends.depths,
-            counters,
-        );
+        let gauges = Gauges::new(config, &path.ends.status, &path.log.buffer, path.ends.depths, counters);
         let mut node = Builder::new(config, counters, &platform, path.ends.status);
         let mut archiver = worker_parts.archiver;
         if archiver.default_parent.is_none() {
@@ -116,9 +91,7 @@ impl<S: Storage> Pipeline<S> {
         path.log.streams = Some(streams.root().clone());
 
         let cluster = match path.replica.zip(cluster.transpose()?) {
-            Some((replica, ends)) => {
-                Some(node.add_replica(path.consensus, replica, &path.log, ends)?)
-            }
+            Some((replica, ends)) => Some(node.add_replica(path.consensus, replica, &path.log, ends)?),
             None => {
                 node.add_agent(AgentName::Consensus, path.consensus.into_agent(path.solo));
                 None
@@ -129,10 +102,7 @@ impl<S: Storage> Pipeline<S> {
         node.add_backup(&path.log);
         node.add_feed(&path.log, &data, &parts, &venue.control.passwords)?;
         node.add_repair(&path.log, streams.live(), repaired_files);
-        node.add_worker(SegmentWorker::new(
-            path.log.preparer,
-            worker_parts.segments_nice,
-        ));
+        node.add_worker(SegmentWorker::new(path.log.preparer, worker_parts.segments_nice));
         node.add_agent(AgentName::Sequencer, path.sequencer);
         node.add_agent(AgentName::Journal, path.journal);
         node.add_agent(AgentName::Engine, path.engine);
@@ -146,10 +116,7 @@ impl<S: Storage> Pipeline<S> {
             skips: Skips::new(unlogged),
             sleeper,
         };
-        let order_entry = OrderEntryEnds {
-            ingress: path.ends.ingress,
-            egress: path.ends.egress,
-        };
+        let order_entry = OrderEntryEnds { ingress: path.ends.ingress, egress: path.ends.egress };
         node.add_order_entry(parts, order_entry, venue.sessions, (streams, reader), &data)?;
         let commands = node.add_control(control, venue.control);
 
@@ -170,11 +137,7 @@ impl<S: Storage> Pipeline<S> {
 }
 
 /// Refuses to create a venue that this node cannot hold, because its capacities could never be lowered again.
-fn check_initial_capacity(
-    config: &Config,
-    machine: &StateMachine,
-    capacity: &Capacity,
-) -> Result<(), Fatal> {
+fn check_initial_capacity(config: &Config, machine: &StateMachine, capacity: &Capacity) -> Result<(), Fatal> {
     if machine.bounds() != Bounds::default() || config.cluster.join.is_some() {
         return Ok(());
     }
@@ -204,9 +167,7 @@ fn usable_archive<S: Storage>(journal: &S, archive: Option<S>) -> Result<Option<
         Ok(()) => Ok(Some(archive)),
         Err(ArchiveError::Storage(error)) => Err(storage_fatal(&error)),
         Err(error) => {
-            tracing::error!(
-                "archive: {error}. Until the next start, nothing is archived or trimmed"
-            );
+            tracing::error!("archive: {error}. Until the next start, nothing is archived or trimmed");
             Ok(None)
         }
     }

@@ -129,10 +129,7 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
     fn handle_failure(&mut self, why: &str, now_ns: u64) -> Result<(), Fatal> {
         let cause = &self.cause.message;
         if self.peers.is_none() {
-            return Err(Fatal::new(
-                self.cause.code,
-                format!("cannot restore {why}. {cause}"),
-            ));
+            return Err(Fatal::new(self.cause.code, format!("cannot restore {why}. {cause}")));
         }
         if now_ns >= self.report_ns {
             self.report_ns = now_ns + RETRY_NS[1];

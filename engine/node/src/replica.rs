@@ -42,26 +42,14 @@ pub fn build<S: Storage, N: Network + 'static>(
         meta: log.meta,
     };
     let (status, host) = (Arc::clone(&consensus.status), (Arc::clone(&platform), key));
-    let Prepared {
-        parts,
-        workers,
-        requests,
-    } = startup::prepare(config, status, recovered, ends, &files, shared, host)?;
+    let Prepared { parts, workers, requests } =
+        startup::prepare(config, status, recovered, ends, &files, shared, host)?;
     let limits = parts.driver_limits();
     let agent: MakeAgent = Box::new(move || {
         let driver = network.driver(&limits);
-        let driver =
-            driver.map_err(|e| Fatal::new(ExitCode::Setup, format!("network driver: {e}")))?;
-        let now = Now {
-            monotonic_ns: platform.monotonic_ns(),
-        };
-        Ok(Box::new(
-            consensus.into_agent(Replica::new(parts, driver, now)?),
-        ))
+        let driver = driver.map_err(|e| Fatal::new(ExitCode::Setup, format!("network driver: {e}")))?;
+        let now = Now { monotonic_ns: platform.monotonic_ns() };
+        Ok(Box::new(consensus.into_agent(Replica::new(parts, driver, now)?)))
     });
-    Ok(ReplicaAgent {
-        agent,
-        workers,
-        requests,
-    })
+    Ok(ReplicaAgent { agent, workers, requests })
 }

@@ -86,11 +86,7 @@ impl std::fmt::Debug for Stage {
 
 impl Stage {
     pub fn new(name: AgentName, agent: Box<dyn Agent>) -> Self {
-        Self {
-            name,
-            agent,
-            stopping: None,
-        }
+        Self { name, agent, stopping: None }
     }
 
     pub fn name(&self) -> AgentName {
@@ -103,11 +99,7 @@ impl Stage {
 
     /// Runs one duty cycle, in normal operation or during shutdown. Returns the work count.
     pub fn do_work(&mut self, now: Now, stop: &Stop) -> Result<usize, Fatal> {
-        if !stop.is_requested() {
-            self.agent.do_work(now)
-        } else {
-            self.stop_work(now, stop)
-        }
+        if !stop.is_requested() { self.agent.do_work(now) } else { self.stop_work(now, stop) }
     }
 
     /// Runs one duty cycle of a clean shutdown. Agents finish in pipeline order; downstream agents
@@ -150,10 +142,7 @@ impl StopReport {
     const PERIOD_NS: u64 = 1_000_000_000;
 
     fn new(begun: Now) -> Self {
-        Self {
-            begun,
-            due_ns: begun.monotonic_ns + Self::PERIOD_NS,
-        }
+        Self { begun, due_ns: begun.monotonic_ns + Self::PERIOD_NS }
     }
 
     fn poll(&mut self, now: Now, agent: &dyn Agent) {
@@ -179,14 +168,10 @@ mod tests {
 
     #[test]
     fn a_long_stop_is_reported_once_a_second() {
-        let at = |ms: u64| Now {
-            monotonic_ns: 5_000_000_000 + ms * 1_000_000,
-        };
+        let at = |ms: u64| Now { monotonic_ns: 5_000_000_000 + ms * 1_000_000 };
         let mut report = StopReport::new(at(0));
-        let reports: Vec<_> = [0, 999, 1_000, 1_500, 1_999, 2_000, 7_300, 7_400]
-            .into_iter()
-            .map(|ms| report.due(at(ms)))
-            .collect();
+        let reports: Vec<_> =
+            [0, 999, 1_000, 1_500, 1_999, 2_000, 7_300, 7_400].into_iter().map(|ms| report.due(at(ms))).collect();
         let expected = [None, None, Some(1), None, None, Some(2), Some(7), None];
         assert_eq!(reports, expected);
     }

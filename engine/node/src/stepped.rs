@@ -75,10 +75,7 @@ impl<S: Storage> SteppedNode<S> {
     pub fn new(pipeline: Pipeline<S>) -> Result<Self, Fatal> {
         let agents = pipeline.agents.into_iter();
         let agents = agents.map(|(name, make)| Ok(Stage::new(name, make()?)));
-        let workers = pipeline.workers.into_iter().map(|worker| SteppedWorker {
-            worker,
-            due_ns: Some(0),
-        });
+        let workers = pipeline.workers.into_iter().map(|worker| SteppedWorker { worker, due_ns: Some(0) });
         let agents: Vec<Stage> = agents.collect::<Result<_, Fatal>>()?;
         pipeline.stop.expect(agents.len());
         Ok(Self {
@@ -106,18 +103,13 @@ impl<S: Storage> SteppedNode<S> {
 
     /// Returns whether every agent has finished after [`Stop::request`].
     pub fn is_stopped(&self) -> bool {
-        self.agents
-            .iter()
-            .all(|agent| agent.is_finished(&self.stop))
+        self.agents.iter().all(|agent| agent.is_finished(&self.stop))
     }
 
     /// Completes a clean shutdown, so that the next start has nothing to repair. Returns the final
     /// state.
     pub fn finish(self) -> Result<Option<FinalState>, Fatal> {
-        assert!(
-            self.is_stopped(),
-            "the node is still running: stop or drop it"
-        );
+        assert!(self.is_stopped(), "the node is still running: stop or drop it");
         // Closes their files, as a process exit would.
         drop((self.agents, self.workers));
         self.finish.after_clean_stop()?;

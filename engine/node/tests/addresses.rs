@@ -55,17 +55,13 @@ fn kill_and_readdress(node: &mut Node, ip: IpAddr, host: Option<&str>) {
 fn await_mesh(cluster: &mut Cluster) {
     cluster.run("all connections", |cluster| {
         let running = || cluster.nodes.iter().filter(|node| node.running.is_some());
-        running()
-            .all(|node| node.counter(CounterId::PeersConnected) + 1 == running().count() as u64)
+        running().all(|node| node.counter(CounterId::PeersConnected) + 1 == running().count() as u64)
     });
     cluster.run_for(Duration::from_millis(100));
 }
 
 fn restart_all(cluster: &mut Cluster) {
-    let running = cluster
-        .nodes
-        .iter_mut()
-        .filter(|node| node.running.is_some());
+    let running = cluster.nodes.iter_mut().filter(|node| node.running.is_some());
     let mut running: Vec<_> = running.collect();
     running.iter_mut().for_each(|node| node.running = None);
     running.iter_mut().for_each(|node| node.start());
@@ -178,36 +174,22 @@ fn node_that_lost_its_table_overrides_its_old_entry() {
         }
         cluster.nodes[0].start();
     }
-    cluster.run("the new address", |cluster| {
-        cluster.view(2).members[0].address == "10.9.0.1:9000"
-    });
+    cluster.run("the new address", |cluster| cluster.view(2).members[0].address == "10.9.0.1:9000");
 }
 
 /// A promotion must not take a node for dead because one of its addresses is.
 #[test]
 fn promotion_tries_every_address_of_a_peer() {
     let mut cluster = Cluster::with(use_names);
-    let records = [
-        ("node1", ip(0, 1)),
-        ("node2", ip(0, 2)),
-        ("node3", ip(0, 3)),
-    ];
+    let records = [("node1", ip(0, 1)), ("node2", ip(0, 2)), ("node3", ip(0, 3))];
     set_records(&cluster, &records);
     cluster.await_leader();
     await_mesh(&mut cluster);
     // Node 1 is alive, but cannot dial, and only the last of its addresses works.
-    cluster
-        .nodes
-        .iter_mut()
-        .for_each(|node| node.running = None);
-    set_records(
-        &cluster,
-        &[9, 8, 7, 0].map(|network| ("node1", ip(network, 1))),
-    );
+    cluster.nodes.iter_mut().for_each(|node| node.running = None);
+    set_records(&cluster, &[9, 8, 7, 0].map(|network| ("node1", ip(network, 1))));
     cluster.nodes[0].machine.network().names.clear();
-    cluster
-        .network
-        .partition(&[ip(0, 3)], &[9, 8, 7].map(|network| ip(network, 1)));
+    cluster.network.partition(&[ip(0, 3)], &[9, 8, 7].map(|network| ip(network, 1)));
     [0, 2].into_iter().for_each(|at| cluster.nodes[at].start());
     let promote = Command::PromoteNode(PromoteNode {
         fenced_by: "a test".to_owned(),
@@ -262,22 +244,14 @@ fn late_bytes_of_a_dead_process_are_no_duplicate() {
     cluster.await_leader();
     await_mesh(&mut cluster);
     let (peer, old) = (ip(0, 1), ip(0, 3));
-    let slow = Link {
-        delay: Duration::from_millis(500),
-        ..Link::default()
-    };
+    let slow = Link { delay: Duration::from_millis(500), ..Link::default() };
     cluster.network.set_link(old, peer, slow);
     cluster.run_for(Duration::from_millis(700));
     let refusals = cluster.nodes[0].counter(CounterId::PeerRejections);
     // From a new host, its handshake overtakes what the old process has sent.
     kill_and_readdress(&mut cluster.nodes[2], ip(7, 3), Some("10.7.0.3"));
     cluster.nodes[2].start();
-    let waited = cluster.run("the new connection", |cluster| {
-        cluster.view(2).members[0].connected
-    });
+    let waited = cluster.run("the new connection", |cluster| cluster.view(2).members[0].connected);
     assert!(waited >= slow.delay, "no late bytes: {waited:?}");
-    assert_eq!(
-        cluster.nodes[0].counter(CounterId::PeerRejections),
-        refusals
-    );
+    assert_eq!(cluster.nodes[0].counter(CounterId::PeerRejections), refusals);
 }

@@ -1,9 +1,7 @@
 //! A definition file takes effect entirely or not at all, also across a failover.
 
 use super::harness::Cluster;
-use lockstep_api::admin::protocol::{
-    ApplyDefinition, Command, CommandResult, Outcome, RecordOutcome, Reply,
-};
+use lockstep_api::admin::protocol::{ApplyDefinition, Command, CommandResult, Outcome, RecordOutcome, Reply};
 
 /// Enough instruments for several batches.
 const INSTRUMENTS: u64 = 300;
@@ -68,16 +66,10 @@ fn the_apply_with_a_stale_difference_is_refused() {
     let mut cluster = cluster();
     let [first, second] = ["ONE", "TWO"].map(|symbol| {
         let request = request(&format!("[[instrument]]\nsymbol = \"{symbol}\""));
-        let dry_run = ApplyDefinition {
-            dry_run: true,
-            ..request.clone()
-        };
+        let dry_run = ApplyDefinition { dry_run: true, ..request.clone() };
         let shown = apply(&mut cluster, dry_run);
         assert_eq!(shown.records, []);
-        ApplyDefinition {
-            revision: Some(shown.difference.unwrap().revision),
-            ..request
-        }
+        ApplyDefinition { revision: Some(shown.difference.unwrap().revision), ..request }
     });
     let instruments = progress(&mut cluster).1;
     let applied = apply(&mut cluster, first.clone());

@@ -14,31 +14,21 @@ use std::time::Duration;
 
 /// Longer than any election.
 const LONG: Duration = Duration::from_secs(2);
-const ANN: &str =
-    "uid 7 pid 8: TICKET-1, with a note that is too long for one control message between the nodes";
+const ANN: &str = "uid 7 pid 8: TICKET-1, with a note that is too long for one control message between the nodes";
 
 /// Returns each record of this kind in a node's journal, as `COMMAND by OPERATOR`.
 pub fn recorded(cluster: &mut Cluster, at: usize, kind: Kind) -> Vec<String> {
     cluster.run_for(LONG);
-    let journal = cluster.nodes[at]
-        .disk
-        .open_directory(JOURNAL_DIRECTORY)
-        .unwrap();
+    let journal = cluster.nodes[at].disk.open_directory(JOURNAL_DIRECTORY).unwrap();
     let meta = read_meta(&journal).unwrap();
     let mut reader = JournalReader::new(journal, &meta, ReadOptions::ALL);
     let mut found = Vec::new();
     while let Some(batch) = reader.next_batch().unwrap() {
         let mut rest = batch.body();
         while let Ok((record, after)) = Record::parse(rest) {
-            let text = |tag| {
-                String::from_utf8_lossy(record.parts().find(tag).map_or(&[], |part| part.value))
-            };
+            let text = |tag| String::from_utf8_lossy(record.parts().find(tag).map_or(&[], |part| part.value));
             if record.header().kind == kind {
-                found.push(format!(
-                    "{} by {}",
-                    text(PartTag::COMMAND),
-                    text(PartTag::OPERATOR)
-                ));
+                found.push(format!("{} by {}", text(PartTag::COMMAND), text(PartTag::OPERATOR)));
             }
             rest = after;
         }
@@ -48,12 +38,7 @@ pub fn recorded(cluster: &mut Cluster, at: usize, kind: Kind) -> Vec<String> {
 
 fn submit(cluster: &Cluster, at: usize, command: &str) -> Receiver<Outcome> {
     let command: Command = serde_json::from_str(command).expect(command);
-    cluster.nodes[at]
-        .running
-        .as_ref()
-        .unwrap()
-        .commands
-        .give(command, ANN)
+    cluster.nodes[at].running.as_ref().unwrap().commands.give(command, ANN)
 }
 
 /// Returns whether the node accepted the command.
@@ -92,11 +77,7 @@ fn records_each_command_once_despite_polling() {
     // A refused command is recorded too, as admin commands are. The refusal completes it, so a
     // retry is a new command.
     for _ in 0..2 {
-        assert!(!execute(
-            cluster,
-            STANDBY,
-            r#"{"replace_node":{"by":6,"node":4}}"#
-        ));
+        assert!(!execute(cluster, STANDBY, r#"{"replace_node":{"by":6,"node":4}}"#));
     }
     let mut expected = vec!["add_node node=4 standby=true by a test".to_owned()];
     expected.extend(commands.map(|(_, words)| format!("{words} by {ANN}")));
@@ -126,11 +107,7 @@ fn change_that_survives_failover_has_audit_record() {
             lost += 1;
             continue;
         }
-        assert_eq!(
-            found,
-            [format!("set_policy policy=replicated by {ANN}")],
-            "after {steps} steps"
-        );
+        assert_eq!(found, [format!("set_policy policy=replicated by {ANN}")], "after {steps} steps");
         survived += 1;
         if survived == 3 {
             break;
@@ -163,24 +140,10 @@ fn next_leader_records_accepted_loss_once() {
     }
     cluster.run_for(2 * LONG);
     assert_eq!(cluster.leader(), None);
-    let accepting = (0..3)
-        .find(|at| {
-            execute(
-                &mut cluster,
-                *at,
-                r#"{"accept_loss":{"records":"unknown"}}"#,
-            )
-        })
-        .unwrap();
+    let accepting = (0..3).find(|at| execute(&mut cluster, *at, r#"{"accept_loss":{"records":"unknown"}}"#)).unwrap();
     cluster.nodes[accepting].hanging_worker = Some("operator");
     cluster.run_for(LONG);
-    assert!(
-        cluster.nodes[accepting]
-            .status()
-            .unwrap()
-            .leading()
-            .is_some()
-    );
+    assert!(cluster.nodes[accepting].status().unwrap().leading().is_some());
     assert_eq!(cluster.leader(), None);
     cluster.nodes[accepting].running = None;
     cluster.nodes[accepting].hanging_worker = None;

@@ -25,9 +25,7 @@ fn node_with_smaller_log_buffer_resumes_after_it_fills() {
     });
     if cluster.await_leader() == short {
         cluster.admin(short, r#"{"transfer_leadership":{"to":1}}"#);
-        cluster.run("another leader", |cluster| {
-            cluster.leader().is_some_and(|leader| leader != short)
-        });
+        cluster.run("another leader", |cluster| cluster.leader().is_some_and(|leader| leader != short));
     }
     let leader = cluster.leader().unwrap();
     let [mut buyer, _seller] = cluster.log_in(Default::default());
@@ -45,10 +43,7 @@ fn node_with_smaller_log_buffer_resumes_after_it_fills() {
     });
     let ahead = durable(&cluster, leader) - durable(&cluster, short);
     assert!((SHORT_RING / 2..=SHORT_RING).contains(&ahead), "{ahead}");
-    cluster
-        .nodes
-        .iter_mut()
-        .for_each(|node| node.hanging = None);
+    cluster.nodes.iter_mut().for_each(|node| node.hanging = None);
     cluster.run("all responses", |_| buyer.poll().len() > orders as usize);
     cluster.await_convergence();
     assert_eq!(cluster.leader(), Some(leader));

@@ -13,19 +13,13 @@ fn a_configured_standby_needs_no_command_and_may_start_late() {
             cluster.nodes[STANDBY].running = None;
         }
         let clients = cluster.log_in(Default::default());
-        let mut venue = Venue {
-            cluster,
-            clients,
-            trades: 0,
-        };
+        let mut venue = Venue { cluster, clients, trades: 0 };
         venue.trade();
         if is_late {
             venue.cluster.nodes[STANDBY].start();
         }
         let leader = venue.cluster.await_leader();
-        venue.cluster.run("a ready standby", |cluster| {
-            cluster.nodes[leader].counter(CounterId::StandbysReady) == 1
-        });
+        venue.cluster.run("a ready standby", |cluster| cluster.nodes[leader].counter(CounterId::StandbysReady) == 1);
         venue.cluster.await_convergence();
         let members = venue.cluster.view(leader).members;
         let roles = members.iter().map(|member| (member.voter, member.standby));

@@ -6,8 +6,7 @@ use super::replacement::trade_until;
 use super::site::{STANDBY, Venue};
 use super::stepped::Client;
 use lockstep_api::admin::protocol::{
-    AddNode, CapacityView, ChangeState, Command, CommandResult, Outcome, RecordOutcome, Reply,
-    SetCapacity,
+    AddNode, CapacityView, ChangeState, Command, CommandResult, Outcome, RecordOutcome, Reply, SetCapacity,
 };
 use lockstep_api::config::{AgentName, HashCost, hash_password};
 use lockstep_node::stage::run_cycle;
@@ -23,10 +22,7 @@ const SMALL: u64 = 22 << 20;
 const REPORTED: Duration = Duration::from_millis(1_500);
 
 fn orders(open_orders_max: u32) -> Command {
-    Command::SetCapacity(SetCapacity {
-        open_orders_max: Some(open_orders_max),
-        ..SetCapacity::default()
-    })
+    Command::SetCapacity(SetCapacity { open_orders_max: Some(open_orders_max), ..SetCapacity::default() })
 }
 
 fn raise(cluster: &mut Cluster, command: Command) -> Result<(), String> {
@@ -80,15 +76,11 @@ fn a_session_above_the_old_capacity_is_served_by_every_node_without_a_restart() 
     let mut venue = Venue::with_standby();
     let leader = venue.cluster.await_leader();
     let term = venue.cluster.view(leader).term;
-    let sessions = SetCapacity {
-        sessions_max: Some(ID),
-        ..SetCapacity::default()
-    };
+    let sessions = SetCapacity { sessions_max: Some(ID), ..SetCapacity::default() };
     raise(&mut venue.cluster, Command::SetCapacity(sessions)).unwrap();
     let hash = hash_password(&Password::new("secret").unwrap(), HashCost::CHEAP).unwrap();
-    let define = format!(
-        r#"{{"define_session":{{"id":{ID},"user":"carol","firm":"ACME","password_argon2id":"{hash}"}}}}"#
-    );
+    let define =
+        format!(r#"{{"define_session":{{"id":{ID},"user":"carol","firm":"ACME","password_argon2id":"{hash}"}}}}"#);
     venue.cluster.admin(leader, &define);
     venue.trade();
     let cluster = &mut venue.cluster;
@@ -131,16 +123,10 @@ fn a_small_standby_blocks_a_raise_even_while_it_is_down() {
     restart_with_memory(cluster, STANDBY, 2 * SMALL);
     raise(cluster, orders(20_000)).unwrap();
     let why = raise(cluster, orders(19_999)).unwrap_err();
-    assert!(
-        why.contains("capacity.open_orders_max = 19999: must be 20000 to"),
-        "{why}"
-    );
+    assert!(why.contains("capacity.open_orders_max = 19999: must be 20000 to"), "{why}");
     venue.trade();
     venue.cluster.await_convergence();
-    assert_eq!(
-        capacity(&mut venue.cluster, STANDBY).open_orders_max,
-        20_000
-    );
+    assert_eq!(capacity(&mut venue.cluster, STANDBY).open_orders_max, 20_000);
 }
 
 /// Each raise fits by itself. The first one times out without a quorum, so the second is checked against the old
@@ -151,10 +137,7 @@ fn two_raises_in_flight_cannot_exceed_the_memory_together() {
     cluster.await_leader();
     (0..3).for_each(|at| restart_with_memory(&mut cluster, at, SMALL));
     let leader = cluster.await_leader();
-    let trades = Command::SetCapacity(SetCapacity {
-        trades_max: Some((1 << 18) + 12_000),
-        ..SetCapacity::default()
-    });
+    let trades = Command::SetCapacity(SetCapacity { trades_max: Some((1 << 18) + 12_000), ..SetCapacity::default() });
     let followers = [1, 2].map(|after| (leader + after) % 3);
     for at in followers {
         cluster.nodes[at].hanging = Some(AgentName::Journal);
@@ -172,10 +155,7 @@ fn two_raises_in_flight_cannot_exceed_the_memory_together() {
     cluster.run_for(REPORTED);
     cluster.await_convergence();
     let view = capacity(&mut cluster, leader);
-    assert_eq!(
-        (view.trades_max, view.open_orders_max),
-        ((1 << 18) + 12_000, 1_000)
-    );
+    assert_eq!((view.trades_max, view.open_orders_max), ((1 << 18) + 12_000, 1_000));
 }
 
 #[test]
@@ -183,10 +163,7 @@ fn a_node_that_joins_too_small_stops_and_the_status_says_why() {
     let mut cluster = Cluster::new();
     let mut clients = cluster.log_in(Default::default());
     raise(&mut cluster, orders(20_000)).unwrap();
-    let add = Command::AddNode(AddNode {
-        node: Some(4),
-        standby: true,
-    });
+    let add = Command::AddNode(AddNode { node: Some(4), standby: true });
     let (trades, state) = (&mut 0, ChangeState::AwaitingNode);
     trade_until(&mut cluster, &mut clients, trades, &add, state);
     cluster.add(4, &[1, 2, 3, 4]);
@@ -202,10 +179,7 @@ fn a_node_that_joins_too_small_stops_and_the_status_says_why() {
     cluster.run_for(REPORTED);
     let leader = cluster.await_leader();
     let problems = cluster.view(leader).members[STANDBY].problems.join("; ");
-    assert!(
-        problems.contains("too small: the capacities need"),
-        "{problems}"
-    );
+    assert!(problems.contains("too small: the capacities need"), "{problems}");
     cluster.trade(&mut clients, *trades + 1);
 }
 

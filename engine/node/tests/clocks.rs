@@ -56,11 +56,8 @@ fn skewed_leader_continues_from_cluster_time() {
         cluster.nodes[leader].running = None;
         cluster.run_for(LONG);
         cluster.nodes[other].start();
-        let serves =
-            |cluster: &Cluster, at: usize| cluster.nodes[at].status().unwrap().is_serving();
-        cluster.run("the skewed leader", |cluster| {
-            cluster.nodes[skewed].status().unwrap().leading().is_some()
-        });
+        let serves = |cluster: &Cluster, at: usize| cluster.nodes[at].status().unwrap().is_serving();
+        cluster.run("the skewed leader", |cluster| cluster.nodes[skewed].status().unwrap().leading().is_some());
         assert_eq!(problems(&mut cluster, skewed), ["clock skew"]);
         cluster.run("the handover", |cluster| serves(cluster, other));
         assert_true_time(&mut cluster, other);
@@ -115,10 +112,7 @@ fn a_promotion_continues_from_cluster_time_or_needs_a_large_step_confirmed() {
     venue.await_standby();
     assert_true_time(&mut venue.cluster, STANDBY);
 
-    for (skew_ns, shown) in [
-        (2 * HOUR, "step by +2 h"),
-        (-2 * HOUR - 60 * S, "step by -2 h"),
-    ] {
+    for (skew_ns, shown) in [(2 * HOUR, "step by +2 h"), (-2 * HOUR - 60 * S, "step by -2 h")] {
         let mut venue = Venue::with_standby();
         venue.lose_site();
         let cluster = &mut venue.cluster;

@@ -35,11 +35,7 @@ fn clients_miss_no_message_in_failover() {
     cluster.trade(&mut clients, 3);
     cluster.await_convergence();
     for client in clients {
-        let kinds: Vec<_> = client
-            .messages
-            .iter()
-            .map(|message| char::from(message[0]))
-            .collect();
+        let kinds: Vec<_> = client.messages.iter().map(|message| char::from(message[0])).collect();
         let text: String = kinds.into_iter().collect();
         assert!(["SAEAEAE", "SAEAEAE"].contains(&text.as_str()), "{text}");
     }
@@ -87,15 +83,8 @@ fn leader_transfers_leadership_before_clean_shutdown() {
     let mut clients = cluster.log_in(Default::default());
     cluster.trade(&mut clients, 1);
     let before = cluster.leader().unwrap();
-    cluster.nodes[before]
-        .running
-        .as_ref()
-        .unwrap()
-        .stop
-        .request();
-    let gap = cluster.run("another leader", |cluster| {
-        cluster.leader().is_some_and(|leader| leader != before)
-    });
+    cluster.nodes[before].running.as_ref().unwrap().stop.request();
+    let gap = cluster.run("another leader", |cluster| cluster.leader().is_some_and(|leader| leader != before));
     assert!(gap < Duration::from_millis(30), "{gap:?} without a leader");
     cluster.stop(before);
     let mut clients = cluster.log_in(clients.map(|client| client.messages));
@@ -136,30 +125,18 @@ fn a_login_waits_for_the_election_and_is_not_refused_before_it() {
     });
     let connect = |(at, user): (usize, _)| {
         let address = cluster.nodes[at].address();
-        (
-            at,
-            Client::connect(&cluster.network, address, user, Vec::new()),
-        )
+        (at, Client::connect(&cluster.network, address, user, Vec::new()))
     };
     let mut clients = [(others[0], "ALICE"), (others[1], "BOB")].map(connect);
     cluster.run("responses", |_| {
-        clients
-            .iter_mut()
-            .for_each(|(_, client)| drop(client.poll()));
-        clients
-            .iter()
-            .all(|(_, client)| client.is_logged_in || client.is_disconnected)
+        clients.iter_mut().for_each(|(_, client)| drop(client.poll()));
+        clients.iter().all(|(_, client)| client.is_logged_in || client.is_disconnected)
     });
     let leader = cluster.leader().unwrap();
     for (at, client) in clients {
         assert_eq!(client.is_logged_in, at == leader);
         let redirect = format!("node {} leads: ", leader + 1);
-        assert_eq!(
-            client.text.starts_with(&redirect),
-            at != leader,
-            "{}",
-            client.text
-        );
+        assert_eq!(client.text.starts_with(&redirect), at != leader, "{}", client.text);
     }
 }
 
@@ -173,46 +150,24 @@ fn status_shows_fault_tolerance_and_leadership_can_be_transferred() {
     cluster.await_convergence();
     let leader = cluster.leader().unwrap();
     let view = cluster.view(leader);
-    assert_eq!(
-        (view.role, view.leader),
-        (NodeRole::Leader, Some(view.node))
-    );
-    let is_healthy = |member: &MemberView| {
-        member.connected && member.problems.is_empty() && member.lag_batches == Some(0)
-    };
-    assert!(
-        view.members[1..]
-            .iter()
-            .all(|m| m.quorum_survives == Some(true))
-    );
-    let others = view
-        .members
-        .iter()
-        .filter(|member| member.node != view.node);
-    assert!(
-        others.clone().count() == 2 && others.clone().all(is_healthy),
-        "{view:?}"
-    );
+    assert_eq!((view.role, view.leader), (NodeRole::Leader, Some(view.node)));
+    let is_healthy =
+        |member: &MemberView| member.connected && member.problems.is_empty() && member.lag_batches == Some(0);
+    assert!(view.members[1..].iter().all(|m| m.quorum_survives == Some(true)));
+    let others = view.members.iter().filter(|member| member.node != view.node);
+    assert!(others.clone().count() == 2 && others.clone().all(is_healthy), "{view:?}");
 
     // With one node down, a second failure would lose quorum.
     let (down, other) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.nodes[down].running = None;
     (0..300).for_each(|_| cluster.step());
     let view = cluster.view(leader);
-    let expendable = view
-        .members
-        .iter()
-        .map(|member| member.quorum_survives.unwrap());
+    let expendable = view.members.iter().map(|member| member.quorum_survives.unwrap());
     let expected = (0..3).map(|at| at == down);
     assert!(expendable.eq(expected), "{view:?}");
     assert!(!view.members[down].connected);
 
-    let to = |at: usize| {
-        Command::TransferLeadership(TransferLeadership {
-            to: Some(at as u64 + 1),
-            force: false,
-        })
-    };
+    let to = |at: usize| Command::TransferLeadership(TransferLeadership { to: Some(at as u64 + 1), force: false });
     let Outcome::Error(refused) = cluster.command(leader, to(down)) else {
         panic!("a dead node was made the leader");
     };
@@ -221,10 +176,7 @@ fn status_shows_fault_tolerance_and_leadership_can_be_transferred() {
         panic!("the transfer was refused");
     };
     let transfer: TransferView = transfer.try_into().unwrap();
-    assert_eq!(
-        (transfer.from, transfer.to),
-        (leader as u64 + 1, other as u64 + 1)
-    );
+    assert_eq!((transfer.from, transfer.to), (leader as u64 + 1, other as u64 + 1));
     let mut clients = cluster.log_in(clients.map(|client| client.messages));
     assert_eq!(cluster.leader(), Some(other));
     cluster.trade(&mut clients, 2);

@@ -34,8 +34,7 @@ fn add_definition(cluster: &mut Cluster) {
 /// Gives each node a definition that shows in every entry which node it came from.
 fn mark_with_node_id(config: &mut Config) {
     let node = config.cluster.node as u32;
-    config.day.close_at =
-        TimeOfDay::from_ms((15 + node) * HOUR_MS).map(lockstep_api::config::CloseAt::Time);
+    config.day.close_at = TimeOfDay::from_ms((15 + node) * HOUR_MS).map(lockstep_api::config::CloseAt::Time);
     config.instruments[0].fields.lot_size = Some(u64::from(node).into());
     for session in &mut config.sessions {
         session.fields.self_trade_group = Some(node);
@@ -50,11 +49,7 @@ fn marks(cluster: &mut Cluster, at: usize) -> [u64; 4] {
     let sessions = cluster.admin(at, r#""show_sessions""#);
     [
         (closes_at - TEN_O_CLOCK_NS) / (u64::from(HOUR_MS) * 1_000_000) - 5,
-        instruments[0]["lot_size"]
-            .as_str()
-            .unwrap()
-            .parse::<u64>()
-            .unwrap(),
+        instruments[0]["lot_size"].as_str().unwrap().parse::<u64>().unwrap(),
         number(&sessions[0]["self_trade_group"]),
         number(&sessions[1]["self_trade_group"]),
     ]
@@ -80,10 +75,7 @@ fn set_password(cluster: &mut Cluster, session: u32, hash: &str) {
 }
 
 fn restart_all(cluster: &mut Cluster) -> usize {
-    cluster
-        .nodes
-        .iter_mut()
-        .for_each(|node| node.running = None);
+    cluster.nodes.iter_mut().for_each(|node| node.running = None);
     cluster.nodes.iter_mut().for_each(|node| node.start());
     cluster.await_leader()
 }
@@ -174,10 +166,7 @@ fn different_and_empty_files_change_nothing() {
     for _ in 0..2 {
         cluster.run_for(Duration::from_secs(2));
         let to = (leader + 1) % 3;
-        cluster.admin(
-            leader,
-            &format!(r#"{{"transfer_leadership":{{"to":{}}}}}"#, to + 1),
-        );
+        cluster.admin(leader, &format!(r#"{{"transfer_leadership":{{"to":{}}}}}"#, to + 1));
         cluster.run("the transfer", |cluster| cluster.leader() == Some(to));
         leader = to;
         check(&mut cluster, leader);

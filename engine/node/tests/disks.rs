@@ -18,11 +18,7 @@ fn trading(mut cluster: Cluster) -> (Cluster, [Client; 2], [usize; 3]) {
     cluster.trade(&mut clients, 1);
     cluster.await_convergence();
     let leader = cluster.leader().unwrap();
-    (
-        cluster,
-        clients,
-        [0, 1, 2].map(|after| (leader + after) % 3),
-    )
+    (cluster, clients, [0, 1, 2].map(|after| (leader + after) % 3))
 }
 
 /// Cuts the power, and flips a bit at this offset from the last byte of the log: 0 corrupts the
@@ -47,11 +43,7 @@ fn assert_waits(cluster: &mut Cluster, at: usize, problem: &str) {
     for _ in 0..2 {
         cluster.nodes[at].start();
         cluster.run_for(LONG);
-        assert_eq!(
-            cluster.view(at).leader,
-            None,
-            "elected without an acknowledged order"
-        );
+        assert_eq!(cluster.view(at).leader, None, "elected without an acknowledged order");
         assert!(has_problem(cluster, at, problem));
         cluster.stop(at);
     }
@@ -121,11 +113,7 @@ fn a_power_loss_with_torn_tails_and_new_device_numbers_needs_no_operator() {
             cluster.nodes[at].disk.renumber_device();
         }
         cluster.nodes[nodes[0]].start();
-        assert!(has_problem(
-            &mut cluster,
-            nodes[0],
-            MemberView::TRUNCATED_TAIL
-        ));
+        assert!(has_problem(&mut cluster, nodes[0], MemberView::TRUNCATED_TAIL));
         nodes[1..].iter().for_each(|at| cluster.nodes[*at].start());
         assert_resumes(&mut cluster, clients, 2);
     }
@@ -206,8 +194,7 @@ fn accepting_loss_continues_from_the_longest_log() {
 /// is lost.
 #[test]
 fn a_kill_with_unsynced_acknowledgements_restricts_no_vote() {
-    let replicated =
-        Cluster::with(|config| config.acknowledge.policy = AcknowledgementPolicy::Replicated);
+    let replicated = Cluster::with(|config| config.acknowledge.policy = AcknowledgementPolicy::Replicated);
     let (mut cluster, mut clients, [leader, slow, _]) = trading(replicated);
     cluster.run_for(LONG);
     cluster.nodes[slow].hanging = Some(AgentName::Journal);
@@ -233,9 +220,7 @@ fn a_sole_voter_does_not_replace_a_truncated_batch_that_a_standby_has_as_committ
     venue.trade();
     let cluster = &mut venue.cluster;
     let committed = cluster.view(STANDBY).committed;
-    cluster.run("the commit at a standby", |cluster| {
-        cluster.nodes[0].status().unwrap().commit_index().0 == committed
-    });
+    cluster.run("the commit at a standby", |cluster| cluster.nodes[0].status().unwrap().commit_index().0 == committed);
     lose_power_and_flip(&mut cluster.nodes[STANDBY], 0);
     cluster.nodes[STANDBY].start();
     cluster.run_for(3 * LONG);

@@ -69,9 +69,7 @@ fn a_rolling_restart_changes_the_setting_and_one_node_cannot_downgrade() {
 fn a_manipulated_message_closes_only_its_connection_and_is_counted() {
     type Attack = fn(Vec<u8>, &[u8]) -> Vec<u8>;
     let attacks: [(&str, Attack); 6] = [
-        ("altered", |a, b| {
-            [&a[..30], &[!a[30]], &a[31..], b].concat()
-        }),
+        ("altered", |a, b| [&a[..30], &[!a[30]], &a[31..], b].concat()),
         ("replayed", |a, b| [&a, &a, b].concat()),
         ("reordered", |a, b| [b, &a].concat()),
         ("omitted", |_, b| b.to_vec()),
@@ -146,10 +144,7 @@ fn run_undisturbed(cluster: &mut Cluster, leader: usize, steps: u32) {
 #[test]
 fn keys_rotate_without_an_election_or_a_lost_connection() {
     let mut cluster = Cluster::new();
-    cluster.network.set_default_link(Link {
-        jitter: Duration::from_millis(8),
-        ..Link::default()
-    });
+    cluster.network.set_default_link(Link { jitter: Duration::from_millis(8), ..Link::default() });
     let keys = [KEY, NEW_KEY, b"the key after that one", KEY];
     let mut trades = 0;
     for leader in 0..3 {
@@ -157,10 +152,7 @@ fn keys_rotate_without_an_election_or_a_lost_connection() {
         let present = cluster.await_leader();
         if present != leader {
             let to = leader + 1;
-            cluster.admin(
-                present,
-                &format!(r#"{{"transfer_leadership":{{"to":{to}}}}}"#),
-            );
+            cluster.admin(present, &format!(r#"{{"transfer_leadership":{{"to":{to}}}}}"#));
         }
         cluster.run("the transfer", |cluster| cluster.leader() == Some(leader));
         let mut clients = cluster.log_in(Default::default());
@@ -177,11 +169,7 @@ fn keys_rotate_without_an_election_or_a_lost_connection() {
                     client.poll();
                 }
                 run_undisturbed(&mut cluster, leader, 100);
-                let executions = clients[0]
-                    .poll()
-                    .iter()
-                    .filter(|kind| **kind == b'E')
-                    .count();
+                let executions = clients[0].poll().iter().filter(|kind| **kind == b'E').count();
                 assert_eq!(executions, trades as usize);
             }
             let members = cluster.view(leader).members;
@@ -210,10 +198,7 @@ fn a_node_with_only_a_removed_key_is_disconnected_until_it_gets_the_new_one() {
         cluster.nodes[at].set_keys(NEW_KEY, None);
     }
     cluster.run_for(Duration::from_millis(3_500));
-    assert_eq!(
-        cluster.nodes[forgotten].counter(CounterId::PeersConnected),
-        0
-    );
+    assert_eq!(cluster.nodes[forgotten].counter(CounterId::PeersConnected), 0);
     let error = cluster.view(leader).members[forgotten].error.clone();
     assert!(error.unwrap().contains("another cluster key"));
     cluster.trade(&mut clients, 1);

@@ -3,9 +3,7 @@
 use super::harness::Cluster;
 use super::recovery::ACCEPT_ANY_LOSS;
 use super::stepped::formatted;
-use lockstep_api::admin::protocol::{
-    AcceptLoss, AcceptedLoss, Command, NodeRole, Outcome, ProblemCode,
-};
+use lockstep_api::admin::protocol::{AcceptLoss, AcceptedLoss, Command, NodeRole, Outcome, ProblemCode};
 use lockstep_api::config::{AcknowledgementPolicy, AgentName, JOURNAL_DIRECTORY, ThreadConfig};
 use lockstep_core::image::{ImageSink, Section};
 use lockstep_core::{Capacity, StateMachine};
@@ -35,22 +33,15 @@ fn node_with_empty_disk_cannot_reuse_its_id() {
     cluster.nodes[lost].disk = formatted(1, 77);
     cluster.nodes[lost].may_exit = true;
     cluster.nodes[lost].start();
-    cluster.run("the new node to exit", |cluster| {
-        cluster.nodes[lost].exit.is_some()
-    });
+    cluster.run("the new node to exit", |cluster| cluster.nodes[lost].exit.is_some());
     let fatal = cluster.nodes[lost].exit.take().unwrap();
     assert_eq!(fatal.code, ExitCode::OtherJournal);
-    assert!(
-        fatal.message.contains("lockstep cluster replace"),
-        "{fatal}"
-    );
+    assert!(fatal.message.contains("lockstep cluster replace"), "{fatal}");
 
     // A single remaining peer is enough to reject it.
     cluster.nodes[other].running = None;
     cluster.nodes[lost].start();
-    cluster.run("the new node to exit", |cluster| {
-        cluster.nodes[lost].exit.is_some()
-    });
+    cluster.run("the new node to exit", |cluster| cluster.nodes[lost].exit.is_some());
     cluster.nodes[other].start();
     cluster.run("a leader", |cluster| cluster.leader().is_some());
 }
@@ -105,14 +96,8 @@ fn possible_data_loss_blocks_election_until_accepted() {
     run_steps(&mut cluster, 4_000 * MS);
     assert_eq!(cluster.leader(), None);
     let view = cluster.view(0);
-    let has_data_loss =
-        |problems: &Vec<String>| problems.iter().any(|name| name == "possible data loss");
-    assert!(
-        view.members
-            .iter()
-            .all(|member| has_data_loss(&member.problems)),
-        "{view:?}"
-    );
+    let has_data_loss = |problems: &Vec<String>| problems.iter().any(|name| name == "possible data loss");
+    assert!(view.members.iter().all(|member| has_data_loss(&member.problems)), "{view:?}");
     let last = |at: usize| view.members[at].last.unwrap();
     let longest = (0..3).max_by_key(|at| last(*at)).unwrap();
     for shorter in (0..3).filter(|at| last(*at) < last(longest)) {
@@ -156,10 +141,7 @@ fn flipped(machine: StateMachine) -> StateMachine {
     machine.write_image(&mut image);
     let digest = machine.digest().to_le_bytes();
     let position = &mut image.0[0].1;
-    let at = position
-        .windows(8)
-        .position(|bytes| bytes == digest)
-        .unwrap();
+    let at = position.windows(8).position(|bytes| bytes == digest).unwrap();
     position[at] ^= 1;
     let sections: Vec<_> = image.0.iter().map(|(s, bytes)| (*s, &bytes[..])).collect();
     StateMachine::load_image(Capacity::default(), &sections).unwrap()
@@ -170,10 +152,7 @@ fn flipped(machine: StateMachine) -> StateMachine {
 fn flipped_in_book(machine: StateMachine) -> StateMachine {
     let mut image = Image::default();
     machine.write_image(&mut image);
-    let books = image
-        .0
-        .iter_mut()
-        .find(|(section, _)| *section == Section::Books);
+    let books = image.0.iter_mut().find(|(section, _)| *section == Section::Books);
     let books = &mut books.unwrap().1;
     let name = b"a resting ordr";
     let found = books.windows(name.len()).position(|bytes| bytes == name);
@@ -188,26 +167,19 @@ fn flipped_in_book(machine: StateMachine) -> StateMachine {
 fn scrub_detects_bit_flip_before_order_trades() {
     let mut cluster = Cluster::with(|config| {
         let thread = config.threads[0].clone();
-        config.threads.push(ThreadConfig {
-            agents: vec![AgentName::Snapshot],
-            ..thread
-        });
+        config.threads.push(ThreadConfig { agents: vec![AgentName::Snapshot], ..thread });
     });
     let [mut alice, _] = cluster.log_in(Default::default());
     alice.named_order(1, b'B', *b"a resting ordr");
     cluster.run("an order", |_| alice.poll().ends_with(b"A"));
     cluster.await_convergence();
     let passes = |cluster: &Cluster, at: usize| cluster.nodes[at].counter(CounterId::ScrubPasses);
-    cluster.run("two passes of each node", |cluster| {
-        (0..3).all(|at| passes(cluster, at) >= 2)
-    });
+    cluster.run("two passes of each node", |cluster| (0..3).all(|at| passes(cluster, at) >= 2));
     let wrong = (cluster.leader().unwrap() + 1) % 3;
     cluster.nodes[wrong].running = None;
     cluster.nodes[wrong].start_with(flipped_in_book);
     cluster.nodes[wrong].may_exit = true;
-    let found = cluster.run("the wrong node to exit", |cluster| {
-        cluster.nodes[wrong].exit.is_some()
-    });
+    let found = cluster.run("the wrong node to exit", |cluster| cluster.nodes[wrong].exit.is_some());
     assert!(found < Duration::from_secs(5), "{found:?}");
     let fatal = cluster.nodes[wrong].exit.take().unwrap();
     assert_eq!(fatal.code, ExitCode::Diverged);
@@ -229,9 +201,7 @@ fn diverged_node_exits_before_serving_clients() {
     let wrong = (cluster.leader().unwrap() + 1) % 3;
     let halt = |cluster: &mut Cluster| {
         cluster.nodes[wrong].may_exit = true;
-        cluster.run("the wrong node to exit", |cluster| {
-            cluster.nodes[wrong].exit.is_some()
-        });
+        cluster.run("the wrong node to exit", |cluster| cluster.nodes[wrong].exit.is_some());
         let fatal = cluster.nodes[wrong].exit.take().unwrap();
         assert_eq!(fatal.code, ExitCode::Diverged);
         assert!(fatal.message.contains("the same after batch"), "{fatal}");
@@ -251,11 +221,7 @@ fn diverged_node_exits_before_serving_clients() {
     cluster.nodes[others[0]].start();
     for _ in 0..3_000 {
         cluster.step();
-        assert_eq!(
-            cluster.leader(),
-            None,
-            "clients were served by one of two nodes that differ"
-        );
+        assert_eq!(cluster.leader(), None, "clients were served by one of two nodes that differ");
     }
     cluster.nodes[others[1]].start();
     halt(&mut cluster);
@@ -270,10 +236,7 @@ pub fn stop_with_snapshot(cluster: &mut Cluster, at: usize) -> u64 {
     let committed = cluster.nodes[at].status().unwrap().commit_index();
     // A snapshot is usable only if the stream files are complete.
     cluster.stop(at);
-    let journal = cluster.nodes[at]
-        .disk
-        .open_directory(JOURNAL_DIRECTORY)
-        .unwrap();
+    let journal = cluster.nodes[at].disk.open_directory(JOURNAL_DIRECTORY).unwrap();
     let meta = directory::read_meta(&journal).unwrap();
     let mut report = |line: &str| panic!("{line}");
     let shadow = Shadow::start(&journal, &meta, Capacity::default(), &mut report);
@@ -299,10 +262,7 @@ fn follower_catches_up_from_before_peers_snapshots() {
     cluster.await_convergence();
     for at in (0..3).filter(|at| *at != down) {
         let taken_at = stop_with_snapshot(&mut cluster, at);
-        assert!(
-            taken_at > left_at.0 + 1,
-            "the snapshot is later than what the node has"
-        );
+        assert!(taken_at > left_at.0 + 1, "the snapshot is later than what the node has");
         cluster.nodes[at].start();
     }
     let mut clients = cluster.log_in(clients.map(|client| client.messages));
@@ -324,9 +284,7 @@ fn leader_with_hung_agent_transfers_leadership() {
         let [buyer, _] = &mut clients;
         buyer.order(2, b'B');
         buyer.poll();
-        let gap = cluster.run("another leader", |cluster| {
-            cluster.leader().is_some_and(|leader| leader != before)
-        });
+        let gap = cluster.run("another leader", |cluster| cluster.leader().is_some_and(|leader| leader != before));
         assert!(gap.as_millis() < 600, "{part:?}: {gap:?}");
         let messages = clients.map(|client| client.messages);
         let mut clients = cluster.log_in(messages);

@@ -29,10 +29,7 @@ struct Venue {
 impl Venue {
     fn new(more: &str) -> Self {
         let (network, memory) = (MemoryNetwork::new(1), tempfile::tempdir().unwrap());
-        let host = MemoryHost {
-            network: network.clone(),
-            address: Ipv4Addr::new(10, 0, 0, 1).into(),
-        };
+        let host = MemoryHost { network: network.clone(), address: Ipv4Addr::new(10, 0, 0, 1).into() };
         let config = Config::parse(&config_text(host.address, more)).unwrap();
         let machine = Arc::new(SimulatedMachine::new(1, TEN_O_CLOCK_NS, memory.path()));
         let environment = Environment {
@@ -44,12 +41,7 @@ impl Venue {
             archive: None,
         };
         let node = environment.start(None, |state| state);
-        Self {
-            node,
-            machine,
-            network,
-            _memory: memory,
-        }
+        Self { node, machine, network, _memory: memory }
     }
 
     /// Runs the node until there is a result.
@@ -107,19 +99,11 @@ fn assert_contains(text: &str, parts: &[&str]) {
 fn reply_names_operator_of_previous_change() {
     let mut venue = Venue::new("");
     let (ann, ben) = ("ann (pid 5)", "ben (pid 6)");
-    let limit = |value: u32| {
-        format!(r#"{{"activate_feature":{{"name":"quantity_max","value":"{value}"}}}}"#)
-    };
+    let limit = |value: u32| format!(r#"{{"activate_feature":{{"name":"quantity_max","value":"{value}"}}}}"#);
     assert_contains(&venue.output(ann, &limit(500)), &["is 500; it was 999999"]);
     let text = venue.output(ben, &limit(400));
-    assert_contains(
-        &text,
-        &["is 400; it was 500", "since record", "by ann (pid 5)"],
-    );
-    assert_contains(
-        &venue.output(ben, &limit(999_999)),
-        &["feature revert quantity_max"],
-    );
+    assert_contains(&text, &["is 400; it was 500", "since record", "by ann (pid 5)"]);
+    assert_contains(&venue.output(ben, &limit(999_999)), &["feature revert quantity_max"]);
     // A retry is idempotent.
     let text = venue.output(ben, &limit(400));
     assert_contains(&text, &["has this value since record", "by ben (pid 6)"]);
@@ -131,30 +115,19 @@ fn reply_names_operator_of_previous_change() {
     let finalise = r#"{"finalise_feature":{"name":"price_max"}}"#;
     assert_contains(&venue.output(ann, finalise), &["price_max is not active"]);
     let finalise = r#"{"finalise_feature":{"name":"quantity_max"}}"#;
-    assert_contains(
-        &venue.output(ann, finalise),
-        &["feature confirm quantity_max"],
-    );
+    assert_contains(&venue.output(ann, finalise), &["feature confirm quantity_max"]);
     let text = venue.output(ben, &limit(300));
     assert_contains(&text, &["ann (pid 5) requested", "finalising"]);
 
     // Regression: the first operator changed the request after the second had reviewed it.
-    let confirm = |record: u64| {
-        format!(r#"{{"confirm_feature":{{"name":"quantity_max","record":{record}}}}}"#)
-    };
+    let confirm = |record: u64| format!(r#"{{"confirm_feature":{{"name":"quantity_max","record":{record}}}}}"#);
     let shown = venue.execute(ben, r#""show_feature_operators""#).unwrap();
     assert_eq!(shown["operators"], 2);
     assert_eq!(shown["pending"]["action"], "finalise");
     let record = shown["pending"]["record"].as_u64().unwrap();
-    assert_contains(
-        &venue.output(ben, &confirm(record - 1)),
-        &["a different change"],
-    );
+    assert_contains(&venue.output(ben, &confirm(record - 1)), &["a different change"]);
     assert_contains(&venue.output(ann, &confirm(record)), &["another user"]);
-    assert_contains(
-        &venue.output(ben, &confirm(record)),
-        &["is 400 permanently"],
-    );
+    assert_contains(&venue.output(ben, &confirm(record)), &["is 400 permanently"]);
     assert_contains(&venue.output(ann, &limit(300)), &["is final"]);
 }
 
@@ -165,9 +138,7 @@ fn check_scans_open_orders_and_lists_those_a_revert_cancels() {
     let operator = "ann (pid 5)";
     let on = r#"{"activate_feature":{"name":"professional_customers","value":"on"}}"#;
     venue.output(operator, on);
-    let address = venue.run("an address", |venue| {
-        venue.node.status.listening().map(|(address, _)| address)
-    });
+    let address = venue.run("an address", |venue| venue.node.status.listening().map(|(address, _)| address));
     let network = venue.network.clone();
     let mut client = Client::connect(&network, address, "ALICE", Vec::new());
     venue.run("a login", |_| {
@@ -191,14 +162,8 @@ fn check_scans_open_orders_and_lists_those_a_revert_cancels() {
     let orders = venue.execute(operator, show).unwrap();
     assert_eq!(orders["cancelled_by_revert"], 2, "{orders}");
     let row = &orders["rows"][0];
-    assert_eq!(
-        (&row["symbol"], &row["firm"]),
-        (&"AAAA".into(), &"ACME".into())
-    );
-    assert_eq!(
-        (&row["orders"], &row["first"]),
-        (&2.into(), &vec!["2", "3"].into())
-    );
+    assert_eq!((&row["symbol"], &row["firm"]), (&"AAAA".into(), &"ACME".into()));
+    assert_eq!((&row["orders"], &row["first"]), (&2.into(), &vec!["2", "3"].into()));
     // A feature that affects only new requests needs no scan of open orders.
     let limit = r#"{"check_feature":{"name":"quantity_max","value":"10"}}"#;
     assert_eq!(venue.execute(operator, limit).unwrap().get("orders"), None);
@@ -220,9 +185,8 @@ fn check_without_snapshot_agent_reports_orders_not_checked() {
 fn reply_shows_fallback_value() {
     let mut venue = Venue::new("");
     let (ann, ben) = ("ann (pid 5)", "ben (pid 6)");
-    let set = |value: &str, more: &str| {
-        format!(r#"{{"activate_feature":{{"name":"price_max","value":"{value}"{more}}}}}"#)
-    };
+    let set =
+        |value: &str, more: &str| format!(r#"{{"activate_feature":{{"name":"price_max","value":"{value}"{more}}}}}"#);
     let guard = r#","guards":[{"counts":"rejects","threshold":3,"window_ns":1000}]"#;
     let text = venue.output(ann, &set("130", guard));
     assert_contains(&text, &["is exceeded, it reverts to 199999.99, as without"]);
@@ -233,15 +197,9 @@ fn reply_shows_fallback_value() {
     let text = venue.output(ben, revert);
     assert_contains(&text, &["is 130.00; it was 1000.00"]);
     assert_contains(&text, &["900.00 when the next day opens", "by ann (pid 5)"]);
-    assert_contains(
-        &venue.output(ben, revert),
-        &["already", "130.00", "--default"],
-    );
+    assert_contains(&venue.output(ben, revert), &["already", "130.00", "--default"]);
     let end = r#"{"revert_feature":{"name":"price_max","default":true}}"#;
-    assert_contains(
-        &venue.output(ben, end),
-        &["199999.99, as without the feature"],
-    );
+    assert_contains(&venue.output(ben, end), &["199999.99, as without the feature"]);
 }
 
 /// Regression: `price_max=0.0001` passed `check` and `activate` without a warning, and then every
@@ -257,12 +215,7 @@ fn implausible_value_or_guard_is_refused_or_warned_about() {
         ("quantity_max", "1", "", "more than one lot in AAAA"),
         ("looks_max", "5", guard, "from 1000 to 5 causes none"),
         ("displays_max", "5", guard, "requires 3 firms"),
-        (
-            "looks_max",
-            "6",
-            r#","without":[9]"#,
-            "node 9 is not in the cluster",
-        ),
+        ("looks_max", "6", r#","without":[9]"#, "node 9 is not in the cluster"),
     ] {
         let wanted = format!(r#"{{"name":"{name}","value":"{value}"{more}}}"#);
         let checked = venue.execute("ann", &format!(r#"{{"check_feature":{wanted}}}"#));
@@ -292,18 +245,12 @@ fn a_revert_that_needs_two_operators_shows_the_value_that_it_restores() {
     venue.output(ann, r#"{"set_feature_operators":{"operators":2}}"#);
     let last = r#"{"revert_feature":{"name":"quantity_max","symbol":"AAAA"}}"#;
     assert_contains(&venue.output(ann, last), &["for AAAA is 500; it was 1000"]);
-    assert_contains(
-        &venue.output(ann, last),
-        &["already", "--symbol AAAA --default"],
-    );
+    assert_contains(&venue.output(ann, last), &["already", "--symbol AAAA --default"]);
     let end = r#"{"revert_feature":{"name":"quantity_max","symbol":"AAAA","default":true}}"#;
     assert_contains(&venue.output(ann, end), &["no effect until", "needs two"]);
     let shown = venue.execute(ben, r#""show_feature_operators""#).unwrap();
     assert_eq!(shown["pending"]["action"], "revert");
     assert_eq!(shown["pending"]["feature"]["value"], "999999");
     let confirm = r#"{"confirm_feature":{"name":"quantity_max"}}"#;
-    assert_contains(
-        &venue.output(ben, confirm),
-        &["for AAAA is 999999; it was 500"],
-    );
+    assert_contains(&venue.output(ben, confirm), &["for AAAA is 999999; it was 500"]);
 }

@@ -36,10 +36,7 @@ fn ipv4(address: IpAddr) -> Ipv4Addr {
 pub fn enable(config: &mut Config) {
     let host = ipv4(config.network.listen.ip());
     config.feed = Some(FeedConfig {
-        multicast: Some(SocketAddrV4::new(
-            Ipv4Addr::new(239, 1, 1, host.octets()[3]),
-            9110,
-        )),
+        multicast: Some(SocketAddrV4::new(Ipv4Addr::new(239, 1, 1, host.octets()[3]), 9110)),
         multicast_interface: Some(host),
         ..FeedConfig::new((host, 9100).into())
     });
@@ -70,13 +67,7 @@ fn stream(cluster: &mut Cluster, at: usize) -> ([u8; 10], Vec<Vec<u8>>) {
     await_published(cluster, at);
     let node = &cluster.nodes[at];
     let count = node.counter(CounterId::FeedMessages) as usize;
-    let mut client = Client::connect_to(
-        &cluster.network,
-        address(node),
-        "ITCH",
-        (BLANK, 1),
-        Vec::new(),
-    );
+    let mut client = Client::connect_to(&cluster.network, address(node), "ITCH", (BLANK, 1), Vec::new());
     cluster.run("the stream", |_| {
         client.poll();
         assert_eq!(client.text, "");
@@ -104,23 +95,9 @@ struct Receiver(DatagramSocket);
 
 impl Receiver {
     fn of(cluster: &Cluster, at: usize) -> Self {
-        let group = cluster.nodes[at]
-            .config
-            .feed
-            .as_ref()
-            .unwrap()
-            .multicast
-            .unwrap();
-        let endpoint = Endpoint::MulticastReceiver {
-            group,
-            interface: ipv4(CLIENTS),
-        };
-        Self(
-            cluster
-                .network
-                .bind_datagram(CLIENTS, endpoint, 1 << 24)
-                .unwrap(),
-        )
+        let group = cluster.nodes[at].config.feed.as_ref().unwrap().multicast.unwrap();
+        let endpoint = Endpoint::MulticastReceiver { group, interface: ipv4(CLIENTS) };
+        Self(cluster.network.bind_datagram(CLIENTS, endpoint, 1 << 24).unwrap())
     }
 
     /// Runs the cluster for `time`, and returns all that has arrived since the last call.
@@ -145,10 +122,7 @@ impl Receiver {
 }
 
 fn numbered(messages: &[Vec<u8>], first: u64) -> BTreeMap<u64, Vec<u8>> {
-    (1..)
-        .zip(messages.iter().cloned())
-        .skip(first as usize - 1)
-        .collect()
+    (1..).zip(messages.iter().cloned()).skip(first as usize - 1).collect()
 }
 
 fn venue_with_feeds() -> Venue {
@@ -175,11 +149,7 @@ fn every_node_publishes_the_same_bytes_also_after_a_restart() {
         assert_eq!(stream(cluster, at), expected, "node {at}");
         let received = receiver.after(cluster, 20 * MS);
         assert_eq!(received.messages, numbered(&expected.1, first));
-        assert_eq!(
-            received.heartbeats.last(),
-            Some(&next),
-            "tail loss is revealed soon"
-        );
+        assert_eq!(received.heartbeats.last(), Some(&next), "tail loss is revealed soon");
     }
 
     // From a checkpoint, and after a kill. Neither start multicasts old messages.
@@ -190,26 +160,13 @@ fn every_node_publishes_the_same_bytes_also_after_a_restart() {
         cluster.nodes[at].start();
         assert_eq!(stream(cluster, at), expected);
         let received = receivers[at].after(cluster, 300 * MS);
-        assert!(
-            received.messages.keys().all(|number| *number >= next - 2),
-            "{received:?}"
-        );
+        assert!(received.messages.keys().all(|number| *number >= next - 2), "{received:?}");
         assert_eq!(received.heartbeats.last(), Some(&next));
     }
     let views = [0, 1, 2, STANDBY].map(|at| view(cluster, at));
-    assert!(
-        views
-            .iter()
-            .all(|it| it.checksum == views[0].checksum && it.state == FeedState::Live),
-        "{views:?}"
-    );
+    assert!(views.iter().all(|it| it.checksum == views[0].checksum && it.state == FeedState::Live), "{views:?}");
     let faults = [CounterId::FeedMismatches, CounterId::FeedFailures];
-    assert!(
-        cluster
-            .nodes
-            .iter()
-            .all(|node| faults.map(|id| node.counter(id)) == [0, 0])
-    );
+    assert!(cluster.nodes.iter().all(|node| faults.map(|id| node.counter(id)) == [0, 0]));
 }
 
 #[test]
@@ -225,10 +182,7 @@ fn a_stalled_publisher_does_not_slow_trading_and_catches_up_from_segments() {
         cluster.nodes[0].hanging = None;
         let (_, messages) = stream(&mut cluster, 0);
         assert_eq!(count(&messages, b'A'), 1_000, "the venue's capacity");
-        assert_eq!(
-            receiver.after(&mut cluster, MS).messages,
-            numbered(&messages, 1)
-        );
+        assert_eq!(receiver.after(&mut cluster, MS).messages, numbered(&messages, 1));
         if hanging.is_some() {
             assert!(cluster.nodes[0].counter(CounterId::FeedSegmentBatches) > 0);
         }
@@ -270,20 +224,9 @@ fn a_publisher_that_hangs_is_not_live_and_multicasts_no_old_messages() {
     flood(&mut cluster, &mut alice, 1..=10);
     cluster.advance(6 * SECOND);
     assert_eq!(view(&mut cluster, 0).state, FeedState::CatchingUp);
-    let mut refused = Client::connect(
-        &cluster.network,
-        address(&cluster.nodes[0]),
-        "ITCH",
-        Vec::new(),
-    );
-    cluster.run("the refusal", |_| {
-        refused.poll().is_empty() && refused.is_disconnected
-    });
-    assert!(
-        !refused.is_logged_in && refused.text.ends_with('S'),
-        "{}",
-        refused.text
-    );
+    let mut refused = Client::connect(&cluster.network, address(&cluster.nodes[0]), "ITCH", Vec::new());
+    cluster.run("the refusal", |_| refused.poll().is_empty() && refused.is_disconnected);
+    assert!(!refused.is_logged_in && refused.text.ends_with('S'), "{}", refused.text);
     flood(&mut cluster, &mut alice, 11..=12);
     cluster.nodes[0].hanging = None;
     let (_, messages) = stream(&mut cluster, 0);
@@ -308,19 +251,10 @@ fn numbers_continue_over_a_roll_and_a_trimmed_log() {
         cluster.nodes[0].hanging = None;
         await_published(&mut cluster, 0);
         let (view, received) = (view(&mut cluster, 0), receiver.after(&mut cluster, 20 * MS));
-        assert_eq!(
-            cluster.nodes[0].counter(CounterId::FeedFailures),
-            u64::from(hanging.is_some())
-        );
-        assert_eq!(
-            (received.session, &received.ends[..]),
-            (Some(*b"  20261217"), &[][..])
-        );
+        assert_eq!(cluster.nodes[0].counter(CounterId::FeedFailures), u64::from(hanging.is_some()));
+        assert_eq!((received.session, &received.ends[..]), (Some(*b"  20261217"), &[][..]));
         assert_eq!(received.heartbeats.last(), Some(&(view.messages + 1)));
-        assert_eq!(
-            received.messages.keys().copied().eq(1..=view.messages),
-            hanging.is_none()
-        );
+        assert_eq!(received.messages.keys().copied().eq(1..=view.messages), hanging.is_none());
         view
     });
     assert_eq!(followed, overtaken);
@@ -339,9 +273,7 @@ fn a_close_ends_the_session_and_a_clean_stop_does_not() {
     cluster.nodes[0].hanging = None;
     cluster.stop(0);
     let received = receiver.after(&mut cluster, 5 * MS);
-    assert!(
-        received.messages.values().any(|message| message[0] == b'A') && received.ends.is_empty()
-    );
+    assert!(received.messages.values().any(|message| message[0] == b'A') && received.ends.is_empty());
 
     cluster.nodes[0].start();
     await_published(&mut cluster, 0);
@@ -362,19 +294,11 @@ fn a_node_without_a_leader_sends_no_heartbeats() {
     // First a follower is cut off, and then the leader loses its quorum.
     for at in [(leader + 1) % 3, leader] {
         let (receiver, id) = (Receiver::of(&cluster, at), cluster.nodes[at].id);
-        assert!(
-            !receiver
-                .after(&mut cluster, 1_100 * MS)
-                .heartbeats
-                .is_empty()
-        );
+        assert!(!receiver.after(&mut cluster, 1_100 * MS).heartbeats.is_empty());
         let others = Vec::from_iter((1..=3).filter(|other| *other != id).map(host));
         cluster.network.partition(&[host(id)], &others);
         receiver.after(&mut cluster, SECOND);
-        assert_eq!(
-            receiver.after(&mut cluster, 1_100 * MS),
-            Received::default()
-        );
+        assert_eq!(receiver.after(&mut cluster, 1_100 * MS), Received::default());
         assert_eq!(view(&mut cluster, at).state, FeedState::NoLeader);
     }
     cluster.network.heal_all();
@@ -422,47 +346,22 @@ fn a_forced_promotion_starts_a_new_session() {
     venue.await_standby();
     let (new, messages) = stream(&mut venue.cluster, STANDBY);
     assert_ne!(new, old);
-    assert_eq!(
-        (count(&messages, b'A'), count(&messages, b'E')),
-        (1, 0),
-        "it restates the book"
-    );
+    assert_eq!((count(&messages, b'A'), count(&messages, b'E')), (1, 0), "it restates the book");
     let received = receiver.after(&mut venue.cluster, MS);
-    assert_eq!(
-        (received.session, received.messages),
-        (Some(new), numbered(&messages, 1))
-    );
-    assert!(
-        received.ends.is_empty(),
-        "the old session may have had more messages"
-    );
+    assert_eq!((received.session, received.messages), (Some(new), numbered(&messages, 1)));
+    assert!(received.ends.is_empty(), "the old session may have had more messages");
 }
 
 /// Restarts a follower from a checkpoint with another midnight, so that its timestamps differ.
 fn restart_with_wrong_checkpoint(cluster: &mut Cluster, at: usize) {
     await_published(cluster, at);
     stop_with_snapshot(cluster, at);
-    let journal = cluster.nodes[at]
-        .disk
-        .open_directory(JOURNAL_DIRECTORY)
-        .unwrap();
-    let newest = open_newest(
-        &journal,
-        ClusterId([1; 16]),
-        Capacity::default(),
-        &mut |_| (),
-    );
+    let journal = cluster.nodes[at].disk.open_directory(JOURNAL_DIRECTORY).unwrap();
+    let newest = open_newest(&journal, ClusterId([1; 16]), Capacity::default(), &mut |_| ());
     let mut loaded = newest.unwrap().unwrap();
     loaded.checkpoint.day.as_mut().unwrap().midnight -= 1;
     let (info, marks) = (loaded.header.info, (&loaded.streams, &loaded.checkpoint));
-    save(
-        &journal,
-        &loaded.machine,
-        marks,
-        &info.tail,
-        (ClusterId([1; 16]), info.timeline_id),
-    )
-    .unwrap();
+    save(&journal, &loaded.machine, marks, &info.tail, (ClusterId([1; 16]), info.timeline_id)).unwrap();
     cluster.nodes[at].start();
 }
 
@@ -481,31 +380,16 @@ fn a_feed_that_differs_is_reported_and_stops_if_it_is_outvoted() {
         }
         cluster.trade(&mut clients, 1);
         cluster.run_for(SECOND);
-        let is_suspect = |member: &MemberView| {
-            member
-                .problems
-                .iter()
-                .any(|it| it == MemberView::FEED_DIFFERS)
-        };
+        let is_suspect = |member: &MemberView| member.problems.iter().any(|it| it == MemberView::FEED_DIFFERS);
         for at in [leader, wrong] {
             assert!(cluster.nodes[at].counter(CounterId::FeedMismatches) > 0);
             let members = cluster.view(at).members;
-            assert_eq!(
-                [wrong, leader].map(|it| is_suspect(&members[it])),
-                [true, !has_majority],
-                "{members:?}"
-            );
+            assert_eq!([wrong, leader].map(|it| is_suspect(&members[it])), [true, !has_majority], "{members:?}");
         }
         let receiver = Receiver::of(&cluster, wrong);
         cluster.trade(&mut clients, 2);
-        assert_eq!(
-            receiver.after(&mut cluster, 1_100 * MS) == Received::default(),
-            has_majority
-        );
-        assert_eq!(
-            view(&mut cluster, wrong).state == FeedState::Suppressed,
-            has_majority
-        );
+        assert_eq!(receiver.after(&mut cluster, 1_100 * MS) == Received::default(), has_majority);
+        assert_eq!(view(&mut cluster, wrong).state == FeedState::Suppressed, has_majority);
         assert_eq!(view(&mut cluster, leader).state, FeedState::Live);
     }
 }
@@ -515,29 +399,16 @@ fn a_feed_that_differs_is_reported_and_stops_if_it_is_outvoted() {
 fn a_suppressed_node_retransmits_nothing() {
     let mut cluster = single_node(|config| {
         enable(config);
-        config.feed.as_mut().unwrap().retransmit_networks =
-            vec![CLIENTS.to_string().parse().unwrap()];
+        config.feed.as_mut().unwrap().retransmit_networks = vec![CLIENTS.to_string().parse().unwrap()];
     });
     log_in(&mut cluster, 0, "ALICE", (BLANK, 1));
-    let request = Request {
-        session: stream(&mut cluster, 0).0,
-        number: 1,
-        count: 1,
-    };
+    let request = Request { session: stream(&mut cluster, 0).0, number: 1, count: 1 };
     let endpoint = Endpoint::Unicast((CLIENTS, 5000).into());
-    let receiver = Receiver(
-        cluster
-            .network
-            .bind_datagram(CLIENTS, endpoint, 1 << 16)
-            .unwrap(),
-    );
+    let receiver = Receiver(cluster.network.bind_datagram(CLIENTS, endpoint, 1 << 16).unwrap());
     let responses = [false, true, false].map(|is_silent| {
         cluster.nodes[0].status().unwrap().set_silent(is_silent);
         cluster.run_for(5 * MS);
-        receiver
-            .0
-            .send_to(&request.encode(), address(&cluster.nodes[0]))
-            .unwrap();
+        receiver.0.send_to(&request.encode(), address(&cluster.nodes[0])).unwrap();
         receiver.after(&mut cluster, 20 * MS).messages.len()
     });
     assert_eq!(responses, [1, 0, 1]);
@@ -554,17 +425,11 @@ fn a_silenced_node_and_a_drill_publish_nothing() {
     cluster.run_for(5 * MS);
     let receiver = Receiver::of(&cluster, follower);
     cluster.trade(&mut clients, 1);
-    assert_eq!(
-        receiver.after(&mut cluster, 1_100 * MS),
-        Received::default()
-    );
+    assert_eq!(receiver.after(&mut cluster, 1_100 * MS), Received::default());
 
     let mut cluster = single_node(enable);
     cluster.nodes[0].running = None;
-    let journal = cluster.nodes[0]
-        .disk
-        .open_directory(JOURNAL_DIRECTORY)
-        .unwrap();
+    let journal = cluster.nodes[0].disk.open_directory(JOURNAL_DIRECTORY).unwrap();
     Drill::mark(&journal, ClusterId([7; 16])).unwrap();
     let receiver = Receiver::of(&cluster, 0);
     cluster.nodes[0].start();
@@ -583,22 +448,12 @@ fn the_publisher_follows_a_skip_that_comes_after_its_start() {
     alice.poll();
     let status = |node: &Node| node.status().map(|it| (it.held(), it.leading().is_some()));
     cluster.run("all nodes hold, and one leads", |cluster| {
-        cluster
-            .nodes
-            .iter_mut()
-            .filter(|node| node.running.is_none())
-            .for_each(Node::start);
+        cluster.nodes.iter_mut().filter(|node| node.running.is_none()).for_each(Node::start);
         let all = || cluster.nodes.iter().map(status);
-        all().all(|it| it.is_some_and(|(held, _)| held.is_some()))
-            && all().flatten().any(|(_, leads)| leads)
+        all().all(|it| it.is_some_and(|(held, _)| held.is_some())) && all().flatten().any(|(_, leads)| leads)
     });
     cluster.run_for(2 * SECOND);
-    assert!(
-        cluster
-            .nodes
-            .iter()
-            .all(|node| node.counter(CounterId::FeedLive) == 0)
-    );
+    assert!(cluster.nodes.iter().all(|node| node.counter(CounterId::FeedLive) == 0));
     let sequence = cluster.nodes[0].status().unwrap().held().unwrap().0;
     cluster.command(0, Command::SkipPoison(SkipPoison { sequence }));
     cluster.await_leader();
@@ -617,22 +472,13 @@ fn a_publishing_follower_learns_of_a_commit_before_the_next_tick() {
         let mut cluster = Cluster::with(change);
         let [mut alice, _] = cluster.log_in(Default::default());
         cluster.run_for(300 * MS);
-        let commits = |cluster: &Cluster| {
-            Vec::from_iter(
-                cluster
-                    .nodes
-                    .iter()
-                    .map(|it| it.status().unwrap().commit_index()),
-            )
-        };
+        let commits =
+            |cluster: &Cluster| Vec::from_iter(cluster.nodes.iter().map(|it| it.status().unwrap().commit_index()));
         let before = commits(&cluster)[0];
         alice.order(1, b'B');
         alice.poll();
         (0..90).for_each(|_| cluster.step_by(MS / 100));
-        commits(&cluster)
-            .iter()
-            .filter(|index| **index > before)
-            .count()
+        commits(&cluster).iter().filter(|index| **index > before).count()
     });
     assert_eq!((without, with), (1, 3));
 }

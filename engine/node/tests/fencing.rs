@@ -5,8 +5,8 @@ use super::harness::Cluster;
 use super::replacement::step;
 use super::site::{STANDBY, Venue};
 use lockstep_api::admin::protocol::{
-    AcceptedLoss, AddNode, ChangeState, Command, FencedView, Outcome, PromoteNode, RemoveNode,
-    ReplaceNode, TransferLeadership,
+    AcceptedLoss, AddNode, ChangeState, Command, FencedView, Outcome, PromoteNode, RemoveNode, ReplaceNode,
+    TransferLeadership,
 };
 use lockstep_api::config::JOURNAL_DIRECTORY;
 use lockstep_cluster::fencing::marker;
@@ -48,10 +48,7 @@ pub fn repeat_until(cluster: &mut Cluster, at: usize, request: &Command, state: 
 
 /// Adds a voter through the leader at `at`. Returns the new node's index.
 fn add_voter(cluster: &mut Cluster, at: usize, id: u8, members: &[u8]) -> usize {
-    let request = Command::AddNode(AddNode {
-        node: Some(id.into()),
-        standby: false,
-    });
+    let request = Command::AddNode(AddNode { node: Some(id.into()), standby: false });
     repeat_until(cluster, at, &request, ChangeState::AwaitingNode);
     cluster.add(id, members);
     repeat_until(cluster, at, &request, ChangeState::Done);
@@ -66,9 +63,7 @@ fn remove(cluster: &mut Cluster, at: usize, node: u64) {
 /// Returns the fenced nodes in the cluster status, and whether each has been notified.
 pub fn fenced_nodes(cluster: &mut Cluster, at: usize) -> Vec<(u64, bool)> {
     let view = cluster.view(at).fenced;
-    view.iter()
-        .map(|known| (known.node, known.notified))
-        .collect()
+    view.iter().map(|known| (known.node, known.notified)).collect()
 }
 
 /// Restarts the nodes at `old`. Asserts that none of them ever serves a client, and that all exit
@@ -100,17 +95,12 @@ fn promoted_and_replaced() -> Venue {
     let cluster = &mut venue.cluster;
     let five = add_voter(cluster, STANDBY, 5, &[4, 5]);
     let six = add_voter(cluster, STANDBY, 6, &[4, 5, 6]);
-    let to = Command::TransferLeadership(TransferLeadership {
-        to: Some(6),
-        force: false,
-    });
+    let to = Command::TransferLeadership(TransferLeadership { to: Some(6), force: false });
     assert!(matches!(cluster.command(STANDBY, to), Outcome::Ok(_)));
     leads(cluster, six);
     cluster.nodes[STANDBY].may_exit = true;
     remove(cluster, six, 4);
-    cluster.run("node 4 to exit", |cluster| {
-        cluster.nodes[STANDBY].running.is_none()
-    });
+    cluster.run("node 4 to exit", |cluster| cluster.nodes[STANDBY].running.is_none());
     // The fenced nodes' addresses must survive a restart.
     for at in [five, six] {
         cluster.nodes[at].running = None;
@@ -140,24 +130,18 @@ fn lost_site_is_fenced_after_all_its_peers_were_replaced() {
     remove(cluster, leader, 3);
     assert_eq!(fenced_nodes(cluster, leader), expected(false)[..2]);
     restart_and_assert_fenced(cluster, &[0, 1, 2]);
-    cluster.run("the notifications", |cluster| {
-        fenced_nodes(cluster, leader) == expected(true)[..2]
-    });
+    cluster.run("the notifications", |cluster| fenced_nodes(cluster, leader) == expected(true)[..2]);
     let at_leader: Vec<FencedView> = cluster.view(leader).fenced;
     let other = if leader == 4 { 5 } else { 4 };
     cluster.run("the follower's status", |cluster| {
         let view = cluster.view(other).fenced;
-        view.iter()
-            .map(|v| v.notified)
-            .eq(at_leader.iter().map(|v| v.notified))
+        view.iter().map(|v| v.notified).eq(at_leader.iter().map(|v| v.notified))
     });
 
     // Node 1 is decommissioned. The removal reaches the follower, and survives its restart.
     remove(cluster, leader, 1);
     let left = [(2, true)];
-    cluster.run("the follower's status", |cluster| {
-        fenced_nodes(cluster, other) == left
-    });
+    cluster.run("the follower's status", |cluster| fenced_nodes(cluster, other) == left);
     cluster.nodes[other].running = None;
     cluster.nodes[other].start();
     cluster.await_convergence();
@@ -182,19 +166,13 @@ fn two_lost_sites_are_both_fenced() {
     assert!(matches!(promoted, Outcome::Ok(_)), "{promoted:?}");
     leads(cluster, 5);
     let seven = add_voter(cluster, 5, 7, &[6, 7]);
-    let to = Command::TransferLeadership(TransferLeadership {
-        to: Some(7),
-        force: false,
-    });
+    let to = Command::TransferLeadership(TransferLeadership { to: Some(7), force: false });
     assert!(matches!(cluster.command(5, to), Outcome::Ok(_)));
     leads(cluster, seven);
     cluster.nodes[5].may_exit = true;
     remove(cluster, seven, 6);
     let all = fenced_nodes(cluster, seven);
-    assert!(
-        all.iter().map(|(node, _)| *node).eq([1, 2, 3, 5]),
-        "{all:?}"
-    );
+    assert!(all.iter().map(|(node, _)| *node).eq([1, 2, 3, 5]), "{all:?}");
     restart_and_assert_fenced(cluster, &[0, 1, 2]);
     restart_and_assert_fenced(cluster, &[4]);
     assert!(serves(cluster, seven));
@@ -217,10 +195,7 @@ fn only_full_restart_with_absent_member_delays_service() {
     let mut venue = Venue::with_standby();
     let cluster = &mut venue.cluster;
     let restart = |cluster: &mut Cluster, all: &[usize]| {
-        cluster
-            .nodes
-            .iter_mut()
-            .for_each(|node| node.running = None);
+        cluster.nodes.iter_mut().for_each(|node| node.running = None);
         cluster.run_for(Duration::from_secs(1));
         all.iter().for_each(|at| cluster.nodes[*at].start());
         cluster.run("a leader", |cluster| cluster.leader().is_some())
@@ -247,9 +222,7 @@ fn only_full_restart_with_absent_member_delays_service() {
 fn fenced_node_fences_peers_that_start_later() {
     let mut venue = promoted_and_replaced();
     let cluster = &mut venue.cluster;
-    cluster
-        .network
-        .partition(&[5, 6].map(host), &[host(1), host(3)]);
+    cluster.network.partition(&[5, 6].map(host), &[host(1), host(3)]);
     restart_and_assert_fenced(cluster, &[1]);
     restart_and_assert_fenced(cluster, &[0, 1, 2]);
 }
@@ -263,14 +236,7 @@ fn a_node_that_stated_no_timeline_is_fenced_in_time() {
     // An empty node states none either.
     cluster.add(1, &[1, 2, 3]);
     cluster.run_for(Duration::from_secs(1));
-    assert!(
-        cluster
-            .nodes
-            .pop()
-            .unwrap()
-            .counter(CounterId::PeerRejections)
-            >= 2
-    );
+    assert!(cluster.nodes.pop().unwrap().counter(CounterId::PeerRejections) >= 2);
     restart_and_assert_fenced(cluster, &[0]);
 }
 
@@ -298,10 +264,7 @@ fn a_rejoined_machine_is_not_contacted_under_its_old_id() {
     venue.promote("the power of site A is off").unwrap();
     venue.await_standby();
     let cluster = &mut venue.cluster;
-    let add = Command::AddNode(AddNode {
-        node: Some(5),
-        standby: true,
-    });
+    let add = Command::AddNode(AddNode { node: Some(5), standby: true });
     repeat_until(cluster, STANDBY, &add, ChangeState::AwaitingNode);
     cluster.add_at(5, 1, &[4, 5]);
     repeat_until(cluster, STANDBY, &add, ChangeState::Done);
@@ -317,10 +280,7 @@ fn a_replacement_at_the_same_address_is_not_contacted_under_the_old_id() {
     cluster.nodes[0].running = None;
     cluster.run_for(Duration::from_secs(2));
     let leader = cluster.await_leader();
-    let replace = Command::ReplaceNode(ReplaceNode {
-        node: 1,
-        by: Some(4),
-    });
+    let replace = Command::ReplaceNode(ReplaceNode { node: 1, by: Some(4) });
     repeat_until(&mut cluster, leader, &replace, ChangeState::AwaitingNode);
     cluster.add_at(4, 1, &[2, 3, 4]);
     repeat_until(&mut cluster, leader, &replace, ChangeState::Done);
@@ -333,12 +293,7 @@ fn a_fenced_node_accepts_no_batches() {
     let mut venue = Venue::with_standby();
     let leader = venue.cluster.await_leader();
     let (fenced, other) = ((leader + 1) % STANDBY, (leader + 2) % STANDBY);
-    let hosts = |nodes: &[usize]| {
-        nodes
-            .iter()
-            .map(|at| host(*at as u8 + 1))
-            .collect::<Vec<_>>()
-    };
+    let hosts = |nodes: &[usize]| nodes.iter().map(|at| host(*at as u8 + 1)).collect::<Vec<_>>();
     let network = venue.cluster.network.clone();
     network.partition(&hosts(&[STANDBY]), &hosts(&[0, 1, 2]));
     venue.cluster.run_for(Duration::from_secs(2));

@@ -42,12 +42,7 @@ fn response(cluster: &mut Cluster, sent: &Receiver<Outcome>) -> Result<CommandRe
 }
 
 #[track_caller]
-fn execute(
-    cluster: &mut Cluster,
-    at: usize,
-    command: &str,
-    key: u64,
-) -> Result<CommandResult, Problem> {
+fn execute(cluster: &mut Cluster, at: usize, command: &str, key: u64) -> Result<CommandResult, Problem> {
     let sent = send(cluster, at, request(command, key), "anna");
     response(cluster, &sent)
 }
@@ -56,11 +51,7 @@ fn execute(
 #[track_caller]
 fn applied(cluster: &mut Cluster, at: usize, command: &str, key: u64) -> u64 {
     let result = execute(cluster, at, command, key).unwrap();
-    assert_eq!(
-        result.records[0].outcome,
-        RecordOutcome::Applied,
-        "{result:?}"
-    );
+    assert_eq!(result.records[0].outcome, RecordOutcome::Applied, "{result:?}");
     result.records[0].sequence
 }
 
@@ -88,17 +79,11 @@ fn standby_forwards_venue_and_membership_commands() {
     assert_eq!(state(cluster, STANDBY), "halted");
     let policy = r#"{"set_policy":{"policy":"replicated"}}"#;
     assert!((0..100).any(|_| cluster.admin(STANDBY, policy)["done"] == true));
-    assert_eq!(
-        cluster.admin(STANDBY, r#""show_cluster""#)["policy"],
-        "replicated"
-    );
+    assert_eq!(cluster.admin(STANDBY, r#""show_cluster""#)["policy"], "replicated");
     let refused = execute(cluster, STANDBY, r#"{"remove_node":{"node":4}}"#, 2).unwrap_err();
     assert!(refused.message.contains("a node that stays"), "{refused:?}");
     let switched = cluster.command(STANDBY, switch_to(4));
-    assert!(
-        matches!(&switched, Outcome::Ok(Reply::Switch(view)) if view.moved && view.to == 4),
-        "{switched:?}"
-    );
+    assert!(matches!(&switched, Outcome::Ok(Reply::Switch(view)) if view.moved && view.to == 4), "{switched:?}");
     let commands = recorded(cluster, STANDBY, Kind::CLUSTER_COMMAND);
     assert_eq!(commands.last().unwrap(), "switch_site to=4 by a test");
 }
@@ -138,10 +123,7 @@ fn command_waits_through_an_election_but_not_for_a_lost_quorum() {
     assert_eq!(refused.code, ProblemCode::NotLeader);
     // A command about one node needs no leader.
     let local = execute(&mut cluster, last, r#""take_snapshot""#, 8).unwrap_err();
-    assert!(
-        local.message.contains("not running on this node"),
-        "{local:?}"
-    );
+    assert!(local.message.contains("not running on this node"), "{local:?}");
     cluster.nodes[next].start();
     cluster.await_leader();
     cluster.run_for(Duration::from_secs(1));
@@ -153,33 +135,17 @@ fn command_waits_through_an_election_but_not_for_a_lost_quorum() {
 fn retry_takes_effect_once_across_failover_and_restart() {
     let (mut cluster, leader, follower) = started();
     let before = cluster.nodes[leader].status().unwrap().applied_sequence();
-    let sent = send(
-        &cluster,
-        follower,
-        request(r#"{"set_grace":{"grace_ns":7000000000}}"#, 1),
-        "anna",
-    );
+    let sent = send(&cluster, follower, request(r#"{"set_grace":{"grace_ns":7000000000}}"#, 1), "anna");
     cluster.run("the commit", |cluster| {
         let status = cluster.nodes[leader].status().unwrap();
         status.applied_sequence() > before
     });
     cluster.nodes[leader].running = None;
-    assert_eq!(
-        response(&mut cluster, &sent).unwrap_err().code,
-        ProblemCode::TimedOut
-    );
+    assert_eq!(response(&mut cluster, &sent).unwrap_err().code, ProblemCode::TimedOut);
 
-    let grace =
-        |cluster: &mut Cluster| cluster.admin(follower, r#""show_status""#)["grace_ns"].clone();
-    let retry = |cluster: &mut Cluster, at| {
-        applied(cluster, at, r#"{"set_grace":{"grace_ns":7000000000}}"#, 1)
-    };
-    applied(
-        &mut cluster,
-        follower,
-        r#"{"set_grace":{"grace_ns":9000000000}}"#,
-        2,
-    );
+    let grace = |cluster: &mut Cluster| cluster.admin(follower, r#""show_status""#)["grace_ns"].clone();
+    let retry = |cluster: &mut Cluster, at| applied(cluster, at, r#"{"set_grace":{"grace_ns":7000000000}}"#, 1);
+    applied(&mut cluster, follower, r#"{"set_grace":{"grace_ns":9000000000}}"#, 2);
     assert_eq!(retry(&mut cluster, follower), before.0 + 1);
     assert_eq!(grace(&mut cluster), 9_000_000_000u64);
 
@@ -195,10 +161,7 @@ fn retry_takes_effect_once_across_failover_and_restart() {
     }
     assert_eq!(grace(&mut cluster), 9_000_000_000u64);
     let reused = execute(&mut cluster, follower, HALT, 1).unwrap_err();
-    assert!(
-        reused.message.contains("belongs to a different command"),
-        "{reused:?}"
-    );
+    assert!(reused.message.contains("belongs to a different command"), "{reused:?}");
 }
 
 /// The first attempt is still waiting for the sequencer, so only the state machine can detect the duplicate.
@@ -213,14 +176,8 @@ fn retry_behind_its_first_attempt_reports_the_first_result() {
     cluster.run_for(Duration::from_millis(100));
     cluster.nodes[leader].hanging = None;
     let record = response(&mut cluster, &sent).unwrap().records.remove(0);
-    assert_eq!(
-        (record.outcome, record.sequence),
-        (RecordOutcome::Applied, before + 1)
-    );
-    assert_eq!(
-        recorded(&mut cluster, leader, Kind::SET_INSTRUMENT_STATE).len(),
-        2
-    );
+    assert_eq!((record.outcome, record.sequence), (RecordOutcome::Applied, before + 1));
+    assert_eq!(recorded(&mut cluster, leader, Kind::SET_INSTRUMENT_STATE).len(), 2);
 }
 
 /// Regression: both got the same free id, so the second renamed the first.
@@ -239,10 +196,7 @@ fn definition_waits_for_an_earlier_one_that_has_timed_out() {
     cluster.run_for(Duration::from_millis(100));
     applied(&mut cluster, leader, &define("SECOND"), 2);
     let shown = cluster.admin(leader, r#""show_instruments""#).to_string();
-    assert!(
-        shown.contains("FIRST") && shown.contains("SECOND"),
-        "{shown}"
-    );
+    assert!(shown.contains("FIRST") && shown.contains("SECOND"), "{shown}");
 }
 
 /// Regression: the schedule did not learn of the day, and so did not close it.
@@ -286,12 +240,7 @@ fn long_request_does_not_disturb_trading() {
         cluster.trade(&mut clients, trades);
     }
     assert!(sent.try_recv().is_err(), "the transfer is still running");
-    assert_eq!(
-        response(&mut cluster, &sent)
-            .unwrap()
-            .count(RecordOutcome::Applied),
-        1
-    );
+    assert_eq!(response(&mut cluster, &sent).unwrap().count(RecordOutcome::Applied), 1);
     assert_eq!(cluster.view(leader).term, term);
 }
 
@@ -304,10 +253,7 @@ fn partitioned_leader_yields_an_unknown_outcome_and_the_retry_succeeds() {
     assert_eq!(unknown.code, ProblemCode::TimedOut);
     applied(&mut cluster, follower, HALT, 1);
     cluster.network.heal_all();
-    assert_eq!(
-        recorded(&mut cluster, follower, Kind::SET_INSTRUMENT_STATE).len(),
-        1
-    );
+    assert_eq!(recorded(&mut cluster, follower, Kind::SET_INSTRUMENT_STATE).len(), 1);
 }
 
 #[test]
@@ -317,33 +263,16 @@ fn two_operator_rule_compares_names_across_nodes() {
         let sent = send(&cluster, at, request(command, key), identity);
         response(&mut cluster, &sent).unwrap()
     };
-    let (anna_here, anna_there) = (
-        "anna (uid 1001, pid 5, node 1)",
-        "anna (uid 1002, pid 6, node 2)",
-    );
-    run(
-        follower,
-        anna_here,
-        r#"{"set_feature_operators":{"operators":2}}"#,
-        1,
-    );
+    let (anna_here, anna_there) = ("anna (uid 1001, pid 5, node 1)", "anna (uid 1002, pid 6, node 2)");
+    run(follower, anna_here, r#"{"set_feature_operators":{"operators":2}}"#, 1);
     let activate = r#"{"activate_feature":{"name":"quantity_max","value":"500"}}"#;
     assert!(run(follower, anna_here, activate, 2).pending);
     assert!(run(leader, anna_here, activate, 2).pending, "a retry");
     let confirm = r#"{"confirm_feature":{"name":"quantity_max"}}"#;
-    assert_eq!(
-        run(leader, anna_there, confirm, 3).count(RecordOutcome::Refused),
-        1
-    );
+    assert_eq!(run(leader, anna_there, confirm, 3).count(RecordOutcome::Refused), 1);
     let ben = "ben (uid 1001, pid 7, node 3)";
-    assert_eq!(
-        run(follower, ben, confirm, 4).count(RecordOutcome::Applied),
-        1
-    );
-    assert_eq!(
-        recorded(&mut cluster, leader, Kind::CONFIRM_FEATURE)[1],
-        format!(" by {ben}")
-    );
+    assert_eq!(run(follower, ben, confirm, 4).count(RecordOutcome::Applied), 1);
+    assert_eq!(recorded(&mut cluster, leader, Kind::CONFIRM_FEATURE)[1], format!(" by {ben}"));
 }
 
 #[test]
@@ -362,10 +291,7 @@ fn command_of_a_later_release_is_forwarded_with_its_identity_and_key() {
 
     // A command about one node must not act on the leader instead.
     let local = unknown_at(&mut cluster, follower, r#""take_snapshot""#, 2).unwrap_err();
-    assert!(
-        local.message.contains("only the addressed node"),
-        "{local:?}"
-    );
+    assert!(local.message.contains("only the addressed node"), "{local:?}");
     let older = unknown_at(&mut cluster, leader, RESUME, 3).unwrap_err();
     let named = format!("node {} runs release", leader + 1);
     assert!(older.message.contains(&named), "{older:?}");

@@ -3,9 +3,7 @@
 use super::harness::Cluster;
 use super::recovery::switch_to;
 use super::site::{STANDBY, Venue};
-use lockstep_api::admin::protocol::{
-    Command, Outcome, ProblemCode, TakeRestartTurn, TransferLeadership,
-};
+use lockstep_api::admin::protocol::{Command, Outcome, ProblemCode, TakeRestartTurn, TransferLeadership};
 use lockstep_pipeline::gateway_keys::GatewayKey;
 use std::time::Duration;
 
@@ -20,10 +18,7 @@ fn key(number: u8) -> GatewayKey {
 fn distribute(cluster: &mut Cluster, lacking: &[usize]) {
     for (at, node) in cluster.nodes.iter().enumerate() {
         let last = KEYS - u8::from(lacking.contains(&at));
-        node.status()
-            .unwrap()
-            .gateway_keys
-            .set((1..=last).map(key).collect());
+        node.status().unwrap().gateway_keys.set((1..=last).map(key).collect());
     }
     cluster.run_for(Duration::from_millis(100));
 }
@@ -38,20 +33,10 @@ fn assert_refused(cluster: &mut Cluster, command: Command, lacking: &[usize]) {
     let Outcome::Error(refusal) = cluster.command(leader, command) else {
         panic!("it was not refused");
     };
-    let names = |at: &usize| {
-        refusal
-            .message
-            .contains(&format!("node {} {},", at + 1, problem()))
-    };
+    let names = |at: &usize| refusal.message.contains(&format!("node {} {},", at + 1, problem()));
     assert!(lacking.iter().any(names), "{refusal:?}");
-    assert!(
-        refusal.message.contains("logins.gateway_keys"),
-        "{refusal:?}"
-    );
-    assert_eq!(
-        (refusal.code, cluster.leader()),
-        (ProblemCode::Refused, Some(leader))
-    );
+    assert!(refusal.message.contains("logins.gateway_keys"), "{refusal:?}");
+    assert_eq!((refusal.code, cluster.leader()), (ProblemCode::Refused, Some(leader)));
 }
 
 /// Regression: nothing reported a standby without a gateway's key. After `switch-site`, that gateway disconnected all its clients.
@@ -65,13 +50,7 @@ fn a_standby_that_lacks_a_gateway_key_is_reported_and_prevents_a_switch() {
         let problems = Vec::from_iter(members.map(|member| member.problems.concat()));
         assert_eq!(problems, ["", "", "", &problem()]);
     }
-    assert!(
-        cluster
-            .view(leader)
-            .switch_refused
-            .unwrap()
-            .contains(&problem())
-    );
+    assert!(cluster.view(leader).switch_refused.unwrap().contains(&problem()));
     assert_refused(cluster, switch_to(4), &[STANDBY]);
 
     distribute(cluster, &[]);
@@ -87,10 +66,7 @@ fn a_standby_that_lacks_a_gateway_key_is_reported_and_prevents_a_switch() {
     });
     cluster.run_for(Duration::from_secs(1));
     let problems = cluster.view(leader).members.remove(STANDBY).problems;
-    assert!(
-        problems.concat().contains(&key(1).name().to_string()),
-        "{problems:?}"
-    );
+    assert!(problems.concat().contains(&key(1).name().to_string()), "{problems:?}");
     cluster.admin(leader, r#"{"switch_site":{"to":4,"force":true}}"#);
     assert_eq!(cluster.await_leader(), STANDBY);
     // The old site has more keys, which harms no gateway.

@@ -1,8 +1,6 @@
 //! Test harness: a cluster of complete nodes, stepped on one thread.
 
-use super::stepped::{
-    Client, Environment, SESSION_MARK, STEP, TEN_O_CLOCK_NS, config_text, formatted,
-};
+use super::stepped::{Client, Environment, SESSION_MARK, STEP, TEN_O_CLOCK_NS, config_text, formatted};
 use lockstep_api::admin::protocol::{ClusterView, Command, Outcome, Request};
 use lockstep_api::config::{AgentName, Config, JOURNAL_DIRECTORY};
 use lockstep_cluster::keys::{ClusterKeys, Keyring};
@@ -77,13 +75,7 @@ impl Node {
     }
 
     /// `members` is the node's `cluster.nodes`. `machine` is the last byte of its address.
-    fn new(
-        id: u8,
-        machine: u8,
-        members: &[u8],
-        network: &MemoryNetwork,
-        change: &impl Fn(&mut Config),
-    ) -> Self {
+    fn new(id: u8, machine: u8, members: &[u8], network: &MemoryNetwork, change: &impl Fn(&mut Config)) -> Self {
         let host = |n: u8| host(if n == id { machine } else { n });
         let (disk, memory) = (formatted(1, id), tempfile::tempdir().unwrap());
         let member = |n: &u8| {
@@ -91,10 +83,7 @@ impl Node {
             format!("{{ node = {n}, address = \"{host}:9000\", clients = \"{host}:7000\" }}")
         };
         let members: Vec<_> = members.iter().map(member).collect();
-        let section = format!(
-            "[cluster]\nnode = {id}\nkey_file = \"none\"\nnodes = [{}]\n",
-            members.join(", ")
-        );
+        let section = format!("[cluster]\nnode = {id}\nkey_file = \"none\"\nnodes = [{}]\n", members.join(", "));
         let text = config_text(host(id).into(), &section);
         let mut config = Config::parse(&text).unwrap();
         change(&mut config);
@@ -104,10 +93,7 @@ impl Node {
             config,
             disk,
             machine: Arc::new(machine),
-            host: MemoryHost {
-                network: network.clone(),
-                address: host(id).into(),
-            },
+            host: MemoryHost { network: network.clone(), address: host(id).into() },
             running: None,
             hanging: None,
             hanging_worker: None,
@@ -237,9 +223,7 @@ impl Cluster {
         let network = MemoryNetwork::new(1);
         let nodes = members.iter();
         Self {
-            nodes: nodes
-                .map(|id| Node::new(*id, *id, members, &network, &change))
-                .collect(),
+            nodes: nodes.map(|id| Node::new(*id, *id, members, &network, &change)).collect(),
             network,
             now: Duration::ZERO,
         }
@@ -272,9 +256,7 @@ impl Cluster {
     pub fn advance(&mut self, time: Duration) {
         self.now += time;
         self.network.advance(self.now);
-        self.nodes
-            .iter()
-            .for_each(|node| node.machine.advance(time));
+        self.nodes.iter().for_each(|node| node.machine.advance(time));
     }
 
     pub fn run_for(&mut self, time: Duration) {
@@ -340,19 +322,13 @@ impl Cluster {
                     let messages = std::mem::take(&mut clients[at].messages);
                     refused_after[at] = Some(messages.len());
                     let first = ([b' '; 10], 1);
-                    clients[at] =
-                        Client::connect_to(&cluster.network, address, user, first, messages);
+                    clients[at] = Client::connect_to(&cluster.network, address, user, first, messages);
                 }
             }
             clients.iter().all(|client| client.is_logged_in)
         });
         for (client, after) in clients.iter().zip(refused_after) {
-            let is_new = |at: usize| {
-                client
-                    .messages
-                    .get(at)
-                    .is_some_and(|m| m[0] == SESSION_MARK)
-            };
+            let is_new = |at: usize| client.messages.get(at).is_some_and(|m| m[0] == SESSION_MARK);
             assert!(after.is_none_or(is_new), "messages are lost in one session");
         }
         clients
@@ -374,15 +350,9 @@ impl Cluster {
     /// Waits until all running nodes have the same applied index and digest.
     pub fn await_convergence(&mut self) {
         self.run("convergence", |cluster| {
-            let applied = cluster
-                .nodes
-                .iter()
-                .filter_map(Node::status)
-                .map(Status::applied);
+            let applied = cluster.nodes.iter().filter_map(Node::status).map(Status::applied);
             let applied: Vec<_> = applied.collect();
-            applied
-                .iter()
-                .all(|other| *other == applied[0] && other.index.0 > 0)
+            applied.iter().all(|other| *other == applied[0] && other.index.0 > 0)
         });
     }
 
@@ -415,15 +385,7 @@ impl Cluster {
 
     pub fn stop(&mut self, at: usize) -> FinalState {
         self.nodes[at].running.as_ref().unwrap().stop.request();
-        self.run("a clean stop", |cluster| {
-            cluster.nodes[at].running.as_ref().unwrap().is_stopped()
-        });
-        self.nodes[at]
-            .running
-            .take()
-            .unwrap()
-            .finish()
-            .unwrap()
-            .unwrap()
+        self.run("a clean stop", |cluster| cluster.nodes[at].running.as_ref().unwrap().is_stopped());
+        self.nodes[at].running.take().unwrap().finish().unwrap().unwrap()
     }
 }

@@ -14,11 +14,8 @@ use std::time::Duration;
 /// Gives a node's host one interface, with the address for clients unless `has_address` is false.
 fn set_interface(cluster: &Cluster, at: usize, has_address: bool, is_up: bool) {
     let node = &cluster.nodes[at];
-    node.machine.network().interfaces = vec![Interface {
-        name: "eth0".to_owned(),
-        address: has_address.then(|| node.address().ip()),
-        is_up,
-    }];
+    node.machine.network().interfaces =
+        vec![Interface { name: "eth0".to_owned(), address: has_address.then(|| node.address().ip()), is_up }];
 }
 
 /// A cluster whose nodes have seen their interfaces, and its leader.
@@ -60,20 +57,14 @@ fn stalled_follower_is_no_redundancy() {
     cluster.run_for(Duration::from_secs(2));
     assert_eq!(survives(&mut cluster), [false, true, false]);
     let member = &cluster.view(leader).members[stalled];
-    let has_no_progress = member
-        .problems
-        .contains(&MemberView::NO_PROGRESS.to_owned());
+    let has_no_progress = member.problems.contains(&MemberView::NO_PROGRESS.to_owned());
     assert!(member.connected && has_no_progress, "{member:?}");
     let to = Some(stalled as u64 + 1);
     let transfer = Command::TransferLeadership(TransferLeadership { to, force: false });
     let why = refusal(&mut cluster, leader, transfer);
     assert!(why.contains("makes no progress"), "{why}");
     let node = other as u64 + 1;
-    let why = refusal(
-        &mut cluster,
-        leader,
-        Command::RemoveNode(RemoveNode { node }),
-    );
+    let why = refusal(&mut cluster, leader, Command::RemoveNode(RemoveNode { node }));
     assert!(why.contains("quorum would be lost"), "{why}");
 
     cluster.nodes[stalled].hanging = None;
@@ -86,9 +77,7 @@ fn leader_without_client_interface_hands_over() {
     for (has_address, is_up) in [(false, true), (true, false)] {
         let (mut cluster, lost) = with_interfaces();
         set_interface(&cluster, lost, has_address, is_up);
-        cluster.run("another leader", |cluster| {
-            cluster.leader().is_some_and(|leader| leader != lost)
-        });
+        cluster.run("another leader", |cluster| cluster.leader().is_some_and(|leader| leader != lost));
         let leader = cluster.leader().unwrap();
         let member = &cluster.view(leader).members[lost];
         assert_eq!(member.problems, [MemberView::CLIENT_INTERFACE_DOWN]);
@@ -124,9 +113,7 @@ fn leader_whose_stream_writes_hang_hands_over() {
     cluster.trade(&mut clients, 1);
     let hung = cluster.leader().unwrap();
     cluster.nodes[hung].hanging = Some(AgentName::Stream);
-    cluster.run("another leader", |cluster| {
-        cluster.leader().is_some_and(|leader| leader != hung)
-    });
+    cluster.run("another leader", |cluster| cluster.leader().is_some_and(|leader| leader != hung));
     let leader = cluster.leader().unwrap();
     let member = &cluster.view(leader).members[hung];
     assert_eq!(member.problems, [MemberView::DISK_STALLED]);
@@ -141,43 +128,22 @@ fn new_node_has_caught_up_only_when_it_has_applied_the_log() {
         let mut clients = cluster.log_in(Default::default());
         cluster.trade(&mut clients, 1);
         let leader = cluster.leader().unwrap();
-        let add = Command::AddNode(AddNode {
-            node: Some(4),
-            standby,
-        });
+        let add = Command::AddNode(AddNode { node: Some(4), standby });
         let state = |cluster: &mut Cluster| step(cluster, leader, &add).unwrap().state;
-        cluster.run("the learner", |cluster| {
-            state(cluster) == ChangeState::AwaitingNode
-        });
+        cluster.run("the learner", |cluster| state(cluster) == ChangeState::AwaitingNode);
         cluster.add(4, &[1, 2, 3, 4]);
         cluster.nodes[3].hanging = Some(AgentName::Engine);
-        let waiting = [
-            ChangeState::AwaitingNode,
-            ChangeState::Copying,
-            ChangeState::CatchingUp,
-        ];
+        let waiting = [ChangeState::AwaitingNode, ChangeState::Copying, ChangeState::CatchingUp];
         for _ in 0..500 {
             let state = state(&mut cluster);
             assert!(waiting.contains(&state), "{state:?}");
         }
         let members = cluster.view(leader).members;
-        assert_eq!(
-            members[3].lag_batches,
-            Some(0),
-            "it has replicated everything"
-        );
+        assert_eq!(members[3].lag_batches, Some(0), "it has replicated everything");
         cluster.nodes[3].hanging = None;
-        cluster.run("the new node", |cluster| {
-            state(cluster) == ChangeState::Done
-        });
+        cluster.run("the new node", |cluster| state(cluster) == ChangeState::Done);
         if standby {
-            let moved = cluster.command(
-                leader,
-                Command::SwitchSite(SwitchSite {
-                    to: 4,
-                    force: false,
-                }),
-            );
+            let moved = cluster.command(leader, Command::SwitchSite(SwitchSite { to: 4, force: false }));
             assert!(matches!(moved, Outcome::Ok(_)), "{moved:?}");
         }
     }
@@ -194,10 +160,7 @@ fn status_names_the_node_and_its_role() {
     for at in 0..3 {
         let status = cluster.admin(at, r#""show_status""#);
         assert_eq!(status["node"], at + 1);
-        assert_eq!(
-            status["role"],
-            if at == leader { "leader" } else { "follower" }
-        );
+        assert_eq!(status["role"], if at == leader { "leader" } else { "follower" });
     }
 }
 
@@ -225,7 +188,5 @@ fn backup_does_not_fail_while_the_node_waits_for_a_quorum() {
         assert!(pause_ns < 1_000_000_000, "it backs off after a failure");
     }
     cluster.nodes[1..].iter_mut().for_each(Node::start);
-    cluster.run("the backup", |cluster| {
-        cluster.nodes[0].counter(CounterId::BackupSequence) >= copied
-    });
+    cluster.run("the backup", |cluster| cluster.nodes[0].counter(CounterId::BackupSequence) >= copied);
 }

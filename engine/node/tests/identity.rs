@@ -13,11 +13,7 @@ const LONG: Duration = Duration::from_secs(2);
 #[track_caller]
 fn assert_no_leader(cluster: &mut Cluster) {
     cluster.run_for(LONG);
-    assert_eq!(
-        cluster.leader(),
-        None,
-        "elected without an acknowledged order"
-    );
+    assert_eq!(cluster.leader(), None, "elected without an acknowledged order");
 }
 
 /// Regression: a node's data directory was restored from a backup. It lacked an order that it had
@@ -72,10 +68,7 @@ fn copied_cluster_resumes_after_operator_confirms() {
     cluster.run_for(LONG);
     assert_eq!(cluster.leader(), None);
     let accepts = |at| matches!(cluster.command(at, ACCEPT_ANY_LOSS), Outcome::Ok(_));
-    assert!(
-        (0..3).any(accepts),
-        "one of them has the longest log, or all are equal"
-    );
+    assert!((0..3).any(accepts), "one of them has the longest log, or all are equal");
     let mut clients = cluster.log_in(clients.map(|client| client.messages));
     cluster.trade(&mut clients, 2);
     cluster.await_convergence();
@@ -85,10 +78,7 @@ fn copied_cluster_resumes_after_operator_confirms() {
 /// copied and after a power loss.
 #[test]
 fn one_node_cluster_resumes_from_its_own_log() {
-    for policy in [
-        AcknowledgementPolicy::Durable,
-        AcknowledgementPolicy::Replicated,
-    ] {
+    for policy in [AcknowledgementPolicy::Durable, AcknowledgementPolicy::Replicated] {
         let mut cluster = Cluster::of(&[1], |config| config.acknowledge.policy = policy);
         let mut clients = cluster.log_in(Default::default());
         cluster.trade(&mut clients, 1);
@@ -213,13 +203,7 @@ fn node_learns_addresses_from_peers() {
     members.retain(|member| member.node != 1);
     cluster.nodes[2].start();
     cluster.run_for(LONG);
-    assert!(
-        cluster
-            .view(2)
-            .members
-            .iter()
-            .all(|member| member.connected)
-    );
+    assert!(cluster.view(2).members.iter().all(|member| member.connected));
     let named = cluster.view(2).members[0].clients.clone();
     assert_eq!(named, cluster.view(1).members[0].clients);
     cluster.nodes[1].running = None;
@@ -250,11 +234,7 @@ fn node_counts_only_after_peers_persist_its_start() {
     buyer.order(2, b'B');
     seller.order(2, b'S');
     cluster.run_for(Duration::from_millis(200));
-    assert_eq!(
-        buyer.poll().len(),
-        received,
-        "a rollback would go undetected"
-    );
+    assert_eq!(buyer.poll().len(), received, "a rollback would go undetected");
 
     cluster.nodes[leader].hanging_worker = None;
     cluster.run("the acknowledgement", |_| buyer.poll().len() > received);

@@ -5,9 +5,7 @@ use super::policy::change_to;
 use super::recovery::switch_to;
 use super::replacement::{step, trade_until};
 use super::site::{STANDBY, Venue};
-use lockstep_api::admin::protocol::{
-    ChangeState, ClusterPolicy, Command, NodeRole, RemoveNode, ReplaceNode,
-};
+use lockstep_api::admin::protocol::{ChangeState, ClusterPolicy, Command, NodeRole, RemoveNode, ReplaceNode};
 use lockstep_api::config::{AgentName, JOURNAL_DIRECTORY};
 use lockstep_journal::storage::Storage;
 use lockstep_pipeline::poison::{Poison, write_poison};
@@ -25,12 +23,7 @@ fn host(cluster: &Cluster, at: usize) -> IpAddr {
 }
 
 fn partition(cluster: &Cluster, side: &[usize], other: &[usize]) {
-    let hosts = |nodes: &[usize]| {
-        nodes
-            .iter()
-            .map(|at| host(cluster, *at))
-            .collect::<Vec<_>>()
-    };
+    let hosts = |nodes: &[usize]| nodes.iter().map(|at| host(cluster, *at)).collect::<Vec<_>>();
     cluster.network.partition(&hosts(side), &hosts(other));
 }
 
@@ -49,9 +42,7 @@ fn begin_switch(cluster: &mut Cluster, leader: usize, batches: u64) {
     let node = cluster.nodes[leader].running.as_ref().unwrap();
     let to = if leader == STANDBY { 1 } else { 4 };
     drop(node.commands.give(switch_to(to), "a test"));
-    cluster.run("membership batches", |cluster| {
-        appended(cluster) == before + batches
-    });
+    cluster.run("membership batches", |cluster| appended(cluster) == before + batches);
 }
 
 /// With `has_poison`, a poison record stops the follower's replay before the first batch of the
@@ -64,22 +55,10 @@ fn crash_a_follower_in_a_replacement(has_poison: bool) {
     let leader = cluster.leader().unwrap();
     let (follower, old, new) = ((leader + 1) % 3, (leader + 2) % 3, 3);
     cluster.nodes[old].running = None;
-    let replace = Command::ReplaceNode(ReplaceNode {
-        node: cluster.nodes[old].id.into(),
-        by: Some(4),
-    });
+    let replace = Command::ReplaceNode(ReplaceNode { node: cluster.nodes[old].id.into(), by: Some(4) });
     cluster.run_for(LONG);
-    trade_until(
-        &mut cluster,
-        &mut clients,
-        &mut trades,
-        &replace,
-        ChangeState::AwaitingNode,
-    );
-    cluster.add(
-        4,
-        &[cluster.nodes[leader].id, cluster.nodes[follower].id, 4],
-    );
+    trade_until(&mut cluster, &mut clients, &mut trades, &replace, ChangeState::AwaitingNode);
+    cluster.add(4, &[cluster.nodes[leader].id, cluster.nodes[follower].id, 4]);
     cluster.run_for(LONG);
 
     cluster.nodes[follower].hanging_worker = Some(HARD_STATE_WRITER);
@@ -96,11 +75,7 @@ fn crash_a_follower_in_a_replacement(has_poison: bool) {
             boot: node.machine.boot_id().unwrap(),
             why: "a test".to_owned(),
         };
-        write_poison(
-            &node.disk.open_directory(JOURNAL_DIRECTORY).unwrap(),
-            &poison,
-        )
-        .unwrap();
+        write_poison(&node.disk.open_directory(JOURNAL_DIRECTORY).unwrap(), &poison).unwrap();
     }
     partition(&cluster, &[follower, old], &[leader, new]);
     cluster.nodes[old].may_exit = true;
@@ -181,17 +156,12 @@ fn a_membership_in_the_hard_state_counts_as_committed_after_a_power_loss() {
     (0..STANDBY).for_each(|at| cluster.nodes[at].hanging = Some(AgentName::Journal));
     begin_switch(cluster, STANDBY, 2);
     cluster.run_for(Duration::from_millis(5));
-    (0..STANDBY).for_each(|at| {
-        cluster
-            .network
-            .cut(host(cluster, STANDBY), host(cluster, at))
-    });
+    (0..STANDBY).for_each(|at| cluster.network.cut(host(cluster, STANDBY), host(cluster, at)));
     let before = cluster.nodes[STANDBY].counter(CounterId::Batches);
     venue.clients[0].order(venue.trades + 1, b'B');
     venue.clients[0].poll();
-    cluster.run("a batch that only the leader has", |cluster| {
-        cluster.nodes[STANDBY].counter(CounterId::Batches) > before
-    });
+    cluster
+        .run("a batch that only the leader has", |cluster| cluster.nodes[STANDBY].counter(CounterId::Batches) > before);
     (0..STANDBY).for_each(|at| cluster.nodes[at].hanging = None);
     cluster.run_for(Duration::from_millis(20));
     assert_eq!(cluster.view(STANDBY).role, NodeRole::Learner);
@@ -210,8 +180,7 @@ fn a_command_is_done_only_when_the_leader_has_stored_the_change() {
     cluster.nodes[other].may_exit = true;
     let node = cluster.nodes[other].id.into();
     let remove = Command::RemoveNode(RemoveNode { node });
-    let is_done =
-        |cluster: &mut Cluster| step(cluster, leader, &remove).unwrap().state == ChangeState::Done;
+    let is_done = |cluster: &mut Cluster| step(cluster, leader, &remove).unwrap().state == ChangeState::Done;
     cluster.nodes[leader].hanging_worker = Some(HARD_STATE_WRITER);
     assert!(!(0..20).any(|_| is_done(&mut cluster)));
     cluster.nodes[leader].hanging_worker = None;
@@ -222,9 +191,8 @@ fn a_command_is_done_only_when_the_leader_has_stored_the_change() {
 #[test]
 fn the_last_voter_restarts_without_the_removed_node_as_soon_as_the_command_is_done() {
     for policy in ["durable", "replicated"] {
-        for (ending, has_slow_journal) in ["stop", "kill", "power loss"]
-            .into_iter()
-            .flat_map(|ending| [(ending, false), (ending, true)])
+        for (ending, has_slow_journal) in
+            ["stop", "kill", "power loss"].into_iter().flat_map(|ending| [(ending, false), (ending, true)])
         {
             let mut cluster = Cluster::of(&[1, 2], |_| ());
             change_to(&mut cluster, policy);
@@ -241,10 +209,7 @@ fn the_last_voter_restarts_without_the_removed_node_as_soon_as_the_command_is_do
             });
             assert!(is_done, "{policy}, {ending}");
             cluster.nodes[other].running = None;
-            (
-                cluster.nodes[leader].hanging,
-                cluster.nodes[leader].hanging_worker,
-            ) = (None, None);
+            (cluster.nodes[leader].hanging, cluster.nodes[leader].hanging_worker) = (None, None);
             match ending {
                 "stop" => drop(cluster.stop(leader)),
                 "kill" => cluster.nodes[leader].running = None,
@@ -266,10 +231,7 @@ fn the_stored_membership_is_never_ahead_of_the_log_on_disk() {
     (0..5).for_each(|_| venue.trade());
     change_to(&mut venue.cluster, "replicated");
     venue.cluster.run_for(Duration::from_millis(20));
-    assert_eq!(
-        venue.cluster.view(STANDBY).policy,
-        ClusterPolicy::Replicated
-    );
+    assert_eq!(venue.cluster.view(STANDBY).policy, ClusterPolicy::Replicated);
     (0..STANDBY).for_each(|at| venue.cluster.nodes[at].running = None);
     venue.cluster.nodes[STANDBY].hanging = None;
     cycle_power(&mut venue.cluster, STANDBY);

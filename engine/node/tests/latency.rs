@@ -57,9 +57,7 @@ fn single_node(change: impl Fn(&mut Config)) -> (Cluster, Client) {
         config.cluster = Default::default();
         change(config);
     });
-    venue.run("listening", |venue| {
-        venue.nodes[0].status().unwrap().listening().is_some()
-    });
+    venue.run("listening", |venue| venue.nodes[0].status().unwrap().listening().is_some());
     let [client, _] = venue.log_in_at(0, Default::default());
     venue.run_for(PROMPT);
     (venue, client)
@@ -98,8 +96,7 @@ fn a_hung_agent_shows_in_exactly_its_stage() {
 /// The agents of one thread get the same `now`, while the clock moves on.
 #[test]
 fn stages_within_one_duty_cycle_are_separated() {
-    let (mut venue, mut client) =
-        single_node(|config| config.acknowledge.policy = AcknowledgementPolicy::Local);
+    let (mut venue, mut client) = single_node(|config| config.acknowledge.policy = AcknowledgementPolicy::Local);
     send_orders(&mut client, 1..=1);
     venue.advance(STEP);
     let node = &mut venue.nodes[0];
@@ -122,10 +119,7 @@ fn delayed_peers_show_in_commit_and_only_the_leader_has_samples() {
     let [mut client, _seller] = cluster.log_in(Default::default());
     let leader = cluster.leader().unwrap();
     for peer in &cluster.nodes {
-        let link = Link {
-            delay: DELAY,
-            ..Link::default()
-        };
+        let link = Link { delay: DELAY, ..Link::default() };
         let to = cluster.nodes[leader].host.address;
         cluster.network.set_link(peer.host.address, to, link);
     }
@@ -166,9 +160,7 @@ fn requests_of_a_lost_term_give_no_samples() {
         cluster.step_by(STEP / 10);
     }
     assert!(cluster.nodes[old].counter(CounterId::Batches) >= batches + 50);
-    cluster.run("another leader", |cluster| {
-        cluster.leader().is_some_and(|leader| leader != old)
-    });
+    cluster.run("another leader", |cluster| cluster.leader().is_some_and(|leader| leader != old));
     cluster.network.heal_all();
     cluster.await_convergence();
     cluster.run_for(Duration::from_secs(1));
@@ -185,13 +177,10 @@ fn requests_of_a_lost_term_give_no_samples() {
 fn the_wait_for_a_full_ingress_ring_is_included() {
     const ORDERS: u32 = 1_500;
     const STALL: Duration = Duration::from_secs(1);
-    let (mut venue, mut client) =
-        single_node(|config| config.network.ingress_ring_bytes = 64 << 10);
+    let (mut venue, mut client) = single_node(|config| config.network.ingress_ring_bytes = 64 << 10);
     venue.nodes[0].hanging = Some(AgentName::Sequencer);
     send_orders(&mut client, 1..=ORDERS);
-    venue.run("a full ring", |venue| {
-        venue.nodes[0].counter(CounterId::IngressFull) > 0
-    });
+    venue.run("a full ring", |venue| venue.nodes[0].counter(CounterId::IngressFull) > 0);
     let in_ring = venue.nodes[0].counter(CounterId::MessagesIn);
     venue.run_for(STALL);
     venue.nodes[0].hanging = None;
@@ -204,10 +193,7 @@ fn the_wait_for_a_full_ingress_ring_is_included() {
     let half = bounds.find(|(bound_ns, _)| Duration::from_nanos(*bound_ns) > STALL / 2);
     let slow = u64::from(ORDERS) - half.unwrap().1;
     assert!(slow > in_ring, "{slow} of {in_ring}");
-    assert!(
-        slow < u64::from(ORDERS),
-        "the stall is not charged for ever"
-    );
+    assert!(slow < u64::from(ORDERS), "the stall is not charged for ever");
 }
 
 #[test]

@@ -3,9 +3,7 @@
 
 use super::fencing::fenced_nodes;
 use super::harness::{Cluster, KEY};
-use super::raw_peer::{
-    OPENING, PREAMBLE, RESPONSE, RawPeer, address, frame, hello, opening, refused,
-};
+use super::raw_peer::{OPENING, PREAMBLE, RESPONSE, RawPeer, address, frame, hello, opening, refused};
 use super::site::{STANDBY, Venue};
 use lockstep_api::config::AgentName;
 use lockstep_runtime::counters::CounterId;
@@ -34,11 +32,7 @@ fn invalid_handshakes_are_refused_with_reason_and_counted() {
         ("garbage", vec![0xA5; 4096], None),
         ("a web browser", b"GET / HTTP/1.1\r\n\r\n".to_vec(), None),
         ("another version", with_byte(valid(), 9, 9), Some(2)),
-        (
-            "another cluster",
-            opening(OTHER_KEY, &changed(20, 9)).0,
-            Some(3),
-        ),
+        ("another cluster", opening(OTHER_KEY, &changed(20, 9)).0, Some(3)),
         ("another key", opening(OTHER_KEY, &hello(2, 1)).0, Some(8)),
         ("an altered opening", with_byte(valid(), 8, 1), Some(15)),
     ];
@@ -72,10 +66,7 @@ fn invalid_handshakes_are_refused_with_reason_and_counted() {
         assert_eq!(refused(&cluster, 0), before + 1, "{what}");
     }
     cluster.trade(&mut clients, 2);
-    assert_eq!(
-        (cluster.leader(), cluster.view(0).term),
-        (Some(leader), term)
-    );
+    assert_eq!((cluster.leader(), cluster.view(0).term), (Some(leader), term));
 }
 
 /// An attacker without the key takes over the address of a stopped node, and reflects a peer's own message.
@@ -94,10 +85,7 @@ fn impostor_gets_no_confirmation() {
     impostor.receive(&mut cluster, OPENING);
     let before = refused(&cluster, 1) + refused(&cluster, 2);
     let theirs = std::mem::take(&mut impostor.received);
-    let reflected = [
-        &theirs[..PREAMBLE],
-        &theirs[PREAMBLE + 32..][..RESPONSE - PREAMBLE],
-    ];
+    let reflected = [&theirs[..PREAMBLE], &theirs[PREAMBLE + 32..][..RESPONSE - PREAMBLE]];
     impostor.send(&mut cluster, &reflected.concat());
     impostor.await_close(&mut cluster);
     assert!(impostor.received.is_empty());
@@ -130,10 +118,7 @@ fn faulty_or_forged_peer_loses_only_its_connection() {
         cluster.step();
         recorded.poll();
     });
-    assert!(
-        !recorded.is_closed,
-        "the replay has displaced the connection"
-    );
+    assert!(!recorded.is_closed, "the replay has displaced the connection");
 
     // A valid heartbeat with this term would depose the leader. None of these malformed ones may.
     let mut message = [0; 64];
@@ -166,10 +151,7 @@ fn faulty_or_forged_peer_loses_only_its_connection() {
         assert_eq!(refused(&cluster, 0), before + 1, "{what}");
     }
     cluster.trade(&mut clients, 2);
-    assert_eq!(
-        (cluster.leader(), cluster.view(0).term),
-        (Some(leader), term)
-    );
+    assert_eq!((cluster.leader(), cluster.view(0).term), (Some(leader), term));
 
     // The real node 3 can still connect.
     cluster.nodes[2].start();
@@ -192,25 +174,17 @@ fn observed_term_is_not_a_vote() {
     cluster.nodes[leader].running = None;
     // A message with the dead leader's id carries a term in which no vote was requested.
     let node_id = |at: usize| at as u64 + 1;
-    cluster.run("the end of its connection", |cluster| {
-        cluster.nodes[whole].counter(CounterId::PeersConnected) == 0
-    });
+    cluster.run("the end of its connection", |cluster| cluster.nodes[whole].counter(CounterId::PeersConnected) == 0);
     let ours = hello(node_id(leader), node_id(whole));
     let mut peer = RawPeer::connect(&mut cluster, whole, &ours);
     let mut message = [0; 64];
     (message[2], message[8], message[24]) = (9, OBSERVED, 1);
     let message = peer.message(&frame(1, &message));
     peer.send(&mut cluster, &message);
-    cluster.run("the term is seen", |cluster| {
-        cluster.view(whole).term >= u64::from(OBSERVED)
-    });
+    cluster.run("the term is seen", |cluster| cluster.view(whole).term >= u64::from(OBSERVED));
     drop(peer);
     cluster.nodes[behind].start();
-    assert_eq!(
-        cluster.await_leader(),
-        whole,
-        "only this one has everything"
-    );
+    assert_eq!(cluster.await_leader(), whole, "only this one has everything");
     let mut clients = cluster.log_in(clients.map(|client| client.messages));
     cluster.trade(&mut clients, 3);
 }
@@ -261,10 +235,7 @@ fn unauthenticated_bytes_change_no_status() {
     let cases = [
         ("a refusal", with_byte(recorded.clone(), 10, 3)),
         ("another cluster", opening(OTHER_KEY, &changed(20, 9)).0),
-        (
-            "a replayed refused opening",
-            opening(KEY, &changed(50, 9)).0,
-        ),
+        ("a replayed refused opening", opening(KEY, &changed(50, 9)).0),
         ("a wrong confirmation", [recorded, vec![3; 17]].concat()),
     ];
     for (what, bytes) in cases {
@@ -292,10 +263,7 @@ fn an_unauthenticated_hello_does_not_mark_a_fenced_node_as_notified() {
     let reflected = client.received[RESPONSE - 17..].to_vec();
     let _ = client.stream.write(&reflected);
     client.await_close(cluster);
-    assert_eq!(
-        fenced_nodes(cluster, STANDBY),
-        [1, 2, 3].map(|node| (node, false))
-    );
+    assert_eq!(fenced_nodes(cluster, STANDBY), [1, 2, 3].map(|node| (node, false)));
 }
 
 /// Regression: refused connections did not count towards the limit, and kept their slots while their sender kept them open. A flood of

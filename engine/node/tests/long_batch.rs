@@ -12,11 +12,7 @@ const ORDERS: u32 = 1_500;
 const READ: Duration = Duration::from_millis(10);
 
 fn count(client: &mut Client, kind: u8) -> u32 {
-    client
-        .poll()
-        .iter()
-        .filter(|received| **received == kind)
-        .count() as u32
+    client.poll().iter().filter(|received| **received == kind).count() as u32
 }
 
 /// Ends an auction while the node at `slow` runs as on a real thread, with time passing inside its
@@ -28,9 +24,8 @@ fn uncross_slowly(cluster: &mut Cluster, slow: usize, clients: &mut [Client; 2])
     for (client, side) in clients.iter_mut().zip(*b"BS") {
         (1..=ORDERS).for_each(|number| client.order(number, side));
     }
-    let have_all = |clients: &mut [Client; 2], kind| {
-        clients.each_mut().map(|client| count(client, kind)) == [ORDERS; 2]
-    };
+    let have_all =
+        |clients: &mut [Client; 2], kind| clients.each_mut().map(|client| count(client, kind)) == [ORDERS; 2];
     cluster.run("the orders", |_| have_all(clients, b'A'));
     assert_eq!(count(&mut clients[0], b'E'), 0, "the auction still runs");
 
@@ -48,9 +43,7 @@ fn uncross_slowly(cluster: &mut Cluster, slow: usize, clients: &mut [Client; 2])
         node.cycle(machine.now()).unwrap();
     }
     cluster.nodes[slow].running = Some(node);
-    cluster.run("the executions", |_| {
-        have_all(clients, b'E') || clients.iter().any(|client| client.is_disconnected)
-    });
+    cluster.run("the executions", |_| have_all(clients, b'E') || clients.iter().any(|client| client.is_disconnected));
     Duration::from_nanos(longest_ns)
 }
 

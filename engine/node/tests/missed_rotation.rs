@@ -83,9 +83,7 @@ fn promote_with(cluster: &mut Cluster, key: &[u8]) {
 
 fn await_fencing(cluster: &mut Cluster) {
     cluster.nodes[0].may_exit = true;
-    cluster.run("node 1 to exit", |cluster| {
-        cluster.nodes[0].running.is_none()
-    });
+    cluster.run("node 1 to exit", |cluster| cluster.nodes[0].running.is_none());
     let reason = cluster.nodes[0].exit.as_ref().unwrap().to_string();
     assert!(reason.contains("is fenced"), "{reason}");
 }

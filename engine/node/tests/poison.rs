@@ -16,10 +16,7 @@ const CLIENT_ORDER_ID: &[u8; 14] = b"poison-planted";
 
 /// Restarts each node that is down, as a supervisor would.
 fn supervise(cluster: &mut Cluster) {
-    let down = cluster
-        .nodes
-        .iter_mut()
-        .filter(|node| node.running.is_none());
+    let down = cluster.nodes.iter_mut().filter(|node| node.running.is_none());
     down.for_each(super::harness::Node::start);
 }
 
@@ -79,10 +76,7 @@ fn skipped_poison_record_stays_skipped_in_every_replay() {
     let leader = leading(&cluster).unwrap();
     let view = cluster.view(leader);
     let problems = &view.members[leader].problems;
-    assert!(
-        problems.iter().any(|a| a.contains(&poison.to_string())),
-        "{view:?}"
-    );
+    assert!(problems.iter().any(|a| a.contains(&poison.to_string())), "{view:?}");
     let refused = |cluster: &mut Cluster, at, sequence| skip(cluster, at, sequence).unwrap_err();
     assert!(refused(&mut cluster, leader, poison - 1).contains("was applied"));
     assert!(refused(&mut cluster, leader, poison + 900).contains("holds at record"));
@@ -109,10 +103,7 @@ fn skipped_poison_record_stays_skipped_in_every_replay() {
     for at in 0..3 {
         cluster.nodes[at].running = None;
         if at == 2 {
-            let journal = cluster.nodes[at]
-                .disk
-                .open_directory(JOURNAL_DIRECTORY)
-                .unwrap();
+            let journal = cluster.nodes[at].disk.open_directory(JOURNAL_DIRECTORY).unwrap();
             journal.delete(SKIPPED_NAME).unwrap();
         }
         cluster.run("convergence", |cluster| {
@@ -122,11 +113,7 @@ fn skipped_poison_record_stays_skipped_in_every_replay() {
         });
     }
     let aborts: Vec<_> = cluster.nodes.iter().map(|node| node.aborts).collect();
-    assert_eq!(
-        aborts,
-        [1, 1, 2],
-        "the skip is in the log too, but only after the record"
-    );
+    assert_eq!(aborts, [1, 1, 2], "the skip is in the log too, but only after the record");
     let mut clients = cluster.log_in(clients.map(|client| client.messages));
     trade(&mut cluster, &mut clients, 4);
     cluster.await_convergence();
@@ -154,9 +141,7 @@ fn retries_record_that_peers_have_applied() {
     write_poison(&journal, &poison).unwrap();
     node.start();
     assert_eq!(held(&cluster, at), Some(last - 1));
-    cluster.run("the hold to be released", |cluster| {
-        held(cluster, at).is_none()
-    });
+    cluster.run("the hold to be released", |cluster| held(cluster, at).is_none());
     cluster.trade(&mut clients, 2);
     cluster.await_convergence();
     assert_eq!(cluster.nodes[at].aborts, 0);
@@ -182,9 +167,7 @@ fn slow_node_does_not_apply_skipped_record() {
         let status = cluster.nodes[at].status();
         status.is_some_and(|status| status.held_index().is_some())
     };
-    cluster.run("all nodes to reach the record", |cluster| {
-        (0..3).all(|at| waits(cluster, at))
-    });
+    cluster.run("all nodes to reach the record", |cluster| (0..3).all(|at| waits(cluster, at)));
     let leader = leading(&cluster).unwrap();
     let slow = (leader + 1) % 3;
     cluster.nodes[slow].hanging = Some(AgentName::Engine);

@@ -83,11 +83,7 @@ fn power_loss_after_policy_change_is_possible_data_loss() {
     cluster.nodes[lossy].start();
     cluster.nodes[behind].start();
     cluster.run_for(LONG);
-    assert_eq!(
-        cluster.leader(),
-        None,
-        "elected without an acknowledged order"
-    );
+    assert_eq!(cluster.leader(), None, "elected without an acknowledged order");
     cluster.nodes[leader].start();
     let mut clients = cluster.log_in(clients.map(|client| client.messages));
     cluster.trade(&mut clients, 3);
@@ -104,9 +100,7 @@ fn a_new_cluster_needs_one_policy() {
     cluster.run_for(LONG);
     assert_eq!(cluster.leader(), None);
     // A node reports only errors on connections that it dialled itself.
-    cluster.run("the reason", |cluster| {
-        cluster.view(0).members[1].error.is_some()
-    });
+    cluster.run("the reason", |cluster| cluster.view(0).members[1].error.is_some());
     let view = cluster.view(0);
     let error = view.members[1].error.as_ref().unwrap();
     assert!(error.contains("acknowledge.policy"), "{error}");

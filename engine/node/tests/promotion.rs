@@ -3,9 +3,7 @@
 use super::fencing::{fenced_nodes, host, leads, repeat_until, serves};
 use super::harness::Cluster;
 use super::site::{STANDBY, Venue};
-use lockstep_api::admin::protocol::{
-    AcceptedLoss, AddNode, ChangeState, Command, Outcome, PromoteNode,
-};
+use lockstep_api::admin::protocol::{AcceptedLoss, AddNode, ChangeState, Command, Outcome, PromoteNode};
 use lockstep_api::config::JOURNAL_DIRECTORY;
 use lockstep_journal::directory::{HardStateLoad, read_meta};
 use lockstep_journal::storage::Storage;
@@ -68,18 +66,12 @@ fn stray_copy_of_standby_is_not_promoted() {
     cluster.run_for(LONG);
     let reason = promote(cluster, STANDBY + 1).expect("it was promoted");
     assert!(reason.contains("does not accept this one"), "{reason}");
-    assert!(
-        reason.contains("another node with this id is already connected"),
-        "{reason}"
-    );
+    assert!(reason.contains("another node with this id is already connected"), "{reason}");
     venue.trade();
 }
 
 fn timeline_id(cluster: &Cluster, at: usize) -> u64 {
-    let journal = cluster.nodes[at]
-        .disk
-        .open_directory(JOURNAL_DIRECTORY)
-        .unwrap();
+    let journal = cluster.nodes[at].disk.open_directory(JOURNAL_DIRECTORY).unwrap();
     let meta = read_meta(&journal).unwrap();
     let load = HardStateLoad::read(&journal, &meta).unwrap();
     load.state.membership.timeline_id
@@ -120,10 +112,7 @@ fn later_of_two_promoted_standbys_is_fenced() {
         let mut venue = Venue::with_standby();
         let cluster = &mut venue.cluster;
         let leader = cluster.await_leader();
-        let request = Command::AddNode(AddNode {
-            node: Some(5),
-            standby: true,
-        });
+        let request = Command::AddNode(AddNode { node: Some(5), standby: true });
         repeat_until(cluster, leader, &request, ChangeState::AwaitingNode);
         cluster.add(5, &[1, 2, 3, 4, 5]);
         repeat_until(cluster, leader, &request, ChangeState::Done);
@@ -140,15 +129,11 @@ fn later_of_two_promoted_standbys_is_fenced() {
         assert!(serves(cluster, first) && serves(cluster, second));
         cluster.nodes[second].may_exit = true;
         cluster.network.heal_all();
-        cluster.run("the later one to exit", |cluster| {
-            cluster.nodes[second].running.is_none()
-        });
+        cluster.run("the later one to exit", |cluster| cluster.nodes[second].running.is_none());
         let reason = cluster.nodes[second].exit.as_ref().unwrap().to_string();
         assert!(reason.contains("cluster loss"), "{reason}");
         let node = u64::from(cluster.nodes[second].id);
-        cluster.run("the notification", |cluster| {
-            fenced_nodes(cluster, first).contains(&(node, true))
-        });
+        cluster.run("the notification", |cluster| fenced_nodes(cluster, first).contains(&(node, true)));
         venue.log_in_at(first);
         venue.trade();
     }
@@ -164,9 +149,7 @@ fn mistaken_promotion_does_not_fence_live_cluster() {
     let mistaken = (cluster.leader().unwrap() + 1) % STANDBY;
     let all: Vec<_> = (1..=4).map(host).collect();
     cluster.network.partition(&all[..STANDBY], &all[STANDBY..]);
-    (0..STANDBY)
-        .filter(|at| *at != mistaken)
-        .for_each(|at| cluster.nodes[at].running = None);
+    (0..STANDBY).filter(|at| *at != mistaken).for_each(|at| cluster.nodes[at].running = None);
     cluster.run_for(LONG);
     assert_eq!(promote(cluster, mistaken), None);
     leads(cluster, mistaken);
@@ -182,9 +165,7 @@ fn mistaken_promotion_does_not_fence_live_cluster() {
     let old = &mut cluster.nodes[mistaken];
     old.may_exit = true;
     old.start();
-    cluster.run("the mistaken node to exit", |cluster| {
-        cluster.nodes[mistaken].running.is_none()
-    });
+    cluster.run("the mistaken node to exit", |cluster| cluster.nodes[mistaken].running.is_none());
     let reason = cluster.nodes[mistaken].exit.as_ref().unwrap().to_string();
     assert!(reason.contains("is fenced"), "{reason}");
     cluster.run_for(LONG);

@@ -50,11 +50,7 @@ fn a_process_to_be_killed() {
 #[test]
 fn connections_of_killed_process_close_at_once() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let part = [
-        "--exact",
-        "quick_close::a_process_to_be_killed",
-        "--ignored",
-    ];
+    let part = ["--exact", "quick_close::a_process_to_be_killed", "--ignored"];
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(part)
         .env(ADDRESS, listener.local_addr().unwrap().to_string())
@@ -95,11 +91,7 @@ fn startup_waits_only_for_lock_of_dead_process() {
     let lock = hold(process);
     let refused = refuse_second_start(&config).unwrap_err();
     assert_eq!(refused.code, ExitCode::JournalLocked);
-    assert!(
-        refused
-            .message
-            .contains(&format!("process {process} (cat)"))
-    );
+    assert!(refused.message.contains(&format!("process {process} (cat)")));
     drop(lock);
 
     // Killed but not reaped: the process is a zombie.

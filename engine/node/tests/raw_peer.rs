@@ -86,13 +86,7 @@ impl RawPeer {
     }
 
     pub fn with(stream: MemoryStream) -> Self {
-        Self {
-            stream,
-            received: Vec::new(),
-            is_closed: false,
-            initiator: None,
-            transport: None,
-        }
+        Self { stream, received: Vec::new(), is_closed: false, initiator: None, transport: None }
     }
 
     pub fn send(&mut self, cluster: &mut Cluster, bytes: &[u8]) {

@@ -6,8 +6,8 @@ use super::harness::Cluster;
 use super::replacement::step;
 use super::site::{STANDBY, Venue};
 use lockstep_api::admin::protocol::{
-    AcceptLoss, AcceptedLoss, AddNode, ChangeState, ClusterPolicy, Command, Outcome, Problem,
-    ProblemCode, PromoteNode, PromotionView, RemoveNode, SwitchSite, SwitchView,
+    AcceptLoss, AcceptedLoss, AddNode, ChangeState, ClusterPolicy, Command, Outcome, Problem, ProblemCode, PromoteNode,
+    PromotionView, RemoveNode, SwitchSite, SwitchView,
 };
 use lockstep_api::config::{AcknowledgementPolicy, AgentName, JOURNAL_DIRECTORY};
 use lockstep_journal::ClusterId;
@@ -20,9 +20,7 @@ use std::time::Duration;
 /// Longer than any election.
 const LONG: Duration = Duration::from_secs(2);
 
-pub const ACCEPT_ANY_LOSS: Command = Command::AcceptLoss(AcceptLoss {
-    records: AcceptedLoss::Unknown,
-});
+pub const ACCEPT_ANY_LOSS: Command = Command::AcceptLoss(AcceptLoss { records: AcceptedLoss::Unknown });
 
 pub fn switch_to(to: u64) -> Command {
     Command::SwitchSite(SwitchSite { to, force: false })
@@ -35,16 +33,9 @@ fn switch(cluster: &mut Cluster, at: usize, to: u64) -> Result<SwitchView, Probl
     }
 }
 
-pub fn promote(
-    cluster: &mut Cluster,
-    at: usize,
-    accept_loss: AcceptedLoss,
-) -> Result<PromotionView, String> {
-    let request = Command::PromoteNode(PromoteNode {
-        fenced_by: "a test".to_owned(),
-        accept_loss,
-        ..PromoteNode::default()
-    });
+pub fn promote(cluster: &mut Cluster, at: usize, accept_loss: AcceptedLoss) -> Result<PromotionView, String> {
+    let request =
+        Command::PromoteNode(PromoteNode { fenced_by: "a test".to_owned(), accept_loss, ..PromoteNode::default() });
     match cluster.command(at, request) {
         Outcome::Ok(view) => Ok(view.try_into().unwrap()),
         Outcome::Error(problem) => Err(problem.message),
@@ -52,10 +43,7 @@ pub fn promote(
 }
 
 pub fn add_standby(node: Option<u64>) -> Command {
-    Command::AddNode(AddNode {
-        node,
-        standby: true,
-    })
+    Command::AddNode(AddNode { node, standby: true })
 }
 
 /// Adds standby `id`, with `members` as its `cluster.nodes`.
@@ -68,18 +56,8 @@ fn join(cluster: &mut Cluster, leader: usize, id: u8, members: &[u8]) {
 
 /// Node 5 is added by mistake and removed. It never runs.
 fn waste_an_id(cluster: &mut Cluster, leader: usize) {
-    repeat_until(
-        cluster,
-        leader,
-        &add_standby(Some(5)),
-        ChangeState::AwaitingNode,
-    );
-    repeat_until(
-        cluster,
-        leader,
-        &Command::RemoveNode(RemoveNode { node: 5 }),
-        ChangeState::Done,
-    );
+    repeat_until(cluster, leader, &add_standby(Some(5)), ChangeState::AwaitingNode);
+    repeat_until(cluster, leader, &Command::RemoveNode(RemoveNode { node: 5 }), ChangeState::Done);
 }
 
 /// The disk as `journal restore --rebuild` leaves it: a backup has no hard state.
@@ -87,10 +65,7 @@ pub fn restored(disk: &MemoryStorage) -> MemoryStorage {
     let disk = disk.backup();
     let journal = disk.open_directory(JOURNAL_DIRECTORY).unwrap();
     journal.delete(HARD_STATE_NAME).unwrap();
-    assert_eq!(
-        rebuild_metadata(&journal, &read_meta(&journal).unwrap()).unwrap(),
-        [HARD_STATE_NAME]
-    );
+    assert_eq!(rebuild_metadata(&journal, &read_meta(&journal).unwrap()).unwrap(), [HARD_STATE_NAME]);
     disk
 }
 
@@ -104,11 +79,7 @@ fn production() -> (Venue, MemoryStorage) {
     let backup = restored(&cluster.nodes[0].disk);
     cluster.nodes[0].start();
     let clients = cluster.log_in(clients.map(|client| client.messages));
-    let mut venue = Venue {
-        cluster,
-        clients,
-        trades: 1,
-    };
+    let mut venue = Venue { cluster, clients, trades: 1 };
     venue.trade();
     venue.cluster.await_convergence();
     (venue, backup)
@@ -159,9 +130,7 @@ fn a_refused_copy_does_not_take_over_when_the_original_restarts() {
     cluster.run_for(LONG);
     assert_eq!(cluster.nodes[copy].counter(CounterId::PeersConnected), 0);
     cluster.nodes[0].start();
-    cluster.run("the original's connections", |cluster| {
-        cluster.nodes[0].counter(CounterId::PeersConnected) == 2
-    });
+    cluster.run("the original's connections", |cluster| cluster.nodes[0].counter(CounterId::PeersConnected) == 2);
 }
 
 /// Regression: the only node of production that a restored backup could reach had joined after the backup. It was not probed, although
@@ -211,9 +180,7 @@ fn a_drill_neither_fences_nor_joins_production() {
         cluster.stop(0);
         let journal = backup.open_directory(JOURNAL_DIRECTORY).unwrap();
         Drill::mark(&journal, ClusterId([7; 16])).unwrap();
-        cluster
-            .network
-            .partition(&[host(address)], &[host(2), host(3)]);
+        cluster.network.partition(&[host(address)], &[host(2), host(3)]);
         let drill = start_copy(cluster, backup, address, &[2, 3]);
         promote(cluster, drill, AcceptedLoss::Unknown).unwrap();
         leads(cluster, drill);
@@ -247,13 +214,7 @@ fn a_restored_node_finds_the_membership_before_its_snapshot() {
     node.disk = restored(&node.disk);
     node.start();
     let members = cluster.view(leader).members;
-    assert!(
-        members
-            .iter()
-            .map(|member| member.standby)
-            .eq([false, false, false, true]),
-        "{members:?}"
-    );
+    assert!(members.iter().map(|member| member.standby).eq([false, false, false, true]), "{members:?}");
     promote(cluster, leader, AcceptedLoss::Unknown).unwrap();
     leads(cluster, leader);
     assert_eq!(step(cluster, leader, &add_standby(None)).unwrap().node, 6);
@@ -311,10 +272,7 @@ fn a_switch_that_has_begun_is_never_refused_and_can_be_repeated() {
     let mut venue = Venue::with_standby();
     let cluster = &mut venue.cluster;
     let leader = cluster.await_leader();
-    assert_eq!(
-        switch(cluster, leader, 9).unwrap_err().code,
-        ProblemCode::NotFound
-    );
+    assert_eq!(switch(cluster, leader, 9).unwrap_err().code, ProblemCode::NotFound);
     // The standby responds to the probe, but cannot store the first entry of the change.
     cluster.nodes[STANDBY].hanging = Some(AgentName::Journal);
     for _ in 0..2 {
@@ -333,15 +291,11 @@ fn a_switch_that_has_begun_is_never_refused_and_can_be_repeated() {
 /// Regression: under `replicated`, a switch to a site with one node left acknowledged orders in the memory of one machine.
 #[test]
 fn a_switch_to_one_voter_makes_the_policy_durable() {
-    let mut cluster =
-        Cluster::with(|config| config.acknowledge.policy = AcknowledgementPolicy::Replicated);
+    let mut cluster = Cluster::with(|config| config.acknowledge.policy = AcknowledgementPolicy::Replicated);
     let leader = cluster.await_leader();
     join(&mut cluster, leader, 4, &[1, 2, 3, 4]);
     assert_eq!(cluster.view(leader).policy, ClusterPolicy::Replicated);
-    assert_eq!(
-        switch(&mut cluster, leader, 4).unwrap().policy,
-        ClusterPolicy::Durable
-    );
+    assert_eq!(switch(&mut cluster, leader, 4).unwrap().policy, ClusterPolicy::Durable);
     leads(&mut cluster, STANDBY);
     let mut clients = cluster.log_in_at(STANDBY, Default::default());
     cluster.trade(&mut clients, 1);

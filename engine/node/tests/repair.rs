@@ -69,10 +69,7 @@ fn a_leader_repairs_a_batch_that_it_cannot_send() {
     cluster.await_convergence();
     assert!(journal(&cluster.nodes[leader]).get(&name) == intact);
     let view = cluster.view(leader);
-    assert_eq!(
-        (view.damage.len(), view.members[leader].repaired_files),
-        (0, 1)
-    );
+    assert_eq!((view.damage.len(), view.members[leader].repaired_files), (0, 1));
 }
 
 /// Regression: the leader had joined from a snapshot. A node that needed older batches never caught up, although a follower had them.
@@ -80,17 +77,12 @@ fn a_leader_repairs_a_batch_that_it_cannot_send() {
 fn a_leader_fetches_old_batches_for_a_lagging_node() {
     let (mut cluster, [first, second, absent]) = with_absent_node();
     stop_with_snapshot(&mut cluster, first);
-    journal(&cluster.nodes[first])
-        .delete(&segment_name(0))
-        .unwrap();
+    journal(&cluster.nodes[first]).delete(&segment_name(0)).unwrap();
     cluster.nodes[first].start();
     if cluster.await_leader() == second {
         cluster.await_convergence();
         let to = cluster.nodes[first].id;
-        cluster.admin(
-            second,
-            &format!(r#"{{"transfer_leadership":{{"to":{to}}}}}"#),
-        );
+        cluster.admin(second, &format!(r#"{{"transfer_leadership":{{"to":{to}}}}}"#));
     }
     cluster.run("its leadership", |cluster| cluster.leader() == Some(first));
     cluster.nodes[absent].start();
@@ -139,9 +131,7 @@ fn a_node_ends_when_an_open_segment_is_deleted() {
         (first..2).for_each(|number| journal(node).delete(&segment_name(number)).unwrap());
         node.may_exit = true;
     }
-    cluster.run("the exits", |cluster| {
-        cluster.nodes.iter().all(|node| node.exit.is_some())
-    });
+    cluster.run("the exits", |cluster| cluster.nodes.iter().all(|node| node.exit.is_some()));
     for node in &mut cluster.nodes {
         let exit = node.exit.take().unwrap().to_string();
         assert!(exit.contains("was deleted while it was in use"), "{exit}");
@@ -163,9 +153,7 @@ fn a_stop_is_not_clean_if_the_last_segment_is_deleted() {
     let node = &mut cluster.nodes[at];
     node.hanging_worker = Some("repair");
     node.running.as_ref().unwrap().stop.request();
-    cluster.run("the stop", |cluster| {
-        cluster.nodes[at].running.as_ref().unwrap().is_stopped()
-    });
+    cluster.run("the stop", |cluster| cluster.nodes[at].running.as_ref().unwrap().is_stopped());
     let node = &mut cluster.nodes[at];
     journal(node).delete(&segment_name(0)).unwrap();
     let exit = node.running.take().unwrap().finish().err().unwrap();

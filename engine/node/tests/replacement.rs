@@ -16,11 +16,7 @@ use std::time::Duration;
 const LONG: Duration = Duration::from_secs(2);
 
 /// Sends one request of a membership change. Returns its progress, or the error message.
-pub fn step(
-    cluster: &mut Cluster,
-    at: usize,
-    request: &Command,
-) -> Result<MembershipChange, String> {
+pub fn step(cluster: &mut Cluster, at: usize, request: &Command) -> Result<MembershipChange, String> {
     match cluster.command(at, request.clone()) {
         Outcome::Ok(view) => Ok(view.try_into().unwrap()),
         Outcome::Error(problem) => Err(problem.message),
@@ -43,8 +39,7 @@ pub fn trade_until(
         let view = step(cluster, leader, &request).unwrap();
         if let (
             ChangeState::Proposed,
-            Command::AddNode(AddNode { node: new, .. })
-            | Command::ReplaceNode(ReplaceNode { by: new, .. }),
+            Command::AddNode(AddNode { node: new, .. }) | Command::ReplaceNode(ReplaceNode { by: new, .. }),
         ) = (view.state, &mut request)
         {
             *new = Some(view.node);
@@ -87,25 +82,13 @@ fn replacement_restores_fault_tolerance() {
     let request = Command::ReplaceNode(ReplaceNode { node, by: None });
     let proposed = step(&mut cluster, other, &request).unwrap();
     assert_eq!(proposed.state, ChangeState::Proposed);
-    let by = trade_until(
-        &mut cluster,
-        &mut clients,
-        &mut trades,
-        &request,
-        ChangeState::AwaitingNode,
-    );
+    let by = trade_until(&mut cluster, &mut clients, &mut trades, &request, ChangeState::AwaitingNode);
     assert_eq!(by, 4, "an id is never reused");
     let by = Some(by);
     let request = Command::ReplaceNode(ReplaceNode { node, by });
     let members = members(&cluster, lost, 4);
     cluster.add(4, &members);
-    trade_until(
-        &mut cluster,
-        &mut clients,
-        &mut trades,
-        &request,
-        ChangeState::Done,
-    );
+    trade_until(&mut cluster, &mut clients, &mut trades, &request, ChangeState::Done);
     cluster.await_convergence();
 
     // The new node is one of the two survivors.
@@ -151,17 +134,8 @@ fn interrupted_replacement_resumes() {
     let leader = cluster.leader().unwrap();
     let (lost, other) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.nodes[lost].running = None;
-    let request = Command::ReplaceNode(ReplaceNode {
-        node: cluster.nodes[lost].id.into(),
-        by: Some(7),
-    });
-    trade_until(
-        &mut cluster,
-        &mut clients,
-        &mut trades,
-        &request,
-        ChangeState::AwaitingNode,
-    );
+    let request = Command::ReplaceNode(ReplaceNode { node: cluster.nodes[lost].id.into(), by: Some(7) });
+    trade_until(&mut cluster, &mut clients, &mut trades, &request, ChangeState::AwaitingNode);
     let members = members(&cluster, lost, 7);
     cluster.add(7, &members);
     (0..40).for_each(|_| cluster.step());
@@ -175,20 +149,11 @@ fn interrupted_replacement_resumes() {
     let to = cluster.nodes[other].id;
     let before = cluster.await_leader();
     if before != other {
-        cluster.admin(
-            before,
-            &format!(r#"{{"transfer_leadership":{{"to":{to}}}}}"#),
-        );
+        cluster.admin(before, &format!(r#"{{"transfer_leadership":{{"to":{to}}}}}"#));
     }
     let mut clients = cluster.log_in(clients.map(|client| client.messages));
     cluster.nodes[3].start();
-    trade_until(
-        &mut cluster,
-        &mut clients,
-        &mut trades,
-        &request,
-        ChangeState::Done,
-    );
+    trade_until(&mut cluster, &mut clients, &mut trades, &request, ChangeState::Done);
     cluster.await_convergence();
     cluster.nodes[other].running = None;
     let mut clients = cluster.log_in(clients.map(|client| client.messages));
@@ -220,26 +185,11 @@ fn single_node_grows_into_cluster_in_place() {
     node.start();
     let mut clients = cluster.log_in(clients.map(|client| client.messages));
     for id in 2..=3 {
-        let request = Command::AddNode(AddNode {
-            node: Some(id.into()),
-            standby: false,
-        });
-        trade_until(
-            &mut cluster,
-            &mut clients,
-            &mut trades,
-            &request,
-            ChangeState::AwaitingNode,
-        );
+        let request = Command::AddNode(AddNode { node: Some(id.into()), standby: false });
+        trade_until(&mut cluster, &mut clients, &mut trades, &request, ChangeState::AwaitingNode);
         let members: Vec<_> = (1..=id).collect();
         cluster.add(id, &members);
-        trade_until(
-            &mut cluster,
-            &mut clients,
-            &mut trades,
-            &request,
-            ChangeState::Done,
-        );
+        trade_until(&mut cluster, &mut clients, &mut trades, &request, ChangeState::Done);
     }
     cluster.await_convergence();
     cluster.nodes[0].running = None;
@@ -249,8 +199,7 @@ fn single_node_grows_into_cluster_in_place() {
 
     // Removing the `[cluster]` section must not turn a replica back into a single node.
     let refused =
-        lockstep_cluster::membership::bootstrap::refuse_single_node_start(&cluster.nodes[0].disk)
-            .unwrap_err();
+        lockstep_cluster::membership::bootstrap::refuse_single_node_start(&cluster.nodes[0].disk).unwrap_err();
     assert!(refused.message.contains("[cluster]"), "{refused}");
 }
 
@@ -278,10 +227,7 @@ fn new_node_syncs_from_archive() {
         node.start();
     }
 
-    let request = Command::ReplaceNode(ReplaceNode {
-        node: cluster.nodes[lost].id.into(),
-        by: Some(4),
-    });
+    let request = Command::ReplaceNode(ReplaceNode { node: cluster.nodes[lost].id.into(), by: Some(4) });
     let until = |cluster: &mut Cluster, state: ChangeState| {
         for _ in 0..200 {
             let leader = cluster.await_leader();
@@ -320,13 +266,7 @@ fn cluster_shrinks_online_without_losing_quorum() {
     for at in [last, other] {
         let request = remove(&cluster, at);
         cluster.nodes[at].may_exit = true;
-        trade_until(
-            &mut cluster,
-            &mut clients,
-            &mut trades,
-            &request,
-            ChangeState::Done,
-        );
+        trade_until(&mut cluster, &mut clients, &mut trades, &request, ChangeState::Done);
         cluster.run_for(LONG);
         assert_removed(&cluster, at);
     }
@@ -340,13 +280,7 @@ fn cluster_shrinks_online_without_losing_quorum() {
     let refused = step(&mut cluster, leader, &request).unwrap_err();
     assert!(refused.contains("quorum would be lost"), "{refused}");
     let request = Command::AddNode(AddNode::default());
-    let by = trade_until(
-        &mut cluster,
-        &mut clients,
-        &mut trades,
-        &request,
-        ChangeState::AwaitingNode,
-    );
+    let by = trade_until(&mut cluster, &mut clients, &mut trades, &request, ChangeState::AwaitingNode);
     assert_eq!(by, 6, "an id is never reused");
 }
 
@@ -366,13 +300,7 @@ fn removed_node_with_lowest_id_exits_on_return() {
     }
     cluster.nodes[0].running = None;
     let request = Command::RemoveNode(RemoveNode { node: 1 });
-    trade_until(
-        &mut cluster,
-        &mut clients,
-        &mut trades,
-        &request,
-        ChangeState::Done,
-    );
+    trade_until(&mut cluster, &mut clients, &mut trades, &request, ChangeState::Done);
     for at in 1..4 {
         let members = &mut cluster.nodes[at].config.cluster.nodes;
         members.retain(|member| member.node != 1);
@@ -402,17 +330,8 @@ fn learner_gets_no_vote_if_that_could_lose_quorum() {
     let leader = cluster.leader().unwrap();
     let down = (leader + 1) % 3;
     cluster.nodes[down].running = None;
-    let request = Command::AddNode(AddNode {
-        node: Some(4),
-        standby: false,
-    });
-    trade_until(
-        &mut cluster,
-        &mut clients,
-        &mut trades,
-        &request,
-        ChangeState::AwaitingNode,
-    );
+    let request = Command::AddNode(AddNode { node: Some(4), standby: false });
+    trade_until(&mut cluster, &mut clients, &mut trades, &request, ChangeState::AwaitingNode);
     cluster.add(4, &[1, 2, 3, 4]);
     let mut refused = None;
     for _ in 0..100 {
@@ -426,24 +345,13 @@ fn learner_gets_no_vote_if_that_could_lose_quorum() {
         }
     }
     let missing = format!("check that node {} runs", cluster.nodes[down].id);
-    assert!(
-        refused
-            .as_ref()
-            .is_some_and(|reason| reason.contains(&missing)),
-        "{refused:?}"
-    );
+    assert!(refused.as_ref().is_some_and(|reason| reason.contains(&missing)), "{refused:?}");
     trades += 1;
     cluster.trade(&mut clients, trades);
     cluster.nodes[down].start();
     // The command is still refused until the leader has reconnected to that node.
     cluster.run_for(Duration::from_millis(100));
-    trade_until(
-        &mut cluster,
-        &mut clients,
-        &mut trades,
-        &request,
-        ChangeState::Done,
-    );
+    trade_until(&mut cluster, &mut clients, &mut trades, &request, ChangeState::Done);
     cluster.await_convergence();
 }
 
@@ -466,10 +374,7 @@ fn replace_refuses_live_node_and_is_idempotent() {
         (replace(old), "is alive: stop it first"),
         (replace(id(&cluster, leader)), "transfer"),
         (replace(9), "never connected"),
-        (
-            Command::RemoveNode(RemoveNode { node: 9 }),
-            "never connected",
-        ),
+        (Command::RemoveNode(RemoveNode { node: 9 }), "never connected"),
     ];
     for (request, reason) in cases {
         let refused = step(&mut cluster, leader, &request).unwrap_err();
@@ -479,41 +384,17 @@ fn replace_refuses_live_node_and_is_idempotent() {
 
     cluster.nodes[lost].running = None;
     let request = replace(old);
-    trade_until(
-        &mut cluster,
-        &mut clients,
-        &mut trades,
-        &request,
-        ChangeState::AwaitingNode,
-    );
+    trade_until(&mut cluster, &mut clients, &mut trades, &request, ChangeState::AwaitingNode);
     // The id was a mistake, and that node has never connected.
     let remove = Command::RemoveNode(RemoveNode { node: 4 });
-    trade_until(
-        &mut cluster,
-        &mut clients,
-        &mut trades,
-        &remove,
-        ChangeState::Done,
-    );
-    let by = trade_until(
-        &mut cluster,
-        &mut clients,
-        &mut trades,
-        &request,
-        ChangeState::AwaitingNode,
-    );
+    trade_until(&mut cluster, &mut clients, &mut trades, &remove, ChangeState::Done);
+    let by = trade_until(&mut cluster, &mut clients, &mut trades, &request, ChangeState::AwaitingNode);
     assert_eq!(by, 5, "a removed node does not come back");
     let members = members(&cluster, lost, 5);
     cluster.add(5, &members);
     let by = Some(by);
     let resume = Command::ReplaceNode(ReplaceNode { node: old, by });
-    trade_until(
-        &mut cluster,
-        &mut clients,
-        &mut trades,
-        &resume,
-        ChangeState::Done,
-    );
+    trade_until(&mut cluster, &mut clients, &mut trades, &resume, ChangeState::Done);
     let leader = cluster.await_leader();
     let again = step(&mut cluster, leader, &request).unwrap();
     assert_eq!((again.node, again.state), (old, ChangeState::Done));
@@ -531,17 +412,8 @@ fn a_request_without_a_node_id_proposes_one_and_changes_nothing() {
     cluster.nodes[lost].running = None;
     cluster.run_for(LONG);
     let node = cluster.nodes[lost].id.into();
-    let add = |standby| {
-        Command::AddNode(AddNode {
-            node: None,
-            standby,
-        })
-    };
-    for request in [
-        add(true),
-        add(false),
-        Command::ReplaceNode(ReplaceNode { node, by: None }),
-    ] {
+    let add = |standby| Command::AddNode(AddNode { node: None, standby });
+    for request in [add(true), add(false), Command::ReplaceNode(ReplaceNode { node, by: None })] {
         let view = step(&mut cluster, leader, &request).unwrap();
         assert_eq!((view.node, view.state), (4, ChangeState::Proposed));
         cluster.run_for(Duration::from_millis(100));

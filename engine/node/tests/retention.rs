@@ -6,8 +6,7 @@ use super::stepped::Client;
 use super::timeline::log_in;
 use lockstep_api::admin::protocol::{ChangeState, Command, ReplaceNode};
 use lockstep_api::config::{
-    ARCHIVE_DIRECTORY, AcknowledgementPolicy, CloseAt, ClusterConfig, Config, JOURNAL_DIRECTORY,
-    STREAM_DIRECTORY,
+    ARCHIVE_DIRECTORY, AcknowledgementPolicy, CloseAt, ClusterConfig, Config, JOURNAL_DIRECTORY, STREAM_DIRECTORY,
 };
 use lockstep_journal::archive::{Archive, ArchiveKind};
 use lockstep_journal::segment::segment_name;
@@ -91,11 +90,7 @@ fn replay(cluster: &mut Cluster, user: &str, requested: ([u8; 10], u64)) -> Clie
 fn three_days(cluster: &mut Cluster) -> (Client, [u64; 3]) {
     let mut alice = replay(cluster, "ALICE", (BLANK, 1));
     let firsts = [0, 1, 2].map(|day| {
-        let first = if day == 0 {
-            1
-        } else {
-            alice.messages.len() as u64 + 1
-        };
+        let first = if day == 0 { 1 } else { alice.messages.len() as u64 + 1 };
         if day != 0 {
             roll(cluster);
         }
@@ -123,10 +118,7 @@ fn a_replay_crosses_rolls_from_any_number_and_after_a_power_loss() {
         for number in [1, second - 1, second, second + 65, third - 1, third] {
             let again = replay(&mut cluster, "ALICE", (BLANK, number));
             assert_eq!(again.accepted, Some((NAME, number)));
-            assert!(
-                again.messages == alice.messages[number as usize - 1..],
-                "{number}"
-            );
+            assert!(again.messages == alice.messages[number as usize - 1..], "{number}");
         }
     }
 }
@@ -156,10 +148,7 @@ fn a_quiet_session_resumes_although_no_past_day_is_retained() {
     roll(&mut cluster);
     assert_eq!(stream_days(&cluster.nodes[0]), ["20261217.20261218"]);
     let mut bob = replay(&mut cluster, "BOB", (NAME, seen + 1));
-    assert_eq!(
-        (bob.accepted, bob.poll()),
-        (Some((NAME, seen + 1)), b"S".to_vec())
-    );
+    assert_eq!((bob.accepted, bob.poll()), (Some((NAME, seen + 1)), b"S".to_vec()));
     let refused = replay(&mut cluster, "BOB", (NAME, seen));
     assert_eq!(refused.text, debug_text(seen + 1) + "S");
 }
@@ -183,11 +172,7 @@ fn a_slow_consumer_reads_across_a_roll_or_learns_what_was_trimmed() {
         let sent = &alice.messages;
         if keep_days == 1 {
             assert!(slow.messages.starts_with(sent) && !slow.is_disconnected);
-            assert_eq!(
-                slow.messages[sent.len()][0],
-                b'S',
-                "the start of the next day"
-            );
+            assert_eq!(slow.messages[sent.len()][0], b'S', "the start of the next day");
         } else {
             assert!(sent.starts_with(&slow.messages) && slow.messages.len() < sent.len());
             assert_eq!(slow.text, debug_text(sent.len() as u64 + 1));
@@ -220,22 +205,14 @@ fn a_rolled_session_is_read_to_its_end_after_a_new_timeline_has_begun() {
     cluster.nodes[0].start();
     let earlier = replay(&mut cluster, "ALICE", (NAME, second));
     assert!(earlier.has_ended && earlier.messages == alice.messages[second as usize - 1..]);
-    assert_eq!(
-        replay(&mut cluster, "ALICE", (NAME, 1)).text,
-        debug_text(second) + "S"
-    );
+    assert_eq!(replay(&mut cluster, "ALICE", (NAME, 1)).text, debug_text(second) + "S");
     let current = replay(&mut cluster, "ALICE", (BLANK, 1));
-    assert!(
-        current
-            .accepted
-            .is_some_and(|(name, number)| name != NAME && number == 1)
-    );
+    assert!(current.accepted.is_some_and(|(name, number)| name != NAME && number == 1));
 }
 
 #[test]
 fn a_new_user_reads_only_its_own_days_of_an_earlier_session() {
-    let mut cluster =
-        single_node(|config| config.acknowledge.policy = AcknowledgementPolicy::Local);
+    let mut cluster = single_node(|config| config.acknowledge.policy = AcknowledgementPolicy::Local);
     let mut alice = replay(&mut cluster, "ALICE", (BLANK, 1));
     flood(&mut cluster, &mut alice, 1..=3);
     cluster.admin(0, USER_CHANGE);
@@ -243,10 +220,7 @@ fn a_new_user_reads_only_its_own_days_of_an_earlier_session() {
     cluster.nodes[0].lose_power();
     cluster.nodes[0].start();
     let first = alice.messages.len() as u64 + 1;
-    assert_eq!(
-        replay(&mut cluster, "DORA", (NAME, 1)).text,
-        debug_text(first) + "S"
-    );
+    assert_eq!(replay(&mut cluster, "DORA", (NAME, 1)).text, debug_text(first) + "S");
     assert!(replay(&mut cluster, "DORA", (NAME, first)).has_ended);
     // A session that ended on the day of the change is private as a whole.
     cluster.admin(0, &USER_CHANGE.replace("dora", "emil"));
@@ -266,13 +240,8 @@ fn every_node_trims_by_default_and_a_new_one_serves_the_retained_days() {
         let snapshots = snapshot::list(&journal).unwrap();
         assert_eq!(snapshots.len(), 3);
         assert_eq!(node.counter(CounterId::SnapshotIndex), snapshots[2]);
-        let written = journal
-            .stat(&snapshot::snapshot_name(snapshots[2]))
-            .unwrap();
-        assert_eq!(
-            node.counter(CounterId::SnapshotTimeMs),
-            written.modified_ns / 1_000_000
-        );
+        let written = journal.stat(&snapshot::snapshot_name(snapshots[2])).unwrap();
+        assert_eq!(node.counter(CounterId::SnapshotTimeMs), written.modified_ns / 1_000_000);
         assert!(journal.get(&segment_name(0)).is_none());
         let archive = Archive::open(directory(node, ARCHIVE_DIRECTORY)).unwrap();
         assert!(archive.entry(ArchiveKind::Segment, 0).is_some());
@@ -308,10 +277,7 @@ fn every_node_trims_by_default_and_a_new_one_serves_the_retained_days() {
     let leader = cluster.await_leader();
     cluster.admin(leader, r#"{"transfer_leadership":{"to":4}}"#);
     cluster.run("its leadership", |cluster| cluster.leader() == Some(3));
-    assert_eq!(
-        replay(&mut cluster, "ALICE", (NAME, first)).messages,
-        retained
-    );
+    assert_eq!(replay(&mut cluster, "ALICE", (NAME, first)).messages, retained);
 }
 
 #[test]
@@ -333,10 +299,7 @@ fn archived_files_are_deleted_only_under_a_retention() {
         assert!((0..500).any(|_| has_scrubbed(&mut cluster)));
         let node = &cluster.nodes[0];
         let archive = Archive::open(directory(node, ARCHIVE_DIRECTORY)).unwrap();
-        assert_eq!(
-            archive.entry(ArchiveKind::Segment, 0).is_some(),
-            keep_days == 0
-        );
+        assert_eq!(archive.entry(ArchiveKind::Segment, 0).is_some(), keep_days == 0);
         assert!(archive.entries().len() >= 2);
         assert_eq!(node.counter(CounterId::DamagedFiles), 0);
     }

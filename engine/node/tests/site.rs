@@ -6,8 +6,7 @@ use super::recovery::{ACCEPT_ANY_LOSS, promote, switch_to};
 use super::replacement::{step, trade_until};
 use super::stepped::Client;
 use lockstep_api::admin::protocol::{
-    AcceptedLoss, AddNode, ChangeState, Command, NodeRole, Outcome, PromoteNode, PromotionView,
-    RemoveNode, SwitchView,
+    AcceptedLoss, AddNode, ChangeState, Command, NodeRole, Outcome, PromoteNode, PromotionView, RemoveNode, SwitchView,
 };
 use lockstep_api::config::{Config, JOURNAL_DIRECTORY};
 use lockstep_cluster::address;
@@ -39,31 +38,12 @@ impl Venue {
         let mut clients = cluster.log_in(Default::default());
         let mut trades = 1;
         cluster.trade(&mut clients, trades);
-        let request = Command::AddNode(AddNode {
-            node: Some(4),
-            standby: true,
-        });
-        trade_until(
-            &mut cluster,
-            &mut clients,
-            &mut trades,
-            &request,
-            ChangeState::AwaitingNode,
-        );
+        let request = Command::AddNode(AddNode { node: Some(4), standby: true });
+        trade_until(&mut cluster, &mut clients, &mut trades, &request, ChangeState::AwaitingNode);
         cluster.add(4, &[1, 2, 3, 4]);
-        trade_until(
-            &mut cluster,
-            &mut clients,
-            &mut trades,
-            &request,
-            ChangeState::Done,
-        );
+        trade_until(&mut cluster, &mut clients, &mut trades, &request, ChangeState::Done);
         cluster.await_convergence();
-        Self {
-            cluster,
-            clients,
-            trades,
-        }
+        Self { cluster, clients, trades }
     }
 
     pub fn trade(&mut self) {
@@ -73,10 +53,7 @@ impl Venue {
 
     /// Reconnects the clients to the node at `at`, and resumes their sessions.
     pub fn log_in_at(&mut self, at: usize) {
-        let messages = self
-            .clients
-            .each_mut()
-            .map(|c| std::mem::take(&mut c.messages));
+        let messages = self.clients.each_mut().map(|c| std::mem::take(&mut c.messages));
         self.clients = self.cluster.log_in_at(at, messages);
     }
 
@@ -124,36 +101,18 @@ fn standby_replicates_without_delaying_commits() {
     // Regression: a request for a new voter gave the vote to the other site's standby instead.
     let request = Command::AddNode(AddNode::default());
     let trades = &mut venue.trades;
-    let next = trade_until(
-        &mut venue.cluster,
-        &mut venue.clients,
-        trades,
-        &request,
-        ChangeState::AwaitingNode,
-    );
+    let next = trade_until(&mut venue.cluster, &mut venue.clients, trades, &request, ChangeState::AwaitingNode);
     assert_eq!(next, 5);
     let remove = Command::RemoveNode(RemoveNode { node: 5 });
-    trade_until(
-        &mut venue.cluster,
-        &mut venue.clients,
-        trades,
-        &remove,
-        ChangeState::Done,
-    );
+    trade_until(&mut venue.cluster, &mut venue.clients, trades, &remove, ChangeState::Done);
 
     venue.cluster.nodes[STANDBY].running = None;
     venue.trade();
     venue.cluster.run_for(LONG);
     let view = venue.cluster.view(leader);
     let standby = &view.members[STANDBY];
-    assert!(
-        !standby.connected && standby.lag_records > Some(0),
-        "{standby:?}"
-    );
-    let request = Command::AddNode(AddNode {
-        node: Some(4),
-        standby: true,
-    });
+    assert!(!standby.connected && standby.lag_records > Some(0), "{standby:?}");
+    let request = Command::AddNode(AddNode { node: Some(4), standby: true });
     let progress = step(&mut venue.cluster, leader, &request).unwrap();
     assert_eq!(progress.state, ChangeState::AwaitingNode, "it is down");
     venue.cluster.nodes[STANDBY].start();
@@ -213,12 +172,8 @@ fn counters_of_standbys_are_zero_when_the_last_one_was_removed() {
     let mut venue = Venue::with_standby();
     let leader = venue.cluster.leader().unwrap();
     let counters = |venue: &Venue| {
-        [
-            CounterId::StandbysReady,
-            CounterId::StandbyLagRecords,
-            CounterId::StandbyLagMs,
-        ]
-        .map(|id| venue.cluster.nodes[leader].counter(id))
+        [CounterId::StandbysReady, CounterId::StandbyLagRecords, CounterId::StandbyLagMs]
+            .map(|id| venue.cluster.nodes[leader].counter(id))
     };
     venue.cluster.nodes[STANDBY].running = None;
     venue.trade();
@@ -229,13 +184,7 @@ fn counters_of_standbys_are_zero_when_the_last_one_was_removed() {
     venue.cluster.nodes[STANDBY].may_exit = true;
     let remove = Command::RemoveNode(RemoveNode { node: 4 });
     let trades = &mut venue.trades;
-    trade_until(
-        &mut venue.cluster,
-        &mut venue.clients,
-        trades,
-        &remove,
-        ChangeState::Done,
-    );
+    trade_until(&mut venue.cluster, &mut venue.clients, trades, &remove, ChangeState::Done);
     venue.cluster.run_for(Duration::from_millis(300));
     assert_eq!(counters(&venue), [0, 0, 0]);
 }
@@ -266,10 +215,7 @@ fn standby_is_promoted_after_site_loss() {
     let view = venue.promote("the power of site A is off").unwrap();
     assert_eq!(view.lag_records, 0);
     let gap = venue.await_standby();
-    assert!(
-        gap < Duration::from_millis(50),
-        "{gap:?} until clients log in"
-    );
+    assert!(gap < Duration::from_millis(50), "{gap:?} until clients log in");
     venue.log_in_at(STANDBY);
     venue.trade();
 
@@ -309,10 +255,7 @@ fn state_sync_after_promotion_survives_leader_crash() {
     venue.await_standby();
     let cluster = &mut venue.cluster;
     for (id, steps) in (5..).zip([1, 2, 3, 4, 5, 6]) {
-        let request = Command::AddNode(AddNode {
-            node: Some(id.into()),
-            standby: true,
-        });
+        let request = Command::AddNode(AddNode { node: Some(id.into()), standby: true });
         let until = |cluster: &mut Cluster, state: ChangeState| {
             for _ in 0..100 {
                 cluster.await_leader();
@@ -451,10 +394,7 @@ fn switchover_and_switchback_lose_nothing() {
     venue.cluster.nodes[STANDBY].running = None;
     venue.trade();
     let view = venue.cluster.view(leader);
-    let votes = view
-        .members
-        .iter()
-        .map(|member| (member.voter, member.standby));
+    let votes = view.members.iter().map(|member| (member.voter, member.standby));
     assert!(votes.eq([(true, false), (true, false), (true, false), (false, true)]));
 }
 
@@ -528,16 +468,8 @@ fn only_node_with_longest_log_is_promoted() {
     let mut venue = Venue::with_standby();
     let leader = venue.cluster.leader().unwrap();
     let survivor = (leader + 1) % STANDBY;
-    let hosts: Vec<_> = venue
-        .cluster
-        .nodes
-        .iter()
-        .map(|node| node.address().ip())
-        .collect();
-    venue
-        .cluster
-        .network
-        .partition(&hosts[..STANDBY], &hosts[STANDBY..]);
+    let hosts: Vec<_> = venue.cluster.nodes.iter().map(|node| node.address().ip()).collect();
+    venue.cluster.network.partition(&hosts[..STANDBY], &hosts[STANDBY..]);
     venue.trade();
     venue.cluster.run_for(LONG);
     let dead = (0..STANDBY).filter(|at| *at != survivor);
@@ -550,13 +482,8 @@ fn only_node_with_longest_log_is_promoted() {
 
     // The promotion fences the standby, which exits.
     venue.cluster.nodes[STANDBY].may_exit = true;
-    venue.cluster.admin(
-        survivor,
-        r#"{"promote_node":{"fenced_by":"they burned","accept_loss":"unknown"}}"#,
-    );
-    venue
-        .cluster
-        .run("the survivor", |cluster| cluster.leader() == Some(survivor));
+    venue.cluster.admin(survivor, r#"{"promote_node":{"fenced_by":"they burned","accept_loss":"unknown"}}"#);
+    venue.cluster.run("the survivor", |cluster| cluster.leader() == Some(survivor));
     venue.log_in_at(survivor);
     venue.trade();
 }
@@ -588,35 +515,18 @@ fn switchover_requires_ready_standbys_and_status_shows_why() {
     // A second standby joins, and the two cannot reach each other.
     let hosts = [4, 5].map(|id| IpAddr::from([10, 0, 0, id]));
     venue.cluster.network.partition(&hosts[..1], &hosts[1..]);
-    let request = Command::AddNode(AddNode {
-        node: Some(5),
-        standby: true,
-    });
+    let request = Command::AddNode(AddNode { node: Some(5), standby: true });
     let (cluster, clients) = (&mut venue.cluster, &mut venue.clients);
-    trade_until(
-        cluster,
-        clients,
-        &mut venue.trades,
-        &request,
-        ChangeState::AwaitingNode,
-    );
+    trade_until(cluster, clients, &mut venue.trades, &request, ChangeState::AwaitingNode);
     cluster.add(5, &[1, 2, 3, 4, 5]);
-    trade_until(
-        cluster,
-        clients,
-        &mut venue.trades,
-        &request,
-        ChangeState::Done,
-    );
+    trade_until(cluster, clients, &mut venue.trades, &request, ChangeState::Done);
     cluster.run_for(LONG);
     let reason = cluster.view(leader).switch_refused.unwrap();
     assert!(reason.contains("has never reached node"), "{reason}");
     assert!(refused(cluster, leader).contains(&reason));
     venue.trade();
     venue.cluster.network.heal_all();
-    venue.cluster.run("a switchover to be possible", |cluster| {
-        cluster.view(leader).switch_refused.is_none()
-    });
+    venue.cluster.run("a switchover to be possible", |cluster| cluster.view(leader).switch_refused.is_none());
 }
 
 /// The standby has lost its link to the leader, but the followers gossip their positions, so it can
@@ -632,10 +542,7 @@ fn lagging_standby_reports_loss_before_promotion() {
     venue.cluster.run_for(LONG);
     venue.lose_site();
     let refused = promote(&mut venue.cluster, STANDBY, AcceptedLoss::default()).unwrap_err();
-    let lag = refused
-        .split_once("this node is missing ")
-        .expect("a number")
-        .1;
+    let lag = refused.split_once("this node is missing ").expect("a number").1;
     let lag: u64 = lag.split(' ').next().unwrap().parse().unwrap();
     assert!(lag > 0, "{refused}");
     // Regression: a node was only partitioned. It was promoted while its peers traded, because the
@@ -656,10 +563,7 @@ fn lagging_standby_reports_loss_before_promotion() {
 #[test]
 fn a_node_is_not_promoted_while_it_has_no_address_for_a_member() {
     let mut cluster = Venue::with_standby().cluster;
-    cluster
-        .nodes
-        .iter_mut()
-        .for_each(|node| node.running = None);
+    cluster.nodes.iter_mut().for_each(|node| node.running = None);
     // Only the stored address table has node 4.
     let journal = cluster.nodes[0].disk.open_directory(JOURNAL_DIRECTORY);
     address::file::write(&journal.unwrap(), &[]).unwrap();

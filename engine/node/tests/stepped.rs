@@ -35,9 +35,7 @@ pub fn config_text(host: IpAddr, more: &str) -> String {
     // The hash of `secret`. It is part of the state, so a random salt would change the state hash of each run.
     let hash = "$argon2id$v=19$m=64,t=1,p=1$H8Q1MFWgDGm+uSFWaI+5sQ$9NiQeKLbRdmna59WBPZhJQlZF4ckgR0Ln7qNsq+wa3I";
     let session = |id, user, firm| {
-        format!(
-            "[[session]]\nid = {id}\nuser = {user:?}\nfirm = {firm:?}\npassword_argon2id = {hash:?}\n"
-        )
+        format!("[[session]]\nid = {id}\nuser = {user:?}\nfirm = {firm:?}\npassword_argon2id = {hash:?}\n")
     };
     format!(
         "[data]\ndirectory = \"on no disk\"\n[acknowledge]\npolicy = \"durable\"\nallow_volatile = true\n\
@@ -126,10 +124,7 @@ impl Venue {
     fn new(number: u8, network: &MemoryNetwork) -> Self {
         let (disk, memory) = (formatted(number, number), tempfile::tempdir().unwrap());
         let machine = SimulatedMachine::new(u64::from(number), TEN_O_CLOCK_NS, memory.path());
-        let host = MemoryHost {
-            network: network.clone(),
-            address: Ipv4Addr::new(10, 0, 0, number).into(),
-        };
+        let host = MemoryHost { network: network.clone(), address: Ipv4Addr::new(10, 0, 0, number).into() };
         let mut venue = Self {
             config: Config::parse(&config_text(host.address, "")).unwrap(),
             host,
@@ -164,17 +159,14 @@ impl Venue {
         self.machine.advance(STEP);
         let now = self.machine.now();
         // All clocks agree in this test.
-        self.host
-            .network
-            .advance(Duration::from_nanos(now.monotonic_ns));
+        self.host.network.advance(Duration::from_nanos(now.monotonic_ns));
         if self.schedule_seed == 0 {
             self.node().cycle(now).unwrap();
             return;
         }
         for _ in 0..12 {
-            self.schedule_seed = (self.schedule_seed)
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(1_442_695_040_888_963_407);
+            self.schedule_seed =
+                (self.schedule_seed).wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             let chosen = (self.schedule_seed >> 33) as usize;
             let node = self.node();
             let chosen = chosen % (node.agents.len() + node.workers.len());
@@ -234,12 +226,7 @@ pub struct Client {
 }
 
 impl Client {
-    pub fn connect(
-        network: &MemoryNetwork,
-        address: SocketAddr,
-        user: &str,
-        messages: Vec<Vec<u8>>,
-    ) -> Self {
+    pub fn connect(network: &MemoryNetwork, address: SocketAddr, user: &str, messages: Vec<Vec<u8>>) -> Self {
         let received = messages.iter().rev().take_while(|m| m[0] != SESSION_MARK);
         let number = received.count() as u64 + 1;
         Self::connect_to(network, address, user, ([b' '; 10], number), messages)
@@ -253,10 +240,7 @@ impl Client {
         (session, number): ([u8; 10], u64),
         messages: Vec<Vec<u8>>,
     ) -> Self {
-        let login = Login {
-            session,
-            ..Login::new(user, "secret", number).unwrap()
-        };
+        let login = Login { session, ..Login::new(user, "secret", number).unwrap() };
         let mut request = [0; 64];
         let mut session = ClientSession::new(0, ClientTiming::default());
         let length = session.log_in(&login, 0, &mut request).unwrap();
@@ -368,15 +352,10 @@ fn trade(venues: &mut [Venue], clients: &mut [[Client; 2]], trades: u32) {
 }
 
 fn log_in(venues: &mut [Venue], messages: Vec<[Vec<Vec<u8>>; 2]>) -> Vec<[Client; 2]> {
-    run(venues, "listening", |venues| {
-        venues.iter_mut().all(|venue| venue.address().is_some())
-    });
+    run(venues, "listening", |venues| venues.iter_mut().all(|venue| venue.address().is_some()));
     let connect = |(venue, [alice, bob]): (&mut Venue, [Vec<Vec<u8>>; 2])| {
         let (address, network) = (venue.address().unwrap(), &venue.host.network);
-        [
-            Client::connect(network, address, "ALICE", alice),
-            Client::connect(network, address, "BOB", bob),
-        ]
+        [Client::connect(network, address, "ALICE", alice), Client::connect(network, address, "BOB", bob)]
     };
     let mut clients: Vec<_> = venues.iter_mut().zip(messages).map(connect).collect();
     run(venues, "logins", |_| {
@@ -398,9 +377,7 @@ fn messages(clients: [Client; 2]) -> [Vec<Vec<u8>>; 2] {
 fn trade_with_a_kill(schedule_seed: u64) -> Outcomes {
     let network = MemoryNetwork::new(1);
     let mut venues = [Venue::new(1, &network), Venue::new(2, &network)];
-    venues
-        .iter_mut()
-        .for_each(|venue| venue.schedule_seed = schedule_seed);
+    venues.iter_mut().for_each(|venue| venue.schedule_seed = schedule_seed);
     let mut clients = log_in(&mut venues, vec![Default::default(), Default::default()]);
     trade(&mut venues, &mut clients, 1);
 
@@ -474,10 +451,6 @@ fn node_makes_progress_under_any_schedule() {
     };
     let expected = kinds(trade_with_a_kill(0));
     for schedule_seed in 1..=5 {
-        assert_eq!(
-            kinds(trade_with_a_kill(schedule_seed)),
-            expected,
-            "{schedule_seed}"
-        );
+        assert_eq!(kinds(trade_with_a_kill(schedule_seed)), expected, "{schedule_seed}");
     }
 }

@@ -32,9 +32,7 @@ fn leader_low_on_disk_space_transfers_before_rejecting_orders() {
     cluster.trade(&mut clients, 1);
     let first = cluster.leader().unwrap();
     set_free_space(&cluster, first, 1 << 20);
-    cluster.run("another leader", |cluster| {
-        cluster.leader().is_some_and(|leader| leader != first)
-    });
+    cluster.run("another leader", |cluster| cluster.leader().is_some_and(|leader| leader != first));
     let second = cluster.leader().unwrap();
     // A rejected order would fail the test here.
     let mut clients = cluster.log_in(clients.map(|client| client.messages));
@@ -73,10 +71,7 @@ fn day_that_ended_during_outage_closes_before_logins() {
         cluster.trade(&mut clients, 1);
         let leader = cluster.leader().unwrap();
         let day = cluster.admin(leader, r#""show_day""#);
-        assert_eq!(
-            (&day["open"], &day["date"]),
-            (&true.into(), &20_261_217.into())
-        );
+        assert_eq!((&day["open"], &day["date"]), (&true.into(), &20_261_217.into()));
         let down = [1, 2, 3].map(|after| (leader + after) % 3);
         let down = &down[usize::from(!is_stopped)..];
         for at in down {
@@ -91,10 +86,7 @@ fn day_that_ended_during_outage_closes_before_logins() {
         down.iter().for_each(|at| cluster.nodes[*at].start());
         let leader = cluster.await_leader();
         let day = cluster.admin(leader, r#""show_day""#);
-        assert_eq!(
-            (&day["open"], &day["date"]),
-            (&true.into(), &20_261_218.into())
-        );
+        assert_eq!((&day["open"], &day["date"]), (&true.into(), &20_261_218.into()));
     }
 }
 
@@ -103,8 +95,7 @@ fn day_that_ended_during_outage_closes_before_logins() {
 /// uncrossed before any participant could log in.
 #[test]
 fn auction_due_during_quorum_loss_does_not_uncross() {
-    let auction =
-        r#"{"start_auction":{"symbol":"AAAA","auction":"volatility","duration_ms":60000}}"#;
+    let auction = r#"{"start_auction":{"symbol":"AAAA","auction":"volatility","duration_ms":60000}}"#;
     for (outage, state) in [(HOUR, "halted"), (Duration::ZERO, "volatility_auction")] {
         let mut cluster = Cluster::with(|config| config.day.after_outage = AfterOutage::Halt);
         let [mut alice, mut bob] = cluster.log_in(Default::default());
@@ -144,10 +135,7 @@ fn announced_close_survives_failover() {
     assert_eq!(cluster.admin(next, r#""show_day""#)["closes_at"], closes_at);
     cluster.run_for(Duration::from_secs(3));
     let day = cluster.admin(next, r#""show_day""#);
-    assert_eq!(
-        (&day["open"], &day["date"]),
-        (&false.into(), &20_261_217.into())
-    );
+    assert_eq!((&day["open"], &day["date"]), (&false.into(), &20_261_217.into()));
 }
 
 /// Regression: time synchronisation stepped the followers' clocks 15 hours forward. The leader
@@ -177,9 +165,7 @@ fn clock_step_does_not_move_cluster_time() {
 
     // The first node returns with a correct clock, and takes over leadership.
     cluster.nodes[leader].start();
-    cluster.run("the node with a correct clock", |cluster| {
-        cluster.leader() == Some(leader)
-    });
+    cluster.run("the node with a correct clock", |cluster| cluster.leader() == Some(leader));
 }
 
 /// Regression: the leader exited when its clock stepped. Clients waited for an election, and the
@@ -193,9 +179,7 @@ fn clock_step_transfers_leadership_without_exit() {
     let leader = cluster.leader().unwrap();
     let machine = &cluster.nodes[leader].machine;
     machine.set_wall_ns(machine.wall_ns() - HOUR.as_nanos() as u64);
-    cluster.run("another leader", |cluster| {
-        cluster.leader().is_some_and(|next| next != leader)
-    });
+    cluster.run("another leader", |cluster| cluster.leader().is_some_and(|next| next != leader));
     let mut clients = cluster.log_in(clients.map(|client| client.messages));
     cluster.trade(&mut clients, 2);
     cluster.await_convergence();

@@ -6,8 +6,7 @@ use super::recovery::{self, ACCEPT_ANY_LOSS, add_standby, restored, switch_to};
 use super::site::{STANDBY, Venue};
 use super::stepped::{Client, SESSION_MARK};
 use lockstep_api::admin::protocol::{
-    AcceptedLoss, ChangeState, Command, MemberView, OpenDay, Outcome, PromoteNode, Reply,
-    SwitchSite,
+    AcceptedLoss, ChangeState, Command, MemberView, OpenDay, Outcome, PromoteNode, Reply, SwitchSite,
 };
 use lockstep_api::config::{AcknowledgementPolicy, AgentName, ClusterConfig, JOURNAL_DIRECTORY};
 use lockstep_journal::directory::{HardState, HardStateLoad, read_meta};
@@ -30,9 +29,7 @@ fn connect(cluster: &Cluster, at: usize, user: &str, requested: ([u8; 10], u64))
 
 /// Logs in, and reads what arrives within 50 ms.
 pub fn log_in(cluster: &mut Cluster, at: usize, user: &str, requested: ([u8; 10], u64)) -> Client {
-    cluster.run("the node listens", |cluster| {
-        cluster.nodes[at].status().unwrap().listening().is_some()
-    });
+    cluster.run("the node listens", |cluster| cluster.nodes[at].status().unwrap().listening().is_some());
     let mut client = connect(cluster, at, user, requested);
     cluster.run("a login response", |_| {
         client.poll();
@@ -51,10 +48,7 @@ fn name(client: &Client) -> [u8; 10] {
 
 fn kinds(client: &mut Client) -> String {
     let kinds = client.poll().into_iter();
-    kinds
-        .filter(|kind| *kind != SESSION_MARK)
-        .map(char::from)
-        .collect()
+    kinds.filter(|kind| *kind != SESSION_MARK).map(char::from).collect()
 }
 
 /// The order references and match numbers that a client has received.
@@ -86,11 +80,7 @@ fn promote() -> Command {
 /// noticing: it considered the lost order open, and never received the execution.
 #[test]
 fn a_client_does_not_resume_across_a_lossy_promotion() {
-    let Venue {
-        mut cluster,
-        clients: [mut alice, _],
-        ..
-    } = Venue::with_standby();
+    let Venue { mut cluster, clients: [mut alice, _], .. } = Venue::with_standby();
     order(&mut cluster, &mut alice, 1_000, b'B');
     cluster.await_convergence();
     cluster.run_for(LONG);
@@ -147,10 +137,7 @@ fn a_client_finds_a_replaced_tail_by_comparing_its_last_message() {
     let leader = cluster.await_leader();
     let mut alice = log_in(&mut cluster, leader, "ALICE", (BLANK, 1));
     order(&mut cluster, &mut alice, 2, b'B');
-    cluster
-        .nodes
-        .iter_mut()
-        .for_each(|node| node.running = None);
+    cluster.nodes.iter_mut().for_each(|node| node.running = None);
     cluster.nodes[stale].start();
     cluster.run_for(LONG);
     let promoted = cluster.command(stale, promote());
@@ -166,13 +153,7 @@ fn a_client_finds_a_replaced_tail_by_comparing_its_last_message() {
 /// its peers.
 #[test]
 fn accepted_loss_starts_timeline_and_failover_does_not() {
-    for (steps, all_fail) in [
-        (3, false),
-        (3, true),
-        (20, false),
-        (150, true),
-        (600, false),
-    ] {
+    for (steps, all_fail) in [(3, false), (3, true), (20, false), (150, true), (600, false)] {
         let mut cluster = Cluster::with(|config| {
             config.acknowledge.policy = AcknowledgementPolicy::Replicated;
         });
@@ -217,21 +198,14 @@ fn accepted_loss_starts_timeline_and_failover_does_not() {
 }
 
 fn hard_state(cluster: &Cluster, at: usize) -> HardState {
-    let journal = cluster.nodes[at]
-        .disk
-        .open_directory(JOURNAL_DIRECTORY)
-        .unwrap();
+    let journal = cluster.nodes[at].disk.open_directory(JOURNAL_DIRECTORY).unwrap();
     let meta = read_meta(&journal).unwrap();
     HardStateLoad::read(&journal, &meta).unwrap().state
 }
 
 /// Waits for the leader of a cluster. A single node reports no leadership.
 fn serving(cluster: &mut Cluster) -> usize {
-    if cluster.nodes[0].config.cluster.is_enabled() {
-        cluster.await_leader()
-    } else {
-        0
-    }
+    if cluster.nodes[0].config.cluster.is_enabled() { cluster.await_leader() } else { 0 }
 }
 
 /// The session name that a new login gets.
@@ -261,8 +235,7 @@ fn restore(cluster: &mut Cluster, at: usize) {
 /// every client got End of Session.
 #[test]
 fn a_power_loss_of_a_joining_node_keeps_the_session() {
-    let mut cluster =
-        Cluster::with(|config| config.acknowledge.policy = AcknowledgementPolicy::Replicated);
+    let mut cluster = Cluster::with(|config| config.acknowledge.policy = AcknowledgementPolicy::Replicated);
     let old = session(&mut cluster);
     let (leader, add) = (cluster.await_leader(), add_standby(Some(4)));
     repeat_until(&mut cluster, leader, &add, ChangeState::AwaitingNode);
@@ -345,10 +318,7 @@ fn a_restored_sole_voter_starts_a_timeline_and_needs_recover_if_it_has_standbys(
 
     let mut cluster = Venue::with_standby().cluster;
     let (old, leader) = (session(&mut cluster), cluster.await_leader());
-    assert!(matches!(
-        cluster.command(leader, switch_to(4)),
-        Outcome::Ok(_)
-    ));
+    assert!(matches!(cluster.command(leader, switch_to(4)), Outcome::Ok(_)));
     restore(&mut cluster, STANDBY);
     (0..STANDBY).for_each(|at| cluster.nodes[at].running = None);
     cluster.nodes[STANDBY].start();
@@ -414,13 +384,7 @@ fn a_promotion_covers_a_loss_term_from_a_later_term() {
 fn a_site_switch_keeps_the_session() {
     let mut venue = Venue::with_standby();
     let (old, leader) = (name(&venue.clients[0]), venue.cluster.leader().unwrap());
-    let moved = venue.cluster.command(
-        leader,
-        Command::SwitchSite(SwitchSite {
-            to: 4,
-            force: false,
-        }),
-    );
+    let moved = venue.cluster.command(leader, Command::SwitchSite(SwitchSite { to: 4, force: false }));
     assert!(matches!(moved, Outcome::Ok(_)), "{moved:?}");
     venue.await_standby();
     venue.log_in_at(STANDBY);
@@ -513,21 +477,14 @@ fn two_restores_of_one_backup_reuse_no_name_and_no_number() {
             assert!(names.insert(name(&alice)), "{names:?}");
             assert!(ids(&alice).into_iter().all(|id| numbers.insert(id)));
             cluster.admin(0, "\"close_day\"");
-            cluster.command(
-                0,
-                Command::OpenDay(OpenDay {
-                    date: Some(20_261_218),
-                    far_ahead: false,
-                }),
-            );
+            cluster.command(0, Command::OpenDay(OpenDay { date: Some(20_261_218), far_ahead: false }));
         }
     }
 }
 
 /// Like `rsync --inplace --delete`: the files keep their inodes, so the directory does not look like a copy.
 fn overwrite_journal(disk: &MemoryStorage, older: &MemoryStorage) {
-    let [journal, older] =
-        [disk, older].map(|disk| disk.open_directory(JOURNAL_DIRECTORY).unwrap());
+    let [journal, older] = [disk, older].map(|disk| disk.open_directory(JOURNAL_DIRECTORY).unwrap());
     for name in journal.list().unwrap() {
         match older.get(&name) {
             Some(bytes) => {
@@ -579,12 +536,7 @@ fn an_opening_shows_the_session_name_that_clients_get() {
     cluster.nodes[0].lose_power();
     cluster.nodes[0].start();
     cluster.run_for(LONG);
-    let next = || {
-        Command::OpenDay(OpenDay {
-            date: Some(20_261_218),
-            far_ahead: false,
-        })
-    };
+    let next = || Command::OpenDay(OpenDay { date: Some(20_261_218), far_ahead: false });
     for opening in [Command::ReopenDay, next()] {
         let Outcome::Ok(Reply::Records(result)) = cluster.command(0, opening) else {
             panic!("the day was not opened");
@@ -615,10 +567,7 @@ fn a_login_to_an_earlier_day_waits_for_a_reader() {
         both.iter_mut().for_each(|client| drop(client.poll()));
     }
     assert_eq!(cluster.nodes[0].counter(CounterId::EarlierDayReaders), 1);
-    assert!(
-        both.iter()
-            .all(|client| !client.is_logged_in && !client.is_disconnected)
-    );
+    assert!(both.iter().all(|client| !client.is_logged_in && !client.is_disconnected));
     cluster.nodes[0].hanging_worker = None;
     cluster.run("the end of both streams", |_| {
         both.iter_mut().for_each(|client| drop(client.poll()));

@@ -11,12 +11,7 @@ use std::time::Duration;
 
 /// A cluster in which each agent has a thread of its own that parks.
 fn cluster_of(nodes: &[u8]) -> Cluster {
-    let thread = |agent| ThreadConfig {
-        core: None,
-        idle: Idle::Park,
-        nice: None,
-        agents: vec![agent],
-    };
+    let thread = |agent| ThreadConfig { core: None, idle: Idle::Park, nice: None, agents: vec![agent] };
     Cluster::of(nodes, |config| {
         config.threads = AgentName::ALL.map(thread).to_vec();
         super::feed::enable(config);
@@ -48,10 +43,7 @@ fn expect_acknowledgement(mut cluster: Cluster, polling: &[AgentName]) {
     cluster.run_for(Duration::from_millis(50));
     let leader = cluster.leader().unwrap();
     for _ in 0..2 {
-        cluster
-            .nodes
-            .iter_mut()
-            .for_each(|node| run_woken(node, &[]));
+        cluster.nodes.iter_mut().for_each(|node| run_woken(node, &[]));
     }
     let published = cluster.nodes[leader].counter(CounterId::FeedMessages);
     client.order(1, b'B');
@@ -60,10 +52,7 @@ fn expect_acknowledgement(mut cluster: Cluster, polling: &[AgentName]) {
     run_woken(&mut cluster.nodes[leader], &[AgentName::OrderEntry]);
     for _ in 0..20 {
         cluster.advance(Duration::from_millis(1));
-        cluster
-            .nodes
-            .iter_mut()
-            .for_each(|node| run_woken(node, polling));
+        cluster.nodes.iter_mut().for_each(|node| run_woken(node, polling));
     }
     assert!(client.poll().contains(&b'A'), "an agent was not woken");
     let now = cluster.nodes[leader].counter(CounterId::FeedMessages);

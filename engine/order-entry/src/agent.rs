@@ -3,9 +3,7 @@
 
 use super::{Network, OrderEntry, Out, StreamSource};
 use lockstep_api::config::AgentName;
-use lockstep_net::{
-    Close, CloseReason, ConnectionId, Connections, Driver, Handler, Limits, ListenerId, WaitSet,
-};
+use lockstep_net::{Close, CloseReason, ConnectionId, Connections, Driver, Handler, Limits, ListenerId, WaitSet};
 use lockstep_pipeline::status::Status;
 use lockstep_record::{Sequence, SessionId};
 use lockstep_runtime::agent::{Agent, Now};
@@ -41,9 +39,7 @@ pub struct OrderEntryAgent<S, N: Network> {
 
 impl<S, N: Network> Debug for OrderEntryAgent<S, N> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("OrderEntryAgent")
-            .field("setup", &self.setup)
-            .finish_non_exhaustive()
+        f.debug_struct("OrderEntryAgent").field("setup", &self.setup).finish_non_exhaustive()
     }
 }
 
@@ -53,13 +49,7 @@ impl<S: StreamSource, N: Network> OrderEntryAgent<S, N> {
         let driver = (setup.network)
             .driver(&setup.limits)
             .map_err(|e| Fatal::new(ExitCode::Setup, format!("network driver: {e}")))?;
-        Ok(Self {
-            order_entry,
-            setup,
-            driver,
-            listening: false,
-            stop_began_ns: None,
-        })
+        Ok(Self { order_entry, setup, driver, listening: false, stop_began_ns: None })
     }
 
     #[cold]
@@ -100,9 +90,7 @@ impl<S: StreamSource, N: Network> Agent for OrderEntryAgent<S, N> {
         self.driver.flush();
         let times = &self.setup.status.batch_times;
         self.order_entry.handle_flushed(times);
-        work += self.driver.poll(&mut Callbacks {
-            order_entry: &mut self.order_entry,
-        });
+        work += self.driver.poll(&mut Callbacks { order_entry: &mut self.order_entry });
         if work != 0 {
             self.setup.status.wakers.wake(AgentName::Sequencer);
         }
@@ -124,8 +112,7 @@ impl<S: StreamSource, N: Network> Agent for OrderEntryAgent<S, N> {
     fn on_stop(&mut self, now: Now) -> Result<bool, Fatal> {
         let began = *self.stop_began_ns.get_or_insert(now.monotonic_ns);
         let is_done = now.monotonic_ns - began > STOP_FLUSH_NS_MAX
-            || self.order_entry.egress_is_drained()
-                && !self.order_entry.has_unsent(self.driver.connections());
+            || self.order_entry.egress_is_drained() && !self.order_entry.has_unsent(self.driver.connections());
         if is_done {
             self.setup.network.stop(&mut self.driver);
         }
@@ -142,23 +129,11 @@ struct Callbacks<'a, S> {
 }
 
 impl<S: StreamSource> Handler for Callbacks<'_, S> {
-    fn accepted(
-        &mut self,
-        connections: &mut Connections,
-        _: ListenerId,
-        connection: ConnectionId,
-        peer: SocketAddr,
-    ) {
-        self.order_entry
-            .handle_accepted(connection, peer, connections);
+    fn accepted(&mut self, connections: &mut Connections, _: ListenerId, connection: ConnectionId, peer: SocketAddr) {
+        self.order_entry.handle_accepted(connection, peer, connections);
     }
 
-    fn connected(
-        &mut self,
-        _: &mut Connections,
-        _: ConnectionId,
-        _: Result<(), std::io::ErrorKind>,
-    ) {
+    fn connected(&mut self, _: &mut Connections, _: ConnectionId, _: Result<(), std::io::ErrorKind>) {
         unreachable!("order entry opens no outbound connections");
     }
 

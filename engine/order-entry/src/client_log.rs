@@ -52,14 +52,7 @@ impl<S: StreamSource> OrderEntry<S> {
         earlier: Option<[u8; 10]>,
     ) {
         if let Some(suppressed) = self.client_log.participants.take(self.now_ns) {
-            emit(LogEvent::LoggedIn {
-                user,
-                session: session.0,
-                address,
-                first_number,
-                earlier,
-                suppressed,
-            });
+            emit(LogEvent::LoggedIn { user, session: session.0, address, first_number, earlier, suppressed });
         }
     }
 
@@ -74,20 +67,13 @@ impl<S: StreamSource> OrderEntry<S> {
         };
         let user = *login.user.padded();
         let bucket = match why {
-            LoginRefusal::UnknownUser | LoginRefusal::TooMany => {
-                &mut self.client_log.unauthenticated
-            }
+            LoginRefusal::UnknownUser | LoginRefusal::TooMany => &mut self.client_log.unauthenticated,
             LoginRefusal::WrongPassword | LoginRefusal::NotRetained | LoginRefusal::Session(_) => {
                 &mut self.client_log.participants
             }
         };
         if let Some(suppressed) = bucket.take(self.now_ns) {
-            emit(LogEvent::LoginRefused {
-                user,
-                address,
-                why,
-                suppressed,
-            });
+            emit(LogEvent::LoginRefused { user, address, why, suppressed });
         }
     }
 
@@ -96,30 +82,15 @@ impl<S: StreamSource> OrderEntry<S> {
         self.log_session_end(session, address, disconnect_reason(why));
     }
 
-    pub(super) fn log_session_end(
-        &mut self,
-        session: SessionId,
-        address: SocketAddr,
-        why: DisconnectCause,
-    ) {
+    pub(super) fn log_session_end(&mut self, session: SessionId, address: SocketAddr, why: DisconnectCause) {
         self.counters.disconnects[why as usize].add(1);
         if let Some(suppressed) = self.client_log.participants.take(self.now_ns) {
-            emit(LogEvent::Disconnected {
-                session: session.0,
-                address,
-                why,
-                suppressed,
-            });
+            emit(LogEvent::Disconnected { session: session.0, address, why, suppressed });
         }
     }
 
     /// Logs an event of a gateway's connection. With a reason it is a warning.
-    pub(super) fn log_gateway(
-        &mut self,
-        id: ConnectionId,
-        what: &'static str,
-        why: Option<&'static str>,
-    ) {
+    pub(super) fn log_gateway(&mut self, id: ConnectionId, what: &'static str, why: Option<&'static str>) {
         if let Some(connection) = self.connection(id) {
             let is_authenticated = !matches!(connection.role(), None | Some(Role::Challenged(_)));
             let address = connection.peer;
@@ -134,11 +105,8 @@ impl<S: StreamSource> OrderEntry<S> {
         what: &'static str,
         why: Option<&'static str>,
     ) {
-        let bucket = if is_authenticated {
-            &mut self.client_log.participants
-        } else {
-            &mut self.client_log.unauthenticated
-        };
+        let bucket =
+            if is_authenticated { &mut self.client_log.participants } else { &mut self.client_log.unauthenticated };
         if let Some(suppressed) = bucket.take(self.now_ns) {
             emit(LogEvent::GatewayClient {
                 what,
@@ -157,11 +125,7 @@ impl<S: StreamSource> OrderEntry<S> {
             return;
         }
         if let Some(suppressed) = self.client_log.unauthenticated.take(self.now_ns) {
-            emit(LogEvent::ClosedBeforeLogin {
-                address,
-                why: disconnect_reason(why),
-                suppressed,
-            });
+            emit(LogEvent::ClosedBeforeLogin { address, why: disconnect_reason(why), suppressed });
         }
     }
 }

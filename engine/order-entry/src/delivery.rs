@@ -63,25 +63,21 @@ impl<S: StreamSource> OrderEntry<S> {
 
     fn handle_control(&mut self, control: &Control, out: &mut impl Out) {
         match *control {
-            Control::LoginAccepted {
-                gateway,
-                connection,
-                session,
-                epoch,
-                session_name,
-                first_number,
-                next_number,
-            } if gateway == self.id => self.accept_login(
-                &AcceptedLogin {
-                    id: ConnectionId(connection),
-                    session,
-                    epoch,
-                    first: first_number,
-                    next: next_number,
-                    session_name,
-                },
-                out,
-            ),
+            Control::LoginAccepted { gateway, connection, session, epoch, session_name, first_number, next_number }
+                if gateway == self.id =>
+            {
+                self.accept_login(
+                    &AcceptedLogin {
+                        id: ConnectionId(connection),
+                        session,
+                        epoch,
+                        first: first_number,
+                        next: next_number,
+                        session_name,
+                    },
+                    out,
+                )
+            }
             Control::Resumed {
                 gateway,
                 connection,
@@ -103,45 +99,21 @@ impl<S: StreamSource> OrderEntry<S> {
                 self.accept_resume(&accepted, requests, out);
             }
             // The connection was dropped before its record was applied.
-            Control::LoginAccepted {
-                gateway,
-                connection,
-                session,
-                epoch,
-                ..
-            }
-            | Control::Resumed {
-                gateway,
-                connection,
-                session,
-                epoch,
-                ..
-            } if self.is_suspended(gateway) => {
-                let is_link = matches!(control, Control::Resumed { .. })
-                    || self.session_entry(session).is_login_linked;
+            Control::LoginAccepted { gateway, connection, session, epoch, .. }
+            | Control::Resumed { gateway, connection, session, epoch, .. }
+                if self.is_suspended(gateway) =>
+            {
+                let is_link = matches!(control, Control::Resumed { .. }) || self.session_entry(session).is_login_linked;
                 let lost = Waiting::dropped(ConnectionId(connection), session, epoch, is_link);
                 self.suspended.1.push(lost);
             }
-            Control::ResumeRefused {
-                gateway,
-                connection,
-                reason,
-            } if gateway == self.id => {
+            Control::ResumeRefused { gateway, connection, reason } if gateway == self.id => {
                 self.refuse_resume(ConnectionId(connection), reason, out);
             }
-            Control::RequestsConfirmed {
-                gateway,
-                connection,
-                token,
-                requests,
-            } if gateway == self.id => {
+            Control::RequestsConfirmed { gateway, connection, token, requests } if gateway == self.id => {
                 self.confirm(ConnectionId(connection), token, requests, out);
             }
-            Control::LoginRejected {
-                gateway,
-                connection,
-                reason,
-            } if gateway == self.id => {
+            Control::LoginRejected { gateway, connection, reason } if gateway == self.id => {
                 let id = ConnectionId(connection);
                 match reason {
                     LoginRejectReason::EarlierSession => self.find_earlier_day(id, false, out),
@@ -153,16 +125,13 @@ impl<S: StreamSource> OrderEntry<S> {
                     }
                 }
             }
-            Control::ConnectionEnded {
-                gateway,
-                connection,
-                why,
-                ..
-            } if gateway == self.id => self.handle_ended(ConnectionId(connection), why, out),
+            Control::ConnectionEnded { gateway, connection, why, .. } if gateway == self.id => {
+                self.handle_ended(ConnectionId(connection), why, out)
+            }
             Control::DayOpened { session_name, .. } => self.open_streams(&session_name, out),
-            Control::DayRolled {
-                date, session_name, ..
-            } => (self.streams).begin_day(StreamDay::first(&session_name).rolled(date)),
+            Control::DayRolled { date, session_name, .. } => {
+                (self.streams).begin_day(StreamDay::first(&session_name).rolled(date))
+            }
             Control::DayClosed { .. } => self.close_streams(out),
             // The connection belongs to another instance of order entry.
             _ => {}
@@ -185,9 +154,7 @@ impl<S: StreamSource> OrderEntry<S> {
         };
         // A client that has only shut down its sending side is still reading. A gateway sends a logout for that. The
         // connection is closed once it has caught up.
-        let is_reading = ended
-            .leaving
-            .is_some_and(|how| is_link || how == DisconnectCause::ClientClosed);
+        let is_reading = ended.leaving.is_some_and(|how| is_link || how == DisconnectCause::ClientClosed);
         let must_catch_up = is_reading && ended.lagging && end != ConnectionEnd::Operator;
         ended.ending |= must_catch_up;
         self.log_session_end(session, peer, why);
@@ -203,12 +170,7 @@ impl<S: StreamSource> OrderEntry<S> {
 
     /// Closes a connection that the state machine has ended, so no Disconnect record is needed.
     /// Sends End of Session (`Z`) first if `send_end_of_session`.
-    pub(super) fn end_connection(
-        &mut self,
-        id: ConnectionId,
-        send_end_of_session: bool,
-        out: &mut impl Out,
-    ) {
+    pub(super) fn end_connection(&mut self, id: ConnectionId, send_end_of_session: bool, out: &mut impl Out) {
         let Some(connection) = self.connection(id) else {
             return;
         };
@@ -233,11 +195,7 @@ impl<S: StreamSource> OrderEntry<S> {
         self.streams.begin_day(StreamDay::first(session_name));
         self.day_over = false;
         for slot in 0..self.connections.len() {
-            if let Some(id) = self.connections[slot]
-                .as_ref()
-                .filter(|c| c.ending)
-                .map(|c| c.id)
-            {
+            if let Some(id) = self.connections[slot].as_ref().filter(|c| c.ending).map(|c| c.id) {
                 self.end_connection(id, false, out);
             }
         }
@@ -335,18 +293,13 @@ impl<S: StreamSource> OrderEntry<S> {
             self.request_past_messages(id, session_name, capacity);
             return Ok(Replay::NotWritten);
         }
-        let (bytes, packets) = self
-            .streams
-            .read(session, from, &mut self.scratch[..capacity])?;
+        let (bytes, packets) = self.streams.read(session, from, &mut self.scratch[..capacity])?;
         if packets == 0 {
             self.flush_wanted.store(true, Ordering::Release);
             return Ok(Replay::NotWritten);
         }
         let sent = out.send_all(id, &self.scratch[..bytes]);
-        assert!(
-            sent,
-            "the driver accepted less than its stated send capacity"
-        );
+        assert!(sent, "the driver accepted less than its stated send capacity");
         connection.next_to_send += packets;
         connection.soup.handle_sent(now_ns);
         self.counters.replayed.add(bytes as u64);

@@ -71,10 +71,7 @@ pub struct Candidate {
 }
 
 /// The candidate to evict first. It is the newest only if there is no other. Gateways use the same order.
-pub fn first_to_evict(
-    candidates: impl Iterator<Item = Candidate> + Clone,
-    hash: KeyedHash,
-) -> Option<Candidate> {
+pub fn first_to_evict(candidates: impl Iterator<Item = Candidate> + Clone, hash: KeyedHash) -> Option<Candidate> {
     let bucket = |candidate: &Candidate| hash.of(network_of(candidate.address)) as usize % BUCKETS;
     let mut bucket_sizes = [[0_u32; BUCKETS]; CLASSES];
     for candidate in candidates.clone() {
@@ -160,9 +157,7 @@ impl<S: StreamSource> OrderEntry<S> {
         let age_ns = self.read_ns.saturating_sub(connection.accepted_ns);
         match (connection.closing, &connection.login) {
             (Closing::AfterFlush | Closing::Now, _) => EvictionClass::Closing,
-            (Closing::No, Some(_)) if self.verifier.is_cache_miss(connection.id) => {
-                EvictionClass::CacheMiss
-            }
+            (Closing::No, Some(_)) if self.verifier.is_cache_miss(connection.id) => EvictionClass::CacheMiss,
             (Closing::No, Some(_)) => EvictionClass::CacheLookup,
             (Closing::No, None) if age_ns < GRACE_PERIOD_NS => EvictionClass::InGracePeriod,
             (Closing::No, None) => EvictionClass::Idle,

@@ -49,12 +49,7 @@ pub(super) struct Readers {
 
 impl Readers {
     pub fn new(streams: StreamHistory, readers_max: usize) -> Self {
-        Self {
-            streams,
-            readers: Vec::with_capacity(readers_max),
-            readers_max,
-            waiting: VecDeque::new(),
-        }
+        Self { streams, readers: Vec::with_capacity(readers_max), readers_max, waiting: VecDeque::new() }
     }
 
     fn of(&mut self, connection: u64) -> Option<&mut Reader> {
@@ -69,12 +64,7 @@ impl Readers {
 impl<S: StreamSource> OrderEntry<S> {
     /// Handles a login that, according to the state machine, requests an earlier day of this user.
     /// `is_forked`: that day is from an earlier timeline.
-    pub(super) fn find_earlier_day(
-        &mut self,
-        id: ConnectionId,
-        is_forked: bool,
-        out: &mut impl Out,
-    ) {
+    pub(super) fn find_earlier_day(&mut self, id: ConnectionId, is_forked: bool, out: &mut impl Out) {
         let Some(connection) = self.connection(id) else {
             return;
         };
@@ -99,9 +89,7 @@ impl<S: StreamSource> OrderEntry<S> {
         let has_capacity = earlier.readers.len() < earlier.readers_max;
         if !has_capacity || !earlier.streams.find(id.0, cursor, is_forked) {
             // Any previous connection in the same slot is closed by now.
-            earlier
-                .waiting
-                .retain(|(other, _)| other.slot() != id.slot());
+            earlier.waiting.retain(|(other, _)| other.slot() != id.slot());
             earlier.waiting.push_back((id, is_forked));
             return;
         }
@@ -147,11 +135,7 @@ impl<S: StreamSource> OrderEntry<S> {
                 Response::First { reader, cursor } => {
                     self.handle_first(ConnectionId(reader), &cursor, out);
                 }
-                Response::NotFound {
-                    reader,
-                    cursor,
-                    why,
-                } => {
+                Response::NotFound { reader, cursor, why } => {
                     let id = ConnectionId(reader);
                     self.earlier.remove(id);
                     match why {
@@ -161,16 +145,9 @@ impl<S: StreamSource> OrderEntry<S> {
                         Unavailable::Unreadable => self.refuse_earlier_day(id, out),
                     }
                 }
-                Response::Packets {
-                    reader,
-                    length,
-                    next,
-                    buffer,
-                } => match next.end {
+                Response::Packets { reader, length, next, buffer } => match next.end {
                     Some(_) => self.send_earlier(reader, length, next, buffer, out),
-                    None => {
-                        self.send_past_messages(ConnectionId(reader), (length, next), buffer, out)
-                    }
+                    None => self.send_past_messages(ConnectionId(reader), (length, next), buffer, out),
                 },
             }
         }
@@ -206,10 +183,7 @@ impl<S: StreamSource> OrderEntry<S> {
         };
         let mut response = [0; soup::LOGIN_ACCEPTED_FRAME_LENGTH];
         let first = StreamNumber(cursor.number);
-        let accepted =
-            connection
-                .soup
-                .login_accepted(&cursor.session_name, first, now_ns, &mut response);
+        let accepted = connection.soup.login_accepted(&cursor.session_name, first, now_ns, &mut response);
         let (peer, session) = (connection.peer, connection.verified);
         let login = connection.login.take();
         if accepted.is_none() {
@@ -295,9 +269,7 @@ impl<S: StreamSource> OrderEntry<S> {
             return false;
         }
         let capacity = (capacity - SEND_RESERVE).min(CHUNK_LENGTH);
-        let Readers {
-            streams, readers, ..
-        } = &mut self.earlier;
+        let Readers { streams, readers, .. } = &mut self.earlier;
         if !streams.read(id.0, cursor, capacity, &mut readers[at].buffer) {
             self.drop_connection(id, reason::IO_ERROR, false, out);
             return false;

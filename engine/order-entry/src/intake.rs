@@ -5,8 +5,7 @@ use super::{OrderEntry, Out, StreamSource, Waiting, reason};
 use lockstep_net::ConnectionId;
 use lockstep_record::command::Logout;
 use lockstep_record::{
-    ConnectionEpoch, RECORD_LENGTH_MAX, RecordWriter, STALE_PART_LENGTH, SessionId, Source,
-    mark_stale,
+    ConnectionEpoch, RECORD_LENGTH_MAX, RecordWriter, STALE_PART_LENGTH, SessionId, Source, mark_stale,
 };
 use lockstep_runtime::event_log::DisconnectCause;
 use lockstep_wire::ouch::{COMMAND_RECORD_LENGTH_MAX, Inbound};
@@ -36,8 +35,7 @@ impl<S: StreamSource> OrderEntry<S> {
         };
         // The requests are consecutive frames: the only other record of this call is a logout, which comes last.
         let end_frame = first_frame + (self.counters.messages_in.get() - before);
-        self.latency
-            .handle_requests(first_frame..end_frame, received_ns);
+        self.latency.handle_requests(first_frame..end_frame, received_ns);
         if let Some(connection) = self.connection(id) {
             connection.has_priority = false;
             if !connection.paused {
@@ -47,12 +45,7 @@ impl<S: StreamSource> OrderEntry<S> {
         consumed
     }
 
-    pub(super) fn take_packets(
-        &mut self,
-        id: ConnectionId,
-        bytes: &[u8],
-        out: &mut impl Out,
-    ) -> usize {
+    pub(super) fn take_packets(&mut self, id: ConnectionId, bytes: &[u8], out: &mut impl Out) -> usize {
         let mut consumed = 0;
         loop {
             let now_ns = self.now_ns;
@@ -123,11 +116,7 @@ impl<S: StreamSource> OrderEntry<S> {
             // The connection reads an earlier day, so its input is ignored.
             return Some(true);
         }
-        let source = Source {
-            session: connection.session,
-            epoch: connection.epoch,
-            gateway: self.id,
-        };
+        let source = Source { session: connection.session, epoch: connection.epoch, gateway: self.id };
         if self.rate_limiter.is_exceeded(connection, now_ns) {
             // The client causes this wait, so it is not latency of the venue.
             connection.stalled_since_ns = None;
@@ -136,11 +125,7 @@ impl<S: StreamSource> OrderEntry<S> {
         }
         // Freed ring space goes to the connection that has waited longest.
         let must_wait = !self.stalled.is_empty() && !connection.has_priority;
-        let space = if must_wait {
-            None
-        } else {
-            self.ingress.claim(RECORD_LENGTH_MAX)
-        };
+        let space = if must_wait { None } else { self.ingress.claim(RECORD_LENGTH_MAX) };
         let Some(space) = space else {
             self.counters.ingress_full.add(1);
             connection.stalled_since_ns.get_or_insert(self.polled_ns);
@@ -218,17 +203,8 @@ impl<S: StreamSource> OrderEntry<S> {
     }
 
     /// Writes a logout to the ingress ring. Returns false if the ring is full.
-    pub(super) fn write_logout(
-        &mut self,
-        id: ConnectionId,
-        session: SessionId,
-        epoch: ConnectionEpoch,
-    ) -> bool {
-        let source = Source {
-            session,
-            epoch,
-            gateway: self.id,
-        };
+    pub(super) fn write_logout(&mut self, id: ConnectionId, session: SessionId, epoch: ConnectionEpoch) -> bool {
+        let source = Source { session, epoch, gateway: self.id };
         let Some(space) = self.ingress.claim(64) else {
             return false;
         };

@@ -51,11 +51,7 @@ impl LatencyRecorder {
                 last.frames.end = frames.end;
             }
             Some(last) if is_full => last.untimed += frames.end - frames.start,
-            _ => self.receipts.push_back(Receipt {
-                frames,
-                received_ns,
-                untimed: 0,
-            }),
+            _ => self.receipts.push_back(Receipt { frames, received_ns, untimed: 0 }),
         }
     }
 
@@ -142,12 +138,7 @@ mod tests {
         }
         assert!(recorder.receipts.len() <= RECEIPTS_MAX);
         for (ingress_frames, at_ns) in batches.iter().cloned() {
-            let batch = TimedBatch {
-                ingress_frames,
-                sequenced_ns: at_ns,
-                committed_ns: at_ns,
-                applied_ns: at_ns,
-            };
+            let batch = TimedBatch { ingress_frames, sequenced_ns: at_ns, committed_ns: at_ns, applied_ns: at_ns };
             recorder.record_batch(&batch, at_ns);
         }
         let cells = recorder.histograms[4].cells().iter();
@@ -165,10 +156,7 @@ mod tests {
     #[test]
     fn untimed_batches_count_like_the_last_timed_request() {
         let requests = [(0..2, 10), (2..5, 20), (5..6, 990)];
-        assert_eq!(
-            totals(&requests, &[(0..1, 100), (5..6, 1_000)]),
-            (6, 5 * 90 + 10)
-        );
+        assert_eq!(totals(&requests, &[(0..1, 100), (5..6, 1_000)]), (6, 5 * 90 + 10));
     }
 
     #[test]

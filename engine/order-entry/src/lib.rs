@@ -46,9 +46,7 @@ use lockstep_api::config::AddressRange;
 use lockstep_net::ConnectionId;
 use lockstep_pipeline::batch_times::BatchTimes;
 use lockstep_record::command::{Disconnect, Login};
-use lockstep_record::{
-    ConnectionEpoch, Gateway as GatewayId, RecordWriter, SessionId, Source, StreamNumber,
-};
+use lockstep_record::{ConnectionEpoch, Gateway as GatewayId, RecordWriter, SessionId, Source, StreamNumber};
 use lockstep_runtime::counters::Counters;
 use lockstep_runtime::event_log::DisconnectCause;
 use lockstep_runtime::fatal::Fatal;
@@ -194,17 +192,8 @@ enum Waiting {
 
 impl Waiting {
     /// The end of a connection that a suppressed leader has dropped. Its client gets a grace period.
-    fn dropped(
-        id: ConnectionId,
-        session: SessionId,
-        epoch: ConnectionEpoch,
-        is_link: bool,
-    ) -> Self {
-        let why = if is_link {
-            reason::LINK_LOST
-        } else {
-            reason::SUPPRESSED
-        };
+    fn dropped(id: ConnectionId, session: SessionId, epoch: ConnectionEpoch, is_link: bool) -> Self {
+        let why = if is_link { reason::LINK_LOST } else { reason::SUPPRESSED };
         Self::Disconnect(id, session, epoch, why)
     }
 }
@@ -474,17 +463,11 @@ impl<S: StreamSource> OrderEntry<S> {
 
     /// Returns whether a connection has bytes that the kernel has not accepted.
     pub fn has_unsent(&self, out: &impl Out) -> bool {
-        self.connections
-            .iter()
-            .flatten()
-            .any(|c| out.send_pending(c.id) != 0)
+        self.connections.iter().flatten().any(|c| out.send_pending(c.id) != 0)
     }
 
     fn connection(&mut self, id: ConnectionId) -> Option<&mut Connection> {
-        self.connections
-            .get_mut(slot_of(id))?
-            .as_mut()
-            .filter(|c| c.id == id)
+        self.connections.get_mut(slot_of(id))?.as_mut().filter(|c| c.id == id)
     }
 
     pub fn handle_accepted(&mut self, id: ConnectionId, peer: SocketAddr, out: &mut impl Out) {
@@ -503,11 +486,7 @@ impl<S: StreamSource> OrderEntry<S> {
             number: self.accepted,
             accepted_ns: self.now_ns,
             peer,
-            prelude: if is_proxy {
-                Prelude::Header
-            } else {
-                Prelude::Nothing
-            },
+            prelude: if is_proxy { Prelude::Header } else { Prelude::Nothing },
             origin: Origin::Unknown,
             link: None,
             soup: ServerSession::new(self.now_ns, self.timing),
@@ -535,11 +514,7 @@ impl<S: StreamSource> OrderEntry<S> {
 
     /// Called when the driver has closed the connection. Its slot may be reused afterwards.
     pub fn handle_closed(&mut self, id: ConnectionId, by_error: bool) {
-        let Some(connection) = self
-            .connections
-            .get_mut(slot_of(id))
-            .and_then(|c| c.take_if(|c| c.id == id))
-        else {
+        let Some(connection) = self.connections.get_mut(slot_of(id)).and_then(|c| c.take_if(|c| c.id == id)) else {
             return;
         };
         self.verifier.cancel(id);
@@ -549,11 +524,7 @@ impl<S: StreamSource> OrderEntry<S> {
         self.lagging_blocked -= usize::from(connection.is_send_blocked);
         self.open -= 1;
         self.counters.open.set(self.open as u64);
-        let why = if by_error {
-            reason::IO_ERROR
-        } else {
-            reason::PEER_CLOSED
-        };
+        let why = if by_error { reason::IO_ERROR } else { reason::PEER_CLOSED };
         self.end_session(&connection, connection.disconnect_reason(why));
     }
 
@@ -574,12 +545,7 @@ impl<S: StreamSource> OrderEntry<S> {
                 return;
             }
             self.log_disconnect(connection.session, connection.peer, why);
-            self.waiting.push_back(Waiting::Disconnect(
-                connection.id,
-                connection.session,
-                connection.epoch,
-                why,
-            ));
+            self.waiting.push_back(Waiting::Disconnect(connection.id, connection.session, connection.epoch, why));
         }
     }
 
@@ -607,8 +573,7 @@ impl<S: StreamSource> OrderEntry<S> {
             entry.slot = None;
             self.counters.count_logout();
             self.log_disconnect(session, peer, why);
-            self.waiting
-                .push_back(Waiting::Disconnect(id, session, epoch, why));
+            self.waiting.push_back(Waiting::Disconnect(id, session, epoch, why));
         }
         self.close(id, flush, out);
     }
@@ -616,11 +581,8 @@ impl<S: StreamSource> OrderEntry<S> {
     fn close(&mut self, id: ConnectionId, flush: bool, out: &mut impl Out) {
         if let Some(connection) = self.connection(id) {
             // The driver does not take back an immediate close.
-            connection.closing = if flush && connection.closing != Closing::Now {
-                Closing::AfterFlush
-            } else {
-                Closing::Now
-            };
+            connection.closing =
+                if flush && connection.closing != Closing::Now { Closing::AfterFlush } else { Closing::Now };
         }
         if flush {
             out.close_after_flush(id);
@@ -629,23 +591,9 @@ impl<S: StreamSource> OrderEntry<S> {
         }
     }
 
-    fn write_disconnect(
-        &mut self,
-        id: ConnectionId,
-        session: SessionId,
-        epoch: ConnectionEpoch,
-        why: u8,
-    ) -> bool {
-        let source = Source {
-            session,
-            epoch,
-            gateway: self.id,
-        };
-        let body = Disconnect {
-            connection: id.0,
-            reason: why,
-            _reserved: [0; 7],
-        };
+    fn write_disconnect(&mut self, id: ConnectionId, session: SessionId, epoch: ConnectionEpoch, why: u8) -> bool {
+        let source = Source { session, epoch, gateway: self.id };
+        let body = Disconnect { connection: id.0, reason: why, _reserved: [0; 7] };
         let Some(space) = self.ingress.claim(64) else {
             return false;
         };
@@ -669,9 +617,7 @@ impl<S: StreamSource> OrderEntry<S> {
                 Waiting::Login(id, session) => self.write_login(id, session),
                 Waiting::Resume(id) => self.write_resume(id),
                 Waiting::Logout(id, session, epoch) => self.write_logout(id, session, epoch),
-                Waiting::Disconnect(id, session, epoch, why) => {
-                    self.write_disconnect(id, session, epoch, why)
-                }
+                Waiting::Disconnect(id, session, epoch, why) => self.write_disconnect(id, session, epoch, why),
             };
             if !done {
                 break;
@@ -684,9 +630,7 @@ impl<S: StreamSource> OrderEntry<S> {
 
     fn publish_backlogs(&self) {
         let counters = &self.counters;
-        counters
-            .lagging
-            .set((self.lagging.len() + self.lagging_blocked) as u64);
+        counters.lagging.set((self.lagging.len() + self.lagging_blocked) as u64);
         counters.send_blocked.set(self.lagging_blocked as u64);
         counters.stalled.set(self.stalled.len() as u64);
     }
@@ -708,11 +652,9 @@ impl<S: StreamSource> OrderEntry<S> {
             let Some(connection) = self.connections[slot].as_mut() else {
                 continue;
             };
-            let is_link_silent =
-                connection.link.is_some() && connection.soup.is_pending_in_silence(now_ns);
+            let is_link_silent = connection.link.is_some() && connection.soup.is_pending_in_silence(now_ns);
             let action = connection.soup.poll_timer(now_ns, self.read_ns);
-            let Some(action) = action.or(is_link_silent.then_some(TimerAction::SendHeartbeat))
-            else {
+            let Some(action) = action.or(is_link_silent.then_some(TimerAction::SendHeartbeat)) else {
                 continue;
             };
             let id = connection.id;

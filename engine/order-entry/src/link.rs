@@ -9,17 +9,16 @@ use crate::redirect::LoginTarget;
 use lockstep_net::ConnectionId;
 use lockstep_record::command::Resume;
 use lockstep_record::{
-    ConnectionEpoch, GatewayLogin, RECORD_LENGTH_MAX, RecordWriter, ResumeRefusal, SessionId,
-    Source,
+    ConnectionEpoch, GatewayLogin, RECORD_LENGTH_MAX, RecordWriter, ResumeRefusal, SessionId, Source,
 };
 use lockstep_wire::link::{
-    self, Departure, GatewayPacket, Hello, LinkError, NodePacket, PACKET_LENGTH_MAX, Refusal,
-    Request, Transcript,
+    self, Departure, GatewayPacket, Hello, LinkError, NodePacket, PACKET_LENGTH_MAX, Refusal, Request, Transcript,
 };
 use lockstep_wire::soup::{self, Frame, ServerSession, State, Timing};
 use std::net::{IpAddr, SocketAddr};
 
-const UNKNOWN_KEY: &str = "the node does not have this gateway's key: copy it into the node's directory logins.gateway_keys";
+const UNKNOWN_KEY: &str =
+    "the node does not have this gateway's key: copy it into the node's directory logins.gateway_keys";
 
 /// Who has connected. The type of the first packet decides it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -65,8 +64,7 @@ impl Connection {
 
     /// The reason of the Disconnect record, if the connection ends because of `why`.
     pub(super) fn disconnect_reason(&self, why: u8) -> u8 {
-        let is_transport =
-            [reason::PEER_CLOSED, reason::TIMED_OUT, reason::IO_ERROR].contains(&why);
+        let is_transport = [reason::PEER_CLOSED, reason::TIMED_OUT, reason::IO_ERROR].contains(&why);
         match self.role() {
             Some(Role::Opening(_) | Role::Resuming { .. }) if is_transport => reason::LINK_LOST,
             _ => why,
@@ -85,12 +83,7 @@ impl<S: StreamSource> OrderEntry<S> {
     /// Like `take_packets`, for a connection that is not known to be a client's. An incomplete first header is left to
     /// SoupBinTCP, which refuses an invalid length at once.
     #[inline(never)]
-    pub(super) fn take_other_packets(
-        &mut self,
-        id: ConnectionId,
-        bytes: &[u8],
-        out: &mut impl Out,
-    ) -> usize {
+    pub(super) fn take_other_packets(&mut self, id: ConnectionId, bytes: &[u8], out: &mut impl Out) -> usize {
         let (passed, has_packets) = self.take_prelude(id, bytes, out);
         let Some(connection) = self.connection(id).filter(|_| has_packets) else {
             return passed;
@@ -110,11 +103,7 @@ impl<S: StreamSource> OrderEntry<S> {
     /// Like `take_packets`, for a connection that begins with a hello.
     fn take_link_packets(&mut self, id: ConnectionId, bytes: &[u8], out: &mut impl Out) -> usize {
         // The process may have been frozen since this duty cycle read the clock.
-        let stall_ns = self
-            .gateways
-            .platform
-            .monotonic_ns()
-            .saturating_sub(self.now_ns);
+        let stall_ns = self.gateways.platform.monotonic_ns().saturating_sub(self.now_ns);
         self.close_gateways_after(stall_ns, out);
         let mut consumed = 0;
         loop {
@@ -200,12 +189,7 @@ impl<S: StreamSource> OrderEntry<S> {
     }
 
     /// Responds to a hello.
-    fn challenge(
-        &mut self,
-        id: ConnectionId,
-        frame: &Frame<'_>,
-        out: &mut impl Out,
-    ) -> Result<(), LinkError> {
+    fn challenge(&mut self, id: ConnectionId, frame: &Frame<'_>, out: &mut impl Out) -> Result<(), LinkError> {
         let (hello, version) = Hello::parse(frame)?;
         self.refresh_gateway_keys(out);
         let nonce = self.gateways.next_nonce();
@@ -226,11 +210,7 @@ impl<S: StreamSource> OrderEntry<S> {
         let soup = ServerSession::new(self.now_ns, timing);
         if let Some(connection) = self.connection(id) {
             connection.soup = soup;
-            connection.link = Some(Link {
-                hello,
-                role: Role::Challenged(transcript),
-                watch: None,
-            });
+            connection.link = Some(Link { hello, role: Role::Challenged(transcript), watch: None });
         }
         Ok(())
     }
@@ -241,25 +221,12 @@ impl<S: StreamSource> OrderEntry<S> {
         out.refund_accept();
         let (role, client, session) = match request {
             Request::Watch => return self.begin_watch(id, link, out),
-            Request::Open {
-                token,
-                grace_ns,
-                client,
-            } => (
-                Role::Opening(GatewayLogin { token, grace_ns }),
-                client,
-                None,
-            ),
-            Request::Resume {
-                token,
-                session,
-                next_number,
-                client,
-            } => (
-                Role::Resuming { token, next_number },
-                client,
-                Some(SessionId(session)),
-            ),
+            Request::Open { token, grace_ns, client } => {
+                (Role::Opening(GatewayLogin { token, grace_ns }), client, None)
+            }
+            Request::Resume { token, session, next_number, client } => {
+                (Role::Resuming { token, next_number }, client, Some(SessionId(session)))
+            }
         };
         let watch = self.gateways.watch_of(&link.hello);
         if self.serving_term() == 0 {
@@ -272,11 +239,7 @@ impl<S: StreamSource> OrderEntry<S> {
             return;
         };
         connection.peer = client;
-        connection.link = Some(Link {
-            role,
-            watch,
-            ..link
-        });
+        connection.link = Some(Link { role, watch, ..link });
         if let Some(session) = session {
             connection.verified = session;
             connection.soup.skip_login();
@@ -296,11 +259,7 @@ impl<S: StreamSource> OrderEntry<S> {
         let Some(Role::Resuming { token, next_number }) = connection.role() else {
             return true;
         };
-        let source = Source {
-            session: connection.verified,
-            epoch: ConnectionEpoch(0),
-            gateway,
-        };
+        let source = Source { session: connection.verified, epoch: ConnectionEpoch(0), gateway };
         let body = Resume {
             connection: id.0,
             requested_number: next_number,
@@ -318,12 +277,7 @@ impl<S: StreamSource> OrderEntry<S> {
     }
 
     /// Continues a client's connection on the link of a committed Resume record.
-    pub(super) fn accept_resume(
-        &mut self,
-        accepted: &AcceptedLogin,
-        applied: u64,
-        out: &mut impl Out,
-    ) {
+    pub(super) fn accept_resume(&mut self, accepted: &AcceptedLogin, applied: u64, out: &mut impl Out) {
         let (id, session) = (accepted.id, accepted.session);
         if self.bind_session(accepted, reason::LINK_LOST).is_none() {
             return;
@@ -335,12 +289,7 @@ impl<S: StreamSource> OrderEntry<S> {
     }
 
     /// Ends a link for good, because the state machine has ended its client's connection.
-    pub(super) fn refuse_resume(
-        &mut self,
-        id: ConnectionId,
-        why: ResumeRefusal,
-        out: &mut impl Out,
-    ) {
+    pub(super) fn refuse_resume(&mut self, id: ConnectionId, why: ResumeRefusal, out: &mut impl Out) {
         self.counters.resumes_refused.add(1);
         self.log_gateway(id, "resume refused", Some(why.text()));
         self.refuse_link(id, Refusal::Session(why as u8), why.text(), out);
@@ -351,13 +300,7 @@ impl<S: StreamSource> OrderEntry<S> {
         self.refuse_link(id, Refusal::Key, UNKNOWN_KEY, out);
     }
 
-    pub(super) fn refuse_link(
-        &mut self,
-        id: ConnectionId,
-        reason: Refusal,
-        text: &str,
-        out: &mut impl Out,
-    ) {
+    pub(super) fn refuse_link(&mut self, id: ConnectionId, reason: Refusal, text: &str, out: &mut impl Out) {
         send(id, &NodePacket::Refused { reason, text }, out);
         self.drop_connection(id, reason::IO_ERROR, true, out);
     }

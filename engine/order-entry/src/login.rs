@@ -4,29 +4,19 @@
 use super::link::{self, Role};
 use super::login_limits::Allowance;
 use super::redirect::LoginTarget;
-use super::{
-    AcceptedLogin, Connection, OrderEntry, Out, PendingLogin, SessionEntry, StreamSource, Waiting,
-    reason,
-};
+use super::{AcceptedLogin, Connection, OrderEntry, Out, PendingLogin, SessionEntry, StreamSource, Waiting, reason};
 use crate::passwords;
 use crate::passwords::{Finding, Verdict};
 use lockstep_net::ConnectionId;
 use lockstep_record::command::Login;
 use lockstep_record::event::LoginRejectReason;
-use lockstep_record::{
-    ConnectionEpoch, PartTag, Policy, RECORD_LENGTH_MAX, RecordWriter, SessionId, Source,
-};
+use lockstep_record::{ConnectionEpoch, PartTag, Policy, RECORD_LENGTH_MAX, RecordWriter, SessionId, Source};
 use lockstep_runtime::event_log::LoginRefusal;
 use lockstep_wire::link::NodePacket;
 use lockstep_wire::soup::{self, LoginRequest};
 
 impl<S: StreamSource> OrderEntry<S> {
-    pub(super) fn begin_login(
-        &mut self,
-        id: ConnectionId,
-        request: &LoginRequest<'_>,
-        out: &mut impl Out,
-    ) {
+    pub(super) fn begin_login(&mut self, id: ConnectionId, request: &LoginRequest<'_>, out: &mut impl Out) {
         let login_target = self.login_target();
         if login_target == LoginTarget::Another {
             return self.redirect_login(id, out);
@@ -63,10 +53,7 @@ impl<S: StreamSource> OrderEntry<S> {
 
     /// Drops a login whose client has shut down its sending side before the response.
     pub fn handle_left(&mut self, id: ConnectionId, out: &mut impl Out) {
-        if self
-            .connection(id)
-            .is_some_and(|c| c.login.is_some() || c.link.is_some())
-        {
+        if self.connection(id).is_some_and(|c| c.login.is_some() || c.link.is_some()) {
             self.drop_connection(id, reason::PEER_CLOSED, false, out);
         }
     }
@@ -135,20 +122,11 @@ impl<S: StreamSource> OrderEntry<S> {
         let Some(connection) = self.connection(id) else {
             return true;
         };
-        let Some(PendingLogin {
-            body,
-            credential_sequence,
-            ..
-        }) = connection.login
-        else {
+        let Some(PendingLogin { body, credential_sequence, .. }) = connection.login else {
             return true;
         };
         let role = connection.role();
-        let source = Source {
-            session,
-            epoch: ConnectionEpoch(0),
-            gateway,
-        };
+        let source = Source { session, epoch: ConnectionEpoch(0), gateway };
         let Some(space) = self.ingress.claim(RECORD_LENGTH_MAX) else {
             return false;
         };
@@ -174,12 +152,7 @@ impl<S: StreamSource> OrderEntry<S> {
         &mut self.sessions[at]
     }
 
-    pub(super) fn reject_login(
-        &mut self,
-        id: ConnectionId,
-        why: LoginRejectReason,
-        out: &mut impl Out,
-    ) {
+    pub(super) fn reject_login(&mut self, id: ConnectionId, why: LoginRejectReason, out: &mut impl Out) {
         self.counters.logins_rejected.add(1);
         let Some(connection) = self.connection(id) else {
             return;
@@ -193,15 +166,9 @@ impl<S: StreamSource> OrderEntry<S> {
 
     /// Accepts a committed login, schedules the replay of missed messages, and resumes reading.
     pub(super) fn accept_login(&mut self, accepted: &AcceptedLogin, out: &mut impl Out) {
-        let AcceptedLogin {
-            id, session, first, ..
-        } = *accepted;
+        let AcceptedLogin { id, session, first, .. } = *accepted;
         // A gateway repeats a login whose link has ended, so the session's orders must not be cancelled yet.
-        let if_gone = if self.session_entry(session).is_login_linked {
-            reason::LINK_LOST
-        } else {
-            reason::PEER_CLOSED
-        };
+        let if_gone = if self.session_entry(session).is_login_linked { reason::LINK_LOST } else { reason::PEER_CLOSED };
         let Some(connection) = self.bind_session(accepted, if_gone) else {
             return;
         };
@@ -229,19 +196,8 @@ impl<S: StreamSource> OrderEntry<S> {
 
     /// Gives a connection its session and its position in the stream. If it has ended meanwhile, the state machine still
     /// considers it connected, so a Disconnect with the reason `if_gone` is written.
-    pub(super) fn bind_session(
-        &mut self,
-        accepted: &AcceptedLogin,
-        if_gone: u8,
-    ) -> Option<&mut Connection> {
-        let AcceptedLogin {
-            id,
-            session,
-            epoch,
-            first,
-            next,
-            ..
-        } = *accepted;
+    pub(super) fn bind_session(&mut self, accepted: &AcceptedLogin, if_gone: u8) -> Option<&mut Connection> {
+        let AcceptedLogin { id, session, epoch, first, next, .. } = *accepted;
         self.session_entry(session).next_number = next.0;
         let now_ns = self.now_ns;
         if !self.connection(id).is_some_and(|c| c.soup.begin(now_ns)) {
@@ -260,12 +216,7 @@ impl<S: StreamSource> OrderEntry<S> {
     }
 
     /// Makes `id` the session's connection, and resumes reading.
-    pub(super) fn begin_session(
-        &mut self,
-        id: ConnectionId,
-        session: SessionId,
-        out: &mut impl Out,
-    ) {
+    pub(super) fn begin_session(&mut self, id: ConnectionId, session: SessionId, out: &mut impl Out) {
         let before = self.sessions[session.0 as usize].slot.replace(id.slot());
         self.counters.logged_in.add(before.is_none().into());
         self.resume(id, out);
@@ -278,13 +229,7 @@ impl<S: StreamSource> OrderEntry<S> {
     /// machine does not track this connection, so nothing is read from it, and its end is not
     /// written to the log. Only a session's newest such connection is kept; otherwise a client that
     /// does not read could occupy all slots.
-    fn read_closed_day(
-        &mut self,
-        id: ConnectionId,
-        lagging: bool,
-        response: &[u8],
-        out: &mut impl Out,
-    ) {
+    fn read_closed_day(&mut self, id: ConnectionId, lagging: bool, response: &[u8], out: &mut impl Out) {
         self.counters.logins_accepted.add(1);
         out.send_all(id, response);
         let session = self.connection(id).map(|connection| {

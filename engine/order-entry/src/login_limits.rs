@@ -112,10 +112,7 @@ impl LoginLimits {
         }
         let own = |e: &AddressEntry| e.failures.count != 0 && e.address == address;
         let free = |e: &AddressEntry| e.failures.count == 0;
-        let found = set
-            .iter()
-            .position(own)
-            .or_else(|| set.iter().position(free));
+        let found = set.iter().position(own).or_else(|| set.iter().position(free));
         if let Some(i) = found {
             set[i].address = address;
             return (&mut set[i].failures, true);
@@ -144,11 +141,7 @@ impl LoginLimits {
         let (failures, own) = self.failures(address, now_ns);
         // An address without its own entry may be limited because of other addresses, unless the
         // user last logged in from it.
-        if is_usual_address && !own || !reached(*failures, max) {
-            Allowance::Hash
-        } else {
-            Allowance::CacheOnly
-        }
+        if is_usual_address && !own || !reached(*failures, max) { Allowance::Hash } else { Allowance::CacheOnly }
     }
 
     /// Counts a wrong password. `known`: the user exists.
@@ -210,10 +203,7 @@ mod tests {
             limits.record_failure(&BOB, false, v4(1), SECOND);
         }
         assert!(!limits.allows(&BOB, v4(1), SECOND));
-        assert!(
-            !limits.allows(&ALICE, v4(1), SECOND),
-            "the limit applies to every user"
-        );
+        assert!(!limits.allows(&ALICE, v4(1), SECOND), "the limit applies to every user");
         assert!(limits.allows(&ALICE, v4(2), SECOND), "another address");
         assert!(!limits.allows(&BOB, v4(1), 2 * SECOND - 1));
         assert!(limits.allows(&BOB, v4(1), 2 * SECOND), "one has decayed");
@@ -245,10 +235,7 @@ mod tests {
         }
         let often = limits.allowance(&ALICE, v4(1), SECOND);
         assert_eq!(often, Allowance::Nothing);
-        assert!(
-            limits.allows(&BOB, v4(1), SECOND),
-            "other users at that address are not limited"
-        );
+        assert!(limits.allows(&BOB, v4(1), SECOND), "other users at that address are not limited");
         assert!(limits.allows(&ALICE, v4(1), 2 * SECOND));
     }
 

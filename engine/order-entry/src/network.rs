@@ -2,13 +2,10 @@
 
 use lockstep_api::config::{BypassChoice, DriverChoice, NetworkConfig};
 use lockstep_net::{
-    DatagramSocket, Driver, DriverKind, Endpoint, Limits, MemoryDriver, MemoryNetwork, NetError,
-    ReservedAddress,
+    DatagramSocket, Driver, DriverKind, Endpoint, Limits, MemoryDriver, MemoryNetwork, NetError, ReservedAddress,
 };
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
-use lockstep_xdp::{
-    BypassRequests, BypassSetup, BypassStats, HostDriver, XdpMode, nic_of, require_bypass,
-};
+use lockstep_xdp::{BypassRequests, BypassSetup, BypassStats, HostDriver, XdpMode, nic_of, require_bypass};
 use std::fmt::Debug;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -175,11 +172,7 @@ impl Sockets {
             );
             if let Some(error) = &report.native_refused {
                 let interface = &report.nic.name;
-                tracing::warn!(
-                    interface,
-                    error,
-                    "the NIC's driver refuses native XDP, so kernel bypass gains less"
-                );
+                tracing::warn!(interface, error, "the NIC's driver refuses native XDP, so kernel bypass gains less");
             }
         }
         Ok(driver)
@@ -305,8 +298,7 @@ impl Network for MemoryHost {
     }
 
     fn bind_datagram(&self, endpoint: Endpoint, buffer_bytes: u32) -> io::Result<DatagramSocket> {
-        self.network
-            .bind_datagram(self.address, endpoint, buffer_bytes)
+        self.network.bind_datagram(self.address, endpoint, buffer_bytes)
     }
 }
 
@@ -332,12 +324,7 @@ mod tests {
         let mut auto = sockets("auto");
         auto.count(&counters);
         auto.reserve(address).unwrap();
-        assert!(
-            auto.driver(&Limits::default())
-                .unwrap()
-                .bypass_report()
-                .is_none()
-        );
+        assert!(auto.driver(&Limits::default()).unwrap().bypass_report().is_none());
         assert_eq!(counters.counter(CounterId::BypassRefused).get(), 1);
 
         let mut required = sockets("required");

@@ -26,11 +26,7 @@ impl Prelude {
     ///
     /// # Errors
     /// The header is invalid. Close the connection without a response.
-    pub fn take(
-        &mut self,
-        bytes: &[u8],
-        peer: &mut SocketAddr,
-    ) -> Result<(usize, bool), ProxyError> {
+    pub fn take(&mut self, bytes: &[u8], peer: &mut SocketAddr) -> Result<(usize, bool), ProxyError> {
         let length = match *self {
             Self::Nothing => return Ok((0, true)),
             Self::RestOfHeader(length) => length,
@@ -56,21 +52,13 @@ const _: () = assert!(PROXY_HEADER_PREFIX_LENGTH <= 2 * CLIENT_FRAME_LENGTH_MAX)
 
 impl<S: StreamSource> OrderEntry<S> {
     /// Skips what comes before the first packet. Returns the number of skipped bytes, and whether packets follow.
-    pub(super) fn take_prelude(
-        &mut self,
-        id: ConnectionId,
-        bytes: &[u8],
-        out: &mut impl Out,
-    ) -> (usize, bool) {
+    pub(super) fn take_prelude(&mut self, id: ConnectionId, bytes: &[u8], out: &mut impl Out) -> (usize, bool) {
         let Some(connection) = self.connection(id) else {
             return (bytes.len(), false);
         };
-        connection
-            .prelude
-            .take(bytes, &mut connection.peer)
-            .unwrap_or_else(|_| {
-                self.violate(id, &[], out);
-                (bytes.len(), false)
-            })
+        connection.prelude.take(bytes, &mut connection.peer).unwrap_or_else(|_| {
+            self.violate(id, &[], out);
+            (bytes.len(), false)
+        })
     }
 }

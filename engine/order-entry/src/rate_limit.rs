@@ -28,10 +28,7 @@ impl RateLimiter {
             // At least 1, because 0 means no limit.
             max => ((1_000_000_000 / u64::from(max)).max(1), 2 * slots),
         };
-        Self {
-            interval_ns,
-            slowed: VecDeque::with_capacity(capacity),
-        }
+        Self { interval_ns, slowed: VecDeque::with_capacity(capacity) }
     }
 
     /// Returns whether the connection has exhausted its burst.

@@ -16,9 +16,7 @@ use std::sync::Arc;
 /// another node, which may reach more of the cluster.
 const LEADER_WAIT_NS_MAX: u64 = 100_000_000;
 
-const _: () = assert!(
-    "node 18446744073709551615 leads: ".len() + HOST_PORT_LENGTH_MAX <= DEBUG_TEXT_LENGTH_MAX
-);
+const _: () = assert!("node 18446744073709551615 leads: ".len() + HOST_PORT_LENGTH_MAX <= DEBUG_TEXT_LENGTH_MAX);
 
 /// The current leader, and the client addresses of the cluster's nodes.
 #[derive(Clone, Debug)]
@@ -46,13 +44,7 @@ pub(super) enum LoginTarget {
 impl Redirector {
     /// `node` is this node's id.
     pub fn new(node: u64, status: Arc<Status>) -> Self {
-        Self {
-            node,
-            status,
-            leader: 0,
-            is_leader_silent: false,
-            is_serving: false,
-        }
+        Self { node, status, leader: 0, is_leader_silent: false, is_serving: false }
     }
 
     fn login_target(&self) -> LoginTarget {
@@ -67,11 +59,7 @@ impl Redirector {
 
     /// The status for gateways while the node serves in `term`, and the version of [`Self::order_ports`].
     pub(super) fn for_gateways(&self, term: u64) -> (link::Status, u64) {
-        let status = link::Status {
-            node: self.node,
-            promotions: self.status.promotions() as u16,
-            term,
-        };
+        let status = link::Status { node: self.node, promotions: self.status.promotions() as u16, term };
         (status, self.status.order_ports.version())
     }
 
@@ -102,9 +90,7 @@ impl<S: StreamSource> OrderEntry<S> {
     }
 
     pub(super) fn login_target(&self) -> LoginTarget {
-        self.redirector
-            .as_ref()
-            .map_or(LoginTarget::This, Redirector::login_target)
+        self.redirector.as_ref().map_or(LoginTarget::This, Redirector::login_target)
     }
 
     /// Holds a login until the cluster has a leader.

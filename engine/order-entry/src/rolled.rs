@@ -59,13 +59,7 @@ impl<S: StreamSource> OrderEntry<S> {
         let session_name = self.streams.rolled_past(session, number)?;
         let named = login.requested_session.map(|letter| letter.max(b' '));
         let is_current = named == [b' '; 10] || StreamDay::first(&named).is_of(&session_name);
-        is_current.then_some(StreamCursor {
-            session_name,
-            session: session.0,
-            date_min: 0,
-            number,
-            end: None,
-        })
+        is_current.then_some(StreamCursor { session_name, session: session.0, date_min: 0, number, end: None })
     }
 
     /// Retries a check that found the worker's queue full.
@@ -82,12 +76,7 @@ impl<S: StreamSource> OrderEntry<S> {
     }
 
     /// Continues or refuses a login. `first` is at the first available message.
-    pub(super) fn handle_first(
-        &mut self,
-        id: ConnectionId,
-        first: &StreamCursor,
-        out: &mut impl Out,
-    ) {
+    pub(super) fn handle_first(&mut self, id: ConnectionId, first: &StreamCursor, out: &mut impl Out) {
         let Some(login) = self.connection(id).and_then(|c| c.login.as_ref()) else {
             return;
         };
@@ -99,13 +88,7 @@ impl<S: StreamSource> OrderEntry<S> {
     }
 
     /// Rejects a login that requests a message before number `first`.
-    pub(super) fn refuse_trimmed(
-        &mut self,
-        id: ConnectionId,
-        session_name: &[u8; 10],
-        first: u64,
-        out: &mut impl Out,
-    ) {
+    pub(super) fn refuse_trimmed(&mut self, id: ConnectionId, session_name: &[u8; 10], first: u64, out: &mut impl Out) {
         if self.connection(id).is_some_and(|c| c.login.is_some()) {
             send_first_available(id, session_name, first, out);
         }
@@ -115,12 +98,7 @@ impl<S: StreamSource> OrderEntry<S> {
 
     /// Requests up to `length_max` bytes for a lagging connection, unless it must wait.
     #[cold]
-    pub(super) fn request_past_messages(
-        &mut self,
-        id: ConnectionId,
-        session_name: [u8; 10],
-        length_max: usize,
-    ) {
+    pub(super) fn request_past_messages(&mut self, id: ConnectionId, session_name: [u8; 10], length_max: usize) {
         let now_ns = self.now_ns;
         let connection = self.connections[id.slot() as usize].as_mut();
         let Some(connection) = connection.filter(|c| now_ns >= c.past_due_ns) else {
@@ -173,16 +151,8 @@ impl<S: StreamSource> OrderEntry<S> {
 }
 
 /// Sends the Debug packet that names the first available message (docs/reference/wire-protocol.md).
-pub(super) fn send_first_available(
-    id: ConnectionId,
-    session_name: &[u8; 10],
-    first: u64,
-    out: &mut impl Out,
-) {
-    let refusal = PermanentRefusal::Trimmed {
-        session: *session_name,
-        first_available: first,
-    };
+pub(super) fn send_first_available(id: ConnectionId, session_name: &[u8; 10], first: u64, out: &mut impl Out) {
+    let refusal = PermanentRefusal::Trimmed { session: *session_name, first_available: first };
     let mut packet = [0; DEBUG_PACKET_LENGTH_MAX];
     let length = encode_debug(&refusal, &mut packet);
     out.send_all(id, &packet[..length]);

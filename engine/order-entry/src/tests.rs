@@ -101,12 +101,7 @@ impl StreamSource for FakeStreams {
         self.packets.lock().unwrap().clear();
     }
 
-    fn read(
-        &mut self,
-        session: SessionId,
-        from: u64,
-        out: &mut [u8],
-    ) -> Result<(usize, u64), Fatal> {
+    fn read(&mut self, session: SessionId, from: u64, out: &mut [u8]) -> Result<(usize, u64), Fatal> {
         if session != SESSION {
             self.reads.fetch_add(1, Ordering::Relaxed);
             return Ok((0, 0));
@@ -154,10 +149,7 @@ impl Harness {
     }
 
     /// With a limit on one connection's requests per second.
-    fn rate_limited(
-        requests_max: u32,
-        make_verifier: impl FnOnce(VerifierParts) -> Verifier,
-    ) -> Self {
+    fn rate_limited(requests_max: u32, make_verifier: impl FnOnce(VerifierParts) -> Verifier) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let counters = Counters::create(&directory.path().join("counters")).unwrap();
         let (ingress, mut records) = ring::create(64 << 10, 1).unwrap();
@@ -180,10 +172,8 @@ impl Harness {
             hash_threads: 1,
             waker: None,
         };
-        let (history, worker) = StreamHistory::new(
-            lockstep_journal::storage::MemoryStorage::new(),
-            &StreamsConfig::default(),
-        );
+        let (history, worker) =
+            StreamHistory::new(lockstep_journal::storage::MemoryStorage::new(), &StreamsConfig::default());
         start_worker(worker, &ThisMachine::shared(), &Arc::default()).unwrap();
         let gateway_keys = GatewayKeys::new(vec![gateway::key()]);
         let clock = Arc::new(SimulatedMachine::new(0, 0, directory.path()));
@@ -231,26 +221,21 @@ impl Harness {
     }
 
     fn accept_from(&mut self, slot: u64, peer: &str) {
-        self.order_entry
-            .handle_accepted(id(slot), peer.parse().unwrap(), &mut self.out);
+        self.order_entry.handle_accepted(id(slot), peer.parse().unwrap(), &mut self.out);
     }
 
     fn feed(&mut self, slot: u64, bytes: &[u8]) -> usize {
-        self.order_entry
-            .handle_received(id(slot), bytes, &mut self.out)
+        self.order_entry.handle_received(id(slot), bytes, &mut self.out)
     }
 
     fn work(&mut self) {
         // Like the driver, notify waiting connections that have send capacity again.
         let capacity = &self.out.capacity;
-        let has_capacity =
-            |c: &ConnectionId| capacity.get(&c.0).is_none_or(|capacity| *capacity >= 5_000);
+        let has_capacity = |c: &ConnectionId| capacity.get(&c.0).is_none_or(|capacity| *capacity >= 5_000);
         for id in self.out.awaited.extract_if(.., |c| has_capacity(c)) {
             self.order_entry.handle_sendable(id);
         }
-        self.order_entry
-            .do_work(self.now_ns, &mut self.out)
-            .unwrap();
+        self.order_entry.do_work(self.now_ns, &mut self.out).unwrap();
     }
 
     fn next_record(&mut self) -> Option<(Kind, u32, u32)> {
@@ -275,10 +260,7 @@ impl Harness {
     }
 
     fn control(&mut self, control: &Control) {
-        assert!(
-            self.engine
-                .push(egress::TAG_CONTROL, &egress::write_control(control))
-        );
+        assert!(self.engine.push(egress::TAG_CONTROL, &egress::write_control(control)));
         self.work();
     }
 
@@ -338,36 +320,20 @@ fn a_login_is_verified_sequenced_and_then_accepted() {
     harness.accept(0);
     let packet = login_packet("alice", "secret", 1);
     for split in 1..packet.len() {
-        assert_eq!(
-            harness.feed(0, &packet[..split]),
-            0,
-            "half a packet stays with the driver"
-        );
+        assert_eq!(harness.feed(0, &packet[..split]), 0, "half a packet stays with the driver");
     }
     assert_eq!(harness.feed(0, &packet), packet.len());
     assert_eq!(harness.wait_record(), (Kind::LOGIN, SESSION.0, 0));
-    assert!(
-        harness.sent(0).is_empty(),
-        "nothing is sent before the login is committed"
-    );
+    assert!(harness.sent(0).is_empty(), "nothing is sent before the login is committed");
     assert_eq!(harness.feed(0, QUERY), 0, "nothing is read meanwhile");
     assert_eq!(harness.out.welcomed, 0);
-    assert!(
-        harness.out.bypassed.is_empty(),
-        "unauthenticated clients are not bypassed"
-    );
+    assert!(harness.out.bypassed.is_empty(), "unauthenticated clients are not bypassed");
     harness.control(&accepted(0, 5, 1, 1));
     assert_eq!(harness.out.bypassed, [(id(0), SESSION)]);
     assert_eq!(harness.sent(0), b"\0\x1fA  20261121                   1");
-    assert_eq!(
-        harness.out.welcomed, 1,
-        "a login is exempt from the accept rate limit"
-    );
+    assert_eq!(harness.out.welcomed, 1, "a login is exempt from the accept rate limit");
     assert_eq!(harness.feed(0, QUERY), QUERY.len());
-    assert_eq!(
-        harness.next_record(),
-        Some((Kind::ACCOUNT_QUERY, SESSION.0, 5))
-    );
+    assert_eq!(harness.next_record(), Some((Kind::ACCOUNT_QUERY, SESSION.0, 5)));
 }
 
 #[test]
@@ -382,11 +348,7 @@ fn wrong_password_and_unknown_user_are_not_authorized() {
         }
         assert_eq!(harness.sent(0), b"\0\x02JA");
         assert_eq!(harness.out.closed[&id(0).0], "flush");
-        assert_eq!(
-            harness.next_record(),
-            None,
-            "a failed password is not sequenced"
-        );
+        assert_eq!(harness.next_record(), None, "a failed password is not sequenced");
     }
 }
 
@@ -397,11 +359,7 @@ fn state_machine_rejection_is_session_not_available() {
     harness.feed(0, &login_packet("alice", "secret", 99));
     harness.wait_record();
     let reason = LoginRejectReason::SessionNotAvailable;
-    harness.control(&Control::LoginRejected {
-        gateway: GatewayId(1),
-        connection: id(0).0,
-        reason,
-    });
+    harness.control(&Control::LoginRejected { gateway: GatewayId(1), connection: id(0).0, reason });
     assert_eq!(harness.sent(0), b"\0\x02JS");
     assert_eq!(harness.out.closed[&id(0).0], "flush");
 }
@@ -413,22 +371,13 @@ fn violation_closes_connection_and_sequences_disconnect() {
     harness.feed(1, QUERY);
     assert_eq!(harness.out.closed[&id(1).0], "flush", "data before login");
     assert!(harness.sent(1).is_empty());
-    for garbage in [
-        &b"\0\x02UY"[..],
-        b"\0\x03UQQ",
-        b"\xff\xffU",
-        b"\0\0",
-        b"\0\x01A",
-    ] {
+    for garbage in [&b"\0\x02UY"[..], b"\0\x03UQQ", b"\xff\xffU", b"\0\0", b"\0\x01A"] {
         let mut harness = Harness::new();
         harness.log_in(0, 1, 1);
         harness.sent(0);
         assert_eq!(harness.feed(0, garbage), garbage.len());
         let response = harness.sent(0);
-        assert_eq!(
-            response[2], b'+',
-            "{garbage:?} is reported before the close: {response:?}"
-        );
+        assert_eq!(response[2], b'+', "{garbage:?} is reported before the close: {response:?}");
         assert_eq!(harness.wait_record(), (Kind::DISCONNECT, SESSION.0, 1));
         harness.order_entry.handle_closed(id(0), false);
         harness.work();
@@ -447,20 +396,12 @@ fn full_ring_applies_backpressure_without_loss() {
         if offered == packets.len() {
             break;
         }
-        assert_eq!(
-            harness.out.paused.get(&id(0).0),
-            Some(&true),
-            "stopped reading"
-        );
+        assert_eq!(harness.out.paused.get(&id(0).0), Some(&true), "stopped reading");
         while harness.next_record().is_some() {
             taken += 1;
         }
         harness.work();
-        assert_eq!(
-            harness.out.paused.get(&id(0).0),
-            Some(&false),
-            "reads again"
-        );
+        assert_eq!(harness.out.paused.get(&id(0).0), Some(&false), "reads again");
     }
     while harness.next_record().is_some() {
         taken += 1;
@@ -537,10 +478,7 @@ fn late_login_replays_missed_messages() {
     harness.log_in(0, 1, 4);
     harness.work();
     let mut sent = harness.sent(0);
-    assert_eq!(
-        sent.drain(..33).as_slice(),
-        b"\0\x1fA  20261121                   4"
-    );
+    assert_eq!(sent.drain(..33).as_slice(), b"\0\x1fA  20261121                   4");
     assert_eq!(sent, expected);
 }
 
@@ -561,11 +499,7 @@ fn the_newest_login_wins() {
     harness.sent(1);
     harness.order_entry.handle_closed(id(0), false);
     harness.work();
-    assert_eq!(
-        harness.next_record(),
-        None,
-        "closing a superseded connection writes no disconnect"
-    );
+    assert_eq!(harness.next_record(), None, "closing a superseded connection writes no disconnect");
     let packet = harness.emit(50, true);
     assert_eq!(harness.sent(1), packet);
 }
@@ -596,10 +530,7 @@ fn idle_connection_gets_heartbeats_then_times_out() {
         }
         heartbeats += harness.sent(0).len() / 3;
     }
-    assert!(
-        (13..=14).contains(&heartbeats),
-        "{heartbeats} heartbeats in 14 s of silence"
-    );
+    assert!((13..=14).contains(&heartbeats), "{heartbeats} heartbeats in 14 s of silence");
     // The host stalled, for example during a live migration: the client's pending input is read
     // first.
     harness.now_ns = 16 * S;
@@ -619,10 +550,7 @@ fn the_day_ends_with_z_once_the_client_has_everything() {
     harness.out.capacity.insert(id(0).0, 10);
     let last = harness.emit(60, true);
     harness.control(&Control::DayClosed { session_name: NAME });
-    assert!(
-        harness.out.closed.is_empty(),
-        "the last message has not been sent yet"
-    );
+    assert!(harness.out.closed.is_empty(), "the last message has not been sent yet");
     harness.out.capacity.remove(&id(0).0);
     harness.work();
     harness.work();
@@ -666,10 +594,7 @@ fn term_change_closes_connections_without_records() {
     }
     harness.order_entry.set_term_tag(5, &mut harness.out);
     harness.work();
-    assert!(
-        harness.records.peek().is_none(),
-        "a disconnect of an earlier term"
-    );
+    assert!(harness.records.peek().is_none(), "a disconnect of an earlier term");
     harness.log_in(1, 2, 1);
     assert!(harness.records.peek().is_none());
 }

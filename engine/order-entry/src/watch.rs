@@ -88,12 +88,7 @@ impl<S: StreamSource> OrderEntry<S> {
         connection.link = Some(Link { role, ..link });
         connection.soup.skip_login();
         connection.soup.begin(now_ns);
-        self.gateways.watches.push(Watch {
-            id,
-            hello: link.hello,
-            sent: None,
-            has_ended: false,
-        });
+        self.gateways.watches.push(Watch { id, hello: link.hello, sent: None, has_ended: false });
         self.log_gateway(id, "gateway connected", None);
         self.serve_watches(out);
     }
@@ -139,12 +134,7 @@ impl<S: StreamSource> OrderEntry<S> {
         }
     }
 
-    fn close_watches(
-        &mut self,
-        must_close: impl Fn(&Gateways, &Hello) -> bool,
-        why: &'static str,
-        out: &mut impl Out,
-    ) {
+    fn close_watches(&mut self, must_close: impl Fn(&Gateways, &Hello) -> bool, why: &'static str, out: &mut impl Out) {
         for at in 0..self.gateways.watches.len() {
             let watch = self.gateways.watches[at];
             if !watch.has_ended && must_close(&self.gateways, &watch.hello) {
@@ -156,33 +146,22 @@ impl<S: StreamSource> OrderEntry<S> {
     }
 
     fn close_orphaned_links(&mut self, out: &mut impl Out) {
-        while let Some(at) = self
-            .gateways
-            .watches
-            .iter()
-            .position(|watch| watch.has_ended)
-        {
+        while let Some(at) = self.gateways.watches.iter().position(|watch| watch.has_ended) {
             let watch = Some(self.gateways.watches.swap_remove(at).id);
-            let is_orphan = |c: &&Connection| {
-                c.closing == Closing::No && c.link.is_some_and(|link| link.watch == watch)
-            };
+            let is_orphan =
+                |c: &&Connection| c.closing == Closing::No && c.link.is_some_and(|link| link.watch == watch);
             for slot in 0..self.connections.len() {
                 if let Some(link) = self.connections[slot].as_ref().filter(is_orphan) {
                     self.drop_connection(link.id, reason::IO_ERROR, false, out);
                 }
             }
         }
-        self.counters
-            .gateways
-            .set(self.gateways.watches.len() as u64);
+        self.counters.gateways.set(self.gateways.watches.len() as u64);
     }
 
     fn status_for_gateways(&self) -> (Status, u64) {
         let term = self.serving_term();
-        let single = Status {
-            term,
-            ..Status::default()
-        };
+        let single = Status { term, ..Status::default() };
         let cluster = self.redirector.as_ref();
         cluster.map_or((single, 0), |cluster| cluster.for_gateways(term))
     }
@@ -201,12 +180,7 @@ impl<S: StreamSource> OrderEntry<S> {
         {
             let nodes = cluster.order_ports();
             for (index, (node, address)) in nodes.iter().enumerate() {
-                let packet = NodePacket::Address {
-                    index: index as u8,
-                    count: nodes.len() as u8,
-                    node: *node,
-                    address,
-                };
+                let packet = NodePacket::Address { index: index as u8, count: nodes.len() as u8, node: *node, address };
                 is_sent &= send(id, &packet, out);
             }
         }
@@ -218,13 +192,7 @@ impl<S: StreamSource> OrderEntry<S> {
     }
 
     /// Passes a confirmation for the link `id` to its gateway.
-    pub(super) fn confirm(
-        &mut self,
-        id: ConnectionId,
-        token: u64,
-        applied: u64,
-        out: &mut impl Out,
-    ) {
+    pub(super) fn confirm(&mut self, id: ConnectionId, token: u64, applied: u64, out: &mut impl Out) {
         if let Some(watch) = self.connection(id).and_then(|c| c.link?.watch) {
             self.send_to_watch(watch, &NodePacket::Confirmed { token, applied }, out);
         }

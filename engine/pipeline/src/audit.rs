@@ -63,11 +63,7 @@ impl PendingAudit {
         text.truncate(FRAGMENTS_MAX * FRAGMENT_LENGTH - 1);
         text.resize((text.len() + 1).next_multiple_of(FRAGMENT_LENGTH), 0);
         pending.accepted = Some((entry, last_term));
-        let fragment = |(bytes, index): (&[u8; FRAGMENT_LENGTH], u8)| Fragment {
-            index,
-            last_term,
-            bytes: *bytes,
-        };
+        let fragment = |(bytes, index): (&[u8; FRAGMENT_LENGTH], u8)| Fragment { index, last_term, bytes: *bytes };
         text.as_chunks().0.iter().zip(0..).map(fragment).collect()
     }
 
@@ -83,15 +79,9 @@ impl PendingAudit {
         }
         text.extend(fragment.bytes);
         let whole = String::from_utf8_lossy(text);
-        let lines = whole
-            .split_once('\0')
-            .and_then(|(text, _)| text.split_once('\n'));
+        let lines = whole.split_once('\0').and_then(|(text, _)| text.split_once('\n'));
         if let Some((command, identity)) = lines {
-            let entry = AuditEntry {
-                node: from,
-                command: command.to_owned(),
-                identity: identity.to_owned(),
-            };
+            let entry = AuditEntry { node: from, command: command.to_owned(), identity: identity.to_owned() };
             pending.accepted = Some((entry, fragment.last_term));
         }
     }

@@ -103,13 +103,7 @@ impl BatchTimes {
     /// Only the sequencer calls this, before it publishes the batch that holds these frames of the ingress ring. It has just
     /// read `wall_ns` for the batch's timestamp, in the duty cycle that began at `now`.
     #[inline]
-    pub fn handle_sequenced(
-        &self,
-        index: LogIndex,
-        ingress_frames: Range<u64>,
-        wall_ns: u64,
-        now: Now,
-    ) {
+    pub fn handle_sequenced(&self, index: LogIndex, ingress_frames: Range<u64>, wall_ns: u64, now: Now) {
         let number = self.sequenced.0.load(Relaxed);
         let is_full = || number - self.taken_seen.0.load(Relaxed) == TIMED_BATCHES_MAX as u64;
         if is_full() {
@@ -121,9 +115,7 @@ impl BatchTimes {
         // Only a step changes the offset between the two clocks, so the wall time saves a clock read.
         let offset_ns = &self.wall_offset_ns.0;
         let mut at_ns = wall_ns.wrapping_sub(offset_ns.load(Relaxed));
-        if at_ns.wrapping_sub(now.monotonic_ns) > DERIVED_NS_MAX
-            || number.is_multiple_of(OFFSET_BATCHES)
-        {
+        if at_ns.wrapping_sub(now.monotonic_ns) > DERIVED_NS_MAX || number.is_multiple_of(OFFSET_BATCHES) {
             at_ns = self.clock_ns();
             offset_ns.store(wall_ns.wrapping_sub(at_ns), Relaxed);
         }
@@ -232,12 +224,7 @@ mod tests {
             times.handle_applied(LogIndex(index), 40);
         }
         assert_eq!(times.poll_delivered(39), None);
-        let expected = TimedBatch {
-            ingress_frames: 3..5,
-            sequenced_ns: 0,
-            committed_ns: 21,
-            applied_ns: 22,
-        };
+        let expected = TimedBatch { ingress_frames: 3..5, sequenced_ns: 0, committed_ns: 21, applied_ns: 22 };
         assert_eq!(times.poll_delivered(40), Some(expected));
         assert_eq!(times.poll_delivered(40), None);
     }
@@ -256,9 +243,7 @@ mod tests {
             times.poll_delivered(0).unwrap().sequenced_ns - now.monotonic_ns
         };
         let offsets_ms = [9, 9, 8, 8, 10, 10];
-        let found = (0..)
-            .zip(offsets_ms)
-            .map(|(number, ms)| sequenced_after_ns(number, ms * 1_000_000));
+        let found = (0..).zip(offsets_ms).map(|(number, ms)| sequenced_after_ns(number, ms * 1_000_000));
         assert_eq!(Vec::from_iter(found), [700, 701, 700, 701, 700, 701]);
         // A step that is too small to be noticed.
         for number in 6..OFFSET_BATCHES {

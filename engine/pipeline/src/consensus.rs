@@ -131,9 +131,7 @@ impl Consensus for Solo {
         assert_eq!(term, self.term, "a batch of another term");
         assert!(end.index.0 > self.committed.index.0 && end.position > self.committed.position);
         match self.policy {
-            AcknowledgementPolicy::Local | AcknowledgementPolicy::Replicated => {
-                self.committed = end
-            }
+            AcknowledgementPolicy::Local | AcknowledgementPolicy::Replicated => self.committed = end,
             AcknowledgementPolicy::Durable => {
                 if self.in_flight.len() == IN_FLIGHT_MAX {
                     self.in_flight.pop_back();
@@ -166,18 +164,11 @@ mod tests {
     use lockstep_record::LogIndex;
 
     fn entry(term: u64, index: u64, position: u64) -> LogEntry {
-        LogEntry {
-            term: Term(term),
-            index: LogIndex(index),
-            position,
-        }
+        LogEntry { term: Term(term), index: LogIndex(index), position }
     }
 
     fn end(index: u64, position: u64) -> LogEnd {
-        LogEnd {
-            index: LogIndex(index),
-            position,
-        }
+        LogEnd { index: LogIndex(index), position }
     }
 
     #[test]
@@ -188,11 +179,7 @@ mod tests {
         solo.handle_appended(entry(3, 9, 1640));
         assert_eq!(solo.poll_commit(), end(7, 1000));
         solo.handle_persisted(1319);
-        assert_eq!(
-            solo.poll_commit(),
-            end(7, 1000),
-            "half a batch is not committed"
-        );
+        assert_eq!(solo.poll_commit(), end(7, 1000), "half a batch is not committed");
         solo.handle_persisted(1400);
         assert_eq!(solo.poll_commit(), end(8, 1320));
         solo.handle_persisted(1640);

@@ -51,8 +51,7 @@ impl BatchLog for Appender {
 
     fn resume_at(&mut self, end: LogEnd) -> LogTail {
         let tail = Self::resume_at(self, end.index.0, LogPosition(end.position));
-        let tail = tail
-            .unwrap_or_else(|error| unreachable!("consensus returned an invalid log end: {error}"));
+        let tail = tail.unwrap_or_else(|error| unreachable!("consensus returned an invalid log end: {error}"));
         LogTail {
             next_index: LogIndex(tail.index + 1),
             next_sequence: Sequence(tail.next_sequence),
@@ -127,18 +126,11 @@ impl<C: Consensus> ConsensusAgent<C> {
             let Some(batch) = self.log.next_published() else {
                 break;
             };
-            self.end = LogEnd {
-                index: LogIndex(batch.header.index),
-                position: batch.end().0,
-            };
+            self.end = LogEnd { index: LogIndex(batch.header.index), position: batch.end().0 };
             let term = Term(batch.header.term);
             let end = self.end;
             self.consensus.handle_batch(&batch);
-            self.consensus.handle_appended(LogEntry {
-                index: end.index,
-                term,
-                position: end.position,
-            });
+            self.consensus.handle_appended(LogEntry { index: end.index, term, position: end.position });
             work += 1;
         }
         work
@@ -172,18 +164,9 @@ impl<C: Consensus> ConsensusAgent<C> {
             self.report_appended(usize::MAX);
             let leader_history = &self.status.leader_history;
             let is_outage = term.is_some() && leader_history.begin_term(now.monotonic_ns);
-            let begins_with = if is_outage {
-                BatchKind::TermStartAfterOutage
-            } else {
-                BatchKind::TermStart
-            };
+            let begins_with = if is_outage { BatchKind::TermStartAfterOutage } else { BatchKind::TermStart };
             let end = self.consensus.log_end(self.end);
-            let lead = |term| Lead {
-                term,
-                end,
-                begins_with,
-                timeline: self.consensus.poll_timeline(),
-            };
+            let lead = |term| Lead { term, end, begins_with, timeline: self.consensus.poll_timeline() };
             self.leadership.decide(term.map(lead));
             self.wake_for_decision();
             self.leading = term;
@@ -227,8 +210,7 @@ impl<C: Consensus> Agent for ConsensusAgent<C> {
             let times = &self.status.batch_times;
             times.handle_committed(committed.index, now);
             self.committed = committed;
-            self.buffer
-                .publish_commit(committed.index.0, LogPosition(committed.position));
+            self.buffer.publish_commit(committed.index.0, LogPosition(committed.position));
             self.status.set_commit_index(committed.index);
             self.commit_index.set(committed.index.0);
             self.status.wakers.wake(AgentName::Engine);

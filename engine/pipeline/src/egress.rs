@@ -12,8 +12,7 @@
 use lockstep_record::Scale;
 use lockstep_record::event::{ConnectionEnd, Control, FeatureChange, LoginRejectReason, Refusal};
 use lockstep_record::{
-    ConnectionEpoch, Gateway, InstrumentId, Price, ResumeRefusal, Sequence, SessionId,
-    StreamNumber, Timestamp,
+    ConnectionEpoch, Gateway, InstrumentId, Price, ResumeRefusal, Sequence, SessionId, StreamNumber, Timestamp,
 };
 
 pub const TAG_MESSAGE: u32 = 1;
@@ -32,12 +31,7 @@ pub struct Message<'a> {
 
 /// Writes the header of a message. Its packet of `length` bytes follows.
 #[inline]
-pub fn write_message_header(
-    out: &mut [u8],
-    session: SessionId,
-    number: StreamNumber,
-    length: usize,
-) {
+pub fn write_message_header(out: &mut [u8], session: SessionId, number: StreamNumber, length: usize) {
     out[0..8].copy_from_slice(&number.0.to_le_bytes());
     out[8..12].copy_from_slice(&session.0.to_le_bytes());
     out[12..16].copy_from_slice(&(length as u32).to_le_bytes());
@@ -94,44 +88,24 @@ pub fn write_control(control: &Control) -> [u8; CONTROL_LENGTH] {
 
 fn flatten(control: &Control) -> Flat {
     match *control {
-        Control::LoginAccepted {
-            gateway,
-            connection,
-            session,
-            epoch,
-            session_name,
-            first_number,
-            next_number,
-        } => Flat {
-            kind: 1,
-            gateway: gateway.0,
-            session: session.0,
-            epoch: epoch.0,
-            small: 0,
-            wide: connection,
-            first: first_number.0,
-            next: next_number.0,
-            name: session_name,
-            requests: 0,
-        },
-        Control::LoginRejected {
-            gateway,
-            connection,
-            reason,
-        } => Flat {
-            kind: 2,
-            gateway: gateway.0,
-            small: reason as u32,
-            wide: connection,
-            ..Flat::default()
-        },
-        Control::ConnectionEnded {
-            gateway,
-            connection,
-            session,
-            epoch,
-            why,
-        } => Flat {
+        Control::LoginAccepted { gateway, connection, session, epoch, session_name, first_number, next_number } => {
+            Flat {
+                kind: 1,
+                gateway: gateway.0,
+                session: session.0,
+                epoch: epoch.0,
+                small: 0,
+                wide: connection,
+                first: first_number.0,
+                next: next_number.0,
+                name: session_name,
+                requests: 0,
+            }
+        }
+        Control::LoginRejected { gateway, connection, reason } => {
+            Flat { kind: 2, gateway: gateway.0, small: reason as u32, wide: connection, ..Flat::default() }
+        }
+        Control::ConnectionEnded { gateway, connection, session, epoch, why } => Flat {
             kind: 3,
             gateway: gateway.0,
             session: session.0,
@@ -145,53 +119,21 @@ fn flatten(control: &Control) -> Flat {
             wide: connection,
             ..Flat::default()
         },
-        Control::DayOpened {
-            date,
-            midnight,
-            session_name,
-        } => Flat {
-            kind: 4,
-            small: date,
-            wide: midnight,
-            name: session_name,
-            ..Flat::default()
-        },
-        Control::DayRolled {
-            date,
-            midnight,
-            session_name,
-        } => Flat {
-            kind: 17,
-            small: date,
-            wide: midnight,
-            name: session_name,
-            ..Flat::default()
-        },
-        Control::DayClosed { session_name } => Flat {
-            kind: 5,
-            name: session_name,
-            ..Flat::default()
-        },
-        Control::OperatorResult {
-            request,
-            sequence,
-            refusal,
-        } => Flat {
+        Control::DayOpened { date, midnight, session_name } => {
+            Flat { kind: 4, small: date, wide: midnight, name: session_name, ..Flat::default() }
+        }
+        Control::DayRolled { date, midnight, session_name } => {
+            Flat { kind: 17, small: date, wide: midnight, name: session_name, ..Flat::default() }
+        }
+        Control::DayClosed { session_name } => Flat { kind: 5, name: session_name, ..Flat::default() },
+        Control::OperatorResult { request, sequence, refusal } => Flat {
             kind: 6,
             small: refusal.map_or(0, |why| why as u32),
             wide: request,
             first: sequence.0,
             ..Flat::default()
         },
-        Control::FeatureChanged {
-            feature,
-            instrument,
-            before,
-            after,
-            at,
-            why,
-            refusal,
-        } => Flat {
+        Control::FeatureChanged { feature, instrument, before, after, at, why, refusal } => Flat {
             kind: 10,
             gateway: refusal.map_or(0, |why| why as u16),
             session: feature,
@@ -207,65 +149,36 @@ fn flatten(control: &Control) -> Flat {
         | Control::InstrumentSettled { .. }
         | Control::Indication { .. }
         | Control::Uncrossed { .. } => flatten_market(control),
-        Control::Resumed { .. }
-        | Control::ResumeRefused { .. }
-        | Control::RequestsConfirmed { .. } => flatten_link(control),
-        Control::CancelOnly { until } => Flat {
-            kind: 30,
-            wide: until.0,
-            ..Flat::default()
-        },
+        Control::Resumed { .. } | Control::ResumeRefused { .. } | Control::RequestsConfirmed { .. } => {
+            flatten_link(control)
+        }
+        Control::CancelOnly { until } => Flat { kind: 30, wide: until.0, ..Flat::default() },
     }
 }
 
 /// Encodes a control event about a link of a gateway process.
 fn flatten_link(control: &Control) -> Flat {
     match *control {
-        Control::Resumed {
-            gateway,
-            connection,
-            session,
-            epoch,
-            session_name,
-            first_number,
-            next_number,
-            requests,
-        } => Flat {
-            kind: 27,
-            gateway: gateway.0,
-            session: session.0,
-            epoch: epoch.0,
-            small: 0,
-            wide: connection,
-            first: first_number.0,
-            next: next_number.0,
-            name: session_name,
-            requests,
-        },
-        Control::ResumeRefused {
-            gateway,
-            connection,
-            reason,
-        } => Flat {
-            kind: 28,
-            gateway: gateway.0,
-            small: reason as u32,
-            wide: connection,
-            ..Flat::default()
-        },
-        Control::RequestsConfirmed {
-            gateway,
-            connection,
-            token,
-            requests,
-        } => Flat {
-            kind: 29,
-            gateway: gateway.0,
-            wide: connection,
-            first: token,
-            requests,
-            ..Flat::default()
-        },
+        Control::Resumed { gateway, connection, session, epoch, session_name, first_number, next_number, requests } => {
+            Flat {
+                kind: 27,
+                gateway: gateway.0,
+                session: session.0,
+                epoch: epoch.0,
+                small: 0,
+                wide: connection,
+                first: first_number.0,
+                next: next_number.0,
+                name: session_name,
+                requests,
+            }
+        }
+        Control::ResumeRefused { gateway, connection, reason } => {
+            Flat { kind: 28, gateway: gateway.0, small: reason as u32, wide: connection, ..Flat::default() }
+        }
+        Control::RequestsConfirmed { gateway, connection, token, requests } => {
+            Flat { kind: 29, gateway: gateway.0, wide: connection, first: token, requests, ..Flat::default() }
+        }
         _ => Flat::default(),
     }
 }
@@ -273,19 +186,10 @@ fn flatten_link(control: &Control) -> Flat {
 /// Encodes a control event about an instrument. The session field holds the instrument id.
 fn flatten_market(control: &Control) -> Flat {
     match *control {
-        Control::InstrumentState { instrument, state } => Flat {
-            kind: 7,
-            session: instrument.0,
-            small: u32::from(state),
-            ..Flat::default()
-        },
-        Control::Indication {
-            instrument,
-            price,
-            quantity,
-            imbalance,
-            imbalance_side,
-        } => Flat {
+        Control::InstrumentState { instrument, state } => {
+            Flat { kind: 7, session: instrument.0, small: u32::from(state), ..Flat::default() }
+        }
+        Control::Indication { instrument, price, quantity, imbalance, imbalance_side } => Flat {
             kind: 8,
             session: instrument.0,
             small: u32::from(imbalance_side),
@@ -294,13 +198,7 @@ fn flatten_market(control: &Control) -> Flat {
             next: imbalance,
             ..Flat::default()
         },
-        Control::Uncrossed {
-            instrument,
-            price,
-            quantity,
-            cross_type,
-            scale,
-        } => Flat {
+        Control::Uncrossed { instrument, price, quantity, cross_type, scale } => Flat {
             kind: 9,
             session: instrument.0,
             small: u32::from(cross_type),
@@ -309,17 +207,10 @@ fn flatten_market(control: &Control) -> Flat {
             next: u16::from_le_bytes(scale.to_bytes()).into(),
             ..Flat::default()
         },
-        Control::InstrumentExpired { instrument } => Flat {
-            kind: 25,
-            session: instrument.0,
-            ..Flat::default()
-        },
-        Control::InstrumentSettled { instrument, price } => Flat {
-            kind: 26,
-            session: instrument.0,
-            wide: price.0.cast_unsigned(),
-            ..Flat::default()
-        },
+        Control::InstrumentExpired { instrument } => Flat { kind: 25, session: instrument.0, ..Flat::default() },
+        Control::InstrumentSettled { instrument, price } => {
+            Flat { kind: 26, session: instrument.0, wide: price.0.cast_unsigned(), ..Flat::default() }
+        }
         _ => Flat::default(),
     }
 }
@@ -399,29 +290,16 @@ pub fn read_control(payload: &[u8]) -> Option<Control> {
             token: u64_at(payload, 24)?,
             requests: u64_at(payload, 56)?,
         },
-        30 => Control::CancelOnly {
-            until: Timestamp(wide),
-        },
-        4 => Control::DayOpened {
-            date: small,
-            midnight: wide,
-            session_name,
-        },
-        17 => Control::DayRolled {
-            date: small,
-            midnight: wide,
-            session_name,
-        },
+        30 => Control::CancelOnly { until: Timestamp(wide) },
+        4 => Control::DayOpened { date: small, midnight: wide, session_name },
+        17 => Control::DayRolled { date: small, midnight: wide, session_name },
         5 => Control::DayClosed { session_name },
         6 => Control::OperatorResult {
             request: wide,
             sequence: Sequence(u64_at(payload, 24)?),
             refusal: refusal(u16::try_from(small).ok()?)?,
         },
-        7 => Control::InstrumentState {
-            instrument: InstrumentId(session.0),
-            state: u8::try_from(small).ok()?,
-        },
+        7 => Control::InstrumentState { instrument: InstrumentId(session.0), state: u8::try_from(small).ok()? },
         8 => Control::Indication {
             instrument: InstrumentId(session.0),
             price: Price(wide.cast_signed()),
@@ -436,13 +314,8 @@ pub fn read_control(payload: &[u8]) -> Option<Control> {
             cross_type: u8::try_from(small).ok()?,
             scale: Scale::from_bytes(u16::try_from(u64_at(payload, 32)?).ok()?.to_le_bytes())?,
         },
-        25 => Control::InstrumentExpired {
-            instrument: InstrumentId(session.0),
-        },
-        26 => Control::InstrumentSettled {
-            instrument: InstrumentId(session.0),
-            price: Price(wide.cast_signed()),
-        },
+        25 => Control::InstrumentExpired { instrument: InstrumentId(session.0) },
+        26 => Control::InstrumentSettled { instrument: InstrumentId(session.0), price: Price(wide.cast_signed()) },
         10 => Control::FeatureChanged {
             feature: session.0,
             instrument: InstrumentId(epoch.0),
@@ -475,25 +348,9 @@ mod tests {
                 first_number: StreamNumber(4),
                 next_number: StreamNumber(77),
             },
-            Control::LoginRejected {
-                gateway,
-                connection,
-                reason: LoginRejectReason::SessionNotAvailable,
-            },
-            Control::ConnectionEnded {
-                gateway,
-                connection,
-                session,
-                epoch,
-                why: ConnectionEnd::Superseded,
-            },
-            Control::ConnectionEnded {
-                gateway,
-                connection,
-                session,
-                epoch,
-                why: ConnectionEnd::Resumed,
-            },
+            Control::LoginRejected { gateway, connection, reason: LoginRejectReason::SessionNotAvailable },
+            Control::ConnectionEnded { gateway, connection, session, epoch, why: ConnectionEnd::Superseded },
+            Control::ConnectionEnded { gateway, connection, session, epoch, why: ConnectionEnd::Resumed },
             Control::Resumed {
                 gateway,
                 connection,
@@ -504,52 +361,17 @@ mod tests {
                 next_number: StreamNumber(77),
                 requests: 1 << 40,
             },
-            Control::ResumeRefused {
-                gateway,
-                connection,
-                reason: ResumeRefusal::GraceOver,
-            },
-            Control::RequestsConfirmed {
-                gateway,
-                connection,
-                token: u64::MAX,
-                requests: 64,
-            },
-            Control::CancelOnly {
-                until: Timestamp(1 << 60),
-            },
-            Control::DayOpened {
-                date: 20_261_121,
-                midnight: 5,
-                session_name,
-            },
-            Control::DayRolled {
-                date: 20_261_122,
-                midnight: 6,
-                session_name,
-            },
+            Control::ResumeRefused { gateway, connection, reason: ResumeRefusal::GraceOver },
+            Control::RequestsConfirmed { gateway, connection, token: u64::MAX, requests: 64 },
+            Control::CancelOnly { until: Timestamp(1 << 60) },
+            Control::DayOpened { date: 20_261_121, midnight: 5, session_name },
+            Control::DayRolled { date: 20_261_122, midnight: 6, session_name },
             Control::DayClosed { session_name },
-            Control::OperatorResult {
-                request: u64::MAX,
-                sequence: Sequence(9),
-                refusal: None,
-            },
-            Control::OperatorResult {
-                request: 1,
-                sequence: Sequence(10),
-                refusal: Some(Refusal::BoundLowered),
-            },
-            Control::InstrumentState {
-                instrument: InstrumentId(65_535),
-                state: b'V',
-            },
-            Control::InstrumentExpired {
-                instrument: InstrumentId(u32::MAX),
-            },
-            Control::InstrumentSettled {
-                instrument: InstrumentId(70_000),
-                price: Price(-525),
-            },
+            Control::OperatorResult { request: u64::MAX, sequence: Sequence(9), refusal: None },
+            Control::OperatorResult { request: 1, sequence: Sequence(10), refusal: Some(Refusal::BoundLowered) },
+            Control::InstrumentState { instrument: InstrumentId(65_535), state: b'V' },
+            Control::InstrumentExpired { instrument: InstrumentId(u32::MAX) },
+            Control::InstrumentSettled { instrument: InstrumentId(70_000), price: Price(-525) },
             Control::Indication {
                 instrument: InstrumentId(1),
                 price: Price(-1),
@@ -595,10 +417,7 @@ mod tests {
         write_message_header(&mut frame, SessionId(2), StreamNumber(8), 3);
         frame[MESSAGE_HEADER..].copy_from_slice(b"abc");
         let message = read_message(&frame).unwrap();
-        assert_eq!(
-            (message.session.0, message.number.0, message.packet),
-            (2, 8, &b"abc"[..])
-        );
+        assert_eq!((message.session.0, message.number.0, message.packet), (2, 8, &b"abc"[..]));
         assert_eq!(read_message(&frame[..10]), None);
     }
 }

@@ -54,9 +54,7 @@ pub struct EngineAgent {
 
 impl std::fmt::Debug for EngineAgent {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("EngineAgent")
-            .field("index", &self.machine.last_index())
-            .finish_non_exhaustive()
+        f.debug_struct("EngineAgent").field("index", &self.machine.last_index()).finish_non_exhaustive()
     }
 }
 
@@ -157,23 +155,13 @@ impl EngineAgent {
         hold.persist(Decision::Skip(&skip))?;
         if let Some(batch) = self.log.next_committed() {
             let info = batch_info(&batch.header)?;
-            let body = apply_skips(
-                batch.body(),
-                info.first_sequence,
-                std::slice::from_ref(&skip),
-            );
+            let body = apply_skips(batch.body(), info.first_sequence, std::slice::from_ref(&skip));
             let body = body.map_err(|e| {
                 let what = format!("batch {}: {e}", info.index);
                 Fatal::new(ExitCode::JournalDamaged, what)
             })?;
-            let mut sink = YieldingSink {
-                sink: &mut self.sink,
-                status: &self.status,
-                yield_now,
-            };
-            self.machine
-                .apply_for(&info, body.bytes(), &[], &mut sink)
-                .map_err(|e| apply_fatal(&e))?;
+            let mut sink = YieldingSink { sink: &mut self.sink, status: &self.status, yield_now };
+            self.machine.apply_for(&info, body.bytes(), &[], &mut sink).map_err(|e| apply_fatal(&e))?;
             mark::end();
         }
         tracing::warn!(sequence = skip.sequence, by = %skip.by, "skipped a poison record");
@@ -197,8 +185,7 @@ impl EngineAgent {
 
     fn publish_trading(&mut self, now: Now) {
         let tally = &mut self.sink.tally;
-        self.trading
-            .publish(now, &self.machine, tally, &self.status);
+        self.trading.publish(now, &self.machine, tally, &self.status);
     }
 
     fn publish_status(&self) {
@@ -208,10 +195,8 @@ impl EngineAgent {
             feature_set: self.machine.features().set_version,
         };
         let sequence = self.machine.last_sequence();
-        self.status
-            .set_applied(applied, sequence, self.machine.next_deadline());
-        self.status
-            .set_access_sequence(self.machine.access_sequence());
+        self.status.set_applied(applied, sequence, self.machine.next_deadline());
+        self.status.set_access_sequence(self.machine.access_sequence());
         self.publish_counters();
     }
 
@@ -220,9 +205,7 @@ impl EngineAgent {
         self.counters.sequence.set(self.machine.last_sequence().0);
         self.counters.events.set(self.sink.events());
         self.counters.egress_full.set(self.sink.full());
-        self.counters
-            .open_orders
-            .set(u64::from(self.machine.open_order_count()));
+        self.counters.open_orders.set(u64::from(self.machine.open_order_count()));
     }
 }
 
@@ -246,16 +229,9 @@ impl Agent for EngineAgent {
                 break;
             };
             let info = batch_info(&batch.header)?;
-            self.trading
-                .handle_batch(info.term, &mut self.sink.tally, &self.status);
-            let mut sink = YieldingSink {
-                sink: &mut self.sink,
-                status: &self.status,
-                yield_now: &mut *yield_now,
-            };
-            self.machine
-                .apply_for(&info, batch.body(), &[], &mut sink)
-                .map_err(|e| apply_fatal(&e))?;
+            self.trading.handle_batch(info.term, &mut self.sink.tally, &self.status);
+            let mut sink = YieldingSink { sink: &mut self.sink, status: &self.status, yield_now: &mut *yield_now };
+            self.machine.apply_for(&info, batch.body(), &[], &mut sink).map_err(|e| apply_fatal(&e))?;
             if info.kind.begins_term() {
                 begins_term = true;
                 self.status.streams.set_term_start(info.index.0);
@@ -310,10 +286,8 @@ impl Agent for EngineAgent {
         }
         let finished = (all || must_hold) && self.sink.drain();
         if finished && !must_hold && self.status.final_state().is_none() {
-            self.status.set_final(FinalState {
-                hash: self.machine.state_hash(),
-                sequence: self.machine.last_sequence(),
-            });
+            self.status
+                .set_final(FinalState { hash: self.machine.state_hash(), sequence: self.machine.last_sequence() });
         }
         Ok(finished)
     }
@@ -331,10 +305,7 @@ impl Agent for EngineAgent {
 /// The fields of a batch header that are input to the state machine.
 pub fn batch_info(header: &BatchHeader) -> Result<BatchInfo, Fatal> {
     let kind = BatchKind::from_u8(header.kind).ok_or_else(|| {
-        let what = format!(
-            "batch {} is of kind {}: a newer binary wrote it",
-            header.index, header.kind
-        );
+        let what = format!("batch {} is of kind {}: a newer binary wrote it", header.index, header.kind);
         Fatal::new(ExitCode::NewerFormat, what)
     })?;
     Ok(BatchInfo {
@@ -352,9 +323,9 @@ pub fn batch_info(header: &BatchHeader) -> Result<BatchInfo, Fatal> {
 pub fn apply_fatal(error: &ApplyError) -> Fatal {
     let code = match error {
         ApplyError::BoundsExceedNode { .. } => ExitCode::BoundsExceedNode,
-        ApplyError::HaltPolicy { .. }
-        | ApplyError::HaltPart { .. }
-        | ApplyError::Feature { .. } => ExitCode::NewerFormat,
+        ApplyError::HaltPolicy { .. } | ApplyError::HaltPart { .. } | ApplyError::Feature { .. } => {
+            ExitCode::NewerFormat
+        }
         _ => ExitCode::JournalDamaged,
     };
     Fatal::new(code, format!("the state machine stopped: {error}"))
@@ -373,22 +344,9 @@ mod tests {
         let (sequence, kind) = (Sequence(7), Kind(96));
         let text = |text: &[u8]| ShortText::new(text);
         let newer = [
-            ApplyError::HaltPolicy {
-                sequence,
-                kind,
-                version: 2,
-            },
-            ApplyError::HaltPart {
-                sequence,
-                kind,
-                tag: 999,
-            },
-            ApplyError::Feature {
-                sequence,
-                number: 99,
-                name: text(b"speed_bump"),
-                release: text(b"7.1"),
-            },
+            ApplyError::HaltPolicy { sequence, kind, version: 2 },
+            ApplyError::HaltPart { sequence, kind, tag: 999 },
+            ApplyError::Feature { sequence, number: 99, name: text(b"speed_bump"), release: text(b"7.1") },
         ];
         for error in newer {
             assert_eq!(apply_fatal(&error).code, ExitCode::NewerFormat, "{error}");

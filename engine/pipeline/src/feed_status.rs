@@ -91,11 +91,7 @@ impl FeedStatus {
         let hangs = report.state == FeedState::Live && now_ns > report.expires_ns;
         let name = |name: [u8; 10]| String::from_utf8_lossy(name.trim_ascii()).into_owned();
         Some(FeedView {
-            state: if hangs {
-                FeedState::CatchingUp
-            } else {
-                report.state
-            },
+            state: if hangs { FeedState::CatchingUp } else { report.state },
             listen: listen.to_string(),
             multicast: config.multicast.map(|group| group.to_string()),
             drop_copy_listen: drop_copy.map(|address| address.to_string()),

@@ -3,9 +3,7 @@
 //! A gateway has one key. A node accepts every `*.key` file in the directory `logins.gateway_keys`, and reads the directory
 //! again while it runs. So a gateway is added, revoked or given a new key without a restart of the nodes.
 
-use crate::keys::{
-    ClusterKeys, Fingerprint, KeyProblem, WATCH_PERIOD, read_key_file, read_key_file_of_any_mode,
-};
+use crate::keys::{ClusterKeys, Fingerprint, KeyProblem, WATCH_PERIOD, read_key_file, read_key_file_of_any_mode};
 use crate::published::Published;
 use lockstep_journal::seal::SealKey;
 use lockstep_runtime::agent::Now;
@@ -115,14 +113,7 @@ pub struct GatewayKeyWatcher {
 impl GatewayKeyWatcher {
     /// Reads `directory` for the first time. A missing one has no keys. A file with one of the `cluster`'s keys is refused.
     pub fn new(keys: GatewayKeys, directory: PathBuf, cluster: Option<ClusterKeys>) -> Self {
-        let mut watcher = Self {
-            keys,
-            directory,
-            cluster,
-            files: BTreeMap::new(),
-            problems: Vec::new(),
-            due_ns: 0,
-        };
+        let mut watcher = Self { keys, directory, cluster, files: BTreeMap::new(), problems: Vec::new(), due_ns: 0 };
         watcher.reload();
         watcher
     }
@@ -139,9 +130,8 @@ impl GatewayKeyWatcher {
             Vec::new()
         });
         let cluster = self.cluster.as_ref().map(ClusterKeys::keyring);
-        let is_cluster_key = |key: &GatewayKey| {
-            (cluster.as_ref()).is_some_and(|keyring| keyring.find(key.name()).is_some())
-        };
+        let is_cluster_key =
+            |key: &GatewayKey| (cluster.as_ref()).is_some_and(|keyring| keyring.find(key.name()).is_some());
         for path in paths {
             let explain = |problem| GatewayKey::explain(&path, &problem);
             let read = read_key_file_of_any_mode(&path).map_err(explain);
@@ -159,9 +149,8 @@ impl GatewayKeyWatcher {
                     known
                 }
                 (Err(problem), None) => {
-                    problems.push(format!(
-                        "{problem}. The file is ignored, so its gateway cannot connect to this node"
-                    ));
+                    problems
+                        .push(format!("{problem}. The file is ignored, so its gateway cannot connect to this node"));
                     continue;
                 }
             };
@@ -186,10 +175,7 @@ impl GatewayKeyWatcher {
     }
 }
 
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the key files are not part of the node's data"
-)]
+#[expect(clippy::disallowed_methods, reason = "the key files are not part of the node's data")]
 fn key_files(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let entries = match std::fs::read_dir(directory) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -246,17 +232,8 @@ mod tests {
         let (transcript, length) = Transcript::challenge(&key, &frame, version, [5; 16], &mut out);
         assert_eq!(out[..length], challenge);
         let (token, client) = (6, "192.0.2.7:9".parse().unwrap());
-        let open = Request::Open {
-            token,
-            grace_ns: 7,
-            client,
-        };
-        let resume = Request::Resume {
-            token,
-            session: 7,
-            next_number: 8,
-            client,
-        };
+        let open = Request::Open { token, grace_ns: 7, client };
+        let resume = Request::Resume { token, session: 7, next_number: 8, client };
         for (request, bytes) in [Request::Watch, open, resume].iter().zip(requests) {
             let length = transcript.encode_request(&key, request, &mut out);
             assert_eq!(out[..length], bytes);

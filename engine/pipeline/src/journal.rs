@@ -55,12 +55,7 @@ pub struct JournalAgent<S: Storage> {
 }
 
 impl<S: Storage> JournalAgent<S> {
-    pub fn new(
-        writer: JournalWriter<S>,
-        buffer: Arc<LogBuffer>,
-        status: Arc<Status>,
-        counters: &Counters,
-    ) -> Self {
+    pub fn new(writer: JournalWriter<S>, buffer: Arc<LogBuffer>, status: Arc<Status>, counters: &Counters) -> Self {
         Self {
             writer,
             buffer,
@@ -87,11 +82,7 @@ impl<S: Storage> JournalAgent<S> {
             return WriteAction::Wait;
         }
         self.next_write_ns = now.monotonic_ns + LAZY_NS;
-        if is_time {
-            WriteAction::WriteAtOnce
-        } else {
-            WriteAction::Write
-        }
+        if is_time { WriteAction::WriteAtOnce } else { WriteAction::Write }
     }
 
     fn write(&mut self, action: WriteAction, now: Now) -> Result<usize, Fatal> {
@@ -166,10 +157,7 @@ impl<S: Storage> Agent for JournalAgent<S> {
             Some(segment) => format!(", and the sync of segment {segment}"),
             None => String::new(),
         };
-        format!(
-            "the disk: {} bytes to write, {} writes in flight{synced}",
-            unfinished.bytes, unfinished.in_flight
-        )
+        format!("the disk: {} bytes to write, {} writes in flight{synced}", unfinished.bytes, unfinished.in_flight)
     }
 }
 

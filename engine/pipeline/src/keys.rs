@@ -23,8 +23,7 @@ pub const KEYS_MAX: usize = 2;
 const KEY_LENGTH_MIN: usize = 32;
 const KEY_LENGTH_MAX: usize = 4096;
 pub(crate) const WATCH_PERIOD: Duration = Duration::from_millis(500);
-const CREATE: &str =
-    "create it once with `(umask 077; head -c 32 /dev/urandom > FILE)`, and copy it to all nodes";
+const CREATE: &str = "create it once with `(umask 077; head -c 32 /dev/urandom > FILE)`, and copy it to all nodes";
 
 /// Names a key without revealing it. It is printed like the first 16 digits of `sha256sum FILE`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -79,10 +78,7 @@ impl Keyring {
 
     /// Replaces each key by one that is derived from it.
     pub fn map(&self, derive: impl Fn(&SealKey) -> SealKey) -> Self {
-        Self {
-            current: derive(&self.current),
-            new: self.new.as_ref().map(derive),
-        }
+        Self { current: derive(&self.current), new: self.new.as_ref().map(derive) }
     }
 
     fn read(path: &Path) -> Result<Self, KeyFileError> {
@@ -90,10 +86,7 @@ impl Keyring {
         new_path.push(".new");
         // In this order, a rename of the new key between the two reads cannot hide it.
         let new = match read_key(Path::new(&new_path)) {
-            Err(KeyFileError {
-                problem: KeyProblem::Read(error),
-                ..
-            }) if error.kind() == ErrorKind::NotFound => None,
+            Err(KeyFileError { problem: KeyProblem::Read(error), .. }) if error.kind() == ErrorKind::NotFound => None,
             new => Some(new?),
         };
         let current = read_key(path)?;
@@ -137,10 +130,7 @@ impl KeyProblem {
 }
 
 fn read_key(path: &Path) -> Result<SealKey, KeyFileError> {
-    read_key_file(path).map_err(|problem| KeyFileError {
-        path: path.to_owned(),
-        problem,
-    })
+    read_key_file(path).map_err(|problem| KeyFileError { path: path.to_owned(), problem })
 }
 
 pub(crate) fn read_key_file(path: &Path) -> Result<SealKey, KeyProblem> {
@@ -149,13 +139,8 @@ pub(crate) fn read_key_file(path: &Path) -> Result<SealKey, KeyProblem> {
 }
 
 /// Returns [`KeyProblem::Exposed`] beside the key.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the key file is not part of the node's data"
-)]
-pub(crate) fn read_key_file_of_any_mode(
-    path: &Path,
-) -> Result<(SealKey, Option<KeyProblem>), KeyProblem> {
+#[expect(clippy::disallowed_methods, reason = "the key file is not part of the node's data")]
+pub(crate) fn read_key_file_of_any_mode(path: &Path) -> Result<(SealKey, Option<KeyProblem>), KeyProblem> {
     // Sized for the longest read, because a reallocation would leave a copy of the key.
     let mut bytes = Zeroizing::new(Vec::with_capacity(2 * KEY_LENGTH_MAX));
     let file = std::fs::File::open(path).map_err(KeyProblem::Read)?;
@@ -166,10 +151,7 @@ pub(crate) fn read_key_file_of_any_mode(
         ..=KEY_LENGTH_MAX => {
             let key = SealKey::new(&bytes).expect("the length was checked");
             // The group may have access: the package, systemd credentials and Kubernetes secrets rely on that.
-            Ok((
-                key,
-                (mode & 0o007 != 0).then_some(KeyProblem::Exposed(mode)),
-            ))
+            Ok((key, (mode & 0o007 != 0).then_some(KeyProblem::Exposed(mode))))
         }
         _ => Err(KeyProblem::Long),
     }
@@ -199,11 +181,7 @@ impl ClusterKeys {
     }
 
     fn with(keyring: Keyring, file: Option<PathBuf>) -> Self {
-        Self(Arc::new(Shared {
-            keyring: Mutex::new(keyring),
-            version: AtomicU64::new(0),
-            file,
-        }))
+        Self(Arc::new(Shared { keyring: Mutex::new(keyring), version: AtomicU64::new(0), file }))
     }
 
     fn lock(&self) -> MutexGuard<'_, Keyring> {
@@ -252,11 +230,7 @@ impl ClusterKeys {
 
     /// The worker that calls [`Self::reload`]; `None` if there is no file.
     pub fn watcher(&self) -> Option<KeyWatcher> {
-        self.0.file.is_some().then(|| KeyWatcher {
-            keys: self.clone(),
-            error: None,
-            due_ns: 0,
-        })
+        self.0.file.is_some().then(|| KeyWatcher { keys: self.clone(), error: None, due_ns: 0 })
     }
 }
 

@@ -76,10 +76,7 @@ mod tests {
         assert!(leader_history.begin_term(S), "the first start");
         leader_history.set_served(2 * S);
         assert!(!leader_history.begin_term(3 * S));
-        assert!(
-            !leader_history.begin_term(4 * S),
-            "the first election failed"
-        );
+        assert!(!leader_history.begin_term(4 * S), "the first election failed");
         assert!(leader_history.begin_term(3_900 * S));
         // This leader fails before it serves any client, so the outage continues.
         assert!(leader_history.begin_term(3_901 * S));

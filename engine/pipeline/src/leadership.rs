@@ -52,10 +52,7 @@ impl Leadership {
 
     /// Creates the value for a cluster node.
     pub fn clustered() -> Self {
-        Self {
-            is_clustered: true,
-            ..Self::default()
-        }
+        Self { is_clustered: true, ..Self::default() }
     }
 
     /// Whether consensus revokes leadership before the node stops.
@@ -72,20 +69,13 @@ impl Leadership {
     /// Called by the sequencer. Takes the proposed record, if any.
     #[inline(always)]
     pub fn take_proposal(&self) -> Option<Vec<u8>> {
-        if !self.has_proposal.load(Ordering::Acquire) {
-            None
-        } else {
-            self.take()
-        }
+        if !self.has_proposal.load(Ordering::Acquire) { None } else { self.take() }
     }
 
     #[cold]
     fn take(&self) -> Option<Vec<u8>> {
         self.has_proposal.store(false, Ordering::Relaxed);
-        self.proposal
-            .lock()
-            .unwrap_or_else(|e| e.into_inner())
-            .take()
+        self.proposal.lock().unwrap_or_else(|e| e.into_inner()).take()
     }
 
     /// Called by consensus. `None`: this node does not lead.

@@ -75,9 +75,7 @@ impl SharedLogins {
         self.has_unsent.store(false, Ordering::Relaxed);
         let mut table = self.table();
         let unsent = std::mem::take(&mut table.unsent);
-        let entries = unsent
-            .iter()
-            .filter_map(|session| table.entries.get(session));
+        let entries = unsent.iter().filter_map(|session| table.entries.get(session));
         entries.copied().collect()
     }
 
@@ -94,30 +92,15 @@ mod tests {
     #[test]
     fn verified_login_is_replicated_once() {
         let (one, two) = (SharedLogins::default(), SharedLogins::default());
-        let entry = |session, mac| LoginMac {
-            session,
-            mac: [mac; 32],
-            network: 5,
-            used_s: 6,
-        };
+        let entry = |session, mac| LoginMac { session, mac: [mac; 32], network: 5, used_s: 6 };
         one.record(entry(2, 9));
         one.record(entry(2, 9));
         one.record(entry(SESSIONS_MAX + 1, 9));
         let unsent = one.take_unsent();
-        assert_eq!(
-            (unsent.as_slice(), one.take_unsent().len()),
-            (&[entry(2, 9)][..], 0)
-        );
+        assert_eq!((unsent.as_slice(), one.take_unsent().len()), (&[entry(2, 9)][..], 0));
         unsent.into_iter().for_each(|entry| two.handle(entry));
         assert_eq!(two.get(2), Some(entry(2, 9)));
-        assert_eq!(
-            (
-                two.get(3),
-                one.get(SESSIONS_MAX + 1),
-                two.take_unsent().len()
-            ),
-            (None, None, 0)
-        );
+        assert_eq!((two.get(3), one.get(SESSIONS_MAX + 1), two.take_unsent().len()), (None, None, 0));
         one.record(entry(2, 8));
         assert_eq!(one.take_unsent(), [entry(2, 8)]);
         assert_eq!(one.all(), [entry(2, 8)]);

@@ -69,11 +69,7 @@ impl StatePages {
         };
         let place = request.place;
         let page = machine.page(place);
-        request.done.push(PageChecksum {
-            index: machine.last_index().0,
-            place,
-            page,
-        });
+        request.done.push(PageChecksum { index: machine.last_index().0, place, page });
         request.place = page.next;
         request.wanted = request.wanted.saturating_sub(1);
         if request.wanted == 0 || page.next == PageCursor::default() {

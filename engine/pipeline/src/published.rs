@@ -12,10 +12,7 @@ pub struct Published<T> {
 
 impl<T> Default for Published<T> {
     fn default() -> Self {
-        Self {
-            list: Mutex::default(),
-            version: AtomicU64::new(0),
-        }
+        Self { list: Mutex::default(), version: AtomicU64::new(0) }
     }
 }
 
@@ -41,8 +38,7 @@ impl<T> Published<T> {
         let list: Arc<[T]> = list.into();
         let before = std::mem::replace(&mut *self.lock(), Arc::clone(&list));
         let has_changed = before != list;
-        self.version
-            .fetch_add(has_changed.into(), Ordering::Release);
+        self.version.fetch_add(has_changed.into(), Ordering::Release);
         has_changed
     }
 }

@@ -39,9 +39,7 @@ struct PendingQuery<R, F> {
     read: F,
 }
 
-impl<R: Send + 'static, F: FnMut(&StateMachine, &mut R) + Send + 'static> Query
-    for PendingQuery<R, F>
-{
+impl<R: Send + 'static, F: FnMut(&StateMachine, &mut R) + Send + 'static> Query for PendingQuery<R, F> {
     fn read(&mut self, machine: &StateMachine) {
         (self.read)(machine, &mut self.response);
     }
@@ -61,9 +59,7 @@ pub struct QuerySlot {
 
 impl std::fmt::Debug for QuerySlot {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("QuerySlot")
-            .field("is_pending", &self.is_pending)
-            .finish_non_exhaustive()
+        f.debug_struct("QuerySlot").field("is_pending", &self.is_pending).finish_non_exhaustive()
     }
 }
 
@@ -71,11 +67,7 @@ impl QuerySlot {
     /// Serves the pending query, if any. Only the engine calls this. Returns the work count.
     #[inline(always)]
     pub fn serve(&self, machine: &StateMachine) -> usize {
-        if self.is_pending.load(Ordering::Acquire) {
-            self.serve_one(machine)
-        } else {
-            0
-        }
+        if self.is_pending.load(Ordering::Acquire) { self.serve_one(machine) } else { 0 }
     }
 
     #[cold]
@@ -117,11 +109,7 @@ pub struct EngineQueries {
 impl EngineQueries {
     /// `steps` belongs to the calling task.
     pub fn new(slot: Arc<QuerySlot>, steps: Steps) -> Self {
-        Self {
-            slot,
-            steps,
-            waker: None,
-        }
+        Self { slot, steps, waker: None }
     }
 
     /// Sets the waker of the engine's thread. Without it, a query waits until the thread wakes by
@@ -202,15 +190,9 @@ impl RecordResultReceiver {
         self.ring.advance();
         self.ring.publish();
         match control {
-            Some(Control::OperatorResult {
-                request,
-                sequence,
-                refusal,
-            }) => Some(RecordResult {
-                request,
-                sequence,
-                refusal,
-            }),
+            Some(Control::OperatorResult { request, sequence, refusal }) => {
+                Some(RecordResult { request, sequence, refusal })
+            }
             _ => unreachable!("the engine sends nothing else here"),
         }
     }
@@ -219,9 +201,7 @@ impl RecordResultReceiver {
 /// Creates the result ring and the query slot.
 pub fn create() -> std::io::Result<(RecordResultSender, RecordResultReceiver, Arc<QuerySlot>)> {
     let (ring, mut consumers) = lockstep_runtime::ring::create(RESULTS_BYTES, 1)?;
-    let receiver = RecordResultReceiver {
-        ring: consumers.remove(0),
-    };
+    let receiver = RecordResultReceiver { ring: consumers.remove(0) };
     let sender = RecordResultSender { ring, lost: 0 };
     Ok((sender, receiver, Arc::default()))
 }
@@ -290,16 +270,8 @@ mod tests {
             refusal: (request % 2 == 1).then_some(Refusal::NoDay),
         };
         let send = |sender: &mut RecordResultSender, request| {
-            let RecordResult {
-                request,
-                sequence,
-                refusal,
-            } = result(request);
-            sender.send(&Control::OperatorResult {
-                request,
-                sequence,
-                refusal,
-            });
+            let RecordResult { request, sequence, refusal } = result(request);
+            sender.send(&Control::OperatorResult { request, sequence, refusal });
         };
         for request in 1..=3 {
             send(&mut sender, request);

@@ -24,11 +24,7 @@ pub struct SegmentWorker<S: Storage> {
 impl<S: Storage> SegmentWorker<S> {
     /// `nice` should equal that of the thread that would wait for segments.
     pub fn new(preparer: SegmentPreparer<S>, nice: Option<i32>) -> Self {
-        Self {
-            preparer,
-            nice,
-            tried_ns: 0,
-        }
+        Self { preparer, nice, tried_ns: 0 }
     }
 }
 
@@ -51,11 +47,7 @@ where
             self.preparer.try_again();
         }
         if self.preparer.do_work() == 0 {
-            if self.preparer.has_failed() {
-                Wake::After(RETRY)
-            } else {
-                Wake::WhenWoken
-            }
+            if self.preparer.has_failed() { Wake::After(RETRY) } else { Wake::WhenWoken }
         } else if self.preparer.is_urgent() {
             Wake::AtOnce
         } else {

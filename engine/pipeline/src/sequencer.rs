@@ -254,24 +254,14 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
                 }
                 input.advance();
             }
-            idle_inputs = if ring_records == 0 {
-                idle_inputs + 1
-            } else {
-                0
-            };
+            idle_inputs = if ring_records == 0 { idle_inputs + 1 } else { 0 };
             self.next_ring = (self.next_ring + 1) % self.inputs.len();
         }
         records
     }
 
     /// `frames` are those that the batch has taken from order entry's ring.
-    fn seal(
-        &mut self,
-        kind: BatchKind,
-        records: u32,
-        frames: Range<u64>,
-        now: Now,
-    ) -> Result<(), Fatal> {
+    fn seal(&mut self, kind: BatchKind, records: u32, frames: Range<u64>, now: Now) -> Result<(), Fatal> {
         let timestamp = self.clock.stamp(now.monotonic_ns).map_err(|step| {
             self.counters.clock_steps.add(1);
             let what = format!(
@@ -283,13 +273,9 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
             );
             Fatal::new(ExitCode::Clock, what)
         })?;
-        let (times, wall_ns) = (
-            &self.status.batch_times,
-            timestamp.0 - self.clock.ahead_ns(),
-        );
+        let (times, wall_ns) = (&self.status.batch_times, timestamp.0 - self.clock.ahead_ns());
         times.handle_sequenced(self.tail.next_index, frames, wall_ns, now);
-        self.status
-            .set_clock_agrees_at_ns(self.clock.agrees_at_ns());
+        self.status.set_clock_agrees_at_ns(self.clock.agrees_at_ns());
         self.counters.steps_back.set(self.clock.steps_back());
         let Some(term) = self.term else {
             unreachable!("only a leader seals batches");
@@ -332,13 +318,7 @@ pub struct SequencerAgent<L, C> {
 
 impl<L: BatchLog, C: WallClock> SequencerAgent<L, C> {
     pub fn new(sequencer: Sequencer<L, C>, leadership: Arc<Leadership>) -> Self {
-        Self {
-            sequencer,
-            leadership,
-            decision: 0,
-            begins_with: None,
-            first_record: None,
-        }
+        Self { sequencer, leadership, decision: 0, begins_with: None, first_record: None }
     }
 
     #[cold]
@@ -381,10 +361,7 @@ impl<L: BatchLog, C: WallClock> Agent for SequencerAgent<L, C> {
             return Ok(1);
         }
         if let Some(record) = self.leadership.take_proposal() {
-            if !self
-                .sequencer
-                .seal_record(BatchKind::Membership, &record, now)?
-            {
+            if !self.sequencer.seal_record(BatchKind::Membership, &record, now)? {
                 self.leadership.propose(record);
             }
             return Ok(1);
@@ -395,9 +372,7 @@ impl<L: BatchLog, C: WallClock> Agent for SequencerAgent<L, C> {
     fn on_stop(&mut self, _: Now) -> Result<bool, Fatal> {
         let leads = self.sequencer.term.is_some();
         // A cluster node first transfers leadership, which needs this agent.
-        let has_all = self.begins_with.is_none()
-            && !self.sequencer.has_input()
-            && !self.leadership.is_clustered();
+        let has_all = self.begins_with.is_none() && !self.sequencer.has_input() && !self.leadership.is_clustered();
         Ok(self.decision != 0 && (!leads || has_all))
     }
 
@@ -465,10 +440,7 @@ mod tests {
             }
         }
         fn erase(&mut self) {
-            assert!(
-                self.0.lock().unwrap().open.is_empty(),
-                "sequenced records are never erased"
-            );
+            assert!(self.0.lock().unwrap().open.is_empty(), "sequenced records are never erased");
         }
     }
 
@@ -508,32 +480,20 @@ mod tests {
             &counters,
         );
         sequencer.lead(&lead(2, 4, 100));
-        Harness {
-            sequencer,
-            rings: producers,
-            shared,
-            status,
-            _directory: directory,
-        }
+        Harness { sequencer, rings: producers, shared, status, _directory: directory }
     }
 
     /// The log ends after batch `index`. In this fake, positions are sequence numbers.
     fn lead(term: u64, index: u64, next_sequence: u64) -> Lead {
         Lead {
             term: Term(term),
-            end: LogEnd {
-                index: LogIndex(index),
-                position: next_sequence,
-            },
+            end: LogEnd { index: LogIndex(index), position: next_sequence },
             begins_with: BatchKind::TermStart,
             timeline: None,
         }
     }
 
-    const WIDE: BatchLimits = BatchLimits {
-        records_max: 1000,
-        bytes_max: 60_000,
-    };
+    const WIDE: BatchLimits = BatchLimits { records_max: 1000, bytes_max: 60_000 };
     const NOW: Now = Now { monotonic_ns: 0 };
 
     fn push(ring: &mut Producer, session: u32, count: usize) {
@@ -542,15 +502,9 @@ mod tests {
 
     fn push_in(term: u32, ring: &mut Producer, session: u32, count: usize) {
         for _ in 0..count {
-            let source = Source {
-                session: SessionId(session),
-                ..Source::default()
-            };
+            let source = Source { session: SessionId(session), ..Source::default() };
             let space = ring.claim(64).unwrap();
-            let body = CancelOrder {
-                user_ref_num: 1,
-                quantity: 0,
-            };
+            let body = CancelOrder { user_ref_num: 1, quantity: 0 };
             let length = RecordWriter::new(space, source, &body).finish();
             ring.commit(term, length);
         }
@@ -562,29 +516,16 @@ mod tests {
         push(&mut harness.rings[0], 1, 100);
         push(&mut harness.rings[1], 2, 40);
         assert_eq!(harness.sequencer.do_work(NOW).unwrap(), 140);
-        assert_eq!(
-            harness.sequencer.do_work(NOW).unwrap(),
-            0,
-            "an idle sequencer seals nothing"
-        );
+        assert_eq!(harness.sequencer.do_work(NOW).unwrap(), 0, "an idle sequencer seals nothing");
         push(&mut harness.rings[1], 2, 1);
         harness.sequencer.do_work(NOW).unwrap();
         let shared = harness.shared.lock().unwrap();
         let (records, seal) = &shared.sealed[0];
         assert_eq!(records.len(), 140);
         let budget = RING_BUDGET as usize;
-        assert!(
-            records[..budget].iter().all(|s| *s == 1),
-            "the first ring's budget"
-        );
-        assert!(
-            records[budget..2 * budget].iter().all(|s| *s == 2),
-            "then the second ring's"
-        );
-        assert_eq!(
-            (seal.index.0, seal.first_sequence.0, seal.term.0),
-            (5, 100, 2)
-        );
+        assert!(records[..budget].iter().all(|s| *s == 1), "the first ring's budget");
+        assert!(records[budget..2 * budget].iter().all(|s| *s == 2), "then the second ring's");
+        assert_eq!((seal.index.0, seal.first_sequence.0, seal.term.0), (5, 100, 2));
         let (_, seal) = &shared.sealed[1];
         assert_eq!((seal.index.0, seal.first_sequence.0), (6, 240));
         assert!(shared.sealed[0].1.timestamp < seal.timestamp);
@@ -592,31 +533,15 @@ mod tests {
 
     #[test]
     fn splits_input_at_batch_limits() {
-        let mut harness = harness(
-            1,
-            BatchLimits {
-                records_max: 10,
-                bytes_max: 60_000,
-            },
-        );
+        let mut harness = harness(1, BatchLimits { records_max: 10, bytes_max: 60_000 });
         push(&mut harness.rings[0], 1, 25);
         for expected in [10, 10, 5, 0] {
             assert_eq!(harness.sequencer.do_work(NOW).unwrap(), expected);
         }
-        let mut harness = self::harness(
-            1,
-            BatchLimits {
-                records_max: 1000,
-                bytes_max: 100,
-            },
-        );
+        let mut harness = self::harness(1, BatchLimits { records_max: 1000, bytes_max: 100 });
         push(&mut harness.rings[0], 1, 7);
         for expected in [3, 3, 1] {
-            assert_eq!(
-                harness.sequencer.do_work(NOW).unwrap(),
-                expected,
-                "3 records of 32 bytes fit 100"
-            );
+            assert_eq!(harness.sequencer.do_work(NOW).unwrap(), expected, "3 records of 32 bytes fit 100");
         }
     }
 
@@ -639,10 +564,7 @@ mod tests {
         assert_eq!(harness.sequencer.counters.malformed.get(), 1);
         assert!(harness.rings[0].push(2, b"garbage!garbage!garbage!garbage!"));
         assert_eq!(harness.sequencer.do_work(NOW).unwrap(), 0);
-        assert!(
-            !harness.sequencer.has_input(),
-            "a lone malformed record is dropped too"
-        );
+        assert!(!harness.sequencer.has_input(), "a lone malformed record is dropped too");
         assert_eq!(harness.shared.lock().unwrap().sealed.len(), 1);
     }
 
@@ -650,11 +572,7 @@ mod tests {
     #[test]
     fn a_due_deadline_seals_an_empty_batch() {
         let mut harness = harness(1, WIDE);
-        let set = |at| {
-            harness
-                .status
-                .set_applied(AppliedDigest::default(), Sequence(0), Some(Timestamp(at)))
-        };
+        let set = |at| harness.status.set_applied(AppliedDigest::default(), Sequence(0), Some(Timestamp(at)));
         set(2_000);
         assert_eq!(harness.sequencer.do_work(NOW).unwrap(), 0);
         set(999);
@@ -671,10 +589,7 @@ mod tests {
     fn an_idle_leader_does_not_run_ahead_of_the_engine() {
         let mut harness = harness(1, WIDE);
         let set = |index, at| {
-            let applied = AppliedDigest {
-                index: LogIndex(index),
-                ..AppliedDigest::default()
-            };
+            let applied = AppliedDigest { index: LogIndex(index), ..AppliedDigest::default() };
             let at = Some(Timestamp(at));
             harness.status.set_applied(applied, Sequence(0), at);
         };
@@ -695,13 +610,7 @@ mod tests {
     /// later. It then sequenced orders that clients had abandoned.
     #[test]
     fn new_term_drops_stale_records_and_resumes_at_log_end() {
-        let Harness {
-            sequencer,
-            mut rings,
-            shared,
-            status,
-            _directory,
-        } = harness(1, WIDE);
+        let Harness { sequencer, mut rings, shared, status, _directory } = harness(1, WIDE);
         let leadership = Arc::new(Leadership::default());
         let mut agent = SequencerAgent::new(sequencer, Arc::clone(&leadership));
         let mut step = || agent.do_work(NOW).unwrap();
@@ -734,12 +643,8 @@ mod tests {
                 (numbers, records.as_slice())
             })
             .collect();
-        let expected: [(_, &[u32]); 4] = [
-            ((2, 5, 100), &[]),
-            ((2, 6, 100), &[1, 1, 1]),
-            ((5, 91, 3_000), &[]),
-            ((5, 92, 3_000), &[9, 9]),
-        ];
+        let expected: [(_, &[u32]); 4] =
+            [((2, 5, 100), &[]), ((2, 6, 100), &[1, 1, 1]), ((5, 91, 3_000), &[]), ((5, 92, 3_000), &[9, 9])];
         assert_eq!(seals, expected);
         assert_eq!(agent.sequencer.counters.outdated.get(), 7);
     }
@@ -752,8 +657,7 @@ mod tests {
         let harness = harness(1, WIDE);
         let leadership = Arc::new(Leadership::default());
         let consensus = Arc::clone(&leadership);
-        harness.shared.lock().unwrap().interruption =
-            Some(Box::new(move || consensus.decide(Some(lead(2, 4, 100)))));
+        harness.shared.lock().unwrap().interruption = Some(Box::new(move || consensus.decide(Some(lead(2, 4, 100)))));
         let mut agent = SequencerAgent::new(harness.sequencer, Arc::clone(&leadership));
         leadership.decide(None);
         (0..3).for_each(|_| _ = agent.do_work(NOW).unwrap());

@@ -115,12 +115,7 @@ impl EgressSink {
         for _ in 0..DRAIN_FRAMES_MAX {
             let at = self.spill_read;
             let word = |at: usize| {
-                u32::from_le_bytes([
-                    self.spill[at],
-                    self.spill[at + 1],
-                    self.spill[at + 2],
-                    self.spill[at + 3],
-                ])
+                u32::from_le_bytes([self.spill[at], self.spill[at + 1], self.spill[at + 2], self.spill[at + 3]])
             };
             let (tag, length) = (word(at), word(at + 4) as usize);
             if !self.ring.push(tag, &self.spill[at + 8..at + 8 + length]) {
@@ -262,16 +257,10 @@ mod tests {
         let mut consumer = consumers.pop().unwrap();
         let mut sink = EgressSink::new(producer, CHUNK_BYTES);
         for number in 1..=20_000 {
-            let to = Delivery {
-                session: SessionId(1),
-                number: StreamNumber(number),
-                time_ns: 7,
-            };
+            let to = Delivery { session: SessionId(1), number: StreamNumber(number), time_ns: 7 };
             sink.deliver(&to, Event::System(SystemEventCode::StartOfDay));
         }
-        sink.control(&Control::DayClosed {
-            session_name: *b"         1",
-        });
+        sink.control(&Control::DayClosed { session_name: *b"         1" });
         assert!(sink.spilled_length() > 3 * CHUNK_BYTES);
         assert_eq!(sink.spill.capacity(), CHUNK_BYTES);
         assert_eq!(sink.frames(), 20_001);

@@ -169,23 +169,16 @@ impl Status {
     }
 
     /// Only the engine calls this.
-    pub fn set_applied(
-        &self,
-        applied: AppliedDigest,
-        sequence: Sequence,
-        next_deadline: Option<Timestamp>,
-    ) {
+    pub fn set_applied(&self, applied: AppliedDigest, sequence: Sequence, next_deadline: Option<Timestamp>) {
         let version = self.version.load(Ordering::Relaxed);
         self.version.store(version + 1, Ordering::Relaxed);
         fence(Ordering::Release);
         self.applied_index.store(applied.index.0, Ordering::Relaxed);
         self.digest.store(applied.digest, Ordering::Relaxed);
-        self.feature_set
-            .store(applied.feature_set, Ordering::Relaxed);
+        self.feature_set.store(applied.feature_set, Ordering::Relaxed);
         self.version.store(version + 2, Ordering::Release);
         self.applied_sequence.store(sequence.0, Ordering::Release);
-        self.deadline_ns
-            .store(next_deadline.map_or(u64::MAX, |t| t.0), Ordering::Relaxed);
+        self.deadline_ns.store(next_deadline.map_or(u64::MAX, |t| t.0), Ordering::Relaxed);
     }
 
     /// Only the engine calls this. A new value shows that it is not hung, even if it has completed
@@ -283,8 +276,7 @@ impl Status {
 
     /// Only the control thread of a cluster node calls this. Returns the previous value.
     pub fn set_client_interface_down(&self, is_down: bool) -> bool {
-        self.client_interface_is_down
-            .swap(is_down, Ordering::Relaxed)
+        self.client_interface_is_down.swap(is_down, Ordering::Relaxed)
     }
 
     pub fn is_client_interface_down(&self) -> bool {
@@ -293,9 +285,7 @@ impl Status {
 
     /// The IP addresses in this node's advertised address for clients. Consensus resolves them, and control watches them.
     pub fn client_ips(&self) -> MutexGuard<'_, Vec<IpAddr>> {
-        self.client_ips
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.client_ips.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Only the control thread of a cluster node calls this: the node accepts logins in `term`.
@@ -354,8 +344,7 @@ impl Status {
     /// once.
     pub fn set_may_defer_writes(&self, may_defer_writes: bool) {
         if may_defer_writes != self.may_defer_writes() {
-            self.may_defer_writes
-                .store(may_defer_writes, Ordering::Relaxed);
+            self.may_defer_writes.store(may_defer_writes, Ordering::Relaxed);
         }
     }
 
@@ -385,11 +374,7 @@ impl Status {
         };
         fence(Ordering::Acquire);
         let stable = before.is_multiple_of(2) && before == self.version.load(Ordering::Relaxed);
-        if stable {
-            applied
-        } else {
-            AppliedDigest::default()
-        }
+        if stable { applied } else { AppliedDigest::default() }
     }
 
     pub fn applied_index(&self) -> LogIndex {
@@ -432,8 +417,7 @@ impl Status {
 
     /// Sets the term whose records the sequencer accepts, or none. Only the sequencer calls this.
     pub fn set_leading(&self, term: Option<Term>) {
-        self.leading_term
-            .store(term.map_or(0, |term| term.0), Ordering::Release);
+        self.leading_term.store(term.map_or(0, |term| term.0), Ordering::Release);
     }
 
     /// The term in which this node leads. `None` if it does not lead.
@@ -452,11 +436,7 @@ impl Status {
     /// [`Self::term_tag`] for order entry: also 0 while output to clients is suppressed.
     #[inline]
     pub fn client_tag(&self) -> u32 {
-        if !self.is_silent() {
-            self.term_tag()
-        } else {
-            0
-        }
+        if !self.is_silent() { self.term_tag() } else { 0 }
     }
 
     /// Only consensus calls this.

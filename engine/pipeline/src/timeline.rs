@@ -31,10 +31,5 @@ pub fn start(platform: &dyn Platform) -> StartTimeline {
         timeline,
         "possible data loss: starting a new timeline. Clients get End of Session and a new session name"
     );
-    StartTimeline {
-        first_reference: first,
-        first_match: first,
-        timeline,
-        _reserved: 0,
-    }
+    StartTimeline { first_reference: first, first_match: first, timeline, _reserved: 0 }
 }

@@ -57,12 +57,7 @@ impl Tally {
 
     pub fn count_control(&mut self, control: &Control) {
         use FeatureChange::{Activated, Guarded, Reverted};
-        if let Control::FeatureChanged {
-            instrument,
-            why: Activated | Reverted | Guarded,
-            refusal: None,
-            ..
-        } = control
+        if let Control::FeatureChanged { instrument, why: Activated | Reverted | Guarded, refusal: None, .. } = control
         {
             self.feature_changes += u64::from(instrument.0 == 0);
         }
@@ -110,15 +105,7 @@ impl TradingMetrics {
             features: counters.family(CounterId::FeatureActive),
             day_open: counters.counter(CounterId::DayOpen),
             cancel_only_window: counters.counter(CounterId::CancelOnlyWindow),
-            used: [
-                "open_orders",
-                "instruments",
-                "sessions",
-                "firms",
-                "price_levels",
-                "positions",
-            ]
-            .map(used),
+            used: ["open_orders", "instruments", "sessions", "firms", "price_levels", "positions"].map(used),
             limits: counters.family(CounterId::CapacityLimit),
         };
         metrics.publish_state(machine);
@@ -146,13 +133,7 @@ impl TradingMetrics {
 
     /// Call it between two batches.
     #[cold]
-    pub fn publish(
-        &mut self,
-        now: Now,
-        machine: &StateMachine,
-        tally: &mut Tally,
-        status: &Status,
-    ) {
+    pub fn publish(&mut self, now: Now, machine: &StateMachine, tally: &mut Tally, status: &Status) {
         self.due_ns = now.monotonic_ns + PERIOD_NS;
         self.publish_tally(tally, status);
         self.publish_state(machine);
@@ -178,8 +159,7 @@ impl TradingMetrics {
 
     fn publish_state(&mut self, machine: &StateMachine) {
         self.day_open.set(machine.day().open.into());
-        self.cancel_only_window
-            .set(machine.cancel_only_until().is_some().into());
+        self.cancel_only_window.set(machine.cancel_only_until().is_some().into());
         for (gauge, feature) in self.features.iter().zip(&REGISTRY) {
             gauge.set(machine.feature_state(feature).active.is_some().into());
         }
@@ -204,8 +184,7 @@ impl TradingMetrics {
 /// The key and the limit of each capacity, in the order of [`CAPACITIES`].
 fn capacities(machine: &StateMachine) -> impl Iterator<Item = (&'static str, u32)> {
     let rows = machine.bounds().rows().into_iter();
-    rows.chain(machine.risk_bounds().rows())
-        .map(|(key, limit, _)| (key, limit))
+    rows.chain(machine.risk_bounds().rows()).map(|(key, limit, _)| (key, limit))
 }
 
 #[cfg(test)]
@@ -232,9 +211,6 @@ mod tests {
             }
         }
         metrics.publish(Now { monotonic_ns: 0 }, &machine, &mut tally, &status);
-        assert_eq!(
-            counters.labelled(CounterId::OrdersRejected, "halted").get(),
-            3
-        );
+        assert_eq!(counters.labelled(CounterId::OrdersRejected, "halted").get(), 3);
     }
 }

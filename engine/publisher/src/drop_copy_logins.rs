@@ -115,25 +115,12 @@ impl DropCopyLogins {
         let outcome = match verdict.finding {
             Finding::Right(session) | Finding::Cached(session) => {
                 (self.limits).record_success(user.padded(), verdict.address, now_ns);
-                let is_current = self
-                    .passwords
-                    .is_current(&user, verdict.credential_sequence);
-                is_current
-                    .then_some(session)
-                    .ok_or("the credential has just changed")
+                let is_current = self.passwords.is_current(&user, verdict.credential_sequence);
+                is_current.then_some(session).ok_or("the credential has just changed")
             }
             Finding::Wrong => {
-                (self.limits).record_failure(
-                    user.padded(),
-                    verdict.is_known,
-                    verdict.address,
-                    now_ns,
-                );
-                Err(if verdict.is_known {
-                    "wrong password"
-                } else {
-                    "unknown or suspended user"
-                })
+                (self.limits).record_failure(user.padded(), verdict.is_known, verdict.address, now_ns);
+                Err(if verdict.is_known { "wrong password" } else { "unknown or suspended user" })
             }
             Finding::Limited => Err("too many failed logins"),
         };
@@ -145,21 +132,14 @@ impl DropCopyLogins {
 
     fn grant(&mut self, verdict: &passwords::Verdict, session: u32) {
         let (connection, user) = (ConnectionId(verdict.connection), verdict.user);
-        let own: Vec<_> = (0..self.grants.len())
-            .filter(|at| self.grants[*at].user == user)
-            .collect();
+        let own: Vec<_> = (0..self.grants.len()).filter(|at| self.grants[*at].user == user).collect();
         if own.len() >= USER_CONNECTIONS_MAX {
             let oldest = self.grants.remove(own[0]);
             self.revoke(&oldest, TOO_MANY);
         }
-        self.grants.push(Grant {
-            connection,
-            user,
-            credential_sequence: verdict.credential_sequence,
-        });
+        self.grants.push(Grant { connection, user, credential_sequence: verdict.credential_sequence });
         tracing::info!(user = %name(&user), session, peer = %verdict.address, "drop copy user authenticated");
-        self.verdicts
-            .push_back((connection, Verdict::Granted(StreamId(session))));
+        self.verdicts.push_back((connection, Verdict::Granted(StreamId(session))));
     }
 
     /// `why` goes only to the event log.
@@ -174,16 +154,11 @@ impl DropCopyLogins {
     fn revoke(&mut self, grant: &Grant, why: &'static str) {
         self.revoked.add(1);
         tracing::info!(user = %name(&grant.user), why, "drop copy connection ended");
-        self.verdicts
-            .push_back((grant.connection, Verdict::Revoked(why)));
+        self.verdicts.push_back((grant.connection, Verdict::Revoked(why)));
     }
 
     fn revoke_outdated(&mut self) {
-        let is_outdated = |grant: &mut Grant| {
-            !self
-                .passwords
-                .is_current(&grant.user, grant.credential_sequence)
-        };
+        let is_outdated = |grant: &mut Grant| !self.passwords.is_current(&grant.user, grant.credential_sequence);
         let outdated: Vec<_> = self.grants.extract_if(.., is_outdated).collect();
         for grant in &outdated {
             self.revoke(grant, CHANGED);
@@ -197,13 +172,7 @@ fn name(user: &User) -> impl Display {
 }
 
 impl Authenticator for DropCopyLogins {
-    fn handle_login(
-        &mut self,
-        id: ConnectionId,
-        peer: SocketAddr,
-        request: &LoginRequest<'_>,
-        now_ns: u64,
-    ) {
+    fn handle_login(&mut self, id: ConnectionId, peer: SocketAddr, request: &LoginRequest<'_>, now_ns: u64) {
         let (user, address) = (request.user(), peer.ip());
         let allowance = self.limits.allowance(user.padded(), address, now_ns);
         if allowance == Allowance::Nothing {

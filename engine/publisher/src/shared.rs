@@ -50,11 +50,7 @@ struct SnapshotSlot {
 impl Shared {
     /// Takes the wakers of the two agents' threads; `None` for a thread that does not park.
     pub fn new(publisher: Option<Waker>, server: Option<Waker>) -> Self {
-        Self {
-            publisher,
-            server,
-            ..Self::default()
-        }
+        Self { publisher, server, ..Self::default() }
     }
 
     /// Whether the node has a leader and the publisher has caught up. False at the start.
@@ -99,9 +95,7 @@ impl Shared {
     pub fn deliver_snapshot(&self, ticket: Ticket, snapshot: Snapshot) {
         let slot = &self.snapshots[ticket.kind as usize];
         slot.delivered.store(ticket.number, Ordering::Relaxed);
-        let _replaced = (slot.result.lock())
-            .unwrap_or_else(PoisonError::into_inner)
-            .replace((ticket, snapshot));
+        let _replaced = (slot.result.lock()).unwrap_or_else(PoisonError::into_inner).replace((ticket, snapshot));
         self.wake_server();
     }
 
@@ -115,10 +109,7 @@ impl Shared {
 impl Snapshot {
     /// An empty snapshot of the trading session `session`.
     pub fn new(session: [u8; 10]) -> Self {
-        Self {
-            session,
-            packets: Vec::new(),
-        }
+        Self { session, packets: Vec::new() }
     }
 
     pub fn push(&mut self, message: &[u8]) {

@@ -29,13 +29,9 @@ mod store;
 
 pub use health::{Health, Restriction};
 pub use lockstep_record::{LogIndex, Term};
-pub use membership::{
-    AcknowledgePolicy, ChangeRefused, Membership, MembershipChange, NodeSet, VOTERS_MAX,
-};
+pub use membership::{AcknowledgePolicy, ChangeRefused, Membership, MembershipChange, NodeSet, VOTERS_MAX};
 pub use message::{Message, Outgoing};
-pub use node::{
-    Batches, Config, HardState, LogState, RaftNode, Refused, TailBatch, TransferRefused,
-};
+pub use node::{Batches, Config, HardState, LogState, RaftNode, Refused, TailBatch, TransferRefused};
 pub use status::{PeerStatus, Role, Status};
 
 /// A node id, from 1. A node that has lost its disk rejoins under a new id.
@@ -69,9 +65,6 @@ impl LogEntry {
     /// The end of this batch.
     #[inline]
     pub fn end(self) -> LogEnd {
-        LogEnd {
-            index: self.index,
-            position: self.position,
-        }
+        LogEnd { index: self.index, position: self.position }
     }
 }

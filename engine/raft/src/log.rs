@@ -34,13 +34,7 @@ impl Log {
     /// `terms`: the first batch of each term, ascending. The first entry is the oldest batch whose term is known. It is
     /// empty for an empty log. `last` must be on stable storage.
     pub fn new(terms: &[(LogIndex, Term)], last: LogEnd) -> Self {
-        let runs: Vec<_> = terms
-            .iter()
-            .map(|(index, term)| Run {
-                first: index.0,
-                term: term.0,
-            })
-            .collect();
+        let runs: Vec<_> = terms.iter().map(|(index, term)| Run { first: index.0, term: term.0 }).collect();
         let ascends = |pair: &[Run]| pair[0].first < pair[1].first && pair[0].term < pair[1].term;
         assert!(runs.windows(2).all(ascends), "terms do not ascend");
         let oldest = runs.first().map_or(0, |run| run.first);
@@ -104,10 +98,7 @@ impl Log {
         assert_eq!(entry.index.0, self.last + 1, "a batch is missing");
         assert!(entry.term.0 >= self.last_term(), "the term decreased");
         if entry.term.0 > self.last_term() {
-            self.runs.push(Run {
-                first: entry.index.0,
-                term: entry.term.0,
-            });
+            self.runs.push(Run { first: entry.index.0, term: entry.term.0 });
         }
         if let Some(end) = self.ends.back() {
             assert!(*end < entry.position, "the log position decreased");
@@ -144,10 +135,7 @@ impl Log {
     /// Returns the end of batch `index`, which is now committed. Discards end positions that are no
     /// longer needed.
     pub fn commit(&mut self, index: u64) -> LogEnd {
-        let end = LogEnd {
-            index: LogIndex(index),
-            position: self.ends[(index - self.ends_first) as usize],
-        };
+        let end = LogEnd { index: LogIndex(index), position: self.ends[(index - self.ends_first) as usize] };
         let done = index.min(self.stored);
         // One end is kept, to check the position of the next batch.
         while self.ends_first < done {
@@ -163,10 +151,7 @@ impl Log {
         let Some(known) = self.runs.first().copied().filter(|_| self.oldest != 0) else {
             return;
         };
-        let older = terms.iter().map(|(index, term)| Run {
-            first: index.0,
-            term: term.0,
-        });
+        let older = terms.iter().map(|(index, term)| Run { first: index.0, term: term.0 });
         let mut runs: Vec<_> = older.filter(|run| run.first < known.first).collect();
         let Some(oldest) = runs.first().map(|run| run.first) else {
             return;
@@ -195,18 +180,11 @@ mod tests {
     use super::*;
 
     fn entry(index: u64, term: u64) -> LogEntry {
-        LogEntry {
-            index: LogIndex(index),
-            term: Term(term),
-            position: index * 100,
-        }
+        LogEntry { index: LogIndex(index), term: Term(term), position: index * 100 }
     }
 
     fn log() -> Log {
-        let end = LogEnd {
-            index: LogIndex(6),
-            position: 600,
-        };
+        let end = LogEnd { index: LogIndex(6), position: 600 };
         let terms = [(1, 1), (4, 3)].map(|(index, term)| (LogIndex(index), Term(term)));
         let mut log = Log::new(&terms, end);
         log.push(entry(7, 3));
@@ -274,10 +252,7 @@ mod tests {
     fn trim_keeps_term_of_preceding_batch() {
         let mut log = log();
         log.trim(5);
-        assert_eq!(
-            (log.term(4), log.term(5), log.term(8)),
-            (None, Some(3), Some(5))
-        );
+        assert_eq!((log.term(4), log.term(5), log.term(8)), (None, Some(3), Some(5)));
         assert_eq!(log.first_to_send(), 6);
         assert_eq!(log.term(0), None);
     }

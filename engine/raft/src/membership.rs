@@ -36,10 +36,7 @@ pub struct NodeSet {
 }
 
 impl NodeSet {
-    pub const EMPTY: Self = Self {
-        nodes: [NodeId(0); VOTERS_MAX],
-        count: 0,
-    };
+    pub const EMPTY: Self = Self { nodes: [NodeId(0); VOTERS_MAX], count: 0 };
 
     /// `None` if an id is 0, or if there are more than [`VOTERS_MAX`]. Duplicates are ignored.
     pub fn new(nodes: &[NodeId]) -> Option<Self> {
@@ -170,9 +167,7 @@ pub enum ChangeRefused {
     NotLearner(NodeId),
     #[error("node {0} has not caught up yet")]
     NotCaughtUp(NodeId),
-    #[error(
-        "node id {node} is taken or was removed, and ids are never reused: a new node needs an id above {highest}"
-    )]
+    #[error("node id {node} is taken or was removed, and ids are never reused: a new node needs an id above {highest}")]
     Used { node: NodeId, highest: NodeId },
     #[error(
         "too few of the new voters respond and make progress, so quorum would be lost: start the nodes {0:?}, or repair them"
@@ -204,9 +199,7 @@ pub enum ChangeRefused {
          {missing} is lost, remove or replace it first"
     )]
     NotReached { new: NodeId, missing: NodeId },
-    #[error(
-        "node {0} is neither a standby nor a voter: `lockstep cluster status` shows the standbys"
-    )]
+    #[error("node {0} is neither a standby nor a voter: `lockstep cluster status` shows the standbys")]
     NotStandby(NodeId),
     #[error(
         "standby {0} does not respond: start it or repair the network to it. If it is lost: `lockstep cluster remove {0}`"
@@ -229,11 +222,7 @@ impl Membership {
     /// [`VOTERS_MAX`], or if an id is 0.
     pub fn with_voters(voters: &[NodeId]) -> Option<Self> {
         let voters = NodeSet::new(voters).filter(|set| !set.is_empty())?;
-        Some(Self {
-            voters,
-            highest_node: voters.iter().max()?,
-            ..Self::default()
-        })
+        Some(Self { voters, highest_node: voters.iter().max()?, ..Self::default() })
     }
 
     pub fn with_policy(self, policy: AcknowledgePolicy) -> Self {
@@ -277,11 +266,7 @@ impl Membership {
 
     /// This membership without the leaving voters.
     pub(crate) fn without_leaving(self) -> Self {
-        Self {
-            leaving_voters: NodeSet::EMPTY,
-            leaving_stay: false,
-            ..self
-        }
+        Self { leaving_voters: NodeSet::EMPTY, leaving_stay: false, ..self }
     }
 
     /// The membership after the forced promotion of `node`, in a new timeline.
@@ -289,13 +274,7 @@ impl Membership {
         let mut voters = NodeSet::EMPTY;
         let fits = voters.insert(node);
         debug_assert!(fits, "node 0");
-        Self {
-            voters,
-            policy: self.policy,
-            timeline_id,
-            highest_node: self.highest_node.max(node),
-            ..Self::default()
-        }
+        Self { voters, policy: self.policy, timeline_id, highest_node: self.highest_node.max(node), ..Self::default() }
     }
 
     /// Whether this membership is consistent. Check each one that comes from a file or a peer.
@@ -342,9 +321,7 @@ impl Membership {
             MembershipChange::SetPolicy(policy) if policy == self.policy => {
                 return Err(ChangeRefused::HasPolicy);
             }
-            MembershipChange::SetPolicy(AcknowledgePolicy::Replicated)
-                if self.voters.len() == 1 =>
-            {
+            MembershipChange::SetPolicy(AcknowledgePolicy::Replicated) if self.voters.len() == 1 => {
                 return Err(ChangeRefused::QuorumOfOne);
             }
             MembershipChange::SetPolicy(policy) => return Ok(self.with_policy(policy)),
@@ -373,10 +350,7 @@ impl Membership {
         }
         self.learners.remove(node);
         self.standbys.remove(node);
-        self.voters
-            .insert(node)
-            .then_some(())
-            .ok_or(ChangeRefused::Full)
+        self.voters.insert(node).then_some(()).ok_or(ChangeRefused::Full)
     }
 
     fn switch_site(&mut self) -> Result<(), ChangeRefused> {
@@ -390,11 +364,7 @@ impl Membership {
         }
         self.standbys = NodeSet::EMPTY;
         self.leaving_stay = true;
-        if self.learners.len() + before.len() > VOTERS_MAX {
-            Err(ChangeRefused::Full)
-        } else {
-            Ok(())
-        }
+        if self.learners.len() + before.len() > VOTERS_MAX { Err(ChangeRefused::Full) } else { Ok(()) }
     }
 
     fn remove_voter(&mut self, node: NodeId) -> Result<(), ChangeRefused> {
@@ -420,14 +390,9 @@ mod tests {
 
     #[test]
     fn a_node_is_replaced_in_two_steps() {
-        let with_learner = cluster()
-            .with(MembershipChange::AddLearner(NodeId(9)))
-            .unwrap();
+        let with_learner = cluster().with(MembershipChange::AddLearner(NodeId(9))).unwrap();
         assert!(!with_learner.is_voter(NodeId(9)));
-        let replace = MembershipChange::Replace {
-            old: NodeId(2),
-            new: NodeId(9),
-        };
+        let replace = MembershipChange::Replace { old: NodeId(2), new: NodeId(9) };
         let joint = with_learner.with(replace).unwrap();
         assert_eq!(joint.voters.as_slice(), nodes(&[1, 3, 9]));
         assert_eq!(joint.leaving_voters.as_slice(), nodes(&[1, 2, 3]));
@@ -439,15 +404,10 @@ mod tests {
     /// Two sites swap their roles, and swap them back.
     #[test]
     fn site_switch_is_reversible() {
-        assert_eq!(
-            cluster().with(MembershipChange::SwitchSite),
-            Err(ChangeRefused::NoStandby)
-        );
-        let both = [4, 5].into_iter().fold(cluster(), |cluster, node| {
-            cluster
-                .with(MembershipChange::AddStandby(NodeId(node)))
-                .unwrap()
-        });
+        assert_eq!(cluster().with(MembershipChange::SwitchSite), Err(ChangeRefused::NoStandby));
+        let both = [4, 5]
+            .into_iter()
+            .fold(cluster(), |cluster, node| cluster.with(MembershipChange::AddStandby(NodeId(node))).unwrap());
         let joint = both.with(MembershipChange::SwitchSite).unwrap();
         assert!(joint.is_valid() && joint.learners.is_empty());
         assert_eq!(joint.leaving_voters.as_slice(), nodes(&[1, 2, 3]));
@@ -470,10 +430,7 @@ mod tests {
         let two = three.with(RemoveVoter(NodeId(3))).unwrap().completed();
         assert_eq!(two.policy, replicated);
         let with_standby = three.with(AddStandby(NodeId(4))).unwrap();
-        for joint in [
-            two.with(RemoveVoter(NodeId(2))),
-            with_standby.with(SwitchSite),
-        ] {
+        for joint in [two.with(RemoveVoter(NodeId(2))), with_standby.with(SwitchSite)] {
             let joint = joint.unwrap();
             assert_eq!(joint.policy, AcknowledgePolicy::Durable);
             let weakened = joint.completed().with(SetPolicy(replicated));
@@ -487,33 +444,13 @@ mod tests {
         let check = |membership: Membership, change, refused| {
             assert_eq!(membership.with(change), Err(refused));
         };
-        check(
-            cluster(),
-            MembershipChange::AddLearner(two),
-            ChangeRefused::IsMember(two),
-        );
-        check(
-            cluster(),
-            MembershipChange::Promote(two),
-            ChangeRefused::NotLearner(two),
-        );
-        check(
-            cluster(),
-            MembershipChange::RemoveLearner(two),
-            ChangeRefused::NotLearner(two),
-        );
+        check(cluster(), MembershipChange::AddLearner(two), ChangeRefused::IsMember(two));
+        check(cluster(), MembershipChange::Promote(two), ChangeRefused::NotLearner(two));
+        check(cluster(), MembershipChange::RemoveLearner(two), ChangeRefused::NotLearner(two));
         let nine = NodeId(9);
-        check(
-            cluster(),
-            MembershipChange::RemoveVoter(nine),
-            ChangeRefused::NotVoter(nine),
-        );
+        check(cluster(), MembershipChange::RemoveVoter(nine), ChangeRefused::NotVoter(nine));
         let single = Membership::with_voters(&nodes(&[2])).unwrap();
-        check(
-            single,
-            MembershipChange::RemoveVoter(two),
-            ChangeRefused::NoVoter,
-        );
+        check(single, MembershipChange::RemoveVoter(two), ChangeRefused::NoVoter);
         let full = Membership::with_voters(&nodes(&[1, 2, 3, 4, 5, 6, 7])).unwrap();
         let more = full.with(MembershipChange::AddLearner(nine)).unwrap();
         check(more, MembershipChange::Promote(nine), ChangeRefused::Full);

@@ -94,15 +94,8 @@ impl Append {
     /// `last`.
     pub fn split_after(self, index: LogIndex) -> (Self, Self) {
         assert!(self.previous < index && index < self.last);
-        let first = Self {
-            last: index,
-            ..self
-        };
-        let second = Self {
-            previous: index,
-            previous_term: self.batch_term,
-            ..self
-        };
+        let first = Self { last: index, ..self };
+        let second = Self { previous: index, previous_term: self.batch_term, ..self };
         (first, second)
     }
 }
@@ -212,9 +205,7 @@ impl Message {
 
     /// Never panics, whatever the input.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let bytes: &[u8; MESSAGE_LENGTH] = bytes
-            .try_into()
-            .map_err(|_| DecodeError::Length { found: bytes.len() })?;
+        let bytes: &[u8; MESSAGE_LENGTH] = bytes.try_into().map_err(|_| DecodeError::Length { found: bytes.len() })?;
         let version = u16::from_le_bytes([bytes[0], bytes[1]]);
         if version != MESSAGE_VERSION {
             return Err(DecodeError::Version { found: version });
@@ -236,10 +227,7 @@ impl Message {
         if term == 0 || term > NUMBER_MAX {
             return Err(DecodeError::Number);
         }
-        let message = Self {
-            term: Term(term),
-            body: Body::from_raw(&raw)?,
-        };
+        let message = Self { term: Term(term), body: Body::from_raw(&raw)? };
         message.check()?;
         Ok(message)
     }
@@ -263,10 +251,7 @@ impl Message {
             Body::Heartbeat(heartbeat) => heartbeat.commit <= heartbeat.last,
             Body::HeartbeatReply(reply) => reply.incarnation != 0,
             Body::Successor(node) => node.0 != 0,
-            Body::PreVoteReply(_)
-            | Body::VoteReply(_)
-            | Body::RestrictedVote(_)
-            | Body::TimeoutNow => true,
+            Body::PreVoteReply(_) | Body::VoteReply(_) | Body::RestrictedVote(_) | Body::TimeoutNow => true,
         };
         is_valid.then_some(()).ok_or(DecodeError::Range)
     }
@@ -274,12 +259,7 @@ impl Message {
 
 impl Body {
     fn to_raw(self) -> Raw {
-        let raw = |kind, flags, numbers| Raw {
-            kind,
-            flags,
-            health: 0,
-            numbers,
-        };
+        let raw = |kind, flags, numbers| Raw { kind, flags, health: 0, numbers };
         let with_state = |kind, state: NodeState, numbers| Raw {
             kind,
             flags: (u8::from(state.is_recovering) * RECOVERING)
@@ -294,27 +274,16 @@ impl Body {
             Self::Vote(v) => raw(3, v.flags(), v.numbers()),
             Self::VoteReply(v) => raw(4, v.flags(), v.numbers()),
             Self::Append(a) => {
-                let numbers = [
-                    a.previous.0,
-                    a.previous_term.0,
-                    a.last.0,
-                    a.batch_term.0,
-                    a.commit.0,
-                    0,
-                ];
+                let numbers = [a.previous.0, a.previous_term.0, a.last.0, a.batch_term.0, a.commit.0, 0];
                 raw(5, 0, numbers)
             }
-            Self::AppendReply(r) => {
-                with_state(6, r.state, [r.buffered.0, r.stored.0, r.commit.0, 0, 0, 0])
-            }
+            Self::AppendReply(r) => with_state(6, r.state, [r.buffered.0, r.stored.0, r.commit.0, 0, 0, 0]),
             Self::Mismatch(m) => {
                 let numbers = [m.refused.0, m.hint.0, m.hint_term.0, m.commit.0, 0, 0];
                 with_state(7, m.state, numbers)
             }
             Self::Heartbeat(h) => raw(8, 0, [h.commit.0, h.last.0, h.incarnation, 0, 0, 0]),
-            Self::HeartbeatReply(r) => {
-                with_state(9, r.state, [r.commit.0, r.incarnation, 0, 0, 0, 0])
-            }
+            Self::HeartbeatReply(r) => with_state(9, r.state, [r.commit.0, r.incarnation, 0, 0, 0, 0]),
             Self::TimeoutNow => raw(10, 0, [0; 6]),
             Self::Successor(node) => raw(11, 0, [node.0, 0, 0, 0, 0, 0]),
             Self::RestrictedVote(v) => {
@@ -350,9 +319,8 @@ impl Body {
             found => return Err(DecodeError::Kind { found }),
         };
         let health = Health::from_bits(raw.health).ok_or(DecodeError::Reserved)?;
-        let is_clean = raw.flags & !flags == 0
-            && numbers[used..].iter().all(|n| *n == 0)
-            && (has_state || raw.health == 0);
+        let is_clean =
+            raw.flags & !flags == 0 && numbers[used..].iter().all(|n| *n == 0) && (has_state || raw.health == 0);
         if !is_clean {
             return Err(DecodeError::Reserved);
         }
@@ -371,11 +339,7 @@ impl Body {
             commit_term: term(3),
             is_transfer: raw.flags & CAMPAIGN_TRANSFER != 0,
         };
-        let reply = VoteReply {
-            granted: raw.flags & GRANTED != 0,
-            commit: index(0),
-            commit_term: term(1),
-        };
+        let reply = VoteReply { granted: raw.flags & GRANTED != 0, commit: index(0), commit_term: term(1) };
         Ok(match raw.kind {
             1 => Self::PreVote(request),
             2 => Self::PreVoteReply(reply),
@@ -388,12 +352,7 @@ impl Body {
                 batch_term: term(3),
                 commit: index(4),
             }),
-            6 => Self::AppendReply(AppendReply {
-                buffered: index(0),
-                stored: index(1),
-                commit: index(2),
-                state,
-            }),
+            6 => Self::AppendReply(AppendReply { buffered: index(0), stored: index(1), commit: index(2), state }),
             7 => Self::Mismatch(Mismatch {
                 refused: index(0),
                 hint: index(1),
@@ -401,16 +360,8 @@ impl Body {
                 commit: index(3),
                 state,
             }),
-            8 => Self::Heartbeat(Heartbeat {
-                commit: index(0),
-                last: index(1),
-                incarnation: numbers[2],
-            }),
-            9 => Self::HeartbeatReply(HeartbeatReply {
-                commit: index(0),
-                incarnation: numbers[1],
-                state,
-            }),
+            8 => Self::Heartbeat(Heartbeat { commit: index(0), last: index(1), incarnation: numbers[2] }),
+            9 => Self::HeartbeatReply(HeartbeatReply { commit: index(0), incarnation: numbers[1], state }),
             10 => Self::TimeoutNow,
             12 => Self::RestrictedVote(RestrictedVote {
                 is_pre_vote: raw.flags & PRE_VOTE != 0,

@@ -14,10 +14,7 @@ mod round;
 use crate::log::Log;
 use crate::message::{Message, NodeState, Outgoing};
 use crate::store::Store;
-use crate::{
-    AcknowledgePolicy, Health, LogEnd, LogEntry, LogIndex, Membership, NodeId, NodeSet,
-    Restriction, Term,
-};
+use crate::{AcknowledgePolicy, Health, LogEnd, LogEntry, LogIndex, Membership, NodeId, NodeSet, Restriction, Term};
 use follower::{IncomingBatches, Recovery};
 use leader::Peer;
 pub use leader::TransferRefused;
@@ -97,11 +94,7 @@ pub enum Refused {
     #[error(
         "batch {index} is committed here with term {ours}, but has term {theirs} on the leader: the logs have diverged"
     )]
-    ConflictsWithCommitted {
-        index: LogIndex,
-        ours: Term,
-        theirs: Term,
-    },
+    ConflictsWithCommitted { index: LogIndex, ours: Term, theirs: Term },
     #[error("the peer acknowledges batch {index}, but the log ends at {last}")]
     BeyondLog { index: LogIndex, last: LogIndex },
 }
@@ -183,13 +176,7 @@ pub struct RaftNode {
 impl RaftNode {
     /// `seed` must differ for every start of every node. `now_ns`, like every time in this crate,
     /// is from a monotonic clock.
-    pub fn new(
-        config: Config,
-        hard_state: HardState,
-        log: &LogState,
-        seed: u64,
-        now_ns: u64,
-    ) -> Self {
+    pub fn new(config: Config, hard_state: HardState, log: &LogState, seed: u64, now_ns: u64) -> Self {
         let raft = elections::new_raft(&config, hard_state, log);
         let incarnation = seed.max(1);
         let mut raft_node = Self {
@@ -240,10 +227,7 @@ impl RaftNode {
         }
         raft_node.log_mut().store(log.stored_position);
         raft_node.log_changed();
-        raft_node
-            .raft
-            .raft_log
-            .commit_to(log.committed_membership.0);
+        raft_node.raft.raft_log.commit_to(log.committed_membership.0);
         raft_node.update_peers();
         raft_node.advance();
         if log.membership.voters.as_slice() == [config.node] {
@@ -266,9 +250,8 @@ impl RaftNode {
     /// Like [`Self::poll_leadership`], but without side effects.
     #[inline]
     pub fn leadership(&self) -> Option<Term> {
-        let leads = self.raft.state == StateRole::Leader
-            && self.raft.lead_transferee.is_none()
-            && self.is_hard_state_safe();
+        let leads =
+            self.raft.state == StateRole::Leader && self.raft.lead_transferee.is_none() && self.is_hard_state_safe();
         leads.then_some(Term(self.raft.term))
     }
 
@@ -288,17 +271,11 @@ impl RaftNode {
     /// Reports a batch in this node's log buffer, either sealed by the sequencer or replicated from
     /// the leader.
     pub fn handle_appended(&mut self, entry: LogEntry) {
-        assert!(
-            self.truncating.is_none(),
-            "a batch was appended during a truncation"
-        );
+        assert!(self.truncating.is_none(), "a batch was appended during a truncation");
         self.log_mut().push(entry);
         self.log_changed();
         if self.raft.state == StateRole::Leader {
-            assert_eq!(
-                entry.term.0, self.raft.term,
-                "the leader appended a batch of another term"
-            );
+            assert_eq!(entry.term.0, self.raft.term, "the leader appended a batch of another term");
             self.send_due = true;
             if self.relies_on_memory() {
                 self.count_own();
@@ -373,10 +350,7 @@ impl RaftNode {
 
     /// Stores a vote in advance.
     fn store_vote_early(&mut self, term: u64, node: NodeId) {
-        let state = HardState {
-            term: Term(term),
-            vote: Some(node),
-        };
+        let state = HardState { term: Term(term), vote: Some(node) };
         let until_ns = self.now_ns + self.config.election_timeout_ns;
         self.early_vote = (term > self.raft.term).then_some(EarlyVote { state, until_ns });
     }
@@ -440,16 +414,14 @@ impl RaftNode {
     /// must record this, because a power loss erases such batches. An old acknowledgement may be
     /// counted later, so this stays true until all acknowledged batches are stored.
     pub fn has_unsynced_acks(&self) -> bool {
-        self.membership.policy == AcknowledgePolicy::Replicated
-            || self.log().stored() < self.memory_ack_index
+        self.membership.policy == AcknowledgePolicy::Replicated || self.log().stored() < self.memory_ack_index
     }
 
     /// Reports the value of [`Self::has_unsynced_acks`] that is in the hard state; do not call it
     /// while that is being written. This node's log buffer counts under
     /// [`AcknowledgePolicy::Replicated`] only if the value is true.
     pub fn set_acks_from_memory(&mut self, has_unsynced_acks: bool) {
-        let acks_from_memory =
-            has_unsynced_acks && self.membership.policy == AcknowledgePolicy::Replicated;
+        let acks_from_memory = has_unsynced_acks && self.membership.policy == AcknowledgePolicy::Replicated;
         if !acks_from_memory {
             self.stop_acks_from_memory();
         } else if !self.acks_from_memory {
@@ -536,8 +508,7 @@ impl RaftNode {
 
     /// Whether this node follows a leader that has missed several heartbeats, and may have failed.
     pub fn is_leader_silent(&self) -> bool {
-        let silent =
-            self.raft.election_elapsed >= SILENT_HEARTBEATS * self.raft.heartbeat_timeout();
+        let silent = self.raft.election_elapsed >= SILENT_HEARTBEATS * self.raft.heartbeat_timeout();
         !self.is_leader() && silent
     }
 
@@ -566,10 +537,7 @@ impl RaftNode {
 
     #[inline]
     fn hard_state(&self) -> HardState {
-        HardState {
-            term: Term(self.raft.term),
-            vote: (self.raft.vote != 0).then_some(NodeId(self.raft.vote)),
-        }
+        HardState { term: Term(self.raft.term), vote: (self.raft.vote != 0).then_some(NodeId(self.raft.vote)) }
     }
 
     fn send(&mut self, to: NodeId, message: Message) {

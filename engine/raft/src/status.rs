@@ -58,10 +58,7 @@ impl PeerStatus {
     /// Whether the peer is responsive, unrestricted and makes progress, so that a quorum can rely on it if it is a voter.
     pub fn supports_quorum(&self, now_ns: u64, silence_ns: u64) -> bool {
         let is_recent = |at_ns| now_ns.saturating_sub(at_ns) <= silence_ns;
-        !self.is_recovering
-            && !self.is_stalled
-            && self.health.counts()
-            && self.last_contact_ns.is_some_and(is_recent)
+        !self.is_recovering && !self.is_stalled && self.health.counts() && self.last_contact_ns.is_some_and(is_recent)
     }
 }
 
@@ -75,13 +72,10 @@ impl Status {
         let is_up = |member: NodeId| {
             member != node
                 && (member == self.node
-                    || self.peers.iter().any(|peer| {
-                        peer.node == member && peer.supports_quorum(now_ns, silence_ns)
-                    }))
+                    || self.peers.iter().any(|peer| peer.node == member && peer.supports_quorum(now_ns, silence_ns)))
         };
-        let majority = |set: &crate::NodeSet| {
-            set.is_empty() || set.iter().filter(|n| is_up(*n)).count() > set.len() / 2
-        };
+        let majority =
+            |set: &crate::NodeSet| set.is_empty() || set.iter().filter(|n| is_up(*n)).count() > set.len() / 2;
         Some(majority(&self.membership.voters) && majority(&self.membership.leaving_voters))
     }
 }

@@ -26,10 +26,7 @@ pub(crate) fn conf_state(membership: &Membership) -> ConfState {
 
 impl Storage for Store {
     fn initial_state(&self) -> Result<RaftState> {
-        Ok(RaftState::new(
-            self.start.clone(),
-            conf_state(&self.membership),
-        ))
+        Ok(RaftState::new(self.start.clone(), conf_state(&self.membership)))
     }
 
     fn entries(
@@ -45,10 +42,7 @@ impl Storage for Store {
         // `raft` only checks whether one of the entries is a configuration change.
         let is_membership = |index| self.memberships.iter().any(|(at, _)| *at == index);
         let entry = |index| {
-            let mut entry = Entry {
-                index,
-                ..Entry::default()
-            };
+            let mut entry = Entry { index, ..Entry::default() };
             if is_membership(index) {
                 entry.set_entry_type(EntryType::EntryConfChangeV2);
             }
@@ -58,9 +52,7 @@ impl Storage for Store {
     }
 
     fn term(&self, index: u64) -> Result<u64> {
-        self.log
-            .term(index)
-            .ok_or_else(|| StorageError::Compacted.into())
+        self.log.term(index).ok_or_else(|| StorageError::Compacted.into())
     }
 
     fn first_index(&self) -> Result<u64> {

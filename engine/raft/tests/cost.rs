@@ -5,8 +5,8 @@
 
 use lockstep_raft::message::Body;
 use lockstep_raft::{
-    AcknowledgePolicy, Config, HardState, LogEnd, LogEntry, LogIndex, LogState, Membership,
-    Message, NodeId, Outgoing, RaftNode, Term,
+    AcknowledgePolicy, Config, HardState, LogEnd, LogEntry, LogIndex, LogState, Membership, Message, NodeId, Outgoing,
+    RaftNode, Term,
 };
 use lockstep_testkit_alloc::thread_allocations;
 
@@ -23,11 +23,7 @@ fn node(at: usize) -> NodeId {
 }
 
 fn entry(index: u64, term: u64) -> LogEntry {
-    LogEntry {
-        index: LogIndex(index),
-        term: Term(term),
-        position: index * 256,
-    }
+    LogEntry { index: LogIndex(index), term: Term(term), position: index * 256 }
 }
 
 impl Trio {
@@ -35,29 +31,19 @@ impl Trio {
         let log = LogState {
             terms: Vec::new(),
             committed: LogEnd::default(),
-            membership: Membership::with_voters(&[node(0), node(1), node(2)])
-                .unwrap()
-                .with_policy(policy),
+            membership: Membership::with_voters(&[node(0), node(1), node(2)]).unwrap().with_policy(policy),
             committed_membership: LogIndex(0),
             tail: Vec::new(),
             stored_position: 0,
             restriction: None,
         };
         let raft_node = |at| {
-            let config = Config {
-                node: node(at),
-                heartbeat_ns: 10 * MS,
-                election_timeout_ns: 80 * MS,
-            };
+            let config = Config { node: node(at), heartbeat_ns: 10 * MS, election_timeout_ns: 80 * MS };
             let mut raft_node = RaftNode::new(config, HardState::default(), &log, at as u64 + 1, 0);
             raft_node.set_acks_from_memory(raft_node.has_unsynced_acks());
             raft_node
         };
-        let mut trio = Self {
-            nodes: (0..3).map(raft_node).collect(),
-            last: 0,
-            term: 0,
-        };
+        let mut trio = Self { nodes: (0..3).map(raft_node).collect(), last: 0, term: 0 };
         trio.elect();
         trio.replicate();
         // A new leader sends the commit index of its first batch immediately.
@@ -185,9 +171,7 @@ fn a_batch_for_two_followers_costs_the_leader_few_instructions() {
         return println!("SKIP: valgrind is not installed");
     }
     let text = String::from_utf8_lossy(&output.stderr);
-    let collected = text
-        .lines()
-        .find_map(|line| line.split("Collected : ").nth(1));
+    let collected = text.lines().find_map(|line| line.split("Collected : ").nth(1));
     let collected: u64 = collected.expect("a count").trim().parse().unwrap();
     let each = collected / (BATCHES + 5_000);
     println!("{each} instructions a batch");

@@ -1,12 +1,11 @@
 //! Peers send arbitrary messages. The node must handle or refuse each one, and never panic.
 
 use lockstep_raft::message::{
-    Append, AppendReply, Body, Heartbeat, HeartbeatReply, Mismatch, NodeState, VoteReply,
-    VoteRequest,
+    Append, AppendReply, Body, Heartbeat, HeartbeatReply, Mismatch, NodeState, VoteReply, VoteRequest,
 };
 use lockstep_raft::{
-    AcknowledgePolicy, Config, HardState, Health, LogEnd, LogEntry, LogIndex, LogState, Membership,
-    Message, NodeId, RaftNode, Restriction, Term,
+    AcknowledgePolicy, Config, HardState, Health, LogEnd, LogEntry, LogIndex, LogState, Membership, Message, NodeId,
+    RaftNode, Restriction, Term,
 };
 
 const MS: u64 = 1_000_000;
@@ -56,23 +55,11 @@ fn arbitrary_message(random: &mut Random, raft_node: &RaftNode) -> Option<Messag
                 commit_term: some_term(random),
                 is_transfer: random.is(3),
             };
-            if kind == 0 {
-                Body::PreVote(request)
-            } else {
-                Body::Vote(request)
-            }
+            if kind == 0 { Body::PreVote(request) } else { Body::Vote(request) }
         }
         kind @ (2 | 3) => {
-            let reply = VoteReply {
-                granted: random.is(2),
-                commit: index(random),
-                commit_term: some_term(random),
-            };
-            if kind == 2 {
-                Body::PreVoteReply(reply)
-            } else {
-                Body::VoteReply(reply)
-            }
+            let reply = VoteReply { granted: random.is(2), commit: index(random), commit_term: some_term(random) };
+            if kind == 2 { Body::PreVoteReply(reply) } else { Body::VoteReply(reply) }
         }
         4 => {
             let previous = index(random);
@@ -97,31 +84,16 @@ fn arbitrary_message(random: &mut Random, raft_node: &RaftNode) -> Option<Messag
             commit: index(random),
             state,
         }),
-        7 => Body::Heartbeat(Heartbeat {
-            commit: index(random),
-            last: index(random),
-            incarnation: random.below(3),
-        }),
-        8 => Body::HeartbeatReply(HeartbeatReply {
-            commit: index(random),
-            incarnation: random.below(3),
-            state,
-        }),
+        7 => Body::Heartbeat(Heartbeat { commit: index(random), last: index(random), incarnation: random.below(3) }),
+        8 => Body::HeartbeatReply(HeartbeatReply { commit: index(random), incarnation: random.below(3), state }),
         _ => Body::TimeoutNow,
     };
-    let message = Message {
-        term: some_term(random),
-        body,
-    };
+    let message = Message { term: some_term(random), body };
     Message::decode(&message.encode()).ok()
 }
 
 fn entry(index: u64, term: Term) -> LogEntry {
-    LogEntry {
-        index: LogIndex(index),
-        term,
-        position: index * 64,
-    }
+    LogEntry { index: LogIndex(index), term, position: index * 64 }
 }
 
 /// Drives the node as a correct caller would.
@@ -151,28 +123,18 @@ fn serve(raft_node: &mut RaftNode, begun: &mut Option<Term>, random: &mut Random
 fn run_seed(seed: u64) -> usize {
     let mut random = Random(lockstep_random::Random(seed));
     let voters = [NodeId(1), NodeId(2), NodeId(3)];
-    let policy = if random.is(2) {
-        AcknowledgePolicy::Durable
-    } else {
-        AcknowledgePolicy::Replicated
-    };
+    let policy = if random.is(2) { AcknowledgePolicy::Durable } else { AcknowledgePolicy::Replicated };
     let log = LogState {
         terms: Vec::new(),
         committed: LogEnd::default(),
-        membership: Membership::with_voters(&voters)
-            .unwrap()
-            .with_policy(policy),
+        membership: Membership::with_voters(&voters).unwrap().with_policy(policy),
         committed_membership: LogIndex(0),
         tail: Vec::new(),
         stored_position: 0,
         restriction: (random.is(5).then_some(Restriction::DataLoss))
             .or(seed.is_multiple_of(7).then_some(Restriction::TruncatedTail)),
     };
-    let config = Config {
-        node: NodeId(1),
-        heartbeat_ns: 10 * MS,
-        election_timeout_ns: 30 * MS,
-    };
+    let config = Config { node: NodeId(1), heartbeat_ns: 10 * MS, election_timeout_ns: 30 * MS };
     let mut raft_node = RaftNode::new(config, HardState::default(), &log, seed + 1, 0);
     raft_node.set_acks_from_memory(raft_node.has_unsynced_acks());
     let (mut now, mut begun, mut terms_led) = (0, None, 0);
@@ -186,9 +148,7 @@ fn run_seed(seed: u64) -> usize {
         };
         let before = begun;
         if let Ok(Some(taken)) = raft_node.handle_message(from, &message, now) {
-            let Body::Append(append) = message.body else {
-                panic!("batches without an append")
-            };
+            let Body::Append(append) = message.body else { panic!("batches without an append") };
             for index in taken.first.0..=taken.last.0 {
                 raft_node.handle_appended(entry(index, append.batch_term));
             }
@@ -206,8 +166,5 @@ fn no_message_causes_a_panic() {
         let run = std::panic::catch_unwind(|| run_seed(seed));
         terms_led += run.unwrap_or_else(|_| panic!("seed {seed}"));
     }
-    assert!(
-        terms_led > 2_000,
-        "leaders must receive invalid messages too"
-    );
+    assert!(terms_led > 2_000, "leaders must receive invalid messages too");
 }

@@ -134,10 +134,7 @@ mod tests {
     fn the_last_core_is_never_taken() {
         let seen = std::thread::spawn(|| {
             let all = cores().expect("cores");
-            (
-                keep_off(&all).expect("a mask"),
-                all == cores().expect("cores"),
-            )
+            (keep_off(&all).expect("a mask"), all == cores().expect("cores"))
         });
         assert_eq!(seen.join().expect("no panic"), (false, true));
     }

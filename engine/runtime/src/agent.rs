@@ -72,11 +72,7 @@ pub const STAGES_MAX: usize = 16;
 impl Stop {
     pub fn request(&self) {
         self.requested.store(true, Ordering::Release);
-        self.wakers
-            .get()
-            .into_iter()
-            .flatten()
-            .for_each(Waker::wake);
+        self.wakers.get().into_iter().flatten().for_each(Waker::wake);
     }
 
     /// Registers the threads that a request must wake. Call it once, before any thread starts.
@@ -119,9 +115,7 @@ impl Stop {
     /// Returns whether all earlier stages have finished.
     pub fn may_finish(&self, stage: usize) -> bool {
         self.notified.load(Ordering::Acquire) == self.agents.load(Ordering::Acquire)
-            && self.finished[..stage]
-                .iter()
-                .all(|f| f.load(Ordering::Acquire))
+            && self.finished[..stage].iter().all(|f| f.load(Ordering::Acquire))
     }
 
     pub fn set_finished(&self, stage: usize) {

@@ -86,13 +86,7 @@ impl<C: WallClock> BatchClock<C> {
     /// Continues a log whose last batch has the timestamp `previous`.
     pub fn new(clock: C, previous: Timestamp) -> Self {
         let ahead_ns = previous.0.saturating_sub(clock.now_ns());
-        Self {
-            clock,
-            previous,
-            ahead_ns,
-            steps_back: 0,
-            last: None,
-        }
+        Self { clock, previous, ahead_ns, steps_back: 0, last: None }
     }
 
     /// Continues the log after another node may have led. Its last batch has the timestamp `previous`. Changes of the
@@ -120,10 +114,7 @@ impl<C: WallClock> BatchClock<C> {
 
     fn stamp_at(&mut self, wall: u64, monotonic_ns: u64) -> Result<Timestamp, ClockStep> {
         let offset = i128::from(wall) - i128::from(monotonic_ns);
-        let last = self.last.unwrap_or(Reading {
-            monotonic_ns,
-            offset_ns: offset,
-        });
+        let last = self.last.unwrap_or(Reading { monotonic_ns, offset_ns: offset });
         let drift = i128::from(monotonic_ns.saturating_sub(last.monotonic_ns) / DRIFT);
         let reference = last.offset_ns + (offset - last.offset_ns).clamp(-drift, drift);
         let by_ns = offset - reference;
@@ -137,10 +128,7 @@ impl<C: WallClock> BatchClock<C> {
         }
         self.ahead_ns = ahead_ns;
         self.previous = Timestamp(at);
-        self.last = Some(Reading {
-            monotonic_ns,
-            offset_ns: reference,
-        });
+        self.last = Some(Reading { monotonic_ns, offset_ns: reference });
         Ok(self.previous)
     }
 
@@ -210,10 +198,7 @@ mod tests {
         }
         let mut clock = BatchClock::new(Frozen, Timestamp(999 * S));
         clock.previous = Timestamp(1_010 * S);
-        clock.last = Some(Reading {
-            monotonic_ns: 10 * S,
-            offset_ns: i128::from(1_000 * S),
-        });
+        clock.last = Some(Reading { monotonic_ns: 10 * S, offset_ns: i128::from(1_000 * S) });
         assert_eq!(clock.stamp(10 * S), Ok(Timestamp(1_030 * S)));
     }
 
@@ -271,11 +256,7 @@ mod tests {
         }
         assert_eq!(clock.ahead_ns(), 1, "an hour is caught up within eight");
         assert_eq!(clock.steps_back(), 0, "the clock was not set back since");
-        assert_eq!(
-            clock.now(8 * 3600 * S).0,
-            last.0,
-            "deadlines see the same time"
-        );
+        assert_eq!(clock.now(8 * 3600 * S).0, last.0, "deadlines see the same time");
     }
 
     /// Regression: the schedule used how far venue time had been ahead at the last batch, which was hours ago. So it opened
@@ -323,10 +304,7 @@ mod tests {
         let mut clock = at(1000, 0);
         for minute in 0..7 * 24 * 60 {
             let monotonic_ns = minute * 60 * S;
-            clock
-                .clock
-                .0
-                .set(1000 * S + monotonic_ns - monotonic_ns / 2000);
+            clock.clock.0.set(1000 * S + monotonic_ns - monotonic_ns / 2000);
             clock.stamp(monotonic_ns).unwrap();
             assert_eq!(clock.ahead_ns(), 0);
         }

@@ -129,10 +129,7 @@ pub struct Fatal {
 
 impl Fatal {
     pub fn new(code: ExitCode, message: impl Into<String>) -> Self {
-        Self {
-            code,
-            message: message.into(),
-        }
+        Self { code, message: message.into() }
     }
 
     /// A shutdown was requested before the node was running. This is not an error.

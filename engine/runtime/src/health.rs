@@ -75,10 +75,7 @@ pub enum Health {
     /// The process exists, but its heartbeat is older than [`HEARTBEAT_AGE_MAX`].
     Frozen { heartbeat_age: Duration },
     /// The process exists and its heartbeat is fresh. `state` is `None` if only another release has that state.
-    Up {
-        state: Option<NodeState>,
-        heartbeat_age: Duration,
-    },
+    Up { state: Option<NodeState>, heartbeat_age: Duration },
 }
 
 impl Health {
@@ -93,10 +90,7 @@ impl Health {
         } else if distance > HEARTBEAT_AGE_MAX {
             Self::Frozen { heartbeat_age }
         } else {
-            Self::Up {
-                state: NodeState::from_cell(state),
-                heartbeat_age,
-            }
+            Self::Up { state: NodeState::from_cell(state), heartbeat_age }
         }
     }
 

@@ -64,20 +64,14 @@ impl Distribution {
     pub fn from_cells(cells: impl IntoIterator<Item = u64>) -> Self {
         let mut cells = cells.into_iter();
         let mut next = || cells.next().unwrap_or(0);
-        Self {
-            counts: Box::new(std::array::from_fn(|_| next())),
-            sum_ns: next(),
-        }
+        Self { counts: Box::new(std::array::from_fn(|_| next())), sum_ns: next() }
     }
 
     /// The samples that were recorded after `earlier`, which must be a reading of the same process.
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
         let added = |bucket: usize| self.counts[bucket].saturating_sub(earlier.counts[bucket]);
-        Self {
-            counts: Box::new(std::array::from_fn(added)),
-            sum_ns: self.sum_ns.wrapping_sub(earlier.sum_ns),
-        }
+        Self { counts: Box::new(std::array::from_fn(added)), sum_ns: self.sum_ns.wrapping_sub(earlier.sum_ns) }
     }
 
     /// Number of samples.

@@ -14,9 +14,7 @@ const LABEL_LENGTH_MAX: usize = 63;
 pub const HOST_PORT_LENGTH_MAX: usize = NAME_LENGTH_MAX + ".:65535".len();
 
 /// A host name or IP address, and a port: `node1.example.com:9100`, `10.0.0.1:9100` or `[2001:db8::1]:9100`.
-#[derive(
-    Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Deserialize, Serialize, JsonSchema,
-)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(with = "String")]
 pub struct HostPort(Form);
@@ -74,12 +72,9 @@ impl HostPort {
 fn is_host_name(name: &str) -> bool {
     let name = name.strip_suffix('.').unwrap_or(name);
     let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
-    let is_label =
-        |label: &str| (1..=LABEL_LENGTH_MAX).contains(&label.len()) && label.bytes().all(is_valid);
+    let is_label = |label: &str| (1..=LABEL_LENGTH_MAX).contains(&label.len()) && label.bytes().all(is_valid);
     let last = name.rsplit('.').next().unwrap_or_default();
-    name.len() <= NAME_LENGTH_MAX
-        && name.split('.').all(is_label)
-        && !last.bytes().all(|byte| byte.is_ascii_digit())
+    name.len() <= NAME_LENGTH_MAX && name.split('.').all(is_label) && !last.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 impl FromStr for HostPort {
@@ -92,9 +87,7 @@ impl FromStr for HostPort {
         let parts = text.rsplit_once(':');
         let parts = parts.and_then(|(name, port)| Some((name, port.parse().ok()?)));
         match parts {
-            Some((name, port)) if is_host_name(name) => {
-                Ok(Self(Form::Name(name.to_ascii_lowercase(), port)))
-            }
+            Some((name, port)) if is_host_name(name) => Ok(Self(Form::Name(name.to_ascii_lowercase(), port))),
             _ => Err(format!(
                 "{text:?} is not HOST:PORT: write a host name of at most {NAME_LENGTH_MAX} characters or an IP address, and a port, \
                  as in node1.example.com:9100, 10.0.0.1:9100 or [2001:db8::1]:9100"
@@ -146,10 +139,7 @@ mod tests {
         }
         assert_eq!("Node1:7".parse::<HostPort>(), "node1:7".parse());
         let too_long = longest.replace(".:", "a:");
-        for text in [
-            "", "a", "a:", ":1", "a:65536", "a b:1", "a..b:1", "::1:7", "10.0.1:7", "ä:1",
-            &too_long,
-        ] {
+        for text in ["", "a", "a:", ":1", "a:65536", "a b:1", "a..b:1", "::1:7", "10.0.1:7", "ä:1", &too_long] {
             let error = text.parse::<HostPort>().unwrap_err();
             assert!(error.contains("HOST:PORT"), "{error}");
         }

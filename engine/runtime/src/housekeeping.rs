@@ -46,10 +46,7 @@ pub struct Housekeeping {
 impl Housekeeping {
     /// # Errors
     /// If the system does not report how much memory this process uses.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "reads /proc about the real process"
-    )]
+    #[expect(clippy::disallowed_methods, reason = "reads /proc about the real process")]
     pub fn new(
         counters: &Counters,
         allocation_count: Option<AllocationCount>,
@@ -118,10 +115,7 @@ mod tests {
         let before = resident_pages(&statm).unwrap();
         let touched = vec![1_u8; 64 << 20];
         let after = resident_pages(&statm).unwrap();
-        assert!(
-            before > 0 && after >= before + (32 << 20) / 4096,
-            "{before} {after}"
-        );
+        assert!(before > 0 && after >= before + (32 << 20) / 4096, "{before} {after}");
         assert_eq!(touched.iter().map(|&b| u64::from(b)).sum::<u64>(), 64 << 20);
     }
 }

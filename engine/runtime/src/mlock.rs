@@ -4,10 +4,7 @@
 //! Pages are locked when they are first used, so mapped files are not read without need. This also locks later
 //! mappings. With a limit on locked memory such a mapping could fail in the middle of the day, so the start refuses a
 //! limit. This module also loads the binary's own pages, and counts page faults.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "reads /proc about the real process"
-)]
+#![expect(clippy::disallowed_methods, reason = "reads /proc about the real process")]
 #![allow(unsafe_code)]
 
 use rustix::mm::{Advice, MlockAllFlags, madvise, mlockall};
@@ -46,13 +43,8 @@ pub fn prefault_binary() -> io::Result<()> {
 /// The read-only mappings (proc_pid_maps(5)) of the file which has `here` in one of its mappings.
 fn binary_ranges(maps: &str, here: usize) -> Vec<(usize, usize)> {
     let lines: Vec<_> = maps.lines().filter_map(mapping).collect();
-    let binary = lines
-        .iter()
-        .find(|(begin, end, _, _)| (*begin..*end).contains(&here))
-        .map(|(_, _, _, inode)| *inode);
-    let is_wanted = |rights: &str, inode: &str| {
-        rights.starts_with("r-") && inode != "0" && Some(inode) == binary
-    };
+    let binary = lines.iter().find(|(begin, end, _, _)| (*begin..*end).contains(&here)).map(|(_, _, _, inode)| *inode);
+    let is_wanted = |rights: &str, inode: &str| rights.starts_with("r-") && inode != "0" && Some(inode) == binary;
     lines
         .iter()
         .filter(|(_, _, rights, inode)| is_wanted(rights, inode))
@@ -88,9 +80,7 @@ pub fn lock() -> Result<(), LockError> {
         return Err(LockError::Limited { limit_bytes });
     }
     let flags = MlockAllFlags::CURRENT | MlockAllFlags::FUTURE | MlockAllFlags::ONFAULT;
-    mlockall(flags).map_err(|errno| LockError::Refused {
-        source: errno.into(),
-    })
+    mlockall(flags).map_err(|errno| LockError::Refused { source: errno.into() })
 }
 
 fn may_exceed_the_limit() -> bool {
@@ -101,9 +91,7 @@ fn may_exceed_the_limit() -> bool {
 pub fn may_lock_everything(status: &str) -> bool {
     let mut lines = status.lines();
     let effective = lines.find_map(|line| line.strip_prefix("CapEff:"));
-    effective
-        .and_then(|hex| u64::from_str_radix(hex.trim(), 16).ok())
-        .is_some_and(|set| set >> IPC_LOCK & 1 == 1)
+    effective.and_then(|hex| u64::from_str_radix(hex.trim(), 16).ok()).is_some_and(|set| set >> IPC_LOCK & 1 == 1)
 }
 
 #[cfg(test)]
@@ -137,11 +125,7 @@ mod tests {
         let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
         let here = prefault_binary as *const () as usize;
         let ranges = binary_ranges(&maps, here);
-        assert!(
-            ranges
-                .iter()
-                .any(|(begin, end)| (*begin..*end).contains(&here))
-        );
+        assert!(ranges.iter().any(|(begin, end)| (*begin..*end).contains(&here)));
         match prefault_binary() {
             Ok(()) => assert!(minor_faults().unwrap() > 0),
             // The kernel is older than 5.14.

@@ -77,9 +77,7 @@ pub type SharedPlatform = Arc<dyn Platform>;
 #[expect(clippy::disallowed_methods, reason = "the wall clock of `ThisMachine`")]
 pub fn system_time_ns() -> u64 {
     // A clock before 1970 counts as a change beyond the limit, and is refused.
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .map_or(0, |d| d.as_nanos() as u64)
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_nanos() as u64)
 }
 
 /// The machine that this process runs on.
@@ -98,10 +96,7 @@ impl ThisMachine {
     /// Creates the platform of a node whose state may take this much memory.
     #[expect(clippy::disallowed_methods, reason = "the real `Platform`")]
     pub fn holding(state_bytes_max: u64) -> SharedPlatform {
-        Arc::new(Self {
-            begun: Instant::now(),
-            state_bytes_max,
-        })
+        Arc::new(Self { begun: Instant::now(), state_bytes_max })
     }
 }
 
@@ -148,10 +143,7 @@ impl Platform for ThisMachine {
     }
 
     fn capacity(&self) -> Capacity {
-        Capacity {
-            state_bytes_max: self.state_bytes_max,
-            ..Capacity::default()
-        }
+        Capacity { state_bytes_max: self.state_bytes_max, ..Capacity::default() }
     }
 }
 
@@ -245,9 +237,7 @@ impl SimulatedMachine {
 
     /// Both clocks, in the form that agents and workers get.
     pub fn now(&self) -> Now {
-        Now {
-            monotonic_ns: self.monotonic_ns(),
-        }
+        Now { monotonic_ns: self.monotonic_ns() }
     }
 
     fn random_u64(&self) -> u64 {
@@ -317,10 +307,7 @@ pub struct Stopwatch {
 
 impl Stopwatch {
     pub fn start(platform: &SharedPlatform) -> Self {
-        Self {
-            begun_ns: platform.monotonic_ns(),
-            platform: Arc::clone(platform),
-        }
+        Self { begun_ns: platform.monotonic_ns(), platform: Arc::clone(platform) }
     }
 
     /// See [`Platform::must_stop`].

@@ -84,11 +84,7 @@ fn without_signals<T>(work: impl FnOnce() -> T) -> T {
 extern "C" fn end_connections(watched: *mut libc::c_void) -> libc::c_int {
     // This process cannot log. If the call fails here, it also fails on the node's threads, which report it.
     let _ = lockstep_xdp::drop_bypass_capabilities(lockstep_xdp::Retain::Nothing);
-    let mut watched = libc::pollfd {
-        fd: watched.addr() as libc::c_int,
-        events: libc::POLLIN,
-        revents: 0,
-    };
+    let mut watched = libc::pollfd { fd: watched.addr() as libc::c_int, events: libc::POLLIN, revents: 0 };
     let nothing = std::ptr::null::<libc::c_void>();
     let is_dead = await_death(&mut watched, |watched| {
         // SAFETY: one `pollfd` on this stack; no time limit and no signals.
@@ -99,11 +95,7 @@ extern "C" fn end_connections(watched: *mut libc::c_void) -> libc::c_int {
     }
     let (mut descriptor, mut gap) = (0, 0);
     while gap < GAP_MAX {
-        gap = if end_connection(descriptor) {
-            0
-        } else {
-            gap + 1
-        };
+        gap = if end_connection(descriptor) { 0 } else { gap + 1 };
         descriptor += 1;
     }
     // This also unlocks the journal. The memory is freed when this process ends, which may take long.
@@ -114,10 +106,7 @@ extern "C" fn end_connections(watched: *mut libc::c_void) -> libc::c_int {
 
 /// Returns true once the first process is dead, and false if that cannot be determined, in which
 /// case nothing may be closed. `wait` behaves as `ppoll` without a timeout.
-fn await_death(
-    watched: &mut libc::pollfd,
-    mut wait: impl FnMut(&mut libc::pollfd) -> libc::c_long,
-) -> bool {
+fn await_death(watched: &mut libc::pollfd, mut wait: impl FnMut(&mut libc::pollfd) -> libc::c_long) -> bool {
     let mut failures = 0;
     // A return without an event is spurious.
     while watched.revents == 0 && failures < FAILURES_MAX {
@@ -133,13 +122,7 @@ fn end_connection(descriptor: libc::c_int) -> bool {
     let mut length = size_of::<libc::c_int>() as libc::socklen_t;
     // SAFETY: the kernel writes one number and its length.
     let result = unsafe {
-        libc::getsockopt(
-            descriptor,
-            libc::SOL_SOCKET,
-            libc::SO_DOMAIN,
-            (&raw mut domain).cast(),
-            &raw mut length,
-        )
+        libc::getsockopt(descriptor, libc::SOL_SOCKET, libc::SO_DOMAIN, (&raw mut domain).cast(), &raw mut length)
     };
     if result == 0 && matches!(domain, libc::AF_INET | libc::AF_INET6) {
         // SAFETY: no memory is passed.
@@ -158,11 +141,7 @@ mod tests {
     #[test]
     fn only_an_event_means_that_the_process_is_dead() {
         let check = |returns: &[(libc::c_long, libc::c_short)], is_dead| {
-            let mut watched = libc::pollfd {
-                fd: 7,
-                events: libc::POLLIN,
-                revents: 0,
-            };
+            let mut watched = libc::pollfd { fd: 7, events: libc::POLLIN, revents: 0 };
             let mut calls = 0;
             let found = await_death(&mut watched, |watched| {
                 let (result, events) = returns[calls.min(returns.len() - 1)];

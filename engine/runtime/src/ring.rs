@@ -138,11 +138,7 @@ pub fn create(capacity: usize, consumers: usize) -> io::Result<(Producer, Vec<Co
     file.set_len((HEADER + capacity) as u64)?;
     // SAFETY: the file is private to this ring; its length was just set and is never changed.
     let mut map = unsafe { MmapOptions::new().populate().map_mut(&file)? };
-    let memory = Arc::new(Memory {
-        base: map.as_mut_ptr(),
-        capacity: capacity as u64,
-        _map: map,
-    });
+    let memory = Arc::new(Memory { base: map.as_mut_ptr(), capacity: capacity as u64, _map: map });
     let readers = (0..consumers)
         .map(|i| Consumer {
             memory: Arc::clone(&memory),
@@ -151,12 +147,7 @@ pub fn create(capacity: usize, consumers: usize) -> io::Result<(Producer, Vec<Co
             frames: 0,
         })
         .collect();
-    let producer = Producer {
-        memory,
-        tail: Tail::new(capacity as u64, consumers),
-        claimed: 0,
-        frames: 0,
-    };
+    let producer = Producer { memory, tail: Tail::new(capacity as u64, consumers), claimed: 0, frames: 0 };
     Ok((producer, readers))
 }
 
@@ -222,10 +213,7 @@ impl Producer {
 
     /// A handle with which another thread can read the depth.
     pub fn gauge(&self) -> DepthGauge {
-        DepthGauge {
-            memory: Arc::clone(&self.memory),
-            consumers: self.tail.consumers(),
-        }
+        DepthGauge { memory: Arc::clone(&self.memory), consumers: self.tail.consumers() }
     }
 
     /// Number of bytes that the slowest consumer has not read.
@@ -257,10 +245,7 @@ impl Consumer {
             let tag = unsafe { frame.add(1).read() };
             let length = length as usize;
             // A frame that is longer than what was published means that the producer is faulty. Stop before reading it.
-            assert!(
-                (FRAME_HEADER + length) as u64 <= self.head.available(),
-                "ring frame exceeds the published tail"
-            );
+            assert!((FRAME_HEADER + length) as u64 <= self.head.available(), "ring frame exceeds the published tail");
             self.peeked_bytes = (FRAME_HEADER + length.next_multiple_of(8)) as u64;
             let start = self.memory.data(position + FRAME_HEADER as u64);
             // SAFETY: the frame is published, contiguous, and not overwritten before `advance` and
@@ -313,10 +298,7 @@ mod tests {
         fast.publish();
         let frames = [producer.frames(), fast.frames(), slow.frames()];
         assert_eq!(frames, [pushed, pushed, 0]);
-        assert!(
-            !producer.push(7, &[0; 8]),
-            "the slow consumer still holds everything"
-        );
+        assert!(!producer.push(7, &[0; 8]), "the slow consumer still holds everything");
         assert_eq!(slow.peek().unwrap().tag, 7);
         slow.advance();
         slow.publish();

@@ -81,18 +81,14 @@ pub fn thaw(process_id: u32) -> io::Result<()> {
 pub fn send(process_id: u32, signal: Signal) -> io::Result<()> {
     // 0 would mean the whole process group, and 1 is init.
     let raw = i32::try_from(process_id).ok().filter(|raw| *raw > 1);
-    let pid = raw
-        .and_then(Pid::from_raw)
-        .ok_or(io::ErrorKind::InvalidInput)?;
+    let pid = raw.and_then(Pid::from_raw).ok_or(io::ErrorKind::InvalidInput)?;
     Ok(rustix::process::kill_process(pid, signal)?)
 }
 
 /// Lets the kernel kill this process when the thread that started it ends. For children which must not outlive their
 /// parent, however the parent ends.
 pub fn end_with_parent() -> io::Result<()> {
-    Ok(rustix::process::set_parent_process_death_signal(Some(
-        Signal::KILL,
-    ))?)
+    Ok(rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?)
 }
 
 /// Size of a memory page in bytes.

@@ -23,10 +23,7 @@ impl Sleeper {
     pub fn new() -> io::Result<Self> {
         let waker = Waker::new()?;
         waker.announce();
-        Ok(Self {
-            waker,
-            interests: Interests::with_capacity(1),
-        })
+        Ok(Self { waker, interests: Interests::with_capacity(1) })
     }
 
     /// The side that wakes the sleeper.
@@ -64,9 +61,7 @@ impl Default for SharedInterests {
 
 impl SharedInterests {
     pub fn with_capacity(count_max: usize) -> Self {
-        Self(Arc::new(Mutex::new(Interests::with_capacity(
-            count_max + 1,
-        ))))
+        Self(Arc::new(Mutex::new(Interests::with_capacity(count_max + 1))))
     }
 
     /// Locks the list briefly. The worker does not sleep while its task runs, so the lock is never

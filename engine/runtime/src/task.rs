@@ -31,16 +31,10 @@ impl Steps {
 
     /// Ends the step. The next one should come after `pause`, but may come sooner or later.
     pub async fn pause(&self, pause: Duration) {
-        self.0
-            .pause_ns
-            .store(pause.as_nanos() as u64, Ordering::Relaxed);
+        self.0.pause_ns.store(pause.as_nanos() as u64, Ordering::Relaxed);
         let mut has_paused = false;
         let once = |_: &mut Context<'_>| {
-            if std::mem::replace(&mut has_paused, true) {
-                Poll::Ready(())
-            } else {
-                Poll::Pending
-            }
+            if std::mem::replace(&mut has_paused, true) { Poll::Ready(()) } else { Poll::Pending }
         };
         poll_fn(once).await;
     }
@@ -72,19 +66,14 @@ pub struct Task {
 
 impl std::fmt::Debug for Task {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Task")
-            .field("steps", &self.steps)
-            .finish_non_exhaustive()
+        f.debug_struct("Task").field("steps", &self.steps).finish_non_exhaustive()
     }
 }
 
 impl Task {
     /// `work` must wait only through `steps`.
     pub fn new(steps: Steps, work: impl Future<Output = ()> + Send + 'static) -> Self {
-        Self {
-            work: Some(Box::pin(work)),
-            steps,
-        }
+        Self { work: Some(Box::pin(work)), steps }
     }
 
     /// Runs one step: to the next wait, or to the end.
@@ -96,9 +85,7 @@ impl Task {
         shared.now_ns.store(now.monotonic_ns, Ordering::Relaxed);
         let mut context = Context::from_waker(Waker::noop());
         match work.as_mut().poll(&mut context) {
-            Poll::Pending => Wake::After(Duration::from_nanos(
-                shared.pause_ns.load(Ordering::Relaxed),
-            )),
+            Poll::Pending => Wake::After(Duration::from_nanos(shared.pause_ns.load(Ordering::Relaxed))),
             Poll::Ready(()) => {
                 self.work = None;
                 Wake::Over
@@ -136,10 +123,7 @@ mod tests {
         let mut task = Task::new(steps, work);
         let mut step = |monotonic_ns| task.do_work(Now { monotonic_ns });
         let after = |ms| Wake::After(Duration::from_millis(ms));
-        assert_eq!(
-            [step(1), step(2), step(3)],
-            [after(5), after(7), Wake::Over]
-        );
+        assert_eq!([step(1), step(2), step(3)], [after(5), after(7), Wake::Over]);
         assert_eq!(step(4), Wake::Over);
         assert_eq!(*done.lock().unwrap(), [1, 2, 3]);
     }

@@ -85,37 +85,30 @@ const SLEEP_MAX: Duration = Duration::from_secs(3_600);
 
 /// Runs a worker on a thread, until it has finished or `done` is set. To end it, set `done`, then unpark the thread.
 /// Start workers before the agents' threads are pinned, so that they stay off those cores.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "runs a worker on a thread; the simulator steps it instead"
-)]
+#[expect(clippy::disallowed_methods, reason = "runs a worker on a thread; the simulator steps it instead")]
 pub fn start_worker(
     mut worker: impl Worker + 'static,
     platform: &SharedPlatform,
     done: &Arc<AtomicBool>,
 ) -> std::io::Result<JoinHandle<()>> {
     let (platform, done) = (Arc::clone(platform), Arc::clone(done));
-    std::thread::Builder::new()
-        .name(worker.name().into())
-        .spawn(move || {
-            let now = || Now {
-                monotonic_ns: platform.monotonic_ns(),
-            };
-            capabilities::restrict(Retain::Nothing);
-            worker.begin();
-            while !done.load(Ordering::Acquire) {
-                let begun = now();
-                match worker.do_work(begun) {
-                    Wake::AtOnce => {}
-                    Wake::Paced => {
-                        let took = now().monotonic_ns - begun.monotonic_ns;
-                        std::thread::sleep(pause(Duration::from_nanos(took)));
-                    }
-                    Wake::After(wait) => worker.sleep(wait),
-                    Wake::WhenWoken => worker.sleep(SLEEP_MAX),
-                    Wake::Over => return,
+    std::thread::Builder::new().name(worker.name().into()).spawn(move || {
+        let now = || Now { monotonic_ns: platform.monotonic_ns() };
+        capabilities::restrict(Retain::Nothing);
+        worker.begin();
+        while !done.load(Ordering::Acquire) {
+            let begun = now();
+            match worker.do_work(begun) {
+                Wake::AtOnce => {}
+                Wake::Paced => {
+                    let took = now().monotonic_ns - begun.monotonic_ns;
+                    std::thread::sleep(pause(Duration::from_nanos(took)));
                 }
+                Wake::After(wait) => worker.sleep(wait),
+                Wake::WhenWoken => worker.sleep(SLEEP_MAX),
+                Wake::Over => return,
             }
-            worker.finish(now());
-        })
+        }
+        worker.finish(now());
+    })
 }

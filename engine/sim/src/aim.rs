@@ -6,11 +6,7 @@ use crate::fault::FaultKind;
 use std::fmt;
 
 /// The faults that are aimed at a step of a command.
-pub const AIMED_FAULTS: [FaultKind; 3] = [
-    FaultKind::AimedCrash,
-    FaultKind::AimedPowerLoss,
-    FaultKind::AimedPartition,
-];
+pub const AIMED_FAULTS: [FaultKind; 3] = [FaultKind::AimedCrash, FaultKind::AimedPowerLoss, FaultKind::AimedPartition];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ClusterCommand {
@@ -95,11 +91,7 @@ impl Aim {
         for command in ClusterCommand::ALL {
             for step in command.steps() {
                 let faults = AIMED_FAULTS.into_iter().filter(|f| faults.contains(f));
-                aims.extend(faults.map(|fault| Self {
-                    command,
-                    step,
-                    fault,
-                }));
+                aims.extend(faults.map(|fault| Self { command, step, fault }));
             }
         }
         aims

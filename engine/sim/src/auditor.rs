@@ -76,11 +76,7 @@ impl Streams {
     }
 
     fn day(&self, name: [u8; 10]) -> Option<&BTreeMap<u32, Vec<u64>>> {
-        if name == self.name {
-            Some(&self.now)
-        } else {
-            self.earlier.get(&name)
-        }
+        if name == self.name { Some(&self.now) } else { self.earlier.get(&name) }
     }
 }
 
@@ -91,8 +87,7 @@ impl EventSink for Streams {
         let stream = self.now.entry(to.session.0).or_default();
         if to.number.0 != stream.len() as u64 + 1 {
             let (session, number, expected) = (to.session.0, to.number.0, stream.len() + 1);
-            let what =
-                format!("session {session}: the log yields message {number}, expected {expected}");
+            let what = format!("session {session}: the log yields message {number}, expected {expected}");
             self.gap.get_or_insert(what);
         }
         let payload = &packet[FRAME_HEADER_LENGTH..length];
@@ -111,18 +106,9 @@ impl EventSink for Streams {
     fn control(&mut self, control: &Control) {
         self.lifetimes.handle_control(control);
         self.ledger.handle_control(control);
-        if let (
-            Control::OperatorResult {
-                sequence, refusal, ..
-            },
-            Some(command),
-        ) = (control, self.command)
-        {
+        if let (Control::OperatorResult { sequence, refusal, .. }, Some(command)) = (control, self.command) {
             if *refusal != Some(Refusal::Duplicate) && self.executed.contains(&command.key) {
-                let what = format!(
-                    "record {sequence} executes the command with key {} again",
-                    command.key
-                );
+                let what = format!("record {sequence} executes the command with key {} again", command.key);
                 self.executed_twice.get_or_insert(what);
             }
             self.executed.extend(command.is_last.then_some(command.key));
@@ -131,8 +117,7 @@ impl EventSink for Streams {
             self.has_reverted |= matches!(why, FeatureChange::Reverted | FeatureChange::Guarded);
         }
         if let Control::DayOpened { session_name, .. } = control {
-            self.earlier
-                .insert(self.name, std::mem::take(&mut self.now));
+            self.earlier.insert(self.name, std::mem::take(&mut self.now));
             self.name = *session_name;
         }
     }
@@ -225,26 +210,13 @@ impl Auditor {
             // Clients may since have received messages of batches that were already read.
             return self.compare_received();
         }
-        let failed = |e: &dyn std::fmt::Display| {
-            Violation::new(
-                Invariant::TotalOrder,
-                format!("the log cannot be read: {e}"),
-            )
-        };
-        let journal = disk
-            .open_directory(JOURNAL_DIRECTORY)
-            .map_err(|e| failed(&e))?;
+        let failed =
+            |e: &dyn std::fmt::Display| Violation::new(Invariant::TotalOrder, format!("the log cannot be read: {e}"));
+        let journal = disk.open_directory(JOURNAL_DIRECTORY).map_err(|e| failed(&e))?;
         let meta = read_meta(&journal).map_err(|e| failed(&e))?;
-        let options = ReadOptions {
-            from: self.tail,
-            until: None,
-            verify: true,
-        };
+        let options = ReadOptions { from: self.tail, until: None, verify: true };
         let skips = read_skips(&journal).map_err(|e| failed(&e))?;
-        self.replayer.set_exclusions(Exclusions {
-            skips: skips.clone(),
-            poison: None,
-        });
+        self.replayer.set_exclusions(Exclusions { skips: skips.clone(), poison: None });
         let mut reader = JournalReader::concurrent(journal, &meta, options);
         while reader.tail().index < index {
             let Some(batch) = reader.next_batch().map_err(|e| failed(&e))? else {
@@ -261,15 +233,13 @@ impl Auditor {
             self.tail = LogTail::after(&batch.header, batch.position);
             let (timeline, known) = (self.day().timeline, self.streams.new.len());
             (self.streams.ledger).begin_batch(&batch.header, &self.replayer.machine);
-            self.feed
-                .apply(&mut self.replayer, &batch, &mut self.streams)
-                .map_err(|fatal| {
-                    let invariant = match fatal.code {
-                        ExitCode::Diverged => Invariant::Replay,
-                        _ => Invariant::TotalOrder,
-                    };
-                    Violation::new(invariant, fatal.message)
-                })?;
+            self.feed.apply(&mut self.replayer, &batch, &mut self.streams).map_err(|fatal| {
+                let invariant = match fatal.code {
+                    ExitCode::Diverged => Invariant::Replay,
+                    _ => Invariant::TotalOrder,
+                };
+                Violation::new(invariant, fatal.message)
+            })?;
             self.streams.ledger.end_batch(&self.replayer.machine)?;
             let committed = batch.header.commit_index;
             self.unproven.retain(|(index, _)| *index > committed);
@@ -280,8 +250,7 @@ impl Auditor {
                 self.fork_tail.extend(tail);
             }
             let messages = self.streams.new[known..].iter();
-            self.unproven
-                .extend(messages.map(|message| (batch.header.index, *message)));
+            self.unproven.extend(messages.map(|message| (batch.header.index, *message)));
             self.digests.push(self.replayer.machine.digest());
             if std::mem::take(&mut self.streams.has_reverted) {
                 self.reload_state()?;
@@ -305,8 +274,7 @@ impl Auditor {
         self.machine().write_image(&mut image);
         let sections: Vec<_> = image.0.iter().map(|(tag, b)| (*tag, &b[..])).collect();
         let loaded = StateMachine::load_image(Capacity::default(), &sections);
-        self.replayer.machine =
-            loaded.map_err(|e| Violation::new(Invariant::Replay, e.to_string()))?;
+        self.replayer.machine = loaded.map_err(|e| Violation::new(Invariant::Replay, e.to_string()))?;
         Ok(())
     }
 
@@ -343,9 +311,7 @@ impl Auditor {
             return Ok(());
         };
         let (session, number) = (message.session, message.number);
-        let what = format!(
-            "session {session} received message {number} with content that differs from the log"
-        );
+        let what = format!("session {session} received message {number} with content that differs from the log");
         Err(Violation::new(Invariant::Streams, what))
     }
 
@@ -369,11 +335,7 @@ impl Auditor {
     }
 
     /// Compares the state of a cluster node after its start. It may lag behind its peers.
-    pub fn compare_cluster_node(
-        &mut self,
-        disk: &MemoryStorage,
-        recovery: &Recovery,
-    ) -> Result<(), Violation> {
+    pub fn compare_cluster_node(&mut self, disk: &MemoryStorage, recovery: &Recovery) -> Result<(), Violation> {
         self.follow(disk, recovery.index)?;
         if recovery.index == self.tail.index && recovery.index != 0 {
             return self.compare_hash(&recovery.state_hash);
@@ -415,10 +377,7 @@ impl Auditor {
 
     /// Reads the rest of an abandoned timeline from the node with the most up-to-date log, which
     /// has every committed batch.
-    pub fn read_to_end<'a>(
-        &mut self,
-        disks: impl Iterator<Item = &'a MemoryStorage>,
-    ) -> Result<(), Violation> {
+    pub fn read_to_end<'a>(&mut self, disks: impl Iterator<Item = &'a MemoryStorage>) -> Result<(), Violation> {
         let mut furthest = None;
         for disk in disks {
             let end = self.end_of(disk)?;
@@ -434,21 +393,11 @@ impl Auditor {
 
     /// Term and index of a log's last batch, if the log continues what was read.
     fn end_of(&self, disk: &MemoryStorage) -> Result<(u64, u64), Violation> {
-        let failed = |e: &dyn std::fmt::Display| {
-            Violation::new(
-                Invariant::TotalOrder,
-                format!("the log cannot be read: {e}"),
-            )
-        };
-        let journal = disk
-            .open_directory(JOURNAL_DIRECTORY)
-            .map_err(|e| failed(&e))?;
+        let failed =
+            |e: &dyn std::fmt::Display| Violation::new(Invariant::TotalOrder, format!("the log cannot be read: {e}"));
+        let journal = disk.open_directory(JOURNAL_DIRECTORY).map_err(|e| failed(&e))?;
         let meta = read_meta(&journal).map_err(|e| failed(&e))?;
-        let options = ReadOptions {
-            from: self.tail,
-            until: None,
-            verify: true,
-        };
+        let options = ReadOptions { from: self.tail, until: None, verify: true };
         let mut reader = JournalReader::concurrent(journal, &meta, options);
         while reader.next_batch().map_err(|e| failed(&e))?.is_some() {}
         Ok((reader.tail().term, reader.tail().index))
@@ -479,11 +428,7 @@ impl Auditor {
     }
 
     /// Checks that a node has every committed batch after a start, in the same order, and the same state.
-    pub fn compare_recovered(
-        &mut self,
-        disk: &MemoryStorage,
-        recovery: &Recovery,
-    ) -> Result<(), Violation> {
+    pub fn compare_recovered(&mut self, disk: &MemoryStorage, recovery: &Recovery) -> Result<(), Violation> {
         if recovery.index < self.tail.index {
             let what = format!(
                 "batch {} was committed; after its restart the node's log ends with batch {}",
@@ -508,9 +453,7 @@ impl Auditor {
         let replay = self.machine().state_hash();
         if replay != *hash {
             let (node, replay, index) = (hex::encode(hash), hex::encode(replay), self.tail.index);
-            let what = format!(
-                "after batch {index} the node's state is {node}, but a replay gives {replay}"
-            );
+            let what = format!("after batch {index} the node's state is {node}, but a replay gives {replay}");
             return Err(Violation::new(Invariant::Replay, what));
         }
         self.compared_states += 1;
@@ -583,8 +526,6 @@ fn check_no_file_is_applied(batch: &BatchView<'_>) -> Result<(), Violation> {
 }
 
 fn differs(index: u64, node: u64, replay: u64) -> Violation {
-    let what = format!(
-        "after batch {index} the node's digest is {node:016x}, a replay gives {replay:016x}"
-    );
+    let what = format!("after batch {index} the node's digest is {node:016x}, a replay gives {replay:016x}");
     Violation::new(Invariant::Replay, what)
 }

@@ -136,22 +136,14 @@ impl SimArguments {
             ticks: self.duration / 1_000_000,
             // The parser knows all names.
             scenario: Scenario::named(&self.scenario).unwrap_or(&SCENARIOS[0]),
-            without: self
-                .disable
-                .iter()
-                .filter_map(|name| FaultKind::named(name))
-                .collect(),
+            without: self.disable.iter().filter_map(|name| FaultKind::named(name)).collect(),
         }
     }
 }
 
 /// Runs the requested seeds, and further ones until every required fault has fired. `command_line` is
 /// the command line that starts this command again.
-pub fn run(
-    arguments: &SimArguments,
-    command_line: &[String],
-    out: &mut dyn Write,
-) -> Result<(), Failure> {
+pub fn run(arguments: &SimArguments, command_line: &[String], out: &mut dyn Write) -> Result<(), Failure> {
     let begun = (Instant::now(), processor_time());
     let first = arguments.run(arguments.seed.0);
     let mut faults = first.scenario.faults.iter();
@@ -160,9 +152,7 @@ pub fn run(
     }
     let mut missing = match arguments.seeds {
         1 => first.scenario.essential.to_vec(),
-        _ => (first.scenario.faults.iter().copied())
-            .chain(first.scenario.gateway_faults())
-            .collect(),
+        _ => (first.scenario.faults.iter().copied()).chain(first.scenario.gateway_faults()).collect(),
     };
     missing.retain(|fault| !first.without.contains(fault));
     let mut missing_aims = Aim::all(&missing);
@@ -172,16 +162,9 @@ pub fn run(
         let names = names(&missing, &missing_aims, &missing_rolls(&first, &total));
         match runs.checked_sub(arguments.seeds) {
             Some(_) if names.is_empty() => break,
-            Some(0) => writeln!(
-                out,
-                "not fired yet: {}; running more seeds",
-                names.join(", ")
-            )?,
+            Some(0) => writeln!(out, "not fired yet: {}; running more seeds", names.join(", "))?,
             Some(EXTRA_SEEDS_MAX) => {
-                return Err(Failure::NeverFired {
-                    faults: names,
-                    runs,
-                });
+                return Err(Failure::NeverFired { faults: names, runs });
             }
             _ => {}
         }
@@ -191,10 +174,7 @@ pub fn run(
         total.add(&summary);
         runs += 1;
     }
-    if first.scenario.has_gateways
-        && arguments.seeds > 1
-        && total.resumes.min(total.stale_requests) == 0
-    {
+    if first.scenario.has_gateways && arguments.seeds > 1 && total.resumes.min(total.stale_requests) == 0 {
         return Err(Failure::NeverResumed);
     }
     if arguments.report {
@@ -205,10 +185,7 @@ pub fn run(
             writeln!(out, "gateways: {resumes} resumes, {stale} stale requests")?;
             if first.scenario.days_min > 0 {
                 let (linked, unlinked) = (total.rolls_with_link, total.rolls_in_outage);
-                writeln!(
-                    out,
-                    "connections that outlasted a roll: {linked} with a link, {unlinked} during an outage"
-                )?;
+                writeln!(out, "connections that outlasted a roll: {linked} with a link, {unlinked} during an outage")?;
             }
         }
     }
@@ -222,11 +199,7 @@ fn run_seed(
     out: &mut dyn Write,
 ) -> Result<Summary, Failure> {
     let run = arguments.run(seed);
-    let trace = if arguments.trace {
-        Trace::printing()
-    } else {
-        Trace::default()
-    };
+    let trace = if arguments.trace { Trace::printing() } else { Trace::default() };
     explain_panics(&run, &trace);
     let simulated = simulate(&run, &trace);
     drop(std::panic::take_hook());
@@ -234,10 +207,7 @@ fn run_seed(
         Ok(summary) => {
             let (seed, digest) = (Seed(seed), summary.digest);
             let until = Seconds(summary.simulated_ns);
-            writeln!(
-                out,
-                "seed {seed}: all invariants hold, {until}, digest {digest:016x}"
-            )?;
+            writeln!(out, "seed {seed}: all invariants hold, {until}, digest {digest:016x}")?;
             if arguments.events {
                 write_events(&trace, out)?;
             }
@@ -254,10 +224,7 @@ fn run_seed(
 }
 
 fn write_events(trace: &Trace, out: &mut dyn Write) -> io::Result<()> {
-    trace
-        .last_events()
-        .iter()
-        .try_for_each(|event| writeln!(out, "  {event}"))
+    trace.last_events().iter().try_for_each(|event| writeln!(out, "  {event}"))
 }
 
 /// Explains a failure: the invariant, the difference, the last events, and how to reproduce the
@@ -292,11 +259,7 @@ fn explain_panics(run: &Run, trace: &Trace) {
 /// understate its speed.
 fn processor_time() -> Option<Duration> {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
-    text.split(' ')
-        .next()?
-        .parse()
-        .ok()
-        .map(Duration::from_nanos)
+    text.split(' ').next()?.parse().ok().map(Duration::from_nanos)
 }
 
 /// One line for each cluster command: how often each fault has hit each of its steps.
@@ -308,11 +271,7 @@ fn write_aims(total: &Summary, out: &mut dyn Write) -> io::Result<()> {
     for command in ClusterCommand::ALL {
         let counts = |step| {
             let counts = AIMED_FAULTS.map(|fault| {
-                let aim = Aim {
-                    command,
-                    step,
-                    fault,
-                };
+                let aim = Aim { command, step, fault };
                 total.aimed.get(&aim).unwrap_or(&0).to_string()
             });
             format!("{step:?} {}", counts.join("/"))

@@ -10,8 +10,7 @@ use lockstep_client::request::{
     REQUEST_LENGTH_MAX, TimeInForce, encode_account_query, encode_cancel, encode_replace, symbol,
 };
 use lockstep_client::{
-    Change, Client, Listener, OrderId, Phase, SessionEnd, TimeSource, Trader, TraderError,
-    TraderLimits,
+    Change, Client, Listener, OrderId, Phase, SessionEnd, TimeSource, Trader, TraderError, TraderLimits,
 };
 use lockstep_net::{Limits, MemoryDriver, MemoryNetwork};
 use lockstep_record::{Price, SessionName, StreamNumber};
@@ -47,11 +46,7 @@ const LIMITS: Limits = Limits {
     shares_wait: false,
     prefaults: false,
 };
-const TRADER_LIMITS: TraderLimits = TraderLimits {
-    orders_max: 1 << 20,
-    messages_max: 1 << 22,
-    requests_max: 256,
-};
+const TRADER_LIMITS: TraderLimits = TraderLimits { orders_max: 1 << 20, messages_max: 1 << 22, requests_max: 256 };
 /// An Enter Order message with the option MaxFloor.
 const ORDER_LENGTH_MAX: usize = REQUEST_LENGTH_MAX + 6;
 /// A client cancels a GTC order after it has entered this many later ones, which takes several days.
@@ -118,9 +113,7 @@ pub struct SimClient {
 
 impl std::fmt::Debug for SimClient {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Member")
-            .field("session", &self.session)
-            .finish_non_exhaustive()
+        f.debug_struct("Member").field("session", &self.session).finish_non_exhaustive()
     }
 }
 
@@ -170,9 +163,7 @@ impl Listener for Receiver<'_> {
         let message = StreamMessage::of(*self.day, session, number, payload);
         let fingerprint = message.fingerprint;
         let kind = char::from(payload.first().copied().unwrap_or(b'?'));
-        self.trace.note(format_args!(
-            "session {session} receives {number}: {kind} {fingerprint:016x}"
-        ));
+        self.trace.note(format_args!("session {session} receives {number}: {kind} {fingerprint:016x}"));
         (self.message)(message);
         *self.is_day_over = is_end_of_day(payload);
         match self.trader.handle_message(number, payload) {
@@ -184,10 +175,7 @@ impl Listener for Receiver<'_> {
     }
 
     fn ended(&mut self, _: usize, why: SessionEnd) {
-        self.trace.note(format_args!(
-            "session {} has lost its connection: {why:?}",
-            self.session
-        ));
+        self.trace.note(format_args!("session {} has lost its connection: {why:?}", self.session));
         self.trader.handle_ended(why);
         self.end = Some(why);
     }
@@ -196,10 +184,7 @@ impl Listener for Receiver<'_> {
 impl SimClient {
     pub fn new(session: u32, network: &MemoryNetwork, random: Random) -> Self {
         let host = IpAddr::V4(Ipv4Addr::new(10, 1, 0, session as u8));
-        let (driver, login) = (
-            network.driver(host, &LIMITS),
-            Login::new(&venue::user(session), venue::PASSWORD, 1),
-        );
+        let (driver, login) = (network.driver(host, &LIMITS), Login::new(&venue::user(session), venue::PASSWORD, 1));
         let (Ok(driver), Some(login)) = (driver, login.ok()) else {
             unreachable!("limits and names are constants");
         };
@@ -240,9 +225,7 @@ impl SimClient {
     /// Whether its trading session is older than `today`, or of another timeline.
     fn is_before(&self, today: &[u8; 10]) -> bool {
         let names = SessionName::parse(&self.day).zip(SessionName::parse(today));
-        names.is_some_and(|(own, today)| {
-            own.order() < today.order() || own.timeline != today.timeline
-        })
+        names.is_some_and(|(own, today)| own.order() < today.order() || own.timeline != today.timeline)
     }
 
     /// When it will connect again, if it is not connected.
@@ -277,13 +260,7 @@ impl SimClient {
             wrong_day: None,
         };
         let work = self.client.poll(&mut receiver);
-        let Receiver {
-            has_joined,
-            end,
-            error,
-            wrong_day,
-            ..
-        } = receiver;
+        let Receiver { has_joined, end, error, wrong_day, .. } = receiver;
         if let Some(what) = wrong_day {
             let what = format!("session {} {what}", self.session);
             return Err(Violation::new(Invariant::Streams, what));
@@ -293,30 +270,18 @@ impl SimClient {
                 TraderError::OrderState { .. } => Invariant::Durability,
                 _ => Invariant::Streams,
             };
-            return Err(Violation::new(
-                invariant,
-                format!("session {}: {error}", self.session),
-            ));
+            return Err(Violation::new(invariant, format!("session {}: {error}", self.session)));
         }
         if let Some(user_ref) = self.trader.outbox().lost_order() {
-            let what = format!(
-                "session {}: order {user_ref} has no response, though a later one has",
-                self.session
-            );
+            let what = format!("session {}: order {user_ref} has no response, though a later one has", self.session);
             return Err(Violation::new(Invariant::Durability, what));
         }
         if let Some(SessionEnd::Violation(violation)) = end {
-            let what = format!(
-                "session {}: the venue violated SoupBinTCP: {violation:?}",
-                self.session
-            );
+            let what = format!("session {}: the venue violated SoupBinTCP: {violation:?}", self.session);
             return Err(Violation::new(Invariant::Streams, what));
         }
         if let Some(SessionEnd::Gap { requested, given }) = end {
-            let what = format!(
-                "session {} requested message {requested} but got {given}",
-                self.session
-            );
+            let what = format!("session {} requested message {requested} but got {given}", self.session);
             return Err(Violation::new(Invariant::Streams, what));
         }
         match end {
@@ -342,11 +307,8 @@ impl SimClient {
         }
         if end.is_some() {
             let stays_away = std::mem::take(&mut self.stays_away) || self.random.happens(4);
-            let pause = if stays_away && !self.is_steady {
-                Duration::from_secs(10)
-            } else {
-                Duration::from_millis(200)
-            };
+            let pause =
+                if stays_away && !self.is_steady { Duration::from_secs(10) } else { Duration::from_millis(200) };
             self.reconnect_ns = now_ns + self.random.around(pause);
         }
         if has_joined {
@@ -390,9 +352,7 @@ impl SimClient {
     /// new session.
     pub fn abandon_session(&mut self, trace: &Trace) {
         let (session, day) = (self.session, text(&self.day));
-        trace.note(format_args!(
-            "session {session} finds the end of {day} replaced"
-        ));
+        trace.note(format_args!("session {session} finds the end of {day} replaced"));
         self.reset_session();
         self.client.cut(0);
         self.client.flush();
@@ -429,26 +389,17 @@ impl SimClient {
     /// one.
     fn connect(&mut self, address: SocketAddr, trace: &Trace) -> Result<bool, Violation> {
         if std::mem::take(&mut self.is_day_over) {
-            trace.note(format_args!(
-                "session {} requests the next day",
-                self.session
-            ));
+            trace.note(format_args!("session {} requests the next day", self.session));
             self.day = NO_DAY;
             let open = self.trader.begin_day();
             if open != 0 {
-                let what = format!(
-                    "session {} has {open} open orders after the day's end",
-                    self.session
-                );
+                let what = format!("session {} has {open} open orders after the day's end", self.session);
                 return Err(Violation::new(Invariant::Durability, what));
             }
             self.client.rewind(0, 1);
             self.client.follow_session(0, NO_DAY);
         } else if self.random.happens(30) {
-            trace.note(format_args!(
-                "session {} requests a full replay",
-                self.session
-            ));
+            trace.note(format_args!("session {} requests a full replay", self.session));
             self.client.rewind(0, 1);
         }
         Ok(self.client.connect(0, address).is_ok())
@@ -478,40 +429,21 @@ impl SimClient {
             return;
         }
         let mut message = [0; ORDER_LENGTH_MAX];
-        let surplus = self
-            .gtc_orders
-            .as_mut()
-            .filter(|it| it.len() > GTC_ORDERS_MAX);
-        if let Some(order) = surplus
-            .and_then(VecDeque::pop_front)
-            .filter(|it| self.is_open(*it))
-        {
+        let surplus = self.gtc_orders.as_mut().filter(|it| it.len() > GTC_ORDERS_MAX);
+        if let Some(order) = surplus.and_then(VecDeque::pop_front).filter(|it| self.is_open(*it)) {
             trace.note(format_args!("session {} cancels {order}", self.session));
             let length = encode_cancel(order, 0, &mut message);
             return self.send(&message[..length], now_ns);
         }
         let live = self.trader.orders().live_count();
         let choice = self.random.below(100);
-        let length = match self
-            .some_order()
-            .filter(|_| choice < 25 || live > ORDERS_MANY)
-        {
+        let length = match self.some_order().filter(|_| choice < 25 || live > ORDERS_MANY) {
             None => self.enter(&mut message, trace),
             Some(order) if choice.is_multiple_of(3) => {
                 let (quantity, price) = (100 * (1 + self.random.below(9) as u32), self.price());
                 let user_ref = self.trader.next_user_ref();
-                trace.note(format_args!(
-                    "session {} replaces {order} by {user_ref}",
-                    self.session
-                ));
-                encode_replace(
-                    order,
-                    user_ref,
-                    quantity,
-                    price,
-                    TimeInForce::Day,
-                    &mut message,
-                )
+                trace.note(format_args!("session {} replaces {order} by {user_ref}", self.session));
+                encode_replace(order, user_ref, quantity, price, TimeInForce::Day, &mut message)
             }
             Some(order) => {
                 trace.note(format_args!("session {} cancels {order}", self.session));
@@ -582,9 +514,7 @@ impl SimClient {
     }
 
     fn send(&mut self, message: &[u8], now_ns: u64) {
-        if self.client.send_capacity(0) < message.len()
-            || self.trader.handle_request(message).is_err()
-        {
+        if self.client.send_capacity(0) < message.len() || self.trader.handle_request(message).is_err() {
             return;
         }
         if matches!(message[0], b'O' | b'U') {

@@ -112,24 +112,11 @@ impl FaultKind {
     ];
 
     /// The faults that any run with the feed may have, whatever its scenario.
-    pub const FEED: &[Self] = &[
-        DatagramLoss,
-        DatagramDuplication,
-        DatagramReordering,
-        Subscribers,
-        DamagedFeed,
-    ];
+    pub const FEED: &[Self] = &[DatagramLoss, DatagramDuplication, DatagramReordering, Subscribers, DamagedFeed];
 
     /// The faults of every scenario with gateways.
-    pub const GATEWAY: &[Self] = &[
-        BrokenLinks,
-        FrozenGateway,
-        GatewayCrash,
-        Handover,
-        StalledReaders,
-        Departures,
-        CancelOnly,
-    ];
+    pub const GATEWAY: &[Self] =
+        &[BrokenLinks, FrozenGateway, GatewayCrash, Handover, StalledReaders, Departures, CancelOnly];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -194,15 +181,11 @@ impl FaultKind {
             Self::SlowDisk => "operations stall or hang",
             Self::LyingDisk => "writes to the journal are silently lost, misdirected or corrupted",
             Self::DamagedStreams => "the same with writes to the stream files",
-            Self::BitRot => {
-                "segments, snapshots and stream files at rest get a flipped bit, or are deleted"
-            }
+            Self::BitRot => "segments, snapshots and stream files at rest get a flipped bit, or are deleted",
             Self::FullDisk => "the disk fills up for a while",
             Self::Clock => "the wall clock drifts and steps",
             Self::Network => "links delay, trickle, are cut and reset connections",
-            Self::Tampering => {
-                "bytes between two nodes are altered, repeated, dropped or reordered"
-            }
+            Self::Tampering => "bytes between two nodes are altered, repeated, dropped or reordered",
             Self::KeyRotation => "the cluster key is rotated, one node after another",
             Self::Clients => "clients disconnect and reconnect",
             Self::Operator => "halts, kill switches, snapshots, limits, mass cancels",
@@ -212,62 +195,34 @@ impl FaultKind {
             Self::Releases => "nodes are upgraded and downgraded, and leadership is transferred",
             Self::Sites => "site switchovers, and site losses with a forced promotion",
             Self::Transfers => "leadership is transferred under load",
-            Self::SlowHardState => {
-                "term, vote and membership reach the disk late, or not before a crash"
-            }
-            Self::Preemption => {
-                "the order entry thread is suspended while its node loses and regains leadership"
-            }
+            Self::SlowHardState => "term, vote and membership reach the disk late, or not before a crash",
+            Self::Preemption => "the order entry thread is suspended while its node loses and regains leadership",
             Self::AimedCrash => "processes are killed at a step of a cluster command",
             Self::AimedPowerLoss => "hosts lose power at a step of a cluster command",
             Self::AimedPartition => "the network is partitioned at a step of a cluster command",
-            Self::Moves => {
-                "a node moves to another address or host name; only its own file and DNS change"
-            }
+            Self::Moves => "a node moves to another address or host name; only its own file and DNS change",
             Self::Names => "the name server of a host fails for a while",
-            Self::ClientInterface => {
-                "the leader's interface for clients loses its carrier for a while"
-            }
+            Self::ClientInterface => "the leader's interface for clients loses its carrier for a while",
             Self::StaleFile => "nodes restart with another definition in their file, or with none",
             Self::RollCrash => "processes are killed at a step of a day roll",
             Self::RollPowerLoss => "hosts lose power at a step of a day roll",
-            Self::RollPartition => {
-                "the leader is partitioned from its peers at a step of a day roll"
-            }
-            Self::RollOutage => {
-                "all nodes are killed at a step of a day roll, and stay down for days"
-            }
-            Self::DatagramLoss => {
-                "multicast datagrams, retransmissions and their requests are lost"
-            }
+            Self::RollPartition => "the leader is partitioned from its peers at a step of a day roll",
+            Self::RollOutage => "all nodes are killed at a step of a day roll, and stay down for days",
+            Self::DatagramLoss => "multicast datagrams, retransmissions and their requests are lost",
             Self::DatagramDuplication => "they arrive twice",
             Self::DatagramReordering => "they overtake each other",
-            Self::Subscribers => {
-                "subscribers of the feed restart, join late, and lose their path to a node"
-            }
+            Self::Subscribers => "subscribers of the feed restart, join late, and lose their path to a node",
             Self::DamagedFeed => "files of the feed store are silently corrupted or deleted",
-            Self::Isolation => {
-                "a node is cut off from its peers for seconds, but not from subscribers"
-            }
-            Self::BrokenLinks => {
-                "connections between a gateway and a node are reset, black-holed, cut or slow"
-            }
-            Self::FrozenGateway => {
-                "a gateway's process is suspended, while its clients send or move to another"
-            }
+            Self::Isolation => "a node is cut off from its peers for seconds, but not from subscribers",
+            Self::BrokenLinks => "connections between a gateway and a node are reset, black-holed, cut or slow",
+            Self::FrozenGateway => "a gateway's process is suspended, while its clients send or move to another",
             Self::GatewayCrash => "a gateway's process is killed, or its host loses power",
-            Self::Handover => {
-                "a gateway passes its sockets and state to a new process, or fails to"
-            }
+            Self::Handover => "a gateway passes its sockets and state to a new process, or fails to",
             Self::StalledReaders => "a gateway's client stops reading, and continues to send",
-            Self::Departures => {
-                "a gateway's client leaves or is disconnected by the operator, mostly during an outage"
-            }
+            Self::Departures => "a gateway's client leaves or is disconnected by the operator, mostly during an outage",
             Self::CancelOnly => "the operator starts a cancel-only window",
             Self::FrozenLeader => "the leader's process is suspended",
-            Self::RollStateSync => {
-                "a spare host copies the leader's state from a step of a day roll on"
-            }
+            Self::RollStateSync => "a spare host copies the leader's state from a step of a day roll on",
         }
     }
 
@@ -283,10 +238,7 @@ impl FaultKind {
 
     /// Whether operations of the disk may fail or lose data.
     pub fn is_disk_fault(self) -> bool {
-        matches!(
-            self,
-            Disk | SlowDisk | LyingDisk | DamagedStreams | FullDisk
-        )
+        matches!(self, Disk | SlowDisk | LyingDisk | DamagedStreams | FullDisk)
     }
 
     /// The mean time between two occurrences; `None` if the disk's fault plan, a start, a roll or a cluster command

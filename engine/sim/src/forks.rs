@@ -27,11 +27,7 @@ pub struct Meanings {
 }
 
 fn keys(message: &StreamMessage) -> impl Iterator<Item = (Key, u64)> + use<> {
-    let key = Key::Message {
-        name: message.name,
-        session: message.session,
-        number: message.number,
-    };
+    let key = Key::Message { name: message.name, session: message.session, number: message.number };
     [(key, message.fingerprint)].into_iter().chain(message.id)
 }
 
@@ -43,12 +39,9 @@ impl Meanings {
     /// Checks what the auditor has read and what clients have received since the last call.
     pub fn check(&mut self, auditor: &mut Auditor) -> Result<(), Violation> {
         let tail = auditor.take_fork_tail();
-        self.exempt
-            .extend(tail.iter().flat_map(keys).map(|(key, _)| key));
+        self.exempt.extend(tail.iter().flat_map(keys).map(|(key, _)| key));
         let messages = [auditor.take_messages(), std::mem::take(&mut self.received)].concat();
-        messages
-            .iter()
-            .try_for_each(|message| self.check_one(message))
+        messages.iter().try_for_each(|message| self.check_one(message))
     }
 
     /// Whether the end of this stream differs from what a lost leader published.
@@ -72,10 +65,7 @@ impl Meanings {
                     id => format!("gives {id:?} a second meaning"),
                 };
                 let name = String::from_utf8_lossy(&name);
-                let what = format!(
-                    "message {number} of session {session} in {} {what}",
-                    name.trim()
-                );
+                let what = format!("message {number} of session {session} in {} {what}", name.trim());
                 return Err(Violation::new(Invariant::Streams, what));
             }
         }

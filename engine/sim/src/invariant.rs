@@ -70,18 +70,12 @@ impl Invariant {
             Self::TotalOrder => "records have one total order, which never changes",
             Self::Durability => "nothing that was acknowledged is lost or executed twice",
             Self::Streams => "each session's stream has no gap and never changes",
-            Self::Feed => {
-                "market data and drop copy are what the log yields, on every node and for every subscriber"
-            }
+            Self::Feed => "market data and drop copy are what the log yields, on every node and for every subscriber",
             Self::Requests => {
                 "a gateway's client has its requests applied once and in order, and all of them if its connection survives"
             }
-            Self::Connection => {
-                "a gateway keeps a connection unless there is a cause, and never displaces a newer one"
-            }
-            Self::Stale => {
-                "a request that a gateway has held for too long is marked, and adds no risk"
-            }
+            Self::Connection => "a gateway keeps a connection unless there is a cause, and never displaces a newer one",
+            Self::Stale => "a request that a gateway has held for too long is marked, and adds no risk",
             Self::CancelOnDisconnect => {
                 "orders are cancelled when their client has left or its grace period has ended, and not before"
             }
@@ -91,9 +85,7 @@ impl Invariant {
             Self::Expiry => "a day rolls when it is due, and ends day orders but no GTC order",
             Self::Bounded => "what a node stores does not grow with its uptime",
             Self::Liveness => "once faults end, the node serves again",
-            Self::ExpectedExit => {
-                "a node exits or refuses to start only because of an injected fault"
-            }
+            Self::ExpectedExit => "a node exits or refuses to start only because of an injected fault",
             Self::NoPanic => "no external event makes the node panic",
         }
     }
@@ -115,12 +107,6 @@ impl Violation {
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{} ({}): {}",
-            self.invariant.name(),
-            self.invariant.text(),
-            self.what
-        )
+        write!(f, "{} ({}): {}", self.invariant.name(), self.invariant.text(), self.what)
     }
 }

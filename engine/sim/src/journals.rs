@@ -70,8 +70,7 @@ impl Cluster {
         };
         let mut random = Random::new(run.seed, "journals");
         let mut committed = Committed::default();
-        let replicas =
-            (0..REPLICAS).map(|n| Replica::new(n, random.next(), policy, &mut committed));
+        let replicas = (0..REPLICAS).map(|n| Replica::new(n, random.next(), policy, &mut committed));
         Ok(Self {
             replicas: replicas.collect::<Result<_, _>>()?,
             leader: 0,
@@ -120,10 +119,7 @@ impl Cluster {
         };
         let electable: Vec<usize> = (0..REPLICAS).filter(may_lead).collect();
         if electable.is_empty() {
-            return Err(Violation::new(
-                Invariant::Liveness,
-                "no replica is electable",
-            ));
+            return Err(Violation::new(Invariant::Liveness, "no replica is electable"));
         }
         self.replicas[self.leader].follow()?;
         // A replica cannot lead until its truncation has finished.
@@ -133,8 +129,7 @@ impl Cluster {
         self.leader = *self.random.pick(&electable);
         self.term += 1 + self.random.below(2);
         let (leader, term) = (self.leader, self.term);
-        self.trace
-            .note(format_args!("replica {leader} leads in term {term}"));
+        self.trace.note(format_args!("replica {leader} leads in term {term}"));
         self.replicas[leader].lead()?;
         self.append()
     }
@@ -168,9 +163,7 @@ impl Cluster {
         }
         if same < replica.log.len() {
             let truncations = replica.log.len() - same;
-            self.trace.note(format_args!(
-                "replica {to} truncates {truncations} batches after batch {same}"
-            ));
+            self.trace.note(format_args!("replica {to} truncates {truncations} batches after batch {same}"));
             self.truncations += 1;
             return replica.truncate(same);
         }
@@ -183,8 +176,7 @@ impl Cluster {
     /// Commits the last batch that a quorum has stored, if it is of the current term.
     fn advance_commit(&mut self) -> Result<(), Violation> {
         let leader = &self.replicas[self.leader];
-        let stored =
-            |replica: &Replica| common_prefix(&replica.log, &leader.log).min(replica.stored());
+        let stored = |replica: &Replica| common_prefix(&replica.log, &leader.log).min(replica.stored());
         let mut stored: Vec<usize> = self.replicas.iter().map(stored).collect();
         stored.sort_unstable();
         let index = stored[REPLICAS - QUORUM];
@@ -203,8 +195,7 @@ impl Cluster {
             return Ok(());
         }
         let kind = **self.random.pick(&kinds);
-        self.trace
-            .note(format_args!("replica {at} stops: {}", kind.text()));
+        self.trace.note(format_args!("replica {at} stops: {}", kind.text()));
         self.trace.count_fault(kind);
         self.starts += 1;
         let replica = &mut self.replicas[at];
@@ -225,11 +216,7 @@ impl Cluster {
             let what = format!("replica {at} had stored {stored} batches, and has {kept} of them");
             return Err(Violation::new(Invariant::Durability, what));
         }
-        if at == self.leader {
-            self.elect()
-        } else {
-            Ok(())
-        }
+        if at == self.leader { self.elect() } else { Ok(()) }
     }
 
     /// Runs without faults until every replica has the whole log and all of it is committed.
@@ -269,9 +256,7 @@ impl Cluster {
             return Err(Violation::new(Invariant::TotalOrder, what));
         }
         let (count, truncations) = (self.committed.batches.len(), self.truncations);
-        self.trace.note(format_args!(
-            "all replicas have the same {count} batches; truncations: {truncations}"
-        ));
+        self.trace.note(format_args!("all replicas have the same {count} batches; truncations: {truncations}"));
         Ok(())
     }
 }

@@ -40,12 +40,8 @@ impl Lifetimes {
             }
             _ => return,
         };
-        let entered = Entered {
-            is_good_till_cancel: terms.time_in_force == GOOD_TILL_CANCEL,
-            rolls: self.rolls,
-        };
-        self.orders
-            .insert((session, terms.user_ref.number), entered);
+        let entered = Entered { is_good_till_cancel: terms.time_in_force == GOOD_TILL_CANCEL, rolls: self.rolls };
+        self.orders.insert((session, terms.user_ref.number), entered);
     }
 
     /// Checks a cancel, or an execution if there is no reason.

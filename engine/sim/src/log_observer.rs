@@ -31,11 +31,7 @@ pub struct LogObserver {
 }
 
 impl LogObserver {
-    pub fn new(
-        buffer: &Arc<LogBuffer>,
-        committed: LogTail,
-        finds_rolls: bool,
-    ) -> std::io::Result<Self> {
+    pub fn new(buffer: &Arc<LogBuffer>, committed: LogTail, finds_rolls: bool) -> std::io::Result<Self> {
         Ok(Self {
             buffer: Arc::clone(buffer),
             file: File::open(buffer.path())?,
@@ -81,8 +77,7 @@ impl LogObserver {
             let what = format!("a log buffer does not continue after batch {}", last.index);
             return Err(Violation::new(Invariant::TotalOrder, what));
         };
-        self.uncommitted
-            .push_back(LogTail::after(&header, position));
+        self.uncommitted.push_back(LogTail::after(&header, position));
         if header.kind == BatchKind::Membership as u8 {
             self.membership_index = header.index;
         }
@@ -96,9 +91,7 @@ impl LogObserver {
     /// recovery applied.
     pub fn poll_committed(&mut self, commit_index: u64) -> Option<LogTail> {
         if std::mem::replace(&mut self.is_reported, true) {
-            self.uncommitted
-                .front()
-                .filter(|next| next.index <= commit_index)?;
+            self.uncommitted.front().filter(|next| next.index <= commit_index)?;
             self.committed = self.uncommitted.pop_front()?;
         }
         Some(self.committed)
@@ -128,19 +121,14 @@ impl LogObserver {
             if Kind(u16::from_le_bytes([low, high])) == Kind::DAY_ROLL {
                 return true;
             }
-            rest = &rest[(u32::from_le_bytes([a, b, c, d]) as usize)
-                .next_multiple_of(8)
-                .max(8)..];
+            rest = &rest[(u32::from_le_bytes([a, b, c, d]) as usize).next_multiple_of(8).max(8)..];
         }
         false
     }
 
     fn read_at(&self, position: u64, bytes: &mut [u8]) -> Option<()> {
         let identity = self.buffer.identity();
-        let (ring, at) = (
-            u64::from(identity.ring_offset),
-            position % identity.ring_length,
-        );
+        let (ring, at) = (u64::from(identity.ring_offset), position % identity.ring_length);
         let before_end = bytes.len().min((identity.ring_length - at) as usize);
         let (first, wrapped) = bytes.split_at_mut(before_end);
         self.file.read_exact_at(first, ring + at).ok()?;

@@ -8,12 +8,8 @@ use crate::venue;
 use lockstep_api::config::{AgentName, Config, JOURNAL_DIRECTORY};
 use lockstep_cluster::address;
 use lockstep_cluster::keys::ClusterKeys;
-use lockstep_journal::directory::{
-    self, FormatOptions, HardState, HardStateLoad, StoredMembership, read_meta,
-};
-use lockstep_journal::storage::{
-    Fault, FaultHit, FaultPlan, FaultyStorage, MemoryStorage, Storage,
-};
+use lockstep_journal::directory::{self, FormatOptions, HardState, HardStateLoad, StoredMembership, read_meta};
+use lockstep_journal::storage::{Fault, FaultHit, FaultPlan, FaultyStorage, MemoryStorage, Storage};
 use lockstep_journal::{ClusterId, JournalId, TimelineId};
 use lockstep_net::{MemoryDriver, MemoryNetwork};
 use lockstep_node::pipeline::{Parts, Pipeline, WorkerParts};
@@ -128,18 +124,14 @@ pub struct Machine {
 
 impl std::fmt::Debug for Machine {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Machine")
-            .field("host", &self.host)
-            .finish_non_exhaustive()
+        f.debug_struct("Machine").field("host", &self.host).finish_non_exhaustive()
     }
 }
 
 /// A directory for data that a power cut removes. It is in shared memory because a node stores its
 /// login cache nowhere else, and the run would differ without it.
 pub fn memory_directory() -> std::io::Result<TempDir> {
-    tempfile::Builder::new()
-        .prefix("lockstep-sim-")
-        .tempdir_in("/dev/shm")
+    tempfile::Builder::new().prefix("lockstep-sim-").tempdir_in("/dev/shm")
 }
 
 /// The disk of a new node.
@@ -154,10 +146,7 @@ fn formatted(node: u8, seed: u64) -> MemoryStorage {
     };
     let journal = storage.create_directory(JOURNAL_DIRECTORY);
     let formatted = journal.map(|journal| directory::format(&journal, &options));
-    assert!(
-        matches!(formatted, Ok(Ok(_))),
-        "a healthy disk: {formatted:?}"
-    );
+    assert!(matches!(formatted, Ok(Ok(_))), "a healthy disk: {formatted:?}");
     storage
 }
 
@@ -244,10 +233,8 @@ impl Machine {
             let cluster = &mut config.cluster;
             let previous = std::mem::replace(&mut cluster.node, node);
             cluster.previous_node = Some(previous).filter(|it| ![0, node].contains(it));
-            cluster.join = Some(lockstep_api::config::ClusterIds {
-                cluster_id: meta.cluster_id,
-                timeline_id: meta.timeline_id,
-            });
+            cluster.join =
+                Some(lockstep_api::config::ClusterIds { cluster_id: meta.cluster_id, timeline_id: meta.timeline_id });
         })
     }
 
@@ -259,9 +246,7 @@ impl Machine {
     /// The address table on the node's disk.
     pub fn stored_addresses(&self) -> Vec<NodeAddress> {
         let journal = self.disk.inner().open_directory(JOURNAL_DIRECTORY);
-        journal
-            .and_then(|journal| address::file::read(&journal))
-            .unwrap_or_default()
+        journal.and_then(|journal| address::file::read(&journal)).unwrap_or_default()
     }
 
     /// The membership in the node's hard state.
@@ -309,10 +294,7 @@ impl Machine {
         let journal = self.disk.inner().open_directory(JOURNAL_DIRECTORY);
         let noted = journal.and_then(|journal| write_poison(&journal, &poison));
         assert!(noted.is_ok(), "the disk has no faults here: {noted:?}");
-        Fatal::new(
-            ExitCode::PoisonRecord,
-            format!("record {sequence} aborts it"),
-        )
+        Fatal::new(ExitCode::PoisonRecord, format!("record {sequence} aborts it"))
     }
 
     /// Installs another release, which the next start runs.
@@ -330,10 +312,7 @@ impl Machine {
     fn start_node(&mut self) -> Result<Option<Recovery>, Fatal> {
         let mut parts = Parts {
             platform: self.platform.clone(),
-            network: MemoryHost {
-                network: self.network.clone(),
-                address: self.host,
-            },
+            network: MemoryHost { network: self.network.clone(), address: self.host },
             connections_max: self.config.network.connections_max,
             report: |_| (),
             accept_clock: false,
@@ -347,13 +326,7 @@ impl Machine {
             Ok(recovered) => recovered,
             Err(failure) if self.may_repair => {
                 let files = (&self.disk, None);
-                self.repairing = Some(RepairingNode::new(
-                    &self.config,
-                    &parts,
-                    files,
-                    failure,
-                    &counters,
-                )?);
+                self.repairing = Some(RepairingNode::new(&self.config, &parts, files, failure, &counters)?);
                 return Ok(None);
             }
             Err(failure) => return Err(failure.fatal),
@@ -367,12 +340,8 @@ impl Machine {
             next_numbers: sessions.collect(),
             session_name: machine.day().session_name,
         };
-        let log = LogObserver::new(
-            &recovered.log.buffer,
-            recovered.log.committed,
-            self.config.day.never_closes(),
-        )
-        .map_err(|e| Fatal::new(ExitCode::Setup, format!("log buffer: {e}")))?;
+        let log = LogObserver::new(&recovered.log.buffer, recovered.log.committed, self.config.day.never_closes())
+            .map_err(|e| Fatal::new(ExitCode::Setup, format!("log buffer: {e}")))?;
         let mut workers = WorkerParts::none();
         workers.archiver.archive.clone_from(&self.archive);
         let mut config = self.config.clone();
@@ -410,9 +379,7 @@ impl Machine {
             return Ok(());
         };
         for agent in &mut node.agents {
-            while agent.name() == AgentName::Publisher
-                && agent.do_work(self.platform.now(), &node.stop)? > 0
-            {}
+            while agent.name() == AgentName::Publisher && agent.do_work(self.platform.now(), &node.stop)? > 0 {}
         }
         Ok(())
     }
@@ -482,9 +449,7 @@ impl Machine {
     /// because they are rebuilt from the journal.
     pub fn silent_corruptions(&self) -> usize {
         let silent_corruptions = [Fault::Flip, Fault::Misdirect, Fault::Lost];
-        self.count(|hit| {
-            silent_corruptions.contains(&hit.fault) && hit.path.starts_with(JOURNAL_DIRECTORY)
-        })
+        self.count(|hit| silent_corruptions.contains(&hit.fault) && hit.path.starts_with(JOURNAL_DIRECTORY))
     }
 
     /// Records that recovery has compared the disk with the log buffer.
@@ -618,11 +583,7 @@ impl Machine {
         let disk = self.disk.inner();
         let is_slow = self.busy_until_ns.iter().any(|at| *at > disk.now_ns());
         // A thread that is blocked on a slow disk does not poll for its other completions.
-        let cycles_min = if disk.has_pending_operations() && !is_slow {
-            IDLE_CYCLES_WITH_IO
-        } else {
-            IDLE_CYCLES
-        };
+        let cycles_min = if disk.has_pending_operations() && !is_slow { IDLE_CYCLES_WITH_IO } else { IDLE_CYCLES };
         if let Some(repairing) = &self.repairing {
             return repairing.is_idle();
         }

@@ -6,11 +6,7 @@ use lockstep_wire::ouch::Outbound;
 /// Something that the venue must give only one meaning.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Key {
-    Message {
-        name: [u8; 10],
-        session: u32,
-        number: u64,
-    },
+    Message { name: [u8; 10], session: u32, number: u64 },
     OrderReference(u64),
     MatchNumber(u64),
 }
@@ -36,22 +32,12 @@ impl StreamMessage {
             Ok(Outbound::Replaced(replaced)) => Some(order(replaced.order_reference().0)),
             Ok(Outbound::Executed(e)) => {
                 // What both sides have in common.
-                let terms = [
-                    e.timestamp(),
-                    e.price().0.cast_unsigned(),
-                    e.quantity().into(),
-                ];
+                let terms = [e.timestamp(), e.price().0.cast_unsigned(), e.quantity().into()];
                 let terms = fingerprint(terms.map(u64::to_le_bytes).as_flattened());
                 Some((Key::MatchNumber(e.match_number().0), terms))
             }
             _ => None,
         };
-        Self {
-            name,
-            session,
-            number,
-            fingerprint: whole,
-            id,
-        }
+        Self { name, session, number, fingerprint: whole, id }
     }
 }

@@ -6,9 +6,8 @@ use crate::random::Random;
 use crate::trace::Trace;
 use crate::venue;
 use lockstep_api::admin::protocol::{
-    Auction, Command, IdempotencyKey, MassCancel, Outcome, ProblemCode, RecordOutcome, Reply,
-    Request, Scope, SetCapacity, SetGrace, SetLimits, SetPosition, SetState, SetThrottle,
-    StartAuction, State,
+    Auction, Command, IdempotencyKey, MassCancel, Outcome, ProblemCode, RecordOutcome, Reply, Request, Scope,
+    SetCapacity, SetGrace, SetLimits, SetPosition, SetState, SetThrottle, StartAuction, State,
 };
 use lockstep_api::config::Config;
 use lockstep_api::config::definition::{AllocationMethod, CollarAction};
@@ -63,26 +62,12 @@ impl Operator {
     }
 
     /// Sends a command that counts as `fault` once the node has executed it.
-    pub fn send_as(
-        &mut self,
-        fault: Option<FaultKind>,
-        commands: &Commands,
-        command: Command,
-        trace: &Trace,
-    ) {
+    pub fn send_as(&mut self, fault: Option<FaultKind>, commands: &Commands, command: Command, trace: &Trace) {
         trace.note(format_args!("the operator sends: {command:?}"));
         self.last_key += 1;
-        let request = Request {
-            idempotency_key: Some(IdempotencyKey(self.last_key)),
-            ..Request::new(command)
-        };
+        let request = Request { idempotency_key: Some(IdempotencyKey(self.last_key)), ..Request::new(command) };
         let outcome = commands.request(request.clone(), "simulator");
-        self.waiting.push(Pending {
-            request,
-            fault,
-            outcome,
-            attempts: 1,
-        });
+        self.waiting.push(Pending { request, fault, outcome, attempts: 1 });
     }
 
     /// Collects results. A command that appends records is retried, on one of `nodes`, if its outcome is unknown or its node has
@@ -94,9 +79,7 @@ impl Operator {
         let running: Vec<_> = nodes.collect();
         for mut pending in std::mem::take(&mut self.waiting) {
             let is_unknown = match pending.outcome.try_recv() {
-                Ok(outcome) => {
-                    self.handle_outcome(&mut pending, outcome, trace) || self.random.happens(20)
-                }
+                Ok(outcome) => self.handle_outcome(&mut pending, outcome, trace) || self.random.happens(20),
                 Err(TryRecvError::Disconnected) => true,
                 Err(TryRecvError::Empty) => {
                     self.waiting.push(pending);
@@ -125,9 +108,7 @@ impl Operator {
         }
         if matches!(pending.request.command, Command::SetCapacity(_)) {
             match &outcome {
-                Outcome::Ok(Reply::Records(it)) => {
-                    self.raised += u64::from(it.count(RecordOutcome::Applied) > 0)
-                }
+                Outcome::Ok(Reply::Records(it)) => self.raised += u64::from(it.count(RecordOutcome::Applied) > 0),
                 Outcome::Error(it) if it.message.contains("can hold") => self.raises_refused += 1,
                 _ => {}
             }
@@ -145,10 +126,7 @@ impl Operator {
             Outcome::Ok(_) => ("done".to_owned(), false),
             Outcome::Error(problem) => (problem.message, problem.code == ProblemCode::TimedOut),
         };
-        trace.note(format_args!(
-            "result of {:?}: {end}",
-            pending.request.command
-        ));
+        trace.note(format_args!("result of {:?}: {end}", pending.request.command));
         is_unknown
     }
 
@@ -173,13 +151,8 @@ impl Operator {
             3 => Command::Kill(Scope::session(session)),
             4..=5 => Command::Enable(Scope::session(session)),
             6 => Command::TakeSnapshot,
-            7 => Command::MassCancel(MassCancel {
-                session: Some(session.into()),
-                ..MassCancel::default()
-            }),
-            8 => Command::SetGrace(SetGrace {
-                grace_ns: random.pick(&[1, 2, 5, 20]) * 1_000_000_000,
-            }),
+            7 => Command::MassCancel(MassCancel { session: Some(session.into()), ..MassCancel::default() }),
+            8 => Command::SetGrace(SetGrace { grace_ns: random.pick(&[1, 2, 5, 20]) * 1_000_000_000 }),
             9 => Command::SetThrottle(SetThrottle {
                 session: session.into(),
                 messages_max: random.below(3) as u32 * 10,
@@ -192,8 +165,7 @@ impl Operator {
             }),
             11 => {
                 self.raises += 1;
-                let mut raised =
-                    |first: u32| random.happens(60).then_some(first + first * self.raises);
+                let mut raised = |first: u32| random.happens(60).then_some(first + first * self.raises);
                 Command::SetCapacity(SetCapacity {
                     open_orders_max: raised(2_000),
                     instruments_max: raised(4),
@@ -225,11 +197,9 @@ impl Operator {
         let at = random.below(config.instruments.len() as u64) as usize;
         let instrument = &mut config.instruments[at].fields;
         instrument.lot_size = Some(Decimal::from(*random.pick(&[1u64, 100])));
-        instrument.allocation =
-            Some(*random.pick(&[AllocationMethod::PriceTime, AllocationMethod::ProRata]));
+        instrument.allocation = Some(*random.pick(&[AllocationMethod::PriceTime, AllocationMethod::ProRata]));
         instrument.dynamic_collar = Some((*random.pick(&[0, 300])).into());
-        instrument.collar_action =
-            Some(*random.pick(&[CollarAction::Reject, CollarAction::Auction]));
+        instrument.collar_action = Some(*random.pick(&[CollarAction::Reject, CollarAction::Auction]));
         instrument.auction_duration = Some((100 + random.below(2_000) as u32).into());
         let at = random.below(config.sessions.len() as u64) as usize;
         config.sessions[at].fields.cancel_on_disconnect = Some(random.happens(30));
@@ -246,9 +216,5 @@ impl Operator {
 }
 
 fn set_state(symbol: Option<String>, state: State) -> Command {
-    Command::SetState(SetState {
-        state,
-        all: symbol.is_none(),
-        symbol,
-    })
+    Command::SetState(SetState { state, all: symbol.is_none(), symbol })
 }

@@ -20,10 +20,7 @@ pub struct Installed {
 
 impl Default for Installed {
     fn default() -> Self {
-        Self {
-            release: CURRENT,
-            may_be_outdated: false,
-        }
+        Self { release: CURRENT, may_be_outdated: false }
     }
 }
 

@@ -58,10 +58,7 @@ impl FromStr for Seed {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let number = |text: &str| {
-            text.parse()
-                .map_err(|_| "give a number, or VERSION:NUMBER".to_owned())
-        };
+        let number = |text: &str| text.parse().map_err(|_| "give a number, or VERSION:NUMBER".to_owned());
         let Some((version, seed)) = text.split_once(':') else {
             return number(text).map(Self);
         };

@@ -10,31 +10,20 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 /// Runs a simulation. Afterwards `trace` has the last events, even if an invariant was violated.
 pub fn simulate(run: &Run, trace: &Trace) -> Result<Summary, Violation> {
     let simulated = catch_unwind(AssertUnwindSafe(|| {
-        if run.scenario.is_journals_only {
-            journals::simulate(run, trace)
-        } else {
-            simulate_venue(run, trace)
-        }
+        if run.scenario.is_journals_only { journals::simulate(run, trace) } else { simulate_venue(run, trace) }
     }));
     simulated.unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-        Err(Violation::new(
-            Invariant::NoPanic,
-            text.unwrap_or("a panic without a message"),
-        ))
+        Err(Violation::new(Invariant::NoPanic, text.unwrap_or("a panic without a message")))
     })
 }
 
 /// A venue with its clients and its operator.
 fn simulate_venue(run: &Run, trace: &Trace) -> Result<Summary, Violation> {
     let world = World::new(run.seed, run.scenario, &run.without, trace);
-    let mut world = world.map_err(|e| {
-        Violation::new(
-            Invariant::ExpectedExit,
-            format!("the simulator's own memory: {e}"),
-        )
-    })?;
+    let mut world =
+        world.map_err(|e| Violation::new(Invariant::ExpectedExit, format!("the simulator's own memory: {e}")))?;
     world.run(run.ticks * 1_000_000)?;
     faults::count_disk_faults(&world);
     Ok(summary(&world))

@@ -187,16 +187,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "sites",
         about: "three nodes and two standbys: switchover or forced promotion, then the old nodes rejoin",
-        faults: &[
-            Kill,
-            PowerCut,
-            Stop,
-            Clients,
-            Operator,
-            Sites,
-            SlowHardState,
-            StaleFile,
-        ],
+        faults: &[Kill, PowerCut, Stop, Clients, Operator, Sites, SlowHardState, StaleFile],
         essential: &[Sites],
         nodes: 5,
         standbys: 2,
@@ -205,13 +196,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "membership",
         about: "one cluster command after another on five hosts, with crashes, power losses and partitions aimed at their steps",
-        faults: &[
-            Kill,
-            SlowHardState,
-            AimedCrash,
-            AimedPowerLoss,
-            AimedPartition,
-        ],
+        faults: &[Kill, SlowHardState, AimedCrash, AimedPowerLoss, AimedPartition],
         essential: &[SlowHardState, AimedPartition],
         kill_interval: Some(Duration::from_secs(20)),
         nodes: 5,
@@ -252,15 +237,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "rolls",
         about: "three nodes that never close, with failovers, outages and state syncs aimed at the day roll",
-        faults: &[
-            Kill,
-            Clients,
-            RollCrash,
-            RollPowerLoss,
-            RollPartition,
-            RollOutage,
-            RollStateSync,
-        ],
+        faults: &[Kill, Clients, RollCrash, RollPowerLoss, RollPartition, RollOutage, RollStateSync],
         essential: &[RollCrash, RollPartition],
         kill_interval: Some(Duration::from_secs(20)),
         nodes: 3,
@@ -383,8 +360,7 @@ impl Scenario {
     }
 
     pub fn has_feed(&self, seed: u64) -> bool {
-        self.feed_every
-            .is_some_and(|every| seed.is_multiple_of(every))
+        self.feed_every.is_some_and(|every| seed.is_multiple_of(every))
     }
 
     /// The further faults of a run with the feed: a random subset of those that the scenario does not list.
@@ -406,9 +382,7 @@ impl Scenario {
 
     /// The further faults of a run with gateways.
     pub fn choose_for_gateways(&self, seed: u64, without: &[FaultKind]) -> Vec<FaultKind> {
-        let is_enabled = |kind: &FaultKind| {
-            Random::new(seed, kind.name()).happens(60) && !without.contains(kind)
-        };
+        let is_enabled = |kind: &FaultKind| Random::new(seed, kind.name()).happens(60) && !without.contains(kind);
         self.gateway_faults().filter(is_enabled).collect()
     }
 

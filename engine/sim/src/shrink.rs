@@ -12,22 +12,14 @@ use std::process::Command;
 const TICKS_FEW: u64 = 500;
 
 fn breaks(run: &Run, invariant: Invariant, command_line: &[String]) -> io::Result<bool> {
-    let output = Command::new(&command_line[0])
-        .args(&command_line[1..])
-        .args(run.arguments())
-        .output()?;
+    let output = Command::new(&command_line[0]).args(&command_line[1..]).args(run.arguments()).output()?;
     let text = String::from_utf8_lossy(&output.stdout);
     // The command may have continued with other seeds, until the scenario's fault fired.
     let (seed, invariant) = (Seed(run.seed), invariant.name());
     Ok(text.contains(&format!("seed {seed} violated an invariant: {invariant}\n")))
 }
 
-pub fn shrink(
-    run: Run,
-    invariant: Invariant,
-    command_line: &[String],
-    out: &mut dyn Write,
-) -> io::Result<()> {
+pub fn shrink(run: Run, invariant: Invariant, command_line: &[String], out: &mut dyn Write) -> io::Result<()> {
     writeln!(out, "Searching for a shorter run …")?;
     let mut tries = 0;
     let run = search(run, &mut |shorter| {
@@ -36,12 +28,7 @@ pub fn shrink(
     })?;
     let left = run.scenario.choose(run.seed, &run.without);
     let left: Vec<_> = left.into_iter().map(FaultKind::name).collect();
-    writeln!(
-        out,
-        "After {tries} tries, the same violation with {}: {}",
-        left.join(", "),
-        run.command()
-    )
+    writeln!(out, "After {tries} tries, the same violation with {}: {}", left.join(", "), run.command())
 }
 
 /// Shortens the run before it disables faults: with fewer faults, the violation may come much
@@ -62,10 +49,7 @@ fn search(mut run: Run, breaks: &mut impl FnMut(&Run) -> io::Result<bool>) -> io
 fn shorten(run: &mut Run, breaks: &mut impl FnMut(&Run) -> io::Result<bool>) -> io::Result<()> {
     let mut step = run.ticks / 2;
     while step >= TICKS_FEW / 2 {
-        let shorter = Run {
-            ticks: run.ticks - step,
-            ..run.clone()
-        };
+        let shorter = Run { ticks: run.ticks - step, ..run.clone() };
         if shorter.ticks >= TICKS_FEW && breaks(&shorter)? {
             *run = shorter;
         } else {
@@ -86,12 +70,7 @@ mod tests {
     /// twice as long.
     #[test]
     fn disabling_faults_never_lengthens_the_run() {
-        let run = Run {
-            seed: 8,
-            ticks: 60_000,
-            scenario: Scenario::named("absences").unwrap(),
-            without: Vec::new(),
-        };
+        let run = Run { seed: 8, ticks: 60_000, scenario: Scenario::named("absences").unwrap(), without: Vec::new() };
         let mut breaks = |run: &Run| {
             let has = |kind| !run.without.contains(&kind);
             let needed = if has(FaultKind::Kill) { 26_000 } else { 52_000 };

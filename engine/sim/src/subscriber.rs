@@ -8,9 +8,7 @@ use crate::summaries::text;
 use crate::trace::Trace;
 use crate::venue;
 use lockstep_client::Login;
-use lockstep_client::feed::{
-    Book, FeedEvent, FeedLimits, MulticastSockets, Start, Subscriber, Subscription,
-};
+use lockstep_client::feed::{Book, FeedEvent, FeedLimits, MulticastSockets, Start, Subscriber, Subscription};
 use lockstep_feed::StreamId;
 use lockstep_net::{Link, MemoryDriver, MemoryNetwork};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
@@ -77,8 +75,7 @@ impl SimSubscriber {
         if !matches!(start, Start::Resume { .. }) {
             self.state = State::default();
         }
-        let nodes =
-            |port| -> Vec<_> { hosts.iter().map(|ip| SocketAddr::new(*ip, port)).collect() };
+        let nodes = |port| -> Vec<_> { hosts.iter().map(|ip| SocketAddr::new(*ip, port)).collect() };
         let mut subscription = match self.kind {
             Kind::Tcp => Subscription::tcp(&nodes(venue::FEED_PORT)),
             Kind::Multicast(_) => Subscription::multicast(&nodes(venue::FEED_PORT)),
@@ -129,13 +126,9 @@ impl SimSubscriber {
                 | FeedEvent::Snapshot(_)
                 | FeedEvent::SnapshotEnd
                 | FeedEvent::ReferenceData { .. } => {}
-                FeedEvent::Reset {
-                    session,
-                    next_number,
-                } => trace.note(format_args!(
-                    "subscriber {host} joins {} at {next_number}",
-                    text(&session)
-                )),
+                FeedEvent::Reset { session, next_number } => {
+                    trace.note(format_args!("subscriber {host} joins {} at {next_number}", text(&session)))
+                }
                 _ => trace.note(format_args!("subscriber {host}: {event:?}")),
             }
             if result.is_ok() {
@@ -152,10 +145,7 @@ impl SimSubscriber {
     /// Why it does not have the whole feed of the auditor's log; `None` if it does.
     pub fn lag(&self, auditor: &Auditor) -> Option<String> {
         let (checkpoint, stream) = (auditor.feed.checkpoint(), self.stream());
-        let end = (
-            checkpoint.day?.session_name,
-            checkpoint.mark(stream).count + 1,
-        );
+        let end = (checkpoint.day?.session_name, checkpoint.mark(stream).count + 1);
         if self.state.position != Some(end) || checkpoint.is_open && !self.is_in_sync() {
             let handler = self.feed.as_ref().map(Subscriber::handler);
             let named = |(session, number)| (text(&session), number);
@@ -182,10 +172,7 @@ impl State {
     ) -> Result<(), String> {
         let (session, next) = self.position.unwrap_or_default();
         match *event {
-            FeedEvent::Reset {
-                session: new,
-                next_number,
-            } => {
+            FeedEvent::Reset { session: new, next_number } => {
                 if new == session && next_number < next {
                     return Err(format!("is reset from message {next} to {next_number}"));
                 }
@@ -195,10 +182,7 @@ impl State {
                 facts.add_observed(Fact::message(session, stream, number, payload), host);
                 self.position = Some((session, next + 1));
             }
-            FeedEvent::Lost {
-                first_number,
-                next_number,
-            } if first_number == next && next_number > next => {
+            FeedEvent::Lost { first_number, next_number } if first_number == next && next_number > next => {
                 self.position = Some((session, next_number));
             }
             FeedEvent::Message { number, .. } => {

@@ -1,8 +1,7 @@
 //! The simulated venue. It is small, so that starts are fast and most orders match.
 
 use lockstep_api::config::{
-    AcknowledgementPolicy, CloseAt, ClusterConfig, ClusterNode, Config, DayConfig, DayOpening,
-    FeedConfig, TimeOfDay,
+    AcknowledgementPolicy, CloseAt, ClusterConfig, ClusterNode, Config, DayConfig, DayOpening, FeedConfig, TimeOfDay,
 };
 use lockstep_cluster::keys::Keyring;
 use lockstep_journal::seal::SealKey;
@@ -29,7 +28,8 @@ pub const DROP_COPY_PORT: u16 = 9101;
 pub const SYMBOLS: [&str; 2] = ["AAAA", "BBBB"];
 pub const PASSWORD: &str = "secret";
 /// The hash of [`PASSWORD`], with the lowest possible cost.
-const PASSWORD_HASH: &str = "$argon2id$v=19$m=64,t=1,p=1$H8Q1MFWgDGm+uSFWaI+5sQ$9NiQeKLbRdmna59WBPZhJQlZF4ckgR0Ln7qNsq+wa3I";
+const PASSWORD_HASH: &str =
+    "$argon2id$v=19$m=64,t=1,p=1$H8Q1MFWgDGm+uSFWaI+5sQ$9NiQeKLbRdmna59WBPZhJQlZF4ckgR0Ln7qNsq+wa3I";
 
 pub fn user(session: u32) -> String {
     format!("MEMB{session}")
@@ -77,10 +77,7 @@ pub fn cluster_keys(steps: u32) -> Keyring {
         Ok(key) => key,
         Err(error) => unreachable!("it is long enough: {error}"),
     };
-    Keyring {
-        current: key(steps / 2),
-        new: (steps % 2 == 1).then(|| key(steps / 2 + 1)),
-    }
+    Keyring { current: key(steps / 2), new: (steps % 2 == 1).then(|| key(steps / 2 + 1)) }
 }
 
 /// The key of gateway `number`, from 1.
@@ -114,11 +111,7 @@ pub fn bind_feed(config: &mut Config, number: u8, host: IpAddr) {
 
 /// The node with this number, on host `host`.
 pub fn member(node: u64, host: u8) -> ClusterNode {
-    ClusterNode {
-        node,
-        address: address(host, 9000).into(),
-        clients: address(host, 7000).into(),
-    }
+    ClusterNode { node, address: address(host, 9000).into(), clients: address(host, 7000).into() }
 }
 
 /// The configuration of host `number`, if the venue has this number of nodes.

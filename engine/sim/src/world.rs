@@ -98,12 +98,7 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(
-        seed: u64,
-        scenario: &Scenario,
-        without: &[FaultKind],
-        trace: &Trace,
-    ) -> std::io::Result<Self> {
+    pub fn new(seed: u64, scenario: &Scenario, without: &[FaultKind], trace: &Trace) -> std::io::Result<Self> {
         let mut random = Random::new(seed, "world");
         let network = MemoryNetwork::new(random.next());
         let chosen = [
@@ -116,15 +111,10 @@ impl World {
         trace.note(format_args!("faults: {}", names.join(", ")));
         // In a cluster, `replicated` is safe if no host loses power.
         let has_commands = scenario.faults.contains(&FaultKind::AimedCrash);
-        let loses_power = [FaultKind::PowerCut, FaultKind::RollPowerLoss]
-            .iter()
-            .any(|kind| chosen.contains(kind));
+        let loses_power = [FaultKind::PowerCut, FaultKind::RollPowerLoss].iter().any(|kind| chosen.contains(kind));
         let may_replicate = scenario.nodes > 1 && !loses_power && !has_commands;
-        let policy = if may_replicate && random.happens(50) {
-            AcknowledgementPolicy::Replicated
-        } else {
-            scenario.policy
-        };
+        let policy =
+            if may_replicate && random.happens(50) { AcknowledgementPolicy::Replicated } else { scenario.policy };
         let has_power = policy != AcknowledgementPolicy::Durable;
         let mut config = venue::config(scenario.policy, scenario.has_feed(seed));
         let mut first_direct = 1;
@@ -142,10 +132,7 @@ impl World {
             config.day.after_outage = AfterOutage::Halt;
         }
         if chosen.contains(&FaultKind::BitRot) {
-            (
-                config.journal.scrub_every_seconds,
-                config.journal.scrub_bytes_per_second,
-            ) = (8, 16 << 20);
+            (config.journal.scrub_every_seconds, config.journal.scrub_bytes_per_second) = (8, 16 << 20);
         }
         let rolls = (scenario.days_min > 0).then(|| {
             venue::never_close(&mut config, *random.pick(&[0, 17]), scenario.nodes > 1);
@@ -167,32 +154,17 @@ impl World {
             machine.has_stale_file = chosen.contains(&FaultKind::StaleFile);
             std::io::Result::Ok(machine)
         };
-        let machines: Vec<_> = (1..=scenario.nodes)
-            .map(machine)
-            .collect::<Result<_, _>>()?;
-        let client = |session| {
-            SimClient::new(
-                session,
-                &network,
-                Random::new(seed, &format!("member {session}")),
-            )
-        };
-        let begin_ns = if random.happens(25) && rolls.is_none() {
-            venue::LATE_NS
-        } else {
-            venue::BEGIN_NS
-        };
+        let machines: Vec<_> = (1..=scenario.nodes).map(machine).collect::<Result<_, _>>()?;
+        let client = |session| SimClient::new(session, &network, Random::new(seed, &format!("member {session}")));
+        let begin_ns = if random.happens(25) && rolls.is_none() { venue::LATE_NS } else { venue::BEGIN_NS };
         let sites = sites::Sites::new(Random::new(seed, "two sites"), machines.len());
         let cluster_operator = has_commands.then(|| {
             let random = Random::new(seed, "cluster commands");
             commands::ClusterOperator::new(random, &chosen, machines.len())
         });
         let mut world = Self {
-            feed: scenario
-                .has_feed(seed)
-                .then(|| feed::FeedWorld::new(&network, &machines, &chosen)),
-            gateways: (scenario.has_gateways)
-                .then(|| gateways::Gateways::new(seed, &network, &machines, &chosen)),
+            feed: scenario.has_feed(seed).then(|| feed::FeedWorld::new(&network, &machines, &chosen)),
+            gateways: (scenario.has_gateways).then(|| gateways::Gateways::new(seed, &network, &machines, &chosen)),
             now_ns: 0,
             start_ns: vec![0; machines.len()],
             is_stopping: vec![false; machines.len()],
@@ -296,8 +268,7 @@ impl World {
         work += self.step_gateways()?;
         work += self.step_feed()?;
         let nodes = self.machines.iter().filter_map(|m| m.node.as_ref());
-        self.operator
-            .poll(nodes.map(|node| &node.commands), &self.trace);
+        self.operator.poll(nodes.map(|node| &node.commands), &self.trace);
         if work > 0 {
             self.machines.iter_mut().for_each(Machine::disturb);
         }
@@ -341,15 +312,9 @@ impl World {
         // An overdue event is waiting for something else.
         let next_ns = moments.filter(|at| *at > self.now_ns).min();
         let idle = self.machines.iter().filter_map(Machine::idle_ns).min();
-        let idle_ns_max = if self.is_cluster() {
-            CLUSTER_IDLE_NS_MAX
-        } else {
-            IDLE_NS_MAX
-        };
+        let idle_ns_max = if self.is_cluster() { CLUSTER_IDLE_NS_MAX } else { IDLE_NS_MAX };
         let pause_ns = next_ns.map_or(idle_ns_max, |next| next.saturating_sub(self.now_ns));
-        pause_ns
-            .min(idle.unwrap_or(idle_ns_max))
-            .clamp(soon_ns, idle_ns_max)
+        pause_ns.min(idle.unwrap_or(idle_ns_max)).clamp(soon_ns, idle_ns_max)
     }
 
     fn step_node(&mut self, at: usize) -> Result<usize, Violation> {
@@ -370,12 +335,7 @@ impl World {
             Ok(work) => work,
             Err(fatal) => return self.node_ended(at, &fatal).map(|()| 1),
         };
-        if self.is_stopping[at]
-            && self.machines[at]
-                .node
-                .as_ref()
-                .is_some_and(SteppedNode::is_stopped)
-        {
+        if self.is_stopping[at] && self.machines[at].node.as_ref().is_some_and(SteppedNode::is_stopped) {
             self.finish(at)?;
         }
         Ok(work)
@@ -389,19 +349,14 @@ impl World {
         let silent_corruptions = self.machines[at].silent_corruptions();
         match self.machines[at].start() {
             Ok(None) => {
-                self.trace
-                    .note(format_args!("node {at} repairs its journal"));
+                self.trace.note(format_args!("node {at} repairs its journal"));
                 Ok(())
             }
             Ok(Some(recovery)) => {
                 let hash = hex::encode(recovery.state_hash);
-                self.trace.note(format_args!(
-                    "node {at} starts after batch {}, state {hash}",
-                    recovery.index
-                ));
+                self.trace.note(format_args!("node {at} starts after batch {}, state {hash}", recovery.index));
                 if self.machines[at].silent_corruptions() > silent_corruptions {
-                    self.trace
-                        .note("the disk silently corrupted what recovery repaired: the run ends");
+                    self.trace.note("the disk silently corrupted what recovery repaired: the run ends");
                     self.is_over = true;
                     return Ok(());
                 }
@@ -432,15 +387,8 @@ impl World {
 
     /// Checks that no client has received more messages than the recovered node has sent.
     fn compare_clients(&self, recovery: &crate::machine::Recovery) -> Result<(), Violation> {
-        for client in self
-            .clients
-            .iter()
-            .filter(|client| client.session_name() == recovery.session_name)
-        {
-            let next = recovery
-                .next_numbers
-                .iter()
-                .find(|(session, _)| *session == client.session);
+        for client in self.clients.iter().filter(|client| client.session_name() == recovery.session_name) {
+            let next = recovery.next_numbers.iter().find(|(session, _)| *session == client.session);
             let next = next.map_or(1, |(_, next)| *next);
             let received = client.trader.history().next_number() - 1;
             if received >= next {
@@ -463,9 +411,7 @@ impl World {
         if !self.machines[at].disk.has_power() {
             return self.cut_power(at);
         }
-        if releases::handle_unsupported_feature(self, at, fatal)?
-            || self.is_superseded(at, fatal)?
-        {
+        if releases::handle_unsupported_feature(self, at, fatal)? || self.is_superseded(at, fatal)? {
             return Ok(());
         }
         match fatal.code {
@@ -485,13 +431,10 @@ impl World {
             ExitCode::JournalDamaged if self.lost_after == Some(u64::MAX) => {
                 self.trace.note("the operator cuts the log at the damage");
                 let cut = crate::forks::cut_at_damage(self.machines[at].disk.inner());
-                cut.map_err(|e| {
-                    Violation::new(Invariant::ExpectedExit, format!("{fatal}; no cut: {e}"))
-                })
+                cut.map_err(|e| Violation::new(Invariant::ExpectedExit, format!("{fatal}; no cut: {e}")))
             }
             ExitCode::JournalDamaged if self.machines[at].silent_corruptions() > 0 => {
-                self.trace
-                    .note("the only copy was damaged, and the node reports it: the run ends");
+                self.trace.note("the only copy was damaged, and the node reports it: the run ends");
                 self.is_over = true;
                 Ok(())
             }
@@ -511,12 +454,7 @@ impl World {
             self.lost_after = Some(u64::MAX);
         }
         let cut = self.machines[at].cut_power();
-        cut.map_err(|e| {
-            Violation::new(
-                Invariant::ExpectedExit,
-                format!("the simulator's own memory: {e}"),
-            )
-        })?;
+        cut.map_err(|e| Violation::new(Invariant::ExpectedExit, format!("the simulator's own memory: {e}")))?;
         self.start_ns[at] = self.now_ns + self.random.around(Duration::from_secs(1));
         Ok(())
     }
@@ -535,15 +473,11 @@ impl World {
         };
         if end.is_none() && is_held && self.has_poison {
             // Its engine has not applied the whole committed log, so it reports no final state.
-            self.trace
-                .note(format_args!("node {at} has stopped before a poison record"));
+            self.trace.note(format_args!("node {at} has stopped before a poison record"));
             return Ok(());
         }
         let Some(end) = end else {
-            return Err(Violation::new(
-                Invariant::ExpectedExit,
-                "a clean stop without a final state",
-            ));
+            return Err(Violation::new(Invariant::ExpectedExit, "a clean stop without a final state"));
         };
         if self.is_cluster() {
             // Its peers may be ahead. The next start compares its state.
@@ -551,17 +485,13 @@ impl World {
             return Ok(());
         }
         if !self.machines[at].is_repaired() {
-            self.trace
-                .note("silent corruption that no start could repair: the run ends");
+            self.trace.note("silent corruption that no start could repair: the run ends");
             self.is_over = true;
             return Ok(());
         }
         let disk = self.machines[at].disk.inner().clone();
         self.auditor.follow(&disk, u64::MAX)?;
-        self.trace.note(format_args!(
-            "node {at} has stopped after record {}",
-            end.sequence.0
-        ));
+        self.trace.note(format_args!("node {at} has stopped after record {}", end.sequence.0));
         self.auditor.compare_hash(&end.hash)
     }
 
@@ -580,11 +510,7 @@ impl World {
         };
         let (mut work, mut failures) = (0, Vec::new());
         for (at, client) in self.clients.iter_mut().enumerate() {
-            let auditor = if client.history == self.sites.history {
-                &mut self.auditor
-            } else {
-                self.sites.before()
-            };
+            let auditor = if client.history == self.sites.history { &mut self.auditor } else { self.sites.before() };
             let mut receive = |message| {
                 self.meanings.receive(message);
                 auditor.receive(message);
@@ -618,10 +544,7 @@ impl World {
             let committed = node.status.commit_index().0;
             let disk = self.machines[at].disk.inner().clone();
             let has_new_commits = self.machines[at].has_new_commits(committed);
-            if let Some(auditor) = self
-                .auditor_of(at)
-                .filter(|a| has_new_commits && committed > a.index())
-            {
+            if let Some(auditor) = self.auditor_of(at).filter(|a| has_new_commits && committed > a.index()) {
                 auditor.follow(&disk, committed)?;
             }
         }

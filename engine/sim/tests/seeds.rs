@@ -9,12 +9,7 @@ fn run(seed: u64, scenario: &str, ticks: u64) -> Summary {
 
 #[track_caller]
 fn run_without(seed: u64, scenario: &str, ticks: u64, without: &[FaultKind]) -> Summary {
-    let run = Run {
-        seed,
-        ticks,
-        scenario: Scenario::named(scenario).unwrap(),
-        without: without.to_vec(),
-    };
+    let run = Run { seed, ticks, scenario: Scenario::named(scenario).unwrap(), without: without.to_vec() };
     let trace = Trace::default();
     simulate(&run, &trace).unwrap_or_else(|violation| {
         let events = trace.last_events().join("\n");
@@ -30,10 +25,7 @@ fn the_same_seed_gives_the_same_run() {
         assert_eq!(first.digest, second.digest, "{scenario}");
         assert_eq!(first.steps, second.steps, "{scenario}");
         assert_ne!(first.digest, run(4, scenario, 20_000).digest);
-        assert!(
-            first.starts > 1 && first.messages > 100 && first.states > 10,
-            "{first:?}"
-        );
+        assert!(first.starts > 1 && first.messages > 100 && first.states > 10, "{first:?}");
     }
 }
 
@@ -79,10 +71,7 @@ fn cluster_survives_tampering_and_key_rotation_repeatably() {
     let seed = (1..).find(|seed| scenario.choose(*seed, &without) == wanted);
     let [first, second] = [(); 2].map(|()| run_without(seed.unwrap(), "cluster", 10_000, &without));
     assert_eq!(first.digest, second.digest);
-    assert!(
-        first.fired[&Tampering] >= 2 && first.fired[&KeyRotation] >= 6,
-        "{first:?}"
-    );
+    assert!(first.fired[&Tampering] >= 2 && first.fired[&KeyRotation] >= 6, "{first:?}");
 }
 
 /// Subscribers are part of the run, so they too must follow from the seed alone.

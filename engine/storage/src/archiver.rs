@@ -8,13 +8,9 @@
 use super::drill::Drill;
 use crate::snapshot::{Backoff, RollSnapshots};
 use crate::streams::{StreamDay, awaits_seal, day_directories};
-use lockstep_api::config::{
-    ARCHIVE_DIRECTORY, Config, default_archive_directory, journal_directory,
-};
+use lockstep_api::config::{ARCHIVE_DIRECTORY, Config, default_archive_directory, journal_directory};
 use lockstep_journal::archive::retention::Retention;
-use lockstep_journal::archive::{
-    Archive, ArchiveError, Archiver, archive_location, set_archive_location,
-};
+use lockstep_journal::archive::{Archive, ArchiveError, Archiver, archive_location, set_archive_location};
 use lockstep_journal::directory::JournalMeta;
 use lockstep_journal::seal::{SealKey, Sealer};
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
@@ -52,19 +48,14 @@ pub struct ArchiverParts<S: Storage> {
 
 impl ArchiverParts<DirectStorage> {
     /// Opens the configured key file and archive directory.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the simulator supplies its own `ArchiverParts`"
-    )]
+    #[expect(clippy::disallowed_methods, reason = "the simulator supplies its own `ArchiverParts`")]
     pub fn open(config: &Config) -> Result<Self, Fatal> {
         let key_file = config.seal.key_file.as_ref();
         let key_file = key_file.filter(|_| config.seal.enabled);
         let drill = Drill::read(&DirectStorage::at(&journal_directory(config)));
         let is_drill = drill.map_err(|e| storage_fatal(&e))?.is_some();
         if is_drill {
-            tracing::warn!(
-                "this journal is a drill: the node writes to no archive and connects to no other node"
-            );
+            tracing::warn!("this journal is a drill: the node writes to no archive and connects to no other node");
         }
         let default = default_archive_directory(config);
         let (archive, default_parent) = match &config.archive.directory {
@@ -78,11 +69,7 @@ impl ArchiverParts<DirectStorage> {
                 (Some(archive.map_err(|e| storage_fatal(&e))?), None)
             }
         };
-        Ok(Self {
-            key: key_file.map(|path| read_key(path)).transpose()?,
-            archive,
-            default_parent,
-        })
+        Ok(Self { key: key_file.map(|path| read_key(path)).transpose()?, archive, default_parent })
     }
 }
 
@@ -124,11 +111,7 @@ impl<S: Storage> ArchiverWorker<S> {
         platform: SharedPlatform,
         (streams, boot_id): (S, BootId),
     ) -> Result<Self, Fatal> {
-        let sealer = if config.seal.enabled {
-            Some(sealer(parts.key, storage, meta)?)
-        } else {
-            None
-        };
+        let sealer = if config.seal.enabled { Some(sealer(parts.key, storage, meta)?) } else { None };
         let archive = parts.archive.filter(|_| parts.default_parent.is_none());
         Ok(Self {
             sealer,
@@ -151,12 +134,7 @@ impl<S: Storage> ArchiverWorker<S> {
     }
 
     /// Makes the worker take the snapshot after each day roll. Call it if the node has no snapshot agent.
-    pub fn take_roll_snapshots(
-        &mut self,
-        meta: &JournalMeta,
-        is_clustered: bool,
-        counters: &Counters,
-    ) {
+    pub fn take_roll_snapshots(&mut self, meta: &JournalMeta, is_clustered: bool, counters: &Counters) {
         let capacity = self.platform.capacity();
         let snapshots = RollSnapshots::new(&self.journal, meta, capacity, is_clustered, counters);
         self.roll_snapshots = Some(snapshots);
@@ -193,10 +171,7 @@ impl<S: Storage> ArchiverWorker<S> {
             }
             Err(error) => {
                 let again_in_seconds = self.trim_backoff.on_failure(now_ns);
-                tracing::error!(
-                    again_in_seconds,
-                    "archiving failed, nothing is trimmed: {error}"
-                );
+                tracing::error!(again_in_seconds, "archiving failed, nothing is trimmed: {error}");
                 Duration::from_secs(again_in_seconds)
             }
         }
@@ -228,11 +203,7 @@ impl<S: Storage> ArchiverWorker<S> {
             return Ok(TRIM_PERIOD);
         };
         self.must_expire = true;
-        let done = if kept.stored_length == 0 {
-            "removed"
-        } else {
-            "archived"
-        };
+        let done = if kept.stored_length == 0 { "removed" } else { "archived" };
         tracing::info!("{done} {}", kept.kind.name(kept.number));
         Ok(TRIM_PAUSE)
     }
@@ -288,36 +259,24 @@ impl<S: Storage> ArchiverWorker<S> {
     }
 }
 
-fn sealer<S: Storage>(
-    key: Option<SealKey>,
-    storage: &S,
-    meta: &JournalMeta,
-) -> Result<Sealer<S>, Fatal> {
-    Sealer::new(storage, meta, key)
-        .map_err(|e| Fatal::new(ExitCode::JournalDamaged, format!("seals: {e}")))
+fn sealer<S: Storage>(key: Option<SealKey>, storage: &S, meta: &JournalMeta) -> Result<Sealer<S>, Fatal> {
+    Sealer::new(storage, meta, key).map_err(|e| Fatal::new(ExitCode::JournalDamaged, format!("seals: {e}")))
 }
 
 /// Reads the key for seals from a file.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the key file is not part of the node's data"
-)]
+#[expect(clippy::disallowed_methods, reason = "the key file is not part of the node's data")]
 pub fn read_key(path: &Path) -> Result<SealKey, Fatal> {
     let wrong = |what: String| {
         let what = format!("seal key {}: {what}", path.display());
         Fatal::new(ExitCode::Configuration, what)
     };
-    let bytes = std::fs::read(path)
-        .map(zeroize::Zeroizing::new)
-        .map_err(|e| wrong(e.to_string()))?;
+    let bytes = std::fs::read(path).map(zeroize::Zeroizing::new).map_err(|e| wrong(e.to_string()))?;
     SealKey::new(&bytes).map_err(|e| wrong(e.to_string()))
 }
 
 fn archiver<S: Storage>(config: &Config, storage: &S, meta: &JournalMeta) -> Archiver<S, S> {
-    let retention = Retention {
-        keep: config.snapshot.keep,
-        keep_ns: config.snapshot.keep_seconds.saturating_mul(1_000_000_000),
-    };
+    let retention =
+        Retention { keep: config.snapshot.keep, keep_ns: config.snapshot.keep_seconds.saturating_mul(1_000_000_000) };
     Archiver::new(storage, meta, None, retention)
 }
 

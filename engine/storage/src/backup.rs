@@ -43,13 +43,7 @@ pub struct BackupWorker<S: Storage> {
 }
 
 impl<S: Storage> BackupWorker<S> {
-    pub fn new(
-        journal: &S,
-        meta: &JournalMeta,
-        archive: S,
-        buffer: Arc<LogBuffer>,
-        counters: &Counters,
-    ) -> Self {
+    pub fn new(journal: &S, meta: &JournalMeta, archive: S, buffer: Arc<LogBuffer>, counters: &Counters) -> Self {
         let copied = counters.counter(CounterId::BackupSequence);
         // The series must exist even if no step ever succeeds.
         copied.set(0);
@@ -105,9 +99,7 @@ impl<S: Storage> Worker for BackupWorker<S> {
             Ok(false) => Wake::After(PERIOD),
             // The journal has these batches, but the node does not know yet that they are committed. Without a quorum, as after
             // a restore, that lasts until an operator acts.
-            Err(ArchiveError::Ahead { end, .. }) if end <= self.buffer.published_position() => {
-                Wake::After(PERIOD)
-            }
+            Err(ArchiveError::Ahead { end, .. }) if end <= self.buffer.published_position() => Wake::After(PERIOD),
             // After a start, the node takes a moment to catch up with its leader.
             Err(ArchiveError::Ahead { .. }) if self.was_ahead < AHEAD_MAX => {
                 self.was_ahead += 1;

@@ -108,14 +108,8 @@ impl Replayer {
 
     /// Like [`Self::apply`], compiled for one type of sink (`StateMachine::apply_for`).
     #[inline]
-    pub fn apply_for<S: EventSink>(
-        &mut self,
-        batch: &BatchView<'_>,
-        sink: &mut S,
-    ) -> Result<(), Fatal> {
-        self.apply_with(batch, |machine, info, records| {
-            machine.apply_for(info, records, batch.prefetch_bytes(), sink)
-        })
+    pub fn apply_for<S: EventSink>(&mut self, batch: &BatchView<'_>, sink: &mut S) -> Result<(), Fatal> {
+        self.apply_with(batch, |machine, info, records| machine.apply_for(info, records, batch.prefetch_bytes(), sink))
     }
 
     #[inline(always)]
@@ -147,10 +141,7 @@ impl Replayer {
         let header = &batch.header;
         let poison = self.exclusions.poison.as_ref();
         if let Some(poison) = poison.filter(|p| p.sequence < header.next_sequence()) {
-            let what = format!(
-                "record {} aborted the last run, so it is not applied: {}",
-                poison.sequence, poison.why
-            );
+            let what = format!("record {} aborted the last run, so it is not applied: {}", poison.sequence, poison.why);
             return Err(Fatal::new(ExitCode::PoisonRecord, what));
         }
         self.next_excluded = self.exclusions.next_from(header.next_sequence());
@@ -163,10 +154,7 @@ impl Replayer {
 
     #[inline(always)]
     fn keep_digest(&mut self) {
-        let (index, set) = (
-            self.machine.last_index().0,
-            self.machine.features().set_version,
-        );
+        let (index, set) = (self.machine.last_index().0, self.machine.features().set_version);
         self.digests[(index as usize) % DIGESTS_MAX] = (index, self.machine.digest(), set);
     }
 
@@ -190,9 +178,7 @@ impl Replayer {
             calculated_set: set,
         });
         if let Some(difference) = self.difference.filter(|_| !self.is_clustered) {
-            let what = format!(
-                "replay diverged: {difference}; keep the journal, do not trade on it, and report it"
-            );
+            let what = format!("replay diverged: {difference}; keep the journal, do not trade on it, and report it");
             return Err(Fatal::new(ExitCode::Diverged, what));
         }
         Ok(())

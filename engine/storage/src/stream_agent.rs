@@ -94,9 +94,7 @@ impl BatchEnds {
 pub fn begun_day(control: &Control) -> Option<StreamDay> {
     match control {
         Control::DayOpened { session_name, .. } => Some(StreamDay::first(session_name)),
-        Control::DayRolled {
-            date, session_name, ..
-        } => Some(StreamDay::first(session_name).rolled(*date)),
+        Control::DayRolled { date, session_name, .. } => Some(StreamDay::first(session_name).rolled(*date)),
         _ => None,
     }
 }
@@ -176,8 +174,7 @@ impl<T: LiveStore> StreamAgent<T> {
             TAG_MESSAGE => {
                 if let Some(message) = egress::read_message(frame.payload) {
                     self.bytes.add(message.packet.len() as u64);
-                    self.store
-                        .append(message.session, message.number.0, message.packet)?;
+                    self.store.append(message.session, message.number.0, message.packet)?;
                 }
             }
             TAG_CONTROL => {
@@ -276,10 +273,7 @@ pub struct StreamSink<'a, T> {
 
 impl<'a, T: StreamStore> StreamSink<'a, T> {
     pub fn new(store: &'a mut T) -> Self {
-        Self {
-            store,
-            failure: None,
-        }
+        Self { store, failure: None }
     }
 
     /// Writes the buffered messages.
@@ -309,9 +303,7 @@ impl<T: StreamStore> EventSink for StreamSink<'_, T> {
         }
         let mut packet = [0; SEQUENCED_LENGTH_MAX];
         let length = encode_sequenced(to, &event, &mut packet);
-        let result = self
-            .store
-            .append(to.session, to.number.0, &packet[..length]);
+        let result = self.store.append(to.session, to.number.0, &packet[..length]);
         self.record_error(result);
     }
 
@@ -340,11 +332,7 @@ mod tests {
 
     impl Store {
         fn check_space(&self) -> Result<(), Fatal> {
-            if self.is_full.load(Ordering::Relaxed) {
-                Err(Fatal::new(ExitCode::DiskFull, "no space"))
-            } else {
-                Ok(())
-            }
+            if self.is_full.load(Ordering::Relaxed) { Err(Fatal::new(ExitCode::DiskFull, "no space")) } else { Ok(()) }
         }
     }
 

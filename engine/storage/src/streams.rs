@@ -22,8 +22,8 @@ use lockstep_api::config::{STREAM_DIRECTORY, StreamsConfig};
 use lockstep_journal::BootId;
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError, WriteMode, exists};
 use lockstep_journal::stream::{
-    Begin, DayEnd, STREAM_SESSIONS_MAX, StreamError, StreamMarks, StreamOptions, StreamSlot,
-    StreamWriter, matches_mark, truncate_to_mark,
+    Begin, DayEnd, STREAM_SESSIONS_MAX, StreamError, StreamMarks, StreamOptions, StreamSlot, StreamWriter,
+    matches_mark, truncate_to_mark,
 };
 use lockstep_pipeline::journal::{storage_code, storage_fatal};
 use lockstep_record::SessionId;
@@ -261,10 +261,7 @@ impl<S: Storage> DayStreams<S> {
         let unsent = (0..self.own_slots.len() as u32)
             .filter(|session| self.slot(*session).is_some() && !sent.contains_key(session));
         let unsent: Vec<_> = unsent.map(|session| (session, 0)).collect();
-        unsent
-            .into_iter()
-            .chain(sent)
-            .try_for_each(|(session, count)| self.settle_session(session, count))
+        unsent.into_iter().chain(sent).try_for_each(|(session, count)| self.settle_session(session, count))
     }
 
     fn settle_session(&mut self, session: u32, count: u64) -> Result<(), Fatal> {
@@ -320,19 +317,13 @@ impl<S: Storage> DayStreams<S> {
     /// Creates the readers for order entry. Do not call it while a day is being begun.
     pub fn readers(&self) -> DayReaders<S> {
         let progress = Arc::clone(self.writer.progress());
-        let open = self
-            .directory
-            .clone()
-            .map(|directory| (self.day, directory));
+        let open = self.directory.clone().map(|directory| (self.day, directory));
         DayReaders::new(self.root.clone(), open, progress)
     }
 
     #[cold]
     fn add_session(&mut self, session: SessionId) -> Result<StreamSlot, Fatal> {
-        let slot = self
-            .writer
-            .add_session(session.0)
-            .map_err(|e| stream_fatal(&e))?;
+        let slot = self.writer.add_session(session.0).map_err(|e| stream_fatal(&e))?;
         let at = session.0 as usize;
         let length = self.own_slots.len().max(at + 1);
         self.own_slots.resize(length, None);
@@ -388,10 +379,7 @@ impl<S: Storage> StreamStore for DayStreams<S> {
                 }
             },
         };
-        self.writer
-            .append(slot, number, packet)
-            .map(drop)
-            .map_err(|e| stream_fatal(&e))
+        self.writer.append(slot, number, packet).map(drop).map_err(|e| stream_fatal(&e))
     }
 
     fn flush(&mut self) -> Result<(), Fatal> {

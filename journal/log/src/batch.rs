@@ -292,15 +292,8 @@ impl BatchHeader {
             && self.digest_index < self.index
             && self.position.0.is_multiple_of(BATCH_ALIGNMENT)
             && self.position.0 <= u64::MAX / 2
-            && self
-                .first_sequence
-                .checked_add(u64::from(self.record_count))
-                .is_some();
-        if fixed && bounded {
-            Ok(self)
-        } else {
-            Err(BatchError::Malformed)
-        }
+            && self.first_sequence.checked_add(u64::from(self.record_count)).is_some();
+        if fixed && bounded { Ok(self) } else { Err(BatchError::Malformed) }
     }
 
     /// Returns the header if the batch belongs at `position`. A misdirected write leaves valid
@@ -319,11 +312,7 @@ impl BatchHeader {
     #[inline(always)]
     pub fn verify_body(&self, body: &[u8]) -> Result<(), BatchError> {
         let same_length = body.len() == self.body_length as usize;
-        if same_length && Checksum::of(body) == self.body_checksum {
-            Ok(())
-        } else {
-            Err(BatchError::BodyChecksum)
-        }
+        if same_length && Checksum::of(body) == self.body_checksum { Ok(()) } else { Err(BatchError::BodyChecksum) }
     }
 
     /// Sequence of the first record of the next batch.
@@ -335,8 +324,8 @@ impl BatchHeader {
     /// all in one segment.
     pub fn is_positioned_after(&self, tail: &LogTail, segment_data_length: u64) -> bool {
         let (position, end) = (self.position, tail.position);
-        let has_gap = end.offset_in_segment(segment_data_length) != 0
-            && position == end.next_segment(segment_data_length);
+        let has_gap =
+            end.offset_in_segment(segment_data_length) != 0 && position == end.next_segment(segment_data_length);
         let left = segment_data_length - position.offset_in_segment(segment_data_length);
         (position == end || has_gap) && self.length() <= left
     }
@@ -345,15 +334,10 @@ impl BatchHeader {
     #[inline(always)]
     pub fn follows(&self, tail: &LogTail, cluster_id: ClusterId) -> Result<(), OrderError> {
         if self.cluster_id != cluster_id {
-            return Err(OrderError::Cluster {
-                found: self.cluster_id,
-            });
+            return Err(OrderError::Cluster { found: self.cluster_id });
         }
         if self.index != tail.index + 1 {
-            return Err(OrderError::Index {
-                expected: tail.index + 1,
-                found: self.index,
-            });
+            return Err(OrderError::Index { expected: tail.index + 1, found: self.index });
         }
         if self.previous_checksum != tail.header_checksum {
             return Err(OrderError::Chain);
@@ -363,16 +347,10 @@ impl BatchHeader {
             return Err(OrderError::Sequence { expected, found });
         }
         if self.term < tail.term {
-            return Err(OrderError::Term {
-                last: tail.term,
-                found: self.term,
-            });
+            return Err(OrderError::Term { last: tail.term, found: self.term });
         }
         if self.timestamp <= tail.timestamp {
-            return Err(OrderError::Timestamp {
-                last: tail.timestamp,
-                found: self.timestamp,
-            });
+            return Err(OrderError::Timestamp { last: tail.timestamp, found: self.timestamp });
         }
         Ok(())
     }
@@ -458,22 +436,12 @@ impl<'a> BatchView<'a> {
     /// `header`. More bytes may follow.
     pub(crate) fn in_segment(header: BatchHeader, bytes: &'a [u8], position: LogPosition) -> Self {
         let (bytes, following) = bytes.split_at(header.length() as usize);
-        Self {
-            header,
-            position,
-            bytes,
-            following,
-        }
+        Self { header, position, bytes, following }
     }
 
     /// Returns a view of `bytes`, which must be exactly one valid batch. Nothing is verified.
     pub(crate) fn trusted(bytes: &'a [u8], position: LogPosition) -> Self {
-        Self {
-            header: BatchHeader::parse(bytes),
-            position,
-            bytes,
-            following: &[],
-        }
+        Self { header: BatchHeader::parse(bytes), position, bytes, following: &[] }
     }
 
     /// The bytes where the next batch's records begin, if a batch follows in this segment. They are not verified: use

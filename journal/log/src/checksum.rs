@@ -10,9 +10,7 @@ pub const CHECKSUM_ALGORITHM: u8 = 1;
 
 /// A checksum field of 16 bytes: CRC-32C, little-endian, in the first four bytes, then zeros. In headers, a later algorithm may use
 /// the other bytes, but never the first four.
-#[derive(
-    Clone, Copy, PartialEq, Eq, Default, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
-)]
+#[derive(Clone, Copy, PartialEq, Eq, Default, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(transparent)]
 pub struct Checksum(pub [u8; 16]);
 
@@ -55,11 +53,7 @@ impl fmt::Debug for Checksum {
 
 impl fmt::Display for Checksum {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "crc32c:{:08x}",
-            u32::from_le_bytes(crate::bytes::get_array(&self.0, 0))
-        )?;
+        write!(f, "crc32c:{:08x}", u32::from_le_bytes(crate::bytes::get_array(&self.0, 0)))?;
         if self.0[4..] != [0; 12] {
             write!(f, "+{:02x?}", &self.0[4..])?;
         }

@@ -136,9 +136,7 @@ pub fn decode<T: FromBytes + KnownLayout + Immutable + Unaligned>(
     if common.checksum != computed {
         return Err(HeaderBlockError::Checksum);
     }
-    if prefix.checksum_algorithm != CHECKSUM_ALGORITHM
-        || u64::from(prefix.block_length.get()) != BLOCK_LENGTH
-    {
+    if prefix.checksum_algorithm != CHECKSUM_ALGORITHM || u64::from(prefix.block_length.get()) != BLOCK_LENGTH {
         return Err(HeaderBlockError::Malformed);
     }
     let (header, _) = T::ref_from_prefix(bytes).map_err(|_| HeaderBlockError::Malformed)?;
@@ -162,18 +160,12 @@ mod tests {
     #[test]
     fn damage_is_not_mistaken_for_newer_format() {
         let good = block(FORMAT_VERSION);
-        assert_eq!(
-            check(&good, *b"LKSTEST."),
-            Ok((ClusterId([1; 16]), JournalId([2; 16])))
-        );
+        assert_eq!(check(&good, *b"LKSTEST."), Ok((ClusterId([1; 16]), JournalId([2; 16]))));
         for at in 0..good.len() {
             let mut bad = good;
             bad[at] ^= 1;
             let error = check(&bad, *b"LKSTEST.").unwrap_err();
-            assert!(
-                matches!(error, HeaderBlockError::Magic | HeaderBlockError::Checksum),
-                "{at}"
-            );
+            assert!(matches!(error, HeaderBlockError::Magic | HeaderBlockError::Checksum), "{at}");
         }
     }
 

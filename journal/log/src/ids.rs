@@ -1,8 +1,5 @@
 //! Random 16-byte ids of a cluster, a timeline, a journal, a log buffer and a boot.
-#![allow(
-    missing_debug_implementations,
-    reason = "hidden types that the derive of `KnownLayout` generates"
-)]
+#![allow(missing_debug_implementations, reason = "hidden types that the derive of `KnownLayout` generates")]
 
 use std::io;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -76,18 +73,12 @@ impl BootId {
     /// The current boot, from `/proc/sys/kernel/random/boot_id`.
     pub fn current() -> io::Result<Self> {
         let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
-        Self::parse(&text).ok_or_else(|| {
-            io::Error::new(
-                io::ErrorKind::InvalidData,
-                "/proc/sys/kernel/random/boot_id is not a UUID",
-            )
-        })
+        Self::parse(&text)
+            .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "/proc/sys/kernel/random/boot_id is not a UUID"))
     }
 
     fn parse(text: &str) -> Option<Self> {
-        hex::FromHex::from_hex(text.trim().replace('-', ""))
-            .ok()
-            .map(Self)
+        hex::FromHex::from_hex(text.trim().replace('-', "")).ok().map(Self)
     }
 }
 

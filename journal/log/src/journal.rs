@@ -5,14 +5,12 @@ mod leftover;
 pub use leftover::{TakeError, own_log_buffer, take_log_buffer};
 
 use crate::directory::{
-    AcknowledgementPolicy, DirectoryError, HARD_STATE_NAME, HardState, HardStateError,
-    HardStateFile, HardStateLoad, JournalDirectory, JournalMeta, OWED_UNKNOWN, OpenOptions,
+    AcknowledgementPolicy, DirectoryError, HARD_STATE_NAME, HardState, HardStateError, HardStateFile, HardStateLoad,
+    JournalDirectory, JournalMeta, OWED_UNKNOWN, OpenOptions,
 };
 use crate::log_buffer::{DEFAULT_DIRECTORY, Owner, PreviousLogBuffer};
 use crate::reader::{JournalReader, ReadOptions};
-use crate::recovery::{
-    Applied, CommitMode, Recovery, RecoveryError, RecoveryOptions, read_log, recover_with_progress,
-};
+use crate::recovery::{Applied, CommitMode, Recovery, RecoveryError, RecoveryOptions, read_log, recover_with_progress};
 use crate::segment::{SegmentPreparer, SegmentSupply};
 use crate::storage::{FileId, Storage, StorageError};
 use crate::writer::JournalWriter;
@@ -270,26 +268,13 @@ impl<S: Storage> Journal<S> {
             // So each write is synced.
             CommitMode::Cluster => AcknowledgementPolicy::Durable,
         };
-        Ok(Self {
-            directory,
-            recovery,
-            applied,
-            buffer,
-            hard_state,
-            supply,
-            policy,
-        })
+        Ok(Self { directory, recovery, applied, buffer, hard_state, supply, policy })
     }
 
     /// The agent that writes segments.
     pub fn writer(&self) -> JournalWriter<S> {
         let supply = Arc::clone(&self.supply);
-        JournalWriter::new(
-            &self.directory,
-            Arc::clone(&self.buffer),
-            self.policy,
-            supply,
-        )
+        JournalWriter::new(&self.directory, Arc::clone(&self.buffer), self.policy, supply)
     }
 
     /// The worker that preallocates segments.
@@ -303,16 +288,8 @@ impl<S: Storage> Journal<S> {
     /// which have not been read back yet.
     pub fn reader(&self, from: LogTail) -> JournalReader<S> {
         let until = Some(self.recovery.committed.position);
-        let options = ReadOptions {
-            from,
-            until,
-            verify: self.recovery.pending_batches > 0,
-        };
-        JournalReader::new(
-            self.directory.storage().clone(),
-            self.directory.meta(),
-            options,
-        )
+        let options = ReadOptions { from, until, verify: self.recovery.pending_batches > 0 };
+        JournalReader::new(self.directory.storage().clone(), self.directory.meta(), options)
     }
 
     /// Begins a new term, higher than any in the hard state and the log. It is on disk when this
@@ -321,11 +298,7 @@ impl<S: Storage> Journal<S> {
     pub fn begin_term(&mut self) -> Result<u64, StorageError> {
         let state = *self.hard_state.state();
         let term = state.term.max(self.recovery.tail.term) + 1;
-        self.hard_state.store(&HardState {
-            term,
-            vote: 0,
-            ..state
-        })?;
+        self.hard_state.store(&HardState { term, vote: 0, ..state })?;
         Ok(term)
     }
 
@@ -362,10 +335,7 @@ impl<S: Storage> Journal<S> {
 fn owner<S: Storage>(directory: &JournalDirectory<S>, hard_state: FileId) -> Owner {
     let storage = directory.storage();
     let described = |_| PathBuf::from(storage.describe());
-    Owner {
-        directory: storage.location().unwrap_or_else(described),
-        hard_state,
-    }
+    Owner { directory: storage.location().unwrap_or_else(described), hard_state }
 }
 
 /// Recovers the log using the last run's log buffer, and writes the result to the segments. Also
@@ -379,15 +349,11 @@ fn recover_and_apply<S: Storage>(
     let (storage, meta) = (directory.storage(), directory.meta());
     // If reading fails, recovery reads it again and reports the reason.
     let load = HardStateLoad::read(storage, meta).ok();
-    let owner = owner(
-        directory,
-        storage.file_id(HARD_STATE_NAME).unwrap_or_default(),
-    );
+    let owner = owner(directory, storage.file_id(HARD_STATE_NAME).unwrap_or_default());
     let configured = options.log_buffer_path.as_deref();
     let own = |load| leftover::take_own(load, configured, &owner, host);
     let mut previous = load.as_ref().map(own).transpose()?.flatten();
-    if let Some(path) =
-        configured.filter(|path| previous.as_ref().is_none_or(|p| p.path() != *path))
+    if let Some(path) = configured.filter(|path| previous.as_ref().is_none_or(|p| p.path() != *path))
         && let Some(other) = PreviousLogBuffer::open(path)?
     {
         other.refuse_foreign(meta.journal_id, &owner, host.boot_id)?;
@@ -452,21 +418,10 @@ fn record_loss<S: Storage>(
 ) -> Result<(), OpenError> {
     let (owed_index, has_truncated_tail) = (recovery.owed_index, recovery.has_truncated_tail);
     let stored = &recovery.hard_state;
-    if (owed_index, has_truncated_tail, loss_term)
-        != (
-            stored.owed_index,
-            stored.has_truncated_tail,
-            stored.loss_term,
-        )
-    {
+    if (owed_index, has_truncated_tail, loss_term) != (stored.owed_index, stored.has_truncated_tail, stored.loss_term) {
         let mut hard_state = HardStateFile::open(storage, meta)?;
         let state = *hard_state.state();
-        hard_state.store(&HardState {
-            owed_index,
-            has_truncated_tail,
-            loss_term,
-            ..state
-        })?;
+        hard_state.store(&HardState { owed_index, has_truncated_tail, loss_term, ..state })?;
     }
     Ok(())
 }
@@ -481,10 +436,7 @@ fn release_log_buffer<S: Storage>(
     if state.log_buffer_id == LogBufferId::ZERO {
         return Ok(());
     }
-    hard_state.store(&HardState {
-        log_buffer_id: LogBufferId::ZERO,
-        ..state
-    })?;
+    hard_state.store(&HardState { log_buffer_id: LogBufferId::ZERO, ..state })?;
     if let Some(path) = unneeded {
         // A failure only wastes memory; `journal buffers` lists the file.
         let _ = std::fs::remove_file(path);

@@ -49,11 +49,10 @@ pub use header_block::{FORMAT_VERSION, HeaderBlockError};
 pub use ids::{BootId, ClusterId, JournalId, LogBufferId, TimelineId, random_id};
 pub use journal::{Host, Journal, OpenError, StartOptions};
 pub use log_buffer::{
-    Appender, BatchFull, FollowError, Follower, Full, LogBuffer, LogBufferError, LogBufferOptions,
-    LogBufferReader, Published, ResumeError, SealFields, TruncateError,
+    Appender, BatchFull, FollowError, Follower, Full, LogBuffer, LogBufferError, LogBufferOptions, LogBufferReader,
+    Published, ResumeError, SealFields, TruncateError,
 };
 pub use position::{
-    BATCH_ALIGNMENT, BATCH_LENGTH_MAX, BLOCK_LENGTH, LogPosition, RING_LENGTH_DEFAULT,
-    RING_LENGTH_MAX, RING_LENGTH_MIN, SEGMENT_DATA_LENGTH_DEFAULT, SEGMENT_DATA_LENGTH_MAX,
-    SEGMENT_DATA_LENGTH_MIN, batch_length,
+    BATCH_ALIGNMENT, BATCH_LENGTH_MAX, BLOCK_LENGTH, LogPosition, RING_LENGTH_DEFAULT, RING_LENGTH_MAX,
+    RING_LENGTH_MIN, SEGMENT_DATA_LENGTH_DEFAULT, SEGMENT_DATA_LENGTH_MAX, SEGMENT_DATA_LENGTH_MIN, batch_length,
 };

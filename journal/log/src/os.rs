@@ -36,11 +36,7 @@ pub fn reserve(file: &File, offset: u64, length: u64) -> io::Result<()> {
     let length = libc::off_t::try_from(length).map_err(|_| io::ErrorKind::InvalidInput)?;
     // SAFETY: the descriptor is open for as long as `file` is borrowed; no memory is touched.
     let result = unsafe { libc::posix_fallocate(file.as_raw_fd(), offset, length) };
-    if result == 0 {
-        Ok(())
-    } else {
-        Err(io::Error::from_raw_os_error(result))
-    }
+    if result == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(result)) }
 }
 
 /// Drops the file's pages from the page cache, except mapped and dirty ones. The kernel may ignore
@@ -57,10 +53,7 @@ pub fn file_system_magic(file: &File) -> io::Result<u64> {
 /// Free bytes for an ordinary user on the file system that holds `file`, and the size of that file system.
 pub fn file_system_space(file: &File) -> io::Result<(u64, u64)> {
     let status = rustix::fs::fstatvfs(file)?;
-    Ok((
-        status.f_bavail.saturating_mul(status.f_frsize),
-        status.f_blocks.saturating_mul(status.f_frsize),
-    ))
+    Ok((status.f_bavail.saturating_mul(status.f_frsize), status.f_blocks.saturating_mul(status.f_frsize)))
 }
 
 /// Moves the bytes of a memory file into huge pages. The host's setting for such files does not matter, unless it
@@ -68,18 +61,10 @@ pub fn file_system_space(file: &File) -> io::Result<(u64, u64)> {
 pub fn collapse(file: &File, offset: u64, length: u64) -> io::Result<()> {
     let length = usize::try_from(length).map_err(|_| io::ErrorKind::InvalidInput)?;
     let huge = HUGE_PAGE_LENGTH as usize;
-    let reserved = MmapRaw::from(
-        MmapOptions::new()
-            .len(length + huge)
-            .no_reserve_swap()
-            .map_anon()?,
-    );
+    let reserved = MmapRaw::from(MmapOptions::new().len(length + huge).no_reserve_swap().map_anon()?);
     let start = reserved.as_mut_ptr();
     let at = start.wrapping_add(start.align_offset(huge)).cast();
-    let (protection, flags) = (
-        ProtFlags::READ | ProtFlags::WRITE,
-        MapFlags::SHARED | MapFlags::FIXED,
-    );
+    let (protection, flags) = (ProtFlags::READ | ProtFlags::WRITE, MapFlags::SHARED | MapFlags::FIXED);
     // SAFETY: the range lies in the reservation above, which nothing else uses, and is unmapped with it.
     let mapped = unsafe { rustix::mm::mmap(at, length, protection, flags, file, offset) }?;
     // SAFETY: the range mapped above; the advice moves its bytes to other pages and changes none.

@@ -94,11 +94,7 @@ pub const fn body_length_max(segment_data_length: u64, ring_length: u64) -> u64 
 
 /// Where a batch of `length` bytes begins if the log ends at `position`: there, or in the next segment if it does not
 /// fit.
-pub const fn batch_start(
-    position: LogPosition,
-    length: u64,
-    segment_data_length: u64,
-) -> LogPosition {
+pub const fn batch_start(position: LogPosition, length: u64, segment_data_length: u64) -> LogPosition {
     if position.offset_in_segment(segment_data_length) + length > segment_data_length {
         position.next_segment(segment_data_length)
     } else {
@@ -115,14 +111,8 @@ mod tests {
         let s = 8192;
         assert_eq!(batch_start(LogPosition(0), 8192, s), LogPosition(0));
         assert_eq!(batch_start(LogPosition(64), 8192, s), LogPosition(8192));
-        assert_eq!(
-            batch_start(LogPosition(8192 - 192), 192, s),
-            LogPosition(8192 - 192)
-        );
-        assert_eq!(
-            batch_start(LogPosition(8192 - 128), 192, s),
-            LogPosition(8192)
-        );
+        assert_eq!(batch_start(LogPosition(8192 - 192), 192, s), LogPosition(8192 - 192));
+        assert_eq!(batch_start(LogPosition(8192 - 128), 192, s), LogPosition(8192));
         assert_eq!(batch_start(LogPosition(8192), 192, s), LogPosition(8192));
     }
 

@@ -38,9 +38,7 @@ pub enum EndReason {
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum ReadError {
     /// A batch before the known end of the log is missing or invalid.
-    #[error(
-        "segment {segment}, file offset {offset}: the batch of sequence {sequence} cannot be read: {reason}"
-    )]
+    #[error("segment {segment}, file offset {offset}: the batch of sequence {sequence} cannot be read: {reason}")]
     Damaged {
         /// Number of the segment.
         segment: u64,
@@ -70,11 +68,7 @@ pub struct ReadOptions {
 
 impl ReadOptions {
     /// The whole log, verified, as far as it is valid.
-    pub const ALL: Self = Self {
-        from: LogTail::EMPTY,
-        until: None,
-        verify: true,
-    };
+    pub const ALL: Self = Self { from: LogTail::EMPTY, until: None, verify: true };
 }
 
 /// Reads batches from the segments in log order.
@@ -106,24 +100,14 @@ impl<S: Storage> JournalReader<S> {
     }
 
     fn over(source: SegmentSource<S>, meta: &JournalMeta, options: ReadOptions) -> Self {
-        Self {
-            source,
-            meta: *meta,
-            options,
-            tail: options.from,
-            commit_index: 0,
-            end_reason: None,
-        }
+        Self { source, meta: *meta, options, tail: options.from, commit_index: 0, end_reason: None }
     }
 
     /// Moves to the batch that holds `sequence`, or to the end if the journal has no such batch yet. It reads the first
     /// batch of each segment, and then only batches of one segment.
     pub fn seek_sequence(mut self, sequence: u64) -> Result<Self, ReadError> {
         self.seek(|header| header.first_sequence <= sequence)?;
-        while self
-            .peek()?
-            .is_some_and(|header| header.next_sequence() <= sequence)
-        {
+        while self.peek()?.is_some_and(|header| header.next_sequence() <= sequence) {
             self.next_batch()?;
         }
         Ok(self)
@@ -151,11 +135,7 @@ impl<S: Storage> JournalReader<S> {
     /// Returns the next batch, or `None` at the end. If the journal is in use, there may be more later.
     #[inline]
     pub fn next_batch(&mut self) -> Result<Option<BatchView<'_>>, ReadError> {
-        if self
-            .options
-            .until
-            .is_some_and(|until| self.tail.position >= until)
-        {
+        if self.options.until.is_some_and(|until| self.tail.position >= until) {
             return Ok(None);
         }
         let Some((position, header)) = self.locate()? else {
@@ -172,10 +152,7 @@ impl<S: Storage> JournalReader<S> {
     ///
     /// Bytes that were read before the commit index advanced are read again, because they may have
     /// been truncated since.
-    pub fn next_committed(
-        &mut self,
-        commit_index: u64,
-    ) -> Result<Option<BatchView<'_>>, ReadError> {
+    pub fn next_committed(&mut self, commit_index: u64) -> Result<Option<BatchView<'_>>, ReadError> {
         if self.tail.index >= commit_index {
             return Ok(None);
         }
@@ -188,11 +165,7 @@ impl<S: Storage> JournalReader<S> {
 
     /// Returns the header of the next batch without consuming it.
     pub fn peek(&mut self) -> Result<Option<BatchHeader>, ReadError> {
-        if self
-            .options
-            .until
-            .is_some_and(|until| self.tail.position >= until)
-        {
+        if self.options.until.is_some_and(|until| self.tail.position >= until) {
             return Ok(None);
         }
         match self.locate()? {
@@ -220,10 +193,7 @@ impl<S: Storage> JournalReader<S> {
     }
 
     #[inline(always)]
-    fn batch_at(
-        &mut self,
-        position: LogPosition,
-    ) -> Result<Result<BatchHeader, EndReason>, StorageError> {
+    fn batch_at(&mut self, position: LogPosition) -> Result<Result<BatchHeader, EndReason>, StorageError> {
         let bytes = self.source.log(position)?;
         let found = check(bytes, position, self.options.verify);
         Ok(found.and_then(|header| {
@@ -281,11 +251,7 @@ fn before(header: &BatchHeader, position: LogPosition) -> LogTail {
 
 /// Checks the batch at the start of `bytes`. They must reach to the end of the segment's data.
 #[inline(always)]
-pub(crate) fn check(
-    bytes: &[u8],
-    position: LogPosition,
-    verify: bool,
-) -> Result<BatchHeader, EndReason> {
+pub(crate) fn check(bytes: &[u8], position: LogPosition, verify: bool) -> Result<BatchHeader, EndReason> {
     if bytes.len() < BATCH_HEADER_LENGTH {
         return Err(if crate::bytes::all_zero(bytes) && !bytes.is_empty() {
             EndReason::Zeros
@@ -295,11 +261,7 @@ pub(crate) fn check(
     }
     if bytes[..8] != BATCH_MAGIC {
         let zeros = crate::bytes::all_zero(&bytes[..BATCH_HEADER_LENGTH]);
-        return Err(if zeros {
-            EndReason::Zeros
-        } else {
-            EndReason::Invalid(BatchError::NotABatch)
-        });
+        return Err(if zeros { EndReason::Zeros } else { EndReason::Invalid(BatchError::NotABatch) });
     }
     if verify {
         let view = BatchView::verified(bytes, position).map_err(EndReason::Invalid)?;

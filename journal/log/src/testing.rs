@@ -1,17 +1,12 @@
 //! A small journal for the tests of several modules, which call its agents step by step.
 
 use crate::RING_LENGTH_MIN;
-use crate::directory::{
-    AcknowledgementPolicy, FormatOptions, JournalDirectory, JournalMeta, OpenOptions,
-};
+use crate::directory::{AcknowledgementPolicy, FormatOptions, JournalDirectory, JournalMeta, OpenOptions};
 use crate::log_buffer::{LogBufferOptions, Owner};
 use crate::segment::{SegmentPreparer, SegmentSupply, prepare_now};
 use crate::storage::{FileId, Storage};
 use crate::writer::{JournalError, JournalWriter};
-use crate::{
-    Appender, ClusterId, JournalId, LogBuffer, LogBufferId, LogTail, Published, SealFields,
-    TimelineId,
-};
+use crate::{Appender, ClusterId, JournalId, LogBuffer, LogBufferId, LogTail, Published, SealFields, TimelineId};
 pub use lockstep_random::Random;
 use std::sync::Arc;
 use tempfile::TempDir;
@@ -39,10 +34,7 @@ pub fn log_buffer_options(directory: &TempDir, segment_data_length: u64) -> LogB
     LogBufferOptions {
         path: directory.path().join("buffer"),
         log_buffer_id: LogBufferId([5; 16]),
-        owner: Owner {
-            directory: directory.path().to_owned(),
-            hard_state: FileId::default(),
-        },
+        owner: Owner { directory: directory.path().to_owned(), hard_state: FileId::default() },
         ring_length: RING_LENGTH_MIN,
         ring_length_min: RING_LENGTH_MIN,
         cluster_id: ClusterId([1; 16]),
@@ -74,10 +66,7 @@ impl<S: Storage> Harness<S> {
 
     pub fn with_length(storage: S, policy: AcknowledgementPolicy, data_length: u64) -> Self {
         crate::directory::format(&storage, &format_options(data_length)).unwrap();
-        let options = OpenOptions {
-            policy,
-            allow_volatile: true,
-        };
+        let options = OpenOptions { policy, allow_volatile: true };
         let directory = JournalDirectory::open(storage.clone(), options).unwrap();
         let meta = *directory.meta();
         prepare_now(&storage, &meta, 0).unwrap();
@@ -86,8 +75,7 @@ impl<S: Storage> Harness<S> {
         let buffer = LogBuffer::create(&options, &LogTail::EMPTY, &[]).unwrap();
         let appender = buffer.appender(meta.timeline_id).unwrap();
         let supply = SegmentSupply::new(1);
-        let writer =
-            JournalWriter::new(&directory, Arc::clone(&buffer), policy, Arc::clone(&supply));
+        let writer = JournalWriter::new(&directory, Arc::clone(&buffer), policy, Arc::clone(&supply));
         let preparer = SegmentPreparer::new(storage.clone(), meta, supply);
         Self {
             meta,
@@ -111,9 +99,7 @@ impl<S: Storage> Harness<S> {
         let mut body = Vec::with_capacity(total);
         for (at, length) in lengths.iter().enumerate() {
             let seed = tail.next_sequence + at as u64;
-            let record: Vec<u8> = (0..*length)
-                .map(|byte| (seed * 31 + byte as u64) as u8 | 1)
-                .collect();
+            let record: Vec<u8> = (0..*length).map(|byte| (seed * 31 + byte as u64) as u8 | 1).collect();
             self.appender.push(&record).unwrap();
             body.extend(record);
         }

@@ -12,9 +12,7 @@ use crate::directory::{AcknowledgementPolicy, JournalDirectory};
 use crate::log_buffer::Step;
 use crate::position::BLOCK_LENGTH;
 use crate::segment::{SegmentSupply, segment_name};
-use crate::storage::{
-    Completion, LANE_DEPTH_MAX, LogBytes, Storage, StorageError, StorageFile, WriteLane, WriteMode,
-};
+use crate::storage::{Completion, LANE_DEPTH_MAX, LogBytes, Storage, StorageError, StorageFile, WriteLane, WriteMode};
 use crate::{LogBuffer, LogPosition};
 use std::collections::VecDeque;
 use std::os::fd::BorrowedFd;
@@ -163,11 +161,7 @@ impl<S: Storage> JournalWriter<S> {
         supply: Arc<SegmentSupply>,
     ) -> Self {
         let data_length = directory.meta().segment_data_length;
-        assert_eq!(
-            data_length,
-            buffer.identity().segment_data_length,
-            "the log buffer belongs to another journal"
-        );
+        assert_eq!(data_length, buffer.identity().segment_data_length, "the log buffer belongs to another journal");
         let durable = buffer.durable_position();
         let segment = durable.segment(data_length);
         supply.want(segment + 1 + SEGMENTS_AHEAD);
@@ -308,10 +302,8 @@ impl<S: Storage> JournalWriter<S> {
         let brought = published.0 - self.seen.0;
         self.seen = published;
         let is_little = pending < HELD_LENGTH_MAX;
-        let is_gathering = !is_little
-            && pending < GATHERED_LENGTH_MAX
-            && brought >= GATHERING_LENGTH_MIN
-            && self.depth == 1;
+        let is_gathering =
+            !is_little && pending < GATHERED_LENGTH_MAX && brought >= GATHERING_LENGTH_MIN && self.depth == 1;
         if is_gathering {
             return true;
         }
@@ -353,9 +345,7 @@ impl<S: Storage> JournalWriter<S> {
     /// Returns the end of the next write, a multiple of the block. `None` if no write is to be made now.
     fn next_end(&self, published: LogPosition) -> Option<LogPosition> {
         let (begin, whole) = (self.submitted.block_floor(), published.block_floor());
-        let limit = begin
-            .next_segment(self.data_length)
-            .min(begin.plus(WRITE_LENGTH_MAX));
+        let limit = begin.next_segment(self.data_length).min(begin.plus(WRITE_LENGTH_MAX));
         if published <= self.submitted || self.in_flight.len() == self.depth {
             return None;
         }
@@ -365,11 +355,7 @@ impl<S: Storage> JournalWriter<S> {
             // Leaves out the last block if it is not full. Otherwise the next write, which needs the same block, must
             // wait for this one.
             let skips_partial_block = self.depth > 1 && worthwhile;
-            return Some(if skips_partial_block {
-                pipelined
-            } else {
-                published.block_ceil().min(limit)
-            });
+            return Some(if skips_partial_block { pipelined } else { published.block_ceil().min(limit) });
         }
         // Two writes to the same block must never be in flight together.
         let free = self.submitted == begin;
@@ -388,15 +374,10 @@ impl<S: Storage> JournalWriter<S> {
         let offset = BLOCK_LENGTH + begin.offset_in_segment(self.data_length);
         let bytes = LogBytes::new(&self.buffer, begin, end.0 - begin.0);
         let token = self.next_token;
-        lane.submit_write(&current.file, offset, bytes, token)
-            .map_err(JournalError::Write)?;
+        lane.submit_write(&current.file, offset, bytes, token).map_err(JournalError::Write)?;
         self.next_token += 1;
         self.submitted = end.min(published);
-        self.in_flight.push_back(Flight {
-            token,
-            end: self.submitted,
-            ended: false,
-        });
+        self.in_flight.push_back(Flight { token, end: self.submitted, ended: false });
         self.supply.advance(end);
         self.counts.writes += 1;
         self.counts.bytes += end.0 - begin.0;
@@ -405,11 +386,7 @@ impl<S: Storage> JournalWriter<S> {
 
     /// Makes segment `number` the current one. Returns false if it is not prepared yet.
     fn ready(&mut self, number: u64) -> Result<bool, JournalError> {
-        if self
-            .current
-            .as_ref()
-            .is_some_and(|current| current.number == number)
-        {
+        if self.current.as_ref().is_some_and(|current| current.number == number) {
             return Ok(true);
         }
         // A sync covers only completed writes, so all writes to the old segment must have
@@ -435,8 +412,7 @@ impl<S: Storage> JournalWriter<S> {
         if self.mode != WriteMode::DirectSync
             && let Some(lane) = &mut self.lane
         {
-            lane.submit_sync(&full.file, SYNC_TOKEN)
-                .map_err(JournalError::Write)?;
+            lane.submit_sync(&full.file, SYNC_TOKEN).map_err(JournalError::Write)?;
             self.retiring = Some(full);
         }
         Ok(())

@@ -12,17 +12,11 @@ fn append_read_and_write_allocate_nothing() {
     let ring = tempfile::tempdir().unwrap();
     let storage = DirectStorage::open(directory.path()).unwrap();
     let length = 8 << 20;
-    let options = FormatOptions {
-        segment_data_length: length,
-        ..FormatOptions::new_cluster(0).unwrap()
-    };
+    let options = FormatOptions { segment_data_length: length, ..FormatOptions::new_cluster(0).unwrap() };
     format(&storage, &options).unwrap();
     let policy = AcknowledgementPolicy::Local;
     let options = StartOptions {
-        open: OpenOptions {
-            policy,
-            allow_volatile: true,
-        },
+        open: OpenOptions { policy, allow_volatile: true },
         host: None,
         log_buffer_path: Some(ring.path().join("log")),
         ring_length: RING_LENGTH_MIN,
@@ -34,10 +28,7 @@ fn append_read_and_write_allocate_nothing() {
     };
     let journal = Journal::open(&storage, &options).unwrap();
     let mut reader = journal.buffer.reader().unwrap();
-    let mut appender = journal
-        .buffer
-        .appender(journal.directory.meta().timeline_id)
-        .unwrap();
+    let mut appender = journal.buffer.appender(journal.directory.meta().timeline_id).unwrap();
     let (mut writer, mut preparer) = (journal.writer(), journal.preparer());
     while preparer.do_work() > 0 {}
     let mut cycle = |records: usize, drain: bool| {
@@ -60,9 +51,7 @@ fn append_read_and_write_allocate_nothing() {
             feature_set_version: 0,
         });
         while writer.do_work().unwrap() > 0 || (drain && !writer.is_drained()) {}
-        journal
-            .buffer
-            .publish_commit(published.index, published.end());
+        journal.buffer.publish_commit(published.index, published.end());
         let batch = reader.next_committed().unwrap();
         assert_eq!(batch.header.record_count as usize, records);
     };
@@ -73,12 +62,6 @@ fn append_read_and_write_allocate_nothing() {
         cycle(round % 50, false);
     }
     assert_eq!(process_allocations() - before, 0);
-    assert!(
-        journal.buffer.published_position().0 > RING_LENGTH_MIN,
-        "more than a lap"
-    );
-    assert!(
-        journal.buffer.published_position().0 < length,
-        "no rotation: that may allocate"
-    );
+    assert!(journal.buffer.published_position().0 > RING_LENGTH_MIN, "more than a lap");
+    assert!(journal.buffer.published_position().0 < length, "no rotation: that may allocate");
 }

@@ -23,10 +23,7 @@ const LAZY_BATCHES: u64 = 64;
 fn start_options(policy: AcknowledgementPolicy, ring: PathBuf) -> StartOptions {
     StartOptions {
         // The build's directory may be in memory. That does not matter here, because only the process dies.
-        open: OpenOptions {
-            policy,
-            allow_volatile: true,
-        },
+        open: OpenOptions { policy, allow_volatile: true },
         host: None,
         log_buffer_path: Some(ring),
         ring_length: RING_LENGTH_MIN,
@@ -41,9 +38,7 @@ fn start_options(policy: AcknowledgementPolicy, ring: PathBuf) -> StartOptions {
 /// The content of record `index`, which every process can calculate.
 fn body(index: u64) -> Vec<u8> {
     let words = index.wrapping_mul(0x9e37_79b9_7f4a_7c15) % 200;
-    (0..words)
-        .flat_map(|word| (index ^ (word << 32)).to_le_bytes())
-        .collect()
+    (0..words).flat_map(|word| (index ^ (word << 32)).to_le_bytes()).collect()
 }
 
 fn fields(tail: &LogTail, term: u64) -> SealFields {
@@ -78,10 +73,7 @@ fn journaling_child() {
     let options = start_options(policy, PathBuf::from(variable(RING)));
     let mut journal = Journal::open(&storage, &options).unwrap();
     let term = journal.begin_term().unwrap();
-    let mut appender = journal
-        .buffer
-        .appender(journal.directory.meta().timeline_id)
-        .unwrap();
+    let mut appender = journal.buffer.appender(journal.directory.meta().timeline_id).unwrap();
     let (mut writer, mut preparer) = (journal.writer(), journal.preparer());
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -102,14 +94,10 @@ fn journaling_child() {
             let published = appender.seal(&fields(&appender.tail().clone(), term));
             // A node with the policy `local` does the same. Otherwise a busy machine kills the child only after its
             // writes.
-            if policy == AcknowledgementPolicy::Durable
-                || published.index.is_multiple_of(LAZY_BATCHES)
-            {
+            if policy == AcknowledgementPolicy::Durable || published.index.is_multiple_of(LAZY_BATCHES) {
                 writer.do_work().unwrap();
             }
-            while policy == AcknowledgementPolicy::Durable
-                && journal.buffer.durable_position() < published.end()
-            {
+            while policy == AcknowledgementPolicy::Durable && journal.buffer.durable_position() < published.end() {
                 writer.do_work().unwrap();
             }
             writeln!(out, "ack {}", published.index).unwrap();
@@ -126,14 +114,9 @@ impl Fixture {
     fn new() -> Self {
         let fixture = Self {
             directory: tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap(),
-            ring: tempfile::tempdir_in("/dev/shm")
-                .or_else(|_| tempfile::tempdir())
-                .unwrap(),
+            ring: tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap(),
         };
-        let options = FormatOptions {
-            segment_data_length: 128 << 10,
-            ..FormatOptions::new_cluster(0).unwrap()
-        };
+        let options = FormatOptions { segment_data_length: 128 << 10, ..FormatOptions::new_cluster(0).unwrap() };
         format(&fixture.storage(), &options).unwrap();
         fixture
     }
@@ -169,10 +152,7 @@ impl Fixture {
             }
         }
         child.wait().unwrap();
-        assert!(
-            seen >= count,
-            "the child acknowledged only {seen} of {count}"
-        );
+        assert!(seen >= count, "the child acknowledged only {seen} of {count}");
         last
     }
 
@@ -184,10 +164,7 @@ impl Fixture {
         while let Some(batch) = reader.next_batch().unwrap() {
             index += 1;
             assert_eq!(batch.header.index, index, "unbroken");
-            assert_eq!(
-                batch.header.first_sequence, index,
-                "one record each, none doubled"
-            );
+            assert_eq!(batch.header.first_sequence, index, "one record each, none doubled");
             assert_eq!(batch.body(), body(index));
         }
         assert_eq!(index, journal.recovery.tail.index);
@@ -205,24 +182,14 @@ fn cycles(name: &str, policy: AcknowledgementPolicy, keep_ring: bool) {
         }
         let journal = fixture.recover(policy);
         let tail = journal.recovery.tail;
-        assert!(
-            tail.index >= acknowledged,
-            "{} < {acknowledged}",
-            tail.index
-        );
+        assert!(tail.index >= acknowledged, "{} < {acknowledged}", tail.index);
         taken += journal.recovery.pending_batches;
         let missing = |finding: &Finding| matches!(finding, Finding::LogBufferMissing { .. });
         assert_eq!(journal.recovery.findings.iter().any(missing), !keep_ring);
-        println!(
-            "{name}: {acknowledged} acknowledged, {} recovered",
-            tail.index
-        );
+        println!("{name}: {acknowledged} acknowledged, {} recovered", tail.index);
     }
     if policy == AcknowledgementPolicy::Local {
-        assert!(
-            taken > 0,
-            "vacuous test: every kill came after the disk write"
-        );
+        assert!(taken > 0, "vacuous test: every kill came after the disk write");
     }
 }
 
@@ -243,10 +210,7 @@ fn a_clean_stop_leaves_nothing_to_do() {
     for _ in 0..3 {
         let mut journal = fixture.recover_any();
         let term = journal.begin_term().unwrap();
-        let mut appender = journal
-            .buffer
-            .appender(journal.directory.meta().timeline_id)
-            .unwrap();
+        let mut appender = journal.buffer.appender(journal.directory.meta().timeline_id).unwrap();
         let (mut writer, mut preparer) = (journal.writer(), journal.preparer());
         appender.begin(0).unwrap();
         let tail = *appender.tail();

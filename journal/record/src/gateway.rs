@@ -113,10 +113,7 @@ mod tests {
     #[test]
     fn a_marked_record_keeps_its_body_and_options() {
         let mut buffer = Aligned([0xEE; 64]);
-        let body = CancelOrder {
-            user_ref_num: 7,
-            quantity: 0,
-        };
+        let body = CancelOrder { user_ref_num: 7, quantity: 0 };
         let length = RecordWriter::new(&mut buffer.0, Source::default(), &body)
             .part(PartTag::USER_REF_IDX, Policy::Reject, &[4])
             .finish();
@@ -131,10 +128,7 @@ mod tests {
 
     #[test]
     fn the_login_part_has_the_documented_bytes() {
-        let login = GatewayLogin {
-            token: 1,
-            grace_ns: 2,
-        };
+        let login = GatewayLogin { token: 1, grace_ns: 2 };
         let mut longer = [0; 24];
         (longer[0], longer[8], longer[16]) = (1, 2, 3);
         assert_eq!(login.encode(), longer[..16]);

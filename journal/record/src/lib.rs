@@ -12,10 +12,7 @@
 extern crate alloc;
 
 pub mod batch;
-#[expect(
-    clippy::disallowed_macros,
-    reason = "rkyv's derives project pointers to fields"
-)]
+#[expect(clippy::disallowed_macros, reason = "rkyv's derives project pointers to fields")]
 pub mod command;
 pub mod event;
 pub mod field;
@@ -31,8 +28,8 @@ pub use gateway::{CONFIRM_INTERVAL, GatewayLogin, ResumeRefusal, STALE_PART_LENG
 pub use idempotency::Idempotency;
 pub use ids::*;
 pub use record::{
-    Body, Gateway, Kind, PART_HEADER_LENGTH, Part, PartTag, Parts, Policy, RECORD_HEADER_LENGTH,
-    RECORD_LENGTH_MAX, Record, RecordError, RecordHeader, RecordWriter, Source, write_part,
+    Body, Gateway, Kind, PART_HEADER_LENGTH, Part, PartTag, Parts, Policy, RECORD_HEADER_LENGTH, RECORD_LENGTH_MAX,
+    Record, RecordError, RecordHeader, RecordWriter, Source, write_part,
 };
 pub use reference_data::{Currency, InstrumentName, Isin, ReferenceData, Scale};
 pub use session_name::SessionName;

@@ -30,8 +30,7 @@ pub const PART_HEADER_LENGTH: usize = 8;
 /// a log buffer must hold.
 pub const RECORD_LENGTH_MAX: usize = 4096;
 
-const _: () =
-    assert!(RECORD_LENGTH_MAX.is_multiple_of(8) && RECORD_LENGTH_MAX <= u16::MAX as usize);
+const _: () = assert!(RECORD_LENGTH_MAX.is_multiple_of(8) && RECORD_LENGTH_MAX <= u16::MAX as usize);
 
 /// How a reader must handle an unknown kind, version or part.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -411,22 +410,15 @@ impl<'a> Record<'a> {
             return Err(RecordError::Misaligned);
         }
         if bytes.len() < RECORD_HEADER_LENGTH {
-            return Err(RecordError::Short {
-                needed: RECORD_HEADER_LENGTH,
-                available: bytes.len(),
-            });
+            return Err(RecordError::Short { needed: RECORD_HEADER_LENGTH, available: bytes.len() });
         }
         let length = u32_at(bytes, 0);
         let whole = length as usize;
-        if !whole.is_multiple_of(8) || !(RECORD_HEADER_LENGTH..=RECORD_LENGTH_MAX).contains(&whole)
-        {
+        if !whole.is_multiple_of(8) || !(RECORD_HEADER_LENGTH..=RECORD_LENGTH_MAX).contains(&whole) {
             return Err(RecordError::Length(length));
         }
         if bytes.len() < whole {
-            return Err(RecordError::Short {
-                needed: whole,
-                available: bytes.len(),
-            });
+            return Err(RecordError::Short { needed: whole, available: bytes.len() });
         }
         let body_length = u16_at(bytes, 20);
         let parts_at = RECORD_HEADER_LENGTH + usize::from(body_length);
@@ -490,9 +482,7 @@ impl<'a> Record<'a> {
     #[inline(always)]
     pub fn parts(&self) -> Parts<'a> {
         let at = RECORD_HEADER_LENGTH + usize::from(self.header.body_length);
-        Parts {
-            rest: &self.bytes[at..],
-        }
+        Parts { rest: &self.bytes[at..] }
     }
 }
 
@@ -704,11 +694,7 @@ mod tests {
     }
 
     fn source() -> Source {
-        Source {
-            session: SessionId(3),
-            epoch: ConnectionEpoch(9),
-            gateway: Gateway(1),
-        }
+        Source { session: SessionId(3), epoch: ConnectionEpoch(9), gateway: Gateway(1) }
     }
 
     /// The archive has the bytes that docs/reference/journal-format.md shows, and which rkyv itself would write.
@@ -746,16 +732,10 @@ mod tests {
         assert_eq!(parts.len(), 2);
         assert_eq!(parts[0].u8(), Some(4));
         assert_eq!(parts[1].value, b"123456789");
-        assert_eq!(
-            record.parts().find(PartTag(77)).unwrap().policy,
-            Policy::Ignore
-        );
+        assert_eq!(record.parts().find(PartTag(77)).unwrap().policy, Policy::Ignore);
         let again = Parts::parse(record.parts().bytes()).unwrap();
         assert!(again.eq(record.parts()));
-        assert_eq!(
-            Parts::parse(&record.parts().bytes()[1..]).map(|_| ()),
-            Err(RecordError::Part)
-        );
+        assert_eq!(Parts::parse(&record.parts().bytes()[1..]).map(|_| ()), Err(RecordError::Part));
     }
 
     /// A body of another length has another schema. rkyv's root is at the end of the slice, so a padded body would pass
@@ -782,9 +762,8 @@ mod tests {
             requested_session: [b' '; 10],
             _reserved: [0; 14],
         };
-        let length = RecordWriter::new(&mut buffer.0, source(), &login)
-            .part(PartTag::FIRM, Policy::Reject, b"ACME")
-            .finish();
+        let length =
+            RecordWriter::new(&mut buffer.0, source(), &login).part(PartTag::FIRM, Policy::Reject, b"ACME").finish();
         let parse = |at: usize, value: u8| {
             let mut copy = Aligned(buffer.0);
             copy.0[at] = value;
@@ -792,22 +771,13 @@ mod tests {
         };
         assert_eq!(parse(0, 1), Err(RecordError::Length(1)));
         assert_eq!(parse(0, 16), Err(RecordError::Length(16)));
-        assert_eq!(
-            parse(1, 1),
-            Err(RecordError::Short {
-                needed: length + 256,
-                available: length
-            })
-        );
+        assert_eq!(parse(1, 1), Err(RecordError::Short { needed: length + 256, available: length }));
         assert_eq!(parse(7, 3), Err(RecordError::Policy(3)));
         assert_eq!(parse(20, 0xF8), Err(RecordError::BodyLength(0xF8)));
         assert_eq!(parse(22, 1), Err(RecordError::Reserved));
         assert_eq!(parse(24 + 64 + 4, 0xFF), Err(RecordError::Part));
         assert_eq!(parse(24 + 64 + 12, 1), Err(RecordError::Reserved));
-        assert_eq!(
-            Record::parse(&buffer.0[1..length]).map(|_| ()),
-            Err(RecordError::Misaligned)
-        );
+        assert_eq!(Record::parse(&buffer.0[1..length]).map(|_| ()), Err(RecordError::Misaligned));
     }
 
     proptest::proptest! {

@@ -15,10 +15,7 @@ pub struct Scale {
 
 impl Scale {
     /// Four price decimals and whole quantities, which stock OUCH and ITCH clients assume.
-    pub const DEFAULT: Self = Self {
-        price_decimals: 4,
-        quantity_exponent: 0,
-    };
+    pub const DEFAULT: Self = Self { price_decimals: 4, quantity_exponent: 0 };
     /// The most decimal places of a price.
     pub const PRICE_DECIMALS_MAX: u8 = 12;
     /// The largest magnitude of a quantity exponent.
@@ -26,15 +23,10 @@ impl Scale {
 
     /// `None` if a value exceeds its maximum.
     pub const fn new(price_decimals: u8, quantity_exponent: i8) -> Option<Self> {
-        if price_decimals > Self::PRICE_DECIMALS_MAX
-            || quantity_exponent.unsigned_abs() > Self::QUANTITY_EXPONENT_MAX
-        {
+        if price_decimals > Self::PRICE_DECIMALS_MAX || quantity_exponent.unsigned_abs() > Self::QUANTITY_EXPONENT_MAX {
             return None;
         }
-        Some(Self {
-            price_decimals,
-            quantity_exponent,
-        })
+        Some(Self { price_decimals, quantity_exponent })
     }
 
     /// One unit of a price is 10^-`price_decimals` of the quote currency, for a real quantity of 1.
@@ -158,10 +150,7 @@ fn is_isin(text: &[u8]) -> bool {
         && text.iter().all(is_alphanumeric)
         && text[11].is_ascii_digit();
     let values = text.iter().filter_map(|&c| char::from(c).to_digit(36));
-    let digits = values
-        .rev()
-        .flat_map(|value| [Some(value % 10), (value > 9).then_some(value / 10)])
-        .flatten();
+    let digits = values.rev().flat_map(|value| [Some(value % 10), (value > 9).then_some(value / 10)]).flatten();
     let weighted = digits.zip([1, 2].into_iter().cycle()).map(|(d, w)| d * w);
     has_form && weighted.map(|n| n % 10 + n / 10).sum::<u32>() % 10 == 0
 }

@@ -49,11 +49,7 @@ impl SessionName {
             [letter @ b'B'..=b'Z'] => u32::from(letter - b'A'),
             _ => return None,
         };
-        Some(Self {
-            date: number(date, 10)?,
-            ordinal,
-            timeline: 0,
-        })
+        Some(Self { date: number(date, 10)?, ordinal, timeline: 0 })
     }
 
     /// The name of the session of `date` that follows the session `last`, on a timeline other than 0.
@@ -61,9 +57,7 @@ impl SessionName {
         let last = Self::parse(last).filter(|last| last.date == date);
         let ordinal = last.map_or(0, |last| (last.ordinal + 1).min(ORDINAL_MAX));
         let (year, month, day) = (date / 10_000, date / 100 % 100, date % 100);
-        let days = year.saturating_sub(FIRST_YEAR) * YEAR_DAYS
-            + month.saturating_sub(1) * 31
-            + day.saturating_sub(1);
+        let days = year.saturating_sub(FIRST_YEAR) * YEAR_DAYS + month.saturating_sub(1) * 31 + day.saturating_sub(1);
         let mut name = [0; 10];
         put_number(&mut name[..3], (FIRST_DAY + days).min(LAST_DAY));
         put_number(&mut name[3..5], ordinal);
@@ -97,8 +91,7 @@ mod tests {
 
     #[test]
     fn dates_beyond_the_range_keep_the_last_one_and_their_timeline() {
-        let [one, other] =
-            [1, 2].map(|timeline| SessionName::following(b"  20261217", 22_000_101, timeline));
+        let [one, other] = [1, 2].map(|timeline| SessionName::following(b"  20261217", 22_000_101, timeline));
         assert_ne!(one, other);
         assert_eq!(SessionName::parse(&one).unwrap().date / 10_000, 2110);
     }
@@ -115,11 +108,7 @@ mod tests {
         ];
         for (date, ordinal, timeline) in sessions {
             let name = SessionName::following(&last, date, timeline);
-            let expected = SessionName {
-                date,
-                ordinal,
-                timeline,
-            };
+            let expected = SessionName { date, ordinal, timeline };
             assert_eq!(SessionName::parse(&name), Some(expected));
             assert!(last.trim_ascii() < name.trim_ascii(), "{expected:?}");
             last = name;

@@ -34,12 +34,7 @@ pub fn run(login: Login, name: &str, venue: SocketAddr, feed: SocketAddr) -> Out
             eprintln!("no quotes until the next snapshot: {error}");
         }
         orders.poll(&mut |_, change| match *change {
-            Change::Reduced {
-                order,
-                by,
-                cause: Cause::Executed { .. },
-                ..
-            } if order.symbol == symbol => {
+            Change::Reduced { order, by, cause: Cause::Executed { .. }, .. } if order.symbol == symbol => {
                 position += sign(order.side) * i64::from(by);
                 println!("position {position}");
             }

@@ -5,14 +5,12 @@
 use crate::clock::{Clock, TimeSource};
 use crate::nodes::Nodes;
 use crate::session::{REQUEST_FRAME_LENGTH_MAX, Session, SessionEnd, SessionEvent};
-use lockstep_net::{
-    Close, CloseReason, ConnectionId, Connections, Driver, Handler, ListenerId, NetError,
-};
+use lockstep_net::{Close, CloseReason, ConnectionId, Connections, Driver, Handler, ListenerId, NetError};
 use lockstep_record::StreamNumber;
 use lockstep_wire::ouch::INBOUND_LENGTH_MAX;
 use lockstep_wire::soup::{
-    CLIENT_HEARTBEAT, ClientTimerAction, ClientTiming, FRAME_HEADER_LENGTH,
-    LOGIN_REQUEST_FRAME_LENGTH, LOGOUT_REQUEST, Login,
+    CLIENT_HEARTBEAT, ClientTimerAction, ClientTiming, FRAME_HEADER_LENGTH, LOGIN_REQUEST_FRAME_LENGTH, LOGOUT_REQUEST,
+    Login,
 };
 use std::collections::VecDeque;
 use std::io;
@@ -65,9 +63,7 @@ pub enum SendError {
         session: usize,
     },
     /// The message exceeds [`INBOUND_LENGTH_MAX`].
-    #[error(
-        "session {session}: a message of {length} bytes exceeds the limit of {INBOUND_LENGTH_MAX}"
-    )]
+    #[error("session {session}: a message of {length} bytes exceeds the limit of {INBOUND_LENGTH_MAX}")]
     TooLong {
         /// The index from [`Client::add`].
         session: usize,
@@ -109,22 +105,16 @@ impl<C: TimeSource> Sessions<C> {
         let redirect = entry.session.redirect();
         let may_help = match why {
             SessionEnd::LoginRejected(b'S') => redirect.is_some() && self.nodes.count() > 0,
-            SessionEnd::ConnectFailed(_) | SessionEnd::Closed(_) | SessionEnd::TimedOut => {
-                self.nodes.count() > 1
-            }
+            SessionEnd::ConnectFailed(_) | SessionEnd::Closed(_) | SessionEnd::TimedOut => self.nodes.count() > 1,
             _ => false,
         };
         let since_ns = entry.searching_since_ns.take().unwrap_or(now_ns);
-        let Some(address) = entry
-            .address
-            .filter(|_| may_help && now_ns - since_ns < FAILOVER_NS_MAX)
-        else {
+        let Some(address) = entry.address.filter(|_| may_help && now_ns - since_ns < FAILOVER_NS_MAX) else {
             return false;
         };
         self.nodes.handle_failure(address, redirect);
         entry.searching_since_ns = Some(since_ns);
-        self.reconnects
-            .push_back((session, now_ns + RECONNECT_PAUSE_NS));
+        self.reconnects.push_back((session, now_ns + RECONNECT_PAUSE_NS));
         true
     }
 }
@@ -244,9 +234,7 @@ impl<D: Driver, C: TimeSource> Client<D, C> {
     pub fn skip_trimmed(&mut self, session: usize, first_available: u64) -> Result<(), NetError> {
         let entry = &mut self.sessions.entries[session];
         entry.session.skip_trimmed(first_available);
-        entry
-            .address
-            .map_or(Ok(()), |address| self.connect(session, address))
+        entry.address.map_or(Ok(()), |address| self.connect(session, address))
     }
 
     /// Makes the next login request this trading session; spaces = the current one. The venue also
@@ -275,10 +263,7 @@ impl<D: Driver, C: TimeSource> Client<D, C> {
     pub fn send_capacity(&mut self, session: usize) -> usize {
         let entry = &self.sessions.entries[session];
         match entry.connection.filter(|_| entry.session.is_logged_in()) {
-            Some(connection) => self
-                .driver
-                .send_capacity(connection)
-                .saturating_sub(FRAME_HEADER_LENGTH),
+            Some(connection) => self.driver.send_capacity(connection).saturating_sub(FRAME_HEADER_LENGTH),
             None => 0,
         }
     }
@@ -343,10 +328,7 @@ impl<D: Driver, C: TimeSource> Client<D, C> {
     /// Runs one duty cycle, without flushing. Returns the work count.
     #[inline]
     pub fn poll<L: Listener>(&mut self, listener: &mut L) -> usize {
-        let mut adapter = Adapter {
-            sessions: &mut self.sessions,
-            listener,
-        };
+        let mut adapter = Adapter { sessions: &mut self.sessions, listener };
         let work = self.driver.poll(&mut adapter);
         if !self.sessions.reconnects.is_empty() {
             self.reconnect(listener);
@@ -486,13 +468,7 @@ impl<L: Listener, C: TimeSource> Adapter<'_, L, C> {
 }
 
 impl<L: Listener, C: TimeSource> Handler for Adapter<'_, L, C> {
-    fn accepted(
-        &mut self,
-        connections: &mut Connections,
-        _: ListenerId,
-        connection: ConnectionId,
-        _: SocketAddr,
-    ) {
+    fn accepted(&mut self, connections: &mut Connections, _: ListenerId, connection: ConnectionId, _: SocketAddr) {
         // A client does not accept connections.
         connections.close(connection, Close::Now);
     }
@@ -518,12 +494,7 @@ impl<L: Listener, C: TimeSource> Handler for Adapter<'_, L, C> {
     }
 
     #[inline]
-    fn received(
-        &mut self,
-        connections: &mut Connections,
-        connection: ConnectionId,
-        bytes: &[u8],
-    ) -> usize {
+    fn received(&mut self, connections: &mut Connections, connection: ConnectionId, bytes: &[u8]) -> usize {
         let Some(index) = self.find(connection) else {
             return bytes.len();
         };

@@ -23,9 +23,7 @@ impl Default for Clock {
 impl Clock {
     /// Creates a clock whose origin is now.
     pub fn start() -> Self {
-        Self {
-            origin: Instant::now(),
-        }
+        Self { origin: Instant::now() }
     }
 
     /// Time since the clock was created, in ns. Wraps after 584 years.

@@ -57,12 +57,7 @@ pub enum StreamError {
 impl StreamHistory {
     /// Creates a history of the newest `messages_max` messages, at 8 bytes each.
     pub fn new(messages_max: usize) -> Self {
-        Self {
-            first: 1,
-            fingerprints: VecDeque::new(),
-            count: 0,
-            messages_max,
-        }
+        Self { first: 1, fingerprints: VecDeque::new(), count: 0, messages_max }
     }
 
     /// Number of the first message that was not received yet.
@@ -102,11 +97,7 @@ impl StreamHistory {
         if number < expected {
             let at = usize::try_from(number - first).unwrap_or(usize::MAX);
             let is_same = self.fingerprints.get(at) == Some(&fingerprint);
-            return if is_same {
-                Ok(Receipt::Duplicate)
-            } else {
-                Err(StreamError::Differs { number })
-            };
+            return if is_same { Ok(Receipt::Duplicate) } else { Err(StreamError::Differs { number }) };
         }
         if self.fingerprints.len() >= self.messages_max {
             self.first += u64::from(self.fingerprints.pop_front().is_some());
@@ -125,10 +116,7 @@ mod tests {
     fn accepts_identical_duplicates() {
         let mut history = StreamHistory::new(10);
         for (number, text) in [(1, "a"), (2, "b"), (3, "c")] {
-            assert_eq!(
-                history.handle_message(number, text.as_bytes()),
-                Ok(Receipt::New)
-            );
+            assert_eq!(history.handle_message(number, text.as_bytes()), Ok(Receipt::New));
         }
         assert_eq!(history.handle_message(1, b"a"), Ok(Receipt::Duplicate));
         assert_eq!(history.handle_message(3, b"c"), Ok(Receipt::Duplicate));
@@ -140,26 +128,14 @@ mod tests {
         let mut history = StreamHistory::new(2);
         assert!(history.skip_to(5));
         assert_eq!(history.handle_message(5, b"a"), Ok(Receipt::New));
-        assert_eq!(
-            history.handle_message(5, b"x"),
-            Err(StreamError::Differs { number: 5 })
-        );
-        let gap = StreamError::Gap {
-            number: 7,
-            expected: 6,
-        };
+        assert_eq!(history.handle_message(5, b"x"), Err(StreamError::Differs { number: 5 }));
+        let gap = StreamError::Gap { number: 7, expected: 6 };
         assert_eq!(history.handle_message(7, b"b"), Err(gap));
-        let before = StreamError::BeforeFirst {
-            number: 4,
-            first: 5,
-        };
+        let before = StreamError::BeforeFirst { number: 4, first: 5 };
         assert_eq!(history.handle_message(4, b"b"), Err(before));
         assert_eq!(history.handle_message(6, b"b"), Ok(Receipt::New));
         assert_eq!(history.handle_message(7, b"c"), Ok(Receipt::New));
-        let evicted = StreamError::BeforeFirst {
-            number: 5,
-            first: 6,
-        };
+        let evicted = StreamError::BeforeFirst { number: 5, first: 6 };
         assert_eq!(history.handle_message(5, b"a"), Err(evicted));
         assert!(!history.skip_to(7));
         assert_eq!((history.next_number(), history.count()), (8, 3));

@@ -16,10 +16,7 @@ pub(crate) struct Nodes {
 
 impl Nodes {
     pub fn new(all: &[SocketAddr]) -> Self {
-        Self {
-            all: all.to_vec(),
-            ..Self::default()
-        }
+        Self { all: all.to_vec(), ..Self::default() }
     }
 
     /// `None` if there are no nodes.
@@ -35,15 +32,11 @@ impl Nodes {
     /// Blocks while it resolves a host name.
     pub fn handle_failure(&mut self, address: SocketAddr, redirect: Option<&str>) {
         if let Some(leader) = redirect.and_then(|text| self.resolve(text)) {
-            self.leader = self
-                .all
-                .iter()
-                .position(|known| *known == leader)
-                .unwrap_or_else(|| {
-                    self.all.truncate(NODES_MAX - 1);
-                    self.all.push(leader);
-                    self.all.len() - 1
-                });
+            self.leader = self.all.iter().position(|known| *known == leader).unwrap_or_else(|| {
+                self.all.truncate(NODES_MAX - 1);
+                self.all.push(leader);
+                self.all.len() - 1
+            });
         } else if self.leader() == Some(address) {
             // Sessions that fail together move on by one node, not by one each.
             self.leader = (self.leader + 1) % self.all.len();
@@ -74,11 +67,7 @@ mod tests {
         for (failed, redirect, next) in [
             (one, None, two),
             (one, None, two),
-            (
-                two,
-                Some("no leader elected: retry on this node or another"),
-                one,
-            ),
+            (two, Some("no leader elected: retry on this node or another"), one),
             (one, Some("node 3 leads: 127.0.0.1:3"), three),
             (three, Some("node 2 leads: localhost:2"), two),
             (two, Some("node 2 leads: no port"), three),

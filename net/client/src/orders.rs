@@ -226,10 +226,7 @@ impl Orders {
 
     /// Creates a table that also retains ended orders, as crash tests require.
     pub fn retaining_ended(orders_max: usize) -> Self {
-        Self {
-            retains_ended: true,
-            ..Self::new(orders_max)
-        }
+        Self { retains_ended: true, ..Self::new(orders_max) }
     }
 
     /// Message counts and quantities since the table was created.
@@ -275,12 +272,8 @@ impl Orders {
     pub fn handle_restating(&mut self, message: &Outbound<'_>) -> Result<Change, OrderStateError> {
         let index = message.appendage().user_ref_idx();
         let user_ref = match (self.handle_response(message), message) {
-            (Err(OrderStateError::UnknownOrder { .. }), Outbound::OpenOrder(it)) => {
-                it.user_ref_num()
-            }
-            (Err(OrderStateError::UnknownOrder { .. }), Outbound::Replaced(it)) => {
-                it.user_ref_num()
-            }
+            (Err(OrderStateError::UnknownOrder { .. }), Outbound::OpenOrder(it)) => it.user_ref_num(),
+            (Err(OrderStateError::UnknownOrder { .. }), Outbound::Replaced(it)) => it.user_ref_num(),
             (Err(OrderStateError::UnknownOrder { .. }), _) => return Ok(Change::None),
             (result, _) => return result,
         };
@@ -320,17 +313,11 @@ impl Orders {
                 let cause = Cause::Canceled(canceled.reason());
                 self.cancel(id(canceled.user_ref_num()), canceled.decrement(), cause)
             }
-            Outbound::Modified(modified) => self.modify(
-                id(modified.user_ref_num()),
-                modified.quantity(),
-                modified.side(),
-            ),
-            Outbound::PriorityUpdate(update) => {
-                self.reprice(id(update.user_ref_num()), update.price())
+            Outbound::Modified(modified) => {
+                self.modify(id(modified.user_ref_num()), modified.quantity(), modified.side())
             }
-            Outbound::Restated(restated) => {
-                self.restate(id(restated.user_ref_num()), message.appendage())
-            }
+            Outbound::PriorityUpdate(update) => self.reprice(id(update.user_ref_num()), update.price()),
+            Outbound::Restated(restated) => self.restate(id(restated.user_ref_num()), message.appendage()),
             Outbound::OpenOrder(order) => {
                 self.tally.other += 1;
                 let (id, restated) = (id(order.user_ref_num()), order.quantity());
@@ -341,10 +328,7 @@ impl Orders {
             }
             Outbound::Rejected(rejected) => {
                 self.tally.rejected += 1;
-                Ok(Change::Refused {
-                    id: id(rejected.user_ref_num()),
-                    reason: Some(rejected.reason()),
-                })
+                Ok(Change::Refused { id: id(rejected.user_ref_num()), reason: Some(rejected.reason()) })
             }
             _ => {
                 self.tally.other += 1;
@@ -360,19 +344,10 @@ impl Orders {
         };
         self.tally.quantity_accepted += u64::from(order.quantity);
         self.insert(id, order, is_live)?;
-        Ok(if is_live {
-            Change::Opened { id, order }
-        } else {
-            Change::Refused { id, reason: None }
-        })
+        Ok(if is_live { Change::Opened { id, order } } else { Change::Refused { id, reason: None } })
     }
 
-    fn replace(
-        &mut self,
-        original: OrderId,
-        id: OrderId,
-        message: &Outbound<'_>,
-    ) -> Result<Change, OrderStateError> {
+    fn replace(&mut self, original: OrderId, id: OrderId, message: &Outbound<'_>) -> Result<Change, OrderStateError> {
         self.tally.replaced += 1;
         let before = *self.open_order("a replace", original)?;
         let Some((order, is_live)) = order_of(message, id)? else {
@@ -380,17 +355,8 @@ impl Orders {
         };
         self.end(original);
         self.insert(id, order, is_live)?;
-        let order = if is_live {
-            order
-        } else {
-            Order { open: 0, ..order }
-        };
-        Ok(Change::Replaced {
-            original,
-            before,
-            id,
-            order,
-        })
+        let order = if is_live { order } else { Order { open: 0, ..order } };
+        Ok(Change::Replaced { original, before, id, order })
     }
 
     /// Reinstates an order that the venue restates at the start of a trading session. Earlier
@@ -434,12 +400,7 @@ impl Orders {
         })
     }
 
-    fn cancel(
-        &mut self,
-        id: OrderId,
-        quantity: u32,
-        cause: Cause,
-    ) -> Result<Change, OrderStateError> {
+    fn cancel(&mut self, id: OrderId, quantity: u32, cause: Cause) -> Result<Change, OrderStateError> {
         self.tally.canceled += 1;
         self.tally.quantity_canceled += u64::from(quantity);
         self.reduce(id, quantity, cause)
@@ -449,12 +410,7 @@ impl Orders {
         self.tally.other += 1;
         let held = self.open_order("a modify", id)?.open;
         if open > held {
-            return Err(OrderStateError::MoreThanOpen {
-                what: "a modify",
-                id,
-                quantity: open,
-                open: held,
-            });
+            return Err(OrderStateError::MoreThanOpen { what: "a modify", id, quantity: open, open: held });
         }
         if side_of(side).is_none() {
             return Err(OrderStateError::Side { id, side });
@@ -471,12 +427,7 @@ impl Orders {
         Ok(Change::Repriced { id, before, order })
     }
 
-    fn reduce(
-        &mut self,
-        id: OrderId,
-        quantity: u32,
-        cause: Cause,
-    ) -> Result<Change, OrderStateError> {
+    fn reduce(&mut self, id: OrderId, quantity: u32, cause: Cause) -> Result<Change, OrderStateError> {
         let what = match cause {
             Cause::Executed { .. } => "an execution",
             Cause::Canceled(_) => "a cancel",
@@ -484,12 +435,7 @@ impl Orders {
         };
         let order = self.open_order(what, id)?;
         let Some(open) = order.open.checked_sub(quantity) else {
-            return Err(OrderStateError::MoreThanOpen {
-                what,
-                id,
-                quantity,
-                open: order.open,
-            });
+            return Err(OrderStateError::MoreThanOpen { what, id, quantity, open: order.open });
         };
         order.open = open;
         match cause {
@@ -500,19 +446,10 @@ impl Orders {
         if open == 0 {
             self.end(id);
         }
-        Ok(Change::Reduced {
-            id,
-            order,
-            by: quantity,
-            cause,
-        })
+        Ok(Change::Reduced { id, order, by: quantity, cause })
     }
 
-    fn open_order(
-        &mut self,
-        what: &'static str,
-        id: OrderId,
-    ) -> Result<&mut Order, OrderStateError> {
+    fn open_order(&mut self, what: &'static str, id: OrderId) -> Result<&mut Order, OrderStateError> {
         let order = self.orders.get_mut(&id).filter(|order| order.open > 0);
         order.ok_or(OrderStateError::UnknownOrder { what, id })
     }

@@ -1,8 +1,7 @@
 use super::*;
 use lockstep_wire::ouch::Appendage;
 use lockstep_wire::ouch::outbound::{
-    Accepted, AccountQueryResponse, Canceled, Executed, Modified, PriorityUpdate, Rejected,
-    Replaced,
+    Accepted, AccountQueryResponse, Canceled, Executed, Modified, PriorityUpdate, Rejected, Replaced,
 };
 
 fn accepted(user_ref_num: u32, side: u8, quantity: u32, state: u8) -> Accepted {
@@ -45,23 +44,11 @@ fn replaced(original_user_ref_num: u32, user_ref_num: u32, quantity: u32) -> Rep
 }
 
 fn executed(user_ref_num: u32, quantity: u32) -> Executed {
-    Executed {
-        timestamp: 1,
-        user_ref_num,
-        quantity,
-        price: Price(100),
-        liquidity: b'A',
-        match_number: MatchNumber(1),
-    }
+    Executed { timestamp: 1, user_ref_num, quantity, price: Price(100), liquidity: b'A', match_number: MatchNumber(1) }
 }
 
 fn canceled(user_ref_num: u32, quantity: u32) -> Canceled {
-    Canceled {
-        timestamp: 1,
-        user_ref_num,
-        quantity,
-        reason: b'U',
-    }
+    Canceled { timestamp: 1, user_ref_num, quantity, reason: b'U' }
 }
 
 /// Encodes a response, parses it and applies it to the orders.
@@ -91,14 +78,7 @@ fn tracks_order_until_filled() {
     assert_eq!(orders.get(ID), None);
     let tally = orders.tally();
     assert_eq!((tally.accepted, tally.executed, tally.canceled), (1, 2, 1));
-    assert_eq!(
-        (
-            tally.quantity_accepted,
-            tally.quantity_executed,
-            tally.quantity_canceled
-        ),
-        (10, 5, 5)
-    );
+    assert_eq!((tally.quantity_accepted, tally.quantity_executed, tally.quantity_canceled), (10, 5, 5));
 }
 
 #[test]
@@ -123,35 +103,18 @@ fn replace_ends_the_original_order() {
         panic!("{change:?}");
     };
     assert_eq!((before.open, order.open, order.price), (6, 7, Price(101)));
-    assert_eq!(
-        apply!(orders, canceled(1, 1)),
-        Err(OrderStateError::UnknownOrder {
-            what: "a cancel",
-            id: ID
-        })
-    );
+    assert_eq!(apply!(orders, canceled(1, 1)), Err(OrderStateError::UnknownOrder { what: "a cancel", id: ID }));
 }
 
 #[test]
 fn applies_modifies_and_priority_updates() {
     let mut orders = Orders::new(10);
     apply!(orders, accepted(1, b'S', 10, b'L')).expect("consistent");
-    let modified = |side, quantity| Modified {
-        timestamp: 1,
-        user_ref_num: 1,
-        side,
-        quantity,
-    };
+    let modified = |side, quantity| Modified { timestamp: 1, user_ref_num: 1, side, quantity };
     apply!(orders, modified(b'T', 8)).expect("consistent");
     assert_eq!(orders.get(ID).map(|order| order.open), Some(8));
-    assert!(matches!(
-        apply!(orders, modified(b'T', 9)),
-        Err(OrderStateError::MoreThanOpen { .. })
-    ));
-    assert_eq!(
-        apply!(orders, modified(b'?', 8)),
-        Err(OrderStateError::Side { id: ID, side: b'?' })
-    );
+    assert!(matches!(apply!(orders, modified(b'T', 9)), Err(OrderStateError::MoreThanOpen { .. })));
+    assert_eq!(apply!(orders, modified(b'?', 8)), Err(OrderStateError::Side { id: ID, side: b'?' }));
     let update = PriorityUpdate {
         timestamp: 1,
         user_ref_num: 1,
@@ -168,53 +131,25 @@ fn applies_modifies_and_priority_updates() {
 fn rejects_inconsistent_responses() {
     let mut orders = Orders::new(2);
     apply!(orders, accepted(1, b'B', 10, b'L')).expect("consistent");
-    assert_eq!(
-        apply!(orders, accepted(1, b'B', 10, b'L')),
-        Err(OrderStateError::AcceptedTwice { id: ID })
-    );
-    let more = OrderStateError::MoreThanOpen {
-        what: "an execution",
-        id: ID,
-        quantity: 11,
-        open: 10,
-    };
+    assert_eq!(apply!(orders, accepted(1, b'B', 10, b'L')), Err(OrderStateError::AcceptedTwice { id: ID }));
+    let more = OrderStateError::MoreThanOpen { what: "an execution", id: ID, quantity: 11, open: 10 };
     assert_eq!(apply!(orders, executed(1, 11)), Err(more));
-    let unknown = OrderStateError::UnknownOrder {
-        what: "an execution",
-        id: OrderId::new(7),
-    };
+    let unknown = OrderStateError::UnknownOrder { what: "an execution", id: OrderId::new(7) };
     assert_eq!(apply!(orders, executed(7, 1)), Err(unknown));
     assert!(apply!(orders, replaced(7, 8, 1)).is_err());
     let id = OrderId::new(2);
-    assert_eq!(
-        apply!(orders, accepted(2, b'?', 1, b'L')),
-        Err(OrderStateError::Side { id, side: b'?' })
-    );
+    assert_eq!(apply!(orders, accepted(2, b'?', 1, b'L')), Err(OrderStateError::Side { id, side: b'?' }));
     apply!(orders, accepted(2, b'B', 1, b'L')).expect("consistent");
-    assert_eq!(
-        apply!(orders, accepted(3, b'B', 1, b'L')),
-        Err(OrderStateError::Full { orders_max: 2 })
-    );
+    assert_eq!(apply!(orders, accepted(3, b'B', 1, b'L')), Err(OrderStateError::Full { orders_max: 2 }));
 }
 
 #[test]
 fn rejects_and_other_messages_change_no_quantity() {
     let mut orders = Orders::new(10);
-    let rejected = Rejected {
-        timestamp: 1,
-        user_ref_num: 1,
-        reason: 0x0F,
-        client_order_id: [b' '; 14],
-    };
+    let rejected = Rejected { timestamp: 1, user_ref_num: 1, reason: 0x0F, client_order_id: [b' '; 14] };
     let reason = Some(0x0F);
-    assert_eq!(
-        apply!(orders, rejected),
-        Ok(Change::Refused { id: ID, reason })
-    );
-    let response = AccountQueryResponse {
-        timestamp: 1,
-        next_user_ref_num: 5,
-    };
+    assert_eq!(apply!(orders, rejected), Ok(Change::Refused { id: ID, reason }));
+    let response = AccountQueryResponse { timestamp: 1, next_user_ref_num: 5 };
     assert_eq!(apply!(orders, response), Ok(Change::None));
     assert_eq!((orders.tally().rejected, orders.tally().other), (1, 1));
 }
@@ -225,26 +160,16 @@ fn rejects_and_other_messages_change_no_quantity() {
 #[test]
 fn restatement_sets_open_quantity() {
     use lockstep_record::event::{Delivery, Event, Restated, UserRef};
-    let to = Delivery {
-        session: lockstep_record::SessionId(1),
-        number: lockstep_record::StreamNumber(1),
-        time_ns: 1,
-    };
-    for (lost, displayed, open_quantity) in [
-        (40, 100, None),
-        (40, 10, Some(100)),
-        (40, 0, Some(100)),
-        (100, 0, Some(100)),
-    ] {
+    let to = Delivery { session: lockstep_record::SessionId(1), number: lockstep_record::StreamNumber(1), time_ns: 1 };
+    for (lost, displayed, open_quantity) in
+        [(40, 100, None), (40, 10, Some(100)), (40, 0, Some(100)), (100, 0, Some(100))]
+    {
         let mut orders = Orders::new(10);
         apply!(orders, accepted(1, b'B', 100, b'L')).expect("consistent");
         apply!(orders, executed(1, lost)).expect("consistent");
         orders.await_restatements();
         let restated = Restated {
-            user_ref: UserRef {
-                number: 1,
-                index: 0,
-            },
+            user_ref: UserRef { number: 1, index: 0 },
             reason: b'R',
             display_quantity: Some(displayed),
             display_price: Some(Price(100)),
@@ -252,8 +177,7 @@ fn restatement_sets_open_quantity() {
             open_quantity,
         };
         let mut bytes = [0; lockstep_wire::ouch::OUTBOUND_LENGTH_MAX];
-        let length =
-            lockstep_wire::ouch::encode_event(&to, &Event::Restated(&restated), &mut bytes);
+        let length = lockstep_wire::ouch::encode_event(&to, &Event::Restated(&restated), &mut bytes);
         let response = Outbound::parse(&bytes[..length]).expect("own encoding");
         orders.handle_response(&response).expect("consistent");
         let order = orders.get(ID).map(|order| (order.open, order.executed));
@@ -266,15 +190,8 @@ fn restatement_sets_open_quantity() {
 fn the_refresh_of_an_unknown_iceberg_order_opens_nothing() {
     use lockstep_record::event::{Delivery, Event, Restated, UserRef};
     use lockstep_record::{SessionId, StreamNumber};
-    let to = Delivery {
-        session: SessionId(1),
-        number: StreamNumber(1),
-        time_ns: 0,
-    };
-    let user_ref = UserRef {
-        number: 1,
-        index: 0,
-    };
+    let to = Delivery { session: SessionId(1), number: StreamNumber(1), time_ns: 0 };
+    let user_ref = UserRef { number: 1, index: 0 };
     let refresh = Restated::display(user_ref, 10, Some(OrderReference(7)));
     let mut bytes = [0; lockstep_wire::ouch::OUTBOUND_LENGTH_MAX];
     let length = lockstep_wire::ouch::encode_event(&to, &Event::Restated(&refresh), &mut bytes);

@@ -49,9 +49,7 @@ pub enum OutboxError {
         requests_max: usize,
     },
     /// The request is malformed, longer than 64 bytes, or of an unsupported type.
-    #[error(
-        "only plain O, U, X and Q requests of at most {MESSAGE_LENGTH_MAX} bytes can be resent"
-    )]
+    #[error("only plain O, U, X and Q requests of at most {MESSAGE_LENGTH_MAX} bytes can be resent")]
     Kind,
 }
 
@@ -68,12 +66,7 @@ pub struct Outbox {
 impl Outbox {
     /// Creates an empty outbox for up to `requests_max` requests.
     pub fn new(requests_max: usize) -> Self {
-        Self {
-            pending: VecDeque::with_capacity(requests_max.min(1 << 16)),
-            requests_max,
-            ignored: 0,
-            lost_order: None,
-        }
+        Self { pending: VecDeque::with_capacity(requests_max.min(1 << 16)), requests_max, ignored: 0, lost_order: None }
     }
 
     /// Number of unacknowledged requests.
@@ -132,12 +125,7 @@ impl Outbox {
         };
         let mut kept = [0; MESSAGE_LENGTH_MAX];
         kept[..message.len()].copy_from_slice(message);
-        self.pending.push_back(Pending {
-            kind,
-            user_ref,
-            length: message.len() as u8,
-            message: kept,
-        });
+        self.pending.push_back(Pending { kind, user_ref, length: message.len() as u8, message: kept });
         Ok(())
     }
 
@@ -146,11 +134,7 @@ impl Outbox {
         let Some(settles) = Settles::of(response) else {
             return;
         };
-        if let Some(at) = self
-            .pending
-            .iter()
-            .position(|pending| settles.matches(pending))
-        {
+        if let Some(at) = self.pending.iter().position(|pending| settles.matches(pending)) {
             self.ignored += at as u64;
             if let Settles::Number(_) = settles {
                 let mut passed = self.pending.range(..at);
@@ -186,9 +170,7 @@ impl Settles {
             Outbound::Rejected(rejected) => Self::Number(rejected.user_ref_num()),
             Outbound::Replaced(replaced) => Self::Number(replaced.user_ref_num()),
             // Reason `U` is the response to a cancel, or to a replace with invalid new values.
-            Outbound::Canceled(canceled) if canceled.reason() == b'U' => {
-                Self::CancelOf(canceled.user_ref_num())
-            }
+            Outbound::Canceled(canceled) if canceled.reason() == b'U' => Self::CancelOf(canceled.user_ref_num()),
             Outbound::AccountQueryResponse(_) => Self::Query,
             _ => return None,
         })

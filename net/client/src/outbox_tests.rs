@@ -1,7 +1,5 @@
 use super::*;
-use crate::request::{
-    LimitOrder, TimeInForce, encode_account_query, encode_cancel, encode_enter, encode_replace,
-};
+use crate::request::{LimitOrder, TimeInForce, encode_account_query, encode_cancel, encode_enter, encode_replace};
 use lockstep_record::{Price, Side};
 use lockstep_wire::ouch::Appendage;
 use lockstep_wire::ouch::outbound::{AccountQueryResponse, Canceled, Rejected};
@@ -9,9 +7,7 @@ use lockstep_wire::ouch::outbound::{AccountQueryResponse, Canceled, Rejected};
 fn push(outbox: &mut Outbox, encode: impl FnOnce(&mut [u8]) -> usize) {
     let mut message = [0; 64];
     let length = encode(&mut message);
-    outbox
-        .push(&message[..length])
-        .expect("outbox has capacity");
+    outbox.push(&message[..length]).expect("outbox has capacity");
 }
 
 fn enter(user_ref: u32) -> impl FnOnce(&mut [u8]) -> usize {
@@ -36,24 +32,14 @@ fn respond(outbox: &mut Outbox, encode: impl FnOnce(&mut [u8]) -> usize) {
 
 fn rejected(user_ref_num: u32) -> impl FnOnce(&mut [u8]) -> usize {
     move |out| {
-        let message = Rejected {
-            timestamp: 1,
-            user_ref_num,
-            reason: 15,
-            client_order_id: [b' '; 14],
-        };
+        let message = Rejected { timestamp: 1, user_ref_num, reason: 15, client_order_id: [b' '; 14] };
         message.encode(Appendage::ABSENT, out)
     }
 }
 
 fn canceled(user_ref_num: u32, reason: u8) -> impl FnOnce(&mut [u8]) -> usize {
     move |out| {
-        let message = Canceled {
-            timestamp: 1,
-            user_ref_num,
-            quantity: 1,
-            reason,
-        };
+        let message = Canceled { timestamp: 1, user_ref_num, quantity: 1, reason };
         message.encode(Appendage::ABSENT, out)
     }
 }
@@ -63,9 +49,7 @@ fn response_settles_its_request_and_earlier_ones() {
     let mut outbox = Outbox::new(10);
     push(&mut outbox, enter(1));
     push(&mut outbox, |out| encode_cancel(9, 0, out));
-    push(&mut outbox, |out| {
-        encode_replace(1, 2, 5, Price(7), TimeInForce::Day, out)
-    });
+    push(&mut outbox, |out| encode_replace(1, 2, 5, Price(7), TimeInForce::Day, out));
     push(&mut outbox, enter(3));
     respond(&mut outbox, rejected(1));
     assert_eq!((outbox.len(), outbox.ignored_count()), (3, 0));
@@ -76,10 +60,7 @@ fn response_settles_its_request_and_earlier_ones() {
     respond(&mut outbox, canceled(1, b'U'));
     assert_eq!((outbox.len(), outbox.ignored_count()), (1, 1));
     let in_doubt: Vec<_> = outbox.in_doubt().collect();
-    assert_eq!(
-        (in_doubt.len(), in_doubt[0].len(), in_doubt[0][0]),
-        (1, 47, b'O')
-    );
+    assert_eq!((in_doubt.len(), in_doubt[0].len(), in_doubt[0][0]), (1, 47, b'O'));
 }
 
 #[test]
@@ -89,10 +70,7 @@ fn a_query_settles_everything_before_it() {
     push(&mut outbox, encode_account_query);
     push(&mut outbox, enter(4));
     respond(&mut outbox, |out| {
-        let message = AccountQueryResponse {
-            timestamp: 1,
-            next_user_ref_num: 4,
-        };
+        let message = AccountQueryResponse { timestamp: 1, next_user_ref_num: 4 };
         message.encode(Appendage::ABSENT, out)
     });
     assert_eq!((outbox.len(), outbox.ignored_count()), (1, 1));
@@ -106,10 +84,7 @@ fn rejects_unsupported_requests_and_overflow() {
     push(&mut outbox, enter(1));
     let mut message = [0; 64];
     let length = enter(2)(&mut message);
-    assert_eq!(
-        outbox.push(&message[..length]),
-        Err(OutboxError::Full { requests_max: 1 })
-    );
+    assert_eq!(outbox.push(&message[..length]), Err(OutboxError::Full { requests_max: 1 }));
 }
 
 /// Regression: the venue dropped a new order when its batch was full. Later orders were
@@ -118,9 +93,7 @@ fn rejects_unsupported_requests_and_overflow() {
 fn detects_lost_order() {
     let mut outbox = Outbox::new(10);
     push(&mut outbox, enter(1));
-    push(&mut outbox, |out| {
-        encode_replace(1, 2, 5, Price(7), TimeInForce::Day, out)
-    });
+    push(&mut outbox, |out| encode_replace(1, 2, 5, Price(7), TimeInForce::Day, out));
     push(&mut outbox, enter(3));
     push(&mut outbox, enter(4));
     respond(&mut outbox, rejected(1));

@@ -79,10 +79,7 @@ pub fn encode_enter(order: &LimitOrder, out: &mut [u8]) -> usize {
 /// Writes `X` and returns its length, 9. `new_total` is the total of the chain, including the
 /// executed quantity; 0 cancels the whole open quantity.
 pub fn encode_cancel(user_ref: u32, new_total: u32, out: &mut [u8]) -> usize {
-    let message = CancelOrder {
-        user_ref_num: user_ref,
-        quantity: new_total,
-    };
+    let message = CancelOrder { user_ref_num: user_ref, quantity: new_total };
     message.encode(Appendage::ABSENT, out)
 }
 

@@ -17,8 +17,8 @@ use lockstep_net::CloseReason;
 use lockstep_record::StreamNumber;
 use lockstep_wire::ouch::INBOUND_LENGTH_MAX;
 use lockstep_wire::soup::{
-    ClientSession, ClientState, ClientTimerAction, ClientTiming, ClientViolation,
-    FRAME_HEADER_LENGTH, Login, PermanentRefusal, ServerInput, encode_unsequenced,
+    ClientSession, ClientState, ClientTimerAction, ClientTiming, ClientViolation, FRAME_HEADER_LENGTH, Login,
+    PermanentRefusal, ServerInput, encode_unsequenced,
 };
 use std::io;
 
@@ -126,11 +126,7 @@ impl Session {
     /// The connection is open: writes the login request and returns its length. `None` if it was sent already.
     /// `out` must hold `LOGIN_REQUEST_FRAME_LENGTH` bytes.
     pub fn log_in(&mut self, now_ns: u64, out: &mut [u8]) -> Option<usize> {
-        let login = Login {
-            session: self.requested_name(),
-            number: self.requested_number(),
-            ..self.login
-        };
+        let login = Login { session: self.requested_name(), number: self.requested_number(), ..self.login };
         self.soup.log_in(&login, now_ns, out)
     }
 
@@ -151,10 +147,7 @@ impl Session {
                 self.next_number = number.0 + 1;
                 Some(SessionEvent::Message { number, payload })
             }
-            Some(ServerInput::LoginAccepted {
-                session: day,
-                number,
-            }) => {
+            Some(ServerInput::LoginAccepted { session: day, number }) => {
                 let (requested, given) = (self.requested_number(), number.0);
                 if given < requested && self.requested_name() != CURRENT_SESSION {
                     self.has_ended = true;
@@ -171,19 +164,15 @@ impl Session {
                 Some(SessionEvent::LoggedIn { day, number })
             }
             Some(ServerInput::LoginRejected(reason)) => {
-                if let Some(PermanentRefusal::Trimmed {
-                    session,
-                    first_available,
-                }) = self.redirect().and_then(PermanentRefusal::parse)
+                if let Some(PermanentRefusal::Trimmed { session, first_available }) =
+                    self.redirect().and_then(PermanentRefusal::parse)
                 {
                     // End of Session may have meant only that a newer login superseded this one.
                     self.has_ended &= session.trim_ascii() != self.login.session.trim_ascii();
                     return Err(SessionEnd::Trimmed { first_available });
                 }
                 // The leader no longer has this trading session.
-                self.has_ended |= reason == b'S'
-                    && self.redirect.is_none()
-                    && self.requested_name() != CURRENT_SESSION;
+                self.has_ended |= reason == b'S' && self.redirect.is_none() && self.requested_name() != CURRENT_SESSION;
                 return Err(SessionEnd::LoginRejected(reason));
             }
             Some(ServerInput::EndOfSession) => {
@@ -259,11 +248,7 @@ impl Session {
 
     /// The trading session that the next login requests.
     fn requested_name(&self) -> [u8; 10] {
-        if self.has_ended {
-            CURRENT_SESSION
-        } else {
-            self.login.session
-        }
+        if self.has_ended { CURRENT_SESSION } else { self.login.session }
     }
 
     /// The sequence number that the next login requests.
@@ -280,8 +265,7 @@ impl Session {
 mod tests {
     use super::*;
     use lockstep_wire::soup::{
-        LOGIN_ACCEPTED_FRAME_LENGTH, LOGIN_REQUEST_FRAME_LENGTH, ServerSession, Timing,
-        encode_sequenced_header,
+        LOGIN_ACCEPTED_FRAME_LENGTH, LOGIN_REQUEST_FRAME_LENGTH, ServerSession, Timing, encode_sequenced_header,
     };
 
     /// The bytes of a venue that accepts the login at `number` and then sends `messages`.
@@ -303,11 +287,7 @@ mod tests {
     }
 
     /// Passes bytes to the session, `piece` bytes at a time. Returns the received messages with their numbers.
-    fn receive(
-        session: &mut Session,
-        bytes: &[u8],
-        piece: usize,
-    ) -> Result<Vec<(u64, Vec<u8>)>, SessionEnd> {
+    fn receive(session: &mut Session, bytes: &[u8], piece: usize) -> Result<Vec<(u64, Vec<u8>)>, SessionEnd> {
         let (mut kept, mut events) = (Vec::new(), Vec::new());
         for piece in bytes.chunks(piece) {
             kept.extend_from_slice(piece);
@@ -341,10 +321,7 @@ mod tests {
             assert!(!session.is_logged_in());
             let bytes = stream(&mut session, 3, &[b"c"]);
             let events = receive(&mut session, &bytes, piece).expect("continues");
-            assert_eq!(
-                (events, session.next_number()),
-                (vec![(3, b"c".to_vec())], 4)
-            );
+            assert_eq!((events, session.next_number()), (vec![(3, b"c".to_vec())], 4));
         }
     }
 
@@ -386,10 +363,7 @@ mod tests {
         let ended = receive(&mut session, b"\0\x01Z", 1000);
         assert_eq!(ended, Err(SessionEnd::EndOfSession));
         let bytes = stream(&mut session, 1, &[b"a", b"b", b"c"]);
-        assert_eq!(
-            receive(&mut session, &bytes, 1000),
-            Ok(vec![(3, b"c".to_vec())])
-        );
+        assert_eq!(receive(&mut session, &bytes, 1000), Ok(vec![(3, b"c".to_vec())]));
     }
 
     #[test]
@@ -402,15 +376,9 @@ mod tests {
                 receive(&mut session, b"\0\x01Z", 1000).expect_err("the end");
             }
             stream(&mut session, 3, &[]);
-            let refusal =
-                format!("\0\x33+first available sequence number {first} of session SESS1\0\x02JS");
-            let trimmed = SessionEnd::Trimmed {
-                first_available: first,
-            };
-            assert_eq!(
-                receive(&mut session, refusal.as_bytes(), 1000),
-                Err(trimmed)
-            );
+            let refusal = format!("\0\x33+first available sequence number {first} of session SESS1\0\x02JS");
+            let trimmed = SessionEnd::Trimmed { first_available: first };
+            assert_eq!(receive(&mut session, refusal.as_bytes(), 1000), Err(trimmed));
             session.skip_trimmed(first);
             assert_eq!(session.requested_name(), *b"     SESS1");
             assert_eq!(session.requested_number(), number);
@@ -423,15 +391,8 @@ mod tests {
         let bytes = stream(&mut session, 1, &[b"a"]);
         receive(&mut session, &bytes, 1000).expect("valid");
         let bytes = stream(&mut session, 3, &[b"c"]);
-        let gap = SessionEnd::Gap {
-            requested: 2,
-            given: 3,
-        };
+        let gap = SessionEnd::Gap { requested: 2, given: 3 };
         assert_eq!(receive(&mut session, &bytes, 1000), Err(gap));
-        assert_eq!(
-            session.next_number(),
-            2,
-            "the next login requests the missing message"
-        );
+        assert_eq!(session.next_number(), 2, "the next login requests the missing message");
     }
 }

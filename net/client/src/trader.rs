@@ -17,9 +17,7 @@
 use crate::history::{Receipt, StreamError, StreamHistory};
 use crate::orders::{Change, OrderId, OrderStateError, Orders};
 use crate::outbox::{Outbox, OutboxError};
-use crate::request::{
-    encode_account_query, encode_channel_query, encode_open_orders_query, user_ref_after,
-};
+use crate::request::{encode_account_query, encode_channel_query, encode_open_orders_query, user_ref_after};
 use crate::session::SessionEnd;
 use lockstep_record::SessionName;
 use lockstep_record::event::{SystemEventCode, is_after};
@@ -42,11 +40,7 @@ pub struct TraderLimits {
 
 impl Default for TraderLimits {
     fn default() -> Self {
-        Self {
-            orders_max: 4_000_000,
-            messages_max: 32_000_000,
-            requests_max: 65_536,
-        }
+        Self { orders_max: 4_000_000, messages_max: 32_000_000, requests_max: 65_536 }
     }
 }
 
@@ -323,8 +317,7 @@ impl Trader {
     pub fn handle_message(&mut self, number: u64, payload: &[u8]) -> Result<Change, TraderError> {
         let receipt = self.history.handle_message(number, payload);
         let receipt = receipt.map_err(|error| TraderError::Stream { number, error })?;
-        let message =
-            Outbound::parse(payload).map_err(|error| TraderError::Malformed { number, error })?;
+        let message = Outbound::parse(payload).map_err(|error| TraderError::Malformed { number, error })?;
         if receipt == Receipt::Duplicate {
             self.verified += 1;
             return Ok(Change::None);
@@ -359,8 +352,7 @@ impl Trader {
     }
 
     fn handle_query_response(&mut self, response: &Outbound<'_>, next: u32) -> Change {
-        if self.marker == Marker::Sent && response.appendage().user_ref_idx() == self.marker_channel
-        {
+        if self.marker == Marker::Sent && response.appendage().user_ref_idx() == self.marker_channel {
             self.marker = Marker::None;
             self.begin_resending();
             return Change::None;
@@ -379,9 +371,7 @@ impl Trader {
             self.outbox.handle_response(response);
         }
         match (self.view, mark) {
-            (View::Lost, Some(b'L')) => {
-                self.query_due_ns = Some(self.query_sent_ns + QUERY_PAUSE_NS)
-            }
+            (View::Lost, Some(b'L')) => self.query_due_ns = Some(self.query_sent_ns + QUERY_PAUSE_NS),
             (View::Lost, Some(b'B')) => {
                 (self.view, self.query_due_ns) = (View::Restating, None);
                 self.orders.clear();
@@ -398,9 +388,7 @@ impl Trader {
                 }
                 self.begin_resending();
             }
-            (View::Complete, None)
-                if self.phase == Phase::CatchingUp && self.marker == Marker::None =>
-            {
+            (View::Complete, None) if self.phase == Phase::CatchingUp && self.marker == Marker::None => {
                 self.begin_resending()
             }
             _ => {}
@@ -441,11 +429,7 @@ impl Trader {
 }
 
 fn new_orders(limits: TraderLimits, retains_ended: bool) -> Orders {
-    if retains_ended {
-        Orders::retaining_ended(limits.orders_max)
-    } else {
-        Orders::new(limits.orders_max)
-    }
+    if retains_ended { Orders::retaining_ended(limits.orders_max) } else { Orders::new(limits.orders_max) }
 }
 
 #[cfg(test)]

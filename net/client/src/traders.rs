@@ -4,8 +4,7 @@ use crate::client::{Client, Listener, SendError};
 use crate::clock::{Clock, TimeSource};
 use crate::orders::Change;
 use crate::request::{
-    LimitOrder, REQUEST_LENGTH_MAX, TimeInForce, encode_account_query, encode_cancel, encode_enter,
-    encode_replace,
+    LimitOrder, REQUEST_LENGTH_MAX, TimeInForce, encode_account_query, encode_cancel, encode_enter, encode_replace,
 };
 use crate::session::{CURRENT_SESSION, SessionEnd};
 use crate::trader::{Phase, Trader, TraderError, TraderLimits};
@@ -56,13 +55,7 @@ pub struct NewOrder {
 impl NewOrder {
     /// A day order.
     pub fn day(side: Side, quantity: u32, symbol: [u8; 8], price: Price) -> Self {
-        Self {
-            side,
-            quantity,
-            symbol,
-            price,
-            time_in_force: TimeInForce::Day,
-        }
+        Self { side, quantity, symbol, price, time_in_force: TimeInForce::Day }
     }
 }
 
@@ -83,10 +76,7 @@ impl Traders<EpollDriver> {
     ///
     /// Panics if `nodes` is empty.
     pub fn open(nodes: &[SocketAddr], login: Login) -> Result<Self, NetError> {
-        let limits = Limits {
-            connections_max: 8,
-            ..Limits::default()
-        };
+        let limits = Limits { connections_max: 8, ..Limits::default() };
         let mut traders = Self::new(EpollDriver::new(&limits)?, TraderLimits::default(), false);
         traders.add(login);
         traders.follow_leader(nodes);
@@ -105,21 +95,14 @@ impl<D: Driver> Traders<D> {
 impl<D: Driver, C: TimeSource> Traders<D, C> {
     /// Creates traders with the given clock. With `retains_ended`, they also retain ended orders.
     pub fn with_clock(driver: D, clock: C, limits: TraderLimits, retains_ended: bool) -> Self {
-        Self {
-            client: Client::new(driver, clock),
-            traders: Vec::new(),
-            quote_ns: Vec::new(),
-            limits,
-            retains_ended,
-        }
+        Self { client: Client::new(driver, clock), traders: Vec::new(), quote_ns: Vec::new(), limits, retains_ended }
     }
 
     /// Adds a trader and returns its index. It requests its stream from number 1, regardless of
     /// `login.number`, because it must see all orders. If the venue has trimmed the stream, it has
     /// its open orders restated instead.
     pub fn add(&mut self, login: Login) -> usize {
-        self.traders
-            .push(Trader::new(self.limits, self.retains_ended));
+        self.traders.push(Trader::new(self.limits, self.retains_ended));
         self.quote_ns.push(0);
         self.client.add(Login { number: 1, ..login })
     }
@@ -159,16 +142,13 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
     /// orders of the old day were still open.
     pub fn begin_day(&mut self) -> usize {
         self.rewind();
-        (0..self.traders.len())
-            .for_each(|trader| self.client.follow_session(trader, CURRENT_SESSION));
+        (0..self.traders.len()).for_each(|trader| self.client.follow_session(trader, CURRENT_SESSION));
         self.traders.iter_mut().map(Trader::begin_day).sum()
     }
 
     /// Returns whether every trader is in [`Phase::Ready`].
     pub fn are_ready(&self) -> bool {
-        self.traders
-            .iter()
-            .all(|trader| trader.phase() == Phase::Ready)
+        self.traders.iter().all(|trader| trader.phase() == Phase::Ready)
     }
 
     /// Returns whether [`Self::is_down`] holds for every trader.
@@ -183,10 +163,7 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
 
     /// Number of unacknowledged requests over all traders.
     pub fn unanswered_count(&self) -> usize {
-        self.traders
-            .iter()
-            .map(|trader| trader.outbox().len())
-            .sum()
+        self.traders.iter().map(|trader| trader.outbox().len()).sum()
     }
 
     /// Runs one duty cycle: handles messages, heartbeats and resends, then flushes. `observe` gets every change of
@@ -237,12 +214,7 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
 
     /// Reduces an order's chain to `new_total`, including the executed quantity; 0 cancels the
     /// whole open quantity.
-    pub fn cancel(
-        &mut self,
-        trader: usize,
-        user_ref: u32,
-        new_total: u32,
-    ) -> Result<(), RequestError> {
+    pub fn cancel(&mut self, trader: usize, user_ref: u32, new_total: u32) -> Result<(), RequestError> {
         self.ready(trader)?;
         let mut message = [0; REQUEST_LENGTH_MAX];
         let length = encode_cancel(user_ref, new_total, &mut message);
@@ -261,14 +233,7 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
     ) -> Result<u32, RequestError> {
         let user_ref = self.ready(trader)?.next_user_ref();
         let mut message = [0; REQUEST_LENGTH_MAX];
-        let length = encode_replace(
-            original,
-            user_ref,
-            total,
-            price,
-            time_in_force,
-            &mut message,
-        );
+        let length = encode_replace(original, user_ref, total, price, time_in_force, &mut message);
         self.send(trader, &message[..length])?;
         Ok(self.traders[trader].take_user_ref())
     }
@@ -279,12 +244,7 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
     /// Call it in every duty cycle. It does nothing until the trader is ready and all its requests are
     /// settled, so it never acts on an outdated order table. Its time is linear in the size of that table.
     /// For a second after [`Change::Refused`] it only cancels, because the same quote would be refused again.
-    pub fn quote(
-        &mut self,
-        trader: usize,
-        symbol: [u8; 8],
-        quotes: &[NewOrder],
-    ) -> Result<(), RequestError> {
+    pub fn quote(&mut self, trader: usize, symbol: [u8; 8], quotes: &[NewOrder]) -> Result<(), RequestError> {
         let state = &self.traders[trader];
         if state.phase() != Phase::Ready || !state.outbox().is_empty() {
             return Ok(());
@@ -354,9 +314,7 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
         let phase = self.traders[trader].phase();
         match phase {
             Phase::Ready => Ok(&self.traders[trader]),
-            Phase::Down | Phase::CatchingUp | Phase::Resending => {
-                Err(RequestError::NotReady { trader, phase })
-            }
+            Phase::Down | Phase::CatchingUp | Phase::Resending => Err(RequestError::NotReady { trader, phase }),
         }
     }
 

@@ -27,13 +27,7 @@ pub(crate) struct Accepts {
 impl Accepts {
     /// Allows `burst` connections at once, and one more in each `interval`. An interval of 0 means no limit.
     pub(crate) fn new(burst: u32, interval: Duration, now: Duration) -> Self {
-        Self {
-            is_held: false,
-            burst,
-            interval,
-            left: burst,
-            counted_at: now,
-        }
+        Self { is_held: false, burst, interval, left: burst, counted_at: now }
     }
 
     /// Returns whether a connection may be accepted now. Does not read the clock.

@@ -78,11 +78,7 @@ impl AnyDriver {
     /// # Errors
     /// As for [`UringDriver::new`] and [`EpollDriver::new`].
     pub fn new(kind: DriverKind, limits: &Limits) -> Result<Self, NetError> {
-        let chosen = if kind == DriverKind::Auto {
-            probe().chosen()
-        } else {
-            kind
-        };
+        let chosen = if kind == DriverKind::Auto { probe().chosen() } else { kind };
         match chosen {
             DriverKind::IoUring => UringDriver::new(limits).map(|it| Self::IoUring(Box::new(it))),
             _ => EpollDriver::new(limits).map(|it| Self::Epoll(Box::new(it))),
@@ -124,11 +120,7 @@ macro_rules! either {
 }
 
 impl Driver for AnyDriver {
-    fn listen(
-        &mut self,
-        address: SocketAddr,
-        backlog: u32,
-    ) -> Result<(ListenerId, SocketAddr), NetError> {
+    fn listen(&mut self, address: SocketAddr, backlog: u32) -> Result<(ListenerId, SocketAddr), NetError> {
         either!(self, driver => driver.listen(address, backlog))
     }
 
@@ -188,9 +180,6 @@ mod tests {
             assert_eq!(kind.to_string().parse::<DriverKind>().unwrap(), kind);
         }
         let error = "kqueue".parse::<DriverKind>().unwrap_err();
-        assert!(
-            error.to_string().contains("choose auto, io_uring or epoll"),
-            "{error}"
-        );
+        assert!(error.to_string().contains("choose auto, io_uring or epoll"), "{error}");
     }
 }

@@ -229,10 +229,7 @@ mod tests {
         let mut budgets = mixed_load(2);
         budgets.active = 0;
         let mut cycles = 0;
-        while cycle(&mut budgets, 1..3)
-            .iter()
-            .all(|(_, budget)| *budget == Budget::Short)
-        {
+        while cycle(&mut budgets, 1..3).iter().all(|(_, budget)| *budget == Budget::Short) {
             cycles += 1;
             assert!(cycles <= SHORT_BUDGETS);
         }
@@ -249,25 +246,13 @@ mod tests {
             budgets.begin_cycle();
             budgets.received(LIGHT, 3, true);
         }
-        assert_eq!(
-            budgets.acquire(1),
-            Budget::Full,
-            "heartbeats are not requests"
-        );
+        assert_eq!(budgets.acquire(1), Budget::Full, "heartbeats are not requests");
         budgets.begin_cycle();
         budgets.received(LIGHT, 500, true);
-        assert_eq!(
-            budgets.acquire(1),
-            Budget::Short,
-            "a burst after a silence is light"
-        );
+        assert_eq!(budgets.acquire(1), Budget::Short, "a burst after a silence is light");
         budgets.received(LIGHT, 50, false);
         budgets.begin_cycle();
-        assert_eq!(
-            budgets.acquire(LIGHT),
-            Budget::Full,
-            "a connection does not throttle itself"
-        );
+        assert_eq!(budgets.acquire(LIGHT), Budget::Full, "a connection does not throttle itself");
     }
 
     /// Regression: eight sessions sent at the same rate, half of the highest possible one. All fell behind for some
@@ -328,11 +313,7 @@ mod tests {
             budgets.received(2, 512, false);
             budgets.received(3, 512, false);
             for index in 2..4 {
-                let expected = if round < 10 {
-                    Budget::Full
-                } else {
-                    Budget::Short
-                };
+                let expected = if round < 10 { Budget::Full } else { Budget::Short };
                 let given = budgets.acquire(index);
                 assert!(given == expected || round < 20, "{round} {given:?}");
             }

@@ -16,10 +16,7 @@ pub(crate) struct ClosingList {
 
 impl ClosingList {
     pub(crate) fn new() -> Self {
-        Self {
-            head: NONE,
-            tail: NONE,
-        }
+        Self { head: NONE, tail: NONE }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -29,9 +26,7 @@ impl ClosingList {
     /// The oldest connection, if its deadline has passed.
     pub(crate) fn expired(&self, slots: &[Slot], now: Duration) -> Option<u32> {
         let slot = slots.get(self.head as usize)?;
-        slot.closes_by
-            .is_some_and(|by| by <= now)
-            .then_some(self.head)
+        slot.closes_by.is_some_and(|by| by <= now).then_some(self.head)
     }
 
     pub(crate) fn push(&mut self, slots: &mut [Slot], index: u32, by: Duration) {
@@ -73,15 +68,7 @@ mod tests {
     fn expires_in_order_despite_early_removals() {
         let start = Duration::from_secs(1);
         let at = |ms| start + Duration::from_millis(ms);
-        for removed in [
-            vec![],
-            vec![0],
-            vec![2],
-            vec![4],
-            vec![0, 1],
-            vec![1, 3],
-            vec![4, 3, 0],
-        ] {
+        for removed in [vec![], vec![0], vec![2], vec![4], vec![0, 1], vec![1, 3], vec![4, 3, 0]] {
             let mut slots: Vec<_> = (0..5).map(|_| Slot::new()).collect();
             let mut list = ClosingList::new();
             for index in 0..5 {

@@ -63,17 +63,11 @@ impl DatagramSocket {
         let buffer_bytes = buffer_bytes.min(i32::MAX.unsigned_abs()) as usize;
         sockopt::set_socket_recv_buffer_size(&socket, buffer_bytes)?;
         sockopt::set_socket_send_buffer_size(&socket, buffer_bytes)?;
-        Ok(Self {
-            address: socket.local_addr()?,
-            socket: Socket::Kernel(socket),
-        })
+        Ok(Self { address: socket.local_addr()?, socket: Socket::Kernel(socket) })
     }
 
     pub(crate) fn in_memory(socket: MemoryDatagramSocket, address: SocketAddr) -> Self {
-        Self {
-            socket: Socket::Memory(socket),
-            address,
-        }
+        Self { socket: Socket::Memory(socket), address }
     }
 
     /// The bound address.

@@ -108,11 +108,7 @@ impl<H: Handler> Delivery<'_, H> {
     /// Returns their number.
     #[inline]
     pub(crate) fn run_due(&mut self, spare: &mut Vec<u32>) -> usize {
-        if self.connections.has_due() {
-            self.run_all_due(spare)
-        } else {
-            0
-        }
+        if self.connections.has_due() { self.run_all_due(spare) } else { 0 }
     }
 
     fn run_all_due(&mut self, spare: &mut Vec<u32>) -> usize {

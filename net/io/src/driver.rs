@@ -90,12 +90,7 @@ pub trait Handler {
 
     /// The result of [`Driver::connect`]. After `Ok`, exactly one [`Handler::closed`] follows. After an error nothing
     /// follows, and the id is not valid any more.
-    fn connected(
-        &mut self,
-        connections: &mut Connections,
-        connection: ConnectionId,
-        result: Result<(), io::ErrorKind>,
-    );
+    fn connected(&mut self, connections: &mut Connections, connection: ConnectionId, result: Result<(), io::ErrorKind>);
 
     /// Offers received bytes in order. Returns how many were consumed (at most `bytes.len()`).
     ///
@@ -103,12 +98,7 @@ pub trait Handler {
     /// together with the bytes that arrive next. So frames are parsed where the kernel put them, and a split frame
     /// costs only one small copy. If the handler stops early for any other reason than an incomplete frame, it must
     /// call [`Connections::pause`]; after [`Connections::resume`] the rest is offered again.
-    fn received(
-        &mut self,
-        connections: &mut Connections,
-        connection: ConnectionId,
-        bytes: &[u8],
-    ) -> usize;
+    fn received(&mut self, connections: &mut Connections, connection: ConnectionId, bytes: &[u8]) -> usize;
 
     /// The peer has shut down its side, and all its bytes were offered. Our side still works until it is closed.
     ///
@@ -142,11 +132,7 @@ pub trait Driver {
     ///
     /// # Errors
     /// [`NetError::ListenersFull`], or [`NetError::Listen`] with the address and the system's reason.
-    fn listen(
-        &mut self,
-        address: SocketAddr,
-        backlog: u32,
-    ) -> Result<(ListenerId, SocketAddr), NetError>;
+    fn listen(&mut self, address: SocketAddr, backlog: u32) -> Result<(ListenerId, SocketAddr), NetError>;
 
     /// Starts a connection to `address`. [`Handler::connected`] gets the result.
     ///

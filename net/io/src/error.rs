@@ -72,9 +72,7 @@ pub enum NetError {
     #[error("cannot adopt the sockets: {0}")]
     Adopt(String),
     /// A socket could not be created.
-    #[error(
-        "cannot create a socket to {address} ({source}); check the open files limit (ulimit -n)"
-    )]
+    #[error("cannot create a socket to {address} ({source}); check the open files limit (ulimit -n)")]
     Socket {
         /// The destination.
         address: SocketAddr,

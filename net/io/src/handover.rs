@@ -161,15 +161,8 @@ impl Stage {
 
 impl<S, L> Sockets<S, L> {
     /// Checks that a driver with these `connections` and this number of listeners can adopt them.
-    pub(crate) fn check(
-        &self,
-        connections: &Connections,
-        listeners: usize,
-    ) -> Result<(), NetError> {
-        assert!(
-            connections.live() == 0 && listeners == 0,
-            "only a driver without sockets adopts"
-        );
+    pub(crate) fn check(&self, connections: &Connections, listeners: usize) -> Result<(), NetError> {
+        assert!(connections.live() == 0 && listeners == 0, "only a driver without sockets adopts");
         let limits = connections.limits();
         let fits = |what: &str, needed: usize, limit: u32| {
             if needed <= limit as usize {
@@ -183,18 +176,8 @@ impl<S, L> Sockets<S, L> {
         let inbox_bytes = limits.receive_tail_max + limits.receive_budget_bytes;
         let mut previous = None;
         for connection in &self.connections {
-            let Released {
-                id,
-                stage,
-                unread,
-                unsent,
-                ..
-            } = connection;
-            fits(
-                "connections_max",
-                id.slot() as usize + 1,
-                limits.connections_max,
-            )?;
+            let Released { id, stage, unread, unsent, .. } = connection;
+            fits("connections_max", id.slot() as usize + 1, limits.connections_max)?;
             fits("send_buffer_bytes", unsent.len(), limits.send_buffer_bytes)?;
             fits("a receive buffer", unread.len(), inbox_bytes)?;
             let is_consistent = previous.replace(id.slot()) < Some(id.slot())
@@ -204,9 +187,7 @@ impl<S, L> Sockets<S, L> {
                 && (unsent.is_empty() || matches!(stage, Stage::Open | Stage::Draining(_)));
             if !is_consistent {
                 let slot = id.slot();
-                return Err(NetError::Adopt(format!(
-                    "the state of slot {slot} is inconsistent"
-                )));
+                return Err(NetError::Adopt(format!("the state of slot {slot} is inconsistent")));
             }
         }
         Ok(())

@@ -19,19 +19,13 @@ pub(crate) fn kernel_release() -> String {
 
 /// The value of `kernel.io_uring_disabled` (Linux 6.6): 0 allowed, 1 only for one Unix group, 2 forbidden.
 pub(crate) fn io_uring_disabled() -> Option<u32> {
-    fs::read_to_string("/proc/sys/kernel/io_uring_disabled")
-        .ok()?
-        .trim()
-        .parse()
-        .ok()
+    fs::read_to_string("/proc/sys/kernel/io_uring_disabled").ok()?.trim().parse().ok()
 }
 
 /// Returns whether this thread has a seccomp filter, as most containers do.
 pub(crate) fn has_seccomp_filter() -> bool {
     let status = fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
-    let mode = status
-        .lines()
-        .find_map(|line| line.strip_prefix("Seccomp:"));
+    let mode = status.lines().find_map(|line| line.strip_prefix("Seccomp:"));
     mode.is_some_and(|mode| mode.trim() == "2")
 }
 
@@ -45,10 +39,7 @@ pub(crate) fn open_files_limit() -> ResourceLimit {
 
 fn resource_limit(resource: Resource) -> ResourceLimit {
     let limit = getrlimit(resource);
-    ResourceLimit {
-        soft: limit.current.unwrap_or(u64::MAX),
-        hard: limit.maximum.unwrap_or(u64::MAX),
-    }
+    ResourceLimit { soft: limit.current.unwrap_or(u64::MAX), hard: limit.maximum.unwrap_or(u64::MAX) }
 }
 
 /// Looks up a host name in `/etc/hosts` and in DNS. It blocks until a name server responds, or all have timed out.
@@ -66,9 +57,6 @@ mod tests {
     #[test]
     fn resolves_localhost() {
         let found = super::resolve("localhost").unwrap();
-        assert!(
-            found.first().is_some_and(|ip| ip.is_loopback()),
-            "{found:?}"
-        );
+        assert!(found.first().is_some_and(|ip| ip.is_loopback()), "{found:?}");
     }
 }

@@ -53,15 +53,11 @@ impl Inboxes {
 
     pub(crate) fn offer(&self, slot: u32) -> &[u8] {
         let kept = self.kept[slot as usize];
-        self.pool
-            .bytes(slot, kept.start as usize..kept.end as usize)
+        self.pool.bytes(slot, kept.start as usize..kept.end as usize)
     }
 
     pub(crate) fn consume(&mut self, slot: u32, count: usize) {
-        assert!(
-            count <= self.kept_bytes(slot),
-            "a handler consumed more than it was offered"
-        );
+        assert!(count <= self.kept_bytes(slot), "a handler consumed more than it was offered");
         self.kept_mut(slot).start += count as u32;
     }
 
@@ -83,10 +79,7 @@ impl Inboxes {
                 let moved = self.pool.bytes_mut(slot, 0..end as usize);
                 moved.copy_within(start as usize.., 0);
             }
-            *self.kept_mut(slot) = Kept {
-                start: 0,
-                end: length as u32,
-            };
+            *self.kept_mut(slot) = Kept { start: 0, end: length as u32 };
         }
         let space = (self.pool.piece_bytes() - length).min(self.budget_bytes);
         (space > 0).then_some(length..length + space)
@@ -96,22 +89,14 @@ impl Inboxes {
     pub(crate) fn grow(&mut self, slot: u32, count: usize) {
         let piece_bytes = self.pool.piece_bytes();
         let kept = self.kept_mut(slot);
-        assert!(
-            kept.end as usize + count <= piece_bytes,
-            "the kernel wrote more than was armed"
-        );
+        assert!(kept.end as usize + count <= piece_bytes, "the kernel wrote more than was armed");
         kept.end += count as u32;
     }
 
     /// Replaces the kept bytes. No receive may be in progress.
     pub(crate) fn fill(&mut self, slot: u32, bytes: &[u8]) {
-        self.pool
-            .bytes_mut(slot, 0..bytes.len())
-            .copy_from_slice(bytes);
-        *self.kept_mut(slot) = Kept {
-            start: 0,
-            end: bytes.len() as u32,
-        };
+        self.pool.bytes_mut(slot, 0..bytes.len()).copy_from_slice(bytes);
+        *self.kept_mut(slot) = Kept { start: 0, end: bytes.len() as u32 };
     }
 
     /// The address for the kernel.
@@ -130,12 +115,8 @@ mod tests {
     use super::*;
 
     fn inboxes(tail: u32, budget: u32) -> Inboxes {
-        let limits = Limits {
-            connections_max: 2,
-            receive_tail_max: tail,
-            receive_budget_bytes: budget,
-            ..Limits::default()
-        };
+        let limits =
+            Limits { connections_max: 2, receive_tail_max: tail, receive_budget_bytes: budget, ..Limits::default() };
         Inboxes::map(&limits).unwrap()
     }
 

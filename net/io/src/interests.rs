@@ -12,9 +12,7 @@ pub struct Interests {
 
 impl std::fmt::Debug for Interests {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Interests")
-            .field("count", &self.polled.len())
-            .finish()
+        f.debug_struct("Interests").field("count", &self.polled.len()).finish()
     }
 }
 
@@ -22,9 +20,7 @@ impl Interests {
     /// An empty list that holds `count_max` descriptors without allocating.
     #[must_use]
     pub fn with_capacity(count_max: usize) -> Self {
-        Self {
-            polled: Vec::with_capacity(count_max),
-        }
+        Self { polled: Vec::with_capacity(count_max) }
     }
 
     /// Removes all descriptors.

@@ -78,59 +78,19 @@ impl Limits {
     /// [`NetError::Limit`] for the first one that is not.
     pub fn check(&self) -> Result<(), NetError> {
         let bounds = [
-            (
-                "connections_max",
-                self.connections_max,
-                1,
-                CONNECTIONS_MAX_MAX,
-            ),
+            ("connections_max", self.connections_max, 1, CONNECTIONS_MAX_MAX),
             ("listeners_max", self.listeners_max, 0, LISTENERS_MAX_MAX),
-            (
-                "send_buffer_bytes",
-                self.send_buffer_bytes,
-                BUDGET_BYTES_MIN,
-                BUFFER_BYTES_MAX,
-            ),
-            (
-                "send_budget_bytes",
-                self.send_budget_bytes,
-                BUDGET_BYTES_MIN,
-                BUFFER_BYTES_MAX,
-            ),
-            (
-                "receive_tail_max",
-                self.receive_tail_max,
-                1,
-                BUFFER_BYTES_MAX,
-            ),
-            (
-                "receive_budget_bytes",
-                self.receive_budget_bytes,
-                BUDGET_BYTES_MIN,
-                BUFFER_BYTES_MAX,
-            ),
-            (
-                "short_budget_bytes",
-                self.short_budget_bytes,
-                BUDGET_BYTES_MIN,
-                BUFFER_BYTES_MAX,
-            ),
-            (
-                "events_per_poll_max",
-                self.events_per_poll_max,
-                1,
-                EVENTS_PER_POLL_MAX_MAX,
-            ),
+            ("send_buffer_bytes", self.send_buffer_bytes, BUDGET_BYTES_MIN, BUFFER_BYTES_MAX),
+            ("send_budget_bytes", self.send_budget_bytes, BUDGET_BYTES_MIN, BUFFER_BYTES_MAX),
+            ("receive_tail_max", self.receive_tail_max, 1, BUFFER_BYTES_MAX),
+            ("receive_budget_bytes", self.receive_budget_bytes, BUDGET_BYTES_MIN, BUFFER_BYTES_MAX),
+            ("short_budget_bytes", self.short_budget_bytes, BUDGET_BYTES_MIN, BUFFER_BYTES_MAX),
+            ("events_per_poll_max", self.events_per_poll_max, 1, EVENTS_PER_POLL_MAX_MAX),
             ("accept_burst", self.accept_burst, 1, u32::MAX),
         ];
         for (what, given, min, max) in bounds {
             if !(min..=max).contains(&given) {
-                return Err(NetError::Limit {
-                    what,
-                    given,
-                    min,
-                    max,
-                });
+                return Err(NetError::Limit { what, given, min, max });
             }
         }
         Ok(())
@@ -151,9 +111,7 @@ mod tests {
             ("send_buffer_bytes", |l| l.send_buffer_bytes = 0),
             ("send_budget_bytes", |l| l.send_budget_bytes = 1),
             ("receive_tail_max", |l| l.receive_tail_max = 0),
-            ("receive_budget_bytes", |l| {
-                l.receive_budget_bytes = u32::MAX
-            }),
+            ("receive_budget_bytes", |l| l.receive_budget_bytes = u32::MAX),
             ("short_budget_bytes", |l| l.short_budget_bytes = 63),
             ("accept_burst", |l| l.accept_burst = 0),
             ("events_per_poll_max", |l| l.events_per_poll_max = 0),

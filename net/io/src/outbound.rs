@@ -25,12 +25,7 @@ impl OutPosition {
     }
 
     /// `length` queued bytes from `offset` on, as two ranges. The second is for the part after the wrap.
-    pub(crate) fn part(
-        self,
-        capacity: usize,
-        offset: usize,
-        length: usize,
-    ) -> (Range<usize>, Range<usize>) {
+    pub(crate) fn part(self, capacity: usize, offset: usize, length: usize) -> (Range<usize>, Range<usize>) {
         assert!(offset + length <= self.length(), "only queued bytes");
         let mut start = self.head as usize + offset;
         if start >= capacity {
@@ -41,11 +36,7 @@ impl OutPosition {
     }
 
     /// Reserves up to `wanted` bytes after the queued ones, as two ranges. The caller must fill them at once.
-    pub(crate) fn append(
-        &mut self,
-        capacity: usize,
-        wanted: usize,
-    ) -> (Range<usize>, Range<usize>) {
+    pub(crate) fn append(&mut self, capacity: usize, wanted: usize) -> (Range<usize>, Range<usize>) {
         debug_assert!(self.length() <= capacity && (self.head as usize) < capacity);
         let taken = wanted.min(capacity - self.length());
         let mut tail = self.head as usize + self.length();
@@ -59,10 +50,7 @@ impl OutPosition {
 
     /// Records that the kernel took `count` bytes from the front.
     pub(crate) fn consume(&mut self, capacity: usize, count: usize) {
-        assert!(
-            count <= self.length(),
-            "the kernel cannot take more than was queued"
-        );
+        assert!(count <= self.length(), "the kernel cannot take more than was queued");
         self.length -= count as u32;
         let head = self.head as usize + count;
         self.head = if self.length == 0 {
@@ -97,10 +85,7 @@ mod tests {
             let wanted = (random >> 16) as usize % (CAPACITY + 3);
             let (first, second) = position.append(CAPACITY, wanted);
             wraps += usize::from(!second.is_empty());
-            assert_eq!(
-                first.len() + second.len(),
-                wanted.min(CAPACITY - model.len())
-            );
+            assert_eq!(first.len() + second.len(), wanted.min(CAPACITY - model.len()));
             for index in first.chain(second) {
                 assert!(!flight.contains(&index));
                 ring[index] = next_byte;

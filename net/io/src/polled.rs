@@ -136,12 +136,7 @@ impl<T: Transport> PolledDriver<T> {
         let outcome = self.transport.outcome(socket);
         let result = outcome.map_err(|error| errno_of(&error));
         let (connections, inboxes) = (&mut self.connections, &mut self.inboxes);
-        Delivery {
-            connections,
-            inboxes,
-            handler,
-        }
-        .connected(index, result);
+        Delivery { connections, inboxes, handler }.connected(index, result);
     }
 
     fn queue_read(&mut self, index: u32) {
@@ -163,11 +158,7 @@ impl<T: Transport> PolledDriver<T> {
             }
             work += 1;
             let (connections, inboxes) = (&mut self.connections, &mut self.inboxes);
-            let mut delivery = Delivery {
-                connections,
-                inboxes,
-                handler,
-            };
+            let mut delivery = Delivery { connections, inboxes, handler };
             match self.transport.accept(&listener.socket) {
                 Ok((socket, peer)) => {
                     delivery.connections.count_accept();
@@ -219,8 +210,7 @@ impl<T: Transport> PolledDriver<T> {
         if budget == Budget::Later {
             return;
         }
-        let (Some(mut range), Some(socket)) = (inboxes.arm(index), &self.sockets[index as usize])
-        else {
+        let (Some(mut range), Some(socket)) = (inboxes.arm(index), &self.sockets[index as usize]) else {
             return;
         };
         if budget == Budget::Short {
@@ -229,11 +219,7 @@ impl<T: Transport> PolledDriver<T> {
         }
         let space = range.len();
         let result = self.transport.receive(socket, inboxes.armed(index, range));
-        let mut delivery = Delivery {
-            connections,
-            inboxes,
-            handler,
-        };
+        let mut delivery = Delivery { connections, inboxes, handler };
         let readiness = &mut self.readiness[index as usize];
         match result {
             Ok(0) => {
@@ -294,10 +280,7 @@ impl<T: Transport> PolledDriver<T> {
         if self.readiness[index as usize].registered {
             return;
         }
-        let (Some(socket), Some(address)) = (
-            &self.sockets[index as usize],
-            self.addresses[index as usize],
-        ) else {
+        let (Some(socket), Some(address)) = (&self.sockets[index as usize], self.addresses[index as usize]) else {
             return;
         };
         // The first event after registering signals the result, whether it is immediate or not.
@@ -348,18 +331,13 @@ impl<T: Transport> PolledDriver<T> {
         match error.kind() {
             io::ErrorKind::WouldBlock => self.readiness[index as usize].writable = false,
             io::ErrorKind::Interrupted => self.connections.mark_dirty(index),
-            _ => self
-                .connections
-                .abort(index, CloseReason::of_errno(errno_of(error))),
+            _ => self.connections.abort(index, CloseReason::of_errno(errno_of(error))),
         }
     }
 
     fn finish(&mut self, index: u32) {
         let readiness = &mut self.readiness[index as usize];
-        *readiness = Readiness {
-            queued: readiness.queued,
-            ..Readiness::default()
-        };
+        *readiness = Readiness { queued: readiness.queued, ..Readiness::default() };
         self.sockets[index as usize] = None;
         self.connections.finish(index);
     }
@@ -375,12 +353,8 @@ impl<T: Transport> PolledDriver<T> {
     }
 
     fn has_work(&self) -> bool {
-        let accepts =
-            self.connections.may_accept() && self.listeners.iter().any(Listener::may_accept);
-        accepts
-            || !self.ready.is_empty()
-            || self.budgets.has_waiting()
-            || self.connections.has_due()
+        let accepts = self.connections.may_accept() && self.listeners.iter().any(Listener::may_accept);
+        accepts || !self.ready.is_empty() || self.budgets.has_waiting() || self.connections.has_due()
     }
 }
 
@@ -389,11 +363,7 @@ fn errno_of(error: &io::Error) -> i32 {
 }
 
 impl<T: Transport> Driver for PolledDriver<T> {
-    fn listen(
-        &mut self,
-        address: SocketAddr,
-        backlog: u32,
-    ) -> Result<(ListenerId, SocketAddr), NetError> {
+    fn listen(&mut self, address: SocketAddr, backlog: u32) -> Result<(ListenerId, SocketAddr), NetError> {
         let limits = *self.connections.limits();
         let max = limits.listeners_max;
         if self.listeners.len() >= max as usize {
@@ -404,11 +374,7 @@ impl<T: Transport> Driver for PolledDriver<T> {
             .transport
             .listen(address, backlog, listener_token(index))
             .map_err(|source| NetError::Listen { address, source })?;
-        self.listeners.push(Listener {
-            socket,
-            readable: false,
-            stalled: false,
-        });
+        self.listeners.push(Listener { socket, readable: false, stalled: false });
         Ok((ListenerId(index), bound))
     }
 
@@ -430,12 +396,7 @@ impl<T: Transport> Driver for PolledDriver<T> {
         }
         let mut work = self.read_ready(handler) + self.accept(handler);
         let (connections, inboxes) = (&mut self.connections, &mut self.inboxes);
-        work += Delivery {
-            connections,
-            inboxes,
-            handler,
-        }
-        .run_due(&mut self.due);
+        work += Delivery { connections, inboxes, handler }.run_due(&mut self.due);
         self.polls_to_housekeeping -= 1;
         if self.polls_to_housekeeping == 0 {
             self.housekeeping();
@@ -501,17 +462,12 @@ impl<T: Transport> Handover for PolledDriver<T> {
     fn release(&mut self) -> Result<Sockets<T::Socket, T::Listener>, NetError> {
         self.ready.clear();
         self.readiness.fill(Readiness::default());
-        let connections = handover::release_all(
-            &mut self.connections,
-            &mut self.inboxes,
-            &mut self.sockets,
-            |socket| self.transport.reset(socket),
-        );
+        let connections =
+            handover::release_all(&mut self.connections, &mut self.inboxes, &mut self.sockets, |socket| {
+                self.transport.reset(socket)
+            });
         let listeners = self.listeners.drain(..).map(|it| it.socket).collect();
-        Ok(Sockets {
-            listeners,
-            connections,
-        })
+        Ok(Sockets { listeners, connections })
     }
 
     fn adopt(&mut self, sockets: Sockets<T::Socket, T::Listener>) -> Result<(), NetError> {
@@ -520,20 +476,10 @@ impl<T: Transport> Handover for PolledDriver<T> {
             self.transport.adopt(socket)?;
         }
         for (index, socket) in (0..).zip(sockets.listeners) {
-            self.transport
-                .adopt_listener(&socket, listener_token(index))?;
-            self.listeners.push(Listener {
-                socket,
-                readable: true,
-                stalled: false,
-            });
+            self.transport.adopt_listener(&socket, listener_token(index))?;
+            self.listeners.push(Listener { socket, readable: true, stalled: false });
         }
-        handover::adopt_all(
-            &mut self.connections,
-            &mut self.inboxes,
-            &mut self.sockets,
-            sockets.connections,
-        );
+        handover::adopt_all(&mut self.connections, &mut self.inboxes, &mut self.sockets, sockets.connections);
         Ok(())
     }
 }

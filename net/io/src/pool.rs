@@ -43,21 +43,12 @@ impl Pool {
     fn map(pieces: u32, piece_bytes: usize) -> Result<Self, NetError> {
         assert!(pieces > 0 && piece_bytes > 0);
         let stride = (piece_bytes.div_ceil(CACHE_LINE_BYTES) | 1) * CACHE_LINE_BYTES;
-        let bytes = stride
-            .checked_mul(pieces as usize)
-            .filter(|&bytes| isize::try_from(bytes).is_ok())
-            .ok_or_else(|| NetError::Memory {
-                bytes: usize::MAX,
-                source: io::Error::from_raw_os_error(libc::ENOMEM),
+        let bytes =
+            stride.checked_mul(pieces as usize).filter(|&bytes| isize::try_from(bytes).is_ok()).ok_or_else(|| {
+                NetError::Memory { bytes: usize::MAX, source: io::Error::from_raw_os_error(libc::ENOMEM) }
             })?;
         let mapping = MmapOptions::new().len(bytes).no_reserve_swap().map_anon();
-        Ok(Self {
-            mapping: mapping
-                .map_err(|source| NetError::Memory { bytes, source })?
-                .into(),
-            stride,
-            piece_bytes,
-        })
+        Ok(Self { mapping: mapping.map_err(|source| NetError::Memory { bytes, source })?.into(), stride, piece_bytes })
     }
 
     pub(crate) fn piece_bytes(&self) -> usize {
@@ -101,11 +92,7 @@ mod tests {
             pool.bytes_mut(slot, 0..4096).fill(slot as u8 + 1);
         }
         for slot in 0..3 {
-            assert!(
-                pool.bytes(slot, 0..4096)
-                    .iter()
-                    .all(|&byte| byte == slot as u8 + 1)
-            );
+            assert!(pool.bytes(slot, 0..4096).iter().all(|&byte| byte == slot as u8 + 1));
         }
     }
 
@@ -117,9 +104,6 @@ mod tests {
 
     #[test]
     fn too_much_is_an_error() {
-        assert!(matches!(
-            Pool::map(u32::MAX, 1 << 40),
-            Err(NetError::Memory { .. })
-        ));
+        assert!(matches!(Pool::map(u32::MAX, 1 << 40), Err(NetError::Memory { .. })));
     }
 }

@@ -17,10 +17,7 @@ pub struct Unavailable {
 
 impl Unavailable {
     fn new(what: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self {
-            what: what.into(),
-            remedy: remedy.into(),
-        }
+        Self { what: what.into(), remedy: remedy.into() }
     }
 
     /// What is missing or forbidden.
@@ -58,9 +55,7 @@ pub struct ProbeReport {
 pub fn probe() -> ProbeReport {
     ProbeReport {
         kernel: host::kernel_release(),
-        io_uring: Ring::new(8, 16, false)
-            .map(drop)
-            .map_err(|error| explain(&error)),
+        io_uring: Ring::new(8, 16, false).map(drop).map_err(|error| explain(&error)),
         open_files: host::open_files_limit(),
         memory_lock: host::memory_lock_limit(),
     }
@@ -70,11 +65,7 @@ impl ProbeReport {
     /// The driver that [`DriverKind::Auto`] chooses on this host.
     #[must_use]
     pub fn chosen(&self) -> DriverKind {
-        if self.io_uring.is_ok() {
-            DriverKind::IoUring
-        } else {
-            DriverKind::Epoll
-        }
+        if self.io_uring.is_ok() { DriverKind::IoUring } else { DriverKind::Epoll }
     }
 
     /// Highest number of connections that the limit of open files allows, with some files reserved for everything else.
@@ -89,11 +80,7 @@ impl fmt::Display for ProbeReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "driver {} (Linux {})", self.chosen(), self.kernel)?;
         if let Err(cause) = &self.io_uring {
-            write!(
-                f,
-                "\n  io_uring is not used: {}\n  to use it: {}",
-                cause.what, cause.remedy
-            )?;
+            write!(f, "\n  io_uring is not used: {}\n  to use it: {}", cause.what, cause.remedy)?;
         }
         write!(
             f,
@@ -102,20 +89,12 @@ impl fmt::Display for ProbeReport {
             show(self.connections_possible()),
             show(self.open_files.hard)
         )?;
-        write!(
-            f,
-            "\n  locked memory: {} bytes",
-            show(self.memory_lock.soft)
-        )
+        write!(f, "\n  locked memory: {} bytes", show(self.memory_lock.soft))
     }
 }
 
 fn show(limit: u64) -> String {
-    if limit >= u64::MAX / 2 {
-        "unlimited".into()
-    } else {
-        limit.to_string()
-    }
+    if limit >= u64::MAX / 2 { "unlimited".into() } else { limit.to_string() }
 }
 
 /// Explains why a ring could not be created on this host.
@@ -125,21 +104,13 @@ pub(crate) fn explain(error: &SetupError) -> Unavailable {
             format!("the kernel's io_uring lacks {what}"),
             "use Linux 6.1 or later, or the epoll driver",
         ),
-        SetupError::Setup(error) => explain_errno(
-            error,
-            host::io_uring_disabled(),
-            host::has_seccomp_filter(),
-            host::memory_lock_limit(),
-        ),
+        SetupError::Setup(error) => {
+            explain_errno(error, host::io_uring_disabled(), host::has_seccomp_filter(), host::memory_lock_limit())
+        }
     }
 }
 
-fn explain_errno(
-    error: &io::Error,
-    disabled: Option<u32>,
-    seccomp: bool,
-    memory_lock: ResourceLimit,
-) -> Unavailable {
+fn explain_errno(error: &io::Error, disabled: Option<u32>, seccomp: bool, memory_lock: ResourceLimit) -> Unavailable {
     match (error.raw_os_error(), disabled) {
         (Some(libc::EPERM | libc::EACCES), Some(2)) => Unavailable::new(
             "the sysctl kernel.io_uring_disabled is 2: forbidden for every process",
@@ -157,29 +128,20 @@ fn explain_errno(
             "io_uring_setup is not permitted (a security module?)",
             "check the kernel's audit log for a denial",
         ),
-        (Some(libc::ENOSYS), _) => Unavailable::new(
-            "the kernel has no io_uring",
-            "use Linux 6.1 or later with CONFIG_IO_URING",
-        ),
-        (Some(libc::EINVAL), _) => Unavailable::new(
-            "the kernel refuses SINGLE_ISSUER, DEFER_TASKRUN or SUBMIT_ALL",
-            "use Linux 6.1 or later",
-        ),
+        (Some(libc::ENOSYS), _) => {
+            Unavailable::new("the kernel has no io_uring", "use Linux 6.1 or later with CONFIG_IO_URING")
+        }
+        (Some(libc::EINVAL), _) => {
+            Unavailable::new("the kernel refuses SINGLE_ISSUER, DEFER_TASKRUN or SUBMIT_ALL", "use Linux 6.1 or later")
+        }
         (Some(libc::ENOMEM), _) => Unavailable::new(
-            format!(
-                "no memory for the ring (locked memory limit: {})",
-                show(memory_lock.soft)
-            ),
+            format!("no memory for the ring (locked memory limit: {})", show(memory_lock.soft)),
             "raise RLIMIT_MEMLOCK (ulimit -l) or free memory",
         ),
-        (Some(libc::EMFILE | libc::ENFILE), _) => Unavailable::new(
-            "no file descriptor is left for the ring",
-            "raise RLIMIT_NOFILE (ulimit -n)",
-        ),
-        _ => Unavailable::new(
-            format!("io_uring_setup failed: {error}"),
-            "use the epoll driver",
-        ),
+        (Some(libc::EMFILE | libc::ENFILE), _) => {
+            Unavailable::new("no file descriptor is left for the ring", "raise RLIMIT_NOFILE (ulimit -n)")
+        }
+        _ => Unavailable::new(format!("io_uring_setup failed: {error}"), "use the epoll driver"),
     }
 }
 
@@ -187,28 +149,13 @@ fn explain_errno(
 mod tests {
     use super::*;
 
-    const LOCK: ResourceLimit = ResourceLimit {
-        soft: 65_536,
-        hard: u64::MAX,
-    };
+    const LOCK: ResourceLimit = ResourceLimit { soft: 65_536, hard: u64::MAX };
 
     #[test]
     fn each_refusal_names_its_cause_and_a_remedy() {
         let cases = [
-            (
-                libc::EPERM,
-                Some(2),
-                false,
-                "io_uring_disabled is 2",
-                "io_uring_disabled=0",
-            ),
-            (
-                libc::EPERM,
-                Some(1),
-                true,
-                "io_uring_disabled is 1",
-                "CAP_SYS_ADMIN",
-            ),
+            (libc::EPERM, Some(2), false, "io_uring_disabled is 2", "io_uring_disabled=0"),
+            (libc::EPERM, Some(1), true, "io_uring_disabled is 1", "CAP_SYS_ADMIN"),
             (libc::EPERM, Some(0), true, "seccomp", "profile"),
             (libc::ENOSYS, None, true, "seccomp", "profile"),
             (libc::EPERM, None, false, "not permitted", "audit"),
@@ -225,27 +172,18 @@ mod tests {
             assert!(cause.remedy().contains(remedy), "{errno}: {cause}");
         }
         let cause = explain(&SetupError::Missing("RECV"));
-        assert!(
-            cause.to_string().contains("RECV") && cause.to_string().contains("6.1"),
-            "{cause}"
-        );
+        assert!(cause.to_string().contains("RECV") && cause.to_string().contains("6.1"), "{cause}");
     }
 
     #[test]
     fn report_names_driver_and_cause() {
         let mut report = probe();
         report.io_uring = Ok(());
-        assert!(
-            report.to_string().starts_with("driver io_uring (Linux "),
-            "{report}"
-        );
+        assert!(report.to_string().starts_with("driver io_uring (Linux "), "{report}");
         report.io_uring = Err(Unavailable::new("a seccomp filter", "allow it"));
         let text = report.to_string();
         assert!(text.starts_with("driver epoll (Linux "), "{text}");
-        assert!(
-            text.contains("io_uring is not used: a seccomp filter"),
-            "{text}"
-        );
+        assert!(text.contains("io_uring is not used: a seccomp filter"), "{text}");
         assert!(text.contains("to use it: allow it"), "{text}");
         assert_eq!(report.chosen(), DriverKind::Epoll);
     }

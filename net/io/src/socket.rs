@@ -40,12 +40,7 @@ fn open(address: SocketAddr, mode: Mode) -> io::Result<OwnedFd> {
         SocketAddr::V4(_) => AddressFamily::INET,
         SocketAddr::V6(_) => AddressFamily::INET6,
     };
-    Ok(rustix::net::socket_with(
-        family,
-        SocketType::STREAM,
-        mode.flags(),
-        Some(ipproto::TCP),
-    )?)
+    Ok(rustix::net::socket_with(family, SocketType::STREAM, mode.flags(), Some(ipproto::TCP))?)
 }
 
 /// Minimum retransmission timeout (RTO). With the kernel's default of 200 ms, a lost response
@@ -65,11 +60,7 @@ fn set_min_rto(socket: &OwnedFd) {
 
 /// Creates a listening socket. Returns it with its address. Accepted sockets inherit its options, which saves calls for
 /// each connection.
-pub(crate) fn listen(
-    address: SocketAddr,
-    backlog: u32,
-    mode: Mode,
-) -> io::Result<(OwnedFd, SocketAddr)> {
+pub(crate) fn listen(address: SocketAddr, backlog: u32, mode: Mode) -> io::Result<(OwnedFd, SocketAddr)> {
     let listener = open(address, mode)?;
     set_socket_reuseaddr(&listener, true)?;
     set_tcp_nodelay(&listener, true)?;
@@ -160,10 +151,7 @@ pub(crate) fn is_transient(errno: i32) -> bool {
 /// Returns whether the next accept would fail, too, because no descriptor or memory is left. Other errors concern only
 /// the connection that was waiting.
 pub(crate) fn accept_should_wait(errno: i32) -> bool {
-    matches!(
-        errno,
-        libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM
-    )
+    matches!(errno, libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM)
 }
 
 #[cfg(test)]
@@ -178,10 +166,7 @@ mod tests {
         connect(&outgoing, address).unwrap();
         assert!(outgoing.nodelay().unwrap());
         assert!(accept(&listener).unwrap().nodelay().unwrap());
-        assert_eq!(
-            accept(&listener).unwrap_err().kind(),
-            io::ErrorKind::WouldBlock
-        );
+        assert_eq!(accept(&listener).unwrap_err().kind(), io::ErrorKind::WouldBlock);
     }
 
     /// Regression: a lost response was retransmitted after 207 ms, because of the kernel's default

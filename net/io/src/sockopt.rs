@@ -11,10 +11,7 @@ use std::os::fd::{AsFd, AsRawFd};
 /// # Errors
 /// The error of `setsockopt`.
 pub fn set(socket: impl AsFd, level: c_int, name: c_int, value: &[u32]) -> io::Result<()> {
-    let (fd, length) = (
-        socket.as_fd().as_raw_fd(),
-        size_of_val(value) as libc::socklen_t,
-    );
+    let (fd, length) = (socket.as_fd().as_raw_fd(), size_of_val(value) as libc::socklen_t);
     // SAFETY: pointer and length describe `value`, which the kernel only reads.
     check(unsafe { libc::setsockopt(fd, level, name, value.as_ptr().cast(), length) })
 }
@@ -23,11 +20,7 @@ pub fn set(socket: impl AsFd, level: c_int, name: c_int, value: &[u32]) -> io::R
 ///
 /// # Errors
 /// The error of `getsockopt`.
-pub fn get<const WORDS: usize>(
-    socket: impl AsFd,
-    level: c_int,
-    name: c_int,
-) -> io::Result<[u32; WORDS]> {
+pub fn get<const WORDS: usize>(socket: impl AsFd, level: c_int, name: c_int) -> io::Result<[u32; WORDS]> {
     let mut value = [0; WORDS];
     read(socket, level, name, &mut value)?;
     Ok(value)
@@ -38,14 +31,9 @@ pub fn get<const WORDS: usize>(
 /// # Errors
 /// The error of `getsockopt`.
 pub fn read(socket: impl AsFd, level: c_int, name: c_int, value: &mut [u32]) -> io::Result<usize> {
-    let (fd, mut length) = (
-        socket.as_fd().as_raw_fd(),
-        size_of_val(value) as libc::socklen_t,
-    );
+    let (fd, mut length) = (socket.as_fd().as_raw_fd(), size_of_val(value) as libc::socklen_t);
     // SAFETY: pointer and length describe `value`, for which any bytes are valid.
-    check(unsafe {
-        libc::getsockopt(fd, level, name, value.as_mut_ptr().cast(), &raw mut length)
-    })?;
+    check(unsafe { libc::getsockopt(fd, level, name, value.as_mut_ptr().cast(), &raw mut length) })?;
     Ok(value.len().min(length as usize / size_of::<u32>()))
 }
 
@@ -67,9 +55,5 @@ pub(crate) fn use_built_in_name_services() {
 }
 
 fn check(result: c_int) -> io::Result<()> {
-    if result < 0 {
-        Err(io::Error::last_os_error())
-    } else {
-        Ok(())
-    }
+    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }

@@ -35,12 +35,7 @@ pub trait Transport: Debug {
 
     /// Listens and registers the listener. Each new connection after an empty queue is an event. Returns the bound
     /// address.
-    fn listen(
-        &mut self,
-        address: SocketAddr,
-        backlog: u32,
-        token: u64,
-    ) -> io::Result<(Self::Listener, SocketAddr)>;
+    fn listen(&mut self, address: SocketAddr, backlog: u32, token: u64) -> io::Result<(Self::Listener, SocketAddr)>;
 
     /// Registers a listener that a driver has released.
     fn adopt_listener(&mut self, listener: &Self::Listener, token: u64) -> Result<(), NetError>;

@@ -29,11 +29,7 @@ impl WaitSet {
     pub fn new(waker: Waker) -> Self {
         let mut interests = Interests::with_capacity(DESCRIPTORS_RESERVED);
         interests.push(waker.as_raw_fd(), false);
-        Self {
-            waker,
-            interests,
-            timeout: Duration::ZERO,
-        }
+        Self { waker, interests, timeout: Duration::ZERO }
     }
 
     /// Begins a wait of at most `timeout`, and discards earlier wake-ups. The caller must then check for work once more.

@@ -30,12 +30,7 @@ impl Waker {
     /// If the system has no file descriptors left.
     pub fn new() -> io::Result<Self> {
         let event = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
-        Ok(Self {
-            shared: Arc::new(Shared {
-                event,
-                waiting: AtomicBool::new(false),
-            }),
-        })
+        Ok(Self { shared: Arc::new(Shared { event, waiting: AtomicBool::new(false) }) })
     }
 
     /// Wakes the waiter, if it waits. Call this after the work was made visible. Otherwise it costs

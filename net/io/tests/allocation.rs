@@ -13,8 +13,7 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use lockstep_net::{
-    Close, CloseReason, ConnectionId, Connections, Driver, DriverKind, Handler, Limits, ListenerId,
-    probe,
+    Close, CloseReason, ConnectionId, Connections, Driver, DriverKind, Handler, Limits, ListenerId, probe,
 };
 use lockstep_testkit_alloc::process_allocations;
 use lockstep_xdp::{BypassRequests, BypassSetup, HostDriver};
@@ -35,25 +34,14 @@ struct Frames {
 const FRAME: usize = 16;
 
 impl Handler for Frames {
-    fn accepted(
-        &mut self,
-        _: &mut Connections,
-        _: ListenerId,
-        connection: ConnectionId,
-        _: SocketAddr,
-    ) {
+    fn accepted(&mut self, _: &mut Connections, _: ListenerId, connection: ConnectionId, _: SocketAddr) {
         self.last = Some(connection);
         self.accepted += 1;
     }
 
     fn connected(&mut self, _: &mut Connections, _: ConnectionId, _: Result<(), ErrorKind>) {}
 
-    fn received(
-        &mut self,
-        connections: &mut Connections,
-        connection: ConnectionId,
-        bytes: &[u8],
-    ) -> usize {
+    fn received(&mut self, connections: &mut Connections, connection: ConnectionId, bytes: &[u8]) -> usize {
         let begun = self.echoed % FRAME;
         let whole = ((begun + bytes.len()) / FRAME * FRAME).saturating_sub(begun);
         let sent = connections.send(connection, &bytes[..whole]);
@@ -188,10 +176,7 @@ fn main() {
         let count = process_allocations() - before;
         assert_eq!(count, 0, "{kind} allocates");
         // The run must have tested something: the send buffer was full at times, and the counter works.
-        assert!(
-            frames.sendable > 0,
-            "{kind}: the send buffer was never full"
-        );
+        assert!(frames.sendable > 0, "{kind}: the send buffer was never full");
         assert_eq!(frames.closed, 800);
         assert!(driver.stats().bytes_received > 4_000_000);
         drop(std::hint::black_box(Box::new(1u64)));
@@ -200,9 +185,7 @@ fn main() {
         drop(driver);
         if wire::allowed() {
             // In a thread of its own, because it moves to another network.
-            std::thread::spawn(move || changes_of_data_path(&limits, kind))
-                .join()
-                .unwrap();
+            std::thread::spawn(move || changes_of_data_path(&limits, kind)).join().unwrap();
         }
     }
 }

@@ -29,9 +29,7 @@ fn echo_of_random_sizes_on_many_connections(kind: Kind) {
     const CONNECTIONS: usize = 20;
     const BYTES: usize = 40_000;
     let mut world = World::new(kind, small_limits());
-    let clients: Vec<_> = (0..CONNECTIONS)
-        .map(|_| world.driver.connect(world.address).unwrap())
-        .collect();
+    let clients: Vec<_> = (0..CONNECTIONS).map(|_| world.driver.connect(world.address).unwrap()).collect();
     world.recorder.consume = Box::new({
         let clients = clients.clone();
         move |connections, connection, bytes| {
@@ -52,13 +50,9 @@ fn echo_of_random_sizes_on_many_connections(kind: Kind) {
     world.until("everything echoed", |world| {
         for (index, client) in clients.iter().enumerate() {
             let length = random.below(3_000).min(BYTES - sent[index]);
-            sent[index] += world
-                .driver
-                .send(*client, &pattern(sent[index] + index, length));
+            sent[index] += world.driver.send(*client, &pattern(sent[index] + index, length));
         }
-        clients
-            .iter()
-            .all(|client| world.recorder.bytes_of(*client).len() == BYTES)
+        clients.iter().all(|client| world.recorder.bytes_of(*client).len() == BYTES)
     });
     for (index, client) in clients.iter().enumerate() {
         assert!(world.recorder.bytes_of(*client) == pattern(index, BYTES));
@@ -102,9 +96,7 @@ fn split_frames_are_offered_contiguously(kind: Kind) {
             world.poll_once();
         }
     }
-    world.until("all frames", |world| {
-        world.recorder.bytes_of(connection).len() == frames.len()
-    });
+    world.until("all frames", |world| world.recorder.bytes_of(connection).len() == frames.len());
     assert!(world.recorder.bytes_of(connection) == frames);
     drop(peer);
     assert_eq!(world.until_closed(connection), CloseReason::PeerClosed);
@@ -117,9 +109,7 @@ fn nothing_is_consumed_until_all_is_there(kind: Kind) {
     world.recorder.consume = Box::new(|_, _, bytes| if bytes.len() < FRAME { 0 } else { FRAME });
     for round in 0..3 {
         world.write(&mut peer, &pattern(round * FRAME, FRAME));
-        world.until("the frame", |world| {
-            world.recorder.bytes_of(connection).len() == (round + 1) * FRAME
-        });
+        world.until("the frame", |world| world.recorder.bytes_of(connection).len() == (round + 1) * FRAME);
     }
     assert!(world.recorder.bytes_of(connection) == pattern(0, 3 * FRAME));
 }
@@ -129,18 +119,12 @@ fn tail_overflow_closes_only_that_connection(kind: Kind) {
     let tail_max = world.driver.connections().limits().receive_tail_max as usize;
     let (mut overflowing, overflowing_id) = world.peer();
     let (mut other, other_id) = world.peer();
-    world.recorder.consume =
-        Box::new(move |_, id, bytes| if id == overflowing_id { 0 } else { bytes.len() });
+    world.recorder.consume = Box::new(move |_, id, bytes| if id == overflowing_id { 0 } else { bytes.len() });
     world.write(&mut overflowing, &pattern(0, tail_max + 1));
-    assert_eq!(
-        world.until_closed(overflowing_id),
-        CloseReason::TailOverflow
-    );
+    assert_eq!(world.until_closed(overflowing_id), CloseReason::TailOverflow);
     assert_eq!(world.driver.stats().tail_overflows, 1);
     world.write(&mut other, b"still here");
-    world.until("the other", |world| {
-        world.recorder.bytes_of(other_id) == b"still here"
-    });
+    world.until("the other", |world| world.recorder.bytes_of(other_id) == b"still here");
     let read = world.read_some(&mut overflowing, 8);
     assert!(read.is_err(), "the peer sees a reset");
 }
@@ -149,33 +133,20 @@ fn tail_at_the_limit_is_kept(kind: Kind) {
     let mut world = World::new(kind, small_limits());
     let tail_max = world.driver.connections().limits().receive_tail_max as usize;
     let (mut peer, connection) = world.peer();
-    world.recorder.consume = Box::new(move |_, _, bytes| {
-        if bytes.len() <= tail_max {
-            0
-        } else {
-            bytes.len()
-        }
-    });
+    world.recorder.consume = Box::new(move |_, _, bytes| if bytes.len() <= tail_max { 0 } else { bytes.len() });
     world.write(&mut peer, &pattern(0, tail_max));
-    world.until("all arrived", |world| {
-        world.driver.stats().bytes_received == tail_max as u64
-    });
+    world.until("all arrived", |world| world.driver.stats().bytes_received == tail_max as u64);
     world.settle();
     assert!(world.recorder.bytes_of(connection).is_empty());
     world.write(&mut peer, &pattern(tail_max, 1));
-    world.until("all consumed", |world| {
-        world.recorder.bytes_of(connection).len() == tail_max + 1
-    });
+    world.until("all consumed", |world| world.recorder.bytes_of(connection).len() == tail_max + 1);
     assert!(world.recorder.bytes_of(connection) == pattern(0, tail_max + 1));
 }
 
 fn pause_stops_the_peer_and_resume_loses_nothing(kind: Kind) {
     /// More than fits into the kernel's buffers.
     const BYTES: usize = 24 << 20;
-    let limits = Limits {
-        receive_budget_bytes: 64 * 1024,
-        ..small_limits()
-    };
+    let limits = Limits { receive_budget_bytes: 64 * 1024, ..small_limits() };
     let mut world = World::new(kind, limits);
     let (mut peer, connection) = world.peer();
     // Pauses from inside the callback, which consumes nothing.
@@ -198,9 +169,7 @@ fn pause_stops_the_peer_and_resume_loses_nothing(kind: Kind) {
     assert_eq!(stats.pauses, 1);
     world.recorder.consume = Box::new(|_, _, bytes| bytes.len());
     world.driver.resume(connection);
-    world.until("everything", |world| {
-        world.recorder.bytes_of(connection).len() == written
-    });
+    world.until("everything", |world| world.recorder.bytes_of(connection).len() == written);
     assert!(world.recorder.bytes_of(connection) == pattern(0, written));
 }
 
@@ -214,15 +183,9 @@ fn resume_offers_what_was_kept_without_new_bytes(kind: Kind) {
     });
     world.write(&mut peer, b"0123456789");
     for expected in [3, 6, 9, 10] {
-        world.until("the next part", |world| {
-            world.recorder.bytes_of(connection).len() == expected
-        });
+        world.until("the next part", |world| world.recorder.bytes_of(connection).len() == expected);
         world.settle();
-        assert_eq!(
-            world.recorder.bytes_of(connection).len(),
-            expected,
-            "offered while paused"
-        );
+        assert_eq!(world.recorder.bytes_of(connection).len(), expected, "offered while paused");
         world.driver.resume(connection);
         world.driver.resume(connection);
     }
@@ -239,10 +202,7 @@ fn stalled_peer_does_not_delay_other_connections(kind: Kind) {
     assert_eq!(world.driver.send_pending(stalled_id), capacity);
     assert!(world.driver.stats().sends_short > 0);
     world.settle();
-    world
-        .recorder
-        .callbacks
-        .retain(|callback| *callback != Callback::Sendable(stalled_id));
+    world.recorder.callbacks.retain(|callback| *callback != Callback::Sendable(stalled_id));
     for _ in 0..20 {
         world.driver.send(other_id, b"ping");
         assert_eq!(world.read(&mut other, 4), b"ping");
@@ -250,14 +210,9 @@ fn stalled_peer_does_not_delay_other_connections(kind: Kind) {
     assert!(!world.has_callback(Callback::Sendable(stalled_id)));
     assert!(world.read(&mut stalled, sent) == pattern(0, sent));
     world.until("free buffer space", |world| {
-        world.has_callback(Callback::Sendable(stalled_id))
-            && world.driver.send_pending(stalled_id) == 0
+        world.has_callback(Callback::Sendable(stalled_id)) && world.driver.send_pending(stalled_id) == 0
     });
-    let matching = world
-        .recorder
-        .callbacks
-        .iter()
-        .filter(|callback| **callback == Callback::Sendable(stalled_id));
+    let matching = world.recorder.callbacks.iter().filter(|callback| **callback == Callback::Sendable(stalled_id));
     assert_eq!(matching.count(), 1, "once per short send");
 }
 
@@ -289,17 +244,11 @@ fn flood_gets_one_budget_per_poll(kind: Kind) {
                 *bytes_of.entry(id).or_default() += length;
                 full_budgets += usize::from(id == flood_id && length == budget);
             }
-            assert!(
-                bytes_of.values().all(|&bytes| bytes <= budget),
-                "{bytes_of:?}"
-            );
+            assert!(bytes_of.values().all(|&bytes| bytes <= budget), "{bytes_of:?}");
             assert!(polls < 1_000_000, "the victim starves");
         }
     }
-    assert!(
-        full_budgets > 100,
-        "there was no flood: {full_budgets} full budgets"
-    );
+    assert!(full_budgets > 100, "there was no flood: {full_budgets} full budgets");
 }
 
 /// Regression: next to one session at line rate, the responses of another took seven times as long,
@@ -318,34 +267,21 @@ fn floods_yield_to_a_light_connection(kind: Kind) {
         let mut beside = Vec::new();
         world.until("the light one's bytes", |world| {
             let offers = world.recorder.offers.iter();
-            beside.extend(
-                offers
-                    .filter(|(id, _)| *id != light_id)
-                    .map(|(_, length)| *length),
-            );
+            beside.extend(offers.filter(|(id, _)| *id != light_id).map(|(_, length)| *length));
             world.recorder.bytes_of(light_id).len() == 50 * round
         });
         // By then the driver has classified the connections as light or heavy.
         if round > 20 {
-            assert!(
-                beside.len() <= 4 && beside.iter().all(|length| *length <= short),
-                "{beside:?}"
-            );
+            assert!(beside.len() <= 4 && beside.iter().all(|length| *length <= short), "{beside:?}");
         }
         for (stream, _) in &mut floods {
             // Fills the socket, so that there are always more bytes for us.
             while stream.write(&[2; 4096]).is_ok_and(|count| count == 4096) {}
         }
     }
-    let brought: Vec<_> = floods
-        .iter()
-        .map(|(_, id)| world.recorder.bytes_of(*id).len())
-        .collect();
+    let brought: Vec<_> = floods.iter().map(|(_, id)| world.recorder.bytes_of(*id).len()).collect();
     let (least, most) = (brought.iter().min(), brought.iter().max());
-    assert!(
-        *least.unwrap() > 20 * short && *most.unwrap() <= 2 * least.unwrap(),
-        "unfair shares: {brought:?}"
-    );
+    assert!(*least.unwrap() > 20 * short && *most.unwrap() <= 2 * least.unwrap(), "unfair shares: {brought:?}");
 }
 
 fn smallest_limits_work(kind: Kind) {

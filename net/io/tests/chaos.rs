@@ -9,9 +9,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use common::{Kind, Random, TestDriver, Topology, pattern};
-use lockstep_net::{
-    Close, CloseReason, ConnectionId, Connections, Driver, Handler, Limits, Link, ListenerId,
-};
+use lockstep_net::{Close, CloseReason, ConnectionId, Connections, Driver, Handler, Limits, Link, ListenerId};
 
 on_every_driver!(random_run);
 
@@ -69,17 +67,8 @@ impl Model {
 }
 
 impl Handler for Model {
-    fn accepted(
-        &mut self,
-        _: &mut Connections,
-        _: ListenerId,
-        connection: ConnectionId,
-        peer: SocketAddr,
-    ) {
-        assert!(
-            self.sides.insert(connection, Side::default()).is_none(),
-            "an id was reused"
-        );
+    fn accepted(&mut self, _: &mut Connections, _: ListenerId, connection: ConnectionId, peer: SocketAddr) {
+        assert!(self.sides.insert(connection, Side::default()).is_none(), "an id was reused");
         self.by_peer.insert(peer, connection);
     }
 
@@ -87,25 +76,13 @@ impl Handler for Model {
         panic!("nothing was connected");
     }
 
-    fn received(
-        &mut self,
-        connections: &mut Connections,
-        connection: ConnectionId,
-        bytes: &[u8],
-    ) -> usize {
+    fn received(&mut self, connections: &mut Connections, connection: ConnectionId, bytes: &[u8]) -> usize {
         let choice = self.random.below(12);
         let side = self.side(connection);
         assert!(!side.paused && !side.closing && !side.finished && side.closed.is_none());
-        assert!(
-            bytes == pattern(side.consumed, bytes.len()),
-            "bytes lost, doubled or moved"
-        );
+        assert!(bytes == pattern(side.consumed, bytes.len()), "bytes lost, doubled or moved");
         let whole = bytes.len() - bytes.len() % FRAME;
-        let consumed = if choice == 0 {
-            whole / FRAME / 2 * FRAME
-        } else {
-            whole
-        };
+        let consumed = if choice == 0 { whole / FRAME / 2 * FRAME } else { whole };
         side.consumed += consumed;
         if consumed < whole || choice == 1 {
             self.pause(connections, connection, true);
@@ -152,14 +129,7 @@ struct Peer {
 impl Peer {
     fn new(stream: common::Peer) -> Self {
         let address = stream.address();
-        Self {
-            stream,
-            address,
-            sent: 0,
-            received: 0,
-            ended: false,
-            over: None,
-        }
+        Self { stream, address, sent: 0, received: 0, ended: false, over: None }
     }
 
     fn write(&mut self, length: usize) {
@@ -234,24 +204,10 @@ impl Run {
             });
         }
         let mut driver = topology.driver(&limits).unwrap();
-        let (_, address) = driver
-            .listen(SocketAddr::new(topology.host(), 0), 64)
-            .unwrap();
-        let model = Model {
-            random: Random::new(seed * 31 + 7),
-            sides: HashMap::new(),
-            by_peer: HashMap::new(),
-        };
+        let (_, address) = driver.listen(SocketAddr::new(topology.host(), 0), 64).unwrap();
+        let model = Model { random: Random::new(seed * 31 + 7), sides: HashMap::new(), by_peer: HashMap::new() };
         let random = Random::new(seed);
-        Self {
-            topology,
-            driver,
-            model,
-            random,
-            address,
-            peers: Vec::new(),
-            graceful_closes: 0,
-        }
+        Self { topology, driver, model, random, address, peers: Vec::new(), graceful_closes: 0 }
     }
 
     fn poll_once(&mut self) {
@@ -262,8 +218,7 @@ impl Run {
 
     fn step(&mut self) {
         if self.peers.len() < PEERS {
-            self.peers
-                .push(Peer::new(self.topology.connect(self.address)));
+            self.peers.push(Peer::new(self.topology.connect(self.address)));
         }
         let index = self.random.below(self.peers.len());
         let length = 1 + self.random.below(2_500);
@@ -330,10 +285,7 @@ impl Run {
         while !self.peers.is_empty() || self.driver.connections().live() > 0 {
             assert!(start.elapsed() < Duration::from_secs(20), "does not end");
             let sides = self.model.sides.iter();
-            let live: Vec<_> = sides
-                .filter(|(_, side)| side.closed.is_none())
-                .map(|(id, _)| *id)
-                .collect();
+            let live: Vec<_> = sides.filter(|(_, side)| side.closed.is_none()).map(|(id, _)| *id).collect();
             for id in live {
                 self.model.pause(self.driver.connections(), id, false);
             }
@@ -346,10 +298,7 @@ impl Run {
         }
         let stats = self.driver.stats();
         assert_eq!(stats.accepted, stats.closed);
-        assert_eq!(
-            stats.close_timeouts + stats.tail_overflows + stats.refused_full,
-            0
-        );
+        assert_eq!(stats.close_timeouts + stats.tail_overflows + stats.refused_full, 0);
         assert!(self.model.sides.values().all(|side| side.closed.is_some()));
         self.graceful_closes
     }
@@ -364,8 +313,5 @@ fn random_run(kind: Kind) {
         }
         graceful_closes += run.finish();
     }
-    assert!(
-        graceful_closes > 10 * SEEDS as usize,
-        "only {graceful_closes} graceful closes"
-    );
+    assert!(graceful_closes > 10 * SEEDS as usize, "only {graceful_closes} graceful closes");
 }

@@ -24,9 +24,7 @@ on_every_driver!(
 );
 
 fn finish(world: &mut World) {
-    world.until("all slots free", |world| {
-        world.driver.connections().live() == 0
-    });
+    world.until("all slots free", |world| world.driver.connections().live() == 0);
     world.assert_all_gone();
 }
 
@@ -37,9 +35,7 @@ fn half_close_delivers_the_rest_and_still_sends(kind: Kind) {
     let (mut stream, id) = world.peer();
     world.write(&mut stream, &pattern(0, BYTES));
     stream.finish_sending();
-    world.until("the end", |world| {
-        world.has_callback(Callback::PeerFinished(id))
-    });
+    world.until("the end", |world| world.has_callback(Callback::PeerFinished(id)));
     assert!(world.recorder.bytes_of(id) == pattern(0, BYTES));
     assert!(world.driver.connections().is_open(id));
     let (mut sent, mut response) = (0, Vec::new());
@@ -51,11 +47,7 @@ fn half_close_delivers_the_rest_and_still_sends(kind: Kind) {
     response.extend(world.read_to_end(&mut stream).unwrap());
     assert_eq!(world.until_closed(id), CloseReason::PeerClosed);
     assert!(response == pattern(0, BYTES));
-    let ends = world
-        .recorder
-        .callbacks
-        .iter()
-        .filter(|callback| **callback == Callback::PeerFinished(id));
+    let ends = world.recorder.callbacks.iter().filter(|callback| **callback == Callback::PeerFinished(id));
     assert_eq!(ends.count(), 1);
     finish(&mut world);
 }
@@ -76,10 +68,7 @@ fn held_connection_reports_hang_up(kind: Kind) {
     world.write(&mut stream, b" and more");
     drop(stream);
     world.until("its end", |world| world.has_callback(Callback::HungUp(id)));
-    assert!(
-        !world.has_callback(Callback::PeerFinished(id)),
-        "it is not read"
-    );
+    assert!(!world.has_callback(Callback::PeerFinished(id)), "it is not read");
     // Nothing is lost: all bytes are offered, and then the end.
     world.recorder.consume = Box::new(|_, _, bytes| bytes.len());
     world.driver.resume(id);
@@ -97,9 +86,7 @@ fn half_close_while_paused_waits_for_the_bytes(kind: Kind) {
     let (mut stream, id) = world.peer();
     world.write(&mut stream, b"last words");
     stream.finish_sending();
-    world.until("the bytes are here", |world| {
-        world.driver.stats().bytes_received == 10
-    });
+    world.until("the bytes are here", |world| world.driver.stats().bytes_received == 10);
     world.settle();
     assert!(!world.has_callback(Callback::PeerFinished(id)));
     world.recorder.consume = Box::new(|_, _, bytes| bytes.len());
@@ -159,11 +146,7 @@ fn close_after_flush_survives_what_the_peer_still_sends(kind: Kind) {
     assert_eq!(world.read_to_end(&mut stream).unwrap(), b"rejected");
     drop(stream);
     assert_eq!(world.until_closed(id), CloseReason::Local);
-    let matching = world
-        .recorder
-        .callbacks
-        .iter()
-        .filter(|callback| matches!(callback, Callback::PeerFinished(_)));
+    let matching = world.recorder.callbacks.iter().filter(|callback| matches!(callback, Callback::PeerFinished(_)));
     assert_eq!(matching.count(), 0, "nothing more of a closing connection");
     assert_eq!(world.driver.stats().bytes_received, 50_000);
     finish(&mut world);
@@ -171,13 +154,7 @@ fn close_after_flush_survives_what_the_peer_still_sends(kind: Kind) {
 
 fn close_after_flush_times_out(kind: Kind) {
     let wait = Duration::from_millis(150);
-    let mut world = World::new(
-        kind,
-        Limits {
-            close_wait_max: wait,
-            ..small_limits()
-        },
-    );
+    let mut world = World::new(kind, Limits { close_wait_max: wait, ..small_limits() });
     // One peer never reads what it is sent, the other reads but never shuts down its side.
     let (_deaf, stalled_id) = world.peer();
     let (mut silent, silent_id) = world.peer();
@@ -266,10 +243,7 @@ fn close_while_connecting(kind: Kind) {
     let before_flush = world.driver.connect(world.address).unwrap();
     world.driver.close(before_flush, Close::Now);
     // No host in TEST-NET-1 responds, so the attempt is still in progress when it is cancelled.
-    let in_flight = world
-        .driver
-        .connect("192.0.2.1:9".parse().unwrap())
-        .unwrap();
+    let in_flight = world.driver.connect("192.0.2.1:9".parse().unwrap()).unwrap();
     world.poll_once();
     world.driver.close(in_flight, Close::AfterFlush);
     for id in [before_flush, in_flight] {
@@ -281,11 +255,6 @@ fn close_while_connecting(kind: Kind) {
                 .any(|callback| matches!(callback, Callback::Connected(event_id, Err(_)) if *event_id == id))
         });
     }
-    assert_eq!(
-        world.recorder.callbacks.len(),
-        2,
-        "{:?}",
-        world.recorder.callbacks
-    );
+    assert_eq!(world.recorder.callbacks.len(), 2, "{:?}", world.recorder.callbacks);
     finish(&mut world);
 }

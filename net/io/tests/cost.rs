@@ -9,12 +9,7 @@ use std::time::{Duration, Instant};
 use common::{Kind, World, small_limits};
 use lockstep_net::{Close, Driver, Limits};
 
-on_every_driver!(
-    idle_polls_cost_at_most_one_call,
-    one_enter_sends_for_all,
-    wait_does_not_sleep_on_work,
-    wait_flushes,
-);
+on_every_driver!(idle_polls_cost_at_most_one_call, one_enter_sends_for_all, wait_does_not_sleep_on_work, wait_flushes,);
 
 on_kernel_drivers!(wait_ends_when_bytes_come, wait_ends_in_time);
 
@@ -61,11 +56,7 @@ fn one_enter_sends_for_all(kind: Kind) {
     // A poll handles only some results, and on a busy host there are few polls while the world settles.
     world.until("all sends end", |world| world.driver.stats().sends >= 500);
     world.settle();
-    assert_eq!(
-        world.driver.stats().sends,
-        500,
-        "one send per connection and flush"
-    );
+    assert_eq!(world.driver.stats().sends, 500, "one send per connection and flush");
 }
 
 fn wait_ends_when_bytes_come(kind: Kind) {
@@ -105,13 +96,7 @@ fn wait_ends_in_time(kind: Kind) {
 /// Work that is already there must end the wait: kept bytes after a resume, more bytes after a short budget, a close that
 /// must only be reported.
 fn wait_does_not_sleep_on_work(kind: Kind) {
-    let mut world = World::new(
-        kind,
-        Limits {
-            receive_budget_bytes: 64,
-            ..small_limits()
-        },
-    );
+    let mut world = World::new(kind, Limits { receive_budget_bytes: 64, ..small_limits() });
     let (mut stream, id) = world.peer();
     world.recorder.consume = Box::new(|connections, id, bytes| {
         connections.pause(id);

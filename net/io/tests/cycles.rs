@@ -20,9 +20,7 @@ fn descriptors() -> usize {
 fn kernel_workers() -> usize {
     let threads = fs::read_dir("/proc/self/task").unwrap();
     let names = threads.map(|thread| fs::read_to_string(thread.unwrap().path().join("comm")));
-    names
-        .filter(|name| name.as_ref().is_ok_and(|name| name.starts_with("iou-")))
-        .count()
+    names.filter(|name| name.as_ref().is_ok_and(|name| name.starts_with("iou-"))).count()
 }
 
 /// Opens one connection and ends it in one of the possible ways.
@@ -94,10 +92,7 @@ fn nothing_leaks() {
         // io_uring ends a ring in the background, and the descriptor of its listener with it.
         let start = std::time::Instant::now();
         while TcpStream::connect(address).is_ok() || descriptors() != outside {
-            assert!(
-                start.elapsed().as_secs() < 5,
-                "{kind:?}: the driver leaks descriptors"
-            );
+            assert!(start.elapsed().as_secs() < 5, "{kind:?}: the driver leaks descriptors");
         }
     }
 }

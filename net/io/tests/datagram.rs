@@ -13,11 +13,7 @@ const BUFFER_BYTES: u32 = 1 << 20;
 const LONG: Duration = Duration::from_secs(60);
 
 fn sender(group: SocketAddrV4, interface: Ipv4Addr) -> Endpoint {
-    Endpoint::MulticastSender {
-        group,
-        interface,
-        ttl: 1,
-    }
+    Endpoint::MulticastSender { group, interface, ttl: 1 }
 }
 
 fn receiver(group: SocketAddrV4, interface: Ipv4Addr) -> Endpoint {
@@ -115,12 +111,7 @@ fn multicast(network: &MemoryNetwork, socket: &DatagramSocket, count: u32) {
 
 fn numbers(socket: &DatagramSocket) -> Vec<u32> {
     let mut buffer = [0; 4];
-    let next = || {
-        socket
-            .receive(&mut buffer)
-            .unwrap()
-            .map(|_| u32::from_be_bytes(buffer))
-    };
+    let next = || socket.receive(&mut buffer).unwrap().map(|_| u32::from_be_bytes(buffer));
     std::iter::from_fn(next).collect()
 }
 
@@ -145,10 +136,7 @@ fn memory_faults_follow_from_the_seed_and_are_counted() {
         assert_eq!(numbers(&other), []);
 
         let (received, stats) = (numbers(&faulty), network.datagram_stats());
-        assert!(
-            stats.lost > 0 && stats.duplicated > 0 && stats.reordered > 0,
-            "{stats:?}"
-        );
+        assert!(stats.lost > 0 && stats.duplicated > 0 && stats.reordered > 0, "{stats:?}");
         let distinct = std::collections::BTreeSet::from_iter(&received).len() as u64;
         assert_eq!(distinct, 1_000 - stats.lost);
         assert_eq!(received.len() as u64, distinct + stats.duplicated);
@@ -163,9 +151,7 @@ fn memory_faults_follow_from_the_seed_and_are_counted() {
 fn a_cut_a_full_buffer_and_a_power_loss_drop_datagrams() {
     let network = MemoryNetwork::new(1);
     let socket = bind_at(&network, 1, sender(GROUP, ANY));
-    let small = network
-        .bind_datagram(host(2), receiver(GROUP, ANY), 200)
-        .unwrap();
+    let small = network.bind_datagram(host(2), receiver(GROUP, ANY), 200).unwrap();
     network.cut(host(1), host(2));
     multicast(&network, &socket, 3);
     network.heal_all();
@@ -196,10 +182,7 @@ fn datagrams_do_not_change_the_timing_of_connections() {
     let arrivals = |datagrams: usize| {
         let network = MemoryNetwork::new(7);
         let jitter = Duration::from_millis(3);
-        network.set_default_link(Link {
-            jitter,
-            ..faulty_link()
-        });
+        network.set_default_link(Link { jitter, ..faulty_link() });
         let socket = bind_at(&network, 1, sender(GROUP, ANY));
         let _receiver = bind_at(&network, 2, receiver(GROUP, ANY));
         let listener = network.listen(SocketAddr::new(host(2), 80), 1).unwrap();

@@ -33,33 +33,20 @@ fn accepting_stalls_and_recovers() {
         }
         hoard.pop();
         let mut waiting = TcpStream::connect(world.address).unwrap();
-        world.until("the accept fails", |world| {
-            world.driver.stats().accept_errors > 0
-        });
+        world.until("the accept fails", |world| world.driver.stats().accept_errors > 0);
         let before = *world.driver.stats();
         for _ in 0..2_000 {
             world.poll_once();
         }
         let after = *world.driver.stats();
         let tries = after.accept_errors - before.accept_errors;
-        assert!(
-            (1..=10).contains(&tries),
-            "{kind:?}: {tries} tries in 2,000 polls"
-        );
+        assert!((1..=10).contains(&tries), "{kind:?}: {tries} tries in 2,000 polls");
         world.write(&mut served, b"still served");
-        world.until("the other", |world| {
-            world.recorder.bytes_of(served_id) == b"still served"
-        });
+        world.until("the other", |world| world.recorder.bytes_of(served_id) == b"still served");
         drop(hoard);
         world.until("the accept", |world| world.driver.stats().accepted == 2);
         waiting.write_all(b"hello").unwrap();
-        world.until("its bytes", |world| {
-            world
-                .recorder
-                .received
-                .iter()
-                .any(|(_, bytes)| bytes == b"hello")
-        });
+        world.until("its bytes", |world| world.recorder.received.iter().any(|(_, bytes)| bytes == b"hello"));
         drop(world);
         assert_eq!(waiting.read(&mut [0]).unwrap_or(0), 0);
     }

@@ -5,18 +5,12 @@
 use lockstep_net::{AnyDriver, Driver, DriverKind, Limits, NetError, probe};
 
 const fn statement(code: u32, k: u32) -> libc::sock_filter {
-    libc::sock_filter {
-        code: code as u16,
-        jt: 0,
-        jf: 0,
-        k,
-    }
+    libc::sock_filter { code: code as u16, jt: 0, jf: 0, k }
 }
 
 /// From now on `io_uring_setup` fails with EPERM.
 fn forbid_io_uring() -> bool {
-    const LOAD_CALL_NUMBER: libc::sock_filter =
-        statement(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0);
+    const LOAD_CALL_NUMBER: libc::sock_filter = statement(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0);
     let mut filter = [
         LOAD_CALL_NUMBER,
         libc::sock_filter {
@@ -25,25 +19,13 @@ fn forbid_io_uring() -> bool {
             jf: 1,
             k: libc::SYS_io_uring_setup as u32,
         },
-        statement(
-            libc::BPF_RET | libc::BPF_K,
-            libc::SECCOMP_RET_ERRNO | libc::EPERM as u32,
-        ),
+        statement(libc::BPF_RET | libc::BPF_K, libc::SECCOMP_RET_ERRNO | libc::EPERM as u32),
         statement(libc::BPF_RET | libc::BPF_K, libc::SECCOMP_RET_ALLOW),
     ];
-    let program = libc::sock_fprog {
-        len: filter.len() as libc::c_ushort,
-        filter: filter.as_mut_ptr(),
-    };
+    let program = libc::sock_fprog { len: filter.len() as libc::c_ushort, filter: filter.as_mut_ptr() };
     let privileges = rustix::thread::set_no_new_privs(true);
     // SAFETY: the program and its filter live through the call, which copies them.
-    let installed = unsafe {
-        libc::prctl(
-            libc::PR_SET_SECCOMP,
-            libc::SECCOMP_MODE_FILTER,
-            &raw const program,
-        )
-    };
+    let installed = unsafe { libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &raw const program) };
     privileges.is_ok() && installed == 0
 }
 

@@ -5,9 +5,7 @@ mod common;
 use std::io::{ErrorKind, Read, Write};
 
 use common::{Callback, Kind, Random, TestDriver, Topology, World, pattern, small_limits};
-use lockstep_net::{
-    Close, CloseReason, Connections, Driver, DriverKind, Handover, Limits, NetError, Stage, probe,
-};
+use lockstep_net::{Close, CloseReason, Connections, Driver, DriverKind, Handover, Limits, NetError, Stage, probe};
 use lockstep_xdp::HostDriver;
 
 on_every_driver!(
@@ -158,10 +156,7 @@ fn a_full_send_buffer_and_a_graceful_close_move(kind: Kind) {
     world.driver.close(id, Close::AfterFlush);
     assert_eq!(hand_over(&mut world), [Stage::Draining(CloseReason::Local)]);
     assert_eq!(world.read_to_end(&mut peer).unwrap(), b"last");
-    assert_eq!(
-        hand_over(&mut world),
-        [Stage::Lingering(CloseReason::Local)]
-    );
+    assert_eq!(hand_over(&mut world), [Stage::Lingering(CloseReason::Local)]);
     peer.finish_sending();
     assert_eq!(world.until_closed(id), CloseReason::Local);
     assert_eq!(world.driver.stats().close_timeouts, 0);
@@ -173,10 +168,7 @@ fn due_callbacks_move(kind: Kind) {
     world.driver.close(aborted, Close::Now);
     let outgoing = world.driver.connect(world.address).unwrap();
     let stages = hand_over(&mut world);
-    assert_eq!(
-        stages,
-        [Stage::Closed(CloseReason::Local), Stage::ConnectFailed]
-    );
+    assert_eq!(stages, [Stage::Closed(CloseReason::Local), Stage::ConnectFailed]);
     assert_eq!(world.until_closed(aborted), CloseReason::Local);
     let failed = Callback::Connected(outgoing, Err(ErrorKind::ConnectionAborted));
     world.until("the failure", |world| world.has_callback(failed));
@@ -190,9 +182,7 @@ fn due_callbacks_move(kind: Kind) {
 fn no_new_connection_is_lost(kind: Kind) {
     let mut world = World::new(kind, small_limits());
     world.settle();
-    let mut peers: Vec<_> = (0..3)
-        .map(|_| world.topology.connect(world.address))
-        .collect();
+    let mut peers: Vec<_> = (0..3).map(|_| world.topology.connect(world.address)).collect();
     let stages = hand_over(&mut world);
     if kind == Kind::IoUring {
         assert!(matches!(stages[..], [Stage::Accepted(..)]), "{stages:?}");
@@ -206,14 +196,8 @@ fn no_new_connection_is_lost(kind: Kind) {
 }
 
 fn smaller_limits_are_refused_by_name(kind: Kind) {
-    let few = Limits {
-        connections_max: 1,
-        ..small_limits()
-    };
-    let short = Limits {
-        send_buffer_bytes: 64,
-        ..small_limits()
-    };
+    let few = Limits { connections_max: 1, ..small_limits() };
+    let short = Limits { send_buffer_bytes: 64, ..small_limits() };
     for (limits, expected) in [
         (few, "connections_max of at least 2, but it is 1"),
         (short, "send_buffer_bytes of at least 100, but it is 64"),
@@ -237,10 +221,8 @@ fn an_adoption_that_is_never_polled_has_no_effect(kind: Kind) {
         unreachable!("this test is about the kernel");
     };
     let mut copy = old.release().unwrap();
-    let mut kept = lockstep_net::Sockets {
-        listeners: vec![copy.listeners[0].try_clone().unwrap()],
-        connections: Vec::new(),
-    };
+    let mut kept =
+        lockstep_net::Sockets { listeners: vec![copy.listeners[0].try_clone().unwrap()], connections: Vec::new() };
     let connection = &mut copy.connections[0];
     kept.connections.push(lockstep_net::Released {
         socket: Some(connection.socket.as_ref().unwrap().try_clone().unwrap()),

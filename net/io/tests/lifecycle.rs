@@ -23,28 +23,20 @@ on_every_driver!(
 );
 
 fn finish(world: &mut World) {
-    world.until("all slots free", |world| {
-        world.driver.connections().live() == 0
-    });
+    world.until("all slots free", |world| world.driver.connections().live() == 0);
     world.assert_all_gone();
 }
 
 fn connect_and_refusal(kind: Kind) {
     let mut world = World::new(kind, small_limits());
-    let unused_address = TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap();
+    let unused_address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let good = world.driver.connect(world.address).unwrap();
     let refused = world.driver.connect(unused_address).unwrap();
     assert_ne!(good, refused);
     assert_eq!(world.driver.send(good, b"early"), 0, "not open yet");
     world.until("both outcomes", |world| {
         world.has_callback(Callback::Connected(good, Ok(())))
-            && world.has_callback(Callback::Connected(
-                refused,
-                Err(ErrorKind::ConnectionRefused),
-            ))
+            && world.has_callback(Callback::Connected(refused, Err(ErrorKind::ConnectionRefused)))
     });
     world.driver.close(good, Close::AfterFlush);
     assert_eq!(world.until_closed(good), CloseReason::Local);
@@ -54,29 +46,17 @@ fn connect_and_refusal(kind: Kind) {
 }
 
 fn connections_beyond_the_limit_are_closed_and_counted(kind: Kind) {
-    let mut world = World::new(
-        kind,
-        Limits {
-            connections_max: 4,
-            ..small_limits()
-        },
-    );
+    let mut world = World::new(kind, Limits { connections_max: 4, ..small_limits() });
     let mut served: Vec<_> = (0..4).map(|_| world.peer()).collect();
-    let mut surplus: Vec<_> = (0..30)
-        .map(|_| world.topology.connect(world.address))
-        .collect();
-    world.until("all refused", |world| {
-        world.driver.stats().refused_full == 30
-    });
+    let mut surplus: Vec<_> = (0..30).map(|_| world.topology.connect(world.address)).collect();
+    world.until("all refused", |world| world.driver.stats().refused_full == 30);
     for stream in &mut surplus {
         let read = world.read_some(stream, 1);
         assert!(read.is_ok_and(|bytes| bytes.is_empty()), "closed at once");
     }
     for (stream, id) in &mut served {
         world.write(stream, b"hello");
-        world.until("still served", |world| {
-            world.recorder.bytes_of(*id) == b"hello"
-        });
+        world.until("still served", |world| world.recorder.bytes_of(*id) == b"hello");
     }
     // A slot that becomes free is used again.
     let (stream, id) = served.pop().unwrap();
@@ -92,9 +72,7 @@ fn suspended_accepts_wait_in_the_backlog(kind: Kind) {
     let mut world = World::new(kind, small_limits());
     let (_peer, _) = world.peer();
     world.driver.connections().suspend_accepts(true);
-    let _peers: Vec<_> = (0..5)
-        .map(|_| world.topology.connect(world.address))
-        .collect();
+    let _peers: Vec<_> = (0..5).map(|_| world.topology.connect(world.address)).collect();
     world.settle();
     let taken = world.driver.stats().accepted;
     assert!(taken <= 2, "{taken}: at most one more than before");
@@ -103,10 +81,7 @@ fn suspended_accepts_wait_in_the_backlog(kind: Kind) {
 }
 
 fn outgoing_connections_beyond_the_limit_are_an_error(kind: Kind) {
-    let limits = Limits {
-        connections_max: 2,
-        ..small_limits()
-    };
+    let limits = Limits { connections_max: 2, ..small_limits() };
     let mut driver = Topology::new(kind).driver(&limits).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -114,10 +89,7 @@ fn outgoing_connections_beyond_the_limit_are_an_error(kind: Kind) {
     driver.connect(address).unwrap();
     let error = driver.connect(address).unwrap_err();
     assert!(matches!(error, NetError::ConnectionsFull { max: 2 }));
-    assert!(
-        error.to_string().contains("raise connections_max"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("raise connections_max"), "{error}");
 }
 
 fn listeners_are_distinct_and_limited(kind: Kind) {
@@ -132,14 +104,10 @@ fn listeners_are_distinct_and_limited(kind: Kind) {
     world.address = address;
     let (_second_peer, second_id) = world.peer();
     let listener_of = |id: ConnectionId| {
-        world
-            .recorder
-            .callbacks
-            .iter()
-            .find_map(|callback| match callback {
-                Callback::Accepted(listener, accepted, _) if *accepted == id => Some(*listener),
-                _ => None,
-            })
+        world.recorder.callbacks.iter().find_map(|callback| match callback {
+            Callback::Accepted(listener, accepted, _) if *accepted == id => Some(*listener),
+            _ => None,
+        })
     };
     assert_eq!(listener_of(second_id), Some(second));
     assert_ne!(listener_of(first_id), Some(second));
@@ -155,13 +123,7 @@ fn an_address_in_use_is_named(kind: Kind) {
 }
 
 fn a_stale_id_is_a_no_op(kind: Kind) {
-    let mut world = World::new(
-        kind,
-        Limits {
-            connections_max: 1,
-            ..small_limits()
-        },
-    );
+    let mut world = World::new(kind, Limits { connections_max: 1, ..small_limits() });
     let (stream, stale) = world.peer();
     drop(stream);
     world.until_closed(stale);
@@ -173,11 +135,7 @@ fn a_stale_id_is_a_no_op(kind: Kind) {
     world.driver.pause(stale);
     world.driver.close(stale, Close::Now);
     world.driver.close(stale, Close::AfterFlush);
-    for never in [
-        ConnectionId(0),
-        ConnectionId(u64::MAX),
-        ConnectionId(fresh.0 + (1 << 32)),
-    ] {
+    for never in [ConnectionId(0), ConnectionId(u64::MAX), ConnectionId(fresh.0 + (1 << 32))] {
         world.driver.close(never, Close::Now);
         assert_eq!(world.driver.send(never, b"never sent"), 0);
         assert!(!world.driver.connections().is_open(never));
@@ -194,23 +152,12 @@ fn dropped_driver_closes_its_connections(kind: Kind) {
     let (mut idle, _) = world.peer();
     let (_deaf, stalled_id) = world.peer();
     world.fill(stalled_id);
-    world
-        .driver
-        .connect("192.0.2.1:9".parse().unwrap())
-        .unwrap();
+    world.driver.connect("192.0.2.1:9".parse().unwrap()).unwrap();
     world.poll_once();
     let start = Instant::now();
-    let World {
-        topology,
-        driver,
-        address,
-        ..
-    } = world;
+    let World { topology, driver, address, .. } = world;
     drop(driver);
-    assert!(
-        start.elapsed() < Duration::from_millis(900),
-        "the kernel did not release the buffers"
-    );
+    assert!(start.elapsed() < Duration::from_millis(900), "the kernel did not release the buffers");
     let until = |what: &str, holds: &mut dyn FnMut() -> bool| {
         let start = Instant::now();
         while !holds() {
@@ -232,31 +179,19 @@ fn dropped_driver_closes_its_connections(kind: Kind) {
 
 /// Both queues of a ring can hold every possible operation, up to the highest limits.
 fn largest_limits_work(kind: Kind) {
-    let limits = Limits {
-        connections_max: 10_000,
-        listeners_max: 64,
-        ..Limits::default()
-    };
+    let limits = Limits { connections_max: 10_000, listeners_max: 64, ..Limits::default() };
     let mut world = World::new(kind, limits);
     let (mut stream, id) = world.peer();
     world.write(&mut stream, b"hello");
     world.until("served", |world| world.recorder.bytes_of(id) == b"hello");
-    let beyond = Limits {
-        connections_max: 10_001,
-        ..limits
-    };
+    let beyond = Limits { connections_max: 10_001, ..limits };
     let error = world.topology.driver(&beyond).unwrap_err();
-    assert!(
-        error.to_string().contains("choose a value from 1 to 10000"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("choose a value from 1 to 10000"), "{error}");
 }
 
 fn ipv6_addresses_work(kind: Kind) {
     let topology = Topology::new(kind);
-    let mut driver = topology
-        .driver_at("::1".parse().unwrap(), &small_limits())
-        .unwrap();
+    let mut driver = topology.driver_at("::1".parse().unwrap(), &small_limits()).unwrap();
     let listened = driver.listen("[::1]:0".parse().unwrap(), 8);
     let (_, address) = match listened {
         Err(NetError::Listen { source, .. }) if source.kind() == ErrorKind::AddrNotAvailable => {
@@ -265,22 +200,13 @@ fn ipv6_addresses_work(kind: Kind) {
         other => other.unwrap(),
     };
     let id = driver.connect(address).unwrap();
-    let mut world = World {
-        topology,
-        driver,
-        recorder: Recorder::new(),
-        address,
-    };
+    let mut world = World { topology, driver, recorder: Recorder::new(), address };
     world.until("both ends", |world| {
         world.has_callback(Callback::Connected(id, Ok(()))) && world.driver.stats().accepted == 1
     });
-    let peer = world
-        .recorder
-        .callbacks
-        .iter()
-        .find_map(|callback| match callback {
-            Callback::Accepted(_, _, peer) => Some(*peer),
-            _ => None,
-        });
+    let peer = world.recorder.callbacks.iter().find_map(|callback| match callback {
+        Callback::Accepted(_, _, peer) => Some(*peer),
+        _ => None,
+    });
     assert!(peer.unwrap().is_ipv6());
 }

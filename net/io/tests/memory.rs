@@ -8,9 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use common::{Callback, Random, Recorder, pattern, small_limits};
-use lockstep_net::{
-    Close, CloseReason, Driver, Link, MemoryDriver, MemoryListener, MemoryNetwork, MemoryStream,
-};
+use lockstep_net::{Close, CloseReason, Driver, Link, MemoryDriver, MemoryListener, MemoryNetwork, MemoryStream};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MS: Duration = Duration::from_millis(1);
@@ -50,11 +48,7 @@ fn kind_of<T: std::fmt::Debug>(result: io::Result<T>) -> ErrorKind {
 fn delivery_takes_link_latency() {
     let network = MemoryNetwork::new(1);
     let (mut client, mut server, _listener) = pair(&network);
-    let slow = Link {
-        delay: 100 * MS,
-        bytes_per_second: 1_000,
-        ..Link::default()
-    };
+    let slow = Link { delay: 100 * MS, bytes_per_second: 1_000, ..Link::default() };
     network.set_link(host(1), host(2), slow);
     client.write_all(&[1; 500]).unwrap();
     client.write_all(&[2; 500]).unwrap();
@@ -74,11 +68,7 @@ fn delivery_takes_link_latency() {
 fn link_can_deliver_single_bytes() {
     let network = MemoryNetwork::new(1);
     let (mut client, mut server, _listener) = pair(&network);
-    network.set_default_link(Link {
-        bytes_per_second: 1_000,
-        segment_bytes_max: 1,
-        ..Link::default()
-    });
+    network.set_default_link(Link { bytes_per_second: 1_000, segment_bytes_max: 1, ..Link::default() });
     client.write_all(b"abc").unwrap();
     for expected in [b"a", b"b", b"c"] {
         advance(&network, MS + MS / 10);
@@ -90,10 +80,7 @@ fn link_can_deliver_single_bytes() {
 fn slow_reader_causes_backpressure() {
     let network = MemoryNetwork::new(1);
     let (mut client, mut server, _listener) = pair(&network);
-    network.set_default_link(Link {
-        buffer_bytes: 1_000,
-        ..Link::default()
-    });
+    network.set_default_link(Link { buffer_bytes: 1_000, ..Link::default() });
     assert_eq!(client.write(&[1; 900]).unwrap(), 900);
     assert_eq!(client.write(&[1; 900]).unwrap(), 100);
     advance(&network, SECOND);
@@ -151,10 +138,7 @@ fn unacknowledged_data_and_connects_time_out() {
     assert!(!nowhere.is_connected().unwrap());
     let new_connection = network.connect(host(1), listener.local_addr());
     advance(&network, 100 * SECOND);
-    assert!(
-        new_connection.is_connected().unwrap(),
-        "new connections work"
-    );
+    assert!(new_connection.is_connected().unwrap(), "new connections work");
     assert_eq!(kind_of(nowhere.is_connected()), ErrorKind::TimedOut);
     assert_eq!(kind_of(read(&mut client)), ErrorKind::WouldBlock);
     advance(&network, 1_000 * SECOND);
@@ -187,33 +171,18 @@ fn connections_are_refused_without_a_listener_and_by_fault_injection() {
     let (_client, _server, listener) = pair(&network);
     let unused_address = SocketAddr::new(host(2), 1);
     let refused = network.connect(host(1), unused_address);
-    network.set_link(
-        host(3),
-        host(2),
-        Link {
-            refusals_per_million: 1_000_000,
-            ..Link::default()
-        },
-    );
+    network.set_link(host(3), host(2), Link { refusals_per_million: 1_000_000, ..Link::default() });
     let planned = network.connect(host(3), listener.local_addr());
     advance(&network, MS);
-    assert_eq!(
-        kind_of(refused.is_connected()),
-        ErrorKind::ConnectionRefused
-    );
-    assert_eq!(
-        kind_of(planned.is_connected()),
-        ErrorKind::ConnectionRefused
-    );
+    assert_eq!(kind_of(refused.is_connected()), ErrorKind::ConnectionRefused);
+    assert_eq!(kind_of(planned.is_connected()), ErrorKind::ConnectionRefused);
 }
 
 #[test]
 fn a_full_backlog_makes_clients_wait() {
     let network = MemoryNetwork::new(1);
     let listener = network.listen(SocketAddr::new(host(2), 0), 2).unwrap();
-    let clients: Vec<_> = (0..3)
-        .map(|_| network.connect(host(1), listener.local_addr()))
-        .collect();
+    let clients: Vec<_> = (0..3).map(|_| network.connect(host(1), listener.local_addr())).collect();
     let connected = || clients.iter().filter(|c| c.is_connected().unwrap()).count();
     advance(&network, 5 * SECOND);
     assert_eq!(connected(), 2);
@@ -283,10 +252,7 @@ fn driver_reports_faults_as_close_reasons() {
     poll_once(&mut driver, 2_000 * SECOND);
     poll_once(&mut driver, MS);
     let reason = CloseReason::Error(libc::ETIMEDOUT);
-    assert_eq!(
-        poll_once(&mut driver, MS),
-        Some(Callback::Closed(id, reason))
-    );
+    assert_eq!(poll_once(&mut driver, MS), Some(Callback::Closed(id, reason)));
 }
 
 /// One end of a connection in `bytes_arrive_in_order_whatever_happens`.
@@ -298,11 +264,7 @@ struct Side {
 
 impl Side {
     fn new(stream: MemoryStream) -> Self {
-        Self {
-            stream: Some(stream),
-            sent: 0,
-            received: 0,
-        }
+        Self { stream: Some(stream), sent: 0, received: 0 }
     }
 
     fn write(&mut self, length: usize) {
@@ -419,10 +381,7 @@ fn bytes_arrive_in_order_whatever_happens_and_a_seed_repeats_it() {
         complete += alive;
         traces.push(trace);
     }
-    assert!(
-        complete > 20,
-        "only {complete} connections lived to the end"
-    );
+    assert!(complete > 20, "only {complete} connections lived to the end");
     assert!(random_run(3).0 == traces[2], "the same seed, another run");
     assert!(traces[0] != traces[1]);
 }

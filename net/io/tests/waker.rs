@@ -13,11 +13,7 @@ use std::time::{Duration, Instant};
 const NEVER: Duration = Duration::from_secs(120);
 
 fn driver(kind: Kind) -> HostDriver {
-    let limits = Limits {
-        connections_max: 4,
-        shares_wait: true,
-        ..Limits::default()
-    };
+    let limits = Limits { connections_max: 4, shares_wait: true, ..Limits::default() };
     HostDriver::new(kind.of_kernel(), &limits).expect("a driver")
 }
 
@@ -62,9 +58,7 @@ fn work_is_noticed(mut driver: HostDriver) {
         })
     };
     let mut wait = WaitSet::new(waker);
-    driver
-        .listen("127.0.0.1:0".parse().expect("an address"), 4)
-        .expect("a listener");
+    driver.listen("127.0.0.1:0".parse().expect("an address"), 4).expect("a listener");
     let mut handler = Recorder::new();
     let begun = Instant::now();
     let mut last = 0;
@@ -100,10 +94,7 @@ fn stale_wake_up_is_discarded(kind: Kind) {
     wait.begin(Duration::from_millis(20));
     driver.prepare_wait(&mut wait);
     wait.wait();
-    assert!(
-        begun.elapsed() >= Duration::from_millis(10),
-        "a spurious wake-up"
-    );
+    assert!(begun.elapsed() >= Duration::from_millis(10), "a spurious wake-up");
 }
 
 /// Regression: a thread with two drivers waited for the first only, so peers waited for its timeout.
@@ -144,9 +135,7 @@ fn connections_are_noticed(drivers: &mut [HostDriver]) {
 fn a_shared_wait_ends_as_promptly_as_a_wait_in_the_driver(kind: Kind) {
     const ROUNDS: usize = 100;
     let mut driver = driver(kind);
-    let (_, address) = driver
-        .listen("127.0.0.1:0".parse().expect("an address"), 4)
-        .expect("a listener");
+    let (_, address) = driver.listen("127.0.0.1:0".parse().expect("an address"), 4).expect("a listener");
     let (sent, sent_at) = std::sync::mpsc::channel();
     let (go, may_send) = std::sync::mpsc::channel();
     let client = std::thread::spawn(move || {

@@ -53,9 +53,10 @@ impl Access {
     pub fn new(config: &MonitorConfig) -> Result<Self, String> {
         config.check()?;
         let is_loopback = config.listen.ip().to_canonical().is_loopback();
-        let token = config.token_file.as_deref().map(|path| {
-            read_token(path).map_err(|why| format!("token file {}: {why}", path.display()))
-        });
+        let token = config
+            .token_file
+            .as_deref()
+            .map(|path| read_token(path).map_err(|why| format!("token file {}: {why}", path.display())));
         if !is_loopback && token.is_none() {
             return Err(format!(
                 "{} is not a loopback address, so the monitor requires a token: create one with \
@@ -64,11 +65,7 @@ impl Access {
                 config.listen
             ));
         }
-        Ok(Self {
-            is_loopback,
-            host_names: config.host_names.clone(),
-            token: token.transpose()?,
-        })
+        Ok(Self { is_loopback, host_names: config.host_names.clone(), token: token.transpose()? })
     }
 
     fn check(&self, request: &Request) -> Result<(), Refusal> {
@@ -81,10 +78,7 @@ impl Access {
         }
         if let Some(origin) = single(headers, "origin").ok_or(Refusal::Origin)? {
             let origin = (origin.strip_prefix("http://")).or(origin.strip_prefix("https://"));
-            if !origin
-                .zip(host)
-                .is_some_and(|(a, b)| a.eq_ignore_ascii_case(b))
-            {
+            if !origin.zip(host).is_some_and(|(a, b)| a.eq_ignore_ascii_case(b)) {
                 return Err(Refusal::Origin);
             }
         }
@@ -110,22 +104,14 @@ impl Access {
             Some(inner) => inner.parse::<Ipv6Addr>().map(IpAddr::from),
             None => host.parse::<Ipv4Addr>().map(IpAddr::from),
         };
-        let mut names = self
-            .host_names
-            .iter()
-            .map(String::as_str)
-            .chain(["localhost"]);
+        let mut names = self.host_names.iter().map(String::as_str).chain(["localhost"]);
         ip.is_ok_and(|ip| !self.is_loopback || ip.to_canonical().is_loopback())
             || names.any(|name| name.eq_ignore_ascii_case(host))
     }
 }
 
 /// The middleware in front of all routes.
-pub(crate) async fn guard(
-    State(access): State<Arc<Access>>,
-    request: Request,
-    next: Next,
-) -> Response {
+pub(crate) async fn guard(State(access): State<Arc<Access>>, request: Request, next: Next) -> Response {
     let mut response = match access.check(&request) {
         Ok(()) => next.run(request).await,
         Err(refusal) => refusal.into_response(),
@@ -148,18 +134,12 @@ impl IntoResponse for Refusal {
                 (StatusCode::FORBIDDEN, text).into_response()
             }
             Self::Origin => {
-                let text =
-                    "Origin differs from Host; a reverse proxy must pass on the Host header\n";
+                let text = "Origin differs from Host; a reverse proxy must pass on the Host header\n";
                 (StatusCode::FORBIDDEN, text).into_response()
             }
             Self::Method => {
                 let allow = [(header::ALLOW, "GET, HEAD")];
-                (
-                    StatusCode::METHOD_NOT_ALLOWED,
-                    allow,
-                    "the monitor is read-only\n",
-                )
-                    .into_response()
+                (StatusCode::METHOD_NOT_ALLOWED, allow, "the monitor is read-only\n").into_response()
             }
             Self::Token => {
                 let challenge = [(header::WWW_AUTHENTICATE, "Basic realm=\"lockstep monitor\"")];
@@ -196,21 +176,12 @@ fn presented_token(headers: &HeaderMap) -> Option<Vec<u8>> {
 
 fn read_token(path: &Path) -> Result<Vec<u8>, String> {
     let file = std::fs::File::open(path).map_err(|e| e.to_string())?;
-    let mode = file
-        .metadata()
-        .map_err(|e| e.to_string())?
-        .permissions()
-        .mode();
+    let mode = file.metadata().map_err(|e| e.to_string())?.permissions().mode();
     if mode & 0o007 != 0 {
-        return Err(format!(
-            "mode {:o} gives all users access: chmod o= it",
-            mode & 0o777
-        ));
+        return Err(format!("mode {:o} gives all users access: chmod o= it", mode & 0o777));
     }
     let mut text = Vec::new();
-    file.take(4096)
-        .read_to_end(&mut text)
-        .map_err(|e| e.to_string())?;
+    file.take(4096).read_to_end(&mut text).map_err(|e| e.to_string())?;
     let token = text.trim_ascii();
     if !TOKEN_BYTES.contains(&token.len()) || !token.iter().all(u8::is_ascii_graphic) {
         let (min, max) = TOKEN_BYTES.into_inner();
@@ -229,16 +200,11 @@ mod tests {
     const TOKEN: &str = "0123456789:abcdef";
 
     fn access(is_loopback: bool, token: Option<&str>) -> Access {
-        Access {
-            is_loopback,
-            host_names: vec!["node1.example.com".to_owned()],
-            token: token.map(Vec::from),
-        }
+        Access { is_loopback, host_names: vec!["node1.example.com".to_owned()], token: token.map(Vec::from) }
     }
 
     fn check(access: &Access, path: &str, headers: &[(&str, &str)]) -> Result<(), Refusal> {
-        let add =
-            |request: axum::http::request::Builder, it: &(&str, &str)| request.header(it.0, it.1);
+        let add = |request: axum::http::request::Builder, it: &(&str, &str)| request.header(it.0, it.1);
         let request = headers.iter().fold(Request::get(path), add);
         access.check(&request.body(axum::body::Body::empty()).unwrap())
     }
@@ -247,14 +213,7 @@ mod tests {
     fn only_own_names_and_addresses_are_accepted_on_any_port() {
         let (local, public) = (access(true, None), access(false, None));
         let host = |access, host| check(access, "/", &[("host", host)]);
-        for own in [
-            "localhost",
-            "LOCALHOST:8080",
-            "127.0.0.2:1",
-            "[::1]",
-            "[::1]:9190",
-            "node1.example.com:443",
-        ] {
+        for own in ["localhost", "LOCALHOST:8080", "127.0.0.2:1", "[::1]", "[::1]:9190", "node1.example.com:443"] {
             assert_eq!(host(&local, own), Ok(()), "{own}");
         }
         for foreign in [
@@ -275,38 +234,21 @@ mod tests {
         assert_eq!(check(&local, "/", &[]), Ok(()));
         let own = ("host", "localhost");
         assert_eq!(check(&local, "/", &[own, own]), Err(Refusal::Host));
-        assert_eq!(
-            check(&local, "http://evil.example/", &[own]),
-            Err(Refusal::Host)
-        );
+        assert_eq!(check(&local, "http://evil.example/", &[own]), Err(Refusal::Host));
     }
 
     #[test]
     fn origin_must_equal_the_host_with_its_port() {
         let access = access(true, None);
-        let origin = |origin| {
-            check(
-                &access,
-                "/",
-                &[("host", "localhost:8080"), ("origin", origin)],
-            )
-        };
+        let origin = |origin| check(&access, "/", &[("host", "localhost:8080"), ("origin", origin)]);
         assert_eq!(origin("http://localhost:8080"), Ok(()));
         assert_eq!(origin("https://localhost:8080"), Ok(()));
-        for foreign in [
-            "null",
-            "",
-            "localhost:8080",
-            "http://localhost:3000",
-            "http://localhost",
-            "http://evil.example:8080",
-        ] {
+        for foreign in
+            ["null", "", "localhost:8080", "http://localhost:3000", "http://localhost", "http://evil.example:8080"]
+        {
             assert_eq!(origin(foreign), Err(Refusal::Origin), "{foreign}");
         }
-        assert_eq!(
-            check(&access, "/", &[("origin", "null")]),
-            Err(Refusal::Origin)
-        );
+        assert_eq!(check(&access, "/", &[("origin", "null")]), Err(Refusal::Origin));
     }
 
     #[test]
@@ -323,20 +265,10 @@ mod tests {
             basic(TOKEN),
             basic(":"),
         ];
-        for wrong in wrong
-            .iter()
-            .map(String::as_str)
-            .chain(["Bearer ", "Basic !", TOKEN])
-        {
+        for wrong in wrong.iter().map(String::as_str).chain(["Bearer ", "Basic !", TOKEN]) {
             assert_eq!(with(wrong), Err(Refusal::Token), "{wrong}");
         }
-        for path in [
-            "/",
-            "/api/state",
-            "/feed/",
-            "/feed/ready",
-            "/ready/../metrics",
-        ] {
+        for path in ["/", "/api/state", "/feed/", "/feed/ready", "/ready/../metrics"] {
             assert_eq!(check(&access, path, &[]), Err(Refusal::Token), "{path}");
         }
         for path in PUBLIC_PATHS {
@@ -348,16 +280,8 @@ mod tests {
     fn public_address_needs_a_private_token_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("token");
-        let mut config = MonitorConfig {
-            listen: "0.0.0.0:9190".parse().unwrap(),
-            ..MonitorConfig::default()
-        };
-        assert!(
-            Access::new(&config)
-                .err()
-                .unwrap()
-                .contains("requires a token")
-        );
+        let mut config = MonitorConfig { listen: "0.0.0.0:9190".parse().unwrap(), ..MonitorConfig::default() };
+        assert!(Access::new(&config).err().unwrap().contains("requires a token"));
         config.token_file = Some(path.clone());
         let with = |text: &str, mode| {
             std::fs::write(&path, text).unwrap();

@@ -27,19 +27,13 @@ pub(crate) struct Polled<T> {
 
 impl<T> Default for Polled<T> {
     fn default() -> Self {
-        Self {
-            success: None,
-            error: None,
-            pause: Duration::ZERO,
-        }
+        Self { success: None, error: None, pause: Duration::ZERO }
     }
 }
 
 impl<T: Clone> Polled<T> {
     pub fn set(&mut self, result: Result<Option<T>, String>) {
-        self.error = result
-            .map(|data| self.success = Some((Instant::now(), data)))
-            .err();
+        self.error = result.map(|data| self.success = Some((Instant::now(), data))).err();
     }
 
     pub fn data(&self) -> Option<&T> {
@@ -69,10 +63,7 @@ pub(crate) struct Recent<T> {
 
 impl<T: Clone> Recent<T> {
     pub fn new(lifetime: Duration) -> Self {
-        Self {
-            lifetime,
-            built: Mutex::new(None),
-        }
+        Self { lifetime, built: Mutex::new(None) }
     }
 
     pub fn get(&self, build: impl FnOnce() -> T) -> T {

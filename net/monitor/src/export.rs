@@ -23,25 +23,18 @@ impl Collector for Reading {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let health = self.health;
         for (name, help, value) in [
-            (
-                "up",
-                "1 if the node's process lives and its heartbeat is fresh",
-                health.is_up(),
-            ),
+            ("up", "1 if the node's process lives and its heartbeat is fresh", health.is_up()),
             (
                 "ready",
                 "1 if the node has recovered and can serve, in any role; a gateway must have a leader",
                 self.is_ready(),
             ),
         ] {
-            encoder
-                .encode_descriptor(name, help, None, Type::Gauge)?
-                .encode_gauge(&u64::from(value))?;
+            encoder.encode_descriptor(name, help, None, Type::Gauge)?.encode_gauge(&u64::from(value))?;
         }
         if let Some(age) = health.heartbeat_age() {
             let help = "Time since the node's last heartbeat";
-            let mut gauge =
-                encoder.encode_descriptor("heartbeat_age_seconds", help, None, Type::Gauge)?;
+            let mut gauge = encoder.encode_descriptor("heartbeat_age_seconds", help, None, Type::Gauge)?;
             gauge.encode_gauge(&age.as_secs_f64())?;
         }
         if health.is_up() {
@@ -49,15 +42,10 @@ impl Collector for Reading {
             let mut family = encoder.encode_descriptor("node_state", help, None, Type::Gauge)?;
             for state in NodeState::ALL {
                 let value = u64::from(health.state() == Some(state));
-                family
-                    .encode_family(&[("state", state.name())])?
-                    .encode_gauge(&value)?;
+                family.encode_family(&[("state", state.name())])?.encode_gauge(&value)?;
             }
         }
-        let mut metrics = self
-            .metrics()
-            .iter()
-            .filter(|metric| !metric.series.is_empty());
+        let mut metrics = self.metrics().iter().filter(|metric| !metric.series.is_empty());
         metrics.try_for_each(|metric| encode_metric(&mut encoder, metric))
     }
 }
@@ -94,10 +82,7 @@ fn encode_series(encoder: &mut MetricEncoder, metric: &Metric, series: &Series) 
             let (distribution, mut below) = (series.distribution(), 0);
             // The encoder takes the count of each bucket, and adds `+Inf`.
             let bucket = |(bound, count): (u64, u64)| {
-                (
-                    in_base_unit(metric, bound),
-                    count - std::mem::replace(&mut below, count),
-                )
+                (in_base_unit(metric, bound), count - std::mem::replace(&mut below, count))
             };
             let buckets: Vec<_> = distribution.cumulative().map(bucket).collect();
             let sum = in_base_unit(metric, distribution.sum_ns());
@@ -116,9 +101,7 @@ mod tests {
     #[test]
     fn values_have_their_types_labels_and_base_units() {
         let node = TestNode::new();
-        node.counters
-            .labelled(CounterId::OrdersRejected, "halted")
-            .add(3);
+        node.counters.labelled(CounterId::OrdersRejected, "halted").add(3);
         node.counters.counter(CounterId::UptimeMs).set(1500);
         let total = node.counters.histogram("total");
         histogram::record(total.cells(), 1000, 2);
@@ -134,20 +117,12 @@ mod tests {
             "lockstep_order_latency_seconds_sum{stage=\"total\"} 100.000004",
             "lockstep_order_latency_seconds_count{stage=\"total\"} 4",
         ] {
-            assert!(
-                text.lines().any(|it| it == line),
-                "{line} is not in\n{text}"
-            );
+            assert!(text.lines().any(|it| it == line), "{line} is not in\n{text}");
         }
-        let buckets = text
-            .lines()
-            .filter(|it| it.contains("_bucket") && it.contains("\"total\""));
+        let buckets = text.lines().filter(|it| it.contains("_bucket") && it.contains("\"total\""));
         let mut counts: Vec<_> = buckets.filter_map(|it| it.rsplit(' ').next()).collect();
         counts.dedup();
         assert_eq!(counts, ["2", "3", "4"]);
-        assert!(
-            !text.contains("standby_lag"),
-            "an optional series is absent"
-        );
+        assert!(!text.contains("standby_lag"), "an optional series is absent");
     }
 }

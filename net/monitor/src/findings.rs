@@ -57,9 +57,7 @@ pub(crate) fn findings(now: &Reading, earlier: &Reading, recent: Option<&Reading
     }
     for (position, backlog, text) in STAGES {
         let has_backlog = |reading: &Reading| reading.value(backlog) > Some(0);
-        if recent.is_some_and(|it| has_backlog(it) && it.value(position) == now.value(position))
-            && has_backlog(now)
-        {
+        if recent.is_some_and(|it| has_backlog(it) && it.value(position) == now.value(position)) && has_backlog(now) {
             add(Side::Venue, text.to_owned());
         }
     }
@@ -78,13 +76,10 @@ fn unavailability(now: &Reading) -> Option<String> {
     match (&now.error, now.health) {
         (Some(error), _) => Some(format!("The monitor cannot read the metrics file {error}")),
         (_, Health::Dead) => Some("The node is not running".to_owned()),
-        (_, Health::Frozen { heartbeat_age }) => Some(format!(
-            "The node has been frozen for {} s",
-            heartbeat_age.as_secs()
-        )),
-        (_, health) => {
-            (!health.is_ready()).then(|| format!("The node is not ready: {}", words(health.name())))
+        (_, Health::Frozen { heartbeat_age }) => {
+            Some(format!("The node has been frozen for {} s", heartbeat_age.as_secs()))
         }
+        (_, health) => (!health.is_ready()).then(|| format!("The node is not ready: {}", words(health.name()))),
     }
 }
 
@@ -92,25 +87,19 @@ fn unavailability(now: &Reading) -> Option<String> {
 fn conditions(now: &Reading, recent: Option<&Reading>, mut add: impl FnMut(String)) {
     let is = |id, value| now.value(id) == Some(value);
     // The node samples `serving` once a second, so it lags behind the role after a restart or failover.
-    let leads_without_serving = |it: &Reading| {
-        it.health.is_ready() && it.role() == Some("leader") && it.value(Id::Serving) == Some(0)
-    };
+    let leads_without_serving =
+        |it: &Reading| it.health.is_ready() && it.role() == Some("leader") && it.value(Id::Serving) == Some(0);
     if is(Id::GatewayHasLeader, 0) {
         add("This gateway has no leader: no node that accepts its key serves clients".to_owned());
     } else if is(Id::HasLeader, 0) {
         add("This node has no leader: the quorum is lost or unreachable".to_owned());
     } else if leads_without_serving(now)
-        && recent.is_some_and(|it| {
-            leads_without_serving(it) && it.value(Id::Term) == now.value(Id::Term)
-        })
+        && recent.is_some_and(|it| leads_without_serving(it) && it.value(Id::Term) == now.value(Id::Term))
     {
         add("This node leads, but serves no clients".to_owned());
     }
     for reason in now.labels_set(Id::Unhealthy) {
-        add(format!(
-            "This node fails the health check: {}",
-            words(reason)
-        ));
+        add(format!("This node fails the health check: {}", words(reason)));
     }
     if let Some((healthy, voters)) = now.value(Id::VotersHealthy).zip(now.value(Id::Voters))
         && healthy < voters
@@ -123,19 +112,12 @@ fn conditions(now: &Reading, recent: Option<&Reading>, mut add: impl FnMut(Strin
     if is(Id::FeedEnabled, 1) && is(Id::FeedLive, 0) {
         add("This node's market data is not live".to_owned());
     }
-    for used in now
-        .series(Id::CapacityUsed)
-        .iter()
-        .filter(|it| it.value != 0)
-    {
+    for used in now.series(Id::CapacityUsed).iter().filter(|it| it.value != 0) {
         let mut limits = now.series(Id::CapacityLimit).iter();
         if let Some(limit) = limits.find(|it| it.label_value == used.label_value)
             && is_percent_of(used.value, CAPACITY_PERCENT, limit.value)
         {
-            add(format!(
-                "Capacity {}: {} of {} in use",
-                used.label_value, used.value, limit.value
-            ));
+            add(format!("Capacity {}: {} of {} in use", used.label_value, used.value, limit.value));
         }
     }
 }
@@ -145,13 +127,7 @@ fn events(now: &Reading, earlier: &Reading, mut add: impl FnMut(Side, String)) {
     let total = now.latency_since(earlier, "total");
     let p99 = total.and_then(|it| it.quantile_ns(0.99));
     if let Some(ns) = p99.filter(|ns| *ns > SLOW_NS) {
-        add(
-            Side::Venue,
-            format!(
-                "The 99th percentile of latency was {} ms in the last minute",
-                ns / 1_000_000
-            ),
-        );
+        add(Side::Venue, format!("The 99th percentile of latency was {} ms in the last minute", ns / 1_000_000));
     }
     let mut count = |side, what: &str, count: u64| {
         if count != 0 {
@@ -180,11 +156,7 @@ fn events(now: &Reading, earlier: &Reading, mut add: impl FnMut(Side, String)) {
     }
     for (reason, sessions) in now.increases(earlier, Id::Disconnects) {
         if ["timeout", "too_slow"].contains(&reason) {
-            count(
-                Side::Client,
-                &format!("Sessions disconnected ({})", words(reason)),
-                sessions,
-            );
+            count(Side::Client, &format!("Sessions disconnected ({})", words(reason)), sessions);
         }
     }
 }
@@ -210,16 +182,12 @@ mod tests {
         counters.counter(Id::Violations).add(7);
         let earlier = node.read();
         assert_eq!(findings(&earlier, &earlier, None), []);
-        counters
-            .labelled(Id::OrdersRejected, "invalid_price")
-            .add(2);
+        counters.labelled(Id::OrdersRejected, "invalid_price").add(2);
         counters.labelled(Id::OrdersRejected, "invalid_side").add(1);
         counters.counter(Id::MessagesIn).add(40);
         counters.labelled(Id::Disconnects, "logged_out").add(1);
         counters.labelled(Id::Disconnects, "too_slow").add(1);
-        VENUE_REJECTS
-            .iter()
-            .for_each(|it| drop(counters.labelled(Id::OrdersRejected, it)));
+        VENUE_REJECTS.iter().for_each(|it| drop(counters.labelled(Id::OrdersRejected, it)));
         counters.labelled(Id::OrdersRejected, "halted").add(1);
         counters.labelled(Id::CapacityUsed, "open_orders").set(9);
         counters.labelled(Id::CapacityLimit, "open_orders").set(10);
@@ -228,14 +196,8 @@ mod tests {
         let expected = [
             (Side::Venue, "Capacity open_orders: 9 of 10 in use"),
             (Side::Venue, "Rejects (halted) in the last minute: 1"),
-            (
-                Side::Client,
-                "Rejects (invalid price) in the last minute: 2",
-            ),
-            (
-                Side::Client,
-                "Sessions disconnected (too slow) in the last minute: 1",
-            ),
+            (Side::Client, "Rejects (invalid price) in the last minute: 2"),
+            (Side::Client, "Sessions disconnected (too slow) in the last minute: 1"),
         ];
         assert_eq!(found, expected);
     }
@@ -272,18 +234,12 @@ mod tests {
     #[test]
     fn refusals_are_the_venues_and_evictions_the_clients() {
         let node = TestNode::new();
-        let counters =
-            [Id::ConnectionsRefused, Id::ConnectionsEvicted].map(|id| node.counters.counter(id));
+        let counters = [Id::ConnectionsRefused, Id::ConnectionsEvicted].map(|id| node.counters.counter(id));
         let earlier = node.read();
         for counter in counters {
             counter.add(1);
         }
         let found = findings(&node.read(), &earlier, None);
-        assert!(
-            found
-                .iter()
-                .map(|it| it.side)
-                .eq([Side::Venue, Side::Client])
-        );
+        assert!(found.iter().map(|it| it.side).eq([Side::Venue, Side::Client]));
     }
 }

@@ -16,11 +16,7 @@ use std::thread;
 use std::time::Duration;
 
 /// They fit the usual limit of 1,024 open files. A quarter of the connections may be WebSockets.
-const LIMITS: Limits = Limits {
-    connections_max: 256,
-    backlog_bytes_max: 4 << 20,
-    memory_bytes_max: 64 << 20,
-};
+const LIMITS: Limits = Limits { connections_max: 256, backlog_bytes_max: 4 << 20, memory_bytes_max: 64 << 20 };
 /// How often an idle thread checks for work.
 const IDLE: Duration = Duration::from_millis(100);
 
@@ -60,20 +56,11 @@ impl Monitor {
             poller.poll(&caches.views, pause);
         })?;
         let routes = |feed| routes::router(&caches, access, feed);
-        let server =
-            Server::start_application(config.listen, &caches.hub, routes).map_err(|error| {
-                let what = format!(
-                    "cannot listen on {} (monitor.listen or --listen): {error}",
-                    config.listen
-                );
-                Fatal::new(ExitCode::Bind, what)
-            })?;
-        Ok(Self {
-            server,
-            caches,
-            configured_feeds: sources.feeds,
-            upstream: None,
-        })
+        let server = Server::start_application(config.listen, &caches.hub, routes).map_err(|error| {
+            let what = format!("cannot listen on {} (monitor.listen or --listen): {error}", config.listen);
+            Fatal::new(ExitCode::Bind, what)
+        })?;
+        Ok(Self { server, caches, configured_feeds: sources.feeds, upstream: None })
     }
 
     pub fn address(&self) -> SocketAddr {
@@ -86,9 +73,7 @@ impl Monitor {
     /// `Setup` if the network driver cannot be created.
     pub fn poll(&mut self) -> Result<(), Fatal> {
         let feeds = self.feeds();
-        self.caches
-            .has_feed
-            .store(!feeds.is_empty(), Ordering::Relaxed);
+        self.caches.has_feed.store(!feeds.is_empty(), Ordering::Relaxed);
         self.upstream.take_if(|(_, followed)| *followed != feeds);
         match &mut self.upstream {
             Some((upstream, _)) => upstream.poll(),
@@ -109,12 +94,7 @@ impl Monitor {
 
     fn feeds(&self) -> Vec<SocketAddr> {
         if !self.configured_feeds.is_empty() {
-            return self
-                .configured_feeds
-                .iter()
-                .copied()
-                .map(reachable)
-                .collect();
+            return self.configured_feeds.iter().copied().map(reachable).collect();
         }
         let views = lock(&self.caches.views);
         let feed = views.status.data().and_then(|status| status.feed.as_ref());
@@ -151,11 +131,6 @@ fn repeat(
         }
     };
     let thread = thread::Builder::new().name(name.to_owned()).spawn(run);
-    let failed = |e| {
-        Fatal::new(
-            ExitCode::Setup,
-            format!("cannot start the thread {name}: {e}"),
-        )
-    };
+    let failed = |e| Fatal::new(ExitCode::Setup, format!("cannot start the thread {name}: {e}"));
     thread.map(drop).map_err(failed)
 }

@@ -4,9 +4,7 @@ use crate::api::{FeatureChange, Features, Session, Sessions};
 use crate::cache::{Polled, lock, unix_ms};
 use crate::reading::Reading;
 use lockstep_api::admin::client::{AdminClient, ClientError};
-use lockstep_api::admin::protocol::{
-    ClusterView, Command, FeatureView, ProblemCode, Request, SessionView, StatusView,
-};
+use lockstep_api::admin::protocol::{ClusterView, Command, FeatureView, ProblemCode, Request, SessionView, StatusView};
 use lockstep_runtime::counters::CounterId;
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -83,14 +81,9 @@ impl Poller {
         self.next_outbound.clear();
     }
 
-    fn round(
-        &mut self,
-        views: &Mutex<Views>,
-        status_pause: Option<Duration>,
-    ) -> Result<(), String> {
+    fn round(&mut self, views: &Mutex<Views>, status_pause: Option<Duration>) -> Result<(), String> {
         let socket = self.socket.as_ref();
-        let socket = socket
-            .ok_or("no admin socket: set admin.enabled, or start the monitor with --socket")?;
+        let socket = socket.ok_or("no admin socket: set admin.enabled, or start the monitor with --socket")?;
         let Some(pause) = status_pause else {
             self.status_requested = None;
             // Connections to a frozen node would fill its listen backlog.
@@ -115,42 +108,24 @@ impl Poller {
             let (age, known) = (views.sessions.age(), views.features.data());
             let features = features.map(|it| it.map(|it| with_history(it, known, unix_ms())));
             views.features.set(features);
-            views
-                .sessions
-                .set(sessions.map(|it| it.map(|it| self.rank(it, age))));
+            views.sessions.set(sessions.map(|it| it.map(|it| self.rank(it, age))));
         }
         (self.client, self.rounds) = (Some(client), self.rounds + 1);
         Ok(())
     }
 
     /// Keeps the sessions that matter most. `age` is the time since the last list.
-    fn rank(
-        &mut self,
-        (views, has_more): (Vec<SessionView>, bool),
-        age: Option<Duration>,
-    ) -> Sessions {
+    fn rank(&mut self, (views, has_more): (Vec<SessionView>, bool), age: Option<Duration>) -> Sessions {
         let numbers = views.iter().map(|it| (it.id, it.next_outbound)).collect();
         let before = std::mem::replace(&mut self.next_outbound, numbers);
         let row = |view: SessionView| {
             // The numbers restart with each trading session.
-            let sent = before
-                .get(&view.id)
-                .and_then(|it| view.next_outbound.checked_sub(*it));
-            let messages_per_second = sent
-                .zip(age)
-                .map(|(sent, age)| sent as f64 / age.as_secs_f64());
-            Session {
-                view,
-                messages_per_second,
-            }
+            let sent = before.get(&view.id).and_then(|it| view.next_outbound.checked_sub(*it));
+            let messages_per_second = sent.zip(age).map(|(sent, age)| sent as f64 / age.as_secs_f64());
+            Session { view, messages_per_second }
         };
         let mut rows: Vec<_> = views.into_iter().map(row).collect();
-        rows.sort_by_key(|it| {
-            Reverse((
-                it.view.connected,
-                it.messages_per_second.unwrap_or(0.0) as u64,
-            ))
-        });
+        rows.sort_by_key(|it| Reverse((it.view.connected, it.messages_per_second.unwrap_or(0.0) as u64)));
         let truncated = has_more || rows.len() > SESSION_ROWS_MAX;
         rows.truncate(SESSION_ROWS_MAX);
         Sessions { rows, truncated }
@@ -160,8 +135,7 @@ impl Poller {
 /// The least time between two requests for the status. It is 0 with the default capacities.
 pub(crate) fn status_pause(node: &Reading) -> Duration {
     let limits = node.series(CounterId::CapacityLimit).iter();
-    let scanned =
-        limits.filter(|it| ["sessions", "firms", "instruments"].contains(&&*it.label_value));
+    let scanned = limits.filter(|it| ["sessions", "firms", "instruments"].contains(&&*it.label_value));
     Duration::from_secs(scanned.map(|it| it.value).max().unwrap_or(0) / STATUS_IDS_PER_SECOND)
 }
 
@@ -250,19 +224,11 @@ mod tests {
             vec![serde_json::from_value(view).unwrap()]
         };
         let mut features = with_history(view("0", None), None, 1);
-        for (value, since) in [
-            ("5", Some(2)),
-            ("5", Some(2)),
-            ("7", Some(3)),
-            ("0", None),
-            ("0", None),
-        ] {
+        for (value, since) in [("5", Some(2)), ("5", Some(2)), ("7", Some(3)), ("0", None), ("0", None)] {
             features = with_history(view(value, since), Some(&features), 4);
         }
         let changes = features.history.iter();
-        let changes: Vec<_> = changes
-            .map(|it| (it.time_ms, it.before.as_deref().unwrap(), &*it.after))
-            .collect();
+        let changes: Vec<_> = changes.map(|it| (it.time_ms, it.before.as_deref().unwrap(), &*it.after)).collect();
         assert_eq!(changes, [(4, "7", "0"), (3, "5", "7"), (2, "0", "5")]);
     }
 
@@ -281,12 +247,7 @@ mod tests {
         poller.rank(list(1), None);
         let sessions = poller.rank(list(101), Some(Duration::from_secs(2)));
         assert!(sessions.truncated && sessions.rows.len() == SESSION_ROWS_MAX);
-        let first = sessions.rows[..3]
-            .iter()
-            .map(|it| (it.view.id, it.messages_per_second));
-        assert_eq!(
-            first.collect::<Vec<_>>(),
-            [(300, Some(50.0)), (299, Some(0.0)), (1, Some(0.0))]
-        );
+        let first = sessions.rows[..3].iter().map(|it| (it.view.id, it.messages_per_second));
+        assert_eq!(first.collect::<Vec<_>>(), [(300, Some(50.0)), (299, Some(0.0)), (1, Some(0.0))]);
     }
 }

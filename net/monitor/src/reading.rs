@@ -32,10 +32,7 @@ pub(crate) struct MetricsFile {
 
 impl MetricsFile {
     pub fn new(path: PathBuf) -> Self {
-        Self {
-            path,
-            view: Mutex::default(),
-        }
+        Self { path, view: Mutex::default() }
     }
 
     /// Chooses between the file that is open and the one that has the name, which each start of the node replaces.
@@ -44,10 +41,7 @@ impl MetricsFile {
         match open.map(|view| (view.health(), view)) {
             Some((Health::Up { .. }, view)) => Ok(view),
             // Any reader can lock the file of an ended run, which must not hide the next run.
-            Some((Health::Frozen { .. }, view)) => Ok(named()
-                .ok()
-                .filter(|it| it.health().is_up())
-                .unwrap_or(view)),
+            Some((Health::Frozen { .. }, view)) => Ok(named().ok().filter(|it| it.health().is_up()).unwrap_or(view)),
             Some((Health::Dead, _)) | None => named(),
         }
     }
@@ -60,17 +54,12 @@ impl MetricsFile {
             let (health, sample) = (view.health(), view.sample()?);
             let run = (view.run_id(), sample.process);
             *open = Some(view);
-            Ok(Reading {
-                health,
-                content: Some(Content { run, sample }),
-                error: None,
-            })
+            Ok(Reading { health, content: Some(Content { run, sample }), error: None })
         };
         read().unwrap_or_else(|error| Reading {
             health: Health::Dead,
             content: None,
-            error: (error.kind() != ErrorKind::NotFound)
-                .then(|| format!("{}: {error}", self.path.display())),
+            error: (error.kind() != ErrorKind::NotFound).then(|| format!("{}: {error}", self.path.display())),
         })
     }
 }
@@ -93,10 +82,7 @@ impl Reading {
 
     /// The stored integer, summed over all series.
     pub fn value(&self, id: CounterId) -> Option<u64> {
-        self.series(id)
-            .iter()
-            .map(|series| series.value)
-            .reduce(u64::saturating_add)
+        self.series(id).iter().map(|series| series.value).reduce(u64::saturating_add)
     }
 
     /// The label values of the series that are not 0.
@@ -115,29 +101,16 @@ impl Reading {
     }
 
     /// Each series with the same one of `earlier`, which must be a reading of the same run.
-    pub fn pairs<'a>(
-        &'a self,
-        earlier: &'a Self,
-        id: CounterId,
-    ) -> impl Iterator<Item = (&'a Series, &'a Series)> {
+    pub fn pairs<'a>(&'a self, earlier: &'a Self, id: CounterId) -> impl Iterator<Item = (&'a Series, &'a Series)> {
         let before = earlier.series(id);
-        self.series(id).iter().filter_map(move |now| {
-            Some((
-                now,
-                before.iter().find(|it| it.label_value == now.label_value)?,
-            ))
-        })
+        self.series(id)
+            .iter()
+            .filter_map(move |now| Some((now, before.iter().find(|it| it.label_value == now.label_value)?)))
     }
 
     /// By how much each series of a counter has grown since `earlier`, without those that have not.
-    pub fn increases<'a>(
-        &'a self,
-        earlier: &'a Self,
-        id: CounterId,
-    ) -> impl Iterator<Item = (&'a str, u64)> {
-        let grown = self
-            .pairs(earlier, id)
-            .filter(|(now, before)| now.value > before.value);
+    pub fn increases<'a>(&'a self, earlier: &'a Self, id: CounterId) -> impl Iterator<Item = (&'a str, u64)> {
+        let grown = self.pairs(earlier, id).filter(|(now, before)| now.value > before.value);
         grown.map(|(now, before)| (now.label_value.as_str(), now.value - before.value))
     }
 
@@ -150,9 +123,7 @@ impl Reading {
 
     /// The sum of [`Self::increases`].
     pub fn increase(&self, earlier: &Self, id: CounterId) -> u64 {
-        self.increases(earlier, id)
-            .map(|(_, count)| count)
-            .fold(0, u64::saturating_add)
+        self.increases(earlier, id).map(|(_, count)| count).fold(0, u64::saturating_add)
     }
 }
 
@@ -179,21 +150,12 @@ pub(crate) mod tests {
             let directory = tempfile::tempdir().unwrap();
             let counters = Counters::create(&directory.path().join("metrics")).unwrap();
             counters.counter(CounterId::HasLeader).set(1);
-            Self {
-                counters,
-                directory,
-            }
+            Self { counters, directory }
         }
 
         pub fn read(&self) -> Reading {
-            let health = Health::Up {
-                state: Some(NodeState::Running),
-                heartbeat_age: Duration::ZERO,
-            };
-            Reading {
-                health,
-                ..MetricsFile::new(self.directory.path().join("metrics")).read()
-            }
+            let health = Health::Up { state: Some(NodeState::Running), heartbeat_age: Duration::ZERO };
+            Reading { health, ..MetricsFile::new(self.directory.path().join("metrics")).read() }
         }
     }
 
@@ -207,10 +169,7 @@ pub(crate) mod tests {
 
     #[test]
     fn removed_file_is_read_until_its_node_ends() {
-        let TestNode {
-            counters,
-            directory,
-        } = TestNode::new();
+        let TestNode { counters, directory } = TestNode::new();
         let path = directory.path().join("metrics");
         let file = MetricsFile::new(path.clone());
         let run = file.read().run();

@@ -99,10 +99,7 @@ pub(crate) fn router(caches: &Arc<Caches>, access: Access, feed: Router) -> Rout
         .route("/api/history", get(history))
         .with_state(Arc::clone(caches));
     for &(path, content_type, content) in ASSETS {
-        router = router.route(
-            path,
-            get(move || async move { ([(CONTENT_TYPE, content_type)], content) }),
-        );
+        router = router.route(path, get(move || async move { ([(CONTENT_TYPE, content_type)], content) }));
     }
     let not_found = "no such path; try /, /metrics, /ready or /leader\n";
     router
@@ -135,11 +132,7 @@ async fn leader(State(caches): State<Arc<Caches>>) -> impl IntoResponse {
 }
 
 fn verdict(is_ok: bool, word: &str) -> (StatusCode, String) {
-    let status = if is_ok {
-        StatusCode::OK
-    } else {
-        StatusCode::SERVICE_UNAVAILABLE
-    };
+    let status = if is_ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, format!("{word}\n"))
 }
 
@@ -151,14 +144,7 @@ async fn history(State(caches): State<Arc<Caches>>) -> impl IntoResponse {
     json(&caches.history, || lock(&caches.sampler).history())
 }
 
-fn json<T: Serialize>(
-    cache: &Recent<Bytes>,
-    build: impl FnOnce() -> T,
-) -> ([(&'static str, &'static str); 1], Bytes) {
-    let text = cache.get(|| {
-        serde_json::to_vec(&build())
-            .expect("all keys are strings")
-            .into()
-    });
+fn json<T: Serialize>(cache: &Recent<Bytes>, build: impl FnOnce() -> T) -> ([(&'static str, &'static str); 1], Bytes) {
+    let text = cache.get(|| serde_json::to_vec(&build()).expect("all keys are strings").into());
     ([("content-type", "application/json")], text)
 }

@@ -54,22 +54,13 @@ impl Sampler {
         self.log(&reading);
         self.mark_process(&reading, time_ms);
         self.collect_warnings(&reading);
-        self.window.retain(|(then, it)| {
-            it.run() == reading.run() && reading.health.is_up() && at - *then <= WINDOW
-        });
+        self.window.retain(|(then, it)| it.run() == reading.run() && reading.health.is_up() && at - *then <= WINDOW);
         self.mark_venue(&reading, time_ms);
         let last = self.window.back();
         let point = last.map(|(then, last)| Point::between(last, &reading, at - *then));
         // The time axis must ascend, also after the host's clock was set back.
         self.points.retain(|point| point.time_ms < time_ms);
-        push(
-            &mut self.points,
-            Point {
-                time_ms,
-                ..point.unwrap_or_default()
-            },
-            POINTS_MAX,
-        );
+        push(&mut self.points, Point { time_ms, ..point.unwrap_or_default() }, POINTS_MAX);
         let earlier = self.window.front().map_or(&reading, |(_, it)| it);
         let recent = self.window.iter().rfind(|(then, _)| at - *then >= STALL);
         let warnings = self.warnings.iter().cloned().collect();
@@ -89,104 +80,51 @@ impl Sampler {
     }
 
     pub fn history(&self) -> History {
-        let column = |value: &dyn Fn(&Point) -> Option<u64>| {
-            self.points.iter().map(value).collect::<Vec<_>>()
-        };
-        let rate = |(at, (name, _)): (usize, &(&'static str, Id))| {
-            (*name, column(&|point| point.rates[at]))
-        };
+        let column = |value: &dyn Fn(&Point) -> Option<u64>| self.points.iter().map(value).collect::<Vec<_>>();
+        let rate = |(at, (name, _)): (usize, &(&'static str, Id))| (*name, column(&|point| point.rates[at]));
         let stage = |(at, name): (usize, &&str)| {
-            let [p50, p99, p999, max] =
-                std::array::from_fn(|i| column(&|point| point.latency[at][i]));
-            (
-                (*name).to_owned(),
-                Percentiles {
-                    p50,
-                    p99,
-                    p999,
-                    max,
-                },
-            )
+            let [p50, p99, p999, max] = std::array::from_fn(|i| column(&|point| point.latency[at][i]));
+            ((*name).to_owned(), Percentiles { p50, p99, p999, max })
         };
         let first_ms = self.points.front().map_or(0, |point| point.time_ms);
         History {
             time_ms: self.points.iter().map(|point| point.time_ms).collect(),
             latency: STAGES.iter().enumerate().map(stage).collect(),
             rates: RATES.iter().enumerate().map(rate).collect(),
-            markers: self
-                .markers
-                .iter()
-                .filter(|it| it.time_ms >= first_ms)
-                .cloned()
-                .collect(),
+            markers: self.markers.iter().filter(|it| it.time_ms >= first_ms).cloned().collect(),
         }
     }
 
     fn log(&mut self, reading: &Reading) {
-        if let Some(error) = reading
-            .error
-            .as_ref()
-            .filter(|_| reading.error != self.error)
-        {
-            tracing::warn!(
-                "the node counts as dead, because its metrics file cannot be read: {error}"
-            );
+        if let Some(error) = reading.error.as_ref().filter(|_| reading.error != self.error) {
+            tracing::warn!("the node counts as dead, because its metrics file cannot be read: {error}");
         }
         self.error.clone_from(&reading.error);
     }
 
     fn mark_process(&mut self, reading: &Reading, time_ms: u64) {
-        let is_new_run = reading
-            .run()
-            .is_some_and(|run| self.run.is_some_and(|(last, _)| last != run));
+        let is_new_run = reading.run().is_some_and(|run| self.run.is_some_and(|(last, _)| last != run));
         if is_new_run {
-            self.mark(
-                time_ms,
-                MarkerKind::Restart,
-                "this node restarted".to_owned(),
-            );
+            self.mark(time_ms, MarkerKind::Restart, "this node restarted".to_owned());
         } else if self.current().is_some() && !reading.health.is_up() {
-            self.mark(
-                time_ms,
-                MarkerKind::Down,
-                format!("this node is {}", reading.health.name()),
-            );
+            self.mark(time_ms, MarkerKind::Down, format!("this node is {}", reading.health.name()));
         }
     }
 
     fn mark_venue(&mut self, reading: &Reading, time_ms: u64) {
         if let Some(leader @ 1..) = reading.value(Id::LeaderId)
-            && self
-                .leader
-                .replace(leader)
-                .is_some_and(|last| last != leader)
+            && self.leader.replace(leader).is_some_and(|last| last != leader)
         {
             let term = reading.value(Id::Term).unwrap_or(0);
-            self.mark(
-                time_ms,
-                MarkerKind::Failover,
-                format!("node {leader} leads term {term}"),
-            );
+            self.mark(time_ms, MarkerKind::Failover, format!("node {leader} leads term {term}"));
         }
         // Before the node is ready, its gauges are not those of the recovered state.
         let Some((_, last)) = self.window.back().filter(|(_, it)| it.health.is_ready()) else {
             return;
         };
-        let switched = reading
-            .pairs(last, Id::FeatureActive)
-            .filter(|(now, before)| now.value != before.value);
+        let switched = reading.pairs(last, Id::FeatureActive).filter(|(now, before)| now.value != before.value);
         let mut texts: Vec<_> = switched
-            .map(|(now, _)| {
-                format!(
-                    "{} {}",
-                    now.label_value,
-                    if now.value == 0 {
-                        "reverted"
-                    } else {
-                        "activated"
-                    }
-                )
-            })
+            .map(|(now, _)| format!("{} {}", now.label_value, if now.value == 0 { "reverted" } else { "activated" }))
             .collect();
         if texts.is_empty() && reading.increase(last, Id::FeatureChanges) != 0 {
             texts.push("a feature's value changed".to_owned());
@@ -197,15 +135,7 @@ impl Sampler {
     }
 
     fn mark(&mut self, time_ms: u64, kind: MarkerKind, text: String) {
-        push(
-            &mut self.markers,
-            Marker {
-                time_ms,
-                kind,
-                text,
-            },
-            MARKERS_MAX,
-        );
+        push(&mut self.markers, Marker { time_ms, kind, text }, MARKERS_MAX);
     }
 
     /// Copies the new warnings, so that the last ones of a run are still shown after the restart.
@@ -213,20 +143,13 @@ impl Sampler {
         let Some(content) = &reading.content else {
             return;
         };
-        let mut seen = self
-            .run
-            .filter(|(run, _)| *run == content.run)
-            .map_or(0, |(_, number)| number);
+        let mut seen = self.run.filter(|(run, _)| *run == content.run).map_or(0, |(_, number)| number);
         for warning in &content.sample.warnings {
             if warning.number > seen {
                 seen = warning.number;
                 self.warnings.push_front(Warning {
                     time_ms: warning.time_ns / 1_000_000,
-                    level: if warning.severity == Severity::Error {
-                        "error"
-                    } else {
-                        "warn"
-                    },
+                    level: if warning.severity == Severity::Error { "error" } else { "warn" },
                     text: warning.text.clone(),
                 });
             }
@@ -244,11 +167,7 @@ impl Point {
             let added = now.latency_since(last, STAGES[at]);
             QUANTILES.map(|quantile| added.as_ref()?.quantile_ns(quantile))
         };
-        Self {
-            time_ms: 0,
-            rates: RATES.map(|(_, id)| Some(rate(id))),
-            latency: std::array::from_fn(latency),
-        }
+        Self { time_ms: 0, rates: RATES.map(|(_, id)| Some(rate(id))), latency: std::array::from_fn(latency) }
     }
 }
 
@@ -264,25 +183,16 @@ fn node(now: &Reading, earlier: &Reading) -> Node {
         role: now.role().map(str::to_owned),
         term: now.value(Id::Term),
         leader: now.value(Id::LeaderId).filter(|id| *id != 0),
-        rejects: rejects
-            .map(|(reason, count)| (reason.to_owned(), count))
-            .collect(),
+        rejects: rejects.map(|(reason, count)| (reason.to_owned(), count)).collect(),
         ..Node::default()
     };
-    for metric in now
-        .metrics()
-        .iter()
-        .filter(|it| it.metric_type != MetricType::Histogram)
-    {
+    for metric in now.metrics().iter().filter(|it| it.metric_type != MetricType::Histogram) {
         for series in &metric.series {
             let (name, value) = (metric.name.clone(), in_base_unit(metric, series.value));
             if metric.label.is_empty() {
                 node.values.insert(name, value);
             } else {
-                node.families
-                    .entry(name)
-                    .or_default()
-                    .insert(series.label_value.clone(), value);
+                node.families.entry(name).or_default().insert(series.label_value.clone(), value);
             }
         }
     }
@@ -305,11 +215,7 @@ mod tests {
     use lockstep_runtime::histogram;
 
     fn dead() -> Reading {
-        Reading {
-            health: Health::Dead,
-            content: None,
-            error: None,
-        }
+        Reading { health: Health::Dead, content: None, error: None }
     }
 
     #[test]
@@ -333,29 +239,16 @@ mod tests {
         add(first.read());
         counters.counter(Id::FeatureChanges).add(1);
         add(first.read());
-        add(Reading {
-            health: Health::Dead,
-            ..first.read()
-        });
+        add(Reading { health: Health::Dead, ..first.read() });
         next.counters.counter(Id::LeaderId).set(2);
         next.counters.counter(Id::Term).set(5);
         next.counters.warnings().push(0, Severity::Warning, "new");
         add(next.read());
 
         let history = sampler.history();
-        assert_eq!(
-            history.rates["trades"],
-            [None, Some(5), Some(0), None, None]
-        );
-        assert_eq!(
-            history.latency["total"].max,
-            [None, Some(1024), None, None, None]
-        );
-        let markers: Vec<_> = history
-            .markers
-            .iter()
-            .map(|it| (it.time_ms, it.text.as_str()))
-            .collect();
+        assert_eq!(history.rates["trades"], [None, Some(5), Some(0), None, None]);
+        assert_eq!(history.latency["total"].max, [None, Some(1024), None, None, None]);
+        let markers: Vec<_> = history.markers.iter().map(|it| (it.time_ms, it.text.as_str())).collect();
         let expected = [
             (2000, "work_max activated"),
             (3000, "a feature's value changed"),
@@ -365,12 +258,7 @@ mod tests {
         ];
         assert_eq!(markers, expected);
         let warnings = &sampler.node.data().unwrap().warnings;
-        assert!(
-            warnings
-                .iter()
-                .map(|it| (it.level, it.text.as_str()))
-                .eq([("warn", "new"), ("error", "<b>old")])
-        );
+        assert!(warnings.iter().map(|it| (it.level, it.text.as_str())).eq([("warn", "new"), ("error", "<b>old")]));
     }
 
     /// Regression: a single node whose disk hung was shown as healthy, because its threads still ran.

@@ -82,18 +82,10 @@ impl Catalog {
     }
 
     /// Replaces the definitions. Returns the products that no longer exist, which still have their subscribers.
-    pub fn define(
-        &mut self,
-        mut instruments: Vec<InstrumentReference>,
-        cx: Context<'_>,
-    ) -> Vec<Product> {
+    pub fn define(&mut self, mut instruments: Vec<InstrumentReference>, cx: Context<'_>) -> Vec<Product> {
         self.flush(cx);
         let key = |it: &Definition| (it.reference.instrument, it.id.clone());
-        let mut old: HashMap<_, _> = self
-            .products
-            .drain(..)
-            .map(|it| (key(&it.definition), it))
-            .collect();
+        let mut old: HashMap<_, _> = self.products.drain(..).map(|it| (key(&it.definition), it)).collect();
         self.by_id.clear();
         self.by_symbol.clear();
         instruments.sort_by_key(|it| it.instrument);
@@ -150,8 +142,7 @@ impl Catalog {
             let product = &mut self.products[at];
             let subscriber_count = product.awaits_snapshot() as u64;
             let level_count = product.send_snapshots(cx) as u64;
-            self.snapshots_paused_until_ns +=
-                level_count * LEVEL_PAUSE_NS + subscriber_count * SUBSCRIBER_PAUSE_NS;
+            self.snapshots_paused_until_ns += level_count * LEVEL_PAUSE_NS + subscriber_count * SUBSCRIBER_PAUSE_NS;
             if product.awaits_snapshot() == 0 {
                 self.awaiting_snapshot.remove(&at);
             }
@@ -160,12 +151,7 @@ impl Catalog {
     }
 }
 
-fn redefine(
-    mut product: Product,
-    definition: Definition,
-    has_gap: bool,
-    cx: Context<'_>,
-) -> Product {
+fn redefine(mut product: Product, definition: Definition, has_gap: bool, cx: Context<'_>) -> Product {
     let identity = |it: &Definition| (it.reference.stock, it.units());
     // ITCH announced the new symbol or scale earlier, and the instrument's messages since then were skipped.
     let was_skipped = identity(&product.definition) != identity(&definition);

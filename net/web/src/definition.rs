@@ -52,14 +52,9 @@ impl Definition {
         let mut id = name.unwrap_or_default();
         if !id.contains('-') {
             id.push('-');
-            id += text(&reference.quote_currency)
-                .as_deref()
-                .unwrap_or(NO_CURRENCY);
+            id += text(&reference.quote_currency).as_deref().unwrap_or(NO_CURRENCY);
         }
-        Self {
-            id,
-            reference: *reference,
-        }
+        Self { id, reference: *reference }
     }
 
     /// Whether the instrument in the book has this symbol and scale. ITCH announces a change before the reference data does.
@@ -91,9 +86,7 @@ impl Definition {
         let is_retired = reference.retired == b'Y';
         let [base, quote] = self.currencies();
         let bands = reference.tick_bands.0.iter().take_while(|band| band.1 != 0);
-        let bands: Vec<_> = bands
-            .map(|&(from, tick)| [units.price(from), units.price(tick)])
-            .collect();
+        let bands: Vec<_> = bands.map(|&(from, tick)| [units.price(from), units.price(tick)]).collect();
         json!({
             "id": self.id,
             "display_name": self.id,

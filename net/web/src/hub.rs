@@ -61,10 +61,7 @@ impl Market {
 
 impl Hub {
     pub fn new(limits: Limits) -> Self {
-        Self {
-            limits,
-            ..Self::default()
-        }
+        Self { limits, ..Self::default() }
     }
 
     /// Applies an event of an ITCH subscription with reference data.
@@ -86,13 +83,8 @@ impl Hub {
     fn apply_event(&mut self, event: &FeedEvent<'_>, now: Now) -> Result<(), HubError> {
         let stream = &mut self.market.stream;
         match *event {
-            FeedEvent::Reset {
-                session,
-                next_number,
-            } => self.reset(session, next_number, now),
-            FeedEvent::Snapshot(payload) => {
-                stream.time_ns = self.market.book.apply(payload)?.header.time_ns
-            }
+            FeedEvent::Reset { session, next_number } => self.reset(session, next_number, now),
+            FeedEvent::Snapshot(payload) => stream.time_ns = self.market.book.apply(payload)?.header.time_ns,
             FeedEvent::Message { number, payload } => {
                 if stream.accept(number, payload, now) {
                     self.apply_message(payload, now)?;
@@ -100,10 +92,7 @@ impl Hub {
                     return Err(HubError::Overflow);
                 }
             }
-            FeedEvent::ReferenceData {
-                next_number,
-                instruments,
-            } => {
+            FeedEvent::ReferenceData { next_number, instruments } => {
                 stream.handle_reference_data(next_number, instruments);
                 self.apply_reference_data(now);
                 while let Some(payload) = self.market.stream.release() {
@@ -134,14 +123,7 @@ impl Hub {
         let is_continuous = self.market.stream.reset(session, next_number);
         self.market.book = Book::default();
         let cx = self.market.context(now);
-        self.catalog.handle_reset(
-            is_continuous,
-            Context {
-                itch_number,
-                time,
-                ..cx
-            },
-        );
+        self.catalog.handle_reset(is_continuous, Context { itch_number, time, ..cx });
     }
 
     /// There is no book between sessions, as in GLIMPSE. Without one, every product counts as halted.
@@ -156,8 +138,7 @@ impl Hub {
     fn apply_message(&mut self, payload: &[u8], now: Now) -> Result<(), BookError> {
         let update = self.market.book.apply(payload)?;
         self.market.stream.time_ns = update.header.time_ns;
-        self.catalog
-            .handle_update(&update, payload, self.market.context(now));
+        self.catalog.handle_update(&update, payload, self.market.context(now));
         self.apply_reference_data(now);
         Ok(())
     }
@@ -170,14 +151,8 @@ impl Hub {
         let cx = self.market.context(now);
         for product in self.catalog.define(instruments, cx) {
             for (channel, id) in product.subscriptions() {
-                let subscriber = self
-                    .subscribers
-                    .by_id
-                    .get_mut(&id)
-                    .expect("a disconnect unsubscribes");
-                subscriber
-                    .subscriptions
-                    .remove(&(channel, product.definition.id.clone()));
+                let subscriber = self.subscribers.by_id.get_mut(&id).expect("a disconnect unsubscribes");
+                subscriber.subscriptions.remove(&(channel, product.definition.id.clone()));
             }
             product.end(cx);
         }
@@ -192,8 +167,7 @@ impl Hub {
         }
         if now_ns >= self.next_tick_ns {
             self.next_tick_ns = now_ns + TICK_NS;
-            self.subscribers
-                .limit_memory(cx.memory, self.limits.memory_bytes_max);
+            self.subscribers.limit_memory(cx.memory, self.limits.memory_bytes_max);
             if self.market.stream.is_live(now) {
                 self.catalog.send_snapshots(cx);
                 if now_ns >= self.next_heartbeat_ns {
@@ -202,11 +176,7 @@ impl Hub {
                 }
             }
         }
-        let flush_ns = if self.catalog.needs_flush() {
-            self.next_flush_ns
-        } else {
-            u64::MAX
-        };
+        let flush_ns = if self.catalog.needs_flush() { self.next_flush_ns } else { u64::MAX };
         Duration::from_nanos(flush_ns.min(self.next_tick_ns) - now_ns)
     }
 
@@ -218,33 +188,20 @@ impl Hub {
     pub fn disconnect(&mut self, id: SubscriberId) {
         let subscriber = self.subscribers.by_id.remove(&id);
         for (channel, product) in subscriber.into_iter().flat_map(|it| it.subscriptions) {
-            self.catalog
-                .change(&product, |product| product.unsubscribe(channel, id));
+            self.catalog.change(&product, |product| product.unsubscribe(channel, id));
         }
     }
 
     /// Responds to the result of [`Request::parse`], with `subscriptions` or `error`.
-    pub fn handle_request(
-        &mut self,
-        id: SubscriberId,
-        request: Result<Request, RequestError>,
-        now: Now,
-    ) {
+    pub fn handle_request(&mut self, id: SubscriberId, request: Result<Request, RequestError>, now: Now) {
         let (message, result) = match request {
-            Ok(Request::Subscribe(pairs)) => {
-                ("Failed to subscribe", self.subscribe(id, pairs, now))
-            }
-            Ok(Request::Unsubscribe(pairs)) => {
-                ("Failed to unsubscribe", self.unsubscribe(id, &pairs, now))
-            }
+            Ok(Request::Subscribe(pairs)) => ("Failed to subscribe", self.subscribe(id, pairs, now)),
+            Ok(Request::Unsubscribe(pairs)) => ("Failed to unsubscribe", self.unsubscribe(id, &pairs, now)),
             Err(error) => ("Invalid request", Err(error)),
         };
         if let (Err(error), Some(subscriber)) = (result, self.subscribers.by_id.get(&id)) {
             let reason = error.to_string();
-            let text = self
-                .market
-                .memory
-                .serialise(&Response::Error { message, reason });
+            let text = self.market.memory.serialise(&Response::Error { message, reason });
             subscriber.outbox.push(&text, now.monotonic_ns);
         }
     }
@@ -267,9 +224,7 @@ impl Hub {
         let (cx, is_live) = (self.market.context(now), self.market.stream.is_live(now));
         subscriber.send_subscriptions(cx.memory, now);
         for (channel, product) in pairs {
-            self.catalog.change(&product, |it| {
-                it.subscribe(channel, id, &subscriber.outbox, is_live, cx)
-            });
+            self.catalog.change(&product, |it| it.subscribe(channel, id, &subscriber.outbox, is_live, cx));
         }
         Ok(())
     }
@@ -288,17 +243,13 @@ impl Hub {
             pairs.contains(&(*channel, None)) || pairs.contains(&(*channel, Some(product.clone())))
         };
         for (channel, product) in subscriber.subscriptions.extract_if(.., is_named) {
-            self.catalog
-                .change(&product, |it| it.unsubscribe(channel, id));
+            self.catalog.change(&product, |it| it.unsubscribe(channel, id));
         }
         subscriber.send_subscriptions(&self.market.memory, now);
         Ok(())
     }
 
-    fn check_products<'a>(
-        &self,
-        mut ids: impl Iterator<Item = &'a String>,
-    ) -> Result<(), RequestError> {
+    fn check_products<'a>(&self, mut ids: impl Iterator<Item = &'a String>) -> Result<(), RequestError> {
         match ids.find(|id| self.catalog.get(id).is_none()) {
             None => Ok(()),
             Some(id) if self.has_reference_data => Err(RequestError::Product(id.clone())),
@@ -308,9 +259,7 @@ impl Hub {
 
     pub(crate) fn close_all(&mut self) {
         for subscriber in self.subscribers.by_id.values() {
-            subscriber
-                .outbox
-                .close(close_code::GOING_AWAY, "the server is stopping".to_owned());
+            subscriber.outbox.close(close_code::GOING_AWAY, "the server is stopping".to_owned());
         }
     }
 
@@ -346,8 +295,7 @@ impl Hub {
 
     pub(crate) fn copy_book(&mut self, id: &str, depth: usize, now: Now) -> Option<BookCopy> {
         let cx = self.market.context(now);
-        self.catalog
-            .change(id, |product| product.copy_book(depth, cx))
+        self.catalog.change(id, |product| product.copy_book(depth, cx))
     }
 }
 

@@ -16,11 +16,7 @@ pub struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self {
-            connections_max: 2048,
-            backlog_bytes_max: 4 << 20,
-            memory_bytes_max: 256 << 20,
-        }
+        Self { connections_max: 2048, backlog_bytes_max: 4 << 20, memory_bytes_max: 256 << 20 }
     }
 }
 
@@ -37,9 +33,6 @@ impl Now {
     pub fn read() -> Self {
         static START: LazyLock<Instant> = LazyLock::new(Instant::now);
         let unix = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        Self {
-            monotonic_ns: START.elapsed().as_nanos() as u64,
-            unix_ns: unix.as_nanos() as u64,
-        }
+        Self { monotonic_ns: START.elapsed().as_nanos() as u64, unix_ns: unix.as_nanos() as u64 }
     }
 }

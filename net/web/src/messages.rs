@@ -60,10 +60,7 @@ impl Match {
     pub fn new(trade: &Trade, units: Units) -> Self {
         Self {
             trade_id: trade.match_number,
-            maker_order_id: trade
-                .maker
-                .map_or(0, |(reference, _)| reference)
-                .to_string(),
+            maker_order_id: trade.maker.map_or(0, |(reference, _)| reference).to_string(),
             taker_order_id: "0",
             side: trade.maker.map(|(_, is_buy)| side(is_buy)),
             price: units.price(trade.price),
@@ -95,13 +92,8 @@ pub(crate) struct Ticker {
 #[derive(Serialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub(crate) enum Response<'a> {
-    Subscriptions {
-        channels: Vec<Subscription<'a>>,
-    },
-    Error {
-        message: &'static str,
-        reason: String,
-    },
+    Subscriptions { channels: Vec<Subscription<'a>> },
+    Error { message: &'static str, reason: String },
 }
 
 #[derive(Serialize)]

@@ -103,12 +103,7 @@ struct Entry {
 
 impl Outbox {
     pub(crate) fn new(backlog_bytes_max: usize) -> Self {
-        Self {
-            backlog_bytes_max,
-            queue: Mutex::default(),
-            filled: Notify::new(),
-            closed: Notify::new(),
-        }
+        Self { backlog_bytes_max, queue: Mutex::default(), filled: Notify::new(), closed: Notify::new() }
     }
 
     /// Appends a message, or closes the queue if its backlog would exceed the limit.
@@ -119,9 +114,7 @@ impl Outbox {
             return self.append(queue, text, false, now_ns);
         }
         drop(queue);
-        let reason = format!(
-            "slow consumer: over {limit} bytes are unsent; read faster or subscribe to less"
-        );
+        let reason = format!("slow consumer: over {limit} bytes are unsent; read faster or subscribe to less");
         self.close(close_code::POLICY_VIOLATION, reason);
     }
 
@@ -162,11 +155,7 @@ impl Outbox {
         debug_assert!(reason.len() <= 123, "RFC 6455 limits a control frame");
         let mut queue = self.lock();
         if !queue.is_closed {
-            *queue = Queue {
-                control: Some(Frame::Close { code, reason }),
-                is_closed: true,
-                ..Queue::default()
-            };
+            *queue = Queue { control: Some(Frame::Close { code, reason }), is_closed: true, ..Queue::default() };
             self.filled.notify_one();
             self.closed.notify_one();
         }
@@ -206,11 +195,7 @@ impl Outbox {
                 fragment
             };
             taken_bytes += bytes.len();
-            frames.push(Frame::Text {
-                bytes,
-                is_first,
-                is_last,
-            });
+            frames.push(Frame::Text { bytes, is_first, is_last });
         }
         if queue.entries.is_empty() {
             queue.entries.shrink_to(64);
@@ -234,11 +219,7 @@ impl Outbox {
 
 impl Queue {
     fn backlog_bytes(&mut self, is_snapshot: bool) -> &mut usize {
-        if is_snapshot {
-            &mut self.snapshot_bytes
-        } else {
-            &mut self.other_bytes
-        }
+        if is_snapshot { &mut self.snapshot_bytes } else { &mut self.other_bytes }
     }
 
     fn pop(&mut self) -> Bytes {

@@ -73,9 +73,7 @@ impl Product {
     }
 
     fn levels<'a>(&self, book: &'a Book, side: Side) -> impl Iterator<Item = Level> + use<'a> {
-        self.instrument(book)
-            .into_iter()
-            .flat_map(move |it| it.levels(side))
+        self.instrument(book).into_iter().flat_map(move |it| it.levels(side))
     }
 
     /// Adds a subscriber and sends it the channel's first message. That of level 2 follows in [`Self::send_snapshots`].
@@ -91,22 +89,12 @@ impl Product {
             self.awaiting_snapshot.insert(id, Arc::clone(outbox));
             return;
         }
-        self.topics[channel as usize]
-            .subscribers
-            .insert(id, Arc::clone(outbox));
+        self.topics[channel as usize].subscribers.insert(id, Arc::clone(outbox));
         let text = match (channel, self.trades.last()) {
             (Channel::Matches, Some(trade)) => {
                 let body = Body::LastMatch(Match::new(trade, self.definition.units()));
                 let (itch_number, time) = (trade.itch_number, Time(trade.time));
-                self.serialise(
-                    channel,
-                    body,
-                    Context {
-                        itch_number,
-                        time,
-                        ..cx
-                    },
-                )
+                self.serialise(channel, body, Context { itch_number, time, ..cx })
             }
             (Channel::Ticker, _) if is_live => {
                 let body = Body::Ticker(Box::new(self.ticker(cx.book, cx.now)));
@@ -135,18 +123,14 @@ impl Product {
                 match_number: trade.match_number.0,
                 price: trade.price.0,
                 size: trade.quantity,
-                maker: trade
-                    .maker
-                    .map(|(order, side)| (order.0, side == Side::Buy)),
+                maker: trade.maker.map(|(order, side)| (order.0, side == Side::Buy)),
                 is_auction: update.message_type == CrossTrade::TYPE,
                 time: cx.time.0,
                 itch_number: cx.itch_number,
             };
             self.trades.push(trade);
             self.has_traded = true;
-            self.publish(Channel::Matches, cx, |it| {
-                Body::Match(Match::new(&trade, it.definition.units()))
-            });
+            self.publish(Channel::Matches, cx, |it| Body::Match(Match::new(&trade, it.definition.units())));
         }
     }
 
@@ -164,30 +148,20 @@ impl Product {
         let (changes, units) = (std::mem::take(&mut self.changes), self.definition.units());
         if !changes.is_empty() {
             // Removals go first, so that a client that applies the changes one by one never sees a crossed book.
-            let (removed, others) = (
-                changes.iter().filter(|it| *it.1 == 0),
-                changes.iter().filter(|it| *it.1 != 0),
-            );
-            let changes = (removed.chain(others)).map(|(&(is_bid, price), &size)| {
-                (side(is_bid), units.price(price), units.size(size))
-            });
-            self.publish(Channel::Level2, cx, |_| Body::L2update {
-                changes: changes.collect(),
-            });
+            let (removed, others) = (changes.iter().filter(|it| *it.1 == 0), changes.iter().filter(|it| *it.1 != 0));
+            let changes = (removed.chain(others))
+                .map(|(&(is_bid, price), &size)| (side(is_bid), units.price(price), units.size(size)));
+            self.publish(Channel::Level2, cx, |_| Body::L2update { changes: changes.collect() });
         }
         if std::mem::take(&mut self.has_traded) {
-            self.publish(Channel::Ticker, cx, |it| {
-                Body::Ticker(Box::new(it.ticker(cx.book, cx.now)))
-            });
+            self.publish(Channel::Ticker, cx, |it| Body::Ticker(Box::new(it.ticker(cx.book, cx.now))));
         }
     }
 
     pub fn send_heartbeat(&mut self, cx: Context<'_>) {
         let last_trade_id = self.trades.last().map_or(0, |trade| trade.match_number);
         let time = Time(cx.now.unix_ns);
-        self.publish(Channel::Heartbeat, Context { time, ..cx }, |_| {
-            Body::Heartbeat { last_trade_id }
-        });
+        self.publish(Channel::Heartbeat, Context { time, ..cx }, |_| Body::Heartbeat { last_trade_id });
     }
 
     pub fn awaits_snapshot(&self) -> usize {
@@ -196,9 +170,7 @@ impl Product {
 
     /// Sends one snapshot to all that await it and can take it. Returns the number of levels that it has serialised.
     pub fn send_snapshots(&mut self, cx: Context<'_>) -> usize {
-        let ready = self
-            .awaiting_snapshot
-            .extract_if(.., |_, outbox| outbox.accepts_snapshot());
+        let ready = self.awaiting_snapshot.extract_if(.., |_, outbox| outbox.accepts_snapshot());
         let ready: Vec<_> = ready.collect();
         if ready.is_empty() {
             return 0;
@@ -207,17 +179,13 @@ impl Product {
         let units = self.definition.units();
         let [bids, asks] = [Side::Buy, Side::Sell].map(|side| {
             let levels = self.levels(cx.book, side);
-            levels
-                .map(|it| [units.price(it.price.0), units.size(it.quantity)])
-                .collect::<Vec<_>>()
+            levels.map(|it| [units.price(it.price.0), units.size(it.quantity)]).collect::<Vec<_>>()
         });
         let level_count = bids.len() + asks.len();
         let text = self.serialise(Channel::Level2, Body::Snapshot { bids, asks }, cx);
         for (id, outbox) in ready {
             outbox.push_snapshot(&text, cx.now.monotonic_ns);
-            self.topics[Channel::Level2 as usize]
-                .subscribers
-                .insert(id, outbox);
+            self.topics[Channel::Level2 as usize].subscribers.insert(id, outbox);
         }
         level_count
     }
@@ -251,10 +219,7 @@ impl Product {
         for channel in Channel::ALL {
             self.publish(channel, cx, |it| Body::Error {
                 message: "Subscription ended",
-                reason: format!(
-                    "{} was deleted or renamed; GET /products lists the products",
-                    it.definition.id
-                ),
+                reason: format!("{} was deleted or renamed; GET /products lists the products", it.definition.id),
                 channel,
             });
         }
@@ -262,16 +227,8 @@ impl Product {
 
     /// The subscribers of every channel.
     pub fn subscriptions(&self) -> impl Iterator<Item = (Channel, SubscriberId)> {
-        let ids = |channel: Channel| {
-            self.topics[channel as usize]
-                .subscribers
-                .keys()
-                .map(move |id| (channel, *id))
-        };
-        let waiting = self
-            .awaiting_snapshot
-            .keys()
-            .map(|id| (Channel::Level2, *id));
+        let ids = |channel: Channel| self.topics[channel as usize].subscribers.keys().map(move |id| (channel, *id));
+        let waiting = self.awaiting_snapshot.keys().map(|id| (Channel::Level2, *id));
         Channel::ALL.into_iter().flat_map(ids).chain(waiting)
     }
 
@@ -283,9 +240,7 @@ impl Product {
             trade_id: last.map(|it| it.match_number),
             price: last.map(|it| units.price(it.price)),
             last_size: last.map(|it| units.size(it.size)),
-            side: last
-                .and_then(|it| it.maker)
-                .map(|(_, is_buy)| side(!is_buy)),
+            side: last.and_then(|it| it.maker).map(|(_, is_buy)| side(!is_buy)),
             best_bid: bid.map(|it| units.price(it.price.0)),
             best_bid_size: bid.map(|it| units.size(it.quantity)),
             best_ask: ask.map(|it| units.price(it.price.0)),
@@ -304,15 +259,7 @@ impl Product {
         let units = self.definition.units();
         let [bids, asks] = [Side::Buy, Side::Sell].map(|side| {
             let levels = self.levels(cx.book, side).take(depth);
-            levels
-                .map(|it| {
-                    (
-                        units.price(it.price.0),
-                        units.size(it.quantity),
-                        it.order_count,
-                    )
-                })
-                .collect()
+            levels.map(|it| (units.price(it.price.0), units.size(it.quantity), it.order_count)).collect()
         });
         BookCopy {
             bids,

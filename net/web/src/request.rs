@@ -57,9 +57,7 @@ pub enum RequestError {
     NoChannel,
     #[error("`product_ids` is empty; name at least one product for each channel")]
     NoProduct,
-    #[error(
-        "a connection has at most {SUBSCRIPTIONS_MAX} pairs of channel and product; open another"
-    )]
+    #[error("a connection has at most {SUBSCRIPTIONS_MAX} pairs of channel and product; open another")]
     TooMany,
     #[error("no reference data has arrived from the venue yet; retry when GET /ready succeeds")]
     NotReady,
@@ -81,10 +79,7 @@ enum Action {
 }
 
 #[derive(Deserialize)]
-#[serde(
-    untagged,
-    expecting = "a channel must be a name, or an object with `name` and `product_ids`"
-)]
+#[serde(untagged, expecting = "a channel must be a name, or an object with `name` and `product_ids`")]
 enum ChannelText {
     Name(String),
     Object {
@@ -97,8 +92,8 @@ enum ChannelText {
 impl Request {
     /// Accepts any bytes. The request's `product_ids` apply to every channel, in addition to the channel's own.
     pub fn parse(bytes: &[u8]) -> Result<Self, RequestError> {
-        let text: Text = serde_json::from_slice(bytes)
-            .map_err(|error| RequestError::Malformed(echo(&error.to_string())))?;
+        let text: Text =
+            serde_json::from_slice(bytes).map_err(|error| RequestError::Malformed(echo(&error.to_string())))?;
         if text.channels.is_empty() {
             return Err(RequestError::NoChannel);
         }
@@ -106,9 +101,7 @@ impl Request {
         for channel in &text.channels {
             let (channel, own) = match channel {
                 ChannelText::Name(name) => (Channel::parse(name)?, &[][..]),
-                ChannelText::Object { name, product_ids } => {
-                    (Channel::parse(name)?, &product_ids[..])
-                }
+                ChannelText::Object { name, product_ids } => (Channel::parse(name)?, &product_ids[..]),
             };
             let count = text.product_ids.len() + own.len();
             if pairs.len() + count.max(1) > SUBSCRIPTIONS_MAX {

@@ -61,10 +61,7 @@ struct Failure(StatusCode, String);
 type Reply = Result<Json, Failure>;
 
 pub(crate) fn router(hub: &SharedHub, websockets_max: u32) -> Router {
-    let builder = Builder {
-        next_build: Instant::now(),
-        built: HashMap::new(),
-    };
+    let builder = Builder { next_build: Instant::now(), built: HashMap::new() };
     let api = Api {
         hub: hub.clone(),
         memory: Memory::default(),
@@ -82,12 +79,7 @@ pub(crate) fn router(hub: &SharedHub, websockets_max: u32) -> Router {
         .route("/products/{id}/book", get(book))
         .route("/products/{id}/ticker", get(ticker))
         .route("/products/{id}/trades", get(trades))
-        .fallback(async || {
-            Failure(
-                StatusCode::NOT_FOUND,
-                "no such path; REST begins at /products".to_owned(),
-            )
-        })
+        .fallback(async || Failure(StatusCode::NOT_FOUND, "no such path; REST begins at /products".to_owned()))
         .with_state(api)
 }
 
@@ -96,11 +88,8 @@ async fn upgrade(
     Extension(permit): Extension<ConnectionPermit>,
     mut request: Request,
 ) -> Result<Response, Failure> {
-    let response = create_response_with_body(&request, Body::empty).map_err(|error| {
-        bad_request(format!(
-            "/ is the WebSocket endpoint, and REST begins at /products: {error}"
-        ))
-    })?;
+    let response = create_response_with_body(&request, Body::empty)
+        .map_err(|error| bad_request(format!("/ is the WebSocket endpoint, and REST begins at /products: {error}")))?;
     let slot = Arc::clone(&api.websockets).try_acquire_owned();
     let slot = slot.map_err(|_| unavailable("too many WebSocket connections"))?;
     let upgrade = hyper::upgrade::on(&mut request);
@@ -135,9 +124,7 @@ async fn products(State(api): State<Api>) -> Reply {
 async fn product(State(api): State<Api>, Path(id): Path<String>) -> Reply {
     let hub = api.hub.lock();
     let product = find(&hub, &id)?;
-    Ok(Json::of(
-        &product.definition.json(product.state(hub.book())),
-    ))
+    Ok(Json::of(&product.definition.json(product.state(hub.book()))))
 }
 
 #[derive(Deserialize)]
@@ -153,9 +140,7 @@ async fn book(
     match query?.level.unwrap_or(1) {
         1 => Ok(Json(api.book(&id, 1)?)),
         2 => api.large(Large::Book(id)).await,
-        level => Err(bad_request(format!(
-            "level {level} is not served; use 1 or 2"
-        ))),
+        level => Err(bad_request(format!("level {level} is not served; use 1 or 2"))),
     }
 }
 
@@ -194,9 +179,7 @@ async fn trades(
     let Query(query) = query?;
     let limit = query.limit.unwrap_or(TRADES_DEFAULT);
     if !(1..=TRADES_MAX).contains(&limit) {
-        return Err(bad_request(format!(
-            "limit {limit} is outside 1 to {TRADES_MAX}"
-        )));
+        return Err(bad_request(format!("limit {limit} is outside 1 to {TRADES_MAX}")));
     }
     api.check_memory()?;
     let hub = api.hub.lock();
@@ -205,11 +188,7 @@ async fn trades(
     let units = product.definition.units();
     let mut page: Vec<_> = (product.trades.newest_first().copied())
         .filter(|trade| query.after.is_none_or(|after| trade.match_number < after))
-        .filter(|trade| {
-            query
-                .before
-                .is_none_or(|before| trade.match_number > before)
-        })
+        .filter(|trade| query.before.is_none_or(|before| trade.match_number > before))
         .collect();
     drop(hub);
     if query.before.is_some() {
@@ -251,8 +230,7 @@ impl Api {
             }
             Ok(Json(text))
         });
-        task.await
-            .unwrap_or_else(|_| Err(unavailable("the server is stopping")))
+        task.await.unwrap_or_else(|_| Err(unavailable("the server is stopping")))
     }
 
     fn build(&self, what: &Large) -> Result<Bytes, Failure> {
@@ -265,21 +243,11 @@ impl Api {
         let products: Vec<_> = hub.products().map(copy).collect();
         drop(hub);
         let list: Value = if *what == Large::Products {
-            products
-                .iter()
-                .map(|(product, state)| product.json(*state))
-                .collect()
+            products.iter().map(|(product, state)| product.json(*state)).collect()
         } else {
-            let codes = products
-                .iter()
-                .flat_map(|(product, _)| product.currencies());
-            let currency =
-                |code| json!({ "id": code, "name": code, "status": "online", "details": {} });
-            codes
-                .collect::<BTreeSet<_>>()
-                .iter()
-                .map(currency)
-                .collect()
+            let codes = products.iter().flat_map(|(product, _)| product.currencies());
+            let currency = |code| json!({ "id": code, "name": code, "status": "online", "details": {} });
+            codes.collect::<BTreeSet<_>>().iter().map(currency).collect()
         };
         Ok(self.memory.serialise(&list))
     }
@@ -304,8 +272,7 @@ impl Api {
 fn find<'a>(hub: &'a Hub, id: &str) -> Result<&'a Product, Failure> {
     check_ready(hub)?;
     let unknown = || RequestError::Product(echo(id)).to_string();
-    hub.product(id)
-        .ok_or_else(|| Failure(StatusCode::NOT_FOUND, unknown()))
+    hub.product(id).ok_or_else(|| Failure(StatusCode::NOT_FOUND, unknown()))
 }
 
 fn check_ready(hub: &Hub) -> Result<(), Failure> {
@@ -318,9 +285,7 @@ fn check_ready(hub: &Hub) -> Result<(), Failure> {
 fn check_live(hub: &Hub) -> Result<(), Failure> {
     check_ready(hub)?;
     if !hub.is_live(Now::read()) {
-        return Err(unavailable(
-            "the market data is stale: no upstream node is live",
-        ));
+        return Err(unavailable("the market data is stale: no upstream node is live"));
     }
     Ok(())
 }

@@ -74,13 +74,7 @@ impl Server {
     ) -> io::Result<Self> {
         let router = application(rest::router(hub, hub.connections_max() / 4));
         let mut runtime = Builder::new_multi_thread();
-        Self::launch(
-            runtime.worker_threads(2),
-            address,
-            hub,
-            router,
-            Overload::Evict,
-        )
+        Self::launch(runtime.worker_threads(2), address, hub, router, Overload::Evict)
     }
 
     fn launch(
@@ -95,13 +89,7 @@ impl Server {
         let address = listener.local_addr()?;
         let permits = Arc::new(Semaphore::new(hub.connections_max() as usize));
         let acceptor = runtime.spawn(accept(listener, router, Arc::clone(&permits), overload));
-        Ok(Self {
-            runtime,
-            address,
-            hub: hub.clone(),
-            permits,
-            acceptor,
-        })
+        Ok(Self { runtime, address, hub: hub.clone(), permits, acceptor })
     }
 
     pub fn address(&self) -> SocketAddr {
@@ -132,12 +120,7 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(LISTEN_BACKLOG)
 }
 
-async fn accept(
-    listener: TcpListener,
-    router: Router,
-    permits: Arc<Semaphore>,
-    overload: Overload,
-) {
+async fn accept(listener: TcpListener, router: Router, permits: Arc<Semaphore>, overload: Overload) {
     let mut evictable = VecDeque::new();
     let mut warnings = Bucket::new(1, 10_000_000_000);
     let mut warn = |what: &dyn std::fmt::Display| {
@@ -191,9 +174,7 @@ fn victim<T>(connections: &VecDeque<(IpAddr, T)>) -> Option<usize> {
         *counts.entry(source).or_insert(0_usize) += 1;
     }
     let most = counts.values().max()?;
-    connections
-        .iter()
-        .position(|(source, _)| counts[source] == *most)
+    connections.iter().position(|(source, _)| counts[source] == *most)
 }
 
 async fn serve(stream: TcpStream, router: Router, permit: ConnectionPermit) {
@@ -227,14 +208,7 @@ mod tests {
 
     #[test]
     fn source_with_the_most_connections_loses_its_oldest() {
-        let among = |hosts: &[u8]| {
-            victim(
-                &hosts
-                    .iter()
-                    .map(|host| (IpAddr::from([10, 0, 0, *host]), ()))
-                    .collect(),
-            )
-        };
+        let among = |hosts: &[u8]| victim(&hosts.iter().map(|host| (IpAddr::from([10, 0, 0, *host]), ())).collect());
         assert_eq!(among(&[1, 2, 3, 2]), Some(1));
         assert_eq!(among(&[3, 1, 2]), Some(0));
         assert_eq!(among(&[]), None);

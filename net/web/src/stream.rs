@@ -57,17 +57,11 @@ impl Stream {
             _ if session == self.session => next_number == self.next_number,
             // Unless a node has named the new session as the next one, `Stale` has replaced this status.
             Status::Ended(end) => {
-                (end, next_number) == (self.next_number, 1)
-                    && timeline(&session) == timeline(&self.session)
+                (end, next_number) == (self.next_number, 1) && timeline(&session) == timeline(&self.session)
             }
             _ => false,
         };
-        *self = Self {
-            status: Status::Stale,
-            session,
-            next_number,
-            ..Self::default()
-        };
+        *self = Self { status: Status::Stale, session, next_number, ..Self::default() };
         is_continuous
     }
 
@@ -78,9 +72,7 @@ impl Stream {
             Status::Ended(_) => is_recent(self.contact_ns, CONTACT_NS_MAX),
             Status::Invalid | Status::Stale => false,
         };
-        is_current
-            && self.reference_number > 0
-            && (self.held.is_empty() || is_recent(self.held_since_ns, HELD_NS_MAX))
+        is_current && self.reference_number > 0 && (self.held.is_empty() || is_recent(self.held_since_ns, HELD_NS_MAX))
     }
 
     /// Whether the session has ended, and none of its messages is still held.
@@ -100,21 +92,12 @@ impl Stream {
             return Time(time);
         }
         // If a roll lies between a snapshot and the first reference data, the earlier day's midnight is never known.
-        Time(
-            time.min(
-                self.reference_midnight
-                    .saturating_add(self.reference_time_ns),
-            ),
-        )
+        Time(time.min(self.reference_midnight.saturating_add(self.reference_time_ns)))
     }
 
     /// Takes the message with this number. Returns true if it is to be applied now, and false if it is held.
     pub fn accept(&mut self, number: u64, payload: &[u8], now: Now) -> bool {
-        assert_eq!(
-            number,
-            self.next_number + self.held.len() as u64,
-            "the feed handler skips only at a reset"
-        );
+        assert_eq!(number, self.next_number + self.held.len() as u64, "the feed handler skips only at a reset");
         if self.held.is_empty() {
             if self.advance(payload) {
                 return true;
@@ -158,9 +141,7 @@ impl Stream {
         if self.reference_number == 0 && next_number < self.next_number {
             return;
         }
-        let (midnight, time_ns) = instruments
-            .first()
-            .map_or((0, 0), |it| (it.midnight, it.header.time_ns));
+        let (midnight, time_ns) = instruments.first().map_or((0, 0), |it| (it.midnight, it.header.time_ns));
         // Without instruments there was no midnight, and nothing that needs one.
         if self.midnight == 0 {
             self.midnight = midnight;
@@ -176,7 +157,6 @@ impl Stream {
 
     /// The reference data that describes the stream's position, once.
     pub fn take_reference_data(&mut self) -> Option<Vec<InstrumentReference>> {
-        self.pending
-            .take_if(|_| self.reference_number <= self.next_number)
+        self.pending.take_if(|_| self.reference_number <= self.next_number)
     }
 }

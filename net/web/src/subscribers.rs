@@ -42,10 +42,7 @@ impl Subscribers {
         let id = SubscriberId(self.next_id);
         self.next_id += 1;
         let outbox = Arc::new(Outbox::new(limits.backlog_bytes_max));
-        let subscriber = Subscriber {
-            outbox: Arc::clone(&outbox),
-            subscriptions: BTreeSet::new(),
-        };
+        let subscriber = Subscriber { outbox: Arc::clone(&outbox), subscriptions: BTreeSet::new() };
         self.by_id.insert(id, subscriber);
         (id, outbox)
     }
@@ -53,16 +50,15 @@ impl Subscribers {
     /// Closes the subscribers that have lagged longest, until messages and queues fit the limit.
     pub fn limit_memory(&self, memory: &Memory, bytes_max: usize) {
         let outboxes = self.by_id.values().map(|subscriber| &subscriber.outbox);
-        let mut lagging: Vec<_> = outboxes
-            .filter_map(|outbox| Some((outbox.backlog()?, outbox)))
-            .collect();
+        let mut lagging: Vec<_> = outboxes.filter_map(|outbox| Some((outbox.backlog()?, outbox))).collect();
         let mut queue_bytes: usize = lagging.iter().map(|((_, bytes), _)| bytes).sum();
         lagging.sort_by_key(|((since_ns, _), _)| *since_ns);
         for ((_, bytes), outbox) in lagging {
             if memory.bytes() + queue_bytes <= bytes_max {
                 break;
             }
-            let reason = "slow consumer: the server's memory for unsent messages is full, and this connection lags most";
+            let reason =
+                "slow consumer: the server's memory for unsent messages is full, and this connection lags most";
             outbox.close(close_code::POLICY_VIOLATION, reason.to_owned());
             queue_bytes -= bytes;
         }

@@ -46,21 +46,12 @@ pub(crate) struct Throttled<T> {
 
 impl<T> Throttled<T> {
     pub fn new(socket: T) -> Self {
-        Self {
-            socket,
-            throttle: Throttle::new(),
-            pending_bytes: 0,
-            pause: None,
-        }
+        Self { socket, throttle: Throttle::new(), pending_bytes: 0, pause: None }
     }
 }
 
 impl<T: AsyncRead + Unpin> AsyncRead for Throttled<T> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         while self.pending_bytes >= UNIT_BYTES {
             if let Some(pause) = &mut self.pause {
                 ready!(pause.as_mut().poll(cx));
@@ -79,11 +70,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for Throttled<T> {
 }
 
 impl<T: AsyncWrite + Unpin> AsyncWrite for Throttled<T> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.socket).poll_write(cx, bytes)
     }
 

@@ -54,11 +54,7 @@ pub(crate) struct Trades {
 
 impl Trades {
     pub fn new(complete_since: u64) -> Self {
-        Self {
-            recent: VecDeque::new(),
-            minutes: VecDeque::new(),
-            complete_since,
-        }
+        Self { recent: VecDeque::new(), minutes: VecDeque::new(), complete_since }
     }
 
     pub fn push(&mut self, trade: Trade) {
@@ -66,27 +62,19 @@ impl Trades {
             self.recent.pop_front();
         }
         self.recent.push_back(trade);
-        let summary = Summary {
-            open: trade.price,
-            low: trade.price,
-            high: trade.price,
-            volume: trade.size,
-        };
+        let summary = Summary { open: trade.price, low: trade.price, high: trade.price, volume: trade.size };
         let minute = trade.time - trade.time % MINUTE_NS;
         match self.minutes.back_mut() {
             Some((last, earlier)) if *last >= minute => *earlier = earlier.then(summary),
             _ => self.minutes.push_back((minute, summary)),
         }
-        let expired = self
-            .minutes
-            .partition_point(|(start, _)| *start < window_start(minute));
+        let expired = self.minutes.partition_point(|(start, _)| *start < window_start(minute));
         self.minutes.drain(..expired);
     }
 
     /// Removes a broken trade from the recent ones. The statistics keep it, and so does the sum of an auction.
     pub fn remove(&mut self, match_number: u64) {
-        self.recent
-            .retain(|trade| trade.is_auction || trade.match_number != match_number);
+        self.recent.retain(|trade| trade.is_auction || trade.match_number != match_number);
     }
 
     pub fn newest_first(&self) -> impl Iterator<Item = &Trade> {

@@ -35,8 +35,7 @@ impl Upstream {
         let mut hub = self.hub.lock();
         let (now, probes) = (Now::read(), self.feed.handler().stats().probes);
         let mut failure = None;
-        self.feed
-            .poll(|event| failure = hub.handle_event(&event, now).err().or(failure));
+        self.feed.poll(|event| failure = hub.handle_event(&event, now).err().or(failure));
         if self.feed.handler().stats().probes != probes {
             hub.handle_contact(now);
         }
@@ -55,16 +54,13 @@ impl Upstream {
         if is_live {
             if !self.is_live {
                 let session = handler.session().unwrap_or_default();
-                let (session, number) =
-                    (session.trim_ascii().escape_ascii(), handler.next_number());
+                let (session, number) = (session.trim_ascii().escape_ascii(), handler.next_number());
                 tracing::info!("the market data is live: session {session}, next message {number}");
             }
             self.next_warning_ns = now_ns + WARNING_DELAY_NS;
         } else if now_ns >= self.next_warning_ns {
             self.next_warning_ns = now_ns + WARNING_INTERVAL_NS;
-            let failure = handler
-                .last_failure()
-                .map_or("none".to_owned(), ToString::to_string);
+            let failure = handler.last_failure().map_or("none".to_owned(), ToString::to_string);
             tracing::warn!(
                 "the market data is stale; check --upstream and the nodes' [feed] section; last failure: {failure}"
             );

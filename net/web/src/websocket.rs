@@ -53,12 +53,7 @@ pub(crate) async fn serve(upgraded: Upgraded, hub: &SharedHub) {
     hub.lock().disconnect(id);
 }
 
-async fn receive(
-    mut stream: SplitStream<Socket>,
-    hub: &SharedHub,
-    id: SubscriberId,
-    outbox: &Outbox,
-) {
+async fn receive(mut stream: SplitStream<Socket>, hub: &SharedHub, id: SubscriberId, outbox: &Outbox) {
     let (mut throttle, mut pings) = (Throttle::new(), 0);
     loop {
         throttle.admit().await;
@@ -81,15 +76,11 @@ async fn receive(
             // The library responds to Ping and Close.
             Some(Ok(_)) => continue,
             None | Some(Err(Error::Io(_))) => return,
-            Some(Err(Error::Capacity(_))) => (
-                close_code::TOO_BIG,
-                format!("a request has at most {REQUEST_BYTES_MAX} bytes; split it"),
-            ),
+            Some(Err(Error::Capacity(_))) => {
+                (close_code::TOO_BIG, format!("a request has at most {REQUEST_BYTES_MAX} bytes; split it"))
+            }
             Some(Err(Error::Protocol(ProtocolError::ResetWithoutClosingHandshake))) => return,
-            Some(Err(_)) => (
-                close_code::PROTOCOL_ERROR,
-                "invalid WebSocket frame".to_owned(),
-            ),
+            Some(Err(_)) => (close_code::PROTOCOL_ERROR, "invalid WebSocket frame".to_owned()),
         };
         outbox.close(code, reason);
         return sleep(ERROR_LINGER).await;
@@ -114,18 +105,11 @@ async fn send(mut sink: SplitSink<Socket, Message>, outbox: &Outbox) -> Result<(
 
 fn message(frame: Frame) -> Message {
     match frame {
-        Frame::Text {
-            bytes,
-            is_first,
-            is_last,
-        } => {
+        Frame::Text { bytes, is_first, is_last } => {
             let data = if is_first { Data::Text } else { Data::Continue };
             Message::Frame(WireFrame::message(bytes, OpCode::Data(data), is_last))
         }
         Frame::Ping => Message::Ping(Bytes::new()),
-        Frame::Close { code, reason } => Message::Close(Some(CloseFrame {
-            code: code.into(),
-            reason: reason.into(),
-        })),
+        Frame::Close { code, reason } => Message::Close(Some(CloseFrame { code: code.into(), reason: reason.into() })),
     }
 }

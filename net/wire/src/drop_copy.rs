@@ -137,12 +137,8 @@ impl<'a> Message<'a> {
     /// Parses the payload of one Sequenced Data packet.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, DropCopyError> {
         Ok(match *bytes.first().ok_or(DropCopyError::Empty)? {
-            SystemEvent::TYPE => Self::SystemEvent(SystemEventView {
-                fixed: fixed(bytes)?,
-            }),
-            Report::TYPE => Self::Report(ReportView {
-                fixed: fixed(bytes)?,
-            }),
+            SystemEvent::TYPE => Self::SystemEvent(SystemEventView { fixed: fixed(bytes)? }),
+            Report::TYPE => Self::Report(ReportView { fixed: fixed(bytes)? }),
             other => Self::Unknown(other),
         })
     }
@@ -150,11 +146,7 @@ impl<'a> Message<'a> {
 
 /// The known part of a message that is not empty.
 fn fixed<const N: usize>(bytes: &[u8]) -> Result<&[u8; N], DropCopyError> {
-    bytes.first_chunk().ok_or(DropCopyError::Short {
-        message: bytes[0],
-        length: bytes.len(),
-        least: N,
-    })
+    bytes.first_chunk().ok_or(DropCopyError::Short { message: bytes[0], length: bytes.len(), least: N })
 }
 
 /// Why bytes are not a drop copy message.

@@ -62,21 +62,14 @@ impl<'a> Packet<'a> {
     #[inline]
     pub fn parse(datagram: &'a [u8]) -> Result<Self, MoldError> {
         let (session, number, count, blocks) = split_header(datagram)?;
-        let packet = Self {
-            session,
-            number,
-            count,
-            blocks,
-        };
+        let packet = Self { session, number, count, blocks };
         let count = packet.count();
         if number.checked_add(count.into()).is_none() {
             return Err(MoldError::Number(number));
         }
         let mut messages = packet.messages();
         for complete in 0..count {
-            messages
-                .next()
-                .ok_or(MoldError::Truncated { count, complete })?;
+            messages.next().ok_or(MoldError::Truncated { count, complete })?;
         }
         match messages.0.len() {
             0 => Ok(packet),
@@ -96,11 +89,7 @@ impl<'a> Packet<'a> {
 
     /// Messages in the packet: 0 for a heartbeat and for the end of a session.
     pub fn count(&self) -> u16 {
-        if self.is_end_of_session() {
-            0
-        } else {
-            self.count
-        }
+        if self.is_end_of_session() { 0 } else { self.count }
     }
 
     /// Number of the first message after this packet.
@@ -149,12 +138,7 @@ impl PacketBuilder {
     pub fn new(session: &[u8; 10], number: u64) -> Self {
         let mut bytes = [0; PACKET_LENGTH_MAX];
         bytes[..HEADER_LENGTH].copy_from_slice(&heartbeat(session, number));
-        Self {
-            bytes,
-            length: HEADER_LENGTH,
-            number,
-            count: 0,
-        }
+        Self { bytes, length: HEADER_LENGTH, number, count: 0 }
     }
 
     /// Appends a message. Returns false, and changes nothing, if it does not fit.
@@ -230,11 +214,7 @@ impl Request {
     /// Parses one datagram of exactly [`HEADER_LENGTH`] bytes.
     pub fn parse(datagram: &[u8]) -> Result<Self, MoldError> {
         match split_header(datagram)? {
-            (session, number, count, []) => Ok(Self {
-                session,
-                number,
-                count,
-            }),
+            (session, number, count, []) => Ok(Self { session, number, count }),
             (.., rest) => Err(MoldError::Trailing(rest.len())),
         }
     }

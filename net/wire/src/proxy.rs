@@ -83,12 +83,7 @@ impl ProxyHeader {
 
 /// The source address in the address part, for IPv4 or IPv6. `None` if the part is empty.
 fn source(addresses: &[u8]) -> Option<SocketAddr> {
-    let port = |at: usize| {
-        Some(u16::from_be_bytes([
-            *addresses.get(at)?,
-            *addresses.get(at + 1)?,
-        ]))
-    };
+    let port = |at: usize| Some(u16::from_be_bytes([*addresses.get(at)?, *addresses.get(at + 1)?]));
     if addresses.len() == 12 {
         let ip = addresses.first_chunk::<4>()?;
         return Some(SocketAddr::new(IpAddr::V4(Ipv4Addr::from(*ip)), port(8)?));
@@ -138,11 +133,7 @@ mod tests {
 
     #[test]
     fn local_connection_has_no_source() {
-        for bytes in [
-            header(0x20, 0, &[]),
-            header(0x20, 0x77, &[1; 9]),
-            header(0x21, 0, &[]),
-        ] {
+        for bytes in [header(0x20, 0, &[]), header(0x20, 0x77, &[1; 9]), header(0x21, 0, &[])] {
             let parsed = ProxyHeader::parse(&bytes).unwrap().unwrap();
             assert_eq!((parsed.source, parsed.length), (None, bytes.len()));
         }
@@ -154,16 +145,11 @@ mod tests {
         assert_eq!(parse(b"\0"), Err(ProxyError::Missing));
         assert_eq!(parse(b"PROXY TCP4"), Err(ProxyError::Missing));
         assert_eq!(parse(b"\r\n\r\n\0\r\nQUIT\r"), Err(ProxyError::Missing));
-        let refused =
-            |command, family, rest: &[u8]| parse(&header(command, family, rest)).unwrap_err();
+        let refused = |command, family, rest: &[u8]| parse(&header(command, family, rest)).unwrap_err();
         assert_eq!(refused(0x11, 0x11, &V4), ProxyError::Command(0x11));
         assert_eq!(refused(0x22, 0x11, &V4), ProxyError::Command(0x22));
         assert_eq!(refused(0x21, 0x12, &V4), ProxyError::Family(0x12), "UDP");
-        assert_eq!(
-            refused(0x21, 0x31, &V4),
-            ProxyError::Family(0x31),
-            "a Unix socket"
-        );
+        assert_eq!(refused(0x21, 0x31, &V4), ProxyError::Family(0x31), "a Unix socket");
         assert_eq!(refused(0x21, 0x11, &V4[..11]), ProxyError::Length(11));
         assert_eq!(refused(0x21, 0x11, &[0; 2_033]), ProxyError::Length(2_033));
     }

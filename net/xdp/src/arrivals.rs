@@ -62,11 +62,7 @@ impl DataPath {
                         // Even a frame that changes nothing else can exceed the rate limit.
                         driver.parts().0.mark_dirty(index);
                     }
-                    let held = Held {
-                        index,
-                        queue,
-                        received,
-                    };
+                    let held = Held { index, queue, received };
                     self.handle(driver, held);
                 }
             }
@@ -224,10 +220,7 @@ impl DataPath {
     fn accept<D: Lender>(&mut self, driver: &mut D, held: &Held) -> Result<(), Refused> {
         let index = held.index;
         let entry = &mut self.entries[index as usize];
-        let flow = entry
-            .flow
-            .as_mut()
-            .expect("a bypassed connection has a flow");
+        let flow = entry.flow.as_mut().expect("a bypassed connection has a flow");
         let bytes = self.queues[held.queue].bytes(&held.received);
         let segment = frame::read(bytes, self.allows_partial_checksum).map_err(|error| {
             let is_near = || frame::sequence(bytes).is_some_and(|it| flow.is_near(it));
@@ -244,17 +237,13 @@ impl DataPath {
             return Err(Refused::Later);
         }
         let space = inboxes.arm(index).unwrap_or(0..0);
-        let arrival = flow
-            .handle_segment(&segment, space.len(), self.now)
-            .map_err(Refused::ForKernel)?;
+        let arrival = flow.handle_segment(&segment, space.len(), self.now).map_err(Refused::ForKernel)?;
         if arrival.acknowledged > 0 {
             self.has_seen_ack = true;
             connections.sent(index, arrival.acknowledged as usize);
         }
         if arrival.has_payload {
-            inboxes
-                .armed(index, space.start..space.start + length)
-                .copy_from_slice(segment.payload);
+            inboxes.armed(index, space.start..space.start + length).copy_from_slice(segment.payload);
             lending::store(connections, inboxes, index, length);
             self.mark_fresh(index).stored += length;
         }
@@ -301,11 +290,7 @@ impl DataPath {
             let entry = &mut self.entries[index as usize];
             let stored = std::mem::take(&mut entry.stored);
             let (connections, inboxes) = driver.parts();
-            let mut delivery = Delivery {
-                connections,
-                inboxes,
-                handler,
-            };
+            let mut delivery = Delivery { connections, inboxes, handler };
             if stored > 0 {
                 delivery.offer_new(index);
             }

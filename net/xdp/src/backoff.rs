@@ -102,10 +102,7 @@ const HANDOVER_BURST: u32 = 50;
 
 impl HandoverLimiter {
     pub(crate) fn new() -> Self {
-        Self {
-            left: HANDOVER_BURST,
-            counted_at: 0,
-        }
+        Self { left: HANDOVER_BURST, counted_at: 0 }
     }
 
     /// Returns whether a connection may be taken now, and counts it.

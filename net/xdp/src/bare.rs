@@ -39,11 +39,7 @@ impl BareNic {
         sockets.insert(&0u32.to_ne_bytes(), queue.raw() as u32)?;
         Ok(Self {
             queue,
-            route: Route {
-                own_mac: BROADCAST,
-                peer_mac: BROADCAST,
-                tuple,
-            },
+            route: Route { own_mac: BROADCAST, peer_mac: BROADCAST, tuple },
             _maps: [bypassed, sockets],
             _attached: attached,
         })
@@ -51,13 +47,7 @@ impl BareNic {
 
     /// Sends one frame with `payload`, which must fit into it.
     pub fn send(&mut self, payload: &[u8]) {
-        let header = Header {
-            sequence: 0,
-            acknowledgement: 0,
-            flags: frame::ACK,
-            window: 0,
-            timestamps: None,
-        };
+        let header = Header { sequence: 0, acknowledgement: 0, flags: frame::ACK, window: 0, timestamps: None };
         let route = &self.route;
         (self.queue).send(|out| frame::write(out, route, &header, [payload, b""]));
         self.queue.kick();

@@ -52,11 +52,7 @@ unsafe fn bpf<T>(command: c_int, attributes: &mut T) -> io::Result<c_int> {
     let (address, length) = (&raw mut *attributes, size_of::<T>());
     // SAFETY: the caller's promise; the length is that of `attributes`.
     let result = unsafe { libc::syscall(libc::SYS_bpf, command, address, length) };
-    if result < 0 {
-        Err(io::Error::last_os_error())
-    } else {
-        Ok(result as c_int)
-    }
+    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result as c_int) }
 }
 
 /// # Safety
@@ -95,19 +91,10 @@ impl Map {
             entries_max: u32,
             flags: u32,
         }
-        let mut attributes = Attributes {
-            kind: kind as u32,
-            key_bytes,
-            value_bytes: 4,
-            entries_max,
-            flags: 0,
-        };
+        let mut attributes = Attributes { kind: kind as u32, key_bytes, value_bytes: 4, entries_max, flags: 0 };
         // SAFETY: numbers only.
         let descriptor = unsafe { bpf_descriptor(MAP_CREATE, &mut attributes)? };
-        Ok(Self {
-            descriptor,
-            key_bytes: key_bytes as usize,
-        })
+        Ok(Self { descriptor, key_bytes: key_bytes as usize })
     }
 
     fn element(&self, key: &[u8], value: Option<&u32>) -> MapElement {
@@ -217,10 +204,7 @@ impl Program {
 
     /// Attaches a program of kind `Scheduler` to both directions of a NIC (Linux 6.6).
     pub(crate) fn attach_both_ways(&self, interface: u32) -> io::Result<[OwnedFd; 2]> {
-        Ok([
-            self.link(interface, ATTACH_TYPE_RECEIVED, 0)?,
-            self.link(interface, ATTACH_TYPE_SENT, 0)?,
-        ])
+        Ok([self.link(interface, ATTACH_TYPE_RECEIVED, 0)?, self.link(interface, ATTACH_TYPE_SENT, 0)?])
     }
 
     /// Runs the program on `frame` without a NIC, and returns its action.
@@ -258,12 +242,7 @@ impl Program {
             attach_type: u32,
             flags: u32,
         }
-        let mut attributes = Attributes {
-            program: self.descriptor.as_raw_fd() as u32,
-            interface,
-            attach_type,
-            flags,
-        };
+        let mut attributes = Attributes { program: self.descriptor.as_raw_fd() as u32, interface, attach_type, flags };
         // SAFETY: numbers only.
         unsafe { bpf_descriptor(LINK_CREATE, &mut attributes) }
     }
@@ -285,11 +264,7 @@ pub(crate) fn program_name(id: u32) -> io::Result<String> {
         length: u32,
         address: u64,
     }
-    let mut by_id = ById {
-        id,
-        next: 0,
-        flags: 0,
-    };
+    let mut by_id = ById { id, next: 0, flags: 0 };
     // SAFETY: numbers only.
     let program = unsafe { bpf_descriptor(PROGRAM_BY_ID, &mut by_id)? };
     let mut response = [0u8; NAME.end];

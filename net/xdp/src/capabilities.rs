@@ -51,14 +51,7 @@ pub fn drop_bypass_capabilities(retain: Retain) -> io::Result<()> {
 /// Drops every capability of the calling thread. Does not allocate.
 pub(crate) fn drop_all() -> io::Result<()> {
     let none = CapabilitySet::empty();
-    Ok(set_capabilities(
-        None,
-        CapabilitySets {
-            effective: none,
-            permitted: none,
-            inheritable: none,
-        },
-    )?)
+    Ok(set_capabilities(None, CapabilitySets { effective: none, permitted: none, inheritable: none })?)
 }
 
 /// The effective capabilities of the calling thread, one bit each.

@@ -160,25 +160,13 @@ pub struct BypassReport {
 
 impl fmt::Display for BypassReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Nic {
-            name,
-            queues,
-            driver,
-            ..
-        } = &self.nic;
+        let Nic { name, queues, driver, .. } = &self.nic;
         let mode = match self.mode {
             XdpMode::Native => "native",
             XdpMode::Generic => "generic",
         };
-        let copy = if self.is_zero_copy {
-            "zero copy"
-        } else {
-            "copy mode"
-        };
-        write!(
-            f,
-            "{name} (driver {driver}, receive queues: {queues}), {mode} XDP, {copy}"
-        )
+        let copy = if self.is_zero_copy { "zero copy" } else { "copy mode" };
+        write!(f, "{name} (driver {driver}, receive queues: {queues}), {mode} XDP, {copy}")
     }
 }
 
@@ -277,23 +265,17 @@ impl DataPath {
     pub(crate) fn new(setup: &BypassSetup, connections_max: u32) -> Result<Self, BypassError> {
         let failed = |what: &'static str| {
             let name = setup.nic.clone();
-            move |source| BypassError::Attach {
-                what,
-                nic: name,
-                source,
-            }
+            move |source| BypassError::Attach { what, nic: name, source }
         };
         let nic = Nic::named(&setup.nic).map_err(failed("find the NIC"))?;
         let returned = Injector::new().map_err(failed("open a raw socket"))?;
         let routes = Routes::new().map_err(failed("query routes"))?;
         let settings = NicSettings::of(&setup.nic).unwrap_or_default();
-        let bypassed = Map::new(MapKind::Hash, program::KEY_BYTES, connections_max)
-            .map_err(failed("create a BPF map"))?;
-        let sockets =
-            Map::new(MapKind::Sockets, 4, nic.queues).map_err(failed("create a BPF map"))?;
+        let bypassed =
+            Map::new(MapKind::Hash, program::KEY_BYTES, connections_max).map_err(failed("create a BPF map"))?;
+        let sockets = Map::new(MapKind::Sockets, 4, nic.queues).map_err(failed("create a BPF map"))?;
         let chooser = program::choose_by_connection(bypassed.raw(), sockets.raw());
-        let program =
-            Program::load(ProgramKind::Xdp, &chooser).map_err(failed("load the XDP program"))?;
+        let program = Program::load(ProgramKind::Xdp, &chooser).map_err(failed("load the XDP program"))?;
         let native = program.attach(nic.index, XdpMode::Native);
         let (attached, mode, native_refused) = match native {
             Ok(attached) => (attached, XdpMode::Native, None),
@@ -308,16 +290,15 @@ impl DataPath {
         let sizes = Sizes::new(nic.queues, nic_ring);
         let mut queues = Vec::with_capacity(nic.queues as usize);
         for index in 0..nic.queues {
-            let queue = Queue::open(nic.index, index, sizes, nic.node)
-                .map_err(|error| {
-                    failed(match error.raw_os_error() {
-                        Some(libc::ENOBUFS) => "lock the frames of an AF_XDP socket (raise `ulimit -l`: all processes of a user share it)",
-                        _ => "open an AF_XDP socket",
-                    })(error)
-                })?;
-            sockets
-                .insert(&index.to_ne_bytes(), queue.raw() as u32)
-                .map_err(failed("register an AF_XDP socket"))?;
+            let queue = Queue::open(nic.index, index, sizes, nic.node).map_err(|error| {
+                failed(match error.raw_os_error() {
+                    Some(libc::ENOBUFS) => {
+                        "lock the frames of an AF_XDP socket (raise `ulimit -l`: all processes of a user share it)"
+                    }
+                    _ => "open an AF_XDP socket",
+                })(error)
+            })?;
+            sockets.insert(&index.to_ne_bytes(), queue.raw() as u32).map_err(failed("register an AF_XDP socket"))?;
             queues.push(queue);
         }
         let held_max = sizes.ring as usize;
@@ -508,9 +489,7 @@ impl DataPath {
             wait.skip();
         }
         let now = self.started.elapsed().as_micros() as u64;
-        wait.limit(Duration::from_micros(
-            self.next_deadline.saturating_sub(now),
-        ));
+        wait.limit(Duration::from_micros(self.next_deadline.saturating_sub(now)));
         for queue in &self.queues {
             wait.watch(queue.descriptor());
         }
@@ -556,12 +535,8 @@ impl DataPath {
             let Some(segment) = flow.poll_segment(queued, self.now) else {
                 return self.arm_timer(index);
             };
-            let sequences = Sequences {
-                flushed,
-                ..flow.sequences()
-            };
-            self.watcher
-                .record(index, self.nic.index, &flow.route, sequences);
+            let sequences = Sequences { flushed, ..flow.sequences() };
+            self.watcher.record(index, self.nic.index, &flow.route, sequences);
             let payload = connections.out_bytes(index, segment.offset, segment.length);
             queue.send(|out| {
                 let length = frame::write(out, &flow.route, &segment.header, payload);

@@ -7,8 +7,7 @@ use crate::data_path::{BypassReport, BypassStats, DataPath, PathStatus};
 use crate::frame::FallbackReason;
 use lockstep_net::lending::Lender;
 use lockstep_net::{
-    ConnectionId, Connections, Driver, DriverStats, Handler, Handover, ListenerId, NetError,
-    Sockets, WaitSet, Waker,
+    ConnectionId, Connections, Driver, DriverStats, Handler, Handover, ListenerId, NetError, Sockets, WaitSet, Waker,
 };
 
 /// Serves connections with `D`, and the latency-sensitive ones in user space.
@@ -23,23 +22,16 @@ pub struct BypassDriver<D: Lender> {
 impl<D: Lender> BypassDriver<D> {
     pub(crate) fn new(mut driver: D, data_path: DataPath) -> Self {
         driver.parts().0.start_lending(data_path.bypasses_all);
-        Self {
-            driver,
-            data_path,
-            own_wait: None,
-        }
+        Self { driver, data_path, own_wait: None }
     }
 
     /// Returns one connection, or all of them, to the kernel. They stay there until [`BypassDriver::enable_bypass`].
     pub fn fall_back(&mut self, connection: Option<ConnectionId>) {
         match connection {
-            None => self
-                .data_path
-                .fall_back_all(&mut self.driver, FallbackReason::Requested),
+            None => self.data_path.fall_back_all(&mut self.driver, FallbackReason::Requested),
             Some(id) if self.is_live(id) => {
                 let index = id.slot();
-                self.data_path
-                    .fall_back_one(&mut self.driver, index, FallbackReason::Requested);
+                self.data_path.fall_back_one(&mut self.driver, index, FallbackReason::Requested);
             }
             Some(_) => {}
         }
@@ -47,8 +39,7 @@ impl<D: Lender> BypassDriver<D> {
 
     /// Makes one connection, or all of them, eligible for bypass again.
     pub fn enable_bypass(&mut self, connection: Option<ConnectionId>) {
-        self.data_path
-            .enable_bypass(connection.map(ConnectionId::slot));
+        self.data_path.enable_bypass(connection.map(ConnectionId::slot));
     }
 
     /// The connection's data path and last fallback reason. `None` if the id is stale.
@@ -72,11 +63,7 @@ impl<D: Lender> BypassDriver<D> {
         self.fall_back(None);
         if self.data_path.stats.bypassed > 0 {
             self.enable_bypass(None);
-            let BypassStats {
-                bypassed,
-                last_failure,
-                ..
-            } = self.data_path.stats;
+            let BypassStats { bypassed, last_failure, .. } = self.data_path.stats;
             let cause = last_failure.map_or(String::new(), |(_, error)| format!(" ({error})"));
             return Err(NetError::Release(format!(
                 "{bypassed} bypassed connections cannot fall back to the kernel{cause}; try again"
@@ -103,17 +90,12 @@ impl<D: Lender> BypassDriver<D> {
 impl<D: Lender> Drop for BypassDriver<D> {
     /// The kernel then ends these connections like all others.
     fn drop(&mut self) {
-        self.data_path
-            .fall_back_all(&mut self.driver, FallbackReason::Closing);
+        self.data_path.fall_back_all(&mut self.driver, FallbackReason::Closing);
     }
 }
 
 impl<D: Lender> Driver for BypassDriver<D> {
-    fn listen(
-        &mut self,
-        address: SocketAddr,
-        backlog: u32,
-    ) -> Result<(ListenerId, SocketAddr), NetError> {
+    fn listen(&mut self, address: SocketAddr, backlog: u32) -> Result<(ListenerId, SocketAddr), NetError> {
         self.driver.listen(address, backlog)
     }
 

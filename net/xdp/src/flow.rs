@@ -126,15 +126,9 @@ fn is_after(a: u32, b: u32) -> bool {
 
 /// The path may be narrower than both ends, for example through a tunnel.
 fn payload_bytes_max(saved: &Saved) -> usize {
-    let options = if saved.negotiated.has_timestamps {
-        12
-    } else {
-        0
-    };
+    let options = if saved.negotiated.has_timestamps { 12 } else { 0 };
     let on_the_wire = super::queue::SEND_BYTES_MAX - frame::HEADERS_BYTES_MAX;
-    (saved.negotiated.mss.saturating_sub(options))
-        .min(saved.payload_bytes_max)
-        .clamp(1, on_the_wire as u32) as usize
+    (saved.negotiated.mss.saturating_sub(options)).min(saved.payload_bytes_max).clamp(1, on_the_wire as u32) as usize
 }
 
 impl Flow {
@@ -202,11 +196,7 @@ impl Flow {
 
     /// The sequence numbers that the peer may expect next, between two flushes.
     pub(crate) fn sequences(&self) -> Sequences {
-        Sequences {
-            next: self.send_next,
-            flushed: self.send_next,
-            unacknowledged: self.send_first,
-        }
+        Sequences { next: self.send_next, flushed: self.send_next, unacknowledged: self.send_first }
     }
 
     fn clock_at(&self, now: u64) -> u32 {
@@ -255,8 +245,7 @@ impl Flow {
             self.handle_acknowledgement(segment, acknowledged, now);
             // Only the kernel sends window probes. The segment is still processed, because the fallback may fail.
             if window == 0 {
-                self.deferred_fallback
-                    .get_or_insert(FallbackReason::ZeroWindow);
+                self.deferred_fallback.get_or_insert(FallbackReason::ZeroWindow);
                 self.fall_back_by = now;
             }
         }
@@ -265,10 +254,7 @@ impl Flow {
             self.receive_next = self.receive_next.wrapping_add(segment.payload.len() as u32);
             self.schedule_ack(now + DELAYED_ACK_US);
         }
-        Ok(Arrival {
-            acknowledged,
-            has_payload,
-        })
+        Ok(Arrival { acknowledged, has_payload })
     }
 
     /// Applies the checks of RFC 5961 against blind attacks: RST (section 3), SYN (section 4) and the range of the
@@ -279,8 +265,7 @@ impl Flow {
             return segment.sequence == self.receive_next;
         }
         let oldest = self.send_first.wrapping_sub(self.peer_window_max);
-        let is_in_range =
-            segment.acknowledgement.wrapping_sub(oldest) <= self.send_next.wrapping_sub(oldest);
+        let is_in_range = segment.acknowledgement.wrapping_sub(oldest) <= self.send_next.wrapping_sub(oldest);
         let is_after_fin = self.has_fin && (has(frame::FIN) || !segment.payload.is_empty());
         let end = segment.sequence.wrapping_add(segment.payload.len() as u32);
         let is_old_fin = has(frame::FIN) && is_after(self.receive_next, end);
@@ -294,20 +279,13 @@ impl Flow {
 
     /// PAWS (RFC 7323, section 5).
     fn has_stale_timestamp(&self, segment: &Segment<'_>) -> bool {
-        let timestamps = segment
-            .timestamps
-            .filter(|_| self.negotiated.has_timestamps);
+        let timestamps = segment.timestamps.filter(|_| self.negotiated.has_timestamps);
         timestamps.is_some_and(|(clock, _)| is_after(self.peer_clock, clock))
     }
 
     /// Consumes a segment for which [`Flow::handle_segment`] returned [`FallbackReason::Finish`], and returns its new bytes. `None`
     /// if the FIN is out of order, or its bytes exceed `space`; a real peer then retransmits it.
-    pub(crate) fn handle_fin<'a>(
-        &mut self,
-        segment: &Segment<'a>,
-        space: usize,
-        now: u64,
-    ) -> Option<&'a [u8]> {
+    pub(crate) fn handle_fin<'a>(&mut self, segment: &Segment<'a>, space: usize, now: u64) -> Option<&'a [u8]> {
         let received = self.receive_next.wrapping_sub(segment.sequence);
         let new = segment.payload.get(received as usize..)?;
         if new.len() > space {
@@ -348,11 +326,7 @@ impl Flow {
     }
 
     /// Handles a segment that does not start where the last one ended.
-    fn handle_out_of_order(
-        &mut self,
-        segment: &Segment<'_>,
-        now: u64,
-    ) -> Result<Arrival, FallbackReason> {
+    fn handle_out_of_order(&mut self, segment: &Segment<'_>, now: u64) -> Result<Arrival, FallbackReason> {
         let end = segment.sequence.wrapping_add(segment.payload.len() as u32);
         if is_after(end, self.receive_next) || is_after(segment.sequence, self.receive_next) {
             return Err(FallbackReason::Gap);
@@ -378,9 +352,7 @@ impl Flow {
         if count > 0 {
             // An earlier echoed timestamp belongs to the original transmission, which was late but
             // not lost.
-            let was_late = segment
-                .timestamps
-                .is_some_and(|(_, ours)| is_after(self.retransmit_clock, ours));
+            let was_late = segment.timestamps.is_some_and(|(_, ours)| is_after(self.retransmit_clock, ours));
             // Without timestamps, an acknowledgement after one retransmission may belong to either copy.
             let tries_min = if segment.timestamps.is_some() { 1 } else { 2 };
             // The bytes arrived only after they were retransmitted.
@@ -445,14 +417,8 @@ impl Flow {
     pub(crate) fn poll_segment(&mut self, queued: usize, now: u64) -> Option<Outgoing> {
         let offset = self.cursor as usize;
         let waiting = queued - offset;
-        let whole = if offset < self.in_flight() {
-            self.retransmission_bytes_max()
-        } else {
-            self.payload_bytes_max
-        };
-        let length = waiting
-            .min((self.peer_window as usize).saturating_sub(offset))
-            .min(whole);
+        let whole = if offset < self.in_flight() { self.retransmission_bytes_max() } else { self.payload_bytes_max };
+        let length = waiting.min((self.peer_window as usize).saturating_sub(offset)).min(whole);
         // Avoid the silly window syndrome: send no tiny segments into a nearly full window.
         let is_tiny = length < waiting.min(whole) && offset > 0;
         if length == 0 || is_tiny {
@@ -469,11 +435,7 @@ impl Flow {
         }
         let sequence = self.send_first.wrapping_add(offset as u32);
         let push = if length == waiting { frame::PSH } else { 0 };
-        Some(Outgoing {
-            header: self.header(sequence, push, now),
-            offset,
-            length,
-        })
+        Some(Outgoing { header: self.header(sequence, push, now), offset, length })
     }
 
     /// Returns whether all `queued` bytes were sent. Then [`Flow::poll_segment`] has nothing more, because each segment also
@@ -494,11 +456,7 @@ impl Flow {
         }
         let length = in_flight.min(self.retransmission_bytes_max());
         let sequence = self.send_next.wrapping_sub(length as u32);
-        Some(Outgoing {
-            header: self.header(sequence, frame::PSH, now),
-            offset: in_flight - length,
-            length,
-        })
+        Some(Outgoing { header: self.header(sequence, frame::PSH, now), offset: in_flight - length, length })
     }
 
     fn retransmission_bytes_max(&self) -> usize {
@@ -513,11 +471,7 @@ impl Flow {
     }
 
     fn acknowledgement(&mut self, now: u64) -> Outgoing {
-        Outgoing {
-            header: self.header(self.send_next, 0, now),
-            offset: 0,
-            length: 0,
-        }
+        Outgoing { header: self.header(self.send_next, 0, now), offset: 0, length: 0 }
     }
 
     fn header(&mut self, sequence: u32, push: u8, now: u64) -> Header {
@@ -561,8 +515,7 @@ impl Flow {
     /// Returns the reason for a deferred fallback, once that is due.
     pub(crate) fn due_fallback(&self, now: u64) -> Option<FallbackReason> {
         let is_quiet = self.in_flight() == 0 || now >= self.fall_back_by;
-        self.deferred_fallback
-            .filter(|&reason| is_quiet || reason == FallbackReason::Heavy)
+        self.deferred_fallback.filter(|&reason| is_quiet || reason == FallbackReason::Heavy)
     }
 
     pub(crate) fn is_idle(&self, now: u64) -> bool {

@@ -25,13 +25,7 @@ struct Sent {
 }
 
 fn header(sequence: u32, acknowledgement: u32, now: u64) -> Header {
-    Header {
-        sequence,
-        acknowledgement,
-        flags: ACK,
-        window: 500,
-        timestamps: Some(((now / 1_000) as u32, 0)),
-    }
+    Header { sequence, acknowledgement, flags: ACK, window: 500, timestamps: Some(((now / 1_000) as u32, 0)) }
 }
 
 impl Plain {
@@ -68,17 +62,11 @@ impl Plain {
         let from = self.send_next.wrapping_sub(self.send_first) as usize;
         let mut sent = Vec::new();
         for part in out[from..].chunks(1_000) {
-            sent.push(Sent {
-                header: header(self.send_next, self.receive_next, now),
-                payload: part.to_vec(),
-            });
+            sent.push(Sent { header: header(self.send_next, self.receive_next, now), payload: part.to_vec() });
             self.send_next = self.send_next.wrapping_add(part.len() as u32);
         }
         if std::mem::take(&mut self.owes) && sent.is_empty() {
-            sent.push(Sent {
-                header: header(self.send_next, self.receive_next, now),
-                payload: Vec::new(),
-            });
+            sent.push(Sent { header: header(self.send_next, self.receive_next, now), payload: Vec::new() });
         }
         sent
     }
@@ -118,11 +106,7 @@ fn saved(send_next: u32, receive_next: u32) -> Saved {
 }
 
 fn route() -> super::frame::Route {
-    super::frame::Route {
-        own_mac: MACS[0],
-        peer_mac: MACS[1],
-        ..super::frame::tests::route()
-    }
+    super::frame::Route { own_mac: MACS[0], peer_mac: MACS[1], ..super::frame::tests::route() }
 }
 
 enum Ours {
@@ -140,9 +124,7 @@ impl Network {
         for segment in segments {
             match random.below(150) {
                 0 => {}
-                1 => self
-                    .0
-                    .extend([(now, segment.clone()), (now + 300, segment)]),
+                1 => self.0.extend([(now, segment.clone()), (now + 300, segment)]),
                 2 => self.0.push((now + 700, segment)),
                 _ => self.0.push((now, segment)),
             }
@@ -150,9 +132,7 @@ impl Network {
     }
 
     fn arrived(&mut self, now: u64) -> Vec<Sent> {
-        let (here, later) = std::mem::take(&mut self.0)
-            .into_iter()
-            .partition(|(at, _)| *at <= now);
+        let (here, later) = std::mem::take(&mut self.0).into_iter().partition(|(at, _)| *at <= now);
         self.0 = later;
         here.into_iter().map(|(_, segment)| segment).collect()
     }
@@ -176,10 +156,7 @@ fn no_byte_is_lost_doubled_or_reordered() {
         for step in 0..6_000u64 {
             let now = step * 100;
             if step < 4_000 {
-                for (out, written) in [
-                    (&mut out, &mut written),
-                    (&mut client_out, &mut client_written),
-                ] {
+                for (out, written) in [(&mut out, &mut written), (&mut client_out, &mut client_written)] {
                     let length = random.below(40) * 30 * (random.below(9) / 8);
                     let bytes = (0..length).map(|_| random.below(256) as u8);
                     let bytes: Vec<u8> = bytes.collect();
@@ -250,10 +227,7 @@ fn no_byte_is_lost_doubled_or_reordered() {
 
 /// A connection in user space whose client has selective acknowledgements.
 fn bypassed() -> Flow {
-    let first = Sent {
-        header: header(5_000, 1_000, 0),
-        payload: Vec::new(),
-    };
+    let first = Sent { header: header(5_000, 1_000, 0), payload: Vec::new() };
     let mut saved = saved(1_000, 5_000);
     saved.negotiated.has_sack = true;
     Flow::take_over(&saved, route(), &segment(&first), 0).unwrap()
@@ -261,18 +235,12 @@ fn bypassed() -> Flow {
 
 /// The same, after the client has acknowledged a byte of user space.
 fn acknowledged_flow() -> Flow {
-    let first = Sent {
-        header: header(5_000, 999, 0),
-        payload: Vec::new(),
-    };
+    let first = Sent { header: header(5_000, 999, 0), payload: Vec::new() };
     let mut saved = saved(999, 5_000);
     saved.negotiated.has_sack = true;
     let mut flow = Flow::take_over(&saved, route(), &segment(&first), 0).unwrap();
     assert!(flow.poll_segment(1, 0).is_some());
-    let response = Sent {
-        header: header(5_000, 1_000, 0),
-        payload: Vec::new(),
-    };
+    let response = Sent { header: header(5_000, 1_000, 0), payload: Vec::new() };
     flow.handle_segment(&segment(&response), 100, 0).unwrap();
     flow
 }
@@ -281,10 +249,7 @@ type Change = fn(&mut Segment<'_>);
 
 #[test]
 fn every_reason_to_fall_back_leaves_the_state_as_it_was() {
-    let plain = Sent {
-        header: header(5_000, 1_000, 0),
-        payload: vec![1; 50],
-    };
+    let plain = Sent { header: header(5_000, 1_000, 0), payload: vec![1; 50] };
     let cases: [(FallbackReason, Change); 6] = [
         (FallbackReason::Finish, |it| it.flags |= FIN),
         (FallbackReason::Reset, |it| it.flags |= RST),
@@ -303,11 +268,7 @@ fn every_reason_to_fall_back_leaves_the_state_as_it_was() {
     }
     let mut flow = bypassed();
     let full = flow.handle_segment(&segment(&plain), 49, 1);
-    assert_eq!(
-        full,
-        Err(FallbackReason::Paused),
-        "the receive buffer is full"
-    );
+    assert_eq!(full, Err(FallbackReason::Paused), "the receive buffer is full");
 }
 
 /// Regression: each packet with a client's spoofed address made its session fall back, for up to a
@@ -332,15 +293,9 @@ fn blind_spoofing_changes_nothing() {
     }
     // A client that has lost its state connects again. This acknowledgement makes it end the old connection.
     let response = flow.poll_segment(0, 1).unwrap();
-    assert_eq!(
-        (response.length, response.header.acknowledgement),
-        (0, 5_000)
-    );
+    assert_eq!((response.length, response.header.acknowledgement), (0, 5_000));
     // Challenge ACKs are rate-limited.
-    let mut forged = Sent {
-        header: header(900_000, 0, 0),
-        payload: Vec::new(),
-    };
+    let mut forged = Sent { header: header(900_000, 0, 0), payload: Vec::new() };
     forged.header.timestamps = None;
     for (now, is_challenged) in [(2, false), (499_000, false), (600_000, true)] {
         flow.handle_segment(&segment(&forged), 2_000, now).unwrap();
@@ -383,10 +338,7 @@ fn falls_back_after_retransmission_limit() {
         }
     };
     assert_eq!(times(bypassed()), (FallbackReason::Unreachable, 155));
-    assert_eq!(
-        times(acknowledged_flow()),
-        (FallbackReason::RetransmissionTimeout, 1_995)
-    );
+    assert_eq!(times(acknowledged_flow()), (FallbackReason::RetransmissionTimeout, 1_995));
 }
 
 /// After a fallback the kernel retransmits the last response only after a second, so user space
@@ -406,17 +358,10 @@ fn retransmits_tail_before_fallback() {
 fn segments_fit_the_path_and_not_only_both_ends() {
     let mut narrow = saved(1_000, 5_000);
     narrow.payload_bytes_max = 1_348;
-    let first = Sent {
-        header: header(5_000, 1_000, 0),
-        payload: Vec::new(),
-    };
+    let first = Sent { header: header(5_000, 1_000, 0), payload: Vec::new() };
     let mut flow = Flow::take_over(&narrow, route(), &segment(&first), 0).unwrap();
     assert_eq!(flow.poll_segment(5_000, 0).unwrap().length, 1_348);
-    assert_eq!(
-        flow.save(0).negotiated.mss,
-        1_460,
-        "the kernel finds the path's length again"
-    );
+    assert_eq!(flow.save(0).negotiated.mss, 1_460, "the kernel finds the path's length again");
 }
 
 /// Regression: a session lost a segment and then had data in flight all the time. It waited for a quiet moment to return to
@@ -428,10 +373,7 @@ fn a_busy_connection_does_not_wait_for_a_quiet_moment() {
     flow.handle_time(RTO_US).unwrap();
     flow.handle_time(3 * RTO_US).unwrap();
     let again = flow.poll_segment(200, 20_000).unwrap();
-    let mut late = Sent {
-        header: header(5_000, 1_200, 20_000),
-        payload: Vec::new(),
-    };
+    let mut late = Sent { header: header(5_000, 1_200, 20_000), payload: Vec::new() };
     late.header.timestamps = again.header.timestamps.map(|(ours, _)| (20, ours));
     flow.handle_segment(&segment(&late), 100, 20_000).unwrap();
     assert_eq!(flow.due_fallback(0), Some(FallbackReason::Loss));
@@ -475,10 +417,7 @@ fn ping_pong_never_exceeds_the_rate_limit() {
         flow.count_frame(ORDER + 66, now);
         let sent = (round as u32 + 1) * ORDER as u32;
         assert!(flow.poll_segment(ORDER, now).is_some());
-        let mut next = Sent {
-            header: header(5_000, 1_000 + sent, now),
-            payload: Vec::new(),
-        };
+        let mut next = Sent { header: header(5_000, 1_000 + sent, now), payload: Vec::new() };
         next.header.timestamps = Some(((now / 1_000) as u32, (now / 1_000) as u32));
         flow.handle_segment(&segment(&next), 100, now).unwrap();
         assert_eq!(flow.due_fallback(now), None, "after {round} orders");
@@ -496,10 +435,7 @@ fn a_late_acknowledgement_is_no_loss_and_one_for_the_second_copy_is() {
         let again = flow.poll_segment(100, RTO_US).unwrap();
         let echoed = if is_for_the_first { sent } else { again };
         let (clock, _) = echoed.header.timestamps.unwrap();
-        let mut late = Sent {
-            header: header(5_000, 1_100, 20_000),
-            payload: Vec::new(),
-        };
+        let mut late = Sent { header: header(5_000, 1_100, 20_000), payload: Vec::new() };
         late.header.timestamps = Some((20, clock));
         flow.handle_segment(&segment(&late), 100, 20_000).unwrap();
         assert_eq!(flow.due_fallback(0), reason);
@@ -527,10 +463,7 @@ fn without_timestamps_one_retransmission_proves_no_loss() {
         let mut saved = saved(1_000, 5_000);
         saved.negotiated.has_sack = true;
         saved.negotiated.has_timestamps = false;
-        let mut response = Sent {
-            header: header(5_000, 1_000, 0),
-            payload: Vec::new(),
-        };
+        let mut response = Sent { header: header(5_000, 1_000, 0), payload: Vec::new() };
         response.header.timestamps = None;
         let mut flow = Flow::take_over(&saved, route(), &segment(&response), 0).unwrap();
         assert!(flow.poll_segment(100, 0).is_some());
@@ -540,8 +473,7 @@ fn without_timestamps_one_retransmission_proves_no_loss() {
             assert!(flow.poll_segment(100, now).is_some());
         }
         response.header.acknowledgement = 1_100;
-        flow.handle_segment(&segment(&response), 100, 50_000)
-            .unwrap();
+        flow.handle_segment(&segment(&response), 100, 50_000).unwrap();
         assert_eq!(flow.due_fallback(0), reason);
     }
 }
@@ -552,10 +484,7 @@ fn without_timestamps_one_retransmission_proves_no_loss() {
 fn segments_that_rfc_5961_rejects_get_a_challenge_ack_and_change_nothing() {
     /// `SND.UNA - MAX.SND.WND` of [`bypassed`].
     const OLDEST: u32 = 1_000u32.wrapping_sub(50_000);
-    let order = Sent {
-        header: header(5_000, 1_000, 0),
-        payload: vec![1; 50],
-    };
+    let order = Sent { header: header(5_000, 1_000, 0), payload: vec![1; 50] };
     let cases: [Change; 6] = [
         |it| it.acknowledgement = OLDEST - 1,
         |it| it.acknowledgement = OLDEST - (1 << 30),
@@ -574,42 +503,24 @@ fn segments_that_rfc_5961_rejects_get_a_challenge_ack_and_change_nothing() {
     }
     let mut late = segment(&order);
     late.acknowledgement = OLDEST;
-    assert!(
-        bypassed()
-            .handle_segment(&late, 2_000, 1)
-            .unwrap()
-            .has_payload
-    );
+    assert!(bypassed().handle_segment(&late, 2_000, 1).unwrap().has_payload);
 }
 
 #[test]
 fn a_fin_is_consumed_only_in_order_and_with_its_new_bytes() {
     // Sequence number, free space, and the number of new bytes if the FIN is valid.
-    for (sequence, space, new) in [
-        (5_000, 50, Some(50)),
-        (4_980, 30, Some(30)),
-        (4_950, 0, Some(0)),
-        (5_001, 50, None),
-        (5_000, 49, None),
-    ] {
-        let mut sent = Sent {
-            header: header(sequence, 1_000, 0),
-            payload: (0..50).collect(),
-        };
+    for (sequence, space, new) in
+        [(5_000, 50, Some(50)), (4_980, 30, Some(30)), (4_950, 0, Some(0)), (5_001, 50, None), (5_000, 49, None)]
+    {
+        let mut sent = Sent { header: header(sequence, 1_000, 0), payload: (0..50).collect() };
         sent.header.flags |= FIN;
         let (mut flow, fin) = (bypassed(), segment(&sent));
-        assert_eq!(
-            flow.handle_segment(&fin, space, 1),
-            Err(FallbackReason::Finish)
-        );
+        assert_eq!(flow.handle_segment(&fin, space, 1), Err(FallbackReason::Finish));
         let expected = new.map(|new| &sent.payload[50 - new..]);
         assert_eq!(flow.handle_fin(&fin, space, 1), expected, "{sequence}");
         let consumed = new.map_or(0, |new| new as u32 + 1);
         assert_eq!(flow.save(1).receive_next, 5_000 + consumed, "{sequence}");
-        let order = Sent {
-            header: header(5_000 + consumed, 1_000, 0),
-            payload: vec![1],
-        };
+        let order = Sent { header: header(5_000 + consumed, 1_000, 0), payload: vec![1] };
         let arrival = flow.handle_segment(&segment(&order), 1, 1).unwrap();
         assert_eq!(arrival.has_payload, new.is_none(), "no data follows a FIN");
     }
@@ -621,10 +532,7 @@ fn a_fin_is_consumed_only_in_order_and_with_its_new_bytes() {
 fn a_segment_with_a_zero_window_is_processed_before_the_fallback() {
     let mut flow = bypassed();
     assert!(flow.poll_segment(100, 0).is_some());
-    let mut order = Sent {
-        header: header(5_000, 1_060, 0),
-        payload: vec![1; 50],
-    };
+    let mut order = Sent { header: header(5_000, 1_060, 0), payload: vec![1; 50] };
     order.header.window = 0;
     let arrival = flow.handle_segment(&segment(&order), 50, 1).unwrap();
     assert_eq!((arrival.acknowledged, arrival.has_payload), (60, true));
@@ -643,10 +551,7 @@ fn assert_only_acknowledged(sent: &Sent) {
     let arrival = flow.handle_segment(&segment(sent), 2_000, 1);
     assert_eq!(arrival, Ok(Arrival::default()), "{sent:?}");
     let ack = flow.poll_segment(0, 1).unwrap().header;
-    assert_eq!(
-        (ack.acknowledgement, ack.timestamps),
-        (5_000, Some((79, 0)))
-    );
+    assert_eq!((ack.acknowledgement, ack.timestamps), (5_000, Some((79, 0))));
     assert_eq!(flow.due_fallback(1), None);
 }
 
@@ -654,31 +559,20 @@ fn assert_only_acknowledged(sent: &Sent) {
 #[test]
 fn a_segment_that_paws_rejects_changes_nothing() {
     let stale = |flags| Sent {
-        header: Header {
-            flags,
-            timestamps: Some((u32::MAX, 0)),
-            ..header(5_000, 1_000, 0)
-        },
+        header: Header { flags, timestamps: Some((u32::MAX, 0)), ..header(5_000, 1_000, 0) },
         payload: vec![1; 50],
     };
     assert_only_acknowledged(&stale(ACK));
     assert_only_acknowledged(&stale(ACK | FIN));
     let reset = bypassed().handle_segment(&segment(&stale(RST)), 0, 1);
-    assert_eq!(
-        reset,
-        Err(FallbackReason::Reset),
-        "PAWS does not apply to an RST"
-    );
+    assert_eq!(reset, Err(FallbackReason::Reset), "PAWS does not apply to an RST");
 }
 
 /// Regression: a FIN below the next sequence number caused a fallback, with the reason that the client ends the connection.
 #[test]
 fn an_old_fin_changes_nothing() {
     for (sequence, length) in [(4_999, 0), (4_800, 0), (4_949, 50)] {
-        let mut fin = Sent {
-            header: header(sequence, 1_000, 0),
-            payload: vec![1; length],
-        };
+        let mut fin = Sent { header: header(sequence, 1_000, 0), payload: vec![1; length] };
         fin.header.flags |= FIN;
         assert_only_acknowledged(&fin);
     }

@@ -319,11 +319,7 @@ pub(crate) struct Header {
 /// Writes a frame with `payload` (in two parts) to the start of `out` and returns its length. `out` must be large enough for
 /// the payload and [`HEADERS_BYTES_MAX`].
 pub(crate) fn write(out: &mut [u8], route: &Route, header: &Header, payload: [&[u8]; 2]) -> usize {
-    let options = if header.timestamps.is_some() {
-        TIMESTAMP_BYTES
-    } else {
-        0
-    };
+    let options = if header.timestamps.is_some() { TIMESTAMP_BYTES } else { 0 };
     let tcp_at = ETHERNET_BYTES + IP_BYTES;
     let payload_at = tcp_at + TCP_BYTES + options;
     let middle = payload_at + payload[0].len();
@@ -332,11 +328,7 @@ pub(crate) fn write(out: &mut [u8], route: &Route, header: &Header, payload: [&[
     out[0..6].copy_from_slice(&route.peer_mac);
     out[6..12].copy_from_slice(&route.own_mac);
     out[12..14].copy_from_slice(&[0x08, 0]);
-    write_ip(
-        &mut out[ETHERNET_BYTES..tcp_at],
-        route,
-        end - ETHERNET_BYTES,
-    );
+    write_ip(&mut out[ETHERNET_BYTES..tcp_at], route, end - ETHERNET_BYTES);
     out[payload_at..middle].copy_from_slice(payload[0]);
     out[middle..end].copy_from_slice(payload[1]);
     let tcp = &mut out[tcp_at..];
@@ -423,9 +415,7 @@ fn pseudo_sum(addresses: &[u8], length: usize) -> u64 {
 /// fewer instructions.
 fn sum(start: u64, bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks::<4>();
-    let mut total: u64 = (words.iter())
-        .map(|word| u64::from(u32::from_ne_bytes(*word)))
-        .sum();
+    let mut total: u64 = (words.iter()).map(|word| u64::from(u32::from_ne_bytes(*word))).sum();
     let mut last = [0; 4];
     for (to, &byte) in last.iter_mut().zip(rest) {
         *to = byte;
@@ -449,20 +439,11 @@ pub(crate) mod tests {
     pub(crate) fn route() -> Route {
         let peer = "10.0.0.2:40000".parse().unwrap();
         let own = "10.0.0.1:9000".parse().unwrap();
-        Route {
-            own_mac: [2, 0, 0, 0, 0, 1],
-            peer_mac: [2, 0, 0, 0, 0, 2],
-            tuple: Tuple::of(peer, own).unwrap(),
-        }
+        Route { own_mac: [2, 0, 0, 0, 0, 1], peer_mac: [2, 0, 0, 0, 0, 2], tuple: Tuple::of(peer, own).unwrap() }
     }
 
-    const HEADER: Header = Header {
-        sequence: 0xffff_fff0,
-        acknowledgement: 7,
-        flags: ACK | PSH,
-        window: 501,
-        timestamps: Some((11, 12)),
-    };
+    const HEADER: Header =
+        Header { sequence: 0xffff_fff0, acknowledgement: 7, flags: ACK | PSH, window: 501, timestamps: Some((11, 12)) };
 
     fn written(header: &Header, payload: [&[u8]; 2]) -> Vec<u8> {
         let mut out = [0xaa; 1_514];
@@ -474,38 +455,22 @@ pub(crate) mod tests {
     fn frames_are_read_as_written() {
         for timestamps in [None, Some((1, u32::MAX))] {
             for payload in [[&b""[..], &b""[..]], [b"a", b""], [b"abc", b"defgh"]] {
-                let header = Header {
-                    timestamps,
-                    ..HEADER
-                };
+                let header = Header { timestamps, ..HEADER };
                 let frame = written(&header, payload);
                 let segment = read(&frame, false).unwrap();
                 assert_eq!(segment.payload, payload.concat());
                 assert_eq!(segment.sequence, header.sequence);
                 assert_eq!(segment.acknowledgement, header.acknowledgement);
-                assert_eq!(
-                    (segment.flags, segment.window),
-                    (header.flags, header.window)
-                );
+                assert_eq!((segment.flags, segment.window), (header.flags, header.window));
                 assert_eq!(segment.timestamps, timestamps);
-                assert_eq!(
-                    segment.source_mac,
-                    route().own_mac,
-                    "the peer sees it from us"
-                );
+                assert_eq!(segment.source_mac, route().own_mac, "the peer sees it from us");
             }
         }
     }
 
     #[test]
     fn padding_of_short_frames_is_no_payload() {
-        let mut frame = written(
-            &Header {
-                timestamps: None,
-                ..HEADER
-            },
-            [b"", b""],
-        );
+        let mut frame = written(&Header { timestamps: None, ..HEADER }, [b"", b""]);
         frame.resize(60, 0x55);
         assert_eq!(read(&frame, false).unwrap().payload, b"");
     }
@@ -572,12 +537,9 @@ pub(crate) mod tests {
     #[test]
     fn other_tcp_options_are_ignored() {
         let of_syn = [2, 4, 5, 180, 4, 2, 1, 3, 3, 7, 1, 1];
-        for (flags, options) in [
-            (SYN, &of_syn[..]),
-            (FIN | ACK, &[0xfd, 4, 0, 0]),
-            (RST, &[0xfd, 4, 0, 0]),
-            (ACK, &[0xfd, 4, 0, 0]),
-        ] {
+        for (flags, options) in
+            [(SYN, &of_syn[..]), (FIN | ACK, &[0xfd, 4, 0, 0]), (RST, &[0xfd, 4, 0, 0]), (ACK, &[0xfd, 4, 0, 0])]
+        {
             let plain = with_options(flags, &[], &[]);
             let frame = with_options(flags, &[], options);
             assert_eq!(read(&frame, false), Ok(read(&plain, false).unwrap()));
@@ -604,10 +566,7 @@ pub(crate) mod tests {
             assert_eq!(read(&frame, false), Err(Unusual::Damaged));
         }
         let order = with_options(ACK, &OPTIONS, &[]);
-        assert_eq!(
-            read(&order, false),
-            Err(Unusual::ForKernel(FallbackReason::OddFrame))
-        );
+        assert_eq!(read(&order, false), Err(Unusual::ForKernel(FallbackReason::OddFrame)));
     }
 
     /// Regression: virtual NICs pass on frames whose checksum covers only the addresses. TCP failed while ping worked.
@@ -629,10 +588,7 @@ pub(crate) mod tests {
     #[test]
     fn the_tuple_of_a_frame_is_that_of_its_connection() {
         let mut frame = written(&HEADER, [b"", b""]);
-        let (own, peer) = (
-            "10.0.0.1:9000".parse().unwrap(),
-            "10.0.0.2:40000".parse().unwrap(),
-        );
+        let (own, peer) = ("10.0.0.1:9000".parse().unwrap(), "10.0.0.2:40000".parse().unwrap());
         // This is our own frame, so source and destination are exchanged.
         assert_eq!(Tuple::read(&frame), Tuple::of(own, peer));
         let other_way = Tuple::of(peer, own).map(Tuple::reversed);

@@ -25,11 +25,7 @@ fn read_and_write(data: &[u8]) {
     };
     assert_eq!(frame::read(&finished, false), Ok(segment));
     let tuple = Tuple::read(data).expect("the XDP program finds its connection");
-    let route = Route {
-        own_mac: segment.source_mac,
-        peer_mac: segment.own_mac,
-        tuple: tuple.reversed(),
-    };
+    let route = Route { own_mac: segment.source_mac, peer_mac: segment.own_mac, tuple: tuple.reversed() };
     let header = Header {
         sequence: segment.sequence,
         acknowledgement: segment.acknowledgement,
@@ -40,10 +36,7 @@ fn read_and_write(data: &[u8]) {
     let mut out = vec![0; segment.payload.len() + frame::HEADERS_BYTES_MAX];
     let length = frame::write(&mut out, &route, &header, [segment.payload, b""]);
     let again = frame::read(&out[..length], false);
-    let expected = Segment {
-        sack: None,
-        ..segment
-    };
+    let expected = Segment { sack: None, ..segment };
     assert_eq!(again, Ok(expected));
 }
 
@@ -56,23 +49,13 @@ pub fn frames() -> Vec<Vec<u8>> {
         tuple: Tuple([10, 0, 0, 2, 10, 0, 0, 1, 156, 64, 35, 40]),
     };
     let written = |timestamps, payload: &[u8]| {
-        let header = Header {
-            sequence: 7,
-            acknowledgement: u32::MAX,
-            flags: frame::ACK,
-            window: 500,
-            timestamps,
-        };
+        let header = Header { sequence: 7, acknowledgement: u32::MAX, flags: frame::ACK, window: 500, timestamps };
         let mut out = vec![0; payload.len() + frame::HEADERS_BYTES_MAX];
         let length = frame::write(&mut out, &route, &header, [payload, b""]);
         out.truncate(length);
         out
     };
-    vec![
-        written(None, b""),
-        written(Some((1, 2)), b"Q"),
-        written(Some((u32::MAX, 0)), &[7; 100]),
-    ]
+    vec![written(None, b""), written(Some((1, 2)), b"Q"), written(Some((u32::MAX, 0)), &[7; 100])]
 }
 
 /// Bytes that choose events, and zeros after their end.
@@ -132,21 +115,10 @@ pub fn check_flow(data: &[u8]) {
             mss: if options & 8 != 0 { 1_460 } else { 88 },
         },
     };
-    let route = Route {
-        own_mac: MACS[0],
-        peer_mac: MACS[1],
-        tuple: Tuple([0; 12]),
-    };
+    let route = Route { own_mac: MACS[0], peer_mac: MACS[1], tuple: Tuple([0; 12]) };
     let first = plain(theirs, ours, has_timestamps.then_some((0, 0)), b"");
     let flow = Flow::take_over(&saved, route, &first, 0).expect("it continues the connection");
-    let mut checked = Checked {
-        flow,
-        receive_next: theirs,
-        send_first: ours,
-        queued: 0,
-        has_timestamps,
-        now: 0,
-    };
+    let mut checked = Checked { flow, receive_next: theirs, send_first: ours, queued: 0, has_timestamps, now: 0 };
     let mut is_ours = true;
     while is_ours && !script.0.is_empty() {
         is_ours = match script.byte() % 8 {
@@ -165,12 +137,7 @@ pub fn check_flow(data: &[u8]) {
     }
 }
 
-fn plain(
-    sequence: u32,
-    acknowledgement: u32,
-    timestamps: Option<(u32, u32)>,
-    payload: &[u8],
-) -> Segment<'_> {
+fn plain(sequence: u32, acknowledgement: u32, timestamps: Option<(u32, u32)>, payload: &[u8]) -> Segment<'_> {
     Segment {
         source_mac: MACS[1],
         own_mac: MACS[0],
@@ -189,14 +156,8 @@ impl Checked {
     fn check(&self) {
         let (saved, in_flight) = (self.flow.save(self.now), self.flow.in_flight());
         assert_eq!(saved.receive_next, self.receive_next);
-        assert!(
-            in_flight <= self.queued,
-            "it sent bytes that it does not have"
-        );
-        assert_eq!(
-            saved.send_next,
-            self.send_first.wrapping_add(in_flight as u32)
-        );
+        assert!(in_flight <= self.queued, "it sent bytes that it does not have");
+        assert_eq!(saved.send_next, self.send_first.wrapping_add(in_flight as u32));
     }
 
     fn send(&mut self) -> bool {
@@ -241,17 +202,13 @@ impl Checked {
         let space = 200;
         match self.flow.handle_segment(&segment, space, self.now) {
             Err(_) => {
-                assert_eq!(
-                    format!("{:?}", self.flow),
-                    before,
-                    "the kernel sees it again"
-                );
+                assert_eq!(format!("{:?}", self.flow), before, "the kernel sees it again");
                 return false;
             }
             Ok(arrival) => {
                 let count = arrival.acknowledged;
-                self.queued = (self.queued.checked_sub(count as usize))
-                    .expect("only bytes that were sent are acknowledged");
+                self.queued =
+                    (self.queued.checked_sub(count as usize)).expect("only bytes that were sent are acknowledged");
                 self.send_first = self.send_first.wrapping_add(count);
                 if arrival.has_payload {
                     assert_eq!(segment.sequence, self.receive_next, "once and in order");

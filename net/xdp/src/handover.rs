@@ -43,12 +43,9 @@ impl DataPath {
     pub(crate) fn is_gone<D: Lender>(&self, driver: &mut D, index: u32) -> bool {
         let entry = &self.entries[index as usize];
         let connections = driver.parts().0;
-        let is_other = connections.phase(index) == Phase::Free
-            || connections.id(index).generation() != entry.generation;
-        debug_assert!(
-            !is_other || entry.flow.is_none(),
-            "a connection falls back before it closes"
-        );
+        let is_other =
+            connections.phase(index) == Phase::Free || connections.id(index).generation() != entry.generation;
+        debug_assert!(!is_other || entry.flow.is_none(), "a connection falls back before it closes");
         is_other
     }
 
@@ -96,10 +93,7 @@ impl DataPath {
             return self.record_fallback_reason(index, FallbackReason::Full);
         }
         let connections = driver.parts().0;
-        if connections.phase(index) != Phase::Open
-            || connections.is_paused(index)
-            || !self.limiter.take(now)
-        {
+        if connections.phase(index) != Phase::Open || connections.is_paused(index) || !self.limiter.take(now) {
             return;
         }
         if let Err(reason) = self.register(driver, index) {
@@ -119,10 +113,7 @@ impl DataPath {
     }
 
     fn register<D: Lender>(&mut self, driver: &mut D, index: u32) -> Result<(), FallbackReason> {
-        let stream = driver
-            .socket(index)
-            .as_ref()
-            .ok_or(FallbackReason::Closing)?;
+        let stream = driver.socket(index).as_ref().ok_or(FallbackReason::Closing)?;
         let info = repair::info(stream).map_err(|_| FallbackReason::Closing)?;
         let entry = &mut self.entries[index as usize];
         entry.check(&info)?;
@@ -131,9 +122,7 @@ impl DataPath {
             return Err(FallbackReason::Heavy);
         }
         if entry.addresses.is_none() {
-            let both = stream
-                .local_addr()
-                .and_then(|own| Ok((own, stream.peer_addr()?)));
+            let both = stream.local_addr().and_then(|own| Ok((own, stream.peer_addr()?)));
             let (own, peer) = both.map_err(|_| FallbackReason::Closing)?;
             entry.tuple = Tuple::of(peer, own).ok_or(FallbackReason::Ipv6)?;
             let original = repair::original_destination(stream);
@@ -143,10 +132,7 @@ impl DataPath {
             entry.addresses = Some((own, peer));
         }
         let (peer, own) = entry.tuple.hosts();
-        let (nic, hop) = self
-            .routes
-            .route(own, peer)
-            .map_err(|_| FallbackReason::Busy)?;
+        let (nic, hop) = self.routes.route(own, peer).map_err(|_| FallbackReason::Busy)?;
         if nic != self.nic.index {
             return Err(FallbackReason::OtherNic);
         }
@@ -155,9 +141,7 @@ impl DataPath {
         entry.out_of_order = info.out_of_order;
         entry.data_segments = info.data_segments;
         entry.checked_at = self.now;
-        self.bypassed
-            .insert(&entry.tuple.0, index)
-            .map_err(|_| FallbackReason::Ring)?;
+        self.bypassed.insert(&entry.tuple.0, index).map_err(|_| FallbackReason::Ring)?;
         self.by_tuple.insert(entry.tuple, index);
         entry.state = State::Registered;
         entry.passed = 0;
@@ -253,11 +237,7 @@ impl DataPath {
     }
 
     /// Takes the connection from the kernel. `held` is its next frame, which the kernel has not seen.
-    pub(crate) fn take_over<D: Lender>(
-        &mut self,
-        driver: &mut D,
-        held: &Held,
-    ) -> Result<(), FallbackReason> {
+    pub(crate) fn take_over<D: Lender>(&mut self, driver: &mut D, held: &Held) -> Result<(), FallbackReason> {
         let index = held.index;
         // More may be registered, because only some of the sessions send something.
         if self.is_full() {
@@ -270,11 +250,10 @@ impl DataPath {
             return Err(FallbackReason::Busy);
         }
         let bytes = self.queues[held.queue].bytes(&held.received);
-        let segment =
-            frame::read(bytes, self.allows_partial_checksum).map_err(|error| match error {
-                Unusual::Damaged => FallbackReason::OddFrame,
-                Unusual::ForKernel(reason) => reason,
-            })?;
+        let segment = frame::read(bytes, self.allows_partial_checksum).map_err(|error| match error {
+            Unusual::Damaged => FallbackReason::OddFrame,
+            Unusual::ForKernel(reason) => reason,
+        })?;
         let entry = &mut self.entries[index as usize];
         let route = Route {
             own_mac: segment.own_mac,
@@ -282,10 +261,7 @@ impl DataPath {
             peer_mac: entry.next_hop,
             tuple: entry.tuple,
         };
-        let stream = driver
-            .socket(index)
-            .as_ref()
-            .ok_or(FallbackReason::Closing)?;
+        let stream = driver.socket(index).as_ref().ok_or(FallbackReason::Closing)?;
         let mut info = repair::info(stream).map_err(|_| FallbackReason::Closing)?;
         entry.check(&info)?;
         if info.is_sending {
@@ -304,14 +280,11 @@ impl DataPath {
         if std::mem::replace(&mut entry.out_of_order, info.out_of_order) != info.out_of_order {
             return Err(FallbackReason::Gap);
         }
-        let saved = repair::hold(stream, &info)
-            .map_err(|_| FallbackReason::Repair)?
-            .ok_or(FallbackReason::Busy)?;
+        let saved = repair::hold(stream, &info).map_err(|_| FallbackReason::Repair)?.ok_or(FallbackReason::Busy)?;
         match Flow::take_over(&saved, route, &segment, self.now) {
             Ok(mut flow) => {
                 flow.has_seen_ack = self.has_seen_ack;
-                self.watcher
-                    .record(index, self.nic.index, &route, flow.sequences());
+                self.watcher.record(index, self.nic.index, &route, flow.sequences());
                 entry.flow = Some(flow);
             }
             Err(reason) => {
@@ -330,12 +303,7 @@ impl DataPath {
     }
 
     /// Leaves a connection with the kernel that user space was about to take.
-    pub(crate) fn cancel_takeover<D: Lender>(
-        &mut self,
-        driver: &mut D,
-        index: u32,
-        reason: FallbackReason,
-    ) {
+    pub(crate) fn cancel_takeover<D: Lender>(&mut self, driver: &mut D, index: u32, reason: FallbackReason) {
         self.unregister(index);
         self.record_fallback_reason(index, reason);
         driver.parts().0.lend(index, false);
@@ -344,18 +312,11 @@ impl DataPath {
 
     /// Returns a connection to the kernel in this duty cycle if there is time, otherwise in one of the next. Until then,
     /// user space continues. Returns whether the kernel has it.
-    pub(crate) fn fall_back_soon<D: Lender>(
-        &mut self,
-        driver: &mut D,
-        index: u32,
-        reason: FallbackReason,
-    ) -> bool {
+    pub(crate) fn fall_back_soon<D: Lender>(&mut self, driver: &mut D, index: u32, reason: FallbackReason) -> bool {
         if self.handovers_left > 0 && self.fall_back(driver, index, reason) {
             return true;
         }
-        self.entries[index as usize]
-            .pending_fallback
-            .get_or_insert(reason);
+        self.entries[index as usize].pending_fallback.get_or_insert(reason);
         self.arm_timer(index);
         false
     }
@@ -365,12 +326,7 @@ impl DataPath {
     /// Returns false if the kernel cannot take it, for example because it has no route to the client for a moment. Then
     /// user space continues, and the next attempt follows later. The kernel would not end such a connection either.
     /// A connection that is being aborted, or whose driver ends, is reset instead.
-    pub(crate) fn fall_back<D: Lender>(
-        &mut self,
-        driver: &mut D,
-        index: u32,
-        reason: FallbackReason,
-    ) -> bool {
+    pub(crate) fn fall_back<D: Lender>(&mut self, driver: &mut D, index: u32, reason: FallbackReason) -> bool {
         let is_last_chance = self.is_ending || driver.parts().0.phase(index) == Phase::Aborting;
         let entry = &mut self.entries[index as usize];
         let (Some(flow), Some(addresses)) = (&mut entry.flow, entry.addresses) else {
@@ -395,10 +351,7 @@ impl DataPath {
             send(last, &flow.route, connections);
         }
         // An operator's request must outlast the reasons that arise while the fallback fails.
-        let reason = entry
-            .pending_fallback
-            .filter(|&it| it == FallbackReason::Requested)
-            .unwrap_or(reason);
+        let reason = entry.pending_fallback.filter(|&it| it == FallbackReason::Requested).unwrap_or(reason);
         let (saved, sent) = (flow.save(self.now), flow.in_flight());
         let held = driver.socket(index).take();
         let held = held.expect("a bypassed connection keeps its socket");
@@ -407,9 +360,7 @@ impl DataPath {
         let route = self.routes.route(own, peer);
         let outcome = route
             .map_err(FallbackError::at("find a route to the client"))
-            .and_then(|(interface, _)| {
-                repair::fall_back(&held, addresses, interface, D::MODE, &saved, unacknowledged)
-            });
+            .and_then(|(interface, _)| repair::fall_back(&held, addresses, interface, D::MODE, &saved, unacknowledged));
         let error = match outcome {
             Ok(stream) => {
                 *driver.socket(index) = Some(stream);
@@ -446,10 +397,7 @@ impl DataPath {
         self.stats.bypassed -= 1;
         driver.take_back(index, true);
         if let Some(error) = error {
-            driver
-                .parts()
-                .0
-                .abort(index, CloseReason::Error(error.errno));
+            driver.parts().0.abort(index, CloseReason::Error(error.errno));
         }
         true
     }
@@ -464,12 +412,7 @@ impl DataPath {
     }
 
     /// Returns one connection, whatever its state.
-    pub(crate) fn fall_back_one<D: Lender>(
-        &mut self,
-        driver: &mut D,
-        index: u32,
-        reason: FallbackReason,
-    ) {
+    pub(crate) fn fall_back_one<D: Lender>(&mut self, driver: &mut D, index: u32, reason: FallbackReason) {
         match self.entries[index as usize].state {
             State::Bypassed => {
                 self.fall_back(driver, index, reason);
@@ -497,12 +440,7 @@ impl DataPath {
     }
 
     /// Handles a request from another thread. Returns false if connections have still to return to the kernel.
-    pub(crate) fn execute<D: Lender>(
-        &mut self,
-        driver: &mut D,
-        command: BypassCommand,
-        view: &mut BypassView,
-    ) -> bool {
+    pub(crate) fn execute<D: Lender>(&mut self, driver: &mut D, command: BypassCommand, view: &mut BypassView) -> bool {
         let (BypassCommand::FallBack(label) | BypassCommand::Enable(label)) = command else {
             if command == BypassCommand::Capture {
                 view.packets_missed = self.capture.exchange(&mut view.packets, self.now);
@@ -551,10 +489,7 @@ impl DataPath {
 
     pub(crate) fn path_status(&self, index: u32) -> PathStatus {
         let entry = &self.entries[index as usize];
-        PathStatus {
-            is_bypassed: entry.state == State::Bypassed,
-            reason: entry.reason,
-        }
+        PathStatus { is_bypassed: entry.state == State::Bypassed, reason: entry.reason }
     }
 }
 
@@ -584,15 +519,8 @@ impl Entry {
 }
 
 /// The frame of a segment without its payload, and its length.
-fn acknowledgement(
-    segment: &Segment<'_>,
-    route: &Route,
-) -> ([u8; frame::HEADERS_BYTES_MAX], usize) {
-    let from_peer = Route {
-        own_mac: route.peer_mac,
-        peer_mac: route.own_mac,
-        tuple: route.tuple.reversed(),
-    };
+fn acknowledgement(segment: &Segment<'_>, route: &Route) -> ([u8; frame::HEADERS_BYTES_MAX], usize) {
+    let from_peer = Route { own_mac: route.peer_mac, peer_mac: route.own_mac, tuple: route.tuple.reversed() };
     let header = Header {
         sequence: segment.sequence,
         acknowledgement: segment.acknowledgement,
@@ -615,17 +543,10 @@ mod tests {
     #[test]
     fn minimum_rtt_survives_a_new_socket() {
         let (mut near, mut far) = (Entry::new(), Entry::new());
-        let measured = |round_trip_us| Info {
-            is_established: true,
-            round_trip_us,
-            ..Info::default()
-        };
+        let measured = |round_trip_us| Info { is_established: true, round_trip_us, ..Info::default() };
         for round_trip_us in [u32::MAX, 80, u32::MAX, 40_000] {
             assert_eq!(near.check(&measured(round_trip_us)), Ok(()));
         }
-        assert_eq!(
-            far.check(&measured(40_000)),
-            Err(FallbackReason::LongRoundTrip)
-        );
+        assert_eq!(far.check(&measured(40_000)), Err(FallbackReason::LongRoundTrip));
     }
 }

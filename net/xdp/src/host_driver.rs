@@ -6,8 +6,8 @@ use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use lockstep_net::{
-    AnyDriver, ConnectionId, Connections, Driver, DriverKind, DriverStats, EpollDriver, Handler,
-    Handover, Limits, ListenerId, NetError, Sockets, UringDriver, WaitSet,
+    AnyDriver, ConnectionId, Connections, Driver, DriverKind, DriverStats, EpollDriver, Handler, Handover, Limits,
+    ListenerId, NetError, Sockets, UringDriver, WaitSet,
 };
 
 use crate::data_path::{BypassReport, BypassStats, DataPath, PathStatus};
@@ -54,23 +54,15 @@ impl HostDriver {
     ///
     /// # Errors
     /// Also [`NetError::Bypass`], if the host does not allow it.
-    pub fn with_bypass(
-        kind: DriverKind,
-        limits: &Limits,
-        setup: &BypassSetup,
-    ) -> Result<Self, NetError> {
+    pub fn with_bypass(kind: DriverKind, limits: &Limits, setup: &BypassSetup) -> Result<Self, NetError> {
         // Attaching resets the link of some NICs, so invalid limits must fail first.
         limits.check()?;
         require_bypass(&setup.nic, setup.listen)?;
         let data_path = DataPath::new(setup, limits.connections_max)?;
         let report = data_path.report();
         let driver = match AnyDriver::new(kind, limits)? {
-            AnyDriver::IoUring(driver) => {
-                Self::IoUringBypass(Box::new(BypassDriver::new(*driver, data_path)))
-            }
-            AnyDriver::Epoll(driver) => {
-                Self::EpollBypass(Box::new(BypassDriver::new(*driver, data_path)))
-            }
+            AnyDriver::IoUring(driver) => Self::IoUringBypass(Box::new(BypassDriver::new(*driver, data_path))),
+            AnyDriver::Epoll(driver) => Self::EpollBypass(Box::new(BypassDriver::new(*driver, data_path))),
         };
         setup.requests.set_report(report);
         Ok(driver)
@@ -83,10 +75,7 @@ impl HostDriver {
     pub fn busy_poll(&mut self, time: Duration) -> io::Result<()> {
         match self {
             Self::Kernel(driver) => driver.busy_poll(time),
-            _ => Err(io::Error::new(
-                io::ErrorKind::Unsupported,
-                "busy polling cannot be combined with kernel bypass",
-            )),
+            _ => Err(io::Error::new(io::ErrorKind::Unsupported, "busy polling cannot be combined with kernel bypass")),
         }
     }
 
@@ -161,11 +150,7 @@ macro_rules! either {
 }
 
 impl Driver for HostDriver {
-    fn listen(
-        &mut self,
-        address: SocketAddr,
-        backlog: u32,
-    ) -> Result<(ListenerId, SocketAddr), NetError> {
+    fn listen(&mut self, address: SocketAddr, backlog: u32) -> Result<(ListenerId, SocketAddr), NetError> {
         either!(self, driver => driver.listen(address, backlog))
     }
 

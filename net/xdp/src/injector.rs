@@ -23,21 +23,13 @@ impl Injector {
     pub(crate) fn new() -> io::Result<Self> {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         // A socket of this protocol sends whole packets, including their headers, and receives nothing.
-        let socket = rustix::net::socket_with(
-            AddressFamily::INET,
-            SocketType::RAW,
-            flags,
-            Some(ipproto::RAW),
-        )?;
+        let socket = rustix::net::socket_with(AddressFamily::INET, SocketType::RAW, flags, Some(ipproto::RAW))?;
         Ok(Self { socket })
     }
 
     /// Injects a frame, whose checksums must be valid. When this returns, the kernel has handled it.
     pub(crate) fn inject(&self, frame: &[u8]) -> io::Result<()> {
-        let Some(packet) = frame
-            .get(ETHERNET_BYTES..)
-            .filter(|it| it.len() >= IP_BYTES)
-        else {
+        let Some(packet) = frame.get(ETHERNET_BYTES..).filter(|it| it.len() >= IP_BYTES) else {
             return Err(io::ErrorKind::InvalidInput.into());
         };
         let length = usize::from(u16::from_be_bytes([packet[2], packet[3]]));

@@ -21,9 +21,7 @@ impl PacketLoss {
     pub fn new(nic: &str, lost: u32) -> io::Result<Self> {
         let nic = Nic::named(nic)?;
         let program = Program::load(ProgramKind::Scheduler, &program::random_drop(lost))?;
-        Ok(Self {
-            attached: program.attach_both_ways(nic.index)?.into(),
-        })
+        Ok(Self { attached: program.attach_both_ways(nic.index)?.into() })
     }
 
     /// Like [`PacketLoss::new`], for received packets only.

@@ -59,9 +59,7 @@ pub(crate) fn link(index: u32) -> io::Result<Link> {
             MASTER => link.has_master = true,
             LINK_INFO => {
                 let name = find(value, LINK_INFO_KIND).unwrap_or_default();
-                link.kind = String::from_utf8_lossy(name)
-                    .trim_end_matches('\0')
-                    .to_owned();
+                link.kind = String::from_utf8_lossy(name).trim_end_matches('\0').to_owned();
             }
             XDP => link.program = find(value, XDP_PROGRAM).and_then(word),
             _ => {}
@@ -102,10 +100,7 @@ pub(crate) fn xdp_support(index: u32) -> io::Result<Option<XdpSupport>> {
     let Some(features) = features.and_then(|value| value.first()) else {
         return Ok(None);
     };
-    Ok(Some(XdpSupport {
-        is_native: features & REDIRECT != 0,
-        is_zero_copy: features & ZERO_COPY != 0,
-    }))
+    Ok(Some(XdpSupport { is_native: features & REDIRECT != 0, is_zero_copy: features & ZERO_COPY != 0 }))
 }
 
 /// Looks up routes and neighbours. It keeps its descriptors and buffers, because it is used while
@@ -151,10 +146,7 @@ impl Routes {
         let route = response.get(FIXED_BYTES..).unwrap_or_default();
         let nic = find(route, NIC).and_then(word);
         let gateway = find(route, GATEWAY).and_then(|it| it.try_into().ok());
-        Ok((
-            nic.ok_or(io::ErrorKind::InvalidData)?,
-            gateway.unwrap_or(peer),
-        ))
+        Ok((nic.ok_or(io::ErrorKind::InvalidData)?, gateway.unwrap_or(peer)))
     }
 
     /// The hardware address of a neighbour on a NIC. `None` if the kernel has no entry for it at the moment.
@@ -168,9 +160,7 @@ impl Routes {
             }
             offset += count as u64;
             let text = std::str::from_utf8(&self.text[..count]).ok()?;
-            let found = text
-                .lines()
-                .find_map(|line| address_in(line, nic, neighbour));
+            let found = text.lines().find_map(|line| address_in(line, nic, neighbour));
             if found.is_some() {
                 return found;
             }
@@ -223,12 +213,7 @@ fn word(value: &[u8]) -> Option<u32> {
 }
 
 /// Sends one request. Returns the response without its first header.
-fn query(
-    protocol: Option<Protocol>,
-    kind: u16,
-    fixed: &[u8],
-    attribute: Option<(u16, &[u8])>,
-) -> io::Result<Vec<u8>> {
+fn query(protocol: Option<Protocol>, kind: u16, fixed: &[u8], attribute: Option<(u16, &[u8])>) -> io::Result<Vec<u8>> {
     let mut message = vec![0; RESPONSE_BYTES_MAX];
     let length = write_request(&mut message, kind, fixed, attribute.as_slice());
     let socket = open(protocol)?;
@@ -273,12 +258,7 @@ fn response_in(message: &[u8]) -> io::Result<&[u8]> {
 }
 
 fn open(protocol: Option<Protocol>) -> io::Result<OwnedFd> {
-    Ok(rustix::net::socket_with(
-        AddressFamily::NETLINK,
-        SocketType::RAW,
-        SocketFlags::CLOEXEC,
-        protocol,
-    )?)
+    Ok(rustix::net::socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, protocol)?)
 }
 
 /// The kernel has queued its response when this returns.
@@ -318,10 +298,7 @@ mod tests {
         let address = Some([2, 0, 0, 0, 0, 10]);
         assert_eq!(address_in(line, "eth0", [10, 0, 0, 9]), address);
         assert_eq!(address_in(line, "eth1", [10, 0, 0, 9]), None);
-        assert_eq!(
-            address_in(&line.replace("0x2", "0x0"), "eth0", [10, 0, 0, 9]),
-            None
-        );
+        assert_eq!(address_in(&line.replace("0x2", "0x0"), "eth0", [10, 0, 0, 9]), None);
     }
 
     #[test]

@@ -180,12 +180,7 @@ fn node(name: &str) -> Option<u32> {
 }
 
 fn any_socket() -> io::Result<OwnedFd> {
-    Ok(rustix::net::socket_with(
-        AddressFamily::INET,
-        SocketType::DGRAM,
-        SocketFlags::CLOEXEC,
-        None,
-    )?)
+    Ok(rustix::net::socket_with(AddressFamily::INET, SocketType::DGRAM, SocketFlags::CLOEXEC, None)?)
 }
 
 fn request(name: &str) -> libc::ifreq {
@@ -200,8 +195,7 @@ fn request(name: &str) -> libc::ifreq {
 fn mtu(socket: &OwnedFd, name: &str) -> io::Result<u32> {
     let mut request = request(name);
     // SAFETY: the call reads the name and writes the number, both inside `request`.
-    let result =
-        unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCGIFMTU as _, &raw mut request) };
+    let result = unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCGIFMTU as _, &raw mut request) };
     if result < 0 {
         return Err(io::Error::last_os_error());
     }
@@ -223,11 +217,7 @@ const RINGS_WORDS: usize = 9;
 const FLAG_LRO: u32 = 1 << 15;
 
 /// Makes one ethtool request. `WORDS` must be the length of its struct.
-fn ethtool<const WORDS: usize>(
-    socket: &OwnedFd,
-    name: &str,
-    command: u32,
-) -> io::Result<[u32; WORDS]> {
+fn ethtool<const WORDS: usize>(socket: &OwnedFd, name: &str, command: u32) -> io::Result<[u32; WORDS]> {
     let mut response = [0; WORDS];
     response[0] = command;
     let mut request = request(name);
@@ -264,9 +254,6 @@ mod tests {
         let settings = NicSettings::of("lo").unwrap();
         assert_eq!(settings.receive_ring, None);
         assert!(NicSettings::of("a-name-longer-than-any").is_err());
-        assert_eq!(
-            NicSettings::of("lockstep-none").unwrap(),
-            NicSettings::default()
-        );
+        assert_eq!(NicSettings::of("lockstep-none").unwrap(), NicSettings::default());
     }
 }

@@ -47,12 +47,7 @@ impl PreflightFinding {
     pub const OTHER_PROGRAM: &str = "other XDP program";
 
     fn new(name: &'static str, status: PreflightStatus, what: impl Into<String>) -> Self {
-        Self {
-            name,
-            status,
-            what: what.into(),
-            remedy: String::new(),
-        }
+        Self { name, status, what: what.into(), remedy: String::new() }
     }
 
     fn with_remedy(mut self, remedy: impl Into<String>) -> Self {
@@ -85,16 +80,12 @@ pub fn run_preflight(name: &str, listen: Option<SocketAddr>) -> Vec<PreflightFin
         Err(error) => {
             let what = format!("{name}: {error}");
             let finding = PreflightFinding::new("nic", PreflightStatus::Impossible, what);
-            return vec![
-                finding.with_remedy("set network.interface to a NIC that `ip link` lists"),
-            ];
+            return vec![finding.with_remedy("set network.interface to a NIC that `ip link` lists")];
         }
     };
     let link = netlink::link(nic.index).ok();
     let program = link.as_ref().and_then(|link| link.program);
-    let address = listen
-        .map(|listen| listen.ip().to_canonical())
-        .filter(|address| !address.is_unspecified());
+    let address = listen.map(|listen| listen.ip().to_canonical()).filter(|address| !address.is_unspecified());
     let facts = Facts {
         address: address.map(|address| (address, nic_of(Some(address)).ok())),
         capabilities: capabilities::effective(),
@@ -124,10 +115,7 @@ pub fn require_bypass(nic: &str, listen: Option<SocketAddr>) -> Result<(), Bypas
     if failures.is_empty() {
         return Ok(());
     }
-    Err(BypassError::Impossible {
-        nic: nic.to_owned(),
-        failures: failures.join("; "),
-    })
+    Err(BypassError::Impossible { nic: nic.to_owned(), failures: failures.join("; ") })
 }
 
 /// The kernel detaches the program of a killed venue a moment after its end.
@@ -167,16 +155,9 @@ fn run_self_test(facts: &Facts, port: u16) -> Vec<PreflightFinding> {
         let remedy = "use Linux 6.1 or later with CONFIG_XDP_SOCKETS, and let seccomp and security modules allow bpf(2) and AF_XDP";
         return vec![failed(PROGRAM, error, facts, remedy)];
     }
-    let mut findings = vec![PreflightFinding::new(
-        PROGRAM,
-        PreflightStatus::Good,
-        "loaded",
-    )];
+    let mut findings = vec![PreflightFinding::new(PROGRAM, PreflightStatus::Good, "loaded")];
     // These have their own findings.
-    if [kind(facts), address(facts)]
-        .map(|it| it.status)
-        .contains(&PreflightStatus::Impossible)
-    {
+    if [kind(facts), address(facts)].map(|it| it.status).contains(&PreflightStatus::Impossible) {
         return findings;
     }
     let Nic { name, index, .. } = &facts.nic;
@@ -195,9 +176,7 @@ fn run_self_test(facts: &Facts, port: u16) -> Vec<PreflightFinding> {
             findings.push(connection_tracking(conntrack, port));
         }
         Err(error) => {
-            let remedy = format!(
-                "{name} and lo must be up and {ip} local, and the firewall must accept packets on lo"
-            );
+            let remedy = format!("{name} and lo must be up and {ip} local, and the firewall must accept packets on lo");
             findings.push(failed(FALLBACK, error, facts, &remedy));
         }
     }
@@ -205,30 +184,16 @@ fn run_self_test(facts: &Facts, port: u16) -> Vec<PreflightFinding> {
 }
 
 /// A failed step of the self-test. If missing capabilities explain it, they replace `remedy`.
-fn failed(
-    name: &'static str,
-    error: FallbackError,
-    facts: &Facts,
-    remedy: &str,
-) -> PreflightFinding {
-    let needed = [
-        ("CAP_BPF", CAP_BPF | CAP_SYS_ADMIN),
-        ("CAP_NET_ADMIN", CAP_NET_ADMIN),
-        ("CAP_NET_RAW", CAP_NET_RAW),
-    ];
+fn failed(name: &'static str, error: FallbackError, facts: &Facts, remedy: &str) -> PreflightFinding {
+    let needed = [("CAP_BPF", CAP_BPF | CAP_SYS_ADMIN), ("CAP_NET_ADMIN", CAP_NET_ADMIN), ("CAP_NET_RAW", CAP_NET_RAW)];
     let is_missing = |any_of| facts.capabilities.is_some_and(|held| held & any_of == 0);
-    let missing: Vec<_> = needed
-        .into_iter()
-        .filter_map(|(name, any_of)| is_missing(any_of).then_some(name))
-        .collect();
+    let missing: Vec<_> = needed.into_iter().filter_map(|(name, any_of)| is_missing(any_of).then_some(name)).collect();
     if missing.is_empty() || ![libc::EPERM, libc::EACCES].contains(&error.errno) {
-        return PreflightFinding::new(name, PreflightStatus::Impossible, error.to_string())
-            .with_remedy(remedy);
+        return PreflightFinding::new(name, PreflightStatus::Impossible, error.to_string()).with_remedy(remedy);
     }
     let what = format!("{error}; this process lacks {}", missing.join(", "));
-    PreflightFinding::new(name, PreflightStatus::Impossible, what).with_remedy(
-        "systemd: AmbientCapabilities=CAP_BPF CAP_NET_ADMIN CAP_NET_RAW, or run as root",
-    )
+    PreflightFinding::new(name, PreflightStatus::Impossible, what)
+        .with_remedy("systemd: AmbientCapabilities=CAP_BPF CAP_NET_ADMIN CAP_NET_RAW, or run as root")
 }
 
 fn locked_memory(facts: &Facts) -> PreflightFinding {
@@ -236,9 +201,7 @@ fn locked_memory(facts: &Facts) -> PreflightFinding {
     let nic_ring = facts.settings.receive_ring.map(|(present, _)| present);
     let queues = facts.nic.queues;
     let needed = Sizes::new(queues, nic_ring).bytes() as u64 * u64::from(queues);
-    let has_no_limit = facts
-        .capabilities
-        .is_some_and(|held| held & CAP_IPC_LOCK != 0);
+    let has_no_limit = facts.capabilities.is_some_and(|held| held & CAP_IPC_LOCK != 0);
     if has_no_limit || facts.memory_lock_bytes >= needed {
         let what = format!("{needed} bytes for frames are allowed");
         return PreflightFinding::new(NAME, PreflightStatus::Good, what);
@@ -253,20 +216,14 @@ fn locked_memory(facts: &Facts) -> PreflightFinding {
 fn kind(facts: &Facts) -> PreflightFinding {
     const NAME: &str = "kind of NIC";
     let Some(link) = &facts.link else {
-        return PreflightFinding::new(
-            NAME,
-            PreflightStatus::Unknown,
-            "the kernel does not report it",
-        );
+        return PreflightFinding::new(NAME, PreflightStatus::Unknown, "the kernel does not report it");
     };
-    let impossible = |what: &str, remedy: &str| {
-        PreflightFinding::new(NAME, PreflightStatus::Impossible, what).with_remedy(remedy)
-    };
+    let impossible =
+        |what: &str, remedy: &str| PreflightFinding::new(NAME, PreflightStatus::Impossible, what).with_remedy(remedy);
     match link.kind.as_str() {
-        _ if facts.nic.name == "lo" => impossible(
-            "the loopback device is not supported",
-            "let clients connect to the address of a NIC",
-        ),
+        _ if facts.nic.name == "lo" => {
+            impossible("the loopback device is not supported", "let clients connect to the address of a NIC")
+        }
         "vlan" => impossible(
             "a VLAN: packets reach the NIC with a tag",
             "let the switch remove the tag, and assign the address to the NIC itself",
@@ -275,10 +232,9 @@ fn kind(facts: &Facts) -> PreflightFinding {
             "a bond, team or bridge: packets arrive at its ports",
             "assign the clients' address to only one NIC",
         ),
-        _ if link.has_master => impossible(
-            "it is a part of a bond or a bridge",
-            "assign the clients' address to only one NIC",
-        ),
+        _ if link.has_master => {
+            impossible("it is a part of a bond or a bridge", "assign the clients' address to only one NIC")
+        }
         _ => {
             let driver = &facts.nic.driver;
             PreflightFinding::new(NAME, PreflightStatus::Good, format!("driver {driver:?}"))
@@ -300,9 +256,7 @@ fn address(facts: &Facts) -> PreflightFinding {
             .with_remedy("give network.listen an IPv4 address");
     }
     match holder.as_deref() {
-        Some(holder) if holder == own => {
-            PreflightFinding::new(NAME, PreflightStatus::Good, address.to_string())
-        }
+        Some(holder) if holder == own => PreflightFinding::new(NAME, PreflightStatus::Good, address.to_string()),
         // Some hosts have an address on the loopback device, and routers send its packets to all their NICs.
         None | Some("lo") => {
             let what = format!("{address} works only if its packets are routed to this NIC");
@@ -319,11 +273,7 @@ fn address(facts: &Facts) -> PreflightFinding {
 fn other_program(facts: &Facts) -> PreflightFinding {
     const NAME: &str = PreflightFinding::OTHER_PROGRAM;
     let Some(link) = &facts.link else {
-        return PreflightFinding::new(
-            NAME,
-            PreflightStatus::Unknown,
-            "the kernel does not report it",
-        );
+        return PreflightFinding::new(NAME, PreflightStatus::Unknown, "the kernel does not report it");
     };
     let Some(number) = link.program else {
         return PreflightFinding::new(NAME, PreflightStatus::Good, "none");
@@ -340,9 +290,8 @@ fn other_program(facts: &Facts) -> PreflightFinding {
     }
     let name = name.unwrap_or("its name needs CAP_SYS_ADMIN");
     let what = format!("program {number} ({name}) is attached");
-    PreflightFinding::new(NAME, PreflightStatus::Impossible, what).with_remedy(format!(
-        "stop what attached it (`bpftool net`), or `ip link set {nic} xdp off`"
-    ))
+    PreflightFinding::new(NAME, PreflightStatus::Impossible, what)
+        .with_remedy(format!("stop what attached it (`bpftool net`), or `ip link set {nic} xdp off`"))
 }
 
 fn mtu(nic: &Nic) -> PreflightFinding {
@@ -359,16 +308,10 @@ fn mtu(nic: &Nic) -> PreflightFinding {
 fn mode(facts: &Facts) -> PreflightFinding {
     const NAME: &str = "native XDP";
     match facts.support {
-        None => PreflightFinding::new(
-            NAME,
-            PreflightStatus::Unknown,
-            "only Linux 6.3 and later report it",
-        ),
-        Some(support) if support.is_native => PreflightFinding::new(
-            NAME,
-            PreflightStatus::Good,
-            "the NIC's driver runs the program",
-        ),
+        None => PreflightFinding::new(NAME, PreflightStatus::Unknown, "only Linux 6.3 and later report it"),
+        Some(support) if support.is_native => {
+            PreflightFinding::new(NAME, PreflightStatus::Good, "the NIC's driver runs the program")
+        }
         Some(_) => {
             let what = "not supported by the NIC's driver: the kernel copies each packet first";
             PreflightFinding::new(NAME, PreflightStatus::Slow, what)
@@ -380,16 +323,10 @@ fn mode(facts: &Facts) -> PreflightFinding {
 fn zero_copy(facts: &Facts) -> PreflightFinding {
     const NAME: &str = "zero copy";
     match facts.support {
-        None => PreflightFinding::new(
-            NAME,
-            PreflightStatus::Unknown,
-            "only Linux 6.3 and later report it",
-        ),
-        Some(support) if support.is_zero_copy => PreflightFinding::new(
-            NAME,
-            PreflightStatus::Good,
-            "the NIC writes into the venue's memory",
-        ),
+        None => PreflightFinding::new(NAME, PreflightStatus::Unknown, "only Linux 6.3 and later report it"),
+        Some(support) if support.is_zero_copy => {
+            PreflightFinding::new(NAME, PreflightStatus::Good, "the NIC writes into the venue's memory")
+        }
         Some(_) => {
             let what = "not supported by the NIC's driver: each packet is copied, each response needs a system call";
             PreflightFinding::new(NAME, PreflightStatus::Slow, what)
@@ -405,10 +342,7 @@ fn queues(nic: &Nic) -> PreflightFinding {
     if nic.queues <= QUEUES_MAX {
         return PreflightFinding::new(NAME, PreflightStatus::Good, nic.queues.to_string());
     }
-    let what = format!(
-        "{}: the venue polls each of them in every duty cycle",
-        nic.queues
-    );
+    let what = format!("{}: the venue polls each of them in every duty cycle", nic.queues);
     PreflightFinding::new(NAME, PreflightStatus::Slow, what)
         .with_remedy(format!("ethtool -L {} combined {QUEUES_MAX}", nic.name))
 }
@@ -431,30 +365,18 @@ fn merged_packets(nic: &Nic, settings: &NicSettings, is_native: bool) -> Preflig
             .with_remedy(format!("ethtool -K {nic} lro off"));
     }
     match settings.receive_offload {
-        None => PreflightFinding::new(
-            NAME,
-            PreflightStatus::Unknown,
-            "the NIC's driver does not report it",
-        ),
+        None => PreflightFinding::new(NAME, PreflightStatus::Unknown, "the NIC's driver does not report it"),
         Some(true) if !is_native => {
             let what = "without native XDP, the kernel merges packets (GRO), and merged ones would be lost";
             PreflightFinding::new(NAME, PreflightStatus::Impossible, what)
                 .with_remedy(format!("ethtool -K {nic} gro off"))
         }
-        Some(_) => PreflightFinding::new(
-            NAME,
-            PreflightStatus::Good,
-            "packets arrive as they were sent",
-        ),
+        Some(_) => PreflightFinding::new(NAME, PreflightStatus::Good, "packets arrive as they were sent"),
     }
 }
 
 /// Checks whether generic XDP can be used, because the NIC's driver has refused native XDP with `refused`.
-pub(crate) fn require_whole_packets(
-    nic: &Nic,
-    settings: &NicSettings,
-    refused: &io::Error,
-) -> Result<(), BypassError> {
+pub(crate) fn require_whole_packets(nic: &Nic, settings: &NicSettings, refused: &io::Error) -> Result<(), BypassError> {
     let finding = merged_packets(nic, settings, false);
     if finding.status != PreflightStatus::Impossible {
         return Ok(());
@@ -473,25 +395,15 @@ fn connection_tracking(conntrack: Conntrack, port: u16) -> PreflightFinding {
     const SYSCTL: &str = "sysctl -w net.netfilter.nf_conntrack_tcp_be_liberal=1";
     const EFFECT: &str = "a stateful firewall would drop a session's packets after a fallback";
     let good = |what| PreflightFinding::new(NAME, PreflightStatus::Good, what);
-    let impossible = |cause| {
-        PreflightFinding::new(
-            NAME,
-            PreflightStatus::Impossible,
-            format!("{cause}, so {EFFECT}"),
-        )
-    };
+    let impossible = |cause| PreflightFinding::new(NAME, PreflightStatus::Impossible, format!("{cause}, so {EFFECT}"));
     match conntrack {
         Conntrack::Untracked => good("the venue's port is not tracked"),
         Conntrack::Liberal => good("conntrack does not check sequence numbers"),
-        Conntrack::Strict if port == 0 => {
-            impossible("conntrack checks sequence numbers").with_remedy(SYSCTL)
-        }
-        Conntrack::Strict => impossible("conntrack checks sequence numbers").with_remedy(format!(
-            "{SYSCTL}, or exempt port {port} with notrack rules as in docs/how-to/bypass.md"
-        )),
+        Conntrack::Strict if port == 0 => impossible("conntrack checks sequence numbers").with_remedy(SYSCTL),
+        Conntrack::Strict => impossible("conntrack checks sequence numbers")
+            .with_remedy(format!("{SYSCTL}, or exempt port {port} with notrack rules as in docs/how-to/bypass.md")),
         Conntrack::Untestable => {
-            impossible("conntrack is in use and strict, and ignores the test connection on lo")
-                .with_remedy(SYSCTL)
+            impossible("conntrack is in use and strict, and ignores the test connection on lo").with_remedy(SYSCTL)
         }
     }
 }
@@ -508,11 +420,7 @@ const ATTACHING: &str = "start of the bypass";
 /// NIC.
 fn attaching(nic: &Nic) -> PreflightFinding {
     if nic.driver == "veth" {
-        return PreflightFinding::new(
-            ATTACHING,
-            PreflightStatus::Good,
-            "a virtual NIC has no link to reset",
-        );
+        return PreflightFinding::new(ATTACHING, PreflightStatus::Good, "a virtual NIC has no link to reset");
     }
     let what = "some drivers reset the link for seconds when the venue starts or stops: do both outside trading hours";
     PreflightFinding::new(ATTACHING, PreflightStatus::Unknown, what)
@@ -527,23 +435,13 @@ mod tests {
     /// A host on which everything is right.
     fn good() -> Facts {
         Facts {
-            nic: Nic {
-                name: "eth0".into(),
-                index: 2,
-                driver: "ice".into(),
-                queues: 4,
-                mtu: 1_500,
-                node: None,
-            },
+            nic: Nic { name: "eth0".into(), index: 2, driver: "ice".into(), queues: 4, mtu: 1_500, node: None },
             address: Some((IpAddr::from([192, 0, 2, 10]), Some("eth0".into()))),
             capabilities: Some(ALL),
             memory_lock_bytes: 0,
             link: Some(Link::default()),
             program: None,
-            support: Some(XdpSupport {
-                is_native: true,
-                is_zero_copy: true,
-            }),
+            support: Some(XdpSupport { is_native: true, is_zero_copy: true }),
             settings: NicSettings {
                 receive_offload: Some(true),
                 large_receive_offload: Some(false),
@@ -558,21 +456,12 @@ mod tests {
             ATTACHING => finding.status == PreflightStatus::Unknown,
             _ => finding.status == PreflightStatus::Good,
         };
-        assert!(
-            evaluate(&good()).iter().all(is_good),
-            "{:?}",
-            evaluate(&good())
-        );
+        assert!(evaluate(&good()).iter().all(is_good), "{:?}", evaluate(&good()));
         type Case = (&'static str, PreflightStatus, &'static str, fn(&mut Facts));
         let cases: [Case; 14] = [
-            (
-                "locked memory",
-                PreflightStatus::Impossible,
-                "LimitMEMLOCK",
-                |f| {
-                    f.capabilities = Some(ALL & !CAP_IPC_LOCK);
-                },
-            ),
+            ("locked memory", PreflightStatus::Impossible, "LimitMEMLOCK", |f| {
+                f.capabilities = Some(ALL & !CAP_IPC_LOCK);
+            }),
             ("kind of NIC", PreflightStatus::Impossible, "address", |f| {
                 f.nic.name = "lo".into();
             }),
@@ -582,46 +471,24 @@ mod tests {
             ("kind of NIC", PreflightStatus::Impossible, "one NIC", |f| {
                 f.link.as_mut().unwrap().has_master = true;
             }),
-            (
-                "other XDP program",
-                PreflightStatus::Impossible,
-                "xdp off",
-                |f| {
-                    f.link.as_mut().unwrap().program = Some(7);
-                },
-            ),
-            (
-                "other XDP program",
-                PreflightStatus::Impossible,
-                "venue",
-                |f| {
-                    f.link.as_mut().unwrap().program = Some(7);
-                    f.program = Some(bpf::PROGRAM_NAME.into());
-                },
-            ),
+            ("other XDP program", PreflightStatus::Impossible, "xdp off", |f| {
+                f.link.as_mut().unwrap().program = Some(7);
+            }),
+            ("other XDP program", PreflightStatus::Impossible, "venue", |f| {
+                f.link.as_mut().unwrap().program = Some(7);
+                f.program = Some(bpf::PROGRAM_NAME.into());
+            }),
             // Regression: the NIC of another address was configured. The preflight check passed,
             // and no session was ever bypassed.
-            (
-                "clients' address",
-                PreflightStatus::Impossible,
-                "eth1",
-                |f| {
-                    f.address.as_mut().unwrap().1 = Some("eth1".into());
-                },
-            ),
+            ("clients' address", PreflightStatus::Impossible, "eth1", |f| {
+                f.address.as_mut().unwrap().1 = Some("eth1".into());
+            }),
             // Regression: a venue listened on an IPv6 address. The preflight check did not fail,
             // and no session was ever bypassed.
-            (
-                "clients' address",
-                PreflightStatus::Impossible,
-                "IPv4",
-                |f| {
-                    f.address = Some((IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, 0, 1]), None));
-                },
-            ),
-            ("MTU", PreflightStatus::Impossible, "mtu 1500", |f| {
-                f.nic.mtu = 9_000
+            ("clients' address", PreflightStatus::Impossible, "IPv4", |f| {
+                f.address = Some((IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, 0, 1]), None));
             }),
+            ("MTU", PreflightStatus::Impossible, "mtu 1500", |f| f.nic.mtu = 9_000),
             ("native XDP", PreflightStatus::Slow, "native", |f| {
                 f.support = Some(XdpSupport::default());
                 f.settings.receive_offload = Some(false);
@@ -629,26 +496,14 @@ mod tests {
             ("zero copy", PreflightStatus::Slow, "zero copy", |f| {
                 f.support.as_mut().unwrap().is_zero_copy = false;
             }),
-            ("receive queues", PreflightStatus::Slow, "combined", |f| {
-                f.nic.queues = 64
+            ("receive queues", PreflightStatus::Slow, "combined", |f| f.nic.queues = 64),
+            ("merged packets", PreflightStatus::Impossible, "lro off", |f| {
+                f.settings.large_receive_offload = Some(true);
             }),
-            (
-                "merged packets",
-                PreflightStatus::Impossible,
-                "lro off",
-                |f| {
-                    f.settings.large_receive_offload = Some(true);
-                },
-            ),
             // Regression: a client wrote 30 orders at once, and their merged packet was dropped. The check reported only "slow".
-            (
-                "merged packets",
-                PreflightStatus::Impossible,
-                "gro off",
-                |f| {
-                    f.support.as_mut().unwrap().is_native = false;
-                },
-            ),
+            ("merged packets", PreflightStatus::Impossible, "gro off", |f| {
+                f.support.as_mut().unwrap().is_native = false;
+            }),
         ];
         for (name, status, remedy, mutate) in cases {
             let mut facts = good();
@@ -663,9 +518,7 @@ mod tests {
 
     #[test]
     fn a_nic_which_does_not_exist_is_named() {
-        let error = require_bypass("lockstep-none", None)
-            .unwrap_err()
-            .to_string();
+        let error = require_bypass("lockstep-none", None).unwrap_err().to_string();
         assert!(error.contains("lockstep-none"), "{error}");
         assert!(error.contains("network.interface"), "{error}");
     }

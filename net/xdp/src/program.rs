@@ -61,12 +61,7 @@ const FRAME: i16 = PORTS - IP_END;
 const KEY: i16 = -(KEY_BYTES as i16);
 
 const fn op(code: u8, to: u8, from: u8, offset: i16, immediate: i32) -> Instruction {
-    Instruction {
-        code,
-        registers: from << 4 | to,
-        offset,
-        immediate,
-    }
+    Instruction { code, registers: from << 4 | to, offset, immediate }
 }
 
 /// A jump to the end, which leaves the frame to the kernel. `finish` writes the real distance.
@@ -147,10 +142,7 @@ pub(crate) fn random_drop(lost: u32) -> Vec<Instruction> {
 /// Loads a map's descriptor, which takes two instructions.
 fn load_map(register: u8, descriptor: i32) -> [Instruction; 2] {
     const IS_A_MAP: u8 = 1;
-    [
-        op(LOAD_MAP, register, IS_A_MAP, 0, descriptor),
-        op(0, 0, 0, 0, 0),
-    ]
+    [op(LOAD_MAP, register, IS_A_MAP, 0, descriptor), op(0, 0, 0, 0, 0)]
 }
 
 /// Appends the end, which leaves the frame to the kernel, and sets the distance of the jumps to it.

@@ -24,9 +24,8 @@ use memmap2::{MmapMut, MmapOptions, MmapRaw};
 use rustix::io::Errno;
 use rustix::net::sockopt as xdp;
 use rustix::net::xdp::{
-    SocketAddrXdp, SocketAddrXdpFlags, XDP_PGOFF_RX_RING, XDP_PGOFF_TX_RING,
-    XDP_UMEM_PGOFF_COMPLETION_RING, XDP_UMEM_PGOFF_FILL_RING, XdpOptionsFlags, XdpRingOffset,
-    XdpUmemReg, XdpUmemRegFlags,
+    SocketAddrXdp, SocketAddrXdpFlags, XDP_PGOFF_RX_RING, XDP_PGOFF_TX_RING, XDP_UMEM_PGOFF_COMPLETION_RING,
+    XDP_UMEM_PGOFF_FILL_RING, XdpOptionsFlags, XdpRingOffset, XdpUmemReg, XdpUmemRegFlags,
 };
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
 
@@ -59,10 +58,7 @@ impl Sizes {
         let ring = 1 << (frames_max / 8).clamp(RING_MIN, RING_MAX).ilog2();
         let for_nic_max = frames_max.saturating_sub(3 * ring).max(ring);
         let for_nic = nic_ring.unwrap_or(0).clamp(ring, for_nic_max);
-        Self {
-            ring,
-            receive_frames: 2 * ring + for_nic,
-        }
+        Self { ring, receive_frames: 2 * ring + for_nic }
     }
 
     /// Size of the memory for frames.
@@ -91,11 +87,7 @@ impl<T: Copy> Ring<T> {
         // Absent before Linux 5.4.
         let flags = offsets.flags.ok_or(io::ErrorKind::Unsupported)?;
         Ok(Self {
-            mapping: MmapOptions::new()
-                .len(bytes)
-                .offset(page)
-                .populate()
-                .map_raw(socket)?,
+            mapping: MmapOptions::new().len(bytes).offset(page).populate().map_raw(socket)?,
             producer: offsets.producer as usize,
             consumer: offsets.consumer as usize,
             flags: flags as usize,
@@ -120,10 +112,7 @@ impl<T: Copy> Ring<T> {
     }
 
     fn push(&mut self, value: T) {
-        debug_assert!(
-            self.pending() < self.size,
-            "a ring holds every frame that may be in it"
-        );
+        debug_assert!(self.pending() < self.size, "a ring holds every frame that may be in it");
         // SAFETY: the entry at our own position is ours until the store below.
         unsafe { self.entry(self.own).write(value) };
         self.own = self.own.wrapping_add(1);
@@ -143,8 +132,7 @@ impl<T: Copy> Ring<T> {
 
     /// Number of entries that we pushed and the other side has not taken yet.
     fn pending(&self) -> u32 {
-        self.own
-            .wrapping_sub(self.word(self.consumer).load(Ordering::Acquire))
+        self.own.wrapping_sub(self.word(self.consumer).load(Ordering::Acquire))
     }
 
     fn needs_wakeup(&self) -> bool {
@@ -202,12 +190,7 @@ impl Polling {
 
 /// Opens an AF_XDP socket that is not bound to a queue yet.
 pub(crate) fn xdp_socket() -> io::Result<OwnedFd> {
-    Ok(rustix::net::socket_with(
-        AddressFamily::XDP,
-        SocketType::RAW,
-        SocketFlags::CLOEXEC,
-        None,
-    )?)
+    Ok(rustix::net::socket_with(AddressFamily::XDP, SocketType::RAW, SocketFlags::CLOEXEC, None)?)
 }
 
 /// The socket option `SO_PREFER_BUSY_POLL`.
@@ -219,12 +202,7 @@ const BIND_WAIT: Duration = Duration::from_millis(10);
 
 impl Queue {
     /// Opens receive queue `queue` of `interface`. If `node` is given, the memory comes from this NUMA node.
-    pub(crate) fn open(
-        interface: u32,
-        queue: u32,
-        sizes: Sizes,
-        node: Option<u32>,
-    ) -> io::Result<Self> {
+    pub(crate) fn open(interface: u32, queue: u32, sizes: Sizes, node: Option<u32>) -> io::Result<Self> {
         let socket = xdp_socket()?;
         let (ring, received, bytes) = (sizes.ring, sizes.receive_frames, sizes.bytes());
         let fill = received.next_power_of_two();
@@ -251,9 +229,7 @@ impl Queue {
             transmit: Ring::map(&socket, XDP_PGOFF_TX_RING, ring, &offsets.tx)?,
             socket,
             memory,
-            free: (received..received + ring)
-                .map(|frame| u64::from(frame) * FRAME_BYTES as u64)
-                .collect(),
+            free: (received..received + ring).map(|frame| u64::from(frame) * FRAME_BYTES as u64).collect(),
             is_stuck: false,
             polling: Polling::Off,
         };
@@ -275,11 +251,7 @@ impl Queue {
         const TIME_US: u32 = 20;
         /// Few, because packets for others run on this thread, too.
         const FRAMES: u32 = 8;
-        for (name, value) in [
-            (PREFER_BUSY_POLL, 1),
-            (libc::SO_BUSY_POLL, TIME_US),
-            (BUSY_POLL_BUDGET, FRAMES),
-        ] {
+        for (name, value) in [(PREFER_BUSY_POLL, 1), (libc::SO_BUSY_POLL, TIME_US), (BUSY_POLL_BUDGET, FRAMES)] {
             // An older kernel does not have them, and then interrupts do the work.
             let _ = sockopt::set(&self.socket, libc::SOL_SOCKET, name, &[value]);
         }
@@ -317,17 +289,14 @@ impl Queue {
 
     /// Returns whether the NIC itself reads and writes our frames.
     pub(crate) fn is_zero_copy(&self) -> bool {
-        xdp::xdp_options(&self.socket)
-            .is_ok_and(|options| options.contains(XdpOptionsFlags::XDP_OPTIONS_ZEROCOPY))
+        xdp::xdp_options(&self.socket).is_ok_and(|options| options.contains(XdpOptionsFlags::XDP_OPTIONS_ZEROCOPY))
     }
 
     /// Number of received frames that were dropped since the socket was opened, because we were
     /// slow or a ring was full.
     pub(crate) fn lost(&self) -> u64 {
         xdp::xdp_statistics(&self.socket).map_or(0, |counts| {
-            counts.rx_dropped
-                + counts.rx_ring_full.unwrap_or(0)
-                + counts.rx_fill_ring_empty_descs.unwrap_or(0)
+            counts.rx_dropped + counts.rx_ring_full.unwrap_or(0) + counts.rx_fill_ring_empty_descs.unwrap_or(0)
         })
     }
 
@@ -335,10 +304,7 @@ impl Queue {
     #[inline]
     pub(crate) fn next(&mut self) -> Option<Received> {
         let descriptor = self.receive.pop()?;
-        let frame = Received {
-            address: descriptor.addr,
-            length: descriptor.len,
-        };
+        let frame = Received { address: descriptor.addr, length: descriptor.len };
         // Another core wrote it. A short request is mostly in two cache lines, and both come at the same time.
         prefetch(self.bytes(&frame));
         Some(frame)
@@ -358,10 +324,7 @@ impl Queue {
         unsafe { slice::from_raw_parts_mut(self.memory.as_mut_ptr().add(start), length) }
     }
 
-    #[expect(
-        clippy::needless_pass_by_value,
-        reason = "a frame that was given back cannot be read"
-    )]
+    #[expect(clippy::needless_pass_by_value, reason = "a frame that was given back cannot be read")]
     pub(crate) fn recycle(&mut self, frame: Received) {
         // The kernel moved the start of the data within the frame, but the ring needs the address of the frame.
         let address = frame.address & !(FRAME_BYTES as u64 - 1);
@@ -390,11 +353,7 @@ impl Queue {
         };
         let length = write(bytes);
         assert!(length <= SEND_BYTES_MAX);
-        self.transmit.push(libc::xdp_desc {
-            addr: address,
-            len: length as u32,
-            options: 0,
-        });
+        self.transmit.push(libc::xdp_desc { addr: address, len: length as u32, options: 0 });
         true
     }
 
@@ -477,17 +436,7 @@ fn prefer_node(memory: &MmapRaw, node: Option<u32>) {
     };
     let nodes: u64 = 1 << node;
     // SAFETY: the range is our own mapping; the mask is only read, and has 64 bits.
-    unsafe {
-        libc::syscall(
-            libc::SYS_mbind,
-            memory.as_mut_ptr(),
-            memory.len(),
-            PREFERRED,
-            &raw const nodes,
-            65u64,
-            0,
-        )
-    };
+    unsafe { libc::syscall(libc::SYS_mbind, memory.as_mut_ptr(), memory.len(), PREFERRED, &raw const nodes, 65u64, 0) };
 }
 
 #[cfg(test)]
@@ -500,12 +449,7 @@ mod tests {
     /// receive ring, the NIC had no memory left for other traffic.
     #[test]
     fn a_nic_has_its_own_frames_even_if_the_receive_ring_is_full() {
-        for (queues, nic_ring) in [
-            (1, None),
-            (1, Some(2_048)),
-            (8, Some(2_048)),
-            (16, Some(2_048)),
-        ] {
+        for (queues, nic_ring) in [(1, None), (1, Some(2_048)), (8, Some(2_048)), (16, Some(2_048))] {
             let sizes = Sizes::new(queues, nic_ring);
             let for_nic = sizes.receive_frames - 2 * sizes.ring;
             assert!(for_nic >= nic_ring.unwrap_or(RING_MAX), "{sizes:?}");
@@ -524,11 +468,7 @@ mod tests {
     fn a_nic_that_sends_nothing_when_it_is_polled_is_woken_up_instead() {
         let mut polling = Polling::On { empty_calls: 0 };
         let busy_for_a_moment = [false, false, true, false, true];
-        assert!(
-            busy_for_a_moment
-                .into_iter()
-                .all(|sent| polling.works(sent))
-        );
+        assert!(busy_for_a_moment.into_iter().all(|sent| polling.works(sent)));
         let calls = (1..).find(|_| !polling.works(false));
         assert_eq!(calls, Some(Polling::EMPTY_CALLS_MAX));
         assert!((0..100).all(|_| Polling::Off.works(false)));

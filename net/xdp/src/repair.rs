@@ -14,9 +14,7 @@ use std::net::{SocketAddr, TcpStream};
 
 use lockstep_net::socket::{self, Mode};
 use lockstep_net::sockopt;
-use rustix::net::sockopt::{
-    ip_original_dst, set_socket_reuseaddr, set_socket_send_buffer_size_force,
-};
+use rustix::net::sockopt::{ip_original_dst, set_socket_reuseaddr, set_socket_send_buffer_size_force};
 
 /// Why a connection could not fall back to the kernel.
 #[derive(Copy, Clone, Eq, PartialEq, Debug, thiserror::Error)]
@@ -31,10 +29,7 @@ pub struct FallbackError {
 impl FallbackError {
     /// Converts the error of `step`, for `map_err`.
     pub(crate) fn at(step: &'static str) -> impl Fn(io::Error) -> Self {
-        move |error| Self {
-            step,
-            errno: error.raw_os_error().unwrap_or(libc::EIO),
-        }
+        move |error| Self { step, errno: error.raw_os_error().unwrap_or(libc::EIO) }
     }
 }
 
@@ -150,10 +145,7 @@ pub(crate) fn info(stream: &TcpStream) -> io::Result<Info> {
         negotiated: Negotiated {
             has_timestamps: has(TIMESTAMPS),
             has_sack: has(SACK),
-            window_scale: has(WINDOW_SCALE).then_some(Scale {
-                peer: scale & 0xf,
-                own: scale >> 4,
-            }),
+            window_scale: has(WINDOW_SCALE).then_some(Scale { peer: scale & 0xf, own: scale >> 4 }),
             // Only `read` gets it.
             mss: 0,
         },
@@ -229,12 +221,7 @@ pub(crate) fn release(stream: &TcpStream) {
 }
 
 fn bind_to_interface(stream: &TcpStream, interface: u32) -> io::Result<()> {
-    sockopt::set(
-        stream,
-        libc::SOL_SOCKET,
-        libc::SO_BINDTOIFINDEX,
-        &[interface],
-    )
+    sockopt::set(stream, libc::SOL_SOCKET, libc::SO_BINDTOIFINDEX, &[interface])
 }
 
 /// Disconnects a held socket without sending a FIN or RST.
@@ -284,28 +271,19 @@ pub(crate) fn fall_back(
 /// Sets what the kernel reads during `connect`. `waiting` bytes will be put back into the send queue.
 fn prepare(stream: &TcpStream, saved: &Saved, waiting: usize) -> io::Result<()> {
     enter(stream)?;
-    for (queue, sequence) in [
-        (SEND_QUEUE, saved.send_next.wrapping_sub(waiting as u32)),
-        (RECEIVE_QUEUE, saved.receive_next),
-    ] {
+    for (queue, sequence) in
+        [(SEND_QUEUE, saved.send_next.wrapping_sub(waiting as u32)), (RECEIVE_QUEUE, saved.receive_next)]
+    {
         set(stream, libc::TCP_REPAIR_QUEUE, &[queue])?;
         set(stream, libc::TCP_QUEUE_SEQ, &[sequence])?;
     }
     // `connect` computes the segment size, by default from an MSS of 536, and `TCP_REPAIR_OPTIONS` does not recompute
     // it. The kernel accepts only this range.
-    set(
-        stream,
-        libc::TCP_MAXSEG,
-        &[saved.negotiated.mss.clamp(88, 32_767)],
-    )
+    set(stream, libc::TCP_MAXSEG, &[saved.negotiated.mss.clamp(88, 32_767)])
 }
 
 /// Restores the remaining state of a connected socket, and leaves repair mode.
-fn resume(
-    stream: &TcpStream,
-    saved: &Saved,
-    unacknowledged: [&[u8]; 2],
-) -> Result<(), FallbackError> {
+fn resume(stream: &TcpStream, saved: &Saved, unacknowledged: [&[u8]; 2]) -> Result<(), FallbackError> {
     let at = FallbackError::at;
     set_negotiated(stream, &saved.negotiated).map_err(at("restore the TCP options"))?;
     // Rounded up, because the kernel uses the lowest bit as a unit, and our clock must never go back.
@@ -403,10 +381,7 @@ mod tests {
             let saved = saved.unwrap();
             assert!(queries > query || saved.is_none());
             // The next frame has the number after the order, so it does not fit, and the kernel keeps the connection.
-            assert!(
-                saved.is_none_or(|it| it.receive_next == before.receive_next),
-                "query {query}: the order is lost"
-            );
+            assert!(saved.is_none_or(|it| it.receive_next == before.receive_next), "query {query}: the order is lost");
             release(&held);
             let mut order = [0; 5];
             held.read_exact(&mut order).unwrap();

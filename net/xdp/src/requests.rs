@@ -71,20 +71,13 @@ impl BypassRequests {
     /// Submits a request to the driver. Only one thread may do so at a time: a request replaces the
     /// last one.
     pub fn put(&self, command: BypassCommand) {
-        let mut view = BypassView {
-            sessions: Vec::with_capacity(SESSIONS_MAX),
-            ..BypassView::default()
-        };
+        let mut view = BypassView { sessions: Vec::with_capacity(SESSIONS_MAX), ..BypassView::default() };
         if command == BypassCommand::Capture {
             // This touches the memory here, so that the driver's thread has no page faults.
             view.packets.resize(CAPTURE_BYTES, u8::MAX);
             view.packets.clear();
         }
-        let request = Request {
-            command,
-            view,
-            is_done: false,
-        };
+        let request = Request { command, view, is_done: false };
         *self.slot() = Some(request);
         self.shared.is_pending.store(true, Ordering::Release);
     }
@@ -188,9 +181,8 @@ mod tests {
         assert_eq!(requests.ask(BypassCommand::Query, timeout), None);
         requests.serve(|_, _| panic!("it was withdrawn"));
         let driver = requests.clone();
-        let requester = std::thread::spawn(move || {
-            requests.ask(BypassCommand::FallBack(Some(3)), Duration::from_secs(20))
-        });
+        let requester =
+            std::thread::spawn(move || requests.ask(BypassCommand::FallBack(Some(3)), Duration::from_secs(20)));
         let mut served = 0;
         while !requester.is_finished() {
             driver.serve(|command, view| {

@@ -48,11 +48,7 @@ pub(crate) fn fall_back(venue: SocketAddr, interface: u32) -> Result<(), StepErr
     with_runtime_capabilities(|| {
         let at = StepError::at;
         let injector = Injector::new().map_err(at("open a raw socket"))?;
-        let Connection {
-            venue: held,
-            mut client,
-            addresses,
-        } = Connection::open(venue)?;
+        let Connection { venue: held, mut client, addresses } = Connection::open(venue)?;
         let saved = hold(&held).map_err(at("read the state of a connection"))?;
         let mode = Mode::Blocking;
         let mut restored = repair::fall_back(&held, addresses, interface, mode, &saved, [&[]; 2])?;
@@ -149,11 +145,7 @@ impl Connection {
         socket::connect(&venue, peer)?;
         let (client, _) = listener.accept().map_err(as_timeout)?;
         set_timeouts(&client)?;
-        Ok(Self {
-            client,
-            venue,
-            addresses: (own, peer),
-        })
+        Ok(Self { client, venue, addresses: (own, peer) })
     }
 }
 
@@ -170,9 +162,7 @@ fn transfer(from: &mut TcpStream, to: &mut TcpStream, bytes: &[u8]) -> io::Resul
     from.write_all(bytes)?;
     let mut received = vec![0; bytes.len()];
     to.read_exact(&mut received).map_err(as_timeout)?;
-    (received == bytes)
-        .then_some(())
-        .ok_or_else(unexpected_data)
+    (received == bytes).then_some(()).ok_or_else(unexpected_data)
 }
 
 /// Passes the client's FIN to the kernel, as after a fallback that this segment caused.
@@ -182,11 +172,8 @@ fn inject_fin(
     (own, peer): (SocketAddr, SocketAddr),
     saved: &Saved,
 ) -> io::Result<()> {
-    let from_client = Route {
-        own_mac: [0; 6],
-        peer_mac: [0; 6],
-        tuple: Tuple::of(own, peer).ok_or(io::ErrorKind::InvalidInput)?,
-    };
+    let from_client =
+        Route { own_mac: [0; 6], peer_mac: [0; 6], tuple: Tuple::of(own, peer).ok_or(io::ErrorKind::InvalidInput)? };
     let header = Header {
         sequence: saved.receive_next.wrapping_add(REQUEST.len() as u32),
         acknowledgement: saved.send_next.wrapping_add(RESPONSE.len() as u32),
@@ -204,9 +191,7 @@ fn inject_fin(
 }
 
 /// Runs `step` on a thread that has only the capabilities that order entry keeps after start-up.
-fn with_runtime_capabilities(
-    step: impl FnOnce() -> Result<(), StepError> + Send,
-) -> Result<(), StepError> {
+fn with_runtime_capabilities(step: impl FnOnce() -> Result<(), StepError> + Send) -> Result<(), StepError> {
     let at = StepError::at;
     thread::scope(|scope| {
         let spawned = thread::Builder::new().spawn_scoped(scope, || {

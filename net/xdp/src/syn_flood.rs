@@ -19,25 +19,14 @@ impl SynFlood {
     /// # Errors
     /// Fails without `CAP_NET_RAW`.
     pub fn new(to: SocketAddrV4) -> io::Result<Self> {
-        let socket = rustix::net::socket_with(
-            AddressFamily::INET,
-            SocketType::RAW,
-            SocketFlags::CLOEXEC,
-            Some(ipproto::RAW),
-        )?;
-        Ok(Self {
-            socket,
-            to,
-            sent: 0,
-        })
+        let socket =
+            rustix::net::socket_with(AddressFamily::INET, SocketType::RAW, SocketFlags::CLOEXEC, Some(ipproto::RAW))?;
+        Ok(Self { socket, to, sent: 0 })
     }
 
     /// Sends one SYN. On a veth pair, the receiving kernel has handled it when this returns.
     pub fn send(&mut self) {
-        let (packet, host) = (
-            Self::packet(self.to, self.sent),
-            SocketAddrV4::new(*self.to.ip(), 0),
-        );
+        let (packet, host) = (Self::packet(self.to, self.sent), SocketAddrV4::new(*self.to.ip(), 0));
         // A flood may lose packets.
         let _ = rustix::net::sendto(&self.socket, &packet, SendFlags::empty(), &host);
         self.sent += 1;
@@ -62,9 +51,7 @@ impl SynFlood {
         packet[32..36].copy_from_slice(&[0x50, 2, 0xff, 0xff]);
         // The checksum of TCP covers the addresses, the protocol (6) and the length (20), too.
         let words = packet[12..].chunks(2);
-        let mut sum: u32 = words
-            .map(|w| u32::from(u16::from_be_bytes([w[0], w[1]])))
-            .sum();
+        let mut sum: u32 = words.map(|w| u32::from(u16::from_be_bytes([w[0], w[1]]))).sum();
         sum += 6 + 20;
         sum = (sum & 0xffff) + (sum >> 16);
         sum = (sum & 0xffff) + (sum >> 16);

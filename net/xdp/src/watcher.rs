@@ -79,8 +79,7 @@ impl ResetWatcher {
         let failed = |what: &'static str| {
             move |error: io::Error| io::Error::new(error.kind(), format!("cannot {what}: {error}"))
         };
-        let socket =
-            packet_socket().map_err(failed("open an AF_PACKET socket (needs CAP_NET_RAW)"))?;
+        let socket = packet_socket().map_err(failed("open an AF_PACKET socket (needs CAP_NET_RAW)"))?;
         let count = connections_max as usize;
         let records = map_shared::<Record>(count).map_err(failed("map shared memory"))?;
         // SAFETY: `count` records that are never unmapped. Zero bytes are a valid record, and all its fields are atomic.
@@ -147,12 +146,8 @@ fn watch(alive: *mut libc::pthread_mutex_t, records: &[Record], socket: RawFd) -
     if unsafe { libc::pthread_mutex_lock(alive) } == libc::EOWNERDEAD {
         // Every client gets the likeliest number first. The other passes ascend, so one of them also matches if frames are still
         // in flight, and the last one replaces a lost RST.
-        let passes: [fn(&Record) -> &AtomicU32; 4] = [
-            |record| &record.next,
-            |record| &record.unacknowledged,
-            |record| &record.flushed,
-            |record| &record.next,
-        ];
+        let passes: [fn(&Record) -> &AtomicU32; 4] =
+            [|record| &record.next, |record| &record.unacknowledged, |record| &record.flushed, |record| &record.next];
         for sequence in passes {
             for record in records {
                 send_reset(socket, record, sequence(record));
@@ -215,12 +210,7 @@ fn send_reset(socket: RawFd, record: &Record, sequence: &AtomicU32) {
 /// A socket that sends whole frames and receives nothing. Like the bypassed frames, they do not pass netfilter, whose connection
 /// tracking has not seen their sequence numbers.
 pub(crate) fn packet_socket() -> io::Result<OwnedFd> {
-    Ok(rustix::net::socket_with(
-        AddressFamily::PACKET,
-        SocketType::RAW,
-        SocketFlags::CLOEXEC,
-        None,
-    )?)
+    Ok(rustix::net::socket_with(AddressFamily::PACKET, SocketType::RAW, SocketFlags::CLOEXEC, None)?)
 }
 
 /// Zeroed memory for `count` values, which a child shares and which is never unmapped. It is populated, so that the order path has
@@ -228,14 +218,7 @@ pub(crate) fn packet_socket() -> io::Result<OwnedFd> {
 fn map_shared<T>(count: usize) -> io::Result<*mut T> {
     let (bytes, access) = (count * size_of::<T>(), ProtFlags::READ | ProtFlags::WRITE);
     // SAFETY: a fresh mapping at an address of the kernel's choice touches nothing.
-    let base = unsafe {
-        mmap_anonymous(
-            ptr::null_mut(),
-            bytes,
-            access,
-            MapFlags::SHARED | MapFlags::POPULATE,
-        )
-    }?;
+    let base = unsafe { mmap_anonymous(ptr::null_mut(), bytes, access, MapFlags::SHARED | MapFlags::POPULATE) }?;
     Ok(base.cast())
 }
 

@@ -26,11 +26,7 @@ fn run(line: &str) -> io::Result<()> {
     let named = |error| io::Error::other(format!("{line}: {error}"));
     let output = Command::new(program).args(words).output();
     let output = output.map_err(|error| named(error.to_string()))?;
-    if output.status.success() {
-        Ok(())
-    } else {
-        Err(named(String::from_utf8_lossy(&output.stderr).into_owned()))
-    }
+    if output.status.success() { Ok(()) } else { Err(named(String::from_utf8_lossy(&output.stderr).into_owned())) }
 }
 
 /// The network namespace of this thread.
@@ -46,10 +42,7 @@ fn move_nic(nic: &str, to: &File) -> io::Result<()> {
 }
 
 fn enter(side: &File) -> io::Result<()> {
-    Ok(move_into_link_name_space(
-        side.as_fd(),
-        Some(LinkNameSpaceType::Network),
-    )?)
+    Ok(move_into_link_name_space(side.as_fd(), Some(LinkNameSpaceType::Network))?)
 }
 
 fn set_up(nic: &str, address: &str) -> io::Result<()> {
@@ -87,9 +80,7 @@ impl VirtualWire {
         let wire = Self { venue, client };
         let (nic, client_nic) = (Self::NIC, Self::CLIENT_NIC);
         let queues = format!("numtxqueues {queues} numrxqueues {queues}");
-        run(&format!(
-            "ip link add {nic} {queues} type veth peer name {client_nic} {queues}"
-        ))?;
+        run(&format!("ip link add {nic} {queues} type veth peer name {client_nic} {queues}"))?;
         move_nic(client_nic, &wire.client)?;
         set_up(nic, Self::VENUE)?;
         wire.as_client(|| set_up(client_nic, Self::CLIENT))??;

@@ -36,10 +36,8 @@ pub mod admin_request {
             Ok(None) => return,
             Err(problem) => return assert!(!problem.message.is_empty()),
         };
-        let signed: Vec<_> = (1..)
-            .zip(&records)
-            .map(|(number, record)| signed(record, "anna (uid 1, pid 2): why", number))
-            .collect();
+        let signed: Vec<_> =
+            (1..).zip(&records).map(|(number, record)| signed(record, "anna (uid 1, pid 2): why", number)).collect();
         for record in &signed {
             let aligned = Aligned::copy(record);
             let (_, rest) = Record::parse(aligned.bytes()).expect("a record");
@@ -51,9 +49,7 @@ pub mod admin_request {
     /// Checks that the decoder finds all frames, however the input is fragmented.
     fn check_frames(contents: &[&[u8]], cut: usize) {
         let mut bytes = Vec::new();
-        contents
-            .iter()
-            .for_each(|content| write_frame(&mut bytes, content));
+        contents.iter().for_each(|content| write_frame(&mut bytes, content));
         let mut reader = FrameReader::new(REQUEST_LENGTH_MAX);
         let mut found = 0;
         for piece in bytes.chunks(cut) {
@@ -130,10 +126,7 @@ pub mod admin_request {
         let lines: Vec<String> = commands.iter().map(request).collect();
         for line in &lines {
             // The fuzzer would rarely turn an invalid seed into a valid request.
-            assert!(
-                Request::parse(line.as_bytes()).is_ok(),
-                "invalid seed: {line}"
-            );
+            assert!(Request::parse(line.as_bytes()).is_ok(), "invalid seed: {line}");
         }
         let mut seeds: Vec<Vec<u8>> = lines.iter().map(|line| line.clone().into()).collect();
         seeds.push(lines.join("\n").into());

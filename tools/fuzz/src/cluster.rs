@@ -9,9 +9,7 @@ pub mod peer_link {
     use lockstep_cluster::keys::Keyring;
     use lockstep_cluster::protocol::capabilities;
     use lockstep_cluster::protocol::channel::Channel;
-    use lockstep_cluster::protocol::control::{
-        AdminFragment, ControlMessage, FIRST_IGNORABLE_KIND,
-    };
+    use lockstep_cluster::protocol::control::{AdminFragment, ControlMessage, FIRST_IGNORABLE_KIND};
     use lockstep_cluster::protocol::frame::{self, Content, HEAD_LENGTH, HEADER_LENGTH};
     use lockstep_journal::seal::SealKey;
     use lockstep_journal::{Checksum, ClusterId, JournalId};
@@ -66,13 +64,9 @@ pub mod peer_link {
         let responder = Responder::read_opening(&opening, cluster_id, &keys, &platform).ok()??;
         assert_eq!(responder.theirs, hello);
         let (mut listening, response) = responder.respond(hello, Ok(())).unwrap();
-        let mut connecting = initiator
-            .read_response(&masked(&response, masks[1]))
-            .ok()??;
+        let mut connecting = initiator.read_response(&masked(&response, masks[1])).ok()??;
         assert!(masks[1].iter().take(response.len()).all(|byte| *byte == 0));
-        listening
-            .read_confirmation(&connecting.confirm(Ok(())))
-            .unwrap();
+        listening.read_confirmation(&connecting.confirm(Ok(()))).unwrap();
         Some([connecting, listening].map(Session::into_channel))
     }
 
@@ -85,10 +79,7 @@ pub mod peer_link {
             sender.begin_frame(&ping(number), 0, |_| ());
             sender.flush(|bytes| wire.extend_from_slice(bytes));
         }
-        let intact = mask
-            .iter()
-            .position(|byte| *byte != 0)
-            .unwrap_or(wire.len());
+        let intact = mask.iter().position(|byte| *byte != 0).unwrap_or(wire.len());
         let mut count = 0;
         let _ = receiver.receive(&masked(&wire, mask), |frame| {
             assert_eq!(frame.content, ping(count));
@@ -137,10 +128,7 @@ pub mod peer_link {
             }
         }
         for length in 0..frame.len() {
-            assert_eq!(
-                frame::decode(&frame[..length], 1, FRAME_LENGTH_MAX),
-                Ok(None)
-            );
+            assert_eq!(frame::decode(&frame[..length], 1, FRAME_LENGTH_MAX), Ok(None));
         }
     }
 
@@ -149,18 +137,14 @@ pub mod peer_link {
         use lockstep_cluster::protocol::address::{Reassembly, fragments};
         use lockstep_pipeline::addresses::NodeAddress;
         let mut reassembly = Reassembly::default();
-        let received = data.as_chunks().0.iter().filter_map(|bytes| {
-            match ControlMessage::decode(bytes, &[]) {
-                Ok(Some(ControlMessage::Address(fragment))) => reassembly.push(&fragment),
-                _ => None,
-            }
+        let received = data.as_chunks().0.iter().filter_map(|bytes| match ControlMessage::decode(bytes, &[]) {
+            Ok(Some(ControlMessage::Address(fragment))) => reassembly.push(&fragment),
+            _ => None,
         });
         let line = String::from_utf8_lossy(data).parse::<NodeAddress>();
         for address in received.chain(line) {
             let mut again = Reassembly::default();
-            let whole = fragments(&address)
-                .iter()
-                .find_map(|fragment| again.push(fragment));
+            let whole = fragments(&address).iter().find_map(|fragment| again.push(fragment));
             assert_eq!(whole, Some(address));
         }
     }

@@ -34,10 +34,7 @@ static COUNTERS: LazyLock<Counters> = LazyLock::new(|| {
 });
 
 /// Whatever a client sends, it receives well-formed packets, and each message under its own number.
-#[allow(
-    clippy::module_inception,
-    reason = "a target is named after its module"
-)]
+#[allow(clippy::module_inception, reason = "a target is named after its module")]
 pub mod feed_server {
     use super::*;
 
@@ -78,22 +75,10 @@ pub mod feed_server {
     }
 
     pub fn seeds() -> Vec<Vec<u8>> {
-        let request = Request {
-            session: SESSION,
-            number: 2,
-            count: 3,
-        }
-        .encode();
+        let request = Request { session: SESSION, number: 2, count: 3 }.encode();
         let seed = |(user, number)| {
             let login = format!("\0\x2FL{user:<26}{number:>20}").into_bytes();
-            [
-                &[7, 9, 0, 49][..],
-                &login,
-                &[2, 20],
-                &request,
-                &[7, 9, 5, 8, 6, 1, 5, 20],
-            ]
-            .concat()
+            [&[7, 9, 0, 49][..], &login, &[2, 20], &request, &[7, 9, 5, 8, 6, 1, 5, 20]].concat()
         };
         [("ANY", 1), ("ANY", 12), ("GLIMPS", 1)].map(seed).into()
     }
@@ -102,10 +87,7 @@ pub mod feed_server {
 fn start(
     network: &MemoryNetwork,
     shared: &Arc<Shared>,
-) -> (
-    FeedServerAgent<MemoryStorage, MemoryHost>,
-    StoreWriter<MemoryStorage>,
-) {
+) -> (FeedServerAgent<MemoryStorage, MemoryHost>, StoreWriter<MemoryStorage>) {
     let meta = JournalMeta {
         cluster_id: ClusterId([1; 16]),
         journal_id: JournalId([2; 16]),
@@ -116,11 +98,7 @@ fn start(
     let store = FeedStore::new(&MemoryStorage::new(), BootId([4; 16]));
     let resumed = store.resume(&MemoryStorage::new(), &meta, Capacity::default());
     let mut writer = resumed.unwrap().writer;
-    writer.begin_day(&FeedDay {
-        session_name: SESSION,
-        date: 20_261_217,
-        ..FeedDay::default()
-    });
+    writer.begin_day(&FeedDay { session_name: SESSION, date: 20_261_217, ..FeedDay::default() });
     shared.set_live_until(u64::MAX);
     let setup = FeedServerSetup {
         config: FeedConfig {
@@ -128,10 +106,7 @@ fn start(
             retransmit_networks: vec!["10.0.0.0/24".parse().unwrap()],
             ..FeedConfig::new(SERVER)
         },
-        network: MemoryHost {
-            network: network.clone(),
-            address: SERVER.ip(),
-        },
+        network: MemoryHost { network: network.clone(), address: SERVER.ip() },
         store: store.reader(),
         shared: Arc::clone(shared),
         authenticator: None,
@@ -158,11 +133,7 @@ struct Client {
 
 impl Client {
     fn new(network: &MemoryNetwork) -> Self {
-        Self {
-            stream: network.connect(CLIENT, SERVER),
-            bytes: Vec::new(),
-            next_number: None,
-        }
+        Self { stream: network.connect(CLIENT, SERVER), bytes: Vec::new(), next_number: None }
     }
 
     fn check(&mut self) {

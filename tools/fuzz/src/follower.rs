@@ -14,9 +14,9 @@ pub mod received {
     use lockstep_journal::storage::MemoryStorage;
     use lockstep_journal::writer::JournalWriter;
     use lockstep_journal::{
-        BATCH_HEADER_LENGTH, BatchHeader, BatchView, BootId, Checksum, ClusterId, FollowError,
-        Follower, Journal, JournalId, LogBufferId, LogBufferReader, LogPosition, LogTail,
-        Published, RING_LENGTH_MIN, StartOptions, TimelineId,
+        BATCH_HEADER_LENGTH, BatchHeader, BatchView, BootId, Checksum, ClusterId, FollowError, Follower, Journal,
+        JournalId, LogBufferId, LogBufferReader, LogPosition, LogTail, Published, RING_LENGTH_MIN, StartOptions,
+        TimelineId,
     };
     use std::path::Path;
     use std::sync::OnceLock;
@@ -62,10 +62,7 @@ pub mod received {
             };
             let path = directory.join(format!("fuzz-received-{}", std::process::id()));
             let options = StartOptions {
-                open: OpenOptions {
-                    policy: AcknowledgementPolicy::Durable,
-                    allow_volatile: true,
-                },
+                open: OpenOptions { policy: AcknowledgementPolicy::Durable, allow_volatile: true },
                 host: Some(Host {
                     boot_id: BootId([7; 16]),
                     log_buffer_id: LogBufferId([8; 16]),
@@ -84,14 +81,7 @@ pub mod received {
             let reader = journal.buffer.reader().expect("the first reader");
             let mut follower = journal.buffer.follower().expect("the only follower");
             follower.resume().expect("no other writer");
-            Self {
-                reader,
-                follower,
-                writer: journal.writer(),
-                preparer: journal.preparer(),
-                journal,
-                log: Vec::new(),
-            }
+            Self { reader, follower, writer: journal.writer(), preparer: journal.preparer(), journal, log: Vec::new() }
         }
 
         fn tail(&self) -> LogTail {
@@ -146,14 +136,8 @@ pub mod received {
             while !self.writer.is_drained() {
                 self.write();
             }
-            let (storage, meta) = (
-                self.journal.directory.storage(),
-                self.journal.directory.meta(),
-            );
-            let until = ReadOptions {
-                until: Some(self.tail().position),
-                ..ReadOptions::ALL
-            };
+            let (storage, meta) = (self.journal.directory.storage(), self.journal.directory.meta());
+            let until = ReadOptions { until: Some(self.tail().position), ..ReadOptions::ALL };
             let mut reader = JournalReader::new(storage.clone(), meta, until);
             for (bytes, _) in &self.log {
                 let batch = reader.next_batch().expect("a log that can be read");
@@ -193,9 +177,7 @@ pub mod received {
             0 => script.u64(),
             1 => u64::from(script.u8()),
             2 => u64::MAX - u64::from(script.u8()),
-            _ => header
-                .index
-                .wrapping_add_signed(i64::from(script.u8() as i8)),
+            _ => header.index.wrapping_add_signed(i64::from(script.u8() as i8)),
         };
         match script.u8() % 16 {
             0 => header.kind = value as u8,
@@ -285,14 +267,7 @@ pub mod received {
         for what in 3..8 {
             for detail in 0..16 {
                 let changed = [what, 0, 0, detail % 4, 1, 0, 0, 0, 0, 0, 0, 0, detail, 1];
-                all.push(
-                    [
-                        vec![0; 8 + usize::from(detail)],
-                        changed.to_vec(),
-                        vec![0; 16],
-                    ]
-                    .concat(),
-                );
+                all.push([vec![0; 8 + usize::from(detail)], changed.to_vec(), vec![0; 16]].concat());
             }
         }
         all

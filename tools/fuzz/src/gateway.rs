@@ -12,11 +12,7 @@ use std::time::Duration;
 const NODE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1)), 9001);
 const GATEWAY: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 0, 2)), 9002);
 const MS: u64 = 1_000_000;
-const SERVING: NodePacket<'static> = NodePacket::Status(Status {
-    node: 1,
-    promotions: 0,
-    term: 1,
-});
+const SERVING: NodePacket<'static> = NodePacket::Status(Status { node: 1, promotions: 0, term: 1 });
 
 fn settings() -> Settings {
     let node = NODE.to_string().parse().expect("an address");
@@ -44,20 +40,9 @@ fn node_packets() -> [Vec<u8>; 6] {
         SERVING,
         NodePacket::Opened { session: 7 },
         NodePacket::Resumed { applied: 1 },
-        NodePacket::Confirmed {
-            token: 5,
-            applied: 32,
-        },
-        NodePacket::Refused {
-            reason: Refusal::Session(7),
-            text: "why",
-        },
-        NodePacket::Address {
-            index: 0,
-            count: 1,
-            node: 2,
-            address: "10.0.0.3:9001",
-        },
+        NodePacket::Confirmed { token: 5, applied: 32 },
+        NodePacket::Refused { reason: Refusal::Session(7), text: "why" },
+        NodePacket::Address { index: 0, count: 1, node: 2, address: "10.0.0.3:9001" },
     ]
     .map(from_node)
 }
@@ -72,10 +57,7 @@ fn check_export(relay: &Relay) {
         let start = bytes.windows(10).position(|it| it == b"\"clients\":");
         bytes[start.expect("a field")..].to_vec()
     };
-    assert_eq!(
-        clients(successor.expect("an exported state").export()),
-        clients(state)
-    );
+    assert_eq!(clients(successor.expect("an exported state").export()), clients(state));
 }
 
 /// Whatever clients and an authenticated node send, clients get only SoupBinTCP packets, and the state can be handed over.

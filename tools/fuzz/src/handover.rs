@@ -2,9 +2,7 @@
 
 /// A frame is rejected, or survives a round trip. A driver refuses its connections, or releases them again under the same ids.
 pub mod handover_message {
-    use lockstep_gateway::handover::{
-        HEADER_BYTES, Message, decode_connections, encode_connections,
-    };
+    use lockstep_gateway::handover::{HEADER_BYTES, Message, decode_connections, encode_connections};
     use lockstep_net::{Handover, Limits, MemoryNetwork, Sockets};
     use std::net::{IpAddr, SocketAddr};
 
@@ -20,10 +18,7 @@ pub mod handover_message {
             return;
         };
         let frame = message.encode(payload.len()).expect("a decoded message");
-        assert_eq!(
-            Message::decode(&frame[HEADER_BYTES..]).as_ref(),
-            Ok(&message)
-        );
+        assert_eq!(Message::decode(&frame[HEADER_BYTES..]).as_ref(), Ok(&message));
         let Message::Connections { connections } = &message else {
             return;
         };
@@ -33,26 +28,12 @@ pub mod handover_message {
         let Some(connections) = (0..=4).find_map(decode) else {
             return;
         };
-        assert_eq!(
-            encode_connections(&connections),
-            (message.clone(), payload.to_vec())
-        );
+        assert_eq!(encode_connections(&connections), (message.clone(), payload.to_vec()));
         let ids: Vec<_> = connections.iter().map(|it| it.id).collect();
-        let limits = Limits {
-            connections_max: 4,
-            send_buffer_bytes: 64,
-            receive_tail_max: 8,
-            ..Limits::default()
-        };
+        let limits = Limits { connections_max: 4, send_buffer_bytes: 64, receive_tail_max: 8, ..Limits::default() };
         let mut driver = network.driver(host, &limits).expect("a driver");
         let listeners = Vec::new();
-        if driver
-            .adopt(Sockets {
-                listeners,
-                connections,
-            })
-            .is_ok()
-        {
+        if driver.adopt(Sockets { listeners, connections }).is_ok() {
             let released = driver.release().expect("nothing is in flight");
             assert!(released.connections.iter().map(|it| it.id).eq(ids));
         }
@@ -68,11 +49,7 @@ pub mod handover_message {
         );
         let frame = |(text, payload): (&str, &str)| {
             let message = Message::decode(text.as_bytes()).expect("a valid seed");
-            [
-                message.encode(payload.len()).expect("a short seed"),
-                payload.into(),
-            ]
-            .concat()
+            [message.encode(payload.len()).expect("a short seed"), payload.into()].concat()
         };
         [
             (connections, "inout"),

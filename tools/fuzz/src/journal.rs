@@ -2,20 +2,18 @@
 
 use crate::bytes::Script;
 use lockstep_journal::directory::{
-    self, AcknowledgementPolicy, FormatOptions, HARD_STATE_NAME, HardState, HardStateFile,
-    HardStateLoad, JournalDirectory, JournalMeta, META_NAME, OpenOptions,
+    self, AcknowledgementPolicy, FormatOptions, HARD_STATE_NAME, HardState, HardStateFile, HardStateLoad,
+    JournalDirectory, JournalMeta, META_NAME, OpenOptions,
 };
 use lockstep_journal::log_buffer::{LogBufferImage, Owner, PreviousLogBuffer};
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::recovery::{CommitMode, RecoveryOptions, recover};
-use lockstep_journal::segment::{
-    SegmentHeader, SegmentPreparer, SegmentSupply, prepare_now, segment_name,
-};
+use lockstep_journal::segment::{SegmentHeader, SegmentPreparer, SegmentSupply, prepare_now, segment_name};
 use lockstep_journal::storage::{FileId, MemoryStorage};
 use lockstep_journal::writer::JournalWriter;
 use lockstep_journal::{
-    BATCH_HEADER_LENGTH, BatchHeader, BatchView, BootId, Checksum, ClusterId, JournalId, LogBuffer,
-    LogBufferId, LogBufferOptions, LogPosition, LogTail, RING_LENGTH_MIN, SealFields, TimelineId,
+    BATCH_HEADER_LENGTH, BatchHeader, BatchView, BootId, Checksum, ClusterId, JournalId, LogBuffer, LogBufferId,
+    LogBufferOptions, LogPosition, LogTail, RING_LENGTH_MIN, SealFields, TimelineId,
 };
 use std::sync::{Arc, OnceLock};
 
@@ -61,20 +59,14 @@ fn make(path: &std::path::Path) -> Crashed {
     };
     directory::format(&storage, &format).expect("a new journal");
     let policy = AcknowledgementPolicy::Local;
-    let options = OpenOptions {
-        policy,
-        allow_volatile: true,
-    };
+    let options = OpenOptions { policy, allow_volatile: true };
     let directory = JournalDirectory::open(storage.clone(), options).expect("the new journal");
     let meta = *directory.meta();
     prepare_now(&storage, &meta, 0).expect("a first segment");
     let options = LogBufferOptions {
         path: path.to_owned(),
         log_buffer_id: LogBufferId([5; 16]),
-        owner: Owner {
-            directory: "memory".into(),
-            hard_state: FileId::default(),
-        },
+        owner: Owner { directory: "memory".into(), hard_state: FileId::default() },
         ring_length: RING_LENGTH_MIN,
         ring_length_min: RING_LENGTH_MIN,
         cluster_id: meta.cluster_id,
@@ -85,8 +77,7 @@ fn make(path: &std::path::Path) -> Crashed {
     let buffer = LogBuffer::create(&options, &LogTail::EMPTY, &[]).expect("a log buffer");
     let mut appender = buffer.appender(meta.timeline_id).expect("its appender");
     let supply = SegmentSupply::new(1);
-    let mut writer =
-        JournalWriter::new(&directory, Arc::clone(&buffer), policy, Arc::clone(&supply));
+    let mut writer = JournalWriter::new(&directory, Arc::clone(&buffer), policy, Arc::clone(&supply));
     let mut preparer = SegmentPreparer::new(storage.clone(), meta, supply);
     let mut checksums = Vec::new();
     for index in 1..=BATCHES {
@@ -132,13 +123,7 @@ fn make(path: &std::path::Path) -> Crashed {
     let previous = PreviousLogBuffer::open(path).expect("the log buffer's file");
     let previous = Box::leak(Box::new(previous.expect("the log buffer's file")));
     let image = previous.image().expect("an intact log buffer");
-    Crashed {
-        storage: copy,
-        meta,
-        boot_id,
-        image,
-        checksums,
-    }
+    Crashed { storage: copy, meta, boot_id, image, checksums }
 }
 
 /// The batches of a leader, in the order of its log.
@@ -158,12 +143,7 @@ pub fn leaders_batches() -> &'static [&'static [u8]] {
 
 /// Overwrites and truncates files as the input directs. Returns the names of the changed files.
 fn damage(storage: &MemoryStorage, ring: &mut [u8], script: &mut Script<'_>) -> Vec<String> {
-    let names = [
-        segment_name(0),
-        segment_name(1),
-        segment_name(2),
-        HARD_STATE_NAME.to_owned(),
-    ];
+    let names = [segment_name(0), segment_name(1), segment_name(2), HARD_STATE_NAME.to_owned()];
     let mut touched = Vec::new();
     for _ in 0..script.u8() % 8 {
         let which = usize::from(script.u8() % 5);
@@ -190,12 +170,7 @@ fn damage(storage: &MemoryStorage, ring: &mut [u8], script: &mut Script<'_>) -> 
             }
             _ => {
                 // Copies a block within the file, so that valid batches appear at wrong offsets.
-                let block: Vec<u8> = bytes
-                    .iter()
-                    .copied()
-                    .skip(offset)
-                    .take(length * 64)
-                    .collect();
+                let block: Vec<u8> = bytes.iter().copied().skip(offset).take(length * 64).collect();
                 overwrite(&mut bytes, usize::from(script.u16()), &block);
             }
         }
@@ -229,21 +204,13 @@ pub mod repair {
         let [list, file, offset] = [(); 3].map(|()| script.u64());
         let all = LogPosition(u64::MAX);
         let _ = server.read(ChunkPosition { list, file, offset }, 0, all);
-        let end = LogEnd::Stopped {
-            index: BATCHES - UNDRAINED,
-            position: LogPosition(0),
-            is_final: true,
-        };
-        let (name, mut window, mut remote) =
-            (segment_name(0), Window::default(), Remote::default());
+        let end = LogEnd::Stopped { index: BATCHES - UNDRAINED, position: LogPosition(0), is_final: true };
+        let (name, mut window, mut remote) = (segment_name(0), Window::default(), Remote::default());
         let before = own.get(&name).expect("a segment");
         let check = SegmentCheck::new(&own, &crashed.meta, 0, end, &mut window);
         let mut check = check.expect("a read from memory");
         loop {
-            match check
-                .step(&mut window, &mut remote)
-                .expect("a write to memory")
-            {
+            match check.step(&mut window, &mut remote).expect("a write to memory") {
                 Step::Continue => {}
                 Step::Fetch(at) => {
                     let chunk = server.read(at, COMMITTED, all);
@@ -272,10 +239,7 @@ fn check_prefix(storage: &MemoryStorage, meta: &JournalMeta, options: ReadOption
     let mut reader = JournalReader::new(storage.clone(), meta, options);
     let mut count = 0;
     while let Ok(Some(batch)) = reader.next_batch() {
-        assert_eq!(
-            Some(&batch.header.header_checksum),
-            crashed().checksums.get(count as usize)
-        );
+        assert_eq!(Some(&batch.header.header_checksum), crashed().checksums.get(count as usize));
         count += 1;
     }
     assert_eq!(reader.tail().index, count);
@@ -324,14 +288,8 @@ pub mod batch {
         if let Ok(again) = BatchHeader::decode(&bytes) {
             assert_eq!(again.encode().as_slice(), bytes);
             assert_eq!(again.index, header.index);
-            let _ = (
-                again.follows(&LogTail::EMPTY, again.cluster_id),
-                again.length(),
-            );
-            let _ = (
-                again.next_sequence(),
-                LogTail::after(&again, LogPosition(0)),
-            );
+            let _ = (again.follows(&LogTail::EMPTY, again.cluster_id), again.length());
+            let _ = (again.next_sequence(), LogTail::after(&again, LogPosition(0)));
         }
         bytes.extend_from_slice(script.0);
         let _ = BatchView::verified(&bytes, LogPosition(0));
@@ -340,8 +298,7 @@ pub mod batch {
     pub fn seeds() -> Vec<Vec<u8>> {
         let mut all = vec![vec![1; 128]];
         let crashed = crashed();
-        let mut reader =
-            JournalReader::new(crashed.storage.clone(), &crashed.meta, ReadOptions::ALL);
+        let mut reader = JournalReader::new(crashed.storage.clone(), &crashed.meta, ReadOptions::ALL);
         while let Ok(Some(batch)) = reader.next_batch() {
             all.push(batch.bytes().to_vec());
         }
@@ -369,16 +326,9 @@ pub mod headers {
 
     pub fn seeds() -> Vec<Vec<u8>> {
         let storage = &crashed().storage;
-        let names = [
-            META_NAME.to_owned(),
-            HARD_STATE_NAME.to_owned(),
-            segment_name(0),
-        ];
+        let names = [META_NAME.to_owned(), HARD_STATE_NAME.to_owned(), segment_name(0)];
         let file = |name: &String| storage.get(name).expect("a file of a journal");
-        names
-            .iter()
-            .map(|name| file(name)[..4096.min(file(name).len())].to_vec())
-            .collect()
+        names.iter().map(|name| file(name)[..4096.min(file(name).len())].to_vec()).collect()
     }
 }
 
@@ -394,10 +344,7 @@ pub mod recovery {
         let with_ring = script.u8() % 2 == 0;
         let touched = damage(&storage, &mut ring, &mut script);
         check_prefix(&storage, &base.meta, ReadOptions::ALL);
-        let image = LogBufferImage {
-            ring: &ring,
-            ..base.image
-        };
+        let image = LogBufferImage { ring: &ring, ..base.image };
         let log_buffer = with_ring.then_some(image);
         let options = |log_buffer| RecoveryOptions {
             from: LogTail::EMPTY,
@@ -408,43 +355,22 @@ pub mod recovery {
             log_buffer,
         };
         let Ok(recovery) = recover(&storage, &base.meta, &options(log_buffer)) else {
-            assert!(
-                !touched.is_empty() || ring != base.image.ring,
-                "refused without damage"
-            );
+            assert!(!touched.is_empty() || ring != base.image.ring, "refused without damage");
             return;
         };
         if with_ring {
             // A damaged log buffer may lose batches that are stored nowhere else and whose commit
             // was never recorded.
-            let proven = if ring == base.image.ring {
-                BATCHES
-            } else {
-                COMMITTED
-            };
-            assert!(
-                recovery.tail.index >= proven,
-                "the log buffer proves {proven} batches"
-            );
+            let proven = if ring == base.image.ring { BATCHES } else { COMMITTED };
+            assert!(recovery.tail.index >= proven, "the log buffer proves {proven} batches");
         }
         if !touched.iter().any(|name| name == HARD_STATE_NAME) {
-            assert!(
-                recovery.tail.index >= COMMITTED_ON_DISK,
-                "the hard state proves them"
-            );
+            assert!(recovery.tail.index >= COMMITTED_ON_DISK, "the hard state proves them");
         }
-        recovery
-            .apply(&storage, &base.meta, log_buffer)
-            .expect("writes to memory");
+        recovery.apply(&storage, &base.meta, log_buffer).expect("writes to memory");
         let position = recovery.tail.position;
-        let until = ReadOptions {
-            until: Some(position),
-            ..ReadOptions::ALL
-        };
-        assert_eq!(
-            check_prefix(&storage, &base.meta, until),
-            recovery.tail.index
-        );
+        let until = ReadOptions { until: Some(position), ..ReadOptions::ALL };
+        assert_eq!(check_prefix(&storage, &base.meta, until), recovery.tail.index);
         let again = recover(&storage, &base.meta, &options(None)).expect("recovered already");
         assert_eq!(again.tail, recovery.tail);
         assert_eq!((again.pending_batches, again.cut()), (0, None));
@@ -469,8 +395,7 @@ pub mod recovery {
 pub mod stream {
     use super::*;
     use lockstep_journal::stream::{
-        Begin, STREAM_PACKET_LENGTH_MAX, StreamDay, StreamMarks, StreamOptions, StreamReader,
-        StreamWriter,
+        Begin, STREAM_PACKET_LENGTH_MAX, StreamDay, StreamMarks, StreamOptions, StreamReader, StreamWriter,
     };
 
     /// Writes stream files with packets that are derived from the input.

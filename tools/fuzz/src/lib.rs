@@ -90,8 +90,7 @@ pub fn print_names() {
 pub fn write_seeds(target: &Target, directory: &Path) {
     std::fs::create_dir_all(directory).expect("a corpus directory");
     for (at, seed) in (target.seeds)().iter().enumerate() {
-        std::fs::write(directory.join(format!("seed-{at:02}")), seed)
-            .expect("a writable directory");
+        std::fs::write(directory.join(format!("seed-{at:02}")), seed).expect("a writable directory");
     }
 }
 

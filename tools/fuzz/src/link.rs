@@ -2,8 +2,8 @@
 
 pub mod gateway_link {
     use lockstep_wire::link::{
-        self, Departure, FRAME_LENGTH_MAX, GatewayPacket, Hello, Key, Mac, NodePacket,
-        PACKET_LENGTH_MAX, Refusal, Request, Status, Transcript,
+        self, Departure, FRAME_LENGTH_MAX, GatewayPacket, Hello, Key, Mac, NodePacket, PACKET_LENGTH_MAX, Refusal,
+        Request, Status, Transcript,
     };
 
     /// Accepts every MAC, so that the fields after it are reached.
@@ -23,12 +23,7 @@ pub mod gateway_link {
         }
     }
 
-    const HELLO: Hello = Hello {
-        fingerprint: 1,
-        nonce: [2; 16],
-        instance: 3,
-        stale_after_ns: 4,
-    };
+    const HELLO: Hello = Hello { fingerprint: 1, nonce: [2; 16], instance: 3, stale_after_ns: 4 };
 
     fn encoded(encode: impl FnOnce(&mut [u8]) -> usize) -> Vec<u8> {
         let mut out = [0; FRAME_LENGTH_MAX + 4];
@@ -37,15 +32,12 @@ pub mod gateway_link {
     }
 
     fn frame(bytes: &[u8]) -> lockstep_wire::soup::Frame<'_> {
-        link::split(bytes)
-            .expect("a valid length")
-            .expect("a whole packet")
+        link::split(bytes).expect("a valid length").expect("a whole packet")
     }
 
     fn challenge(hello: &[u8]) -> (Transcript, Vec<u8>) {
         let mut out = [0; PACKET_LENGTH_MAX];
-        let (transcript, length) =
-            Transcript::challenge(&AnyKey, &frame(hello), 1, [5; 16], &mut out);
+        let (transcript, length) = Transcript::challenge(&AnyKey, &frame(hello), 1, [5; 16], &mut out);
         (transcript, out[..length].to_vec())
     }
 
@@ -62,10 +54,7 @@ pub mod gateway_link {
             }
             if let Ok(request) = transcript.parse_request(&AnyKey, &packet) {
                 let again = encoded(|out| transcript.encode_request(&AnyKey, &request, out));
-                assert_eq!(
-                    transcript.parse_request(&AnyKey, &frame(&again)),
-                    Ok(request)
-                );
+                assert_eq!(transcript.parse_request(&AnyKey, &frame(&again)), Ok(request));
             }
             if let Ok(parsed) = GatewayPacket::parse(&packet) {
                 let again = encoded(|out| parsed.encode(out));
@@ -86,41 +75,20 @@ pub mod gateway_link {
         let (token, client) = (6, "192.0.2.7:9".parse().expect("an address"));
         let requests = [
             Request::Watch,
-            Request::Open {
-                token,
-                grace_ns: 7,
-                client,
-            },
-            Request::Resume {
-                token,
-                session: 7,
-                next_number: 8,
-                client,
-            },
+            Request::Open { token, grace_ns: 7, client },
+            Request::Resume { token, session: 7, next_number: 8, client },
         ];
-        let from_gateway = [
-            GatewayPacket::StaleRequest(b"Q"),
-            GatewayPacket::ClientGone(Departure::Lost),
-        ];
+        let from_gateway = [GatewayPacket::StaleRequest(b"Q"), GatewayPacket::ClientGone(Departure::Lost)];
         let from_node = [
-            NodePacket::Refused {
-                reason: Refusal::Session(7),
-                text: "why",
-            },
+            NodePacket::Refused { reason: Refusal::Session(7), text: "why" },
             NodePacket::Opened { session: 1 },
             NodePacket::Resumed { applied: 2 },
             NodePacket::Status(Status::default()),
-            NodePacket::Address {
-                index: 0,
-                count: 1,
-                node: 1,
-                address: "host:9001",
-            },
+            NodePacket::Address { index: 0, count: 1, node: 1, address: "host:9001" },
             NodePacket::Confirmed { token, applied: 32 },
         ];
         let mut seeds = vec![hello, challenge];
-        seeds
-            .extend(requests.map(|it| encoded(|out| transcript.encode_request(&AnyKey, &it, out))));
+        seeds.extend(requests.map(|it| encoded(|out| transcript.encode_request(&AnyKey, &it, out))));
         seeds.extend(from_gateway.map(|it| encoded(|out| it.encode(out))));
         seeds.extend(from_node.map(|it| encoded(|out| it.encode(out))));
         seeds

@@ -17,18 +17,10 @@ const SESSIONS: u32 = 3;
 const SYMBOLS: [[u8; 8]; 2] = [*b"ACME    ", *b"ZINC    "];
 const TICK: u32 = 100;
 /// Small limits, so that the inputs reach all of them.
-const BOUNDS: Bounds = Bounds {
-    open_orders_max: 48,
-    instruments_max: 4,
-    sessions_max: 4,
-    firms_max: 4,
-    price_levels_max: 24,
-};
+const BOUNDS: Bounds =
+    Bounds { open_orders_max: 48, instruments_max: 4, sessions_max: 4, firms_max: 4, price_levels_max: 24 };
 /// Little memory, so that no input allocates much.
-pub const CAPACITY: Capacity = Capacity {
-    state_bytes_max: 256 << 10,
-    features_max: u32::MAX,
-};
+pub const CAPACITY: Capacity = Capacity { state_bytes_max: 256 << 10, features_max: u32::MAX };
 
 fn record<B: Body>(body: &B, source: Source) -> Vec<u8> {
     let mut out = vec![0; RECORD_LENGTH_MAX];
@@ -38,11 +30,7 @@ fn record<B: Body>(body: &B, source: Source) -> Vec<u8> {
 }
 
 fn source(session: u32, epoch: u32) -> Source {
-    Source {
-        session: SessionId(session),
-        epoch: ConnectionEpoch(epoch),
-        gateway: Gateway(1),
-    }
+    Source { session: SessionId(session), epoch: ConnectionEpoch(epoch), gateway: Gateway(1) }
 }
 
 fn user(session: u32) -> [u8; 6] {
@@ -63,12 +51,7 @@ fn login(session: u32) -> Vec<u8> {
 }
 
 fn day_open(date: u32) -> Vec<u8> {
-    let body = DayOpen {
-        midnight: 1,
-        date,
-        session_name: *b"       DAY",
-        _reserved: [0; 10],
-    };
+    let body = DayOpen { midnight: 1, date, session_name: *b"       DAY", _reserved: [0; 10] };
     record(&body, Source::default())
 }
 
@@ -115,27 +98,15 @@ pub fn prelude_records() -> Vec<Vec<u8>> {
             // This instrument has a quantity decimal, so it takes the largest quantities, and uses pro-rata allocation.
             writer.part(PartTag::SCALE, Policy::Halt, &[4, 0xFF]);
             writer.part(PartTag::ALLOCATION, Policy::Halt, b"P");
-            writer.part(
-                PartTag::ALLOCATION_MINIMUM,
-                Policy::Halt,
-                &20u32.to_le_bytes(),
-            );
+            writer.part(PartTag::ALLOCATION_MINIMUM, Policy::Halt, &20u32.to_le_bytes());
         }
         let length = writer.finish();
         out.truncate(length);
         all.push(out);
     }
-    let bounds = SetRiskBounds {
-        positions_max: 6,
-        trades_max: 8,
-        protections_max: 4,
-        _reserved: [0; 4],
-    };
+    let bounds = SetRiskBounds { positions_max: 6, trades_max: 8, protections_max: 4, _reserved: [0; 4] };
     all.push(record(&bounds, operator));
-    let calendar = DayConfig {
-        holidays: date_of(20_261_225).into_iter().collect(),
-        ..DayConfig::default()
-    };
+    let calendar = DayConfig { holidays: date_of(20_261_225).into_iter().collect(), ..DayConfig::default() };
     all.push(calendar.record(""));
     all.push(day_open(1));
     all.extend((1..=SESSIONS).map(login));
@@ -154,12 +125,7 @@ struct Checker {
 impl EventSink for Checker {
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
         let last = self.numbers.entry(to.session.0).or_default();
-        assert_eq!(
-            to.number.0,
-            *last + 1,
-            "a gap on the stream of {:?}",
-            to.session
-        );
+        assert_eq!(to.number.0, *last + 1, "a gap on the stream of {:?}", to.session);
         *last = to.number.0;
         if let Event::Executed(trade) = &event {
             let seen = (trade.quantity, trade.price.0);
@@ -174,17 +140,13 @@ impl EventSink for Checker {
             panic!("the event does not encode to a packet: {event:?}");
         };
         assert_eq!(frame.length(), length);
-        assert!(
-            Outbound::parse(frame.payload).is_ok(),
-            "{event:?} does not parse"
-        );
+        assert!(Outbound::parse(frame.payload).is_ok(), "{event:?} does not parse");
     }
 
     fn control(&mut self, control: &Control) {
         match control {
             Control::DayOpened { .. } => self.numbers.clear(),
-            Control::LoginAccepted { session, epoch, .. }
-            | Control::Resumed { session, epoch, .. } => {
+            Control::LoginAccepted { session, epoch, .. } | Control::Resumed { session, epoch, .. } => {
                 if let Some(known) = self.epochs.get_mut(session.0 as usize) {
                     *known = epoch.0;
                 }
@@ -203,30 +165,15 @@ struct Run {
 
 impl Run {
     fn new() -> Self {
-        let mut run = Self {
-            machine: StateMachine::new(CAPACITY),
-            checker: Checker::default(),
-            index: 0,
-            timestamp: 0,
-        };
+        let mut run =
+            Self { machine: StateMachine::new(CAPACITY), checker: Checker::default(), index: 0, timestamp: 0 };
         let records = prelude_records();
-        let applied = run.apply(
-            BatchKind::Commands,
-            &records.concat(),
-            records.len() as u32,
-            1,
-        );
+        let applied = run.apply(BatchKind::Commands, &records.concat(), records.len() as u32, 1);
         assert_eq!(applied, Ok(()));
         run
     }
 
-    fn apply(
-        &mut self,
-        kind: BatchKind,
-        records: &[u8],
-        count: u32,
-        later: u64,
-    ) -> Result<(), ApplyError> {
+    fn apply(&mut self, kind: BatchKind, records: &[u8], count: u32, later: u64) -> Result<(), ApplyError> {
         self.index += 1;
         self.timestamp += later;
         let batch = BatchInfo {
@@ -239,9 +186,7 @@ impl Run {
             feature_set_version: 0,
         };
         let aligned = Aligned::copy(records);
-        let applied = self
-            .machine
-            .apply(&batch, aligned.bytes(), &mut self.checker);
+        let applied = self.machine.apply(&batch, aligned.bytes(), &mut self.checker);
         if applied.is_ok() {
             self.machine.check_invariants().expect("the invariants");
             let one_sided = self.checker.trades.iter().find(|(_, trade)| trade.0 != 2);
@@ -257,8 +202,8 @@ pub mod apply_raw {
     use super::*;
 
     const KINDS: &[u16] = &[
-        1, 2, 3, 16, 17, 18, 19, 20, 21, 22, 23, 64, 65, 66, 67, 68, 69, 70, 71, 72, 73, 79, 80,
-        81, 82, 83, 84, 85, 86, 87, 88, 89, 90, 91, 99, 102, 104,
+        1, 2, 3, 16, 17, 18, 19, 20, 21, 22, 23, 64, 65, 66, 67, 68, 69, 70, 71, 72, 73, 79, 80, 81, 82, 83, 84, 85,
+        86, 87, 88, 89, 90, 91, 99, 102, 104,
     ];
 
     fn body_length(kind: u16) -> usize {
@@ -303,11 +248,7 @@ pub mod apply_raw {
         out[4..6].copy_from_slice(&kind.to_le_bytes());
         out[6] = if shape & 8 == 0 { 1 } else { script.u8() };
         out[7] = script.u8() % 4;
-        let session = u32::from(if kind < 64 {
-            script.u8() % 5
-        } else {
-            shape >> 4 & 1
-        });
+        let session = u32::from(if kind < 64 { script.u8() % 5 } else { shape >> 4 & 1 });
         out[8..12].copy_from_slice(&session.to_le_bytes());
         out[12..16].copy_from_slice(&u32::from(script.u8() % 3).to_le_bytes());
         out[20..22].copy_from_slice(&(body as u16).to_le_bytes());
@@ -322,31 +263,20 @@ pub mod apply_raw {
             let is_staged = batch & 12 == 4;
             for _ in 0..=batch & 3 {
                 let record = framed(&mut script);
-                records.extend(if is_staged {
-                    definition::staged(&record, count)
-                } else {
-                    record
-                });
+                records.extend(if is_staged { definition::staged(&record, count) } else { record });
                 count += 1;
             }
             if is_staged {
                 // The commit asserts that every record that passed its check can be applied.
-                let commit = CommitDefinition {
-                    revision: run.machine.definition_revision().0,
-                    records: count,
-                    _reserved: 0,
-                };
+                let commit =
+                    CommitDefinition { revision: run.machine.definition_revision().0, records: count, _reserved: 0 };
                 records.extend(record(&commit, Source::default()));
                 count += 1;
             }
             if batch & 4 != 0 && batch & 8 != 0 {
                 records.extend_from_slice(script.take(24));
             }
-            let kind = if batch >= 0xf0 {
-                BatchKind::TermStart
-            } else {
-                BatchKind::Commands
-            };
+            let kind = if batch >= 0xf0 { BatchKind::TermStart } else { BatchKind::Commands };
             if let Err(error) = run.apply(kind, &records, count, 1 + u64::from(batch >> 4)) {
                 assert_ne!(error, ApplyError::Stopped);
                 let again = run.apply(BatchKind::Commands, &[], 0, 1);
@@ -376,19 +306,7 @@ pub mod apply_orders {
     use lockstep_wire::ouch::{Appendage, AppendageBuffer, OptionTag};
 
     const SIDES: &[u8] = b"BSBSBSTEQ";
-    const QUANTITIES: &[u32] = &[
-        1,
-        10,
-        10,
-        20,
-        50,
-        100,
-        999_990,
-        0,
-        1_000_000,
-        2_147_483_640,
-        u32::MAX,
-    ];
+    const QUANTITIES: &[u32] = &[1, 10, 10, 20, 50, 100, 999_990, 0, 1_000_000, 2_147_483_640, u32::MAX];
     const MARKET: i64 = 2_000_000_000;
 
     fn price(script: &mut Script<'_>) -> i64 {
@@ -459,11 +377,7 @@ pub mod apply_orders {
     /// An operator's risk control command, with arbitrary values.
     fn protection(session: u32, script: &mut Script<'_>) -> Vec<u8> {
         let operator = Source::default();
-        let session = if script.u8() < 8 {
-            small(script)
-        } else {
-            session
-        };
+        let session = if script.u8() < 8 { small(script) } else { session };
         let (firm, instrument) = (u32::from(script.u8() % 4), u32::from(script.u8() % 5));
         let (by_group, group_id) = (script.pick(&[0, 0, 1, 2]), script.pick(&[0, 0, 1, 7]));
         let choice = script.u8();
@@ -472,24 +386,12 @@ pub mod apply_orders {
                 let scope = script.pick(b"SSFV");
                 let id = [session, firm, 0][usize::from(choice / 11 % 3)];
                 let state = script.pick(b"EEEDK");
-                let body = SetEntryState {
-                    id,
-                    scope,
-                    state,
-                    _reserved: [0; 2],
-                };
+                let body = SetEntryState { id, scope, state, _reserved: [0; 2] };
                 record(&body, operator)
             }
             1 => {
                 let side = script.pick(b"\0\0BSTX");
-                let body = OperatorMassCancel {
-                    session,
-                    firm,
-                    instrument,
-                    group_id,
-                    by_group,
-                    side,
-                };
+                let body = OperatorMassCancel { session, firm, instrument, group_id, by_group, side };
                 record(&body, operator)
             }
             2 => {
@@ -504,14 +406,7 @@ pub mod apply_orders {
             }
             3 => {
                 let (match_number, reason) = (amount(script), script.pick(b"ECSX?"));
-                record(
-                    &BreakTrade {
-                        match_number,
-                        reason,
-                        _reserved: [0; 7],
-                    },
-                    operator,
-                )
+                record(&BreakTrade { match_number, reason, _reserved: [0; 7] }, operator)
             }
             4 | 5 => {
                 let scope = script.pick(b"SF");
@@ -531,14 +426,7 @@ pub mod apply_orders {
             }
             6 => {
                 let (window, messages_max) = (amount(script), small(script));
-                record(
-                    &SetThrottle {
-                        window,
-                        session,
-                        messages_max,
-                    },
-                    operator,
-                )
+                record(&SetThrottle { window, session, messages_max }, operator)
             }
             7 => {
                 let body = SetProtection {
@@ -553,46 +441,18 @@ pub mod apply_orders {
                 record(&body, operator)
             }
             8 => {
-                let body = ResetProtection {
-                    session,
-                    group_id,
-                    by_group,
-                    _reserved: 0,
-                };
+                let body = ResetProtection { session, group_id, by_group, _reserved: 0 };
                 record(&body, operator)
             }
             9 => {
                 let position = amount(script).cast_signed().wrapping_neg();
-                record(
-                    &SetPosition {
-                        position,
-                        firm,
-                        instrument,
-                    },
-                    operator,
-                )
+                record(&SetPosition { position, firm, instrument }, operator)
             }
-            _ if choice < 20 => record(
-                &SettleInstrument {
-                    price: amount(script).cast_signed(),
-                    instrument,
-                    _reserved: 0,
-                },
-                operator,
-            ),
-            _ if choice < 40 => record(
-                &RetireInstrument {
-                    instrument,
-                    _reserved: [0; 4],
-                },
-                operator,
-            ),
-            _ => record(
-                &SetGrace {
-                    grace: amount(script),
-                },
-                operator,
-            ),
+            _ if choice < 20 => {
+                record(&SettleInstrument { price: amount(script).cast_signed(), instrument, _reserved: 0 }, operator)
+            }
+            _ if choice < 40 => record(&RetireInstrument { instrument, _reserved: [0; 4] }, operator),
+            _ => record(&SetGrace { grace: amount(script) }, operator),
         }
     }
 
@@ -649,30 +509,19 @@ pub mod apply_orders {
                 }
                 8 | 9 => {
                     let user_ref_num = self.known(session, script);
-                    let cancel = inbound::CancelOrder {
-                        user_ref_num,
-                        quantity: quantity / 2,
-                    };
+                    let cancel = inbound::CancelOrder { user_ref_num, quantity: quantity / 2 };
                     cancel.encode(options(script, 1).appendage(), &mut out)
                 }
                 10 => {
                     let user_ref_num = self.known(session, script);
                     let side = script.pick(SIDES);
-                    let modify = inbound::ModifyOrder {
-                        user_ref_num,
-                        quantity,
-                        side,
-                    };
+                    let modify = inbound::ModifyOrder { user_ref_num, quantity, side };
                     modify.encode(Appendage::ABSENT, &mut out)
                 }
                 _ => {
                     let length = usize::from(script.u8());
                     let payload = script.take(length);
-                    return if Inbound::parse(payload).is_ok() {
-                        payload.to_vec()
-                    } else {
-                        vec![b'Q']
-                    };
+                    return if Inbound::parse(payload).is_ok() { payload.to_vec() } else { vec![b'Q'] };
                 }
             };
             out.truncate(length);
@@ -700,11 +549,7 @@ pub mod apply_orders {
                 16 => {
                     let state = script.pick(b"TTTHCPOVLX");
                     let instrument = u32::from(script.u8() % 4);
-                    let body = SetInstrumentState {
-                        instrument,
-                        state,
-                        _reserved: [0; 3],
-                    };
+                    let body = SetInstrumentState { instrument, state, _reserved: [0; 3] };
                     record(&body, Source::default())
                 }
                 19 => {
@@ -736,11 +581,7 @@ pub mod apply_orders {
                             record(&body, Source::default())
                         }
                         _ => {
-                            let body = SetReferencePrice {
-                                price: price(script),
-                                instrument,
-                                _reserved: 0,
-                            };
+                            let body = SetReferencePrice { price: price(script), instrument, _reserved: 0 };
                             record(&body, Source::default())
                         }
                     }
@@ -787,11 +628,7 @@ pub mod apply_orders {
         match script.u8() % 8 {
             0..=3 => {
                 let (mut out, mut part) = (login(session), [0; 24]);
-                let value = GatewayLogin {
-                    token,
-                    grace_ns: time_ns,
-                }
-                .encode();
+                let value = GatewayLogin { token, grace_ns: time_ns }.encode();
                 write_part(&mut part, PartTag::GATEWAY_LOGIN, Policy::Halt, &value);
                 out.extend(part);
                 let length = out.len() as u32;
@@ -809,22 +646,13 @@ pub mod apply_orders {
                 };
                 record(&body, source(session, 0))
             }
-            _ => record(
-                &StartCancelOnly {
-                    duration: time_ns,
-                    _reserved: 0,
-                },
-                Source::default(),
-            ),
+            _ => record(&StartCancelOnly { duration: time_ns, _reserved: 0 }, Source::default()),
         }
     }
 
     pub fn run(data: &[u8]) {
         let (mut run, mut script) = (Run::new(), Script(data));
-        let mut clients = Clients {
-            refs: [0; SESSIONS as usize + 1],
-            date: 1,
-        };
+        let mut clients = Clients { refs: [0; SESSIONS as usize + 1], date: 1 };
         while !script.is_empty() {
             let (mut records, mut count) = (Vec::new(), 0);
             let batch = script.u8();
@@ -832,11 +660,7 @@ pub mod apply_orders {
                 records.extend_from_slice(&clients.record(&run, &mut script));
                 count += 1;
             }
-            let kind = if batch >= 0xfc {
-                BatchKind::TermStart
-            } else {
-                BatchKind::Commands
-            };
+            let kind = if batch >= 0xfc { BatchKind::TermStart } else { BatchKind::Commands };
             let applied = run.apply(kind, &records, count, 1 + u64::from(batch));
             assert_eq!(applied, Ok(()), "a client or operator stopped the venue");
         }

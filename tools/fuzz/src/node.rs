@@ -46,8 +46,7 @@ pub mod config {
 /// A frame of the egress ring survives a round trip.
 pub mod egress {
     use lockstep_pipeline::egress::{
-        CONTROL_LENGTH, MESSAGE_HEADER, read_control, read_message, write_control,
-        write_message_header,
+        CONTROL_LENGTH, MESSAGE_HEADER, read_control, read_message, write_control, write_message_header,
     };
     use lockstep_record::event::{ConnectionEnd, Control};
     use lockstep_record::{ConnectionEpoch, Gateway, SessionId, StreamNumber};
@@ -77,14 +76,8 @@ pub mod egress {
             epoch: ConnectionEpoch(4),
             why: ConnectionEnd::Logout,
         };
-        let closed = Control::DayClosed {
-            session_name: *b"  20261121",
-        };
-        vec![
-            message,
-            write_control(&ended).to_vec(),
-            write_control(&closed).to_vec(),
-        ]
+        let closed = Control::DayClosed { session_name: *b"  20261121" };
+        vec![message, write_control(&ended).to_vec(), write_control(&closed).to_vec()]
     }
 }
 
@@ -127,11 +120,6 @@ pub mod metrics_file {
         let patch = |at: usize, byte: u8| (u32::from(byte) << 24 | at as u32).to_le_bytes();
         let (slot, schema) = (8 * 544, FILE.len() - 100);
         let warning = [patch(slot, 1), patch(slot + 504, 1), patch(slot + 24, 9)];
-        vec![
-            Vec::new(),
-            patch(32, 1).to_vec(),
-            patch(schema, b',').to_vec(),
-            warning.concat(),
-        ]
+        vec![Vec::new(), patch(32, 1).to_vec(), patch(schema, b',').to_vec(), warning.concat()]
     }
 }

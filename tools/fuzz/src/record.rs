@@ -5,9 +5,7 @@
 pub mod record {
     use crate::bytes::Aligned;
     use lockstep_record::command::*;
-    use lockstep_record::{
-        Body, RECORD_HEADER_LENGTH, Record, RecordHeader, RecordWriter, write_part,
-    };
+    use lockstep_record::{Body, RECORD_HEADER_LENGTH, Record, RecordHeader, RecordWriter, write_part};
     use lockstep_record::{RECORD_LENGTH_MAX, Source};
 
     fn header_bytes(header: &RecordHeader) -> [u8; RECORD_HEADER_LENGTH] {
@@ -75,10 +73,7 @@ pub mod record {
         use lockstep_record::{PartTag, Policy};
         let mut all = crate::machine::prelude_records();
         let mut out = [0; RECORD_LENGTH_MAX];
-        let body = CancelOrder {
-            user_ref_num: 1,
-            quantity: 2,
-        };
+        let body = CancelOrder { user_ref_num: 1, quantity: 2 };
         let mut writer = RecordWriter::new(&mut out, Source::default(), &body);
         writer.part(PartTag::FIRM, Policy::Reject, b"ALFA");
         writer.part(PartTag::OPERATOR, Policy::Ignore, b"operator");

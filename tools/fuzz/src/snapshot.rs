@@ -76,11 +76,7 @@ fn order(number: u32, side: u8, price: i64, options: &[(PartTag, &[u8])]) -> Vec
         client_order_id: [b' '; 14],
         _reserved: [0; 4],
     };
-    let source = Source {
-        session: SessionId(1),
-        epoch: ConnectionEpoch(1),
-        gateway: Gateway(1),
-    };
+    let source = Source { session: SessionId(1), epoch: ConnectionEpoch(1), gateway: Gateway(1) };
     let mut out = vec![0; RECORD_LENGTH_MAX];
     let mut writer = RecordWriter::new(&mut out, source, &body);
     for (tag, value) in options {
@@ -143,28 +139,17 @@ pub mod snapshot_image {
                 }
             }
         }
-        let sections: Vec<_> = image
-            .0
-            .iter()
-            .map(|(tag, bytes)| (*tag, &bytes[..]))
-            .collect();
+        let sections: Vec<_> = image.0.iter().map(|(tag, bytes)| (*tag, &bytes[..])).collect();
         let Ok(mut machine) = StateMachine::load_image(CAPACITY, &sections) else {
             return;
         };
-        machine
-            .check_invariants()
-            .expect("the invariants after loading");
-        assert!(
-            Image::of(&machine) == image,
-            "the image fails the round trip"
-        );
+        machine.check_invariants().expect("the invariants after loading");
+        assert!(Image::of(&machine) == image, "the image fails the round trip");
         let sweep = order(900, b'S', 8_000, &[]);
         let lift = order(901, b'B', 20_000, &[]);
         for record in [&sweep, &lift] {
             if apply(&mut machine, record) {
-                machine
-                    .check_invariants()
-                    .expect("the invariants after an order");
+                machine.check_invariants().expect("the invariants after an order");
             }
         }
     }
@@ -176,9 +161,7 @@ pub mod snapshot_image {
                 let at = at.to_le_bytes();
                 all.push(vec![section, at[0], at[1], 4, 1]);
                 all.push(vec![section, at[0], at[1], 0, 0]);
-                all.push(vec![
-                    section, at[0], at[1], 7, 0xFF, 3, at[0], at[1], 5, 0x7F,
-                ]);
+                all.push(vec![section, at[0], at[1], 7, 0xFF, 3, at[0], at[1], 5, 0x7F]);
             }
         }
         all
@@ -218,10 +201,7 @@ pub mod snapshot_file {
         let info = SnapshotInfo {
             cluster_id: ClusterId([1; 16]),
             timeline_id: TimelineId([3; 16]),
-            tail: LogTail {
-                index: 5,
-                ..LogTail::EMPTY
-            },
+            tail: LogTail { index: 5, ..LogTail::EMPTY },
             digest: 0,
             feature_set_version: 0,
             image_version: 1,

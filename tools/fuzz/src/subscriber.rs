@@ -9,9 +9,7 @@ use lockstep_wire::{mold, soup};
 /// Scripts of random bytes.
 fn random_seeds() -> Vec<Vec<u8>> {
     let mut random = Random(1);
-    (0..32)
-        .map(|_| (0..2048).map(|_| random.draw() as u8).collect())
-        .collect()
+    (0..32).map(|_| (0..2048).map(|_| random.draw() as u8).collect()).collect()
 }
 
 /// Whatever arrives, numbers skip only where an event says so and never go back, no session is entered
@@ -19,14 +17,8 @@ fn random_seeds() -> Vec<Vec<u8>> {
 pub mod feed_handler {
     use super::*;
 
-    const SESSIONS: [[u8; 10]; 6] = [
-        *b"  20261217",
-        *b"  20261217",
-        *b"  20261217",
-        *b"  20261218",
-        *b"BZX01K7Q2X",
-        *b"     OTHER",
-    ];
+    const SESSIONS: [[u8; 10]; 6] =
+        [*b"  20261217", *b"  20261217", *b"  20261217", *b"  20261218", *b"BZX01K7Q2X", *b"     OTHER"];
     const REFUSALS: [&[u8]; 4] = [
         b"first available sequence number 200 of session 20261217",
         b"unknown session 20261217",
@@ -47,10 +39,7 @@ pub mod feed_handler {
                     assert_eq!(number, self.next_number);
                     self.next_number += 1;
                 }
-                FeedEvent::Reset {
-                    session,
-                    next_number,
-                } => {
+                FeedEvent::Reset { session, next_number } => {
                     if self.sessions.last() == Some(&session) {
                         assert!(next_number >= self.next_number);
                     } else {
@@ -60,10 +49,7 @@ pub mod feed_handler {
                     }
                     self.next_number = next_number;
                 }
-                FeedEvent::Lost {
-                    first_number,
-                    next_number,
-                } => {
+                FeedEvent::Lost { first_number, next_number } => {
                     assert!(first_number == self.next_number && next_number > first_number);
                     self.next_number = next_number;
                 }

@@ -40,10 +40,7 @@ fn inbound_messages() -> Vec<Vec<u8>> {
             message.extend_from_slice(&[0, 0]);
         }
         all.push(message.clone());
-        let options = [
-            5, 3, 0, 0, 0, 9, 2, 28, 7, 5, 2, b'L', b'I', b'M', b'E', 9, 200, 0, 0, 0, 0, 0, 0, 0,
-            1,
-        ];
+        let options = [5, 3, 0, 0, 0, 9, 2, 28, 7, 5, 2, b'L', b'I', b'M', b'E', 9, 200, 0, 0, 0, 0, 0, 0, 0, 1];
         let length = message.len();
         message[length - 2..].copy_from_slice(&(options.len() as u16).to_be_bytes());
         message.extend_from_slice(&options);
@@ -80,12 +77,7 @@ pub mod soup_split {
             check(&frame, rest);
             assert!(frame.length() <= soup::CLIENT_FRAME_LENGTH_MAX);
             if let Ok(soup::ClientPacket::Login(request)) = soup::ClientPacket::from_frame(&frame) {
-                let _ = (
-                    request.user(),
-                    request.password(),
-                    request.session(),
-                    request.number(),
-                );
+                let _ = (request.user(), request.password(), request.session(), request.number());
                 let peer = std::net::SocketAddr::from(([127, 0, 0, 1], 9));
                 let _ = request.to_command(1, peer);
             }
@@ -95,35 +87,22 @@ pub mod soup_split {
         while let Ok(Some(frame)) = soup::split_server(rest) {
             check(&frame, rest);
             assert!(frame.length() <= soup::SERVER_FRAME_LENGTH_MAX);
-            if let Ok(soup::ServerPacket::LoginAccepted(accepted)) =
-                soup::ServerPacket::from_frame(&frame)
+            if let Ok(soup::ServerPacket::LoginAccepted(accepted)) = soup::ServerPacket::from_frame(&frame)
                 && let Ok(number) = accepted.number()
             {
                 let mut out = [0; soup::LOGIN_ACCEPTED_FRAME_LENGTH];
                 soup::encode_login_accepted(&accepted.session(), number, &mut out);
-                let Ok(Some(again)) = soup::split_server(&out) else {
-                    panic!("own packet")
-                };
+                let Ok(Some(again)) = soup::split_server(&out) else { panic!("own packet") };
                 let again = soup::ServerPacket::from_frame(&again);
-                let Ok(soup::ServerPacket::LoginAccepted(again)) = again else {
-                    panic!("own A")
-                };
-                assert_eq!(
-                    (again.session(), again.number()),
-                    (accepted.session(), Ok(number))
-                );
+                let Ok(soup::ServerPacket::LoginAccepted(again)) = again else { panic!("own A") };
+                assert_eq!((again.session(), again.number()), (accepted.session(), Ok(number)));
             }
             rest = &rest[frame.length()..];
         }
     }
 
     pub fn seeds() -> Vec<Vec<u8>> {
-        let mut all = vec![
-            login(1),
-            login_accepted(7),
-            packet(b'+', b"text"),
-            packet(b'R', b""),
-        ];
+        let mut all = vec![login(1), login_accepted(7), packet(b'+', b"text"), packet(b'R', b"")];
         all.extend([packet(b'Z', b""), packet(b'J', b"A"), packet(b'O', b"")]);
         all.push([login(0), packet(b'U', b"Q")].concat());
         all.push([login_accepted(1), packet(b'S', b"S12345678E")].concat());
@@ -139,11 +118,7 @@ fn pieces<'a>(mut cuts: Script<'_>, bytes: &'a [u8]) -> Vec<&'a [u8]> {
     let (mut rest, mut all) = (bytes, Vec::new());
     while !rest.is_empty() {
         let cut = usize::from(cuts.u8());
-        let length = if cut == 0 {
-            rest.len()
-        } else {
-            cut.min(rest.len())
-        };
+        let length = if cut == 0 { rest.len() } else { cut.min(rest.len()) };
         let (piece, after) = rest.split_at(length);
         all.push(piece);
         rest = after;
@@ -222,33 +197,14 @@ pub mod soup_server {
         let (cuts, stream) = cuts_and_stream(data);
         let accept = stream.len() % 5 != 0;
         let whole = play(&[stream], accept);
-        assert_eq!(
-            play(&pieces(cuts, stream), accept),
-            whole,
-            "fragmentation changed the result"
-        );
+        assert_eq!(play(&pieces(cuts, stream), accept), whole, "fragmentation changed the result");
         let bytes: Vec<&[u8]> = stream.chunks(1).collect();
-        assert_eq!(
-            play(&bytes, accept),
-            whole,
-            "single bytes changed the result"
-        );
+        assert_eq!(play(&bytes, accept), whole, "single bytes changed the result");
     }
 
     pub fn seeds() -> Vec<Vec<u8>> {
-        let data = [
-            login(1),
-            packet(b'U', b"Q"),
-            packet(b'R', b""),
-            packet(b'O', b""),
-        ]
-        .concat();
-        let wrong = [
-            packet(b'U', b"Q"),
-            login(1),
-            [login(1), login(2)].concat(),
-            vec![0, 0, 0],
-        ];
+        let data = [login(1), packet(b'U', b"Q"), packet(b'R', b""), packet(b'O', b"")].concat();
+        let wrong = [packet(b'U', b"Q"), login(1), [login(1), login(2)].concat(), vec![0, 0, 0]];
         with_cuts(&[vec![data], wrong.to_vec()].concat())
     }
 }
@@ -295,28 +251,14 @@ pub mod soup_client {
     pub fn run(data: &[u8]) {
         let (cuts, stream) = cuts_and_stream(data);
         let whole = play(&[stream]);
-        assert_eq!(
-            play(&pieces(cuts, stream)),
-            whole,
-            "fragmentation changed the result"
-        );
+        assert_eq!(play(&pieces(cuts, stream)), whole, "fragmentation changed the result");
         let bytes: Vec<&[u8]> = stream.chunks(1).collect();
         assert_eq!(play(&bytes), whole, "single bytes changed the result");
     }
 
     pub fn seeds() -> Vec<Vec<u8>> {
-        let day = [
-            login_accepted(u64::MAX),
-            packet(b'S', b"x"),
-            packet(b'Z', b""),
-        ]
-        .concat();
-        let usual = [
-            login_accepted(3),
-            packet(b'H', b""),
-            packet(b'S', b"S12345678E"),
-        ]
-        .concat();
+        let day = [login_accepted(u64::MAX), packet(b'S', b"x"), packet(b'Z', b"")].concat();
+        let usual = [login_accepted(3), packet(b'H', b""), packet(b'S', b"S12345678E")].concat();
         with_cuts(&[day, usual, packet(b'J', b"S"), packet(b'S', b"early")])
     }
 }
@@ -327,18 +269,11 @@ pub mod ouch_inbound {
 
     pub fn run(data: &[u8]) {
         let mut out = [0; RECORD_LENGTH_MAX];
-        let source = Source {
-            session: SessionId(3),
-            epoch: ConnectionEpoch(2),
-            gateway: Gateway(1),
-        };
+        let source = Source { session: SessionId(3), epoch: ConnectionEpoch(2), gateway: Gateway(1) };
         let message = match Inbound::parse(data) {
             Ok(message) => message,
             Err(error) => {
-                assert_eq!(
-                    ouch::write_command(data, source, &mut out).err(),
-                    Some(error)
-                );
+                assert_eq!(ouch::write_command(data, source, &mut out).err(), Some(error));
                 return;
             }
         };
@@ -353,10 +288,7 @@ pub mod ouch_inbound {
         let (record, rest) = Record::parse(aligned.bytes()).expect("our own record");
         assert!(rest.is_empty());
         assert_eq!(record.header().source, source);
-        assert_eq!(
-            record.parts().count(),
-            message.appendage().elements().count()
-        );
+        assert_eq!(record.parts().count(), message.appendage().elements().count());
         for (part, element) in record.parts().zip(message.appendage().elements()) {
             assert_eq!(usize::from(part.tag.0), usize::from(element.tag.0));
             assert_eq!(part.value.len(), element.bytes.len());

@@ -5,8 +5,8 @@ use super::{ClientOptions, confirm, print, table, with_verification_hint};
 use crate::output;
 use clap::Args;
 use lockstep_api::admin::protocol::{
-    ApplyDefinition, ChangeKind, Command, CommandResult, DEFINITION_LENGTH_MAX, Difference,
-    ExportedDefinition, RecordOutcome,
+    ApplyDefinition, ChangeKind, Command, CommandResult, DEFINITION_LENGTH_MAX, Difference, ExportedDefinition,
+    RecordOutcome,
 };
 use lockstep_api::config::DefinitionFile;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -30,22 +30,13 @@ pub struct ApplyArguments {
 }
 
 impl ApplyArguments {
-    pub fn run(
-        &self,
-        options: &ClientOptions,
-        connection: &mut NodeConnection<'_>,
-    ) -> Result<(), Fatal> {
+    pub fn run(&self, options: &ClientOptions, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
         let (request, uploads) = ApplyDefinition::new(&self.file.to_string_lossy(), &self.read()?);
         for upload in uploads {
             connection.execute(Command::UploadDefinition(upload))?;
         }
         let command = |dry_run, revision| {
-            Command::ApplyDefinition(ApplyDefinition {
-                prune: self.prune,
-                dry_run,
-                revision,
-                ..request.clone()
-            })
+            Command::ApplyDefinition(ApplyDefinition { prune: self.prune, dry_run, revision, ..request.clone() })
         };
         let shown: CommandResult = connection.view(command(true, None))?;
         let difference = shown.difference.clone().unwrap_or_default();
@@ -74,26 +65,16 @@ impl ApplyArguments {
     fn read(&self) -> Result<String, Fatal> {
         let invalid = |why: String| {
             let path = self.file.to_string_lossy();
-            let what = format!(
-                "admin: {}: {}. Nothing was changed",
-                escaped(&path),
-                why.trim_end()
-            );
+            let what = format!("admin: {}: {}. Nothing was changed", escaped(&path), why.trim_end());
             Fatal::new(ExitCode::Configuration, what)
         };
         let mut text = String::new();
-        let file =
-            std::fs::File::open(&self.file).map(|it| it.take(DEFINITION_LENGTH_MAX as u64 + 1));
+        let file = std::fs::File::open(&self.file).map(|it| it.take(DEFINITION_LENGTH_MAX as u64 + 1));
         let length = file.and_then(|mut file| file.read_to_string(&mut text));
         if length.map_err(|e| invalid(e.to_string()))? > DEFINITION_LENGTH_MAX {
-            return Err(invalid(format!(
-                "longer than the limit of {DEFINITION_LENGTH_MAX} bytes: split it"
-            )));
+            return Err(invalid(format!("longer than the limit of {DEFINITION_LENGTH_MAX} bytes: split it")));
         }
-        if DefinitionFile::parse(&text)
-            .map_err(invalid)?
-            .has_node_settings()
-        {
+        if DefinitionFile::parse(&text).map_err(invalid)?.has_node_settings() {
             output::print_error(format_args!(
                 "lockstep: only the venue's definition is compared; a node reads its own settings when it starts"
             ));
@@ -108,10 +89,9 @@ fn describe(difference: &Difference, notes: &[String]) -> String {
         let (verb, effect) = match (change.kind, change.section.as_str()) {
             (ChangeKind::Add, _) => ("add", ""),
             (ChangeKind::Change, _) => ("change", ""),
-            (ChangeKind::Remove, "session") => (
-                "remove",
-                ": it is disconnected and loses its password, which an export does not restore",
-            ),
+            (ChangeKind::Remove, "session") => {
+                ("remove", ": it is disconnected and loses its password, which an export does not restore")
+            }
             (ChangeKind::Remove, _) => ("remove", ": it is retired and its orders are cancelled"),
         };
         text += &format!("{verb} {}{effect}\n", escaped(&change.title()));
@@ -129,16 +109,8 @@ fn describe(difference: &Difference, notes: &[String]) -> String {
     if difference.count() == 0 {
         return text + "no changes\n";
     }
-    let Difference {
-        revision,
-        added,
-        changed,
-        removed,
-        ..
-    } = difference;
-    text + &format!(
-        "{added} to add, {changed} to change, {removed} to remove, at revision {revision}\n"
-    )
+    let Difference { revision, added, changed, removed, .. } = difference;
+    text + &format!("{added} to add, {changed} to change, {removed} to remove, at revision {revision}\n")
 }
 
 /// The result of the commit.

@@ -39,9 +39,7 @@ impl CaptureArguments {
         // The packets contain client orders, so only the owner may read the file.
         open.write(true).create(true).truncate(true).mode(0o600);
         let mut file = open.open(&self.out).map_err(failed)?;
-        self.copy(first, connection, &mut file, |result| {
-            result.map_err(failed)
-        })
+        self.copy(first, connection, &mut file, |result| result.map_err(failed))
     }
 
     fn copy(
@@ -62,18 +60,13 @@ impl CaptureArguments {
             // Flush whole records, so that an interrupted capture leaves a valid file.
             check(out.write_all(&packets).and_then(|()| out.flush()))?;
             if view.missed > 0 {
-                print_error(format_args!(
-                    "{} packets dropped: the capture buffer was full",
-                    view.missed
-                ));
+                print_error(format_args!("{} packets dropped: the capture buffer was full", view.missed));
             }
             if is_last {
                 return Ok(());
             }
             std::thread::sleep(POLL_INTERVAL);
-            is_last = self
-                .duration
-                .is_some_and(|duration| began.elapsed() >= duration);
+            is_last = self.duration.is_some_and(|duration| began.elapsed() >= duration);
             view = connection.view(Command::CapturePackets)?;
         }
     }

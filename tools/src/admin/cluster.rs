@@ -6,8 +6,8 @@ use super::{ClientOptions, confirm, execute, print, site, table};
 use crate::journal::{self, loss::LossArguments};
 use clap::{Args, Subcommand};
 use lockstep_api::admin::protocol::{
-    ChangeState, ClusterCommand, ClusterPolicy, ClusterView, Command, MembershipChange, PolicyView,
-    RemoveNode, SetPolicy, SkipPoison,
+    ChangeState, ClusterCommand, ClusterPolicy, ClusterView, Command, MembershipChange, PolicyView, RemoveNode,
+    SetPolicy, SkipPoison,
 };
 use lockstep_api::config;
 use lockstep_control::admin::{identity, own_uid};
@@ -50,11 +50,7 @@ pub fn cluster(arguments: &ClusterArguments) -> Result<(), Fatal> {
         }
         Subcommands::Loss(loss) => return journal::cluster_loss(loss, options.json),
         Subcommands::Rejoin(rejoin) => {
-            return Membership {
-                options,
-                connection,
-            }
-            .rejoin(rejoin);
+            return Membership { options, connection }.rejoin(rejoin);
         }
     };
     confirm::confirm(options, &command, connection)?;
@@ -66,20 +62,10 @@ pub fn cluster(arguments: &ClusterArguments) -> Result<(), Fatal> {
         }
         Command::AcceptLoss(_) => {
             let reply = connection.execute(command)?;
-            print(options, &reply, || {
-                "data loss accepted; `lockstep cluster status` shows the leader\n".to_owned()
-            })
+            print(options, &reply, || "data loss accepted; `lockstep cluster status` shows the leader\n".to_owned())
         }
-        Command::ReplaceNode(replace) => Membership {
-            options,
-            connection,
-        }
-        .replace(replace),
-        Command::AddNode(add) => Membership {
-            options,
-            connection,
-        }
-        .add(add),
+        Command::ReplaceNode(replace) => Membership { options, connection }.replace(replace),
+        Command::AddNode(add) => Membership { options, connection }.add(add),
         Command::RemoveNode(RemoveNode { node }) => remove(options, connection, node),
         Command::SetPolicy(set) => set_policy(options, connection, set.policy),
         Command::SwitchSite(switch) => site::switch(options, connection, switch),
@@ -90,11 +76,7 @@ pub fn cluster(arguments: &ClusterArguments) -> Result<(), Fatal> {
 }
 
 /// Returns when the removal is committed.
-fn remove(
-    options: &ClientOptions,
-    connection: &mut NodeConnection<'_>,
-    node: u64,
-) -> Result<(), Fatal> {
+fn remove(options: &ClientOptions, connection: &mut NodeConnection<'_>, node: u64) -> Result<(), Fatal> {
     let mut has_left = "is not a member of the cluster.";
     loop {
         let change: MembershipChange = connection.view(Command::RemoveNode(RemoveNode { node }))?;
@@ -105,9 +87,7 @@ fn remove(
                 let voters = view.members.iter().filter(|member| member.voter);
                 site::policy_note(voters.count(), view.policy)
             });
-            return print(options, &change, || {
-                format!("node {node} {has_left}\n{note}")
-            });
+            return print(options, &change, || format!("node {node} {has_left}\n{note}"));
         }
         has_left = "has been removed.";
         std::thread::sleep(POLL_INTERVAL);
@@ -121,19 +101,11 @@ struct Skipped {
 }
 
 /// A standalone node cannot start with a poison record, so the decision is written to its journal directory.
-fn skip(
-    options: &ClientOptions,
-    connection: &mut NodeConnection<'_>,
-    sequence: u64,
-) -> Result<(), Fatal> {
+fn skip(options: &ClientOptions, connection: &mut NodeConnection<'_>, sequence: u64) -> Result<(), Fatal> {
     let command = Command::SkipPoison(SkipPoison { sequence });
     // If the file is unreadable, the connection attempt reports the error.
     // With `--socket`, a file that happens to be found may belong to another node.
-    let config = options
-        .config
-        .load()
-        .ok()
-        .filter(|_| options.socket.is_none());
+    let config = options.config.load().ok().filter(|_| options.socket.is_none());
     let Some(config) = config.filter(|config| !config.cluster.is_enabled()) else {
         return execute(options, command, connection);
     };
@@ -141,21 +113,14 @@ fn skip(
     crate::output::announce_target(&directory);
     let journal = DirectStorage::open(&directory);
     let journal = journal.map_err(|e| Fatal::new(storage_code(&e), e.to_string()))?;
-    let by = identity(
-        &config,
-        own_uid(),
-        std::process::id().cast_signed(),
-        options.note.as_deref(),
-    );
+    let by = identity(&config, own_uid(), std::process::id().cast_signed(), options.note.as_deref());
     let by = by.map_err(|what| Fatal::new(ExitCode::Usage, what))?;
     match skip_while_stopped(&journal, sequence, &by) {
-        Err(fatal) if fatal.code == ExitCode::JournalLocked => {
-            execute(options, command, connection)
-        }
+        Err(fatal) if fatal.code == ExitCode::JournalLocked => execute(options, command, connection),
         Err(fatal) => Err(fatal),
-        Ok(()) => print(options, &Skipped { skipped: sequence }, || {
-            format!("record {sequence} is skipped; start the node\n")
-        }),
+        Ok(()) => {
+            print(options, &Skipped { skipped: sequence }, || format!("record {sequence} is skipped; start the node\n"))
+        }
     }
 }
 
@@ -170,17 +135,14 @@ fn set_policy(
 ) -> Result<(), Fatal> {
     let mut dry_run = false;
     loop {
-        let view: PolicyView =
-            connection.view(Command::SetPolicy(SetPolicy { policy, dry_run }))?;
+        let view: PolicyView = connection.view(Command::SetPolicy(SetPolicy { policy, dry_run }))?;
         dry_run |= view.started;
         if view.done {
             let medium = match policy {
                 ClusterPolicy::Durable => "on disk",
                 ClusterPolicy::Replicated => "in memory",
             };
-            return print(options, &view, || {
-                format!("orders are now acknowledged when {medium} on a quorum\n")
-            });
+            return print(options, &view, || format!("orders are now acknowledged when {medium} on a quorum\n"));
         }
         std::thread::sleep(POLL_INTERVAL);
     }

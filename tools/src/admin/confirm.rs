@@ -5,20 +5,15 @@
 use super::ClientOptions;
 use super::connection::{NodeConnection, not_found};
 use lockstep_api::admin::protocol::{
-    BookView, ClusterView, Command, FeatureView, FirmDetail, IdOrName, InstrumentDetail,
-    LEVELS_MAX, MassCancel, SessionDetail, SessionView, ShowBook, ShowFirm, ShowInstrument,
-    ShowSession, ShowTrade, StatusView, TradeView,
+    BookView, ClusterView, Command, FeatureView, FirmDetail, IdOrName, InstrumentDetail, LEVELS_MAX, MassCancel,
+    SessionDetail, SessionView, ShowBook, ShowFirm, ShowInstrument, ShowSession, ShowTrade, StatusView, TradeView,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::escaped;
 use std::io::{BufRead, IsTerminal, Write};
 
 /// Prompts before an irreversible command. Returns an error if it must not be sent.
-pub fn confirm(
-    options: &ClientOptions,
-    command: &Command,
-    connection: &mut NodeConnection<'_>,
-) -> Result<(), Fatal> {
+pub fn confirm(options: &ClientOptions, command: &Command, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
     let Some(effect) = command.attributes().confirmation.filter(|_| !options.yes) else {
         return Ok(());
     };
@@ -55,15 +50,9 @@ pub fn is_terminal() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
 }
 
-fn decide(
-    preview: &str,
-    is_terminal: bool,
-    prompt_effect: impl FnOnce(&str) -> String,
-) -> Result<(), Fatal> {
+fn decide(preview: &str, is_terminal: bool, prompt_effect: impl FnOnce(&str) -> String) -> Result<(), Fatal> {
     if !is_terminal {
-        let what = format!(
-            "admin: this cannot be undone: {preview}. Nothing was done; add --yes to confirm"
-        );
+        let what = format!("admin: this cannot be undone: {preview}. Nothing was done; add --yes to confirm");
         return Err(Fatal::new(ExitCode::Usage, what));
     }
     if is_yes(&prompt_effect(preview)) {
@@ -77,9 +66,7 @@ pub fn is_yes(input: &str) -> bool {
 }
 
 fn prompt_effect(preview: &str) -> String {
-    prompt(&format!(
-        "This cannot be undone: {preview}.\nProceed? [y/N] "
-    ))
+    prompt(&format!("This cannot be undone: {preview}.\nProceed? [y/N] "))
 }
 
 /// Prompts on the terminal and returns the input. A read error yields an empty string, which does
@@ -93,22 +80,14 @@ pub fn prompt(message: &str) -> String {
 }
 
 /// The effect of a command in the current state. Without a preview here, the declared `effect` is used.
-fn describe(
-    command: &Command,
-    effect: &str,
-    connection: &mut NodeConnection<'_>,
-) -> Result<String, Fatal> {
+fn describe(command: &Command, effect: &str, connection: &mut NodeConnection<'_>) -> Result<String, Fatal> {
     Ok(match command {
         Command::CloseDay => {
             let status: StatusView = connection.view(Command::ShowStatus)?;
             format!(
                 "it closes trading day {}: the day orders among {} open orders are cancelled, and the streams of {} \
                  sessions end ({} connected). {} will not reopen automatically; use reopen-day",
-                status.day.date,
-                status.open_orders,
-                status.sessions,
-                status.sessions_connected,
-                status.day.date
+                status.day.date, status.open_orders, status.sessions, status.sessions_connected, status.day.date
             )
         }
         Command::Kill(scope) => {
@@ -120,16 +99,10 @@ fn describe(
         }
         Command::CancelOrder(cancel) => {
             let SessionView { id, user, .. } = session(&cancel.session, connection)?;
-            format!(
-                "it cancels the open quantity of order {} of session {id} ({})",
-                cancel.user_ref,
-                escaped(&user)
-            )
+            format!("it cancels the open quantity of order {} of session {id} ({})", cancel.user_ref, escaped(&user))
         }
         Command::BreakTrade(request) => {
-            let show = Command::ShowTrade(ShowTrade {
-                match_number: request.match_number,
-            });
+            let show = Command::ShowTrade(ShowTrade { match_number: request.match_number });
             let trade: TradeView = connection.view(show)?;
             format!("it breaks {}; both sides are notified", trade_text(&trade))
         }
@@ -140,14 +113,11 @@ fn describe(
         }
         Command::SettleInstrument(settle) => {
             let symbol = settle.symbol.clone();
-            let detail: InstrumentDetail =
-                connection.view(Command::ShowInstrument(ShowInstrument { symbol }))?;
+            let detail: InstrumentDetail = connection.view(Command::ShowInstrument(ShowInstrument { symbol }))?;
             let before = detail.settlement_price;
             let before = before.map_or_else(String::new, |price| format!(" instead of {price}"));
             let (symbol, price) = (escaped(&settle.symbol), &settle.price);
-            format!(
-                "it settles {symbol} at {price}{before}; this is final when the next day begins"
-            )
+            format!("it settles {symbol} at {price}{before}; this is final when the next day begins")
         }
         Command::FinaliseFeature(request) => describe_finalise(&request.name, connection)?,
         Command::ReplaceNode(request) => format!(
@@ -173,9 +143,7 @@ fn describe(
         Command::AcceptLoss(_) => {
             let view: ClusterView = connection.view(Command::ShowCluster)?;
             let ends = super::table::cluster::log_ends(&view);
-            format!(
-                "the cluster resumes from the longest available log, and any later records are lost: {ends}"
-            )
+            format!("the cluster resumes from the longest available log, and any later records are lost: {ends}")
         }
         _ => effect.to_owned(),
     })
@@ -193,15 +161,10 @@ pub fn describe_finalise(name: &str, connection: &mut NodeConnection<'_>) -> Res
     let feature = features.into_iter().find(|feature| feature.name == name);
     let own = feature.map_or_else(Vec::new, |feature| feature.instruments);
     let own = own.iter();
-    let own: Vec<String> = own
-        .map(|own| format!("{} {}", escaped(&own.symbol), escaped(&own.value)))
-        .collect();
+    let own: Vec<String> = own.map(|own| format!("{} {}", escaped(&own.symbol), escaped(&own.value))).collect();
     let own = match &own[..] {
         [] => String::new(),
-        own => format!(
-            ". These instruments keep their overrides until they are retired: {}",
-            own.join(", ")
-        ),
+        own => format!(". These instruments keep their overrides until they are retired: {}", own.join(", ")),
     };
     Ok(format!(
         "{} becomes permanent: it cannot be changed or reverted, any scheduled change is dropped, and its guards end{own}",
@@ -234,9 +197,7 @@ pub fn trade_text(trade: &TradeView) -> String {
 }
 
 fn session(session: &IdOrName, connection: &mut NodeConnection<'_>) -> Result<SessionView, Fatal> {
-    let found = connection.view::<SessionDetail>(Command::ShowSession(ShowSession {
-        session: session.clone(),
-    }));
+    let found = connection.view::<SessionDetail>(Command::ShowSession(ShowSession { session: session.clone() }));
     Ok(found.map_err(not_found)?.session)
 }
 
@@ -256,9 +217,7 @@ fn orders_of(
 fn of_session(which: &IdOrName, connection: &mut NodeConnection<'_>) -> Result<String, Fatal> {
     let session = session(which, connection)?;
     let (id, orders, user) = (session.id, session.open_orders, escaped(&session.user));
-    Ok(format!(
-        "every open order of session {id} ({user}): {orders}"
-    ))
+    Ok(format!("every open order of session {id} ({user}): {orders}"))
 }
 
 /// Describes what a command for a firm affects. Sessions of other firms may have entered orders for it; those are
@@ -268,40 +227,24 @@ fn of_firm(firm: &IdOrName, connection: &mut NodeConnection<'_>) -> Result<Strin
     let found = found.map_err(not_found)?;
     let id = found.firm.id;
     let (code, count, orders) = (escaped(&found.firm.code), found.sessions, found.open_orders);
-    Ok(format!(
-        "all open orders of firm {id} ({code}), entered by {count} sessions with {orders} open orders"
-    ))
+    Ok(format!("all open orders of firm {id} ({code}), entered by {count} sessions with {orders} open orders"))
 }
 
 fn of_venue(connection: &mut NodeConnection<'_>) -> Result<String, Fatal> {
     let status: StatusView = connection.view(Command::ShowStatus)?;
     let (orders, firms, sessions) = (status.open_orders, status.firms, status.sessions);
-    Ok(format!(
-        "every open order of the venue: {orders}, of {firms} firms and {sessions} sessions"
-    ))
+    Ok(format!("every open order of the venue: {orders}, of {firms} firms and {sessions} sessions"))
 }
 
 /// Describes the orders from which a mass cancel selects, then the filters.
-fn selected_orders(
-    cancel: &MassCancel,
-    connection: &mut NodeConnection<'_>,
-) -> Result<String, Fatal> {
+fn selected_orders(cancel: &MassCancel, connection: &mut NodeConnection<'_>) -> Result<String, Fatal> {
     let mut text = orders_of(cancel.session.as_ref(), cancel.firm.as_ref(), connection)?;
     let mut only = Vec::new();
     if let (Some(_), Some(firm)) = (&cancel.session, &cancel.firm) {
         only.push(format!("of firm {firm}"));
     }
-    only.extend(
-        cancel
-            .symbol
-            .as_ref()
-            .map(|symbol| format!("in {}", escaped(symbol))),
-    );
-    only.extend(
-        cancel
-            .side
-            .map(|side| format!("of side {}", escaped(&side.to_string()))),
-    );
+    only.extend(cancel.symbol.as_ref().map(|symbol| format!("in {}", escaped(symbol))));
+    only.extend(cancel.side.map(|side| format!("of side {}", escaped(&side.to_string()))));
     only.extend(cancel.group_id.map(|group| format!("of group {group}")));
     if !only.is_empty() {
         text += &format!("; limited to those {}", only.join(", "));
@@ -319,13 +262,9 @@ fn orders_in(symbol: &str, connection: &mut NodeConnection<'_>) -> Result<String
     }))?;
     let levels = || book.bids.iter().chain(&book.asks);
     let counted: u32 = levels().filter_map(|level| level.orders).sum();
-    let is_whole = levels().all(|level| level.orders.is_some())
-        && book.bids.len().max(book.asks.len()) < LEVELS_MAX as usize;
-    Ok(if is_whole {
-        counted.to_string()
-    } else {
-        format!("more than {counted}")
-    })
+    let is_whole =
+        levels().all(|level| level.orders.is_some()) && book.bids.len().max(book.asks.len()) < LEVELS_MAX as usize;
+    Ok(if is_whole { counted.to_string() } else { format!("more than {counted}") })
 }
 
 #[cfg(test)]

@@ -2,9 +2,7 @@
 
 use super::{ClientOptions, DEFINITION_TIMEOUT, TIMEOUT, client_fatal, socket};
 use lockstep_api::admin::client::{AdminClient, ClientError};
-use lockstep_api::admin::protocol::{
-    Command, IdempotencyKey, ProblemCode, Reply, Request, UnexpectedReply,
-};
+use lockstep_api::admin::protocol::{Command, IdempotencyKey, ProblemCode, Reply, Request, UnexpectedReply};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 
 use std::time::{Duration, Instant};
@@ -17,19 +15,12 @@ pub struct NodeConnection<'a> {
 
 impl<'a> NodeConnection<'a> {
     pub fn new(options: &'a ClientOptions) -> Self {
-        Self {
-            options,
-            timeout: options.timeout.unwrap_or(TIMEOUT),
-            client: None,
-        }
+        Self { options, timeout: options.timeout.unwrap_or(TIMEOUT), client: None }
     }
 
     /// For `apply` and `export`, which take longer.
     pub fn for_definition(options: &'a ClientOptions) -> Self {
-        Self {
-            timeout: options.timeout.unwrap_or(DEFINITION_TIMEOUT),
-            ..Self::new(options)
-        }
+        Self { timeout: options.timeout.unwrap_or(DEFINITION_TIMEOUT), ..Self::new(options) }
     }
 
     /// Sends a command with the operator's note, and returns the reply. Retries while the outcome is unknown.
@@ -48,18 +39,14 @@ impl<'a> NodeConnection<'a> {
         if request.command.appends_records() {
             let given = self.options.idempotency_key.map(IdempotencyKey);
             let key = given.map_or_else(IdempotencyKey::random, Ok);
-            let key =
-                key.map_err(|e| Fatal::new(ExitCode::Io, format!("admin: random numbers: {e}")))?;
+            let key = key.map_err(|e| Fatal::new(ExitCode::Io, format!("admin: random numbers: {e}")))?;
             request.idempotency_key = Some(key);
             self.options.sent_key.set(Some(key));
         }
         let deadline = Instant::now() + self.timeout;
         let mut result = client.request_with_retries(&request);
         // A change of several steps is not abandoned during a long election. The node waits before each refusal.
-        while has_acted.get()
-            && result.as_ref().is_err_and(has_no_leader)
-            && Instant::now() < deadline
-        {
+        while has_acted.get() && result.as_ref().is_err_and(has_no_leader) && Instant::now() < deadline {
             result = client.request_with_retries(&request);
         }
         // Other errors have the exit code for an unknown result already, or mean that the node did not execute the request.
@@ -82,12 +69,8 @@ impl<'a> NodeConnection<'a> {
     }
 
     /// Like [`Self::execute`], for a caller that expects a reply of type `T`.
-    pub fn view<T: TryFrom<Reply, Error = UnexpectedReply>>(
-        &mut self,
-        command: Command,
-    ) -> Result<T, Fatal> {
-        T::try_from(self.execute(command)?)
-            .map_err(|e| client_fatal(&ClientError::InvalidResponse(e.to_string())))
+    pub fn view<T: TryFrom<Reply, Error = UnexpectedReply>>(&mut self, command: Command) -> Result<T, Fatal> {
+        T::try_from(self.execute(command)?).map_err(|e| client_fatal(&ClientError::InvalidResponse(e.to_string())))
     }
 }
 

@@ -31,34 +31,21 @@ pub fn counters(arguments: &CountersArguments) -> Result<(), Fatal> {
         }
         (None, None) => {
             let (data, file) = arguments.config.counters_file()?;
-            let hint = format!(
-                "; `lockstep serve` creates it for {}, and a reboot removes it",
-                data.display()
-            );
+            let hint = format!("; `lockstep serve` creates it for {}, and a reboot removes it", data.display());
             (file, hint)
         }
     };
-    let failed = |error| {
-        Fatal::new(
-            ExitCode::Io,
-            format!("metrics file {}: {error}{hint}", file.display()),
-        )
-    };
+    let failed = |error| Fatal::new(ExitCode::Io, format!("metrics file {}: {error}{hint}", file.display()));
     let view = CountersView::open(&file).map_err(failed)?;
     let values = view.sample().map_err(failed)?.values();
-    let values = values
-        .iter()
-        .map(|it| (it.name.as_str(), it.value, it.decimals));
+    let values = values.iter().map(|it| (it.name.as_str(), it.value, it.decimals));
     if arguments.json {
         let numbers = values.map(|(name, value, decimals)| (name, number(value, decimals)));
         return print(&format!("{}\n", numbers.collect::<Value>()));
     }
     let health = view.health();
     if !health.is_up() {
-        print_error(format_args!(
-            "lockstep: the node is {}; these are its last values",
-            health.name()
-        ));
+        print_error(format_args!("lockstep: the node is {}; these are its last values", health.name()));
     }
     print(&table(values))
 }
@@ -102,11 +89,8 @@ mod tests {
 
     #[test]
     fn values_are_in_base_units_and_a_family_is_described_once() {
-        let values = [
-            ("uptime_seconds", 12_034, 3),
-            ("role{role=\"leader\"}", 1, 0),
-            ("role{role=\"follower\"}", 0, 0),
-        ];
+        let values =
+            [("uptime_seconds", 12_034, 3), ("role{role=\"leader\"}", 1, 0), ("role{role=\"follower\"}", 0, 0)];
         let text = table(values.into_iter());
         assert!(text.contains(" 12.034 "), "{text}");
         assert_eq!(text.matches("current role").count(), 1, "{text}");

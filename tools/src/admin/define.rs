@@ -5,10 +5,7 @@ use lockstep_api::admin::protocol::{Command, DefineFirm, DefineInstrument, Defin
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 
 #[derive(Clone, Subcommand)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "one value exists per admin request"
-)]
+#[expect(clippy::large_enum_variant, reason = "one value exists per admin request")]
 pub enum Define {
     /// Define a firm
     Firm(DefineFirm),
@@ -29,28 +26,18 @@ impl Define {
     pub fn request(&self) -> Result<Command, Fatal> {
         let command = match self.clone() {
             Self::Firm(define) => Some(Command::DefineFirm(define)),
-            Self::Session {
-                mut define,
-                password_stdin,
-            } => {
+            Self::Session { mut define, password_stdin } => {
                 if password_stdin {
                     define.password_argon2id = Some(super::password::read_and_hash()?.into());
                 }
-                let only_id = DefineSession {
-                    id: define.id,
-                    ..DefineSession::default()
-                };
+                let only_id = DefineSession { id: define.id, ..DefineSession::default() };
                 (define != only_id).then_some(Command::DefineSession(define))
             }
             Self::Instrument(define) => {
-                let only_id = DefineInstrument {
-                    id: define.id,
-                    ..DefineInstrument::default()
-                };
+                let only_id = DefineInstrument { id: define.id, ..DefineInstrument::default() };
                 (define != only_id).then_some(Command::DefineInstrument(define))
             }
         };
-        command
-            .ok_or_else(|| Fatal::new(ExitCode::Usage, "define: specify at least one field to set"))
+        command.ok_or_else(|| Fatal::new(ExitCode::Usage, "define: specify at least one field to set"))
     }
 }

@@ -9,8 +9,8 @@ use crate::output::print_error;
 use change::{change, confirm, revert, show_orders};
 use clap::{Args, Subcommand};
 use lockstep_api::admin::protocol::{
-    ClusterView, Command, FeatureChecked, FeatureCommand, FeatureOperators, FeatureValue,
-    FeatureView, MemberView, NodeCapabilities, SetFeatureOperators, StatusView,
+    ClusterView, Command, FeatureChecked, FeatureCommand, FeatureOperators, FeatureValue, FeatureView, MemberView,
+    NodeCapabilities, SetFeatureOperators, StatusView,
 };
 use lockstep_control::admin;
 use lockstep_core::StateMachine;
@@ -57,8 +57,9 @@ impl<'a> Source<'a> {
     fn check(&mut self, wanted: &FeatureValue) -> Result<FeatureChecked, Fatal> {
         match self {
             Self::Node(node) => node.view(Command::CheckFeature(wanted.clone())),
-            Self::Log(machine) => admin::check_in(machine, wanted)
-                .map_err(|problem| Fatal::new(ExitCode::CheckFailed, problem.message)),
+            Self::Log(machine) => {
+                admin::check_in(machine, wanted).map_err(|problem| Fatal::new(ExitCode::CheckFailed, problem.message))
+            }
         }
     }
 
@@ -140,11 +141,7 @@ struct Activation {
 impl Activation {
     fn value(&self) -> FeatureValue {
         let (name, value) = self.setting.clone();
-        FeatureValue {
-            name,
-            value,
-            ..self.options.clone()
-        }
+        FeatureValue { name, value, ..self.options.clone() }
     }
 }
 
@@ -194,10 +191,7 @@ pub fn feature(arguments: &FeatureArguments) -> Result<(), Fatal> {
             }
         },
         Subcommands::Show { name } => {
-            let found = source
-                .features()?
-                .into_iter()
-                .find(|feature| feature.name == *name);
+            let found = source.features()?.into_iter().find(|feature| feature.name == *name);
             let feature = found.ok_or_else(|| {
                 let what = format!("no feature {}; see `lockstep feature list`", escaped(name));
                 Fatal::new(ExitCode::CheckFailed, what)
@@ -224,13 +218,9 @@ pub fn feature(arguments: &FeatureArguments) -> Result<(), Fatal> {
         }
         Subcommands::Operators { operators: None } => {
             let operators = source.operators()?;
-            print(options, &operators, || {
-                table::feature::operators(&operators)
-            })
+            print(options, &operators, || table::feature::operators(&operators))
         }
-        &Subcommands::Operators {
-            operators: Some(operators),
-        } => {
+        &Subcommands::Operators { operators: Some(operators) } => {
             let command = Command::SetFeatureOperators(SetFeatureOperators { operators });
             change(options, command, source.node()?)
         }
@@ -239,11 +229,7 @@ pub fn feature(arguments: &FeatureArguments) -> Result<(), Fatal> {
 }
 
 /// `directory` defaults to the running node's data directory.
-fn history(
-    options: &ClientOptions,
-    directory: Option<&PathBuf>,
-    archive: &ArchiveArguments,
-) -> Result<(), Fatal> {
+fn history(options: &ClientOptions, directory: Option<&PathBuf>, archive: &ArchiveArguments) -> Result<(), Fatal> {
     let directory = match directory {
         Some(directory) => directory.clone(),
         None => {
@@ -272,16 +258,10 @@ fn warn_if_stale(node: &mut NodeConnection<'_>) {
         |_| String::new(),
         |status| {
             let at = Utc(status.timestamp);
-            format!(
-                " It has applied the log up to record {} at {at}.",
-                status.sequence
-            )
+            format!(" It has applied the log up to record {} at {at}.", status.sequence)
         },
     );
-    print_error(format_args!(
-        "node {} {why}, so this output may be stale.{as_of} Query the leader",
-        cluster.node
-    ));
+    print_error(format_args!("node {} {why}, so this output may be stale.{as_of} Query the leader", cluster.node));
 }
 
 /// Why a node's features may be stale.

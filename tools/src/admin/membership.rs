@@ -6,8 +6,7 @@ use super::{ClientOptions, print, site, table};
 use crate::setup::join::command_line;
 use clap::Args;
 use lockstep_api::admin::protocol::{
-    AddNode, ChangeState, ClusterView, Command, MemberView, MembershipChange, RemoveNode,
-    ReplaceNode, SwitchSite,
+    AddNode, ChangeState, ClusterView, Command, MemberView, MembershipChange, RemoveNode, ReplaceNode, SwitchSite,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::time::{Duration, Instant};
@@ -91,42 +90,23 @@ impl Membership<'_, '_> {
             Some(first) => first,
             None => self.first_successor(&view, &nodes, arguments.switch_site)?,
         };
-        let successor = |(offset, old): (u64, &u64)| {
-            Joining::new(first.saturating_add(offset), Role::Standby, Some(*old))
-        };
+        let successor =
+            |(offset, old): (u64, &u64)| Joining::new(first.saturating_add(offset), Role::Standby, Some(*old));
         let mut all: Vec<_> = (0..).zip(&nodes).map(successor).collect();
-        let votes = |new: &Joining| {
-            view.members
-                .iter()
-                .any(|it| it.node == new.node && it.voter)
-        };
+        let votes = |new: &Joining| view.members.iter().any(|it| it.node == new.node && it.voter);
         if !all.iter().all(votes) {
             self.complete(&mut all)?;
         } else if !arguments.switch_site {
-            return print(self.options, &view, || {
-                format!("node {first} is already a voter: nothing was changed\n")
-            });
+            return print(self.options, &view, || format!("node {first} is already a voter: nothing was changed\n"));
         }
         if arguments.switch_site {
-            site::switch(
-                self.options,
-                self.connection,
-                SwitchSite {
-                    to: first,
-                    force: false,
-                },
-            )?;
+            site::switch(self.options, self.connection, SwitchSite { to: first, force: false })?;
         }
         Ok(())
     }
 
     /// Checks the request, and returns the first new id: that of an interrupted command, or else the next free one.
-    fn first_successor(
-        &mut self,
-        view: &ClusterView,
-        nodes: &[u64],
-        switch_site: bool,
-    ) -> Result<u64, Fatal> {
+    fn first_successor(&mut self, view: &ClusterView, nodes: &[u64], switch_site: bool) -> Result<u64, Fatal> {
         let names: Vec<_> = nodes.iter().map(u64::to_string).collect();
         let switch = if switch_site { " --switch-site" } else { "" };
         let resume = |first| format!("rejoin {}{switch} --by {first}", names.join(" "));
@@ -142,7 +122,8 @@ impl Membership<'_, '_> {
                 resume(first)
             )));
         }
-        let remedy = "To resume an interrupted `rejoin`, name all its nodes, and add --by with the lowest of its new ids";
+        let remedy =
+            "To resume an interrupted `rejoin`, name all its nodes, and add --by with the lowest of its new ids";
         if let Some(node) = nodes.iter().find(|node| !fenced.contains(node)) {
             return Err(refused(&format!(
                 "`lockstep cluster status` does not list node {node} as fenced: run this command on the promoted site. {remedy}"
@@ -151,22 +132,13 @@ impl Membership<'_, '_> {
         let proposed = self.propose(Role::Standby)?;
         let first = proposed.node;
         if view.members.iter().any(|member| member.node == first) {
-            return Err(refused(&format!(
-                "standby {first} has not caught up: start it, or remove it. {remedy}"
-            )));
+            return Err(refused(&format!("standby {first} has not caught up: start it, or remove it. {remedy}")));
         }
-        print(self.options, &proposed, || {
-            resume_hint(first, &resume(first))
-        })?;
+        print(self.options, &proposed, || resume_hint(first, &resume(first)))?;
         Ok(first)
     }
 
-    fn join_one(
-        &mut self,
-        role: Role,
-        node: Option<u64>,
-        previous: Option<u64>,
-    ) -> Result<(), Fatal> {
+    fn join_one(&mut self, role: Role, node: Option<u64>, previous: Option<u64>) -> Result<(), Fatal> {
         let node = match node {
             Some(node) => node,
             None => {
@@ -215,11 +187,7 @@ impl Membership<'_, '_> {
     }
 
     /// Advances the change, and prints each new state.
-    fn poll_until(
-        &mut self,
-        joining: &mut Joining,
-        is_reached: fn(ChangeState) -> bool,
-    ) -> Result<(), Fatal> {
+    fn poll_until(&mut self, joining: &mut Joining, is_reached: fn(ChangeState) -> bool) -> Result<(), Fatal> {
         loop {
             let view = self.request(&joining.role.command(Some(joining.node)))?;
             let is_current = |(state, at): (ChangeState, Instant)| {
@@ -269,30 +237,20 @@ impl Role {
     fn command(self, new: Option<u64>) -> Command {
         match self {
             Self::Replacement(node) => Command::ReplaceNode(ReplaceNode { node, by: new }),
-            Self::Voter | Self::Standby => Command::AddNode(AddNode {
-                node: new,
-                standby: self == Self::Standby,
-            }),
+            Self::Voter | Self::Standby => Command::AddNode(AddNode { node: new, standby: self == Self::Standby }),
         }
     }
 }
 
 impl Joining {
     fn new(node: u64, role: Role, previous: Option<u64>) -> Self {
-        Self {
-            node,
-            role,
-            previous,
-            printed: None,
-            needs_command: true,
-        }
+        Self { node, role, previous, printed: None, needs_command: true }
     }
 
     fn progress(&self, view: &MembershipChange) -> String {
         let node = self.node;
         if let Some(join) = view.join.as_ref().filter(|_| self.needs_command) {
-            let new_machine =
-                "a new machine, in a directory with a copy of the cluster key and of gateway-keys";
+            let new_machine = "a new machine, in a directory with a copy of the cluster key and of gateway-keys";
             let place = match self.previous {
                 Some(old) => format!("in the directory of node {old}, or on {new_machine}"),
                 None => format!("on {new_machine}"),
@@ -343,16 +301,11 @@ fn earlier_successor(members: &[MemberView], fenced: &[u64], nodes: &[u64]) -> O
 }
 
 fn resume_hint(node: u64, arguments: &str) -> String {
-    format!(
-        "the new node is node {node}. If this command is interrupted, resume with `lockstep cluster {arguments}`\n"
-    )
+    format!("the new node is node {node}. If this command is interrupted, resume with `lockstep cluster {arguments}`\n")
 }
 
 fn refused(why: &str) -> Fatal {
-    Fatal::new(
-        ExitCode::CheckFailed,
-        format!("cluster: {why}; nothing was done"),
-    )
+    Fatal::new(ExitCode::CheckFailed, format!("cluster: {why}; nothing was done"))
 }
 
 #[cfg(test)]

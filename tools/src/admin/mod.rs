@@ -32,9 +32,7 @@ use clap::{Args, Subcommand};
 use connection::NodeConnection;
 use define::Define;
 use lockstep_api::admin::client::ClientError;
-use lockstep_api::admin::protocol::{
-    AdminCommand, Command, IdempotencyKey, Problem, ProblemCode, Reply, ShowCommand,
-};
+use lockstep_api::admin::protocol::{AdminCommand, Command, IdempotencyKey, Problem, ProblemCode, Reply, ShowCommand};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::parse_duration;
 use serde::Serialize;
@@ -87,17 +85,15 @@ impl ClientOptions {
     fn qualify_error(&self, result: Result<(), Fatal>) -> Result<(), Fatal> {
         result.map_err(|mut why| {
             if self.has_acted.get() {
-                why.message = why.message.replace(
-                    "nothing was done",
-                    "earlier steps of the command remain in effect",
-                );
+                why.message = why.message.replace("nothing was done", "earlier steps of the command remain in effect");
                 if ![ExitCode::CheckFailed, ExitCode::Unconfirmed].contains(&why.code) {
                     why.code = ExitCode::Unconfirmed;
                     why.message += ". The command was already sent and may have taken effect";
                 }
             }
             if let (ExitCode::Unconfirmed, Some(key)) = (why.code, self.sent_key.get()) {
-                why.message += &format!(". To retry safely, on any node, repeat the command with `--idempotency-key {}`", key.0);
+                why.message +=
+                    &format!(". To retry safely, on any node, repeat the command with `--idempotency-key {}`", key.0);
             }
             why
         })
@@ -105,10 +101,7 @@ impl ClientOptions {
 }
 
 #[derive(Subcommand)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "one value exists per admin request"
-)]
+#[expect(clippy::large_enum_variant, reason = "one value exists per admin request")]
 enum Subcommands {
     /// Read a password from standard input, and print its hash for `password_argon2id`
     HashPassword,
@@ -138,9 +131,7 @@ const DEFINITION_TIMEOUT: Duration = Duration::from_secs(60);
 pub fn parse_timeout(text: &str) -> Result<Duration, String> {
     let timeout = Duration::from_nanos(parse_duration(text).map_err(|e| e.to_string())?);
     let is_some = !timeout.is_zero();
-    is_some
-        .then_some(timeout)
-        .ok_or_else(|| "the duration must be greater than zero".to_owned())
+    is_some.then_some(timeout).ok_or_else(|| "the duration must be greater than zero".to_owned())
 }
 
 pub fn run(arguments: &AdminArguments) -> Result<(), Fatal> {
@@ -186,11 +177,7 @@ fn admin(arguments: &AdminArguments) -> Result<(), Fatal> {
 }
 
 /// Sends a command and prints its reply. Fails unless every record of the command was applied.
-fn execute(
-    options: &ClientOptions,
-    command: Command,
-    connection: &mut NodeConnection<'_>,
-) -> Result<(), Fatal> {
+fn execute(options: &ClientOptions, command: Command, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
     let hint = with_verification_hint(&command);
     let reply = match command {
         Command::RestartNode(request) => return restart::restart(options, connection, request),
@@ -238,22 +225,15 @@ fn problem_code(problem: &Problem) -> ExitCode {
         ProblemCode::Malformed => ExitCode::Usage,
         ProblemCode::Version => ExitCode::NewerFormat,
         ProblemCode::Configuration => ExitCode::Configuration,
-        ProblemCode::TimedOut | ProblemCode::Unreported | ProblemCode::Unknown => {
-            ExitCode::Unconfirmed
+        ProblemCode::TimedOut | ProblemCode::Unreported | ProblemCode::Unknown => ExitCode::Unconfirmed,
+        ProblemCode::NotFound | ProblemCode::Stopping | ProblemCode::NotLeader | ProblemCode::Refused => {
+            ExitCode::CheckFailed
         }
-        ProblemCode::NotFound
-        | ProblemCode::Stopping
-        | ProblemCode::NotLeader
-        | ProblemCode::Refused => ExitCode::CheckFailed,
     }
 }
 
 /// Prints `reply` as JSON with `--json`, and otherwise the result of `text`. A closed pipe is not an error.
-fn print(
-    options: &ClientOptions,
-    reply: &impl Serialize,
-    text: impl FnOnce() -> String,
-) -> Result<(), Fatal> {
+fn print(options: &ClientOptions, reply: &impl Serialize, text: impl FnOnce() -> String) -> Result<(), Fatal> {
     if !options.json {
         return crate::output::print(&text());
     }

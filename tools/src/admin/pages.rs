@@ -1,16 +1,11 @@
 //! Joins the pages of queries that have their own cursor: a session's orders and a book's levels.
 
 use super::connection::NodeConnection;
-use lockstep_api::admin::protocol::{
-    BookView, Command, LEVELS_MAX, OrdersView, ShowBook, ShowOrders,
-};
+use lockstep_api::admin::protocol::{BookView, Command, LEVELS_MAX, OrdersView, ShowBook, ShowOrders};
 use lockstep_runtime::fatal::Fatal;
 
 /// A session's open orders, up to the limit of the query.
-pub fn orders(
-    mut query: ShowOrders,
-    connection: &mut NodeConnection<'_>,
-) -> Result<OrdersView, Fatal> {
+pub fn orders(mut query: ShowOrders, connection: &mut NodeConnection<'_>) -> Result<OrdersView, Fatal> {
     let limit = query.limit.unwrap_or(u32::MAX);
     let mut orders = Vec::new();
     loop {

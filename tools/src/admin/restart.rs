@@ -2,9 +2,7 @@
 
 use super::connection::NodeConnection;
 use super::{ClientOptions, print, table};
-use lockstep_api::admin::protocol::{
-    Command, RestartNode, RestartState, RestartStatus, RestartView,
-};
+use lockstep_api::admin::protocol::{Command, RestartNode, RestartState, RestartStatus, RestartView};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::time::{Duration, Instant};
 
@@ -26,9 +24,7 @@ pub fn restart(
     while !restart.state.is_outcome() && Instant::now() < until {
         std::thread::sleep(POLL_INTERVAL);
         match connection.view(Command::ShowRestart) {
-            Ok(RestartStatus {
-                last: Some(last), ..
-            }) if last.id == restart.id => restart = last,
+            Ok(RestartStatus { last: Some(last), .. }) if last.id == restart.id => restart = last,
             // The node was killed during its checks, or has received another request since.
             Ok(_) => break,
             Err(_) => connection.disconnect(),

@@ -18,29 +18,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Switches over to the site of the requested node.
-pub fn switch(
-    options: &ClientOptions,
-    connection: &mut NodeConnection<'_>,
-    request: SwitchSite,
-) -> Result<(), Fatal> {
+pub fn switch(options: &ClientOptions, connection: &mut NodeConnection<'_>, request: SwitchSite) -> Result<(), Fatal> {
     let to = request.to;
     let view: SwitchView = connection.view(Command::SwitchSite(request))?;
     print(options, &view, || {
-        let SwitchView {
-            from,
-            to: leader,
-            after_ms,
-            ..
-        } = view;
+        let SwitchView { from, to: leader, after_ms, .. } = view;
         let result = if view.moved {
             format!(
                 "node {leader} is the leader, {after_ms} ms after the request to node {from}. Nothing was lost. The nodes of the other site are standbys \
                  now; `lockstep cluster switch-site {from}` switches back"
             )
         } else {
-            format!(
-                "node {to} is already a voter, and node {leader} is the leader: nothing was changed"
-            )
+            format!("node {to} is already a voter, and node {leader} is the leader: nothing was changed")
         };
         let note = policy_note(view.voters.len(), view.policy);
         format!("{result}\n{note}")
@@ -79,8 +68,7 @@ pub fn promote(
             return print(options, &view, || done(&cluster, &view, after));
         }
         if begun.elapsed() > TIMEOUT {
-            let what =
-                "cluster: the node is promoted, but clients cannot log in yet; see its event log";
+            let what = "cluster: the node is promoted, but clients cannot log in yet; see its event log";
             return Err(Fatal::new(ExitCode::Unconfirmed, what));
         }
         std::thread::sleep(POLL_INTERVAL);
@@ -122,17 +110,15 @@ fn loss(view: &PromotionView) -> String {
             0 => "No record that a peer reported is lost".to_owned(),
             _ => format!("{lag} records ({lag_ms} ms) that peers reported are lost"),
         };
-        return format!(
-            "{step}. {known}, and no other acknowledged record. The last local record is from {end}"
-        );
+        return format!("{step}. {known}, and no other acknowledged record. The last local record is from {end}");
     }
     let contact = match view.last_contact_ms {
         Some(ms) if view.unreachable.is_empty() => {
             format!("The last contact with a voter was {ms} ms ago")
         }
-        Some(ms) => format!(
-            "This node is disconnected from voters, and its last contact with any voter was {ms} ms ago"
-        ),
+        Some(ms) => {
+            format!("This node is disconnected from voters, and its last contact with any voter was {ms} ms ago")
+        }
         None => "This node has had no contact with a voter since it started".to_owned(),
     };
     format!(
@@ -148,11 +134,7 @@ fn confirmed(
     connection: &mut NodeConnection<'_>,
     request: &PromoteNode,
 ) -> Result<String, Fatal> {
-    let check = PromoteNode {
-        accept_loss: request.accept_loss,
-        dry_run: true,
-        ..PromoteNode::default()
-    };
+    let check = PromoteNode { accept_loss: request.accept_loss, dry_run: true, ..PromoteNode::default() };
     let view: PromotionView = connection.view(Command::PromoteNode(check))?;
     connection.disconnect();
     let effects = effects(&view);
@@ -209,12 +191,7 @@ mod tests {
             synced: true,
             becomes_durable: false,
         });
-        for part in [
-            "UNKNOWN",
-            "disconnected",
-            "7500 ms ago",
-            "at least 6 records",
-        ] {
+        for part in ["UNKNOWN", "disconnected", "7500 ms ago", "at least 6 records"] {
             assert!(text.contains(part), "{text}");
         }
     }

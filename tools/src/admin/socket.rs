@@ -11,11 +11,7 @@ pub fn path(options: &ClientOptions) -> Result<PathBuf, Fatal> {
     }
     options.config.admin_socket().map_err(|mut why| {
         let remedy = "or specify the node's admin socket with --socket PATH";
-        why.message = format!(
-            "{}; {remedy}{}",
-            why.message.trim_end(),
-            other_sockets_hint()
-        );
+        why.message = format!("{}; {remedy}{}", why.message.trim_end(), other_sockets_hint());
         why
     })
 }

@@ -56,13 +56,7 @@ pub fn mapping_length(block: usize) -> Option<usize> {
 
 impl Arena {
     pub const fn new() -> Self {
-        Self {
-            mappings: [EMPTY; MAPPINGS_MAX],
-            mapping_count: 0,
-            gaps: [EMPTY; GAPS_MAX],
-            gap_count: 0,
-            blocks: 0,
-        }
+        Self { mappings: [EMPTY; MAPPINGS_MAX], mapping_count: 0, gaps: [EMPTY; GAPS_MAX], gap_count: 0, blocks: 0 }
     }
 
     fn mapping_of(&self, address: usize) -> Option<usize> {
@@ -111,13 +105,7 @@ impl Arena {
         let mapping = self.mapping_of(begin)?;
         let span = self.mappings[mapping];
         self.blocks -= 1;
-        let gap = self.coalesce(
-            Span {
-                begin,
-                end: begin + length,
-            },
-            span,
-        );
+        let gap = self.coalesce(Span { begin, end: begin + length }, span);
         if gap == span && !self.retains(span) {
             self.mapping_count -= 1;
             self.mappings[mapping] = self.mappings[self.mapping_count];
@@ -252,10 +240,7 @@ mod tests {
         for &(begin, length) in taken.iter().skip(1).step_by(2) {
             arena.free(begin, length);
         }
-        assert_eq!(
-            (arena.mapping_count, arena.gap_count, arena.blocks),
-            (1, 1, 0)
-        );
+        assert_eq!((arena.mapping_count, arena.gap_count, arena.blocks), (1, 1, 0));
     }
 
     #[test]
@@ -264,9 +249,6 @@ mod tests {
         assert_eq!(block_length(1), Some(PAGE));
         assert_eq!(mapping_length(usize::MAX - PAGE + 1), None);
         assert_eq!(mapping_length(PAGE), Some(MAPPING_MIN));
-        assert_eq!(
-            mapping_length(MAPPING_MIN + PAGE),
-            Some(MAPPING_MIN + HUGE_PAGE)
-        );
+        assert_eq!(mapping_length(MAPPING_MIN + PAGE), Some(MAPPING_MIN + HUGE_PAGE));
     }
 }

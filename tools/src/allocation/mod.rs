@@ -55,10 +55,7 @@ fn prefer_huge_pages(span: Span) {
 /// Maps `length` bytes, aligned to a huge page. Returns `None` if `mmap` fails.
 fn map(length: usize) -> Option<Span> {
     let mapped = length.checked_add(HUGE_PAGE)?;
-    let (access, kind) = (
-        libc::PROT_READ | libc::PROT_WRITE,
-        libc::MAP_PRIVATE | libc::MAP_ANONYMOUS,
-    );
+    let (access, kind) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
     // SAFETY: an anonymous mapping at an address that the kernel chooses cannot alias existing
     // memory.
     let pointer = unsafe { libc::mmap(ptr::null_mut(), mapped, access, kind, -1, 0) };
@@ -67,18 +64,9 @@ fn map(length: usize) -> Option<Span> {
     }
     let first = pointer.expose_provenance();
     let begin = first.next_multiple_of(HUGE_PAGE);
-    let span = Span {
-        begin,
-        end: begin + length,
-    };
-    unmap(Span {
-        begin: first,
-        end: begin,
-    });
-    unmap(Span {
-        begin: span.end,
-        end: first + mapped,
-    });
+    let span = Span { begin, end: begin + length };
+    unmap(Span { begin: first, end: begin });
+    unmap(Span { begin: span.end, end: first + mapped });
     prefer_huge_pages(span);
     Some(span)
 }
@@ -95,24 +83,19 @@ fn unmap(span: Span) {
 /// allocator.
 fn allocate_large(size: usize) -> *mut u8 {
     let mut arena = arena();
-    let begin = size
-        .checked_add(PAGE)
-        .and_then(block_length)
-        .and_then(|length| {
-            if !arena.has_capacity() {
-                return None;
-            }
-            if let Some(begin) = arena.allocate(length) {
-                return Some(begin);
-            }
-            arena.add(map(mapping_length(length)?)?);
-            arena.allocate(length)
-        });
+    let begin = size.checked_add(PAGE).and_then(block_length).and_then(|length| {
+        if !arena.has_capacity() {
+            return None;
+        }
+        if let Some(begin) = arena.allocate(length) {
+            return Some(begin);
+        }
+        arena.add(map(mapping_length(length)?)?);
+        arena.allocate(length)
+    });
     // The factor is odd, so all lines are used before one is used again.
     let line = arena.blocks().wrapping_mul(23) % COLOURS;
-    begin.map_or(ptr::null_mut(), |begin| {
-        ptr::with_exposed_provenance_mut(begin + line * LINE)
-    })
+    begin.map_or(ptr::null_mut(), |begin| ptr::with_exposed_provenance_mut(begin + line * LINE))
 }
 
 /// Returns whether a block came from `allocate_large` rather than from the system allocator.
@@ -160,10 +143,7 @@ unsafe impl GlobalAlloc for CountingAllocator {
         let pointer = unsafe { System.alloc_zeroed(layout) };
         if layout.size() >= ZEROED_MIN && !pointer.is_null() {
             let begin = pointer.expose_provenance();
-            prefer_huge_pages(Span {
-                begin,
-                end: begin + layout.size(),
-            });
+            prefer_huge_pages(Span { begin, end: begin + layout.size() });
         }
         pointer
     }
@@ -219,10 +199,7 @@ mod tests {
         let text = std::fs::read_to_string("/proc/self/smaps").expect("smaps");
         let mut inside = false;
         for line in text.lines() {
-            let range = line
-                .split(' ')
-                .next()
-                .and_then(|range| range.split_once('-'));
+            let range = line.split(' ').next().and_then(|range| range.split_once('-'));
             let ends = range.map(|(from, to)| [from, to].map(|n| usize::from_str_radix(n, 16)));
             if let Some([Ok(from), Ok(to)]) = ends {
                 inside = (from..to).contains(&address);
@@ -256,10 +233,8 @@ mod tests {
     #[test]
     fn blocks_start_at_different_cache_lines() {
         let tables: Vec<Vec<u8>> = (0..8).map(|_| Vec::with_capacity(1 << 20)).collect();
-        let begins: std::collections::BTreeSet<usize> = tables
-            .iter()
-            .map(|table| table.as_ptr().addr() % PAGE)
-            .collect();
+        let begins: std::collections::BTreeSet<usize> =
+            tables.iter().map(|table| table.as_ptr().addr() % PAGE).collect();
         assert!(begins.len() > 4, "{begins:?}");
         assert!(begins.iter().all(|begin| begin.is_multiple_of(LINE)));
     }
@@ -304,9 +279,7 @@ mod tests {
         // 800 MiB were allocated and freed. Other tests use large blocks at the same time.
         let status = std::fs::read_to_string("/proc/self/status").expect("status");
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-        let digits = line
-            .unwrap_or_default()
-            .trim_matches(|c: char| !c.is_ascii_digit());
+        let digits = line.unwrap_or_default().trim_matches(|c: char| !c.is_ascii_digit());
         let resident_kib: u64 = digits.parse().expect("a number");
         assert!(resident_kib < 600 << 10, "{resident_kib} KiB");
     }

@@ -53,13 +53,7 @@ pub fn run(binary: &Path, path: &Path, load: Duration) -> Result<(), DemoError> 
     venue::format(binary, &directory)?;
     let venue = VenueProcess::start(binary, &directory)?;
     let admin = AdminClient::connect_within(&directory.admin_socket(), TIMEOUT)?;
-    let mut demo = Demo {
-        wire,
-        directory,
-        venue,
-        admin,
-        cores,
-    };
+    let mut demo = Demo { wire, directory, venue, admin, cores };
     let status = demo.status()?;
     print_line(&format!(
         "venue on {} with kernel bypass on {} (native XDP: {}, zero copy: {}), pid {}",
@@ -94,11 +88,7 @@ impl Demo {
                 if signals::stop_requested() {
                     return Err(DemoError::Interrupted);
                 }
-                let set = SetBypass {
-                    permitted,
-                    session: None,
-                    all: true,
-                };
+                let set = SetBypass { permitted, session: None, all: true };
                 let before: BypassStatus = self.admin.ask(Command::SetBypass(set), None)?;
                 match self.measure(each) {
                     Ok(summary) => summaries.push(summary),
@@ -113,11 +103,8 @@ impl Demo {
             return Ok(());
         }
         let mut table = Table::new(["", "kernel", "bypass", "ratio"]).align_numbers();
-        let figures: [(&str, Figure); 3] = [
-            ("p50", |summary| summary.p50),
-            ("p99", |summary| summary.p99),
-            ("p99.9", |summary| summary.p99_9),
-        ];
+        let figures: [(&str, Figure); 3] =
+            [("p50", |summary| summary.p50), ("p99", |summary| summary.p99), ("p99.9", |summary| summary.p99_9)];
         for (name, figure) in figures {
             let of = |rounds: &[Summary]| median(rounds.iter().map(figure));
             let (kernel, bypass) = (of(&kernel), of(&bypass));
@@ -148,26 +135,18 @@ impl Demo {
     fn trade_with_losses(&mut self, load: Duration) -> Result<(), DemoError> {
         let before = self.status()?;
         let mut directory = self.directory.clone();
-        directory
-            .plan
-            .symbols
-            .retain(|symbol| symbol != latency::SYMBOL);
+        directory.plan.symbols.retain(|symbol| symbol != latency::SYMBOL);
         let address = self.venue.address;
         let trade = || -> Result<_, DemoError> {
-            let mut flow =
-                Flow::of_first(&directory, SESSIONS, SEED).map_err(DemoError::of_clients)?;
+            let mut flow = Flow::of_first(&directory, SESSIONS, SEED).map_err(DemoError::of_clients)?;
             flow.stop_when(signals::stop_requested);
-            flow.connect(address, TIMEOUT)
-                .map_err(DemoError::of_clients)?;
-            let loss =
-                PacketLoss::new(VirtualWire::CLIENT_NIC, LOSS_PPM).map_err(DemoError::Wire)?;
-            flow.trade(load, RATE_PER_S, &mut |_| !signals::stop_requested())
-                .map_err(DemoError::of_clients)?;
+            flow.connect(address, TIMEOUT).map_err(DemoError::of_clients)?;
+            let loss = PacketLoss::new(VirtualWire::CLIENT_NIC, LOSS_PPM).map_err(DemoError::Wire)?;
+            flow.trade(load, RATE_PER_S, &mut |_| !signals::stop_requested()).map_err(DemoError::of_clients)?;
             flow.settle(TIMEOUT).map_err(DemoError::of_clients)?;
             drop(loss);
             let recorded = flow.totals();
-            flow.reread_streams(address, TIMEOUT)
-                .map_err(DemoError::of_clients)?;
+            flow.reread_streams(address, TIMEOUT).map_err(DemoError::of_clients)?;
             flow.check_trades().map_err(DemoError::of_clients)?;
             flow.log_out(TIMEOUT).map_err(DemoError::of_clients)?;
             Ok(recorded)

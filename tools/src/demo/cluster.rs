@@ -2,8 +2,7 @@
 //! over, and the clients stay connected.
 
 use super::{
-    DemoArguments, DemoError, MESSAGES_MIN, Progress, SEED, SESSIONS, TIMEOUT, TRADES_MIN,
-    at_least, print_line,
+    DemoArguments, DemoError, MESSAGES_MIN, Progress, SEED, SESSIONS, TIMEOUT, TRADES_MIN, at_least, print_line,
 };
 use lockstep_journal::log_buffer;
 use lockstep_journal::storage::Volatility;
@@ -36,10 +35,7 @@ pub fn run(binary: &Path, path: &Path, arguments: &DemoArguments) -> Result<(), 
 }
 
 /// Polls until `found` returns a value.
-pub(super) fn wait_for<T>(
-    what: &'static str,
-    mut found: impl FnMut() -> Option<T>,
-) -> Result<T, DemoError> {
+pub(super) fn wait_for<T>(what: &'static str, mut found: impl FnMut() -> Option<T>) -> Result<T, DemoError> {
     let until = Instant::now() + TIMEOUT;
     loop {
         match found() {
@@ -90,9 +86,7 @@ impl ClusterDemo {
         })?;
         let plan = VenueOptions {
             sessions: SESSIONS,
-            symbols: ["AAPL", "AMZN", "GOOG", "INTC", "MSFT"]
-                .map(str::to_owned)
-                .into(),
+            symbols: ["AAPL", "AMZN", "GOOG", "INTC", "MSFT"].map(str::to_owned).into(),
             more: LAYOUT.to_owned(),
             allow_volatile: volatility != Volatility::Durable,
             segment_bytes: 16 << 20,
@@ -101,8 +95,7 @@ impl ClusterDemo {
             ..VenueOptions::default()
         };
         let cluster = Cluster::create(binary, path, NODES, &plan, CLUSTER)?;
-        let mut flow =
-            Flow::new(&cluster.nodes[0].directory, SEED).map_err(DemoError::of_clients)?;
+        let mut flow = Flow::new(&cluster.nodes[0].directory, SEED).map_err(DemoError::of_clients)?;
         flow.stop_when(signals::stop_requested);
         let gateway = GatewayDir::for_cluster(&path.join("gateway"), &cluster, "")?;
         let mut demo = Self {
@@ -165,8 +158,7 @@ impl ClusterDemo {
 
     /// Waits until a node serves, and returns its index.
     pub fn find_leader(&mut self) -> Result<usize, DemoError> {
-        let serves =
-            |node: &ClusterNode| node.process.is_some() && node.counter(CounterId::Serving) == 1;
+        let serves = |node: &ClusterNode| node.process.is_some() && node.counter(CounterId::Serving) == 1;
         self.leader = wait_for("a leader", || self.cluster.nodes.iter().position(serves))?;
         Ok(self.leader)
     }
@@ -179,11 +171,7 @@ impl ClusterDemo {
         });
         progress.end();
         traded.map_err(DemoError::of_clients)?;
-        if signals::stop_requested() {
-            Err(DemoError::Interrupted)
-        } else {
-            Ok(())
-        }
+        if signals::stop_requested() { Err(DemoError::Interrupted) } else { Ok(()) }
     }
 
     /// Compares the clients' records, the nodes' states and an independent replay.
@@ -202,9 +190,7 @@ impl ClusterDemo {
         ));
         let trades = self.flow.check_trades().map_err(DemoError::of_clients)?;
         at_least("trades", trades, TRADES_MIN)?;
-        print_line(&format!(
-            "  each of {trades} trades was reported to one buyer and one seller with identical terms"
-        ));
+        print_line(&format!("  each of {trades} trades was reported to one buyer and one seller with identical terms"));
         self.flow.log_out(TIMEOUT).map_err(DemoError::of_clients)?;
         self.cluster.await_converged(TIMEOUT)?;
         self.compare_states(leader)
@@ -235,18 +221,12 @@ impl ClusterDemo {
         };
         for (at, state) in states {
             let hash = state.as_ref().map(|(hash, _)| hash.clone());
-            print_line(&format!(
-                "  state hash of node {}: {}",
-                at + 1,
-                hash.unwrap_or_default()
-            ));
+            print_line(&format!("  state hash of node {}: {}", at + 1, hash.unwrap_or_default()));
             // An idle leader writes empty batches during a migration, even while its peers stop.
             // The hash covers the batch index, so a node that has every record may still have a
             // different hash than the whole log.
             let index = self.cluster.nodes[at].counter(CounterId::AppliedIndex);
-            let has_all_records = state
-                .as_ref()
-                .is_some_and(|(_, sequence)| *sequence == replayed.sequence());
+            let has_all_records = state.as_ref().is_some_and(|(_, sequence)| *sequence == replayed.sequence());
             if has_all_records && index < replayed.machine.last_index().0 {
                 audit::compare_hashes(state, &audit::replay_until(&journal, index)?)?;
                 all = "the nodes stopped at different empty batches; up to its last one, each hash is equal";
@@ -254,10 +234,7 @@ impl ClusterDemo {
                 audit::compare_hashes(state, &replayed)?;
             }
         }
-        print_line(&format!(
-            "  {all} to that of an independent replay of {} records",
-            replayed.records
-        ));
+        print_line(&format!("  {all} to that of an independent replay of {} records", replayed.records));
         let compared = audit::compare_sessions(&self.flow, &replayed.machine)?;
         at_least("messages in the state", compared.messages, MESSAGES_MIN)?;
         print_line(&format!(

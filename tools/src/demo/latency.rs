@@ -101,12 +101,7 @@ pub fn measure(
     let report = load(&directory, venue.address, 1, cores, DURATION)?;
     let driver = venue.driver.clone();
     venue.stop()?;
-    Ok(Row {
-        policy,
-        driver,
-        per_s: report.completed_per_s,
-        summary: report.all,
-    })
+    Ok(Row { policy, driver, per_s: report.completed_per_s, summary: report.all })
 }
 
 /// Measures a running venue with one session, which trades in the symbol [`SYMBOL`].

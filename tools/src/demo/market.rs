@@ -12,12 +12,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 /// Symbols and their first prices, in cents.
-const INSTRUMENTS: [(&str, i64); 4] = [
-    ("AAPL", 22_750),
-    ("AMZN", 18_640),
-    ("GOOG", 16_420),
-    ("MSFT", 41_830),
-];
+const INSTRUMENTS: [(&str, i64); 4] = [("AAPL", 22_750), ("AMZN", 18_640), ("GOOG", 16_420), ("MSFT", 41_830)];
 /// The first sessions are market makers. The others take liquidity.
 const MAKERS: u64 = 4;
 /// Price levels that a market maker quotes on each side.
@@ -51,25 +46,14 @@ impl Market {
     pub fn new(directory: &VenueDir, nodes: &[SocketAddr], seed: u64) -> Result<Self, FlowError> {
         let sessions = directory.plan.sessions;
         assert!(u64::from(sessions) > MAKERS, "no session takes liquidity");
-        let driver = EpollDriver::new(&Limits {
-            connections_max: sessions * 4,
-            ..Limits::default()
-        })?;
-        let limits = TraderLimits {
-            messages_max: 1 << 16,
-            ..TraderLimits::default()
-        };
+        let driver = EpollDriver::new(&Limits { connections_max: sessions * 4, ..Limits::default() })?;
+        let limits = TraderLimits { messages_max: 1 << 16, ..TraderLimits::default() };
         let mut traders = Traders::new(driver, limits, false);
         for session in 1..=sessions {
             traders.add(directory.login(session, 1)?);
         }
         traders.follow_leader(nodes);
-        Ok(Self {
-            traders,
-            random: Random::new(seed),
-            prices: INSTRUMENTS.map(|(_, price)| price),
-            steps: 0,
-        })
+        Ok(Self { traders, random: Random::new(seed), prices: INSTRUMENTS.map(|(_, price)| price), steps: 0 })
     }
 
     /// The node at which all sessions are logged in, if there is one.

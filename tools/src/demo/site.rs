@@ -62,20 +62,14 @@ impl ClusterDemo {
         let mut loss = process::Command::new(binary);
         loss.args(["cluster", "loss"]).arg(data(old));
         let output = loss.arg("--new").arg(data(new)).output_in_time();
-        let output = output.map_err(|error| DemoError::Directory {
-            what: "cannot run",
-            path: binary.to_owned(),
-            error,
-        })?;
+        let output =
+            output.map_err(|error| DemoError::Directory { what: "cannot run", path: binary.to_owned(), error })?;
         let text = String::from_utf8_lossy(&output.stdout);
         if !output.status.success() {
             let why = String::from_utf8_lossy(&output.stderr).into_owned();
             return Err(DemoError::Feature(why));
         }
-        print_line(&format!(
-            "  `lockstep cluster loss`: {}",
-            text.lines().last().unwrap_or_default()
-        ));
+        print_line(&format!("  `lockstep cluster loss`: {}", text.lines().last().unwrap_or_default()));
         Ok(())
     }
 

@@ -72,11 +72,7 @@ pub fn run(binary: &Path, path: &Path, is_cluster: bool) -> Result<(), DemoError
 /// Creates the new directory `path`, and in it the formatted directories of the nodes.
 fn create(binary: &Path, path: &Path, is_cluster: bool) -> Result<Vec<VenueDir>, VenueError> {
     venue::create_run_dir(Some(path), "live")?;
-    let layout = if is_cluster {
-        LAYOUT
-    } else {
-        venue::ONE_THREAD
-    };
+    let layout = if is_cluster { LAYOUT } else { venue::ONE_THREAD };
     let mut plan = VenueOptions {
         sessions: SESSIONS,
         symbols: Vec::new(),
@@ -91,9 +87,7 @@ fn create(binary: &Path, path: &Path, is_cluster: bool) -> Result<Vec<VenueDir>,
     };
     if is_cluster {
         let cluster = Cluster::create(binary, path, cluster::NODES, &plan, cluster::CLUSTER)?;
-        return Ok(Vec::from_iter(
-            cluster.nodes.into_iter().map(|node| node.directory),
-        ));
+        return Ok(Vec::from_iter(cluster.nodes.into_iter().map(|node| node.directory)));
     }
     // Clients and the monitor must find the node again after a restart.
     let addresses = free_addresses(2)?;
@@ -105,12 +99,7 @@ fn create(binary: &Path, path: &Path, is_cluster: bool) -> Result<Vec<VenueDir>,
 
 impl Node {
     /// Starts the node and its monitor. With all nodes in `feeds`, the console's market outlives the node.
-    fn start(
-        binary: &Path,
-        id: u16,
-        mut directory: VenueDir,
-        feeds: &str,
-    ) -> Result<Self, VenueError> {
+    fn start(binary: &Path, id: u16, mut directory: VenueDir, feeds: &str) -> Result<Self, VenueError> {
         let log_buffer = TempLogBuffer::new(&directory.path, &format!("live-{id}"));
         directory.plan.log_buffer = Some(log_buffer.0.clone());
         directory.write_config()?;
@@ -120,13 +109,7 @@ impl Node {
             listen.set_port(0);
         }
         let mut monitor = Command::new(binary)
-            .args([
-                "monitor",
-                "--end-with-parent",
-                "--upstream",
-                feeds,
-                "--listen",
-            ])
+            .args(["monitor", "--end-with-parent", "--upstream", feeds, "--listen"])
             .arg(listen.to_string())
             .arg("--config")
             .arg(directory.config())
@@ -162,12 +145,7 @@ impl Node {
     }
 }
 
-fn print_how_to_watch(
-    binary: &Path,
-    nodes: &[Node],
-    leader: usize,
-    feeds: &str,
-) -> Result<(), VenueError> {
+fn print_how_to_watch(binary: &Path, nodes: &[Node], leader: usize, feeds: &str) -> Result<(), VenueError> {
     let mut consoles = String::new();
     let mut kill = String::new();
     for (at, node) in nodes.iter().enumerate() {

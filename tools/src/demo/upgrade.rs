@@ -7,8 +7,8 @@ use super::{DemoArguments, DemoError, Progress, TIMEOUT, print_line, print_table
 use crate::journal::{self, ArchiveArguments};
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{
-    Command, CommandResult, FeatureEvent, FeatureGuard, FeatureValue, FeatureView, IdempotencyKey,
-    RecordOutcome, Request, RevertFeature,
+    Command, CommandResult, FeatureEvent, FeatureGuard, FeatureValue, FeatureView, IdempotencyKey, RecordOutcome,
+    Request, RevertFeature,
 };
 use lockstep_runtime::notation::Table;
 use lockstep_runtime::signals;
@@ -171,10 +171,7 @@ impl Operator {
 
 /// Trades while an operator runs each step on schedule. Returns the steps' intervals and the
 /// responses to all new orders.
-fn trade(
-    demo: &mut ClusterDemo,
-    operator: Operator,
-) -> Result<(Vec<Interval>, Vec<Response>), DemoError> {
+fn trade(demo: &mut ClusterDemo, operator: Operator) -> Result<(Vec<Interval>, Vec<Response>), DemoError> {
     let (load, started) = (demo.load, Instant::now());
     // The operator blocks on each result, so it runs on a separate thread.
     let (sender, receiver) = channel();
@@ -187,8 +184,7 @@ fn trade(
     // orders.
     let awaits_guard = |demo: &ClusterDemo| -> Result<bool, DemoError> {
         let socket = demo.cluster.nodes[demo.leader].directory.admin_socket();
-        Ok(started.elapsed() < load + TIMEOUT
-            && is_active(&mut AdminClient::connect(&socket)?, LIMIT)?)
+        Ok(started.elapsed() < load + TIMEOUT && is_active(&mut AdminClient::connect(&socket)?, LIMIT)?)
     };
     while started.elapsed() < load || !operator.is_finished() || awaits_guard(demo)? {
         let left = load.saturating_sub(started.elapsed()).max(WINDOW);
@@ -220,20 +216,8 @@ fn trade(
 
 /// The clients' latency before and after each change.
 fn table(steps: &[Step], intervals: &[Interval], responses: &[Response]) {
-    print_line(&format!(
-        "latency of a new order in the {} ms before and after each change, in µs",
-        WINDOW.as_millis()
-    ));
-    let header = [
-        "",
-        "before: p50",
-        "p99",
-        "max",
-        "after: p50",
-        "p99",
-        "max",
-        "rejected",
-    ];
+    print_line(&format!("latency of a new order in the {} ms before and after each change, in µs", WINDOW.as_millis()));
+    let header = ["", "before: p50", "p99", "max", "after: p50", "p99", "max", "rejected"];
     let mut table = Table::new(header).align_numbers();
     for (step, interval) in steps.iter().zip(intervals) {
         let before = between(responses, interval.requested - WINDOW, interval.requested);
@@ -251,10 +235,7 @@ fn between(responses: &[Response], from: Instant, until: Instant) -> Vec<Respons
 }
 
 fn figures(responses: &[Response]) -> [String; 3] {
-    let mut took: Vec<_> = responses
-        .iter()
-        .map(|response| response.took.as_micros())
-        .collect();
+    let mut took: Vec<_> = responses.iter().map(|response| response.took.as_micros()).collect();
     took.sort_unstable();
     let Some(last) = took.len().checked_sub(1) else {
         return ["-"; 3].map(str::to_owned);
@@ -263,18 +244,12 @@ fn figures(responses: &[Response]) -> [String; 3] {
 }
 
 /// Checks that the guard, not an operator, reverted the last change.
-fn check_guard_reverted(
-    admin: &mut AdminClient,
-    responses: &[Response],
-    interval: Interval,
-) -> Result<(), DemoError> {
+fn check_guard_reverted(admin: &mut AdminClient, responses: &[Response], interval: Interval) -> Result<(), DemoError> {
     if is_active(admin, LIMIT)? {
         let what = format!("the guard has not reverted {LIMIT} within {TIMEOUT:?}");
         return Err(DemoError::Feature(what));
     }
-    let rejected = responses
-        .iter()
-        .filter(|a| a.is_rejected && a.sent >= interval.requested);
+    let rejected = responses.iter().filter(|a| a.is_rejected && a.sent >= interval.requested);
     let ends = rejected.map(|response| response.sent + response.took);
     let last = ends.max().unwrap_or(interval.done);
     print_line(&format!(

@@ -21,10 +21,7 @@ pub struct BypassPlan {
 
 impl BypassPlan {
     pub fn of_interfaces(interfaces: &[String]) -> Self {
-        Self {
-            nics: interfaces.iter().cloned().map(Ok).collect(),
-            ..Self::default()
-        }
+        Self { nics: interfaces.iter().cloned().map(Ok).collect(), ..Self::default() }
     }
 
     pub fn of_venue(config: &Config) -> Self {
@@ -54,9 +51,7 @@ pub fn check(plan: &BypassPlan, findings: &mut Vec<Finding>) {
                 "kernel bypass",
                 error.as_str(),
                 match plan.address.map(|address| address.ip().to_canonical()) {
-                    Some(IpAddr::V6(ip)) if !ip.is_unspecified() => {
-                        "network.listen = \"IPV4-ADDRESS:PORT\""
-                    }
+                    Some(IpAddr::V6(ip)) if !ip.is_unspecified() => "network.listen = \"IPV4-ADDRESS:PORT\"",
                     _ => "network.interface = \"NAME\", as in `ip link`",
                 },
             )),
@@ -70,9 +65,7 @@ fn translate(nic: &str, finding: PreflightFinding, plan: &BypassPlan) -> Finding
         PreflightStatus::Good => Finding::pass(name, finding.what),
         PreflightStatus::Unknown => Finding::unknown(name, finding.what),
         PreflightStatus::Slow => Finding::warn(name, finding.what, finding.remedy),
-        PreflightStatus::Impossible
-            if plan.is_running && finding.name == PreflightFinding::OTHER_PROGRAM =>
-        {
+        PreflightStatus::Impossible if plan.is_running && finding.name == PreflightFinding::OTHER_PROGRAM => {
             Finding::unknown(
                 name,
                 "an XDP program is attached and the venue is running; `lockstep admin show bypass` shows whether it is the venue's",
@@ -110,12 +103,8 @@ mod tests {
     #[test]
     fn fails_only_if_bypass_is_required() {
         for (is_required, status) in [(true, Status::Fail), (false, Status::Warn)] {
-            let plan = BypassPlan {
-                nics: vec![Ok("lockstep-none".into())],
-                address: None,
-                is_required,
-                is_running: false,
-            };
+            let plan =
+                BypassPlan { nics: vec![Ok("lockstep-none".into())], address: None, is_required, is_running: false };
             let mut findings = Vec::new();
             check(&plan, &mut findings);
             assert_eq!(findings.len(), 1);

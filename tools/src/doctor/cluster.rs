@@ -70,21 +70,11 @@ pub fn check(plan: Option<&ClusterPlan>, findings: &mut Vec<Finding>) {
     let has_problems = |member: &&MemberView| !member.problems.is_empty();
     // The leader reports standbys below.
     let is_listed = |member: &&MemberView| !member.standby || member.node == view.node;
-    findings.extend(
-        view.members
-            .iter()
-            .filter(has_problems)
-            .filter(is_listed)
-            .map(unhealthy),
-    );
+    findings.extend(view.members.iter().filter(has_problems).filter(is_listed).map(unhealthy));
     if view.leader != Some(view.node) {
         return;
     }
-    let standbys: Vec<_> = view
-        .members
-        .iter()
-        .filter(|member| member.standby)
-        .collect();
+    let standbys: Vec<_> = view.members.iter().filter(|member| member.standby).collect();
     if standbys.is_empty() {
         let message = "no standby: if this site is lost, only backups remain";
         return findings.push(Finding::pass(SWITCHOVER, message));
@@ -93,8 +83,7 @@ pub fn check(plan: Option<&ClusterPlan>, findings: &mut Vec<Finding>) {
     findings.push(match &view.switch_refused {
         None => Finding::pass(SWITCHOVER, "ready"),
         Some(reason) => {
-            let remedy =
-                "fix the cause and run `doctor` again; `lockstep cluster status` shows all nodes";
+            let remedy = "fix the cause and run `doctor` again; `lockstep cluster status` shows all nodes";
             Finding::warn(SWITCHOVER, format!("not ready: {reason}"), remedy)
         }
     });
@@ -118,36 +107,22 @@ fn quorum(view: &ClusterView) -> Finding {
         let message = format!("only the leader has peer status: run `doctor` on node {leader}");
         return Finding::unknown(CLUSTER, message);
     }
-    let critical = view
-        .members
-        .iter()
-        .filter(|m| m.quorum_survives == Some(false));
+    let critical = view.members.iter().filter(|m| m.quorum_survives == Some(false));
     let critical: Vec<_> = critical.map(|member| member.node.to_string()).collect();
     if critical.is_empty() {
         Finding::pass(CLUSTER, "quorum survives the loss of any one node")
     } else {
         Finding::warn(
             CLUSTER,
-            format!(
-                "quorum is lost if one of these nodes fails: {}",
-                critical.join(", ")
-            ),
+            format!("quorum is lost if one of these nodes fails: {}", critical.join(", ")),
             "start the nodes that are down, repair those that make no progress, or add nodes (`lockstep cluster add`)",
         )
     }
 }
 
 fn unhealthy(member: &MemberView) -> Finding {
-    let remedies: Vec<_> = member
-        .problems
-        .iter()
-        .map(|problem| site::remedy(problem))
-        .collect();
-    Finding::warn(
-        format!("node {}", member.node),
-        member.problems.join(", "),
-        remedies.join("; "),
-    )
+    let remedies: Vec<_> = member.problems.iter().map(|problem| site::remedy(problem)).collect();
+    Finding::warn(format!("node {}", member.node), member.problems.join(", "), remedies.join("; "))
 }
 
 fn standby(view: &ClusterView, member: &MemberView) -> Finding {
@@ -160,10 +135,7 @@ fn standby(view: &ClusterView, member: &MemberView) -> Finding {
     let join = |texts: Vec<&str>| texts.join("; ");
     Finding::warn(
         name,
-        format!(
-            "not ready for promotion: {}",
-            join(all.iter().map(|h| h.what.as_str()).collect())
-        ),
+        format!("not ready for promotion: {}", join(all.iter().map(|h| h.what.as_str()).collect())),
         join(all.iter().map(|h| h.remedy).collect()),
     )
 }
@@ -192,10 +164,7 @@ fn last_switchover(journal: &Path) -> Result<Option<u64>, String> {
     let load = HardStateLoad::read(&storage, &meta).map_err(|e| text(&e))?;
     let changed = load.state.membership.index;
     let first = changed.saturating_sub(SWITCHOVER_BATCHES_MAX).max(1);
-    let all = ReadOptions {
-        from: LogTail::EMPTY,
-        ..ReadOptions::ALL
-    };
+    let all = ReadOptions { from: LogTail::EMPTY, ..ReadOptions::ALL };
     let reader = JournalReader::concurrent(storage, &meta, all).seek_index(first);
     let mut reader = reader.map_err(|e| text(&e))?;
     let mut moved = None;
@@ -249,11 +218,9 @@ mod tests {
     #[test]
     fn warns_without_recent_drill() {
         let now = 1_000 * DAY_NS;
-        for (at, status) in [
-            (None, Status::Warn),
-            (Some(now - 41 * DAY_NS), Status::Warn),
-            (Some(now - 39 * DAY_NS), Status::Pass),
-        ] {
+        for (at, status) in
+            [(None, Status::Warn), (Some(now - 41 * DAY_NS), Status::Warn), (Some(now - 39 * DAY_NS), Status::Pass)]
+        {
             assert_eq!(drill(at, now).status, status, "{at:?}");
         }
     }

@@ -14,21 +14,14 @@ pub fn check(host: &Host, plan: &Plan, findings: &mut Vec<Finding>) {
 
 /// The cores to check: those of the thread layout, or all.
 fn cores(host: &Host, plan: &Plan) -> Vec<u32> {
-    if plan.cores.is_empty() {
-        host.cores(&format!("{CPU}/online")).unwrap_or_default()
-    } else {
-        plan.cores.clone()
-    }
+    if plan.cores.is_empty() { host.cores(&format!("{CPU}/online")).unwrap_or_default() } else { plan.cores.clone() }
 }
 
 fn governor(host: &Host, plan: &Plan) -> Finding {
     const NAME: &str = "frequency governor";
     let file = |core: &u32| format!("{CPU}/cpu{core}/cpufreq/scaling_governor");
     let cores = cores(host, plan);
-    let known: Vec<(u32, String)> = cores
-        .iter()
-        .filter_map(|c| Some((*c, host.text(&file(c))?)))
-        .collect();
+    let known: Vec<(u32, String)> = cores.iter().filter_map(|c| Some((*c, host.text(&file(c))?))).collect();
     if known.is_empty() {
         return Finding::unknown(NAME, "cpufreq is not available (usual in virtual machines)");
     }
@@ -66,10 +59,7 @@ fn sleep_states(host: &Host, plan: &Plan) -> Finding {
         }
     }
     if seen {
-        Finding::pass(
-            NAME,
-            format!("no enabled state has an exit latency above {WAKE_UP_US_MAX} µs"),
-        )
+        Finding::pass(NAME, format!("no enabled state has an exit latency above {WAKE_UP_US_MAX} µs"))
     } else {
         Finding::unknown(NAME, "cpuidle is not available")
     }
@@ -79,10 +69,7 @@ fn sleep_states(host: &Host, plan: &Plan) -> Finding {
 /// direct I/O on both cores.
 fn autogroup(host: &Host) -> Finding {
     const NAME: &str = "scheduler autogroup";
-    match host
-        .text("/proc/sys/kernel/sched_autogroup_enabled")
-        .as_deref()
-    {
+    match host.text("/proc/sys/kernel/sched_autogroup_enabled").as_deref() {
         Some("0") => Finding::pass(NAME, "off"),
         Some(_) => Finding::warn(
             NAME,
@@ -90,9 +77,7 @@ fn autogroup(host: &Host) -> Finding {
              workers for seconds (seen on Linux 6.18)",
             "sysctl -w kernel.sched_autogroup_enabled=0, or boot with noautogroup",
         ),
-        None if host.exists("/proc/sys/kernel/ostype") => {
-            Finding::pass(NAME, "not supported by this kernel")
-        }
+        None if host.exists("/proc/sys/kernel/ostype") => Finding::pass(NAME, "not supported by this kernel"),
         None => Finding::unknown(NAME, "not reported by the kernel"),
     }
 }
@@ -131,10 +116,9 @@ mod tests {
                 (format!("{cpu1}/cpuidle/state2/disable"), disable),
             ]
         };
-        for (governor_name, disable, want_governor, want_sleep) in [
-            ("performance", "1", Status::Pass, Status::Pass),
-            ("powersave", "0", Status::Warn, Status::Warn),
-        ] {
+        for (governor_name, disable, want_governor, want_sleep) in
+            [("performance", "1", Status::Pass, Status::Pass), ("powersave", "0", Status::Warn, Status::Warn)]
+        {
             let files = files(governor_name, disable);
             let files: Vec<(&str, &str)> = files.iter().map(|(p, t)| (p.as_str(), *t)).collect();
             let (_directory, host) = fake(&files);

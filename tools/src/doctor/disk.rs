@@ -15,12 +15,10 @@ const IN_PLACE: &[&str] = &["ext4", "xfs"];
 pub fn check(host: &Host, plan: &Plan, findings: &mut Vec<Finding>) {
     let directory = existing(&plan.data);
     findings.push(volatility(&directory));
-    findings.push(
-        match DiskSpaceProbe::open(&directory).and_then(|gauge| gauge.read()) {
-            Ok(usage) => space(usage.free, &plan.levels),
-            Err(error) => Finding::unknown(SPACE, error.to_string()),
-        },
-    );
+    findings.push(match DiskSpaceProbe::open(&directory).and_then(|gauge| gauge.read()) {
+        Ok(usage) => space(usage.free, &plan.levels),
+        Err(error) => Finding::unknown(SPACE, error.to_string()),
+    });
     let mount = mount_of(host, &directory);
     findings.push(file_system(mount.as_ref()));
     findings.push(mount_options(mount.as_ref()));
@@ -43,10 +41,7 @@ fn volatility(directory: &Path) -> Finding {
         Ok(Volatility::Durable) => Finding::pass(NAME, directory.display().to_string()),
         Ok(Volatility::Volatile(kind)) => Finding::fail(
             NAME,
-            format!(
-                "{} is on {kind}, which does not survive a reboot",
-                directory.display()
-            ),
+            format!("{} is on {kind}, which does not survive a reboot", directory.display()),
             "put `data.directory` on a disk",
         ),
         Err(error) => Finding::unknown(NAME, format!("{}: {error}", directory.display())),
@@ -57,17 +52,13 @@ const SPACE: &str = "disk space";
 
 fn space(free: u64, levels: &Levels) -> Finding {
     let message = format!("{} MiB free", free >> 20);
-    let remedy = "free space or use a larger disk; `[archive]` moves old segments off it (operations.md, \"Alarm: disk space\")";
+    let remedy =
+        "free space or use a larger disk; `[archive]` moves old segments off it (operations.md, \"Alarm: disk space\")";
     if free < levels.cancel_only {
-        let message =
-            format!("{message}: below the cancel-only threshold, so new orders are rejected");
+        let message = format!("{message}: below the cancel-only threshold, so new orders are rejected");
         Finding::fail(SPACE, message, remedy)
     } else if free < levels.warn {
-        Finding::warn(
-            SPACE,
-            format!("{message}: below the warning threshold"),
-            remedy,
-        )
+        Finding::warn(SPACE, format!("{message}: below the warning threshold"), remedy)
     } else {
         Finding::pass(SPACE, message)
     }
@@ -106,15 +97,10 @@ fn file_system(mount: Option<&Mount>) -> Finding {
     const NAME: &str = "file system";
     match mount {
         None => Finding::unknown(NAME, "cannot read /proc/self/mountinfo"),
-        Some(m) if IN_PLACE.contains(&m.kind.as_str()) => {
-            Finding::pass(NAME, format!("{} on {}", m.kind, m.point))
-        }
+        Some(m) if IN_PLACE.contains(&m.kind.as_str()) => Finding::pass(NAME, format!("{} on {}", m.kind, m.point)),
         Some(m) => Finding::warn(
             NAME,
-            format!(
-                "{} on {}: direct I/O may be buffered or copy-on-write",
-                m.kind, m.point
-            ),
+            format!("{} on {}: direct I/O may be buffered or copy-on-write", m.kind, m.point),
             "put `data.directory` on a dedicated xfs or ext4 file system",
         ),
     }
@@ -141,10 +127,7 @@ fn mount_options(mount: Option<&Mount>) -> Finding {
         return Finding::warn(
             NAME,
             "discard: deleting old segments interleaves TRIM commands with journal writes",
-            format!(
-                "mount -o remount,nodiscard {} and run fstrim outside trading hours",
-                mount.point
-            ),
+            format!("mount -o remount,nodiscard {} and run fstrim outside trading hours", mount.point),
         );
     }
     Finding::pass(NAME, mount.options.clone())
@@ -160,9 +143,7 @@ fn block_device(host: &Host, directory: &Path) -> Option<String> {
             || host
                 .names(&format!("/sys/block/{name}"))
                 .iter()
-                .any(|part| {
-                    part.starts_with(name.as_str()) && is(format!("/sys/block/{name}/{part}/dev"))
-                })
+                .any(|part| part.starts_with(name.as_str()) && is(format!("/sys/block/{name}/{part}/dev")))
     })
 }
 
@@ -170,14 +151,12 @@ fn write_cache(host: &Host, block: Option<&str>) -> Finding {
     const NAME: &str = "disk write cache";
     let read = |file: &str| host.text(&format!("/sys/block/{}/queue/{file}", block?));
     match read("write_cache").as_deref() {
-        Some("write through") => Finding::pass(
-            NAME,
-            "write through: completed writes are durable (no cache, or a protected one)",
-        ),
-        Some("write back") if read("fua").as_deref() == Some("1") => Finding::pass(
-            NAME,
-            "write back with FUA: a synchronous write bypasses the cache",
-        ),
+        Some("write through") => {
+            Finding::pass(NAME, "write through: completed writes are durable (no cache, or a protected one)")
+        }
+        Some("write back") if read("fua").as_deref() == Some("1") => {
+            Finding::pass(NAME, "write back with FUA: a synchronous write bypasses the cache")
+        }
         Some("write back") => Finding::warn(
             NAME,
             "write back without FUA: each synchronous write flushes the whole cache",
@@ -193,11 +172,9 @@ fn scheduler(host: &Host, block: Option<&str>) -> Finding {
     let text = file.as_deref().and_then(|f| host.text(f));
     match (text.as_deref().and_then(super::host::chosen), file) {
         (Some("none"), _) => Finding::pass(NAME, "none"),
-        (Some(name), Some(file)) => Finding::warn(
-            NAME,
-            format!("{name}: a write may be delayed for reordering"),
-            format!("echo none > {file}"),
-        ),
+        (Some(name), Some(file)) => {
+            Finding::warn(NAME, format!("{name}: a write may be delayed for reordering"), format!("echo none > {file}"))
+        }
         _ => Finding::unknown(NAME, "not reported by the device"),
     }
 }
@@ -241,16 +218,8 @@ mod tests {
 
     #[test]
     fn free_space_uses_venue_thresholds() {
-        let levels = Levels {
-            warn: 1_000,
-            warn_days: 7,
-            cancel_only: 100,
-        };
-        for (free, status) in [
-            (99, Status::Fail),
-            (999, Status::Warn),
-            (1_000, Status::Pass),
-        ] {
+        let levels = Levels { warn: 1_000, warn_days: 7, cancel_only: 100 };
+        for (free, status) in [(99, Status::Fail), (999, Status::Warn), (1_000, Status::Pass)] {
             assert_eq!(space(free, &levels).status, status, "{free}");
         }
     }
@@ -258,13 +227,7 @@ mod tests {
     #[test]
     fn write_caches_and_schedulers() {
         for (cache, fua, scheduling, want_cache, want_scheduler) in [
-            (
-                "write through",
-                "0",
-                "[none] kyber",
-                Status::Pass,
-                Status::Pass,
-            ),
+            ("write through", "0", "[none] kyber", Status::Pass, Status::Pass),
             ("write back", "1", "none [bfq]", Status::Pass, Status::Warn),
             ("write back", "0", "[none]", Status::Warn, Status::Pass),
         ] {

@@ -32,34 +32,16 @@ impl Finding {
         Self::new(name, Status::Unknown, message, None)
     }
 
-    pub fn warn(
-        name: impl Into<String>,
-        message: impl Into<String>,
-        remedy: impl Into<String>,
-    ) -> Self {
+    pub fn warn(name: impl Into<String>, message: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self::new(name, Status::Warn, message, Some(remedy.into()))
     }
 
-    pub fn fail(
-        name: impl Into<String>,
-        message: impl Into<String>,
-        remedy: impl Into<String>,
-    ) -> Self {
+    pub fn fail(name: impl Into<String>, message: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self::new(name, Status::Fail, message, Some(remedy.into()))
     }
 
-    fn new(
-        name: impl Into<String>,
-        status: Status,
-        message: impl Into<String>,
-        remedy: Option<String>,
-    ) -> Self {
-        Self {
-            name: name.into(),
-            status,
-            message: message.into(),
-            remedy,
-        }
+    fn new(name: impl Into<String>, status: Status, message: impl Into<String>, remedy: Option<String>) -> Self {
+        Self { name: name.into(), status, message: message.into(), remedy }
     }
 }
 

@@ -25,9 +25,7 @@ fn version(host: &Host) -> Finding {
         Some(numbers) if numbers >= KERNEL_MIN => Finding::pass("kernel", release),
         Some(_) => Finding::warn(
             "kernel",
-            format!(
-                "{release}: io_uring has no deferred task work, so the epoll driver will be used"
-            ),
+            format!("{release}: io_uring has no deferred task work, so the epoll driver will be used"),
             format!("install Linux {}.{} or newer", KERNEL_MIN.0, KERNEL_MIN.1),
         ),
         None => Finding::unknown("kernel", release),
@@ -53,17 +51,12 @@ fn io_uring() -> Finding {
 
 fn clock_source(host: &Host) -> Finding {
     const DIRECTORY: &str = "/sys/devices/system/clocksource/clocksource0";
-    match host
-        .text(&format!("{DIRECTORY}/current_clocksource"))
-        .as_deref()
-    {
+    match host.text(&format!("{DIRECTORY}/current_clocksource")).as_deref() {
         Some("tsc") => Finding::pass("clock source", "tsc: read without a system call"),
         Some(other) => Finding::warn(
             "clock source",
             format!("{other}: reading the clock may cost a system call per batch"),
-            format!(
-                "echo tsc > {DIRECTORY}/current_clocksource (boot with tsc=reliable if refused)"
-            ),
+            format!("echo tsc > {DIRECTORY}/current_clocksource (boot with tsc=reliable if refused)"),
         ),
         None => Finding::unknown("clock source", "not reported by the kernel"),
     }
@@ -71,14 +64,7 @@ fn clock_source(host: &Host) -> Finding {
 
 /// The timestamps of batches are the venue's legal time, so the clock must be synchronised.
 fn clock_synchronized(host: &Host) -> Finding {
-    const DAEMONS: &[&str] = &[
-        "chronyd",
-        "ntpd",
-        "ntpsec",
-        "ptp4l",
-        "phc2sys",
-        "systemd-timesyn",
-    ];
+    const DAEMONS: &[&str] = &["chronyd", "ntpd", "ntpsec", "ptp4l", "phc2sys", "systemd-timesyn"];
     let processes = host.processes();
     if processes.is_empty() {
         return Finding::unknown("clock discipline", "cannot list processes");
@@ -97,9 +83,7 @@ fn virtualization(host: &Host) -> Finding {
     let Some(info) = host.text("/proc/cpuinfo") else {
         return Finding::unknown("virtualization", "no /proc/cpuinfo");
     };
-    let flags = info
-        .lines()
-        .find(|l| l.starts_with("flags") || l.starts_with("Features"));
+    let flags = info.lines().find(|l| l.starts_with("flags") || l.starts_with("Features"));
     match flags {
         Some(flags) if flags.split_whitespace().any(|f| f == "hypervisor") => Finding::warn(
             "virtualization",
@@ -112,13 +96,9 @@ fn virtualization(host: &Host) -> Finding {
 }
 
 fn cpu_quota(host: &Host) -> Finding {
-    let quota = host
-        .text("/sys/fs/cgroup/cpu.max")
-        .or_else(|| host.text("/sys/fs/cgroup/cpu/cpu.cfs_quota_us"));
+    let quota = host.text("/sys/fs/cgroup/cpu.max").or_else(|| host.text("/sys/fs/cgroup/cpu/cpu.cfs_quota_us"));
     match quota.as_deref() {
-        Some(quota) if quota.starts_with("max") || quota.starts_with('-') => {
-            Finding::pass("cpu quota", "none")
-        }
+        Some(quota) if quota.starts_with("max") || quota.starts_with('-') => Finding::pass("cpu quota", "none"),
         Some(quota) => Finding::fail(
             "cpu quota",
             format!("{quota}: a spinning thread is throttled when the quota is exhausted"),
@@ -138,10 +118,7 @@ fn watchdog(host: &Host) -> Finding {
             "on: it interrupts every core periodically",
             "sysctl -w kernel.nmi_watchdog=0",
         ),
-        None => Finding::unknown(
-            "NMI watchdog",
-            "not supported or not reported by this kernel",
-        ),
+        None => Finding::unknown("NMI watchdog", "not supported or not reported by this kernel"),
     }
 }
 
@@ -179,10 +156,9 @@ mod tests {
 
     #[test]
     fn matches_hypervisor_flag_as_whole_word() {
-        for (flags, status) in [
-            ("flags : fpu hypervisor sse", Status::Warn),
-            ("flags : fpu nohypervisors", Status::Pass),
-        ] {
+        for (flags, status) in
+            [("flags : fpu hypervisor sse", Status::Warn), ("flags : fpu nohypervisors", Status::Pass)]
+        {
             let (_directory, host) = fake(&[("/proc/cpuinfo", flags)]);
             assert_eq!(virtualization(&host).status, status);
         }

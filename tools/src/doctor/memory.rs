@@ -105,10 +105,7 @@ fn log_buffer_pages(host: &Host) -> Finding {
             format!("kernels before 6.1 cannot collapse shmem pages: {COST}"),
             "install Linux 6.1 or newer",
         ),
-        (Some(mode), _) => Finding::pass(
-            NAME,
-            format!("{mode}; the node collapses them at start-up regardless"),
-        ),
+        (Some(mode), _) => Finding::pass(NAME, format!("{mode}; the node collapses them at start-up regardless")),
     }
 }
 
@@ -117,21 +114,16 @@ fn swap(host: &Host) -> Finding {
     match host.memory_bytes("SwapTotal") {
         None => Finding::unknown(NAME, "no /proc/meminfo"),
         Some(0) => Finding::pass(NAME, "none"),
-        Some(bytes) => Finding::warn(
-            NAME,
-            format!("{} MiB: a major page fault takes milliseconds", bytes >> 20),
-            "swapoff -a",
-        ),
+        Some(bytes) => {
+            Finding::warn(NAME, format!("{} MiB: a major page fault takes milliseconds", bytes >> 20), "swapoff -a")
+        }
     }
 }
 
 /// DAMON and NUMA balancing unmap pages to sample accesses, which causes page faults in hot memory.
 fn page_scanners(host: &Host) -> Finding {
     const NAME: &str = "page scanners";
-    if host
-        .number("/proc/sys/kernel/numa_balancing")
-        .is_some_and(|v| v != 0)
-    {
+    if host.number("/proc/sys/kernel/numa_balancing").is_some_and(|v| v != 0) {
         return Finding::warn(
             NAME,
             "NUMA balancing is on: it causes hinting faults on hot pages",
@@ -143,17 +135,13 @@ fn page_scanners(host: &Host) -> Finding {
         return Finding::unknown(NAME, "cannot list processes");
     }
     for (thread, remedy) in [
-        (
-            "kdamond",
-            "echo N > /sys/module/damon_reclaim/parameters/enabled (and other users of DAMON)",
-        ),
+        ("kdamond", "echo N > /sys/module/damon_reclaim/parameters/enabled (and other users of DAMON)"),
         ("ksmd", "echo 0 > /sys/kernel/mm/ksm/run"),
     ] {
         let found = processes.iter().find(|p| p.starts_with(thread));
         let merging = thread != "ksmd" || host.number("/sys/kernel/mm/ksm/run") == Some(1);
         if let Some(found) = found.filter(|_| merging) {
-            let message =
-                format!("{found} is running: it occupies a core while it scans page tables");
+            let message = format!("{found} is running: it occupies a core while it scans page tables");
             return Finding::warn(NAME, message, remedy);
         }
     }
@@ -163,28 +151,18 @@ fn page_scanners(host: &Host) -> Finding {
 fn shared_memory(host: &Host, plan: &Plan) -> Finding {
     const NAME: &str = "shared memory";
     let mounts = host.text("/proc/self/mountinfo").unwrap_or_default();
-    let on_shm = mounts
-        .lines()
-        .any(|l| l.split_whitespace().nth(4) == Some("/dev/shm"));
+    let on_shm = mounts.lines().any(|l| l.split_whitespace().nth(4) == Some("/dev/shm"));
     if !on_shm {
         return Finding::unknown(NAME, "/dev/shm is not mounted; set `data.log_buffer`");
     }
     match host.memory_bytes("MemAvailable") {
         None => Finding::unknown(NAME, "no /proc/meminfo"),
-        Some(free) if free / 2 >= plan.log_buffer_bytes => Finding::pass(
-            NAME,
-            format!(
-                "/dev/shm is mounted and {} MiB of memory are free",
-                free >> 20
-            ),
-        ),
+        Some(free) if free / 2 >= plan.log_buffer_bytes => {
+            Finding::pass(NAME, format!("/dev/shm is mounted and {} MiB of memory are free", free >> 20))
+        }
         Some(free) => Finding::fail(
             NAME,
-            format!(
-                "{} MiB of memory are free; the log buffer needs {} MiB",
-                free >> 20,
-                plan.log_buffer_bytes >> 20
-            ),
+            format!("{} MiB of memory are free; the log buffer needs {} MiB", free >> 20, plan.log_buffer_bytes >> 20),
             "lower journal.log_buffer_bytes or free memory",
         ),
     }
@@ -228,18 +206,10 @@ mod tests {
         let (_directory, host) = fake(&[("/proc/self/limits", limits)]);
         assert_eq!(open_files(&host, &plan()).status, Status::Fail);
         assert_eq!(lock_limit(&host, &plan()).status, Status::Warn);
-        let root = [
-            ("/proc/self/limits", limits),
-            ("/proc/self/status", "CapEff:\t000001ffffffffff\n"),
-        ];
+        let root = [("/proc/self/limits", limits), ("/proc/self/status", "CapEff:\t000001ffffffffff\n")];
         let (_directory, host) = fake(&root);
-        assert_eq!(
-            lock_limit(&host, &plan()).status,
-            Status::Pass,
-            "no limit applies to root"
-        );
-        let limits =
-            "Max open files  20000  20000 files\nMax locked memory  unlimited unlimited bytes\n";
+        assert_eq!(lock_limit(&host, &plan()).status, Status::Pass, "no limit applies to root");
+        let limits = "Max open files  20000  20000 files\nMax locked memory  unlimited unlimited bytes\n";
         let (_directory, host) = fake(&[("/proc/self/limits", limits)]);
         assert_eq!(open_files(&host, &plan()).status, Status::Pass);
         assert_eq!(lock_limit(&host, &plan()).status, Status::Pass);
@@ -267,22 +237,13 @@ mod tests {
     #[test]
     fn huge_pages_swap_and_scanners() {
         let (_directory, host) = fake(&[
-            (
-                "/sys/kernel/mm/transparent_hugepage/enabled",
-                "[always] madvise never",
-            ),
+            ("/sys/kernel/mm/transparent_hugepage/enabled", "[always] madvise never"),
             ("/proc/meminfo", "SwapTotal: 2048 kB\nMemAvailable: 1024 kB"),
             ("/proc/77/comm", "kdamond.0"),
-            (
-                "/proc/self/mountinfo",
-                "25 24 0:23 / /dev/shm rw - tmpfs tmpfs rw",
-            ),
+            ("/proc/self/mountinfo", "25 24 0:23 / /dev/shm rw - tmpfs tmpfs rw"),
         ]);
         assert_eq!(huge_pages(&host).status, Status::Warn);
-        for (mode, status) in [
-            ("always [madvise] never", Status::Pass),
-            ("always madvise [never]", Status::Warn),
-        ] {
+        for (mode, status) in [("always [madvise] never", Status::Pass), ("always madvise [never]", Status::Warn)] {
             let file = "/sys/kernel/mm/transparent_hugepage/enabled";
             let (_directory, host) = fake(&[(file, mode)]);
             assert_eq!(huge_pages(&host).status, status);

@@ -21,11 +21,7 @@ pub fn check(host: &Host, plan: &Plan, findings: &mut Vec<Finding>) {
     }
     for name in &plan.interfaces {
         if !host.exists(&format!("{NET}/{name}")) {
-            findings.push(Finding::warn(
-                format!("interface {name}"),
-                "no such interface",
-                "ip link",
-            ));
+            findings.push(Finding::warn(format!("interface {name}"), "no such interface", "ip link"));
             continue;
         }
         let settings = NicSettings::of(name).unwrap_or_default();
@@ -69,10 +65,7 @@ fn busy_poll(host: &Host, spins: bool, own_us: u32) -> Finding {
     }
     match host.number("/proc/sys/net/core/busy_poll") {
         None => Finding::unknown(NAME, "not reported by the kernel"),
-        Some(_) if spins => Finding::pass(
-            NAME,
-            "not needed: a spinning venue never blocks on a socket",
-        ),
+        Some(_) if spins => Finding::pass(NAME, "not needed: a spinning venue never blocks on a socket"),
         Some(0) => Finding::warn(
             NAME,
             "off: a frame waits for its interrupt before it wakes the venue's thread",
@@ -86,9 +79,7 @@ fn busy_poll(host: &Host, spins: bool, own_us: u32) -> Finding {
 fn listen_queue(host: &Host, plan: &Plan) -> Finding {
     const NAME: &str = "listen backlog";
     match host.number("/proc/sys/net/core/somaxconn") {
-        Some(length) if length >= plan.connections_max => {
-            Finding::pass(NAME, format!("{length} connections"))
-        }
+        Some(length) if length >= plan.connections_max => Finding::pass(NAME, format!("{length} connections")),
         Some(length) => Finding::warn(
             NAME,
             format!(
@@ -180,10 +171,7 @@ mod tests {
         };
         for check in [rings, coalescing, offloads] {
             assert_eq!(check("eth0", &good).status, Status::Pass);
-            assert_eq!(
-                check("eth0", &NicSettings::default()).status,
-                Status::Unknown
-            );
+            assert_eq!(check("eth0", &NicSettings::default()).status, Status::Unknown);
         }
         let bad = NicSettings {
             receive_ring: Some((256, 4096)),

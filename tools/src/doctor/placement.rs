@@ -46,10 +46,7 @@ impl PlacementPlan {
 /// The other checks follow only if the layout can run on this host.
 pub fn check(host: &Host, plan: Option<&PlacementPlan>, findings: &mut Vec<Finding>) {
     let Some(topology) = Topology::read(host) else {
-        return findings.push(Finding::unknown(
-            LAYOUT,
-            "cannot read the list of online cores",
-        ));
+        return findings.push(Finding::unknown(LAYOUT, "cannot read the list of online cores"));
     };
     let Some((plan, first)) = plan.and_then(|plan| Some((plan, *plan.pinned.first()?))) else {
         let message = "no thread is pinned, so isolation, SMT, NUMA and IRQs are not checked";
@@ -78,10 +75,7 @@ pub fn check(host: &Host, plan: Option<&PlacementPlan>, findings: &mut Vec<Findi
 
 /// Why the layout cannot run properly, if so.
 fn obstacle(topology: &Topology, plan: &PlacementPlan) -> Option<String> {
-    let limits = [
-        (&topology.online, "online"),
-        (&topology.allowed, "in this process's cpuset"),
-    ];
+    let limits = [(&topology.online, "online"), (&topology.allowed, "in this process's cpuset")];
     for (cores, what) in limits {
         let (absent, cores) = (list(&(&plan.pinned - cores)), list(cores));
         if !absent.is_empty() {
@@ -89,10 +83,7 @@ fn obstacle(topology: &Topology, plan: &PlacementPlan) -> Option<String> {
         }
     }
     let is_full = !plan.spinning.is_empty() && topology.allowed.is_subset(&plan.pinned);
-    is_full.then(|| {
-        "every core has a pinned thread, so workers and the kernel must preempt a spinning one"
-            .into()
-    })
+    is_full.then(|| "every core has a pinned thread, so workers and the kernel must preempt a spinning one".into())
 }
 
 struct Placement<'a> {
@@ -118,11 +109,7 @@ impl Placement<'_> {
     }
 
     fn layout(&self) -> Finding {
-        if self
-            .topology
-            .with_siblings(&self.plan.spinning)
-            .contains(&0)
-        {
+        if self.topology.with_siblings(&self.plan.spinning).contains(&0) {
             let message = "a thread spins on the physical core of core 0, which does the kernel's housekeeping";
             return Finding::warn(LAYOUT, message, RETUNE);
         }
@@ -190,10 +177,7 @@ impl Placement<'_> {
         let mut found = Vec::new();
         let is_remote = |node: &u32| physical.iter().any(|it| it.node != *node);
         if let Some(node) = nic.node().filter(is_remote) {
-            found.push(format!(
-                "is not on NUMA node {node}, which has {}",
-                nic.names()
-            ));
+            found.push(format!("is not on NUMA node {node}, which has {}", nic.names()));
         }
         if physical.iter().any(|it| it.is_efficiency) {
             found.push("runs on an efficiency core".to_owned());
@@ -212,50 +196,25 @@ impl Placement<'_> {
             return Finding::unknown(NAME, "cannot list /proc/irq");
         }
         let nic = self.nic.clone().unwrap_or_default();
-        let is_on_reserved =
-            |irq: &&String| !self.targets(irq).is_disjoint(&self.settings.reserved);
-        let (managed, movable): (Vec<_>, Vec<_>) = all
-            .iter()
-            .filter(is_on_reserved)
-            .partition(|irq| self.is_managed(irq));
-        let shared: Vec<_> = managed
-            .into_iter()
-            .filter(|it| !self.is_private(it))
-            .collect();
+        let is_on_reserved = |irq: &&String| !self.targets(irq).is_disjoint(&self.settings.reserved);
+        let (managed, movable): (Vec<_>, Vec<_>) =
+            all.iter().filter(is_on_reserved).partition(|irq| self.is_managed(irq));
+        let shared: Vec<_> = managed.into_iter().filter(|it| !self.is_private(it)).collect();
         let remote = self.remote_irqs(&nic);
-        let commands = if self.has_housekeeping() {
-            self.settings.irq_commands(&nic).join("; ")
-        } else {
-            RETUNE.to_owned()
-        };
+        let commands =
+            if self.has_housekeeping() { self.settings.irq_commands(&nic).join("; ") } else { RETUNE.to_owned() };
         let warn = |irqs: &[&String], what: &str, remedy: String| {
-            let message = format!(
-                "{} of {} IRQs {what} (first: {})",
-                irqs.len(),
-                all.len(),
-                irqs[0]
-            );
+            let message = format!("{} of {} IRQs {what} (first: {})", irqs.len(), all.len(), irqs[0]);
             Finding::warn(NAME, message, remedy)
         };
         if !movable.is_empty() {
             warn(&movable, "target pinned cores or their siblings", commands)
         } else if !shared.is_empty() {
-            warn(
-                &shared,
-                "are kernel-managed and target pinned cores",
-                self.boot_remedy(),
-            )
+            warn(&shared, "are kernel-managed and target pinned cores", self.boot_remedy())
         } else if !remote.is_empty() {
-            warn(
-                &Vec::from_iter(&remote),
-                "are the NIC's and target another NUMA node",
-                commands,
-            )
+            warn(&Vec::from_iter(&remote), "are the NIC's and target another NUMA node", commands)
         } else {
-            Finding::pass(
-                NAME,
-                format!("none of {} IRQs disturbs a pinned core", all.len()),
-            )
+            Finding::pass(NAME, format!("none of {} IRQs disturbs a pinned core", all.len()))
         }
     }
 
@@ -271,8 +230,7 @@ impl Placement<'_> {
             // The admin queue of an NVMe disk is not managed.
             DISK_QUEUES.iter().any(|it| name.contains(it)) && !name.ends_with("q0")
         };
-        self.host
-            .is_read_only(&format!("{directory}/smp_affinity_list"))
+        self.host.is_read_only(&format!("{directory}/smp_affinity_list"))
             || self.host.names(&directory).iter().any(is_disk_queue)
     }
 
@@ -287,17 +245,10 @@ impl Placement<'_> {
     fn remote_irqs(&self, nic: &Nic) -> Vec<String> {
         let mut remote = Vec::new();
         for device in &nic.devices {
-            let local = self
-                .topology
-                .select(|it| device.node.is_none_or(|node| node == it.node));
+            let local = self.topology.select(|it| device.node.is_none_or(|node| node == it.node));
             let near = &local | &self.settings.nic_cores;
-            let irqs = device
-                .irq_directory
-                .iter()
-                .flat_map(|it| self.host.names(it));
-            remote.extend(
-                irqs.filter(|it| !self.targets(it).is_subset(&near) && !self.is_managed(it)),
-            );
+            let irqs = device.irq_directory.iter().flat_map(|it| self.host.names(it));
+            remote.extend(irqs.filter(|it| !self.targets(it).is_subset(&near) && !self.is_managed(it)));
         }
         remote
     }
@@ -309,11 +260,7 @@ fn irqbalance(host: &Host) -> Finding {
     if processes.is_empty() {
         Finding::unknown(NAME, "cannot list processes")
     } else if processes.iter().any(|it| it == NAME) {
-        Finding::warn(
-            NAME,
-            "running: it overwrites IRQ affinities",
-            IRQBALANCE_COMMAND,
-        )
+        Finding::warn(NAME, "running: it overwrites IRQ affinities", IRQBALANCE_COMMAND)
     } else {
         Finding::pass(NAME, "not running")
     }
@@ -347,24 +294,13 @@ mod tests {
     #[test]
     fn accepts_exactly_what_init_prints() {
         use fixtures::{cloud, container, epyc, flat, laptop, xeon};
-        for fixture in [
-            xeon(),
-            epyc(),
-            cloud(),
-            laptop(),
-            container(),
-            flat(2),
-            flat(8),
-        ] {
+        for fixture in [xeon(), epyc(), cloud(), laptop(), container(), flat(2), flat(8)] {
             let tuned = tune(&fixture.host, VENUE, fixture.interface).unwrap();
             let before = problems(&fixture, &tuned.text);
             assert!(before.len() >= 3, "{before:#?}");
             for finding in before {
                 let remedy = finding.remedy.unwrap();
-                for step in remedy
-                    .trim_start_matches("boot with ")
-                    .split_inclusive("done")
-                {
+                for step in remedy.trim_start_matches("boot with ").split_inclusive("done") {
                     let step = step.trim_start_matches("; ");
                     assert!(tuned.report.contains(step), "{step}\n{}", tuned.report);
                 }
@@ -383,12 +319,7 @@ mod tests {
         for (fixture, cores, status, part) in [
             (flat(2), [1, 2], Fail, "cores 2 are not online (0-1)"),
             (flat(2), [0, 1], Fail, "every core"),
-            (
-                container(),
-                [7, 8],
-                Fail,
-                "cores 7 are not in this process's cpuset",
-            ),
+            (container(), [7, 8], Fail, "cores 7 are not in this process's cpuset"),
             (epyc(), [16, 1], Warn, "core 0"),
             (epyc(), [1, 17], Warn, "1,17 share one physical core"),
             (epyc(), [1, 2], Warn, "17-18 are siblings"),
@@ -421,22 +352,10 @@ mod tests {
         xeon.write("/proc/irq/90/smp_affinity_list", "3,19");
         assert_eq!(problems(&xeon, &tuned.text), []);
         for (path, text, part) in [
-            (
-                "/proc/irq/41/smp_affinity_list",
-                "2",
-                "another NUMA node (first: 41)",
-            ),
+            ("/proc/irq/41/smp_affinity_list", "2", "another NUMA node (first: 41)"),
             ("/proc/irq/90/smp_affinity_list", "3,7", "kernel-managed"),
-            (
-                "/proc/irq/9/effective_affinity_list",
-                "17",
-                "their siblings (first: 9)",
-            ),
-            (
-                "/sys/devices/system/cpu/nohz_full",
-                "1,3",
-                "cores 5 are not in nohz_full",
-            ),
+            ("/proc/irq/9/effective_affinity_list", "17", "their siblings (first: 9)"),
+            ("/sys/devices/system/cpu/nohz_full", "1,3", "cores 5 are not in nohz_full"),
             ("/proc/701/comm", "irqbalance", "overwrites"),
         ] {
             xeon.write(path, text);

@@ -44,9 +44,7 @@ pub fn run(arguments: &GatewayArguments) -> Result<(), Fatal> {
             ExitCode::Usage,
             "--check-config does not apply to `upgrade`; run it as a command of its own",
         )),
-        Some(GatewayCommand::Upgrade(options)) => {
-            upgrade::run(&arguments.config.gateway_path()?, options)
-        }
+        Some(GatewayCommand::Upgrade(options)) => upgrade::run(&arguments.config.gateway_path()?, options),
         None if arguments.successor => {
             let predecessor = Predecessor::from_standard_input()?;
             serve(arguments, Some(&predecessor)).inspect_err(|failure| predecessor.report(failure))
@@ -58,11 +56,8 @@ pub fn run(arguments: &GatewayArguments) -> Result<(), Fatal> {
 /// Runs until SIGTERM, SIGINT or an upgrade, whether or not a node runs.
 fn serve(arguments: &GatewayArguments, predecessor: Option<&Predecessor>) -> Result<(), Fatal> {
     let config = GatewayConfig::load(&arguments.config.gateway_path()?)?;
-    let effective = format!(
-        "# effective configuration, from {}\n{}",
-        escaped(&config.file.to_string_lossy()),
-        config.effective()
-    );
+    let effective =
+        format!("# effective configuration, from {}\n{}", escaped(&config.file.to_string_lossy()), config.effective());
     if arguments.check_config {
         gateway::settings(&config)?;
         return crate::output::print(&effective);
@@ -76,8 +71,7 @@ fn serve(arguments: &GatewayArguments, predecessor: Option<&Predecessor>) -> Res
     event_log::print(&effective);
     signals::install().map_err(|e| Fatal::new(ExitCode::Setup, format!("signal handlers: {e}")))?;
     if arguments.end_with_parent {
-        signals::end_with_parent()
-            .map_err(|e| Fatal::new(ExitCode::Setup, format!("--end-with-parent: {e}")))?;
+        signals::end_with_parent().map_err(|e| Fatal::new(ExitCode::Setup, format!("--end-with-parent: {e}")))?;
     }
     let (mut host, control, address) = match predecessor {
         Some(predecessor) => predecessor.take_over(&config, Some(crate::allocation::count))?,

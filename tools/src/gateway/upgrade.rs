@@ -20,15 +20,10 @@ pub struct UpgradeArguments {
 
 pub fn run(config: &Path, arguments: &UpgradeArguments) -> Result<(), Fatal> {
     let usage = |what: String| Fatal::new(ExitCode::Usage, what);
-    let binary = arguments
-        .binary
-        .as_ref()
-        .map_or_else(std::env::current_exe, std::path::absolute);
+    let binary = arguments.binary.as_ref().map_or_else(std::env::current_exe, std::path::absolute);
     let binary = binary.map_err(|error| usage(format!("--binary: {error}")))?;
     if binary.to_str().is_none() {
-        return Err(usage(format!(
-            "--binary {binary:?} is not UTF-8; rename it"
-        )));
+        return Err(usage(format!("--binary {binary:?} is not UTF-8; rename it")));
     }
     let timeout_ms = u32::try_from(arguments.timeout.as_micros().div_ceil(1_000))
         .map_err(|_| usage("--timeout is too long; the limit is 49 days".to_owned()))?;

@@ -9,13 +9,13 @@ use super::walk::{Break, Location, Visitor, walk};
 use clap::Args;
 use lockstep_journal::archive::retention::Retention;
 use lockstep_journal::archive::{
-    Archive, ArchiveEntry, ArchiveError, ArchiveKind, Archiver, LayeredStorage,
-    restore_open_segment, set_archive_location,
+    Archive, ArchiveEntry, ArchiveError, ArchiveKind, Archiver, LayeredStorage, restore_open_segment,
+    set_archive_location,
 };
 use lockstep_journal::batch::BATCH_MAGIC;
 use lockstep_journal::directory::{
-    AcknowledgementPolicy, HardStateError, HardStateLoad, JournalDirectory, OpenOptions,
-    begin_restore, end_restore, read_meta, rebuild_metadata,
+    AcknowledgementPolicy, HardStateError, HardStateLoad, JournalDirectory, OpenOptions, begin_restore, end_restore,
+    read_meta, rebuild_metadata,
 };
 use lockstep_journal::seal::{SealError, SealKind, read_seals};
 use lockstep_journal::segment::{SegmentHeader, SegmentSource, segment_number};
@@ -95,26 +95,17 @@ fn storage_failure(error: &StorageError) -> Failure {
 }
 
 fn lock(opened: &OpenedJournal) -> Result<JournalDirectory<LayeredStorage>, Failure> {
-    let options = OpenOptions {
-        policy: AcknowledgementPolicy::Local,
-        allow_volatile: true,
-    };
+    let options = OpenOptions { policy: AcknowledgementPolicy::Local, allow_volatile: true };
     let held = JournalDirectory::open(opened.storage.clone(), options);
     held.map_err(|error| directory_fatal(&error).into())
 }
 
 pub fn archive(arguments: &ArchiveArguments, out: &mut impl Write) -> Result<(), Failure> {
-    let directory = if arguments.trim {
-        arguments.directory.path_to_modify()?
-    } else {
-        arguments.directory.path()?
-    };
+    let directory = if arguments.trim { arguments.directory.path_to_modify()? } else { arguments.directory.path()? };
     let opened = journal_dir::open(&directory, None)?;
     if is_drill(opened.storage.journal())? {
-        let message = format!(
-            "{} is a drill, whose log must never be archived; nothing was copied",
-            opened.directory.display()
-        );
+        let message =
+            format!("{} is a drill, whose log must never be archived; nothing was copied", opened.directory.display());
         return Err(Failure::new(ExitCode::CheckFailed, message));
     }
     let held = arguments.trim.then(|| lock(&opened)).transpose()?;
@@ -126,26 +117,17 @@ pub fn archive(arguments: &ArchiveArguments, out: &mut impl Write) -> Result<(),
     }
     let mut archive = Archive::open(target).map_err(|e| failure(&e))?;
     let segments = closed.iter().map(|number| (ArchiveKind::Segment, *number));
-    let whole = opened
-        .snapshots
-        .iter()
-        .filter(|listed| opened.snapshot_info(listed).is_some());
+    let whole = opened.snapshots.iter().filter(|listed| opened.snapshot_info(listed).is_some());
     let snapshots = whole.map(|listed| (ArchiveKind::Snapshot, listed.index));
     let before = archive.entries().len();
     let files: Vec<_> = segments.chain(snapshots).collect();
     let progress = Progress::of_files("archiving", files.len());
     for (kind, number) in files {
-        archive
-            .add_when_free(&opened.storage, kind, number)
-            .map_err(|e| failure(&e))?;
+        archive.add_when_free(&opened.storage, kind, number).map_err(|e| failure(&e))?;
         progress.file_done();
     }
     let entries = archive.entries().len();
-    let trimmed = if held.is_some() {
-        trim(&opened, archive, arguments.retain_snapshots)?
-    } else {
-        Vec::new()
-    };
+    let trimmed = if held.is_some() { trim(&opened, archive, arguments.retain_snapshots)? } else { Vec::new() };
     let elapsed_ns = progress.finish().as_nanos() as u64;
     let open = open_segment(&opened, &closed)?;
     if arguments.json {
@@ -260,24 +242,14 @@ fn sealed(opened: &OpenedJournal, kind: SealKind) -> Result<u64, Failure> {
     }
 }
 
-fn trim(
-    opened: &OpenedJournal,
-    archive: Archive<DirectStorage>,
-    keep: u32,
-) -> Result<Vec<String>, Failure> {
+fn trim(opened: &OpenedJournal, archive: Archive<DirectStorage>, keep: u32) -> Result<Vec<String>, Failure> {
     let retention = Retention { keep, keep_ns: 0 };
     let mut archiver = Archiver::new(&opened.storage, &opened.meta, Some(archive), retention);
-    let (segments, snapshots) = (
-        sealed(opened, SealKind::Segment)?,
-        sealed(opened, SealKind::Snapshot)?,
-    );
+    let (segments, snapshots) = (sealed(opened, SealKind::Segment)?, sealed(opened, SealKind::Snapshot)?);
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now_ns = now.map_or(0, |now| now.as_nanos() as u64);
     let mut trimmed = Vec::new();
-    while let Some(kept) = archiver
-        .do_work(now_ns, segments, snapshots)
-        .map_err(|e| failure(&e))?
-    {
+    while let Some(kept) = archiver.do_work(now_ns, segments, snapshots).map_err(|e| failure(&e))? {
         trimmed.push(kept.kind.name(kept.number));
     }
     Ok(trimmed)
@@ -312,11 +284,7 @@ pub fn restore(arguments: &RestoreArguments, out: &mut impl Write) -> Result<(),
             row(out, "", name)?;
         }
         if drill {
-            row(
-                out,
-                "drill",
-                "this journal is isolated from production and its archive",
-            )?;
+            row(out, "drill", "this journal is isolated from production and its archive")?;
         }
         for path in &later {
             let message = format!(
@@ -394,8 +362,7 @@ fn begin_drill(directory: &Path, may_create: bool) -> Result<(), Failure> {
         );
         return Err(Failure::new(ExitCode::CheckFailed, message));
     }
-    let random =
-        random_id().map_err(|e| Failure::new(ExitCode::Setup, format!("random numbers: {e}")))?;
+    let random = random_id().map_err(|e| Failure::new(ExitCode::Setup, format!("random numbers: {e}")))?;
     Drill::mark(&journal, ClusterId(random)).map_err(|e| storage_failure(&e))
 }
 
@@ -415,11 +382,7 @@ fn restore_files(
     archive: &Archive<DirectStorage>,
 ) -> Result<(Vec<&'static str>, Vec<String>), Failure> {
     let rebuilds = arguments.rebuild || arguments.drill;
-    let (rebuilt, mut restored) = if rebuilds {
-        rebuild(directory, archive)?
-    } else {
-        (Vec::new(), Vec::new())
-    };
+    let (rebuilt, mut restored) = if rebuilds { rebuild(directory, archive)? } else { (Vec::new(), Vec::new()) };
     let opened = journal_dir::open(directory, None)?;
     let _held = lock(&opened)?;
     let names = opened.storage.list().map_err(|e| storage_failure(&e))?;
@@ -434,9 +397,7 @@ fn restore_files(
             continue;
         }
         let mut result = archive.restore(&opened.storage, kind, number);
-        if let (Err(ArchiveError::Storage(StorageError::Exists { .. })), true) =
-            (&result, arguments.replace)
-        {
+        if let (Err(ArchiveError::Storage(StorageError::Exists { .. })), true) = (&result, arguments.replace) {
             rename_replaced(&opened.storage, archive, kind, number)?;
             result = archive.restore(&opened.storage, kind, number);
         }
@@ -456,10 +417,7 @@ fn restore_files(
 
 /// Rebuilds missing metadata files. Returns their names, and the files that had to be restored
 /// first.
-fn rebuild(
-    directory: &Path,
-    archive: &Archive<DirectStorage>,
-) -> Result<(Vec<&'static str>, Vec<String>), Failure> {
+fn rebuild(directory: &Path, archive: &Archive<DirectStorage>) -> Result<(Vec<&'static str>, Vec<String>), Failure> {
     let mut restored = Vec::new();
     let opened = match journal_dir::open(directory, None) {
         Err(Failure::Fatal(fatal)) if fatal.code == ExitCode::JournalMissing => {
@@ -482,14 +440,10 @@ fn rebuild(
 
 /// Creates the journal directory from the archive's first segment, which carries the identity.
 /// Returns the restored names.
-fn begin_directory(
-    directory: &Path,
-    archive: &Archive<DirectStorage>,
-) -> Result<Vec<String>, Failure> {
+fn begin_directory(directory: &Path, archive: &Archive<DirectStorage>) -> Result<Vec<String>, Failure> {
     let is_segment = |entry: &&ArchiveEntry| entry.kind == ArchiveKind::Segment;
     let segments = archive.entries().iter().filter(is_segment);
-    let storage =
-        DirectStorage::create(&new_directory(directory)).map_err(|e| storage_failure(&e))?;
+    let storage = DirectStorage::create(&new_directory(directory)).map_err(|e| storage_failure(&e))?;
     begin_restore(&storage).map_err(|e| storage_failure(&e))?;
     if let Some(first) = segments.min_by_key(|entry| entry.number) {
         let restored = archive.restore(&storage, first.kind, first.number);
@@ -505,19 +459,13 @@ fn begin_directory(
     Ok(restored)
 }
 
-fn wanted(
-    arguments: &RestoreArguments,
-    archive: &Archive<DirectStorage>,
-) -> Vec<(ArchiveKind, u64)> {
+fn wanted(arguments: &RestoreArguments, archive: &Archive<DirectStorage>) -> Vec<(ArchiveKind, u64)> {
     if arguments.segment.is_empty() && arguments.snapshot.is_empty() {
         let entries = archive.entries().iter();
         return entries.map(|entry| (entry.kind, entry.number)).collect();
     }
     let segments = arguments.segment.iter().map(|n| (ArchiveKind::Segment, *n));
-    let snapshots = arguments
-        .snapshot
-        .iter()
-        .map(|n| (ArchiveKind::Snapshot, *n));
+    let snapshots = arguments.snapshot.iter().map(|n| (ArchiveKind::Snapshot, *n));
     segments.chain(snapshots).collect()
 }
 
@@ -534,8 +482,6 @@ fn rename_replaced(
     let name = kind.name(number);
     let aside = format!("{name}.replaced");
     debug_assert!(segment_number(&aside).is_none() && snapshot_index(&aside).is_none());
-    storage
-        .rename(&name, &aside)
-        .map_err(|e| storage_failure(&e))?;
+    storage.rename(&name, &aside).map_err(|e| storage_failure(&e))?;
     storage.sync_directory().map_err(|e| storage_failure(&e))
 }

@@ -47,10 +47,7 @@ impl Directory {
 }
 
 fn suggest_directory(mut fatal: Fatal) -> Fatal {
-    fatal.message = format!(
-        "{}; or specify the data directory",
-        fatal.message.trim_end()
-    );
+    fatal.message = format!("{}; or specify the data directory", fatal.message.trim_end());
     fatal
 }
 
@@ -70,10 +67,7 @@ impl JournalArguments {
     }
 
     /// Opens the journal together with the archived part of its log.
-    pub(super) fn open_with_archive(
-        &self,
-        archive: &ArchiveArguments,
-    ) -> Result<OpenedJournal, Failure> {
+    pub(super) fn open_with_archive(&self, archive: &ArchiveArguments) -> Result<OpenedJournal, Failure> {
         journal_dir::open_with_archive(&self.directory.path()?, self.log_buffer.as_deref(), archive)
     }
 }

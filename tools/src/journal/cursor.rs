@@ -19,10 +19,7 @@ pub struct Cursor<'a> {
 }
 
 fn reader(opened: &OpenedJournal, from: LogTail) -> JournalReader<LayeredStorage> {
-    opened.reader(ReadOptions {
-        from,
-        ..ReadOptions::ALL
-    })
+    opened.reader(ReadOptions { from, ..ReadOptions::ALL })
 }
 
 impl<'a> Cursor<'a> {
@@ -31,12 +28,7 @@ impl<'a> Cursor<'a> {
     }
 
     pub fn after(opened: &'a OpenedJournal, tail: LogTail) -> Self {
-        Self {
-            opened,
-            reader: reader(opened, tail),
-            tail,
-            in_buffer: false,
-        }
+        Self { opened, reader: reader(opened, tail), tail, in_buffer: false }
     }
 
     /// The end of the last returned batch.

@@ -46,14 +46,10 @@ pub struct DiffArguments {
 }
 
 pub fn run(arguments: &DiffArguments, out: &mut impl Write) -> Result<(), Failure> {
-    let [archive_a, archive_b] = [&arguments.archive, &arguments.archive_b]
-        .map(|path| ArchiveArguments::named(path.clone()));
+    let [archive_a, archive_b] =
+        [&arguments.archive, &arguments.archive_b].map(|path| ArchiveArguments::named(path.clone()));
     let a = arguments.journal.open_with_archive(&archive_a)?;
-    let b = journal_dir::open_with_archive(
-        &arguments.b,
-        arguments.log_buffer_b.as_deref(),
-        &archive_b,
-    )?;
+    let b = journal_dir::open_with_archive(&arguments.b, arguments.log_buffer_b.as_deref(), &archive_b)?;
     let compared = compare(&a, &b, arguments.applied)?;
     if arguments.json {
         writeln!(out, "{}", compared.to_json(&a, &b))?;
@@ -122,7 +118,10 @@ enum Difference {
         fields: Vec<(String, Value, Value)>,
     },
     /// In the bytes after the records, which are not part of the log.
-    Padding { at: Divergence, byte: usize },
+    Padding {
+        at: Divergence,
+        byte: usize,
+    },
 }
 
 /// Where a difference is: a batch in both journals, or in the only one that has it.
@@ -152,13 +151,7 @@ fn compare(a: &OpenedJournal, b: &OpenedJournal, applied: bool) -> Result<Compar
     for cursor in [&mut left, &mut right] {
         while cursor.tail().next_sequence < first_sequence && cursor.next_batch()?.is_some() {}
     }
-    let mut compared = Compared {
-        first_sequence,
-        batches: 0,
-        records: 0,
-        last_sequence: 0,
-        difference: None,
-    };
+    let mut compared = Compared { first_sequence, batches: 0, records: 0, last_sequence: 0, difference: None };
     while compared.difference.is_none() {
         let done = left.tail().position.0;
         let (end_a, end_b) = (*left.tail(), *right.tail());
@@ -176,11 +169,7 @@ fn compare(a: &OpenedJournal, b: &OpenedJournal, applied: bool) -> Result<Compar
                 next: location(batch, None, Some(Location::of(b, batch))),
             }),
             (Some(left), Some(right)) => {
-                let at = location(
-                    left,
-                    Some(Location::of(a, left)),
-                    Some(Location::of(b, right)),
-                );
+                let at = location(left, Some(Location::of(a, left)), Some(Location::of(b, right)));
                 difference(left, right, at, applied)
             }
         };
@@ -206,12 +195,7 @@ fn location(batch: &BatchView<'_>, a: Option<Location>, b: Option<Location>) -> 
     }
 }
 
-fn difference(
-    a: &BatchView<'_>,
-    b: &BatchView<'_>,
-    at: Divergence,
-    applied: bool,
-) -> Option<Difference> {
+fn difference(a: &BatchView<'_>, b: &BatchView<'_>, at: Divergence, applied: bool) -> Option<Difference> {
     // Fast path: identical bytes.
     if a.bytes() == b.bytes() {
         return None;
@@ -225,9 +209,7 @@ fn difference(
                 return None;
             }
             let found = header_difference(&a.header, &b.header, FIELDS_OTHER);
-            found
-                .map(|(field, values)| header(field, values))
-                .or_else(|| padding_difference(a, b, at))
+            found.map(|(field, values)| header(field, values)).or_else(|| padding_difference(a, b, at))
         })
 }
 
@@ -256,19 +238,11 @@ const FIELDS_OTHER: &[Field] = &[
     ("digest_index", |h| h.digest_index.to_string()),
     ("digest", |h| format!("{:016x}", h.digest)),
     ("body_checksum", |h| format!("{:02x?}", h.body_checksum.0)),
-    ("previous_checksum", |h| {
-        format!("{:02x?}", h.previous_checksum.0)
-    }),
-    ("header_checksum", |h| {
-        format!("{:02x?}", h.header_checksum.0)
-    }),
+    ("previous_checksum", |h| format!("{:02x?}", h.previous_checksum.0)),
+    ("header_checksum", |h| format!("{:02x?}", h.header_checksum.0)),
 ];
 
-fn header_difference(
-    a: &BatchHeader,
-    b: &BatchHeader,
-    fields: &[Field],
-) -> Option<(&'static str, (String, String))> {
+fn header_difference(a: &BatchHeader, b: &BatchHeader, fields: &[Field]) -> Option<(&'static str, (String, String))> {
     fields.iter().find_map(|(name, show)| {
         let (a, b) = (show(a), show(b));
         (a != b).then_some((*name, (a, b)))
@@ -327,9 +301,7 @@ fn differing(a: &Record<'_>, b: &Record<'_>) -> Vec<(String, Value, Value)> {
     let (a, b) = (named(a), named(b));
     let mut names: Vec<&String> = a.keys().collect();
     names.extend(b.keys().filter(|name| !a.contains_key(*name)));
-    let value = |map: &serde_json::Map<String, Value>, name: &String| {
-        map.get(name).cloned().unwrap_or(Value::Null)
-    };
+    let value = |map: &serde_json::Map<String, Value>, name: &String| map.get(name).cloned().unwrap_or(Value::Null);
     names
         .into_iter()
         .map(|name| (name.clone(), value(&a, name), value(&b, name)))
@@ -394,23 +366,12 @@ impl Difference {
             Self::Ends { which, how, .. } => {
                 let other = if *which == 'A' { 'B' } else { 'A' };
                 let (sequence, how) = (at.sequence, how.meaning());
-                format!(
-                    "{which} ends before sequence {sequence} ({how}); {other} continues with {batch}"
-                )
+                format!("{which} ends before sequence {sequence} ({how}); {other} continues with {batch}")
             }
             Self::Header { field, a, b, .. } => {
-                format!(
-                    "{batch}, sequence {}: {field} is {a} in A, {b} in B",
-                    at.sequence
-                )
+                format!("{batch}, sequence {}: {field} is {a} in A, {b} in B", at.sequence)
             }
-            Self::Record {
-                sequence,
-                byte,
-                kinds,
-                fields,
-                ..
-            } => {
+            Self::Record { sequence, byte, kinds, fields, .. } => {
                 let mut message = format!("{batch}: record of sequence {sequence}, byte {byte}");
                 if kinds.0 == kinds.1 {
                     message += &format!(", {}", kinds.0);
@@ -418,11 +379,7 @@ impl Difference {
                     message += &format!(", {} in A, {} in B", kinds.0, kinds.1);
                 }
                 for (name, a, b) in fields.iter().filter(|(name, ..)| name != "kind") {
-                    message += &format!(
-                        "; {name} is {} in A, {} in B",
-                        fields::word(a),
-                        fields::word(b)
-                    );
+                    message += &format!("; {name} is {} in A, {} in B", fields::word(a), fields::word(b));
                 }
                 message
             }
@@ -462,18 +419,10 @@ impl Difference {
 }
 
 impl Compared {
-    fn print(
-        &self,
-        a: &OpenedJournal,
-        b: &OpenedJournal,
-        out: &mut impl Write,
-    ) -> Result<(), Failure> {
+    fn print(&self, a: &OpenedJournal, b: &OpenedJournal, out: &mut impl Write) -> Result<(), Failure> {
         row(out, "A", a.directory.display())?;
         row(out, "B", b.directory.display())?;
-        let same = format!(
-            "{} batches, {} records (last sequence {})",
-            self.batches, self.records, self.last_sequence
-        );
+        let same = format!("{} batches, {} records (last sequence {})", self.batches, self.records, self.last_sequence);
         row(out, "identical", same)?;
         match &self.difference {
             None => row(out, "difference", "none")?,

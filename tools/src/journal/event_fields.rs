@@ -95,10 +95,7 @@ pub fn event_fields(event: &Event<'_>) -> Fields {
             fields.push(("original_user_ref_num", e.original.into()));
             terms(&mut fields, &e.terms);
         }
-        Event::Canceled(e) => fields.extend([
-            ("quantity", e.quantity.into()),
-            ("reason", letter(e.reason as u8)),
-        ]),
+        Event::Canceled(e) => fields.extend([("quantity", e.quantity.into()), ("reason", letter(e.reason as u8))]),
         Event::SelfMatchCanceled(e) => fields.extend([
             ("decrement", e.decrement.into()),
             ("quantity_prevented", e.quantity_prevented.into()),
@@ -115,17 +112,12 @@ pub fn event_fields(event: &Event<'_>) -> Fields {
         Event::ExecutedWith(e) => {
             // The user reference was already added.
             let plain = event_fields(&event.plain());
-            fields.extend(
-                plain
-                    .into_iter()
-                    .filter(|(name, _)| !name.starts_with("user_ref")),
-            );
+            fields.extend(plain.into_iter().filter(|(name, _)| !name.starts_with("user_ref")));
             fields.push(("counterparty", trimmed(&e.counterparty).into()));
         }
-        Event::Broken(e) => fields.extend([
-            ("match_number", e.match_number.to_string().into()),
-            ("reason", letter(e.reason)),
-        ]),
+        Event::Broken(e) => {
+            fields.extend([("match_number", e.match_number.to_string().into()), ("reason", letter(e.reason))])
+        }
         Event::Rejected(e) => fields.extend([
             ("reason", format!("0x{:02X}", e.reason as u16).into()),
             ("reason_name", format!("{:?}", e.reason).into()),
@@ -133,10 +125,7 @@ pub fn event_fields(event: &Event<'_>) -> Fields {
         ]),
         Event::CancelPending(_) | Event::CancelReject(_) => {}
         Event::AccountQueryResponse(e) => {
-            fields.extend(
-                e.restatement
-                    .map(|mark| ("open_orders", letter(mark as u8))),
-            );
+            fields.extend(e.restatement.map(|mark| ("open_orders", letter(mark as u8))));
             let until = e.cancel_only_until;
             fields.extend(until.map(|until| ("cancel_only_until", until.into())));
         }
@@ -158,20 +147,14 @@ pub fn event_fields(event: &Event<'_>) -> Fields {
                 ("reason", letter(e.reason)),
                 ("display_quantity", e.display_quantity.into()),
                 ("display_price", e.display_price.map(|price| price.0).into()),
-                (
-                    "secondary_reference",
-                    e.secondary_reference
-                        .map(|reference| reference.to_string())
-                        .into(),
-                ),
+                ("secondary_reference", e.secondary_reference.map(|reference| reference.to_string()).into()),
             ]
             .into_iter()
             .chain(e.open_quantity.map(|open| ("open_quantity", open.into()))),
         ),
-        Event::MassCancelResponse(e) => fields.extend([
-            ("firm", trimmed(&e.firm).into()),
-            ("symbol", trimmed(&e.symbol).into()),
-        ]),
+        Event::MassCancelResponse(e) => {
+            fields.extend([("firm", trimmed(&e.firm).into()), ("symbol", trimmed(&e.symbol).into())])
+        }
         Event::DisableResponse(e) | Event::EnableResponse(e) => {
             fields.push(("firm", trimmed(&e.firm).into()));
         }

@@ -74,11 +74,7 @@ impl EventSink for History {
             self.origin.operator.push_str(&by);
             self.origin.guards = first.guards;
         }
-        let about_rules = [
-            Kind::CONFIRM_FEATURE,
-            Kind::SET_FEATURE_OPERATORS,
-            Kind::REVERT_FEATURE,
-        ];
+        let about_rules = [Kind::CONFIRM_FEATURE, Kind::SET_FEATURE_OPERATORS, Kind::REVERT_FEATURE];
         if about_rules.contains(&kind) {
             self.rules = self.origin.clone();
         }
@@ -87,16 +83,7 @@ impl EventSink for History {
     fn deliver(&mut self, _: &Delivery, _: Event<'_>) {}
 
     fn control(&mut self, control: &Control) {
-        let Control::FeatureChanged {
-            feature,
-            instrument,
-            before,
-            after,
-            at,
-            why,
-            refusal,
-        } = *control
-        else {
+        let Control::FeatureChanged { feature, instrument, before, after, at, why, refusal } = *control else {
             return;
         };
         let Some(feature) = Feature::of_number(feature) else {
@@ -134,11 +121,7 @@ impl EventSink for History {
             feature,
             instrument,
             // Other changes are resolved after the batch, because the id may have been reused.
-            symbol: self
-                .symbols
-                .get(&instrument)
-                .filter(|_| why == FeatureChange::Retired)
-                .cloned(),
+            symbol: self.symbols.get(&instrument).filter(|_| why == FeatureChange::Retired).cloned(),
             before: Some(before),
             after,
             event: row::event(why),
@@ -159,11 +142,7 @@ impl LogSink for History {
         for feature in &lockstep_core::REGISTRY {
             let state = machine.feature_state(feature);
             if let Some(active) = state.active {
-                let event = if active.is_final {
-                    "active and final"
-                } else {
-                    "active"
-                };
+                let event = if active.is_final { "active and final" } else { "active" };
                 let value = machine.features().value(feature);
                 let mut change = Change::before_the_log(feature, value, event, active.since);
                 change.guards = active.guards.iter().copied().collect();
@@ -228,8 +207,7 @@ impl History {
     fn track_requests(&mut self, machine: &StateMachine) {
         let (pending, requires_two) = (machine.pending_change(), machine.needs_confirmation());
         let previous = self.pending.take();
-        let is_same =
-            |other: &UnconfirmedChange| pending.is_some_and(|pending| pending.since == other.since);
+        let is_same = |other: &UnconfirmedChange| pending.is_some_and(|pending| pending.since == other.since);
         let request = |event, feature, operator: &str| {
             Row::Request(Request {
                 sequence: self.sequence,
@@ -250,8 +228,7 @@ impl History {
         }
         if let Some(previous) = previous.filter(|previous| !is_same(previous)) {
             let (feature, wanted) = wanted(machine, &previous.record());
-            let has_expired =
-                self.timestamp.saturating_sub(previous.since.timestamp.0) > CONFIRMATION_TIME;
+            let has_expired = self.timestamp.saturating_sub(previous.since.timestamp.0) > CONFIRMATION_TIME;
             let is_confirmed = self.rules.operator.contains(", confirming the request of ");
             if has_expired {
                 let event = format!("{wanted} expired without confirmation");
@@ -261,9 +238,7 @@ impl History {
                 rows.push(request(event, feature, &self.rules.operator));
             }
         }
-        if let Some(pending) =
-            pending.filter(|pending| previous.is_none_or(|k| k.since != pending.since))
-        {
+        if let Some(pending) = pending.filter(|pending| previous.is_none_or(|k| k.since != pending.since)) {
             let (feature, wanted) = wanted(machine, &pending.record());
             let operator = Origin::of(&pending.record()).operator;
             let event = format!("{wanted} is awaiting confirmation");
@@ -280,9 +255,7 @@ impl History {
 fn wanted(machine: &StateMachine, record: &Record<'_>) -> (Option<&'static Feature>, String) {
     if let Some(body) = record.body::<ActivateFeature>() {
         let feature = Feature::of_number(body.feature.to_native());
-        let value = feature.map_or_else(String::new, |feature| {
-            row::value(feature, body.value.to_native())
-        });
+        let value = feature.map_or_else(String::new, |feature| row::value(feature, body.value.to_native()));
         let instrument = InstrumentId(body.instrument.to_native());
         let scope = row::scope(instrument, symbol_of(machine, instrument).as_deref());
         let at = record.parts().find(PartTag::FEATURE_AT);
@@ -304,22 +277,13 @@ fn wanted(machine: &StateMachine, record: &Record<'_>) -> (Option<&'static Featu
 
 /// Prints the changes, oldest first. If the start of the log is missing, returns an error
 /// afterwards.
-pub fn run(
-    directory: &Path,
-    archive: &ArchiveArguments,
-    is_json: bool,
-    out: &mut impl Write,
-) -> Result<(), Failure> {
+pub fn run(directory: &Path, archive: &ArchiveArguments, is_json: bool, out: &mut impl Write) -> Result<(), Failure> {
     let opened = journal_dir::open_with_archive(directory, None, archive)?;
     let extent = Extent::default();
     let (replayed, history) = replay(&opened, &extent, History::default())?;
     replayed.warn_of_torn_tail();
     for row in &history.rows {
-        let line = if is_json {
-            row.to_json().to_string()
-        } else {
-            row.to_text()
-        };
+        let line = if is_json { row.to_json().to_string() } else { row.to_text() };
         writeln!(out, "{line}")?;
     }
     let result = replayed.full_log_result(&opened, &extent);

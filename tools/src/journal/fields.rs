@@ -38,10 +38,7 @@ pub fn put_text(bytes: &[u8], out: &mut Vec<u8>) {
         match byte {
             b' '..=b'~' => out.push(*byte),
             // Writing to a Vec cannot fail.
-            _ => drop(std::io::Write::write_fmt(
-                out,
-                format_args!("\\x{byte:02x}"),
-            )),
+            _ => drop(std::io::Write::write_fmt(out, format_args!("\\x{byte:02x}"))),
         }
     }
 }
@@ -95,8 +92,7 @@ pub fn body(record: &Record<'_>) -> Option<Fields> {
 
 /// The name of a kind, or its number.
 pub fn kind_name(kind: Kind) -> String {
-    kind.name()
-        .map_or_else(|| format!("kind_{}", kind.0), str::to_owned)
+    kind.name().map_or_else(|| format!("kind_{}", kind.0), str::to_owned)
 }
 
 pub fn policy_name(policy: Policy) -> &'static str {
@@ -239,16 +235,16 @@ pub fn part_value(part: &Part<'_>) -> Value {
             }
             _ => hex(),
         },
-        Some((_, PartValue::Key)) => lockstep_record::Idempotency::decode(part.value)
-            .map_or_else(hex, |part| part.key.to_string().into()),
-        Some((_, PartValue::Band)) => part
-            .u64()
-            .map_or_else(hex, |band| format!("{}:{}", band as u32, band >> 32).into()),
+        Some((_, PartValue::Key)) => {
+            lockstep_record::Idempotency::decode(part.value).map_or_else(hex, |part| part.key.to_string().into())
+        }
+        Some((_, PartValue::Band)) => {
+            part.u64().map_or_else(hex, |band| format!("{}:{}", band as u32, band >> 32).into())
+        }
         Some((_, PartValue::Guard)) => match part.value.as_chunks::<8>() {
             ([window, rest, lifetime], [warn_only]) => {
                 let (counts, firms) = (text(&rest[6..7]), rest[7]);
-                let [window, rest, lifetime] =
-                    [window, rest, lifetime].map(|word| u64::from_le_bytes(*word));
+                let [window, rest, lifetime] = [window, rest, lifetime].map(|word| u64::from_le_bytes(*word));
                 let (reason, most) = ((rest >> 32) as u16, rest as u32);
                 format!("{counts}:{reason}:{most}:{window}:{firms}:{lifetime}:{warn_only}").into()
             }
@@ -262,9 +258,7 @@ pub fn part_value(part: &Part<'_>) -> Value {
             _ => hex(),
         },
         Some((_, PartValue::Gateway)) => lockstep_record::GatewayLogin::decode(part.value)
-            .map_or_else(hex, |login| {
-                format!("{}:{}", login.token, login.grace_ns).into()
-            }),
+            .map_or_else(hex, |login| format!("{}:{}", login.token, login.grace_ns).into()),
         Some((_, PartValue::Flag)) => 1.into(),
         Some((_, PartValue::Secret)) => lockstep_runtime::notation::WITHHELD.into(),
         None => hex(),
@@ -272,10 +266,7 @@ pub fn part_value(part: &Part<'_>) -> Value {
 }
 
 fn signed(part: &Part<'_>) -> Option<i64> {
-    part.u8()
-        .map(|byte| i64::from(byte as i8))
-        .or_else(|| part.i32().map(i64::from))
-        .or_else(|| part.i64())
+    part.u8().map(|byte| i64::from(byte as i8)).or_else(|| part.i32().map(i64::from)).or_else(|| part.i64())
 }
 
 fn integer(part: &Part<'_>) -> Option<u64> {
@@ -289,9 +280,7 @@ fn integer(part: &Part<'_>) -> Option<u64> {
 /// The fields as one JSON object.
 pub fn object(fields: Fields) -> Map<String, Value> {
     let named = fields.into_iter();
-    named
-        .map(|(name, value)| (name.to_owned(), value))
-        .collect()
+    named.map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
 /// A value as one word in a line.
@@ -350,10 +339,7 @@ mod tests {
     #[test]
     fn every_named_kind_is_decoded() {
         let mut named = 0;
-        for kind in (0..=u16::MAX)
-            .map(Kind)
-            .filter(|kind| kind.name().is_some())
-        {
+        for kind in (0..=u16::MAX).map(Kind).filter(|kind| kind.name().is_some()) {
             let mut buffer = Aligned([0; RECORD_LENGTH_MAX]);
             let decoded = (0..=512u16).step_by(8).any(|body_length| {
                 let length = 24 + u32::from(body_length);
@@ -388,29 +374,18 @@ mod tests {
         assert_eq!(fields["requested_number"], u64::MAX);
         assert_eq!(fields["user"], "ALICE");
         assert_eq!(fields["requested_session"], "");
-        let state = SetInstrumentState {
-            instrument: 3,
-            state: 0xfe,
-            _reserved: [0; 3],
-        };
+        let state = SetInstrumentState { instrument: 3, state: 0xfe, _reserved: [0; 3] };
         assert_eq!(object(shown(&state).unwrap())["state"], "\\xfe");
         assert_eq!(shown(&DayClose { _reserved: 0 }), Some(vec![]));
     }
 
     #[test]
     fn parts_are_read_by_tag_and_width() {
-        let part = |tag, value| Part {
-            tag,
-            policy: Policy::Reject,
-            value,
-        };
+        let part = |tag, value| Part { tag, policy: Policy::Reject, value };
         assert_eq!(part_value(&part(PartTag::MIN_QUANTITY, &[1, 2, 0, 0])), 513);
         assert_eq!(part_value(&part(PartTag::PEG_OFFSET, &[0xff; 4])), -1);
         assert_eq!(part_value(&part(PartTag::FIRM, b"AB  ")), "AB");
-        assert_eq!(
-            part_value(&part(PartTag::MIN_QUANTITY, &[1, 2, 3])),
-            "010203"
-        );
+        assert_eq!(part_value(&part(PartTag::MIN_QUANTITY, &[1, 2, 3])), "010203");
         assert_eq!(part_value(&part(PartTag(99), b"\x00\xff")), "00ff");
         let band = [10_000u32.to_le_bytes(), 500u32.to_le_bytes()].concat();
         assert_eq!(part_value(&part(PartTag::TICK_BAND, &band)), "10000:500");

@@ -6,8 +6,7 @@ use clap::Args;
 use lockstep_feed::ledger::OrderKey;
 use lockstep_journal::BatchHeader;
 use lockstep_record::command::{
-    CancelOrder, DefineInstrument, DefineSession, EnterOrder, MassCancel, ModifyOrder,
-    OperatorCancel, ReplaceOrder,
+    CancelOrder, DefineInstrument, DefineSession, EnterOrder, MassCancel, ModifyOrder, OperatorCancel, ReplaceOrder,
 };
 use lockstep_record::{Kind, PartTag, Record};
 use lockstep_runtime::fatal::ExitCode;
@@ -53,13 +52,8 @@ fn parse_kind(text: &str) -> Result<Kind, String> {
     }
     let mut kinds = (0..=u16::MAX).map(Kind);
     kinds.find(|kind| kind.name() == Some(text)).ok_or_else(|| {
-        let names: Vec<&str> = (0..=u16::MAX)
-            .filter_map(|number| Kind(number).name())
-            .collect();
-        format!(
-            "unknown record kind `{text}`; expected one of {}",
-            names.join(", ")
-        )
+        let names: Vec<&str> = (0..=u16::MAX).filter_map(|number| Kind(number).name()).collect();
+        format!("unknown record kind `{text}`; expected one of {}", names.join(", "))
     })
 }
 
@@ -80,9 +74,7 @@ fn parse_session(text: &str) -> Result<SessionName, String> {
 
 /// The session in the returned key is a placeholder.
 fn parse_order(text: &str) -> Result<(SessionName, OrderKey), String> {
-    let wrong = || {
-        format!("invalid order `{text}`: expected SESSION:NUMBER or SESSION:USER-REF-IDX:NUMBER")
-    };
+    let wrong = || format!("invalid order `{text}`: expected SESSION:NUMBER or SESSION:USER-REF-IDX:NUMBER");
     let (session, rest) = text.split_once(':').ok_or_else(wrong)?;
     let key = OrderKey::parse(&format!("0:{rest}")).ok_or_else(wrong)?;
     Ok((parse_session(session)?, key))
@@ -92,9 +84,7 @@ fn parse_symbol(text: &str) -> Result<[u8; 8], String> {
     let mut symbol = [b' '; 8];
     let bytes = text.as_bytes();
     if bytes.is_empty() || bytes.len() > symbol.len() || !text.is_ascii() {
-        return Err(format!(
-            "invalid symbol `{text}`: expected 1 to 8 ASCII characters"
-        ));
+        return Err(format!("invalid symbol `{text}`: expected 1 to 8 ASCII characters"));
     }
     symbol[..bytes.len()].copy_from_slice(bytes);
     Ok(symbol)
@@ -128,9 +118,7 @@ impl FilterArguments {
             return None;
         }
         let sequence = self.from.is_some_and(|from| header.first_sequence <= from);
-        let time = self
-            .from_time
-            .is_some_and(|from| header.timestamp <= from.0);
+        let time = self.from_time.is_some_and(|from| header.timestamp <= from.0);
         Some(sequence || time)
     }
 
@@ -141,16 +129,7 @@ impl FilterArguments {
 
     /// Returns whether any record may be left out.
     pub fn is_set(&self) -> bool {
-        let Self {
-            from,
-            until,
-            session,
-            kind,
-            symbol,
-            order,
-            from_time,
-            until_time,
-        } = self;
+        let Self { from, until, session, kind, symbol, order, from_time, until_time } = self;
         from.is_some()
             || until.is_some()
             || session.is_some()
@@ -179,19 +158,11 @@ pub struct Filter<'a> {
 
 impl<'a> Filter<'a> {
     pub fn new(arguments: &'a FilterArguments) -> Self {
-        Self {
-            arguments: Some(arguments),
-            ..Self::default()
-        }
+        Self { arguments: Some(arguments), ..Self::default() }
     }
 
     /// Returns whether this record is selected. Records must come in the order of the log.
-    pub fn wants(
-        &mut self,
-        header: &BatchHeader,
-        sequence: u64,
-        record: &Record<'_>,
-    ) -> Result<bool, Failure> {
+    pub fn wants(&mut self, header: &BatchHeader, sequence: u64, record: &Record<'_>) -> Result<bool, Failure> {
         let Some(wanted) = self.arguments else {
             return Ok(true);
         };
@@ -214,9 +185,7 @@ impl<'a> Filter<'a> {
         let (kind, time) = (record.header().kind, Utc(header.timestamp));
         Ok(wanted.from.is_none_or(|from| sequence >= from)
             && wanted.until.is_none_or(|to| sequence <= to)
-            && wanted
-                .session
-                .is_none_or(|name| self.is_named(session, name))
+            && wanted.session.is_none_or(|name| self.is_named(session, name))
             && (wanted.kind.is_empty() || wanted.kind.contains(&kind))
             && wanted.from_time.is_none_or(|from| time >= from)
             && wanted.until_time.is_none_or(|to| time <= to))
@@ -280,15 +249,10 @@ impl<'a> Filter<'a> {
             return self.follow(key).map(|()| true);
         }
         if let Some(replace) = record.body::<ReplaceOrder>() {
-            if !self
-                .orders
-                .contains(&key(replace.original_user_ref_num.to_native()))
-            {
+            if !self.orders.contains(&key(replace.original_user_ref_num.to_native())) {
                 return Ok(false);
             }
-            return self
-                .follow(key(replace.user_ref_num.to_native()))
-                .map(|()| true);
+            return self.follow(key(replace.user_ref_num.to_native())).map(|()| true);
         }
         if let Some(cancel) = record.body::<CancelOrder>() {
             return Ok(self.orders.contains(&key(cancel.user_ref_num.to_native())));
@@ -319,9 +283,8 @@ impl<'a> Filter<'a> {
 
     fn follow(&mut self, key: OrderKey) -> Result<(), Failure> {
         if self.orders.len() >= ORDERS_FOLLOWED_MAX && !self.orders.contains(&key) {
-            let message = format!(
-                "--symbol tracks at most {ORDERS_FOLLOWED_MAX} orders: omit it, or select fewer records"
-            );
+            let message =
+                format!("--symbol tracks at most {ORDERS_FOLLOWED_MAX} orders: omit it, or select fewer records");
             return Err(Failure::new(ExitCode::Usage, message));
         }
         self.orders.insert(key);
@@ -355,10 +318,7 @@ mod tests {
     /// Regression: the kinds were listed by hand, so `--symbol` omitted the feature changes of an instrument.
     #[test]
     fn any_record_with_an_instrument_field_names_its_instrument() {
-        let revert = RevertFeature {
-            feature: 1,
-            instrument: 7,
-        };
+        let revert = RevertFeature { feature: 1, instrument: 7 };
         let bytes = record(&revert, &[], "operator");
         assert_eq!(instrument_of(&Record::parse(&bytes).unwrap().0), Some(7));
     }

@@ -39,16 +39,7 @@ impl Finding {
     }
 
     fn new(severity: Severity, kind: &'static str, message: String) -> Self {
-        Self {
-            severity,
-            kind,
-            row: None,
-            segment: None,
-            offset: None,
-            sequence: None,
-            index: None,
-            message,
-        }
+        Self { severity, kind, row: None, segment: None, offset: None, sequence: None, index: None, message }
     }
 
     pub fn row(mut self, row: &'static str) -> Self {
@@ -100,12 +91,9 @@ impl fmt::Display for Severity {
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.severity, self.kind)?;
-        for (name, value) in [
-            ("segment", self.segment),
-            ("offset", self.offset),
-            ("batch", self.index),
-            ("sequence", self.sequence),
-        ] {
+        for (name, value) in
+            [("segment", self.segment), ("offset", self.offset), ("batch", self.index), ("sequence", self.sequence)]
+        {
             if let Some(value) = value {
                 write!(f, " {name} {value}")?;
             }

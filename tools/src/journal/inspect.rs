@@ -74,23 +74,12 @@ pub fn run(arguments: &InspectArguments, out: &mut impl Write) -> Result<(), Fai
     Ok(())
 }
 
-fn inspect(
-    arguments: &InspectArguments,
-    opened: &OpenedJournal,
-    out: &mut impl Write,
-) -> Result<(), Failure> {
+fn inspect(arguments: &InspectArguments, opened: &OpenedJournal, out: &mut impl Write) -> Result<(), Failure> {
     let mut inspection = Inspection::new(opened, arguments, out);
-    let first = arguments
-        .shows_records()
-        .then(|| first_segment(opened, &arguments.filter));
+    let first = arguments.shows_records().then(|| first_segment(opened, &arguments.filter));
     let until = opened.is_live().then(|| opened.usable_log_buffer());
     let until = until.flatten().map(|buffer| buffer.durable_position);
-    let end = walk(
-        opened,
-        first.flatten().or(opened.trimmed_to()),
-        until,
-        &mut inspection,
-    )?;
+    let end = walk(opened, first.flatten().or(opened.trimmed_to()), until, &mut inspection)?;
     if !inspection.wants_more() {
         return Ok(());
     }
@@ -99,9 +88,7 @@ fn inspect(
         let log_end = log_end::classify(opened, &end.tail, committed_index)?;
         inspection.in_log_buffer = true;
         let last = log_end.tail.index;
-        log_end::for_each_batch(opened, end.tail, last, |batch| {
-            inspection.records_of(batch, false)
-        })?;
+        log_end::for_each_batch(opened, end.tail, last, |batch| inspection.records_of(batch, false))?;
         return inspection.conclude(&log_end);
     }
     let log_end = log_end::classify(opened, &end.intact_tail, committed_index)?;
@@ -203,10 +190,7 @@ impl<'a, W: Write> Inspection<'a, W> {
     }
 
     fn print_record(&mut self, mut line: RecordLine<'_>) -> Result<(), Failure> {
-        let more = self
-            .arguments
-            .limit
-            .is_none_or(|limit| self.printed < limit);
+        let more = self.arguments.limit.is_none_or(|limit| self.printed < limit);
         if !self.arguments.shows_records() || !more {
             return Ok(());
         }
@@ -288,19 +272,12 @@ impl<'a, W: Write> Inspection<'a, W> {
                 row(out, "may have lost batches", text)?;
             }
             if load.is_copy {
-                row(
-                    out,
-                    "copy",
-                    "the directory was copied or moved here since it was last used",
-                )?;
+                row(out, "copy", "the directory was copied or moved here since it was last used")?;
             }
         }
         row(out, "log", log_end.outcome.meaning())?;
         let last = log_end.tail.next_sequence - 1;
-        let end = format!(
-            "index {} sequence {last} term {}",
-            log_end.tail.index, log_end.tail.term
-        );
+        let end = format!("index {} sequence {last} term {}", log_end.tail.index, log_end.tail.term);
         row(out, "ends at", end)?;
         Ok(())
     }
@@ -313,10 +290,7 @@ impl<'a, W: Write> Inspection<'a, W> {
         };
         row(out, "log buffer", buffer.path.display())?;
         let identity = &buffer.identity;
-        let ids = format!(
-            "id {} boot {} process {}",
-            identity.log_buffer_id, identity.boot_id, identity.process
-        );
+        let ids = format!("id {} boot {} process {}", identity.log_buffer_id, identity.boot_id, identity.process);
         row(out, "", ids)?;
         let positions = format!(
             "base {} durable {} committed {} published {} (index {})",
@@ -348,11 +322,7 @@ impl<'a, W: Write> Inspection<'a, W> {
         row(out, "records", self.records)?;
         row(out, "bytes", self.bytes)?;
         if self.log_buffer_batches > 0 {
-            row(
-                out,
-                "only in log buffer",
-                format!("{} batches", self.log_buffer_batches),
-            )?;
+            row(out, "only in log buffer", format!("{} batches", self.log_buffer_batches))?;
         }
         if self.arguments.filter.is_set() {
             row(out, "matching records", self.matched)?;
@@ -365,11 +335,8 @@ impl<'a, W: Write> Inspection<'a, W> {
 
     fn to_json(&self, log_end: &LogEnd) -> Value {
         let meta = &self.opened.meta;
-        let kinds: Map<String, Value> = self
-            .kinds
-            .iter()
-            .map(|(kind, count)| (kind_name(*kind), (*count).into()))
-            .collect();
+        let kinds: Map<String, Value> =
+            self.kinds.iter().map(|(kind, count)| (kind_name(*kind), (*count).into())).collect();
         let breaks = self.breaks.iter().map(|found| {
             json!({
                 "segment": found.segment,
@@ -489,11 +456,7 @@ impl<W: Write> Visitor for Inspection<'_, W> {
     }
 
     fn wants_more(&self) -> bool {
-        let limited = self.arguments.shows_records()
-            && self
-                .arguments
-                .limit
-                .is_some_and(|limit| self.printed >= limit);
+        let limited = self.arguments.shows_records() && self.arguments.limit.is_some_and(|limit| self.printed >= limit);
         !limited && !self.past
     }
 }

@@ -44,9 +44,7 @@ impl Integrity {
     fn check_snapshots(&mut self, opened: &OpenedJournal) -> Result<(), Failure> {
         for listed in &opened.snapshots {
             let file = SnapshotFile::open(&opened.storage, listed.index, opened.meta.cluster_id);
-            let loaded = file
-                .map_err(Unusable::from)
-                .and_then(|file| load(&file, Capacity::default()));
+            let loaded = file.map_err(Unusable::from).and_then(|file| load(&file, Capacity::default()));
             match loaded {
                 Ok(_) => self.snapshots += 1,
                 Err(Unusable::File(lockstep_journal::snapshot::SnapshotError::Storage(error))) => {
@@ -62,35 +60,25 @@ impl Integrity {
         Ok(())
     }
 
-    fn check_seals(
-        &mut self,
-        opened: &OpenedJournal,
-        arguments: &SealArguments,
-    ) -> Result<(), Failure> {
+    fn check_seals(&mut self, opened: &OpenedJournal, arguments: &SealArguments) -> Result<(), Failure> {
         let key = arguments.key.as_deref().map(read_key).transpose()?;
         let anchors = arguments.anchors.as_deref().map(read_anchors);
         let anchors = anchors.transpose()?.unwrap_or_default();
         for kind in SealKind::ALL {
             let of_kind = |anchor: &&(SealKind, u64, Hash)| anchor.0 == kind;
-            let mut expected: Vec<Option<(u64, Hash)>> = anchors
-                .iter()
-                .filter(of_kind)
-                .map(|a| Some((a.1, a.2)))
-                .collect();
+            let mut expected: Vec<Option<(u64, Hash)>> =
+                anchors.iter().filter(of_kind).map(|a| Some((a.1, a.2))).collect();
             if expected.is_empty() {
                 expected.push(None);
             }
             for anchor in expected {
-                let report =
-                    verify_seals(&opened.storage, &opened.meta, kind, key.as_ref(), anchor);
+                let report = verify_seals(&opened.storage, &opened.meta, kind, key.as_ref(), anchor);
                 match report {
                     Ok(report) => self.take(kind, report),
                     Err(SealError::Storage(error)) => {
                         return Err(Failure::new(storage_code(&error), error.to_string()));
                     }
-                    Err(error) => self
-                        .findings
-                        .push(Finding::damage("seal", error.to_string())),
+                    Err(error) => self.findings.push(Finding::damage("seal", error.to_string())),
                 }
             }
         }
@@ -137,32 +125,19 @@ impl Integrity {
 }
 
 fn read_key(path: &Path) -> Result<SealKey, Failure> {
-    let wrong = |message: String| {
-        Failure::new(
-            ExitCode::Configuration,
-            format!("{}: {message}", path.display()),
-        )
-    };
-    let bytes = fs::read(path)
-        .map(zeroize::Zeroizing::new)
-        .map_err(|error| wrong(error.to_string()))?;
+    let wrong = |message: String| Failure::new(ExitCode::Configuration, format!("{}: {message}", path.display()));
+    let bytes = fs::read(path).map(zeroize::Zeroizing::new).map_err(|error| wrong(error.to_string()))?;
     SealKey::new(&bytes).map_err(|error| wrong(error.to_string()))
 }
 
 fn read_anchors(path: &Path) -> Result<Vec<(SealKind, u64, Hash)>, Failure> {
-    let wrong = |message: String| {
-        Failure::new(
-            ExitCode::Configuration,
-            format!("{}: {message}", path.display()),
-        )
-    };
+    let wrong = |message: String| Failure::new(ExitCode::Configuration, format!("{}: {message}", path.display()));
     let text = fs::read_to_string(path).map_err(|error| wrong(error.to_string()))?;
     let lines = text.lines().filter(|line| !line.trim().is_empty());
     lines
         .map(|line| {
             let parsed = Seal::parse_line(line.trim());
-            let (kind, ordinal, _, chain, _) =
-                parsed.ok_or_else(|| wrong(format!("invalid seal line `{line}`")))?;
+            let (kind, ordinal, _, chain, _) = parsed.ok_or_else(|| wrong(format!("invalid seal line `{line}`")))?;
             Ok((kind, ordinal, chain))
         })
         .collect()

@@ -4,9 +4,7 @@ use super::finding::Finding;
 use super::output::Failure;
 use clap::Args;
 use lockstep_journal::archive::{Archive, ArchiveKind, LayeredStorage, archive_location};
-use lockstep_journal::directory::{
-    HardStateError, HardStateLoad, JournalMeta, LOCK_NAME, META_NAME, read_meta,
-};
+use lockstep_journal::directory::{HardStateError, HardStateLoad, JournalMeta, LOCK_NAME, META_NAME, read_meta};
 use lockstep_journal::journal::own_log_buffer;
 use lockstep_journal::log_buffer::ObservedLogBuffer;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
@@ -15,8 +13,7 @@ use lockstep_journal::segment::{SegmentHeader, SegmentSource, segment_number};
 use lockstep_journal::snapshot::{self, SnapshotFile, SnapshotInfo};
 use lockstep_journal::storage::{DirectStorage, StorageError};
 use lockstep_journal::{
-    BatchHeader, BootId, HeaderBlockError, LogPosition, LogTail, SEGMENT_DATA_LENGTH_MAX,
-    SEGMENT_DATA_LENGTH_MIN,
+    BatchHeader, BootId, HeaderBlockError, LogPosition, LogTail, SEGMENT_DATA_LENGTH_MAX, SEGMENT_DATA_LENGTH_MIN,
 };
 use lockstep_pipeline::journal::{directory_fatal, storage_code};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -51,10 +48,7 @@ pub struct OpenedJournal {
 impl ArchiveArguments {
     pub fn named(archive: Option<PathBuf>) -> Self {
         let no_archive = false;
-        Self {
-            archive,
-            no_archive,
-        }
+        Self { archive, no_archive }
     }
 
     pub fn is_named(&self) -> bool {
@@ -124,16 +118,11 @@ pub fn open_with_archive(
 }
 
 fn direct(directory: &Path) -> Result<DirectStorage, Failure> {
-    DirectStorage::open(directory)
-        .map_err(|error| Failure::new(storage_code(&error), error.to_string()))
+    DirectStorage::open(directory).map_err(|error| Failure::new(storage_code(&error), error.to_string()))
 }
 
 /// The journal together with an archive, which must belong to it.
-fn layered(
-    journal: DirectStorage,
-    directory: &Path,
-    meta: &JournalMeta,
-) -> Result<LayeredStorage, Failure> {
+fn layered(journal: DirectStorage, directory: &Path, meta: &JournalMeta) -> Result<LayeredStorage, Failure> {
     let wrong = |message: String| {
         let message = format!("archive {}: {message}", directory.display());
         Failure::new(ExitCode::CheckFailed, message)
@@ -147,13 +136,8 @@ fn layered(
     let bytes = archive.content(first.kind, first.number);
     let bytes = bytes.map_err(|error| wrong(error.to_string()))?;
     match SegmentHeader::decode(&bytes) {
-        Ok(header) if header.cluster_id == meta.cluster_id => {
-            Ok(LayeredStorage::with_archive(journal, archive))
-        }
-        Ok(header) => Err(wrong(format!(
-            "it belongs to cluster {}",
-            header.cluster_id
-        ))),
+        Ok(header) if header.cluster_id == meta.cluster_id => Ok(LayeredStorage::with_archive(journal, archive)),
+        Ok(header) => Err(wrong(format!("it belongs to cluster {}", header.cluster_id))),
         Err(error) => Err(wrong(format!("segment {}: {error}", first.number))),
     }
 }
@@ -219,9 +203,7 @@ impl OpenedJournal {
 
     /// The log buffer, if its content continues this journal.
     pub fn usable_log_buffer(&self) -> Option<&ObservedLogBuffer> {
-        self.log_buffer
-            .as_ref()
-            .filter(|_| self.log_buffer_ignored.is_none())
+        self.log_buffer.as_ref().filter(|_| self.log_buffer_ignored.is_none())
     }
 
     /// The start of the available log. Earlier segments may have been trimmed after a snapshot.
@@ -249,11 +231,7 @@ impl OpenedJournal {
     /// Returns whether a snapshot replaces everything before this segment.
     fn is_trimmed(&self, first: u64) -> bool {
         let length = self.meta.segment_data_length;
-        let mut info = self
-            .snapshots
-            .iter()
-            .rev()
-            .filter_map(|entry| self.snapshot_info(entry));
+        let mut info = self.snapshots.iter().rev().filter_map(|entry| self.snapshot_info(entry));
         info.any(|info| info.tail.position.segment(length) >= first)
     }
 
@@ -295,10 +273,7 @@ impl OpenedJournal {
 
     /// The newest snapshot according to the headers.
     pub fn newest_snapshot(&self) -> Option<&SnapshotInfo> {
-        self.snapshots
-            .iter()
-            .rev()
-            .find_map(|entry| self.snapshot_info(entry))
+        self.snapshots.iter().rev().find_map(|entry| self.snapshot_info(entry))
     }
 
     fn observe_own(&mut self) -> Result<(), Failure> {
@@ -361,24 +336,14 @@ impl OpenedJournal {
 }
 
 /// Why a log buffer does not continue this journal's log. `None` if it does.
-fn ignored(
-    observed: &ObservedLogBuffer,
-    meta: &JournalMeta,
-    hard_state: Option<&HardStateLoad>,
-) -> Option<String> {
+fn ignored(observed: &ObservedLogBuffer, meta: &JournalMeta, hard_state: Option<&HardStateLoad>) -> Option<String> {
     let identity = &observed.identity;
     if (identity.cluster_id, identity.journal_id) != (meta.cluster_id, meta.journal_id) {
         return Some(format!("it belongs to journal {}", identity.journal_id));
     }
-    let named = hard_state.map(|load| {
-        load.log_buffer
-            .as_ref()
-            .or(load.original_log_buffer.as_ref())
-    });
+    let named = hard_state.map(|load| load.log_buffer.as_ref().or(load.original_log_buffer.as_ref()));
     if named.is_some_and(|named| named.map(|named| named.id) != Some(identity.log_buffer_id)) {
-        return Some(
-            "the journal does not reference it: it belongs to another run or to a copy".to_owned(),
-        );
+        return Some("the journal does not reference it: it belongs to another run or to a copy".to_owned());
     }
     if !BootId::current().is_ok_and(|boot| boot == identity.boot_id) {
         return Some("it was created before the last reboot".to_owned());
@@ -411,10 +376,7 @@ pub fn locate(directory: &Path) -> Result<PathBuf, Failure> {
         let listed = std::fs::read_dir(dir).err();
         let mut errors = [meta, listed].into_iter().flatten();
         if let Some(error) = errors.find(|error| error.kind() == ErrorKind::PermissionDenied) {
-            let message = format!(
-                "{} cannot be read: {error}; run this command as the node's user",
-                dir.display()
-            );
+            let message = format!("{} cannot be read: {error}; run this command as the node's user", dir.display());
             return Err(Failure::new(ExitCode::Io, message));
         }
     }
@@ -426,12 +388,8 @@ pub fn locate(directory: &Path) -> Result<PathBuf, Failure> {
 }
 
 fn snapshots(storage: &LayeredStorage) -> Result<Vec<SnapshotEntry>, Failure> {
-    let indices = snapshot::list(storage)
-        .map_err(|error| Failure::new(storage_code(&error), error.to_string()))?;
-    let entries = indices.into_iter().map(|index| SnapshotEntry {
-        index,
-        info: OnceLock::new(),
-    });
+    let indices = snapshot::list(storage).map_err(|error| Failure::new(storage_code(&error), error.to_string()))?;
+    let entries = indices.into_iter().map(|index| SnapshotEntry { index, info: OnceLock::new() });
     Ok(entries.collect())
 }
 
@@ -443,11 +401,7 @@ fn numbers(storage: &LayeredStorage) -> Result<Vec<u64>, Failure> {
 }
 
 /// Reads the journal's identity from the meta file, or failing that from a segment header.
-fn meta(
-    storage: &LayeredStorage,
-    segments: &[u64],
-    findings: &mut Vec<Finding>,
-) -> Result<JournalMeta, Failure> {
+fn meta(storage: &LayeredStorage, segments: &[u64], findings: &mut Vec<Finding>) -> Result<JournalMeta, Failure> {
     let error = match read_meta(storage) {
         Ok(meta) => return Ok(meta),
         Err(error) => error,
@@ -487,9 +441,7 @@ fn hard_state(
     match HardStateLoad::read(storage, meta) {
         Ok(load) => {
             if let Some(error) = load.slot_damaged {
-                let message = format!(
-                    "one slot of the hard state is damaged ({error}); the other one is used"
-                );
+                let message = format!("one slot of the hard state is damaged ({error}); the other one is used");
                 findings.push(Finding::note("hard_state_slot", message).row("R16"));
             }
             Ok(Some(load))
@@ -521,10 +473,7 @@ fn holder(directory: &Path) -> Option<u32> {
     let process = std::fs::read_to_string(&path).ok()?.trim().parse().ok()?;
     let inode = std::fs::metadata(&path).ok()?.ino();
     let locks = std::fs::read_to_string("/proc/locks").ok()?;
-    locks
-        .lines()
-        .any(|line| names_lock(line, process, inode))
-        .then_some(process)
+    locks.lines().any(|line| names_lock(line, process, inode)).then_some(process)
 }
 
 /// Returns whether a line such as `1: FLOCK  ADVISORY  WRITE 4242 08:01:131 0 EOF` describes this lock.
@@ -533,9 +482,7 @@ fn names_lock(line: &str, process: u32, inode: u64) -> bool {
     let (kind, holder, file) = (words.next(), words.nth(2), words.next());
     kind == Some("FLOCK")
         && holder.and_then(|holder| holder.parse().ok()) == Some(process)
-        && file
-            .and_then(|file| file.rsplit(':').next()?.parse().ok())
-            .is_some_and(|found: u64| found == inode)
+        && file.and_then(|file| file.rsplit(':').next()?.parse().ok()).is_some_and(|found: u64| found == inode)
 }
 
 #[cfg(test)]
@@ -548,16 +495,8 @@ mod tests {
         assert!(names_lock(line, 4242, 131));
         assert!(!names_lock(line, 4243, 131));
         assert!(!names_lock(line, 4242, 132));
-        assert!(!names_lock(
-            "4: -> FLOCK ADVISORY WRITE 4242 08:01:131 0 EOF",
-            4242,
-            131
-        ));
-        assert!(!names_lock(
-            "4: POSIX  ADVISORY  WRITE 4242 08:01:131 0 EOF",
-            4242,
-            131
-        ));
+        assert!(!names_lock("4: -> FLOCK ADVISORY WRITE 4242 08:01:131 0 EOF", 4242, 131));
+        assert!(!names_lock("4: POSIX  ADVISORY  WRITE 4242 08:01:131 0 EOF", 4242, 131));
         assert!(!names_lock("", 4242, 131));
     }
 }

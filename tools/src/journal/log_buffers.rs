@@ -51,11 +51,7 @@ impl Use {
             return Self::Running;
         }
         if !buffer.owner().exists() {
-            return if is_set_aside(buffer) {
-                Self::SetAside
-            } else {
-                Self::Orphaned
-            };
+            return if is_set_aside(buffer) { Self::SetAside } else { Self::Orphaned };
         }
         match named_by(buffer) {
             Some(named) if named != buffer.identity.log_buffer_id => Self::Unneeded,
@@ -81,9 +77,7 @@ impl Use {
             Self::SetAside => {
                 "its journal was set aside; `lockstep cluster loss` reads it, so remove it only after that"
             }
-            Self::Orphaned => {
-                "its journal was deleted (remove this file) or moved (start the node to recover it)"
-            }
+            Self::Orphaned => "its journal was deleted (remove this file) or moved (start the node to recover it)",
         }
     }
 }
@@ -170,10 +164,7 @@ fn logins(arguments: &BuffersArguments, out: &mut impl Write) -> Result<Vec<Valu
             (false, true) => "removed",
             (false, false) => "its directory was deleted; use --remove-unneeded",
         };
-        writeln!(
-            out,
-            "{path}  login cache  {state}\n    owner: {directory}\n    {message}"
-        )?;
+        writeln!(out, "{path}  login cache  {state}\n    owner: {directory}\n    {message}")?;
     }
     Ok(rows)
 }

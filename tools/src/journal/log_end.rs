@@ -46,9 +46,7 @@ impl Outcome {
             Self::Live => "in use: a process is writing it",
             Self::CleanStop => "stopped cleanly",
             Self::Open => "did not stop cleanly; nothing needs truncation",
-            Self::TornTail => {
-                "torn tail: the next start truncates the incomplete write, which was never acknowledged"
-            }
+            Self::TornTail => "torn tail: the next start truncates the incomplete write, which was never acknowledged",
             Self::Damaged => "damaged: the node will not start",
             Self::NewerFormat => "newer format: the node will not start",
         }
@@ -69,11 +67,7 @@ pub struct LogEnd {
 
 /// Classifies the end of the log, which is intact on disk up to `from`. `committed_index` comes
 /// from [`committed_index`].
-pub fn classify(
-    opened: &OpenedJournal,
-    from: &LogTail,
-    committed_index: u64,
-) -> Result<LogEnd, Failure> {
+pub fn classify(opened: &OpenedJournal, from: &LogTail, committed_index: u64) -> Result<LogEnd, Failure> {
     let mut log_end = classify_end(opened, from)?;
     let last = log_end.tail.index;
     log_end.committed_index = committed_index.min(last);
@@ -130,9 +124,8 @@ pub fn classify_end(opened: &OpenedJournal, from: &LogTail) -> Result<LogEnd, Fa
 /// The options that start-up would pass to recovery.
 fn options<'a>(opened: &'a OpenedJournal, from: &LogTail) -> Result<RecoveryOptions<'a>, Failure> {
     let witness = opened.newest_snapshot().map(|info| info.tail.index);
-    let boot_id = BootId::current().map_err(|error| {
-        Failure::new(ExitCode::Setup, format!("cannot read the boot id: {error}"))
-    })?;
+    let boot_id = BootId::current()
+        .map_err(|error| Failure::new(ExitCode::Setup, format!("cannot read the boot id: {error}")))?;
     Ok(RecoveryOptions {
         from: *from,
         witness_index: witness.unwrap_or(0),
@@ -161,13 +154,7 @@ fn accepted(opened: &OpenedJournal, recovery: &Recovery, from: &LogTail) -> LogE
     } else {
         Outcome::Open
     };
-    LogEnd {
-        outcome,
-        tail: recovery.tail,
-        committed_index: recovery.tail.index,
-        recovery_start: *from,
-        findings,
-    }
+    LogEnd { outcome, tail: recovery.tail, committed_index: recovery.tail.index, recovery_start: *from, findings }
 }
 
 /// Converts a recovery finding. Returns `None` for problems that the tools detect themselves.
@@ -179,13 +166,7 @@ fn describe(opened: &OpenedJournal, found: &recovery::Finding) -> Option<Finding
             .row("R4")
             .at(cut.segment, cut.offset)
             .batch(cut.last_index + 1, cut.last_sequence + 1),
-        Found::Repaired {
-            segment,
-            offset,
-            index,
-            sequence,
-            ..
-        } => {
+        Found::Repaired { segment, offset, index, sequence, .. } => {
             let finding = if was_durable(opened, *segment, *offset) {
                 Finding::damage("repairable", message)
             } else {
@@ -223,9 +204,7 @@ fn refused(error: &RecoveryError, from: &LogTail) -> Result<LogEnd, Failure> {
                 .batch(damage.index, damage.sequence);
             (Outcome::Damaged, finding)
         }
-        RecoveryError::OtherFormat {
-            segment, offset, ..
-        } => {
+        RecoveryError::OtherFormat { segment, offset, .. } => {
             let finding = Finding::damage("newer_format", error.to_string()).row("R9");
             (Outcome::NewerFormat, finding.at(*segment, *offset))
         }
@@ -247,13 +226,7 @@ fn refused(error: &RecoveryError, from: &LogTail) -> Result<LogEnd, Failure> {
         RecoveryError::Interrupted => unreachable!("tools never interrupt recovery"),
     };
     let (tail, findings) = (*from, vec![finding]);
-    Ok(LogEnd {
-        outcome,
-        tail,
-        committed_index: tail.index,
-        recovery_start: *from,
-        findings,
-    })
+    Ok(LogEnd { outcome, tail, committed_index: tail.index, recovery_start: *from, findings })
 }
 
 /// Classifies the log of a running node. It cannot be torn: everything published must be on disk or
@@ -285,18 +258,8 @@ fn classify_live(opened: &OpenedJournal, from: &LogTail) -> Result<LogEnd, Failu
         findings.push(finding);
     }
     let damaged = findings.iter().any(|f| f.severity == Severity::Damage);
-    let outcome = if damaged {
-        Outcome::Damaged
-    } else {
-        Outcome::Live
-    };
-    Ok(LogEnd {
-        outcome,
-        tail,
-        committed_index: tail.index,
-        recovery_start: *from,
-        findings,
-    })
+    let outcome = if damaged { Outcome::Damaged } else { Outcome::Live };
+    Ok(LogEnd { outcome, tail, committed_index: tail.index, recovery_start: *from, findings })
 }
 
 /// Calls `each` for every batch after `tail` up to `last_index`, from disk or from the log buffer.

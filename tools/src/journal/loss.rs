@@ -51,12 +51,7 @@ pub struct LossArguments {
 pub fn run(arguments: &LossArguments, json: bool, out: &mut impl Write) -> Result<(), Failure> {
     let archive = ArchiveArguments::named(None);
     let old = arguments.journal.open_with_archive(&archive)?;
-    if old.segments.is_empty()
-        || old
-            .hard_state
-            .as_ref()
-            .is_some_and(|h| h.state.policy.is_none())
-    {
+    if old.segments.is_empty() || old.hard_state.as_ref().is_some_and(|h| h.state.policy.is_none()) {
         let message = format!(
             "{}: no node has ever run with this journal. After `lockstep join`, the old one is in `journal.aside-N` next to it",
             old.directory.display()
@@ -64,9 +59,7 @@ pub fn run(arguments: &LossArguments, json: bool, out: &mut impl Write) -> Resul
         return Err(Failure::new(ExitCode::CheckFailed, message));
     }
     let after = match (&arguments.new, arguments.after) {
-        (Some(new), _) => {
-            last_common_record(&old, &journal_dir::open_with_archive(new, None, &archive)?)?
-        }
+        (Some(new), _) => last_common_record(&old, &journal_dir::open_with_archive(new, None, &archive)?)?,
         (None, after) => after.unwrap_or(0),
     };
     let lost = Lost {
@@ -83,10 +76,7 @@ pub fn run(arguments: &LossArguments, json: bool, out: &mut impl Write) -> Resul
         failure: None,
     };
     // The old site's last responses are in batches that no later batch shows to be committed.
-    let extent = Extent {
-        with_uncommitted: true,
-        ..Extent::default()
-    };
+    let extent = Extent { with_uncommitted: true, ..Extent::default() };
     let (replayed, lost) = replay(&old, &extent, lost)?;
     let counts = lost.counts;
     replayed.result(&extent)?;
@@ -97,21 +87,11 @@ pub fn run(arguments: &LossArguments, json: bool, out: &mut impl Write) -> Resul
         );
         return Err(Failure::new(ExitCode::CheckFailed, message));
     }
-    print_totals(
-        &counts,
-        (after, replayed.machine.last_sequence().0),
-        json,
-        out,
-    )
+    print_totals(&counts, (after, replayed.machine.last_sequence().0), json, out)
 }
 
 /// Prints the totals. `after` is the last common record, and `last` the old site's last record.
-fn print_totals(
-    counts: &Counts,
-    (after, last): (u64, u64),
-    json: bool,
-    out: &mut impl Write,
-) -> Result<(), Failure> {
+fn print_totals(counts: &Counts, (after, last): (u64, u64), json: bool, out: &mut impl Write) -> Result<(), Failure> {
     if json {
         let total = json!({
             "type": "total",
@@ -171,9 +151,7 @@ fn last_common_record(old: &OpenedJournal, new: &OpenedJournal) -> Result<u64, F
     for cursor in [&mut left, &mut right] {
         while cursor.tail().next_sequence < first && cursor.next_batch()?.is_some() {}
     }
-    if left.tail().index != right.tail().index
-        || left.tail().header_checksum != right.tail().header_checksum
-    {
+    if left.tail().index != right.tail().index || left.tail().header_checksum != right.tail().header_checksum {
         let message = format!(
             "the two journals have no batch in common before record {first}: use other copies, or pass --after"
         );
@@ -194,8 +172,7 @@ fn last_common_record(old: &OpenedJournal, new: &OpenedJournal) -> Result<u64, F
         // old node's.
         let begins = |mut batch: Option<Compared>, cursor: &mut Cursor<'_>| {
             while let Some(next) = batch {
-                let is_promoted =
-                    timeline_id.is_some_and(|before| before != next.header.timeline_id);
+                let is_promoted = timeline_id.is_some_and(|before| before != next.header.timeline_id);
                 if is_promoted || next.starts_timeline {
                     return Ok::<_, Failure>(true);
                 }
@@ -207,9 +184,7 @@ fn last_common_record(old: &OpenedJournal, new: &OpenedJournal) -> Result<u64, F
             return Ok(common);
         }
         let message = match begins(a, &mut left)? {
-            true => {
-                "the first directory contains the promoted node's journal: swap the two directories"
-            }
+            true => "the first directory contains the promoted node's journal: swap the two directories",
             // Two copies of one node could both have been promoted, but these were not.
             false if old.meta.journal_id == new.meta.journal_id => {
                 "both directories contain the same journal: specify one from the old site and one from the promoted node"
@@ -232,12 +207,9 @@ struct Compared {
 
 impl Compared {
     fn of(batch: BatchView<'_>) -> Self {
-        let mut records = std::iter::successors(Record::parse(batch.body()).ok(), |(_, rest)| {
-            Record::parse(rest).ok()
-        });
+        let mut records = std::iter::successors(Record::parse(batch.body()).ok(), |(_, rest)| Record::parse(rest).ok());
         Self {
-            starts_timeline: records
-                .any(|(record, _)| record.header().kind == Kind::START_TIMELINE),
+            starts_timeline: records.any(|(record, _)| record.header().kind == Kind::START_TIMELINE),
             header: batch.header,
         }
     }
@@ -255,12 +227,7 @@ struct Counts {
 }
 
 /// Kinds that nodes write automatically, without an operator's intent.
-const AUTOMATIC_KINDS: [Kind; 4] = [
-    Kind::HANDOVER,
-    Kind::SET_MEMBERS,
-    Kind::REPORT_MEMBER,
-    Kind::START_TIMELINE,
-];
+const AUTOMATIC_KINDS: [Kind; 4] = [Kind::HANDOVER, Kind::SET_MEMBERS, Kind::REPORT_MEMBER, Kind::START_TIMELINE];
 
 /// Prints the messages and commands after the point of divergence.
 struct Lost<'a, W> {
@@ -302,12 +269,8 @@ impl<W: Write> Lost<'_, W> {
             });
             return object.to_string();
         }
-        let mut line = format!(
-            "{sequence:>10} {} {:<6} #{:<6} {name:<12}",
-            Utc(timestamp),
-            escaped(&user),
-            to.number.0
-        );
+        let mut line =
+            format!("{sequence:>10} {} {:<6} #{:<6} {name:<12}", Utc(timestamp), escaped(&user), to.number.0);
         for (name, value) in &named {
             line += &format!(" {}", field(name, value, scale));
         }
@@ -324,11 +287,7 @@ impl<W: Write> Lost<'_, W> {
         let by = record.parts().find(PartTag::OPERATOR)?;
         let (by, kind) = (String::from_utf8_lossy(by.value), fields::kind_name(kind));
         let scale = scale_of_record(record, &self.ledger);
-        let signature = [
-            PartTag::OPERATOR,
-            PartTag::OPERATOR_REQUEST,
-            PartTag::IDEMPOTENCY_KEY,
-        ];
+        let signature = [PartTag::OPERATOR, PartTag::OPERATOR_REQUEST, PartTag::IDEMPOTENCY_KEY];
         if self.json {
             let parts = record.parts().filter(|part| !signature.contains(&part.tag));
             let parts = parts.map(|part| (fields::part_name(part.tag), fields::part_value(&part)));
@@ -364,11 +323,7 @@ impl<W: Write> Lost<'_, W> {
 
     fn print(&mut self, line: &str) {
         self.counts.uncertain += u64::from(!self.is_committed);
-        let mark = if self.is_committed || self.json {
-            ""
-        } else {
-            " [uncertain]"
-        };
+        let mark = if self.is_committed || self.json { "" } else { " [uncertain]" };
         if self.failure.is_none()
             && let Err(error) = writeln!(self.out, "{line}{mark}")
         {

@@ -50,10 +50,7 @@ impl Failure {
 /// The rate per second, rounded down; 0 if no time has passed.
 pub fn per_second(count: u64, elapsed: Duration) -> u64 {
     let per_second = u128::from(count) * 1_000_000_000;
-    per_second
-        .checked_div(elapsed.as_nanos())
-        .and_then(|rate| u64::try_from(rate).ok())
-        .unwrap_or(0)
+    per_second.checked_div(elapsed.as_nanos()).and_then(|rate| u64::try_from(rate).ok()).unwrap_or(0)
 }
 
 /// `name: value` lines of a report, aligned.

@@ -18,18 +18,12 @@ impl Progress {
         let length = opened.meta.segment_data_length;
         let total = opened.segments.len() as u64 * length;
         let first = opened.segments.first().unwrap_or(&0);
-        Self {
-            bar: bar(verb, total, "{binary_bytes}/{binary_total_bytes}"),
-            start: first.saturating_mul(length),
-        }
+        Self { bar: bar(verb, total, "{binary_bytes}/{binary_total_bytes}"), start: first.saturating_mul(length) }
     }
 
     /// Progress through a number of files; see [`Self::file_done`].
     pub fn of_files(verb: &'static str, count: usize) -> Self {
-        Self {
-            bar: bar(verb, count as u64, "{pos}/{len} files"),
-            start: 0,
-        }
+        Self { bar: bar(verb, count as u64, "{pos}/{len} files"), start: 0 }
     }
 
     /// Advances to a log position, in bytes.

@@ -47,15 +47,8 @@ impl ReadAhead {
     /// Returns `None` if there is only one core or one segment.
     pub fn start(opened: &OpenedJournal, first: u64) -> Option<Self> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let segments: Vec<u64> = opened
-            .segments
-            .iter()
-            .copied()
-            .filter(|n| *n >= first)
-            .collect();
-        let threads = (cores - 1)
-            .min(segments.len().saturating_sub(1))
-            .min(THREADS_MAX);
+        let segments: Vec<u64> = opened.segments.iter().copied().filter(|n| *n >= first).collect();
+        let threads = (cores - 1).min(segments.len().saturating_sub(1)).min(THREADS_MAX);
         if threads == 0 {
             return None;
         }
@@ -64,20 +57,14 @@ impl ReadAhead {
             data_length: opened.meta.segment_data_length,
             segments,
             threads,
-            state: Mutex::new(State {
-                running: threads,
-                ..State::default()
-            }),
+            state: Mutex::new(State { running: threads, ..State::default() }),
             changed: Condvar::new(),
         });
         let spawn = |_| {
             let shared = Arc::clone(&shared);
             std::thread::spawn(move || shared.work())
         };
-        Some(Self {
-            threads: (0..threads).map(spawn).collect(),
-            shared,
-        })
+        Some(Self { threads: (0..threads).map(spawn).collect(), shared })
     }
 
     /// Blocks until the list for a segment is complete. Segments must be requested in order. The
@@ -125,9 +112,7 @@ impl Drop for Running<'_> {
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
         // Every update leaves the state consistent, so poisoning can be ignored.
-        self.state
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner())
+        self.state.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
     fn wait<'a>(&self, state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {

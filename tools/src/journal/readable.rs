@@ -18,10 +18,7 @@ pub fn field(name: &str, value: &Value, scale: Option<Scale>) -> String {
 }
 
 /// The prices and quantities among some fields, as a JSON object of decimal strings; null if the scale is unknown.
-pub fn decimals<'a>(
-    fields: impl Iterator<Item = (impl AsRef<str>, &'a Value)>,
-    scale: Option<Scale>,
-) -> Value {
+pub fn decimals<'a>(fields: impl Iterator<Item = (impl AsRef<str>, &'a Value)>, scale: Option<Scale>) -> Value {
     let decimals = fields.filter_map(|(name, value)| {
         // A record can have many tick bands.
         let name = Some(name.as_ref()).filter(|name| *name != "tick_band")?;
@@ -78,10 +75,9 @@ fn scaled(name: &str, value: &Value, scale: Option<Scale>) -> Option<String> {
         | "peg_offset"
         | "trail_offset"
         | "discretion_peg_offset" => price(units),
-        "quantity" | "open" | "executed" | "lot_size" | "min_quantity" | "max_floor"
-        | "random_reserves" | "decrement" | "quantity_prevented" | "display_quantity"
-        | "open_quantity" | "allocation_minimum" | "position" | "order_quantity_max"
-        | "quantity_max" | "long_max" | "short_max" | "gross_max" => match scale {
+        "quantity" | "open" | "executed" | "lot_size" | "min_quantity" | "max_floor" | "random_reserves"
+        | "decrement" | "quantity_prevented" | "display_quantity" | "open_quantity" | "allocation_minimum"
+        | "position" | "order_quantity_max" | "quantity_max" | "long_max" | "short_max" | "gross_max" => match scale {
             Some(scale) => Decimal::quantity(units, scale).trimmed().to_string(),
             None => unscaled(units),
         },
@@ -95,11 +91,12 @@ fn readable(name: &str, number: u64) -> Option<String> {
         "order_notional_max" | "open_notional_max" => short_price(number),
         "window" | "grace" => duration(number),
         "duration_ms" | "random_end_ms" => duration(number.checked_mul(MS)?),
-        "pre_open_ms" | "opening_auction_ms" | "trading_ms" | "closing_auction_ms"
-        | "closed_ms" => match u32::try_from(number).ok()? {
-            u32::MAX => "never".to_owned(),
-            ms => clock_time(ms),
-        },
+        "pre_open_ms" | "opening_auction_ms" | "trading_ms" | "closing_auction_ms" | "closed_ms" => {
+            match u32::try_from(number).ok()? {
+                u32::MAX => "never".to_owned(),
+                ms => clock_time(ms),
+            }
+        }
         "midnight" | "expire_date_time" | "expires_at" if number != 0 => Utc(number).to_string(),
         _ => InstrumentFields::format_part(name, number)?,
     })
@@ -114,11 +111,7 @@ mod tests {
         let cases = [
             ("price", Value::from(1_012_500), "price=101.25"),
             ("static_collar", Value::from(500), "static_collar=5%"),
-            (
-                "tick_band",
-                Value::from("100000:500"),
-                "tick_band=10.00:0.05",
-            ),
+            ("tick_band", Value::from("100000:500"), "tick_band=10.00:0.05"),
             ("window", Value::from(1_000_000_000), "window=1s"),
             ("random_end_ms", Value::from(500), "random_end=500ms"),
             ("trading_ms", Value::from(34_200_000), "trading=09:30"),

@@ -93,10 +93,7 @@ pub fn record_decimals(record: &Record<'_>, scale: Option<Scale>) -> Value {
     let body = fields::body(record).unwrap_or_default().into_iter();
     let parts = record.parts();
     let parts = parts.map(|part| (fields::part_name(part.tag), fields::part_value(&part)));
-    let all: Vec<_> = body
-        .map(|(name, value)| (name.to_owned(), value))
-        .chain(parts)
-        .collect();
+    let all: Vec<_> = body.map(|(name, value)| (name.to_owned(), value)).chain(parts).collect();
     decimals(all.iter().map(|(name, value)| (name, value)), scale)
 }
 
@@ -185,41 +182,11 @@ mod tests {
         };
         let letters: &[u8] = b"N none, O oldest";
         let cases = [
-            (
-                b'F',
-                1,
-                PartTag::FEATURE_NAME,
-                &b"speed_bump"[..],
-                ["value=on", "feature_name=speed_bump"],
-            ),
-            (
-                b'N',
-                350,
-                PartTag::FEATURE_RELEASE,
-                b"7.1.0",
-                ["value=350", "feature_release=7.1.0"],
-            ),
-            (
-                b'P',
-                25_000,
-                PartTag::FEATURE_TEXT,
-                b"a share",
-                ["value=2.5", "feature_text=\"a share\""],
-            ),
-            (
-                b'L',
-                u64::from(b'O'),
-                PartTag::FEATURE_LETTERS,
-                letters,
-                ["value=O", "N none, O oldest"],
-            ),
-            (
-                b'T',
-                0,
-                PartTag::FEATURE_VALUE,
-                b"AAPL,MSFT",
-                ["value=text", "feature_value=AAPL,MSFT"],
-            ),
+            (b'F', 1, PartTag::FEATURE_NAME, &b"speed_bump"[..], ["value=on", "feature_name=speed_bump"]),
+            (b'N', 350, PartTag::FEATURE_RELEASE, b"7.1.0", ["value=350", "feature_release=7.1.0"]),
+            (b'P', 25_000, PartTag::FEATURE_TEXT, b"a share", ["value=2.5", "feature_text=\"a share\""]),
+            (b'L', u64::from(b'O'), PartTag::FEATURE_LETTERS, letters, ["value=O", "N none, O oldest"]),
+            (b'T', 0, PartTag::FEATURE_VALUE, b"AAPL,MSFT", ["value=text", "feature_value=AAPL,MSFT"]),
         ];
         for (value_type, value, tag, part, wanted) in cases {
             let line = line(value_type, value, &[(tag, part)]);

@@ -50,10 +50,7 @@ pub fn run(arguments: &RepairArguments, out: &mut impl Write) -> Result<(), Fail
         return take(arguments, &directory, out);
     };
     let opened = journal_dir::open(&directory, arguments.journal.log_buffer.as_deref())?;
-    let options = OpenOptions {
-        policy: AcknowledgementPolicy::Local,
-        allow_volatile: true,
-    };
+    let options = OpenOptions { policy: AcknowledgementPolicy::Local, allow_volatile: true };
     // Hold the lock throughout, so that no node can start meanwhile. A dry run needs no lock.
     let held = if arguments.dry_run {
         None
@@ -64,13 +61,7 @@ pub fn run(arguments: &RepairArguments, out: &mut impl Write) -> Result<(), Fail
     let tail = tail_before(&opened, sequence)?;
     let discarded = scan_discarded(&opened, &tail)?;
     check_truncation(sequence, &tail, &discarded)?;
-    let mut report = Report {
-        tail,
-        discarded,
-        cut_file: None,
-        log_buffer_copy: None,
-        done: !arguments.dry_run,
-    };
+    let mut report = Report { tail, discarded, cut_file: None, log_buffer_copy: None, done: !arguments.dry_run };
     if !arguments.dry_run {
         cut(&opened, &tail, &mut report)?;
     }
@@ -78,28 +69,17 @@ pub fn run(arguments: &RepairArguments, out: &mut impl Write) -> Result<(), Fail
     report.print(arguments, &opened, out)
 }
 
-fn take(
-    arguments: &RepairArguments,
-    directory: &Path,
-    out: &mut impl Write,
-) -> Result<(), Failure> {
+fn take(arguments: &RepairArguments, directory: &Path, out: &mut impl Write) -> Result<(), Failure> {
     let path = journal_dir::locate(directory)?;
     let failed = |error: StorageError| Failure::new(storage_code(&error), error.to_string());
-    let options = OpenOptions {
-        policy: AcknowledgementPolicy::Local,
-        allow_volatile: true,
-    };
+    let options = OpenOptions { policy: AcknowledgementPolicy::Local, allow_volatile: true };
     let storage = DirectStorage::open(&path).map_err(failed)?;
     let held = JournalDirectory::open(storage, options).map_err(|error| directory_fatal(&error))?;
     let taken = take_log_buffer(&held, arguments.journal.log_buffer.as_deref());
     let taken = taken.map_err(|error| Failure::new(ExitCode::CheckFailed, error.to_string()))?;
     if arguments.json {
         let (journal, log_buffer) = (path.display().to_string(), taken.display().to_string());
-        writeln!(
-            out,
-            "{}",
-            json!({"journal": journal, "log_buffer": log_buffer})
-        )?;
+        writeln!(out, "{}", json!({"journal": journal, "log_buffer": log_buffer}))?;
         return Ok(());
     }
     row(out, "journal", path.display())?;
@@ -111,10 +91,7 @@ fn take(
 /// The end of the log if its next record were `sequence`: the end of the last batch before it, which may be empty.
 fn tail_before(opened: &OpenedJournal, sequence: u64) -> Result<LogTail, Failure> {
     let refuse = |message: String| Failure::new(ExitCode::CheckFailed, message);
-    let options = ReadOptions {
-        from: opened.first_tail(),
-        ..ReadOptions::ALL
-    };
+    let options = ReadOptions { from: opened.first_tail(), ..ReadOptions::ALL };
     let mut reader = JournalReader::new(opened.storage.clone(), &opened.meta, options);
     loop {
         let tail = *reader.tail();
@@ -197,9 +174,9 @@ fn has_peers(opened: &OpenedJournal) -> bool {
 fn was_longer(opened: &OpenedJournal, tail: &LogTail) -> bool {
     let stored = opened.hard_state.as_ref().map(|load| &load.state);
     stored.is_some_and(|state| state.commit_index.max(state.stopped_index) > tail.index)
-        || opened.usable_log_buffer().is_some_and(|buffer| {
-            buffer.commit_index > tail.index || buffer.durable_position > tail.position
-        })
+        || opened
+            .usable_log_buffer()
+            .is_some_and(|buffer| buffer.commit_index > tail.index || buffer.durable_position > tail.position)
 }
 
 fn scan_discarded(opened: &OpenedJournal, tail: &LogTail) -> Result<Discarded, Failure> {
@@ -252,13 +229,7 @@ fn cut(opened: &OpenedJournal, tail: &LogTail, report: &mut Report) -> Result<()
         report.log_buffer_copy = Some(keep_log_buffer(&opened.directory, buffer)?);
     }
     let witness_index = report.discarded.snapshot.unwrap_or(0);
-    let name = cut_at(
-        &opened.storage,
-        &opened.meta,
-        &opened.first_tail(),
-        tail.position,
-        witness_index,
-    );
+    let name = cut_at(&opened.storage, &opened.meta, &opened.first_tail(), tail.position, witness_index);
     report.cut_file = name.map_err(|error| cut_failure(&error))?;
     if let Some(buffer) = opened.usable_log_buffer() {
         let removed = fs::remove_file(&buffer.path);
@@ -303,12 +274,7 @@ struct Report {
 }
 
 impl Report {
-    fn print(
-        &self,
-        arguments: &RepairArguments,
-        opened: &OpenedJournal,
-        out: &mut impl Write,
-    ) -> Result<(), Failure> {
+    fn print(&self, arguments: &RepairArguments, opened: &OpenedJournal, out: &mut impl Write) -> Result<(), Failure> {
         if arguments.json {
             writeln!(out, "{}", self.to_json(opened))?;
             return Ok(());
@@ -323,15 +289,7 @@ impl Report {
             tail.position.segment(data_length),
             BLOCK_LENGTH + tail.position.offset_in_segment(data_length)
         );
-        row(
-            out,
-            if self.done {
-                "now ends at"
-            } else {
-                "would end at"
-            },
-            end,
-        )?;
+        row(out, if self.done { "now ends at" } else { "would end at" }, end)?;
         let lost = match discarded.batches {
             0 => "no complete batch".to_owned(),
             count => format!(
@@ -341,15 +299,7 @@ impl Report {
                 Utc(discarded.last_timestamp)
             ),
         };
-        row(
-            out,
-            if self.done {
-                "discarded"
-            } else {
-                "would discard"
-            },
-            lost,
-        )?;
+        row(out, if self.done { "discarded" } else { "would discard" }, lost)?;
         if let Some(name) = &self.cut_file {
             row(out, "saved in", opened.directory.join(name).display())?;
         }

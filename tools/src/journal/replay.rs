@@ -144,12 +144,7 @@ pub fn run(arguments: &ReplayArguments, out: &mut impl Write) -> Result<(), Fail
     } else {
         (replay(&opened, &arguments.extent, NullSink)?.0, None)
     };
-    let report = Report {
-        arguments,
-        opened: &opened,
-        replayed: &replayed,
-        streams: streams.as_ref(),
-    };
+    let report = Report { arguments, opened: &opened, replayed: &replayed, streams: streams.as_ref() };
     report.print(out)?;
     out.flush()?;
     replayed.result(&arguments.extent).map_err(Failure::from)
@@ -159,8 +154,7 @@ pub fn run(arguments: &ReplayArguments, out: &mut impl Write) -> Result<(), Fail
 /// day's streams, may need the archived part.
 fn open(arguments: &ReplayArguments) -> Result<OpenedJournal, Failure> {
     let extent = &arguments.extent;
-    let needs_begin =
-        arguments.shows(Detail::Streams) || extent.until.is_some() || extent.until_time.is_some();
+    let needs_begin = arguments.shows(Detail::Streams) || extent.until.is_some() || extent.until_time.is_some();
     if needs_begin || arguments.archive.is_named() {
         arguments.journal.open_with_archive(&arguments.archive)
     } else {
@@ -221,10 +215,7 @@ impl Replayed {
                 _ => return self.reached(extent),
             };
             let reason = log_end.findings.first().map(|finding| finding.to_string());
-            let message = format!(
-                "the log cannot be read to its end: {}",
-                reason.unwrap_or_default()
-            );
+            let message = format!("the log cannot be read to its end: {}", reason.unwrap_or_default());
             return Err(Fatal::new(code, message));
         }
         Ok(())
@@ -256,11 +247,7 @@ impl Replayed {
 }
 
 /// Applies the log to a new state machine, within `extent`.
-pub fn replay<S: LogSink>(
-    opened: &OpenedJournal,
-    extent: &Extent,
-    sink: S,
-) -> Result<(Replayed, S), Failure> {
+pub fn replay<S: LogSink>(opened: &OpenedJournal, extent: &Extent, sink: S) -> Result<(Replayed, S), Failure> {
     let begin = start::begin(opened, extent)?;
     let mut sink = sink;
     if begin.tail.index > 0 {
@@ -275,11 +262,7 @@ pub fn replay<S: LogSink>(
         until: extent.until.unwrap_or(u64::MAX),
         until_time: extent.until_time.unwrap_or(Utc(u64::MAX)),
         until_index: extent.until_index.unwrap_or(u64::MAX),
-        last_index: if extent.with_uncommitted {
-            u64::MAX
-        } else {
-            committed_index
-        },
+        last_index: if extent.with_uncommitted { u64::MAX } else { committed_index },
         is_at_uncommitted: false,
         partial_batch: None,
         done: extent.until.is_some_and(|until| until < first_sequence),
@@ -343,15 +326,9 @@ fn segments<S: LogSink>(
     run: &mut Run<S>,
     progress: &Progress,
 ) -> Result<LogTail, Failure> {
-    let durable = opened
-        .is_live()
-        .then(|| opened.usable_log_buffer())
-        .flatten();
+    let durable = opened.is_live().then(|| opened.usable_log_buffer()).flatten();
     let until = durable.map_or(LogPosition(u64::MAX), |buffer| buffer.durable_position);
-    let options = ReadOptions {
-        from,
-        ..ReadOptions::ALL
-    };
+    let options = ReadOptions { from, ..ReadOptions::ALL };
     let mut reader = opened.reader(options);
     let mut count = 0u64;
     let mut tail = from;
@@ -404,11 +381,7 @@ impl<S: LogSink> Run<S> {
         self.sink.before_batch(batch, &self.replayer.machine);
         self.sink.batch(header);
         let whole = header.next_sequence() - 1 <= self.until;
-        let result = if whole {
-            self.replayer.apply(batch, &mut self.sink)
-        } else {
-            self.apply_prefix(batch)
-        };
+        let result = if whole { self.replayer.apply(batch, &mut self.sink) } else { self.apply_prefix(batch) };
         self.done = header.next_sequence() > self.until;
         if let Err(fatal) = result {
             self.stopped = Some(fatal);

@@ -60,25 +60,17 @@ impl Report<'_> {
             row(out, "applied from", from)?;
         }
         if replayed.log_buffer_batches > 0 {
-            let ahead = format!(
-                "{} batches, not yet in segments (--segments-only excludes them)",
-                replayed.log_buffer_batches
-            );
+            let ahead =
+                format!("{} batches, not yet in segments (--segments-only excludes them)", replayed.log_buffer_batches);
             row(out, "from log buffer", ahead)?;
         }
         if replayed.uncommitted_batches() > 0 {
-            let left = format!(
-                "the last {} batches: they are not known to be committed",
-                replayed.uncommitted_batches()
-            );
+            let left =
+                format!("the last {} batches: they are not known to be committed", replayed.uncommitted_batches());
             row(out, "not applied", left)?;
         }
         if let Some((applied, of)) = replayed.partial_batch {
-            row(
-                out,
-                "partial batch",
-                format!("its first {applied} of {of} records"),
-            )?;
+            row(out, "partial batch", format!("its first {applied} of {of} records"))?;
         }
         row(out, "log", self.log_state())?;
         row(out, "sequence", machine.last_sequence())?;
@@ -88,27 +80,18 @@ impl Report<'_> {
         let day = machine.day();
         let state = if day.open { "open" } else { "closed" };
         let name = trimmed(&day.session_name);
-        row(
-            out,
-            "day",
-            format!("{} {state}, session `{name}`", day.date),
-        )?;
+        row(out, "day", format!("{} {state}, session `{name}`", day.date))?;
         row(out, "state hash", hex::encode(machine.state_hash()))?;
         row(out, "digest", format!("{:016x}", machine.digest()))?;
-        let compared = format!(
-            "{} compared, {} too old",
-            replayed.digests_compared, replayed.digests_too_old
-        );
+        let compared = format!("{} compared, {} too old", replayed.digests_compared, replayed.digests_too_old);
         row(out, "digests in the log", compared)?;
         row(out, "open orders", machine.open_order_count())?;
         row(out, "firms", machine.firms().count())?;
         row(out, "sessions", machine.sessions().count())?;
         row(out, "instruments", machine.instruments().count())?;
         let counters = machine.counters();
-        let counts = format!(
-            "{} stale, {} refused, {} ignored silently",
-            counters.stale, counters.refused, counters.silent
-        );
+        let counts =
+            format!("{} stale, {} refused, {} ignored silently", counters.stale, counters.refused, counters.silent);
         row(out, "without effect", counts)?;
         row(out, "speed", format!("{} records/s", self.speed()))?;
         Ok(())
@@ -122,15 +105,7 @@ impl Report<'_> {
     }
 
     fn print_sessions(&self, out: &mut impl Write) -> Result<(), Failure> {
-        let header = [
-            "session",
-            "user",
-            "firm",
-            "epoch",
-            "next number",
-            "open orders",
-            "connected",
-        ];
+        let header = ["session", "user", "firm", "epoch", "next number", "open orders", "connected"];
         let mut table = Table::new(header).align_numbers();
         for session in self.machine().sessions() {
             table.row([
@@ -229,11 +204,7 @@ impl Report<'_> {
             return Ok(());
         };
         let name = streams.session_name.map(|name| trimmed(&name));
-        writeln!(
-            out,
-            "\nstreams of trading session `{}`",
-            name.unwrap_or_default()
-        )?;
+        writeln!(out, "\nstreams of trading session `{}`", name.unwrap_or_default())?;
         let mut table = Table::new(["session", "messages", "bytes", "sha256"]).align_numbers();
         for (session, stream) in &streams.sessions {
             table.row([
@@ -289,10 +260,7 @@ impl Report<'_> {
             put("sessions", machine.sessions().map(session_json).collect());
         }
         if arguments.shows(Detail::Books) {
-            put(
-                "books",
-                machine.instruments().map(|i| self.book_json(&i)).collect(),
-            );
+            put("books", machine.instruments().map(|i| self.book_json(&i)).collect());
         }
         if arguments.shows(Detail::Orders) {
             let json = |(symbol, order): (_, OrderView)| {

@@ -54,21 +54,11 @@ struct BatchScales {
 
 impl<'a> RecordScales<'a> {
     pub fn new(opened: &'a OpenedJournal) -> Self {
-        Self {
-            opened,
-            replay: None,
-            is_started: false,
-            batch: BatchScales::default(),
-        }
+        Self { opened, replay: None, is_started: false, batch: BatchScales::default() }
     }
 
     /// Records must come in the order of the log.
-    pub fn of(
-        &mut self,
-        header: &BatchHeader,
-        sequence: u64,
-        record: &Record<'_>,
-    ) -> Option<Scale> {
+    pub fn of(&mut self, header: &BatchHeader, sequence: u64, record: &Record<'_>) -> Option<Scale> {
         if !std::mem::replace(&mut self.is_started, true) {
             self.start(header);
         }
@@ -85,9 +75,7 @@ impl<'a> RecordScales<'a> {
     fn start(&mut self, header: &BatchHeader) {
         let mut extent = Extent::default();
         // Without an earlier snapshot, the oldest one still has the instruments.
-        extent.from_snapshot = newest_snapshot(self.opened, &extent, |machine| {
-            machine.last_index().0 < header.index
-        });
+        extent.from_snapshot = newest_snapshot(self.opened, &extent, |machine| machine.last_index().0 < header.index);
         if let Ok(begin) = start::begin(self.opened, &extent) {
             self.batch.ledger.begin(&begin.replayer.machine);
             let replayer = begin.replayer.clustered(true);

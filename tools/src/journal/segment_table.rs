@@ -20,14 +20,7 @@ pub struct SegmentRow {
 
 impl SegmentRow {
     pub fn new(file: &SegmentFile) -> Self {
-        Self {
-            file: *file,
-            first: None,
-            last: None,
-            batches: 0,
-            records: 0,
-            used: 0,
-        }
+        Self { file: *file, first: None, last: None, batches: 0, records: 0, used: 0 }
     }
 
     pub fn add(&mut self, header: &BatchHeader) {
@@ -70,15 +63,7 @@ impl SegmentRow {
     }
 
     pub fn table(segments: &[Self]) -> Table {
-        let header = [
-            "segment",
-            "used bytes",
-            "index",
-            "position",
-            "sequence",
-            "time",
-            "header",
-        ];
+        let header = ["segment", "used bytes", "index", "position", "sequence", "time", "header"];
         let mut table = Table::new(header).align_numbers();
         for segment in segments {
             table.row(segment.cells());

@@ -170,21 +170,11 @@ fn verify(arguments: &VerifyArguments, out: &mut impl Write) -> Result<(), Failu
         rows.push((index, problem));
     }
     if arguments.common.json {
-        let rows = rows
-            .iter()
-            .map(|(index, problem)| json!({ "index": index, "error": problem }));
-        writeln!(
-            out,
-            "{}",
-            json!({ "snapshots": rows.collect::<Vec<_>>(), "unusable": bad })
-        )?;
+        let rows = rows.iter().map(|(index, problem)| json!({ "index": index, "error": problem }));
+        writeln!(out, "{}", json!({ "snapshots": rows.collect::<Vec<_>>(), "unusable": bad }))?;
     } else {
         for (index, problem) in &rows {
-            row(
-                out,
-                &snapshot_name(*index),
-                problem.as_deref().unwrap_or("ok"),
-            )?;
+            row(out, &snapshot_name(*index), problem.as_deref().unwrap_or("ok"))?;
         }
     }
     match bad {
@@ -203,21 +193,14 @@ fn not_found(index: u64) -> Failure {
 
 /// Compares a snapshot with the state after replaying the log up to the same batch. Returns the difference, if there is
 /// one.
-fn replay_mismatch(
-    opened: &OpenedJournal,
-    loaded: &LoadedSnapshot,
-) -> Result<Option<String>, Failure> {
-    let extent = Extent {
-        until_index: Some(loaded.header.info.tail.index),
-        ..Extent::default()
-    };
+fn replay_mismatch(opened: &OpenedJournal, loaded: &LoadedSnapshot) -> Result<Option<String>, Failure> {
+    let extent = Extent { until_index: Some(loaded.header.info.tail.index), ..Extent::default() };
     let empty = StateMachine::new(Capacity::default());
     let feed = Feed::resume(&empty, Checkpoint::default(), Discard);
     let (replayed, feed) = replay(opened, &extent, feed)?;
     replayed.result(&extent)?;
     let hash = replayed.machine.state_hash();
-    let same = hash == loaded.header.info.state_hash
-        && replayed.machine.last_index() == loaded.machine.last_index();
+    let same = hash == loaded.header.info.state_hash && replayed.machine.last_index() == loaded.machine.last_index();
     if same && *feed.checkpoint() != loaded.checkpoint {
         return Ok(Some(format!(
             "a replay gives the feed checksum {:016x}, the snapshot has {:016x}",
@@ -226,11 +209,7 @@ fn replay_mismatch(
         )));
     }
     Ok((!same).then(|| {
-        format!(
-            "a replay gives the state hash {} after batch {}",
-            hex::encode(hash),
-            replayed.machine.last_index()
-        )
+        format!("a replay gives the state hash {} after batch {}", hex::encode(hash), replayed.machine.last_index())
     }))
 }
 
@@ -244,12 +223,13 @@ fn show(arguments: &ShowArguments, out: &mut impl Write) -> Result<(), Failure> 
     if !opened.snapshots.iter().any(|listed| listed.index == index) {
         return Err(not_found(index));
     }
-    let loaded = load_one(&opened, index)
-        .map_err(|unusable| Failure::new(ExitCode::CheckFailed, unusable.to_string()))?;
+    let loaded =
+        load_one(&opened, index).map_err(|unusable| Failure::new(ExitCode::CheckFailed, unusable.to_string()))?;
     let (header, machine) = (&loaded.header, &loaded.machine);
-    let sections = header.sections.iter().map(
-        |section| json!({ "tag": section.tag, "offset": section.offset, "length": section.length }),
-    );
+    let sections = header
+        .sections
+        .iter()
+        .map(|section| json!({ "tag": section.tag, "offset": section.offset, "length": section.length }));
     let mut object = header_json(header);
     object["sections"] = sections.collect::<Vec<_>>().into();
     object["open_orders"] = machine.open_order_count().into();
@@ -317,11 +297,7 @@ fn take_on_node(opened: &OpenedJournal, arguments: &TakeArguments) -> Result<Opt
     let data = opened.directory.parent().unwrap_or(&opened.directory);
     let beside = || AdminConfig::default().socket_path(data);
     let configured = || arguments.common.journal.directory.admin_socket();
-    let path = arguments
-        .socket
-        .clone()
-        .or_else(configured)
-        .unwrap_or_else(beside);
+    let path = arguments.socket.clone().or_else(configured).unwrap_or_else(beside);
     let refused = |error: ClientError| Failure::new(ExitCode::CheckFailed, error.to_string());
     let named = arguments.socket.is_some();
     let mut client = match AdminClient::connect(&path) {
@@ -345,8 +321,6 @@ fn take_on_node(opened: &OpenedJournal, arguments: &TakeArguments) -> Result<Opt
             }
             SnapshotState::Waiting => std::thread::sleep(POLL),
         }
-        view = client
-            .ask(Command::ShowSnapshot(ShowSnapshot { ticket }), None)
-            .map_err(refused)?;
+        view = client.ask(Command::ShowSnapshot(ShowSnapshot { ticket }), None).map_err(refused)?;
     }
 }

@@ -23,10 +23,7 @@ pub struct Begin {
 /// Like [`begin_at`], excluding the records that an operator has skipped.
 pub fn begin(opened: &OpenedJournal, extent: &Extent) -> Result<Begin, Failure> {
     let begin = begin_at(opened, extent)?;
-    Ok(Begin {
-        replayer: begin.replayer.excluding(Exclusions::read(&opened.storage)?),
-        ..begin
-    })
+    Ok(Begin { replayer: begin.replayer.excluding(Exclusions::read(&opened.storage)?), ..begin })
 }
 
 /// The beginning of the log, if it exists. Otherwise the oldest usable snapshot, because most of the log can then be
@@ -37,19 +34,12 @@ fn begin_at(opened: &OpenedJournal, extent: &Extent) -> Result<Begin, Failure> {
             let message = format!("--from-snapshot {index}: {message}");
             Failure::new(ExitCode::CheckFailed, message)
         };
-        let begin =
-            from_snapshot(opened, index).map_err(|unusable| failed(unusable.to_string()))?;
+        let begin = from_snapshot(opened, index).map_err(|unusable| failed(unusable.to_string()))?;
         let machine = &begin.replayer.machine;
-        let late = extent
-            .until
-            .is_some_and(|until| until < machine.last_sequence().0)
-            || extent
-                .until_time
-                .is_some_and(|until| until < Utc(machine.last_timestamp().0));
+        let late = extent.until.is_some_and(|until| until < machine.last_sequence().0)
+            || extent.until_time.is_some_and(|until| until < Utc(machine.last_timestamp().0));
         if late {
-            return Err(failed(
-                "the snapshot is later than the requested end".to_owned(),
-            ));
+            return Err(failed("the snapshot is later than the requested end".to_owned()));
         }
         return Ok(begin);
     }
@@ -63,9 +53,7 @@ fn begin_at(opened: &OpenedJournal, extent: &Extent) -> Result<Begin, Failure> {
     let length = opened.meta.segment_data_length;
     let mut reason = String::new();
     for listed in &opened.snapshots {
-        let serves = |info: &&SnapshotInfo| {
-            info.tail.position.segment(length) >= first && is_within(info, extent)
-        };
+        let serves = |info: &&SnapshotInfo| info.tail.position.segment(length) >= first && is_within(info, extent);
         if opened.snapshot_info(listed).filter(serves).is_none() {
             continue;
         }
@@ -120,12 +108,8 @@ pub fn newest_snapshot(
 
 /// Returns whether the snapshot contains nothing after the requested end.
 fn is_within(info: &SnapshotInfo, extent: &Extent) -> bool {
-    extent
-        .until
-        .is_none_or(|until| info.tail.next_sequence <= until.saturating_add(1))
-        && extent
-            .until_time
-            .is_none_or(|until| Utc(info.tail.timestamp) <= until)
+    extent.until.is_none_or(|until| info.tail.next_sequence <= until.saturating_add(1))
+        && extent.until_time.is_none_or(|until| Utc(info.tail.timestamp) <= until)
 }
 
 pub fn from_snapshot(opened: &OpenedJournal, index: u64) -> Result<Begin, Unusable> {

@@ -47,9 +47,7 @@ impl EventSink for StreamHashes {
     }
 
     fn control(&mut self, control: &Control) {
-        if let Control::DayOpened { session_name, .. } | Control::DayRolled { session_name, .. } =
-            control
-        {
+        if let Control::DayOpened { session_name, .. } | Control::DayRolled { session_name, .. } = control {
             self.is_partial = false;
             self.sessions.clear();
             self.session_name = Some(*session_name);

@@ -93,10 +93,7 @@ fn parse_name(text: &str) -> Result<Name, String> {
     if !text.contains(':') {
         return text.parse().map(Name::Reference).map_err(|_| wrong());
     }
-    OrderKey::parse(text)
-        .map(Name::Key)
-        .or_else(|| of_user(text))
-        .ok_or_else(wrong)
+    OrderKey::parse(text).map(Name::Key).or_else(|| of_user(text)).ok_or_else(wrong)
 }
 
 /// `USER:NUMBER` or `USER:INDEX:NUMBER`.
@@ -120,8 +117,7 @@ pub fn run(arguments: &TraceArguments, out: &mut impl Write) -> Result<(), Failu
     let (replayed, search) = replay(&opened, &arguments.extent, search)?;
     let mut result = replayed.result(&arguments.extent);
     if search.too_many {
-        let message =
-            format!("more than {CHAINS_MAX} orders match: use a more specific identifier");
+        let message = format!("more than {CHAINS_MAX} orders match: use a more specific identifier");
         return Err(Failure::new(ExitCode::Usage, message));
     }
     let from = replayed.first_sequence;
@@ -148,10 +144,7 @@ pub fn run(arguments: &TraceArguments, out: &mut impl Write) -> Result<(), Failu
     };
     // A running node keeps appending. Stop where the search stopped.
     let last = replayed.machine.last_sequence().0;
-    let extent = Extent {
-        until: Some(last),
-        ..arguments.extent
-    };
+    let extent = Extent { until: Some(last), ..arguments.extent };
     replay(&opened, &extent, printer)?;
     result.map_err(Failure::from)
 }
@@ -210,20 +203,13 @@ impl EventSink for Search {
         self.entering = false;
         if let Some(order) = record.body::<EnterOrder>() {
             self.entering = true;
-            if self.named_by(
-                record,
-                order.user_ref_num.to_native(),
-                order.client_order_id,
-            ) {
+            if self.named_by(record, order.user_ref_num.to_native(), order.client_order_id) {
                 self.find(sequence.0);
             }
         } else if let Some(replace) = record.body::<ReplaceOrder>() {
             let original = key(record, replace.original_user_ref_num.to_native());
-            if self.named_by(
-                record,
-                replace.user_ref_num.to_native(),
-                replace.client_order_id,
-            ) && let Some(order) = self.ledger.get(&original)
+            if self.named_by(record, replace.user_ref_num.to_native(), replace.client_order_id)
+                && let Some(order) = self.ledger.get(&original)
             {
                 self.find(order.life);
             }
@@ -332,13 +318,7 @@ impl<W: Write> Printer<'_, W> {
         self.print_line(&text);
     }
 
-    fn print_event(
-        &mut self,
-        chain: u64,
-        to: &Delivery,
-        event: &Event<'_>,
-        order: Option<&LiveOrder>,
-    ) {
+    fn print_event(&mut self, chain: u64, to: &Delivery, event: &Event<'_>, order: Option<&LiveOrder>) {
         let timestamp = self.now.batch.map_or(0, |batch| batch.timestamp);
         let named = event_fields(event);
         let scale = order.map(|order| order.scale);
@@ -442,8 +422,7 @@ impl<W: Write> EventSink for Printer<'_, W> {
             }
             self.keys.insert(order.key, order.life);
             if let Event::Executed(e) = &event.plain() {
-                self.matches
-                    .insert((to.session.0, e.match_number.0), order.life);
+                self.matches.insert((to.session.0, e.match_number.0), order.life);
             }
             return self.print_event(order.life, to, &event, Some(order));
         }

@@ -83,9 +83,7 @@ pub fn run(arguments: &VerifyArguments, out: &mut impl Write) -> Result<(), Fail
     check.result(&log_end)?;
     if arguments.replay && check.replay_from > 0 {
         let from = check.replayed_sequence;
-        return Err(opened
-            .incomplete("the replay was verified only", from)
-            .into());
+        return Err(opened.incomplete("the replay was verified only", from).into());
     }
     Ok(())
 }
@@ -145,19 +143,13 @@ impl Check {
     }
 
     /// Checks a batch with valid checksums: the framing of its records, its kind and, with `--replay`, its effect.
-    fn examine(
-        &mut self,
-        batch: &BatchView<'_>,
-        segment: u64,
-        location: Option<&Location>,
-    ) -> Result<(), Failure> {
+    fn examine(&mut self, batch: &BatchView<'_>, segment: u64, location: Option<&Location>) -> Result<(), Failure> {
         self.batches += 1;
         self.records += u64::from(batch.header.record_count);
         self.bytes += batch.bytes().len() as u64;
         if let Some(message) = malformed(batch) {
             let header = &batch.header;
-            let finding =
-                Finding::damage("record", message).batch(header.index, header.first_sequence);
+            let finding = Finding::damage("record", message).batch(header.index, header.first_sequence);
             self.find(match location {
                 Some(location) => finding.at(segment, location.offset),
                 None => finding,
@@ -216,7 +208,8 @@ impl Check {
             return Err(Fatal::new(ExitCode::NewerFormat, message));
         }
         if self.diverged {
-            let message = "the replay diverges from a digest in the log: do not trade on this journal; keep it and report a bug";
+            let message =
+                "the replay diverges from a digest in the log: do not trade on this journal; keep it and report a bug";
             return Err(Fatal::new(ExitCode::Diverged, message));
         }
         match self.damage_count() {
@@ -228,13 +221,7 @@ impl Check {
         }
     }
 
-    fn print(
-        &self,
-        opened: &OpenedJournal,
-        log_end: &LogEnd,
-        json: bool,
-        out: &mut impl Write,
-    ) -> Result<(), Failure> {
+    fn print(&self, opened: &OpenedJournal, log_end: &LogEnd, json: bool, out: &mut impl Write) -> Result<(), Failure> {
         let elapsed = self.progress.finish();
         if json {
             let object = self.to_json(opened, log_end, elapsed.as_nanos() as u64);
@@ -244,17 +231,9 @@ impl Check {
         row(out, "journal", opened.directory.display())?;
         row(out, "outcome", log_end.outcome.meaning())?;
         row(out, "segments", self.segments)?;
-        row(
-            out,
-            "batches",
-            format!("{} (last index {})", self.batches, log_end.tail.index),
-        )?;
+        row(out, "batches", format!("{} (last index {})", self.batches, log_end.tail.index))?;
         let last = log_end.tail.next_sequence - 1;
-        row(
-            out,
-            "records",
-            format!("{} (last sequence {last})", self.records),
-        )?;
+        row(out, "records", format!("{} (last sequence {last})", self.records))?;
         if let Some(replayer) = &self.replayer {
             let compared = replayer.digests_compared;
             row(out, "digests compared", compared)?;
@@ -304,27 +283,15 @@ impl Visitor for Check {
     fn segment(&mut self, file: &SegmentFile) -> Result<(), Failure> {
         self.segments += 1;
         if file.length != file.expected_length {
-            let message = format!(
-                "the file is {} bytes long instead of {}",
-                file.length, file.expected_length
-            );
+            let message = format!("the file is {} bytes long instead of {}", file.length, file.expected_length);
             let finding = Finding::damage("segment_length", message).row("R12");
             self.find(finding.at(file.number, file.length.min(file.expected_length)));
         }
         let expected = self.meta.segment_header(file.number);
         match file.header {
             Ok(header) => {
-                let ours = (
-                    header.cluster_id,
-                    header.journal_id,
-                    header.number,
-                    header.data_length,
-                ) == (
-                    expected.cluster_id,
-                    expected.journal_id,
-                    expected.number,
-                    expected.data_length,
-                );
+                let ours = (header.cluster_id, header.journal_id, header.number, header.data_length)
+                    == (expected.cluster_id, expected.journal_id, expected.number, expected.data_length);
                 if !ours {
                     let message = format!(
                         "its header block belongs to segment {} of journal {}",
@@ -352,16 +319,9 @@ impl Visitor for Check {
     fn missing(&mut self, from: u64, to: u64) -> Result<(), Failure> {
         let message = match to - from {
             1 => format!("segment {from} is missing, but later ones exist"),
-            _ => format!(
-                "segments {from} to {} are missing, but later ones exist",
-                to - 1
-            ),
+            _ => format!("segments {from} to {} are missing, but later ones exist", to - 1),
         };
-        self.find(
-            Finding::damage("segment_missing", message)
-                .row("R10")
-                .segment(from),
-        );
+        self.find(Finding::damage("segment_missing", message).row("R10").segment(from));
         Ok(())
     }
 
@@ -369,12 +329,7 @@ impl Visitor for Check {
         self.examine(batch, location.segment, Some(location))
     }
 
-    fn not_zero(
-        &mut self,
-        location: &Location,
-        tail: &LogTail,
-        padding: bool,
-    ) -> Result<(), Failure> {
+    fn not_zero(&mut self, location: &Location, tail: &LogTail, padding: bool) -> Result<(), Failure> {
         let (kind, message) = if padding {
             ("padding", "padding after the batch's records is not zero")
         } else {
@@ -382,11 +337,7 @@ impl Visitor for Check {
         };
         let finding = Finding::note(kind, message).row("R19");
         let index = tail.index + u64::from(padding);
-        self.find(
-            finding
-                .at(location.segment, location.offset)
-                .batch(index, tail.next_sequence),
-        );
+        self.find(finding.at(location.segment, location.offset).batch(index, tail.next_sequence));
         Ok(())
     }
 
@@ -403,39 +354,25 @@ impl Visitor for Check {
 /// Describes a part of the log without valid batches in order.
 fn describe(found: &Break, torn: bool) -> Finding {
     let mut message = match found.reason {
-        EndReason::Zeros => {
-            "zeros where the next batch should be, and other bytes after them".to_owned()
-        }
+        EndReason::Zeros => "zeros where the next batch should be, and other bytes after them".to_owned(),
         reason => reason.to_string(),
     };
     if found.stale_batches > 0 {
         message += &format!("; {} complete batches of an older log", found.stale_batches);
     }
     message += &match found.resumed {
-        Some(header) => format!(
-            "; resumes with batch {}, sequence {}",
-            header.index, header.first_sequence
-        ),
+        Some(header) => format!("; resumes with batch {}, sequence {}", header.index, header.first_sequence),
         None => "; there is no valid batch after it".to_owned(),
     };
-    let finding = if torn {
-        Finding::note("remains", message)
-    } else {
-        Finding::damage("broken", message)
-    };
-    finding
-        .at(found.segment, found.offset.max(BLOCK_LENGTH))
-        .batch(found.tail.index + 1, found.tail.next_sequence)
+    let finding = if torn { Finding::note("remains", message) } else { Finding::damage("broken", message) };
+    finding.at(found.segment, found.offset.max(BLOCK_LENGTH)).batch(found.tail.index + 1, found.tail.next_sequence)
 }
 
 /// Describes a framing error in a batch's records, if there is one.
 fn malformed(batch: &BatchView<'_>) -> Option<String> {
     let header = &batch.header;
     if BatchKind::from_u8(header.kind).is_none() {
-        return Some(format!(
-            "unknown batch kind {}: use a newer binary",
-            header.kind
-        ));
+        return Some(format!("unknown batch kind {}: use a newer binary", header.kind));
     }
     let mut rest = batch.body();
     for number in 0..header.record_count {

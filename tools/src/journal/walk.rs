@@ -12,8 +12,8 @@ use lockstep_journal::reader::EndReason;
 use lockstep_journal::segment::{SegmentHeader, map_segment, segment_file_length};
 use lockstep_journal::storage::{Storage, StorageBytes, StorageError};
 use lockstep_journal::{
-    BATCH_ALIGNMENT, BATCH_HEADER_LENGTH, BLOCK_LENGTH, BatchError, BatchHeader, BatchView,
-    HeaderBlockError, LogPosition, LogTail,
+    BATCH_ALIGNMENT, BATCH_HEADER_LENGTH, BLOCK_LENGTH, BatchError, BatchHeader, BatchView, HeaderBlockError,
+    LogPosition, LogTail,
 };
 use lockstep_pipeline::journal::storage_code;
 
@@ -29,11 +29,7 @@ pub struct Location {
 
 impl Location {
     /// Placeholder for a batch that is only in the log buffer.
-    pub const IN_LOG_BUFFER: Self = Self {
-        segment: 0,
-        offset: 0,
-        after_break: false,
-    };
+    pub const IN_LOG_BUFFER: Self = Self { segment: 0, offset: 0, after_break: false };
 }
 
 /// A part of the log without valid batches in order.
@@ -77,12 +73,7 @@ pub trait Visitor {
     fn batch(&mut self, batch: &BatchView<'_>, location: &Location) -> Result<(), Failure>;
     /// Reports non-zero bytes outside the log: in a batch's padding, or in the gap before the next
     /// segment.
-    fn not_zero(
-        &mut self,
-        _place: &Location,
-        _tail: &LogTail,
-        _padding: bool,
-    ) -> Result<(), Failure> {
+    fn not_zero(&mut self, _place: &Location, _tail: &LogTail, _padding: bool) -> Result<(), Failure> {
         Ok(())
     }
     fn broken(&mut self, _: &Break) -> Result<(), Failure> {
@@ -138,10 +129,7 @@ pub fn walk(
         expected = number + 1;
     }
     walk.close(None, visitor)?;
-    Ok(WalkEnd {
-        tail: walk.tail,
-        intact_tail: walk.first_break.unwrap_or(walk.tail),
-    })
+    Ok(WalkEnd { tail: walk.tail, intact_tail: walk.first_break.unwrap_or(walk.tail) })
 }
 
 struct Walk<'a, S> {
@@ -178,10 +166,7 @@ impl<S: Storage> Walk<'_, S> {
         if first >= self.until {
             return Ok(());
         }
-        self.verified = self
-            .ahead
-            .as_ref()
-            .map_or_else(VerifiedOffsets::new, |ahead| ahead.take(number));
+        self.verified = self.ahead.as_ref().map_or_else(VerifiedOffsets::new, |ahead| ahead.take(number));
         let mapped = self.map(number)?;
         let bytes = mapped.as_deref().unwrap_or_default();
         visitor.segment(&SegmentFile {
@@ -190,9 +175,7 @@ impl<S: Storage> Walk<'_, S> {
             expected_length: segment_file_length(self.meta.segment_data_length),
             header: SegmentHeader::decode(bytes),
         })?;
-        let end = bytes
-            .len()
-            .min(BLOCK_LENGTH as usize + self.meta.segment_data_length as usize);
+        let end = bytes.len().min(BLOCK_LENGTH as usize + self.meta.segment_data_length as usize);
         let data = bytes.get(BLOCK_LENGTH as usize..end).unwrap_or_default();
         let used = self.data(number, first, data, visitor)?;
         visitor.segment_end(number, BLOCK_LENGTH + used as u64)
@@ -218,11 +201,8 @@ impl<S: Storage> Walk<'_, S> {
         while at < data.len() && first.plus(at as u64) < self.until && visitor.wants_more() {
             let position = first.plus(at as u64);
             let rest = &data[at..];
-            let location = Location {
-                segment: number,
-                offset: BLOCK_LENGTH + at as u64,
-                after_break: self.first_break.is_some(),
-            };
+            let location =
+                Location { segment: number, offset: BLOCK_LENGTH + at as u64, after_break: self.first_break.is_some() };
             match self.probe(rest, position, at) {
                 Found::Batch(batch) => {
                     self.take(&batch, location, visitor)?;
@@ -230,9 +210,7 @@ impl<S: Storage> Walk<'_, S> {
                     used = at;
                 }
                 Found::Zeros | Found::Unfinished => break,
-                Found::Other(_)
-                    if at != 0 && self.open.is_none() && self.continues_at(number + 1)? =>
-                {
+                Found::Other(_) if at != 0 && self.open.is_none() && self.continues_at(number + 1)? => {
                     visitor.not_zero(&location, &self.tail, false)?;
                     break;
                 }
@@ -245,12 +223,7 @@ impl<S: Storage> Walk<'_, S> {
         Ok(used)
     }
 
-    fn take(
-        &mut self,
-        batch: &BatchView<'_>,
-        location: Location,
-        visitor: &mut impl Visitor,
-    ) -> Result<(), Failure> {
+    fn take(&mut self, batch: &BatchView<'_>, location: Location, visitor: &mut impl Visitor) -> Result<(), Failure> {
         self.adopt = false;
         self.close(Some(batch.header), visitor)?;
         let padding = &batch.bytes()[BATCH_HEADER_LENGTH + batch.header.body_length as usize..];
@@ -307,15 +280,10 @@ impl<S: Storage> Walk<'_, S> {
     fn continues_at(&self, number: u64) -> Result<bool, Failure> {
         let first = LogPosition(number * self.meta.segment_data_length);
         let bytes = self.map(number)?;
-        let data = bytes
-            .as_deref()
-            .and_then(|bytes| bytes.get(BLOCK_LENGTH as usize..));
+        let data = bytes.as_deref().and_then(|bytes| bytes.get(BLOCK_LENGTH as usize..));
         Ok(data.is_some_and(|data| {
-            BatchView::verified(data, first).is_ok_and(|view| {
-                view.header
-                    .follows(&self.tail, self.meta.cluster_id)
-                    .is_ok()
-            })
+            BatchView::verified(data, first)
+                .is_ok_and(|view| view.header.follows(&self.tail, self.meta.cluster_id).is_ok())
         }))
     }
 
@@ -335,19 +303,11 @@ impl<S: Storage> Walk<'_, S> {
 
     /// Handles a missing segment: the walk continues at the next complete batch.
     fn jump(&mut self, segment: u64) {
-        let location = Location {
-            segment,
-            offset: 0,
-            after_break: true,
-        };
+        let location = Location { segment, offset: 0, after_break: true };
         self.break_at(location, EndReason::NoSegment);
     }
 
-    fn close(
-        &mut self,
-        resumed: Option<BatchHeader>,
-        visitor: &mut impl Visitor,
-    ) -> Result<(), Failure> {
+    fn close(&mut self, resumed: Option<BatchHeader>, visitor: &mut impl Visitor) -> Result<(), Failure> {
         match self.open.take() {
             Some(open) => visitor.broken(&Break { resumed, ..open }),
             None => Ok(()),
@@ -382,8 +342,6 @@ impl<S: Storage> Walk<'_, S> {
 /// Returns whether every byte is zero. It must be fast, because it reads whole segments.
 pub fn is_zero(bytes: &[u8]) -> bool {
     let mut chunks = bytes.chunks_exact(64);
-    chunks
-        .by_ref()
-        .all(|chunk| chunk.iter().fold(0, |sum, byte| sum | byte) == 0)
+    chunks.by_ref().all(|chunk| chunk.iter().fold(0, |sum, byte| sum | byte) == 0)
         && chunks.remainder().iter().all(|byte| *byte == 0)
 }

@@ -45,27 +45,15 @@ impl Listener for Inbox {
 impl Link {
     /// Begins to connect. `addresses` is not empty.
     pub fn new(login: Login, addresses: &[SocketAddr], timeout: Duration) -> Result<Self, Fatal> {
-        let limits = Limits {
-            connections_max: 4,
-            ..Limits::default()
-        };
+        let limits = Limits { connections_max: 4, ..Limits::default() };
         let driver = AnyDriver::new(DriverKind::Epoll, &limits);
         let driver = driver.map_err(|e| Fatal::new(ExitCode::Setup, format!("order: {e}")))?;
         let mut client = Client::new(driver, Clock::start());
         client.add(login);
         client.follow_leader(addresses);
-        let unreachable = |e| {
-            Fatal::new(
-                ExitCode::NotRunning,
-                format!("order: {}: {e}", addresses[0]),
-            )
-        };
+        let unreachable = |e| Fatal::new(ExitCode::NotRunning, format!("order: {}: {e}", addresses[0]));
         client.connect(SESSION, addresses[0]).map_err(unreachable)?;
-        Ok(Self {
-            client,
-            inbox: Inbox::default(),
-            deadline: Instant::now() + timeout,
-        })
+        Ok(Self { client, inbox: Inbox::default(), deadline: Instant::now() + timeout })
     }
 
     /// Sends the requests, again after each new login, and passes responses to `is_last` until it
@@ -114,29 +102,18 @@ impl Link {
 
     fn failure(&self) -> Fatal {
         let (code, what) = match self.inbox.end {
-            Some(SessionEnd::LoginRejected(b'A')) => (
-                ExitCode::NotPermitted,
-                "wrong user or password, or too many logins".into(),
-            ),
-            Some(SessionEnd::LoginRejected(_)) => (
-                ExitCode::CheckFailed,
-                "login rejected: no trading day is open, or no node leads".into(),
-            ),
-            Some(SessionEnd::EndOfSession) => (
-                ExitCode::CheckFailed,
-                "the day has closed, or another connection has logged in as this user".into(),
-            ),
-            Some(SessionEnd::ConnectFailed(why)) => {
-                (ExitCode::NotRunning, format!("cannot connect: {why}"))
+            Some(SessionEnd::LoginRejected(b'A')) => {
+                (ExitCode::NotPermitted, "wrong user or password, or too many logins".into())
             }
-            Some(why) => (
-                ExitCode::NotRunning,
-                format!("the connection has ended: {why:?}"),
-            ),
-            None => (
-                ExitCode::NotRunning,
-                "no response from a leader within --timeout".into(),
-            ),
+            Some(SessionEnd::LoginRejected(_)) => {
+                (ExitCode::CheckFailed, "login rejected: no trading day is open, or no node leads".into())
+            }
+            Some(SessionEnd::EndOfSession) => {
+                (ExitCode::CheckFailed, "the day has closed, or another connection has logged in as this user".into())
+            }
+            Some(SessionEnd::ConnectFailed(why)) => (ExitCode::NotRunning, format!("cannot connect: {why}")),
+            Some(why) => (ExitCode::NotRunning, format!("the connection has ended: {why:?}")),
+            None => (ExitCode::NotRunning, "no response from a leader within --timeout".into()),
         };
         let address = self.client.leader().map(|address| format!("{address}: "));
         Fatal::new(code, address.unwrap_or_default() + &what)

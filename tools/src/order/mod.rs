@@ -37,12 +37,7 @@ pub struct OrderArguments {
     #[arg(long, value_name = "USER")]
     user: String,
     /// OUCH address of the venue, or of any nodes of a cluster, separated by commas [default: from the configuration]
-    #[arg(
-        long = "address",
-        value_name = "ADDRESS",
-        value_delimiter = ',',
-        global = true
-    )]
+    #[arg(long = "address", value_name = "ADDRESS", value_delimiter = ',', global = true)]
     addresses: Vec<String>,
     /// Print the replies as JSON
     #[arg(long, global = true)]
@@ -127,20 +122,15 @@ fn execute(arguments: &OrderArguments, link: &mut Link) -> Result<(), Fatal> {
         Request::Sell(order) => prepare_order(b'S', order, link),
         Request::Cancel { number } => prepare_cancel(*number, link),
     };
-    let Prepared {
-        terms,
-        user_ref,
-        message,
-    } = prepared
-        .map_err(|why| Fatal::new(why.code, format!("{}; nothing was sent", why.message)))?;
+    let Prepared { terms, user_ref, message } =
+        prepared.map_err(|why| Fatal::new(why.code, format!("{}; nothing was sent", why.message)))?;
     let barrier = query(OptionTag::USER_REF_IDX, &[BARRIER_CHANNEL]);
     let mut replies = Vec::new();
     let sent = link.exchange(&[message, barrier], |response| {
         replies.extend(Reply::of(response, user_ref, &terms));
         is_response_on(BARRIER_CHANNEL, response)
     });
-    reply::print(&replies, user_ref, &terms, arguments.json)
-        .map_err(|why| unknown(user_ref, &why))?;
+    reply::print(&replies, user_ref, &terms, arguments.json).map_err(|why| unknown(user_ref, &why))?;
     let is_cancel = matches!(arguments.request, Request::Cancel { .. });
     for reply in &replies {
         match reply {
@@ -175,9 +165,7 @@ fn prepare_order(side: u8, order: &NewOrder, link: &mut Link) -> Result<Prepared
         side,
         quantity: terms.quantity_units(order.quantity)?,
         symbol: terms.symbol(),
-        price: order
-            .price
-            .map_or(Ok(Price::MARKET), |price| terms.price_units(price))?,
+        price: order.price.map_or(Ok(Price::MARKET), |price| terms.price_units(price))?,
         time_in_force: order.good_till.map_or(order.time_in_force as u8, |_| b'6'),
         display: b'Y',
         capacity: b'P',
@@ -186,11 +174,7 @@ fn prepare_order(side: u8, order: &NewOrder, link: &mut Link) -> Result<Prepared
         client_order_id: *b"lockstep order",
     };
     let message = encoded(|out| message.encode(options.appendage(), out));
-    Ok(Prepared {
-        terms,
-        user_ref,
-        message,
-    })
+    Ok(Prepared { terms, user_ref, message })
 }
 
 /// Finds the order among the session's open ones, because only its instrument gives the scale of the replies.
@@ -216,11 +200,7 @@ fn prepare_cancel(user_ref: u32, link: &mut Link) -> Result<Prepared, Fatal> {
     })?;
     let (terms, _) = ask_terms(String::from_utf8_lossy(&symbol).trim_end(), link)?;
     let message = encoded(|out| encode_cancel(user_ref, 0, out));
-    Ok(Prepared {
-        terms,
-        user_ref,
-        message,
-    })
+    Ok(Prepared { terms, user_ref, message })
 }
 
 /// Returns an instrument's terms and the next UserRefNum.
@@ -269,40 +249,24 @@ fn login(user: &str) -> Result<Login, Fatal> {
         Ok(text) => Password::new(&text).map_err(password::invalid)?,
         Err(_) => password::read()?,
     };
-    Ok(Login {
-        user,
-        password,
-        session: CURRENT_SESSION,
-        number: 0,
-    })
+    Ok(Login { user, password, session: CURRENT_SESSION, number: 0 })
 }
 
 /// The addresses that resolve. One node of a cluster is enough, because it names the leader.
 fn addresses(arguments: &OrderArguments) -> Result<Vec<SocketAddr>, Fatal> {
     let mut names = arguments.addresses.clone();
     if names.is_empty() {
-        let config = arguments.config.load().map_err(|why| {
-            Fatal::new(
-                why.code,
-                format!("{}; or give --address", why.message.trim_end()),
-            )
-        })?;
+        let config = arguments
+            .config
+            .load()
+            .map_err(|why| Fatal::new(why.code, format!("{}; or give --address", why.message.trim_end())))?;
         names.push(config.network.listen.to_string());
-        names.extend(
-            config
-                .cluster
-                .nodes
-                .iter()
-                .map(|node| node.clients.to_string()),
-        );
+        names.extend(config.cluster.nodes.iter().map(|node| node.clients.to_string()));
     }
     let resolve = |name: &String| name.to_socket_addrs().ok()?.min_by_key(SocketAddr::is_ipv6);
     let addresses: Vec<_> = names.iter().filter_map(resolve).collect();
     if addresses.is_empty() {
-        return Err(usage(format!(
-            "cannot resolve {}: an address is HOST:PORT",
-            names.join(", ")
-        )));
+        return Err(usage(format!("cannot resolve {}: an address is HOST:PORT", names.join(", "))));
     }
     Ok(addresses)
 }

@@ -65,9 +65,7 @@ impl Reply {
                 (it.user_ref_num(), executed)
             }
             Outbound::Canceled(it) => (it.user_ref_num(), canceled(it.quantity(), it.reason())),
-            Outbound::SelfMatchCanceled(it) => {
-                (it.user_ref_num(), canceled(it.decrement(), it.reason()))
-            }
+            Outbound::SelfMatchCanceled(it) => (it.user_ref_num(), canceled(it.decrement(), it.reason())),
             Outbound::Rejected(it) => {
                 let (code, reason) = (it.reason(), reject_reason(it.reason()));
                 (it.user_ref_num(), Self::Rejected { code, reason })
@@ -79,28 +77,16 @@ impl Reply {
 
     fn words(&self, symbol: &str) -> String {
         match self {
-            Self::Accepted {
-                side,
-                quantity,
-                price,
-                time_in_force,
-                order_reference,
-            } => {
+            Self::Accepted { side, quantity, price, time_in_force, order_reference } => {
                 let price = price.as_deref().unwrap_or("market");
                 format!(
                     "accepted: {side} {quantity} {symbol} at {price}, {time_in_force}, order reference {order_reference}"
                 )
             }
-            Self::Executed {
-                quantity,
-                price,
-                match_number,
-            } => {
+            Self::Executed { quantity, price, match_number } => {
                 format!("executed: {quantity} {symbol} at {price}, match number {match_number}")
             }
-            Self::Canceled {
-                quantity, reason, ..
-            } => format!("cancelled: {quantity} {symbol}, {reason}"),
+            Self::Canceled { quantity, reason, .. } => format!("cancelled: {quantity} {symbol}, {reason}"),
             Self::Rejected { code, reason } => format!("rejected: {reason} (0x{code:02X})"),
         }
     }
@@ -156,12 +142,8 @@ fn reject_reason(code: u16) -> String {
     match RejectReason::ALL.iter().find(|it| **it as u16 == code) {
         None => "unknown reason".into(),
         Some(RejectReason::DestinationClosed) => "the instrument is closed or has expired".into(),
-        Some(RejectReason::InvalidPrice) => {
-            "the price is off the tick table or beyond a collar".into()
-        }
-        Some(RejectReason::Stale) => {
-            "the gateway held it for too long, as during a failover".into()
-        }
+        Some(RejectReason::InvalidPrice) => "the price is off the tick table or beyond a collar".into(),
+        Some(RejectReason::Stale) => "the gateway held it for too long, as during a failover".into(),
         Some(RejectReason::CancelOnly) => "the venue is in a cancel-only window".into(),
         Some(RejectReason::Other) => {
             "order entry is disabled, the expiry time has passed, or a capacity is exhausted".into()

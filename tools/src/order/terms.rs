@@ -41,12 +41,7 @@ impl Terms {
 
     /// A limit price. It is never one of the values that mean a market order.
     pub fn price_units(&self, price: Decimal) -> Result<Price, Fatal> {
-        let TradingTerms {
-            tick_size,
-            price_min,
-            price_max,
-            ..
-        } = self.message;
+        let TradingTerms { tick_size, price_min, price_max, .. } = self.message;
         let units = price.to_price(self.scale).ok().map(Price).filter(|units| {
             (price_min..=price_max).contains(units)
                 && units.0.checked_rem(tick_size.into()) == Some(0)
@@ -57,23 +52,17 @@ impl Terms {
     }
 
     pub fn quantity_units(&self, quantity: Decimal) -> Result<u32, Fatal> {
-        let TradingTerms {
-            lot_size,
-            quantity_max,
-            ..
-        } = self.message;
+        let TradingTerms { lot_size, quantity_max, .. } = self.message;
         let units = quantity.to_quantity::<u32>(self.scale).ok();
-        let units = units
-            .filter(|units| (1..=quantity_max).contains(units) && units.is_multiple_of(lot_size));
+        let units = units.filter(|units| (1..=quantity_max).contains(units) && units.is_multiple_of(lot_size));
         let limits = [lot_size, lot_size, quantity_max].map(|it| self.quantity(it));
         units.ok_or_else(|| self.invalid("quantity", quantity, limits))
     }
 
     fn invalid(&self, field: &str, value: Decimal, [step, min, max]: [Decimal; 3]) -> Fatal {
         let symbol = self.symbol_text();
-        let message = format!(
-            "{field} {value} is not valid for {symbol}: use a multiple of {step} from {min} to {max}"
-        );
+        let message =
+            format!("{field} {value} is not valid for {symbol}: use a multiple of {step} from {min} to {max}");
         Fatal::new(ExitCode::Usage, message)
     }
 }
@@ -105,9 +94,7 @@ mod tests {
         let quantity = |text: &str| terms.quantity_units(text.parse().unwrap());
         assert_eq!(quantity("10").unwrap(), 100);
         for refused in ["0", "-0.2", "0.1", "0.25", "10.2"] {
-            let expected = format!(
-                "quantity {refused} is not valid for POWER: use a multiple of 0.2 from 0.2 to 10"
-            );
+            let expected = format!("quantity {refused} is not valid for POWER: use a multiple of 0.2 from 0.2 to 10");
             assert_eq!(quantity(refused).unwrap_err().message, expected);
         }
     }

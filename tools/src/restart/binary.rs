@@ -36,10 +36,7 @@ pub struct Binary {
 impl Binary {
     /// The binary of this process, even if its file was replaced or removed.
     pub fn running() -> io::Result<Self> {
-        Ok(Self {
-            file: File::open("/proc/self/exe")?,
-            path: std::env::args_os().next().unwrap_or_default().into(),
-        })
+        Ok(Self { file: File::open("/proc/self/exe")?, path: std::env::args_os().next().unwrap_or_default().into() })
     }
 
     /// Opens a binary that no user can replace but root and, unless `is_privileged`, the user of this process.
@@ -53,10 +50,7 @@ impl Binary {
         if !fs::metadata(path).map_err(failed)?.is_file() {
             return Err(format!("{} is not a regular file", shown(path)));
         }
-        Ok(Self {
-            file: File::open(path).map_err(failed)?,
-            path: path.to_owned(),
-        })
+        Ok(Self { file: File::open(path).map_err(failed)?, path: path.to_owned() })
     }
 
     /// Its SHA-256 in hexadecimal, which must be `expected` if that is given.
@@ -74,11 +68,7 @@ impl Binary {
         }
         let found = hex::encode(hash.finalize());
         match expected.filter(|expected| !expected.eq_ignore_ascii_case(&found)) {
-            Some(expected) => Err(format!(
-                "{} has the SHA-256 {found}, not {}",
-                shown(&self.path),
-                escaped(expected)
-            )),
+            Some(expected) => Err(format!("{} has the SHA-256 {found}, not {}", shown(&self.path), escaped(expected))),
             None => Ok(found),
         }
     }
@@ -100,22 +90,15 @@ impl Binary {
         let cannot_run = |error: io::Error| format!("cannot execute {name}: {error}");
         let (status, version) = run(&["--version".as_ref()], true).map_err(cannot_run)?;
         if !status.success() {
-            return Err(format!(
-                "{name} is damaged or not a Lockstep binary: its --version failed ({status})"
-            ));
+            return Err(format!("{name} is damaged or not a Lockstep binary: its --version failed ({status})"));
         }
         if !version.starts_with("lockstep ") {
-            return Err(format!(
-                "{name} is not a Lockstep binary: its --version prints \"{version}\""
-            ));
+            return Err(format!("{name} is not a Lockstep binary: its --version prints \"{version}\""));
         }
-        let [serve, check, flag] =
-            ["serve", "--check-config", "--config"].map(std::ffi::OsStr::new);
+        let [serve, check, flag] = ["serve", "--check-config", "--config"].map(std::ffi::OsStr::new);
         match run(&[serve, check, flag, config.as_os_str()], false).map_err(cannot_run)? {
             (status, _) if status.success() => Ok(version),
-            (status, why) if why.is_empty() => {
-                Err(format!("{name}: its --check-config failed ({status})"))
-            }
+            (status, why) if why.is_empty() => Err(format!("{name}: its --check-config failed ({status})")),
             (_, why) => Err(format!("{name} refuses the configuration: {why}")),
         }
     }
@@ -154,8 +137,8 @@ fn check_path(path: &Path, user: u32, links_left: &mut u32) -> Result<(), String
             return Err(untrusted("is in a directory that others can write to"));
         }
         if found.is_symlink() {
-            *links_left = (links_left.checked_sub(1))
-                .ok_or_else(|| format!("{name}: too many levels of symbolic links"))?;
+            *links_left =
+                (links_left.checked_sub(1)).ok_or_else(|| format!("{name}: too many levels of symbolic links"))?;
             let target = step.with_file_name(fs::read_link(step).map_err(failed)?);
             check_path(&target, user, links_left)?;
         }
@@ -169,11 +152,7 @@ fn check_path(path: &Path, user: u32, links_left: &mut u32) -> Result<(), String
 }
 
 /// Runs a command. Returns its exit status, and the start of its output on one line: standard output or standard error.
-fn output(
-    mut command: Command,
-    is_stdout: bool,
-    timeout: Duration,
-) -> io::Result<(ExitStatus, String)> {
+fn output(mut command: Command, is_stdout: bool, timeout: Duration) -> io::Result<(ExitStatus, String)> {
     let (mut reader, writer) = UnixStream::pair()?;
     reader.set_nonblocking(true)?;
     let (kept, ignored) = (Stdio::from(OwnedFd::from(writer)), Stdio::null());
@@ -214,12 +193,7 @@ mod tests {
         let at = |name: &str| temporary.path().join(name);
         let chmod = |name, mode| fs::set_permissions(at(name), fs::Permissions::from_mode(mode));
         chmod("", 0o755).unwrap();
-        for (directory, mode) in [
-            ("own", 0o755),
-            ("group", 0o775),
-            ("tmp", 0o1777),
-            ("tmp/own", 0o755),
-        ] {
+        for (directory, mode) in [("own", 0o755), ("group", 0o775), ("tmp", 0o1777), ("tmp/own", 0o755)] {
             fs::create_dir(at(directory)).unwrap();
             chmod(directory, mode).unwrap();
             let file = at(directory).join("bin");

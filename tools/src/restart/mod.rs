@@ -57,12 +57,7 @@ impl Launch {
         if thread::name().is_ok_and(|name| name.as_c_str() == binary::PROCESS_NAME) {
             let _ = thread::set_name(c"lockstep");
         }
-        Self {
-            config,
-            accepts_clock,
-            ends_with_parent,
-            cores: thread::sched_getaffinity(None).ok(),
-        }
+        Self { config, accepts_clock, ends_with_parent, cores: thread::sched_getaffinity(None).ok() }
     }
 
     /// Supervises a restart, if this process was executed for that. `None`: it is to be a node.
@@ -89,10 +84,7 @@ impl Launch {
         } else {
             thread::capability_is_in_ambient_set(CapabilitySet::NET_ADMIN).unwrap_or(false)
         };
-        let is_needed = config.network.bypass != BypassChoice::Off
-            && is_lost
-            && can_restart
-            && !is_supervised();
+        let is_needed = config.network.bypass != BypassChoice::Off && is_lost && can_restart && !is_supervised();
         is_needed.then(|| {
             self.install_signals()?;
             supervisor::start(self, &socket)
@@ -131,9 +123,7 @@ impl Launch {
         }
         let command = binary.and_then(|binary| self.serve(&binary, self.ends_with_parent));
         let error = match command {
-            Ok(mut command) => command
-                .envs(supervises.then_some((RESTART_VARIABLE, "1")))
-                .exec(),
+            Ok(mut command) => command.envs(supervises.then_some((RESTART_VARIABLE, "1"))).exec(),
             Err(error) => error,
         };
         setup_fatal("restart: cannot execute the binary that ran last")(error)

@@ -29,10 +29,7 @@ pub fn read(data: &Path) -> io::Result<RestartView> {
 
 /// Replaces the file atomically. A power loss may undo that, and the restart then counts as interrupted.
 pub fn write(data: &Path, restart: &RestartView) -> io::Result<()> {
-    let record = Record {
-        format: FORMAT,
-        restart: restart.clone(),
-    };
+    let record = Record { format: FORMAT, restart: restart.clone() };
     let temporary = data.join(NAME).with_extension("new");
     let _ = fs::remove_file(&temporary);
     File::create_new(&temporary)?.write_all(&serde_json::to_vec(&record)?)?;

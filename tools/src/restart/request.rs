@@ -6,8 +6,7 @@ use super::binary::{Binary, shown};
 use super::{CANDIDATE_VARIABLE, PRIVILEGED, SUPERVISOR_VARIABLE, record};
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{
-    Command, Reply, RestartNode, RestartState, RestartStatus, RestartView, ReturnRestartTurn,
-    TakeRestartTurn,
+    Command, Reply, RestartNode, RestartState, RestartStatus, RestartView, ReturnRestartTurn, TakeRestartTurn,
 };
 use lockstep_api::config::Config;
 use lockstep_control::admin::Restarter;
@@ -62,8 +61,7 @@ impl Restarter for NodeRestarter {
             probation_ms: request.probation_ms,
         };
         let (request, begun) = (request.clone(), restart.clone());
-        self.spawn(move |this| this.run(&request, begun))
-            .map_err(|error| format!("cannot start a thread: {error}"))?;
+        self.spawn(move |this| this.run(&request, begun)).map_err(|error| format!("cannot start a thread: {error}"))?;
         Ok(last.insert(restart).clone())
     }
 
@@ -78,9 +76,7 @@ impl NodeRestarter {
         let data = &config.data.directory;
         let last = record::read(data).inspect_err(|error| {
             if error.kind() != io::ErrorKind::NotFound {
-                event_log::print(&format!(
-                    "warning: cannot read the record of the last restart: {error}"
-                ));
+                event_log::print(&format!("warning: cannot read the record of the last restart: {error}"));
             }
         });
         Arc::new_cyclic(|this| Self {
@@ -98,9 +94,8 @@ impl NodeRestarter {
     /// Call it when the node has started. Concludes the restart that has led to this start, if any.
     pub fn attach(&self, main_thread: Waker) -> io::Result<()> {
         let _ = self.main_thread.set(main_thread);
-        let is_earlier = |it: &RestartView| {
-            matches!(it.state, RestartState::Starting | RestartState::RollingBack) && !self.is_due()
-        };
+        let is_earlier =
+            |it: &RestartView| matches!(it.state, RestartState::Starting | RestartState::RollingBack) && !self.is_due();
         match self.last().filter(is_earlier) {
             Some(restart) => self.spawn(move |this| this.conclude(restart)),
             None => Ok(()),
@@ -123,10 +118,7 @@ impl NodeRestarter {
     }
 
     fn publish(&self, restart: RestartView) {
-        event_log::print(&format!(
-            "restart: {}",
-            crate::admin::table::restart(&restart)
-        ));
+        event_log::print(&format!("restart: {}", crate::admin::table::restart(&restart)));
         *self.lock() = Some(restart);
     }
 
@@ -139,23 +131,20 @@ impl NodeRestarter {
                 let _ = record::write(&self.data, &restart);
             }
         }
-        self.is_due
-            .store(restart.state == RestartState::Starting, Ordering::SeqCst);
+        self.is_due.store(restart.state == RestartState::Starting, Ordering::SeqCst);
         self.publish(restart);
         self.main_thread.get().into_iter().for_each(Waker::wake);
     }
 
     /// The turn comes last, so that the node stops as soon as it is granted.
     fn prepare(&self, request: &RestartNode, restart: &mut RestartView) -> Result<(), String> {
-        let is_privileged =
-            std::env::var_os(SUPERVISOR_VARIABLE).is_some_and(|it| it == PRIVILEGED);
+        let is_privileged = std::env::var_os(SUPERVISOR_VARIABLE).is_some_and(|it| it == PRIVILEGED);
         let binary = Binary::open(request.binary.as_ref(), is_privileged)?;
         restart.sha256 = Some(binary.verify(request.sha256.as_deref())?);
         restart.version = Some(binary.check(&self.config)?);
         let previous = self.check_way_back();
-        restart.previous_version = Some(
-            previous.map_err(|why| format!("the running binary could not start again: {why}"))?,
-        );
+        restart.previous_version =
+            Some(previous.map_err(|why| format!("the running binary could not start again: {why}"))?);
         let mut turn = TakeRestartTurn {
             node: self.node,
             lease_ms: request.lease_ms(),
@@ -181,11 +170,11 @@ impl NodeRestarter {
         let version = running.check(&self.config)?;
         let config = Config::load(&self.config).map_err(|fatal| fatal.message)?;
         let data = &config.data.directory;
-        if !config.admin.enabled
-            || *data != self.data
-            || config.admin.socket_path(data) != self.socket
-        {
-            return Err("data.directory or the admin socket has changed in the configuration; stop and start the node for that".to_owned());
+        if !config.admin.enabled || *data != self.data || config.admin.socket_path(data) != self.socket {
+            return Err(
+                "data.directory or the admin socket has changed in the configuration; stop and start the node for that"
+                    .to_owned(),
+            );
         }
         Ok(version)
     }
@@ -221,9 +210,7 @@ impl NodeRestarter {
         }
         let turn = Command::ReturnRestartTurn(ReturnRestartTurn { node: self.node });
         if let Err(why) = self.send_until_accepted(&turn) {
-            event_log::print(&format!(
-                "warning: restart: cannot return the turn, which will expire: {why}"
-            ));
+            event_log::print(&format!("warning: restart: cannot return the turn, which will expire: {why}"));
         }
         self.publish(restart);
     }
@@ -236,8 +223,5 @@ fn send(socket: &Path, command: Command) -> Result<Reply, ClientError> {
 /// Whether the node at this admin socket has recovered and rejoined its cluster.
 pub(super) fn is_ready(socket: &Path) -> bool {
     let reply = send(socket, Command::ShowRestart);
-    matches!(
-        reply,
-        Ok(Reply::RestartStatus(RestartStatus { ready: true, .. }))
-    )
+    matches!(reply, Ok(Reply::RestartStatus(RestartStatus { ready: true, .. })))
 }

@@ -8,8 +8,7 @@
 use super::binary::Binary;
 use super::request::{POLL_INTERVAL, is_ready};
 use super::{
-    CANDIDATE_VARIABLE, FAILURE_PREFIX, Launch, PRIVILEGED, RESTART_EXIT_CODE, SUPERVISOR_VARIABLE,
-    record, setup_fatal,
+    CANDIDATE_VARIABLE, FAILURE_PREFIX, Launch, PRIVILEGED, RESTART_EXIT_CODE, SUPERVISOR_VARIABLE, record, setup_fatal,
 };
 use crate::output::print_error;
 use lockstep_api::admin::protocol::{RestartState, RestartView};
@@ -42,9 +41,7 @@ const NOTIFICATIONS_MAX: usize = 1024;
 pub fn start(launch: &Launch, admin_socket: &Path) -> Result<(), Fatal> {
     let binary = Binary::running();
     let child = binary.and_then(|binary| Child::spawn(launch, binary, admin_socket, false));
-    child
-        .map_err(setup_fatal("cannot start the node's process"))?
-        .supervise(launch)
+    child.map_err(setup_fatal("cannot start the node's process"))?.supervise(launch)
 }
 
 /// Starts the binary in the record, and supervises it if it passes its probation. Otherwise this process becomes the node again.
@@ -52,9 +49,7 @@ pub fn restart(launch: &Launch, data: &Path, admin_socket: &Path) -> Result<(), 
     let mut restart = match record::read(data) {
         Ok(restart) => restart,
         Err(error) => {
-            print_error(format_args!(
-                "lockstep: restart: cannot read its record: {error}"
-            ));
+            print_error(format_args!("lockstep: restart: cannot read its record: {error}"));
             return Err(launch.execute(Binary::running(), false));
         }
     };
@@ -78,24 +73,17 @@ pub fn restart(launch: &Launch, data: &Path, admin_socket: &Path) -> Result<(), 
 }
 
 /// The path is checked again: a node that has been compromised must not obtain this process's capabilities.
-fn spawn_candidate(
-    launch: &Launch,
-    restart: &RestartView,
-    admin_socket: &Path,
-) -> Result<Child, String> {
+fn spawn_candidate(launch: &Launch, restart: &RestartView, admin_socket: &Path) -> Result<Child, String> {
     let binary = Binary::open(restart.binary.as_ref(), is_privileged())?;
     binary.verify(restart.sha256.as_deref())?;
-    Child::spawn(launch, binary, admin_socket, true)
-        .map_err(|error| format!("cannot execute it: {error}"))
+    Child::spawn(launch, binary, admin_socket, true).map_err(|error| format!("cannot execute it: {error}"))
 }
 
 /// Whether a child inherits a capability that the node drops.
 fn is_privileged() -> bool {
     use rustix::thread::{CapabilitySet, capability_is_in_ambient_set};
     let is_inherited = |capability| capability_is_in_ambient_set(capability).unwrap_or(false);
-    [CapabilitySet::BPF, CapabilitySet::NET_ADMIN]
-        .into_iter()
-        .any(is_inherited)
+    [CapabilitySet::BPF, CapabilitySet::NET_ADMIN].into_iter().any(is_inherited)
 }
 
 /// The socket on which the child sends its notifications (sd_notify(3)). Dropping it removes the file.
@@ -144,21 +132,13 @@ struct Child {
 }
 
 impl Child {
-    fn spawn(
-        launch: &Launch,
-        binary: Binary,
-        admin_socket: &Path,
-        is_candidate: bool,
-    ) -> io::Result<Self> {
+    fn spawn(launch: &Launch, binary: Binary, admin_socket: &Path, is_candidate: bool) -> io::Result<Self> {
         let _ = rustix::thread::set_name(c"supervisor");
         let notifications = NotifySocket::bind(admin_socket)?;
         let mut command = launch.serve(&binary, true)?;
         command
             .args((launch.accepts_clock && !is_candidate).then_some("--accept-clock"))
-            .env(
-                SUPERVISOR_VARIABLE,
-                if is_privileged() { PRIVILEGED } else { "plain" },
-            )
+            .env(SUPERVISOR_VARIABLE, if is_privileged() { PRIVILEGED } else { "plain" })
             .envs(is_candidate.then_some((CANDIDATE_VARIABLE, "1")))
             .env("NOTIFY_SOCKET", &notifications.path)
             .env_remove("WATCHDOG_PID");
@@ -186,32 +166,19 @@ impl Child {
     }
 
     /// Waits until the child has been ready for the time of its probation, and records that. The error is the reason why it failed.
-    fn await_probation(
-        &mut self,
-        restart: &RestartView,
-        data: &Path,
-        admin_socket: &Path,
-    ) -> Result<(), String> {
-        let [timeout, probation] = [restart.start_timeout_ms, restart.probation_ms]
-            .map(|ms| Duration::from_millis(ms.into()));
-        let has_passed = probe(admin_socket, probation)
-            .map_err(|error| format!("cannot start a thread: {error}"))?;
+    fn await_probation(&mut self, restart: &RestartView, data: &Path, admin_socket: &Path) -> Result<(), String> {
+        let [timeout, probation] =
+            [restart.start_timeout_ms, restart.probation_ms].map(|ms| Duration::from_millis(ms.into()));
+        let has_passed = probe(admin_socket, probation).map_err(|error| format!("cannot start a thread: {error}"))?;
         let until = Instant::now() + timeout + probation;
         loop {
             if let Some(status) = self.wait(POLL_INTERVAL) {
                 let failure = self.failure.as_ref().map(|it| format!(": {}", escaped(it)));
-                return Err(format!(
-                    "it ended with {status}{}",
-                    failure.unwrap_or_default()
-                ));
+                return Err(format!("it ended with {status}{}", failure.unwrap_or_default()));
             }
             if has_passed.load(Ordering::Acquire) {
-                let done = RestartView {
-                    state: RestartState::Done,
-                    ..restart.clone()
-                };
-                record::write(data, &done)
-                    .map_err(|error| format!("cannot record the outcome: {error}"))?;
+                let done = RestartView { state: RestartState::Done, ..restart.clone() };
+                record::write(data, &done).map_err(|error| format!("cannot record the outcome: {error}"))?;
                 self.is_on_probation = false;
                 return Ok(());
             }

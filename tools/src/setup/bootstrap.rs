@@ -46,26 +46,12 @@ struct Planned {
 }
 
 /// Writes the nodes' directories into `parent`. Returns the operator's next steps.
-pub fn write(
-    arguments: &ClusterArguments,
-    template: &NodeFile,
-    parent: &Path,
-) -> Result<String, Fatal> {
+pub fn write(arguments: &ClusterArguments, template: &NodeFile, parent: &Path) -> Result<String, Fatal> {
     let nodes = plan(arguments, template, parent)?;
     let gateways = plan_gateways(arguments, &nodes[0].config.cluster.nodes, parent)?;
     let key = random_key()?;
-    let mut table = Table::new([
-        "directory",
-        "role",
-        "peers connect to",
-        "clients connect to",
-    ]);
-    for Planned {
-        directory,
-        file,
-        config,
-    } in &nodes
-    {
+    let mut table = Table::new(["directory", "role", "peers connect to", "clients connect to"]);
+    for Planned { directory, file, config } in &nodes {
         fs::create_dir(directory).map_err(io_fatal("create", directory))?;
         write_private(&directory.join("venue.toml"), file.to_string().as_bytes())?;
         write_private(&directory.join(KEY_NAME), key.as_flattened())?;
@@ -121,11 +107,7 @@ fn plan_gateways(
     gateways::plan(hosts, &clients, taken, is_used)
 }
 
-fn plan(
-    arguments: &ClusterArguments,
-    template: &NodeFile,
-    parent: &Path,
-) -> Result<Vec<Planned>, Fatal> {
+fn plan(arguments: &ClusterArguments, template: &NodeFile, parent: &Path) -> Result<Vec<Planned>, Fatal> {
     let mut nodes: Vec<ClusterNode> = Vec::new();
     for (id, host) in (1..).zip(arguments.hosts.iter().chain(&arguments.standbys)) {
         let node = host.node(id, template.client_port(), &nodes);
@@ -137,9 +119,7 @@ fn plan(
         let directory = parent.join(format!("node-{}", this.node));
         if fs::symlink_metadata(&directory).is_ok() {
             let path = directory.display();
-            return Err(refused(format_args!(
-                "{path} exists: run the command in an empty directory"
-            )));
+            return Err(refused(format_args!("{path} exists: run the command in an empty directory")));
         }
         let mut file = template.clone();
         file.set_cluster(this.node, &nodes);
@@ -151,8 +131,7 @@ fn plan(
         file.listen_at(this, &nodes);
         file.apply(&arguments.set);
         let config = file.config()?;
-        let is_neighbour =
-            |it: &ClusterNode| it.node != this.node && it.address.host() == this.address.host();
+        let is_neighbour = |it: &ClusterNode| it.node != this.node && it.address.host() == this.address.host();
         if !has_own_data(&config) && nodes.iter().any(is_neighbour) {
             return Err(refused(format_args!(
                 "the nodes on {} would share data.directory = {:?}: use a path within the node's directory",
@@ -160,11 +139,7 @@ fn plan(
                 config.data.directory
             )));
         }
-        Ok(Planned {
-            directory,
-            file,
-            config,
-        })
+        Ok(Planned { directory, file, config })
     };
     nodes.iter().map(plan_node).collect()
 }
@@ -207,24 +182,12 @@ mod tests {
         assert_ne!(gateway_key, key(&first));
         assert_eq!(gateway.network.listen.to_string(), "127.0.0.1:9002");
         assert_eq!(gateway.gateway.nodes.len(), 4);
-        let listens = [
-            "127.0.0.1:7000",
-            "127.0.0.1:7001",
-            "0.0.0.0:7000",
-            "192.0.2.1:8",
-        ];
+        let listens = ["127.0.0.1:7000", "127.0.0.1:7001", "0.0.0.0:7000", "192.0.2.1:8"];
         for (node, listen) in (1..).zip(listens) {
             let config = load(node).unwrap();
             assert_eq!(config.network.listen.to_string(), listen);
             let feed = config.feed.as_ref().unwrap().listen.to_string();
-            assert_eq!(
-                feed,
-                if node == 2 {
-                    "127.0.0.1:9101"
-                } else {
-                    "127.0.0.1:9100"
-                }
-            );
+            assert_eq!(feed, if node == 2 { "127.0.0.1:9101" } else { "127.0.0.1:9100" });
             assert_eq!(config.monitor.listen.port(), 9190 + u16::from(node == 2));
             let cluster = &config.cluster;
             assert_eq!((cluster.node, cluster.heartbeat_ms), (node, 20));

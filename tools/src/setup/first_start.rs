@@ -15,9 +15,7 @@ use std::path::Path;
 const NAME: &str = "first-start";
 
 fn content(node: u64) -> String {
-    format!(
-        "Node {node} has never run. `lockstep serve` creates its journal and removes this file.\n"
-    )
+    format!("Node {node} has never run. `lockstep serve` creates its journal and removes this file.\n")
 }
 
 /// Creates the data directory, with the permission for `node`.

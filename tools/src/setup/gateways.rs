@@ -40,14 +40,8 @@ pub fn plan(
         let listen = host.first_free(GATEWAY_PORT, &taken).map_err(refused)?;
         taken.push(listen.clone());
         let text = text(nodes, &listen, GATEWAY_MONITOR_PORT + (number - 1) % 80);
-        GatewayConfig::parse(&text)
-            .map_err(|why| refused(format_args!("{CONFIG_NAME} would be invalid: {why}")))?;
-        Ok(Planned {
-            name,
-            listen,
-            text,
-            key: random_key()?,
-        })
+        GatewayConfig::parse(&text).map_err(|why| refused(format_args!("{CONFIG_NAME} would be invalid: {why}")))?;
+        Ok(Planned { name, listen, text, key: random_key()? })
     };
     hosts.iter().zip(names).map(plan_one).collect()
 }
@@ -130,11 +124,7 @@ pub fn keys_of(config: &Config) -> PathBuf {
 pub fn write_first(node_file: &Path) -> Result<Option<PathBuf>, Fatal> {
     let config = Config::load(node_file)?;
     let is_service = node_file == Path::new(system::CONFIG);
-    let directory = if is_service {
-        Path::new(system::GATEWAY_CONFIG).parent()
-    } else {
-        node_file.parent()
-    };
+    let directory = if is_service { Path::new(system::GATEWAY_CONFIG).parent() } else { node_file.parent() };
     let directory = directory.unwrap_or(Path::new("."));
     let files = [CONFIG_NAME, KEY_NAME].map(|name| directory.join(name));
     if files.iter().any(|file| exists(file)) {
@@ -153,11 +143,7 @@ pub fn write_first(node_file: &Path) -> Result<Option<PathBuf>, Fatal> {
 
 /// Adds gateways to the venue of an existing node, as directories in `parent`. Returns the operator's next steps.
 pub fn add(config: &Config, hosts: &[Endpoint], parent: &Path) -> Result<String, Fatal> {
-    let mut table = Table::new([
-        "directory",
-        "clients connect to",
-        "this node's copy of the key",
-    ]);
+    let mut table = Table::new(["directory", "clients connect to", "this node's copy of the key"]);
     for gateway in plan_for(config, hosts, parent)? {
         gateway.write(&parent.join(&gateway.name))?;
         let copy = gateway.authorize(&keys_of(config))?;
@@ -166,7 +152,8 @@ pub fn add(config: &Config, hosts: &[Endpoint], parent: &Path) -> Result<String,
     }
     let mut next = format!("{table}\nnext: ");
     if config.cluster.is_enabled() {
-        next += "copy these keys into the same directory of every other node, standbys too; no restart is needed.\nThen ";
+        next +=
+            "copy these keys into the same directory of every other node, standbys too; no restart is needed.\nThen ";
     }
     let nodes = Vec::from_iter(nodes_of(config).iter().map(ToString::to_string)).join(", ");
     Ok(format!(
@@ -177,11 +164,7 @@ pub fn add(config: &Config, hosts: &[Endpoint], parent: &Path) -> Result<String,
 
 /// The commands that start a gateway in its directory.
 pub fn start_commands(is_service: bool) -> &'static str {
-    if is_service {
-        system::INSTALL_GATEWAY
-    } else {
-        "  lockstep gateway\n"
-    }
+    if is_service { system::INSTALL_GATEWAY } else { "  lockstep gateway\n" }
 }
 
 /// A warning if a node has no gateway's key. Gateways could not follow it if it became the leader.

@@ -50,11 +50,7 @@ impl Host {
             short.unwrap_or(text).to_owned()
         };
         let (short, clients) = (without(peer, PEER_PORT), without(clients, CLIENT_PORT));
-        if peer.rsplit_once(':').unzip().0 == Some(clients.as_str()) {
-            short
-        } else {
-            format!("{short}/{clients}")
-        }
+        if peer.rsplit_once(':').unzip().0 == Some(clients.as_str()) { short } else { format!("{short}/{clients}") }
     }
 
     /// This machine's address on the route to `peer`. If the peer runs on this machine, its host is used.
@@ -73,21 +69,12 @@ impl Host {
     }
 
     /// The entry of `cluster.nodes`. An open port is the first one from its default that `others` do not use.
-    pub fn node(
-        &self,
-        node: u64,
-        client_port: u16,
-        others: &[ClusterNode],
-    ) -> Result<ClusterNode, String> {
+    pub fn node(&self, node: u64, client_port: u16, others: &[ClusterNode]) -> Result<ClusterNode, String> {
         let taken = others.iter().flat_map(|it| [&it.address, &it.clients]);
         let mut taken: Vec<_> = taken.cloned().collect();
         let address = self.peer.first_free(PEER_PORT, &taken)?;
         taken.push(address.clone());
-        Ok(ClusterNode {
-            node,
-            address,
-            clients: self.clients.first_free(client_port, &taken)?,
-        })
+        Ok(ClusterNode { node, address, clients: self.clients.first_free(client_port, &taken)? })
     }
 }
 
@@ -104,27 +91,19 @@ impl Endpoint {
     pub fn of(address: &HostPort) -> Self {
         let text = address.to_string();
         let (host, _) = text.rsplit_once(':').unwrap_or_default();
-        Self {
-            host: host.to_owned(),
-            port: None,
-        }
+        Self { host: host.to_owned(), port: None }
     }
 
     fn parse(text: &str) -> Result<Self, String> {
         let (host, port) = match text.rsplit_once(':').filter(|_| !text.ends_with(']')) {
             Some((host, port)) => {
                 let port = port.parse().ok().filter(|port| *port != 0);
-                let why = || {
-                    format!("{text:?}: a port is 1 to 65535, and an IPv6 address needs brackets")
-                };
+                let why = || format!("{text:?}: a port is 1 to 65535, and an IPv6 address needs brackets");
                 (host, Some(port.ok_or_else(why)?))
             }
             None => (text, None),
         };
-        let endpoint = Self {
-            host: host.to_owned(),
-            port,
-        };
+        let endpoint = Self { host: host.to_owned(), port };
         endpoint.at(port.unwrap_or(PEER_PORT))?;
         Ok(endpoint)
     }
@@ -143,10 +122,7 @@ impl Endpoint {
                 return Ok(address);
             }
         }
-        Err(format!(
-            "the address {}:{first} is used twice: give each use its own port, or omit the port",
-            self.host
-        ))
+        Err(format!("the address {}:{first} is used twice: give each use its own port, or omit the port", self.host))
     }
 }
 
@@ -161,11 +137,7 @@ pub fn bound(advertised: &HostPort) -> SocketAddr {
 }
 
 fn wildcard(is_ipv6: bool) -> IpAddr {
-    if is_ipv6 {
-        Ipv6Addr::UNSPECIFIED.into()
-    } else {
-        Ipv4Addr::UNSPECIFIED.into()
-    }
+    if is_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() }
 }
 
 #[cfg(test)]

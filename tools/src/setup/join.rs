@@ -77,8 +77,7 @@ fn parse_peer(text: &str) -> Result<ClusterNode, String> {
 /// The command line that makes a machine node `node`.
 pub fn command_line(node: u64, previous: Option<u64>, view: &JoinView) -> String {
     let peers = view.peers.iter().take(PEERS_MAX);
-    let peers =
-        peers.map(|it| format!("{}={}", it.node, Host::abbreviate(&it.address, &it.clients)));
+    let peers = peers.map(|it| format!("{}={}", it.node, Host::abbreviate(&it.address, &it.clients)));
     let mut peers = peers.collect::<Vec<_>>().join(",");
     // Brackets are a pattern to a shell.
     if peers.contains('[') {
@@ -124,9 +123,7 @@ fn prepare(
     let old_node = old.as_ref().map(|old| old.cluster.node);
     if old_node == Some(node) {
         // No new permission is written: if the journal is missing, this node has lost it.
-        return Ok(format!(
-            "{shown} is already the configuration of node {node}, and was not changed\n"
-        ));
+        return Ok(format!("{shown} is already the configuration of node {node}, and was not changed\n"));
     }
     let mut file = new_file(arguments, path, old.as_ref())?;
     let relative = file.config()?;
@@ -186,11 +183,7 @@ fn prepare(
 }
 
 /// The existing file or the default one, with the identity and the addresses of the new node.
-fn new_file(
-    arguments: &JoinArguments,
-    path: &Path,
-    old: Option<&Config>,
-) -> Result<NodeFile, Fatal> {
+fn new_file(arguments: &JoinArguments, path: &Path, old: Option<&Config>) -> Result<NodeFile, Fatal> {
     let (node, peers) = (arguments.node, &arguments.peers);
     let mut file = match old {
         Some(_) => NodeFile::read(path)?,
@@ -204,15 +197,10 @@ fn new_file(
     let is_own = |own: &&ClusterNode| peers.iter().all(|peer| peer.address != own.address);
     let own = old.and_then(|old| old.cluster.this_node()).filter(is_own);
     let this = match (own, &arguments.host) {
-        (Some(own), None) => ClusterNode {
-            node,
-            ..own.clone()
-        },
+        (Some(own), None) => ClusterNode { node, ..own.clone() },
         (_, host) => {
             let host = host.clone().map_or_else(|| detect_host(peers), Ok)?;
-            let this = host
-                .node(node, file.client_port(), peers)
-                .map_err(refused)?;
+            let this = host.node(node, file.client_port(), peers).map_err(refused)?;
             file.listen_at(&this, peers);
             this
         }
@@ -229,7 +217,9 @@ fn new_file(
 fn detect_host(peers: &[ClusterNode]) -> Result<Host, Fatal> {
     let mut routes = peers.iter().map(|peer| Host::towards(&peer.address));
     routes.find_map(Result::ok).ok_or_else(|| {
-        refused("this machine has no route to any of --peers, or cannot resolve their names: name its address with --host")
+        refused(
+            "this machine has no route to any of --peers, or cannot resolve their names: name its address with --host",
+        )
     })
 }
 
@@ -243,9 +233,7 @@ fn check_replaced(
     let is_peer = |node: u64| arguments.peers.iter().any(|peer| peer.node == node);
     let leftover = leftover.display();
     match old_node.filter(|node| *node != 0) {
-        None => Err(refused(format_args!(
-            "{leftover} exists: move it away, or use another data directory"
-        ))),
+        None => Err(refused(format_args!("{leftover} exists: move it away, or use another data directory"))),
         Some(old) if is_peer(old) => Err(refused(format_args!(
             "{leftover} belongs to node {old}, which is a member: run the command on the new machine, or in another directory"
         ))),

@@ -22,8 +22,7 @@ use zeroize::Zeroizing;
 
 /// A new key of 32 bytes.
 fn random_key() -> Result<Zeroizing<[[u8; 16]; 2]>, Fatal> {
-    let random =
-        || random_id().map_err(|e| Fatal::new(ExitCode::Setup, format!("random key: {e}")));
+    let random = || random_id().map_err(|e| Fatal::new(ExitCode::Setup, format!("random key: {e}")));
     Ok(Zeroizing::new([random()?, random()?]))
 }
 

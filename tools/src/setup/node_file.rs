@@ -60,9 +60,7 @@ impl NodeFile {
 
     /// The port of `network.listen`, or the default.
     pub fn client_port(&self) -> u16 {
-        let port = self
-            .address("network", "listen")
-            .map(|address| address.port());
+        let port = self.address("network", "listen").map(|address| address.port());
         port.filter(|port| *port != 0).unwrap_or(CLIENT_PORT)
     }
 
@@ -121,8 +119,7 @@ impl NodeFile {
 
     /// Keeps the feeds of nodes on one host apart. The ports depend on the node's id, because the peers' are not known here.
     fn place_feed(&mut self, this: &ClusterNode, nodes: &[ClusterNode]) {
-        let is_neighbour =
-            |it: &ClusterNode| it.node != this.node && it.clients.host() == this.clients.host();
+        let is_neighbour = |it: &ClusterNode| it.node != this.node && it.clients.host() == this.clients.host();
         let clients = bound(&this.clients).ip();
         for key in ["listen", "drop_copy_listen"] {
             let Some(mut address) = self.address("feed", key) else {
@@ -178,11 +175,7 @@ pub fn integer(node: u64) -> Value {
 /// `has_default`: the setting's default is the first of `ports`.
 fn port_of(node: &ClusterNode, port: u16, ports: &Range<u16>, has_default: bool) -> u16 {
     // The file may be a copy of a neighbour's.
-    let first = if has_default && ports.contains(&port) {
-        ports.start
-    } else {
-        port
-    };
+    let first = if has_default && ports.contains(&port) { ports.start } else { port };
     let offset = node.node.saturating_sub(1) % ports.len() as u64;
     first.saturating_add(offset as u16)
 }

@@ -3,8 +3,7 @@
 //! That node's log may have diverged, so it cannot be continued. Nothing is deleted: `cluster loss` and auditors read it.
 
 use lockstep_api::config::{
-    ClusterIds, Config, default_archive_directory, feed_directory, journal_directory,
-    stream_directory,
+    ClusterIds, Config, default_archive_directory, feed_directory, journal_directory, stream_directory,
 };
 use lockstep_cluster::fencing::{marker, timeline};
 use lockstep_journal::directory::{HardStateLoad, read_meta};
@@ -31,9 +30,7 @@ pub fn leftovers(config: &Config) -> Vec<PathBuf> {
     let paths = config.data.log_buffer.iter().cloned();
     let has_default_archive = config.archive.directory.is_none();
     let paths = paths.chain(has_default_archive.then(|| default_archive_directory(config)));
-    let paths = paths.chain(
-        [feed_directory, stream_directory, journal_directory].map(|directory| directory(config)),
-    );
+    let paths = paths.chain([feed_directory, stream_directory, journal_directory].map(|directory| directory(config)));
     paths.filter(|path| path.exists()).collect()
 }
 

@@ -28,8 +28,7 @@ pub const INSTALL: &str = "  sudo install -o lockstep -g lockstep -m 640 venue.t
     sudo install -o lockstep -g lockstep -m 600 gateway-keys/* /etc/lockstep/gateway-keys/\n  \
     rm -r venue.toml cluster.key gateway-keys\n";
 /// The command that starts an installed gateway.
-pub const START_GATEWAY: &str =
-    "  sudo systemctl enable --now lockstep-gateway lockstep-gateway-monitor\n";
+pub const START_GATEWAY: &str = "  sudo systemctl enable --now lockstep-gateway lockstep-gateway-monitor\n";
 /// The commands that install a gateway from its directory, and start it.
 pub const INSTALL_GATEWAY: &str = "  sudo install -g lockstep-gateway -m 640 gateway.toml gateway.key /etc/lockstep-gateway/\n  \
     rm gateway.toml gateway.key\n  sudo systemctl enable --now lockstep-gateway lockstep-gateway-monitor\n";

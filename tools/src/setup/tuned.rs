@@ -29,13 +29,11 @@ pub fn tune(host: &Host, text: &str, interface: Option<&str>) -> Result<Tuned, F
         file.set("network", "interface", name);
     }
     let old = file.config()?;
-    let topology = Topology::read(host)
-        .ok_or_else(|| refused(format_args!("cannot read {CPU}/online: mount sysfs")))?;
+    let topology =
+        Topology::read(host).ok_or_else(|| refused(format_args!("cannot read {CPU}/online: mount sysfs")))?;
     let nic = client_interface(&old).and_then(|it| Nic::read(host, it.as_deref()));
     let nic = nic.map_err(|why| {
-        refused(format_args!(
-            "{why}: name the clients' NIC with --interface NAME, on the node's own host"
-        ))
+        refused(format_args!("{why}: name the clients' NIC with --interface NAME, on the node's own host"))
     })?;
     let tuning = Tuning::new(&topology, &nic, &old)
         .map_err(|why| refused(format_args!("{why}: use more cores, or omit --tuned")))?;
@@ -43,10 +41,7 @@ pub fn tune(host: &Host, text: &str, interface: Option<&str>) -> Result<Tuned, F
     let text = format!("{}\n\n{}", rest.trim_end(), tuning.toml());
     let new = NodeFile::parse(&text).map_err(refused)?.config()?;
     let threads = new.threads.clone();
-    assert!(
-        new == Config { threads, ..old },
-        "tuning changed more than the layout"
-    );
+    assert!(new == Config { threads, ..old }, "tuning changed more than the layout");
     let report = tuning.report();
     Ok(Tuned { text, report })
 }
@@ -74,9 +69,7 @@ pub fn tune_file(host: &Host, path: &Path, interface: Option<&str>) -> Result<St
         return Err(io_fatal("keep the owner and mode of", path)(error));
     }
     rename(&preparing, &target)?;
-    Ok(format!(
-        "replaced the thread layout in {shown}; it applies from the node's next start\n\n{report}"
-    ))
+    Ok(format!("replaced the thread layout in {shown}; it applies from the node's next start\n\n{report}"))
 }
 
 /// Removes the `[[thread]]` entries and the generated comment. This edits the text, because `toml_edit` would remove
@@ -133,10 +126,7 @@ mod tests {
         );
         for old in [tables, inline] {
             let text = tune(&epyc.host, &old, None).unwrap().text;
-            assert!(
-                text.starts_with(&format!("{HEAD}{TAIL}\n{MARKER}")),
-                "{text}"
-            );
+            assert!(text.starts_with(&format!("{HEAD}{TAIL}\n{MARKER}")), "{text}");
             let config = Config::parse(&text).unwrap();
             assert_eq!(config.pinned_cores(), [4, 5]);
             assert_eq!(config.threads[2].agents, [AgentName::Snapshot]);

@@ -21,11 +21,7 @@ pub fn xeon() -> Fixture {
     fixture.add_nic("eno1", "device", "0", 30..34);
     fixture.add_nic("ens1f0", "device", "1", 40..48);
     fixture.add_nic("ens1f1", "device", "1", 50..58);
-    for link in [
-        "bond0/lower_ens1f0",
-        "bond0/lower_ens1f1",
-        "bond0.7/lower_bond0",
-    ] {
+    for link in ["bond0/lower_ens1f0", "bond0/lower_ens1f1", "bond0.7/lower_bond0"] {
         fixture.write(&format!("{NET}/{link}"), "");
     }
     fixture.write(&format!("{CPU}/cpu0/cpuidle/state0/latency"), "0");
@@ -61,10 +57,7 @@ pub fn container() -> Fixture {
     let fixture = Fixture::new(32, |core| (core % 16, 0, 0));
     fixture.write("/proc/self/cgroup", "0::/pods/venue/main");
     fixture.write("/sys/fs/cgroup/cpuset.cpus.effective", "0-31");
-    fixture.write(
-        "/sys/fs/cgroup/pods/venue/cpuset.cpus.effective",
-        "8-11,26-27",
-    );
+    fixture.write("/sys/fs/cgroup/pods/venue/cpuset.cpus.effective", "8-11,26-27");
     fixture.write(&format!("{NET}/eth0/operstate"), "up");
     fixture
 }
@@ -78,11 +71,7 @@ impl Fixture {
     /// `place` gives the physical core, the L3 cache and the NUMA node of a core. The host is untuned.
     fn new(count: u32, place: fn(u32) -> (u32, u32, u32)) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let fixture = Self {
-            host: Host::new(directory.path()),
-            directory,
-            interface: None,
-        };
+        let fixture = Self { host: Host::new(directory.path()), directory, interface: None };
         let all = list(&(0..count).collect());
         fixture.write(&format!("{CPU}/online"), &all);
         fixture.write(&format!("{CPU}/isolated"), "");
@@ -96,8 +85,7 @@ impl Fixture {
                 let is_same = |it: &u32| part(place(*it)) == part(place(core));
                 list(&(0..count).filter(is_same).collect::<Cores>())
             };
-            let write =
-                |file: &str, text: &str| fixture.write(&format!("{CPU}/cpu{core}/{file}"), text);
+            let write = |file: &str, text: &str| fixture.write(&format!("{CPU}/cpu{core}/{file}"), text);
             write("topology/thread_siblings_list", &same(|it| it.0));
             write("cache/index2/level", "2");
             write("cache/index2/shared_cpu_list", &same(|it| it.0));
@@ -116,10 +104,7 @@ impl Fixture {
         self.write(&format!("{NET}/{name}/{function}/numa_node"), node);
         for (core, irq) in irqs.enumerate() {
             self.write(&format!("{NET}/{name}/{function}/msi_irqs/{irq}"), "msix");
-            self.write(
-                &format!("/proc/irq/{irq}/smp_affinity_list"),
-                &core.to_string(),
-            );
+            self.write(&format!("/proc/irq/{irq}/smp_affinity_list"), &core.to_string());
         }
     }
 
@@ -150,10 +135,7 @@ impl Fixture {
                 let mut shell = Command::new("sh");
                 shell.args(["-ec", &script]).current_dir(self.path(""));
                 let output = shell.output().unwrap();
-                assert!(
-                    output.status.success() && output.stderr.is_empty(),
-                    "{output:?}"
-                );
+                assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
             }
         }
     }

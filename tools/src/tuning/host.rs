@@ -32,9 +32,7 @@ impl Host {
         let Ok(entries) = std::fs::read_dir(self.path(path)) else {
             return Vec::new();
         };
-        let mut names: Vec<String> = entries
-            .filter_map(|e| e.ok()?.file_name().into_string().ok())
-            .collect();
+        let mut names: Vec<String> = entries.filter_map(|e| e.ok()?.file_name().into_string().ok()).collect();
         names.sort();
         names
     }
@@ -76,9 +74,7 @@ impl Host {
     /// The value of a line `name: value kB` in `/proc/meminfo`, in bytes.
     pub fn memory_bytes(&self, name: &str) -> Option<u64> {
         let text = self.text("/proc/meminfo")?;
-        let line = text
-            .lines()
-            .find_map(|l| l.strip_prefix(name)?.strip_prefix(':'))?;
+        let line = text.lines().find_map(|l| l.strip_prefix(name)?.strip_prefix(':'))?;
         let kib: u64 = line.split_whitespace().next()?.parse().ok()?;
         kib.checked_mul(1024)
     }

@@ -68,10 +68,7 @@ impl Layout {
     }
 
     pub fn cores(&self) -> Cores {
-        self.order_path()
-            .into_iter()
-            .chain(self.publisher)
-            .collect()
+        self.order_path().into_iter().chain(self.publisher).collect()
     }
 }
 
@@ -113,11 +110,7 @@ fn pools<'a>(candidates: &[Candidate<'a>], count: usize) -> Vec<Vec<Candidate<'a
         pools.into_values().collect::<Vec<_>>()
     };
     let by_l3 = group(true);
-    if by_l3.iter().any(|pool| pool.len() >= count.min(2)) {
-        by_l3
-    } else {
-        group(false)
-    }
+    if by_l3.iter().any(|pool| pool.len() >= count.min(2)) { by_l3 } else { group(false) }
 }
 
 #[cfg(test)]
@@ -137,17 +130,9 @@ mod tests {
     #[test]
     fn realistic_hosts() {
         for (fixture, expected, why) in [
-            (
-                fixtures::xeon(),
-                "1,3,5",
-                "the odd cores are on the NIC's node",
-            ),
+            (fixtures::xeon(), "1,3,5", "the odd cores are on the NIC's node"),
             (fixtures::epyc(), "4-6", "one L3, and not that of core 0"),
-            (
-                fixtures::cloud(),
-                "1-2",
-                "two of four physical cores are left",
-            ),
+            (fixtures::cloud(), "1-2", "two of four physical cores are left"),
             (fixtures::laptop(), "2", "the only other performance core"),
             (fixtures::container(), "10-11", "whole cores of the cpuset"),
             (fixtures::flat(2), "1", "the smallest host"),

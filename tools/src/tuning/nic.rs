@@ -43,15 +43,10 @@ impl Nic {
             }
             None => names.extend(interfaces_up(host)),
         }
-        let nic = Self {
-            devices: names.into_iter().map(|it| device(host, it)).collect(),
-            is_assumed: interface.is_none(),
-        };
+        let nic =
+            Self { devices: names.into_iter().map(|it| device(host, it)).collect(), is_assumed: interface.is_none() };
         if nic.is_assumed && nic.spans_nodes() {
-            return Err(format!(
-                "network.listen identifies no NIC, and {} are on different NUMA nodes",
-                nic.names()
-            ));
+            return Err(format!("network.listen identifies no NIC, and {} are on different NUMA nodes", nic.names()));
         }
         Ok(nic)
     }
@@ -122,11 +117,7 @@ fn device(host: &Host, name: String) -> Device {
     // Without a node, the file has -1.
     let node = find("numa_node").and_then(|path| host.text(&path)?.parse().ok());
     let irq_directory = find("msi_irqs");
-    Device {
-        name,
-        node,
-        irq_directory,
-    }
+    Device { name, node, irq_directory }
 }
 
 #[cfg(test)]
@@ -154,10 +145,7 @@ mod tests {
         let nic = Nic::read(host, Some("bond0.7")).unwrap();
         assert_eq!((&*nic.names(), nic.node()), ("ens1f0, ens1f1", Some(1)));
         let why = Nic::read(host, None).unwrap_err();
-        assert!(
-            why.contains("eno1, ens1f0, ens1f1 are on different"),
-            "{why}"
-        );
+        assert!(why.contains("eno1, ens1f0, ens1f1 are on different"), "{why}");
         let why = Nic::read(host, Some("../net")).unwrap_err();
         assert!(why.contains("only bond0, bond0.7, eno1"), "{why}");
     }

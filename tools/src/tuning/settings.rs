@@ -33,12 +33,9 @@ impl Settings {
         let isolated = &reserved | &topology.isolated;
         let housekeeping = &topology.online - &isolated;
         let home = topology.physical_of(order_entry);
-        let same_l3 =
-            topology.select(|it| home.is_some_and(|h| (h.node, h.l3) == (it.node, it.l3)));
+        let same_l3 = topology.select(|it| home.is_some_and(|h| (h.node, h.l3) == (it.node, it.l3)));
         let same_node = topology.select(|it| home.is_some_and(|h| h.node == it.node));
-        let mut near = [same_l3, same_node]
-            .into_iter()
-            .map(|it| &it & &housekeeping);
+        let mut near = [same_l3, same_node].into_iter().map(|it| &it & &housekeeping);
         let nic_cores = near.find(|it| !it.is_empty());
         Self {
             nohz_full: topology.nohz_full.as_ref().map(|it| it | &reserved),

@@ -48,16 +48,13 @@ impl<'a> Tuning<'a> {
 
     /// The `[[thread]]` entries, below the report as a comment.
     pub fn toml(&self) -> String {
-        let mut text = format!(
-            "{MARKER}\n# Running it again replaces this comment and all thread entries.\n#\n"
-        );
+        let mut text = format!("{MARKER}\n# Running it again replaces this comment and all thread entries.\n#\n");
         for line in self.report().lines() {
             text += format!("# {line}").trim_end();
             text.push('\n');
         }
-        let spin = |core: u32, agents: &str| {
-            format!("\n[[thread]]\ncore = {core}\nidle = \"spin\"\nagents = [{agents}]\n")
-        };
+        let spin =
+            |core: u32, agents: &str| format!("\n[[thread]]\ncore = {core}\nidle = \"spin\"\nagents = [{agents}]\n");
         let orders = r#""order_entry", "sequencer", "consensus", "engine""#;
         let files = r#""journal", "stream""#;
         text += &match self.layout.journal {
@@ -82,10 +79,7 @@ impl<'a> Tuning<'a> {
             "Core {} spins for order entry, sequencer, consensus and engine: one pass takes an order through all of them.",
             self.layout.orders
         )];
-        let small = format!(
-            "no suitable core is spare ({} physical cores are usable)",
-            usable_count(self.topology)
-        );
+        let small = format!("no suitable core is spare ({} physical cores are usable)", usable_count(self.topology));
         reasons.push(match self.layout.journal {
             Some(core) => format!(
                 "Core {core} spins for journal and stream store, so that disk writes and their interrupts delay no order."
@@ -118,7 +112,9 @@ impl<'a> Tuning<'a> {
             ));
         }
         if self.nic.spans_nodes() {
-            reasons.push("The NIC's devices are on different NUMA nodes: traffic through the remote ones is slower.".into());
+            reasons.push(
+                "The NIC's devices are on different NUMA nodes: traffic through the remote ones is slower.".into(),
+            );
         }
         if cores.len() > 1 && home.l3.is_some() {
             let is_shared = cores.is_subset(&topology.select(|it| it.l3 == home.l3));
@@ -140,9 +136,7 @@ impl<'a> Tuning<'a> {
         if home.is_efficiency {
             reasons.push("No performance core is available, so efficiency cores spin.".into());
         } else if !efficiency.is_empty() {
-            reasons.push(format!(
-                "The efficiency cores ({efficiency}) are slower, and do not spin."
-            ));
+            reasons.push(format!("The efficiency cores ({efficiency}) are slower, and do not spin."));
         }
         if topology.allowed != topology.online {
             reasons.push(format!(
@@ -165,9 +159,7 @@ impl<'a> Tuning<'a> {
                 format!("is on NUMA node {node}, like the spinning cores")
             }
             Some(node) => {
-                format!(
-                    "is on NUMA node {node}, which has no suitable core, so node {home} is used"
-                )
+                format!("is on NUMA node {node}, which has no suitable core, so node {home} is used")
             }
         };
         format!("The NIC ({names}) {place}. Its IRQs go to the nearest other core(s): {irqs}.")

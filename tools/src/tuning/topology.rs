@@ -67,9 +67,7 @@ impl Topology {
             online,
             isolated: read_cores(host, &format!("{CPU}/isolated")).unwrap_or_default(),
             // Some kernels print `(null)` for an empty list.
-            nohz_full: host
-                .exists(&nohz_full)
-                .then(|| read_cores(host, &nohz_full).unwrap_or_default()),
+            nohz_full: host.exists(&nohz_full).then(|| read_cores(host, &nohz_full).unwrap_or_default()),
             has_cpuidle: host.exists(&format!("{CPU}/cpu0/cpuidle")),
         })
     }

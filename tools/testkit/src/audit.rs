@@ -31,20 +31,11 @@ pub enum AuditError {
         "the venue's state hash is {venue} at sequence {venue_sequence}, an independent replay gives \
          {replay} at sequence {replay_sequence}"
     )]
-    Hash {
-        venue: String,
-        venue_sequence: u64,
-        replay: String,
-        replay_sequence: u64,
-    },
+    Hash { venue: String, venue_sequence: u64, replay: String, replay_sequence: u64 },
     #[error("session T{session}: {what}")]
     Session { session: u32, what: String },
     #[error("only {compared} {what} were compared, but the audit requires at least {least}")]
-    TooFew {
-        what: &'static str,
-        compared: u64,
-        least: u64,
-    },
+    TooFew { what: &'static str, compared: u64, least: u64 },
 }
 
 /// The result of a replay.
@@ -90,23 +81,10 @@ pub fn replay_until(journal: &Path, index: u64) -> Result<Replayed, AuditError> 
     while let Some(batch) = reader.next_batch().map_err(|e| failed(&e))?
         && batch.header.index <= index
     {
-        replayer
-            .apply(&batch, &mut NullSink)
-            .map_err(|e| failed(&e))?;
+        replayer.apply(&batch, &mut NullSink).map_err(|e| failed(&e))?;
     }
-    let Replayer {
-        machine,
-        batches,
-        records,
-        digests_compared,
-        ..
-    } = replayer;
-    Ok(Replayed {
-        machine,
-        batches,
-        records,
-        digests_compared,
-    })
+    let Replayer { machine, batches, records, digests_compared, .. } = replayer;
+    Ok(Replayed { machine, batches, records, digests_compared })
 }
 
 /// The state hash and the sequence that `binary journal replay` prints for a data directory.
@@ -120,8 +98,7 @@ pub fn replay_in_child(binary: &Path, data: &Path) -> Result<(String, u64), Audi
     if !output.status.success() {
         return Err(failed(String::from_utf8_lossy(&output.stderr).into_owned()));
     }
-    let found: serde_json::Value =
-        serde_json::from_slice(&output.stdout).map_err(|e| failed(e.to_string()))?;
+    let found: serde_json::Value = serde_json::from_slice(&output.stdout).map_err(|e| failed(e.to_string()))?;
     match (found["state_hash"].as_str(), found["sequence"].as_u64()) {
         (Some(hash), Some(sequence)) => Ok((hash.to_owned(), sequence)),
         _ => Err(failed(format!("no state hash in {found}"))),
@@ -135,12 +112,7 @@ pub fn compare_hashes(venue: Option<(String, u64)>, replayed: &Replayed) -> Resu
     if (&hash, sequence) == (&replay, replay_sequence) {
         return Ok(());
     }
-    Err(AuditError::Hash {
-        venue: hash,
-        venue_sequence: sequence,
-        replay,
-        replay_sequence,
-    })
+    Err(AuditError::Hash { venue: hash, venue_sequence: sequence, replay, replay_sequence })
 }
 
 /// How much was compared.
@@ -162,11 +134,7 @@ pub fn compare_sessions(flow: &Flow, machine: &StateMachine) -> Result<Compared,
 }
 
 /// Compares the traders' records with the state. The first trader has session `first`.
-pub fn compare_traders(
-    first: u32,
-    traders: &[Trader],
-    machine: &StateMachine,
-) -> Result<Compared, AuditError> {
+pub fn compare_traders(first: u32, traders: &[Trader], machine: &StateMachine) -> Result<Compared, AuditError> {
     let mut compared = Compared::default();
     for (session, trader) in (first..).zip(traders) {
         let wrong = |what: String| Err(AuditError::Session { session, what });
@@ -176,29 +144,18 @@ pub fn compare_traders(
         let next = trader.history().next_number();
         if view.next_outbound.0 != next {
             let state = view.next_outbound.0;
-            return wrong(format!(
-                "expects message {next} next, but the state has {state}"
-            ));
+            return wrong(format!("expects message {next} next, but the state has {state}"));
         }
         let client: Open = trader
             .orders()
             .iter()
             .filter(|(_, order)| order.open > 0)
-            .map(|(id, o)| {
-                (
-                    (id.user_ref, o.order_reference.0),
-                    (o.side, o.price, o.open),
-                )
-            })
+            .map(|(id, o)| ((id.user_ref, o.order_reference.0), (o.side, o.price, o.open)))
             .collect();
         let state: Open = machine
             .open_orders(SessionId(session))
             .map(|o| {
-                let side = if o.side == b'B' {
-                    Side::Buy
-                } else {
-                    Side::Sell
-                };
+                let side = if o.side == b'B' { Side::Buy } else { Side::Sell };
                 ((o.user_ref.number, o.reference.0), (side, o.price, o.open))
             })
             .collect();
@@ -207,9 +164,7 @@ pub fn compare_traders(
         }
         let last = machine.last_user_ref(SessionId(session), 0);
         if !lockstep_record::event::is_after(trader.next_user_ref(), last) {
-            return wrong(format!(
-                "the state has UserRefNum {last}, which the client never sent"
-            ));
+            return wrong(format!("the state has UserRefNum {last}, which the client never sent"));
         }
         compared.sessions += 1;
         compared.open_orders += client.len() as u64;
@@ -220,12 +175,8 @@ pub fn compare_traders(
 
 /// Describes the first order that differs.
 fn difference(client: &Open, state: &Open) -> String {
-    let lost = client
-        .iter()
-        .find(|(id, terms)| state.get(id) != Some(terms));
-    let added = state
-        .iter()
-        .find(|(id, terms)| client.get(id) != Some(terms));
+    let lost = client.iter().find(|(id, terms)| state.get(id) != Some(terms));
+    let added = state.iter().find(|(id, terms)| client.get(id) != Some(terms));
     format!(
         "{} open orders at the client, {} in the state; the client has {lost:?}, the state has {added:?}",
         client.len(),

@@ -95,11 +95,7 @@ impl Running {
         Ok(has_exited && self.stdout.is_complete() && self.stderr.is_complete())
     }
 
-    fn poll<T>(
-        &mut self,
-        what: &str,
-        mut result: impl FnMut(&mut Self) -> io::Result<Option<T>>,
-    ) -> io::Result<T> {
+    fn poll<T>(&mut self, what: &str, mut result: impl FnMut(&mut Self) -> io::Result<Option<T>>) -> io::Result<T> {
         let until = Instant::now() + self.deadline;
         loop {
             if let Some(result) = result(self)? {
@@ -116,10 +112,7 @@ impl Running {
 
     fn error(&self, kind: io::ErrorKind, what: &str) -> io::Error {
         let (command, stdout, stderr) = (&self.command, self.stdout(), self.stderr.text());
-        io::Error::new(
-            kind,
-            format!("{command} {what}\nstdout: {stdout}\nstderr: {stderr}"),
-        )
+        io::Error::new(kind, format!("{command} {what}\nstdout: {stdout}\nstderr: {stderr}"))
     }
 
     fn kill(&mut self) {
@@ -215,10 +208,7 @@ mod tests {
         let error = running.finish().unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
         let text = error.to_string();
-        assert!(
-            text.contains("sleep 3600") && text.contains("started 42"),
-            "{text}"
-        );
+        assert!(text.contains("sleep 3600") && text.contains("started 42"), "{text}");
         // The pipes close only if `sleep` was killed too.
         running.deadline = DEADLINE;
         assert_eq!(running.finish().unwrap().status.code(), None);

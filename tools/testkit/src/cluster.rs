@@ -79,11 +79,7 @@ impl Cluster {
         write_key(&path.join("cluster.key"), &bytes)?;
         let addresses = free_addresses(2 * nodes)?;
         let (links, clients) = addresses.split_at(nodes);
-        let member = |at: usize| Member {
-            node: at + 1,
-            link: links[at],
-            clients: clients[at],
-        };
+        let member = |at: usize| Member { node: at + 1, link: links[at], clients: clients[at] };
         let mut created = Self {
             binary: binary.to_owned(),
             path: path.to_owned(),
@@ -102,11 +98,7 @@ impl Cluster {
     /// Returns its index in [`Self::nodes`].
     pub fn create_replacement(&mut self, lost: usize, node: usize) -> Result<usize, VenueError> {
         let addresses = free_addresses(2)?;
-        self.members[lost] = Member {
-            node,
-            link: addresses[0],
-            clients: addresses[1],
-        };
+        self.members[lost] = Member { node, link: addresses[0], clients: addresses[1] };
         self.format(self.members[lost])?;
         Ok(self.nodes.len() - 1)
     }
@@ -114,11 +106,7 @@ impl Cluster {
     /// Creates an additional node. Returns its index in [`Self::nodes`].
     pub fn create_additional(&mut self, node: usize) -> Result<usize, VenueError> {
         let addresses = free_addresses(2)?;
-        let member = Member {
-            node,
-            link: addresses[0],
-            clients: addresses[1],
-        };
+        let member = Member { node, link: addresses[0], clients: addresses[1] };
         // Its configuration omits the nodes that are down.
         let nodes = &self.nodes;
         let is_up = |member: &Member| {
@@ -134,11 +122,7 @@ impl Cluster {
     /// Creates a node's directory, with an empty journal.
     fn format(&mut self, this: Member) -> Result<(), VenueError> {
         let member = |member: &Member| {
-            let Member {
-                node,
-                link,
-                clients,
-            } = member;
+            let Member { node, link, clients } = member;
             format!("{{ node = {node}, address = \"{link}\", clients = \"{clients}\" }}")
         };
         let members: Vec<_> = self.members.iter().map(member).collect();
@@ -146,8 +130,7 @@ impl Cluster {
         let plan = VenueOptions {
             listen: this.clients.to_string(),
             feed_listen: feed.to_string(),
-            feed: (self.plan.feed.as_ref())
-                .map(|lines| lines.replace("{node}", &this.node.to_string())),
+            feed: (self.plan.feed.as_ref()).map(|lines| lines.replace("{node}", &this.node.to_string())),
             more: format!(
                 "{}\n\n[cluster]\nnode = {}\nkey_file = \"../cluster.key\"\nnodes = [\n  {},\n]\n{}",
                 self.plan.more,
@@ -170,12 +153,7 @@ impl Cluster {
         };
         directory.write_config()?;
         venue::format(&self.binary, &directory)?;
-        self.nodes.push(ClusterNode {
-            directory,
-            clients: this.clients,
-            feed,
-            process: None,
-        });
+        self.nodes.push(ClusterNode { directory, clients: this.clients, feed, process: None });
         Ok(())
     }
 
@@ -196,11 +174,7 @@ impl Cluster {
 
     /// Sends SIGTERM and waits for a clean shutdown.
     pub fn stop(&mut self, at: usize) -> Result<Option<Ended>, VenueError> {
-        self.nodes[at]
-            .process
-            .take()
-            .map(VenueProcess::stop)
-            .transpose()
+        self.nodes[at].process.take().map(VenueProcess::stop).transpose()
     }
 
     /// The client addresses of the running nodes.
@@ -230,10 +204,7 @@ impl Cluster {
                 return Err(VenueError::Timeout {
                     what: "converge",
                     timeout,
-                    log: format!(
-                        "{now:?}\n{}",
-                        log.map(VenueProcess::log_tail).collect::<String>()
-                    ),
+                    log: format!("{now:?}\n{}", log.map(VenueProcess::log_tail).collect::<String>()),
                 });
             }
             before = now;

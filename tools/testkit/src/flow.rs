@@ -11,8 +11,7 @@ use crate::random::Random;
 use lockstep_client::request::TimeInForce;
 use lockstep_client::request::symbol;
 use lockstep_client::{
-    Cause, Change, NewOrder, Order, OrderId, RequestError, SendError, TraderError, TraderLimits,
-    Traders,
+    Cause, Change, NewOrder, Order, OrderId, RequestError, SendError, TraderError, TraderLimits, Traders,
 };
 use lockstep_net::{AnyDriver, DriverKind, Limits, NetError};
 use lockstep_record::{Price, Side};
@@ -48,11 +47,7 @@ pub enum FlowError {
     #[error("login: {0}")]
     Login(#[from] lockstep_wire::soup::CredentialError),
     #[error("{what} after {} s: {state}", timeout.as_secs())]
-    Timeout {
-        what: &'static str,
-        timeout: Duration,
-        state: String,
-    },
+    Timeout { what: &'static str, timeout: Duration, state: String },
     #[error("match {number}: {what}")]
     Trade { number: u64, what: &'static str },
     #[error(transparent)]
@@ -113,11 +108,7 @@ struct Timer {
 impl Timer {
     fn record_response(&mut self, trader: usize, id: OrderId, is_rejected: bool) {
         if let Some(sent) = self.sent.remove(&(trader, id.user_ref)) {
-            self.responses.push(Response {
-                sent,
-                took: sent.elapsed(),
-                is_rejected,
-            });
+            self.responses.push(Response { sent, took: sent.elapsed(), is_rejected });
         }
     }
 }
@@ -174,21 +165,14 @@ impl Flow {
 
     /// Creates traders for the first `sessions` sessions.
     pub fn of_first(directory: &VenueDir, sessions: u32, seed: u64) -> Result<Self, FlowError> {
-        let limits = Limits {
-            connections_max: sessions * 4,
-            ..Limits::default()
-        };
+        let limits = Limits { connections_max: sessions * 4, ..Limits::default() };
         let driver = AnyDriver::new(DriverKind::Epoll, &limits)?;
         let mut traders = Traders::new(driver, TraderLimits::default(), true);
         for session in 1..=sessions {
             traders.add(directory.login(session, 1)?);
         }
         let market = Market::new(&directory.plan, sessions, seed)?;
-        Ok(Self {
-            traders,
-            market,
-            stop: || false,
-        })
+        Ok(Self { traders, market, stop: || false })
     }
 
     /// Ends every wait with `Interrupted` when `stop` returns true.
@@ -207,10 +191,7 @@ impl Flow {
     }
 
     pub fn totals(&self) -> Totals {
-        let mut sums = Totals {
-            requests: self.market.requests,
-            ..Totals::default()
-        };
+        let mut sums = Totals { requests: self.market.requests, ..Totals::default() };
         for trader in self.traders.traders() {
             let tally = trader.orders().tally();
             sums.orders += tally.accepted + tally.replaced;
@@ -226,17 +207,9 @@ impl Flow {
 
     /// Connects all traders, and waits until each has caught up and resent its outstanding
     /// requests.
-    pub fn connect(
-        &mut self,
-        address: std::net::SocketAddr,
-        timeout: Duration,
-    ) -> Result<(), FlowError> {
+    pub fn connect(&mut self, address: std::net::SocketAddr, timeout: Duration) -> Result<(), FlowError> {
         self.traders.connect(address)?;
-        self.wait(
-            "not all sessions were logged in and caught up",
-            timeout,
-            |traders| traders.are_ready(),
-        )
+        self.wait("not all sessions were logged in and caught up", timeout, |traders| traders.are_ready())
     }
 
     /// Trades for `duration` at `per_s` requests per second. `each` is called between bursts and
@@ -279,9 +252,7 @@ impl Flow {
         for trader in 0..self.traders.traders().len() {
             self.settle_one(trader, until)?;
         }
-        self.wait("requests are still outstanding", timeout, |traders| {
-            traders.unanswered_count() == 0
-        })
+        self.wait("requests are still outstanding", timeout, |traders| traders.unanswered_count() == 0)
     }
 
     /// Retries while the send buffer is full, which is normal after a burst on a busy host.
@@ -300,24 +271,16 @@ impl Flow {
 
     /// Reconnects from message 1 and rereads the whole day. Returns the number of messages
     /// verified. Fails if a message differs, is missing or is duplicated.
-    pub fn reread_streams(
-        &mut self,
-        address: std::net::SocketAddr,
-        timeout: Duration,
-    ) -> Result<u64, FlowError> {
+    pub fn reread_streams(&mut self, address: std::net::SocketAddr, timeout: Duration) -> Result<u64, FlowError> {
         let before = self.totals();
         self.traders.cut();
         self.wait_down(timeout)?;
         self.traders.rewind();
         self.connect(address, timeout)?;
-        self.wait(
-            "the streams were not fully retransmitted",
-            timeout,
-            |traders| {
-                let received: u64 = traders.traders().iter().map(|t| t.verified_count()).sum();
-                received - before.verified >= before.acknowledgements
-            },
-        )?;
+        self.wait("the streams were not fully retransmitted", timeout, |traders| {
+            let received: u64 = traders.traders().iter().map(|t| t.verified_count()).sum();
+            received - before.verified >= before.acknowledgements
+        })?;
         self.settle(timeout)?;
         Ok(self.totals().verified - before.verified)
     }
@@ -339,11 +302,7 @@ impl Flow {
                 break Err(FlowError::Interrupted);
             } else if Instant::now() >= until {
                 let (what, state) = ("the cluster has no leader", self.state());
-                break Err(FlowError::Timeout {
-                    what,
-                    timeout,
-                    state,
-                });
+                break Err(FlowError::Timeout { what, timeout, state });
             }
             if self.poll()? == 0 {
                 self.traders.wait(WAIT_MAX);
@@ -407,9 +366,7 @@ impl Flow {
 
     fn poll(&mut self) -> Result<usize, FlowError> {
         let market = &mut self.market;
-        Ok(self
-            .traders
-            .poll(&mut |trader, change| market.observe(trader, change))?)
+        Ok(self.traders.poll(&mut |trader, change| market.observe(trader, change))?)
     }
 
     fn wait(
@@ -424,11 +381,7 @@ impl Flow {
                 return Err(FlowError::Interrupted);
             }
             if Instant::now() >= until {
-                return Err(FlowError::Timeout {
-                    what,
-                    timeout,
-                    state: self.state(),
-                });
+                return Err(FlowError::Timeout { what, timeout, state: self.state() });
             }
             if self.poll()? == 0 {
                 self.traders.wait(WAIT_MAX);
@@ -458,14 +411,9 @@ impl Flow {
 
 impl Market {
     fn new(plan: &VenueOptions, sessions: u32, seed: u64) -> Result<Self, FlowError> {
-        let symbols: Vec<_> = plan
-            .symbols
-            .iter()
-            .map(|text| symbol(text).unwrap_or([b' '; 8]))
-            .collect();
-        let described = (0..)
-            .zip(&symbols)
-            .map(|(i, symbol): (u64, _)| SymbolOptions::new(*symbol, PRICE + PRICE_STEP * i));
+        let symbols: Vec<_> = plan.symbols.iter().map(|text| symbol(text).unwrap_or([b' '; 8])).collect();
+        let described =
+            (0..).zip(&symbols).map(|(i, symbol): (u64, _)| SymbolOptions::new(*symbol, PRICE + PRICE_STEP * i));
         let mut options = FlowOptions::new(seed, described.collect());
         options.events_per_s = EVENTS_PER_S;
         options.traders = u16::try_from(sessions).unwrap_or(u16::MAX);
@@ -497,8 +445,7 @@ impl Market {
                 Ok(count) => sent += count,
                 // The connection is gone, or the buffer is full. A request that was not sent was not stored either.
                 Err(RequestError::NotReady { .. })
-                | Err(RequestError::Send(SendError::Full { .. } | SendError::NotLoggedIn { .. })) =>
-                    {}
+                | Err(RequestError::Send(SendError::Full { .. } | SendError::NotLoggedIn { .. })) => {}
                 Err(error) => return Err(error.into()),
             }
         }
@@ -523,12 +470,7 @@ impl Market {
             time_in_force: TimeInForce::ioc_if(is_immediate),
         };
         match action {
-            FlowAction::Enter {
-                slot,
-                side,
-                price,
-                quantity,
-            } => {
+            FlowAction::Enter { slot, side, price, quantity } => {
                 // Until the new order is sent, the slot has no order.
                 self.user_refs[slot.0 as usize] = 0;
                 if self.open[trader].user_refs.len() >= OPEN_ORDERS_MAX {
@@ -541,12 +483,7 @@ impl Market {
                     timer.sent.insert((trader, user_ref), Instant::now());
                 }
             }
-            FlowAction::Aggress {
-                side,
-                price,
-                quantity,
-                ..
-            } => {
+            FlowAction::Aggress { side, price, quantity, .. } => {
                 traders.enter(trader, &order(side, quantity, price, true))?;
             }
             FlowAction::Cancel { slot, new_total } => {
@@ -558,22 +495,15 @@ impl Market {
                 };
                 traders.cancel(trader, user_ref, new_total)?;
             }
-            FlowAction::Replace {
-                slot, price, open, ..
-            } => {
+            FlowAction::Replace { slot, price, open, .. } => {
                 let user_ref = self.user_refs[slot.0 as usize];
                 // While a request for the order is outstanding, its executed quantity is unknown.
                 let State::Open(order) = state(traders, trader, user_ref) else {
                     return Ok(0);
                 };
                 let total = order.executed + open;
-                let replaced = traders.replace(
-                    trader,
-                    user_ref,
-                    total,
-                    Price(price.cast_signed()),
-                    TimeInForce::Day,
-                )?;
+                let replaced =
+                    traders.replace(trader, user_ref, total, Price(price.cast_signed()), TimeInForce::Day)?;
                 self.user_refs[slot.0 as usize] = replaced;
             }
         }
@@ -581,11 +511,7 @@ impl Market {
     }
 
     /// Cancels one of a trader's orders, because the venue has more open orders than the model assumes.
-    fn cancel_some(
-        &mut self,
-        traders: &mut Traders<AnyDriver>,
-        trader: usize,
-    ) -> Result<usize, RequestError> {
+    fn cancel_some(&mut self, traders: &mut Traders<AnyDriver>, trader: usize) -> Result<usize, RequestError> {
         let open = &self.open[trader].user_refs;
         let user_ref = open[self.random.below(open.len() as u64) as usize];
         traders.cancel(trader, user_ref, 0)?;
@@ -596,9 +522,7 @@ impl Market {
         if let Some(timer) = &mut self.timer {
             match change {
                 Change::Opened { id, .. } => timer.record_response(trader, *id, false),
-                Change::Refused { id, reason } => {
-                    timer.record_response(trader, *id, reason.is_some())
-                }
+                Change::Refused { id, reason } => timer.record_response(trader, *id, reason.is_some()),
                 _ => {}
             }
         }
@@ -606,32 +530,17 @@ impl Market {
             Change::Opened { id, order } if !order.is_immediate => {
                 self.open[trader].insert(id.user_ref);
             }
-            Change::Replaced {
-                original,
-                id,
-                order,
-                ..
-            } => {
+            Change::Replaced { original, id, order, .. } => {
                 self.open[trader].remove(original.user_ref);
                 if order.open > 0 {
                     self.open[trader].insert(id.user_ref);
                 }
             }
-            Change::Reduced {
-                id,
-                order,
-                by,
-                cause,
-            } => {
+            Change::Reduced { id, order, by, cause } => {
                 if order.open == 0 {
                     self.open[trader].remove(id.user_ref);
                 }
-                if let Cause::Executed {
-                    price,
-                    match_number,
-                    ..
-                } = cause
-                {
+                if let Cause::Executed { price, match_number, .. } = cause {
                     self.trade(match_number.0, order.side, *by, *price);
                 }
             }
@@ -641,12 +550,7 @@ impl Market {
 
     fn trade(&mut self, number: u64, side: Side, quantity: u32, price: Price) {
         let trade = self.trades.entry(number);
-        let trade = trade.or_insert(Trade {
-            quantity,
-            price,
-            buys: 0,
-            sells: 0,
-        });
+        let trade = trade.or_insert(Trade { quantity, price, buys: 0, sells: 0 });
         match side {
             Side::Buy => trade.buys += 1,
             Side::Sell => trade.sells += 1,

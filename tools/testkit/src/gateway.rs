@@ -24,19 +24,13 @@ impl GatewayDir {
     /// Creates the directory `path` for a gateway to the client addresses `nodes`. `more` has further lines for `[gateway]`,
     /// then other tables. No node accepts its key yet.
     pub fn create(path: &Path, nodes: &[impl Display], more: &str) -> Result<Self, VenueError> {
-        let this = Self {
-            path: path.to_owned(),
-            address: free_addresses(1)?[0],
-        };
+        let this = Self { path: path.to_owned(), address: free_addresses(1)?[0] };
         let mut key = [0; 32];
         getrandom::fill(&mut key).map_err(io::Error::from)?;
         fs::create_dir(path)?;
         write_key(&this.key(), &key)?;
         let nodes = Vec::from_iter(nodes.iter().map(ToString::to_string));
-        let text = format!(
-            "[network]\nlisten = \"{}\"\n\n[gateway]\nnodes = {nodes:?}\n{more}\n",
-            this.address
-        );
+        let text = format!("[network]\nlisten = \"{}\"\n\n[gateway]\nnodes = {nodes:?}\n{more}\n", this.address);
         fs::write(this.config(), text)?;
         Ok(this)
     }

@@ -34,12 +34,7 @@ pub enum ReconnectError {
     #[error("login: {0}")]
     Login(#[from] CredentialError),
     #[error("{what}: {missing} of {all} sessions still do not trade after {} s", timeout.as_secs())]
-    Timeout {
-        what: &'static str,
-        missing: usize,
-        all: usize,
-        timeout: Duration,
-    },
+    Timeout { what: &'static str, missing: usize, all: usize, timeout: Duration },
 }
 
 /// One session.
@@ -96,12 +91,8 @@ impl ReconnectingClients {
     /// Creates one client for each session of the venue. `nodes` are the client addresses.
     pub fn new(directory: &VenueDir, nodes: Vec<SocketAddr>) -> Result<Self, ReconnectError> {
         let count = directory.plan.sessions;
-        let limits = Limits {
-            connections_max: 2 * count,
-            send_buffer_bytes: 4096,
-            receive_tail_max: 4096,
-            ..Limits::default()
-        };
+        let limits =
+            Limits { connections_max: 2 * count, send_buffer_bytes: 4096, receive_tail_max: 4096, ..Limits::default() };
         let driver = AnyDriver::new(DriverKind::Epoll, &limits)?;
         let mut client = Client::new(driver, Clock::start());
         for session in 1..=count {
@@ -132,12 +123,7 @@ impl ReconnectingClients {
             disconnects: 0,
         };
         let symbol = directory.plan.symbols.first().and_then(|name| symbol(name));
-        Ok(Self {
-            client,
-            sessions,
-            nodes,
-            symbol: symbol.unwrap_or([b' '; 8]),
-        })
+        Ok(Self { client, sessions, nodes, symbol: symbol.unwrap_or([b' '; 8]) })
     }
 
     /// Replaces the client addresses. Sessions that are connected must be at the first of these
@@ -241,8 +227,7 @@ impl ReconnectingClients {
                 return Ok(leader);
             }
             if Instant::now() >= until {
-                let is_missing =
-                    |one: &&Session| one.first_ack_ns.is_none() || Some(one.at) == except;
+                let is_missing = |one: &&Session| one.first_ack_ns.is_none() || Some(one.at) == except;
                 let all = &self.sessions.all;
                 return Err(ReconnectError::Timeout {
                     what,
@@ -264,12 +249,7 @@ impl ReconnectingClients {
             match missing.count() {
                 0 => return Ok(()),
                 missing if Instant::now() >= until => {
-                    return Err(ReconnectError::Timeout {
-                        what: "after the event",
-                        missing,
-                        all: all.len(),
-                        timeout,
-                    });
+                    return Err(ReconnectError::Timeout { what: "after the event", missing, all: all.len(), timeout });
                 }
                 _ => self.poll()?,
             }
@@ -295,11 +275,7 @@ impl ReconnectingClients {
         let all = (self.sessions.all.len() as u64).max(SESSIONS_FEW);
         let one = &mut self.sessions.all[session];
         if let Some(sent_ns) = one.sent_ns {
-            let timeout_ns = if one.is_logged_in {
-                TIMEOUT_NS
-            } else {
-                LOGIN_TIMEOUT_NS
-            };
+            let timeout_ns = if one.is_logged_in { TIMEOUT_NS } else { LOGIN_TIMEOUT_NS };
             let is_late = now_ns.saturating_sub(sent_ns) > timeout_ns * all / SESSIONS_FEW;
             if is_late && !self.sessions.has_gateway {
                 one.avoids_ns[one.at] = now_ns + AVOID_NS;
@@ -354,9 +330,7 @@ impl Listener for Sessions {
         let is_mine = match Outbound::parse(payload) {
             Ok(Outbound::Accepted(accepted)) => accepted.user_ref_num() == one.user_ref,
             // After a long outage, the order is stale.
-            Ok(Outbound::Rejected(rejected)) if self.has_gateway => {
-                rejected.user_ref_num() == one.user_ref
-            }
+            Ok(Outbound::Rejected(rejected)) if self.has_gateway => rejected.user_ref_num() == one.user_ref,
             _ => false,
         };
         if is_mine && let Some(sent_ns) = one.sent_ns {

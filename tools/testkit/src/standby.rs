@@ -4,8 +4,8 @@ use crate::cluster::Cluster;
 use crate::venue::VenueError;
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{
-    AcceptedLoss, AddNode, ChangeState, ClusterView, Command, MembershipChange, PromoteNode,
-    PromotionView, SwitchSite, SwitchView,
+    AcceptedLoss, AddNode, ChangeState, ClusterView, Command, MembershipChange, PromoteNode, PromotionView, SwitchSite,
+    SwitchView,
 };
 use lockstep_runtime::counters::CounterId;
 use std::time::{Duration, Instant};
@@ -31,12 +31,7 @@ pub fn operator(cluster: &Cluster, at: usize) -> Result<AdminClient, StandbyErro
 
 /// Adds a new node to the cluster and waits until it has caught up. Returns its index in
 /// [`Cluster::nodes`].
-pub fn add(
-    cluster: &mut Cluster,
-    leader: usize,
-    number: usize,
-    standby: bool,
-) -> Result<usize, StandbyError> {
+pub fn add(cluster: &mut Cluster, leader: usize, number: usize, standby: bool) -> Result<usize, StandbyError> {
     step_until(cluster, leader, number, standby, ChangeState::AwaitingNode)?;
     let at = cluster.create_additional(number)?;
     cluster.start(at)?;
@@ -76,9 +71,7 @@ fn step_until(
         }
         std::thread::sleep(PAUSE);
     }
-    Err(StandbyError::Timeout {
-        what: "the membership change",
-    })
+    Err(StandbyError::Timeout { what: "the membership change" })
 }
 
 /// Waits until node `other` has the leader's applied index. The clients must be idle.

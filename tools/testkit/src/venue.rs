@@ -36,11 +36,7 @@ const PASSWORD_LENGTH: usize = 10;
 #[derive(Debug, Error)]
 pub enum VenueError {
     #[error("{what} {}: {error}", path.display())]
-    File {
-        what: &'static str,
-        path: PathBuf,
-        error: io::Error,
-    },
+    File { what: &'static str, path: PathBuf, error: io::Error },
     #[error("password: {0}")]
     Password(String),
     #[error("the venue exited with {status} before it listened; its log ends:\n{log}")]
@@ -48,11 +44,7 @@ pub enum VenueError {
     #[error("`lockstep format` failed with {status}:\n{log}")]
     Format { status: ExitStatus, log: String },
     #[error("the venue did not {what} within {} s; its log ends:\n{log}", timeout.as_secs())]
-    Timeout {
-        what: &'static str,
-        timeout: Duration,
-        log: String,
-    },
+    Timeout { what: &'static str, timeout: Duration, log: String },
     #[error("the venue's process: {0}")]
     Process(#[from] io::Error),
 }
@@ -127,25 +119,16 @@ impl VenueDir {
     pub fn create(path: &Path, plan: VenueOptions) -> Result<Self, VenueError> {
         let password = random_password()?;
         let checked = Password::new(&password).map_err(|e| VenueError::Password(e.to_string()))?;
-        let password_hash =
-            hash_password(&checked, plan.hash_cost).map_err(VenueError::Password)?;
+        let password_hash = hash_password(&checked, plan.hash_cost).map_err(VenueError::Password)?;
         let path = path.to_owned();
-        let directory = Self {
-            path,
-            password,
-            password_hash,
-            plan,
-        };
+        let directory = Self { path, password, password_hash, plan };
         directory.write_config()?;
         Ok(directory)
     }
 
     /// Returns the configuration of this venue for another existing directory.
     pub fn at(&self, path: PathBuf) -> Self {
-        Self {
-            path,
-            ..self.clone()
-        }
+        Self { path, ..self.clone() }
     }
 
     pub fn config(&self) -> PathBuf {
@@ -226,11 +209,7 @@ impl VenueDir {
             more = plan.more,
         );
         if let Some(feed) = &plan.feed {
-            let _ = write!(
-                text,
-                "\n[feed]\nlisten = \"{}\"\n{feed}\n",
-                plan.feed_listen
-            );
+            let _ = write!(text, "\n[feed]\nlisten = \"{}\"\n{feed}\n", plan.feed_listen);
         }
         for session in 1..=plan.sessions {
             let _ = write!(
@@ -251,16 +230,11 @@ impl VenueDir {
 /// Creates the directory for one run: `dir`, which must not exist, or else `NAME-TIME` in the build's target directory.
 /// An installed binary uses `lockstep-NAME-TIME` in the current directory.
 pub fn create_run_dir(dir: Option<&Path>, name: &str) -> Result<PathBuf, VenueError> {
-    let create = |path: &Path| {
-        fs::create_dir(path).map_err(file_error(path, "cannot create the new directory"))
-    };
+    let create = |path: &Path| fs::create_dir(path).map_err(file_error(path, "cannot create the new directory"));
     if let Some(dir) = dir {
         return create(dir).map(|()| dir.to_owned());
     }
-    let ms = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default()
-        .as_millis();
+    let ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     let binary = std::env::current_exe()?;
     let path = match binary.ancestors().find(|dir| dir.ends_with("target")) {
         Some(target) => target.join(format!("{name}-{ms}")),
@@ -271,11 +245,7 @@ pub fn create_run_dir(dir: Option<&Path>, name: &str) -> Result<PathBuf, VenueEr
 
 fn file_error(path: &Path, what: &'static str) -> impl Fn(io::Error) -> VenueError + use<> {
     let path = path.to_owned();
-    move |error| VenueError::File {
-        what,
-        path: path.clone(),
-        error,
-    }
+    move |error| VenueError::File { what, path: path.clone(), error }
 }
 
 /// A random password. There are 32 letters and digits, so that each has the same probability for a random byte.
@@ -283,10 +253,7 @@ fn random_password() -> io::Result<String> {
     const LETTERS: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
     let mut bytes = [0; PASSWORD_LENGTH];
     getrandom::fill(&mut bytes).map_err(io::Error::from)?;
-    Ok(bytes
-        .iter()
-        .map(|byte| char::from(LETTERS[usize::from(byte % 32)]))
-        .collect())
+    Ok(bytes.iter().map(|byte| char::from(LETTERS[usize::from(byte % 32)])).collect())
 }
 
 /// The child's standard output.
@@ -356,20 +323,12 @@ impl VenueProcess {
     }
 
     /// Runs `binary serve` without waiting.
-    pub fn spawn(
-        binary: &Path,
-        directory: &VenueDir,
-        arguments: &[&str],
-    ) -> Result<Self, VenueError> {
+    pub fn spawn(binary: &Path, directory: &VenueDir, arguments: &[&str]) -> Result<Self, VenueError> {
         Self::spawn_command(Command::new(binary), directory, arguments)
     }
 
     /// As [`Self::spawn`]. `command` is the binary, or a wrapper that executes it, such as `setpriv … lockstep`.
-    pub fn spawn_command(
-        mut command: Command,
-        directory: &VenueDir,
-        arguments: &[&str],
-    ) -> Result<Self, VenueError> {
+    pub fn spawn_command(mut command: Command, directory: &VenueDir, arguments: &[&str]) -> Result<Self, VenueError> {
         command.args(["serve", "--end-with-parent", "--config"]);
         command.arg(directory.config()).args(arguments);
         Self::spawn_logged(&mut command, directory.log())
@@ -380,11 +339,7 @@ impl VenueProcess {
         let file = OpenOptions::new().create(true).append(true).open(&log);
         let file = file.map_err(file_error(&log, "open"))?;
         let log_from = file.metadata().map_err(file_error(&log, "stat"))?.len();
-        let mut child = command
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(file)
-            .spawn()?;
+        let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(file).spawn()?;
         let lines = Lines::default();
         let reader = child.stdout.take().map(|out| {
             let sink = Arc::clone(&lines);
@@ -410,10 +365,7 @@ impl VenueProcess {
                 return Ok(());
             }
             if let Some(status) = self.child.try_wait()? {
-                return Err(VenueError::Ended {
-                    status,
-                    log: self.log_tail(),
-                });
+                return Err(VenueError::Ended { status, log: self.log_tail() });
             }
             if Instant::now() >= until {
                 return Err(self.timed_out("listen", START_MAX));
@@ -440,18 +392,13 @@ impl VenueProcess {
     fn feed_address(&self, word: &str) -> Option<SocketAddr> {
         let lines = lock(&self.lines);
         let line = lines.iter().find(|line| line.starts_with("feed on "))?;
-        line.split(' ')
-            .skip_while(|it| *it != word)
-            .nth(1)?
-            .parse()
-            .ok()
+        line.split(' ').skip_while(|it| *it != word).nth(1)?.parse().ok()
     }
 
     /// Waits until the feed accepts subscribers.
     pub fn wait_feed_live(&self, directory: &VenueDir) -> Result<(), VenueError> {
         let until = Instant::now() + START_MAX;
-        while !read_counter(&directory.counters(), CounterId::FeedLive).is_ok_and(|live| live == 1)
-        {
+        while !read_counter(&directory.counters(), CounterId::FeedLive).is_ok_and(|live| live == 1) {
             if Instant::now() >= until {
                 return Err(self.timed_out("publish", START_MAX));
             }
@@ -515,19 +462,11 @@ impl VenueProcess {
         if let Some(reader) = self.reader.take() {
             let _ = reader.join();
         }
-        Ok(Ended {
-            status,
-            lines: self.lines(),
-            log: self.last_log_bytes(usize::MAX),
-        })
+        Ok(Ended { status, lines: self.lines(), log: self.last_log_bytes(usize::MAX) })
     }
 
     fn timed_out(&self, what: &'static str, timeout: Duration) -> VenueError {
-        VenueError::Timeout {
-            what,
-            timeout,
-            log: self.log_tail(),
-        }
+        VenueError::Timeout { what, timeout, log: self.log_tail() }
     }
 
     /// The end of this run's standard error.
@@ -561,16 +500,10 @@ pub fn listening(line: &str) -> Option<(SocketAddr, String)> {
 
 /// Runs `binary format` to create the venue's journal.
 pub fn format(binary: &Path, directory: &VenueDir) -> Result<(), VenueError> {
-    let output = Command::new(binary)
-        .args(["format", "--config"])
-        .arg(directory.config())
-        .output_in_time()?;
+    let output = Command::new(binary).args(["format", "--config"]).arg(directory.config()).output_in_time()?;
     if output.status.success() {
         return Ok(());
     }
     let log = String::from_utf8_lossy(&output.stderr).into_owned();
-    Err(VenueError::Format {
-        status: output.status,
-        log,
-    })
+    Err(VenueError::Format { status: output.status, log })
 }

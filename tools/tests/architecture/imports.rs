@@ -13,9 +13,7 @@ fn flatten(tree: &str) -> Vec<ModulePath> {
     let (mut paths, mut path, mut prefixes) = (Vec::new(), Vec::new(), vec![0]);
     for piece in format!("{tree},").split_inclusive(['{', '}', ',']) {
         let (names, delimiter) = piece.split_at(piece.len() - 1);
-        let names = names
-            .split("::")
-            .filter_map(|name| name.split_whitespace().next());
+        let names = names.split("::").filter_map(|name| name.split_whitespace().next());
         path.extend(names.map(str::to_owned));
         if delimiter == "{" {
             prefixes.push(path.len());
@@ -44,8 +42,7 @@ fn paths_in(code: &str) -> Vec<ModulePath> {
             Some((at, _)) => paths.extend(flatten(&statement[at + "use ".len()..])),
             None => {
                 let words = statement.split(|c: char| !c.is_alphanumeric() && c != '_' && c != ':');
-                let inline =
-                    words.filter(|word| word.starts_with("crate::") || word.starts_with("super::"));
+                let inline = words.filter(|word| word.starts_with("crate::") || word.starts_with("super::"));
                 paths.extend(inline.flat_map(flatten));
             }
         }
@@ -69,18 +66,13 @@ fn absolute(module: &[String], path: &[String]) -> ModulePath {
 
 /// Returns the absolute paths that `code`, the code of `module`, imports.
 pub fn of(module: &[String], code: &str) -> Vec<ModulePath> {
-    paths_in(code)
-        .iter()
-        .map(|path| absolute(module, path))
-        .collect()
+    paths_in(code).iter().map(|path| absolute(module, path)).collect()
 }
 
 /// Returns each import `a -> b` that is part of a cycle. `modules` has the code of each module, without comments and tests.
 pub fn cyclic(modules: &BTreeMap<ModulePath, String>) -> Vec<String> {
-    let imports: BTreeMap<&ModulePath, Vec<ModulePath>> = modules
-        .iter()
-        .map(|(module, code)| (module, of(module, code)))
-        .collect();
+    let imports: BTreeMap<&ModulePath, Vec<ModulePath>> =
+        modules.iter().map(|(module, code)| (module, of(module, code))).collect();
     let mut edges = BTreeSet::new();
     for (from, paths) in &imports {
         for path in paths {
@@ -88,12 +80,8 @@ pub fn cyclic(modules: &BTreeMap<ModulePath, String>) -> Vec<String> {
             let Some((name, parent)) = path.split_last() else {
                 continue;
             };
-            let reexports = imports
-                .get(&parent.to_vec())
-                .filter(|_| !modules.contains_key(path));
-            let to = reexports
-                .and_then(|all| all.iter().find(|it| it.last() == Some(name)))
-                .unwrap_or(path);
+            let reexports = imports.get(&parent.to_vec()).filter(|_| !modules.contains_key(path));
+            let to = reexports.and_then(|all| all.iter().find(|it| it.last() == Some(name))).unwrap_or(path);
             let depth = from.iter().zip(to).take_while(|(a, b)| a == b).count() + 1;
             if depth <= from.len().min(to.len()) && modules.contains_key(&to[..depth]) {
                 edges.insert((from[..depth].join("::"), to[..depth].join("::")));
@@ -103,14 +91,9 @@ pub fn cyclic(modules: &BTreeMap<ModulePath, String>) -> Vec<String> {
     // An edge that starts at a source or ends at a sink is on no cycle.
     loop {
         let before = edges.clone();
-        edges.retain(|(from, to)| {
-            before.iter().any(|e| e.1 == *from) && before.iter().any(|e| e.0 == *to)
-        });
+        edges.retain(|(from, to)| before.iter().any(|e| e.1 == *from) && before.iter().any(|e| e.0 == *to));
         if edges == before {
-            return edges
-                .iter()
-                .map(|(from, to)| format!("{from} -> {to}"))
-                .collect();
+            return edges.iter().map(|(from, to)| format!("{from} -> {to}")).collect();
         }
     }
 }
@@ -121,22 +104,12 @@ fn finds_a_cycle_through_a_reexport_and_a_descendant() {
         let files = [
             ("", "mod a;\npub use a::{Thing, inner::Other};"),
             ("a", "use super::Root;"),
-            (
-                "a::inner",
-                "use super::Thing;\nuse crate::{\n    b::{self, X as Y},\n};",
-            ),
+            ("a::inner", "use super::Thing;\nuse crate::{\n    b::{self, X as Y},\n};"),
             ("b", "fn f() { super::c::g(); }"),
             ("c", c),
         ];
-        cyclic(
-            &files
-                .map(|(module, code)| (flatten(module).concat(), code.to_owned()))
-                .into(),
-        )
+        cyclic(&files.map(|(module, code)| (flatten(module).concat(), code.to_owned())).into())
     };
     assert_eq!(crate_with("use crate::Root;"), [""; 0]);
-    assert_eq!(
-        crate_with("use crate::Thing;"),
-        ["a -> b", "b -> c", "c -> a"]
-    );
+    assert_eq!(crate_with("use crate::Thing;"), ["a -> b", "b -> c", "c -> a"]);
 }

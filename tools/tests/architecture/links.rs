@@ -44,9 +44,7 @@ impl Page {
 
 /// The text files of the repository that may name a page, by their canonical paths.
 fn files() -> BTreeMap<PathBuf, String> {
-    const EXTENSIONS: &[&str] = &[
-        "conf", "js", "json", "md", "py", "rs", "service", "toml", "yml",
-    ];
+    const EXTENSIONS: &[&str] = &["conf", "js", "json", "md", "py", "rs", "service", "toml", "yml"];
     let mut found = BTreeMap::new();
     let mut todo = vec![root().canonicalize().unwrap()];
     while let Some(directory) = todo.pop() {
@@ -55,10 +53,7 @@ fn files() -> BTreeMap<PathBuf, String> {
             let name = path.file_name().unwrap().to_string_lossy();
             if path.is_dir() && name != "target" && !name.starts_with('.') {
                 todo.push(path);
-            } else if EXTENSIONS
-                .iter()
-                .any(|it| name.ends_with(&format!(".{it}")))
-            {
+            } else if EXTENSIONS.iter().any(|it| name.ends_with(&format!(".{it}"))) {
                 let text = std::fs::read_to_string(&path).unwrap();
                 found.insert(path, text);
             }
@@ -70,9 +65,7 @@ fn files() -> BTreeMap<PathBuf, String> {
 fn pages(files: &BTreeMap<PathBuf, String>) -> BTreeMap<PathBuf, Page> {
     let is_page = |path: &Path| path.extension().is_some_and(|it| it == "md");
     let pages = files.iter().filter(|(path, _)| is_page(path));
-    pages
-        .map(|(path, text)| (path.clone(), Page::parse(text)))
-        .collect()
+    pages.map(|(path, text)| (path.clone(), Page::parse(text))).collect()
 }
 
 /// Returns the file that `link` on the page `from` leads to. `None`: the file or its heading does not exist.
@@ -128,14 +121,9 @@ fn the_index_lists_every_page() {
     let docs = root().join("docs").canonicalize().unwrap();
     let index = docs.join("README.md");
     let links = pages[&index].links.iter();
-    let listed: Vec<_> = links
-        .filter_map(|link| resolve(&pages, &index, link))
-        .collect();
+    let listed: Vec<_> = links.filter_map(|link| resolve(&pages, &index, link)).collect();
     // A link to a directory lists its pages.
     let is_listed = |path: &Path| *path == index || listed.iter().any(|it| path.starts_with(it));
-    let missing: Vec<_> = pages
-        .keys()
-        .filter(|path| path.starts_with(&docs) && !is_listed(path))
-        .collect();
+    let missing: Vec<_> = pages.keys().filter(|path| path.starts_with(&docs) && !is_listed(path)).collect();
     assert!(missing.is_empty(), "not in docs/README.md: {missing:#?}");
 }

@@ -11,10 +11,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .parent()
-        .unwrap()
-        .to_path_buf()
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_path_buf()
 }
 
 /// A crate's directory, its name, and the crates of this workspace that it may depend on (without the prefix `lockstep-`).
@@ -59,8 +56,7 @@ const CRATES: &[Crate] = &[
 fn manifest(directory: &str) -> toml::Table {
     let path = root().join(directory).join("Cargo.toml");
     let text = std::fs::read_to_string(&path).unwrap();
-    text.parse()
-        .unwrap_or_else(|e| panic!("{}: {e}", path.display()))
+    text.parse().unwrap_or_else(|e| panic!("{}: {e}", path.display()))
 }
 
 /// Returns the row of [`CRATES`] for each workspace member.
@@ -76,9 +72,7 @@ fn members() -> Vec<&'static Crate> {
 
 fn dependencies(manifest: &toml::Table, kind: &str) -> Vec<String> {
     let table = manifest.get(kind).and_then(|t| t.as_table());
-    table
-        .map(|t| t.keys().cloned().collect())
-        .unwrap_or_default()
+    table.map(|t| t.keys().cloned().collect()).unwrap_or_default()
 }
 
 #[test]
@@ -87,17 +81,11 @@ fn crate_dependencies_follow_the_architecture() {
     let mut arrows = 0;
     for (directory, name, allowed) in members() {
         let manifest = manifest(directory);
-        assert_eq!(
-            manifest["package"]["name"].as_str(),
-            Some(*name),
-            "{directory}"
-        );
+        assert_eq!(manifest["package"]["name"].as_str(), Some(*name), "{directory}");
         for kind in ["dependencies", "dev-dependencies", "build-dependencies"] {
             for dependency in dependencies(&manifest, kind) {
                 // The only upward edge: the tests of the `Driver` interface also run on the drivers with kernel bypass.
-                if (*name, kind, &*dependency)
-                    == ("lockstep-net", "dev-dependencies", "lockstep-xdp")
-                {
+                if (*name, kind, &*dependency) == ("lockstep-net", "dev-dependencies", "lockstep-xdp") {
                     continue;
                 }
                 if let Some(to) = row(&dependency) {
@@ -109,16 +97,11 @@ fn crate_dependencies_follow_the_architecture() {
             }
         }
     }
-    assert!(
-        arrows >= 10,
-        "only {arrows} dependencies were found: the test no longer parses the manifests"
-    );
+    assert!(arrows >= 10, "only {arrows} dependencies were found: the test no longer parses the manifests");
 }
 
 /// The modules of the core, from the top layer down. A module may import only those after it.
-const CORE_LAYERS: &[&str] = &[
-    "image", "view", "apply", "rules", "state", "book", "table", "error",
-];
+const CORE_LAYERS: &[&str] = &["image", "view", "apply", "rules", "state", "book", "table", "error"];
 
 #[test]
 fn core_modules_import_only_lower_layers() {
@@ -151,18 +134,11 @@ fn engine_crates_have_no_import_cycles() {
             continue;
         }
         let source = format!("{directory}/src");
-        let shipped_files = sources(&source)
-            .into_iter()
-            .filter(|(path, _)| !is_test(path));
-        let modules: BTreeMap<_, _> = shipped_files
-            .map(|(path, text)| (module_of(&source, &path), shipped(&text)))
-            .collect();
+        let shipped_files = sources(&source).into_iter().filter(|(path, _)| !is_test(path));
+        let modules: BTreeMap<_, _> =
+            shipped_files.map(|(path, text)| (module_of(&source, &path), shipped(&text))).collect();
         files += modules.len();
-        cycles.extend(
-            imports::cyclic(&modules)
-                .iter()
-                .map(|edge| format!("{directory}: {edge}")),
-        );
+        cycles.extend(imports::cyclic(&modules).iter().map(|edge| format!("{directory}: {edge}")));
     }
     assert!(files > 200, "only {files} files were read");
     assert!(cycles.is_empty(), "import cycles: {cycles:#?}");
@@ -172,9 +148,7 @@ fn engine_crates_have_no_import_cycles() {
 fn module_of(source: &str, path: &Path) -> imports::ModulePath {
     let path = path.strip_prefix(source).unwrap().with_extension("");
     let names = path.iter().map(|name| name.to_str().unwrap().to_owned());
-    names
-        .filter(|name| name != "mod" && name != "lib")
-        .collect()
+    names.filter(|name| name != "mod" && name != "lib").collect()
 }
 
 #[test]
@@ -207,12 +181,8 @@ fn every_test_file_belongs_to_a_test_binary() {
         }
         let tests = root().join(directory).join("tests");
         let binaries = manifest["test"].as_array().unwrap().iter();
-        let binaries: Vec<_> = binaries
-            .map(|binary| binary["path"].as_str().unwrap())
-            .collect();
-        let texts = binaries
-            .iter()
-            .map(|path| std::fs::read_to_string(root().join(directory).join(path)));
+        let binaries: Vec<_> = binaries.map(|binary| binary["path"].as_str().unwrap()).collect();
+        let texts = binaries.iter().map(|path| std::fs::read_to_string(root().join(directory).join(path)));
         let texts: String = texts.map(|text| text.unwrap()).collect();
         for entry in std::fs::read_dir(&tests).unwrap() {
             let name = entry.unwrap().file_name().into_string().unwrap();
@@ -240,10 +210,7 @@ fn the_top_level_directories_are_fixed() {
         .filter(|name| !name.starts_with('.') && name != "target")
         .collect();
     directories.sort();
-    assert_eq!(
-        directories,
-        ["bench", "docs", "engine", "journal", "net", "tools"]
-    );
+    assert_eq!(directories, ["bench", "docs", "engine", "journal", "net", "tools"]);
 }
 
 /// Returns the Rust files below `directory`. Their paths are relative to the repository, so that no check depends on
@@ -296,10 +263,7 @@ fn shipped(text: &str) -> String {
 fn code_after_a_test_module_is_checked() {
     let text = "#[cfg(test)]\nmod tests;\nfirst();\n// comment\n\
                 #[cfg(test)]\nmod inline {\n    fn test() {\n    }\n}\nsecond(\"//\", third);";
-    assert_eq!(
-        shipped(text),
-        "#[cfg(test)]\nmod tests;\nfirst();\n#[cfg(test)]\nsecond(\"//\", third);"
-    );
+    assert_eq!(shipped(text), "#[cfg(test)]\nmod tests;\nfirst();\n#[cfg(test)]\nsecond(\"//\", third);");
 }
 
 /// The core must not use anything that can make two nodes compute different states. The compiler and clippy enforce
@@ -341,10 +305,7 @@ fn no_crate_is_built_differently_for_the_simulator() {
             continue;
         }
         let manifest = manifest(directory);
-        assert!(
-            !manifest.contains_key("features"),
-            "{directory} has features: the simulator could switch one on"
-        );
+        assert!(!manifest.contains_key("features"), "{directory} has features: the simulator could switch one on");
         for (path, text) in sources(&format!("{directory}/src")) {
             let mut code = text;
             if *directory == "engine/core" {
@@ -401,10 +362,7 @@ fn unsafe_code_is_only_in_named_leaf_modules() {
     for (directory, ..) in members() {
         let manifest = manifest(directory);
         let inherits = manifest.get("lints").and_then(|it| it.get("workspace"));
-        assert!(
-            inherits.is_some(),
-            "{directory} does not inherit the workspace's lints"
-        );
+        assert!(inherits.is_some(), "{directory} does not inherit the workspace's lints");
         for (path, text) in sources(directory) {
             let mut code = text.lines().filter(|l| !l.trim_start().starts_with("//"));
             if !code.any(|line| forms.iter().any(|form| line.contains(form))) {
@@ -416,11 +374,7 @@ fn unsafe_code_is_only_in_named_leaf_modules() {
             // Tests may allow unsafe code in place, for example for a counting allocator.
             let named = text.lines().any(|line| line == "#![allow(unsafe_code)]")
                 || is_test(&path) && text.contains("#[allow(unsafe_code");
-            assert!(
-                named,
-                "{} has unsafe code but no #![allow(unsafe_code)]",
-                path.display()
-            );
+            assert!(named, "{} has unsafe code but no #![allow(unsafe_code)]", path.display());
         }
     }
     assert_eq!(Vec::from_iter(modules), UNSAFE_MODULES);
@@ -441,19 +395,11 @@ fn the_binary_is_static() {
     const DT_NEEDED: usize = 1;
     for i in 0..count {
         let header = table + i * size;
-        assert_ne!(
-            u32_at(header),
-            PT_INTERP,
-            "the binary needs a dynamic loader"
-        );
+        assert_ne!(u32_at(header), PT_INTERP, "the binary needs a dynamic loader");
         if u32_at(header) == PT_DYNAMIC {
             let (offset, length) = (u64_at(header + 8), u64_at(header + 32));
             for entry in (offset..offset + length).step_by(16) {
-                assert_ne!(
-                    u64_at(entry),
-                    DT_NEEDED,
-                    "the binary needs a shared library"
-                );
+                assert_ne!(u64_at(entry), DT_NEEDED, "the binary needs a shared library");
             }
         }
     }
@@ -467,21 +413,13 @@ fn rkyv_is_pinned_and_used_by_one_crate_only() {
     let rkyv = &workspace["workspace"]["dependencies"]["rkyv"];
     assert!(rkyv["version"].as_str().unwrap().starts_with('='));
     assert_eq!(rkyv["default-features"].as_bool(), Some(false));
-    let lock: toml::Table = std::fs::read_to_string(root().join("Cargo.lock"))
-        .unwrap()
-        .parse()
-        .unwrap();
+    let lock: toml::Table = std::fs::read_to_string(root().join("Cargo.lock")).unwrap().parse().unwrap();
     let packages = lock["package"].as_array().unwrap();
     let dependants: Vec<_> = packages
         .iter()
         .filter(|p| {
             let wanted = p.get("dependencies").and_then(|d| d.as_array());
-            wanted.is_some_and(|d| {
-                d.iter().any(|d| {
-                    d.as_str()
-                        .is_some_and(|d| d.split(' ').next() == Some("rkyv"))
-                })
-            })
+            wanted.is_some_and(|d| d.iter().any(|d| d.as_str().is_some_and(|d| d.split(' ').next() == Some("rkyv"))))
         })
         .map(|p| p["name"].as_str().unwrap())
         .collect();

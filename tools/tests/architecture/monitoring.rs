@@ -34,10 +34,7 @@ fn every_alert_has_a_unit_test_and_links_to_its_runbook_entry() {
         assert!(rule.contains(&link), "{name} lacks {link}");
         let is_page = pages.contains(&format!("### {name}\n"));
         let severity = format!("severity: {}", if is_page { "page" } else { "ticket" });
-        assert!(
-            rule.contains(&severity),
-            "{name}: the runbook has {severity}"
-        );
+        assert!(rule.contains(&severity), "{name}: the runbook has {severity}");
         for part in ["**Impact:**", "**Check:**", "**Remedy:**"] {
             assert!(entry.contains(part), "the entry of {name} lacks {part}");
         }

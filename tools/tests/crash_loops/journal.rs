@@ -28,10 +28,7 @@ fn tool(directory: &VenueDir, command: &str, more: &[&str]) -> Result<Value, Str
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     if !output.status.success() {
         let complaint = String::from_utf8_lossy(&output.stderr).into_owned();
-        return Err(format!(
-            "{command}: {:?}: {complaint} {text}",
-            output.status.code()
-        ));
+        return Err(format!("{command}: {:?}: {complaint} {text}", output.status.code()));
     }
     serde_json::from_str(&text).map_err(|error| format!("{command}: {error}: {text}"))
 }
@@ -45,14 +42,9 @@ pub fn check_journal(directory: &VenueDir) -> Result<JournalReport, String> {
     }
     let sessions = replayed["sessions"].as_array().cloned().unwrap_or_default();
     let number = |value: &Value| value.as_u64().ok_or_else(|| format!("{replayed}"));
-    let next_numbers = sessions
-        .iter()
-        .map(|s| Ok((number(&s["session"])? as u32, number(&s["next_outbound"])?)));
+    let next_numbers = sessions.iter().map(|s| Ok((number(&s["session"])? as u32, number(&s["next_outbound"])?)));
     Ok(JournalReport {
-        hash: replayed["state_hash"]
-            .as_str()
-            .unwrap_or_default()
-            .to_owned(),
+        hash: replayed["state_hash"].as_str().unwrap_or_default().to_owned(),
         sequence: number(&replayed["sequence"])?,
         snapshots: number(&verified["snapshots"])?,
         next_numbers: next_numbers.collect::<Result<_, String>>()?,
@@ -63,18 +55,13 @@ pub fn check_journal(directory: &VenueDir) -> Result<JournalReport, String> {
 /// received and the journal does not contain, or `None`.
 pub fn missing(flow: &Flow, report: &JournalReport) -> Option<String> {
     let traders = (1..).zip(flow.traders().traders());
-    traders
-        .filter(|(_, trader)| trader.history().count() > 0)
-        .find_map(|(session, trader)| {
-            let received = trader.history().next_number();
-            let known = report.next_numbers.iter().find(|(id, _)| *id == session);
-            let known = known.map_or(0, |(_, next)| *next);
-            (known < received).then(|| {
-                format!(
-                    "session T{session} expects message {received} next, but the journal has {known}"
-                )
-            })
-        })
+    traders.filter(|(_, trader)| trader.history().count() > 0).find_map(|(session, trader)| {
+        let received = trader.history().next_number();
+        let known = report.next_numbers.iter().find(|(id, _)| *id == session);
+        let known = known.map_or(0, |(_, next)| *next);
+        (known < received)
+            .then(|| format!("session T{session} expects message {received} next, but the journal has {known}"))
+    })
 }
 
 /// Truncates the last third of the log. This simulates a venue that acknowledges a request before
@@ -82,19 +69,13 @@ pub fn missing(flow: &Flow, report: &JournalReport) -> Option<String> {
 pub fn truncate_last_third(directory: &VenueDir, last_sequence: u64) {
     let listing = |sequence: u64| -> u64 {
         // Cuts at the start of the batch that contains this sequence.
-        let refused = tool(
-            directory,
-            "repair",
-            &["--dry-run", "--cut-at", &sequence.to_string()],
-        );
+        let refused = tool(directory, "repair", &["--dry-run", "--cut-at", &sequence.to_string()]);
         match refused {
             Ok(_) => sequence,
             Err(error) => {
                 let begin = error.split("in the middle of a batch, ").nth(1);
                 let begin = begin.and_then(|rest| rest.split(' ').next());
-                begin
-                    .and_then(|text| text.parse().ok())
-                    .expect("an error that names the batch boundary")
+                begin.and_then(|text| text.parse().ok()).expect("an error that names the batch boundary")
             }
         }
     };

@@ -46,13 +46,8 @@ enum Termination {
 /// Returns each kind of termination once, in order, and then random ones by weight: mostly SIGKILL
 /// under load.
 fn termination(cycle: u64, moments: &mut Random) -> Termination {
-    const ALL: [Termination; 5] = [
-        Termination::Load,
-        Termination::Start,
-        Termination::CleanStop,
-        Termination::Login,
-        Termination::Stop,
-    ];
+    const ALL: [Termination; 5] =
+        [Termination::Load, Termination::Start, Termination::CleanStop, Termination::Login, Termination::Stop];
     match usize::try_from(cycle).ok().and_then(|c| ALL.get(c)) {
         Some(termination) => *termination,
         None => ALL[moments.weighted(&[50, 15, 10, 10, 15])],
@@ -72,13 +67,7 @@ impl Loop {
     fn new(plan: VenueOptions, seed: u64) -> Self {
         let fixture = Fixture::formatted(plan);
         let flow = Flow::new(&fixture.directory, seed).expect("clients");
-        Self {
-            fixture,
-            flow,
-            moments: Random::new(seed),
-            last: JournalReport::default(),
-            in_doubt: 0,
-        }
+        Self { fixture, flow, moments: Random::new(seed), last: JournalReport::default(), in_doubt: 0 }
     }
 
     fn draw_ms(&mut self, below: u64) -> Duration {
@@ -96,17 +85,9 @@ impl Loop {
         };
         self.in_doubt += self.flow.totals().unanswered;
         let report = check_journal(&self.fixture.directory).expect("an intact journal");
-        assert!(
-            report.sequence >= self.last.sequence,
-            "the log went back: {report:?} after {:?}",
-            self.last
-        );
+        assert!(report.sequence >= self.last.sequence, "the log went back: {report:?} after {:?}", self.last);
         if let Some(node) = node {
-            assert_eq!(
-                node,
-                (report.hash.clone(), report.sequence),
-                "{termination:?}"
-            );
+            assert_eq!(node, (report.hash.clone(), report.sequence), "{termination:?}");
         }
         if let Some(what) = missing(&self.flow, &report) {
             panic!("{termination:?}: {what}");
@@ -159,9 +140,7 @@ impl Loop {
         let venue = self.trading();
         let fixture = &self.fixture;
         if fixture.directory.plan.more.contains("snapshot") {
-            let traded = self.flow.trade(TIMEOUT, RATE_PER_S, &mut |_| {
-                fixture.counter(CounterId::SnapshotIndex) == 0
-            });
+            let traded = self.flow.trade(TIMEOUT, RATE_PER_S, &mut |_| fixture.counter(CounterId::SnapshotIndex) == 0);
             traded.expect("consistent responses");
         }
         let ended = stop_cleanly(venue);
@@ -177,17 +156,13 @@ impl Loop {
         let at_most = self.draw_ms(400) + Duration::from_millis(20);
         let (begun, before) = (Instant::now(), self.flow.totals().acknowledgements);
         self.flow
-            .trade(TIMEOUT, RATE_PER_S, &mut |sums| {
-                begun.elapsed() < at_most || sums.acknowledgements == before
-            })
+            .trade(TIMEOUT, RATE_PER_S, &mut |sums| begun.elapsed() < at_most || sums.acknowledgements == before)
             .expect("consistent responses");
         venue
     }
 
     fn wait_down(&mut self) {
-        self.flow
-            .wait_down(TIMEOUT)
-            .expect("connections end with the process");
+        self.flow.wait_down(TIMEOUT).expect("connections end with the process");
     }
 
     /// Audits the whole journal: each client rereads the whole day and compares every message, and
@@ -254,11 +229,7 @@ fn crash_loop_with_local_policy() {
         "{TWO_THREADS}\n[[thread]]\nidle = \"park\"\nagents = [\"snapshot\"]\n\
          [snapshot]\nevery_records = 700\n"
     );
-    let plan = VenueOptions {
-        policy: "local",
-        more,
-        ..plan()
-    };
+    let plan = VenueOptions { policy: "local", more, ..plan() };
     let snapshots = run(&plan);
     assert!(snapshots > 0, "no run could start from a snapshot");
 }
@@ -276,8 +247,6 @@ fn truncated_journal_is_detected() {
     assert!(shorter.sequence < report.sequence);
     assert!(missing(&crash_loop.flow, &shorter).is_some());
     let venue = crash_loop.fixture.start();
-    let found = crash_loop
-        .flow
-        .connect(venue.address, Duration::from_secs(2));
+    let found = crash_loop.flow.connect(venue.address, Duration::from_secs(2));
     assert!(found.is_err(), "a client accepted a truncated stream");
 }

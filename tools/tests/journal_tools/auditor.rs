@@ -1,8 +1,8 @@
 //! The exported tables that an auditor needs: firms, users, logins, rejects, operators' commands and broken trades.
 
 use crate::common::{
-    Command, Request, command, define_instrument, disconnected, enter, gateway_login, login,
-    open_day, operator, resume, risk_bounds, small_venue, stale, start_cancel_only,
+    Command, Request, command, define_instrument, disconnected, enter, gateway_login, login, open_day, operator,
+    resume, risk_bounds, small_venue, stale, start_cancel_only,
 };
 use crate::export::csv;
 use crate::feed_book::put;
@@ -36,22 +36,13 @@ pub fn journal(batches: &[Vec<Command>]) -> ClosedJournal {
         builder.append(kind, &records, &mut NullSink).unwrap();
     }
     let machine = builder.stop().unwrap();
-    ClosedJournal {
-        directory: memory,
-        machine,
-    }
+    ClosedJournal { directory: memory, machine }
 }
 
 pub fn break_trade(match_number: u64) -> Command {
-    let body = BreakTrade {
-        match_number,
-        reason: b'E',
-        _reserved: [0; 7],
-    };
+    let body = BreakTrade { match_number, reason: b'E', _reserved: [0; 7] };
     let request = match_number.to_le_bytes();
-    operator(body)
-        .option(PartTag::OPERATOR, "anna")
-        .option(PartTag::OPERATOR_REQUEST, request)
+    operator(body).option(PartTag::OPERATOR, "anna").option(PartTag::OPERATOR_REQUEST, request)
 }
 
 /// Returns the rows of a table, each as a map from column name to value.
@@ -66,12 +57,8 @@ pub fn rows(directory: &Path, table: &str) -> Vec<BTreeMap<String, String>> {
 /// numbers and order references, and broken trades were not marked.
 #[test]
 fn tables_identify_firms_operators_and_broken_trades() {
-    let trade = |number| {
-        vec![
-            command(1, 1, enter(number, b'B', 10, 100_000)),
-            command(2, 1, enter(number, b'S', 10, 100_000)),
-        ]
-    };
+    let trade =
+        |number| vec![command(1, 1, enter(number, b'B', 10, 100_000)), command(2, 1, enter(number, b'S', 10, 100_000))];
     let mut begin = small_venue();
     begin.insert(1, risk_bounds(8, 8, 0));
     let refused = define_instrument(1, b"BBBB    ", 1, 1)
@@ -95,68 +82,39 @@ fn tables_identify_firms_operators_and_broken_trades() {
     assert_eq!(trades.len(), 2);
     for (trade, broken) in trades.iter().zip([true, false]) {
         assert_eq!(trade["day"], "20250101");
-        assert_eq!(
-            (&trade["buy_firm"][..], &trade["buy_user"][..]),
-            ("ACME", "ALICE")
-        );
-        assert_eq!(
-            (&trade["sell_firm"][..], &trade["sell_user"][..]),
-            ("BEST", "BOB")
-        );
+        assert_eq!((&trade["buy_firm"][..], &trade["buy_user"][..]), ("ACME", "ALICE"));
+        assert_eq!((&trade["sell_firm"][..], &trade["sell_user"][..]), ("BEST", "BOB"));
         assert_eq!(!trade["broken_at"].is_empty(), broken, "{trade:?}");
     }
     let marked = rows("executions");
-    assert_eq!(
-        marked.iter().filter(|e| !e["broken_at"].is_empty()).count(),
-        2
-    );
+    assert_eq!(marked.iter().filter(|e| !e["broken_at"].is_empty()).count(), 2);
 
     let operator = rows("operator");
     let by = |name: &str| -> Vec<(String, String, String)> {
         let of = operator.iter().filter(|row| row["operator"] == name);
-        of.map(|row| {
-            (
-                row["command"].clone(),
-                row["arguments"].clone(),
-                row["outcome"].clone(),
-            )
-        })
-        .collect()
+        of.map(|row| (row["command"].clone(), row["arguments"].clone(), row["outcome"].clone())).collect()
     };
     let anna = by("anna");
     assert_eq!(anna[0].0, "break_trade");
     assert!(anna[0].1.contains("match_number=1 reason=E"), "{anna:?}");
     assert_eq!(anna[0].2, "done");
-    assert!(
-        anna[1]
-            .2
-            .starts_with("refused: no trade has this match number"),
-        "{anna:?}"
-    );
+    assert!(anna[1].2.starts_with("refused: no trade has this match number"), "{anna:?}");
     assert!(by("bert")[0].2.starts_with("refused:"));
 
     let rejects = rows("rejects");
     assert_eq!(rejects.len(), 1, "{rejects:?}");
     let reject = &rejects[0];
-    assert_eq!(
-        (&reject["user"][..], &reject["price"][..]),
-        ("CAROL", "0.0007")
-    );
+    assert_eq!((&reject["user"][..], &reject["price"][..]), ("CAROL", "0.0007"));
     assert_eq!(reject["reason_name"], "InvalidPrice");
     let logins = rows("logins");
     let last = logins.last().unwrap();
     assert_eq!((&last["event"][..], &last["user"][..]), ("refused", "EVE"));
-    assert_eq!(
-        logins.iter().filter(|l| l["event"] == "logged_in").count(),
-        3
-    );
+    assert_eq!(logins.iter().filter(|l| l["event"] == "logged_in").count(), 3);
     assert_eq!(rows("sessions").len(), 3);
     let instruments = rows("instruments");
     assert_eq!(instruments[0]["symbol"], "AAAA");
 
-    let output = fixture.run(&[
-        "export", "{dir}", "--format", "itch", "--day", "20250101", "--out", out,
-    ]);
+    let output = fixture.run(&["export", "{dir}", "--format", "itch", "--day", "20250101", "--out", out]);
     assert_eq!(output.code, 0, "{}", output.err);
     let reader = Reader::read(&messages(&directory.path().join("20250101.itch")).0);
     assert_eq!(reader.broken, [1]);
@@ -187,24 +145,11 @@ fn resumes_stale_requests_and_windows_are_exported_and_listed() {
         let cells: Vec<&str> = rows.iter().map(|row| &row[column][..]).collect();
         assert!(cells.ends_with(expected), "{cells:?}");
     };
-    ends_with(
-        "logins",
-        "event",
-        &["logged_in", "disconnected", "resume_refused", "resumed"],
-    );
-    ends_with(
-        "logins",
-        "reason",
-        &["gateway link lost", ResumeRefusal::NewerLogin.text(), ""],
-    );
+    ends_with("logins", "event", &["logged_in", "disconnected", "resume_refused", "resumed"]);
+    ends_with("logins", "reason", &["gateway link lost", ResumeRefusal::NewerLogin.text(), ""]);
     ends_with("rejects", "reason_name", &["Stale", "CancelOnly"]);
     let listed = fixture.run(&["inspect", "{dir}", "--show=records"]).out;
-    for words in [
-        "gateway_login=77:1000000000",
-        "token=78",
-        "stale=1",
-        "start_cancel_only",
-    ] {
+    for words in ["gateway_login=77:1000000000", "token=78", "stale=1", "start_cancel_only"] {
         assert!(listed.contains(words), "{words} in {listed}");
     }
 }
@@ -215,20 +160,10 @@ fn definitions_are_exported_when_they_take_effect() {
     let staged = |id, symbol, position: u32| {
         define_instrument(id, symbol, 100, 1).option(PartTag::STAGED, position.to_le_bytes())
     };
-    let is_definition = |command: &Command| {
-        matches!(
-            command.request,
-            Request::DefineInstrument(_) | Request::DefineSession(_)
-        )
-    };
+    let is_definition =
+        |command: &Command| matches!(command.request, Request::DefineInstrument(_) | Request::DefineSession(_));
     let revision = small_venue().iter().rposition(is_definition).unwrap() as u64 + 1;
-    let commit = |records| {
-        operator(CommitDefinition {
-            revision,
-            records,
-            _reserved: 0,
-        })
-    };
+    let commit = |records| operator(CommitDefinition { revision, records, _reserved: 0 });
     let fixture = journal(&[
         small_venue(),
         vec![define_instrument(1, b"BBBB    ", 100, 1)],
@@ -240,8 +175,7 @@ fn definitions_are_exported_when_they_take_effect() {
     let directory = TempDir::new().unwrap();
     let out = directory.path().to_str().unwrap();
     for format in [&["csv"][..], &["itch", "--day", "20250101"]] {
-        let output =
-            fixture.run(&[&["export", "{dir}", "--out", out, "--format"], format].concat());
+        let output = fixture.run(&[&["export", "{dir}", "--out", out, "--format"], format].concat());
         assert_eq!(output.code, 0, "{}", output.err);
     }
     let instruments = rows(directory.path(), "instruments");

@@ -7,13 +7,11 @@ use super::fixture::{OpenJournal, begin};
 use lockstep_bench::replay::builder::Records;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{
-    CancelOrder, DayClose, DayOpen, DayRoll, DefineSession, Disconnect, EnterOrder, Login,
-    ModifyOrder, ReplaceOrder, Resume, SetInstrumentState, StartCancelOnly, StartTimeline,
+    CancelOrder, DayClose, DayOpen, DayRoll, DefineSession, Disconnect, EnterOrder, Login, ModifyOrder, ReplaceOrder,
+    Resume, SetInstrumentState, StartCancelOnly, StartTimeline,
 };
 use lockstep_record::event::EventSink;
-use lockstep_record::{
-    Body, ConnectionEpoch, Gateway, GatewayLogin, PartTag, Policy, RecordWriter, SessionId, Source,
-};
+use lockstep_record::{Body, ConnectionEpoch, Gateway, GatewayLogin, PartTag, Policy, RecordWriter, SessionId, Source};
 use lockstep_testkit::random::Random;
 
 pub const FIRST_DAY: u32 = 20_260_102;
@@ -31,20 +29,11 @@ pub struct Busy {
 
 impl Busy {
     pub fn new(seed: u64) -> Self {
-        Self {
-            random: Random::new(seed),
-            numbers: [0; SESSIONS as usize],
-            epoch: 1,
-            records: Records::default(),
-        }
+        Self { random: Random::new(seed), numbers: [0; SESSIONS as usize], epoch: 1, records: Records::default() }
     }
 
     fn source(&self, session: u32) -> Source {
-        Source {
-            session: SessionId(session),
-            epoch: ConnectionEpoch(self.epoch),
-            gateway: Gateway(1),
-        }
+        Source { session: SessionId(session), epoch: ConnectionEpoch(self.epoch), gateway: Gateway(1) }
     }
 
     fn put<B: Body>(&mut self, source: Source, body: &B, parts: &[(PartTag, &[u8])]) {
@@ -63,18 +52,11 @@ impl Busy {
 
     fn append(&mut self, open_journal: &mut OpenJournal, sink: &mut dyn EventSink) {
         let builder = &mut open_journal.builder;
-        builder
-            .append(BatchKind::Commands, &self.records, sink)
-            .unwrap();
+        builder.append(BatchKind::Commands, &self.records, sink).unwrap();
         self.records.clear();
     }
 
-    pub fn batches(
-        &mut self,
-        open_journal: &mut OpenJournal,
-        count: u32,
-        sink: &mut dyn EventSink,
-    ) {
+    pub fn batches(&mut self, open_journal: &mut OpenJournal, count: u32, sink: &mut dyn EventSink) {
         for _ in 0..count {
             for _ in 0..1 + self.random.below(20) {
                 self.command();
@@ -91,10 +73,7 @@ impl Busy {
             55..70 => self.replace(session, old),
             70..85 => {
                 let quantity = [0, 100, 300][self.random.below(3) as usize];
-                let cancel = CancelOrder {
-                    user_ref_num: old,
-                    quantity,
-                };
+                let cancel = CancelOrder { user_ref_num: old, quantity };
                 self.put(self.source(session), &cancel, &[]);
             }
             85..98 => {
@@ -139,11 +118,7 @@ impl Busy {
         let hidden = self.random.chance(200);
         let order = EnterOrder {
             price: self.price(),
-            symbol: if self.random.chance(500) {
-                *b"LKSA    "
-            } else {
-                *b"LKSB    "
-            },
+            symbol: if self.random.chance(500) { *b"LKSA    " } else { *b"LKSB    " },
             user_ref_num: self.next(session),
             quantity: 100 * (1 + self.random.below(8) as u32),
             side: [b'B', b'B', b'S', b'T'][self.random.below(4) as usize],
@@ -200,12 +175,7 @@ impl Busy {
 
     /// Recovers with possible data loss, and logs all sessions in again.
     pub fn start_timeline(&mut self, open_journal: &mut OpenJournal, sink: &mut dyn EventSink) {
-        let start = StartTimeline {
-            first_reference: 1 << 50,
-            first_match: 1 << 50,
-            timeline: 7,
-            _reserved: 0,
-        };
+        let start = StartTimeline { first_reference: 1 << 50, first_match: 1 << 50, timeline: 7, _reserved: 0 };
         self.put(Source::default(), &start, &[]);
         open_journal.builder.next_term_with(&self.records).unwrap();
         self.records.clear();
@@ -220,24 +190,13 @@ impl Busy {
     /// Rolls to `date`, in a batch of its own. The sessions stay logged in.
     pub fn roll(&mut self, open_journal: &mut OpenJournal, date: u32, sink: &mut dyn EventSink) {
         let midnight = open_journal.builder.next_timestamp();
-        let roll = DayRoll {
-            midnight,
-            times_from: midnight,
-            evening_times_from: midnight,
-            date,
-            evening_ms: u32::MAX,
-        };
+        let roll = DayRoll { midnight, times_from: midnight, evening_times_from: midnight, date, evening_ms: u32::MAX };
         self.put(Source::default(), &roll, &[]);
         self.append(open_journal, sink);
     }
 
     /// Ends the session and opens another one on the second day.
-    pub fn next_session(
-        &mut self,
-        open_journal: &mut OpenJournal,
-        session_name: [u8; 10],
-        sink: &mut dyn EventSink,
-    ) {
+    pub fn next_session(&mut self, open_journal: &mut OpenJournal, session_name: [u8; 10], sink: &mut dyn EventSink) {
         self.put(Source::default(), &DayClose { _reserved: 0 }, &[]);
         self.append(open_journal, sink);
         let day = DayOpen {
@@ -266,26 +225,16 @@ impl Busy {
 
     /// Starts a cancel-only window in the next batch.
     pub fn start_cancel_only(&mut self, duration: u64) {
-        let window = StartCancelOnly {
-            duration,
-            _reserved: 0,
-        };
+        let window = StartCancelOnly { duration, _reserved: 0 };
         self.put(Source::default(), &window, &[]);
     }
 
     /// Ends the link of each session that has logged in through a gateway, after a stale request.
     pub fn lose_links(&mut self, open_journal: &mut OpenJournal, sink: &mut dyn EventSink) {
         for session in 1..=SESSIONS {
-            let cancel = CancelOrder {
-                user_ref_num: self.old(session),
-                quantity: 0,
-            };
+            let cancel = CancelOrder { user_ref_num: self.old(session), quantity: 0 };
             self.put(self.source(session), &cancel, &[(PartTag::STALE, b"")]);
-            let lost = Disconnect {
-                connection: session.into(),
-                reason: Disconnect::LINK_LOST,
-                _reserved: [0; 7],
-            };
+            let lost = Disconnect { connection: session.into(), reason: Disconnect::LINK_LOST, _reserved: [0; 7] };
             self.put(self.source(session), &lost, &[]);
         }
         self.append(open_journal, sink);
@@ -302,10 +251,7 @@ impl Busy {
                 _reserved: [0; 6],
                 token: session.into(),
             };
-            let source = Source {
-                epoch: ConnectionEpoch(0),
-                ..self.source(session)
-            };
+            let source = Source { epoch: ConnectionEpoch(0), ..self.source(session) };
             self.put(source, &resume, &[]);
         }
         self.append(open_journal, sink);
@@ -317,12 +263,7 @@ impl Busy {
     }
 
     /// Logs in all sessions; through a gateway if `grace_ns` is set. The token is then the session's id.
-    pub fn log_in_with(
-        &mut self,
-        grace_ns: Option<u64>,
-        open_journal: &mut OpenJournal,
-        sink: &mut dyn EventSink,
-    ) {
+    pub fn log_in_with(&mut self, grace_ns: Option<u64>, open_journal: &mut OpenJournal, sink: &mut dyn EventSink) {
         for session in 1..=SESSIONS {
             let mut user = *b"FLOW00";
             user[5] += session as u8;

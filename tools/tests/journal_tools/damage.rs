@@ -1,8 +1,6 @@
 //! Damages journals at chosen bytes and checks each kind of finding, its position, and the exit code.
 
-use crate::fixture::{
-    BatchLocation, ClosedJournal, SEGMENT_DATA_LENGTH, forge, killed, patch, run_tool, stopped,
-};
+use crate::fixture::{BatchLocation, ClosedJournal, SEGMENT_DATA_LENGTH, forge, killed, patch, run_tool, stopped};
 use lockstep_journal::BatchHeader;
 use serde_json::Value;
 use std::fs;
@@ -12,9 +10,7 @@ fn found(fixture: &ClosedJournal, kind: &str) -> (i32, Value, Value) {
     let (code, report) = fixture.json(&["verify", "{dir}", "--json"]);
     let findings = report["findings"].as_array().unwrap();
     let finding = findings.iter().find(|finding| finding["kind"] == kind);
-    let finding = finding
-        .unwrap_or_else(|| panic!("no {kind}: {report}"))
-        .clone();
+    let finding = finding.unwrap_or_else(|| panic!("no {kind}: {report}")).clone();
     (code, finding, report)
 }
 
@@ -42,11 +38,7 @@ fn bit_flip_is_located_and_rest_is_verified() {
         assert_eq!(code, 1);
         assert_location(&finding, &bad);
         assert_eq!(report["outcome"], "damaged");
-        assert_eq!(
-            report["batches"],
-            total - 1,
-            "byte {offset} hid more than its batch"
-        );
+        assert_eq!(report["batches"], total - 1, "byte {offset} hid more than its batch");
         let (_, refusal, _) = found(&fixture, "missing_batch");
         assert_location(&refusal, &bad);
         // A replay reports the damage when it reaches it. `--until` can stop it earlier.
@@ -57,14 +49,7 @@ fn bit_flip_is_located_and_rest_is_verified() {
         assert_eq!(fixture.run(&["replay", "{dir}", "--until", &last]).code, 0);
         // `inspect` still shows the records after the damage, and marks them.
         let output = fixture.run(&["inspect", "{dir}", "--show=records"]);
-        assert!(
-            output
-                .out
-                .lines()
-                .last()
-                .unwrap()
-                .contains("[after a break]")
-        );
+        assert!(output.out.lines().last().unwrap().contains("[after a break]"));
     }
 }
 
@@ -106,17 +91,10 @@ fn torn_tail_is_not_damage() {
     assert!(replay.out.contains("torn tail"));
     // Regression: a feature change was in the torn batch. These commands omitted it without a warning.
     let dir = fixture.directory.path();
-    for arguments in [
-        &["feature", "--dir", "{dir}", "list"][..],
-        &["feature", "history", "{dir}"],
-    ] {
+    for arguments in [&["feature", "--dir", "{dir}", "list"][..], &["feature", "history", "{dir}"]] {
         let output = run_tool(dir, arguments);
         assert_eq!(output.code, 0, "{}", output.err);
-        assert!(
-            output.err.contains("torn tail"),
-            "{arguments:?}: {}",
-            output.err
-        );
+        assert!(output.err.contains("torn tail"), "{arguments:?}: {}", output.err);
     }
     // The log buffer shows that the segments had the complete batch, so its bytes were damaged later. A start repairs
     // this, and a replay sees all records.
@@ -127,10 +105,7 @@ fn torn_tail_is_not_damage() {
     assert_eq!(report["findings"][0]["row"], "R5");
     assert_eq!(report["outcome"], "open");
     let (code, report) = fixture.json(&["replay", "{dir}", "--json", "--log-buffer", "{log}"]);
-    assert_eq!(
-        (code, &report["sequence"]),
-        (0, &fixture.machine.last_sequence().0.into())
-    );
+    assert_eq!((code, &report["sequence"]), (0, &fixture.machine.last_sequence().0.into()));
 }
 
 /// The same bytes after a clean stop are damage, because the hard state shows that the log was complete.
@@ -163,10 +138,7 @@ fn segment_files_are_checked_as_files() {
     fs::remove_file(fixture.segment(1)).unwrap();
     let (code, finding, report) = found(&fixture, "segment_missing");
     assert_eq!((code, &finding["segment"]), (1, &1.into()));
-    assert!(
-        report["batches"].as_u64().unwrap() > 20,
-        "later segments are read: {report}"
-    );
+    assert!(report["batches"].as_u64().unwrap() > 20, "later segments are read: {report}");
     let (_, shown) = fixture.json(&["inspect", "{dir}", "--json"]);
     assert_eq!(shown["missing_segments"], serde_json::json!([[1, 1]]));
 
@@ -201,10 +173,7 @@ fn padding_and_gaps_are_noted() {
     let batches = fixture.batches();
     let last = batches.iter().rfind(|at| at.segment == 0).unwrap();
     let gap = last.offset + last.header.length();
-    assert!(
-        gap < 4096 + SEGMENT_DATA_LENGTH,
-        "segment 0 ends with a gap"
-    );
+    assert!(gap < 4096 + SEGMENT_DATA_LENGTH, "segment 0 ends with a gap");
     fixture.patch(0, |file| *file.last_mut().unwrap() = 1);
     let (code, finding, _) = found(&fixture, "gap");
     assert_eq!((code, &finding["offset"]), (0, &gap.into()));
@@ -213,10 +182,7 @@ fn padding_and_gaps_are_noted() {
 
 #[test]
 fn meta_file_and_hard_state_are_checked() {
-    for change in [
-        |bytes: &mut Vec<u8>| bytes[20] ^= 1,
-        |bytes: &mut Vec<u8>| bytes.clear(),
-    ] {
+    for change in [|bytes: &mut Vec<u8>| bytes[20] ^= 1, |bytes: &mut Vec<u8>| bytes.clear()] {
         let fixture = stopped();
         patch(&fixture.journal().join("journal.meta"), change);
         let (code, finding, report) = found(&fixture, "meta");
@@ -229,14 +195,10 @@ fn meta_file_and_hard_state_are_checked() {
     assert_eq!(found(&fixture, "meta").0, 1);
 
     let fixture = stopped();
-    patch(&fixture.journal().join("hard.state"), |bytes| {
-        bytes[60] ^= 1
-    });
+    patch(&fixture.journal().join("hard.state"), |bytes| bytes[60] ^= 1);
     let (code, finding, _) = found(&fixture, "hard_state_slot");
     assert_eq!((code, &finding["severity"]), (0, &"note".into()));
-    patch(&fixture.journal().join("hard.state"), |bytes| {
-        bytes[4096 + 60] ^= 1
-    });
+    patch(&fixture.journal().join("hard.state"), |bytes| bytes[4096 + 60] ^= 1);
     let (code, finding, _) = found(&fixture, "hard_state");
     assert_eq!((code, &finding["row"]), (1, &"R17".into()));
     fs::remove_file(fixture.journal().join("hard.state")).unwrap();
@@ -250,18 +212,12 @@ fn malformed_records_are_found_despite_valid_checksums() {
     let forged = |words: &str, change: &dyn Fn(&mut BatchHeader, &mut [u8])| {
         let fixture = killed();
         let last = *fixture.batches().last().unwrap();
-        assert!(
-            last.header.record_count > 1,
-            "the flow's last batch has records"
-        );
+        assert!(last.header.record_count > 1, "the flow's last batch has records");
         fixture.patch(last.segment, |file| forge(file, last, change));
         let (code, finding, _) = found(&fixture, "record");
         assert_eq!(code, 1);
         assert_location(&finding, &last);
-        assert!(
-            finding["message"].as_str().unwrap().contains(words),
-            "{finding}"
-        );
+        assert!(finding["message"].as_str().unwrap().contains(words), "{finding}");
     };
     forged("reserved", &|_, body| body[22] = 1);
     forged("after its", &|header, _| header.record_count -= 1);
@@ -274,22 +230,13 @@ fn a_batch_out_of_order_breaks_the_log() {
     let fixture = stopped();
     let batches = fixture.batches();
     let (bad, next) = (batches[30], batches[31]);
-    fixture.patch(bad.segment, |file| {
-        forge(file, bad, |header, _| header.timestamp += 1)
-    });
+    fixture.patch(bad.segment, |file| forge(file, bad, |header, _| header.timestamp += 1));
     // The forged batch is complete and in order, but the next batch contains the checksum of the original one.
     let (code, finding, report) = found(&fixture, "broken");
     assert_eq!(code, 1);
     assert_location(&finding, &next);
-    assert!(
-        finding["message"].as_str().unwrap().contains("chain"),
-        "{finding}"
-    );
-    assert_eq!(
-        report["batches"],
-        batches.len(),
-        "all batches are intact: {report}"
-    );
+    assert!(finding["message"].as_str().unwrap().contains("chain"), "{finding}");
+    assert_eq!(report["batches"], batches.len(), "all batches are intact: {report}");
 }
 
 /// Changes one byte at a time, anywhere in a small journal. Each change gives one of the documented findings, and a

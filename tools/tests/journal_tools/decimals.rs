@@ -2,8 +2,7 @@
 
 use crate::auditor::{journal, rows};
 use crate::common::{
-    Command, command, define_instrument, enter, operator, replace, risk_bounds, roll_day,
-    small_venue,
+    Command, command, define_instrument, enter, operator, replace, risk_bounds, roll_day, small_venue,
 };
 use crate::export::{compare, export, printed};
 use crate::fixture::ClosedJournal;
@@ -29,10 +28,7 @@ fn scaled(id: u32, symbol: &[u8; 8], price_decimals: u8, quantity_exponent: i8) 
 
 fn order(session: u32, number: u32, symbol: &[u8; 8], quantity: u32, price: i64) -> Command {
     let side = if session == 1 { b'B' } else { b'S' };
-    let order = EnterOrder {
-        symbol: *symbol,
-        ..enter(number, side, quantity, price)
-    };
+    let order = EnterOrder { symbol: *symbol, ..enter(number, side, quantity, price) };
     command(session, 1, order)
 }
 
@@ -110,22 +106,9 @@ fn tables_have_exact_decimals_in_every_scale() {
             "1 101.25 100",
         ]
     );
-    let columns = [
-        "name",
-        "base_currency",
-        "quote_currency",
-        "isin",
-        "price_unit",
-        "quantity_unit",
-    ];
-    assert_eq!(
-        parquet(out, "instruments", &columns)[4],
-        "SHIB-USDT SHIB USDT US0378331005 0.00000001 1000"
-    );
-    assert_eq!(
-        parquet(out, "rejects", &["price", "quantity"])[..2],
-        ["-0.00001 0.0001", "5units 1units"]
-    );
+    let columns = ["name", "base_currency", "quote_currency", "isin", "price_unit", "quantity_unit"];
+    assert_eq!(parquet(out, "instruments", &columns)[4], "SHIB-USDT SHIB USDT US0378331005 0.00000001 1000");
+    assert_eq!(parquet(out, "rejects", &["price", "quantity"])[..2], ["-0.00001 0.0001", "5units 1units"]);
     assert_eq!(rows(out, "rejects")[2]["price"], "", "a market order");
     for table in ["orders", "executions", "trades", "instruments"] {
         compare(&out.join(table));
@@ -142,32 +125,15 @@ fn journal_tools_print_real_decimals() {
         assert!(output.code == 0 && has_all, "{}{}", output.out, output.err);
     };
     let records = ["inspect", "{dir}", "--show=records", "--kind"];
-    let entered = [
-        "price=250000.01",
-        "quantity=0.00001",
-        "price=-5.25",
-        "quantity=5000000000",
-    ];
+    let entered = ["price=250000.01", "quantity=0.00001", "price=-5.25", "quantity=5000000000"];
     prints(&[&records[..], &["enter_order"]].concat(), &entered);
     // A replacement does not name its instrument.
     let replaced = ["price=1.99", "quantity=0.00007"];
     prints(&[&records[..], &["replace_order"]].concat(), &replaced);
-    prints(
-        &[&records[..], &["replace_order", "--json"]].concat(),
-        &[r#""price":"1.99""#],
-    );
-    prints(
-        &["trace", "{dir}", "1:10"],
-        &["open=21474.83647", "open=0.00007"],
-    );
-    prints(
-        &["replay", "{dir}", "--show=books,orders"],
-        &[" 1.99", " 0.00007"],
-    );
-    prints(
-        &["replay", "{dir}", "--show=orders", "--json"],
-        &[r#""open":"0.00007""#],
-    );
+    prints(&[&records[..], &["replace_order", "--json"]].concat(), &[r#""price":"1.99""#]);
+    prints(&["trace", "{dir}", "1:10"], &["open=21474.83647", "open=0.00007"]);
+    prints(&["replay", "{dir}", "--show=books,orders"], &[" 1.99", " 0.00007"]);
+    prints(&["replay", "{dir}", "--show=orders", "--json"], &[r#""open":"0.00007""#]);
 }
 
 fn itch(fixture: &ClosedJournal, day: &str) -> Vec<Message> {
@@ -212,13 +178,7 @@ fn a_contract_is_exported_from_its_listing_to_its_settlement() {
         let expires_at = BEGIN_NS + batch * BATCH_STEP_NS;
         scaled(id, symbol, 2, 0).option(PartTag::EXPIRES_AT, expires_at.to_le_bytes())
     };
-    let settle = |price| {
-        operator(SettleInstrument {
-            price,
-            instrument: 100_000,
-            _reserved: 0,
-        })
-    };
+    let settle = |price| operator(SettleInstrument { price, instrument: 100_000, _reserved: 0 });
     let mut batches = vec![
         // Listed and traded in one batch.
         [vec![contract(100_000, RAIN, 8)], trade(1, RAIN, 30, 62)].concat(),
@@ -227,31 +187,13 @@ fn a_contract_is_exported_from_its_listing_to_its_settlement() {
     batches.resize(12, Vec::new());
     batches.push(vec![settle(0), settle(100)]);
     let next = contract(100_001, b"SNOW    ", 1_000);
-    batches.push(
-        [
-            vec![roll_day(20_250_102), next],
-            trade(3, b"SNOW    ", 1, 50),
-        ]
-        .concat(),
-    );
+    batches.push([vec![roll_day(20_250_102), next], trade(3, b"SNOW    ", 1, 50)].concat());
     let (fixture, out) = (venue(Vec::new(), &batches), TempDir::new().unwrap());
     let out = out.path();
     export(&fixture, out, &["--format", "parquet", "--day", "20250101"]);
-    let columns = [
-        "instrument",
-        "symbol",
-        "settlement_price",
-        "firm",
-        "quantity",
-    ];
-    assert_eq!(
-        parquet(out, "settlements", &columns[..3]),
-        ["100000 RAIN 0", "100000 RAIN 1"]
-    );
-    assert_eq!(
-        parquet(out, "positions", &columns)[2..],
-        ["100000 RAIN 1 ACME 30", "100000 RAIN 1 BEST -30"]
-    );
+    let columns = ["instrument", "symbol", "settlement_price", "firm", "quantity"];
+    assert_eq!(parquet(out, "settlements", &columns[..3]), ["100000 RAIN 0", "100000 RAIN 1"]);
+    assert_eq!(parquet(out, "positions", &columns)[2..], ["100000 RAIN 1 ACME 30", "100000 RAIN 1 BEST -30"]);
     let listings = parquet(out, "instruments", &["symbol", "locate", "retired"]);
     assert_eq!(listings[2..], ["RAIN 3 N", "RAIN 3 Y"]);
 

@@ -7,9 +7,7 @@ use lockstep_record::command::EnterOrder;
 use serde_json::Value;
 
 /// Returns a journal and a copy in which one batch is changed. The changed batch always begins with an order.
-fn changed(
-    change: impl FnOnce(&mut BatchHeader, &mut [u8]),
-) -> (ClosedJournal, ClosedJournal, BatchLocation) {
+fn changed(change: impl FnOnce(&mut BatchHeader, &mut [u8])) -> (ClosedJournal, ClosedJournal, BatchLocation) {
     let fixture = stopped();
     let other = copy(&fixture);
     let batches = fixture.batches();
@@ -41,11 +39,7 @@ fn identical_journals_have_no_difference() {
     let output = fixture.run(&["diff", "{dir}", "{dir}"]);
     assert_eq!(output.code, 0, "{}", output.err);
     let all = format!("{} batches", fixture.batches().len());
-    assert!(
-        output.out.contains(&all) && output.out.contains("none"),
-        "{}",
-        output.out
-    );
+    assert!(output.out.contains(&all) && output.out.contains("none"), "{}", output.out);
 }
 
 /// If one field of one record differs, the report names it with its sequence, time and byte.

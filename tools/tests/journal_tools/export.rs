@@ -15,13 +15,7 @@ use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
 pub fn export(fixture: &ClosedJournal, directory: &Path, more: &[&str]) -> Value {
-    let mut arguments = vec![
-        "export",
-        "{dir}",
-        "--json",
-        "--out",
-        directory.to_str().unwrap(),
-    ];
+    let mut arguments = vec!["export", "{dir}", "--json", "--out", directory.to_str().unwrap()];
     arguments.extend(more);
     let (code, report) = fixture.json(&arguments);
     assert_eq!(code, 0, "{report}");
@@ -31,14 +25,7 @@ pub fn export(fixture: &ClosedJournal, directory: &Path, more: &[&str]) -> Value
 /// Returns the displayed order book after a replay.
 fn book(fixture: &ClosedJournal, until: u64) -> Value {
     let until = until.to_string();
-    let (code, report) = fixture.json(&[
-        "replay",
-        "{dir}",
-        "--json",
-        "--show=books",
-        "--until",
-        &until,
-    ]);
+    let (code, report) = fixture.json(&["replay", "{dir}", "--json", "--show=books", "--until", &until]);
     assert_eq!(code, 0);
     report["books"].clone()
 }
@@ -54,11 +41,7 @@ fn itch_book_matches_venue_book() {
     for until in (60..=last).step_by((last / 24) as usize).chain([last]) {
         let directory = TempDir::new().unwrap();
         let text = until.to_string();
-        let report = export(
-            &fixture,
-            directory.path(),
-            &["--format", "itch", "--until", &text],
-        );
+        let report = export(&fixture, directory.path(), &["--format", "itch", "--until", &text]);
         let path = PathBuf::from(report["files"][0]["path"].as_str().unwrap());
         let (messages, ended) = messages(&path);
         assert_eq!(report["files"][0]["count"], messages.len());
@@ -68,19 +51,9 @@ fn itch_book_matches_venue_book() {
             let locate = instrument["instrument"].as_u64().unwrap();
             for (name, letter) in [("bids", b'B'), ("asks", b'S')] {
                 let venue = instrument[name].as_array().unwrap().iter();
-                let venue: Side = venue
-                    .map(|l| {
-                        (
-                            l["price"].as_u64().unwrap(),
-                            l["quantity"].as_u64().unwrap(),
-                        )
-                    })
-                    .collect();
-                assert_eq!(
-                    reader.side(locate, letter),
-                    venue,
-                    "{until} {locate} {name}"
-                );
+                let venue: Side =
+                    venue.map(|l| (l["price"].as_u64().unwrap(), l["quantity"].as_u64().unwrap())).collect();
+                assert_eq!(reader.side(locate, letter), venue, "{until} {locate} {name}");
                 levels += venue.len();
             }
             let halted = instrument["state"] != "Trading";
@@ -93,10 +66,7 @@ fn itch_book_matches_venue_book() {
     }
     assert!(levels > 200, "only {levels} levels were compared");
     for kind in ['S', 'R', 'H', 'A', 'E', 'X', 'D', 'U', 'P'] {
-        assert!(
-            kinds.get(&kind).is_some_and(|count| *count > 10),
-            "{kind} in {kinds:?}"
-        );
+        assert!(kinds.get(&kind).is_some_and(|count| *count > 10), "{kind} in {kinds:?}");
     }
 }
 
@@ -105,32 +75,20 @@ fn day_is_selectable_and_complete_day_has_end_marker() {
     let fixture = two_days(8, &mut NullSink).stop();
     let directory = TempDir::new().unwrap();
     let day = FIRST_DAY.to_string();
-    let report = export(
-        &fixture,
-        directory.path(),
-        &["--format", "itch", "--day", &day],
-    );
-    assert_eq!(
-        (&report["day"], &report["complete"]),
-        (&FIRST_DAY.into(), &true.into())
-    );
+    let report = export(&fixture, directory.path(), &["--format", "itch", "--day", &day]);
+    assert_eq!((&report["day"], &report["complete"]), (&FIRST_DAY.into(), &true.into()));
     let (messages, ended) = messages(&directory.path().join("20260102.itch"));
     let reader = Reader::read(&messages);
     assert!(ended);
     assert_eq!(reader.events, b"OSQMEC");
     // Orders that stay in the book after the day are not in the feed of that day, either.
     let report = export(&fixture, directory.path(), &["--format", "itch"]);
-    assert_eq!(
-        (&report["day"], &report["complete"]),
-        (&SECOND_DAY.into(), &false.into())
-    );
+    assert_eq!((&report["day"], &report["complete"]), (&SECOND_DAY.into(), &false.into()));
     let (second, ended) = crate::itch_reader::messages(&directory.path().join("20260103.itch"));
     assert!(!ended && second.len() > 100);
     let absent = TempDir::new().unwrap();
     let out = absent.path().to_str().unwrap();
-    let output = fixture.run(&[
-        "export", "{dir}", "--format", "itch", "--day", "20250101", "--out", out,
-    ]);
+    let output = fixture.run(&["export", "{dir}", "--format", "itch", "--day", "20250101", "--out", out]);
     assert_eq!(output.code, 1, "{}", output.err);
     assert_eq!(fs::read_dir(absent.path()).unwrap().count(), 0);
 }
@@ -148,15 +106,9 @@ fn reopened_day_is_exported_completely() {
     let fixture = open_journal.stop();
     let names = |more: &[&str]| {
         let directory = TempDir::new().unwrap();
-        export(
-            &fixture,
-            directory.path(),
-            &[&["--format", "itch"], more].concat(),
-        );
+        export(&fixture, directory.path(), &[&["--format", "itch"], more].concat());
         let entries = fs::read_dir(directory.path()).unwrap();
-        let mut names: Vec<_> = entries
-            .map(|entry| entry.unwrap().file_name().into_string().unwrap())
-            .collect();
+        let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
         names.sort();
         let traded = names.iter().all(|name| {
             let (messages, _) = messages(&directory.path().join(name));
@@ -187,11 +139,7 @@ fn the_session_after_a_fork_has_a_file_that_begins_with_the_whole_book() {
     let name = String::from_utf8(fixture.machine.day().session_name.to_vec()).unwrap();
     for (day, has_old) in [("20260103", true), (&name[..], false)] {
         let directory = TempDir::new().unwrap();
-        export(
-            &fixture,
-            directory.path(),
-            &["--format", "itch", "--day", day],
-        );
+        export(&fixture, directory.path(), &["--format", "itch", "--day", day]);
         let old = directory.path().join("20260103.itch");
         assert_eq!(old.exists(), has_old);
         if has_old {
@@ -254,11 +202,7 @@ fn csv_line(line: &str) -> Vec<String> {
 }
 
 fn trim_zeros(decimal: &str) -> &str {
-    if decimal.contains('.') {
-        decimal.trim_end_matches('0').trim_end_matches('.')
-    } else {
-        decimal
-    }
+    if decimal.contains('.') { decimal.trim_end_matches('0').trim_end_matches('.') } else { decimal }
 }
 
 /// Formats a Parquet value as the CSV file does, but a decimal without trailing zeros. It uses none of the venue's code.
@@ -287,10 +231,7 @@ fn tables_contain_the_messages_to_clients() {
     export(&fixture, directory.path(), &["--format", "parquet"]);
     assert_eq!(report["matches_with_one_side"], 0);
     let count = |name: &str| csv(&directory.path().join(format!("{name}.csv"))).len() as u64 - 1;
-    assert!(
-        delivered.executions > 200,
-        "a flow without trades proves little"
-    );
+    assert!(delivered.executions > 200, "a flow without trades proves little");
     assert_eq!(count("executions"), delivered.executions);
     assert_eq!(count("trades"), delivered.matches.len() as u64);
     assert_eq!(count("orders"), delivered.orders);
@@ -304,10 +245,7 @@ fn tables_contain_the_messages_to_clients() {
         let number: u64 = trade[column("match_number")].parse().unwrap();
         let (price, quantity) = delivered.matches[&number];
         assert_eq!(trade[column("quantity")], quantity.to_string());
-        assert_eq!(
-            trade[column("price")],
-            format!("{}.{:04}", price / 10_000, price % 10_000)
-        );
+        assert_eq!(trade[column("price")], format!("{}.{:04}", price / 10_000, price % 10_000));
         assert!(["B", "S"].contains(&trade[column("aggressor")].as_str()));
     }
     for name in [
@@ -334,9 +272,7 @@ pub fn compare(path: &Path) {
     let mut compared = 0;
     for (row, expected) in reader.get_row_iter(None).unwrap().zip(&rows[1..]) {
         let row = row.unwrap();
-        for ((name, field), (heading, cell)) in
-            row.get_column_iter().zip(rows[0].iter().zip(expected))
-        {
+        for ((name, field), (heading, cell)) in row.get_column_iter().zip(rows[0].iter().zip(expected)) {
             assert_eq!(name, heading);
             if name == "time" || (name.ends_with("_at") && !cell.is_empty()) {
                 // For other types, only the presence of a value is compared. The sequence in the same row is compared
@@ -351,10 +287,7 @@ pub fn compare(path: &Path) {
         compared += 1;
     }
     assert_eq!(compared, rows.len() - 1);
-    assert_eq!(
-        reader.metadata().file_metadata().num_rows(),
-        compared as i64
-    );
+    assert_eq!(reader.metadata().file_metadata().num_rows(), compared as i64);
 }
 
 #[test]
@@ -362,19 +295,12 @@ fn writes_only_requested_tables_and_never_overwrites() {
     let fixture = stopped();
     let directory = TempDir::new().unwrap();
     let out = directory.path().to_str().unwrap();
-    let arguments = [
-        "export", "{dir}", "--format", "csv", "--table", "trades", "--out", out,
-    ];
+    let arguments = ["export", "{dir}", "--format", "csv", "--table", "trades", "--out", out];
     assert_eq!(fixture.run(&arguments).code, 0);
     let names: Vec<_> = fs::read_dir(directory.path()).unwrap().collect();
     assert_eq!(names.len(), 1);
     let again = fixture.run(&arguments);
     assert_eq!(again.code, 2);
     assert!(again.err.contains("not overwritten"), "{}", again.err);
-    assert_eq!(
-        fixture
-            .run(&["export", "{dir}", "--format", "csv", "--out"])
-            .code,
-        2
-    );
+    assert_eq!(fixture.run(&["export", "{dir}", "--format", "csv", "--out"]).code, 2);
 }

@@ -92,10 +92,7 @@ pub fn displayed(machine: &StateMachine) -> Book {
 pub fn queues(machine: &StateMachine) -> Queues {
     let mut queues = Queues::new();
     for (level, order) in displayed_orders(machine) {
-        queues
-            .entry(level)
-            .or_default()
-            .push(order.display_reference.0);
+        queues.entry(level).or_default().push(order.display_reference.0);
     }
     queues
 }
@@ -115,9 +112,7 @@ pub fn put(command: &Command, records: &mut Records) {
         if *tag == PartTag::EXPIRE_DATE_TIME.0
             && let Ok(time) = value[..].try_into()
         {
-            *value = (u64::from_le_bytes(time).saturating_add(BEGIN_NS))
-                .to_le_bytes()
-                .to_vec();
+            *value = (u64::from_le_bytes(time).saturating_add(BEGIN_NS)).to_le_bytes().to_vec();
         }
     }
     command.with_bytes(|bytes| {
@@ -140,8 +135,7 @@ fn play(steps: &[Step], sizes: &[usize], mix: Mix) -> (ClosedJournal, Vec<Moment
     let mut builder = JournalBuilder::create(&options).unwrap();
     let (mut oracle, mut volumes) = (Oracle::new(Fault::None), Volumes::default());
     let (mut records, mut moments) = (Records::default(), Vec::new());
-    let mut batch = |builder: &mut JournalBuilder,
-                     commands: &mut dyn FnMut(&Oracle) -> Option<Command>| {
+    let mut batch = |builder: &mut JournalBuilder, commands: &mut dyn FnMut(&Oracle) -> Option<Command>| {
         oracle.begin_batch(builder.next_timestamp() - BEGIN_NS);
         records.clear();
         while let Some(command) = commands(&oracle) {
@@ -149,15 +143,10 @@ fn play(steps: &[Step], sizes: &[usize], mix: Mix) -> (ClosedJournal, Vec<Moment
             put(&command, &mut records);
         }
         oracle.end_batch();
-        builder
-            .append(BatchKind::Commands, &records, &mut volumes)
-            .unwrap();
+        builder.append(BatchKind::Commands, &records, &mut volumes).unwrap();
         let machine = &builder.machine;
         if machine.day().open {
-            let states = machine
-                .instruments()
-                .filter(|i| !i.retired)
-                .map(|i| (u64::from(i.locate.0), i.state as u8));
+            let states = machine.instruments().filter(|i| !i.retired).map(|i| (u64::from(i.locate.0), i.state as u8));
             moments.push(Moment {
                 date: machine.day().date,
                 time_ns: machine.last_timestamp().0 - machine.day().midnight,
@@ -176,19 +165,10 @@ fn play(steps: &[Step], sizes: &[usize], mix: Mix) -> (ClosedJournal, Vec<Moment
             builder.pause(u64::from(now[0].pick) * 100_000);
         }
         let mut now = now.iter();
-        batch(&mut builder, &mut |oracle| {
-            now.next().map(|step| step.command_of(oracle, mix))
-        });
+        batch(&mut builder, &mut |oracle| now.next().map(|step| step.command_of(oracle, mix)));
     }
     let machine = builder.stop().unwrap();
-    (
-        ClosedJournal {
-            directory: memory,
-            machine,
-        },
-        moments,
-        volumes,
-    )
+    (ClosedJournal { directory: memory, machine }, moments, volumes)
 }
 
 /// Reads a day's file message by message and compares at the end of each batch. Returns the levels compared.
@@ -200,10 +180,7 @@ fn compare(messages: &[Message], moments: &[&Moment], reader: &mut Reader) -> us
             kinds_read.push(char::from(message.kind()));
             reader.take(message);
         }
-        let context = format!(
-            "day {} at {} ns, after {kinds_read:?}",
-            moment.date, moment.time_ns
-        );
+        let context = format!("day {} at {} ns, after {kinds_read:?}", moment.date, moment.time_ns);
         assert_eq!(reader.book(), moment.book, "{context}");
         for (instrument, state) in &moment.states {
             let letter = match state {
@@ -219,17 +196,10 @@ fn compare(messages: &[Message], moments: &[&Moment], reader: &mut Reader) -> us
 }
 
 fn check(mix: Mix, seed: &[u8; 32]) {
-    let config = Config {
-        failure_persistence: None,
-        ..Config::default()
-    };
-    let mut runner =
-        TestRunner::new_with_rng(config, TestRng::from_seed(RngAlgorithm::ChaCha, seed));
+    let config = Config { failure_persistence: None, ..Config::default() };
+    let mut runner = TestRunner::new_with_rng(config, TestRng::from_seed(RngAlgorithm::ChaCha, seed));
     let sizes = prop_oneof![3 => 1..3usize, 1 => 1..30usize];
-    let streams = (
-        proptest::collection::vec(step(), STREAM_LENGTH),
-        proptest::collection::vec(sizes, 8),
-    );
+    let streams = (proptest::collection::vec(step(), STREAM_LENGTH), proptest::collection::vec(sizes, 8));
     let (mut levels, mut kinds) = (0, BTreeMap::new());
     for _ in 0..STREAMS {
         let (steps, sizes) = streams.new_tree(&mut runner).unwrap().current();
@@ -238,9 +208,7 @@ fn check(mix: Mix, seed: &[u8; 32]) {
         for date in dates {
             let (directory, day) = (TempDir::new().unwrap(), date.to_string());
             let out = directory.path().to_str().unwrap();
-            let output = fixture.run(&[
-                "export", "{dir}", "--format", "itch", "--day", &day, "--out", out,
-            ]);
+            let output = fixture.run(&["export", "{dir}", "--format", "itch", "--day", &day, "--out", out]);
             assert_eq!(output.code, 0, "{}", output.err);
             let path = directory.path().join(format!("{day}.itch"));
             let (messages, _) = messages(&path);
@@ -262,10 +230,7 @@ fn check(mix: Mix, seed: &[u8; 32]) {
     assert!(levels > 1_000, "only {levels} levels were compared");
     let count = |kind: char| kinds.get(&kind).copied().unwrap_or(0u64);
     assert!(count('E') > 100 && count('U') > 20, "{kinds:?}");
-    assert!(
-        mix != Mix::Auctions || (count('Q') > 20 && count('C') > 20 && count('I') > 20),
-        "{kinds:?}"
-    );
+    assert!(mix != Mix::Auctions || (count('Q') > 20 && count('C') > 20 && count('I') > 20), "{kinds:?}");
 }
 
 #[test]

@@ -37,16 +37,9 @@ impl Node {
     }
 
     fn boot(data: TempDir, boot: u8) -> Self {
-        let store = FeedStore::new(
-            &DirectStorage::open(data.path()).unwrap(),
-            BootId([boot; 16]),
-        );
+        let store = FeedStore::new(&DirectStorage::open(data.path()).unwrap(), BootId([boot; 16]));
         let writer = None;
-        Self {
-            data,
-            store,
-            writer,
-        }
+        Self { data, store, writer }
     }
 
     /// A node that has published the whole log.
@@ -62,25 +55,12 @@ impl Node {
     /// Resumes, and publishes the rest of the log. Returns the index of the snapshot that it resumed from.
     fn publish(&mut self, fixture: &ClosedJournal) -> u64 {
         self.writer = None;
-        let (journal, meta) = (
-            DirectStorage::open(&fixture.journal()).unwrap(),
-            fixture.meta(),
-        );
-        let resumed = self
-            .store
-            .resume(&journal, &meta, Capacity::default())
-            .unwrap();
+        let (journal, meta) = (DirectStorage::open(&fixture.journal()).unwrap(), fixture.meta());
+        let resumed = self.store.resume(&journal, &meta, Capacity::default()).unwrap();
         let mut feed = Feed::resume(&resumed.machine, resumed.checkpoint, resumed.writer);
         let mut replayer = Replayer::after_snapshot(resumed.machine);
         let from = resumed.tail;
-        let mut reader = JournalReader::new(
-            journal,
-            &meta,
-            ReadOptions {
-                from,
-                ..ReadOptions::ALL
-            },
-        );
+        let mut reader = JournalReader::new(journal, &meta, ReadOptions { from, ..ReadOptions::ALL });
         while let Some(batch) = reader.next_batch().unwrap() {
             feed.batch(batch.header.timestamp);
             replayer.apply(&batch, &mut feed).unwrap();
@@ -114,11 +94,7 @@ impl Node {
 }
 
 fn cursor(session: &str, number: u64) -> Cursor {
-    Cursor {
-        session: format!("{session:>10}").as_bytes().try_into().unwrap(),
-        stream: StreamId::ITCH,
-        number,
-    }
+    Cursor { session: format!("{session:>10}").as_bytes().try_into().unwrap(), stream: StreamId::ITCH, number }
 }
 
 fn snapshots(fixture: &ClosedJournal) -> Vec<u64> {
@@ -128,11 +104,7 @@ fn snapshots(fixture: &ClosedJournal) -> Vec<u64> {
 /// The selected messages of a session, numbered as the export reports, and the checksum of the last file.
 fn exported(fixture: &ClosedJournal, session: &str, selection: &[&str]) -> (Stream, String) {
     let out = TempDir::new().unwrap();
-    let report = export(
-        fixture,
-        out.path(),
-        &[&["--format", "itch"], selection].concat(),
-    );
+    let report = export(fixture, out.path(), &[&["--format", "itch"], selection].concat());
     let (mut stream, mut checksum) = (Stream::new(), String::new());
     let sessions = report["sessions"].as_array().unwrap().iter().enumerate();
     for (at, _) in sessions.filter(|(_, name)| *name == session) {
@@ -180,14 +152,8 @@ fn store_and_export_agree_from_any_snapshot_and_in_a_trimmed_log() {
 
     // Only the last snapshot and the log after it remain, as after a state sync.
     let kept = DirectStorage::open(&fixture.journal()).unwrap();
-    let kept =
-        snapshot::SnapshotFile::open(&kept, snapshots[3], fixture.meta().cluster_id).unwrap();
-    let kept = kept
-        .header()
-        .info
-        .tail
-        .position
-        .segment(fixture.meta().segment_data_length);
+    let kept = snapshot::SnapshotFile::open(&kept, snapshots[3], fixture.meta().cluster_id).unwrap();
+    let kept = kept.header().info.tail.position.segment(fixture.meta().segment_data_length);
     assert!(kept > 0);
     (0..kept).for_each(|number| fs::remove_file(fixture.segment(number)).unwrap());
     for index in &snapshots[..3] {
@@ -198,10 +164,7 @@ fn store_and_export_agree_from_any_snapshot_and_in_a_trimmed_log() {
     let stored = node.stream(SESSION).unwrap();
     assert!(is_end_of(&stored, &today));
     let before = cursor(SESSION, stored.keys().next().unwrap() - 1);
-    assert_eq!(
-        node.store.reader().read(&before, 100),
-        Err(ReadError::NotRetained)
-    );
+    assert_eq!(node.store.reader().read(&before, 100), Err(ReadError::NotRetained));
     let from = (days[3].snapshot.time + 1).to_string();
     assert!(exported(&fixture, SESSION, &["--from-time", &from]) == (stored, checksum));
 }
@@ -235,10 +198,7 @@ fn damage_is_not_served_and_heals_in_the_last_two_days() {
         patch(&node.file(day), |bytes| bytes[100] ^= 1);
         assert_eq!(node.stream(SESSION), Err(ReadError::Damaged));
         let flushed = node.writer.as_mut().unwrap().flush();
-        assert!(matches!(
-            flushed,
-            Err(StoreError::Damaged { stream: 0, .. })
-        ));
+        assert!(matches!(flushed, Err(StoreError::Damaged { stream: 0, .. })));
         node.publish(&fixture);
         let stored = node.stream(SESSION).unwrap();
         if day == 1 {
@@ -285,9 +245,7 @@ fn messages_of_a_lost_or_another_log_are_never_served() {
         let kept = node.stream(SESSION).unwrap();
         assert!(kept.len() < published.len() && kept == whole(&recovered, SESSION));
         assert_eq!(node.stream("20260103"), Err(ReadError::UnknownSession));
-        let name = str::from_utf8(&recovered.machine.day().session_name)
-            .unwrap()
-            .to_owned();
+        let name = str::from_utf8(&recovered.machine.day().session_name).unwrap().to_owned();
         assert!(node.stream(&name).unwrap() == whole(&recovered, &name));
     }
     // The session has the same name, and the store has more messages than the snapshot. Only the checksum differs.
@@ -302,29 +260,19 @@ fn messages_of_a_lost_or_another_log_are_never_served() {
 fn snapshot_verify_finds_a_wrong_checkpoint() {
     let fixture = log(1, |_, open_journal| take_snapshot(open_journal));
     let journal = DirectStorage::open(&fixture.journal()).unwrap();
-    let file =
-        snapshot::SnapshotFile::open(&journal, snapshots(&fixture)[0], fixture.meta().cluster_id);
+    let file = snapshot::SnapshotFile::open(&journal, snapshots(&fixture)[0], fixture.meta().cluster_id);
     let loaded = load(&file.unwrap(), Capacity::default()).unwrap();
     let verify = |checkpoint: &Checkpoint| {
         let info = &loaded.header.info;
-        let (marks, ids) = (
-            (&loaded.streams, checkpoint),
-            (info.cluster_id, info.timeline_id),
-        );
+        let (marks, ids) = ((&loaded.streams, checkpoint), (info.cluster_id, info.timeline_id));
         save(&journal, &loaded.machine, marks, &info.tail, ids).unwrap();
-        let output = run_tool(
-            fixture.directory.path(),
-            &["snapshot", "verify", "{dir}", "--replay"],
-        );
+        let output = run_tool(fixture.directory.path(), &["snapshot", "verify", "{dir}", "--replay"]);
         (output.code, output.out)
     };
     assert_eq!(verify(&loaded.checkpoint).0, 0);
     let mut longer = loaded.checkpoint.clone();
     longer.add(StreamId::ITCH, b"one more");
-    for (wrong, words) in [
-        (longer, "feed checksum"),
-        (Checkpoint::default(), "feed checkpoint"),
-    ] {
+    for (wrong, words) in [(longer, "feed checksum"), (Checkpoint::default(), "feed checkpoint")] {
         let (code, out) = verify(&wrong);
         assert!(code == 1 && out.contains(words), "{out}");
     }

@@ -50,19 +50,10 @@ pub fn begin_with(segment_data_length: u64, sink: &mut dyn EventSink) -> OpenJou
         ring_length: 1 << 20,
     };
     let mut builder = JournalBuilder::create(&options).unwrap();
-    let mut flow = Flow::new(FlowOptions {
-        seed: 3,
-        sessions: 4,
-        instruments: 2,
-        live_orders: 200,
-        open_orders_max: 1 << 12,
-    });
+    let mut flow =
+        Flow::new(FlowOptions { seed: 3, sessions: 4, instruments: 2, live_orders: 200, open_orders_max: 1 << 12 });
     flow.open(&mut builder, sink).unwrap();
-    OpenJournal {
-        directory: memory,
-        builder,
-        flow,
-    }
+    OpenJournal { directory: memory, builder, flow }
 }
 
 impl OpenJournal {
@@ -107,10 +98,7 @@ pub fn copy(fixture: &ClosedJournal) -> ClosedJournal {
         let entry = entry.unwrap();
         fs::copy(entry.path(), journal.join(entry.file_name())).unwrap();
     }
-    ClosedJournal {
-        directory,
-        machine: StateMachine::new(lockstep_core::Capacity::default()),
-    }
+    ClosedJournal { directory, machine: StateMachine::new(lockstep_core::Capacity::default()) }
 }
 
 /// A batch's header and its location in a segment.
@@ -134,11 +122,7 @@ impl ClosedJournal {
             words.any(|word| word == process) && words.any(|word| word.ends_with(&inode))
         };
         let begun = std::time::Instant::now();
-        while fs::read_to_string("/proc/locks")
-            .unwrap()
-            .lines()
-            .any(is_held)
-        {
+        while fs::read_to_string("/proc/locks").unwrap().lines().any(is_held) {
             assert!(begun.elapsed().as_secs() < 60, "the journal stays locked");
             std::thread::sleep(Duration::from_millis(1));
         }
@@ -154,8 +138,7 @@ impl ClosedJournal {
     }
 
     pub fn segment(&self, number: u64) -> PathBuf {
-        self.journal()
-            .join(lockstep_journal::segment::segment_name(number))
+        self.journal().join(lockstep_journal::segment::segment_name(number))
     }
 
     pub fn meta(&self) -> JournalMeta {
@@ -190,8 +173,8 @@ impl ClosedJournal {
 
     pub fn json(&self, arguments: &[&str]) -> (i32, Value) {
         let output = self.run(arguments);
-        let value = serde_json::from_str(&output.out)
-            .unwrap_or_else(|error| panic!("{error}: {} {}", output.out, output.err));
+        let value =
+            serde_json::from_str(&output.out).unwrap_or_else(|error| panic!("{error}: {} {}", output.out, output.err));
         (output.code, value)
     }
 }
@@ -233,10 +216,7 @@ pub fn run_tool(directory: &Path, arguments: &[&str]) -> ToolOutput {
         "{log}" => log_buffer.as_os_str().to_owned(),
         other => other.into(),
     });
-    let output = Command::new(env!("CARGO_BIN_EXE_lockstep"))
-        .args(arguments)
-        .output_in_time()
-        .unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_lockstep")).args(arguments).output_in_time().unwrap();
     ToolOutput {
         // No test expects -1, so termination by a signal always fails the test.
         code: output.status.code().unwrap_or(-1),

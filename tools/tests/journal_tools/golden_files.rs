@@ -9,8 +9,8 @@ use lockstep_core::{Capacity, StateMachine};
 use lockstep_feed::{Checkpoint, Feed};
 use lockstep_journal::archive::{Archive, ArchiveKind, MANIFEST_NAME};
 use lockstep_journal::directory::{
-    Acknowledged, AcknowledgementPolicy, HARD_STATE_NAME, HardState, HardStateFile, HardStateLoad,
-    JournalMeta, NodeStart, PeerJournals, StoredMembership, read_meta,
+    Acknowledged, AcknowledgementPolicy, HARD_STATE_NAME, HardState, HardStateFile, HardStateLoad, JournalMeta,
+    NodeStart, PeerJournals, StoredMembership, read_meta,
 };
 use lockstep_journal::journal::own_log_buffer;
 use lockstep_journal::log_buffer::{Identity, ObservedLogBuffer, Owner};
@@ -20,8 +20,8 @@ use lockstep_journal::snapshot::{self, snapshot_name};
 use lockstep_journal::storage::{DirectStorage, FileId, MemoryStorage, Storage};
 use lockstep_journal::stream::{DayEnd, SealProgress, StreamScan};
 use lockstep_journal::{
-    BatchView, BootId, Checksum, FORMAT_VERSION, JournalId, LogBuffer, LogBufferId,
-    LogBufferOptions, LogTail, RING_LENGTH_MIN,
+    BatchView, BootId, Checksum, FORMAT_VERSION, JournalId, LogBuffer, LogBufferId, LogBufferOptions, LogTail,
+    RING_LENGTH_MIN,
 };
 use lockstep_pipeline::journal::{log_buffer_fatal, storage_fatal};
 use lockstep_pipeline::poison::{Poison, Skip, add_skip, read_poison, read_skips, write_poison};
@@ -55,12 +55,7 @@ impl Source {
     fn new() -> Self {
         let directory = copy_of_golden(FORMAT_VERSION);
         let journal = open(&directory.path().join("journal"));
-        Self {
-            meta: read_meta(&journal).unwrap(),
-            snapshot: snapshot::list(&journal).unwrap()[0],
-            directory,
-            journal,
-        }
+        Self { meta: read_meta(&journal).unwrap(), snapshot: snapshot::list(&journal).unwrap()[0], directory, journal }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -68,10 +63,7 @@ impl Source {
     }
 
     fn archived(&self) -> [(ArchiveKind, u64); 2] {
-        [
-            (ArchiveKind::Segment, 0),
-            (ArchiveKind::Snapshot, self.snapshot),
-        ]
+        [(ArchiveKind::Segment, 0), (ArchiveKind::Snapshot, self.snapshot)]
     }
 }
 
@@ -187,20 +179,11 @@ fn fenced() -> impl Iterator<Item = FencedNode> {
 }
 
 fn poison() -> Poison {
-    Poison {
-        sequence: 1234,
-        binary_hash: [0xAB; 16],
-        boot: BOOT,
-        why: "a panic".to_owned(),
-    }
+    Poison { sequence: 1234, binary_hash: [0xAB; 16], boot: BOOT, why: "a panic".to_owned() }
 }
 
 fn skip() -> Skip {
-    Skip {
-        sequence: 1234,
-        logged: 1260,
-        by: "alice: a poison record".to_owned(),
-    }
+    Skip { sequence: 1234, logged: 1260, by: "alice: a poison record".to_owned() }
 }
 
 /// A sealed day, an unsealed one, and the open one after a roll.
@@ -214,10 +197,7 @@ fn write_streams(source: &Source, data: &DirectStorage, last_index: u64) {
     sink.flush().unwrap();
     assert!(sink.failure.is_none());
     let day = open(&data.directory().join(SEALED_DAY));
-    let (mut end, mut progress) = (
-        DayEnd::read(&day).unwrap().unwrap(),
-        SealProgress::default(),
-    );
+    let (mut end, mut progress) = (DayEnd::read(&day).unwrap().unwrap(), SealProgress::default());
     while !end.seal(&day, &mut progress, &mut [0; 4096]).unwrap() {}
     let owner = StreamOwner::new(data.clone(), BOOT);
     (owner.end(&source.journal, &source.meta, last_index)).unwrap();
@@ -293,11 +273,7 @@ fn write_log_buffer(source: &Source) -> Vec<u8> {
         log_buffer_id: LogBufferId([14; 16]),
         owner: Owner {
             directory: "/var/lib/lockstep/journal".into(),
-            hard_state: FileId {
-                device: 21,
-                inode: 22,
-                created: 23,
-            },
+            hard_state: FileId { device: 21, inode: 22, created: 23 },
         },
         ring_length: RING_LENGTH_MIN,
         ring_length_min: RING_LENGTH_MIN,
@@ -316,10 +292,7 @@ fn write_log_buffer(source: &Source) -> Vec<u8> {
     let buffer = LogBuffer::create_with_end(&options, &first, &last, log).unwrap();
     let _readers = (buffer.reader().unwrap(), buffer.committed_reader().unwrap());
     buffer.publish_commit(committed.index, committed.position);
-    let identity = Identity {
-        process: 24,
-        ..*buffer.identity()
-    };
+    let identity = Identity { process: 24, ..*buffer.identity() };
     let mut bytes = fs::read(&options.path).unwrap();
     bytes[..256].copy_from_slice(&identity.encode());
     bytes.truncate(bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1);
@@ -368,12 +341,7 @@ fn this_build_writes_the_golden_snapshot() {
         bytes
     };
     let golden = take();
-    let shadow = Shadow::start(
-        &source.journal,
-        &source.meta,
-        Capacity::default(),
-        &mut |_| (),
-    );
+    let shadow = Shadow::start(&source.journal, &source.meta, Capacity::default(), &mut |_| ());
     let mut shadow = shadow.unwrap();
     shadow.follow(source.snapshot, usize::MAX).unwrap();
     shadow.save().unwrap();
@@ -393,10 +361,7 @@ fn this_build_reads_the_golden_files() {
     let buffer = ObservedLogBuffer::open(&copy.path().join(LOG_BUFFER));
     let buffer = buffer.unwrap().unwrap();
     let last = buffer.batch_at(buffer.commit_position).unwrap().header;
-    assert_eq!(
-        (last.index, last.index - 1),
-        (buffer.published_index, buffer.commit_index)
-    );
+    assert_eq!((last.index, last.index - 1), (buffer.published_index, buffer.commit_index));
 
     for kind in SealKind::ALL {
         let name = kind.file_name();
@@ -422,13 +387,7 @@ fn this_build_reads_the_golden_files() {
     assert_eq!(read_poison(&data), Ok(Some(poison())));
     assert_eq!(read_skips(&data).unwrap(), [skip()]);
     assert_eq!(addresses::read(&data).unwrap()[0].to_string(), ADDRESS);
-    assert!(
-        FencedNodes::read(&data)
-            .unwrap()
-            .iter()
-            .copied()
-            .eq(fenced())
-    );
+    assert!(FencedNodes::read(&data).unwrap().iter().copied().eq(fenced()));
 }
 
 /// A later compressor may produce other bytes, so the lengths and hashes of the copies are not compared.
@@ -442,12 +401,9 @@ fn this_build_reads_and_writes_the_golden_archive() {
     }
     let own = source.directory.path().join("archive");
     write_archive(&source, &own);
-    let [own, golden] =
-        [own, directory].map(|it| fs::read_to_string(it.join(MANIFEST_NAME)).unwrap());
+    let [own, golden] = [own, directory].map(|it| fs::read_to_string(it.join(MANIFEST_NAME)).unwrap());
     let heads = |text: &str| {
-        let heads = text
-            .lines()
-            .filter_map(|line| line.split(" stored ").next());
+        let heads = text.lines().filter_map(|line| line.split(" stored ").next());
         Vec::from_iter(heads.map(str::to_owned))
     };
     assert_eq!(heads(&own), heads(&golden));
@@ -471,10 +427,7 @@ fn crc(bytes: &[u8]) -> [u8; 4] {
 fn a_newer_format_of_each_file_is_refused_by_name() {
     let (source, copy) = (Source::new(), copy_of_written());
     let (data, path) = (open(copy.path()), |name: &str| copy.path().join(name));
-    for name in [
-        format!("{SEALED_DAY}/ended"),
-        format!("feed/{LAST_DAY}/begun"),
-    ] {
+    for name in [format!("{SEALED_DAY}/ended"), format!("feed/{LAST_DAY}/begun")] {
         patch(&path(&name), |bytes| {
             bytes[8..10].copy_from_slice(&NEWER.to_le_bytes());
             let crc = crc(&[&bytes[8..12], &bytes[16..]].concat());
@@ -490,11 +443,7 @@ fn a_newer_format_of_each_file_is_refused_by_name() {
 
     let owner = StreamOwner::new(data.clone(), BOOT);
     owner.check_format().unwrap();
-    fs::write(
-        path("streams.life"),
-        format!("format {NEWER} other words\n"),
-    )
-    .unwrap();
+    fs::write(path("streams.life"), format!("format {NEWER} other words\n")).unwrap();
     assert_names_newer(&owner.check_format().unwrap_err());
 
     patch(&path(SealKind::Segment.file_name()), |bytes| {
@@ -506,11 +455,7 @@ fn a_newer_format_of_each_file_is_refused_by_name() {
 
     let line = format!("format {NEWER}");
     let crc = u32::from_le_bytes(crc(line.as_bytes()));
-    fs::write(
-        path(MANIFEST_NAME),
-        format!("{line} crc {crc:08x}\nother\n"),
-    )
-    .unwrap();
+    fs::write(path(MANIFEST_NAME), format!("{line} crc {crc:08x}\nother\n")).unwrap();
     assert_names_newer(&Archive::open(data).unwrap_err());
 }
 
@@ -519,10 +464,7 @@ fn a_newer_format_of_each_file_is_refused_by_name() {
 fn a_newer_log_buffer_is_refused_by_name() {
     let fixture = killed();
     let load = HardStateLoad::read(&open(&fixture.journal()), &fixture.meta()).unwrap();
-    assert_eq!(
-        own_log_buffer(&load, None).unwrap(),
-        Some(fixture.log_buffer())
-    );
+    assert_eq!(own_log_buffer(&load, None).unwrap(), Some(fixture.log_buffer()));
     patch(&fixture.log_buffer(), |bytes| {
         bytes[8..10].copy_from_slice(&NEWER.to_le_bytes());
         let checksum = Checksum::of_without_field(&bytes[..256], 112);

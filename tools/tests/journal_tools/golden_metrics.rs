@@ -2,9 +2,7 @@
 
 use crate::golden::golden;
 use lockstep_journal::FORMAT_VERSION;
-use lockstep_runtime::counters::{
-    ChecksumKind, CounterId, Counters, CountersView, Metric, Sample, Severity,
-};
+use lockstep_runtime::counters::{ChecksumKind, CounterId, Counters, CountersView, Metric, Sample, Severity};
 use lockstep_runtime::health::NodeState;
 use lockstep_runtime::histogram::record;
 use std::fs;
@@ -52,12 +50,7 @@ fn words(path: &Path) -> Vec<u64> {
 }
 
 fn identity(metric: &Metric) -> impl PartialEq + std::fmt::Debug {
-    (
-        &metric.name,
-        metric.metric_type,
-        metric.decimals,
-        &metric.label,
-    )
+    (&metric.name, metric.metric_type, metric.decimals, &metric.label)
 }
 
 #[test]

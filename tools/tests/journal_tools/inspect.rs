@@ -26,12 +26,8 @@ fn a_stopped_journal_is_described_and_not_touched() {
     }
     let batches = fixture.batches();
     assert_eq!(report["batches"], batches.len());
-    let used: Vec<&Value> = report["segments"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .filter(|segment| segment["batches"] != 0)
-        .collect();
+    let used: Vec<&Value> =
+        report["segments"].as_array().unwrap().iter().filter(|segment| segment["batches"] != 0).collect();
     assert!(used.len() >= 3, "several segments: {report}");
     for pair in used.windows(2) {
         let next = pair[0]["last_index"].as_u64().unwrap() + 1;
@@ -45,10 +41,7 @@ fn a_stopped_journal_is_described_and_not_touched() {
     assert_eq!(report["records"], total);
     // The journal directory itself is accepted, too, and the text output has the same facts.
     let nested = fixture.journal();
-    let text = run_on(
-        fixture.directory.path(),
-        &["inspect", nested.to_str().unwrap()],
-    );
+    let text = run_on(fixture.directory.path(), &["inspect", nested.to_str().unwrap()]);
     assert_eq!(text.code, 0, "{}", text.err);
     assert!(text.out.contains(&meta.journal_id.to_string()));
     let stopped = format!("complete up to batch {}", fixture.machine.last_index().0);
@@ -62,9 +55,7 @@ fn records(fixture: &ClosedJournal, filter: &[&str]) -> Vec<Value> {
     let output = fixture.run(&arguments);
     assert_eq!(output.code, 0, "{}", output.err);
     let lines = output.out.lines();
-    lines
-        .map(|line| serde_json::from_str(line).unwrap())
-        .collect()
+    lines.map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
 #[test]
@@ -82,46 +73,31 @@ fn records_are_shown_whole_and_filtered() {
     assert_eq!(all[0]["kind"], "set_bounds");
     let expect = |filter: &[&str], keep: &dyn Fn(&Value) -> bool| {
         let expected: Vec<&Value> = all.iter().filter(|record| keep(record)).collect();
-        assert!(
-            !expected.is_empty() && expected.len() < all.len(),
-            "{filter:?} selects all records or none"
-        );
+        assert!(!expected.is_empty() && expected.len() < all.len(), "{filter:?} selects all records or none");
         let found = records(&fixture, filter);
         assert!(found.iter().eq(expected), "{filter:?}");
     };
     let sequence = |record: &Value| record["sequence"].as_u64().unwrap();
-    expect(&["--from", "1000", "--until", "1234"], &|r| {
-        (1000..=1234).contains(&sequence(r))
-    });
+    expect(&["--from", "1000", "--until", "1234"], &|r| (1000..=1234).contains(&sequence(r)));
     expect(&["--session", "3"], &|r| r["session"] == 3);
     let is_definition = |r: &&Value| r["kind"] == "define_session" && r["fields"]["session"] == 3;
     let user = &all.iter().find(is_definition).unwrap()["fields"]["user"];
     let user = user.as_str().unwrap();
     expect(&["--session", user], &|r| r["session"] == 3);
     let of_order = records(&fixture, &["--order", "3:1"]);
-    expect(&["--order", &format!("{user}:1")], &|r| {
-        of_order.contains(r)
-    });
+    expect(&["--order", &format!("{user}:1")], &|r| of_order.contains(r));
     let unknown = fixture.run(&["inspect", "{dir}", "--session", "NOBODY"]);
     assert!(unknown.code == 1 && unknown.err.contains("NOBODY"));
     expect(&["--session", "0"], &|r| r["session"] == 0);
-    expect(&["--kind", "cancel_order", "--kind", "login"], &|r| {
-        r["kind"] == "cancel_order" || r["kind"] == "login"
-    });
+    expect(&["--kind", "cancel_order", "--kind", "login"], &|r| r["kind"] == "cancel_order" || r["kind"] == "login");
     let middle = all[all.len() / 2]["time_ns"].as_u64().unwrap();
     let time = all[all.len() / 2]["time"].as_str().unwrap().to_owned();
-    expect(&["--from-time", &time], &|r| {
-        r["time_ns"].as_u64().unwrap() >= middle
-    });
-    expect(&["--until-time", &middle.to_string()], &|r| {
-        r["time_ns"].as_u64().unwrap() <= middle
-    });
+    expect(&["--from-time", &time], &|r| r["time_ns"].as_u64().unwrap() >= middle);
+    expect(&["--until-time", &middle.to_string()], &|r| r["time_ns"].as_u64().unwrap() <= middle);
     expect(&["--limit", "10"], &|r| sequence(r) <= 10);
     let of_symbol = about(&all, "LKSA");
     expect(&["--symbol", "LKSA"], &|r| of_symbol.contains(&sequence(r)));
-    expect(&["--symbol", "LKSA", "--from", "2000"], &|r| {
-        of_symbol.contains(&sequence(r)) && sequence(r) >= 2000
-    });
+    expect(&["--symbol", "LKSA", "--from", "2000"], &|r| of_symbol.contains(&sequence(r)) && sequence(r) >= 2000);
     // The text output has the same number of lines, and each begins with its sequence.
     let text = fixture.run(&["inspect", "{dir}", "--show=records", "--from", "500"]);
     let first = text.out.lines().next().unwrap();
@@ -161,20 +137,14 @@ fn live_journal_is_read_up_to_published_index() {
     let machine = &open_journal.builder.machine;
     let before = fingerprint(open_journal.builder.directory());
     let directory = open_journal.directory.path();
-    let output = run_on(
-        directory,
-        &["inspect", "{dir}", "--json", "--log-buffer", "{log}"],
-    );
+    let output = run_on(directory, &["inspect", "{dir}", "--json", "--log-buffer", "{log}"]);
     assert_eq!(output.code, 0, "{}", output.err);
     let report: Value = serde_json::from_str(&output.out).unwrap();
     assert_eq!(report["holder"], std::process::id());
     assert_eq!(report["outcome"], "live");
     assert_eq!(report["last_sequence"], machine.last_sequence().0);
     assert_eq!(report["log_buffer_batches"], 5);
-    assert_eq!(
-        report["log_buffer"]["published_index"],
-        machine.last_index().0
-    );
+    assert_eq!(report["log_buffer"]["published_index"], machine.last_index().0);
     assert_eq!(report["log_buffer"]["process"], std::process::id());
     assert_eq!(report["records"], machine.last_sequence().0);
     assert_eq!(fingerprint(open_journal.builder.directory()), before);
@@ -205,12 +175,7 @@ fn closed_pipe_is_not_an_error() {
     .unwrap();
     assert_eq!(reading.finish().unwrap().stdout.len(), 100);
     let output = child.finish().unwrap();
-    assert_eq!(
-        output.status.code(),
-        Some(0),
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
+    assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
     assert!(output.stderr.is_empty());
 }
 

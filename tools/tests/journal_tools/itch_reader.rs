@@ -18,9 +18,7 @@ impl Message {
     }
     pub fn number(&self, at: usize, length: usize) -> u64 {
         let bytes = &self.bytes[at..at + length];
-        bytes
-            .iter()
-            .fold(0, |sum, byte| sum << 8 | u64::from(*byte))
+        bytes.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte))
     }
 }
 
@@ -52,16 +50,9 @@ pub fn messages(path: &Path) -> (Vec<Message>, bool) {
             assert_eq!(rest.len(), 2, "bytes after the end marker");
             return (found, true);
         }
-        let message = Message {
-            bytes: rest[2..2 + length].to_vec(),
-        };
+        let message = Message { bytes: rest[2..2 + length].to_vec() };
         let size = SIZES.iter().find(|(kind, _)| *kind == message.kind());
-        assert_eq!(
-            size.map(|(_, size)| *size),
-            Some(length),
-            "{}",
-            message.kind()
-        );
+        assert_eq!(size.map(|(_, size)| *size), Some(length), "{}", message.kind());
         found.push(message);
         rest = &rest[2 + length..];
     }
@@ -138,8 +129,7 @@ impl Reader {
             (_, Some(trade)) => self.volume += trade.quantity,
             (_, None) => {}
         }
-        self.matches
-            .extend(update.trade.map(|it| it.match_number.0));
+        self.matches.extend(update.trade.map(|it| it.match_number.0));
     }
 
     /// Number of messages read.

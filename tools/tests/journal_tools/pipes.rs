@@ -44,17 +44,10 @@ fn closed_pipe_ends_every_command_quietly() {
         let output = run(directory, arguments, writer.into());
         let err = String::from_utf8_lossy(&output.stderr);
         // `doctor` exits with 1 if it finds problems on this host.
-        let expected = if arguments[0] == "doctor" {
-            0..=1
-        } else {
-            0..=0
-        };
+        let expected = if arguments[0] == "doctor" { 0..=1 } else { 0..=0 };
         let code = output.status.code().unwrap_or(-1);
         assert!(expected.contains(&code), "{arguments:?}: {code} {err}");
-        assert!(
-            !err.contains("panic") && !err.contains("pipe"),
-            "{arguments:?}: {err}"
-        );
+        assert!(!err.contains("panic") && !err.contains("pipe"), "{arguments:?}: {err}");
     }
 }
 
@@ -67,10 +60,7 @@ fn unwritable_output_is_an_error() {
         let output = run(directory, arguments, full.into());
         let err = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(14), "{arguments:?}: {err}");
-        assert!(
-            err.contains("cannot write standard output"),
-            "{arguments:?}: {err}"
-        );
+        assert!(err.contains("cannot write standard output"), "{arguments:?}: {err}");
     }
 }
 

@@ -1,8 +1,6 @@
 //! `journal repair`: truncates the log on request. Tests what it keeps and what it refuses.
 
-use crate::fixture::{
-    BatchLocation, ClosedJournal, begin, fingerprint, killed, patch, run_on, run_tool, stopped,
-};
+use crate::fixture::{BatchLocation, ClosedJournal, begin, fingerprint, killed, patch, run_on, run_tool, stopped};
 use lockstep_record::event::NullSink;
 use std::fs;
 use std::path::Path;
@@ -35,10 +33,7 @@ fn truncates_at_given_sequence_and_keeps_removed_bytes() {
     dry.push("--dry-run");
     let (code, report) = fixture.json(&dry);
     assert_eq!((code, &report["done"]), (0, &false.into()));
-    assert!(
-        files(&fixture.journal()) == before,
-        "a dry run touched something"
-    );
+    assert!(files(&fixture.journal()) == before, "a dry run touched something");
     let last = fixture.batches().last().map(|l| l.header.index);
     assert_eq!(last, Some(bad.header.index - 1));
     let (code, report) = fixture.json(&arguments);
@@ -53,10 +48,7 @@ fn truncates_at_given_sequence_and_keeps_removed_bytes() {
     assert_eq!((code, &report["outcome"]), (0, &"open".into()), "{report}");
     assert_eq!(report["findings"].as_array().unwrap().len(), 0);
     let (code, report) = fixture.json(&["replay", "{dir}", "--json"]);
-    assert_eq!(
-        (code, &report["index"]),
-        (0, &(bad.header.index - 1).into())
-    );
+    assert_eq!((code, &report["index"]), (0, &(bad.header.index - 1).into()));
     // A second repair finds nothing to do.
     let again = fixture.run(&arguments);
     assert_eq!(again.code, 1);
@@ -74,11 +66,7 @@ fn never_truncates_after_clean_shutdown() {
     let at = bad.header.first_sequence.to_string();
     let output = fixture.run(&["repair", "{dir}", "--cut-at", &at]);
     assert_eq!(output.code, 1);
-    assert!(
-        output.err.contains("stopped cleanly") && output.err.contains("copy"),
-        "{}",
-        output.err
-    );
+    assert!(output.err.contains("stopped cleanly") && output.err.contains("copy"), "{}", output.err);
     assert!(files(&fixture.journal()) == before, "something was touched");
 }
 
@@ -96,20 +84,8 @@ fn truncates_only_at_readable_batch_boundary() {
             assert!(output.err.contains(name), "{name}: {}", output.err);
         }
     };
-    refused(
-        inside.first_sequence + 1,
-        &[
-            inside.first_sequence.to_string(),
-            inside.next_sequence().to_string(),
-        ],
-    );
-    refused(
-        bad.header.next_sequence(),
-        &[format!(
-            "only up to sequence {}",
-            bad.header.first_sequence - 1
-        )],
-    );
+    refused(inside.first_sequence + 1, &[inside.first_sequence.to_string(), inside.next_sequence().to_string()]);
+    refused(bad.header.next_sequence(), &[format!("only up to sequence {}", bad.header.first_sequence - 1)]);
     assert!(files(&fixture.journal()) == before, "something was touched");
 }
 
@@ -119,16 +95,9 @@ fn refuses_journal_of_running_node() {
     open_journal.batches(10, &mut NullSink);
     open_journal.builder.drain().unwrap();
     let before = hex::encode(open_journal.builder.machine.state_hash());
-    let output = run_on(
-        open_journal.directory.path(),
-        &["repair", "{dir}", "--cut-at", "20"],
-    );
+    let output = run_on(open_journal.directory.path(), &["repair", "{dir}", "--cut-at", "20"]);
     assert_eq!(output.code, 12, "{}", output.err);
-    assert!(
-        output.err.contains(&std::process::id().to_string()),
-        "{}",
-        output.err
-    );
+    assert!(output.err.contains(&std::process::id().to_string()), "{}", output.err);
     // The node can continue to write as usual.
     open_journal.batches(10, &mut NullSink);
     let fixture = open_journal.stop();
@@ -147,29 +116,15 @@ fn log_buffer_with_truncated_batches_is_saved_and_removed() {
     let fixture = open_journal.kill();
     let at = fixture.batches()[20].header.first_sequence.to_string();
     let buffer = fs::read(fixture.log_buffer()).unwrap();
-    let (code, report) = fixture.json(&[
-        "repair",
-        "{dir}",
-        "--cut-at",
-        &at,
-        "--json",
-        "--log-buffer",
-        "{log}",
-    ]);
+    let (code, report) = fixture.json(&["repair", "{dir}", "--cut-at", &at, "--json", "--log-buffer", "{log}"]);
     assert_eq!(code, 0, "{report}");
     assert!(!fixture.log_buffer().exists());
     let kept = fs::read(report["log_buffer_kept_in"].as_str().unwrap()).unwrap();
     assert_eq!(kept.len(), buffer.len());
     let last = fixture.machine.last_sequence().0;
-    assert_eq!(
-        report["cut_last_sequence"], last,
-        "what only the log buffer held counts too"
-    );
+    assert_eq!(report["cut_last_sequence"], last, "what only the log buffer held counts too");
     let (code, report) = fixture.json(&["replay", "{dir}", "--json"]);
-    assert_eq!(
-        (code, report["sequence"].as_u64().unwrap() + 1),
-        (0, at.parse().unwrap())
-    );
+    assert_eq!((code, report["sequence"].as_u64().unwrap() + 1), (0, at.parse().unwrap()));
 }
 
 /// Returns a killed journal with a snapshot in the middle, and the snapshot's index.
@@ -177,14 +132,7 @@ fn with_snapshot() -> (ClosedJournal, u64) {
     let mut open_journal = begin(&mut NullSink);
     open_journal.batches(60, &mut NullSink);
     open_journal.builder.drain().unwrap();
-    let arguments = [
-        "snapshot",
-        "take",
-        "{dir}",
-        "--json",
-        "--log-buffer",
-        "{log}",
-    ];
+    let arguments = ["snapshot", "take", "{dir}", "--json", "--log-buffer", "{log}"];
     let taken = run_tool(open_journal.directory.path(), &arguments);
     assert_eq!(taken.code, 0, "{}", taken.err);
     let index = open_journal.builder.machine.last_index().0;

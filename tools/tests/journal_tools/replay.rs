@@ -16,14 +16,7 @@ use std::collections::BTreeMap;
 #[test]
 fn replay_reproduces_the_state() {
     let fixture = stopped();
-    let arguments = [
-        "replay",
-        "{dir}",
-        "--json",
-        "--show=books",
-        "--show=orders",
-        "--show=sessions",
-    ];
+    let arguments = ["replay", "{dir}", "--json", "--show=books", "--show=orders", "--show=sessions"];
     let (code, report) = fixture.json(&arguments);
     let machine = &fixture.machine;
     assert_eq!(code, 0);
@@ -38,12 +31,7 @@ fn replay_reproduces_the_state() {
     for (row, session) in sessions.iter().zip(machine.sessions()) {
         assert_eq!(row["next_outbound"], session.next_outbound.0);
     }
-    for (book, instrument) in report["books"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .zip(machine.instruments())
-    {
+    for (book, instrument) in report["books"].as_array().unwrap().iter().zip(machine.instruments()) {
         let bids: Vec<_> = machine.depth(instrument.instrument, Side::Buy).collect();
         let rows = book["bids"].as_array().unwrap();
         assert!(!bids.is_empty() && rows.len() == bids.len());
@@ -52,17 +40,8 @@ fn replay_reproduces_the_state() {
             assert_eq!(row["quantity"], level.quantity);
         }
     }
-    assert_eq!(
-        report["orders"].as_array().unwrap().len() as u32,
-        machine.open_order_count()
-    );
-    let text = fixture.run(&[
-        "replay",
-        "{dir}",
-        "--show=books",
-        "--show=orders",
-        "--show=sessions",
-    ]);
+    assert_eq!(report["orders"].as_array().unwrap().len() as u32, machine.open_order_count());
+    let text = fixture.run(&["replay", "{dir}", "--show=books", "--show=orders", "--show=sessions"]);
     assert_eq!(text.code, 0);
     assert!(text.out.contains(&hex::encode(machine.state_hash())) && text.out.contains("LKSA"));
 }
@@ -71,11 +50,7 @@ fn replay_reproduces_the_state() {
 /// the middle of that batch must give exactly the state of the second.
 #[test]
 fn a_replay_stops_in_the_middle_of_a_batch() {
-    let source = Source {
-        session: SessionId(1),
-        epoch: ConnectionEpoch(1),
-        gateway: Gateway(1),
-    };
+    let source = Source { session: SessionId(1), epoch: ConnectionEpoch(1), gateway: Gateway(1) };
     let records = |count: u32| {
         let mut records = Records::default();
         for number in 0..count {
@@ -100,10 +75,7 @@ fn a_replay_stops_in_the_middle_of_a_batch() {
     let history = |count: u32| -> ClosedJournal {
         let mut open_journal = begin(&mut NullSink);
         let batch = records(count);
-        open_journal
-            .builder
-            .append(BatchKind::Commands, &batch, &mut NullSink)
-            .unwrap();
+        open_journal.builder.append(BatchKind::Commands, &batch, &mut NullSink).unwrap();
         open_journal.builder.drain().unwrap();
         open_journal.kill()
     };
@@ -117,17 +89,10 @@ fn a_replay_stops_in_the_middle_of_a_batch() {
         assert_eq!(report["sequence"].to_string(), until);
         if count > 0 {
             let expected = history(count).machine;
-            assert_eq!(
-                report["state_hash"],
-                hex::encode(expected.state_hash()),
-                "{count}"
-            );
+            assert_eq!(report["state_hash"], hex::encode(expected.state_hash()), "{count}");
         }
         let cut = (1..9).contains(&count);
-        assert_eq!(
-            report["partial_batch"]["applied"],
-            if cut { count.into() } else { Value::Null }
-        );
+        assert_eq!(report["partial_batch"]["applied"], if cut { count.into() } else { Value::Null });
         hashes.insert(report["state_hash"].to_string());
     }
     assert_eq!(hashes.len(), 10, "every record changed the state");
@@ -157,10 +122,7 @@ fn a_replay_stops_at_a_time() {
     assert_eq!((code, &report["index"]), (0, &(at.index - 1).into()));
     let (code, report) = fixture.json(&["replay", "{dir}", "--json", "--until-time", "2030-01-01"]);
     assert_eq!((code, &report["outcome"]), (0, &"clean_stop".into()));
-    assert_eq!(
-        report["state_hash"],
-        hex::encode(fixture.machine.state_hash())
-    );
+    assert_eq!(report["state_hash"], hex::encode(fixture.machine.state_hash()));
 }
 
 #[test]
@@ -176,10 +138,7 @@ fn batches_that_are_only_in_the_log_buffer_are_included_and_reported() {
     let (code, report) = fixture.json(&all);
     assert_eq!(code, 0, "{report}");
     assert_eq!(report["log_buffer_batches"], 7);
-    assert_eq!(
-        report["state_hash"],
-        hex::encode(fixture.machine.state_hash())
-    );
+    assert_eq!(report["state_hash"], hex::encode(fixture.machine.state_hash()));
     let text = fixture.run(&["replay", "{dir}", "--log-buffer", "{log}"]);
     assert!(text.out.contains("from log buffer") && text.out.contains("7 batches"));
     let mut only = all.to_vec();
@@ -198,26 +157,12 @@ fn batches_that_are_only_in_the_log_buffer_are_included_and_reported() {
     // The log buffer of another journal is ignored, with a message.
     let other = stopped();
     let foreign = fixture.log_buffer();
-    let output = other.run(&[
-        "inspect",
-        "{dir}",
-        "--log-buffer",
-        foreign.to_str().unwrap(),
-    ]);
+    let output = other.run(&["inspect", "{dir}", "--log-buffer", foreign.to_str().unwrap()]);
     assert_eq!(output.code, 0);
     assert!(output.out.contains("belongs to journal"), "{}", output.out);
-    let (code, report) = other.json(&[
-        "replay",
-        "{dir}",
-        "--json",
-        "--log-buffer",
-        foreign.to_str().unwrap(),
-    ]);
+    let (code, report) = other.json(&["replay", "{dir}", "--json", "--log-buffer", foreign.to_str().unwrap()]);
     assert_eq!(code, 0);
-    assert_eq!(
-        report["state_hash"],
-        hex::encode(other.machine.state_hash())
-    );
+    assert_eq!(report["state_hash"], hex::encode(other.machine.state_hash()));
 }
 
 #[test]
@@ -231,10 +176,7 @@ fn a_live_journal_replays_to_what_is_published() {
     assert_eq!(output.code, 0, "{}", output.err);
     let report: Value = serde_json::from_str(&output.out).unwrap();
     assert_eq!(report["outcome"], "live");
-    assert_eq!(
-        report["state_hash"],
-        hex::encode(open_journal.builder.machine.state_hash())
-    );
+    assert_eq!(report["state_hash"], hex::encode(open_journal.builder.machine.state_hash()));
 }
 
 /// The messages that clients received, recorded as they were sent.
@@ -245,10 +187,7 @@ impl EventSink for Sent {
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
         let mut packet = [0; SEQUENCED_LENGTH_MAX];
         let length = encode_sequenced(to, &event, &mut packet);
-        self.0
-            .entry(to.session.0)
-            .or_default()
-            .extend(&packet[..length]);
+        self.0.entry(to.session.0).or_default().extend(&packet[..length]);
     }
     fn control(&mut self, _: &Control) {}
 }
@@ -277,9 +216,7 @@ fn streams_are_regenerated_byte_for_byte() {
 fn digest_mismatch_is_a_divergence() {
     let fixture = stopped();
     let last = *fixture.batches().last().unwrap();
-    fixture.patch(last.segment, |file| {
-        forge(file, last, |header, _| header.digest ^= 1)
-    });
+    fixture.patch(last.segment, |file| forge(file, last, |header, _| header.digest ^= 1));
     let replay = fixture.run(&["replay", "{dir}"]);
     assert_eq!(replay.code, 19, "{}", replay.err);
     assert!(replay.err.contains("diverged"), "{}", replay.err);
@@ -287,10 +224,7 @@ fn digest_mismatch_is_a_divergence() {
     let (code, report) = fixture.json(&["verify", "{dir}", "--replay", "--json"]);
     assert_eq!(code, 19);
     let finding = &report["findings"][0];
-    assert_eq!(
-        (&finding["kind"], &finding["index"]),
-        (&"replay".into(), &last.header.index.into())
-    );
+    assert_eq!((&finding["kind"], &finding["index"]), (&"replay".into(), &last.header.index.into()));
 }
 
 /// An unknown kind of record with the policy *halt* stops the replay before it.
@@ -298,15 +232,9 @@ fn digest_mismatch_is_a_divergence() {
 fn unknown_record_with_halt_policy_stops_replay() {
     let mut open_journal = begin(&mut NullSink);
     let mut records = Records::default();
-    let cancel = CancelOrder {
-        user_ref_num: 1,
-        quantity: 0,
-    };
+    let cancel = CancelOrder { user_ref_num: 1, quantity: 0 };
     records.push(|out| RecordWriter::new(out, Source::default(), &cancel).finish());
-    open_journal
-        .builder
-        .append(BatchKind::Commands, &records, &mut NullSink)
-        .unwrap();
+    open_journal.builder.append(BatchKind::Commands, &records, &mut NullSink).unwrap();
     open_journal.builder.drain().unwrap();
     let fixture = open_journal.kill();
     let last = *fixture.batches().last().unwrap();
@@ -320,11 +248,7 @@ fn unknown_record_with_halt_policy_stops_replay() {
     assert_eq!(output.code, 17, "{}", output.err);
     assert!(output.err.contains("999"), "{}", output.err);
     let shown = fixture.run(&["inspect", "{dir}", "--show=records", "--kind", "999"]);
-    assert!(
-        shown.out.contains("kind_999") && shown.out.contains("body="),
-        "{}",
-        shown.out
-    );
+    assert!(shown.out.contains("kind_999") && shown.out.contains("body="), "{}", shown.out);
 }
 
 /// An unknown kind of record is skipped or refused, according to its own policy. Nothing else changes.
@@ -334,17 +258,11 @@ fn unknown_record_is_skipped_or_rejected_by_its_policy() {
     open_journal.batches(3, &mut NullSink);
     let before = open_journal.builder.machine.counters();
     let mut records = Records::default();
-    let cancel = CancelOrder {
-        user_ref_num: 1,
-        quantity: 0,
-    };
+    let cancel = CancelOrder { user_ref_num: 1, quantity: 0 };
     for _ in 0..2 {
         records.push(|out| RecordWriter::new(out, Source::default(), &cancel).finish());
     }
-    open_journal
-        .builder
-        .append(BatchKind::Commands, &records, &mut NullSink)
-        .unwrap();
+    open_journal.builder.append(BatchKind::Commands, &records, &mut NullSink).unwrap();
     open_journal.builder.drain().unwrap();
     let fixture = open_journal.kill();
     let last = *fixture.batches().last().unwrap();
@@ -373,11 +291,7 @@ fn uncommitted_batches_are_not_applied() {
     let fixture = stopped();
     let storage = DirectStorage::open(&fixture.journal()).unwrap();
     let mut hard_state = HardStateFile::open(&storage, &fixture.meta()).unwrap();
-    let mut state = HardState {
-        commit_index: 0,
-        stopped_index: 0,
-        ..*hard_state.state()
-    };
+    let mut state = HardState { commit_index: 0, stopped_index: 0, ..*hard_state.state() };
     state.membership.voters[..3].copy_from_slice(&[1, 2, 3]);
     hard_state.store(&state).unwrap();
     // Each batch carries the commit index at the time it was sealed.
@@ -390,15 +304,8 @@ fn uncommitted_batches_are_not_applied() {
     let until = (last.next_sequence() - 1).to_string();
     let beyond = fixture.run(&["replay", "{dir}", "--until", &until]);
     assert_eq!(beyond.code, 1, "{}", beyond.err);
-    assert!(
-        beyond.err.contains("may still be overwritten"),
-        "{}",
-        beyond.err
-    );
+    assert!(beyond.err.contains("may still be overwritten"), "{}", beyond.err);
     let (code, report) = fixture.json(&["verify", "{dir}", "--json", "--replay"]);
-    assert_eq!(
-        (code, &report["committed_index"]),
-        (0, &last.commit_index.into())
-    );
+    assert_eq!((code, &report["committed_index"]), (0, &last.commit_index.into()));
     assert_eq!(report["findings"][0]["kind"], "uncommitted", "{report}");
 }

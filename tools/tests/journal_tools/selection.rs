@@ -62,12 +62,7 @@ pub fn rolled_days() -> (ClosedJournal, Vec<Day>) {
         open_journal.builder.drain().unwrap();
         let take = ["snapshot", "take", "{dir}", "--log-buffer", "{log}"];
         assert_eq!(run_tool(open_journal.directory.path(), &take).code, 0);
-        Day {
-            start,
-            snapshot,
-            afternoon: trade(&mut open_journal, 20),
-            end: trade(&mut open_journal, 20),
-        }
+        Day { start, snapshot, afternoon: trade(&mut open_journal, 20), end: trade(&mut open_journal, 20) }
     });
     let days = days.collect();
     (open_journal.stop(), days)
@@ -80,10 +75,7 @@ fn table(fixture: &ClosedJournal, name: &str, selection: &[&str]) -> (u64, Rows)
     let out = TempDir::new().unwrap();
     let arguments = [&["--format", "csv", "--table", name], selection].concat();
     let report = export(fixture, out.path(), &arguments);
-    (
-        report["first_sequence"].as_u64().unwrap(),
-        rows(out.path(), name),
-    )
+    (report["first_sequence"].as_u64().unwrap(), rows(out.path(), name))
 }
 
 #[test]
@@ -92,15 +84,7 @@ fn days_and_times_are_exported_from_the_nearest_snapshot() {
     let archive = TempDir::new().unwrap();
     let to = archive.path().to_str().unwrap();
     let (_, all) = table(&fixture, "trades", &[]);
-    let trim = [
-        "archive",
-        "{dir}",
-        "--out",
-        to,
-        "--trim",
-        "--retain-snapshots",
-        "1",
-    ];
+    let trim = ["archive", "{dir}", "--out", to, "--trim", "--retain-snapshots", "1"];
     assert_eq!(fixture.run(&trim).code, 0);
     assert!(!fixture.segment(0).exists(), "nothing was trimmed");
     let between = |after: &Point, until: &Point| -> Rows {
@@ -120,10 +104,7 @@ fn days_and_times_are_exported_from_the_nearest_snapshot() {
         ("20260105..", 3, 3, after_snapshot(2)),
     ] {
         let wanted = (replayed_from, between(&days[first].start, &days[last].end));
-        assert!(
-            table(&fixture, "trades", &["--day", text]) == wanted,
-            "{text}"
-        );
+        assert!(table(&fixture, "trades", &["--day", text]) == wanted, "{text}");
     }
     let from = (days[1].afternoon.time + 1).to_string();
     let until = days[2].afternoon.time.to_string();
@@ -166,11 +147,7 @@ fn a_slice_of_a_session_has_the_book_at_its_start_beside_it() {
     let (fixture, days) = rolled_days();
     let itch = |selection: &[&str]| {
         let out = TempDir::new().unwrap();
-        let report = export(
-            &fixture,
-            out.path(),
-            &[&["--format", "itch"], selection].concat(),
-        );
+        let report = export(&fixture, out.path(), &[&["--format", "itch"], selection].concat());
         (out, report["first_numbers"].clone())
     };
     let (all, first_numbers) = itch(&["--day", "20260102.."]);
@@ -219,10 +196,7 @@ fn a_trade_that_is_broken_after_the_roll_is_marked() {
     begin.insert(1, risk_bounds(8, 8, 0));
     let fixture = journal(&[
         begin,
-        vec![
-            command(1, 1, enter(1, b'B', 10, 100_000)),
-            command(2, 1, enter(1, b'S', 10, 100_000)),
-        ],
+        vec![command(1, 1, enter(1, b'B', 10, 100_000)), command(2, 1, enter(1, b'S', 10, 100_000))],
         vec![roll_day(20_250_102)],
         vec![break_trade(1)],
     ]);

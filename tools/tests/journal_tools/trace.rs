@@ -10,11 +10,7 @@ use serde_json::Value;
 use std::collections::HashMap;
 
 fn put<B: Body>(records: &mut Records, session: u32, body: &B) {
-    let source = Source {
-        session: SessionId(session),
-        epoch: ConnectionEpoch(1),
-        gateway: Gateway(1),
-    };
+    let source = Source { session: SessionId(session), epoch: ConnectionEpoch(1), gateway: Gateway(1) };
     records.push(|out| RecordWriter::new(out, source, body).finish());
 }
 
@@ -57,24 +53,12 @@ fn chain() -> ClosedJournal {
         let mut records = Records::default();
         write(&mut records, session);
         let kind = BatchKind::Commands;
-        open_journal
-            .builder
-            .append(kind, &records, &mut NullSink)
-            .unwrap();
+        open_journal.builder.append(kind, &records, &mut NullSink).unwrap();
     };
-    let cancel = |number, quantity| CancelOrder {
-        user_ref_num: number,
-        quantity,
-    };
-    batch(1, &|r, s| {
-        put(r, s, &enter(1, b'B', 500, b"CHAIN-A       "))
-    });
-    batch(3, &|r, s| {
-        put(r, s, &enter(1, b'B', 500, b"OTHER         "))
-    });
-    batch(2, &|r, s| {
-        put(r, s, &enter(1, b'S', 200, b"AGGRESSOR     "))
-    });
+    let cancel = |number, quantity| CancelOrder { user_ref_num: number, quantity };
+    batch(1, &|r, s| put(r, s, &enter(1, b'B', 500, b"CHAIN-A       ")));
+    batch(3, &|r, s| put(r, s, &enter(1, b'B', 500, b"OTHER         ")));
+    batch(2, &|r, s| put(r, s, &enter(1, b'S', 200, b"AGGRESSOR     ")));
     batch(1, &|r, s| put(r, s, &replace(1, 2, 600)));
     batch(1, &|r, s| put(r, s, &cancel(1, 0)));
     batch(1, &|r, s| put(r, s, &cancel(2, 500)));
@@ -89,9 +73,7 @@ fn trace(fixture: &ClosedJournal, name: &str) -> Vec<Value> {
     let output = fixture.run(&["trace", "{dir}", name, "--json"]);
     assert_eq!(output.code, 0, "{name}: {}", output.err);
     let lines = output.out.lines();
-    lines
-        .map(|line| serde_json::from_str(line).unwrap())
-        .collect()
+    lines.map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
 #[test]
@@ -101,11 +83,7 @@ fn an_order_has_the_same_history_under_each_identifier() {
     let what: Vec<String> = history
         .iter()
         .map(|line| {
-            let name = if line["type"] == "command" {
-                &line["kind"]
-            } else {
-                &line["event"]
-            };
+            let name = if line["type"] == "command" { &line["kind"] } else { &line["event"] };
             name.as_str().unwrap().to_owned()
         })
         .collect();
@@ -127,45 +105,19 @@ fn an_order_has_the_same_history_under_each_identifier() {
     assert_eq!(what, expected);
     // The request that caused it.
     assert_eq!(history[2]["cause"], "enter_order");
-    assert_eq!(
-        (&history[2]["cause_session"], &history[2]["session"]),
-        (&2.into(), &1.into())
-    );
+    assert_eq!((&history[2]["cause_session"], &history[2]["session"]), (&2.into(), &1.into()));
     assert_eq!(history[2]["order"]["open"], 300);
-    assert!(
-        history
-            .windows(2)
-            .all(|two| two[0]["time_ns"].as_u64() <= two[1]["time_ns"].as_u64())
-    );
+    assert!(history.windows(2).all(|two| two[0]["time_ns"].as_u64() <= two[1]["time_ns"].as_u64()));
     let reference = |line: &Value| line["order"]["reference"].as_str().unwrap().to_owned();
-    let (first, middle, last) = (
-        reference(&history[1]),
-        reference(&history[4]),
-        reference(&history[9]),
-    );
+    let (first, middle, last) = (reference(&history[1]), reference(&history[4]), reference(&history[9]));
     assert!(first != middle && middle != last);
-    let by_match = format!(
-        "match:{}",
-        history[2]["fields"]["match_number"].as_str().unwrap()
-    );
-    for name in [
-        &first,
-        &middle,
-        &last,
-        "1:2",
-        "1:0:3",
-        "FLOW01:1",
-        "flow01:0:3",
-        "id:CHAIN-A",
-        "id:CHAIN-B",
-    ] {
+    let by_match = format!("match:{}", history[2]["fields"]["match_number"].as_str().unwrap());
+    for name in [&first, &middle, &last, "1:2", "1:0:3", "FLOW01:1", "flow01:0:3", "id:CHAIN-A", "id:CHAIN-B"] {
         assert_eq!(trace(&fixture, name), history, "{name}");
     }
     // A match belongs to two orders, so the aggressor's history is shown, too.
     let both = trace(&fixture, &by_match);
-    let others = both
-        .iter()
-        .filter(|line| line["chain"] != history[0]["chain"]);
+    let others = both.iter().filter(|line| line["chain"] != history[0]["chain"]);
     // Its entry, its acceptance, and its side of the match.
     assert_eq!(others.count(), 3);
     let text = fixture.run(&["trace", "{dir}", "1:1"]);
@@ -178,24 +130,10 @@ fn an_order_has_the_same_history_under_each_identifier() {
 fn inspect_shows_the_requests_about_an_order() {
     let fixture = chain();
     let history = trace(&fixture, "1:1");
-    let commands: Vec<&Value> = history
-        .iter()
-        .filter(|line| line["type"] == "command")
-        .collect();
-    let output = fixture.run(&[
-        "inspect",
-        "{dir}",
-        "--show=records",
-        "--json",
-        "--order",
-        "1:1",
-    ]);
+    let commands: Vec<&Value> = history.iter().filter(|line| line["type"] == "command").collect();
+    let output = fixture.run(&["inspect", "{dir}", "--show=records", "--json", "--order", "1:1"]);
     assert_eq!(output.code, 0, "{}", output.err);
-    let shown: Vec<Value> = output
-        .out
-        .lines()
-        .map(|line| serde_json::from_str(line).unwrap())
-        .collect();
+    let shown: Vec<Value> = output.out.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(shown.len(), commands.len());
     for (shown, command) in shown.iter().zip(commands) {
         assert_eq!(shown["sequence"], command["sequence"]);
@@ -228,24 +166,19 @@ impl EventSink for OrderChains {
         let life = match &event {
             Event::Accepted(e) => {
                 self.next += 1;
-                self.life_of
-                    .insert((session, e.terms.user_ref.number), self.next);
+                self.life_of.insert((session, e.terms.user_ref.number), self.next);
                 self.next
             }
             Event::Replaced(e) => {
                 let life = self.life_of[&(session, e.original)];
-                self.life_of
-                    .insert((session, e.terms.user_ref.number), life);
+                self.life_of.insert((session, e.terms.user_ref.number), life);
                 life
             }
             Event::Executed(e) => self.life_of[&(session, e.user_ref.number)],
             Event::Canceled(e) => self.life_of[&(session, e.user_ref.number)],
             _ => return,
         };
-        self.history
-            .entry(life)
-            .or_default()
-            .push((session, to.number.0));
+        self.history.entry(life).or_default().push((session, to.number.0));
     }
     fn control(&mut self, _: &Control) {}
 }
@@ -268,14 +201,8 @@ fn histories_of_a_busy_day_are_complete() {
         let (session, number) = names[life];
         let lines = trace(&fixture, &format!("{session}:{number}"));
         let events = lines.iter().filter(|line| line["type"] == "event");
-        let report: Vec<(u32, u64)> = events
-            .map(|e| {
-                (
-                    e["session"].as_u64().unwrap() as u32,
-                    e["number"].as_u64().unwrap(),
-                )
-            })
-            .collect();
+        let report: Vec<(u32, u64)> =
+            events.map(|e| (e["session"].as_u64().unwrap() as u32, e["number"].as_u64().unwrap())).collect();
         assert_eq!(&report, history, "{session}:{number}");
     }
 }

@@ -26,11 +26,7 @@ fn a_whole_journal_is_clean_and_not_touched() {
 fn a_killed_journal_is_clean_with_and_without_its_log_buffer() {
     let fixture = killed();
     let (code, report) = fixture.json(&["verify", "{dir}", "--json", "--log-buffer", "{log}"]);
-    assert_eq!(
-        (code, report["outcome"].as_str()),
-        (0, Some("open")),
-        "{report}"
-    );
+    assert_eq!((code, report["outcome"].as_str()), (0, Some("open")), "{report}");
     assert_eq!(report["findings"], Value::Array(vec![]));
     // The journal stores the path of its log buffer.
     let (code, report) = fixture.json(&["verify", "{dir}", "--json"]);
@@ -48,35 +44,15 @@ fn a_running_node_is_verified_up_to_what_is_published() {
     open_journal.batches(25, &mut NullSink);
     open_journal.builder.drain().unwrap();
     open_journal.batches(6, &mut NullSink);
-    let arguments = [
-        "verify",
-        "{dir}",
-        "--json",
-        "--replay",
-        "--log-buffer",
-        "{log}",
-    ];
+    let arguments = ["verify", "{dir}", "--json", "--replay", "--log-buffer", "{log}"];
     let output = run_on(open_journal.directory.path(), &arguments);
     let report: Value = serde_json::from_str(&output.out).unwrap();
-    assert_eq!(
-        (output.code, report["outcome"].as_str()),
-        (0, Some("live")),
-        "{report}"
-    );
-    assert_eq!(
-        report["last_index"],
-        open_journal.builder.machine.last_index().0
-    );
-    assert_eq!(
-        report["records"],
-        open_journal.builder.machine.last_sequence().0
-    );
+    assert_eq!((output.code, report["outcome"].as_str()), (0, Some("live")), "{report}");
+    assert_eq!(report["last_index"], open_journal.builder.machine.last_index().0);
+    assert_eq!(report["records"], open_journal.builder.machine.last_sequence().0);
     // Data that the hard state records as durable but that is missing is damage, whether or not the
     // node runs.
-    let segment = open_journal
-        .builder
-        .directory()
-        .join("0000000000000000.segment");
+    let segment = open_journal.builder.directory().join("0000000000000000.segment");
     patch(&segment, |file| file[4096 + 900] ^= 1);
     let output = run_on(open_journal.directory.path(), &arguments);
     let report: Value = serde_json::from_str(&output.out).unwrap();
@@ -124,12 +100,7 @@ fn garbage_files_are_reported_without_a_crash() {
     for length in [0, 1, 4095, 4096, 5000, 70_000] {
         let fixture = stopped();
         let garbage: Vec<u8> = (0..length).map(|_| random.next() as u8).collect();
-        for name in [
-            "journal.meta",
-            "hard.state",
-            "0000000000000001.segment",
-            "99999999999999999999.segment",
-        ] {
+        for name in ["journal.meta", "hard.state", "0000000000000001.segment", "99999999999999999999.segment"] {
             fs::write(fixture.journal().join(name), &garbage).unwrap();
         }
         fs::write(fixture.log_buffer(), &garbage).unwrap();

@@ -11,10 +11,7 @@ use std::path::Path;
 use std::process::Command;
 
 fn create(path: &Path) -> Cluster {
-    let plan = VenueOptions {
-        more: LAYOUT.to_owned(),
-        ..plan()
-    };
+    let plan = VenueOptions { more: LAYOUT.to_owned(), ..plan() };
     Cluster::create(binary(), path, NODES, &plan, CLUSTER).expect("three nodes")
 }
 
@@ -23,10 +20,7 @@ fn advertise(cluster: &mut Cluster, address: Option<&str>, clients: &str, more: 
     let directory = &mut cluster.nodes[0].directory;
     let edit = |line: &str| match line.split('"').collect::<Vec<_>>()[..] {
         [head, old, _, _, _] if head.contains("{ node = 1,") => {
-            format!(
-                "{head}\"{}\", clients = \"{clients}\" }},\n",
-                address.unwrap_or(old)
-            )
+            format!("{head}\"{}\", clients = \"{clients}\" }},\n", address.unwrap_or(old))
         }
         _ => format!("{line}\n"),
     };
@@ -43,23 +37,13 @@ fn node_moves_to_a_host_name_and_no_other_file_changes() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let mut cluster = create(temporary.path());
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
-    wait_until("a leader", || {
-        status(&cluster.nodes[0].directory).leader.is_some()
-    });
+    wait_until("a leader", || status(&cluster.nodes[0].directory).leader.is_some());
     cluster.stop(0).expect("a clean stop");
 
     let port = std::net::TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
     let port = port.expect("a free port").port();
-    let (name, clients) = (
-        format!("localhost:{port}"),
-        "[2001:db8:1111:2222:3333:4444:5555:6666]:9001",
-    );
-    advertise(
-        &mut cluster,
-        Some(&name),
-        clients,
-        &format!("listen = \"127.0.0.1:{port}\"\n"),
-    );
+    let (name, clients) = (format!("localhost:{port}"), "[2001:db8:1111:2222:3333:4444:5555:6666]:9001");
+    advertise(&mut cluster, Some(&name), clients, &format!("listen = \"127.0.0.1:{port}\"\n"));
     cluster.start(0).expect("it listens");
     for at in 1..NODES {
         wait_until("the new addresses", || {
@@ -70,9 +54,7 @@ fn node_moves_to_a_host_name_and_no_other_file_changes() {
 
     // Node 2 moves too, while node 1 knows only its old address and node 3 is down. So it must resolve the stored name.
     let stored = cluster.nodes[1].directory.journal().join("addresses");
-    wait_until("the stored name", || {
-        std::fs::read_to_string(&stored).is_ok_and(|text| text.contains(&name))
-    });
+    wait_until("the stored name", || std::fs::read_to_string(&stored).is_ok_and(|text| text.contains(&name)));
     cluster.stop(2).expect("a clean stop");
     cluster.stop(1).expect("a clean stop");
     let directory = &mut cluster.nodes[1].directory;
@@ -80,9 +62,7 @@ fn node_moves_to_a_host_name_and_no_other_file_changes() {
     directory.plan.more += &format!("\nlisten = \"{elsewhere}\"\n");
     directory.write_config().expect("write");
     cluster.start(1).expect("it listens");
-    wait_until("a connection by name", || {
-        node_1_as_seen_by(&cluster, 1).connected
-    });
+    wait_until("a connection by name", || node_1_as_seen_by(&cluster, 1).connected);
 }
 
 fn ip(arguments: &str) {
@@ -99,12 +79,7 @@ fn check_handover(listen: &str, network: &str, fail: impl FnOnce(&VirtualWire)) 
     let mut cluster = create(temporary.path());
     let first = &mut cluster.nodes[0].directory.plan;
     (first.listen, first.network) = (format!("{listen}:9001"), network.to_owned());
-    advertise(
-        &mut cluster,
-        None,
-        &format!("{}:9001", VirtualWire::VENUE),
-        "",
-    );
+    advertise(&mut cluster, None, &format!("{}:9001", VirtualWire::VENUE), "");
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
     wait_until("node 1 is a healthy leader", || {
         // Only the leader accepts this.
@@ -127,9 +102,7 @@ fn check_handover(listen: &str, network: &str, fail: impl FnOnce(&VirtualWire)) 
 #[test]
 fn leader_with_a_wildcard_bind_hands_over_when_its_address_is_removed() {
     let (address, nic) = (VirtualWire::VENUE, VirtualWire::NIC);
-    check_handover("0.0.0.0", "", |_| {
-        ip(&format!("address del {address}/24 dev {nic}"))
-    });
+    check_handover("0.0.0.0", "", |_| ip(&format!("address del {address}/24 dev {nic}")));
 }
 
 #[test]

@@ -80,10 +80,7 @@ fn show_commands_report_venue_state() {
     // There are more orders than fit in one engine query or one request.
     let orders = json(directory, &["show", "orders", "1"]);
     let orders = orders["orders"].as_array().expect("orders");
-    let refs: Vec<u64> = orders
-        .iter()
-        .map(|o| o["user_ref"].as_u64().expect("a number"))
-        .collect();
+    let refs: Vec<u64> = orders.iter().map(|o| o["user_ref"].as_u64().expect("a number")).collect();
     assert_eq!(refs, (1..=70).collect::<Vec<u64>>());
     let few = json(directory, &["show", "orders", "1", "--limit", "33"]);
     assert_eq!(few["orders"].as_array().expect("orders").len(), 33);
@@ -92,34 +89,15 @@ fn show_commands_report_venue_state() {
     assert_eq!(sessions[0]["user"], "T1");
     assert_eq!(sessions[0]["connected"], true);
     assert_eq!(sessions[1]["connected"], false);
-    for view in [
-        "day",
-        "capacity",
-        "counters",
-        "firms",
-        "instruments",
-        "sessions",
-        "status",
-    ] {
-        assert!(
-            good(directory, &["show", view]).lines().count() > 1,
-            "{view}"
-        );
+    for view in ["day", "capacity", "counters", "firms", "instruments", "sessions", "status"] {
+        assert!(good(directory, &["show", view]).lines().count() > 1, "{view}");
     }
     assert!(good(directory, &["show", "book", "AAPL"]).contains("1.0000"));
     bad(directory, &["show", "book", "NONE"], 1, "NONE");
     bad(directory, &["show", "orders", "9"], 1, "session 9");
-    bad(
-        directory,
-        &["show", "book", "AAPL", "--levels", "0"],
-        2,
-        "levels",
-    );
+    bad(directory, &["show", "book", "AAPL", "--levels", "0"], 2, "levels");
     stop_cleanly(venue);
-    assert!(
-        !socket(directory).exists(),
-        "the socket is removed at shutdown"
-    );
+    assert!(!socket(directory).exists(), "the socket is removed at shutdown");
 }
 
 /// Orders are paginated. A page continues after the last order of the previous page, even if that
@@ -135,14 +113,8 @@ fn order_pagination_survives_cancels() {
     }
     let mut operator = AdminClient::connect(&socket(directory)).expect("a socket");
     let mut page = |after| -> lockstep_api::admin::protocol::OrdersView {
-        let ask = ShowOrders {
-            session: 1.into(),
-            after,
-            limit: Some(20),
-        };
-        operator
-            .ask(Command::ShowOrders(ask), None)
-            .expect("orders")
+        let ask = ShowOrders { session: 1.into(), after, limit: Some(20) };
+        operator.ask(Command::ShowOrders(ask), None).expect("orders")
     };
     let first = page(None);
     assert_eq!(first.orders.len(), 20);
@@ -188,20 +160,9 @@ fn halt_rejects_orders_and_is_journaled_with_operator() {
     let journal = directory.journal();
     let journal = journal.to_str().expect("UTF-8");
     let kind = ["--kind", "set_instrument_state"];
-    let shown = run(&[
-        "journal",
-        "inspect",
-        journal,
-        "--show=records",
-        kind[0],
-        kind[1],
-    ]);
+    let shown = run(&["journal", "inspect", journal, "--show=records", kind[0], kind[1]]);
     let shown = String::from_utf8(shown.stdout).expect("UTF-8");
-    assert_eq!(
-        shown.lines().filter(|l| l.contains("(uid ")).count(),
-        4,
-        "{shown}"
-    );
+    assert_eq!(shown.lines().filter(|l| l.contains("(uid ")).count(), 4, "{shown}");
     assert!(shown.contains("news pending"), "{shown}");
 }
 
@@ -211,14 +172,7 @@ fn static_collar_without_reference_price_gets_a_warning() {
     let (fixture, venue) = Fixture::serving(plan());
     let directory = &fixture.directory;
     let define = |collar| {
-        let arguments = [
-            "define",
-            "instrument",
-            "--id",
-            "1",
-            "--static-collar",
-            collar,
-        ];
+        let arguments = ["define", "instrument", "--id", "1", "--static-collar", collar];
         good(directory, &arguments).contains("AAPL: the static collar limits no price")
     };
     assert!(define("10%"));
@@ -229,10 +183,8 @@ fn static_collar_without_reference_price_gets_a_warning() {
 
 #[test]
 fn open_day_and_close_day_report_rejections() {
-    let (fixture, venue) = Fixture::serving(VenueOptions {
-        more: format!("{LAYOUT}\n[day]\nopening = \"operator\"\n"),
-        ..plan()
-    });
+    let (fixture, venue) =
+        Fixture::serving(VenueOptions { more: format!("{LAYOUT}\n[day]\nopening = \"operator\"\n"), ..plan() });
     let directory = &fixture.directory;
     assert_eq!(json(directory, &["show", "day"])["open"], false);
     bad(directory, &["--yes", "close-day"], 1, "refused: 1 of 1");
@@ -250,10 +202,7 @@ fn open_day_and_close_day_report_rejections() {
     client.receive_for(b'C', 1);
     let reopened = admin(directory, &["open-day"]);
     let printed = String::from_utf8(reopened.stdout).expect("UTF-8");
-    assert!(
-        printed.contains("the date is not after the last day's") && printed.contains("reopen-day"),
-        "{printed}"
-    );
+    assert!(printed.contains("the date is not after the last day's") && printed.contains("reopen-day"), "{printed}");
     stop_cleanly(venue);
 }
 
@@ -280,16 +229,9 @@ fn a_kill_switch_cancels_and_blocks_until_it_is_released() {
     good(directory, &["enable", "--session", "1"]);
     client.message(&bid(5));
     client.receive_for(b'A', 5);
-    good(
-        directory,
-        &["--yes", "mass-cancel", "--symbol", "AAPL", "--session", "1"],
-    );
+    good(directory, &["--yes", "mass-cancel", "--symbol", "AAPL", "--session", "1"]);
     client.receive_for(b'C', 5);
-    assert_eq!(
-        json(directory, &["show", "status"])["open_orders"],
-        1,
-        "the witness's"
-    );
+    assert_eq!(json(directory, &["show", "status"])["open_orders"], 1, "the witness's");
     bad(directory, &["--yes", "mass-cancel"], 2, "--all");
     bad(directory, &["--yes", "kill"], 2, "--venue");
     let missing = admin(directory, &["--yes", "cancel-order", "1", "77"]);
@@ -300,11 +242,7 @@ fn a_kill_switch_cancels_and_blocks_until_it_is_released() {
 
 fn more_definitions(directory: &VenueDir) -> String {
     let text = std::fs::read_to_string(directory.config()).expect("read");
-    let hash_line = text
-        .lines()
-        .find(|line| line.starts_with("password_argon2id"))
-        .expect("a session")
-        .to_owned();
+    let hash_line = text.lines().find(|line| line.starts_with("password_argon2id")).expect("a session").to_owned();
     format!(
         "{text}\n[[firm]]\nid = 2\ncode = \"NEWF\"\n[[session]]\nid = 9\nuser = \"T9\"\nfirm = \"NEWF\"\n\
          {hash_line}\n[[instrument]]\nid = 9\nsymbol = \"NEWI\"\n"
@@ -325,13 +263,7 @@ fn apply_shows_the_difference_then_applies_it() {
         note: NEWI can carry prices from 0.01 to 199999.99 and quantities from 1 to 999999\n3 to add";
     assert!(shown.starts_with(added), "{shown}");
     bad(directory, &["apply", config], 2, "--yes");
-    assert_eq!(
-        json(directory, &["show", "instruments"])
-            .as_array()
-            .expect("all")
-            .len(),
-        3
-    );
+    assert_eq!(json(directory, &["show", "instruments"]).as_array().expect("all").len(), 3);
     let applied = apply(directory, &["--yes"]);
     assert!(applied.starts_with(&format!("{shown}applied")), "{applied}");
     let mut operator = AdminClient::connect(&socket(directory)).expect("a socket");
@@ -344,13 +276,7 @@ fn apply_shows_the_difference_then_applies_it() {
     // A file with an error changes nothing.
     std::fs::write(directory.config(), "speed = 1").expect("write");
     let path = socket(directory);
-    let output = run(&[
-        "admin",
-        "--socket",
-        path.to_str().expect("UTF-8"),
-        "apply",
-        config,
-    ]);
+    let output = run(&["admin", "--socket", path.to_str().expect("UTF-8"), "apply", config]);
     assert_eq!(output.status.code(), Some(10));
     witness.is_served();
     stop_cleanly(venue);
@@ -401,16 +327,9 @@ fn roles_come_from_peer_credentials() {
     let as_other_user = |arguments: &[&str]| {
         let mut all = vec!["admin", "--socket", path];
         all.extend(arguments);
-        std::process::Command::new(&copy)
-            .args(all)
-            .uid(65_534)
-            .gid(65_534)
-            .output_in_time()
+        std::process::Command::new(&copy).args(all).uid(65_534).gid(65_534).output_in_time()
     };
-    let (mut fixture, venue) = Fixture::serving(VenueOptions {
-        more: admin_section(""),
-        ..plan()
-    });
+    let (mut fixture, venue) = Fixture::serving(VenueOptions { more: admin_section(""), ..plan() });
     let refused = as_other_user(&["show", "day"]).expect("a process");
     assert_eq!(refused.status.code(), Some(25), "only the owner has access");
     stop_cleanly(venue);
@@ -420,16 +339,8 @@ fn roles_come_from_peer_credentials() {
     let viewed = as_other_user(&["show", "day"]).expect("a process");
     assert_eq!(viewed.status.code(), Some(0));
     let export = as_other_user(&["export"]).expect("a process");
-    assert_eq!(
-        export.status.code(),
-        Some(0),
-        "an export needs only the view role"
-    );
-    for command in [
-        &["halt", "--all"][..],
-        &["--yes", "close-day"],
-        &["apply", "/dev/null"],
-    ] {
+    assert_eq!(export.status.code(), Some(0), "an export needs only the view role");
+    for command in [&["halt", "--all"][..], &["--yes", "close-day"], &["apply", "/dev/null"]] {
         let refused = as_other_user(command).expect("a process");
         assert_eq!(refused.status.code(), Some(25), "{command:?}");
         let printed = String::from_utf8_lossy(&refused.stderr).into_owned();
@@ -493,29 +404,18 @@ fn garbage_on_the_admin_socket_closes_only_that_connection() {
     for case in cases {
         let mut stream = UnixStream::connect(&path).expect("connect");
         stream.write_all(case).expect("write");
-        stream
-            .shutdown(std::net::Shutdown::Write)
-            .expect("shutdown");
+        stream.shutdown(std::net::Shutdown::Write).expect("shutdown");
         let mut response = Vec::new();
-        stream
-            .set_read_timeout(Some(crate::common::TIMEOUT))
-            .expect("a timeout");
+        stream.set_read_timeout(Some(crate::common::TIMEOUT)).expect("a timeout");
         // A reset also counts as a close.
-        let ended = stream
-            .read_to_end(&mut response)
-            .map_err(|error| error.kind());
+        let ended = stream.read_to_end(&mut response).map_err(|error| error.kind());
         assert_ne!(ended, Err(std::io::ErrorKind::WouldBlock), "{case:?}");
-        assert!(
-            response.is_empty() || response.windows(9).any(|w| w == b"malformed"),
-            "{case:?}"
-        );
+        assert!(response.is_empty() || response.windows(9).any(|w| w == b"malformed"), "{case:?}");
         witness.is_served();
     }
     // Opens more idle connections than are served at once, and one that sends requests but never
     // reads.
-    let silent: Vec<_> = (0..12)
-        .map(|_| UnixStream::connect(&path).expect("connect"))
-        .collect();
+    let silent: Vec<_> = (0..12).map(|_| UnixStream::connect(&path).expect("connect")).collect();
     witness.is_served();
     drop(silent);
     let mut greedy = UnixStream::connect(&path).expect("connect");

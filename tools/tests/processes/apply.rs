@@ -13,12 +13,7 @@ use std::net::SocketAddr;
 /// Session id, user name and password.
 type Entry<'a> = (u32, &'a str, &'a str);
 
-const USERS: [Entry<'_>; 4] = [
-    (1, "T1", "ONE"),
-    (2, "T2", "TWO"),
-    (3, "T3", "THREE"),
-    (4, "T4", "FOUR"),
-];
+const USERS: [Entry<'_>; 4] = [(1, "T1", "ONE"), (2, "T2", "TWO"), (3, "T3", "THREE"), (4, "T4", "FOUR")];
 
 /// Rewrites the sessions in the configuration file. Hashes are salted, so each password is hashed
 /// only once to keep its entry unchanged.
@@ -33,11 +28,7 @@ impl<'a> File<'a> {
         let text = std::fs::read_to_string(directory.config()).expect("read");
         let (before, sessions) = text.split_once("\n[[session]]").expect("sessions");
         let instruments = sessions.find("\n[[instrument]]").expect("instruments");
-        Self {
-            directory,
-            rest: format!("{before}{}", &sessions[instruments..]),
-            hashes: Vec::new(),
-        }
+        Self { directory, rest: format!("{before}{}", &sessions[instruments..]), hashes: Vec::new() }
     }
 
     fn hash(&mut self, password: &str) -> String {
@@ -64,9 +55,7 @@ impl<'a> File<'a> {
 
 fn can_log_in(address: SocketAddr, user: &str, password: &str) -> bool {
     let mut client = Raw::connect(address);
-    client.send(&login_packet(
-        &Login::new(user, password, 1).expect("a login"),
-    ));
+    client.send(&login_packet(&Login::new(user, password, 1).expect("a login")));
     match client.next_packet() {
         Packet::Accepted(_) => true,
         Packet::Rejected(_) => false,
@@ -77,16 +66,10 @@ fn can_log_in(address: SocketAddr, user: &str, password: &str) -> bool {
 #[track_caller]
 fn assert_logins(venue: &VenueProcess, good: &[(&str, &str)], bad: &[(&str, &str)]) {
     for (user, password) in good {
-        assert!(
-            can_log_in(venue.address, user, password),
-            "{user} with {password} was refused"
-        );
+        assert!(can_log_in(venue.address, user, password), "{user} with {password} was refused");
     }
     for (user, password) in bad {
-        assert!(
-            !can_log_in(venue.address, user, password),
-            "{user} with {password} was accepted"
-        );
+        assert!(!can_log_in(venue.address, user, password), "{user} with {password} was accepted");
     }
 }
 
@@ -101,19 +84,12 @@ fn a_file_with_an_error_changes_no_login() {
     let venue = fixture.start();
     file.write(&[(3, "T3", "NEW"), (1, "T2", "ONE"), (2, "T1", "TWO")]);
     let config = directory.config();
-    let refused = admin(
-        directory,
-        &["--yes", "apply", config.to_str().expect("UTF-8")],
-    );
+    let refused = admin(directory, &["--yes", "apply", config.to_str().expect("UTF-8")]);
     let printed = String::from_utf8_lossy(&refused.stderr);
     assert_eq!(refused.status.code(), Some(10), "{printed}");
     let parts = ["venue.toml: line ", "session T2: id = 1", "under id 2"];
     assert!(parts.iter().all(|it| printed.contains(it)), "{printed}");
-    assert_logins(
-        &venue,
-        &[("T1", "ONE"), ("T2", "TWO"), ("T3", "THREE")],
-        &[("T1", "TWO"), ("T3", "NEW")],
-    );
+    assert_logins(&venue, &[("T1", "ONE"), ("T2", "TWO"), ("T3", "THREE")], &[("T1", "TWO"), ("T3", "NEW")]);
     stop_cleanly(venue);
 }
 
@@ -167,10 +143,7 @@ fn a_large_file_is_applied_entirely_or_not_at_all() {
     let location = format!("large.toml: line {}: instrument AAPL", 2 * COUNT + 5);
     assert!(last.contains(&location), "{last}");
     assert!(last.contains("live orders"), "{last}");
-    assert_eq!(
-        (refused.status.code(), instruments()),
-        (Some(1), Some(before))
-    );
+    assert_eq!((refused.status.code(), instruments()), (Some(1), Some(before)));
     std::fs::write(&path, text).expect("write");
     good(directory, &command);
     assert_eq!(instruments(), Some(before + COUNT));
@@ -212,41 +185,26 @@ fn a_removed_reassigned_or_disconnected_user_loses_its_connection() {
     let venue = fixture.start();
     let log_in = |user, password| {
         let mut client = Raw::connect(venue.address);
-        client.send(&login_packet(
-            &Login::new(user, password, 1).expect("a login"),
-        ));
+        client.send(&login_packet(&Login::new(user, password, 1).expect("a login")));
         assert!(matches!(client.next_packet(), Packet::Accepted(_)));
         client
     };
     let is_closed = |client: &mut Raw| {
         // The trading session is not over, so there is no End of Session.
-        assert!(
-            !client
-                .receive_until_closed()
-                .contains(&Packet::EndOfSession)
-        );
+        assert!(!client.receive_until_closed().contains(&Packet::EndOfSession));
     };
-    let [mut one, mut two, mut three, mut four] =
-        USERS.map(|(_, user, password)| log_in(user, password));
+    let [mut one, mut two, mut three, mut four] = USERS.map(|(_, user, password)| log_in(user, password));
     file.write(&[(1, "T1", "NEW"), (3, "T3", "THREE")]);
     apply(directory, &["--yes", "--prune"]);
     let sessions = json(directory, &["show", "sessions"]);
     let connected = [0, 1, 2, 3].map(|at| sessions[at]["connected"] == true);
     assert_eq!(connected, [true, false, true, false], "{sessions}");
-    good(
-        directory,
-        &[
-            "define", "session", "--id", "3", "--user", "THIRD", "--rename",
-        ],
-    );
+    good(directory, &["define", "session", "--id", "3", "--user", "THIRD", "--rename"]);
     for client in [&mut two, &mut three, &mut four] {
         is_closed(client);
     }
     // A password change does not disconnect the user.
-    good(
-        directory,
-        &["define", "session", "--id", "1", "--cancel-on-disconnect"],
-    );
+    good(directory, &["define", "session", "--id", "1", "--cancel-on-disconnect"]);
     one.message(&bid(1));
     one.receive_for(b'A', 1);
     for _ in 0..2 {

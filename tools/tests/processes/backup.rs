@@ -4,8 +4,7 @@
 use crate::admin::good;
 use crate::cluster::{Cluster, ClusterNode};
 use crate::common::{
-    Fixture, LAYOUT, Page, TIMEOUT, assert_exit, binary, plan, run_page, shell, stop_cleanly,
-    succeed, wait_until,
+    Fixture, LAYOUT, Page, TIMEOUT, assert_exit, binary, plan, run_page, shell, stop_cleanly, succeed, wait_until,
 };
 use crate::flow::Flow;
 use crate::raw::{Raw, bid};
@@ -34,9 +33,7 @@ fn venue_restores_from_backup() {
         client.receive_for(b'A', user_ref);
     }
     let applied = fixture.counter(CounterId::AppliedSequence);
-    wait_until("the backup has caught up", || {
-        fixture.counter(CounterId::BackupSequence) >= applied
-    });
+    wait_until("the backup has caught up", || fixture.counter(CounterId::BackupSequence) >= applied);
     venue.kill().expect("an exit");
     std::fs::remove_dir_all(directory.data()).expect("remove the data");
     let _ = std::fs::remove_file(directory.log_buffer());
@@ -75,15 +72,12 @@ fn cluster_restores_from_backup_with_snapshot() {
 /// Starts three nodes with their initial membership and a continuous backup. Returns them and the
 /// leader's index.
 pub fn backed_up_cluster(path: &Path) -> (Cluster, usize) {
-    let plan = VenueOptions {
-        more: format!("{LAYOUT}\n[archive]\ndirectory = \"copy\"\ncontinuous = true\n"),
-        ..plan()
-    };
+    let plan =
+        VenueOptions { more: format!("{LAYOUT}\n[archive]\ndirectory = \"copy\"\ncontinuous = true\n"), ..plan() };
     let cluster = Cluster::create(binary(), path, NODES, &plan, CLUSTER);
     let mut cluster = cluster.expect("three nodes");
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
-    let serving =
-        |cluster: &Cluster| (0..NODES).find(|at| status(&cluster.nodes[*at].directory).serving);
+    let serving = |cluster: &Cluster| (0..NODES).find(|at| status(&cluster.nodes[*at].directory).serving);
     let mut leader = None;
     wait_until("a leader", || {
         leader = serving(&cluster);
@@ -100,9 +94,7 @@ pub fn trade_and_back_up(node: &ClusterNode) {
         client.receive_for(b'A', user_ref);
     }
     let applied = node.counter(CounterId::AppliedSequence);
-    wait_until("the backup has caught up", || {
-        node.counter(CounterId::BackupSequence) >= applied
-    });
+    wait_until("the backup has caught up", || node.counter(CounterId::BackupSequence) >= applied);
 }
 
 /// Names and contents of the files in a directory.
@@ -124,29 +116,16 @@ fn drill_with_production_files_affects_neither_cluster_nor_backup() {
     let directory = cluster.nodes[leader].directory.clone();
     let journal = |arguments: &[&str]| {
         let mut command = Command::new(binary());
-        command
-            .arg("journal")
-            .args(arguments)
-            .current_dir(&directory.path);
+        command.arg("journal").args(arguments).current_dir(&directory.path);
         command.output_in_time().expect("the binary runs")
     };
     let assert_refused = |arguments: &[&str], why: &str| {
         let output = journal(arguments);
         let error = String::from_utf8_lossy(&output.stderr);
-        assert!(
-            !output.status.success() && error.contains(why),
-            "{output:?}"
-        );
+        assert!(!output.status.success() && error.contains(why), "{output:?}");
     };
-    assert_refused(
-        &["restore", "data", "--archive", "copy", "--drill"],
-        "may contain a production journal",
-    );
-    succeed(
-        Command::new("cp")
-            .args(["-r", "data", "copied"])
-            .current_dir(&directory.path),
-    );
+    assert_refused(&["restore", "data", "--archive", "copy", "--drill"], "may contain a production journal");
+    succeed(Command::new("cp").args(["-r", "data", "copied"]).current_dir(&directory.path));
     assert!(journal(&["restore", "copied", "--drill"]).status.success());
     assert_refused(&["archive", "copied", "--out", "copy"], "is a drill");
     std::fs::remove_dir_all(directory.data()).expect("a new node");
@@ -157,34 +136,19 @@ fn drill_with_production_files_affects_neither_cluster_nor_backup() {
     cluster.start(leader).expect("the node listens");
     let printed = succeed(&mut page.next("the drill machine", &directory));
     page.close();
-    assert!(
-        printed.contains("DRILL, isolated from production"),
-        "{printed}"
-    );
-    assert!(
-        !printed.contains("cluster add"),
-        "a drill refuses it: {printed}"
-    );
+    assert!(printed.contains("DRILL, isolated from production"), "{printed}");
+    assert!(!printed.contains("cluster add"), "a drill refuses it: {printed}");
     let mut client = Raw::logged_in(cluster.nodes[leader].clients, &directory, 1, 0);
     client.message(&bid(51));
     client.receive_for(b'A', 51);
-    let production = || {
-        (0..NODES)
-            .filter(|at| *at != leader)
-            .map(|at| &cluster.nodes[at])
-    };
+    let production = || (0..NODES).filter(|at| *at != leader).map(|at| &cluster.nodes[at]);
     wait_until("production to reach the drill and refuse it", || {
         let is_refused = |node: &ClusterNode| node.counter(CounterId::PeerRejections) > 0;
         production().all(is_refused)
     });
-    wait_until("production to serve", || {
-        production().any(|node| status(&node.directory).serving)
-    });
+    wait_until("production to serve", || production().any(|node| status(&node.directory).serving));
     cluster.stop(leader).expect("an exit");
-    assert!(
-        files(&directory.path.join("copy")) == backup,
-        "the drill has changed the backup"
-    );
+    assert!(files(&directory.path.join("copy")) == backup, "the drill has changed the backup");
 }
 
 fn restore_cluster(has_snapshot: bool) {
@@ -209,8 +173,7 @@ fn restore_cluster(has_snapshot: bool) {
     // current.
     let features = || {
         let mut list = Command::new(binary());
-        list.args(["feature", "list", "--config"])
-            .arg(directory.config());
+        list.args(["feature", "list", "--config"]).arg(directory.config());
         let output = list.output_in_time().expect("the binary runs");
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stderr).expect("UTF-8")
@@ -219,9 +182,7 @@ fn restore_cluster(has_snapshot: bool) {
     for node in (0..NODES).filter(|node| *node != leader) {
         cluster.kill(node).expect("an exit");
     }
-    wait_until("the warning about the missing leader", || {
-        features().contains("has no leader")
-    });
+    wait_until("the warning about the missing leader", || features().contains("has no leader"));
     for node in 0..NODES {
         cluster.kill(node).expect("an exit");
         let lost = &cluster.nodes[node].directory;
@@ -257,10 +218,8 @@ fn restore_cluster(has_snapshot: bool) {
 #[test]
 fn loss_lists_the_orders_of_a_standby_that_is_ahead_of_a_restored_voter() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let plan = VenueOptions {
-        more: format!("{LAYOUT}\n[archive]\ndirectory = \"copy\"\ncontinuous = true\n"),
-        ..plan()
-    };
+    let plan =
+        VenueOptions { more: format!("{LAYOUT}\n[archive]\ndirectory = \"copy\"\ncontinuous = true\n"), ..plan() };
     let section = format!("{CLUSTER}\nstandbys = [2]");
     let cluster = Cluster::create(binary(), temporary.path(), 2, &plan, &section);
     let mut cluster = cluster.expect("two nodes");
@@ -281,9 +240,7 @@ fn loss_lists_the_orders_of_a_standby_that_is_ahead_of_a_restored_voter() {
     cluster.await_converged(TIMEOUT).expect("equal states");
     cluster.stop(1).expect("an exit");
     cluster.kill(0).expect("an exit");
-    run(
-        "rm -r data log-buffer copy; mv older copy; lockstep journal restore data --archive copy --rebuild",
-    );
+    run("rm -r data log-buffer copy; mv older copy; lockstep journal restore data --archive copy --rebuild");
     cluster.start(0).expect("the node listens");
     run("lockstep cluster recover --yes --accept-loss unknown");
     wait_until("a leader", || status(&voter).serving);

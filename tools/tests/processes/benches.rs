@@ -17,11 +17,7 @@ fn bench(arguments: &[&str]) -> Value {
     let output = command.output_in_time().expect("the bench ends");
     let report = serde_json::from_slice::<Value>(&output.stdout);
     let report = report.unwrap_or_else(|error| panic!("{error}: {output:?}"));
-    let code = if report["verdict"] == "target_missed" {
-        TARGET_MISSED
-    } else {
-        0
-    };
+    let code = if report["verdict"] == "target_missed" { TARGET_MISSED } else { 0 };
     assert_eq!(output.status.code(), Some(code), "{output:?}");
     report
 }
@@ -69,20 +65,14 @@ const SHORT: [&str; 4] = ["--duration", "200ms", "--rounds", "1"];
 fn feed_bench_counts_instructions() {
     let report = bench(&[&["feed", "instructions"][..], &SHORT].concat());
     for feed in ["feed_off", "feed_on"] {
-        assert!(
-            report["windows"][0][feed][0].as_u64() > Some(1_000),
-            "{report}"
-        );
+        assert!(report["windows"][0][feed][0].as_u64() > Some(1_000), "{report}");
     }
 }
 
 #[test]
 fn feed_bench_measures_the_publisher() {
     let report = bench(&[&["feed", "rate", "--in-flight", "64"][..], &SHORT].concat());
-    assert!(
-        report["runs"][0]["publisher_per_cpu_s"].as_u64() > Some(0),
-        "{report}"
-    );
+    assert!(report["runs"][0]["publisher_per_cpu_s"].as_u64() > Some(0), "{report}");
 }
 
 #[test]

@@ -35,12 +35,7 @@ pub fn bypass_plan(bypass: &str) -> VenueOptions {
 
 /// Trades until `done` accepts the bypass status. A session is bypassed only after a quiet moment,
 /// which can take a while on a busy host.
-pub fn trade_until(
-    flow: &mut Flow,
-    admin: &mut AdminClient,
-    what: &str,
-    done: impl Fn(&BypassStatus) -> bool,
-) {
+pub fn trade_until(flow: &mut Flow, admin: &mut AdminClient, what: &str, done: impl Fn(&BypassStatus) -> bool) {
     wait_until(what, || {
         let trade = flow.trade(Duration::from_millis(50), 400, &mut |_| true);
         trade.expect("trading continues");
@@ -53,9 +48,7 @@ fn check_capture(fixture: &Fixture, flow: &mut Flow) {
     let directory = fixture.directory.clone();
     let path = directory.path.join("packets.pcap");
     let name = path.to_str().expect("UTF-8").to_owned();
-    let capture = std::thread::spawn(move || {
-        good(&directory, &["capture", "--out", &name, "--duration", "1s"])
-    });
+    let capture = std::thread::spawn(move || good(&directory, &["capture", "--out", &name, "--duration", "1s"]));
     while !capture.is_finished() {
         let trade = flow.trade(Duration::from_millis(50), 400, &mut |_| true);
         trade.expect("trading continues");
@@ -97,8 +90,7 @@ fn killed_venue_restarts_immediately() {
     trade(&mut flow, venue.address);
     venue.kill().expect("an exit");
     let venue = fixture.start();
-    flow.wait_down(TIMEOUT)
-        .expect("the kernel resets the connections of a killed venue");
+    flow.wait_down(TIMEOUT).expect("the kernel resets the connections of a killed venue");
     trade(&mut flow, venue.address);
     let end = || {
         flow.settle(TIMEOUT).expect("responses");
@@ -124,22 +116,12 @@ fn sessions_trade_bypassed_until_operator_disables_it() {
         });
         check_capture(&fixture, &mut flow);
         let set = |permitted, session: Option<u32>| {
-            Command::SetBypass(SetBypass {
-                permitted,
-                all: session.is_none(),
-                session: session.map(Into::into),
-            })
+            Command::SetBypass(SetBypass { permitted, all: session.is_none(), session: session.map(Into::into) })
         };
         let off: BypassStatus = admin.ask(set(false, None), None).expect("a response");
         assert_eq!(off.bypassed, 0);
-        assert!(
-            off.sessions
-                .iter()
-                .all(|it| !it.bypass && it.reason.is_some()),
-            "{off:?}"
-        );
-        flow.trade(Duration::from_millis(200), 400, &mut |_| true)
-            .expect("trading continues through the kernel");
+        assert!(off.sessions.iter().all(|it| !it.bypass && it.reason.is_some()), "{off:?}");
+        flow.trade(Duration::from_millis(200), 400, &mut |_| true).expect("trading continues through the kernel");
         let still: BypassStatus = admin.ask(Command::ShowBypass, None).expect("a response");
         assert_eq!((still.bypassed, still.takeovers), (0, off.takeovers));
         let _: BypassStatus = admin.ask(set(true, Some(2)), None).expect("a response");
@@ -149,8 +131,7 @@ fn sessions_trade_bypassed_until_operator_disables_it() {
         });
         assert!(admin.execute(set(true, Some(99)), None).is_err());
         flow.settle(TIMEOUT).expect("responses");
-        flow.reread_streams(venue.address, TIMEOUT)
-            .expect("identical streams");
+        flow.reread_streams(venue.address, TIMEOUT).expect("identical streams");
         flow.check_trades().expect("both sides");
         flow.log_out(TIMEOUT).expect("logout");
     };
@@ -165,10 +146,7 @@ fn a_failed_fallback_is_reported_and_does_not_delay_cancel_on_disconnect() {
     let Some(wire) = wire() else { return };
     let (fixture, venue) = Fixture::serving(bypass_plan("required"));
     let directory = &fixture.directory;
-    good(
-        directory,
-        &["define", "session", "--id", "1", "--cancel-on-disconnect"],
-    );
+    good(directory, &["define", "session", "--id", "1", "--cancel-on-disconnect"]);
     let socket = directory.admin_socket();
     let mut admin = AdminClient::connect_within(&socket, TIMEOUT).expect("the admin socket");
     let mut status = || -> BypassStatus { admin.ask(Command::ShowBypass, None).expect("a view") };
@@ -199,9 +177,7 @@ fn a_failed_fallback_is_reported_and_does_not_delay_cancel_on_disconnect() {
     assert_eq!(fixture.counter(CounterId::BypassSessions), 1);
 
     client.hang_up();
-    wait_until("the orders are cancelled", || {
-        fixture.counter(CounterId::OpenOrders) == 0
-    });
+    wait_until("the orders are cancelled", || fixture.counter(CounterId::OpenOrders) == 0);
     assert_eq!(fixture.counter(CounterId::PeersTimedOut), 0);
     wait_until("the connection is gone", || status().bypassed == 0);
     let view = status();
@@ -210,28 +186,16 @@ fn a_failed_fallback_is_reported_and_does_not_delay_cancel_on_disconnect() {
     assert!(!log.contains("kernel bypass changed"), "{log}");
     let is_warning = |line: &&str| line.contains("a bypassed connection cannot fall back");
     let warnings: Vec<_> = log.lines().filter(is_warning).collect();
-    assert!(
-        (1..view.fallbacks_failed / 2).contains(&(warnings.len() as u64)),
-        "{log}"
-    );
-    assert!(
-        warnings[0].contains(cause) && warnings[0].contains("101"),
-        "{log}"
-    );
+    assert!((1..view.fallbacks_failed / 2).contains(&(warnings.len() as u64)), "{log}");
+    assert!(warnings[0].contains(cause) && warnings[0].contains("101"), "{log}");
 }
 
 #[test]
 fn missing_nic_fails_start_up_or_disables_bypass() {
-    let on = |bypass| VenueOptions {
-        network: format!("bypass = \"{bypass}\"\ninterface = \"lockstep-none\""),
-        ..plan()
-    };
+    let on =
+        |bypass| VenueOptions { network: format!("bypass = \"{bypass}\"\ninterface = \"lockstep-none\""), ..plan() };
     let refused = Fixture::formatted(on("required"));
-    assert_exit(
-        &refused.serve_until_exit(),
-        21,
-        &["kernel bypass", "lockstep-none"],
-    );
+    assert_exit(&refused.serve_until_exit(), 21, &["kernel bypass", "lockstep-none"]);
     let (fixture, venue) = Fixture::serving(on("auto"));
     let socket = fixture.directory.data().join("admin.sock");
     let mut admin = AdminClient::connect_within(&socket, TIMEOUT).expect("the admin socket");
@@ -253,12 +217,7 @@ fn the_demo_compares_kernel_and_bypass_and_loses_packets() {
     let text = String::from_utf8_lossy(&output.stdout);
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{text}{errors}");
-    for part in [
-        "1 % packet loss",
-        "(0 attempts failed)",
-        "once and in order",
-        "stopped cleanly",
-    ] {
+    for part in ["1 % packet loss", "(0 attempts failed)", "once and in order", "stopped cleanly"] {
         assert!(text.contains(part), "{part:?} is missing: {text}");
     }
 }

@@ -47,9 +47,7 @@ fn wire() -> Option<VirtualWire> {
     let wire = crate::bypass::wire()?;
     for probe in ["nft list ruleset", "prlimit true", "setpriv true"] {
         let (tool, arguments) = probe.split_once(' ').expect("two words");
-        let output = Command::new(tool)
-            .args(arguments.split(' '))
-            .output_in_time();
+        let output = Command::new(tool).args(arguments.split(' ')).output_in_time();
         if !output.is_ok_and(|output| output.status.success()) {
             println!("SKIP: `{probe}` fails on this host");
             return None;
@@ -73,21 +71,12 @@ fn as_root() -> Command {
 /// Runs the binary as an ordinary user with exactly these capabilities and the documented limit on locked memory.
 fn as_user(fixture: &Fixture, capabilities: &str) -> Command {
     let directory = &fixture.directory.path;
-    succeed(
-        Command::new("chown")
-            .args(["-R", UNPRIVILEGED_ID])
-            .arg(directory),
-    );
+    succeed(Command::new("chown").args(["-R", UNPRIVILEGED_ID]).arg(directory));
     let limit = "--memlock=134217728";
-    let raised = Command::new("prlimit")
-        .args([limit, "true"])
-        .output_in_time();
+    let raised = Command::new("prlimit").args([limit, "true"]).output_in_time();
     // Root in a container may not raise the limit. The documented alternative to it is one more capability.
-    let (limit, ipc_lock) = if raised.expect("prlimit").status.success() {
-        (Some(limit), "")
-    } else {
-        (None, ",+ipc_lock")
-    };
+    let (limit, ipc_lock) =
+        if raised.expect("prlimit").status.success() { (Some(limit), "") } else { (None, ",+ipc_lock") };
     let mut command = Command::new("prlimit");
     command.args(limit).args(["setpriv", "--clear-groups"]);
     command.args(["--reuid", UNPRIVILEGED_ID, "--regid", UNPRIVILEGED_ID]);
@@ -112,10 +101,7 @@ fn start(command: Command, fixture: &Fixture) -> VenueProcess {
 #[track_caller]
 fn assert_doctor(mut command: Command, fixture: &Fixture, check: &str, status: &str) -> String {
     command.args(["doctor", "--json", "--config"]);
-    let output = command
-        .arg(fixture.directory.config())
-        .output_in_time()
-        .expect("doctor");
+    let output = command.arg(fixture.directory.config()).output_in_time().expect("doctor");
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
     let name = format!("bypass on {}: {check}", VirtualWire::NIC);
     let mut findings = report["findings"].as_array().expect("findings").iter();
@@ -147,14 +133,8 @@ fn trade_and_fall_back(wire: &VirtualWire, fixture: &Fixture, venue: &VenueProce
     let trade = || {
         let mut flow = Flow::new(&fixture.directory, 11).expect("traders");
         flow.connect(venue.address, TIMEOUT).expect("logins");
-        trade_until(&mut flow, &mut admin, "bypassed orders", |view| {
-            view.bypassed > 0 && view.packets_sent > 20
-        });
-        let off = Admin::SetBypass(SetBypass {
-            permitted: false,
-            session: None,
-            all: true,
-        });
+        trade_until(&mut flow, &mut admin, "bypassed orders", |view| view.bypassed > 0 && view.packets_sent > 20);
+        let off = Admin::SetBypass(SetBypass { permitted: false, session: None, all: true });
         let view: BypassStatus = admin.ask(off, None).expect("a response");
         assert_eq!(view.bypassed, 0, "{view:?}");
         let traded = flow.trade(Duration::from_millis(200), 400, &mut |_| true);
@@ -204,9 +184,7 @@ pub fn assert_capabilities(venue: &VenueProcess, of_order_entry: u64) {
             // The kernel's io_uring workers are copies of the thread that submits.
             let may_keep = name == "agents-1" || name.starts_with("iou-wrk");
             // It passes them to the next binary after `admin restart`, and has no network socket.
-            name == "supervisor"
-                || held == 0 && name != "agents-1"
-                || may_keep && held == of_order_entry
+            name == "supervisor" || held == 0 && name != "agents-1" || may_keep && held == of_order_entry
         };
         let has = |wanted| last.iter().any(|(name, _)| name == wanted);
         ["log", "agents-0", "agents-1"].into_iter().all(has) && last.iter().all(is_right)
@@ -247,60 +225,33 @@ fn bypass_locked_memory_and_pinning_survive_a_restart_and_a_rollback() {
     let core = lockstep_runtime::affinity::cores().expect("cores")[0];
     for is_root in [true, false] {
         let mut plan = plan("required");
-        plan.more = plan
-            .more
-            .replacen("[[thread]]", &format!("[[thread]]\ncore = {core}"), 1);
+        plan.more = plan.more.replacen("[[thread]]", &format!("[[thread]]\ncore = {core}"), 1);
         plan.more += "\n[memory]\nlock = true";
         let (fixture, binaries) = (Fixture::formatted(plan), Binaries::new());
         let (directory, release) = (&fixture.directory, binaries.good_release());
         let venue = if is_root {
             start(as_root(), &fixture)
         } else {
-            let venue = start(
-                as_user(&fixture, &format!("{DOCUMENTED},+ipc_lock")),
-                &fixture,
-            );
+            let venue = start(as_user(&fixture, &format!("{DOCUMENTED},+ipc_lock")), &fixture);
             let own = binaries.release("own", "");
             succeed(Command::new("chown").args([UNPRIVILEGED_ID, &own]));
-            bad(
-                directory,
-                &restart(&own, &AT_ONCE),
-                1,
-                "where only root can write",
-            );
+            bad(directory, &restart(&own, &AT_ONCE), 1, "where only root can write");
             venue
         };
         // The cores of the main thread and of the agents' threads.
         let placement = || {
             let process = format!("/proc/{}", node_process(directory));
             let status = fs::read_to_string(format!("{process}/status")).expect("its status");
-            assert!(
-                status
-                    .lines()
-                    .any(|it| it.starts_with("VmLck:") && !it.ends_with(" 0 kB"))
-            );
+            assert!(status.lines().any(|it| it.starts_with("VmLck:") && !it.ends_with(" 0 kB")));
             let tasks = fs::read_dir(format!("{process}/task")).expect("its threads");
-            let statuses =
-                tasks.filter_map(|task| fs::read_to_string(task.ok()?.path().join("status")).ok());
-            let agent = statuses
-                .into_iter()
-                .find(|it| it.starts_with("Name:\tagents-0"));
-            let cores = |status: &str| {
-                status
-                    .lines()
-                    .find(|it| it.starts_with("Cpus_allowed_list"))
-                    .map(str::to_owned)
-            };
+            let statuses = tasks.filter_map(|task| fs::read_to_string(task.ok()?.path().join("status")).ok());
+            let agent = statuses.into_iter().find(|it| it.starts_with("Name:\tagents-0"));
+            let cores = |status: &str| status.lines().find(|it| it.starts_with("Cpus_allowed_list")).map(str::to_owned);
             (cores(&status), cores(&agent.expect("the pinned thread")))
         };
         assert_capabilities(&venue, FOR_FALLBACK);
         let before = placement();
-        bad(
-            directory,
-            &restart(&binaries.release("faulty", "exit 3"), &AT_ONCE),
-            1,
-            "runs again",
-        );
+        bad(directory, &restart(&binaries.release("faulty", "exit 3"), &AT_ONCE), 1, "runs again");
         good(directory, &restart(&release, &AT_ONCE));
         assert_capabilities(&venue, FOR_FALLBACK);
         assert_eq!(placement(), before);
@@ -342,9 +293,7 @@ fn a_host_on_which_the_fallback_fails_gets_no_bypass() {
     assert_refused(|_| as_root(), "kernel fallback", "connect in repair mode");
     ip("link set venue0 up");
     // All system calls succeed, but the segment that caused the fallback does not arrive.
-    nft(
-        "table ip lossy { chain input { type filter hook input priority 0; iif lo tcp flags fin drop; }; }",
-    );
+    nft("table ip lossy { chain input { type filter hook input priority 0; iif lo tcp flags fin drop; }; }");
     assert_refused(|_| as_root(), "kernel fallback", "pass a segment");
 }
 
@@ -389,14 +338,8 @@ fn the_documented_notrack_rules_allow_bypass_behind_a_stateful_firewall() {
 fn loopback_only_notrack_is_not_mistaken_for_no_conntrack() {
     let Some(wire) = wire() else { return };
     nft(FIREWALL);
-    nft(
-        "table ip quick { chain output { type filter hook output priority raw; oif lo notrack; }; \
-         chain prerouting { type filter hook prerouting priority raw; iif lo notrack; }; }",
-    );
+    nft("table ip quick { chain output { type filter hook output priority raw; oif lo notrack; }; \
+         chain prerouting { type filter hook prerouting priority raw; iif lo notrack; }; }");
     let _ssh = tracked_connection(&wire);
-    assert_refused(
-        |_| as_root(),
-        "connection tracking",
-        "ignores the test connection",
-    );
+    assert_refused(|_| as_root(), "connection tracking", "ignores the test connection");
 }

@@ -49,10 +49,7 @@ fn a_raise_waits_for_the_smallest_node_and_survives_a_failover() {
     let raise = ["--yes", "set-capacity", "--sessions-max", &id];
     bad(&leading, &raise, 1, "node 3: the capacities need");
     let shown = good(&leading, &["show", "capacity"]);
-    assert!(
-        shown.contains("64 MiB") && shown.contains("limits the capacities"),
-        "{shown}"
-    );
+    assert!(shown.contains("64 MiB") && shown.contains("limits the capacities"), "{shown}");
 
     cluster.stop(2).expect("an exit");
     set_memory(&small, "256MiB");
@@ -62,13 +59,8 @@ fn a_raise_waits_for_the_smallest_node_and_survives_a_failover() {
     let password = Password::new(&leading.password).expect("a password");
     let hash = hash_password(&password, HashCost::CHEAP).expect("a hash");
     let user = VenueDir::user(SESSION);
-    let define = [
-        "define", "session", "--id", &id, "--user", &user, "--firm", "DEMO",
-    ];
-    good(
-        &leading,
-        &[&define[..], &["--password-argon2id", &hash]].concat(),
-    );
+    let define = ["define", "session", "--id", &id, "--user", &user, "--firm", "DEMO"];
+    good(&leading, &[&define[..], &["--password-argon2id", &hash]].concat());
     let first = leader(&cluster);
     let mut client = Raw::logged_in(cluster.nodes[first].clients, &leading, SESSION, 1);
     client.message(&bid(1));
@@ -88,10 +80,7 @@ fn a_raise_waits_for_the_smallest_node_and_survives_a_failover() {
 /// Capacities are never lowered, so a venue that its node cannot hold must not be created.
 #[test]
 fn a_venue_that_is_too_large_is_not_created() {
-    let fixture = Fixture::formatted(VenueOptions {
-        open_orders_max: 1 << 20,
-        ..plan()
-    });
+    let fixture = Fixture::formatted(VenueOptions { open_orders_max: 1 << 20, ..plan() });
     set_memory(&fixture.directory, "64MiB");
     let names = ["[capacity]", "can hold 64 MiB", "memory.state_bytes_max"];
     assert_exit(&fixture.serve_until_exit(), 20, &names);

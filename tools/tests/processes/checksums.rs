@@ -22,11 +22,7 @@ fn replayed(directory: &VenueDir) -> Vec<[u64; 3]> {
     while let Some(batch) = reader.next_batch().expect("an intact log") {
         sink.apply(&mut replayer, &batch).expect("a valid batch");
         let (streams, feed) = (&sink.streams.marks, sink.checkpoint());
-        all.push([
-            replayer.machine.digest(),
-            streams.checksum().into(),
-            feed.checksum(),
-        ]);
+        all.push([replayer.machine.digest(), streams.checksum().into(), feed.checksum()]);
     }
     all
 }
@@ -59,14 +55,9 @@ fn a_replay_in_another_process_gives_the_checksums_of_the_running_node() {
     let replayed = replayed(directory);
     for (kind, found) in [before, after].iter().flat_map(|it| it.iter().enumerate()) {
         for (index, checksum) in found {
-            assert_eq!(
-                *checksum,
-                replayed[*index as usize - 1][kind],
-                "kind {kind}, batch {index}"
-            );
+            assert_eq!(*checksum, replayed[*index as usize - 1][kind], "kind {kind}, batch {index}");
         }
     }
-    let differs =
-        |kind: usize| replayed[applied as usize - 1][kind] != replayed[applied as usize - 50][kind];
+    let differs = |kind: usize| replayed[applied as usize - 1][kind] != replayed[applied as usize - 50][kind];
     assert!((0..3).all(differs), "orders change each checksum");
 }

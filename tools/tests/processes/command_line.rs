@@ -50,26 +50,15 @@ fn check_config_refuses_an_unusable_cluster_key() {
 fn check_config_prints_the_effective_configuration_without_hashes() {
     let fixture = Fixture::new(plan());
     let config = fixture.directory.config();
-    let output = run(&[
-        "serve",
-        "--check-config",
-        "--config",
-        config.to_str().expect("UTF-8"),
-    ]);
+    let output = run(&["serve", "--check-config", "--config", config.to_str().expect("UTF-8")]);
     let text = String::from_utf8(output.stdout).expect("UTF-8");
     assert_eq!(output.status.code(), Some(0));
-    assert!(
-        text.contains("connections_max = 1024"),
-        "defaults are filled in: {text}"
-    );
+    assert!(text.contains("connections_max = 1024"), "defaults are filled in: {text}");
     assert!(!text.contains("argon2id$"), "a hash was printed: {text}");
     // The output is a valid configuration, without the password hashes.
     let again: toml::Table = toml::from_str(&text).expect("TOML");
     assert_eq!(again["session"].as_array().map(Vec::len), Some(4));
-    assert!(
-        !fixture.directory.data().exists(),
-        "the check created files"
-    );
+    assert!(!fixture.directory.data().exists(), "the check created files");
 }
 
 /// Regression: the documentation required a configuration file but had no example.
@@ -110,14 +99,8 @@ fn invalid_configuration_exits_with_10_and_names_the_error() {
     let good = std::fs::read_to_string(&config).expect("configuration");
     let cases = [
         ("speed = 1\n".to_owned() + &good, "speed"),
-        (
-            good.replace("[journal]", "[journal]\nsegment_byte = 1"),
-            "segment_byte",
-        ),
-        (
-            good.replace("\"DEMO\"\npassword", "\"NONE\"\npassword"),
-            "NONE",
-        ),
+        (good.replace("[journal]", "[journal]\nsegment_byte = 1"), "segment_byte"),
+        (good.replace("\"DEMO\"\npassword", "\"NONE\"\npassword"), "NONE"),
         (
             // With its header, the default batch is larger than a quarter of this ring.
             good.replace("log_buffer_bytes = 4194304", "log_buffer_bytes = 1048576"),
@@ -129,18 +112,10 @@ fn invalid_configuration_exits_with_10_and_names_the_error() {
     ];
     for (text, name) in cases {
         std::fs::write(&config, text).expect("write");
-        assert_exit(
-            &fixture.serve_until_exit(),
-            10,
-            &[name, "venue.toml", "(exit code 10)"],
-        );
+        assert_exit(&fixture.serve_until_exit(), 10, &[name, "venue.toml", "(exit code 10)"]);
     }
     std::fs::remove_file(&config).expect("remove");
-    assert_exit(
-        &fixture.serve_until_exit(),
-        10,
-        &["venue.toml", "specify a readable file"],
-    );
+    assert_exit(&fixture.serve_until_exit(), 10, &["venue.toml", "specify a readable file"]);
     Config::parse(&good).expect("the unmodified file is valid");
 }
 
@@ -163,8 +138,7 @@ fn every_command_searches_flag_then_variable_then_current_directory() {
     let directory = tempfile::tempdir().expect("temporary directory");
     let at = directory.path();
     for name in ["flag", "variable", "venue"] {
-        let text =
-            format!("[data]\ndirectory = \"of-{name}\"\n[network]\nlisten = \"127.0.0.1:0\"\n");
+        let text = format!("[data]\ndirectory = \"of-{name}\"\n[network]\nlisten = \"127.0.0.1:0\"\n");
         std::fs::write(at.join(format!("{name}.toml")), text).expect("write");
     }
     // Each of these prints the data directory, most of them in an error.
@@ -180,16 +154,8 @@ fn every_command_searches_flag_then_variable_then_current_directory() {
         "snapshot list",
     ] {
         for (variable, line, expected) in [
-            (
-                "variable.toml",
-                format!("{command} --config flag.toml"),
-                "of-flag",
-            ),
-            (
-                "variable.toml",
-                format!("--config flag.toml {command}"),
-                "of-flag",
-            ),
+            ("variable.toml", format!("{command} --config flag.toml"), "of-flag"),
+            ("variable.toml", format!("--config flag.toml {command}"), "of-flag"),
             ("variable.toml", command.to_owned(), "of-variable"),
             ("", command.to_owned(), "of-venue"),
         ] {
@@ -197,16 +163,9 @@ fn every_command_searches_flag_then_variable_then_current_directory() {
             assert!(text.contains(expected), "{line}: {text}");
         }
         let (code, text) = run_in(at, "missing.toml", command);
-        assert!(
-            code == 10 && text.contains("missing.toml"),
-            "{command}: {text}"
-        );
+        assert!(code == 10 && text.contains("missing.toml"), "{command}: {text}");
     }
-    let (_, text) = run_in(
-        at,
-        "variable.toml",
-        "journal verify copy --config flag.toml",
-    );
+    let (_, text) = run_in(at, "variable.toml", "journal verify copy --config flag.toml");
     assert!(text.contains("copy") && !text.contains("of-"), "{text}");
 }
 
@@ -217,15 +176,10 @@ fn destructive_commands_print_their_directory_and_need_a_valid_file() {
     let at = config.parent().expect("a directory");
     let valid = std::fs::read_to_string(&config).expect("configuration");
     let journal = fixture.directory.data().join("journal");
-    let target = format!(
-        "acting on {}\n",
-        journal.canonicalize().expect("a journal").display()
-    );
-    for line in [
-        "journal repair --cut-at 1",
-        "journal archive --out archive --trim",
-        "journal restore --archive archive",
-    ] {
+    let target = format!("acting on {}\n", journal.canonicalize().expect("a journal").display());
+    for line in
+        ["journal repair --cut-at 1", "journal archive --out archive --trim", "journal restore --archive archive"]
+    {
         std::fs::write(&config, &valid).expect("write");
         let (_, text) = run_in(at, "", line);
         assert!(text.contains(&target), "{line}: {text}");
@@ -234,10 +188,7 @@ fn destructive_commands_print_their_directory_and_need_a_valid_file() {
         assert!(code == 10 && !text.contains("acting on"), "{line}: {text}");
     }
     let (code, text) = run_in(at, "", "snapshot list");
-    assert!(
-        code == 0 && text.contains("continuing with the data directory"),
-        "{text}"
-    );
+    assert!(code == 0 && text.contains("continuing with the data directory"), "{text}");
 }
 
 /// Regression: each of these took a destructive default. The drill marked the production directory, and a list flag
@@ -248,10 +199,7 @@ fn an_omitted_argument_selects_nothing_destructive() {
     let config = fixture.directory.config();
     for (line, remedy) in [
         ("journal restore --archive archive --drill", "<DIR>"),
-        (
-            "admin define instrument --id 1 --tick-bands",
-            "a value is required",
-        ),
+        ("admin define instrument --id 1 --tick-bands", "a value is required"),
         ("admin define session --id 1 --permitted-firms=", "`none`"),
         ("admin set-schedule AAPL --random-end 1s", "--trading"),
         ("cluster loss old-data", "--after"),
@@ -265,10 +213,7 @@ fn an_omitted_argument_selects_nothing_destructive() {
 fn an_address_in_use_is_exit_code_22() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("bind");
     let address = taken.local_addr().expect("address").to_string();
-    let fixture = Fixture::formatted(VenueOptions {
-        listen: address.clone(),
-        ..plan()
-    });
+    let fixture = Fixture::formatted(VenueOptions { listen: address.clone(), ..plan() });
     assert_exit(&fixture.serve_until_exit(), 22, &[&address]);
     drop(taken);
     // The failed start changed nothing: the same directory works as soon as the port is free.
@@ -277,12 +222,9 @@ fn an_address_in_use_is_exit_code_22() {
 
 #[test]
 fn an_unknown_command_is_exit_code_2() {
-    for arguments in [
-        &["trade"][..],
-        &["demo", "--config", "venue.toml"],
-        &["serve", "--config"],
-        &["demo", "--duration", "0s"],
-    ] {
+    for arguments in
+        [&["trade"][..], &["demo", "--config", "venue.toml"], &["serve", "--config"], &["demo", "--duration", "0s"]]
+    {
         assert_eq!(run(arguments).status.code(), Some(2), "{arguments:?}");
     }
 }
@@ -319,10 +261,7 @@ fn rejected_load_exits_with_the_reason() {
     let refused = bench("NONE");
     let printed = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert_ne!(refused.status.code(), Some(0), "{printed}");
-    assert!(
-        printed.contains("0x17") && printed.contains("NONE"),
-        "{printed}"
-    );
+    assert!(printed.contains("0x17") && printed.contains("NONE"), "{printed}");
     let served = bench(&fixture.directory.plan.symbols[0]);
     let printed = String::from_utf8_lossy(&served.stdout).into_owned();
     assert!(printed.contains("completed"), "{printed}");

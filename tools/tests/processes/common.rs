@@ -54,10 +54,7 @@ impl Fixture {
 
     pub fn in_directory(temporary: TempDir, plan: VenueOptions) -> Self {
         let directory = VenueDir::create(temporary.path(), plan).expect("configuration");
-        Self {
-            _temporary: temporary,
-            directory,
-        }
+        Self { _temporary: temporary, directory }
     }
 
     /// Creates a directory with a configuration and an empty journal.
@@ -83,11 +80,7 @@ impl Fixture {
             .replace("[acknowledge]", "[acknowledge]\nallow_volatile = true")
             .replace("[data]", &log_buffer);
         std::fs::write(&file, format!("{text}\n{LAYOUT}")).expect("write");
-        succeed(
-            Command::new(binary())
-                .args(["format", "--config"])
-                .arg(&file),
-        );
+        succeed(Command::new(binary()).args(["format", "--config"]).arg(&file));
         let logins = ["ALFA01", "BETA01"].map(|user| {
             let mut words = printed.split_whitespace().skip_while(|word| *word != user);
             Login::new(user, words.nth(1).expect("a password"), 1).expect("login")
@@ -126,9 +119,7 @@ impl Fixture {
         // The uptime is written first, so one update is complete after its second change.
         for _ in 0..2 {
             let before = self.counter(CounterId::UptimeMs);
-            wait_until("process counters", || {
-                self.counter(CounterId::UptimeMs) != before
-            });
+            wait_until("process counters", || self.counter(CounterId::UptimeMs) != before);
         }
     }
 }
@@ -137,42 +128,22 @@ impl Fixture {
 pub fn stop_cleanly(venue: VenueProcess) -> Ended {
     let ended = venue.stop().expect("an exit");
     assert_eq!(ended.code(), Some(0), "log: {}", ended.log);
-    assert!(
-        ended.state().is_some(),
-        "no state hash in {:?}",
-        ended.lines
-    );
-    assert_eq!(
-        ended.lines.last().map(String::as_str),
-        Some("stopped cleanly")
-    );
+    assert!(ended.state().is_some(), "no state hash in {:?}", ended.lines);
+    assert_eq!(ended.lines.last().map(String::as_str), Some("stopped cleanly"));
     ended
 }
 
 /// Checks that the process exited with `code` and that its log contains all of `names`.
 #[track_caller]
 pub fn assert_exit(ended: &Ended, code: i32, names: &[&str]) {
-    assert_eq!(
-        ended.code(),
-        Some(code),
-        "log: {} lines: {:?}",
-        ended.log,
-        ended.lines
-    );
+    assert_eq!(ended.code(), Some(code), "log: {} lines: {:?}", ended.log, ended.lines);
     for name in names {
-        assert!(
-            ended.log.contains(name),
-            "the message should name {name:?}: {}",
-            ended.log
-        );
+        assert!(ended.log.contains(name), "the message should name {name:?}: {}", ended.log);
     }
 }
 
 pub fn run(arguments: &[&str]) -> Output {
-    Command::new(binary())
-        .args(arguments)
-        .output_in_time()
-        .expect("the binary runs")
+    Command::new(binary()).args(arguments).output_in_time().expect("the binary runs")
 }
 
 /// A page of cluster.md, disaster.md or gateway.md in docs/how-to, whose blocks of commands are run exactly as they are written.
@@ -189,9 +160,7 @@ impl Page {
             include_str!("../../../docs/how-to/disaster.md"),
             include_str!("../../../docs/how-to/gateway.md"),
         ];
-        let mut pages = documents
-            .iter()
-            .flat_map(|document| document.split("\n## "));
+        let mut pages = documents.iter().flat_map(|document| document.split("\n## "));
         let page = pages.find(|page| page.lines().next() == Some(heading));
         let page = page.unwrap_or_else(|| panic!("no page {heading:?}"));
         let mut blocks = VecDeque::new();
@@ -236,11 +205,7 @@ impl Page {
     /// Checks that every block was run.
     #[track_caller]
     pub fn close(self) {
-        assert!(
-            self.blocks.is_empty(),
-            "blocks were not run: {:?}",
-            self.blocks
-        );
+        assert!(self.blocks.is_empty(), "blocks were not run: {:?}", self.blocks);
     }
 }
 
@@ -249,10 +214,7 @@ pub fn shell(script: &str, directory: &Path) -> Command {
     let bin = binary().parent().expect("a directory").display();
     let path = std::env::var("PATH").unwrap_or_default();
     let mut command = Command::new("bash");
-    command
-        .args(["-e", "-c", script])
-        .current_dir(directory)
-        .env("PATH", format!("{bin}:{path}"));
+    command.args(["-e", "-c", script]).current_dir(directory).env("PATH", format!("{bin}:{path}"));
     command
 }
 
@@ -294,9 +256,7 @@ pub fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
 /// Returns a number from the environment, which can make a test run longer.
 pub fn from_environment(name: &str, default: u64) -> u64 {
     match std::env::var(name) {
-        Ok(text) => text
-            .parse()
-            .unwrap_or_else(|_| panic!("{name}={text} is not a number")),
+        Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")),
         Err(_) => default,
     }
 }
@@ -306,10 +266,7 @@ pub fn segments(directory: &VenueDir) -> Vec<PathBuf> {
     let names = std::fs::read_dir(directory.journal()).expect("journal directory");
     let mut segments: Vec<_> = names
         .map(|entry| entry.expect("entry").path())
-        .filter(|path| {
-            path.extension()
-                .is_some_and(|extension| extension == "segment")
-        })
+        .filter(|path| path.extension().is_some_and(|extension| extension == "segment"))
         .collect();
     segments.sort();
     segments

@@ -16,29 +16,13 @@ use std::net::SocketAddr;
 pub fn continuous(options: VenueOptions) -> VenueOptions {
     let hour = (jiff::Timestamp::now().as_second() / 3600 + 12) % 24;
     let day = format!("[day]\nopen_at = \"{hour:02}:00\"\nclose_at = \"never\"");
-    VenueOptions {
-        more: format!("{day}\n[streams]\nkeep_days = 1\n{LAYOUT}"),
-        ..options
-    }
+    VenueOptions { more: format!("{day}\n[streams]\nkeep_days = 1\n{LAYOUT}"), ..options }
 }
 
 pub fn roll(directory: &VenueDir) {
-    let date = json(directory, &["show", "day"])["date"]
-        .as_u64()
-        .expect("a date");
-    let next = lockstep_api::day::dates_from(date as u32)
-        .nth(1)
-        .expect("a date");
-    good(
-        directory,
-        &[
-            "--yes",
-            "open-day",
-            "--far-ahead",
-            "--date",
-            &next.to_string(),
-        ],
-    );
+    let date = json(directory, &["show", "day"])["date"].as_u64().expect("a date");
+    let next = lockstep_api::day::dates_from(date as u32).nth(1).expect("a date");
+    good(directory, &["--yes", "open-day", "--far-ahead", "--date", &next.to_string()]);
 }
 
 pub fn gtc(user_ref: u32) -> Vec<u8> {
@@ -54,33 +38,21 @@ fn next(client: &mut Raw) -> (char, Option<u32>) {
 }
 
 /// `Raw` never reconnects, and panics at End of Session. `before_roll` may exchange messages.
-fn trade_across_rolls(
-    address: SocketAddr,
-    directory: &VenueDir,
-    mut before_roll: impl FnMut(&mut Raw),
-) {
+fn trade_across_rolls(address: SocketAddr, directory: &VenueDir, mut before_roll: impl FnMut(&mut Raw)) {
     let mut client = Raw::logged_in(address, directory, 1, 0);
     client.message(&gtc(1));
     assert_eq!(next(&mut client), ('A', Some(1)));
     for number in [1 << 31, u32::MAX, 2] {
         if number == 2 {
             client.message(&bid(1));
-            assert_eq!(
-                next(&mut client),
-                ('J', Some(1)),
-                "the GTC order has this number"
-            );
+            assert_eq!(next(&mut client), ('J', Some(1)), "the GTC order has this number");
         }
         client.message(&bid(number));
         assert_eq!(next(&mut client), ('A', Some(number)));
         before_roll(&mut client);
         roll(directory);
         assert_eq!(next(&mut client), ('S', None));
-        assert_eq!(
-            next(&mut client),
-            ('C', Some(number)),
-            "the day order expires"
-        );
+        assert_eq!(next(&mut client), ('C', Some(number)), "the day order expires");
         // A request from before the roll is still recognised when it is resent.
         client.message(&bid(number));
     }
@@ -100,8 +72,7 @@ fn one_connection_outlasts_rolls_and_its_user_ref_nums() {
 fn one_bypassed_connection_outlasts_rolls() {
     let Some(wire) = wire() else { return };
     let (fixture, venue) = Fixture::serving(continuous(bypass_plan("required")));
-    let mut admin = AdminClient::connect_within(&socket(&fixture.directory), TIMEOUT)
-        .expect("the admin socket");
+    let mut admin = AdminClient::connect_within(&socket(&fixture.directory), TIMEOUT).expect("the admin socket");
     let until_bypassed = |client: &mut Raw| {
         wait_until("the session is bypassed", || {
             client.message(b"Q");
@@ -109,10 +80,7 @@ fn one_bypassed_connection_outlasts_rolls() {
             // A takeover needs a quiet moment.
             std::thread::sleep(std::time::Duration::from_millis(50));
             let status: BypassStatus = admin.ask(Command::ShowBypass, None).expect("the status");
-            status
-                .sessions
-                .iter()
-                .any(|it| it.session == 1 && it.bypass)
+            status.sessions.iter().any(|it| it.session == 1 && it.bypass)
         });
     };
     let trade = || trade_across_rolls(venue.address, &fixture.directory, until_bypassed);
@@ -141,14 +109,8 @@ fn a_trader_whose_messages_were_trimmed_has_its_orders_restated() {
     flow.connect(venue.address, TIMEOUT).expect("a login");
     let trader = &flow.traders().traders()[0];
     assert_eq!(trader.orders().live_count(), ORDERS as usize);
-    let order = trader
-        .orders()
-        .get(OrderId::new(ORDERS))
-        .expect("the last order");
-    assert_eq!(
-        (&order.symbol, order.price, order.open),
-        (b"AAPL    ", Price(10_000), 100)
-    );
+    let order = trader.orders().get(OrderId::new(ORDERS)).expect("the last order");
+    assert_eq!((&order.symbol, order.price, order.open), (b"AAPL    ", Price(10_000), 100));
     assert_eq!(trader.next_user_ref(), ORDERS + 1);
     stop_cleanly(venue);
 }

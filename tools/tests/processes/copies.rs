@@ -12,11 +12,7 @@ use std::process::Command;
 
 /// A configuration without a log buffer path, as most operators have.
 fn by_default(policy: &'static str) -> VenueOptions {
-    VenueOptions {
-        policy,
-        default_log_buffer: true,
-        ..plan()
-    }
+    VenueOptions { policy, default_log_buffer: true, ..plan() }
 }
 
 /// Copies the whole venue, including its configuration, with `cp -a`.
@@ -24,10 +20,7 @@ fn copy(fixture: &Fixture, name: &str) -> VenueDir {
     let path = fixture.directory.path.join(name);
     std::fs::create_dir(&path).expect("directory");
     let data = fixture.directory.data();
-    let copied = Command::new("cp")
-        .arg("-a")
-        .args([&data, &path])
-        .output_in_time();
+    let copied = Command::new("cp").arg("-a").args([&data, &path]).output_in_time();
     assert!(copied.expect("cp").status.success());
     let copy = fixture.directory.at(path);
     copy.write_config().expect("write");
@@ -118,10 +111,7 @@ fn trades_of_copy_never_appear_in_original() {
     assert_eq!(messages(production.address, &fixture.directory), traded + 1);
     stop_cleanly(rehearsal);
     stop_cleanly(production);
-    assert_eq!(
-        log_buffers(&fixture.directory.path),
-        [] as [std::path::PathBuf; 0]
-    );
+    assert_eq!(log_buffers(&fixture.directory.path), [] as [std::path::PathBuf; 0]);
 }
 
 /// Regression: `journal verify BACKUP` read the log buffer of the running production venue, and reported batches that the
@@ -148,15 +138,8 @@ fn tools_on_backup_ignore_production_log_buffer() {
     assert!(last_sequence(&fixture.directory.data()) >= before + 36);
     let listed = run(&["journal", "buffers", "--json"]);
     let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
-    let directory = fixture
-        .directory
-        .journal()
-        .canonicalize()
-        .expect("still there");
-    assert!(
-        listed.contains(directory.to_str().expect("UTF-8")),
-        "{listed}"
-    );
+    let directory = fixture.directory.journal().canonicalize().expect("still there");
+    assert!(listed.contains(directory.to_str().expect("UTF-8")), "{listed}");
 }
 
 /// Regression: Docker gives a container 64 MiB of shared memory. The default log buffer with its header did not fit, so the
@@ -188,11 +171,7 @@ fn orphaned_login_caches_are_listed_and_removed() {
     let (fixture, venue) = Fixture::serving(by_default("local"));
     stop_cleanly(venue);
     let memory = tempfile::tempdir().expect("a directory");
-    let directory = fixture
-        .directory
-        .data()
-        .canonicalize()
-        .expect("a directory");
+    let directory = fixture.directory.data().canonicalize().expect("a directory");
     let listed = |arguments: &[&str]| {
         let output = run(&[&["journal", "buffers", "--json"], arguments].concat());
         let printed: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");

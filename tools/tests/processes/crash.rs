@@ -6,9 +6,7 @@
 //! acknowledgement.
 
 use crate::audit::{AuditError, compare_hashes, compare_sessions, replay, replay_in_child};
-use crate::common::{
-    Fixture, LAYOUT, TIMEOUT, TWO_THREADS, binary, from_environment, plan, run, stop_cleanly,
-};
+use crate::common::{Fixture, LAYOUT, TIMEOUT, TWO_THREADS, binary, from_environment, plan, run, stop_cleanly};
 use crate::flow::{Flow, FlowError};
 use crate::venue::VenueOptions;
 use lockstep_runtime::counters::CounterId;
@@ -52,13 +50,9 @@ fn kill_repeatedly(plan: VenueOptions, cycles: u64, seed: u64) -> (Flow, Fixture
             true
         })
         .expect("consistent responses");
-        flow.wait_down(TIMEOUT)
-            .expect("connections end with the process");
+        flow.wait_down(TIMEOUT).expect("connections end with the process");
         let sums = flow.totals();
-        assert!(
-            sums.acknowledgements >= before + ACKNOWLEDGEMENTS_MIN,
-            "cycle {cycle}: the venue exited on its own"
-        );
+        assert!(sums.acknowledgements >= before + ACKNOWLEDGEMENTS_MIN, "cycle {cycle}: the venue exited on its own");
         in_doubt += sums.unanswered;
         newest = fixture.counter(CounterId::SnapshotIndex);
     }
@@ -69,19 +63,12 @@ fn kill_repeatedly(plan: VenueOptions, cycles: u64, seed: u64) -> (Flow, Fixture
 /// journal and compares the states.
 fn audit(flow: &mut Flow, fixture: &Fixture) {
     let venue = fixture.start();
-    flow.connect(venue.address, TIMEOUT)
-        .expect("sessions resume");
-    flow.trade(Duration::from_millis(200), RATE_PER_S, &mut |_| true)
-        .expect("flow");
+    flow.connect(venue.address, TIMEOUT).expect("sessions resume");
+    flow.trade(Duration::from_millis(200), RATE_PER_S, &mut |_| true).expect("flow");
     flow.settle(TIMEOUT).expect("responses");
     let recorded = flow.totals().acknowledgements;
-    let same = flow
-        .reread_streams(venue.address, TIMEOUT)
-        .expect("identical streams");
-    assert!(
-        same >= recorded,
-        "{same} of {recorded} messages were retransmitted"
-    );
+    let same = flow.reread_streams(venue.address, TIMEOUT).expect("identical streams");
+    assert!(same >= recorded, "{same} of {recorded} messages were retransmitted");
     assert!(flow.check_trades().expect("consistent trades") > 100);
     flow.log_out(TIMEOUT).expect("logout");
     let ended = stop_cleanly(venue);
@@ -93,15 +80,8 @@ fn audit(flow: &mut Flow, fixture: &Fixture) {
     let verified = run(&["journal", "verify", data.to_str().expect("UTF-8")]);
     assert_eq!(verified.status.code(), Some(0), "{verified:?}");
     let compared = compare_sessions(flow, &replayed.machine).expect("matching client records");
-    assert!(
-        compared.messages >= recorded && compared.open_orders > 0,
-        "{compared:?}"
-    );
-    println!(
-        "{compared:?}, {} trades, {} resent",
-        flow.totals().trades,
-        flow.totals().resent
-    );
+    assert!(compared.messages >= recorded && compared.open_orders > 0, "{compared:?}");
+    println!("{compared:?}, {} trades, {} resent", flow.totals().trades, flow.totals().resent);
 }
 
 fn cycles() -> u64 {
@@ -117,11 +97,7 @@ fn sigkill_with_durable_policy_is_exactly_once() {
 
 #[test]
 fn sigkill_with_local_policy_is_exactly_once() {
-    let plan = VenueOptions {
-        policy: "local",
-        more: TWO_THREADS.to_owned(),
-        ..plan()
-    };
+    let plan = VenueOptions { policy: "local", more: TWO_THREADS.to_owned(), ..plan() };
     let (mut flow, fixture, in_doubt) = kill_repeatedly(plan, cycles(), 12);
     assert!(in_doubt > 0, "no request was outstanding at any kill");
     audit(&mut flow, &fixture);
@@ -152,10 +128,7 @@ fn audit_detects_lost_acknowledged_order() {
     let hashes = compare_hashes(ended.state(), &older);
     assert!(matches!(hashes, Err(AuditError::Hash { .. })), "{hashes:?}");
     let sessions = compare_sessions(&flow, &older.machine);
-    assert!(
-        matches!(sessions, Err(AuditError::Session { .. })),
-        "{sessions:?}"
-    );
+    assert!(matches!(sessions, Err(AuditError::Session { .. })), "{sessions:?}");
     // A client that logs in detects it too, because its session has ended.
     let venue = fixture.start();
     let found = flow.connect(venue.address, Duration::from_secs(2));
@@ -164,8 +137,7 @@ fn audit_detects_lost_acknowledged_order() {
 
 /// Trades for a while, waits for all responses and logs out.
 fn stop_flow(flow: &mut Flow) {
-    flow.trade(Duration::from_millis(300), RATE_PER_S, &mut |_| true)
-        .expect("flow");
+    flow.trade(Duration::from_millis(300), RATE_PER_S, &mut |_| true).expect("flow");
     flow.settle(TIMEOUT).expect("responses");
     flow.log_out(TIMEOUT).expect("logout");
 }
@@ -182,10 +154,7 @@ fn copy_directory(from: &std::path::Path, to: &std::path::Path) {
 #[test]
 fn sigkill_during_snapshots_is_exactly_once() {
     let snapshots = "[snapshot]\nevery_records = 500\n[seal]\nenabled = true";
-    let plan = VenueOptions {
-        more: format!("{LAYOUT}\n{snapshots}"),
-        ..plan()
-    };
+    let plan = VenueOptions { more: format!("{LAYOUT}\n{snapshots}"), ..plan() };
     let (mut flow, fixture, _) = kill_repeatedly(plan, cycles(), 14);
     let names = std::fs::read_dir(fixture.directory.journal()).expect("journal directory");
     let names = names.map(|entry| entry.expect("entry").file_name());

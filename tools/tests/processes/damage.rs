@@ -3,9 +3,7 @@
 
 use crate::audit::replay;
 use crate::backup::{backed_up_cluster, trade_and_back_up};
-use crate::common::{
-    Fixture, TIMEOUT, assert_exit, binary, plan, run, segments, stop_cleanly, succeed, wait_until,
-};
+use crate::common::{Fixture, TIMEOUT, assert_exit, binary, plan, run, segments, stop_cleanly, succeed, wait_until};
 use crate::raw::{Raw, bid};
 use crate::replace::{NODES, cluster_command, status};
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
@@ -49,11 +47,7 @@ fn batches(directory: &VenueDir) -> Vec<BatchLocation> {
 
 fn flip(directory: &VenueDir, location: &BatchLocation) -> PathBuf {
     let path = segments(directory)[location.segment].clone();
-    let file = OpenOptions::new()
-        .read(true)
-        .write(true)
-        .open(&path)
-        .expect("segment");
+    let file = OpenOptions::new().read(true).write(true).open(&path).expect("segment");
     let mut byte = [0];
     // Inside the checksummed part of the header, which every batch has, even an empty one.
     let at = location.offset + 40;
@@ -77,24 +71,17 @@ fn traded(policy: &'static str) -> (Fixture, VenueProcess) {
 fn torn_tail_is_truncated_and_reported() {
     let (fixture, venue) = traded("local");
     // Waits until all acknowledged orders are on disk, before the simulated power failure.
-    wait_until("the disk has caught up", || {
-        batches(&fixture.directory).len() >= 42
-    });
+    wait_until("the disk has caught up", || batches(&fixture.directory).len() >= 42);
     venue.kill().expect("an exit");
     std::fs::remove_file(fixture.directory.log_buffer()).expect("remove the log buffer");
     let locations = batches(&fixture.directory);
-    let [.., before, last] = &locations[..] else {
-        panic!("{locations:?}")
-    };
+    let [.., before, last] = &locations[..] else { panic!("{locations:?}") };
     flip(&fixture.directory, last);
     let venue = fixture.start();
     let report = venue.lines().join("\n");
     assert!(report.contains("cut"), "{report}");
     let good = before.next_sequence - 1;
-    assert!(
-        report.contains(&good.to_string()),
-        "names the last good sequence {good}: {report}"
-    );
+    assert!(report.contains(&good.to_string()), "names the last good sequence {good}: {report}");
     // The client's last order is in the truncated batch or an earlier one. The client can continue
     // to trade.
     let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 1);
@@ -104,10 +91,7 @@ fn torn_tail_is_truncated_and_reported() {
     let replayed = replay(&fixture.directory.journal()).expect("an intact journal");
     assert_eq!(ended.state(), Some((replayed.hash(), replayed.sequence())));
     let kept = std::fs::read_dir(fixture.directory.journal()).expect("journal");
-    let kept = kept.filter(|e| {
-        e.as_ref()
-            .is_ok_and(|e| e.path().extension().is_some_and(|x| x == "cut"))
-    });
+    let kept = kept.filter(|e| e.as_ref().is_ok_and(|e| e.path().extension().is_some_and(|x| x == "cut")));
     assert_eq!(kept.count(), 1, "the truncated bytes are kept");
 }
 
@@ -132,36 +116,16 @@ fn mid_journal_corruption_exits_with_18_and_names_the_offset() {
     let locations = batches(&fixture.directory);
     let middle = &locations[locations.len() / 2];
     let path = flip(&fixture.directory, middle);
-    let name = path
-        .file_name()
-        .and_then(|n| n.to_str())
-        .expect("a name")
-        .to_owned();
+    let name = path.file_name().and_then(|n| n.to_str()).expect("a name").to_owned();
     let before = std::fs::read(&path).expect("segment");
     let ended = fixture.serve_until_exit();
     assert_exit(&ended, 18, &["sequence"]);
     let number = name.trim_start_matches('0').trim_end_matches(".segment");
-    assert!(ended.log.contains(&format!(
-        "segment {}",
-        if number.is_empty() { "0" } else { number }
-    )));
-    assert!(
-        ended.log.contains(&middle.offset.to_string()),
-        "{}: {}",
-        middle.offset,
-        ended.log
-    );
-    assert_eq!(
-        std::fs::read(&path).expect("segment"),
-        before,
-        "nothing was touched"
-    );
+    assert!(ended.log.contains(&format!("segment {}", if number.is_empty() { "0" } else { number })));
+    assert!(ended.log.contains(&middle.offset.to_string()), "{}: {}", middle.offset, ended.log);
+    assert_eq!(std::fs::read(&path).expect("segment"), before, "nothing was touched");
     let data = fixture.directory.data();
-    let verify = || {
-        run(&["journal", "verify", data.to_str().expect("UTF-8")])
-            .status
-            .code()
-    };
+    let verify = || run(&["journal", "verify", data.to_str().expect("UTF-8")]).status.code();
     assert_eq!(verify(), Some(1));
     // After the damage is repaired from a copy, the venue starts.
     flip(&fixture.directory, middle);
@@ -180,10 +144,7 @@ fn the_last_batch_before_a_clean_stop_is_not_a_torn_tail() {
     // orders.
     let ended = fixture.serve_until_exit();
     assert_exit(&ended, 18, &["sequence", "from a copy"]);
-    assert!(
-        !ended.log.contains("--cut-at"),
-        "advises a repair that would be refused"
-    );
+    assert!(!ended.log.contains("--cut-at"), "advises a repair that would be refused");
     flip(&fixture.directory, &last);
     stop_cleanly(fixture.start());
 }
@@ -199,10 +160,7 @@ fn follower_with_damaged_tail_repairs_it() {
     let follower = (leader + 1) % NODES;
     cluster.stop(follower).expect("an exit");
     let directory = cluster.nodes[follower].directory.clone();
-    flip(
-        &directory,
-        batches(&directory).iter().nth_back(10).expect("batches"),
-    );
+    flip(&directory, batches(&directory).iter().nth_back(10).expect("batches"));
 
     cluster.start(follower).expect("the node listens");
     wait_until("it rejoins as a follower", || {

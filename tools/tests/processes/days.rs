@@ -11,10 +11,7 @@ use lockstep_wire::soup::Login;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 pub fn with_day(section: &str) -> VenueOptions {
-    VenueOptions {
-        more: format!("{LAYOUT}\n[day]\n{section}\n"),
-        ..plan()
-    }
+    VenueOptions { more: format!("{LAYOUT}\n[day]\n{section}\n"), ..plan() }
 }
 
 /// Returns a time zone in which it is about noon, and the zone one hour west of it, so that midnight never comes during
@@ -48,10 +45,7 @@ fn time_zone_change_keeps_day_open() {
     let venue = fixture.start();
     let still = json(directory, &["show", "day"]);
     assert_eq!(still["open"], true, "{still}");
-    assert_eq!(
-        (&still["date"], &still["midnight"]),
-        (&before["date"], &before["midnight"])
-    );
+    assert_eq!((&still["date"], &still["midnight"]), (&before["date"], &before["midnight"]));
     assert_eq!(json(directory, &["show", "status"])["open_orders"], 1);
 
     let applied = apply(directory, &["--yes"]);
@@ -71,16 +65,11 @@ fn a_day_opened_for_tomorrow_closes_tomorrow() {
     let config: DayConfig = toml::from_str(&section).expect("a calendar");
     let (fixture, venue) = Fixture::serving(with_day(&section));
     let directory = &fixture.directory;
-    let today = json(directory, &["show", "day"])["date"]
-        .as_u64()
-        .expect("a date") as u32;
+    let today = json(directory, &["show", "day"])["date"].as_u64().expect("a date") as u32;
     let ends_ns = day::venue_day(&config, today).expect("today").ends_ns;
     let tomorrow = day::day_at(&config, ends_ns + 2 * 3_600_000_000_000).expect("tomorrow");
     good(directory, &["--yes", "close-day"]);
-    good(
-        directory,
-        &["open-day", "--date", &tomorrow.date.to_string()],
-    );
+    good(directory, &["open-day", "--date", &tomorrow.date.to_string()]);
     let shown = json(directory, &["show", "day"]);
     assert_eq!(shown["date"], tomorrow.date);
     assert_eq!(shown["closes_at"], tomorrow.ends_ns);
@@ -117,11 +106,8 @@ fn killed_in_a_call(section: &str) -> Fixture {
 /// before any participant could reconnect.
 #[test]
 fn after_outage_setting_controls_overdue_auctions() {
-    let trades = |directory: &VenueDir| {
-        json(directory, &["show", "statistics", "AAPL"])[0]["trade_count"].clone()
-    };
-    let state =
-        |directory: &VenueDir| json(directory, &["show", "instrument", "AAPL"])["state"].clone();
+    let trades = |directory: &VenueDir| json(directory, &["show", "statistics", "AAPL"])[0]["trade_count"].clone();
+    let state = |directory: &VenueDir| json(directory, &["show", "instrument", "AAPL"])["state"].clone();
 
     let fixture = killed_in_a_call("");
     let (venue, directory) = (fixture.start(), &fixture.directory);
@@ -136,10 +122,7 @@ fn after_outage_setting_controls_overdue_auctions() {
     buyer.message(&cancel(1));
     buyer.receive_for(b'C', 1);
     good(directory, &["resume", "AAPL"]);
-    assert_eq!(
-        (trades(directory), state(directory)),
-        (0.into(), "trading".into())
-    );
+    assert_eq!((trades(directory), state(directory)), (0.into(), "trading".into()));
     stop_cleanly(venue);
 
     let fixture = killed_in_a_call("after_outage = \"trade\"");
@@ -159,25 +142,16 @@ fn close_can_be_cancelled_and_date_can_be_reopened() {
     client.message(&bid(1));
     client.receive_for(b'A', 1);
     assert!(good(directory, &["close-day-in", "3600s"]).contains("the day closes at 2"));
-    assert!(
-        json(directory, &["show", "day"])["closes_at"]
-            .as_u64()
-            .is_some()
-    );
+    assert!(json(directory, &["show", "day"])["closes_at"].as_u64().is_some());
     assert!(good(directory, &["keep-day"]).contains("stays open"));
     bad(directory, &["keep-day"], 1, "no close was announced");
     bad(directory, &["close-day-in", "3601s"], 2, "at most an hour");
 
     good(directory, &["close-day-in", "0s"]);
     let packets = client.receive_until_closed();
-    assert!(
-        matches!(&packets[0], Packet::Message(_, m) if m[0] == b'C'),
-        "{packets:?}"
-    );
+    assert!(matches!(&packets[0], Packet::Message(_, m) if m[0] == b'C'), "{packets:?}");
     assert_eq!(packets.last(), Some(&Packet::EndOfSession));
-    let date = json(directory, &["show", "day"])["date"]
-        .as_u64()
-        .expect("a date");
+    let date = json(directory, &["show", "day"])["date"].as_u64().expect("a date");
     let closed = || json(directory, &["show", "day"])["open"] == false;
     wait_until("the close", closed);
 
@@ -189,18 +163,11 @@ fn close_can_be_cancelled_and_date_can_be_reopened() {
         // A client that missed the end of the previous session can still read its stream.
         let mut late = Raw::connect(venue.address);
         late.send(&login_packet(&Login {
-            session: format!("{last:>10}")
-                .into_bytes()
-                .try_into()
-                .expect("a name"),
+            session: format!("{last:>10}").into_bytes().try_into().expect("a name"),
             ..directory.login(1, 1).expect("login")
         }));
         let packets = late.receive_until_closed();
-        assert_eq!(
-            packets.first(),
-            Some(&Packet::Accepted(1)),
-            "{last}: {packets:?}"
-        );
+        assert_eq!(packets.first(), Some(&Packet::Accepted(1)), "{last}: {packets:?}");
         assert_eq!(packets.last(), Some(&Packet::EndOfSession), "{last}");
         last = format!("{date}{again}");
         let mut client = Raw::logged_in(venue.address, directory, 1, 1);
@@ -212,10 +179,7 @@ fn close_can_be_cancelled_and_date_can_be_reopened() {
     stop_cleanly(venue);
     // After a restart, the replay restores these sessions.
     let venue = fixture.start();
-    assert_eq!(
-        json(directory, &["show", "day"])["session_name"],
-        format!("{date}C")
-    );
+    assert_eq!(json(directory, &["show", "day"])["session_name"], format!("{date}C"));
     stop_cleanly(venue);
 }
 
@@ -224,16 +188,9 @@ fn close_can_be_cancelled_and_date_can_be_reopened() {
 #[test]
 fn open_day_after_closing_time_is_rejected() {
     let [zone, _] = zones_at_noon();
-    let (fixture, venue) = Fixture::serving(with_day(&format!(
-        "time_zone = \"{zone}\"\nclose_at = \"01:00\""
-    )));
+    let (fixture, venue) = Fixture::serving(with_day(&format!("time_zone = \"{zone}\"\nclose_at = \"01:00\"")));
     let directory = &fixture.directory;
-    bad(
-        directory,
-        &["open-day"],
-        1,
-        "has ended according to the calendar",
-    );
+    bad(directory, &["open-day"], 1, "has ended according to the calendar");
     replace(directory, "\"01:00\"", "\"23:00\"");
     apply(directory, &["--yes"]);
     let opens = || json(directory, &["show", "day"])["open"] == true;
@@ -259,12 +216,7 @@ fn apply_never_closes_open_day_immediately() {
     replace(directory, "close_at = \"23:00\"", &half);
     for flag in ["--dry-run", "--yes"] {
         let printed = apply(directory, &[flag]);
-        for part in [
-            "is not applied",
-            "06:00:00",
-            "with 1 open orders",
-            "close-day",
-        ] {
+        for part in ["is not applied", "06:00:00", "with 1 open orders", "close-day"] {
             assert!(printed.contains(part), "{part}: {printed}");
         }
     }
@@ -355,12 +307,7 @@ fn a_running_venue_stops_closing_and_rolls_on_command() {
     let rolled = good(directory, &roll);
     assert!(rolled.contains("the next roll is at"), "{rolled}");
     let later = day::dates_from(today).nth(2).expect("a date").to_string();
-    bad(
-        directory,
-        &["open-day", "--date", &later],
-        1,
-        "more than one day ahead",
-    );
+    bad(directory, &["open-day", "--date", &later], 1, "more than one day ahead");
     bad(directory, &roll, 1, &format!("day {next} is open"));
     client.receive_for(b'C', 1);
     client.message(&bid(2));

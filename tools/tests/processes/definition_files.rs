@@ -59,14 +59,8 @@ fn definition(directory: &VenueDir) -> Vec<Value> {
     vec![
         pick(&["show", "day"], &["opening", "midnight"]),
         pick(&["show", "firms"], &["id", "code"]),
-        pick(
-            &["show", "sessions"],
-            &["id", "user", "firm", "has_password"],
-        ),
-        pick(
-            &["show", "instruments"],
-            &["id", "symbol", "lot_size", "retired"],
-        ),
+        pick(&["show", "sessions"], &["id", "user", "firm", "has_password"]),
+        pick(&["show", "instruments"], &["id", "symbol", "lot_size", "retired"]),
     ]
 }
 
@@ -137,12 +131,7 @@ fn definition_survives_restart_failover_and_promotion_with_other_files() {
     let leader = await_leader(&cluster);
     check(&cluster, leader);
     for (at, directory) in directories.iter().enumerate() {
-        assert_eq!(
-            warnings(directory),
-            usize::from(at != empty),
-            "node {}",
-            at + 1
-        );
+        assert_eq!(warnings(directory), usize::from(at != empty), "node {}", at + 1);
     }
 
     cluster.kill(leader).expect("SIGKILL");
@@ -170,11 +159,7 @@ fn files(directory: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(directory).expect("a directory");
     let paths = entries.map(|entry| entry.expect("an entry").path());
     let below = |path: PathBuf| {
-        if path.is_dir() {
-            files(&path)
-        } else {
-            vec![path]
-        }
+        if path.is_dir() { files(&path) } else { vec![path] }
     };
     paths.flat_map(below).collect()
 }
@@ -231,10 +216,7 @@ fn no_tool_prints_a_password_hash() {
     let file = text(directory.config());
     assert!(run(&["snapshot", "take", &data]).status.success());
     let log = stop_cleanly(venue).log;
-    assert!(
-        log.contains("define_session") && !reveals(log.as_bytes(), &hashes),
-        "{log}"
-    );
+    assert!(log.contains("define_session") && !reveals(log.as_bytes(), &hashes), "{log}");
     let commands = [
         &["journal", "inspect", &data, "--show=records"][..],
         &["journal", "inspect", &data, "--show=records", "--json"],
@@ -249,25 +231,15 @@ fn no_tool_prints_a_password_hash() {
         let (is_ok, printed) = check(command[1], run(command));
         assert!(is_ok, "{command:?}: {printed}");
         let shows_records = command[1] == "inspect";
-        assert!(
-            !shows_records || printed.contains("(withheld)"),
-            "{printed}"
-        );
+        assert!(!shows_records || printed.contains("(withheld)"), "{printed}");
     }
     for path in files(Path::new(&out)) {
-        assert!(
-            !reveals(&fs::read(&path).expect("read"), &hashes),
-            "{path:?}"
-        );
+        assert!(!reveals(&fs::read(&path).expect("read"), &hashes), "{path:?}");
     }
 
     // Only the journal and the snapshot have hashes, and other users cannot read them.
-    let has_hash =
-        |path: &PathBuf| path.is_file() && reveals(&fs::read(path).expect("read"), &hashes);
-    let secret: Vec<_> = files(&directory.data())
-        .into_iter()
-        .filter(has_hash)
-        .collect();
+    let has_hash = |path: &PathBuf| path.is_file() && reveals(&fs::read(path).expect("read"), &hashes);
+    let secret: Vec<_> = files(&directory.data()).into_iter().filter(has_hash).collect();
     let mut kinds: Vec<_> = secret.iter().filter_map(|path| path.extension()).collect();
     kinds.sort();
     assert_eq!(kinds, ["segment", "snapshot"]);
@@ -281,7 +253,8 @@ fn no_tool_prints_a_password_hash() {
 fn password_from_standard_input_survives_a_restart_without_a_definition() {
     let (fixture, venue) = Fixture::serving(plan());
     let directory = &fixture.directory;
-    let script = "echo typed | \"$0\" admin --config \"$1\" define session --id 5 --user NEW --firm DEMO --password-stdin";
+    let script =
+        "echo typed | \"$0\" admin --config \"$1\" define session --id 5 --user NEW --firm DEMO --password-stdin";
     let mut define = Command::new("bash");
     define.args(["-c", script]).arg(binary());
     crate::common::succeed(define.arg(directory.config()));

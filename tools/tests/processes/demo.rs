@@ -14,19 +14,10 @@ fn demo_passes_its_audit_and_names_its_files() {
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{text}{errors}");
-    for part in [
-        "SIGKILL under load",
-        "state hash matches an independent replay",
-        "p99",
-        "venue.toml",
-    ] {
+    for part in ["SIGKILL under load", "state hash matches an independent replay", "p99", "venue.toml"] {
         assert!(text.contains(part), "{part:?} is missing: {text}");
     }
-    assert!(
-        std::path::Path::new(directory)
-            .join("data/journal/journal.meta")
-            .exists()
-    );
+    assert!(std::path::Path::new(directory).join("data/journal/journal.meta").exists());
     // An existing directory is not changed.
     assert_eq!(run(&["demo", "--dir", directory]).status.code(), Some(1));
 }
@@ -54,18 +45,11 @@ fn demo_with_stay_shows_a_book_and_stops_cleanly() {
     let shown = Command::new(words[0]).args(&words[1..]).output_in_time();
     let book = String::from_utf8(shown.expect("the command runs").stdout).expect("UTF-8");
     assert!(book.contains("bid"), "{book}");
-    let upstream = text
-        .lines()
-        .find_map(|line| line.split_once(" feed --upstream "));
-    std::net::TcpStream::connect(upstream.expect("a command for the feed").1)
-        .expect("the feed listens");
+    let upstream = text.lines().find_map(|line| line.split_once(" feed --upstream "));
+    std::net::TcpStream::connect(upstream.expect("a command for the feed").1).expect("the feed listens");
     lockstep_runtime::signals::terminate(demo.id()).expect("signal");
     assert_eq!(demo.finish().expect("an exit").status.code(), Some(0));
-    assert!(
-        demo.stdout().contains("stopped cleanly"),
-        "{}",
-        demo.stdout()
-    );
+    assert!(demo.stdout().contains("stopped cleanly"), "{}", demo.stdout());
 }
 
 #[test]
@@ -78,9 +62,7 @@ fn interrupted_demo_stops_venue_and_removes_log_buffer() {
         .start()
         .expect("the binary runs");
     let id = demo.id();
-    wait_until("the venue runs", || {
-        counters_path(&directory.join("data"), None).exists()
-    });
+    wait_until("the venue runs", || counters_path(&directory.join("data"), None).exists());
     lockstep_runtime::signals::terminate(id).expect("signal");
     let output = demo.finish().expect("an exit");
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -88,10 +70,7 @@ fn interrupted_demo_stops_venue_and_removes_log_buffer() {
     assert!(errors.contains("interrupted"), "{errors}");
     assert!(!counters_path(&directory.join("data"), None).exists());
     let log_buffer = format!("/dev/shm/lockstep-demo-{id}-venue.log");
-    assert!(
-        !std::path::Path::new(&log_buffer).exists(),
-        "{log_buffer} was left behind"
-    );
+    assert!(!std::path::Path::new(&log_buffer).exists(), "{log_buffer} was left behind");
 }
 
 #[test]
@@ -120,16 +99,8 @@ fn venue_exits_when_demo_is_killed() {
         std::fs::read_to_string(&status).map_or(true, |s| s.contains("State:\tZ"))
     });
     std::fs::remove_file(&counters).expect("the metrics file outlives the node");
-    for name in std::fs::read_dir("/dev/shm")
-        .into_iter()
-        .flatten()
-        .flatten()
-    {
-        if name
-            .file_name()
-            .to_string_lossy()
-            .starts_with(&format!("lockstep-demo-{}-", demo.id()))
-        {
+    for name in std::fs::read_dir("/dev/shm").into_iter().flatten().flatten() {
+        if name.file_name().to_string_lossy().starts_with(&format!("lockstep-demo-{}-", demo.id())) {
             std::fs::remove_file(name.path()).expect("remove what the killed demo could not");
         }
     }

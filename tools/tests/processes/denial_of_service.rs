@@ -13,10 +13,7 @@ use std::time::{Duration, Instant};
 /// Creates a wrapper script that runs the binary with different limits on open files.
 fn with_open_files(fixture: &Fixture, limits: &str) -> PathBuf {
     let path = fixture.directory.path.join("limited");
-    let text = format!(
-        "#!/bin/sh\nulimit {limits} || exit 99\nexec {} \"$@\"\n",
-        crate::common::binary().display()
-    );
+    let text = format!("#!/bin/sh\nulimit {limits} || exit 99\nexec {} \"$@\"\n", crate::common::binary().display());
     let mut options = std::fs::OpenOptions::new();
     let file = options.write(true).create(true).truncate(true).mode(0o755);
     let mut file = file.open(&path).expect("script");
@@ -29,18 +26,12 @@ fn with_open_files(fixture: &Fixture, limits: &str) -> PathBuf {
 /// had accepted.
 #[test]
 fn idle_connections_cannot_exhaust_descriptors() {
-    let plan = VenueOptions {
-        sessions: 30,
-        network: "connections_max = 150".to_owned(),
-        ..plan()
-    };
+    let plan = VenueOptions { sessions: 30, network: "connections_max = 150".to_owned(), ..plan() };
     let fixture = Fixture::formatted(plan);
     let limited = with_open_files(&fixture, "-Sn 100");
     let venue = VenueProcess::start(&limited, &fixture.directory).expect("the venue listens");
     let mut witness = Witness::new(venue.address, &fixture.directory);
-    let silent: Vec<_> = (0..300)
-        .map(|_| TcpStream::connect(venue.address).expect("connect"))
-        .collect();
+    let silent: Vec<_> = (0..300).map(|_| TcpStream::connect(venue.address).expect("connect")).collect();
     // For each session, the venue reads one stream file and writes another.
     let clients: Vec<_> = (3..=30)
         .map(|session| {
@@ -58,24 +49,14 @@ fn idle_connections_cannot_exhaust_descriptors() {
 
 #[test]
 fn a_limit_of_open_files_that_is_too_low_is_reported_at_the_start() {
-    let plan = VenueOptions {
-        sessions: 30,
-        ..plan()
-    };
+    let plan = VenueOptions { sessions: 30, ..plan() };
     let fixture = Fixture::formatted(plan);
     let limited = with_open_files(&fixture, "-n 600");
-    assert_exit(
-        &fixture.serve_until_exit_with(&limited),
-        21,
-        &["open files", "600", "LimitNOFILE="],
-    );
+    assert_exit(&fixture.serve_until_exit_with(&limited), 21, &["open files", "600", "LimitNOFILE="]);
     let limited = with_open_files(&fixture, "-n 900");
     let venue = VenueProcess::start(&limited, &fixture.directory).expect("the venue listens");
     let printed = venue.lines().join("\n");
-    assert!(
-        printed.contains("connections are served, not 1024"),
-        "{printed}"
-    );
+    assert!(printed.contains("connections are served, not 1024"), "{printed}");
     Witness::new(venue.address, &fixture.directory).is_served();
     stop_cleanly(venue);
 }
@@ -99,10 +80,7 @@ fn login_flood_does_not_block_legitimate_clients() {
     let mut logged_in_count = 0;
     let begun = Instant::now();
     while logged_in_count < 5 {
-        assert!(
-            begun.elapsed() < TIMEOUT,
-            "only {logged_in_count} logged in"
-        );
+        assert!(begun.elapsed() < TIMEOUT, "only {logged_in_count} logged in");
         let connected = Instant::now();
         let mut participant = Raw::connect(venue.address);
         attackers.extend((0..10).map(attacker));
@@ -137,16 +115,9 @@ fn failed_logins_from_same_address_do_not_lock_out_known_users() {
         let wrong = lockstep_wire::soup::Login::new(user, "wrong", 0).expect("login");
         assert_eq!(response(&wrong), Packet::Rejected(b'A'));
     }
-    assert_eq!(
-        fixture.counter(CounterId::LoginsLimited),
-        1,
-        "the limit holds"
-    );
+    assert_eq!(fixture.counter(CounterId::LoginsLimited), 1, "the limit holds");
     let participant = directory.login(1, 0).expect("login");
-    assert!(
-        matches!(response(&participant), Packet::Accepted(_)),
-        "this user has logged in before"
-    );
+    assert!(matches!(response(&participant), Packet::Accepted(_)), "this user has logged in before");
     let newcomer = directory.login(3, 0).expect("login");
     assert_eq!(response(&newcomer), Packet::Rejected(b'A'));
     stop_cleanly(venue);
@@ -158,11 +129,7 @@ fn failed_logins_from_same_address_do_not_lock_out_known_users() {
 fn login_limits_use_address_from_proxy_header() {
     let more = format!("{LAYOUT}\n[logins]\naddress_failures_max = 5\nfailure_period = \"1h\"\n");
     let network = "proxies = [\"127.0.0.0/8\"]".to_owned();
-    let plan = VenueOptions {
-        more,
-        network,
-        ..plan()
-    };
+    let plan = VenueOptions { more, network, ..plan() };
     let (fixture, venue) = Fixture::serving(plan);
     let response = |host: u8, login: &lockstep_wire::soup::Login| {
         let mut client = Raw::connect(venue.address);
@@ -177,11 +144,7 @@ fn login_limits_use_address_from_proxy_header() {
     }
     assert_eq!(fixture.counter(CounterId::LoginsLimited), 1);
     let participant = fixture.directory.login(1, 0).expect("login");
-    assert_eq!(
-        response(66, &participant),
-        Packet::Rejected(b'A'),
-        "the attacker's address"
-    );
+    assert_eq!(response(66, &participant), Packet::Rejected(b'A'), "the attacker's address");
     assert!(matches!(response(1, &participant), Packet::Accepted(_)));
     // A connection without a PROXY header cannot log in.
     let mut client = Raw::connect(venue.address);

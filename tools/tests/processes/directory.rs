@@ -14,15 +14,8 @@ use std::process::Command;
 #[test]
 fn missing_journal_exits_with_11_and_is_not_created() {
     let fixture = Fixture::new(plan());
-    assert_exit(
-        &fixture.serve_until_exit(),
-        11,
-        &["journal", "lockstep format"],
-    );
-    assert!(
-        !fixture.directory.journal().exists(),
-        "serve must never create a journal"
-    );
+    assert_exit(&fixture.serve_until_exit(), 11, &["journal", "lockstep format"]);
+    assert!(!fixture.directory.journal().exists(), "serve must never create a journal");
 }
 
 #[test]
@@ -42,14 +35,10 @@ fn directory_without_journal_exits_with_11() {
 /// file, as if the venue had stopped.
 #[test]
 fn second_process_exits_with_12_and_first_keeps_serving() {
-    let (fixture, venue) = Fixture::serving(VenueOptions {
-        more: format!("{LAYOUT}\n[log]\nfile = \"events.log\""),
-        ..plan()
-    });
+    let (fixture, venue) =
+        Fixture::serving(VenueOptions { more: format!("{LAYOUT}\n[log]\nfile = \"events.log\""), ..plan() });
     let mut witness = Witness::new(venue.address, &fixture.directory);
-    let before = std::fs::metadata(fixture.directory.log_buffer())
-        .expect("log buffer")
-        .len();
+    let before = std::fs::metadata(fixture.directory.log_buffer()).expect("log buffer").len();
     let second = fixture.serve_until_exit();
     let running = format!("this venue is already running as process {} (", venue.id());
     assert_exit(&second, 12, &[&running, "nothing was changed"]);
@@ -57,9 +46,7 @@ fn second_process_exits_with_12_and_first_keeps_serving() {
     assert!(log.contains("listening on"), "{log}");
     assert!(!log.contains("exit code"), "{log}");
     witness.is_served();
-    let after = std::fs::metadata(fixture.directory.log_buffer())
-        .expect("log buffer")
-        .len();
+    let after = std::fs::metadata(fixture.directory.log_buffer()).expect("log buffer").len();
     assert_eq!(before, after);
     let ended = stop_cleanly(venue);
     let replayed = replay(&fixture.directory.journal()).expect("an intact journal");
@@ -94,8 +81,7 @@ pub fn namespace(fixture: &Fixture, script: &str) -> Option<std::path::PathBuf> 
         .args(["--mount", "--propagation", "private"])
         .args(["--", "/bin/sh", "-c", script])
         .output_in_time();
-    can.is_ok_and(|output| output.status.success())
-        .then(|| in_namespace(fixture, script))
+    can.is_ok_and(|output| output.status.success()).then(|| in_namespace(fixture, script))
 }
 
 #[test]
@@ -106,9 +92,7 @@ fn a_journal_that_cannot_be_written_is_exit_code_13() {
     let journal = journal.to_str().expect("UTF-8");
     let script = format!("mount --bind {journal} {journal} && mount -o remount,bind,ro {journal}");
     let Some(wrapped) = namespace(&fixture, &script) else {
-        println!(
-            "SKIP: no mount namespace here, and root may write to anything that is not mounted read-only"
-        );
+        println!("SKIP: no mount namespace here, and root may write to anything that is not mounted read-only");
         return;
     };
     let ended = fixture.serve_until_exit_with(&wrapped);
@@ -123,17 +107,10 @@ fn durable_on_a_file_system_in_memory_is_exit_code_16() {
         println!("SKIP: no /dev/shm to make a directory in");
         return;
     };
-    let plan = VenueOptions {
-        allow_volatile: false,
-        ..plan()
-    };
+    let plan = VenueOptions { allow_volatile: false, ..plan() };
     let mut fixture = Fixture::in_directory(temporary, plan);
     format(binary(), &fixture.directory).expect("format");
-    assert_exit(
-        &fixture.serve_until_exit(),
-        16,
-        &["tmpfs", "allow_volatile"],
-    );
+    assert_exit(&fixture.serve_until_exit(), 16, &["tmpfs", "allow_volatile"]);
     // With the policy `local`, or if the configuration allows it, the venue starts.
     fixture.directory.plan.policy = "local";
     fixture.directory.write_config().expect("write");
@@ -168,10 +145,7 @@ fn a_journal_of_a_newer_format_is_exit_code_17() {
 
 #[test]
 fn configuration_cannot_lower_journaled_limits() {
-    let (mut fixture, venue) = Fixture::serving(VenueOptions {
-        open_orders_max: 1000,
-        ..plan()
-    });
+    let (mut fixture, venue) = Fixture::serving(VenueOptions { open_orders_max: 1000, ..plan() });
     stop_cleanly(venue);
     // Limits may only be raised, so a lower limit in the file has no effect.
     fixture.directory.plan.open_orders_max = 10;

@@ -21,26 +21,15 @@ const PASSWORD: &str = "s3cret";
 
 #[test]
 fn every_command_of_the_guide_works_as_written() {
-    if Command::new("python3")
-        .arg("--version")
-        .output_in_time()
-        .is_err()
-    {
+    if Command::new("python3").arg("--version").output_in_time().is_err() {
         eprintln!("SKIP: the guide's client needs python3");
         return;
     }
-    let (directory, port) = (
-        tempfile::tempdir().expect("temporary directory"),
-        free_port(),
-    );
+    let (directory, port) = (tempfile::tempdir().expect("temporary directory"), free_port());
     let ([client], [output]) = (&blocks(GUIDE, "python")[..], &blocks(GUIDE, "text")[..]) else {
         panic!("one client and one output are expected");
     };
-    std::fs::write(
-        directory.path().join("drop_copy.py"),
-        client.replace("9200", &port),
-    )
-    .expect("write");
+    std::fs::write(directory.path().join("drop_copy.py"), client.replace("9200", &port)).expect("write");
     let commands = blocks(GUIDE, "sh").concat().replace("9200", &port);
     let printed = run_as_written(&[&commands], directory.path(), &free_port());
     assert!(printed.contains(output), "no\n{output}in\n{printed}");
@@ -48,14 +37,9 @@ fn every_command_of_the_guide_works_as_written() {
 
 /// Defines or changes a drop copy user.
 fn define(directory: &VenueDir, [user, firm, scope]: [&str; 3], password: &str) {
-    let hash = hash_password(
-        &Password::new(password).expect("a password"),
-        HashCost::CHEAP,
-    );
+    let hash = hash_password(&Password::new(password).expect("a password"), HashCost::CHEAP);
     let hash = hash.expect("a hash");
-    let line = format!(
-        "define session --user {user} --firm {firm} --drop-copy {scope} --password-argon2id {hash}"
-    );
+    let line = format!("define session --user {user} --firm {firm} --drop-copy {scope} --password-argon2id {hash}");
     good(directory, &line.split(' ').collect::<Vec<_>>());
 }
 
@@ -91,11 +75,7 @@ fn receive(client: &mut Raw, count: usize) -> Vec<(u64, Vec<u8>)> {
 /// Each message as its number and `s`, or as its number, event and firm.
 fn outline(messages: &[(u64, Vec<u8>)]) -> String {
     let word = |(number, bytes): &(u64, Vec<u8>)| match Message::parse(bytes).expect("a message") {
-        Message::Report(it) => format!(
-            "{number}{}:{}",
-            char::from(it.event()),
-            it.firm().escape_ascii()
-        ),
+        Message::Report(it) => format!("{number}{}:{}", char::from(it.event()), it.firm().escape_ascii()),
         Message::SystemEvent(_) => format!("{number}s"),
         Message::Unknown(letter) => panic!("type {letter}"),
     };
@@ -129,21 +109,14 @@ fn trade(cluster: &Cluster, at: usize, user_ref: u32) {
 #[test]
 fn stream_resumes_by_number_on_any_node_and_only_for_its_user() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let plan = continuous(VenueOptions {
-        sessions: 2,
-        feed: Some("drop_copy_listen = \"127.0.0.1:0\"".to_owned()),
-        ..plan()
-    });
-    let mut cluster =
-        Cluster::create(binary(), temporary.path(), NODES, &plan, CLUSTER).expect("three nodes");
+    let plan =
+        continuous(VenueOptions { sessions: 2, feed: Some("drop_copy_listen = \"127.0.0.1:0\"".to_owned()), ..plan() });
+    let mut cluster = Cluster::create(binary(), temporary.path(), NODES, &plan, CLUSTER).expect("three nodes");
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
     let first = leader(&cluster);
     let directory = cluster.nodes[first].directory.clone();
     good(&directory, &["define", "firm", "--code", "BETA"]);
-    good(
-        &directory,
-        &["define", "session", "--id", "2", "--firm", "BETA"],
-    );
+    good(&directory, &["define", "session", "--id", "2", "--firm", "BETA"]);
     define(&directory, ["DEMODC", "DEMO", "firms"], PASSWORD);
     define(&directory, ["RISK", "DEMO", "venue"], PASSWORD);
     let standby = add_standby(&mut cluster, first, 4);
@@ -151,21 +124,13 @@ fn stream_resumes_by_number_on_any_node_and_only_for_its_user() {
     trade(&cluster, first, 1);
     let mut seen = receive(&mut subscribe(&cluster, first, "DEMODC", 1), 3);
     let mut risk = subscribe(&cluster, standby, "RISK", 1);
-    assert_eq!(
-        outline(&receive(&mut risk, 5)),
-        "1s 2A:DEMO 3A:BETA 4E:DEMO 5E:BETA"
-    );
+    assert_eq!(outline(&receive(&mut risk, 5)), "1s 2A:DEMO 3A:BETA 4E:DEMO 5E:BETA");
     let wrong = Login::new("DEMODC", "wrong", 1).expect("a login");
     for login in [wrong, directory.login(1, 1).expect("a login")] {
-        assert_eq!(
-            log_in(&cluster, standby, &login).err(),
-            Some(vec![Packet::Rejected(b'A')])
-        );
+        assert_eq!(log_in(&cluster, standby, &login).err(), Some(vec![Packet::Rejected(b'A')]));
     }
     let mut order_entry = Raw::connect(cluster.nodes[first].clients);
-    order_entry.send(&login_packet(
-        &Login::new("DEMODC", PASSWORD, 1).expect("a login"),
-    ));
+    order_entry.send(&login_packet(&Login::new("DEMODC", PASSWORD, 1).expect("a login")));
     assert_eq!(order_entry.receive_until_closed(), [Packet::Rejected(b'A')]);
 
     cluster.kill(first).expect("an exit");
@@ -182,24 +147,11 @@ fn stream_resumes_by_number_on_any_node_and_only_for_its_user() {
 
     let mut risk = subscribe(&cluster, standby, "RISK", 0);
     define(&directory, ["DEMODC", "DEMO", "firms"], "changed");
-    good(
-        &directory,
-        &["define", "session", "--user", "RISK", "--drop-copy", "off"],
-    );
-    for (client, at, user) in [
-        (&mut restarted, first, "DEMODC"),
-        (&mut risk, standby, "RISK"),
-    ] {
-        assert!(
-            !client
-                .receive_until_closed()
-                .contains(&Packet::EndOfSession)
-        );
+    good(&directory, &["define", "session", "--user", "RISK", "--drop-copy", "off"]);
+    for (client, at, user) in [(&mut restarted, first, "DEMODC"), (&mut risk, standby, "RISK")] {
+        assert!(!client.receive_until_closed().contains(&Packet::EndOfSession));
         let login = Login::new(user, PASSWORD, 1).expect("a login");
-        assert_eq!(
-            log_in(&cluster, at, &login).err(),
-            Some(vec![Packet::Rejected(b'A')])
-        );
+        assert_eq!(log_in(&cluster, at, &login).err(), Some(vec![Packet::Rejected(b'A')]));
     }
 }
 
@@ -207,8 +159,7 @@ fn stream_resumes_by_number_on_any_node_and_only_for_its_user() {
 fn guesses_on_the_drop_copy_port_do_not_limit_order_entry() {
     let mut plan = plan();
     plan.feed = Some("drop_copy_listen = \"127.0.0.1:0\"".to_owned());
-    plan.more +=
-        "\n[logins]\naddress_failures_max = 2\nuser_failures_max = 2\nfailure_period = \"600s\"\n";
+    plan.more += "\n[logins]\naddress_failures_max = 2\nuser_failures_max = 2\nfailure_period = \"600s\"\n";
     let (fixture, venue) = Fixture::serving(plan);
     let directory = &fixture.directory;
     define(directory, ["DEMODC", "DEMO", "firms"], PASSWORD);
@@ -217,10 +168,7 @@ fn guesses_on_the_drop_copy_port_do_not_limit_order_entry() {
     let correct = Login::new("DEMODC", PASSWORD, 1).expect("a login");
     // The rejection of the correct password shows that this address has reached its limit.
     for login in [&guess, &guess, &correct] {
-        assert_eq!(
-            log_in_at(&venue, login).err(),
-            Some(vec![Packet::Rejected(b'A')])
-        );
+        assert_eq!(log_in_at(&venue, login).err(), Some(vec![Packet::Rejected(b'A')]));
     }
     Raw::logged_in(venue.address, directory, 1, 0);
 }

@@ -26,14 +26,8 @@ fn a_halt_works_with_a_broken_configuration_file() {
     let halted = admin(directory, &["halt", "--all"]);
     let (_, log) = stdout_and_stderr(&halted);
     assert_eq!(halted.status.code(), Some(0), "{log}");
-    assert!(
-        log.contains("admin.sock"),
-        "the output names the socket: {log}"
-    );
-    assert_eq!(
-        json(directory, &["show", "instruments"])[0]["state"],
-        "halted"
-    );
+    assert!(log.contains("admin.sock"), "the output names the socket: {log}");
+    assert_eq!(json(directory, &["show", "instruments"])[0]["state"], "halted");
     std::fs::remove_file(directory.config()).expect("remove");
     bad(directory, &["resume", "--all"], 10, "--socket PATH");
     stop_cleanly(venue);
@@ -50,10 +44,7 @@ fn idle_connections_do_not_block_operators() {
     std::thread::scope(|scope| {
         let halt = |symbol| move || good(directory, &["--timeout", "20s", "halt", symbol]);
         let operators: Vec<_> = ["AAPL", "MSFT", "AMZN"].map(halt).into();
-        let operators: Vec<_> = operators
-            .into_iter()
-            .map(|halt| scope.spawn(halt))
-            .collect();
+        let operators: Vec<_> = operators.into_iter().map(|halt| scope.spawn(halt)).collect();
         for operator in operators {
             assert!(operator.join().expect("a halt").starts_with("applied"));
         }
@@ -73,17 +64,10 @@ fn timed_out_command_is_reported_and_never_executed_later() {
     venue.thaw().expect("SIGCONT");
     let (_, log) = stdout_and_stderr(&halted);
     assert_eq!(halted.status.code(), Some(26), "{log}");
-    for part in [
-        "not yet confirmed",
-        "sequence is unknown",
-        "lockstep admin show instruments",
-    ] {
+    for part in ["not yet confirmed", "sequence is unknown", "lockstep admin show instruments"] {
         assert!(log.contains(part), "{log} should contain {part:?}");
     }
-    assert_eq!(
-        json(directory, &["show", "instruments"])[0]["state"],
-        "trading"
-    );
+    assert_eq!(json(directory, &["show", "instruments"])[0]["state"], "trading");
     stop_cleanly(venue);
 }
 
@@ -100,53 +84,25 @@ fn destructive_commands_accept_names_and_preview_their_effect() {
     client.message(&bid(2));
     client.receive_for(b'A', 2);
     // Without a terminal and without `--yes`, the command only prints what it would do.
-    bad(
-        directory,
-        &["kill", "--session", "t1"],
-        2,
-        "every open order of session 1 (T1): 2",
-    );
-    bad(
-        directory,
-        &["kill", "--firm", "demo"],
-        2,
-        "firm 1 (DEMO), entered by 4 sessions with 2 open orders",
-    );
+    bad(directory, &["kill", "--session", "t1"], 2, "every open order of session 1 (T1): 2");
+    bad(directory, &["kill", "--firm", "demo"], 2, "firm 1 (DEMO), entered by 4 sessions with 2 open orders");
     bad(directory, &["kill", "--venue"], 2, "--yes");
     bad(directory, &["close-day"], 2, "2 open orders");
-    bad(
-        directory,
-        &["mass-cancel", "--firm", "DEMO", "--side", "B"],
-        2,
-        "limited to those of side B",
-    );
+    bad(directory, &["mass-cancel", "--firm", "DEMO", "--side", "B"], 2, "limited to those of side B");
     bad(directory, &["retire", "AAPL"], 2, "its 2 open orders");
     bad(directory, &["kill", "--firm", "NONE"], 1, "no firm NONE");
     assert_eq!(json(directory, &["show", "status"])["open_orders"], 2);
     other.message(&order(1, Side::Sell, 10_000));
     other.receive_for(b'E', 1);
-    bad(
-        directory,
-        &["break-trade", "1"],
-        2,
-        "trade 1: 100 AAPL, bought by T1 of firm DEMO, sold by T2 of firm DEMO",
-    );
+    bad(directory, &["break-trade", "1"], 2, "trade 1: 100 AAPL, bought by T1 of firm DEMO, sold by T2 of firm DEMO");
     bad(directory, &["break-trade", "7"], 1, "match number 7");
     good(directory, &["--yes", "break-trade", "1"]);
-    bad(
-        directory,
-        &["show", "trade", "1"],
-        1,
-        "this trade is already broken",
-    );
+    bad(directory, &["show", "trade", "1"], 1, "this trade is already broken");
     good(directory, &["--yes", "kill", "--firm", "demo"]);
     client.receive_for(b'C', 2);
     good(directory, &["enable", "--firm", "DEMO"]);
     good(directory, &["disable", "--session", "T2"]);
-    assert_eq!(
-        json(directory, &["show", "session", "t2"])["session"]["entry"],
-        "disabled"
-    );
+    assert_eq!(json(directory, &["show", "session", "t2"])["session"]["entry"], "disabled");
     stop_cleanly(venue);
 }
 
@@ -163,10 +119,7 @@ fn client_text_is_escaped_on_operator_terminal() {
     client.message(&message);
     client.receive_for(b'A', 1);
     let shown = good(directory, &["show", "orders", "T1"]);
-    assert!(
-        !shown.contains('\x1b') && shown.contains("\\x1b[2J\\x0aXY"),
-        "{shown:?}"
-    );
+    assert!(!shown.contains('\x1b') && shown.contains("\\x1b[2J\\x0aXY"), "{shown:?}");
     assert_eq!(shown.lines().count(), 2, "{shown:?}");
     stop_cleanly(venue);
 }
@@ -241,18 +194,13 @@ fn capacity_error_names_key_value_and_remedy() {
         client.message(&bid(user_ref));
         client.message(&order(user_ref + 1, Side::Sell, 10_000));
     }
-    wait_until("two trades", || {
-        json(directory, &["show", "statistics", "AAPL"])[0]["trade_count"] == 2
-    });
+    wait_until("two trades", || json(directory, &["show", "statistics", "AAPL"])[0]["trade_count"] == 2);
     for (command, capacity) in [
         ("--yes break-trade 1", "trades_max (1)"),
         ("break-trade 1", "trades_max (1)"),
         ("set-limits --firm DEMO --long-max 5", "positions_max (0)"),
         ("set-position DEMO AAPL 5", "positions_max (0)"),
-        (
-            "set-protection T1 --executions-max 5",
-            "protections_max (0)",
-        ),
+        ("set-protection T1 --executions-max 5", "protections_max (0)"),
         ("define firm --id 4 --code FOUR", "firms_max (3)"),
     ] {
         let output = admin(directory, &command.split(' ').collect::<Vec<_>>());
@@ -260,10 +208,7 @@ fn capacity_error_names_key_value_and_remedy() {
         let text = out + &log;
         assert_eq!(output.status.code(), Some(1), "{command}: {text}");
         let is_named = text.contains(&format!("capacity.{capacity}"));
-        assert!(
-            is_named && text.contains("set-capacity"),
-            "{command}: {text}"
-        );
+        assert!(is_named && text.contains("set-capacity"), "{command}: {text}");
     }
     good(directory, &["--yes", "break-trade", "2"]);
     stop_cleanly(venue);
@@ -279,19 +224,13 @@ fn commands_on_20_000_instruments_report_success() {
         ..plan()
     });
     let directory = &fixture.directory;
-    let with_long_timeout =
-        |arguments: &[&str]| good(directory, &[&["--timeout", "200s"], arguments].concat());
+    let with_long_timeout = |arguments: &[&str]| good(directory, &[&["--timeout", "200s"], arguments].concat());
     for (command, state) in [("halt", "halted"), ("resume", "trading")] {
         let printed = with_long_timeout(&[command, "--all"]);
         assert!(printed.ends_with("applied: 19000 more records, which are not listed\n"));
         let shown = with_long_timeout(&["show", "instruments"]);
         assert_eq!(shown.matches(state).count(), 20_000);
-        assert!(
-            shown
-                .lines()
-                .last()
-                .is_some_and(|line| line.contains("C20000"))
-        );
+        assert!(shown.lines().last().is_some_and(|line| line.contains("C20000")));
     }
     assert!(with_long_timeout(&["halt", "C20000"]).ends_with(" C20000 halted\n"));
     assert_eq!(json(directory, &["status"])["instruments"], 20_000);
@@ -337,8 +276,7 @@ fn against(responses: &[&str], arguments: &[&str]) -> (Option<i32>, String, Vec<
 #[test]
 fn failure_after_sending_reports_unknown_outcome() {
     let changing = r#""ok":{"node":3,"state":"reconfiguring"}"#;
-    let error =
-        |code: &str| format!(r#""error":{{"code":"{code}","message":"no; nothing was done"}}"#);
+    let error = |code: &str| format!(r#""error":{{"code":"{code}","message":"no; nothing was done"}}"#);
     let (halt, remove) = (["admin", "halt", "AAPL"], ["cluster", "remove", "3"]);
     for (responses, arguments) in [
         (&[r#""ok":7"#][..], halt),
@@ -396,12 +334,7 @@ fn a_cancel_only_window_is_announced_and_ends_by_itself_or_by_command() {
     let window = |duration| ["disable", "--venue", "--duration", duration];
     assert_eq!(next(&mut client, b'S')[9], b'S');
     bad(directory, &window("25h"), 2, "must be from 1ms to");
-    bad(
-        directory,
-        &["disable", "--firm", "DEMO", "--duration", "1s"],
-        2,
-        "cannot be used with",
-    );
+    bad(directory, &["disable", "--firm", "DEMO", "--duration", "1s"], 2, "cannot be used with");
 
     good(directory, &window("1h"));
     assert_eq!(next(&mut client, b'S')[9], b'C');

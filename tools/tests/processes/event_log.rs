@@ -84,9 +84,7 @@ fn unwritable_log_only_loses_lines() {
     drop(out);
     serving.signal(Signal::HUP);
     let mut client = Raw::logged_in(address, &fixture.directory, 1, 1);
-    wait_until("lines are lost", || {
-        fixture.counter(CounterId::LogLinesLost) > 0
-    });
+    wait_until("lines are lost", || fixture.counter(CounterId::LogLinesLost) > 0);
     client.message(&bid(1));
     client.receive_for(b'A', 1);
     let status = json(&fixture.directory, &["show", "status"]);
@@ -118,13 +116,7 @@ fn entries(directory: &VenueDir, name: &str) -> Vec<Value> {
 
 fn with_log_file(more: &str) -> VenueOptions {
     let plan = plan();
-    VenueOptions {
-        more: format!(
-            "{}\n[log]\nfile = \"events.log\"\nformat = \"json\"\n{more}",
-            plan.more
-        ),
-        ..plan
-    }
+    VenueOptions { more: format!("{}\n[log]\nfile = \"events.log\"\nformat = \"json\"\n{more}", plan.more), ..plan }
 }
 
 fn address(directory: &VenueDir) -> SocketAddr {
@@ -160,9 +152,7 @@ fn a_log_reader_that_stalls_does_not_delay_the_venue() {
 fn has(entry: &Value, fields: &[(&str, &str)]) -> bool {
     fields.iter().all(|(name, part)| {
         let value = &entry[*name];
-        let text = value
-            .as_str()
-            .map_or_else(|| value.to_string(), str::to_owned);
+        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         text.contains(part)
     })
 }
@@ -190,11 +180,7 @@ fn fetch_of_earlier_session_is_logged() {
     assert_eq!(packets.last(), Some(&Packet::EndOfSession));
     assert_eq!(ask(1_000), [Packet::Rejected(b'S')]);
     let wanted: [&[(&str, &str)]; 2] = [
-        &[
-            ("event", "earlier day"),
-            ("user", "T1"),
-            ("trading_session", &date),
-        ],
+        &[("event", "earlier day"), ("user", "T1"), ("trading_session", &date)],
         &[("event", "login refused"), ("user", "T1")],
     ];
     for fields in wanted {
@@ -228,52 +214,22 @@ fn logs_client_operator_and_market_events() {
     good(directory, &["--note", "fat finger", "halt", "AAPL"]);
     let wanted: &[&[(&str, &str)]] = &[
         &[("event", "day opened")],
-        &[
-            ("event", "logged in"),
-            ("user", "T1"),
-            ("address", "127.0.0.1:"),
-        ],
-        &[
-            ("event", "disconnected"),
-            ("user", "T1"),
-            ("reason", "client closed"),
-        ],
-        &[
-            ("event", "login refused"),
-            ("user", "T2"),
-            ("reason", "wrong password"),
-        ],
-        &[
-            ("event", "admin command executed"),
-            ("command", "AAPL"),
-            ("identity", "fat finger"),
-        ],
-        &[
-            ("event", "trading state"),
-            ("symbol", "AAPL"),
-            ("state", "halted"),
-        ],
+        &[("event", "logged in"), ("user", "T1"), ("address", "127.0.0.1:")],
+        &[("event", "disconnected"), ("user", "T1"), ("reason", "client closed")],
+        &[("event", "login refused"), ("user", "T2"), ("reason", "wrong password")],
+        &[("event", "admin command executed"), ("command", "AAPL"), ("identity", "fat finger")],
+        &[("event", "trading state"), ("symbol", "AAPL"), ("state", "halted")],
     ];
     for fields in wanted {
-        wait_until(&format!("{fields:?}"), || {
-            entries(directory, "events.log")
-                .iter()
-                .any(|entry| has(entry, fields))
-        });
+        wait_until(&format!("{fields:?}"), || entries(directory, "events.log").iter().any(|entry| has(entry, fields)));
     }
     let rejected_login = [("user", "X"), ("event", "refused")];
     let lines = entries(directory, "events.log");
-    let lines = lines
-        .iter()
-        .filter(|entry| has(entry, &rejected_login))
-        .count();
+    let lines = lines.iter().filter(|entry| has(entry, &rejected_login)).count();
     // The rate limit is a burst of 50 lines and then one per second, so the maximum depends on the
     // elapsed time.
     let most = 51 + begun.elapsed().as_secs() as usize;
-    assert!(
-        (1..=most).contains(&lines),
-        "{lines} lines for one unauthenticated client"
-    );
+    assert!((1..=most).contains(&lines), "{lines} lines for one unauthenticated client");
     let text = std::fs::read(directory.path.join("events.log")).expect("the log");
     assert!(!text.contains(&0x1b));
     // Renames the file, as logrotate does.
@@ -285,17 +241,13 @@ fn logs_client_operator_and_market_events() {
     good(directory, &["resume", "AAPL"]);
     wait_until("the new file is written", || {
         let resumed = [("event", "trading state"), ("state", "trading")];
-        entries(directory, "events.log")
-            .iter()
-            .any(|entry| has(entry, &resumed))
+        entries(directory, "events.log").iter().any(|entry| has(entry, &resumed))
     });
     assert_eq!(entries(directory, "events.log.1").len(), before);
     // SIGHUP, as from a closed terminal, does the same and nothing else.
     std::fs::remove_file(directory.path.join("events.log")).expect("remove");
     serving.signal(Signal::HUP);
-    wait_until("a third file", || {
-        directory.path.join("events.log").exists()
-    });
+    wait_until("a third file", || directory.path.join("events.log").exists());
     assert_eq!(serving.stop(), Some(0));
 }
 
@@ -316,12 +268,7 @@ fn rust_log_sets_the_level_by_target() {
     let out = BufReader::new(serving.0.stdout.take().expect("a pipe"));
     let mut lines = out.lines().map(|line| line.expect("a line"));
     let address = lines.find_map(|line| listening(&line).map(|(address, _)| address));
-    drop(Raw::logged_in(
-        address.expect("an address"),
-        directory,
-        1,
-        1,
-    ));
+    drop(Raw::logged_in(address.expect("an address"), directory, 1, 1));
     assert_eq!(serving.stop(), Some(0));
     let log = std::fs::read_to_string(&path).expect("the log");
     assert!(log.contains(" DEBUG recovery: log opened"), "{log}");

@@ -23,11 +23,7 @@ fn feature(directory: &VenueDir, arguments: &[&str]) -> (Option<i32>, String, St
     all.extend(arguments);
     let output = run(&all);
     let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
-    (
-        output.status.code(),
-        text(output.stdout),
-        text(output.stderr),
-    )
+    (output.status.code(), text(output.stdout), text(output.stderr))
 }
 
 #[track_caller]
@@ -43,10 +39,7 @@ fn bad(directory: &VenueDir, arguments: &[&str], code: i32, names: &[&str]) {
     let printed = out + &error;
     assert_eq!(found, Some(code), "{arguments:?}: {printed}");
     for name in names {
-        assert!(
-            printed.contains(name),
-            "{arguments:?}: {printed} should contain {name:?}"
-        );
+        assert!(printed.contains(name), "{arguments:?}: {printed} should contain {name:?}");
     }
 }
 
@@ -69,39 +62,18 @@ fn change_can_be_scheduled_and_guard_reverts_it() {
     let (fixture, venue) = Fixture::serving(plan());
     let directory = &fixture.directory;
     let plan = ["activate", "post_only_reprice=on", "--at", "day-open"];
-    good(
-        directory,
-        &[&plan[..], &["--guard", "rejects=5/10s"]].concat(),
-    );
+    good(directory, &[&plan[..], &["--guard", "rejects=5/10s"]].concat());
     let shown = good(directory, &["show", "post_only_reprice"]);
     assert!(shown.contains("on when the next day opens"), "{shown}");
-    bad(
-        directory,
-        &["activate", "quantity_max=9", "--at", "2020-01-01"],
-        1,
-        &["has passed"],
-    );
-    bad(
-        directory,
-        &["activate", "quantity_max=9", "--guard", "fills=1/1s"],
-        2,
-        &["rejects=100/10s"],
-    );
+    bad(directory, &["activate", "quantity_max=9", "--at", "2020-01-01"], 1, &["has passed"]);
+    bad(directory, &["activate", "quantity_max=9", "--guard", "fills=1/1s"], 2, &["rejects=100/10s"]);
     good(directory, &["revert", "post_only_reprice"]);
     // Regression: the history showed only "dropped: off -> off".
     let changes = good(directory, &["history"]);
     let dropped = "post_only_reprice dropped: on was planned by ";
     assert!(changes.contains(dropped), "{changes}");
     // One reject is permitted; the second reverts the feature.
-    good(
-        directory,
-        &[
-            "activate",
-            "quantity_max=99",
-            "--guard",
-            "reject-0x13=1/1h,firms=1",
-        ],
-    );
+    good(directory, &["activate", "quantity_max=99", "--guard", "reject-0x13=1/1h,firms=1"]);
     let shown = good(directory, &["show", "quantity_max"]);
     assert!(shown.contains("0x13 > 1 in 1h"), "{shown}");
     let mut client = Raw::logged_in(venue.address, directory, 1, 1);
@@ -125,34 +97,18 @@ fn feature_activates_between_orders_and_reverts() {
     client.receive_for(b'A', 1);
     good(directory, &["check", "quantity_max=99"]);
     bad(directory, &["check", "quantity_max=0"], 1, &["1 to 999999"]);
-    good(
-        directory,
-        &["activate", "quantity_max=99", "--note", "trial"],
-    );
+    good(directory, &["activate", "quantity_max=99", "--note", "trial"]);
     client.message(&bid(2));
     client.receive_for(b'J', 2);
     // A second operator, or a retry, gets an error that names the earlier activation.
     let done = ["already", "since record", "(uid "];
     bad(directory, &["activate", "quantity_max=99"], 1, &done);
-    bad(
-        directory,
-        &["activate", "quantity_max=many"],
-        2,
-        &["whole number"],
-    );
-    bad(
-        directory,
-        &["activate", "speed_bump=1"],
-        1,
-        &["speed_bump", "feature list"],
-    );
+    bad(directory, &["activate", "quantity_max=many"], 2, &["whole number"]);
+    bad(directory, &["activate", "speed_bump=1"], 1, &["speed_bump", "feature list"]);
     bad(directory, &["revert", "price_max"], 1, &["not active"]);
     let listed = good(directory, &["list"]);
     let mut lines = listed.lines().map(|line| line.split_whitespace().take(3));
-    assert!(
-        lines.any(|line| line.eq(["quantity_max", "99", "yes"])),
-        "{listed}"
-    );
+    assert!(lines.any(|line| line.eq(["quantity_max", "99", "yes"])), "{listed}");
     assert!(good(directory, &["history"]).contains("trial"));
     drop(client);
     stop_cleanly(venue);
@@ -203,24 +159,11 @@ fn history_shows_scheduler_and_retired_overrides() {
     let admin = |arguments: &[&str]| {
         crate::admin::good(directory, &[&["--yes"], arguments].concat());
     };
-    let planned = [
-        "activate",
-        "looks_max=20",
-        "--note",
-        "ann",
-        "--at",
-        "day-open",
-    ];
-    good(
-        directory,
-        &[&planned[..], &["--guard", "rejects=5/10s"]].concat(),
-    );
+    let planned = ["activate", "looks_max=20", "--note", "ann", "--at", "day-open"];
+    good(directory, &[&planned[..], &["--guard", "rejects=5/10s"]].concat());
     let shown = good(directory, &["show", "looks_max"]);
     assert!(shown.contains("then reverted by Rejects > 5"), "{shown}");
-    good(
-        directory,
-        &["activate", "quantity_max=50", "--symbol", "AAPL"],
-    );
+    good(directory, &["activate", "quantity_max=50", "--symbol", "AAPL"]);
     // Regression: this time meant the opening of the next day.
     let past = ["activate", "price_max=9", "--at", "1970-01-01T00:00:00Z"];
     bad(directory, &past, 1, &["has passed"]);
@@ -261,10 +204,7 @@ fn activation_waits_for_second_operator() {
     let output = good(directory, &["activate", "quantity_max=99"]);
     assert!(output.contains("feature confirm quantity_max"), "{output}");
     let waits = good(directory, &["operators"]);
-    assert!(
-        waits.contains("quantity_max: 99 by ") && waits.contains("(uid "),
-        "{waits}"
-    );
+    assert!(waits.contains("quantity_max: 99 by ") && waits.contains("(uid "), "{waits}");
     // Regression: the audit export showed "done" for a change that never took effect.
     let data = directory.data();
     let data = data.to_str().expect("UTF-8");
@@ -276,35 +216,19 @@ fn activation_waits_for_second_operator() {
     let table = std::fs::read_to_string(out.path().join("operator.csv")).expect("a table");
     assert!(table.contains("awaiting confirmation"), "{table}");
     let history = good(directory, &["history"]);
-    for part in [
-        "requires two operators",
-        "change to 99 is awaiting confirmation",
-    ] {
+    for part in ["requires two operators", "change to 99 is awaiting confirmation"] {
         assert!(history.contains(part), "{history}");
     }
-    bad(
-        directory,
-        &["confirm", "quantity_max"],
-        1,
-        &["another user"],
-    );
+    bad(directory, &["confirm", "quantity_max"], 1, &["another user"]);
     let shown = good(directory, &["show", "quantity_max"]);
-    assert!(
-        shown.contains("99 by ") && shown.contains("(uid "),
-        "{shown}"
-    );
+    assert!(shown.contains("99 by ") && shown.contains("(uid "), "{shown}");
     assert!(shown.contains("999999"), "{shown}");
     // Regression: a second request silently dropped the first.
     let output = good(directory, &["operators", "1"]);
     assert!(output.contains("activate quantity_max=99"), "{output}");
     good(directory, &["activate", "quantity_max=99"]);
     good(directory, &["revert", "quantity_max"]);
-    bad(
-        directory,
-        &["confirm", "quantity_max"],
-        1,
-        &["no such change"],
-    );
+    bad(directory, &["confirm", "quantity_max"], 1, &["no such change"]);
     stop_cleanly(venue);
 }
 
@@ -316,19 +240,8 @@ fn stale_finalisation_and_revert_of_needed_override_are_rejected() {
     let (fixture, venue) = Fixture::serving(plan());
     let directory = &fixture.directory;
     good(directory, &["activate", "quantity_max=99"]);
-    good(
-        directory,
-        &["activate", "quantity_max=600", "--symbol", "AAPL"],
-    );
-    let lot = [
-        "--yes",
-        "define",
-        "instrument",
-        "--id",
-        "1",
-        "--lot-size",
-        "100",
-    ];
+    good(directory, &["activate", "quantity_max=600", "--symbol", "AAPL"]);
+    let lot = ["--yes", "define", "instrument", "--id", "1", "--lot-size", "100"];
     crate::admin::good(directory, &lot);
     let revert = ["revert", "quantity_max", "--symbol", "AAPL"];
     bad(directory, &revert, 1, &["AAPL could not trade", "99"]);
@@ -336,12 +249,7 @@ fn stale_finalisation_and_revert_of_needed_override_are_rejected() {
     good(directory, &revert);
 
     good(directory, &["activate", "price_max=500"]);
-    let guarded = [
-        "activate",
-        "price_max=0.01",
-        "--guard",
-        "rejects=0/1h,firms=1",
-    ];
+    let guarded = ["activate", "price_max=0.01", "--guard", "rejects=0/1h,firms=1"];
     good(directory, &guarded);
     good(directory, &["operators", "2"]);
     good(directory, &["finalise", "price_max", "--yes"]);
@@ -382,12 +290,7 @@ fn irreversible_changes_need_confirmation_and_errors_are_one_line() {
     let revert = ["revert", "professional_customers"];
     let asks = ["cancels 2 orders", "AAPL", "DEMO", "--yes"];
     bad(directory, &revert, 2, &asks);
-    bad(
-        directory,
-        &["finalise", "professional_customers"],
-        2,
-        &["becomes permanent", "--yes"],
-    );
+    bad(directory, &["finalise", "professional_customers"], 2, &["becomes permanent", "--yes"]);
     good(directory, &[&revert[..], &["--yes"]].concat());
     client.receive_for(b'C', 1);
     client.receive_for(b'C', 2);
@@ -398,10 +301,7 @@ fn irreversible_changes_need_confirmation_and_errors_are_one_line() {
         (&["activate", "quantity_max=0"][..], "1 to 999999"),
         (&["activate", "quantity_max=999999"], "already"),
         (&["activate", "reprice_ticks_max=5"], "post_only_reprice"),
-        (
-            &["activate", "live_allocation=on", "--symbol", "AAPL"],
-            "--symbol",
-        ),
+        (&["activate", "live_allocation=on", "--symbol", "AAPL"], "--symbol"),
         (&["check", "quantity_max=0"], "1 to 999999"),
         (&["revert", "price_max"], "nothing to revert"),
         (&["finalise", "price_max", "--yes"], "activate it first"),
@@ -435,22 +335,15 @@ fn forge(directory: &VenueDir, text: &[u8], change: impl Fn(&mut [u8])) {
             continue;
         }
         let encoded = header.encode();
-        previous = Some(
-            BatchHeader::decode(&encoded)
-                .expect("a header")
-                .header_checksum,
-        );
+        previous = Some(BatchHeader::decode(&encoded).expect("a header").header_checksum);
         let segment = usize::try_from(batch.position.segment(length)).expect("few segments");
         let at = BLOCK_LENGTH + batch.position.offset_in_segment(length);
         forged.push((segment, at, [&encoded[..], &body].concat()));
     }
     assert!(forged.len() > 1, "batches follow the one with this text");
     for (segment, at, bytes) in forged {
-        let file = OpenOptions::new()
-            .write(true)
-            .open(&segments(directory)[segment]);
-        file.and_then(|file| file.write_all_at(&bytes, at))
-            .expect("write");
+        let file = OpenOptions::new().write(true).open(&segments(directory)[segment]);
+        file.and_then(|file| file.write_all_at(&bytes, at)).expect("write");
     }
 }
 
@@ -459,9 +352,7 @@ fn files(directory: &VenueDir) -> Vec<(PathBuf, Vec<u8>)> {
     let entries = std::fs::read_dir(directory.journal()).expect("journal");
     let paths = entries.map(|entry| entry.expect("entry").path());
     let paths = paths.filter(|path| !path.ends_with("journal.lock"));
-    let mut files: Vec<_> = paths
-        .map(|path| (path.clone(), std::fs::read(path).expect("a file")))
-        .collect();
+    let mut files: Vec<_> = paths.map(|path| (path.clone(), std::fs::read(path).expect("a file"))).collect();
     files.sort();
     files
 }
@@ -498,22 +389,9 @@ fn unsupported_active_feature_exits_with_17_and_changes_nothing() {
     // A tool that does not support the feature can still describe it.
     let journal = directory.journal();
     let journal = journal.to_str().expect("UTF-8");
-    let shown = run(&[
-        "journal",
-        "inspect",
-        journal,
-        "--show=records",
-        "--kind",
-        "activate_feature",
-    ]);
+    let shown = run(&["journal", "inspect", journal, "--show=records", "--kind", "activate_feature"]);
     let shown = String::from_utf8_lossy(&shown.stdout).into_owned();
-    for part in [
-        "speedbump",
-        "value=7 ",
-        "value_type=N",
-        "price levels or orders that are searched",
-        "7.1.0",
-    ] {
+    for part in ["speedbump", "value=7 ", "value_type=N", "price levels or orders that are searched", "7.1.0"] {
         assert!(shown.contains(part), "{shown}");
     }
 }

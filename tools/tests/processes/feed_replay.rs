@@ -65,9 +65,7 @@ impl LossyPath {
             if self.random.chance(LOSS_PER_MILLE) {
                 self.dropped += 1;
             } else {
-                self.sender
-                    .send_to(&buffer[..length], self.receiver)
-                    .expect("send");
+                self.sender.send_to(&buffer[..length], self.receiver).expect("send");
             }
         }
     }
@@ -83,25 +81,16 @@ struct Receiver {
 impl Receiver {
     /// Without groups it uses TCP.
     fn new(name: &'static str, nodes: &[SocketAddr], groups: &[SocketAddrV4], seed: u64) -> Self {
-        let path = |(group, index): (&SocketAddrV4, u64)| {
-            LossyPath::new(*group, Random::part(seed, index))
-        };
+        let path = |(group, index): (&SocketAddrV4, u64)| LossyPath::new(*group, Random::part(seed, index));
         let (paths, ends): (Vec<_>, Vec<_>) = groups.iter().zip(0..).map(path).unzip();
         let feed = if groups.is_empty() {
             Subscriber::open(Subscription::tcp(nodes)).expect("a driver")
         } else {
             let mut sockets = MulticastSockets::join(&[], Ipv4Addr::LOCALHOST).expect("a socket");
             sockets.groups = ends;
-            Subscriber::open(Subscription::multicast(nodes))
-                .expect("a driver")
-                .with_multicast(sockets)
+            Subscriber::open(Subscription::multicast(nodes)).expect("a driver").with_multicast(sockets)
         };
-        Self {
-            name,
-            paths,
-            feed,
-            book: Book::default(),
-        }
+        Self { name, paths, feed, book: Book::default() }
     }
 
     /// Returns whether it is in sync.
@@ -143,17 +132,12 @@ impl Scenario {
             feed: Some(feed),
             ..plan()
         };
-        let mut cluster =
-            Cluster::create(binary(), path, NODES, &plan, CLUSTER).expect("three nodes");
+        let mut cluster = Cluster::create(binary(), path, NODES, &plan, CLUSTER).expect("three nodes");
         (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
         let leader = leader(&cluster);
         let order = [0, 1, 2].map(|after| (leader + after) % NODES);
         let nodes = order.map(|at| cluster.nodes[at].feed).to_vec();
-        let groups = [order[0], order[1]].map(|at| {
-            format!("{prefix}.{}:{port}", at + 1)
-                .parse()
-                .expect("a group")
-        });
+        let groups = [order[0], order[1]].map(|at| format!("{prefix}.{}:{port}", at + 1).parse().expect("a group"));
         let is_live = |node: &ClusterNode| node.counter(CounterId::FeedLive) == 1;
         wait_until("live feeds", || cluster.nodes.iter().all(is_live));
         let mut receivers = vec![
@@ -182,25 +166,17 @@ impl Scenario {
         self.cluster.await_converged(TIMEOUT).expect("equal logs");
         let node = &self.cluster.nodes[self.leader];
         let applied = node.counter(CounterId::AppliedIndex);
-        wait_until("the publisher", || {
-            node.counter(CounterId::FeedIndex) >= applied
-        });
+        wait_until("the publisher", || node.counter(CounterId::FeedIndex) >= applied);
         for receiver in &mut self.receivers {
             wait_until(receiver.name, || {
-                receiver.poll()
-                    && receiver.feed.handler().next_number()
-                        == node.counter(CounterId::FeedMessages) + 1
+                receiver.poll() && receiver.feed.handler().next_number() == node.counter(CounterId::FeedMessages) + 1
             });
         }
     }
 
     /// Stops the cluster, and returns the leader's state, rebuilt from its journal.
     fn stop(&mut self) -> StateMachine {
-        let ended = self
-            .cluster
-            .stop(self.leader)
-            .expect("an exit")
-            .expect("a running leader");
+        let ended = self.cluster.stop(self.leader).expect("an exit").expect("a running leader");
         let journal = self.cluster.nodes[self.leader].directory.journal();
         let storage = DirectStorage::open(&journal).expect("a journal");
         let meta = read_meta(&storage).expect("its metadata");
@@ -211,9 +187,7 @@ impl Scenario {
         while let Some(batch) = reader.next_batch().expect("a batch")
             && batch.header.next_sequence() <= sequence + 1
         {
-            replayer
-                .apply(&batch, &mut NullSink)
-                .expect("a valid batch");
+            replayer.apply(&batch, &mut NullSink).expect("a valid batch");
         }
         assert_eq!(hex::encode(replayer.machine.state_hash()), hash);
         replayer.machine
@@ -239,8 +213,7 @@ impl VenueLink for Scenario {
             self.link = connect(&self.cluster.nodes[self.leader]);
         }
         if self.requests == self.join_at {
-            self.receivers
-                .push(Receiver::new("late joiner", &self.nodes, &self.groups, 4));
+            self.receivers.push(Receiver::new("late joiner", &self.nodes, &self.groups, 4));
         }
         self.link.send(session, message)
     }
@@ -265,8 +238,7 @@ fn every_receiver_ends_with_the_book_of_the_engine() {
     let rows = from_environment("LOCKSTEP_FEED_ROWS", 2_000);
     let temporary = tempfile::tempdir().expect("temporary directory");
     let mut scenario = Scenario::start(temporary.path(), rows);
-    let recording =
-        LobsterRecording::new(LobsterFiles::open(&file).expect("the files"), *b"AMZN    ");
+    let recording = LobsterRecording::new(LobsterFiles::open(&file).expect("the files"), *b"AMZN    ");
     // With one request in flight, each has a datagram of its own, and none is in doubt at the kill.
     let options = ReplayOptions {
         window: 1,
@@ -276,31 +248,19 @@ fn every_receiver_ends_with_the_book_of_the_engine() {
         ..ReplayOptions::default()
     };
     let report = run(recording, &mut scenario, options, &mut |_| {}).expect("a replay");
-    assert!(
-        report.is_clean() && report.compared.rows > rows / 2,
-        "{report}"
-    );
+    assert!(report.is_clean() && report.compared.rows > rows / 2, "{report}");
     scenario.drain();
     let machine = scenario.stop();
 
     assert_eq!(scenario.receivers.len(), 4, "no kill or no late joiner");
-    for Receiver {
-        name,
-        paths,
-        feed,
-        book,
-    } in &scenario.receivers
-    {
+    for Receiver { name, paths, feed, book } in &scenario.receivers {
         let (stats, book) = (feed.handler().stats(), book.find("AMZN").expect("a book"));
         let dropped = Vec::from_iter(paths.iter().map(|path| path.dropped));
         println!("{name}: dropped {dropped:?}, {stats:?}");
         for side in [Side::Buy, Side::Sell] {
             let expected = machine.displayed_orders(InstrumentId(1), side);
             let expected = Vec::from_iter(expected.map(|it| (it.reference, it.price, it.quantity)));
-            let received = Vec::from_iter(
-                book.orders(side)
-                    .map(|it| (it.reference, it.price, it.quantity)),
-            );
+            let received = Vec::from_iter(book.orders(side).map(|it| (it.reference, it.price, it.quantity)));
             assert!(!expected.is_empty(), "the engine has no {side:?} orders");
             assert_eq!(received, expected, "{name}, {side:?}");
         }
@@ -313,10 +273,6 @@ fn every_receiver_ends_with_the_book_of_the_engine() {
         };
         assert!(has_recovered, "{name}: dropped {dropped:?}, {stats:?}");
     }
-    let retransmits = scenario
-        .cluster
-        .nodes
-        .iter()
-        .map(|node| node.counter(CounterId::FeedRetransmits));
+    let retransmits = scenario.cluster.nodes.iter().map(|node| node.counter(CounterId::FeedRetransmits));
     assert!(retransmits.sum::<u64>() > 0, "no node has retransmitted");
 }

@@ -47,14 +47,10 @@ fn follower_forwards_commands_and_a_retry_takes_effect_once() {
     let at = (leader + 1) % NODES;
     let follower = cluster.nodes[at].directory.clone();
     let symbol = follower.plan.symbols[0].as_str();
-    let state =
-        || json(&mut lockstep(&follower, &["admin", "show", "instruments"]))[0]["state"].clone();
+    let state = || json(&mut lockstep(&follower, &["admin", "show", "instruments"]))[0]["state"].clone();
     succeed(&mut cluster_command(&follower, &["policy", "replicated"]));
     succeed(&mut cluster_command(&follower, &["policy", "durable"]));
-    json(&mut lockstep(
-        &follower,
-        &["feature", "activate", "quantity_max=500"],
-    ));
+    json(&mut lockstep(&follower, &["feature", "activate", "quantity_max=500"]));
 
     let path = follower.path.join("proxy.sock");
     let listener = UnixListener::bind(&path).expect("a socket");
@@ -74,11 +70,7 @@ fn follower_forwards_commands_and_a_retry_takes_effect_once() {
     relay(&mut first, &follower);
     assert_eq!(state(), "halted");
     cluster.kill(leader).expect("an exit");
-    wait_until("a new leader", || {
-        status(&follower)
-            .leader
-            .is_some_and(|id| id != leader as u64 + 1)
-    });
+    wait_until("a new leader", || status(&follower).leader.is_some_and(|id| id != leader as u64 + 1));
     json(&mut lockstep(&follower, &["admin", "resume", symbol]));
     drop(first);
     let mut second = accept();
@@ -86,23 +78,13 @@ fn follower_forwards_commands_and_a_retry_takes_effect_once() {
     second.write_all(&response).expect("the command waits");
     let output = halt.finish().expect("an exit");
     let printed = String::from_utf8_lossy(&output.stdout);
-    assert!(
-        output.status.success() && printed.contains("was not repeated"),
-        "{output:?}"
-    );
+    assert!(output.status.success() && printed.contains("was not repeated"), "{output:?}");
     assert_eq!(state(), "trading");
 
     let received_by = format!(", node {})", at + 1);
-    let logs = cluster
-        .nodes
-        .iter()
-        .map(|node| std::fs::read_to_string(node.directory.log()).expect("a log"));
+    let logs = cluster.nodes.iter().map(|node| std::fs::read_to_string(node.directory.log()).expect("a log"));
     let logs: String = logs.collect();
-    assert!(
-        logs.lines()
-            .any(|line| line.contains("resume") && line.contains(&received_by)),
-        "{logs}"
-    );
+    assert!(logs.lines().any(|line| line.contains("resume") && line.contains(&received_by)), "{logs}");
 }
 
 /// Regression: `bench order` ended with `LoginRejected(83)` at a follower, and with `Closed(Reset)` at a failover.
@@ -113,25 +95,13 @@ fn bench_order_follows_a_redirect_and_a_failover() {
     let follower = &cluster.nodes[(leader + 1) % NODES];
     let login = format!("{}:{}", VenueDir::user(1), follower.directory.password);
     let mut bench = Command::new(binary());
-    bench.args([
-        "bench",
-        "order",
-        "--json",
-        "--warm-up",
-        "0s",
-        "--duration",
-        "8s",
-    ]);
+    bench.args(["bench", "order", "--json", "--warm-up", "0s", "--duration", "8s"]);
     bench.args(["--idle", "park", "--in-flight", "4", "--login", &login]);
     bench.args(["--symbol", &follower.directory.plan.symbols[0]]);
     let before = follower.counter(CounterId::AppliedIndex);
-    let bench = bench
-        .args(["--address", &follower.clients.to_string()])
-        .start();
+    let bench = bench.args(["--address", &follower.clients.to_string()]).start();
     let mut bench = bench.expect("the binary runs");
-    wait_until("load", || {
-        follower.counter(CounterId::AppliedIndex) > before + 20
-    });
+    wait_until("load", || follower.counter(CounterId::AppliedIndex) > before + 20);
     cluster.kill(leader).expect("an exit");
     let output = bench.finish().expect("an exit");
     assert!(output.status.success(), "{output:?}");

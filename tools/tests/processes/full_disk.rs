@@ -2,9 +2,7 @@
 //! acknowledged order is missing.
 
 use crate::audit::{compare_hashes, compare_sessions, replay};
-use crate::common::{
-    Fixture, LAYOUT, TIMEOUT, assert_exit, binary, plan, stop_cleanly, wait_until,
-};
+use crate::common::{Fixture, LAYOUT, TIMEOUT, assert_exit, binary, plan, stop_cleanly, wait_until};
 use crate::flow::Flow;
 use crate::raw::{Raw, bid, cancel, user_ref_of};
 use crate::venue::{VenueDir, VenueError, VenueOptions, VenueProcess};
@@ -35,15 +33,7 @@ impl SmallDisk {
         );
         let holder = Running::spawn(
             Command::new("unshare")
-                .args([
-                    "--mount",
-                    "--propagation",
-                    "private",
-                    "--",
-                    "/bin/sh",
-                    "-c",
-                    &script,
-                ])
+                .args(["--mount", "--propagation", "private", "--", "/bin/sh", "-c", &script])
                 .stdin(Stdio::piped())
                 .stdout(Stdio::piped())
                 .stderr(Stdio::piped()),
@@ -108,11 +98,7 @@ impl SmallDisk {
             .args(["--", command])
             .arg(argument)
             .output_in_time();
-        assert!(
-            output.expect("nsenter").status.success(),
-            "{command} {}",
-            argument.display()
-        );
+        assert!(output.expect("nsenter").status.success(), "{command} {}", argument.display());
     }
 }
 
@@ -129,8 +115,7 @@ fn full_disk_exits_with_14_and_loses_nothing() {
     };
     let fixture = Fixture::new(plan);
     // Leaves so little space that orders fill it within seconds, even on a busy host.
-    let Some(disk) = SmallDisk::mount(&fixture.directory.path, &fixture.directory.data(), 40)
-    else {
+    let Some(disk) = SmallDisk::mount(&fixture.directory.path, &fixture.directory.data(), 40) else {
         return;
     };
     crate::venue::format(&disk.wrapper, &fixture.directory).expect("format");
@@ -138,16 +123,12 @@ fn full_disk_exits_with_14_and_loses_nothing() {
     let mut flow = Flow::new(&fixture.directory, 31).expect("clients");
     let venue = start();
     flow.connect(venue.address, TIMEOUT).expect("sessions");
-    flow.trade(TIMEOUT, 1_000_000, &mut |_| true)
-        .expect("consistent responses");
+    flow.trade(TIMEOUT, 1_000_000, &mut |_| true).expect("consistent responses");
     flow.wait_down(TIMEOUT).expect("the venue is gone");
     let ended = venue.ended(TIMEOUT).expect("an exit");
     assert_exit(&ended, 14, &["(exit code 14)"]);
     let recorded = flow.totals().acknowledgements;
-    assert!(
-        recorded > 10_000,
-        "only {recorded} acknowledgements before the disk was full"
-    );
+    assert!(recorded > 10_000, "only {recorded} acknowledgements before the disk was full");
     // The disk is still full: a restart either uses the remaining space or exits with the same
     // code. It corrupts nothing.
     let mut again = VenueProcess::spawn(&disk.wrapper, &fixture.directory, &[]).expect("a process");
@@ -158,12 +139,9 @@ fn full_disk_exits_with_14_and_loses_nothing() {
     }
     disk.run("rm", &fixture.directory.data().join("ballast"));
     let venue = start();
-    flow.connect(venue.address, TIMEOUT)
-        .expect("sessions resume");
+    flow.connect(venue.address, TIMEOUT).expect("sessions resume");
     flow.settle(TIMEOUT).expect("responses");
-    let same = flow
-        .reread_streams(venue.address, TIMEOUT)
-        .expect("identical streams");
+    let same = flow.reread_streams(venue.address, TIMEOUT).expect("identical streams");
     assert!(same >= recorded);
     flow.check_trades().expect("consistent trades");
     flow.log_out(TIMEOUT).expect("logout");
@@ -190,10 +168,7 @@ fn is_taken(client: &mut Raw, user_ref: &mut u32) -> bool {
 /// until it stopped a moment later, and no participant could cancel live orders.
 #[test]
 fn clients_can_cancel_while_disk_is_full() {
-    let plan = VenueOptions {
-        segment_bytes: 4 << 20,
-        ..plan()
-    };
+    let plan = VenueOptions { segment_bytes: 4 << 20, ..plan() };
     let fixture = Fixture::new(plan);
     let directory = &fixture.directory;
     let Some(disk) = SmallDisk::mount(&directory.path, &directory.data(), 24) else {
@@ -209,9 +184,7 @@ fn clients_can_cancel_while_disk_is_full() {
     // Fills the disk to the last byte in less than a second.
     let other = directory.data().join("other");
     disk.shell(&format!("cat /dev/zero > {other:?}"));
-    wait_until("orders are refused", || {
-        !is_taken(&mut client, &mut user_ref)
-    });
+    wait_until("orders are refused", || !is_taken(&mut client, &mut user_ref));
     for live in 1..=10 {
         client.message(&cancel(live));
         client.receive_for(b'C', live);
@@ -221,15 +194,8 @@ fn clients_can_cancel_while_disk_is_full() {
     // A restriction that an operator sets meanwhile is independent and stays in force.
     disk.admin(directory, &["disable", "--venue"]);
     disk.run("rm", &other);
-    wait_until("there is free space again", || {
-        !disk
-            .admin(directory, &["show", "status"])
-            .contains("CANCEL-ONLY")
-    });
-    assert!(
-        !is_taken(&mut client, &mut user_ref),
-        "the operator has disabled it"
-    );
+    wait_until("there is free space again", || !disk.admin(directory, &["show", "status"]).contains("CANCEL-ONLY"));
+    assert!(!is_taken(&mut client, &mut user_ref), "the operator has disabled it");
     disk.admin(directory, &["enable", "--venue"]);
     assert!(is_taken(&mut client, &mut user_ref));
     // Every message sent while the disk was full is in the stream.

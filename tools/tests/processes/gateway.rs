@@ -41,12 +41,7 @@ pub struct Plain {
 impl Plain {
     /// Logs in, and leaves an order in the book, which nothing may cancel.
     pub fn new(address: SocketAddr, login: &Login) -> Self {
-        let mut this = Self {
-            raw: log_in(address, login),
-            order: bid,
-            sent: 0,
-            checked: 0,
-        };
+        let mut this = Self { raw: log_in(address, login), order: bid, sent: 0, checked: 0 };
         this.leave_order();
         this
     }
@@ -185,10 +180,7 @@ fn cancel_on_disconnect(venue: &VenueDir, user: &str) {
 
 /// A single node that keeps its address across restarts.
 fn single_node() -> Fixture {
-    Fixture::formatted(VenueOptions {
-        listen: free_addresses(1).expect("an address")[0].to_string(),
-        ..plan()
-    })
+    Fixture::formatted(VenueOptions { listen: free_addresses(1).expect("an address")[0].to_string(), ..plan() })
 }
 
 fn start_gateway(venue: &VenueDir, name: &str, more: &str) -> (GatewayDir, VenueProcess) {
@@ -221,16 +213,13 @@ fn add_standby(cluster: &mut Cluster, gateway: &GatewayDir, leader: usize) -> us
     let at = standby::add(cluster, leader, number, true).expect("a standby");
     let authorized = gateway.authorize(&cluster.nodes[at].directory);
     authorized.expect("a copy of the key");
-    wait_until("a connection to the standby", || {
-        gateway.counter(CounterId::GatewayNodesConnected) == number as u64
-    });
+    wait_until("a connection to the standby", || gateway.counter(CounterId::GatewayNodesConnected) == number as u64);
     at
 }
 
 /// Runs `fault`, and waits until the gateway has resumed its client. Returns the index of the node that it follows then.
 fn resumed_after(gateway: &GatewayDir, fault: impl FnOnce()) -> usize {
-    let counters =
-        || [CounterId::GatewayTerm, CounterId::GatewayResumes].map(|id| gateway.counter(id));
+    let counters = || [CounterId::GatewayTerm, CounterId::GatewayResumes].map(|id| gateway.counter(id));
     gateway.await_leader().expect("a leader");
     let [term, resumes] = counters();
     fault();
@@ -246,12 +235,9 @@ fn resumed_after(gateway: &GatewayDir, fault: impl FnOnce()) -> usize {
 #[test]
 fn a_client_stays_connected_through_a_kill_a_freeze_a_transfer_and_a_site_switch() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut cluster, gateway, _process, mut client) =
-        cluster_with_client(temporary.path(), NODES, &plan());
+    let (mut cluster, gateway, _process, mut client) = cluster_with_client(temporary.path(), NODES, &plan());
     let await_all = || {
-        wait_until("all voters", || {
-            gateway.counter(CounterId::GatewayNodesConnected) == NODES as u64
-        });
+        wait_until("all voters", || gateway.counter(CounterId::GatewayNodesConnected) == NODES as u64);
     };
     client.through(|| {
         let old = leader(&cluster);
@@ -291,8 +277,7 @@ fn a_client_stays_connected_through_a_kill_a_freeze_a_transfer_and_a_site_switch
 #[test]
 fn clients_stay_connected_through_rolls_and_leader_kills() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut cluster, gateway, process, mut idle) =
-        cluster_with_client(temporary.path(), NODES, &continuous(plan()));
+    let (mut cluster, gateway, process, mut idle) = cluster_with_client(temporary.path(), NODES, &continuous(plan()));
     let mut busy = Plain::of_session(&gateway, &cluster.nodes[0].directory, 2);
     // Orders that outlast a roll, so that the responses to a round do not depend on its time.
     busy.raw.message(&cancel(busy.sent));
@@ -346,20 +331,14 @@ fn a_client_stays_connected_while_a_single_node_restarts() {
     }
 
     let second = gateway.spawn(Command::new(binary())).expect("a process");
-    assert_exit(
-        &second.ended(TIMEOUT).expect("an exit"),
-        22,
-        &["already running"],
-    );
+    assert_exit(&second.ended(TIMEOUT).expect("an exit"), 22, &["already running"]);
     client.trade();
 
     // A gateway that stops has lost its clients, so their orders do not wait for the grace period.
     let ended = process.stop().expect("an exit");
     assert_eq!(ended.code(), Some(0), "{}", ended.log);
     assert!(client.debug_text().contains("gateway"));
-    wait_until("cancel-on-disconnect", || {
-        fixture.counter(CounterId::OpenOrders) == 0
-    });
+    wait_until("cancel-on-disconnect", || fixture.counter(CounterId::OpenOrders) == 0);
 }
 
 #[test]
@@ -371,9 +350,7 @@ fn an_outage_beyond_the_grace_period_disconnects_with_a_reason() {
     node.kill().expect("an exit");
     let text = client.debug_text();
     assert!(text.contains("grace"), "{text}");
-    wait_until("the metric", || {
-        gateway.counter(CounterId::GatewayDropped) == 1
-    });
+    wait_until("the metric", || gateway.counter(CounterId::GatewayDropped) == 1);
 }
 
 #[test]
@@ -384,23 +361,16 @@ fn a_frozen_gateway_neither_displaces_a_newer_connection_nor_enters_old_orders()
     let node = fixture.start();
     let [mut waiting, mut moving] = [1, 2].map(|it| Plain::of_session(&gateway, venue, it));
     let await_listed = |what: &str, words: &str| {
-        wait_until(words, || {
-            admin::good(venue, &["show", what]).contains(words)
-        });
+        wait_until(words, || admin::good(venue, &["show", what]).contains(words));
     };
     await_listed("status", "2 through a gateway");
     await_listed("sessions", "gateway");
     process.freeze().expect("a signal");
-    wait_until("the node closes the links", || {
-        fixture.counter(CounterId::SessionsLoggedIn) == 0
-    });
+    wait_until("the node closes the links", || fixture.counter(CounterId::SessionsLoggedIn) == 0);
     await_listed("sessions", "resumable");
     waiting.send_round();
     moving.raw.message(&bid(moving.sent + 1));
-    let mut direct = Plain {
-        raw: Raw::logged_in(node.address, venue, 2, 0),
-        ..moving
-    };
+    let mut direct = Plain { raw: Raw::logged_in(node.address, venue, 2, 0), ..moving };
     thread::sleep(STALE);
     process.thaw().expect("a signal");
 
@@ -441,8 +411,7 @@ fn a_crash_of_a_gateway_disconnects_only_its_own_clients() {
 #[test]
 fn a_forced_promotion_disconnects_with_its_reason() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut cluster, gateway, _process, mut client) =
-        cluster_with_client(temporary.path(), 1, &plan());
+    let (mut cluster, gateway, _process, mut client) = cluster_with_client(temporary.path(), 1, &plan());
     let mut at = 0;
     client.through(|| at = add_standby(&mut cluster, &gateway, 0));
     standby::await_caught_up(&cluster, 0, at).expect("equal logs");
@@ -450,15 +419,10 @@ fn a_forced_promotion_disconnects_with_its_reason() {
     let mut operator = standby::operator(&cluster, at).expect("the admin socket");
     wait_until("the promotion", || {
         client.raw.try_send(&CLIENT_HEARTBEAT);
-        standby::promote(&mut operator)
-            .expect("a response")
-            .is_some()
+        standby::promote(&mut operator).expect("a response").is_some()
     });
     let text = client.debug_text();
-    assert!(
-        text.contains(ResumeRefusal::TimelineChanged.text()),
-        "{text}"
-    );
+    assert!(text.contains(ResumeRefusal::TimelineChanged.text()), "{text}");
     let venue = &cluster.nodes[at].directory;
     Plain::of_session(&gateway, venue, 2).trade();
 }

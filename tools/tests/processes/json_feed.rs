@@ -19,10 +19,7 @@ use std::process::Command;
 use tungstenite::{Message, WebSocket};
 
 fn with_feed() -> VenueOptions {
-    VenueOptions {
-        feed: Some(String::new()),
-        ..plan()
-    }
+    VenueOptions { feed: Some(String::new()), ..plan() }
 }
 
 /// The process, and one subscriber of AAPL's book and trades.
@@ -37,28 +34,14 @@ impl Gateway {
     fn start(upstream: &[SocketAddr]) -> Self {
         let upstream: Vec<_> = upstream.iter().map(ToString::to_string).collect();
         let mut command = Command::new(binary());
-        command.args([
-            "feed",
-            "--listen",
-            "127.0.0.1:0",
-            "--upstream",
-            &upstream.join(","),
-        ]);
+        command.args(["feed", "--listen", "127.0.0.1:0", "--upstream", &upstream.join(",")]);
         let mut process = command.start().expect("the binary runs");
         let address = process.wait_for_line("listening on ").expect("an address");
         wait_until("the feed is ready", || is_ready(&address));
-        let (mut socket, _) =
-            tungstenite::client("ws://test/", connect(&address)).expect("a WebSocket");
+        let (mut socket, _) = tungstenite::client("ws://test/", connect(&address)).expect("a WebSocket");
         let request = json!({"type": "subscribe", "product_ids": ["AAPL-XXX"], "channels": ["level2", "matches"]});
-        socket
-            .send(Message::text(request.to_string()))
-            .expect("a request");
-        let mut gateway = Self {
-            process,
-            address,
-            socket,
-            sequences: BTreeMap::new(),
-        };
+        socket.send(Message::text(request.to_string())).expect("a request");
+        let mut gateway = Self { process, address, socket, sequences: BTreeMap::new() };
         gateway.expect("subscriptions");
         gateway.expect("snapshot");
         gateway
@@ -76,10 +59,7 @@ impl Gateway {
         assert_eq!(message["type"], kind, "{message}");
         if let Some(sequence) = message["sequence"].as_u64() {
             let previous = self.sequences.insert(kind == "match", sequence);
-            assert!(
-                kind == "snapshot" || previous.is_none_or(|it| sequence == it + 1),
-                "{message}"
-            );
+            assert!(kind == "snapshot" || previous.is_none_or(|it| sequence == it + 1), "{message}");
         }
         message
     }
@@ -89,40 +69,21 @@ impl Gateway {
         let before = jiff::Timestamp::now();
         let mut buyer = Raw::logged_in(venue, directory, 1, 0);
         buyer.message(&order(user_ref, Side::Buy, 10_000));
-        assert_eq!(
-            self.expect("l2update")["changes"],
-            json!([["buy", "1.0000", "100"]])
-        );
+        assert_eq!(self.expect("l2update")["changes"], json!([["buy", "1.0000", "100"]]));
         let mut seller = Raw::logged_in(venue, directory, 2, 0);
         seller.message(&order(user_ref, Side::Sell, 10_000));
         let trade = self.expect("match");
-        assert_eq!(
-            [&trade["side"], &trade["price"], &trade["size"]],
-            ["buy", "1.0000", "100"]
-        );
-        assert_eq!(
-            self.expect("l2update")["changes"],
-            json!([["buy", "1.0000", "0"]])
-        );
-        let time: jiff::Timestamp = trade["time"]
-            .as_str()
-            .expect("a time")
-            .parse()
-            .expect("RFC 3339");
+        assert_eq!([&trade["side"], &trade["price"], &trade["size"]], ["buy", "1.0000", "100"]);
+        assert_eq!(self.expect("l2update")["changes"], json!([["buy", "1.0000", "0"]]));
+        let time: jiff::Timestamp = trade["time"].as_str().expect("a time").parse().expect("RFC 3339");
         let slack = jiff::SignedDuration::from_secs(60);
-        assert!(
-            (before - slack..jiff::Timestamp::now() + slack).contains(&time),
-            "{trade}"
-        );
+        assert!((before - slack..jiff::Timestamp::now() + slack).contains(&time), "{trade}");
     }
 
     fn stop(mut self) {
         signals::terminate(self.process.id()).expect("a signal");
         let frame = self.socket.read().expect("a frame");
-        assert!(
-            matches!(&frame, Message::Close(Some(it)) if u16::from(it.code) == 1001),
-            "{frame:?}"
-        );
+        assert!(matches!(&frame, Message::Close(Some(it)) if u16::from(it.code) == 1001), "{frame:?}");
         let output = self.process.finish().expect("an exit");
         assert!(output.status.success(), "{output:?}");
     }
@@ -136,9 +97,7 @@ fn connect(address: &str) -> TcpStream {
 
 fn is_ready(address: &str) -> bool {
     let (mut stream, mut response) = (connect(address), String::new());
-    stream
-        .write_all(b"GET /ready HTTP/1.0\r\n\r\n")
-        .expect("a request");
+    stream.write_all(b"GET /ready HTTP/1.0\r\n\r\n").expect("a request");
     stream.read_to_string(&mut response).expect("a response");
     response.split(' ').nth(1) == Some("200")
 }
@@ -147,8 +106,7 @@ fn is_ready(address: &str) -> bool {
 fn subscribers_notice_neither_the_death_of_their_upstream_leader_nor_a_roll() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let plan = continuous(with_feed());
-    let mut cluster =
-        Cluster::create(binary(), temporary.path(), NODES, &plan, CLUSTER).expect("three nodes");
+    let mut cluster = Cluster::create(binary(), temporary.path(), NODES, &plan, CLUSTER).expect("three nodes");
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
     let first = leader(&cluster);
     cluster.await_converged(TIMEOUT).expect("equal logs");

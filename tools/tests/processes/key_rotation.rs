@@ -14,24 +14,17 @@ use std::time::Duration;
 /// The shell commands of the section on key rotation.
 fn documented_commands() -> Vec<&'static str> {
     let page = include_str!("../../../docs/how-to/cluster.md");
-    let (_, section) = page
-        .split_once("## Rotate the cluster key")
-        .expect("the section");
+    let (_, section) = page.split_once("## Rotate the cluster key").expect("the section");
     let (section, _) = section.split_once("\n## ").expect("another section");
     let blocks = section.split("```sh").skip(1);
-    blocks
-        .filter_map(|block| block.split("```").next())
-        .collect()
+    blocks.filter_map(|block| block.split("```").next()).collect()
 }
 
 /// Runs `command` in the directory of a node. Returns its output.
 fn shell(directory: &VenueDir, command: &str) -> String {
     let command = command.replace("lockstep ", &format!("{} ", binary().display()));
     let mut shell = Command::new("sh");
-    let output = shell
-        .args(["-ec", &command])
-        .current_dir(&directory.path)
-        .output_in_time();
+    let output = shell.args(["-ec", &command]).current_dir(&directory.path).output_in_time();
     let output = output.expect("a shell");
     assert!(output.status.success(), "{command}: {output:?}");
     String::from_utf8(output.stdout).expect("text")
@@ -47,10 +40,7 @@ fn key_rotates_as_documented_while_clients_trade() {
     let mut cluster = cluster.expect("three nodes");
     let directories: Vec<_> = cluster.nodes.iter().map(|n| n.directory.clone()).collect();
     for (at, directory) in directories.iter().enumerate() {
-        shell(
-            directory,
-            "cp ../cluster.key .; sed -i 's|../cluster.key|cluster.key|' venue.toml",
-        );
+        shell(directory, "cp ../cluster.key .; sed -i 's|../cluster.key|cluster.key|' venue.toml");
         cluster.start(at).expect("a node listens");
     }
     let mut flow = Flow::new(&directories[0], 7).expect("clients");
@@ -77,14 +67,10 @@ fn key_rotates_as_documented_while_clients_trade() {
         let file = |directory: &VenueDir| directory.path.join("cluster.key.new");
         fs::copy(file(leading), file(directory)).expect("a copy");
     }
-    trade_until("all nodes to accept both keys", &|| {
-        shows(&format!("accepts key {new} and"), NODES)
-    });
+    trade_until("all nodes to accept both keys", &|| shows(&format!("accepts key {new} and"), NODES));
     for (at, directory) in directories.iter().enumerate() {
         shell(directory, replace);
-        trade_until("the old key to be gone", &|| {
-            status(leading).members[at].accepted_keys == [new.clone()]
-        });
+        trade_until("the old key to be gone", &|| status(leading).members[at].accepted_keys == [new.clone()]);
     }
     trade_until("the end", &|| shows(&format!("cluster key {new}\n"), 1));
     flow.settle(TIMEOUT).expect("responses");
@@ -98,7 +84,5 @@ fn key_rotates_as_documented_while_clients_trade() {
     let follower = (leader + 1) % NODES;
     cluster.stop(follower).expect("an exit");
     cluster.start(follower).expect("the node listens");
-    wait_until("its return", || {
-        cluster.nodes[follower].counter(CounterId::PeersConnected) == 2
-    });
+    wait_until("its return", || cluster.nodes[follower].counter(CounterId::PeersConnected) == 2);
 }

@@ -23,11 +23,7 @@ struct Client {
 
 impl Client {
     fn new(directory: &VenueDir, session: u32) -> Self {
-        Self {
-            login: login_packet(&directory.login(session, 0).expect("login")),
-            attempt: None,
-            is_logged_in: false,
-        }
+        Self { login: login_packet(&directory.login(session, 0).expect("login")), attempt: None, is_logged_in: false }
     }
 
     fn step(&mut self, address: SocketAddr, timeout: Duration) {
@@ -52,12 +48,7 @@ impl Client {
 }
 
 /// Logs all clients in and keeps them connected. Returns how long it took.
-fn all_log_in(
-    venue: &VenueProcess,
-    clients: &mut [Client],
-    timeout: Duration,
-    at_most: Duration,
-) -> Duration {
+fn all_log_in(venue: &VenueProcess, clients: &mut [Client], timeout: Duration, at_most: Duration) -> Duration {
     let begun = Instant::now();
     loop {
         let mut missing = 0;
@@ -68,11 +59,7 @@ fn all_log_in(
         if missing == 0 {
             return begun.elapsed();
         }
-        assert!(
-            begun.elapsed() < at_most,
-            "{missing} of {} are not logged in after {at_most:?}",
-            clients.len()
-        );
+        assert!(begun.elapsed() < at_most, "{missing} of {} are not logged in after {at_most:?}", clients.len());
         std::thread::sleep(Duration::from_millis(1));
     }
 }
@@ -84,35 +71,15 @@ fn all_log_in(
 fn a_login_storm_ends_and_a_restart_needs_no_new_hashes() {
     let is_real = from_environment("LOCKSTEP_REAL_HASHES", 0) != 0;
     let count = from_environment("LOCKSTEP_CLIENTS", 150) as u32;
-    let hash_cost = if is_real {
-        HashCost::DEFAULT
-    } else {
-        HashCost {
-            memory_kib: 6 * 1024,
-            passes: 3,
-        }
-    };
+    let hash_cost = if is_real { HashCost::DEFAULT } else { HashCost { memory_kib: 6 * 1024, passes: 3 } };
     let begun = Instant::now();
     hash_password(&Password::new("secret").expect("password"), hash_cost).expect("hash");
     let one_hash = begun.elapsed();
     // The time to check a few passwords.
-    let timeout = if is_real {
-        Duration::from_secs(3)
-    } else {
-        30 * one_hash
-    };
+    let timeout = if is_real { Duration::from_secs(3) } else { 30 * one_hash };
     let network = format!("peer_timeout = \"1h\"\nconnections_max = {}", count + 24);
-    let (fixture, venue) = Fixture::serving(VenueOptions {
-        sessions: count,
-        hash_cost,
-        network,
-        ..plan()
-    });
-    let clients = || -> Vec<_> {
-        (1..=count)
-            .map(|s| Client::new(&fixture.directory, s))
-            .collect()
-    };
+    let (fixture, venue) = Fixture::serving(VenueOptions { sessions: count, hash_cost, network, ..plan() });
+    let clients = || -> Vec<_> { (1..=count).map(|s| Client::new(&fixture.directory, s)).collect() };
     let mut first = clients();
     let at_most = TIMEOUT + 4 * count * one_hash;
     let took = all_log_in(&venue, &mut first, timeout, at_most);

@@ -18,50 +18,17 @@ fn rejected_logins_get_reason_code_and_are_closed() {
     let mut blank_number = login_packet(&good);
     blank_number[29..].fill(b' ');
     let cases = [
-        (
-            "L1 wrong password",
-            login_packet(&other("T1", "wrong")),
-            b'A',
-        ),
-        (
-            "L1 unknown user",
-            login_packet(&other("NOBODY", &directory.password)),
-            b'A',
-        ),
-        (
-            "L2 wrong session",
-            login_packet(&Login {
-                session: *b"YESTERDAY ",
-                ..good
-            }),
-            b'S',
-        ),
-        (
-            "L3 number above the next",
-            login_packet(&Login {
-                number: 1_000,
-                ..good
-            }),
-            b'S',
-        ),
-        (
-            "L3 the largest number",
-            login_packet(&Login {
-                number: u64::MAX,
-                ..good
-            }),
-            b'S',
-        ),
+        ("L1 wrong password", login_packet(&other("T1", "wrong")), b'A'),
+        ("L1 unknown user", login_packet(&other("NOBODY", &directory.password)), b'A'),
+        ("L2 wrong session", login_packet(&Login { session: *b"YESTERDAY ", ..good }), b'S'),
+        ("L3 number above the next", login_packet(&Login { number: 1_000, ..good }), b'S'),
+        ("L3 the largest number", login_packet(&Login { number: u64::MAX, ..good }), b'S'),
         ("L4 no number", blank_number, b'S'),
     ];
     for (what, packet, letter) in cases {
         let mut client = Raw::connect(venue.address);
         client.send(&packet);
-        assert_eq!(
-            client.receive_until_closed(),
-            [Packet::Rejected(letter)],
-            "{what}"
-        );
+        assert_eq!(client.receive_until_closed(), [Packet::Rejected(letter)], "{what}");
         witness.is_served();
     }
     assert!(fixture.counter(CounterId::LoginsRejected) >= 6);
@@ -83,9 +50,7 @@ fn data_before_login_and_a_second_login_close() {
     client.log_out();
     assert_eq!(client.receive_until_closed(), [], "P10");
     let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 0);
-    client.send(&login_packet(
-        &fixture.directory.login(1, 0).expect("login"),
-    ));
+    client.send(&login_packet(&fixture.directory.login(1, 0).expect("login")));
     assert_eq!(client.receive_until_closed(), [], "P9");
     witness.is_served();
     // The order that was sent before the login was not accepted.
@@ -107,10 +72,7 @@ fn newest_login_replaces_older_connection() {
     assert_eq!(older.receive_until_closed(), [Packet::EndOfSession]);
     newer.message(&bid(2));
     let (number, _) = newer.receive_for(b'A', 2);
-    assert_eq!(
-        number, next,
-        "numbering continues from the older connection"
-    );
+    assert_eq!(number, next, "numbering continues from the older connection");
     stop_cleanly(venue);
 }
 
@@ -125,8 +87,7 @@ fn orders_before_half_close_are_sequenced() {
     client.shut_down_sending();
     // C8: the client gets all responses before the connection is closed.
     let packets = client.receive_until_closed();
-    let is_response =
-        |packet: &&Packet| matches!(packet, Packet::Message(_, payload) if payload[0] == b'A');
+    let is_response = |packet: &&Packet| matches!(packet, Packet::Message(_, payload) if payload[0] == b'A');
     assert_eq!(packets.iter().filter(is_response).count(), 50);
     witness.is_served();
     // The same responses are in its stream, each exactly once.
@@ -149,9 +110,7 @@ fn session_and_stream_survive_connection_resets() {
         // In every second round, the response is unread when the socket is closed, so the kernel
         // resets the connection.
         if round % 2 == 0 {
-            wait_until("the response is sent", || {
-                fixture.counter(CounterId::AppliedSequence) > u64::from(round)
-            });
+            wait_until("the response is sent", || fixture.counter(CounterId::AppliedSequence) > u64::from(round));
         }
         drop(client);
     }
@@ -213,16 +172,11 @@ fn idle_session_gets_heartbeats_and_silent_peer_times_out() {
 /// Returns a `[day]` section that closes the day in `seconds`, in a time zone where midnight does
 /// not intervene.
 fn closing_in(seconds: u64) -> String {
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .expect("after 1970");
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
     let second_of_day = since.as_secs() % 86_400;
     let is_late = second_of_day + seconds + 60 >= 86_400;
-    let (zone, at) = if is_late {
-        ("Etc/GMT+12", second_of_day + seconds - 43_200)
-    } else {
-        ("UTC", second_of_day + seconds)
-    };
+    let (zone, at) =
+        if is_late { ("Etc/GMT+12", second_of_day + seconds - 43_200) } else { ("UTC", second_of_day + seconds) };
     let (hour, minute, second) = (at / 3600, at / 60 % 60, at % 60);
     format!("\n[day]\ntime_zone = \"{zone}\"\nclose_at = \"{hour:02}:{minute:02}:{second:02}\"\n")
 }
@@ -262,22 +216,14 @@ fn the_close_expires_day_orders_on_every_stream_and_ends_the_session() {
         })
         .collect();
     let expired = (b'C', b'E');
-    assert_eq!(
-        letters,
-        [expired, expired, expired, (b'S', b'E'), (b'Z', 0)],
-        "C11"
-    );
+    assert_eq!(letters, [expired, expired, expired, (b'S', b'E'), (b'Z', 0)], "C11");
     let packets = idle.receive_until_closed();
-    assert!(
-        matches!(&packets[..], [.., Packet::Message(_, m), Packet::EndOfSession] if m[..1] == *b"S")
-    );
+    assert!(matches!(&packets[..], [.., Packet::Message(_, m), Packet::EndOfSession] if m[..1] == *b"S"));
     // L5: no client can log in until the next day opens, also after a restart.
     stop_cleanly(venue);
     let venue = fixture.start();
     let mut late = Raw::connect(venue.address);
-    late.send(&login_packet(
-        &fixture.directory.login(1, 1).expect("login"),
-    ));
+    late.send(&login_packet(&fixture.directory.login(1, 1).expect("login")));
     assert_eq!(late.receive_until_closed(), [Packet::Rejected(b'S')], "L5");
     stop_cleanly(venue);
 }
@@ -292,29 +238,18 @@ fn clean_shutdown_responds_to_all_requests_without_end_of_session() {
     for user_ref in 2..=30 {
         client.message(&bid(user_ref));
     }
-    wait_until("all thirty orders are received", || {
-        fixture.counter(CounterId::MessagesIn) >= 30
-    });
+    wait_until("all thirty orders are received", || fixture.counter(CounterId::MessagesIn) >= 30);
     let ended = stop_cleanly(venue);
     let packets = client.receive_until_closed();
-    let accepted = packets
-        .iter()
-        .filter(|s| matches!(s, Packet::Message(_, m) if m[0] == b'A'))
-        .count();
+    let accepted = packets.iter().filter(|s| matches!(s, Packet::Message(_, m) if m[0] == b'A')).count();
     assert_eq!(accepted, 29, "C12: {packets:?}");
-    assert!(
-        !packets.contains(&Packet::EndOfSession),
-        "the trading session is not over"
-    );
+    assert!(!packets.contains(&Packet::EndOfSession), "the trading session is not over");
     // The next run finds a clean stop, needs no repair, and still has the stream.
     let (_, sequence) = ended.state().expect("a state");
     let venue = fixture.start();
     let recovered = venue.lines().join("\n");
     assert!(!recovered.contains("cut"), "{recovered}");
-    assert!(
-        recovered.contains(&format!("recovered {sequence} records")),
-        "{recovered}"
-    );
+    assert!(recovered.contains(&format!("recovered {sequence} records")), "{recovered}");
     let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, next);
     assert_eq!(client.receive().0, next);
     stop_cleanly(venue);

@@ -28,11 +28,7 @@ impl Customer {
             self.orders.poll(&mut |_, _| {}).expect("valid responses");
             self.feed.poll_book(&mut self.book).expect("a valid feed");
             let side = |side| -> Vec<_> {
-                let orders = self
-                    .book
-                    .find("AAPL")
-                    .into_iter()
-                    .flat_map(|it| it.orders(side));
+                let orders = self.book.find("AAPL").into_iter().flat_map(|it| it.orders(side));
                 orders.map(|it| (it.price.0 / CENT, it.quantity)).collect()
             };
             let is_ready = self.orders.are_ready() && self.feed.is_in_sync();
@@ -51,9 +47,8 @@ fn rust_example_follows_the_market_and_keeps_its_position_limit() {
     let (fixture, [maker, customer]) = Fixture::initialized();
     let venue = fixture.start();
     let (orders, feed) = (venue.address, venue.feed().expect("init enables the feed"));
-    let example = std::thread::spawn(move || {
-        example::run(maker, "AAPL", orders, feed).map_err(|error| error.to_string())
-    });
+    let example =
+        std::thread::spawn(move || example::run(maker, "AAPL", orders, feed).map_err(|error| error.to_string()));
     let subscribe = || Subscriber::open(Subscription::tcp(&[feed])).expect("a driver");
     let mut customer = Customer {
         orders: Traders::open(&[orders], customer).expect("a driver"),
@@ -82,10 +77,7 @@ fn rust_example_follows_the_market_and_keeps_its_position_limit() {
     assert_eq!(customer.feed.handler().stats().snapshots, 1);
 
     stop_cleanly(venue);
-    let error = example
-        .join()
-        .expect("no panic")
-        .expect_err("it runs until the end");
+    let error = example.join().expect("no panic").expect_err("it runs until the end");
     assert!(error.starts_with("order session ended"), "{error}");
 }
 
@@ -103,9 +95,7 @@ fn refused_quote_is_repeated_only_after_a_pause() {
             refusals.push(before..Instant::now());
         };
         orders.poll(observe).expect("valid responses");
-        orders
-            .quote(0, off_tick.symbol, &[off_tick])
-            .expect("a ready session");
+        orders.quote(0, off_tick.symbol, &[off_tick]).expect("a ready session");
         refusals.len() == 2
     });
     assert!(refusals[1].end - refusals[0].start > Duration::from_millis(900));

@@ -18,10 +18,7 @@ const NAME_AT: std::ops::Range<usize> = 31..45;
 /// differs.
 fn flip(process: u32, bytes: &[u8]) -> io::Result<u32> {
     let maps = fs::read_to_string(format!("/proc/{process}/maps"))?;
-    let memory = OpenOptions::new()
-        .read(true)
-        .write(true)
-        .open(format!("/proc/{process}/mem"))?;
+    let memory = OpenOptions::new().read(true).write(true).open(format!("/proc/{process}/mem"))?;
     let mut copies = 0;
     for line in maps.lines() {
         // A line is `BEGIN-END PERMISSIONS …`. Shared memory, such as the log buffer, has an `s`.
@@ -58,11 +55,7 @@ fn flip_in(memory: &File, range: std::ops::Range<u64>, bytes: &[u8], copies: &mu
             *copies += u32::from(written.is_ok());
         }
         // A copy may straddle two chunks, so the chunks overlap.
-        at += if at + length as u64 == range.end {
-            length as u64
-        } else {
-            (length - bytes.len() + 1) as u64
-        };
+        at += if at + length as u64 == range.end { length as u64 } else { (length - bytes.len() + 1) as u64 };
     }
 }
 
@@ -71,10 +64,7 @@ fn flip_in(memory: &File, range: std::ops::Range<u64>, bytes: &[u8], copies: &mu
 #[test]
 fn bit_flip_stops_node_and_restart_loses_nothing() {
     let snapshots = "[[thread]]\nidle = \"park\"\nagents = [\"snapshot\"]";
-    let (fixture, venue) = Fixture::serving(VenueOptions {
-        more: format!("{LAYOUT}\n{snapshots}\n"),
-        ..plan()
-    });
+    let (fixture, venue) = Fixture::serving(VenueOptions { more: format!("{LAYOUT}\n{snapshots}\n"), ..plan() });
     let directory = &fixture.directory;
     let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     let mut order = bid(1);

@@ -23,22 +23,14 @@ fn sample(directory: &VenueDir) -> Sample {
 fn await_values(directory: &VenueDir, expected: &[(Id, &str, Option<u64>)]) {
     for (id, label, value) in expected {
         wait_until(&format!("{id:?}{{{label}}} = {value:?}"), || {
-            sample(directory)
-                .series(*id, label)
-                .map(|series| series.value)
-                == *value
+            sample(directory).series(*id, label).map(|series| series.value) == *value
         });
     }
 }
 
 fn command(directory: &VenueDir, arguments: &[&str]) -> String {
     let mut command = Command::new(binary());
-    succeed(
-        command
-            .args(arguments)
-            .arg("--config")
-            .arg(directory.config()),
-    )
+    succeed(command.args(arguments).arg("--config").arg(directory.config()))
 }
 
 /// Regression: the counters were a shared mapping of a file in the data directory. Each write-back cost the order thread
@@ -51,10 +43,7 @@ fn nothing_in_the_data_directory_is_mapped_for_writing() {
     let shared = maps.lines().filter(|line| line.contains(" rw-s "));
     let files = Vec::from_iter(shared.filter_map(|line| Some(Path::new(&line[line.find('/')?..]))));
     let resolved = |path: &Path| path.canonicalize().expect("it exists");
-    assert!(
-        files.contains(&&*resolved(&fixture.directory.counters())),
-        "{maps}"
-    );
+    assert!(files.contains(&&*resolved(&fixture.directory.counters())), "{maps}");
     let data = resolved(&fixture.directory.data());
     assert!(!files.iter().any(|file| file.starts_with(&data)), "{maps}");
     stop_cleanly(venue);
@@ -78,24 +67,12 @@ fn the_file_survives_a_second_start_and_a_crash_and_replay_counts_nothing() {
     let first = view(directory);
     assert_exit(&fixture.serve_until_exit(), 12, &["already running"]);
     // Without the journal's lock file, only the lock of the metrics file stops the second start.
-    std::fs::remove_file(
-        directory
-            .journal()
-            .join(lockstep_journal::directory::LOCK_NAME),
-    )
-    .expect("the lock file");
-    assert_exit(
-        &fixture.serve_until_exit(),
-        12,
-        &[".metrics", "nothing was changed"],
-    );
+    std::fs::remove_file(directory.journal().join(lockstep_journal::directory::LOCK_NAME)).expect("the lock file");
+    assert_exit(&fixture.serve_until_exit(), 12, &[".metrics", "nothing was changed"]);
     assert_eq!(view(directory).run_id(), first.run_id());
     for arguments in [&["counters"][..], &["admin", "show", "counters"]] {
         let printed = command(directory, arguments);
-        for name in [
-            r#"role{role="leader"}"#,
-            r#"{stage="total",quantile="0.99"}"#,
-        ] {
+        for name in [r#"role{role="leader"}"#, r#"{stage="total",quantile="0.99"}"#] {
             assert!(printed.contains(name), "{printed}");
         }
     }
@@ -103,10 +80,7 @@ fn the_file_survives_a_second_start_and_a_crash_and_replay_counts_nothing() {
     venue.kill().expect("an exit");
     wait_until("a dead node", || first.health() == Health::Dead);
     let after = run(&["counters", directory.counters().to_str().expect("UTF-8")]);
-    assert!(
-        String::from_utf8_lossy(&after.stderr).contains("last values"),
-        "{after:?}"
-    );
+    assert!(String::from_utf8_lossy(&after.stderr).contains("last values"), "{after:?}");
     assert_eq!(fixture.counter(Id::OrdersAccepted), 1);
     // A clean stop publishes everything that was counted.
     stop_cleanly(fixture.start());
@@ -148,13 +122,7 @@ fn metrics_of_a_cluster_follow_trading_a_lost_follower_and_a_transfer() {
     seller.receive_for(b'E', 1);
     await_values(&leader, &[(Id::SessionsLoggedIn, "", Some(2))]);
     seller.log_out();
-    await_values(
-        &leader,
-        &[
-            (Id::Disconnects, "logged_out", Some(1)),
-            (Id::SessionsLoggedIn, "", Some(1)),
-        ],
-    );
+    await_values(&leader, &[(Id::Disconnects, "logged_out", Some(1)), (Id::SessionsLoggedIn, "", Some(1))]);
     command(&leader, &["feature", "activate", "quantity_max=500"]);
     await_values(
         &leader,
@@ -181,26 +149,10 @@ fn metrics_of_a_cluster_follow_trading_a_lost_follower_and_a_transfer() {
             (Id::Quorum, "", Some(2)),
             (Id::DayOpen, "", Some(1)),
             (Id::CapacityUsed, "positions", Some(1)),
-            (
-                Id::CapacityUsed,
-                "sessions",
-                Some(leader.plan.sessions.into()),
-            ),
-            (
-                Id::CapacityUsed,
-                "instruments",
-                Some(leader.plan.symbols.len() as u64),
-            ),
-            (
-                Id::CapacityLimit,
-                "open_orders",
-                Some(leader.plan.open_orders_max.into()),
-            ),
-            (
-                Id::QueueSize,
-                "log_buffer",
-                Some(leader.plan.log_buffer_bytes),
-            ),
+            (Id::CapacityUsed, "sessions", Some(leader.plan.sessions.into())),
+            (Id::CapacityUsed, "instruments", Some(leader.plan.symbols.len() as u64)),
+            (Id::CapacityLimit, "open_orders", Some(leader.plan.open_orders_max.into())),
+            (Id::QueueSize, "log_buffer", Some(leader.plan.log_buffer_bytes)),
             (Id::VotersHealthy, "", None),
         ],
     );
@@ -212,17 +164,12 @@ fn metrics_of_a_cluster_follow_trading_a_lost_follower_and_a_transfer() {
     command(&leader, &["feature", "activate", "quantity_max=400"]);
     await_values(&leader, &[(Id::VotersHealthy, "", Some(2))]);
     wait_until("the lost node to lag", || {
-        let lag = sample(&leader)
-            .series(Id::ReplicationLag, &lost_id.to_string())
-            .cloned();
+        let lag = sample(&leader).series(Id::ReplicationLag, &lost_id.to_string()).cloned();
         lag.is_some_and(|lag| lag.value > 0)
     });
 
     command(&leader, &["cluster", "transfer", &next_id.to_string()]);
-    await_values(
-        &follower,
-        &[(Id::Role, "leader", Some(1)), (Id::Serving, "", Some(1))],
-    );
+    await_values(&follower, &[(Id::Role, "leader", Some(1)), (Id::Serving, "", Some(1))]);
     let after = sample(&follower);
     assert!(after.value(Id::Term) > before.value(Id::Term));
     assert!(after.value(Id::LeaderChanges) > before.value(Id::LeaderChanges));
@@ -238,8 +185,6 @@ fn metrics_of_a_cluster_follow_trading_a_lost_follower_and_a_transfer() {
     );
     wait_until("the warning in the ring", || {
         let warnings = sample(&leader).warnings;
-        warnings
-            .iter()
-            .any(|it| it.text.contains("no longer leader"))
+        warnings.iter().any(|it| it.text.contains("no longer leader"))
     });
 }

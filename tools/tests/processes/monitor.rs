@@ -69,11 +69,7 @@ impl Monitor {
         stream.write_all(request.as_bytes()).expect("a request");
         stream.read_to_string(&mut text).expect("a response");
         let (head, body) = text.split_once("\r\n\r\n").expect("a header");
-        Response {
-            status: head[9..12].parse().expect("a status"),
-            head: head.to_owned(),
-            body: body.to_owned(),
-        }
+        Response { status: head[9..12].parse().expect("a status"), head: head.to_owned(), body: body.to_owned() }
     }
 
     /// Tries to open the WebSocket. Returns the status and the connection.
@@ -139,13 +135,9 @@ impl Monitor {
     }
 
     fn subscribe(&self) -> WebSocket<TcpStream> {
-        let (mut socket, _) =
-            tungstenite::client("ws://localhost/feed/", self.connect()).expect("a WebSocket");
-        let request =
-            json!({"type": "subscribe", "product_ids": ["AAPL-XXX"], "channels": ["matches"]});
-        socket
-            .send(Message::text(request.to_string()))
-            .expect("a request");
+        let (mut socket, _) = tungstenite::client("ws://localhost/feed/", self.connect()).expect("a WebSocket");
+        let request = json!({"type": "subscribe", "product_ids": ["AAPL-XXX"], "channels": ["matches"]});
+        socket.send(Message::text(request.to_string())).expect("a request");
         await_message(&mut socket, "subscriptions");
         socket
     }
@@ -159,19 +151,11 @@ impl Monitor {
 
 fn await_message(socket: &mut WebSocket<TcpStream>, kind: &str) {
     let wanted = format!("\"type\":\"{kind}\"");
-    while !socket
-        .read()
-        .expect("a message")
-        .to_string()
-        .contains(&wanted)
-    {}
+    while !socket.read().expect("a message").to_string().contains(&wanted) {}
 }
 
 fn with_feed() -> VenueOptions {
-    VenueOptions {
-        feed: Some(String::new()),
-        ..plan()
-    }
+    VenueOptions { feed: Some(String::new()), ..plan() }
 }
 
 #[test]
@@ -184,18 +168,15 @@ fn monitor_follows_a_node_that_is_absent_frozen_killed_and_restarted() {
     let venue = fixture.start();
     monitor.expect("running", true);
     wait_until("a leader", || monitor.get("/leader").status == 200);
-    let state = monitor.await_state("the feed", |it| {
-        it["feed"] == "live" && it["cluster"]["stale"] == false
-    });
+    let state = monitor.await_state("the feed", |it| it["feed"] == "live" && it["cluster"]["stale"] == false);
     assert_eq!(state["cluster"]["data"], Value::Null);
 
     venue.freeze().expect("a signal");
     let samples = monitor.expect("frozen", false);
     assert_eq!(samples[..2], dead);
     assert!(matches!(&samples[2..], [age] if age.starts_with("lockstep_heartbeat_age_seconds ")));
-    let state = monitor.await_state("stale data", |it| {
-        it["node"]["data"]["state"] == "frozen" && it["status"]["stale"] == true
-    });
+    let state = monitor
+        .await_state("stale data", |it| it["node"]["data"]["state"] == "frozen" && it["status"]["stale"] == true);
     assert_eq!(state["status"]["data"]["pid"], venue.id());
     assert_eq!(state["node"]["data"]["findings"][0]["side"], "venue");
     monitor.await_marker("down");
@@ -206,20 +187,14 @@ fn monitor_follows_a_node_that_is_absent_frozen_killed_and_restarted() {
     let venue = fixture.start();
     monitor.expect("running", true);
     monitor.await_marker("restart");
-    monitor.await_state("the new process", |it| {
-        it["status"]["data"]["pid"] == venue.id() && it["feed"] == "live"
-    });
+    monitor.await_state("the new process", |it| it["status"]["data"]["pid"] == venue.id() && it["feed"] == "live");
     let (mut client, mut user_ref) = (Raw::logged_in(venue.address, &fixture.directory, 1, 0), 0);
     wait_until("a latency sample", || {
         user_ref += 1;
         client.message(&bid(user_ref));
         client.receive_for(b'A', user_ref);
         let history = monitor.json("/api/history");
-        let has_sample = |column: &Value| {
-            column
-                .as_array()
-                .is_some_and(|it| it.iter().any(|it| it.as_u64() > Some(0)))
-        };
+        let has_sample = |column: &Value| column.as_array().is_some_and(|it| it.iter().any(|it| it.as_u64() > Some(0)));
         has_sample(&history["latency"]["total"]["p99"]) && has_sample(&history["rates"]["orders"])
     });
     monitor.stop();
@@ -242,19 +217,14 @@ fn a_gateway_is_ready_while_a_leader_accepts_its_key() {
     };
     await_ready(503, "dead");
     let process = gateway.start(binary()).expect("the gateway listens");
-    wait_until("a refusal", || {
-        gateway.counter(CounterId::GatewayNodeErrors) > 0
-    });
+    wait_until("a refusal", || gateway.counter(CounterId::GatewayNodeErrors) > 0);
     await_ready(503, "no_leader");
     wait_until("a warning", || process.log_tail().contains("key"));
 
     let copy = gateway.authorize(&fixture.directory).expect("the key");
     await_ready(200, "running");
     let metrics = monitor.get("/metrics").body;
-    assert!(
-        metrics.contains("\nlockstep_gateway_nodes 1\n"),
-        "{metrics}"
-    );
+    assert!(metrics.contains("\nlockstep_gateway_nodes 1\n"), "{metrics}");
     assert!(!metrics.contains("lockstep_has_leader"), "{metrics}");
     let config = gateway.config().display().to_string();
     let counters = run(&["counters", "--json", "--config", &config]).stdout;
@@ -272,8 +242,7 @@ fn starting_node_is_up_but_not_ready() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     // A joining node waits for its peers, and none of them runs.
     let join = format!("join = \"{}\"", "1".repeat(64));
-    let cluster = Cluster::create(binary(), temporary.path(), NODES, &with_feed(), &join)
-        .expect("three nodes");
+    let cluster = Cluster::create(binary(), temporary.path(), NODES, &with_feed(), &join).expect("three nodes");
     let directory = &cluster.nodes[0].directory;
     let _node = VenueProcess::spawn(binary(), directory, &[]).expect("a process");
     let samples = Monitor::beside(directory).expect("state_sync", true);
@@ -290,20 +259,14 @@ fn starting_node_is_up_but_not_ready() {
 #[test]
 fn leader_check_follows_a_failover() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let mut cluster =
-        Cluster::create(binary(), temporary.path(), NODES, &plan(), CLUSTER).expect("three nodes");
-    let monitors = cluster
-        .nodes
-        .iter()
-        .map(|it| Monitor::beside(&it.directory));
+    let mut cluster = Cluster::create(binary(), temporary.path(), NODES, &plan(), CLUSTER).expect("three nodes");
+    let monitors = cluster.nodes.iter().map(|it| Monitor::beside(&it.directory));
     let monitors: Vec<_> = monitors.collect();
     let await_leader = |cluster: &Cluster| {
         let mut at = 0;
         wait_until("only the leader passes", || {
             at = leader(cluster);
-            (0..NODES)
-                .filter(|it| monitors[*it].get("/leader").status == 200)
-                .eq([at])
+            (0..NODES).filter(|it| monitors[*it].get("/leader").status == 200).eq([at])
         });
         at
     };
@@ -331,10 +294,7 @@ fn client_text_and_password_hashes_reach_no_response() {
     client.send(&login);
     assert!(matches!(client.next_packet(), Packet::Rejected(_)));
     let mut hostile = bid(1);
-    let symbol = hostile
-        .windows(4)
-        .position(|it| it == b"AAPL")
-        .expect("a symbol");
+    let symbol = hostile.windows(4).position(|it| it == b"AAPL").expect("a symbol");
     hostile[symbol..symbol + 8].copy_from_slice(b"<q>\"}\\=,");
     let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 0);
     client.message(&hostile);
@@ -344,9 +304,7 @@ fn client_text_and_password_hashes_reach_no_response() {
         let node = &it["node"]["data"];
         let reasons = node["families"]["orders_rejected_total"].as_object();
         let is_rejected = reasons.is_some_and(|it| it.values().any(|count| count == 1.0));
-        is_rejected
-            && node["values"]["logins_rejected_total"] == 1.0
-            && it["sessions"]["data"].is_object()
+        is_rejected && node["values"]["logins_rejected_total"] == 1.0 && it["sessions"]["data"].is_object()
     });
     assert_eq!(state["sessions"]["data"]["rows"][0]["user"], "T1");
     assert!(!monitor.get("/metrics").body.contains("<q>"));
@@ -362,17 +320,8 @@ fn client_text_and_password_hashes_reach_no_response() {
 fn foreign_requests_are_refused_and_held_connections_block_no_scrape() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let [metrics, token] = ["metrics", "token"].map(|name| temporary.path().join(name));
-    let output = run(&[
-        "monitor",
-        "--listen",
-        "0.0.0.0:0",
-        "--metrics",
-        "/nonexistent",
-    ]);
-    assert!(
-        String::from_utf8_lossy(&output.stderr).contains("requires a token"),
-        "{output:?}"
-    );
+    let output = run(&["monitor", "--listen", "0.0.0.0:0", "--metrics", "/nonexistent"]);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("requires a token"), "{output:?}");
     std::fs::write(&metrics, "not a metrics file").expect("a file");
     std::fs::write(&token, "0123456789abcdef\n").expect("a file");
     std::fs::set_permissions(&token, PermissionsExt::from_mode(0o600)).expect("a mode");
@@ -395,15 +344,9 @@ fn foreign_requests_are_refused_and_held_connections_block_no_scrape() {
     ] {
         let response = monitor.request(line, headers);
         assert_eq!(response.status, status, "{line} {headers}");
-        assert!(
-            response.head.contains("default-src 'none'") && !response.head.contains("allow-origin")
-        );
+        assert!(response.head.contains("default-src 'none'") && !response.head.contains("allow-origin"));
     }
-    for (headers, status) in [
-        (&*rebound, 403),
-        (&foreign, 403),
-        ("Host: localhost\r\n", 401),
-    ] {
+    for (headers, status) in [(&*rebound, 403), (&foreign, 403), ("Host: localhost\r\n", 401)] {
         assert_eq!(monitor.upgrade(headers).0, status, "{headers}");
     }
 
@@ -413,12 +356,7 @@ fn foreign_requests_are_refused_and_held_connections_block_no_scrape() {
     assert_eq!(monitor.upgrade(&same_origin).0, 503);
     // Together with the WebSockets, these exceed the limit of 256.
     let _held: Vec<_> = (0..200).map(|_| monitor.connect()).collect();
-    assert!(
-        monitor
-            .request("GET /metrics", own)
-            .body
-            .contains("lockstep_up 0")
-    );
+    assert!(monitor.request("GET /metrics", own).body.contains("lockstep_up 0"));
 }
 
 /// Forwards a Unix socket, and counts its connections and requests.
@@ -432,8 +370,7 @@ fn counting_proxy(path: &Path, node: PathBuf) -> Arc<[AtomicU64; 2]> {
                 return;
             };
             counts[0].fetch_add(1, Ordering::Relaxed);
-            let [mut from, mut to] =
-                [&node, &client].map(|it| it.try_clone().expect("a descriptor"));
+            let [mut from, mut to] = [&node, &client].map(|it| it.try_clone().expect("a descriptor"));
             thread::spawn(move || std::io::copy(&mut from, &mut to));
             let counts = Arc::clone(&counts);
             thread::spawn(move || {
@@ -460,9 +397,7 @@ fn ten_consoles_cause_no_more_work_in_the_node_than_one() {
     let count = |at: usize| counts[at].load(Ordering::Relaxed);
     let monitor = Monitor::start(&[("--metrics", &directory.counters()), ("--socket", &socket)]);
     monitor.expect("running", true);
-    wait_until("two samples", || {
-        monitor.json("/api/history")["time_ms"][1].is_u64()
-    });
+    wait_until("two samples", || monitor.json("/api/history")["time_ms"][1].is_u64());
     assert_eq!(count(0), 0, "only a console needs the admin socket");
 
     monitor.await_state("the feed", |it| it["feed"] == "live");
@@ -472,26 +407,19 @@ fn ten_consoles_cause_no_more_work_in_the_node_than_one() {
     consoles.extend((1..10).map(|_| monitor.subscribe()));
     let (began, before) = (Instant::now(), count(1));
     wait_until("three rounds", || {
-        consoles
-            .iter()
-            .for_each(|_| drop(monitor.json("/api/state")));
+        consoles.iter().for_each(|_| drop(monitor.json("/api/state")));
         count(1) >= before + 9
     });
     // One console causes a round of at most four requests a second, however fast the host is.
     let (requests, rounds_max) = (count(1) - before, began.elapsed().as_secs() + 2);
-    assert!(
-        requests <= 4 * rounds_max,
-        "{requests} requests in {rounds_max} rounds"
-    );
+    assert!(requests <= 4 * rounds_max, "{requests} requests in {rounds_max} rounds");
 
     for (session, side) in [(1, Side::Buy), (2, Side::Sell)] {
         let mut client = Raw::logged_in(venue.address, directory, session, 0);
         client.message(&order(1, side, 10_000));
         client.receive_for(b'A', 1);
     }
-    consoles
-        .iter_mut()
-        .for_each(|it| await_message(it, "match"));
+    consoles.iter_mut().for_each(|it| await_message(it, "match"));
     wait_until("still one feed connection", || feed_connections() == 1);
     stop_cleanly(venue);
 }

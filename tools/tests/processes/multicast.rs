@@ -12,12 +12,7 @@ use std::time::Duration;
 const GROUP: &str = "239.1.1.1:9110";
 
 fn multicast_from(interface: &str) -> VenueOptions {
-    VenueOptions {
-        feed: Some(format!(
-            "multicast = \"{GROUP}\"\nmulticast_interface = \"{interface}\""
-        )),
-        ..plan()
-    }
+    VenueOptions { feed: Some(format!("multicast = \"{GROUP}\"\nmulticast_interface = \"{interface}\"")), ..plan() }
 }
 
 #[test]
@@ -35,27 +30,15 @@ fn a_receiver_on_another_host_gets_the_whole_session() {
     let socket = wire.as_client(|| DatagramSocket::bind(endpoint, 1 << 20));
     let socket = socket.expect("the namespace").expect("a receiver");
     let (fixture, venue) = Fixture::serving(multicast_from(VirtualWire::VENUE));
-    venue
-        .wait_feed_live(&fixture.directory)
-        .expect("a live feed");
+    venue.wait_feed_live(&fixture.directory).expect("a live feed");
     let config = fixture.directory.config();
     let admin = |words: &[&str]| {
-        let output = run(&[
-            &["admin", "--config", config.to_str().expect("UTF-8")],
-            words,
-        ]
-        .concat());
+        let output = run(&[&["admin", "--config", config.to_str().expect("UTF-8")], words].concat());
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stdout).expect("UTF-8")
     };
     let status = admin(&["status"]);
-    assert!(
-        status.contains(&format!(
-            "on {}, multicast {GROUP}",
-            venue.feed().expect("a feed")
-        )),
-        "{status}"
-    );
+    assert!(status.contains(&format!("on {}, multicast {GROUP}", venue.feed().expect("a feed"))), "{status}");
     admin(&["--yes", "close-day"]);
 
     let (mut kinds, mut buffer) = (Vec::new(), [0; PACKET_LENGTH_MAX + 1]);
@@ -70,10 +53,7 @@ fn a_receiver_on_another_host_gets_the_whole_session() {
         }
         false
     });
-    assert_eq!(
-        kinds.iter().filter(|kind| **kind == b'R').count(),
-        fixture.directory.plan.symbols.len()
-    );
+    assert_eq!(kinds.iter().filter(|kind| **kind == b'R').count(), fixture.directory.plan.symbols.len());
     stop_cleanly(venue);
     assert_eq!(fixture.counter(CounterId::FeedMessages), kinds.len() as u64);
 }
@@ -97,10 +77,7 @@ fn the_rust_subscriber_joins_late_by_snapshot_and_by_retransmission() {
         let groups = [GROUP.parse().expect("a group")];
         let interface = VirtualWire::CLIENT.parse().expect("an address");
         let sockets = MulticastSockets::join(&groups, interface).expect("sockets");
-        let subscription = Subscription {
-            start,
-            ..Subscription::multicast(&nodes)
-        };
+        let subscription = Subscription { start, ..Subscription::multicast(&nodes) };
         let feed = Subscriber::open(subscription).expect("a driver");
         (feed.with_multicast(sockets), Book::default())
     };
@@ -124,10 +101,7 @@ fn the_rust_subscriber_joins_late_by_snapshot_and_by_retransmission() {
     let next_number = fixture.counter(CounterId::FeedMessages) + 1;
     for (feed, book) in &both {
         assert_eq!(feed.handler().next_number(), next_number);
-        assert_eq!(
-            book.instruments().count(),
-            fixture.directory.plan.symbols.len()
-        );
+        assert_eq!(book.instruments().count(), fixture.directory.plan.symbols.len());
     }
     let [by_snapshot, by_request] = both.map(|(feed, _)| *feed.handler().stats());
     assert!(by_snapshot.snapshots > 0, "{by_snapshot:?}");
@@ -138,15 +112,8 @@ fn the_rust_subscriber_joins_late_by_snapshot_and_by_retransmission() {
 /// Nothing is sent, so this needs no namespace. 203.0.113.0/24 is reserved for documentation.
 #[test]
 fn an_unusable_address_stops_the_start_and_the_checks_name_its_key() {
-    let listen = VenueOptions {
-        feed: Some(String::new()),
-        feed_listen: "203.0.113.9:9100".to_owned(),
-        ..plan()
-    };
-    for (plan, key) in [
-        (multicast_from("203.0.113.9"), "feed.multicast_interface"),
-        (listen, "feed.listen"),
-    ] {
+    let listen = VenueOptions { feed: Some(String::new()), feed_listen: "203.0.113.9:9100".to_owned(), ..plan() };
+    for (plan, key) in [(multicast_from("203.0.113.9"), "feed.multicast_interface"), (listen, "feed.listen")] {
         let fixture = Fixture::formatted(plan);
         let code = lockstep_runtime::fatal::ExitCode::Bind as i32;
         assert_exit(&fixture.serve_until_exit(), code, &[key, "203.0.113.9"]);

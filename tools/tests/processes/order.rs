@@ -20,10 +20,7 @@ fn every_command_of_the_guide_works_as_written() {
         assert!(printed.contains(output), "no\n{output}in\n{printed}");
     }
     let day_order = printed.matches("249000").count();
-    assert_eq!(
-        day_order, 1,
-        "the day order is listed after the roll:\n{printed}"
-    );
+    assert_eq!(day_order, 1, "the day order is listed after the roll:\n{printed}");
 }
 
 /// `exits CODE COMMAND…` checks an exit code, and prints standard error too.
@@ -128,21 +125,11 @@ fn every_scale_and_sign_trades_with_exact_decimals() {
         "POWER 0 7",
         "RAIN 0.62 40",
     ];
-    assert_eq!(
-        rows(&table("trades"), &["symbol", "price", "quantity"]),
-        trades
-    );
+    assert_eq!(rows(&table("trades"), &["symbol", "price", "quantity"]), trades);
     let executions = rows(&table("executions"), &["symbol", "quantity", "liquidity"]);
     let in_auction = |row: &&String| row.starts_with("POWER 7 ") && !row.ends_with(['A', 'R']);
-    assert_eq!(
-        executions.iter().filter(in_auction).count(),
-        6,
-        "{executions:?}"
-    );
-    let positions = rows(
-        &table("positions"),
-        &["symbol", "settlement_price", "firm", "quantity"],
-    );
+    assert_eq!(executions.iter().filter(in_auction).count(), 6, "{executions:?}");
+    let positions = rows(&table("positions"), &["symbol", "settlement_price", "firm", "quantity"]);
     assert_eq!(positions, ["RAIN 1 ALFA 40", "RAIN 1 BETA -40"]);
 }
 
@@ -151,10 +138,7 @@ fn every_scale_and_sign_trades_with_exact_decimals() {
 fn orders_reach_the_leader_from_the_files_of_any_node() {
     let directory = tempfile::tempdir().expect("temporary directory");
     let addresses = free_addresses(6).expect("addresses");
-    let hosts: Vec<_> = addresses
-        .chunks(2)
-        .map(|it| format!("{}/{}", it[0], it[1]))
-        .collect();
+    let hosts: Vec<_> = addresses.chunks(2).map(|it| format!("{}/{}", it[0], it[1])).collect();
     let script = format!(
         r#"lockstep init --preset continuous --hosts {} --set acknowledge.allow_volatile=true \
             --set capacity.open_orders_max=4096 > init.txt

@@ -32,25 +32,18 @@ fn garbage_and_other_protocols_get_a_debug_message_and_are_closed() {
     let mut closed = 0;
     for _ in 0..200 {
         let mut client = Raw::connect(venue.address);
-        let bytes: Vec<u8> = (0..random.below(600))
-            .map(|_| random.next() as u8)
-            .collect();
+        let bytes: Vec<u8> = (0..random.below(600)).map(|_| random.next() as u8).collect();
         // The venue may have closed the connection after the first bytes.
         if client.try_send(&bytes) {
             let _ = client.try_send(&[0; 2]);
         }
         let packets = client.receive_until_closed();
-        assert!(
-            packets.iter().all(|s| matches!(s, Packet::Debug(_))),
-            "{packets:?}"
-        );
+        assert!(packets.iter().all(|s| matches!(s, Packet::Debug(_))), "{packets:?}");
         closed += 1;
     }
     assert_eq!(closed, 200);
     witness.is_served();
-    wait_until("violations counted", || {
-        fixture.counter(CounterId::Violations) >= 100
-    });
+    wait_until("violations counted", || fixture.counter(CounterId::Violations) >= 100);
     stop_cleanly(venue);
 }
 
@@ -97,10 +90,7 @@ fn oversized_empty_and_misplaced_packets_get_a_debug_message_and_are_closed() {
     let mut witness = Witness::new(venue.address, &fixture.directory);
     let mut wrong = vec![
         ("P2 length 0", vec![0, 0]),
-        (
-            "P3 2,047 and the length field is 2,049",
-            vec![0x07, 0xff, b'U'],
-        ),
+        ("P3 2,047 and the length field is 2,049", vec![0x07, 0xff, b'U']),
         ("P3 the maximum length", vec![0xff, 0xff, b'U']),
         ("P5 unknown type", typed(b'q', b"")),
         ("P6 a login too short", typed(b'L', &[b' '; 45])),
@@ -129,17 +119,10 @@ fn oversized_empty_and_misplaced_packets_get_a_debug_message_and_are_closed() {
 #[test]
 fn heartbeats_and_debug_packets_are_ignored() {
     let (fixture, venue) = Fixture::serving(plan());
-    let noise = [
-        typed(b'R', b""),
-        typed(b'+', b"hello"),
-        typed(b'+', &[0xff; 100]),
-    ]
-    .concat();
+    let noise = [typed(b'R', b""), typed(b'+', b"hello"), typed(b'+', &[0xff; 100])].concat();
     let mut client = Raw::connect(venue.address);
     client.send(&noise);
-    client.send(&login_packet(
-        &fixture.directory.login(1, 1).expect("login"),
-    ));
+    client.send(&login_packet(&fixture.directory.login(1, 1).expect("login")));
     assert_eq!(client.next_packet(), Packet::Accepted(1));
     client.send(&noise);
     client.message(&bid(1));
@@ -174,10 +157,7 @@ fn malformed_messages_get_debug_message_and_are_closed() {
         }),
         ("M5 too many options", with_options(&[2, 1, 1].repeat(171))),
         ("M6 an option of no length", with_options(&[0])),
-        (
-            "M6 an option longer than what is left",
-            with_options(&[200, 1]),
-        ),
+        ("M6 an option longer than what is left", with_options(&[200, 1])),
     ];
     for (what, message) in &wrong {
         let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 0);
@@ -212,16 +192,8 @@ fn invalid_field_values_get_sequenced_rejects() {
         message[at..at + bytes.len()].copy_from_slice(bytes);
         client.message(&message);
         let (number, payload) = client.receive();
-        assert_eq!(
-            (number, payload[0]),
-            (u64::from(user_ref) + 1, b'J'),
-            "{what}"
-        );
-        assert_eq!(
-            u16::from_be_bytes([payload[13], payload[14]]),
-            reason,
-            "{what}"
-        );
+        assert_eq!((number, payload[0]), (u64::from(user_ref) + 1, b'J'), "{what}");
+        assert_eq!(u16::from_be_bytes([payload[13], payload[14]]), reason, "{what}");
     }
     client.message(&bid(7));
     client.receive_for(b'A', 7);

@@ -2,9 +2,7 @@
 
 use crate::admin::{good, json};
 use crate::cluster::Cluster;
-use crate::common::{
-    Fixture, TIMEOUT, assert_exit, binary, plan, run, run_page, stop_cleanly, wait_until,
-};
+use crate::common::{Fixture, TIMEOUT, assert_exit, binary, plan, run, run_page, stop_cleanly, wait_until};
 use crate::raw::{Raw, Witness, bid};
 use crate::venue::{Ended, VenueDir, VenueProcess};
 use serde_json::Value;
@@ -34,10 +32,7 @@ fn assert_refused(directory: &VenueDir, record: u64, why: &str) {
 }
 
 fn named(ended: &Ended) -> u64 {
-    let (_, rest) = ended
-        .log
-        .split_once("panicked while applying record ")
-        .expect("a record is named");
+    let (_, rest) = ended.log.split_once("panicked while applying record ").expect("a record is named");
     let digits = rest.split(|letter: char| !letter.is_ascii_digit()).next();
     digits.and_then(|text| text.parse().ok()).expect("a number")
 }
@@ -62,17 +57,10 @@ fn single_node_skips_poison_record() {
 
     // Each start reports the record and changes nothing.
     for _ in 0..2 {
-        let names = [
-            &*format!("record {record} (enter_order of session 1)"),
-            "lockstep cluster skip",
-        ];
+        let names = [&*format!("record {record} (enter_order of session 1)"), "lockstep cluster skip"];
         assert_exit(&fixture.serve_until_exit(), 30, &names);
     }
-    assert_refused(
-        directory,
-        record - 1,
-        "is not the one that aborted the last run",
-    );
+    assert_refused(directory, record - 1, "is not the one that aborted the last run");
     assert_refused(directory, record + 999, "the log has no record");
     run_page(PAGE, &directory.path);
     assert_refused(directory, record, "was applied");
@@ -97,27 +85,13 @@ fn single_node_skips_poison_record() {
     let replayed = run(&["journal", "replay", data, "--json"]);
     let replayed: Value = serde_json::from_slice(&replayed.stdout).expect("JSON");
     assert_eq!(replayed["state_hash"].as_str(), Some(state.0.as_str()));
-    let output = run(&[
-        "journal",
-        "inspect",
-        data,
-        "--show=records",
-        "--kind",
-        "skip_record",
-    ]);
+    let output = run(&["journal", "inspect", data, "--show=records", "--kind", "skip_record"]);
     let records = String::from_utf8_lossy(&output.stdout);
     assert!(records.contains("software bug"), "{records}");
     assert_eq!(records.matches("software bug").count(), 1, "{records}");
     let venue = fixture.start();
     stop_cleanly(venue);
-    let output = run(&[
-        "journal",
-        "inspect",
-        data,
-        "--show=records",
-        "--kind",
-        "skip_record",
-    ]);
+    let output = run(&["journal", "inspect", data, "--show=records", "--kind", "skip_record"]);
     assert_eq!(output.stdout, records.as_bytes(), "it is logged once");
 }
 
@@ -132,8 +106,7 @@ fn status(directory: &VenueDir) -> Value {
 fn supervise(cluster: &mut Cluster) {
     for at in 0..cluster.nodes.len() {
         let process = cluster.nodes[at].process.as_mut();
-        let runs =
-            process.is_some_and(|process| VenueProcess::is_running(process).expect("a child"));
+        let runs = process.is_some_and(|process| VenueProcess::is_running(process).expect("a child"));
         if !runs {
             cluster.nodes[at].process = None;
             // It may exit again before it listens.
@@ -162,13 +135,9 @@ fn cluster_skips_poison_record() {
         let config = cluster.nodes[at].directory.config();
         let config = config.to_str().expect("UTF-8");
         // Only a serving leader accepts commands.
-        run(&["admin", "--config", config, "resume", "--all"])
-            .status
-            .success()
+        run(&["admin", "--config", config, "resume", "--all"]).status.success()
     };
-    wait_until("a leader", || {
-        leader(&cluster).is_some_and(|at| serves(&cluster, at))
-    });
+    wait_until("a leader", || leader(&cluster).is_some_and(|at| serves(&cluster, at)));
     let first = leader(&cluster).expect("a leader");
     let directory = cluster.nodes[first].directory.clone();
     let mut client = Raw::logged_in(cluster.nodes[first].clients, &directory, 1, 1);
@@ -177,15 +146,8 @@ fn cluster_skips_poison_record() {
 
     let waits = |cluster: &Cluster, at: usize| {
         let view = status(&cluster.nodes[at].directory);
-        let own = view["members"]
-            .as_array()
-            .and_then(|all| all.get(at))
-            .cloned();
-        own.is_some_and(|member| {
-            member["problems"]
-                .to_string()
-                .contains("holds at poison record")
-        })
+        let own = view["members"].as_array().and_then(|all| all.get(at)).cloned();
+        own.is_some_and(|member| member["problems"].to_string().contains("holds at poison record"))
     };
     wait_until("all nodes wait", || {
         supervise(&mut cluster);
@@ -194,9 +156,7 @@ fn cluster_skips_poison_record() {
     let at = leader(&cluster).expect("a leader");
     assert!(!serves(&cluster, at));
     run_page(PAGE, &cluster.nodes[at].directory.path);
-    wait_until("a leader that serves", || {
-        leader(&cluster).is_some_and(|at| serves(&cluster, at))
-    });
+    wait_until("a leader that serves", || leader(&cluster).is_some_and(|at| serves(&cluster, at)));
     let at = leader(&cluster).expect("a leader");
     Witness::new(cluster.nodes[at].clients, &directory).is_served();
     cluster.await_converged(TIMEOUT).expect("equal states");

@@ -67,11 +67,7 @@ fn add_adds_one_node_even_if_it_catches_up_between_two_requests() {
         let leader = cluster.nodes[leader].directory.clone();
         let output = run_stepped(&leader, add, || {
             let nodes = nodes(&leader);
-            assert!(
-                nodes.len() <= NODES + 1,
-                "{add:?} added {:?}",
-                &nodes[NODES..]
-            );
+            assert!(nodes.len() <= NODES + 1, "{add:?} added {:?}", &nodes[NODES..]);
             if nodes.len() > cluster.nodes.len() {
                 let at = cluster.create_additional(4).expect("a new node");
                 cluster.start(at).expect("the node listens");
@@ -112,8 +108,7 @@ fn policy_does_not_undo_a_later_change() {
     let output = run_stepped(leader, &["policy", "replicated"], || {
         succeed(&mut cluster_command(leader, &["policy", "durable"]));
         let log = std::fs::read_to_string(leader.log()).expect("the log");
-        let is_change =
-            |line: &&str| line.contains("policy change started") && line.contains("Replicated");
+        let is_change = |line: &&str| line.contains("policy change started") && line.contains("Replicated");
         let changes = log.lines().filter(is_change).count();
         assert!(changes <= 1, "the policy was changed again");
     });

@@ -4,8 +4,7 @@ use crate::common::TIMEOUT;
 use crate::venue::VenueDir;
 use lockstep_wire::ouch::Outbound;
 use lockstep_wire::soup::{
-    LOGIN_REQUEST_FRAME_LENGTH, LOGOUT_REQUEST, Login, ServerPacket, encode_unsequenced,
-    split_server,
+    LOGIN_REQUEST_FRAME_LENGTH, LOGOUT_REQUEST, Login, ServerPacket, encode_unsequenced, split_server,
 };
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -41,21 +40,13 @@ impl Raw {
         let timeout = Some(Duration::from_secs(30));
         stream.set_read_timeout(timeout).expect("read timeout");
         stream.set_write_timeout(timeout).expect("write timeout");
-        Self {
-            stream,
-            buffer: Vec::new(),
-            next_number: 0,
-            heartbeats: 0,
-            was_reset: false,
-        }
+        Self { stream, buffer: Vec::new(), next_number: 0, heartbeats: 0, was_reset: false }
     }
 
     /// Connects and logs in, and requests messages from `number` on.
     pub fn logged_in(address: SocketAddr, directory: &VenueDir, session: u32, number: u64) -> Self {
         let mut client = Self::connect(address);
-        client.send(&login_packet(
-            &directory.login(session, number).expect("login"),
-        ));
+        client.send(&login_packet(&directory.login(session, number).expect("login")));
         match client.next_packet() {
             Packet::Accepted(next) => assert!(number == 0 || next == number),
             other => panic!("T{session} was not accepted: {other:?}"),
@@ -179,9 +170,7 @@ impl Raw {
                     self.next_number += 1;
                     Some(Packet::Message(self.next_number - 1, payload.to_vec()))
                 }
-                ServerPacket::Debug(text) => {
-                    Some(Packet::Debug(String::from_utf8_lossy(text).into_owned()))
-                }
+                ServerPacket::Debug(text) => Some(Packet::Debug(String::from_utf8_lossy(text).into_owned())),
                 ServerPacket::EndOfSession => Some(Packet::EndOfSession),
                 ServerPacket::Unsequenced(_) => panic!("this venue sends no unsequenced data"),
             };
@@ -196,9 +185,7 @@ impl Raw {
 pub fn login_packet(login: &Login) -> Vec<u8> {
     let mut packet = vec![0; LOGIN_REQUEST_FRAME_LENGTH];
     let mut session = lockstep_wire::soup::ClientSession::new(0, Default::default());
-    let length = session
-        .log_in(login, 0, &mut packet)
-        .expect("a first login");
+    let length = session.log_in(login, 0, &mut packet).expect("a first login");
     packet.truncate(length);
     packet
 }
@@ -224,9 +211,7 @@ pub fn bid(user_ref: u32) -> Vec<u8> {
 
 /// Returns a day order for 100 AAPL; the price is in 1/10,000.
 pub fn order(user_ref: u32, side: lockstep_record::Side, price: u64) -> Vec<u8> {
-    use lockstep_client::request::{
-        LimitOrder, REQUEST_LENGTH_MAX, TimeInForce, encode_enter, symbol,
-    };
+    use lockstep_client::request::{LimitOrder, REQUEST_LENGTH_MAX, TimeInForce, encode_enter, symbol};
     let order = LimitOrder {
         user_ref,
         side,
@@ -268,10 +253,7 @@ pub struct Witness {
 
 impl Witness {
     pub fn new(address: SocketAddr, directory: &VenueDir) -> Self {
-        Self {
-            client: Raw::logged_in(address, directory, 2, 1),
-            user_ref: 0,
-        }
+        Self { client: Raw::logged_in(address, directory, 2, 1), user_ref: 0 }
     }
 
     /// Checks that an order on the existing connection is acknowledged now.

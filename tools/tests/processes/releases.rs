@@ -23,10 +23,7 @@ fn other_build(binaries: &Binaries) -> String {
 fn run(binary: &str, node: &VenueDir, arguments: &str) -> Result<(), String> {
     let mut command = Command::new(binary);
     command.args(arguments.split(' ')).arg("--config");
-    let output = command
-        .arg(node.config())
-        .output_in_time()
-        .expect("an exit");
+    let output = command.arg(node.config()).output_in_time().expect("an exit");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     output.status.success().then_some(()).ok_or(text)
 }
@@ -95,9 +92,7 @@ fn the_trial_build_can_be_rolled_back_until_its_feature_is_active() {
     });
 
     roll(&mut trading, &[last], &new);
-    wait_until("the activation", || {
-        run(&new, trading.node(last), ACTIVATE).is_ok()
-    });
+    wait_until("the activation", || run(&new, trading.node(last), ACTIVATE).is_ok());
     run(&new, trading.node(last), NEW_RECORD).expect("the new record");
 
     // The old binary finds the feature first in the log, then in a snapshot.

@@ -1,9 +1,7 @@
 //! Nodes repair damaged and missing files without an operator.
 
 use crate::cluster::Cluster;
-use crate::common::{
-    Fixture, LAYOUT, TIMEOUT, binary, plan, segments, stop_cleanly, succeed, wait_until,
-};
+use crate::common::{Fixture, LAYOUT, TIMEOUT, binary, plan, segments, stop_cleanly, succeed, wait_until};
 use crate::raw::{Raw, bid};
 use crate::replace::{CLUSTER, NODES, status};
 use crate::snapshots::{fill, take};
@@ -38,9 +36,7 @@ fn scrubbing(more: &str) -> VenueOptions {
 }
 
 fn leader(cluster: &Cluster) -> usize {
-    let serves = |at: &usize| {
-        cluster.nodes[*at].process.is_some() && status(&cluster.nodes[*at].directory).serving
-    };
+    let serves = |at: &usize| cluster.nodes[*at].process.is_some() && status(&cluster.nodes[*at].directory).serving;
     wait_until("a leader", || (0..NODES).any(|at| serves(&at)));
     (0..NODES).find(serves).expect("a leader")
 }
@@ -52,10 +48,7 @@ fn traded(path: &Path) -> Cluster {
     let node = &cluster.nodes[leader(&cluster)];
     trade(node.clients, &node.directory);
     cluster.await_converged(TIMEOUT).expect("equal states");
-    assert!(
-        segments(&cluster.nodes[0].directory).len() >= 5,
-        "fewer than three full segments"
-    );
+    assert!(segments(&cluster.nodes[0].directory).len() >= 5, "fewer than three full segments");
     cluster
 }
 
@@ -68,10 +61,7 @@ struct Damaged {
 impl Damaged {
     fn flipped(path: PathBuf) -> Self {
         let intact = fs::read(&path).expect("a file");
-        let (file, at) = (
-            fs::File::options().write(true).open(&path),
-            intact.len() / 2,
-        );
+        let (file, at) = (fs::File::options().write(true).open(&path), intact.len() / 2);
         let flipped = file.and_then(|file| file.write_all_at(&[intact[at] ^ 0x10], at as u64));
         flipped.expect("a write");
         Self { path, intact }
@@ -106,12 +96,7 @@ fn snapshot(directory: &VenueDir) -> PathBuf {
 /// The complete stream of session 1.
 fn stream(directory: &VenueDir) -> PathBuf {
     let mut days = fs::read_dir(directory.data().join("streams")).expect("streams");
-    let path = days
-        .next()
-        .expect("a day")
-        .expect("an entry")
-        .path()
-        .join("1.stream");
+    let path = days.next().expect("a day").expect("an entry").path().join("1.stream");
     let mut length = 0;
     wait_until("the stream is written", || {
         std::thread::sleep(std::time::Duration::from_millis(300));
@@ -124,11 +109,7 @@ fn stream(directory: &VenueDir) -> PathBuf {
 /// A different segment on each node: one is deleted, and a bit flips in the others.
 fn damage_segments(cluster: &Cluster) -> Vec<Damaged> {
     let path = |at: usize| segment(&cluster.nodes[at].directory, at);
-    vec![
-        Damaged::deleted(path(0)),
-        Damaged::flipped(path(1)),
-        Damaged::flipped(path(2)),
-    ]
+    vec![Damaged::deleted(path(0)), Damaged::flipped(path(1)), Damaged::flipped(path(2))]
 }
 
 /// The client gets every response again and can go on, and each journal verifies.
@@ -139,9 +120,7 @@ fn assert_nothing_lost(mut cluster: Cluster) {
     client.message(&bid(ORDERS + 1));
     client.receive_for(b'A', ORDERS + 1);
     for at in 0..NODES {
-        wait_until("no damage", || {
-            cluster.nodes[at].counter(CounterId::DamagedFiles) == 0
-        });
+        wait_until("no damage", || cluster.nodes[at].counter(CounterId::DamagedFiles) == 0);
     }
     for at in 0..NODES {
         cluster.stop(at).expect("an exit");
@@ -165,18 +144,14 @@ fn three_running_nodes_repair_segments_snapshots_and_streams() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let cluster = traded(temporary.path());
     let directories = || cluster.nodes.iter().map(|node| &node.directory);
-    let files: Vec<_> = directories()
-        .flat_map(|node| [snapshot(node), stream(node)])
-        .collect();
+    let files: Vec<_> = directories().flat_map(|node| [snapshot(node), stream(node)]).collect();
     let mut damaged = damage_segments(&cluster);
     // The same bit on every node, so that at least one must rebuild each file from its log.
     damaged.extend(files.into_iter().map(Damaged::flipped));
     damaged.iter().for_each(Damaged::await_repair);
     wait_until("the status shows all repairs", || {
         let members = status(&cluster.nodes[0].directory).members;
-        members
-            .iter()
-            .all(|member| member.repaired_files == 3 && member.problems.is_empty())
+        members.iter().all(|member| member.repaired_files == 3 && member.problems.is_empty())
     });
     assert_nothing_lost(cluster);
 }
@@ -186,16 +161,8 @@ fn three_running_nodes_repair_segments_snapshots_and_streams() {
 fn three_stopped_nodes_repair_each_other() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let mut cluster = traded(temporary.path());
-    let streams: Vec<_> = cluster
-        .nodes
-        .iter()
-        .map(|node| stream(&node.directory))
-        .collect();
-    let snapshots: Vec<_> = cluster
-        .nodes
-        .iter()
-        .map(|node| snapshot(&node.directory))
-        .collect();
+    let streams: Vec<_> = cluster.nodes.iter().map(|node| stream(&node.directory)).collect();
+    let snapshots: Vec<_> = cluster.nodes.iter().map(|node| snapshot(&node.directory)).collect();
     cluster.stop(0).expect("an exit");
     cluster.kill(1).expect("an exit");
     cluster.stop(2).expect("an exit");
@@ -204,16 +171,9 @@ fn three_stopped_nodes_repair_each_other() {
     (0..NODES).for_each(|at| spawn(&mut cluster, at));
     for at in 0..NODES {
         await_listening(&mut cluster, at);
-        let lines = cluster.nodes[at]
-            .process
-            .as_ref()
-            .expect("a process")
-            .lines();
+        let lines = cluster.nodes[at].process.as_ref().expect("a process").lines();
         let restored = format!("recovery: restored {at:016}.segment from node");
-        assert!(
-            lines.iter().any(|line| line.contains(&restored)),
-            "{lines:#?}"
-        );
+        assert!(lines.iter().any(|line| line.contains(&restored)), "{lines:#?}");
     }
     damaged.iter().for_each(Damaged::await_repair);
     assert_nothing_lost(cluster);
@@ -229,14 +189,8 @@ fn a_node_without_a_source_names_the_missing_range_and_remedies_that_work() {
         Damaged::flipped(segment(&cluster.nodes[at].directory, 1));
         spawn(&mut cluster, at);
         let line = || {
-            let lines = cluster.nodes[at]
-                .process
-                .as_ref()
-                .expect("a process")
-                .lines();
-            lines
-                .into_iter()
-                .find(|line| line.contains("cannot restore"))
+            let lines = cluster.nodes[at].process.as_ref().expect("a process").lines();
+            lines.into_iter().find(|line| line.contains("cannot restore"))
         };
         wait_until("the node's advice", || line().is_some());
         let line = line().expect("a line");
@@ -245,20 +199,13 @@ fn a_node_without_a_source_names_the_missing_range_and_remedies_that_work() {
         line
     };
     let (copy, cut) = (advice(0), advice(1));
-    assert!(
-        copy.contains("put an intact 0000000000000001.segment of any node into"),
-        "{copy}"
-    );
+    assert!(copy.contains("put an intact 0000000000000001.segment of any node into"), "{copy}");
     let [own, peers] = [0, 2].map(|at| segment(&cluster.nodes[at].directory, 1));
     fs::copy(peers, own).expect("a copy");
     cluster.start(0).expect("the node listens");
     let command = cut.split("run `lockstep ").nth(1).expect(&cut);
     let arguments = command.split('`').next().expect("a command").split(' ');
-    succeed(
-        Command::new(binary())
-            .args(arguments)
-            .current_dir(&cluster.nodes[1].directory.path),
-    );
+    succeed(Command::new(binary()).args(arguments).current_dir(&cluster.nodes[1].directory.path));
     (1..NODES).for_each(|at| cluster.start(at).expect("the node listens"));
     cluster.await_converged(TIMEOUT).expect("equal states");
     assert_nothing_lost(cluster);
@@ -270,19 +217,11 @@ fn a_single_node_repairs_from_its_archive_and_its_log() {
     let (fixture, venue) = Fixture::serving(scrubbing(archive));
     let directory = &fixture.directory;
     trade(venue.address, directory);
-    wait_until("the backup", || {
-        fixture.counter(CounterId::BackupSequence) >= 2 * u64::from(ORDERS)
-    });
-    let running = [
-        Damaged::flipped(segment(directory, 1)),
-        Damaged::deleted(stream(directory)),
-    ];
+    wait_until("the backup", || fixture.counter(CounterId::BackupSequence) >= 2 * u64::from(ORDERS));
+    let running = [Damaged::flipped(segment(directory, 1)), Damaged::deleted(stream(directory))];
     running.iter().for_each(Damaged::await_repair);
     stop_cleanly(venue);
-    let stopped = [
-        Damaged::deleted(segment(directory, 0)),
-        Damaged::flipped(segment(directory, 2)),
-    ];
+    let stopped = [Damaged::deleted(segment(directory, 0)), Damaged::flipped(segment(directory, 2))];
     let venue = fixture.start();
     stopped.iter().for_each(Damaged::await_repair);
     assert_eq!(fixture.counter(CounterId::RepairedFiles), 2);
@@ -295,14 +234,9 @@ fn an_unreadable_segment_counts_as_damaged() {
     let archive = "[archive]\ndirectory = \"archive\"\ncontinuous = true";
     let (fixture, venue) = Fixture::serving(scrubbing(archive));
     trade(venue.address, &fixture.directory);
-    wait_until("the backup", || {
-        fixture.counter(CounterId::BackupSequence) >= 2 * u64::from(ORDERS)
-    });
+    wait_until("the backup", || fixture.counter(CounterId::BackupSequence) >= 2 * u64::from(ORDERS));
     // A link to itself cannot be opened, and unlike a directory it can replace the file in one step.
-    let (path, link) = (
-        segment(&fixture.directory, 0),
-        fixture.directory.path.join("link"),
-    );
+    let (path, link) = (segment(&fixture.directory, 0), fixture.directory.path.join("link"));
     std::os::unix::fs::symlink(path.file_name().expect("a name"), &link).expect("a link");
     fs::rename(link, &path).expect("a rename");
     let damaged_files = || fixture.counter(CounterId::DamagedFiles);
@@ -324,25 +258,15 @@ fn the_remedy_for_deleted_last_segments_works() {
     }
     spawn(&mut cluster, 0);
     let advice = || {
-        let lines = cluster.nodes[0]
-            .process
-            .as_ref()
-            .expect("a process")
-            .lines();
-        lines
-            .into_iter()
-            .find(|line| line.contains("cannot restore"))
+        let lines = cluster.nodes[0].process.as_ref().expect("a process").lines();
+        lines.into_iter().find(|line| line.contains("cannot restore"))
     };
     wait_until("the node's advice", || advice().is_some());
     let advice = advice().expect("a line");
     cluster.stop(0).expect("an exit");
     let command = advice.split("run `lockstep ").nth(1).expect(&advice);
     let arguments = command.split('`').next().expect("a command").split(' ');
-    succeed(
-        Command::new(binary())
-            .args(arguments)
-            .current_dir(&directory.path),
-    );
+    succeed(Command::new(binary()).args(arguments).current_dir(&directory.path));
     (0..NODES).for_each(|at| cluster.start(at).expect("the node listens"));
     cluster.await_converged(TIMEOUT).expect("equal states");
     assert_nothing_lost(cluster);

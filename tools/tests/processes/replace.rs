@@ -22,8 +22,7 @@ pub const CLUSTER: &str = "heartbeat = \"50ms\"\nelection_timeout = \"1s\"";
 /// Clients trade for a moment.
 fn trade(flow: &mut Flow) {
     let load = Duration::from_millis(500);
-    flow.trade(load, RATE_PER_S, &mut |_| true)
-        .expect("trading");
+    flow.trade(load, RATE_PER_S, &mut |_| true).expect("trading");
 }
 
 /// Regression: a host was destroyed with its disk. The node could not be replaced, so the cluster of
@@ -36,9 +35,7 @@ fn replacement_under_load_restores_fault_tolerance() {
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
     let mut flow = Flow::new(&cluster.nodes[0].directory, 7).expect("clients");
     let find_leader = |flow: &mut Flow, cluster: &Cluster| {
-        let address = flow
-            .find_leader(&cluster.addresses(), TIMEOUT)
-            .expect("a leader");
+        let address = flow.find_leader(&cluster.addresses(), TIMEOUT).expect("a leader");
         cluster.node_at(address).expect("one of the nodes")
     };
     let leader = find_leader(&mut flow, &cluster);
@@ -55,14 +52,10 @@ fn replacement_under_load_restores_fault_tolerance() {
         trade(flow);
         replace.stdout().contains(text)
     };
-    wait_until("the number of the new node", || {
-        has_printed(&mut flow, "Start node 4 now")
-    });
+    wait_until("the number of the new node", || has_printed(&mut flow, "Start node 4 now"));
     let new = cluster.create_replacement(lost, 4).expect("a new node");
     cluster.start(new).expect("the node listens");
-    wait_until("its promotion to voter", || {
-        has_printed(&mut flow, "node 4 is now a voter")
-    });
+    wait_until("its promotion to voter", || has_printed(&mut flow, "node 4 is now a voter"));
     assert_succeeds(replace);
 
     // One of the two remaining nodes is the new one. No acknowledgement is lost.
@@ -74,13 +67,8 @@ fn replacement_under_load_restores_fault_tolerance() {
     flow.settle(TIMEOUT).expect("responses");
     let recorded = flow.totals().acknowledgements;
     let address = cluster.nodes[next].clients;
-    let received = flow
-        .reread_streams(address, TIMEOUT)
-        .expect("the same messages");
-    assert!(
-        recorded > 100 && received >= recorded,
-        "{received} of {recorded}"
-    );
+    let received = flow.reread_streams(address, TIMEOUT).expect("the same messages");
+    assert!(recorded > 100 && received >= recorded, "{received} of {recorded}");
     flow.check_trades().expect("two sides of each trade");
     flow.log_out(TIMEOUT).expect("logout");
     cluster.await_converged(TIMEOUT).expect("equal states");
@@ -105,10 +93,7 @@ pub fn status(directory: &VenueDir) -> ClusterView {
 #[test]
 fn new_node_syncs_from_snapshot_before_current_day() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let plan = VenueOptions {
-        segment_bytes: 2 << 20,
-        ..plan()
-    };
+    let plan = VenueOptions { segment_bytes: 2 << 20, ..plan() };
     let cluster = Cluster::create(binary(), temporary.path(), NODES, &plan, CLUSTER);
     let mut cluster = cluster.expect("three nodes");
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
@@ -184,10 +169,7 @@ fn node_formatted_with_wrong_key_reports_working_remedy() {
     let directory = cluster.nodes[2].directory.clone();
     let format = |directory: &VenueDir| {
         std::fs::remove_dir_all(directory.data()).expect("no data");
-        let made = Command::new(binary())
-            .args(["format", "--config"])
-            .arg(directory.config())
-            .output_in_time();
+        let made = Command::new(binary()).args(["format", "--config"]).arg(directory.config()).output_in_time();
         let made = made.expect("the binary runs");
         assert!(made.status.success(), "{made:?}");
     };
@@ -211,9 +193,7 @@ fn node_formatted_with_wrong_key_reports_working_remedy() {
         let log = std::fs::read_to_string(refusing.directory.log()).expect("the log");
         log.matches("it belongs to another cluster").count()
     };
-    wait_until("repeated refusals", || {
-        refusing.counter(CounterId::PeerRejections) >= 10 && warnings() > 0
-    });
+    wait_until("repeated refusals", || refusing.counter(CounterId::PeerRejections) >= 10 && warnings() > 0);
     assert_eq!(warnings(), 1);
 
     cluster.kill(2).expect("an exit");

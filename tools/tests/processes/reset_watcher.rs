@@ -46,8 +46,7 @@ fn status(process: u32, field: &str) -> Option<String> {
 fn watcher_of(venue: &VenueProcess) -> u32 {
     let mut found = None;
     wait_until("the reset watcher runs", || {
-        found = children_of(venue.id())
-            .find(|&child| status(child, "Name:").as_deref() == Some("reset-watcher"));
+        found = children_of(venue.id()).find(|&child| status(child, "Name:").as_deref() == Some("reset-watcher"));
         found.is_some()
     });
     found.expect("it was found")
@@ -91,10 +90,7 @@ fn is_reset_by_kill(wire: &VirtualWire, directory: &VenueDir, venue: VenueProces
 #[test]
 fn a_quiet_bypassed_client_of_a_killed_leader_is_reset() {
     let Some(wire) = wire() else { return };
-    let plan = VenueOptions {
-        more: LAYOUT.to_owned(),
-        ..plan()
-    };
+    let plan = VenueOptions { more: LAYOUT.to_owned(), ..plan() };
     wait_until("a kill while the session is bypassed", || {
         let temporary = tempfile::tempdir().expect("temporary directory");
         let cluster = Cluster::create(binary(), temporary.path(), NODES, &plan, CLUSTER);
@@ -107,8 +103,7 @@ fn a_quiet_bypassed_client_of_a_killed_leader_is_reset() {
         wait_until("node 1 is the leader", || {
             for node in &cluster.nodes[1..] {
                 // A follower refuses this.
-                let _ =
-                    replace::cluster_command(&node.directory, &["transfer", "1"]).output_in_time();
+                let _ = replace::cluster_command(&node.directory, &["transfer", "1"]).output_in_time();
             }
             replace::status(&cluster.nodes[0].directory).leader == Some(1)
         });
@@ -153,17 +148,13 @@ fn watcher_is_unprivileged_inert_and_exits_with_venue() {
 
     for process in [watcher, venue.id()] {
         signals::freeze(process).expect("SIGSTOP");
-        wait_until("the process is stopped", || {
-            status(process, "State:").is_some_and(|state| state.starts_with('T'))
-        });
+        wait_until("the process is stopped", || status(process, "State:").is_some_and(|state| state.starts_with('T')));
         signals::thaw(process).expect("SIGCONT");
     }
     signals::terminate(watcher).expect("SIGTERM");
     client.message(&bid(user_ref + 1));
     client.receive_for(b'A', user_ref + 1);
-    wait_until("the watcher waits again", || {
-        status(watcher, "State:").is_some_and(|state| state.starts_with('S'))
-    });
+    wait_until("the watcher waits again", || status(watcher, "State:").is_some_and(|state| state.starts_with('S')));
 
     stop_cleanly(venue);
     client.receive_until_closed();

@@ -1,8 +1,6 @@
 //! Resources used while a venue serves: no thread allocates memory for an order, and memory does not grow.
 
-use crate::common::{
-    Fixture, TIMEOUT, TWO_THREADS, from_environment, plan, segments, stop_cleanly, wait_until,
-};
+use crate::common::{Fixture, TIMEOUT, TWO_THREADS, from_environment, plan, segments, stop_cleanly, wait_until};
 use crate::flow::Flow;
 use crate::venue::VenueOptions;
 use lockstep_runtime::counters::CounterId;
@@ -11,10 +9,7 @@ use std::time::Duration;
 /// Sends `requests` more requests and waits for all responses.
 fn trade(fixture: &Fixture, flow: &mut Flow, requests: u64) {
     let goal = flow.totals().requests + requests;
-    flow.trade(Duration::from_secs(3600), 1_000_000, &mut |sums| {
-        sums.requests < goal
-    })
-    .expect("flow");
+    flow.trade(Duration::from_secs(3600), 1_000_000, &mut |sums| sums.requests < goal).expect("flow");
     flow.settle(TIMEOUT).expect("responses");
     fixture.wait_for_process_counters();
 }
@@ -23,24 +18,15 @@ fn trade(fixture: &Fixture, flow: &mut Flow, requests: u64) {
 fn no_thread_of_serve_allocates_per_order() {
     // One segment is large enough for the whole test. Creating a segment allocates memory, so the test waits until the
     // next one is ready.
-    let plan = VenueOptions {
-        more: TWO_THREADS.to_owned(),
-        segment_bytes: 16 << 20,
-        log_buffer_bytes: 16 << 20,
-        ..plan()
-    };
+    let plan =
+        VenueOptions { more: TWO_THREADS.to_owned(), segment_bytes: 16 << 20, log_buffer_bytes: 16 << 20, ..plan() };
     let (fixture, venue) = Fixture::serving(plan);
     let mut flow = Flow::new(&fixture.directory, 21).expect("clients");
     flow.connect(venue.address, TIMEOUT).expect("sessions");
     trade(&fixture, &mut flow, 20_000);
-    wait_until("the next segment", || {
-        segments(&fixture.directory).len() >= 2
-    });
+    wait_until("the next segment", || segments(&fixture.directory).len() >= 2);
     fixture.wait_for_process_counters();
-    let (before, records) = (
-        fixture.counter(CounterId::Allocations),
-        fixture.counter(CounterId::Records),
-    );
+    let (before, records) = (fixture.counter(CounterId::Allocations), fixture.counter(CounterId::Records));
     assert!(before > 0, "allocations are not counted");
     trade(&fixture, &mut flow, 20_000);
     let records = fixture.counter(CounterId::Records) - records;
@@ -49,17 +35,9 @@ fn no_thread_of_serve_allocates_per_order() {
     assert!(records >= 20_000);
     // Worker threads list a directory every 5 or 10 s, which takes about ten allocations. Nothing
     // else may allocate.
-    assert!(
-        allocations * 200 <= records,
-        "{allocations} over {records} records"
-    );
+    assert!(allocations * 200 <= records, "{allocations} over {records} records");
     // Shows that the counter works: verifying a password allocates.
-    drop(crate::raw::Raw::logged_in(
-        venue.address,
-        &fixture.directory,
-        1,
-        0,
-    ));
+    drop(crate::raw::Raw::logged_in(venue.address, &fixture.directory, 1, 0));
     fixture.wait_for_process_counters();
     assert!(fixture.counter(CounterId::Allocations) > before);
     stop_cleanly(venue);
@@ -91,10 +69,7 @@ fn resident_memory_does_not_grow() {
     // The number of live orders is bounded, so memory must be too. A leak would be at least 30
     // bytes per order.
     let bound = before + (2 << 20) + operations / 2;
-    assert!(
-        after <= bound,
-        "{before} bytes became {after} over {operations} requests"
-    );
+    assert!(after <= bound, "{before} bytes became {after} over {operations} requests");
     stop_cleanly(venue);
 }
 
@@ -103,13 +78,8 @@ fn resident_memory_does_not_grow() {
 #[test]
 fn segment_worker_has_nice_value_of_journal_thread() {
     let status = std::fs::read_to_string("/proc/self/status").expect("status");
-    let allowed = status
-        .lines()
-        .find(|line| line.starts_with("Cpus_allowed_list:"));
-    let digits = |text: &str| {
-        text.split(|c: char| !c.is_ascii_digit())
-            .find_map(|n| n.parse::<u32>().ok())
-    };
+    let allowed = status.lines().find(|line| line.starts_with("Cpus_allowed_list:"));
+    let digits = |text: &str| text.split(|c: char| !c.is_ascii_digit()).find_map(|n| n.parse::<u32>().ok());
     let core = allowed.and_then(digits).expect("a core");
     let cores = std::thread::available_parallelism().expect("cores").get();
     let own = nice_in(&std::fs::read_to_string("/proc/self/stat").expect("stat")).expect("nice");
@@ -126,13 +96,9 @@ fn segment_worker_has_nice_value_of_journal_thread() {
     let (_fixture, venue) = Fixture::serving(plan);
     // Without another core, the worker thread shares the core of the journal and keeps the nice value of the process.
     let expected = if cores > 1 { lower } else { own };
-    wait_until("the worker's nice value", || {
-        nice_of(venue.id(), "segments") == Some(expected)
-    });
+    wait_until("the worker's nice value", || nice_of(venue.id(), "segments") == Some(expected));
     // A thread sets its name when it first runs, which may be after the venue listens.
-    wait_until("the operator's thread", || {
-        nice_of(venue.id(), "operator").is_some()
-    });
+    wait_until("the operator's thread", || nice_of(venue.id(), "operator").is_some());
     let others = nice_of(venue.id(), "operator");
     assert_eq!(others, Some(own), "other threads keep their nice value");
     stop_cleanly(venue);
@@ -142,8 +108,7 @@ fn nice_of(process: u32, name: &str) -> Option<i32> {
     let threads = std::fs::read_dir(format!("/proc/{process}/task")).ok()?;
     threads.flatten().find_map(|thread| {
         let stat = std::fs::read_to_string(thread.path().join("stat")).ok()?;
-        stat.contains(&format!("({name}) "))
-            .then(|| nice_in(&stat))?
+        stat.contains(&format!("({name}) ")).then(|| nice_in(&stat))?
     })
 }
 

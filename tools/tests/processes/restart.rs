@@ -4,9 +4,7 @@
 
 use crate::admin::{bad, good, json};
 use crate::cluster::Cluster;
-use crate::common::{
-    Fixture, TIMEOUT, assert_exit, binary, plan, run, stop_cleanly, succeed, wait_until,
-};
+use crate::common::{Fixture, TIMEOUT, assert_exit, binary, plan, run, stop_cleanly, succeed, wait_until};
 use crate::flow::Flow;
 use crate::raw::{Raw, bid};
 use crate::replace::{CLUSTER, NODES, cluster_command, status};
@@ -127,8 +125,8 @@ fn a_single_node_changes_its_binary_twice_and_does_not_apply_its_file() {
     let config = directory.config().display().to_string();
     let nodes = run(&["feature", "nodes", "--json", "--config", &config]);
     let nodes: serde_json::Value = serde_json::from_slice(&nodes.stdout).expect("JSON");
-    let [first, last, report] = [&before["sequence"], &after["sequence"], &nodes[0]["since"]]
-        .map(|it| it.as_u64().expect("a sequence number"));
+    let [first, last, report] =
+        [&before["sequence"], &after["sequence"], &nodes[0]["since"]].map(|it| it.as_u64().expect("a sequence number"));
     assert_eq!(last, first + u64::from(report > first));
     // Supervisors do not nest, and the one that is left is the previous binary.
     let node = node_process(directory);
@@ -146,58 +144,26 @@ fn a_single_node_changes_its_binary_twice_and_does_not_apply_its_file() {
 fn a_binary_that_cannot_work_is_refused_while_the_node_keeps_trading() {
     let (binaries, (fixture, venue, mut client)) = (Binaries::new(), venue_with_order(binary()));
     let directory = &fixture.directory;
-    let refused =
-        |binary: &str, flags: &[&str], why| bad(directory, &restart(binary, flags), 1, why);
+    let refused = |binary: &str, flags: &[&str], why| bad(directory, &restart(binary, flags), 1, why);
     let release = binaries.good_release();
     refused(&release, &[], "--allow-downtime");
-    refused(
-        &release,
-        &["--allow-downtime", "--sha256", "00"],
-        "has the SHA-256",
-    );
+    refused(&release, &["--allow-downtime", "--sha256", "00"], "has the SHA-256");
     refused(&binaries.path("missing"), &AT_ONCE, "No such file");
-    refused(
-        &binaries.script("other", "echo other 1.0"),
-        &AT_ONCE,
-        "not a Lockstep binary",
-    );
-    refused(
-        &binaries.script("killed", "kill -KILL $$"),
-        &AT_ONCE,
-        "its --version failed (signal: 9",
-    );
+    refused(&binaries.script("other", "echo other 1.0"), &AT_ONCE, "not a Lockstep binary");
+    refused(&binaries.script("killed", "kill -KILL $$"), &AT_ONCE, "its --version failed (signal: 9");
     let strict = r#"[ $1 = --version ] && exec $REAL $1; echo unknown key >&2; exit 10"#;
-    refused(
-        &binaries.script("strict", strict),
-        &AT_ONCE,
-        "refuses the configuration: unknown key",
-    );
-    for (mode, why) in [
-        (0o644, "cannot execute"),
-        (0o775, "another user could replace"),
-    ] {
+    refused(&binaries.script("strict", strict), &AT_ONCE, "refuses the configuration: unknown key");
+    for (mode, why) in [(0o644, "cannot execute"), (0o775, "another user could replace")] {
         chmod(&release, mode);
         refused(&release, &AT_ONCE, why);
     }
     chmod(&release, 0o755);
-    bad(
-        directory,
-        &restart(&release, &["--start-timeout", "2h"]),
-        2,
-        "start_timeout_ms",
-    );
-    good(
-        directory,
-        &restart(&release, &["--allow-downtime", "--dry-run"]),
-    );
+    bad(directory, &restart(&release, &["--start-timeout", "2h"]), 2, "start_timeout_ms");
+    good(directory, &restart(&release, &["--allow-downtime", "--dry-run"]));
     // A key of the new release would close the way back.
     append_to_config(directory, "[later]\nkey = 1\n");
     let lenient = binaries.script("lenient", "echo lockstep 9.0.0");
-    refused(
-        &lenient,
-        &AT_ONCE,
-        "the running binary could not start again",
-    );
+    refused(&lenient, &AT_ONCE, "the running binary could not start again");
 
     client.message(&bid(2));
     client.receive_for(b'A', 2);
@@ -218,21 +184,14 @@ fn the_previous_binary_runs_again_although_its_file_was_replaced() {
     for (start, timeout, why) in [
         ("kill -ABRT $$", "1m", "SIGABRT"),
         ("exit 0", "1m", "exit status: 0"),
-        (
-            "exec $REAL serve --config /missing.toml",
-            "1m",
-            "exit status: 10: ",
-        ),
+        ("exec $REAL serve --config /missing.toml", "1m", "exit status: 10: "),
         ("trap '' TERM; sleep 3600", "200ms", "did not recover"),
         (&leaves_the_lock, "1m", "exit status: 7"),
     ] {
         let release = binaries.release("faulty", start);
         let flags = [&AT_ONCE[..], &["--start-timeout", timeout]].concat();
         bad(directory, &restart(&release, &flags), 1, why);
-        assert_eq!(
-            json(directory, &["show", "restart"])["last"]["state"],
-            "rolled_back"
-        );
+        assert_eq!(json(directory, &["show", "restart"])["last"]["state"], "rolled_back");
         assert_eq!(node_process(directory), venue.id());
         assert_eq!(json(directory, &["status"])["open_orders"], 1);
     }
@@ -249,21 +208,13 @@ fn the_previous_binary_runs_again_although_its_file_was_replaced() {
         let shown: serde_json::Value = serde_json::from_slice(&shown.stdout).unwrap_or_default();
         is_supervised && shown["ready"] == true
     });
-    bad(
-        directory,
-        &restart(&release, &AT_ONCE),
-        1,
-        "already restarting",
-    );
+    bad(directory, &restart(&release, &AT_ONCE), 1, "already restarting");
     let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     client.message(&bid(2));
     client.receive_for(b'A', 2);
     signals::kill(node_process(directory)).expect("SIGKILL");
     let output = command.finish().expect("an outcome");
-    assert!(
-        String::from_utf8_lossy(&output.stderr).contains("SIGKILL"),
-        "{output:?}"
-    );
+    assert!(String::from_utf8_lossy(&output.stderr).contains("SIGKILL"), "{output:?}");
     assert_eq!(json(directory, &["status"])["open_orders"], 2);
     stop_cleanly(venue);
 }
@@ -352,11 +303,7 @@ impl Trading {
         let leader = self.trade();
         let (flow, address) = (&mut self.flow, self.cluster.nodes[leader].clients);
         flow.settle(TIMEOUT).expect("responses");
-        assert!(
-            flow.reread_streams(address, TIMEOUT)
-                .expect("the same messages")
-                > 0
-        );
+        assert!(flow.reread_streams(address, TIMEOUT).expect("the same messages") > 0);
         flow.check_trades().expect("two sides of each trade");
         flow.log_out(TIMEOUT).expect("logout");
         self.cluster.await_converged(TIMEOUT).expect("equal states");
@@ -369,19 +316,13 @@ fn a_cluster_restarts_one_node_at_a_time_and_its_leader_hands_over() {
     let (binaries, mut trading) = (Binaries::new(), Trading::start(binary()));
     let [first, second, leader] = trading.order();
     let (reached, gate) = (binaries.path("reached"), binaries.path("gate"));
-    let waits =
-        format!("touch {reached}; until [ -e {gate} ]; do sleep 0.01; done; exec $REAL \"$@\"");
+    let waits = format!("touch {reached}; until [ -e {gate} ]; do sleep 0.01; done; exec $REAL \"$@\"");
     let (slow, release) = (binaries.release("slow", &waits), binaries.good_release());
     let command = begin(trading.node(first), &restart(&slow, &AT_ONCE));
-    wait_until("the first node has stopped", || {
-        Path::new(&reached).exists()
-    });
+    wait_until("the first node has stopped", || Path::new(&reached).exists());
     for other in [second, leader] {
         let why = trading.restart(other, &release).unwrap_err();
-        assert!(
-            why.contains(&format!("node {} is restarting", first + 1)),
-            "{why}"
-        );
+        assert!(why.contains(&format!("node {} is restarting", first + 1)), "{why}");
     }
     fs::write(&gate, "").expect("write");
     trading.finish(command).expect("the first restart");
@@ -390,9 +331,7 @@ fn a_cluster_restarts_one_node_at_a_time_and_its_leader_hands_over() {
     let why = trading.restart(second, &binaries.release("faulty", "exit 3"));
     assert!(why.unwrap_err().contains("runs again"));
     let [.., leader] = trading.order();
-    trading
-        .restart(leader, &release)
-        .expect("the leader's restart");
+    trading.restart(leader, &release).expect("the leader's restart");
     assert_ne!(trading.order()[NODES - 1], leader);
     trading.verify();
 }
@@ -409,15 +348,9 @@ fn a_turn_outlasts_a_change_of_leader() {
     wait_until("the new binary runs", || {
         let output = crate::admin::admin(trading.node(first), &["status", "--json"]);
         let status = serde_json::from_slice::<serde_json::Value>(&output.stdout);
-        status.is_ok_and(|it| {
-            it["pid"]
-                .as_u64()
-                .is_some_and(|pid| pid != u64::from(previous))
-        })
+        status.is_ok_and(|it| it["pid"].as_u64().is_some_and(|pid| pid != u64::from(previous)))
     });
-    wait_until("it has rejoined", || {
-        json(trading.node(first), &["show", "restart"])["ready"] == true
-    });
+    wait_until("it has rejoined", || json(trading.node(first), &["show", "restart"])["ready"] == true);
     let dry_run = restart(&release, &["--dry-run"]);
     for leader in [second, first] {
         let id = (leader + 1).to_string();
@@ -440,22 +373,13 @@ fn a_turn_needs_a_quorum_and_does_not_outlive_its_lease() {
     let [first, second, _] = trading.order();
     let release = binaries.good_release();
     let take = |directory: &VenueDir, lease_ms| {
-        let turn = TakeRestartTurn {
-            node: first as u64 + 1,
-            lease_ms,
-            allow_downtime: false,
-            dry_run: false,
-        };
+        let turn = TakeRestartTurn { node: first as u64 + 1, lease_ms, allow_downtime: false, dry_run: false };
         let mut client = AdminClient::connect(&directory.admin_socket()).expect("the socket");
-        wait_until("a turn", || {
-            client.execute(Admin::TakeRestartTurn(turn), None).is_ok()
-        });
+        wait_until("a turn", || client.execute(Admin::TakeRestartTurn(turn), None).is_ok());
     };
     let dry_run = restart(&release, &["--dry-run", "--allow-downtime"]);
     let await_turn = |directory: &VenueDir| {
-        wait_until("a free turn", || {
-            crate::admin::admin(directory, &dry_run).status.success()
-        });
+        wait_until("a free turn", || crate::admin::admin(directory, &dry_run).status.success());
     };
     take(trading.node(first), 3_600_000);
     bad(trading.node(second), &dry_run, 1, "is restarting");
@@ -464,20 +388,12 @@ fn a_turn_needs_a_quorum_and_does_not_outlive_its_lease() {
 
     // The whole node is killed during its turn. Its next start reports that, and returns the turn.
     let reached = binaries.path("reached");
-    let hangs = binaries.release(
-        "hangs",
-        &format!("touch {reached}; while kill -0 $PPID; do sleep 0.01; done"),
-    );
+    let hangs = binaries.release("hangs", &format!("touch {reached}; while kill -0 $PPID; do sleep 0.01; done"));
     let command = begin(trading.node(first), &restart(&hangs, &[]));
     wait_until("the node has stopped", || Path::new(&reached).exists());
     trading.cluster.kill(first).expect("an exit");
     trading.cluster.start(first).expect("the node listens");
-    assert!(
-        trading
-            .finish(command)
-            .unwrap_err()
-            .contains("stopped or killed")
-    );
+    assert!(trading.finish(command).unwrap_err().contains("stopped or killed"));
     await_turn(trading.node(second));
 
     trading.cluster.kill(first).expect("an exit");
@@ -486,10 +402,5 @@ fn a_turn_needs_a_quorum_and_does_not_outlive_its_lease() {
         let output = crate::admin::admin(trading.node(second), &dry_run);
         String::from_utf8_lossy(&output.stderr).contains(&remedy)
     });
-    bad(
-        trading.node(second),
-        &restart(&release, &AT_ONCE),
-        1,
-        "would lose its quorum",
-    );
+    bad(trading.node(second), &restart(&release, &AT_ONCE), 1, "would lose its quorum");
 }

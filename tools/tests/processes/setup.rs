@@ -56,17 +56,12 @@ impl Machines {
         let printed = succeed(&mut page.next_in("any machine", &this.at("")));
         this.read_password(&printed);
         let serve = page.next_text("each node");
-        BOOTSTRAPPED
-            .iter()
-            .for_each(|name| this.start(name, &serve));
+        BOOTSTRAPPED.iter().for_each(|name| this.start(name, &serve));
         this.trade("node-1");
         let status = page.next_text("any node");
         page.close();
         wait_until("a ready standby", || {
-            let ready = |name: &&str| {
-                this.output(name, &status)
-                    .contains("standby 4 were promoted")
-            };
+            let ready = |name: &&str| this.output(name, &status).contains("standby 4 were promoted");
             BOOTSTRAPPED.iter().any(ready)
         });
         this
@@ -93,10 +88,7 @@ impl Machines {
     fn start(&mut self, name: &'static str, line: &str) {
         let log = File::create(self.at(name).join("errors")).expect("a log");
         let mut command = shell(line, &self.at(name));
-        command
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(log);
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log);
         let mut running = Running::spawn(&mut command).expect("bash");
         let started = running.wait_for_line("listening on ");
         started.unwrap_or_else(|error| panic!("{error}\n{}", self.log(name)));
@@ -119,14 +111,10 @@ impl Machines {
 
     fn status(&self, name: &str) -> ClusterView {
         // A new leader responds only after it has seeded the venue, which is slow in a debug build with default capacities.
-        let line = format!(
-            "lockstep cluster status --json --timeout {}s",
-            TIMEOUT.as_secs()
-        );
+        let line = format!("lockstep cluster status --json --timeout {}s", TIMEOUT.as_secs());
         let mut command = shell(&line, &self.at(name));
         let output = command.output_in_time().expect("bash");
-        serde_json::from_slice(&output.stdout)
-            .unwrap_or_else(|_| panic!("{name}: {output:?}\n{}", self.log(name)))
+        serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{name}: {output:?}\n{}", self.log(name)))
     }
 
     /// The voters and the standbys, once the node has applied a membership with `newest`.
@@ -139,9 +127,7 @@ impl Machines {
                 members.map(|it| it.node).collect::<Vec<_>>()
             };
             roles = [with(false), with(true)];
-            let is_settled = members
-                .iter()
-                .all(|it| it.connected && it.voter != it.standby);
+            let is_settled = members.iter().all(|it| it.connected && it.voter != it.standby);
             is_settled && members.iter().any(|it| it.node == newest)
         });
         roles
@@ -179,12 +165,7 @@ impl Machines {
         fs::copy(from, to).expect("the key");
         let gateway_keys = self.at(key_from).join("gateway-keys");
         if gateway_keys.exists() {
-            succeed(
-                Command::new("cp")
-                    .arg("-rp")
-                    .arg(gateway_keys)
-                    .arg(self.at(name)),
-            );
+            succeed(Command::new("cp").arg("-rp").arg(gateway_keys).arg(self.at(name)));
         }
         self.start(name, &join_command(&mut adding, node));
         assert_succeeds(adding);
@@ -200,12 +181,7 @@ impl Machines {
             directory.contains(&*root.to_string_lossy())
         };
         let files = ["log_buffers", "logins"].map(|list| listed[list].as_array().cloned());
-        files
-            .into_iter()
-            .flatten()
-            .flatten()
-            .filter(is_ours)
-            .collect()
+        files.into_iter().flatten().flatten().filter(is_ours).collect()
     }
 }
 
@@ -241,9 +217,7 @@ fn a_failed_voter_and_a_failed_standby_are_replaced() {
     machines.kill("node-1");
     machines.kill("node-2");
     machines.start("node-2", "lockstep serve");
-    wait_until("a new leader", || {
-        machines.status("node-2").leader.is_some_and(|it| it != 1)
-    });
+    wait_until("a new leader", || machines.status("node-2").leader.is_some_and(|it| it != 1));
     machines.trade("node-2");
     machines.start("node-1", "lockstep serve");
 
@@ -252,9 +226,7 @@ fn a_failed_voter_and_a_failed_standby_are_replaced() {
         let members = machines.status(name).members;
         members.iter().any(|it| it.node == 4 && !it.connected)
     };
-    wait_until("its disconnection", || {
-        BOOTSTRAPPED[..3].iter().all(standby_is_down)
-    });
+    wait_until("its disconnection", || BOOTSTRAPPED[..3].iter().all(standby_is_down));
     let mut replace = shell("lockstep cluster replace 4 --yes", &machines.at("node-2"));
     machines.join_new("spare", 6, "node-2", &mut replace);
     assert_eq!(machines.roles("spare", 6), [vec![1, 2, 5], vec![6]]);
@@ -275,13 +247,9 @@ fn a_lost_site_takes_over_again() {
     let (site_a, site_b) = (&BOOTSTRAPPED[..3], machines.at("node-4"));
     // `cluster loss` needs a journal that is at least as long as the standby's.
     let ends = || BOOTSTRAPPED.map(|name| machines.status(name).applied);
-    wait_until("equal logs", || {
-        ends().windows(2).all(|pair| pair[0] == pair[1])
-    });
+    wait_until("equal logs", || ends().windows(2).all(|pair| pair[0] == pair[1]));
     site_a.iter().for_each(|name| machines.kill(name));
-    wait_until("the standby loses its leader", || {
-        machines.status("node-4").leader.is_none()
-    });
+    wait_until("the standby loses its leader", || machines.status("node-4").leader.is_none());
     let mut page = machines.page("Site A is lost");
     succeed(&mut page.next_in("node 4", &site_b));
     machines.trade("node-4");
@@ -296,9 +264,7 @@ fn a_lost_site_takes_over_again() {
     assert_succeeds(rejoining);
     assert_eq!(machines.roles("node-1", 7), [vec![5, 6, 7], vec![4]]);
     machines.trade("node-1");
-    wait_until("no fenced node", || {
-        machines.status("node-4").fenced.is_empty()
-    });
+    wait_until("no fenced node", || machines.status("node-4").fenced.is_empty());
 
     // Regression: log lines had Rust's debug text, such as `Membership { voters: {4}, … }` and `state=Live`.
     let log = machines.log("node-4");

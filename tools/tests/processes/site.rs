@@ -2,9 +2,7 @@
 
 use crate::admin;
 use crate::cluster::Cluster;
-use crate::common::{
-    Page, TIMEOUT, assert_exit, assert_succeeds, binary, plan, shell, succeed, wait_until,
-};
+use crate::common::{Page, TIMEOUT, assert_exit, assert_succeeds, binary, plan, shell, succeed, wait_until};
 use crate::flow::Flow;
 use crate::replace::{CLUSTER, NODES, cluster_command, status};
 use crate::setup::join_command;
@@ -42,8 +40,7 @@ fn diagnosis(directory: &VenueDir, name: &str) -> String {
     let mut doctor = Command::new(binary());
     doctor.args(["doctor", "--json", "--config"]);
     let output = doctor.arg(directory.config()).output_in_time();
-    let report: Value = serde_json::from_slice(&output.expect("the binary runs").stdout)
-        .expect("the doctor's report");
+    let report: Value = serde_json::from_slice(&output.expect("the binary runs").stdout).expect("the doctor's report");
     let findings = report["findings"].as_array().expect("findings");
     let mut findings = findings.iter().filter(|finding| finding["name"] == name);
     let finding = findings.next().unwrap_or_else(|| panic!("no {name}"));
@@ -65,12 +62,7 @@ impl Sites {
         let mut cluster = cluster.expect("three nodes");
         (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
         let flow = Flow::new(&cluster.nodes[0].directory, 7).expect("clients");
-        let mut sites = Self {
-            _temporary: temporary,
-            cluster,
-            flow,
-            leader: 0,
-        };
+        let mut sites = Self { _temporary: temporary, cluster, flow, leader: 0 };
         sites.find_leader();
         sites
     }
@@ -110,9 +102,7 @@ impl Sites {
         let follower = self.directory((self.leader + 1) % STANDBY);
         let mut adding = page.next("any node", &follower);
         let adding = adding.start().expect("bash");
-        wait_until("the standby is added", || {
-            status(&leading).members.iter().any(|member| member.standby)
-        });
+        wait_until("the standby is added", || status(&leading).members.iter().any(|member| member.standby));
         // `setup.rs` runs the printed command. This node needs the small tables of the others.
         let at = self.cluster.create_additional(4).expect("a new node");
         assert_eq!(at, STANDBY);
@@ -131,15 +121,10 @@ impl Sites {
     fn move_there_and_back(&mut self) {
         let mut page = Page::open("Planned switchover");
         succeed(&mut page.next("any node", &self.directory(STANDBY)));
-        self.flow
-            .wait_down(TIMEOUT)
-            .expect("the old leader disconnects");
+        self.flow.wait_down(TIMEOUT).expect("the old leader disconnects");
         self.find_leader();
         assert_eq!(self.leader, STANDBY);
-        let repeated = succeed(&mut cluster_command(
-            &self.directory(STANDBY),
-            &["switch-site", "4"],
-        ));
+        let repeated = succeed(&mut cluster_command(&self.directory(STANDBY), &["switch-site", "4"]));
         assert!(repeated.contains("nothing was changed"), "{repeated}");
         for at in 0..NODES {
             self.cluster.stop(at).expect("an exit");
@@ -149,9 +134,7 @@ impl Sites {
         self.await_converged();
         succeed(&mut page.next("node 4", &self.directory(STANDBY)));
         page.close();
-        self.flow
-            .wait_down(TIMEOUT)
-            .expect("the old leader disconnects");
+        self.flow.wait_down(TIMEOUT).expect("the old leader disconnects");
         self.find_leader();
         assert_ne!(self.leader, STANDBY);
         let leading = self.directory(self.leader);
@@ -167,9 +150,7 @@ impl Sites {
         let node = &self.cluster.nodes[STANDBY];
         let process = node.process.as_ref().expect("a running process");
         process.freeze().expect("a signal");
-        wait_until("the standby is disconnected", || {
-            !status(&leading).members[STANDBY].connected
-        });
+        wait_until("the standby is disconnected", || !status(&leading).members[STANDBY].connected);
         let lost = self.trade() - before;
         admin::good(&leading, &["--note", "strange prices", "halt", "AMZN"]);
         (0..NODES).for_each(|at| self.cluster.kill(at).expect("an exit"));
@@ -193,9 +174,7 @@ fn two_site_runbooks_work_as_written() {
 
     let mut page = Page::open("Site A is lost");
     let (promoted, old) = (sites.directory(STANDBY), sites.directory(sites.leader));
-    wait_until("the standby loses its leader", || {
-        status(&promoted).leader.is_none()
-    });
+    wait_until("the standby loses its leader", || status(&promoted).leader.is_none());
     let printed = succeed(&mut page.next("node 4", &promoted));
     assert!(printed.contains("node 4 is promoted"), "{printed}");
 
@@ -206,17 +185,10 @@ fn two_site_runbooks_work_as_written() {
     let listed = succeed(&mut page.next("node 4", &promoted));
     let messages = listed.lines().filter(|line| line.contains(" #")).count();
     assert_eq!(messages as u64, lost, "{listed}");
-    assert!(
-        listed.contains(&format!("\n{lost} messages to ")),
-        "{listed}"
-    );
+    assert!(listed.contains(&format!("\n{lost} messages to ")), "{listed}");
     let mut lines = listed.lines();
     let halt = lines.find(|line| line.contains("strange prices"));
-    assert!(
-        halt.expect("the operator's halt")
-            .contains("set_instrument_state"),
-        "{listed}"
-    );
+    assert!(halt.expect("the operator's halt").contains("set_instrument_state"), "{listed}");
     assert!(listed.contains("\n1 commands from operators"), "{listed}");
 
     let other = sites.directory((sites.leader + 1) % NODES);
@@ -261,9 +233,7 @@ fn two_site_runbooks_work_as_written() {
     // Regression: the command advised formatting a node whose journal was ready.
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(!printed.contains("format"), "{printed}");
-    wait_until("the old site to lead", || {
-        (0..NODES).any(|at| status(&sites.directory(at)).serving)
-    });
+    wait_until("the old site to lead", || (0..NODES).any(|at| status(&sites.directory(at)).serving));
     wait_until("no fenced node", || status(&promoted).fenced.is_empty());
     // Regression: after its success, the command to resume was refused.
     let resume = "lockstep cluster rejoin 3 2 1 --switch-site --by 5 --config venue.toml";
@@ -271,11 +241,6 @@ fn two_site_runbooks_work_as_written() {
     assert!(printed.contains("nothing was changed"), "{printed}");
 
     // The journal that was set aside gives the same report as the copy.
-    let aside = old
-        .data()
-        .join(format!("journal.aside-{}", sites.leader + 1));
-    assert_eq!(
-        succeed(loss(&aside).arg("--new").arg(promoted.data())),
-        listed
-    );
+    let aside = old.data().join(format!("journal.aside-{}", sites.leader + 1));
+    assert_eq!(succeed(loss(&aside).arg("--new").arg(promoted.data())), listed);
 }

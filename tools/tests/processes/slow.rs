@@ -23,10 +23,7 @@ fn slow_consumer_affects_only_itself_and_loses_nothing() {
     let mut last = 0;
     let mut bursts = 0;
     while bursts < 2 || fixture.counter(CounterId::SessionsReplaying) == 0 {
-        assert!(
-            bursts < BURSTS_MAX,
-            "the session never fell behind: this test proves nothing"
-        );
+        assert!(bursts < BURSTS_MAX, "the session never fell behind: this test proves nothing");
         let mut bytes = Vec::new();
         for _ in 0..BURST {
             last += 1;
@@ -54,16 +51,10 @@ fn slow_consumer_affects_only_itself_and_loses_nothing() {
             assert_eq!(user_ref_of(&payload), Some(user_ref));
         }
     }
-    assert!(
-        fixture.counter(CounterId::MessagesReplayed) > 0,
-        "nothing came from the stream file"
-    );
+    assert!(fixture.counter(CounterId::MessagesReplayed) > 0, "nothing came from the stream file");
     // The client has read everything and receives live messages again.
     client.message(&bid(last + 1));
-    assert_eq!(
-        client.receive_for(b'A', last + 1).0,
-        u64::from(last) * 2 + 2
-    );
+    assert_eq!(client.receive_for(b'A', last + 1).0, u64::from(last) * 2 + 2);
     witness.is_served();
     stop_cleanly(venue);
 }

@@ -17,14 +17,7 @@ fn data(directory: &VenueDir) -> String {
 pub fn take(directory: &VenueDir, more: &[&str]) -> (i32, Value, String) {
     let (data, log_buffer) = (data(directory), directory.log_buffer());
     let log_buffer = log_buffer.to_str().expect("UTF-8");
-    let mut arguments = vec![
-        "snapshot",
-        "take",
-        &data,
-        "--json",
-        "--log-buffer",
-        log_buffer,
-    ];
+    let mut arguments = vec!["snapshot", "take", &data, "--json", "--log-buffer", log_buffer];
     arguments.extend(more);
     let output = run(&arguments);
     let printed = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -62,38 +55,20 @@ pub fn fill(client: &mut Raw, from: u32) {
 /// request, and `verify` checks it against the log.
 #[test]
 fn running_node_takes_snapshot_on_request() {
-    let (fixture, venue) = Fixture::serving(VenueOptions {
-        more: format!("{LAYOUT}\n{SNAPSHOTS}\n"),
-        ..plan()
-    });
+    let (fixture, venue) = Fixture::serving(VenueOptions { more: format!("{LAYOUT}\n{SNAPSHOTS}\n"), ..plan() });
     let directory = &fixture.directory;
     let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     trade(&mut client, 1, 20);
     let (code, first, printed) = take(directory, &[]);
-    assert_eq!(
-        (code, &first["by"]),
-        (0, &"node".into()),
-        "{first} {printed}"
-    );
+    assert_eq!((code, &first["by"]), (0, &"node".into()), "{first} {printed}");
     trade(&mut client, 21, 20);
     let (code, second, printed) = take(directory, &[]);
-    assert_eq!(
-        (code, &second["by"]),
-        (0, &"node".into()),
-        "{second} {printed}"
-    );
+    assert_eq!((code, &second["by"]), (0, &"node".into()), "{second} {printed}");
     let sequence = |report: &Value| report["taken"]["sequence"].as_u64().expect("a snapshot");
-    assert!(
-        sequence(&second) >= sequence(&first) + 40,
-        "{first} {second}"
-    );
+    assert!(sequence(&second) >= sequence(&first) + 40, "{first} {second}");
     // Another process can take a snapshot, too, with the same result: this index has a snapshot already.
     let (code, third, printed) = take(directory, &["--in-process"]);
-    assert_eq!(
-        (code, &third["by"]),
-        (0, &"this process".into()),
-        "{printed}"
-    );
+    assert_eq!((code, &third["by"]), (0, &"this process".into()), "{printed}");
     client.message(&bid(41));
     client.receive_for(b'A', 41);
     stop_cleanly(venue);
@@ -118,11 +93,7 @@ fn tool_takes_snapshot_if_node_has_no_agent() {
     assert_eq!(code, 1);
     assert!(printed.contains("`snapshot` agent"), "{printed}");
     let (code, report, printed) = take(directory, &[]);
-    assert_eq!(
-        (code, &report["by"]),
-        (0, &"this process".into()),
-        "{printed}"
-    );
+    assert_eq!((code, &report["by"]), (0, &"this process".into()), "{printed}");
     assert!(report["taken"]["sequence"].as_u64() > Some(10), "{report}");
     stop_cleanly(venue);
     let verified = run(&["snapshot", "verify", &data(directory), "--replay"]);
@@ -163,9 +134,7 @@ impl Sealed {
 fn seals(report: &Value) -> u64 {
     let all = report["seals"].as_array().expect("seals").iter();
     let of_segments = all.filter(|chain| chain["kind"] == "segment");
-    of_segments
-        .map(|chain| chain["count"].as_u64().expect("a count"))
-        .sum()
+    of_segments.map(|chain| chain["count"].as_u64().expect("a count")).sum()
 }
 
 /// Returns a stopped venue with several sealed segments. The anchors contain an earlier seal, and more segments were
@@ -181,12 +150,7 @@ fn sealed() -> Sealed {
     fs::write(&key, b"sixteen bytes and a few more").expect("key");
     fs::write(&wrong_key, b"another key of sixteen bytes").expect("key");
     crate::venue::format(crate::common::binary(), &fixture.directory).expect("format");
-    let sealed = Sealed {
-        fixture,
-        key,
-        wrong_key,
-        anchors: directory.join("anchors"),
-    };
+    let sealed = Sealed { fixture, key, wrong_key, anchors: directory.join("anchors") };
     let venue = sealed.fixture.start();
     let mut client = Raw::logged_in(venue.address, &sealed.fixture.directory, 1, 1);
     fill(&mut client, 1);
@@ -198,16 +162,11 @@ fn sealed() -> Sealed {
     });
     let chains = report["seals"].as_array().expect("seals");
     let of_segments = chains.iter().find(|chain| chain["kind"] == "segment");
-    let last = of_segments.expect("a chain")["last"]
-        .as_str()
-        .expect("a line")
-        .to_owned();
+    let last = of_segments.expect("a chain")["last"].as_str().expect("a line").to_owned();
     fs::write(&sealed.anchors, format!("{last}\n")).expect("anchors");
     let before = seals(&report);
     fill(&mut client, 1 + 2 * ORDERS);
-    wait_until("more seals", || {
-        seals(&sealed.verify(None, false).1) > before
-    });
+    wait_until("more seals", || seals(&sealed.verify(None, false).1) > before);
     stop_cleanly(venue);
     sealed
 }
@@ -218,21 +177,13 @@ fn sealed() -> Sealed {
 fn seals_verify_with_key_and_anchors() {
     let sealed = sealed();
     let (code, report) = sealed.verify(Some(&sealed.key), true);
-    assert_eq!(
-        (code, &report["findings"]),
-        (0, &Value::Array(vec![])),
-        "{report}"
-    );
+    assert_eq!((code, &report["findings"]), (0, &Value::Array(vec![])), "{report}");
     assert_eq!(sealed.verify(None, true).0, 0, "anchors need no key");
     let (code, report) = sealed.verify(Some(&sealed.wrong_key), false);
     assert_eq!(code, 1, "{report}");
     // Changes a byte after the last batch of the first segment. It belongs to no batch, so all checksums are still
     // valid.
-    let segment = sealed
-        .fixture
-        .directory
-        .journal()
-        .join("0000000000000000.segment");
+    let segment = sealed.fixture.directory.journal().join("0000000000000000.segment");
     let good = fs::read(&segment).expect("segment");
     let mut bytes = good.clone();
     let end = bytes.len() - 1;

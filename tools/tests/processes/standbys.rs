@@ -17,24 +17,14 @@ pub fn three_nodes(path: &Path) -> (Cluster, usize) {
     wait_until("a leader", || status(&first).leader.is_some());
     let leader = status(&first).leader.expect("a leader") as usize - 1;
     // A leader accepts commands only once it serves clients.
-    wait_until("the leader serves", || {
-        status(&cluster.nodes[leader].directory).serving
-    });
+    wait_until("the leader serves", || status(&cluster.nodes[leader].directory).serving);
     (cluster, leader)
 }
 
 /// Force-promotes the node at index `at`.
 pub fn promote(cluster: &Cluster, at: usize) {
     let directory = &cluster.nodes[at].directory;
-    let arguments = [
-        "promote",
-        "--force",
-        "--yes",
-        "--fenced-by",
-        "it burned",
-        "--accept-loss",
-        "unknown",
-    ];
+    let arguments = ["promote", "--force", "--yes", "--fenced-by", "it burned", "--accept-loss", "unknown"];
     wait_until("its promotion", || {
         let promoted = cluster_command(directory, &arguments).output_in_time();
         promoted.expect("the binary runs").status.success()
@@ -73,12 +63,7 @@ fn the_orders_of_the_standby_that_was_promoted_later_are_listed() {
     // Simulates a partition between the standbys: while one runs, the other is frozen.
     let mut orders = 2;
     for (at, other, count) in [(standbys[0], standbys[1], 4), (standbys[1], standbys[0], 5)] {
-        let process = |at: usize| {
-            cluster.nodes[at]
-                .process
-                .as_ref()
-                .expect("a running process")
-        };
+        let process = |at: usize| cluster.nodes[at].process.as_ref().expect("a running process");
         process(other).freeze().expect("a signal");
         process(at).thaw().expect("a signal");
         promote(&cluster, at);
@@ -92,23 +77,12 @@ fn the_orders_of_the_standby_that_was_promoted_later_are_listed() {
         }
     }
     let [earlier, later] = standbys;
-    let process = |at: usize| {
-        cluster.nodes[at]
-            .process
-            .as_ref()
-            .expect("a running process")
-    };
+    let process = |at: usize| cluster.nodes[at].process.as_ref().expect("a running process");
     process(earlier).thaw().expect("a signal");
-    let process = cluster.nodes[later]
-        .process
-        .take()
-        .expect("a running process");
+    let process = cluster.nodes[later].process.take().expect("a running process");
     let ended = process.ended(TIMEOUT).expect("an exit");
     assert_exit(&ended, 29, &["node 5 is fenced", "cluster loss"]);
-    let (old, new) = (
-        &cluster.nodes[later].directory,
-        &cluster.nodes[earlier].directory,
-    );
+    let (old, new) = (&cluster.nodes[later].directory, &cluster.nodes[earlier].directory);
     let listed = succeed(loss(&old.data()).arg("--new").arg(new.data()));
     // Its session began by restating the first order.
     let total = "\n6 messages to 1 sessions are lost: 5 accepted orders";
@@ -147,10 +121,7 @@ fn loss_lists_orders_of_lagging_old_site_that_kept_trading() {
     cluster.kill(leader).expect("an exit");
     promote(&cluster, standby);
 
-    let silent = cluster.nodes[standby]
-        .process
-        .as_ref()
-        .expect("a running process");
+    let silent = cluster.nodes[standby].process.as_ref().expect("a running process");
     silent.freeze().expect("a signal");
     for at in &followers {
         cluster.start(*at).expect("the node listens");
@@ -165,10 +136,7 @@ fn loss_lists_orders_of_lagging_old_site_that_kept_trading() {
         client.message(&bid(order));
         client.receive_for(b'A', order);
     }
-    let silent = cluster.nodes[standby]
-        .process
-        .as_ref()
-        .expect("a running process");
+    let silent = cluster.nodes[standby].process.as_ref().expect("a running process");
     silent.thaw().expect("a signal");
     for at in followers {
         let process = cluster.nodes[at].process.take().expect("a running process");
@@ -191,10 +159,7 @@ fn a_promotion_announces_that_it_changes_the_policy() {
     for at in (0..NODES).filter(|at| *at != leader) {
         cluster.kill(at).expect("an exit");
     }
-    let mut promote = cluster_command(
-        &directory,
-        &["promote", "--force", "--fenced-by", "it burned"],
-    );
+    let mut promote = cluster_command(&directory, &["promote", "--force", "--fenced-by", "it burned"]);
     promote.args(["--accept-loss", "unknown"]);
     let mut asked = String::new();
     wait_until("the request for confirmation", || {
@@ -203,10 +168,7 @@ fn a_promotion_announces_that_it_changes_the_policy() {
         asked.contains("add --yes")
     });
     for printed in [asked, succeed(promote.arg("--yes"))] {
-        assert!(
-            printed.contains("from `replicated` to `durable`"),
-            "{printed}"
-        );
+        assert!(printed.contains("from `replicated` to `durable`"), "{printed}");
     }
     assert_eq!(status(&directory).policy, ClusterPolicy::Durable);
 }

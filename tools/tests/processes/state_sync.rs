@@ -21,10 +21,7 @@ use std::time::Duration;
 /// Three nodes that have traded on two days, more than a segment on each, and have snapshots. Also
 /// returns the leader's index.
 fn venue(path: &std::path::Path) -> (Cluster, usize) {
-    let plan = VenueOptions {
-        segment_bytes: 2 << 20,
-        ..plan()
-    };
+    let plan = VenueOptions { segment_bytes: 2 << 20, ..plan() };
     let cluster = Cluster::create(binary(), path, NODES, &plan, CLUSTER);
     let mut cluster = cluster.expect("three nodes");
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
@@ -119,10 +116,7 @@ fn interrupted_state_sync_never_serves_a_partial_log() {
     // It reaches its peers through proxies that pass only part of the log.
     let left = Arc::new(AtomicU64::new(300_000));
     let mut slow = right.clone();
-    for member in right
-        .lines()
-        .filter(|line| line.trim().starts_with("{ node = "))
-    {
+    for member in right.lines().filter(|line| line.trim().starts_with("{ node = ")) {
         let address = member.split('"').nth(1).expect("an address");
         if !member.contains("node = 4,") {
             let proxy = stalling_proxy(address.parse().expect("an address"), &left);
@@ -132,9 +126,7 @@ fn interrupted_state_sync_never_serves_a_partial_log() {
     fs::write(directory.config(), &slow).expect("its file");
     let process = VenueProcess::spawn(binary(), &directory, &[]).expect("a process");
     let part = directory.journal().join("filling");
-    wait_until("the proxies stall", || {
-        part.exists() && left.load(Ordering::Relaxed) < 4096
-    });
+    wait_until("the proxies stall", || part.exists() && left.load(Ordering::Relaxed) < 4096);
     let ended = process.stop().expect("an exit");
     assert_exit(&ended, 0, &[]);
     let last = ended.lines.last().expect("a reason");
@@ -172,12 +164,7 @@ fn recording_proxy(to: SocketAddr, recorded: &Arc<Mutex<Vec<u8>>>) -> SocketAddr
         });
         std::io::Result::Ok(())
     };
-    std::thread::spawn(move || {
-        listener
-            .incoming()
-            .flatten()
-            .for_each(|near| drop(serve(near)))
-    });
+    std::thread::spawn(move || listener.incoming().flatten().for_each(|near| drop(serve(near))));
     address
 }
 
@@ -191,9 +178,7 @@ fn state_sync_is_encrypted() {
     let directory = cluster.nodes[new].directory.clone();
     let right = fs::read_to_string(directory.config()).expect("its file");
     let (recorded, mut tapped) = (Arc::default(), right.clone());
-    let members = right
-        .lines()
-        .filter(|line| line.trim().starts_with("{ node = "));
+    let members = right.lines().filter(|line| line.trim().starts_with("{ node = "));
     for member in members.filter(|member| !member.contains("node = 4,")) {
         let address = member.split('"').nth(1).expect("an address");
         let proxy = recording_proxy(address.parse().expect("an address"), &recorded);
@@ -211,11 +196,7 @@ fn state_sync_is_encrypted() {
     let copied = segments(&directory).into_iter().map(fs::read);
     let copied: usize = copied.map(|bytes| orders(&bytes.expect("a segment"))).sum();
     let recorded = recorded.lock().expect("no panic");
-    assert!(
-        copied > 1_000 && recorded.len() > 2 << 20,
-        "{copied}, {}",
-        recorded.len()
-    );
+    assert!(copied > 1_000 && recorded.len() > 2 << 20, "{copied}, {}", recorded.len());
     assert_eq!(orders(&recorded), 0);
 }
 
@@ -229,22 +210,13 @@ fn new_node_may_start_before_it_is_added() {
     let new = cluster.create_additional(4).expect("a new node");
     let directory = cluster.nodes[new].directory.clone();
     let process = VenueProcess::spawn(binary(), &directory, &[]).expect("a process");
-    wait_until("its hint", || {
-        has_printed(&process, "Run `lockstep cluster add 4` on a running node")
-    });
+    wait_until("its hint", || has_printed(&process, "Run `lockstep cluster add 4` on a running node"));
     let hint = "If it is new, run `lockstep cluster add 4` on a running node";
-    wait_until("the hint in a peer's log", || {
-        cluster.nodes[..NODES]
-            .iter()
-            .any(|node| log_has(&node.directory, hint))
-    });
+    wait_until("the hint in a peer's log", || cluster.nodes[..NODES].iter().any(|node| log_has(&node.directory, hint)));
     let added = cluster_command(&leading, &["add", "4"]).output_in_time();
     let added = added.expect("the binary runs");
     assert!(added.status.success(), "{added:?}");
-    assert!(has_printed(
-        &process,
-        "only the rest of the log is replicated"
-    ));
+    assert!(has_printed(&process, "only the rest of the log is replicated"));
     cluster.nodes[new].process = Some(process);
     cluster.await_converged(TIMEOUT).expect("equal states");
 }
@@ -259,28 +231,20 @@ fn joining_node_waits_for_its_peers() {
     let directory = cluster.nodes[new].directory.clone();
     let journal = DirectStorage::open(&directory.journal()).expect("a journal");
     let meta = read_meta(&journal).expect("its identity");
-    let ids = ClusterIds {
-        cluster_id: meta.cluster_id,
-        timeline_id: meta.timeline_id,
-    };
+    let ids = ClusterIds { cluster_id: meta.cluster_id, timeline_id: meta.timeline_id };
     let text = fs::read_to_string(directory.config()).expect("its file");
     let joining = text.replace("[cluster]\n", &format!("[cluster]\njoin = \"{ids}\"\n"));
     fs::write(directory.config(), joining).expect("its file");
     (0..NODES).for_each(|at| drop(cluster.stop(at).expect("an exit")));
     let process = VenueProcess::spawn(binary(), &directory, &[]).expect("a process");
-    wait_until("its reason to wait", || {
-        has_printed(&process, "state sync waits: no peer responds (node ")
-    });
+    wait_until("its reason to wait", || has_printed(&process, "state sync waits: no peer responds (node "));
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
     let old = cluster.nodes[leader].directory.clone();
     wait_until("a leader", || status(&old).leader.is_some());
     let leader = status(&old).leader.expect("a leader") as usize - 1;
     let adding = cluster_command(&cluster.nodes[leader].directory, &["add", "4"]).start();
     assert_succeeds(adding.expect("the binary runs"));
-    assert!(has_printed(
-        &process,
-        "only the rest of the log is replicated"
-    ));
+    assert!(has_printed(&process, "only the rest of the log is replicated"));
     cluster.nodes[new].process = Some(process);
     cluster.await_converged(TIMEOUT).expect("equal states");
 }

@@ -111,9 +111,7 @@ fn late_client_replays_whole_day_while_others_trade() {
                 assert_eq!(user_ref_of(&payload), Some(user_ref));
                 client.message(&cancel(user_ref));
             }
-            for (user_ref, number) in
-                (next..next + SENT_AHEAD).zip(received.count + 1 + u64::from(SENT_AHEAD)..)
-            {
+            for (user_ref, number) in (next..next + SENT_AHEAD).zip(received.count + 1 + u64::from(SENT_AHEAD)..) {
                 let (found, payload) = client.receive();
                 assert_eq!((found, payload[0]), (number, b'C'));
                 assert_eq!(user_ref_of(&payload), Some(user_ref));
@@ -130,17 +128,11 @@ fn late_client_replays_whole_day_while_others_trade() {
     });
     fixture.wait_for_process_counters();
     let most = most.max(fixture.counter(CounterId::ResidentBytes));
-    println!(
-        "{} messages; resident {before} bytes, at most {most}; {served} others",
-        late.count
-    );
+    println!("{} messages; resident {before} bytes, at most {most}; {served} others", late.count);
     assert_eq!(late, received);
     assert!(late.count >= messages);
     assert!(fixture.counter(CounterId::MessagesReplayed) >= messages * 20);
-    assert!(
-        most <= before + RESIDENT_MORE_MAX,
-        "{before} bytes became {most} for a day of {messages} messages"
-    );
+    assert!(most <= before + RESIDENT_MORE_MAX, "{before} bytes became {most} for a day of {messages} messages");
     // After a crash, the venue rebuilds identical stream files from the log.
     venue.kill().expect("an exit");
     let venue = fixture.start();
@@ -156,10 +148,8 @@ fn late_client_replays_whole_day_while_others_trade() {
 
 #[test]
 fn login_to_closed_day_gets_stream_and_end_of_session() {
-    let (fixture, venue) = Fixture::serving(VenueOptions {
-        more: format!("{LAYOUT}\n[day]\nopening = \"operator\"\n"),
-        ..plan()
-    });
+    let (fixture, venue) =
+        Fixture::serving(VenueOptions { more: format!("{LAYOUT}\n[day]\nopening = \"operator\"\n"), ..plan() });
     let directory = &fixture.directory;
     good(directory, &["open-day"]);
     let mut client = Raw::connect(venue.address);
@@ -182,16 +172,10 @@ fn login_to_closed_day_gets_stream_and_end_of_session() {
         }
     }
     let day = good(directory, &["show", "day"]);
-    let name = day
-        .split_whitespace()
-        .find(|word| word.len() == 8 && word.starts_with("20"))
-        .expect("a date");
+    let name = day.split_whitespace().find(|word| word.len() == 8 && word.starts_with("20")).expect("a date");
     let mut session = [b' '; 10];
     session[2..].copy_from_slice(name.as_bytes());
-    let named = Login {
-        session,
-        ..login(directory, 1)
-    };
+    let named = Login { session, ..login(directory, 1) };
     let ended = |address| {
         let (mut late, all) = receive_all(address, &named, received.count);
         assert_eq!(all, received);
@@ -258,18 +242,11 @@ fn stream_of_earlier_day_can_be_fetched() {
     good(directory, &["--yes", "close-day"]);
     good(directory, &["open-day", "--date", "20260106"]);
 
-    let login = |day, number| Login {
-        session: day,
-        ..directory.login(1, number).expect("login")
-    };
+    let login = |day, number| Login { session: day, ..directory.login(1, number).expect("login") };
     let all = |address: SocketAddr| {
         let packets = ask(address, &login(monday, 1));
         assert_eq!(packets.first(), Some(&Packet::Accepted(1)));
-        assert_eq!(
-            packets.last(),
-            Some(&Packet::EndOfSession),
-            "it is complete"
-        );
+        assert_eq!(packets.last(), Some(&Packet::EndOfSession), "it is complete");
         let mut all = StreamDigest::NOTHING;
         for packet in &packets[1..packets.len() - 1] {
             let Packet::Message(number, payload) = packet else {
@@ -303,27 +280,16 @@ fn stream_of_earlier_day_can_be_fetched() {
     });
     assert!(numbers.eq(received.count..=complete.count), "{packets:?}");
     live.message(&cancel(1));
-    assert_eq!(
-        live.receive_for(b'C', 1).0,
-        3,
-        "only its own order was entered"
-    );
+    assert_eq!(live.receive_for(b'C', 1).0, 3, "only its own order was entered");
 
     // A client that requests the number after the last message receives only End of Session. A
     // higher number or another day is rejected.
     let next = complete.count + 1;
-    assert_eq!(
-        ask(venue.address, &login(monday, 0)),
-        [Packet::Accepted(next), Packet::EndOfSession]
-    );
+    assert_eq!(ask(venue.address, &login(monday, 0)), [Packet::Accepted(next), Packet::EndOfSession]);
     let refused = [Packet::Rejected(b'S')];
     assert_eq!(ask(venue.address, &login(monday, next + 1)), refused);
     for never in ["20260104", "20260107", "20990101"] {
-        assert_eq!(
-            ask(venue.address, &login(named(never), 1)),
-            refused,
-            "{never}"
-        );
+        assert_eq!(ask(venue.address, &login(named(never), 1)), refused, "{never}");
     }
 
     // The same is true after a clean stop, and after a crash of the next run.
@@ -347,9 +313,7 @@ fn stream_of_earlier_day_can_be_fetched() {
     for damaged in [&wrong[..], &whole[..whole.len() / 2], &[]] {
         std::fs::write(&file, damaged).expect("write");
         assert_eq!(ask(venue.address, &login(monday, 1)), refused);
-        wait_until("the rebuild", || {
-            std::fs::read(&file).is_ok_and(|bytes| bytes == whole)
-        });
+        wait_until("the rebuild", || std::fs::read(&file).is_ok_and(|bytes| bytes == whole));
     }
     assert_eq!(all(venue.address), complete);
 

@@ -54,9 +54,7 @@ impl Manager {
     pub fn command(&self) -> Command {
         let mut command = Command::new(binary());
         command.env("NOTIFY_SOCKET", self.directory.path().join("notify"));
-        command
-            .env("WATCHDOG_USEC", "400000")
-            .env_remove("WATCHDOG_PID");
+        command.env("WATCHDOG_USEC", "400000").env_remove("WATCHDOG_PID");
         command
     }
 
@@ -69,10 +67,7 @@ impl Manager {
     pub fn expect(&self, wanted: &str) -> Vec<String> {
         let (mut before, until) = (Vec::new(), Instant::now() + TIMEOUT);
         loop {
-            match self
-                .lines
-                .recv_timeout(until.saturating_duration_since(Instant::now()))
-            {
+            match self.lines.recv_timeout(until.saturating_duration_since(Instant::now())) {
                 Ok(line) if line == wanted => return before,
                 Ok(line) => before.push(line),
                 Err(_) => panic!("no {wanted}, but {before:?}"),
@@ -88,9 +83,7 @@ impl Manager {
 }
 
 fn health(directory: &VenueDir) -> Health {
-    CountersView::open(&directory.counters())
-        .expect("the metrics file")
-        .health()
+    CountersView::open(&directory.counters()).expect("the metrics file").health()
 }
 
 #[track_caller]
@@ -105,18 +98,12 @@ impl StoppedThread {
     fn new(process: u32, name: &str) -> Self {
         let tasks = fs::read_dir(format!("/proc/{process}/task")).expect("threads");
         let mut paths = tasks.map(|task| task.expect("a thread").path());
-        let path = paths.find(|path| {
-            fs::read_to_string(path.join("comm")).is_ok_and(|comm| comm.trim() == name)
-        });
+        let path = paths.find(|path| fs::read_to_string(path.join("comm")).is_ok_and(|comm| comm.trim() == name));
         let path = path.expect("the thread");
         let id = path.file_name().and_then(|id| id.to_str()?.parse().ok());
         let this = Self(id.expect("its id"));
         for request in [libc::PTRACE_SEIZE, libc::PTRACE_INTERRUPT] {
-            assert!(
-                this.trace(request),
-                "ptrace: {}",
-                std::io::Error::last_os_error()
-            );
+            assert!(this.trace(request), "ptrace: {}", std::io::Error::last_os_error());
         }
         // SAFETY: no memory is passed.
         let stopped = unsafe { libc::waitpid(this.0, std::ptr::null_mut(), libc::__WALL) };
@@ -143,17 +130,11 @@ fn a_stuck_order_thread_starves_the_watchdog_and_ends_readiness() {
     let layout = "[[thread]]\nidle = \"park\"\nagents = [\"order_entry\", \"sequencer\", \"consensus\", \"journal\", \"stream\"]\n\
         [[thread]]\nidle = \"park\"\nagents = [\"engine\"]\n\
         [[thread]]\nidle = \"park\"\nagents = [\"snapshot\"]";
-    let fixture = Fixture::formatted(VenueOptions {
-        more: layout.to_owned(),
-        ..plan()
-    });
+    let fixture = Fixture::formatted(VenueOptions { more: layout.to_owned(), ..plan() });
     let (manager, directory) = (Manager::new(), &fixture.directory);
     let mut venue = manager.serve(directory);
     let start = manager.expect("READY=1");
-    assert!(
-        start.iter().any(|line| line == "STATUS=recovering"),
-        "{start:?}"
-    );
+    assert!(start.iter().any(|line| line == "STATUS=recovering"), "{start:?}");
     assert_eq!(start.last().map(String::as_str), Some("STATUS=running"));
     venue.wait_listening().expect("it listens");
 
@@ -190,11 +171,7 @@ fn a_stuck_order_thread_starves_the_watchdog_and_ends_readiness() {
     drop(engine);
     let ended = venue.ended(TIMEOUT).expect("an exit");
     assert_eq!(ended.code(), Some(0), "{}", ended.log);
-    assert!(
-        ended.log.contains("this node is not ready"),
-        "{}",
-        ended.log
-    );
+    assert!(ended.log.contains("this node is not ready"), "{}", ended.log);
     wait_until("a dead node", || health(directory) == Health::Dead);
 }
 
@@ -215,10 +192,7 @@ fn a_node_without_peers_completes_its_start_and_feeds_the_watchdog() {
 
     let journal = DirectStorage::open(&joining.journal()).expect("a journal");
     let meta = read_meta(&journal).expect("its identity");
-    let ids = ClusterIds {
-        cluster_id: meta.cluster_id,
-        timeline_id: meta.timeline_id,
-    };
+    let ids = ClusterIds { cluster_id: meta.cluster_id, timeline_id: meta.timeline_id };
     let text = fs::read_to_string(joining.config()).expect("its file");
     let text = text.replace("[cluster]\n", &format!("[cluster]\njoin = \"{ids}\"\n"));
     fs::write(joining.config(), text).expect("its file");
@@ -246,13 +220,7 @@ fn a_gateway_without_nodes_completes_its_start_and_feeds_the_watchdog() {
 fn the_json_feed_is_ready_without_its_upstream() {
     let manager = Manager::new();
     let mut command = manager.command();
-    command.args([
-        "feed",
-        "--upstream",
-        "127.0.0.1:1",
-        "--listen",
-        "127.0.0.1:0",
-    ]);
+    command.args(["feed", "--upstream", "127.0.0.1:1", "--listen", "127.0.0.1:0"]);
     let _feed = Running::spawn(command.stdout(Stdio::piped())).expect("a process");
     manager.expect("READY=1");
 }
@@ -260,28 +228,17 @@ fn the_json_feed_is_ready_without_its_upstream() {
 /// After `STOPPING=1` systemd kills the service, and it ignores every process but the one that it has started.
 #[test]
 fn a_restart_is_no_shutdown_and_keeps_feeding_the_watchdog() {
-    let (fixture, manager, binaries) =
-        (Fixture::formatted(plan()), Manager::new(), Binaries::new());
+    let (fixture, manager, binaries) = (Fixture::formatted(plan()), Manager::new(), Binaries::new());
     let directory = &fixture.directory;
     let mut command = Command::new("sh");
-    command
-        .args(["-c", r#"WATCHDOG_PID=$$ exec "$0" "$@""#])
-        .arg(binary());
-    command.envs(
-        manager
-            .command()
-            .get_envs()
-            .filter_map(|(name, value)| Some((name, value?))),
-    );
+    command.args(["-c", r#"WATCHDOG_PID=$$ exec "$0" "$@""#]).arg(binary());
+    command.envs(manager.command().get_envs().filter_map(|(name, value)| Some((name, value?))));
     let venue = VenueProcess::spawn_command(command, directory, &[]).expect("a process");
     manager.expect("READY=1");
 
     // This release never feeds the watchdog itself.
     let gate = binaries.path("gate");
-    let hangs = binaries.release(
-        "hangs",
-        &format!("until [ -e {gate} ]; do sleep 0.01; done"),
-    );
+    let hangs = binaries.release("hangs", &format!("until [ -e {gate} ]; do sleep 0.01; done"));
     let mut failing = begin(directory, &restart(&hangs, &AT_ONCE));
     let mut seen = manager.expect("STATUS=stopping");
     (0..40).for_each(|_| seen.extend(manager.expect(FEED)));

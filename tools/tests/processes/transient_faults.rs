@@ -15,18 +15,10 @@ use std::net::TcpListener;
 fn port_in_use_is_detected_before_any_write() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = taken.local_addr().expect("an address").to_string();
-    let fixture = Fixture::formatted(VenueOptions {
-        listen: address.clone(),
-        ..plan()
-    });
+    let fixture = Fixture::formatted(VenueOptions { listen: address.clone(), ..plan() });
     let data = fixture.directory.data();
     let inspect = || {
-        let output = run(&[
-            "journal",
-            "inspect",
-            data.to_str().expect("UTF-8"),
-            "--json",
-        ]);
+        let output = run(&["journal", "inspect", data.to_str().expect("UTF-8"), "--json"]);
         serde_json::from_slice::<serde_json::Value>(&output.stdout).expect("JSON")
     };
     let before = inspect();
@@ -43,10 +35,8 @@ fn port_in_use_is_detected_before_any_write() {
 /// start in between had to replay two hours.
 #[test]
 fn failed_snapshot_is_retried_soon() {
-    let (fixture, venue) = Fixture::serving(VenueOptions {
-        more: format!("{LAYOUT}\n[snapshot]\nevery = \"1h\"\n"),
-        ..plan()
-    });
+    let (fixture, venue) =
+        Fixture::serving(VenueOptions { more: format!("{LAYOUT}\n[snapshot]\nevery = \"1h\"\n"), ..plan() });
     Witness::new(venue.address, &fixture.directory).is_served();
     // A directory in place of the lock file makes the snapshot fail.
     let lock = fixture.directory.journal().join("snapshot.lock");
@@ -55,14 +45,10 @@ fn failed_snapshot_is_retried_soon() {
     let mut operator = AdminClient::connect(&socket(&fixture.directory)).expect("a socket");
     let asked: SnapshotView = operator.ask(Command::TakeSnapshot, None).expect("a ticket");
     assert!(asked.ticket > 0);
-    wait_until("it fails", || {
-        fixture.counter(CounterId::SnapshotFailures) > 0
-    });
+    wait_until("it fails", || fixture.counter(CounterId::SnapshotFailures) > 0);
     assert_eq!(fixture.counter(CounterId::SnapshotIndex), 0);
     std::fs::remove_dir(&lock).expect("the obstacle");
-    wait_until("it is tried again", || {
-        fixture.counter(CounterId::SnapshotIndex) > 0
-    });
+    wait_until("it is tried again", || fixture.counter(CounterId::SnapshotIndex) > 0);
     let status = json(&fixture.directory, &["show", "status"]);
     assert!(status["index"].as_u64() > Some(0));
     stop_cleanly(venue);

@@ -13,17 +13,11 @@ const TUTORIAL: &str = include_str!("../../../docs/tutorial/first-venue.md");
 pub fn blocks(document: &'static str, language: &str) -> Vec<&'static str> {
     let begin = format!("```{language}\n");
     let parts = document.split(&begin).skip(1);
-    parts
-        .map(|part| part.split("```").next().unwrap_or_default())
-        .collect()
+    parts.map(|part| part.split("```").next().unwrap_or_default()).collect()
 }
 
 pub fn free_port() -> String {
-    TcpListener::bind("127.0.0.1:0")
-        .and_then(|free| free.local_addr())
-        .expect("a free port")
-        .port()
-        .to_string()
+    TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a free port").port().to_string()
 }
 
 /// Runs blocks of commands as one script, with the venue at `port`. Returns what they printed.
@@ -31,14 +25,8 @@ pub fn run_as_written(shell: &[&str], directory: &Path, port: &str) -> String {
     let mut script = "set -e\n".to_owned();
     for line in shell.iter().flat_map(|block| block.lines()) {
         let line = line
-            .replace(
-                "PASSWORD_OF_ALFA01",
-                "$(awk '/ALFA01/ {print $2}' init.txt)",
-            )
-            .replace(
-                "PASSWORD_OF_BETA01",
-                "$(awk '/BETA01/ {print $2}' init.txt)",
-            );
+            .replace("PASSWORD_OF_ALFA01", "$(awk '/ALFA01/ {print $2}' init.txt)")
+            .replace("PASSWORD_OF_BETA01", "$(awk '/BETA01/ {print $2}' init.txt)");
         match line.as_str() {
             // The test keeps the values that the tutorial tells the reader to keep. Port and directory are replaced by
             // those of this machine.
@@ -73,11 +61,7 @@ pub fn run_as_written(shell: &[&str], directory: &Path, port: &str) -> String {
 /// Documented commands go stale unless a test runs them.
 #[test]
 fn every_command_of_the_tutorial_works_as_written() {
-    if Command::new("python3")
-        .arg("--version")
-        .output_in_time()
-        .is_err()
-    {
+    if Command::new("python3").arg("--version").output_in_time().is_err() {
         eprintln!("SKIP: the tutorial's client needs python3");
         return;
     }
@@ -91,18 +75,10 @@ fn every_command_of_the_tutorial_works_as_written() {
     let shell = blocks(TUTORIAL, "sh");
     assert!(shell.len() >= 7, "only {} blocks were found", shell.len());
     let printed = run_as_written(&shell, directory.path(), &port);
-    for expected in [
-        "buyer: trade E",
-        "AAPL          0.0100    1  halted",
-        "stopped cleanly",
-        "101.2500",
-    ] {
+    for expected in ["buyer: trade E", "AAPL          0.0100    1  halted", "stopped cleanly", "101.2500"] {
         assert!(printed.contains(expected), "no {expected:?} in\n{printed}");
     }
-    let hashes: Vec<_> = printed
-        .split(|c: char| !c.is_ascii_hexdigit())
-        .filter(|word| word.len() == 64)
-        .collect();
+    let hashes: Vec<_> = printed.split(|c: char| !c.is_ascii_hexdigit()).filter(|word| word.len() == 64).collect();
     assert!(
         hashes.len() >= 2 && hashes.iter().all(|hash| *hash == hashes[0]),
         "the replay's hash is not the venue's: {hashes:?}\n{printed}"

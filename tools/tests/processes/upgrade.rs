@@ -32,12 +32,9 @@ fn the_procedure_works_as_written_under_load() {
     let mut cluster = cluster.expect("three nodes");
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
     let mut flow = Flow::new(&cluster.nodes[0].directory, 7).expect("clients");
-    let address = flow
-        .find_leader(&cluster.addresses(), TIMEOUT)
-        .expect("a leader");
+    let address = flow.find_leader(&cluster.addresses(), TIMEOUT).expect("a leader");
     let leader = cluster.node_at(address).expect("one of the nodes");
-    let supports_all =
-        |member: &Value| member["since"].is_u64() && member.get("unsupported").is_none();
+    let supports_all = |member: &Value| member["since"].is_u64() && member.get("unsupported").is_none();
     wait_until("the reports of all nodes", || {
         let members = members(&cluster, leader);
         members.len() == NODES && members.iter().all(supports_all)
@@ -46,16 +43,11 @@ fn the_procedure_works_as_written_under_load() {
     let blocks = DOCUMENT.split("```sh\n").skip(1);
     let blocks: Vec<_> = blocks.filter_map(|part| part.split("```").next()).collect();
     assert_eq!(blocks.len(), 2, "the change and its rollback");
-    let bin = binary()
-        .parent()
-        .expect("a directory")
-        .display()
-        .to_string();
+    let bin = binary().parent().expect("a directory").display().to_string();
     let path = std::env::var("PATH").unwrap_or_default();
     for block in blocks {
         let load = Duration::from_millis(300);
-        flow.trade(load, RATE_PER_S, &mut |_| true)
-            .expect("trading");
+        flow.trade(load, RATE_PER_S, &mut |_| true).expect("trading");
         let output = Command::new("bash")
             .args(["-e", "-c", block])
             .current_dir(&cluster.nodes[leader].directory.path)
@@ -65,8 +57,7 @@ fn the_procedure_works_as_written_under_load() {
         let printed = String::from_utf8_lossy(&output.stdout);
         let errors = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{printed}\n{errors}");
-        flow.trade(load, RATE_PER_S, &mut |_| true)
-            .expect("trading");
+        flow.trade(load, RATE_PER_S, &mut |_| true).expect("trading");
     }
     flow.settle(TIMEOUT).expect("responses");
     flow.log_out(TIMEOUT).expect("logout");

@@ -68,9 +68,7 @@ fn worker_threads_sleep_until_they_are_needed() {
     let (fixture, venue) = Fixture::serving(plan());
     let mut flow = Flow::new(&fixture.directory, 16).expect("clients");
     flow.connect(venue.address, TIMEOUT).expect("sessions");
-    wait_until("the next segment is prepared", || {
-        segments(&fixture.directory).len() >= 2
-    });
+    wait_until("the next segment is prepared", || segments(&fixture.directory).len() >= 2);
     assert_calm(venue.id(), "an idle venue", || std::thread::sleep(COUNTED));
     assert_calm(venue.id(), "a lightly loaded venue", || {
         flow.trade(COUNTED, 100, &mut |_| true).expect("flow");

@@ -49,9 +49,7 @@ pub fn binary() -> &'static Path {
 
 fn from_environment(name: &str, default: impl FnOnce() -> u64) -> u64 {
     match std::env::var(name) {
-        Ok(text) => text
-            .parse()
-            .unwrap_or_else(|_| panic!("{name}={text} is not a number")),
+        Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")),
         Err(_) => default(),
     }
 }
@@ -137,9 +135,7 @@ impl Soak {
 
     fn connect(&mut self, run: &Run) {
         let address = run.address();
-        self.flow
-            .connect(address, TIMEOUT)
-            .expect("sessions resume");
+        self.flow.connect(address, TIMEOUT).expect("sessions resume");
         self.slow.connect(address, TIMEOUT);
     }
 
@@ -149,14 +145,10 @@ impl Soak {
         while begun.elapsed() < duration {
             let slice = Duration::from_millis(20 + self.random.below(200));
             self.slow.send(&mut self.random);
-            self.flow
-                .trade(slice, RATE_PER_S, &mut |_| true)
-                .expect("consistent responses");
+            self.flow.trade(slice, RATE_PER_S, &mut |_| true).expect("consistent responses");
             if self.random.chance(300) {
                 let trader = self.random.below(u64::from(TRADERS)) as usize;
-                self.flow
-                    .cut(trader, TIMEOUT)
-                    .expect("the connection closes");
+                self.flow.cut(trader, TIMEOUT).expect("the connection closes");
                 self.counts.cuts += 1;
             }
             if self.random.chance(200) {
@@ -187,9 +179,7 @@ impl Soak {
             // have some.
             self.counts.kills += 1;
             self.counts.in_doubt += self.slow.unanswered();
-            self.flow
-                .wait_down(TIMEOUT)
-                .expect("connections end with the process");
+            self.flow.wait_down(TIMEOUT).expect("connections end with the process");
             self.slow.wait_down(TIMEOUT);
             self.counts.in_doubt += self.flow.totals().unanswered;
         } else {
@@ -214,14 +204,8 @@ impl Soak {
     /// Each client receives the whole day again, from message 1.
     fn reread_streams(&mut self, run: &Run) {
         let recorded = self.flow.totals().acknowledgements;
-        let same = self
-            .flow
-            .reread_streams(run.address(), TIMEOUT)
-            .expect("identical streams");
-        assert!(
-            same >= recorded,
-            "{same} of {recorded} messages were retransmitted"
-        );
+        let same = self.flow.reread_streams(run.address(), TIMEOUT).expect("identical streams");
+        assert!(same >= recorded, "{same} of {recorded} messages were retransmitted");
         let (slow_remembered, slow_same) = self.slow.reread_streams(run.address(), TIMEOUT);
         assert!(slow_same >= slow_remembered);
         self.counts.messages += recorded + slow_remembered;
@@ -238,13 +222,7 @@ impl Soak {
         self.flow.wait_down(TIMEOUT).expect("the day ends");
         self.slow.wait_down(TIMEOUT);
         let ends = |trader: &Trader| trader.last_end();
-        for trader in self
-            .flow
-            .traders()
-            .traders()
-            .iter()
-            .chain(self.slow.traders())
-        {
+        for trader in self.flow.traders().traders().iter().chain(self.slow.traders()) {
             assert_eq!(ends(trader), Some(SessionEnd::EndOfSession), "day {day}");
         }
         self.flow.check_trades().expect("consistent trades");
@@ -265,10 +243,7 @@ impl Soak {
     fn audit(&mut self) {
         let directory = &self.venues.directory;
         let replayed = replay(&directory.journal()).expect("an intact journal");
-        let ended = self
-            .venues
-            .last_state()
-            .expect("the last run stopped cleanly");
+        let ended = self.venues.last_state().expect("the last run stopped cleanly");
         compare_hashes(Some(ended), &replayed).expect("equal states");
         let apart = replay_in_child(binary(), &directory.data()).expect("journal replay");
         compare_hashes(Some(apart), &replayed).expect("equal states");
@@ -281,27 +256,15 @@ impl Soak {
         let machine = &replayed.machine;
         let fast = compare_traders(1, self.flow.traders().traders(), machine);
         let slow = compare_traders(TRADERS + 1, self.slow.traders(), machine);
-        let (fast, slow) = (
-            fast.expect("matching client records"),
-            slow.expect("matching client records"),
-        );
+        let (fast, slow) = (fast.expect("matching client records"), slow.expect("matching client records"));
         assert!(fast.open_orders > 0, "{fast:?}");
         let trades = self.flow.check_trades().expect("consistent trades");
         let counts = &self.counts;
         println!("{counts:?}; {trades} trades; at the end {fast:?}, slow {slow:?}");
         println!("runs: {}", self.venues.described());
         assert!(trades > 100, "{trades} trades");
-        assert!(
-            counts.kills >= KILLS_MIN && counts.cuts >= CUTS_MIN,
-            "{counts:?}"
-        );
-        assert!(
-            counts.in_doubt > 0,
-            "no request was outstanding at any kill: {counts:?}"
-        );
-        assert!(
-            self.slow.fell_behind_max() > 0,
-            "the slow readers read everything at once"
-        );
+        assert!(counts.kills >= KILLS_MIN && counts.cuts >= CUTS_MIN, "{counts:?}");
+        assert!(counts.in_doubt > 0, "no request was outstanding at any kill: {counts:?}");
+        assert!(self.slow.fell_behind_max() > 0, "the slow readers read everything at once");
     }
 }

@@ -78,27 +78,16 @@ impl Venues {
 
     /// Starts another run with a random configuration.
     pub fn start(&mut self, random: &mut Random) -> Run {
-        let policy = if random.chance(500) {
-            "durable"
-        } else {
-            "local"
-        };
+        let policy = if random.chance(500) { "durable" } else { "local" };
         let (layout, threads) = LAYOUTS[random.below(LAYOUTS.len() as u64) as usize];
-        let driver = if self.has_io_uring && random.chance(500) {
-            "io_uring"
-        } else {
-            "epoll"
-        };
+        let driver = if self.has_io_uring && random.chance(500) { "io_uring" } else { "epoll" };
         self.directory.plan.policy = policy;
         self.directory.plan.more = format!("{threads}\n{DAY}");
         self.directory.plan.network = format!("driver = \"{driver}\"\nsend_buffer_bytes = 16384");
         self.directory.write_config().expect("configuration");
         self.runs.push(format!("{policy} {layout} {driver}"));
         let process = VenueProcess::start(binary(), &self.directory).expect("the venue listens");
-        Run {
-            process,
-            config: self.directory.config(),
-        }
+        Run { process, config: self.directory.config() }
     }
 
     /// Stops the venue cleanly.

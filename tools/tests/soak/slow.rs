@@ -29,20 +29,13 @@ pub struct SlowReaders {
 impl SlowReaders {
     /// Creates clients for `count` sessions, beginning with session `first`.
     pub fn new(directory: &VenueDir, first: u32, count: u32) -> Self {
-        let limits = Limits {
-            connections_max: count * 4,
-            ..Limits::default()
-        };
+        let limits = Limits { connections_max: count * 4, ..Limits::default() };
         let driver = AnyDriver::new(DriverKind::Epoll, &limits).expect("driver");
         let mut traders = Traders::new(driver, TraderLimits::default(), true);
         for session in first..first + count {
             traders.add(directory.login(session, 1).expect("login"));
         }
-        Self {
-            traders,
-            symbol: symbol(&directory.plan.symbols[0]).expect("a symbol"),
-            behind_max: 0,
-        }
+        Self { traders, symbol: symbol(&directory.plan.symbols[0]).expect("a symbol"), behind_max: 0 }
     }
 
     pub fn traders(&self) -> &[Trader] {
@@ -97,9 +90,7 @@ impl SlowReaders {
                     Ok(()) => {}
                     // The connection was broken, or the socket's buffer is full. The client is as slow as possible.
                     Err(RequestError::NotReady { .. })
-                    | Err(RequestError::Send(
-                        SendError::Full { .. } | SendError::NotLoggedIn { .. },
-                    )) => break,
+                    | Err(RequestError::Send(SendError::Full { .. } | SendError::NotLoggedIn { .. })) => break,
                     Err(error) => panic!("{error}"),
                 }
             }
@@ -131,9 +122,7 @@ impl SlowReaders {
                 }
             }
         }
-        self.wait("settled", at_most, |traders| {
-            traders.unanswered_count() == 0
-        });
+        self.wait("settled", at_most, |traders| traders.unanswered_count() == 0);
     }
 
     /// Receives the whole day again from message 1, and checks that every message is the same as the first time.
@@ -147,9 +136,7 @@ impl SlowReaders {
             let verified: u64 = traders.traders().iter().map(|t| t.verified_count()).sum();
             verified - before
         };
-        self.wait("caught up", at_most, |traders| {
-            received(traders) >= recorded
-        });
+        self.wait("caught up", at_most, |traders| received(traders) >= recorded);
         self.settle(at_most);
         (recorded, received(&self.traders))
     }
@@ -158,9 +145,7 @@ impl SlowReaders {
         self.traders
             .traders()
             .iter()
-            .fold((0, 0), |(count, same), t| {
-                (count + t.history().count(), same + t.verified_count())
-            })
+            .fold((0, 0), |(count, same), t| (count + t.history().count(), same + t.verified_count()))
     }
 
     pub fn begin_day(&mut self) -> usize {
@@ -187,9 +172,7 @@ impl SlowReaders {
         let one = |trader: &Trader| {
             let (phase, end) = (trader.phase(), trader.last_end());
             let (unanswered, received) = (trader.outbox().len(), trader.history().count());
-            format!(
-                "{phase:?}, {unanswered} outstanding, {received} received, last disconnect {end:?}; "
-            )
+            format!("{phase:?}, {unanswered} outstanding, {received} received, last disconnect {end:?}; ")
         };
         self.traders().iter().map(one).collect()
     }
@@ -198,11 +181,7 @@ impl SlowReaders {
     fn wait(&mut self, what: &str, at_most: Duration, done: impl Fn(&Traders<AnyDriver>) -> bool) {
         let until = Instant::now() + at_most;
         while !done(&self.traders) {
-            assert!(
-                Instant::now() < until,
-                "slow readers were not {what} in time: {}",
-                self.described()
-            );
+            assert!(Instant::now() < until, "slow readers were not {what} in time: {}", self.described());
             self.poll();
         }
     }

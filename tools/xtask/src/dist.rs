@@ -13,51 +13,22 @@ use xshell::{Shell, cmd};
 /// Not below `CARGO_TARGET_DIR`, because the assets in tools/Cargo.toml name these paths.
 const OUTPUT: &str = "target/dist";
 const STAGE: &str = "target/dist/stage";
-const UNITS: [&str; 5] = [
-    "lockstep",
-    "lockstep-monitor",
-    "lockstep-feed",
-    "lockstep-gateway",
-    "lockstep-gateway-monitor",
-];
+const UNITS: [&str; 5] =
+    ["lockstep", "lockstep-monitor", "lockstep-feed", "lockstep-gateway", "lockstep-gateway-monitor"];
 const DOCS: &str = "share/doc/lockstep";
 /// The licence and the notices of the GNU C library that this host links.
-const GLIBC_LICENSES: [&str; 2] = [
-    "/usr/share/common-licenses/LGPL-2.1",
-    "/usr/share/doc/libc6-dev/copyright",
-];
+const GLIBC_LICENSES: [&str; 2] = ["/usr/share/common-licenses/LGPL-2.1", "/usr/share/doc/libc6-dev/copyright"];
 
 /// Files and directories of the repository, and their paths in the staged tree.
 const FILES: &[(&str, &str)] = &[
     ("tools/dist/lockstep-release", "sbin/lockstep-release"),
-    (
-        "tools/dist/lockstep-release.8",
-        "share/man/man8/lockstep-release.8",
-    ),
-    (
-        "tools/dist/systemd/sysusers.conf",
-        "lib/sysusers.d/lockstep.conf",
-    ),
-    (
-        "tools/dist/systemd/tmpfiles.conf",
-        "lib/tmpfiles.d/lockstep.conf",
-    ),
-    (
-        "tools/dist/systemd/bypass.conf",
-        "share/lockstep/bypass.conf",
-    ),
-    (
-        "tools/dist/monitoring/dashboard.json",
-        "share/lockstep/dashboard.json",
-    ),
-    (
-        "tools/dist/monitoring/alerts.yml",
-        "share/lockstep/alerts.yml",
-    ),
-    (
-        "tools/dist/monitoring/prometheus.yml",
-        "share/lockstep/prometheus.yml",
-    ),
+    ("tools/dist/lockstep-release.8", "share/man/man8/lockstep-release.8"),
+    ("tools/dist/systemd/sysusers.conf", "lib/sysusers.d/lockstep.conf"),
+    ("tools/dist/systemd/tmpfiles.conf", "lib/tmpfiles.d/lockstep.conf"),
+    ("tools/dist/systemd/bypass.conf", "share/lockstep/bypass.conf"),
+    ("tools/dist/monitoring/dashboard.json", "share/lockstep/dashboard.json"),
+    ("tools/dist/monitoring/alerts.yml", "share/lockstep/alerts.yml"),
+    ("tools/dist/monitoring/prometheus.yml", "share/lockstep/prometheus.yml"),
     ("docs", DOCS),
     ("CHANGELOG.md", "share/doc/lockstep/changelog"),
 ];
@@ -80,21 +51,13 @@ pub fn run(sh: &Shell, arguments: &Arguments) -> Result<()> {
 /// The CI step: lintian, and the packages' life cycle on a machine without a running systemd.
 pub fn check_package(sh: &Shell) -> Result<()> {
     build(sh, &release_binary(sh)?)?;
-    Ok(cmd!(
-        sh,
-        "timeout 10m python3 tools/dist/check_package.py {OUTPUT}"
-    )
-    .run()?)
+    Ok(cmd!(sh, "timeout 10m python3 tools/dist/check_package.py {OUTPUT}").run()?)
 }
 
 /// The nightly part: the units under a real systemd.
 pub fn check_systemd(sh: &Shell) -> Result<()> {
     build(sh, &release_binary(sh)?)?;
-    Ok(cmd!(
-        sh,
-        "timeout 25m python3 tools/dist/check_systemd.py {OUTPUT}"
-    )
-    .run()?)
+    Ok(cmd!(sh, "timeout 25m python3 tools/dist/check_systemd.py {OUTPUT}").run()?)
 }
 
 /// Writes both packages and `SHA256SUMS` into [`OUTPUT`].
@@ -134,15 +97,9 @@ fn stage(sh: &Shell, binary: &Path) -> Result<()> {
 /// The licence texts of the C library and the crates in the binary, and of the console's libraries, each distinct text once.
 fn third_party_licenses(sh: &Shell) -> Result<String> {
     let host = host(sh)?;
-    let linked = cmd!(
-        sh,
-        "cargo tree --locked --package lockstep --edges normal,no-proc-macro --prefix none"
-    )
-    .read()?;
-    let metadata = cmd!(
-        sh,
-        "cargo metadata --locked --format-version 1 --filter-platform {host}"
-    );
+    let linked =
+        cmd!(sh, "cargo tree --locked --package lockstep --edges normal,no-proc-macro --prefix none").read()?;
+    let metadata = cmd!(sh, "cargo metadata --locked --format-version 1 --filter-platform {host}");
     let metadata: Value = serde_json::from_str(&metadata.read()?)?;
     let format = "--showformat=${Version}";
     let glibc = cmd!(sh, "dpkg-query --show {format} libc6-dev").read()?;
@@ -158,25 +115,17 @@ fn third_party_licenses(sh: &Shell) -> Result<String> {
     for package in metadata["packages"].as_array().context("no packages")? {
         let field = |name: &str| package[name].as_str().unwrap_or_default();
         let name = format!("{} v{}", field("name"), field("version"));
-        let is_linked = linked
-            .lines()
-            .any(|line| line.trim_end_matches(" (*)") == name);
+        let is_linked = linked.lines().any(|line| line.trim_end_matches(" (*)") == name);
         if !is_linked {
             continue;
         }
         page += &format!("{name}: {}\n", field("license"));
         for file in license_files(sh, &Path::new(field("manifest_path")).with_file_name(""))? {
-            texts
-                .entry(sh.read_file(file)?)
-                .or_default()
-                .push(name.clone());
+            texts.entry(sh.read_file(file)?).or_default().push(name.clone());
         }
     }
     for file in license_files(sh, Path::new("net/monitor/assets"))? {
-        texts
-            .entry(sh.read_file(file)?)
-            .or_default()
-            .push("the web console".to_owned());
+        texts.entry(sh.read_file(file)?).or_default().push("the web console".to_owned());
     }
     for (text, users) in texts {
         page += &format!("\n======== {}\n\n{text}", users.join(", "));
@@ -186,11 +135,7 @@ fn third_party_licenses(sh: &Shell) -> Result<String> {
 
 fn license_files(sh: &Shell, directory: &Path) -> Result<Vec<String>> {
     let pattern = r".*/[^/]*\(licen[cs]e\|copying\|notice\)[^/]*";
-    let found = cmd!(
-        sh,
-        "find {directory} -maxdepth 2 -type f -iregex {pattern} ! -name *.rs"
-    )
-    .read()?;
+    let found = cmd!(sh, "find {directory} -maxdepth 2 -type f -iregex {pattern} ! -name *.rs").read()?;
     Ok(found.lines().map(str::to_owned).collect())
 }
 
@@ -211,21 +156,15 @@ fn debian_package(sh: &Shell, time: &str) -> Result<String> {
          -- The Lockstep authors <maintainers@lockstep.example>  {date}\n"
     );
     let changelog = format!("{OUTPUT}/changelog.Debian.gz");
-    sh.write_file(
-        &changelog,
-        cmd!(sh, "gzip -9n").stdin(entry).output()?.stdout,
-    )?;
+    sh.write_file(&changelog, cmd!(sh, "gzip -9n").stdin(entry).output()?.stdout)?;
     let architecture = cmd!(sh, "dpkg --print-architecture").read()?;
     let name = format!("lockstep_{version}_{architecture}.deb");
-    let options = [
-        "--no-build",
-        "--no-strip",
-        "--no-dbgsym",
-        "--fast",
-        "--compress-type=gz",
-        "--compress-system",
-    ];
-    cmd!(sh, "cargo deb --quiet --locked --package lockstep {options...} --deb-version {version} --output {OUTPUT}/{name}").run()?;
+    let options = ["--no-build", "--no-strip", "--no-dbgsym", "--fast", "--compress-type=gz", "--compress-system"];
+    cmd!(
+        sh,
+        "cargo deb --quiet --locked --package lockstep {options...} --deb-version {version} --output {OUTPUT}/{name}"
+    )
+    .run()?;
     sh.remove_path(changelog)?;
     Ok(name)
 }
@@ -240,13 +179,15 @@ fn tarball(sh: &Shell, time: &str) -> Result<String> {
         sh.copy_file(license, format!("{STAGE}/{DOCS}"))?;
     }
     let zsh = format!("{STAGE}/share/zsh");
-    cmd!(sh, "mv {zsh}/vendor-completions {zsh}/site-functions")
-        .quiet()
-        .run()?;
+    cmd!(sh, "mv {zsh}/vendor-completions {zsh}/site-functions").quiet().run()?;
     let version = env!("CARGO_PKG_VERSION");
     let name = format!("lockstep-{version}-{}-linux", std::env::consts::ARCH);
     let options = ["--sort=name", "--owner=0", "--group=0", "--mode=a+rX,go-w"];
-    cmd!(sh, "tar -C {OUTPUT} {options...} --mtime=@{time} --transform=s/^stage/{name}/ -czf {OUTPUT}/{name}.tar.gz stage").run()?;
+    cmd!(
+        sh,
+        "tar -C {OUTPUT} {options...} --mtime=@{time} --transform=s/^stage/{name}/ -czf {OUTPUT}/{name}.tar.gz stage"
+    )
+    .run()?;
     Ok(name + ".tar.gz")
 }
 

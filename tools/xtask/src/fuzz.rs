@@ -20,40 +20,23 @@ pub struct Arguments {
 }
 
 pub fn ci(sh: &Shell) -> Result<()> {
-    run(
-        sh,
-        &Arguments {
-            targets: Vec::new(),
-            seconds: 3,
-        },
-    )
+    run(sh, &Arguments { targets: Vec::new(), seconds: 3 })
 }
 
 pub fn nightly(sh: &Shell) -> Result<()> {
-    run(
-        sh,
-        &Arguments {
-            targets: Vec::new(),
-            seconds: 60,
-        },
-    )
+    run(sh, &Arguments { targets: Vec::new(), seconds: 60 })
 }
 
 pub fn run(sh: &Shell, arguments: &Arguments) -> Result<()> {
     let build = target_dir(sh).join("fuzz");
     let _directory = sh.push_dir("tools/fuzz");
-    cmd!(
-        sh,
-        "cargo build --release --locked --features libfuzzer --bin guided --target-dir {build}"
-    )
-    .env("RUSTFLAGS", RUSTFLAGS)
-    .run()?;
+    cmd!(sh, "cargo build --release --locked --features libfuzzer --bin guided --target-dir {build}")
+        .env("RUSTFLAGS", RUSTFLAGS)
+        .run()?;
     let fuzzer = build.join(host(sh)?).join("release/guided");
     let mut targets = arguments.targets.clone();
     if targets.is_empty() {
-        let names = cmd!(sh, "{fuzzer}")
-            .env("LOCKSTEP_FUZZ_TARGET", "list")
-            .read()?;
+        let names = cmd!(sh, "{fuzzer}").env("LOCKSTEP_FUZZ_TARGET", "list").read()?;
         targets.extend(names.lines().map(str::to_owned));
     }
     ensure!(!targets.is_empty(), "{} lists no target", fuzzer.display());
@@ -63,20 +46,15 @@ pub fn run(sh: &Shell, arguments: &Arguments) -> Result<()> {
     let mut failed = Vec::new();
     for target in targets {
         let corpus = sh.create_dir(format!("corpus/{target}"))?;
-        let output = cmd!(
-            sh,
-            "{fuzzer} {corpus} -max_total_time={seconds} -artifact_prefix=artifacts/{target}-"
-        )
-        .args(["-max_len=4096", "-timeout=20", "-rss_limit_mb=2048"])
-        .args(["-verbosity=0", "-print_final_stats=1"])
-        .env("LOCKSTEP_FUZZ_TARGET", &target)
-        .env("LOCKSTEP_FUZZ_SEEDS", &corpus)
-        .ignore_status()
-        .output()?;
+        let output = cmd!(sh, "{fuzzer} {corpus} -max_total_time={seconds} -artifact_prefix=artifacts/{target}-")
+            .args(["-max_len=4096", "-timeout=20", "-rss_limit_mb=2048"])
+            .args(["-verbosity=0", "-print_final_stats=1"])
+            .env("LOCKSTEP_FUZZ_TARGET", &target)
+            .env("LOCKSTEP_FUZZ_SEEDS", &corpus)
+            .ignore_status()
+            .output()?;
         let log = String::from_utf8_lossy(&output.stderr);
-        let inputs = log
-            .lines()
-            .find_map(|line| line.strip_prefix("stat::number_of_executed_units:"));
+        let inputs = log.lines().find_map(|line| line.strip_prefix("stat::number_of_executed_units:"));
         match inputs {
             Some(inputs) if output.status.success() => {
                 println!("PASS {target}: {} inputs", inputs.trim())
@@ -87,10 +65,6 @@ pub fn run(sh: &Shell, arguments: &Arguments) -> Result<()> {
             }
         }
     }
-    ensure!(
-        failed.is_empty(),
-        "{} failed; the inputs are in tools/fuzz/artifacts",
-        failed.join(", ")
-    );
+    ensure!(failed.is_empty(), "{} failed; the inputs are in tools/fuzz/artifacts", failed.join(", "));
     Ok(())
 }

@@ -48,10 +48,7 @@ fn main() -> Result<()> {
     // `.ci/install` puts cargo-deb, cargo-deny and actionlint there.
     let tools = sh.current_dir().join("target/tools/bin");
     let path = sh.var_os("PATH").unwrap_or_default();
-    sh.set_var(
-        "PATH",
-        env::join_paths(env::split_paths(&path).chain([tools]))?,
-    );
+    sh.set_var("PATH", env::join_paths(env::split_paths(&path).chain([tools]))?);
     match task {
         Task::Ci(selection) => ci::run(&sh, &selection),
         Task::Nightly(selection) => selection.run(&sh, &nightly::parts()),

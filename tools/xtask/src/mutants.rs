@@ -91,10 +91,7 @@ fn kill_all(sh: &Shell, mutants: &[&Mutant]) -> Result<()> {
 }
 
 /// Continues after a failure, so that one run reports all of them.
-fn for_each<'a>(
-    mutants: impl Iterator<Item = &'a Mutant>,
-    check: impl Fn(&Mutant) -> Result<()>,
-) -> Result<()> {
+fn for_each<'a>(mutants: impl Iterator<Item = &'a Mutant>, check: impl Fn(&Mutant) -> Result<()>) -> Result<()> {
     let mut failed = Vec::new();
     for mutant in mutants {
         if let Err(error) = check(mutant) {
@@ -130,9 +127,8 @@ impl Mutant {
     fn all(sh: &Shell) -> Result<Vec<Self>> {
         let mut patches = sh.read_dir(DIRECTORY)?;
         patches.retain(|path| path.extension().is_some_and(|e| e == "patch"));
-        let read = |patch: &PathBuf| {
-            Self::parse(patch, &sh.read_file(patch)?).with_context(|| patch.display().to_string())
-        };
+        let read =
+            |patch: &PathBuf| Self::parse(patch, &sh.read_file(patch)?).with_context(|| patch.display().to_string());
         patches.iter().map(read).collect()
     }
 
@@ -144,10 +140,7 @@ impl Mutant {
             name: name.to_string_lossy().into_owned(),
             patch: patch.to_owned(),
             files: values("+++ b/").map(str::to_owned).collect(),
-            invariants: value("Invariants: ")?
-                .split(", ")
-                .map(str::to_owned)
-                .collect(),
+            invariants: value("Invariants: ")?.split(", ").map(str::to_owned).collect(),
             scenario: value("Scenario: ")?.to_owned(),
             seeds_max: value("Seeds: ").map_or(Ok(SEEDS_MAX), str::parse)?,
         })
@@ -166,13 +159,8 @@ impl Mutant {
         if self.scenario != CONSENSUS {
             return simulator(sh);
         }
-        let command = cmd!(
-            sh,
-            "cargo test --profile sim --locked -p lockstep-raft --test simulator --no-run"
-        );
-        let messages = command
-            .arg("--message-format=json-render-diagnostics")
-            .read()?;
+        let command = cmd!(sh, "cargo test --profile sim --locked -p lockstep-raft --test simulator --no-run");
+        let messages = command.arg("--message-format=json-render-diagnostics").read()?;
         let path = between(&messages, r#""executable":""#, |c| c == '"');
         Ok(path.context("cargo named no test executable")?.into())
     }
@@ -184,10 +172,7 @@ impl Mutant {
         // A mutant may loop for ever.
         let command = cmd!(sh, "timeout 1800 {binary}").ignore_status();
         let command = match scenario.as_str() {
-            CONSENSUS => command
-                .arg("elections::")
-                .env("LOCKSTEP_RAFT_SEED", first)
-                .env("LOCKSTEP_RAFT_SEEDS", count),
+            CONSENSUS => command.arg("elections::").env("LOCKSTEP_RAFT_SEED", first).env("LOCKSTEP_RAFT_SEEDS", count),
             _ => command.args(["--scenario", scenario, "--seed", &first, "--seeds", &count]),
         };
         let output = command.output()?;
@@ -197,12 +182,7 @@ impl Mutant {
         let text = [output.stdout, output.stderr].concat();
         let text = String::from_utf8_lossy(&text);
         let violation = Violation::parse(&text);
-        let unexplained = || {
-            format!(
-                "{command}: {}, and no invariant named:\n{text}",
-                output.status
-            )
-        };
+        let unexplained = || format!("{command}: {}, and no invariant named:\n{text}", output.status);
         violation.with_context(unexplained).map(Some)
     }
 
@@ -219,13 +199,9 @@ impl Mutant {
             let Some(violation) = mutated(seeds.clone())? else {
                 break;
             };
-            if let Some(Violation { seed, invariant }) =
-                original(violation.seed..violation.seed + 1)?
-            {
+            if let Some(Violation { seed, invariant }) = original(violation.seed..violation.seed + 1)? {
                 let scenario = &self.scenario;
-                bail!(
-                    "seed {seed} of {scenario} violates `{invariant}` without the mutant: fix that bug"
-                );
+                bail!("seed {seed} of {scenario} violates `{invariant}` without the mutant: fix that bug");
             }
             if violation.invariant == NO_PANIC || self.invariants.contains(&violation.invariant) {
                 return Ok(violation);
@@ -254,8 +230,7 @@ impl Violation {
             }
             None => {
                 let mut lines = output.lines();
-                let (seed, invariant) =
-                    lines.find_map(|line| line.split_once(" violated an invariant: "))?;
+                let (seed, invariant) = lines.find_map(|line| line.split_once(" violated an invariant: "))?;
                 (seed.split_once(':')?.1.parse().ok()?, invariant)
             }
         };
@@ -365,14 +340,10 @@ mod tests {
         let repeat = "repeat it with LOCKSTEP_RAFT_SEED=12 LOCKSTEP_RAFT_SEEDS=1";
         for (output, invariant) in [
             (
-                "seed 10:11: all invariants hold\nseed 10:12 violated an invariant: total-order\n"
-                    .to_owned(),
+                "seed 10:11: all invariants hold\nseed 10:12 violated an invariant: total-order\n".to_owned(),
                 "total-order",
             ),
-            (
-                format!("INVARIANT election-safety: 1 and 2\n{repeat}"),
-                "election-safety",
-            ),
+            (format!("INVARIANT election-safety: 1 and 2\n{repeat}"), "election-safety"),
             (format!("assertion failed\n{repeat}"), NO_PANIC),
         ] {
             assert_eq!(Violation::parse(&output), Some(violation(12, invariant)));

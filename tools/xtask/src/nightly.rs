@@ -9,16 +9,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use xshell::{Shell, cmd};
 
 const PARTS: &[Step] = &[
-    Step {
-        name: "fuzz",
-        about: "every fuzz target, for a minute each",
-        run: fuzz::nightly,
-    },
-    Step {
-        name: "trials",
-        about: "all trials of real clusters",
-        run: |sh| run_trials(sh, &[], fresh_seed()?),
-    },
+    Step { name: "fuzz", about: "every fuzz target, for a minute each", run: fuzz::nightly },
+    Step { name: "trials", about: "all trials of real clusters", run: |sh| run_trials(sh, &[], fresh_seed()?) },
     Step {
         name: "operations",
         about: "real clusters whose operator commands are interrupted by random faults",
@@ -44,11 +36,7 @@ const PARTS: &[Step] = &[
         about: "the state machine against its oracle, with ten times as many commands",
         run: differential,
     },
-    Step {
-        name: "soak",
-        about: "the soak test and the crash loops, for longer",
-        run: soak,
-    },
+    Step { name: "soak", about: "the soak test and the crash loops, for longer", run: soak },
     Step {
         name: "feed",
         about: "a whole recorded day through the feed, with datagram loss and a leader kill; the feed's bench under valgrind",
@@ -71,21 +59,15 @@ fn operations(sh: &Shell) -> Result<()> {
 }
 
 fn differential(sh: &Shell) -> Result<()> {
-    let command = cmd!(
-        sh,
-        "cargo test --profile sim --locked --test machine -- --show-output differential::matches"
-    )
-    .env("LOCKSTEP_OPERATIONS", "1000000");
+    let command = cmd!(sh, "cargo test --profile sim --locked --test machine -- --show-output differential::matches")
+        .env("LOCKSTEP_OPERATIONS", "1000000");
     Transcript::of(command)?.check_tests(&expected_skips(sh)?)
 }
 
 fn soak(sh: &Shell) -> Result<()> {
-    let command = cmd!(
-        sh,
-        "cargo test --profile sim --locked --test soak --test crash_loops -- --show-output"
-    )
-    .env("LOCKSTEP_SOAK_SECONDS", "300")
-    .env("LOCKSTEP_CYCLES", "100");
+    let command = cmd!(sh, "cargo test --profile sim --locked --test soak --test crash_loops -- --show-output")
+        .env("LOCKSTEP_SOAK_SECONDS", "300")
+        .env("LOCKSTEP_CYCLES", "100");
     Transcript::of(command)?.check_tests(&expected_skips(sh)?)
 }
 

@@ -67,14 +67,8 @@ fn run(sh: &Shell, metapackage: &str, version: (u32, u32)) -> Result<()> {
     let machine = machine(&kernel, TIMEOUT, accelerator(sh, &kernel));
     let transcript = Transcript::of(cmd!(sh, "timeout {machine...} -initrd {initramfs}"))
         .with_context(|| format!("QEMU failed, or exceeded {TIMEOUT} (exit status 124)"))?;
-    ensure!(
-        transcript.contains(PASSED),
-        "a test failed, or the guest crashed"
-    );
-    ensure!(
-        filter.is_some() || transcript.contains(CAPABILITY_TEST),
-        "the test {CAPABILITY_TEST} did not run"
-    );
+    ensure!(transcript.contains(PASSED), "a test failed, or the guest crashed");
+    ensure!(filter.is_some() || transcript.contains(CAPABILITY_TEST), "the test {CAPABILITY_TEST} did not run");
     let mut expected = skips_of_kernel(version);
     // It needs some 200 MB of libraries, and its test does not depend on the kernel.
     expected.push("tshark");
@@ -94,14 +88,12 @@ fn add_kernel(
     let depends = depends.read()?;
     let prefix = format!("linux-image-{major}.{minor}.");
     let mut words = depends.split_whitespace();
-    let package = words
-        .find(|word| word.starts_with(&prefix))
-        .with_context(|| {
-            format!(
-                "apt has no {metapackage} with Linux {major}.{minor}; use Debian 12 on x86-64 with \
+    let package = words.find(|word| word.starts_with(&prefix)).with_context(|| {
+        format!(
+            "apt has no {metapackage} with Linux {major}.{minor}; use Debian 12 on x86-64 with \
              bookworm-security, and run apt-get update"
-            )
-        })?;
+        )
+    })?;
     let release = package.trim_start_matches("linux-image-");
     cmd!(sh, "apt-get download -q {package}").run()?;
     let mut files = sh.read_dir(".")?.into_iter();
@@ -147,15 +139,9 @@ fn add_file(sh: &Shell, file: &Path, root: &Path) -> Result<()> {
 /// Builds the test binaries of the network drivers and of whole processes, and returns their paths.
 fn build_tests(sh: &Shell) -> Result<Vec<PathBuf>> {
     let mut tests = Vec::new();
-    for targets in [
-        "--workspace --test processes",
-        "-p lockstep-net -p lockstep-xdp --tests",
-    ] {
+    for targets in ["--workspace --test processes", "-p lockstep-net -p lockstep-xdp --tests"] {
         let targets = targets.split(' ');
-        let build = cmd!(
-            sh,
-            "cargo test --locked --no-run --message-format json-render-diagnostics {targets...}"
-        );
+        let build = cmd!(sh, "cargo test --locked --no-run --message-format json-render-diagnostics {targets...}");
         for message in build.read()?.lines() {
             let message: serde_json::Value = serde_json::from_str(message)?;
             // It has no test harness, so it ignores the filter. It takes minutes, and does not depend on the kernel.
@@ -206,12 +192,7 @@ fn machine(kernel: &Path, timeout: &str, accelerator: &str) -> Vec<String> {
          -display none -no-reboot -serial file:/dev/stdout"
     );
     let kernel = kernel.to_string_lossy();
-    let boot = [
-        "-kernel",
-        &kernel,
-        "-append",
-        "console=ttyS0 quiet panic=-1",
-    ];
+    let boot = ["-kernel", &kernel, "-append", "console=ttyS0 quiet panic=-1"];
     line.split(' ').chain(boot).map(str::to_owned).collect()
 }
 

@@ -28,20 +28,12 @@ struct Bench {
 }
 
 const BENCHES: &[Bench] = &[
-    Bench {
-        name: "codec",
-        size: ("--operations", 20_000),
-        options: &[],
-        functions: &[],
-    },
+    Bench { name: "codec", size: ("--operations", 20_000), options: &[], functions: &[] },
     Bench {
         name: "book",
         size: ("--operations", 100_000),
         options: &["--no-shapes"],
-        functions: &[
-            "lockstep_bench::book::throughput*",
-            "lockstep_bench::book::latency*",
-        ],
+        functions: &["lockstep_bench::book::throughput*", "lockstep_bench::book::latency*"],
     },
     Bench {
         name: "engine",
@@ -49,12 +41,7 @@ const BENCHES: &[Bench] = &[
         options: &["--protections"],
         functions: &["lockstep_bench::engine::timed*"],
     },
-    Bench {
-        name: "replay",
-        size: ("--records", 50_000),
-        options: &[],
-        functions: &[],
-    },
+    Bench { name: "replay", size: ("--records", 50_000), options: &[], functions: &[] },
 ];
 
 /// Instructions per operation, by the name of the bench.
@@ -90,38 +77,22 @@ pub fn run(sh: &Shell, arguments: &Arguments) -> Result<()> {
 
 fn measure(sh: &Shell, lockstep: &Path) -> Result<Counts> {
     let per_operation = |bench: &Bench| {
-        let two_rounds =
-            instructions(sh, lockstep, bench, "3")? - instructions(sh, lockstep, bench, "1")?;
-        ensure!(
-            two_rounds > 0.0,
-            "callgrind counted nothing in `bench {}`",
-            bench.name
-        );
-        Ok((
-            bench.name.to_owned(),
-            two_rounds / f64::from(2 * bench.size.1),
-        ))
+        let two_rounds = instructions(sh, lockstep, bench, "3")? - instructions(sh, lockstep, bench, "1")?;
+        ensure!(two_rounds > 0.0, "callgrind counted nothing in `bench {}`", bench.name);
+        Ok((bench.name.to_owned(), two_rounds / f64::from(2 * bench.size.1)))
     };
     BENCHES.iter().map(per_operation).collect()
 }
 
 fn instructions(sh: &Shell, lockstep: &Path, bench: &Bench, rounds: &str) -> Result<f64> {
-    let output = cmd!(
-        sh,
-        "valgrind --tool=callgrind --callgrind-out-file=/dev/null"
-    )
-    .args(
-        bench
-            .functions
-            .iter()
-            .map(|name| format!("--toggle-collect={name}")),
-    )
-    .arg(lockstep)
-    .args(["bench", bench.name, "--rounds", rounds])
-    .args([bench.size.0, &bench.size.1.to_string()])
-    .args(bench.options)
-    .ignore_status()
-    .output()?;
+    let output = cmd!(sh, "valgrind --tool=callgrind --callgrind-out-file=/dev/null")
+        .args(bench.functions.iter().map(|name| format!("--toggle-collect={name}")))
+        .arg(lockstep)
+        .args(["bench", bench.name, "--rounds", rounds])
+        .args([bench.size.0, &bench.size.1.to_string()])
+        .args(bench.options)
+        .ignore_status()
+        .output()?;
     let log = String::from_utf8_lossy(&output.stderr);
     match log.lines().find_map(|line| line.split_once("Collected : ")) {
         Some((_, count)) if output.status.success() => Ok(count.trim().parse()?),
@@ -146,13 +117,10 @@ fn compare(baseline: &Counts, counts: &Counts, tolerance_percent: f64) -> Result
     let mut worse = Vec::new();
     for (name, now) in counts {
         let before = baseline.get(name);
-        let before = before.with_context(|| {
-            format!("`{name}` is not in {RECORD}: run `cargo xtask ratchet --write`")
-        })?;
+        let before =
+            before.with_context(|| format!("`{name}` is not in {RECORD}: run `cargo xtask ratchet --write`"))?;
         let change_percent = (now / before - 1.0) * 100.0;
-        println!(
-            "{name:<8} {now:>9.2} instructions per operation, {change_percent:+.2} % against {before:.2}"
-        );
+        println!("{name:<8} {now:>9.2} instructions per operation, {change_percent:+.2} % against {before:.2}");
         if change_percent > tolerance_percent {
             worse.push(name.as_str());
         } else if change_percent < -GAIN_PERCENT_MAX {
@@ -170,9 +138,7 @@ fn compare(baseline: &Counts, counts: &Counts, tolerance_percent: f64) -> Result
 }
 
 fn format_record(compiler: &str, counts: &Counts) -> String {
-    let lines = counts
-        .iter()
-        .map(|(name, count)| format!("{name} {count:.2}\n"));
+    let lines = counts.iter().map(|(name, count)| format!("{name} {count:.2}\n"));
     format!(
         "# Instructions per operation of the release binary. Written by `cargo xtask ratchet --write`.\ncompiler {compiler}\n{}",
         lines.collect::<String>()
@@ -204,17 +170,9 @@ mod tests {
     #[test]
     fn a_record_of_another_compiler_fails() {
         let record = format_record("rustc 1.95.0", &counts("book", 411.5));
-        assert_eq!(
-            parse_record(&record, "rustc 1.95.0").unwrap(),
-            counts("book", 411.5)
-        );
-        let error = parse_record(&record, "rustc 1.96.0")
-            .unwrap_err()
-            .to_string();
-        assert!(
-            error.contains("1.95.0") && error.contains("1.96.0"),
-            "{error}"
-        );
+        assert_eq!(parse_record(&record, "rustc 1.95.0").unwrap(), counts("book", 411.5));
+        let error = parse_record(&record, "rustc 1.96.0").unwrap_err().to_string();
+        assert!(error.contains("1.95.0") && error.contains("1.96.0"), "{error}");
     }
 
     #[test]

@@ -57,11 +57,7 @@ const SCENARIOS: &[(&str, u64, Part, u64)] = &[
 ];
 
 pub const NIGHTLY: &[Step] = &[
-    Step {
-        name: "sim-node",
-        about: "fresh seeds of the scenarios with one node",
-        run: |sh| nightly(sh, Part::Node),
-    },
+    Step { name: "sim-node", about: "fresh seeds of the scenarios with one node", run: |sh| nightly(sh, Part::Node) },
     Step {
         name: "sim-cluster",
         about: "fresh seeds of the scenarios with a cluster",
@@ -86,9 +82,7 @@ pub const NIGHTLY: &[Step] = &[
 
 pub fn ci(sh: &Shell) -> Result<()> {
     let first_seeds = [FIXED_SEED, commit_number(sh)?];
-    let batches = SCENARIOS
-        .iter()
-        .map(|&(scenario, seeds, ..)| (scenario, first_seeds, seeds));
+    let batches = SCENARIOS.iter().map(|&(scenario, seeds, ..)| (scenario, first_seeds, seeds));
     run_scenarios(sh, batches)?;
     check_shipped_binary(sh)
 }
@@ -104,11 +98,7 @@ fn nightly(sh: &Shell, part: Part) -> Result<()> {
 
 /// Builds the simulator with debug assertions and overflow checks, and returns its path.
 pub fn simulator(sh: &Shell) -> Result<PathBuf> {
-    cmd!(
-        sh,
-        "cargo build --profile sim --locked -p lockstep-sim --example sim"
-    )
-    .run()?;
+    cmd!(sh, "cargo build --profile sim --locked -p lockstep-sim --example sim").run()?;
     Ok(profile_dir(sh, "sim")?.join("examples/sim"))
 }
 
@@ -121,10 +111,7 @@ fn commit_number(sh: &Shell) -> Result<u64> {
 }
 
 /// For each scenario, runs two batches at the same time, each from its own first seed.
-fn run_scenarios(
-    sh: &Shell,
-    batches: impl Iterator<Item = (&'static str, [u64; 2], u64)>,
-) -> Result<()> {
+fn run_scenarios(sh: &Shell, batches: impl Iterator<Item = (&'static str, [u64; 2], u64)>) -> Result<()> {
     let simulator = &simulator(sh)?;
     check_table(sh, simulator)?;
     let mut failed = Vec::new();
@@ -145,11 +132,7 @@ fn run_scenarios(
 /// Prints the report of the batch, or its failure. Returns whether it passed.
 fn run_batch(simulator: &Path, scenario: &str, first: u64, seeds: u64) -> Result<bool> {
     let arguments = format!("--scenario {scenario} --seed {first} --seeds {seeds} --report");
-    let output = Command::new("timeout")
-        .arg("45m")
-        .arg(simulator)
-        .args(arguments.split(' '))
-        .output()?;
+    let output = Command::new("timeout").arg("45m").arg(simulator).args(arguments.split(' ')).output()?;
     let text = [output.stdout, output.stderr].concat();
     let text = String::from_utf8_lossy(&text);
     let lines = text.lines().filter(|l| !l.contains("all invariants hold"));
@@ -163,9 +146,7 @@ fn run_batch(simulator: &Path, scenario: &str, first: u64, seeds: u64) -> Result
 fn check_table(sh: &Shell, simulator: &Path) -> Result<()> {
     let command = cmd!(sh, "{simulator} --scenario ?").ignore_status();
     let refusal = command.read_stderr()?;
-    let names = refusal
-        .split_once("possible values:")
-        .and_then(|(_, rest)| rest.split_once(']'));
+    let names = refusal.split_once("possible values:").and_then(|(_, rest)| rest.split_once(']'));
     let (names, _) = names.with_context(|| format!("no list of scenarios in: {refusal}"))?;
     for name in names.split(',').map(str::trim) {
         ensure!(

@@ -38,10 +38,7 @@ impl Selection {
             let step = steps.iter().find(|step| step.name == name).copied();
             step.with_context(|| format!("there is no step `{name}`; --list prints the names"))
         };
-        run_all(
-            sh,
-            &self.names.iter().map(find).collect::<Result<Vec<_>>>()?,
-        )
+        run_all(sh, &self.names.iter().map(find).collect::<Result<Vec<_>>>()?)
     }
 }
 
@@ -73,21 +70,9 @@ mod tests {
     use super::*;
 
     const STEPS: [Step; 3] = [
-        Step {
-            name: "dummy-1",
-            about: "",
-            run: |_| anyhow::bail!("on purpose, in a unit test"),
-        },
-        Step {
-            name: "dummy-2",
-            about: "",
-            run: |_| Ok(()),
-        },
-        Step {
-            name: "dummy-3",
-            about: "",
-            run: |_| anyhow::bail!("on purpose, in a unit test"),
-        },
+        Step { name: "dummy-1", about: "", run: |_| anyhow::bail!("on purpose, in a unit test") },
+        Step { name: "dummy-2", about: "", run: |_| Ok(()) },
+        Step { name: "dummy-3", about: "", run: |_| anyhow::bail!("on purpose, in a unit test") },
     ];
 
     fn run(names: &[&str]) -> Result<(), String> {
@@ -100,10 +85,6 @@ mod tests {
     fn every_failed_step_and_an_unknown_name_fail_the_task() {
         assert_eq!(run(&[]).unwrap_err(), "failed: dummy-1 dummy-3");
         assert_eq!(run(&["dummy-2"]), Ok(()));
-        assert!(
-            run(&["dummy-2", "fourth"])
-                .unwrap_err()
-                .contains("`fourth`")
-        );
+        assert!(run(&["dummy-2", "fourth"]).unwrap_err().contains("`fourth`"));
     }
 }

@@ -47,13 +47,9 @@ impl Transcript {
         let allowed = allowed.split(';').filter(|reason| !reason.is_empty());
         let expected: Vec<_> = allowed.chain(expected.iter().copied()).collect();
         let is_skip = |line: &&str| line.starts_with("SKIP") || line.contains("SKIP:");
-        let (known, mut unexpected): (Vec<_>, Vec<_>) = (self.0.lines().filter(is_skip))
-            .partition(|line| expected.iter().any(|reason| line.contains(reason)));
-        println!(
-            "skips: {} expected, {} unexpected",
-            known.len(),
-            unexpected.len()
-        );
+        let (known, mut unexpected): (Vec<_>, Vec<_>) =
+            (self.0.lines().filter(is_skip)).partition(|line| expected.iter().any(|reason| line.contains(reason)));
+        println!("skips: {} expected, {} unexpected", known.len(), unexpected.len());
         unexpected.sort_unstable();
         unexpected.dedup();
         ensure!(
@@ -68,10 +64,7 @@ impl Transcript {
     pub fn check_tests(&self, expected_skips: &[&str]) -> Result<()> {
         let results = self.0.lines();
         let mut passed = results.filter_map(|line| line.strip_prefix("test result: ok. "));
-        ensure!(
-            passed.any(|counts| !counts.starts_with("0 ")),
-            "no test ran"
-        );
+        ensure!(passed.any(|counts| !counts.starts_with("0 ")), "no test ran");
         self.check_skips(expected_skips)
     }
 }
@@ -107,8 +100,7 @@ mod tests {
 
     #[test]
     fn a_run_without_tests_fails() {
-        let check =
-            |passed| Transcript(format!("test result: ok. {passed} passed;")).check_tests(&[]);
+        let check = |passed| Transcript(format!("test result: ok. {passed} passed;")).check_tests(&[]);
         assert!(check(0).is_err());
         assert!(check(10).is_ok());
     }

@@ -37,13 +37,9 @@ fn releases<'a>(text: &'a str, this_version: &str) -> Result<Vec<(&'a str, &'a s
     let is_id = |id: &str| id.len() == 40 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
     let parse = |line: &'a str| {
         let release = line.split_once(' ').filter(|(_, commit)| is_id(commit));
-        release.with_context(|| {
-            format!("tools/xtask/releases.txt: expected `VERSION COMMIT`, with 40 digits: {line}")
-        })
+        release.with_context(|| format!("tools/xtask/releases.txt: expected `VERSION COMMIT`, with 40 digits: {line}"))
     };
-    let lines = text
-        .lines()
-        .filter(|it| !it.is_empty() && !it.starts_with('#'));
+    let lines = text.lines().filter(|it| !it.is_empty() && !it.starts_with('#'));
     let releases: Vec<_> = lines.map(parse).collect::<Result<_>>()?;
     ensure!(
         !releases.is_empty() || this_version.trim_end_matches("-dev") == "0.1.0",
@@ -57,10 +53,7 @@ fn releases<'a>(text: &'a str, this_version: &str) -> Result<Vec<(&'a str, &'a s
 /// The target directory is not the workspace's, where a later build would reuse these artifacts.
 fn build(sh: &Shell, commit: &str, patch: Option<&str>) -> Result<PathBuf> {
     let (temporary, target) = (sh.create_temp_dir()?, target_dir(sh).join("upgrade"));
-    let (archive, sources) = (
-        temporary.path().join("tar"),
-        temporary.path().join("sources"),
-    );
+    let (archive, sources) = (temporary.path().join("tar"), temporary.path().join("sources"));
     let archived = cmd!(sh, "git archive --output {archive} {commit}").run();
     archived.context("a shallow clone needs `git fetch --unshallow`")?;
     let _directory = sh.push_dir(sh.create_dir(sources)?);
@@ -80,10 +73,7 @@ fn build(sh: &Shell, commit: &str, patch: Option<&str>) -> Result<PathBuf> {
 }
 
 fn test(sh: &Shell, other: PathBuf, name: &str) -> Result<()> {
-    let command = cmd!(
-        sh,
-        "cargo test --locked --test processes -- --show-output --ignored releases::{name}"
-    );
+    let command = cmd!(sh, "cargo test --locked --test processes -- --show-output --ignored releases::{name}");
     Transcript::of(command.env("LOCKSTEP_OTHER_BINARY", other))?.check_tests(&expected_skips(sh)?)
 }
 

@@ -7,12 +7,8 @@ use crate::bypass::TIMEOUT;
 use crate::bypass::server::driver;
 use crate::measure::thread::pin;
 use anyhow::{Result, anyhow};
-use lockstep_net::{
-    CloseReason, ConnectionId, Connections, Driver, DriverKind, Handler, Limits, ListenerId,
-};
-use lockstep_xdp::{
-    BypassCommand, BypassRequests, BypassView, FallbackReason, HostDriver, VirtualWire,
-};
+use lockstep_net::{CloseReason, ConnectionId, Connections, Driver, DriverKind, Handler, Limits, ListenerId};
+use lockstep_xdp::{BypassCommand, BypassRequests, BypassView, FallbackReason, HostDriver, VirtualWire};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,25 +30,16 @@ impl Spinner {
         let stop = Arc::new(AtomicBool::new(false));
         let (sender, ready) = mpsc::channel();
         let stopped = Arc::clone(&stop);
-        let thread =
-            thread::spawn(
-                move || match pin(core).map_err(Into::into).and_then(|()| setup()) {
-                    Ok((value, mut cycle)) => {
-                        let _ = sender.send(Ok(value));
-                        while !stopped.load(Ordering::Relaxed) {
-                            cycle();
-                        }
-                    }
-                    Err(error) => drop(sender.send(Err(error))),
-                },
-            );
-        Ok((
-            Self {
-                stop,
-                thread: Some(thread),
-            },
-            ready.recv()??,
-        ))
+        let thread = thread::spawn(move || match pin(core).map_err(Into::into).and_then(|()| setup()) {
+            Ok((value, mut cycle)) => {
+                let _ = sender.send(Ok(value));
+                while !stopped.load(Ordering::Relaxed) {
+                    cycle();
+                }
+            }
+            Err(error) => drop(sender.send(Err(error))),
+        });
+        Ok((Self { stop, thread: Some(thread) }, ready.recv()??))
     }
 }
 
@@ -82,32 +69,21 @@ impl EchoServer {
             } else {
                 HostDriver::new(DriverKind::Auto, &limits)?
             };
-            let (_, address) =
-                driver.listen(SocketAddr::new(VirtualWire::VENUE.parse()?, 0), 1024)?;
+            let (_, address) = driver.listen(SocketAddr::new(VirtualWire::VENUE.parse()?, 0), 1024)?;
             Ok((address, move || {
                 driver.poll(&mut Echo);
                 driver.flush();
             }))
         })?;
-        Ok(Self {
-            address,
-            requests,
-            _thread,
-        })
+        Ok(Self { address, requests, _thread })
     }
 
     fn request(&self, command: BypassCommand) -> Result<BypassView> {
-        self.requests
-            .ask(command, TIMEOUT)
-            .ok_or_else(|| anyhow!("the echo server did not respond within {TIMEOUT:?}"))
+        self.requests.ask(command, TIMEOUT).ok_or_else(|| anyhow!("the echo server did not respond within {TIMEOUT:?}"))
     }
 
     pub fn set_bypass(&self, is_enabled: bool) -> Result<()> {
-        let command = if is_enabled {
-            BypassCommand::Enable(None)
-        } else {
-            BypassCommand::FallBack(None)
-        };
+        let command = if is_enabled { BypassCommand::Enable(None) } else { BypassCommand::FallBack(None) };
         self.request(command).map(drop)
     }
 

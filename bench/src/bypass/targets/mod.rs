@@ -77,8 +77,7 @@ pub struct TargetsReport {
 pub fn run(args: &TargetsArgs) -> Result<TargetsReport> {
     // The thread leaves the host's network namespace.
     in_own_thread(|| {
-        let wire = VirtualWire::new(1)
-            .map_err(|error| anyhow!("virtual NICs need root and `ip`: {error}"))?;
+        let wire = VirtualWire::new(1).map_err(|error| anyhow!("virtual NICs need root and `ip`: {error}"))?;
         let (client_core, server_core) = (args.cores[0], args.cores[1]);
         pin(client_core)?;
         let layout = format!("client core {client_core} spin, server core {server_core} spin");
@@ -89,17 +88,8 @@ pub fn run(args: &TargetsArgs) -> Result<TargetsReport> {
             other_cpu_percent: 0.0,
             targets: Vec::new(),
         };
-        let mut run = Run {
-            wire,
-            duration: args.duration,
-            server_core,
-            report,
-        };
-        let scenarios = if args.scenarios.is_empty() {
-            Scenario::value_variants()
-        } else {
-            &args.scenarios
-        };
+        let mut run = Run { wire, duration: args.duration, server_core, report };
+        let scenarios = if args.scenarios.is_empty() { Scenario::value_variants() } else { &args.scenarios };
         let (began, before) = (Instant::now(), other_cpu_ticks()?);
         for scenario in progress::track("scenarios", scenarios.iter()) {
             match scenario {
@@ -126,33 +116,18 @@ impl Run {
     }
 
     fn add_target(&mut self, name: &str, measured: impl Into<Option<f64>>, limit: f64) {
-        self.report
-            .targets
-            .push(Target::at_most(name, measured, limit));
+        self.report.targets.push(Target::at_most(name, measured, limit));
     }
 
     /// Reports a baseline and a subject, with the limits for the ratios of their p50 and p99.
-    fn add_comparison(
-        &mut self,
-        scenario: &str,
-        names: [&str; 2],
-        latencies: &[Latency; 2],
-        limits: [Option<f64>; 2],
-    ) {
-        let [baseline, subject] = [0, 1]
-            .map(|side| self.add_latency(format!("{scenario}: {}", names[side]), &latencies[side]));
-        let percentiles = [
-            ("p50", subject.p50, baseline.p50),
-            ("p99", subject.p99, baseline.p99),
-        ];
+    fn add_comparison(&mut self, scenario: &str, names: [&str; 2], latencies: &[Latency; 2], limits: [Option<f64>; 2]) {
+        let [baseline, subject] =
+            [0, 1].map(|side| self.add_latency(format!("{scenario}: {}", names[side]), &latencies[side]));
+        let percentiles = [("p50", subject.p50, baseline.p50), ("p99", subject.p99, baseline.p99)];
         for ((percentile, subject, baseline), limit) in percentiles.into_iter().zip(limits) {
             let ratio = (subject > 0 && baseline > 0).then(|| subject as f64 / baseline as f64);
             if let Some(limit) = limit {
-                self.add_target(
-                    &format!("{scenario}: {percentile}, {} / {}", names[1], names[0]),
-                    ratio,
-                    limit,
-                );
+                self.add_target(&format!("{scenario}: {percentile}, {} / {}", names[1], names[0]), ratio, limit);
             }
         }
     }
@@ -187,12 +162,7 @@ impl Report for TargetsReport {
 
 impl fmt::Display for TargetsReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        latency_table(
-            self.latencies
-                .iter()
-                .map(|(name, summary)| (name.as_str(), summary)),
-        )
-        .fmt(f)?;
+        latency_table(self.latencies.iter().map(|(name, summary)| (name.as_str(), summary))).fmt(f)?;
         self.notes.iter().try_for_each(|note| writeln!(f, "{note}"))
     }
 }

@@ -27,8 +27,7 @@ struct Switching {
 
 impl Run {
     fn connect(&self, server: &EchoServer) -> Result<Client> {
-        self.wire
-            .as_client(|| Client::connect(server.address, None))?
+        self.wire.as_client(|| Client::connect(server.address, None))?
     }
 
     pub fn server(&mut self) -> Result<()> {
@@ -50,12 +49,7 @@ impl Run {
                 );
             }
         }
-        self.add_comparison(
-            "server",
-            ["off", "bypass"],
-            &latencies,
-            [Some(0.9), Some(0.9)],
-        );
+        self.add_comparison("server", ["off", "bypass"], &latencies, [Some(0.9), Some(0.9)]);
         Ok(())
     }
 
@@ -63,40 +57,26 @@ impl Run {
         let server = EchoServer::start(self.server_core, true)?;
         let results = switch(&server, &mut self.connect(&server)?, self.duration)?;
         self.add_switching("connection", &results, [Some(0.9), Some(0.9)]);
-        let [without, with] = results
-            .longest
-            .each_ref()
-            .map(|it| it.at_ppm(950_000) as f64 / 1e6);
-        self.add_target(
-            "connection: delay by a switch, p95, ms",
-            with - without,
-            2.0,
-        );
+        let [without, with] = results.longest.each_ref().map(|it| it.at_ppm(950_000) as f64 / 1e6);
+        self.add_target("connection: delay by a switch, p95, ms", with - without, 2.0);
         Ok(())
     }
 
     pub fn both_ends(&mut self) -> Result<()> {
         let server = EchoServer::start(self.server_core, true)?;
-        let results = self
-            .wire
-            .as_client(|| switch(&server, &mut bypass_client(&server)?, self.duration))??;
+        let results = self.wire.as_client(|| switch(&server, &mut bypass_client(&server)?, self.duration))??;
         self.add_switching("both-ends", &results, [Some(0.7), None]);
         Ok(())
     }
 
     fn add_switching(&mut self, scenario: &str, results: &Switching, limits: [Option<f64>; 2]) {
         self.add_comparison(scenario, ["kernel", "bypass"], &results.latencies, limits);
-        self.add_comparison(
-            scenario,
-            ["longest, no switch", "longest, switch"],
-            &results.longest,
-            [None, None],
-        );
+        self.add_comparison(scenario, ["longest, no switch", "longest, switch"], &results.longest, [None, None]);
         if let Some(reason) = results.discarded.last() {
             let count = results.discarded.len();
-            self.report.notes.push(format!(
-                "{scenario}: {count} rounds on the wrong data path were discarded ({reason})"
-            ));
+            self.report
+                .notes
+                .push(format!("{scenario}: {count} rounds on the wrong data path were discarded ({reason})"));
         }
     }
 
@@ -109,21 +89,13 @@ impl Run {
             self.wire.as_client(|| {
                 let (mut client, began) = (bypass_client(&server)?, Instant::now());
                 while !client.is_bypassed() {
-                    ensure!(
-                        began.elapsed() < TIMEOUT,
-                        "the client was not bypassed within {TIMEOUT:?}"
-                    );
+                    ensure!(began.elapsed() < TIMEOUT, "the client was not bypassed within {TIMEOUT:?}");
                     client.round()?;
                 }
                 ping(&mut client, round, |ns| latencies[1].record(ns))
             })??;
         }
-        self.add_comparison(
-            "raw-frames",
-            ["frames", "bypass"],
-            &latencies,
-            [Some(1.25), None],
-        );
+        self.add_comparison("raw-frames", ["frames", "bypass"], &latencies, [Some(1.25), None]);
         Ok(())
     }
 
@@ -140,10 +112,7 @@ impl Run {
             }))
         })?;
         self.wire.as_client(|| {
-            let (mut nic, began) = (
-                BareNic::new(VirtualWire::CLIENT_NIC, client, venue)?,
-                Instant::now(),
-            );
+            let (mut nic, began) = (BareNic::new(VirtualWire::CLIENT_NIC, client, venue)?, Instant::now());
             while began.elapsed() < duration {
                 let sent_at = Instant::now();
                 nic.send(&MESSAGE);
@@ -166,9 +135,7 @@ impl Run {
             }
             let began = Instant::now();
             while server.bypassed()? < count as u64 && began.elapsed() < 2 * TIMEOUT {
-                clients
-                    .iter_mut()
-                    .try_for_each(|client| client.round().map(drop))?;
+                clients.iter_mut().try_for_each(|client| client.round().map(drop))?;
             }
             let (began, mut next) = (Instant::now(), 0);
             while began.elapsed() < self.duration.min(TIMEOUT / 2) / 2 {
@@ -176,18 +143,9 @@ impl Run {
                 next = (next + 1) % count.min(ACTIVE);
             }
             let in_kernel = count as f64 - server.bypassed()? as f64;
-            self.add_target(
-                &format!("many-sessions: not bypassed, of {count}"),
-                in_kernel,
-                count as f64 / 20.0,
-            );
+            self.add_target(&format!("many-sessions: not bypassed, of {count}"), in_kernel, count as f64 / 20.0);
         }
-        self.add_comparison(
-            "many-sessions",
-            ["one", "10 of 1000"],
-            &latencies,
-            [Some(1.2), None],
-        );
+        self.add_comparison("many-sessions", ["one", "10 of 1000"], &latencies, [Some(1.2), None]);
         Ok(())
     }
 
@@ -216,16 +174,8 @@ impl Run {
             }
             server.set_bypass(true)?;
         }
-        self.report.notes.push(format!(
-            "syn-flood: {} SYNs per second",
-            2 * flood.sent() / seconds
-        ));
-        self.add_comparison(
-            "syn-flood",
-            ["none", "flood"],
-            &latencies,
-            [None, Some(1.5)],
-        );
+        self.report.notes.push(format!("syn-flood: {} SYNs per second", 2 * flood.sent() / seconds));
+        self.add_comparison("syn-flood", ["none", "flood"], &latencies, [None, Some(1.5)]);
         Ok(())
     }
 
@@ -236,9 +186,7 @@ impl Run {
         const LOSS_PPM: u32 = 2_000;
         let server = EchoServer::start(self.server_core, true)?;
         let mut client = self.connect(&server)?;
-        let _loss = self
-            .wire
-            .as_client(|| PacketLoss::of_received(VirtualWire::CLIENT_NIC, LOSS_PPM))??;
+        let _loss = self.wire.as_client(|| PacketLoss::of_received(VirtualWire::CLIENT_NIC, LOSS_PPM))??;
         let record_loss = |latency: &mut Latency, ns| {
             if ns > SLOW_NS {
                 latency.record(ns);
@@ -257,27 +205,15 @@ impl Run {
                     break;
                 }
             }
-            let latency = if server.bypassed()? == 0 {
-                &mut fallback
-            } else {
-                &mut bypass
-            };
+            let latency = if server.bypassed()? == 0 { &mut fallback } else { &mut bypass };
             record_loss(latency, ns);
         }
         server.set_bypass(false)?;
         ping(&mut client, half, |ns| record_loss(&mut kernel, ns))?;
-        for (path, latency) in [
-            ("bypass", bypass),
-            ("after a fallback", fallback),
-            ("kernel", kernel),
-        ] {
+        for (path, latency) in [("bypass", bypass), ("after a fallback", fallback), ("kernel", kernel)] {
             let summary = self.add_latency(format!("loss: {path}"), &latency);
             if summary.count > 0 {
-                self.add_target(
-                    &format!("loss: {path}, p99, ms"),
-                    summary.p99 as f64 / 1e6,
-                    30.0,
-                );
+                self.add_target(&format!("loss: {path}, p99, ms"), summary.p99 as f64 / 1e6, 30.0);
             }
         }
         Ok(())
@@ -298,18 +234,10 @@ fn ping(client: &mut Client, duration: Duration, mut record: impl FnMut(u64)) ->
 }
 
 /// Exchanges messages until the server has bypassed the connection.
-fn await_bypass(
-    server: &EchoServer,
-    client: &mut Client,
-    mut record: impl FnMut(u64),
-) -> Result<()> {
+fn await_bypass(server: &EchoServer, client: &mut Client, mut record: impl FnMut(u64)) -> Result<()> {
     let began = Instant::now();
     while server.bypassed()? == 0 {
-        ensure!(
-            began.elapsed() < 2 * TIMEOUT,
-            "the connection was not bypassed: {}",
-            server.fallback_reason()?
-        );
+        ensure!(began.elapsed() < 2 * TIMEOUT, "the connection was not bypassed: {}", server.fallback_reason()?);
         record(client.round()?.0);
     }
     Ok(())
@@ -331,9 +259,7 @@ fn switch(server: &EchoServer, client: &mut Client, duration: Duration) -> Resul
             let mut round = Vec::with_capacity(4_000);
             ping(client, ROUND, |ns| round.push(ns))?;
             if (server.bypassed()? == 1) == (path == BYPASS) {
-                round
-                    .into_iter()
-                    .for_each(|ns| results.latencies[usize::from(path)].record(ns));
+                round.into_iter().for_each(|ns| results.latencies[usize::from(path)].record(ns));
             } else {
                 results.discarded.push(server.fallback_reason()?);
             }

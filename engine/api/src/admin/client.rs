@@ -56,10 +56,7 @@ impl AdminClient {
             io::ErrorKind::NotFound => ClientError::NoSocket(path.to_owned()),
             io::ErrorKind::ConnectionRefused => ClientError::NotRunning(path.to_owned()),
             io::ErrorKind::PermissionDenied => ClientError::Forbidden(path.to_owned()),
-            _ => ClientError::NotSent {
-                path: path.to_owned(),
-                error,
-            },
+            _ => ClientError::NotSent { path: path.to_owned(), error },
         };
         Ok(Self {
             stream: connect_within(path, timeout).map_err(failed)?,
@@ -82,10 +79,7 @@ impl AdminClient {
 
     /// Sends a command and returns its reply. Fetches and joins all pages of a paginated list.
     pub fn execute(&mut self, command: Command, note: Option<&str>) -> Result<Reply, ClientError> {
-        self.request(Request {
-            note: note.map(str::to_owned),
-            ..Request::new(command)
-        })
+        self.request(Request { note: note.map(str::to_owned), ..Request::new(command) })
     }
 
     /// Like [`Self::execute`], for a whole request.
@@ -105,14 +99,9 @@ impl AdminClient {
         let content = request.content();
         let mut frame = Vec::with_capacity(content.len() + 4);
         write_frame(&mut frame, &content);
-        self.send(&frame, deadline)
-            .map_err(|error| ClientError::NotSent {
-                path: self.path.clone(),
-                error,
-            })?;
+        self.send(&frame, deadline).map_err(|error| ClientError::NotSent { path: self.path.clone(), error })?;
         let decode = request.command.declaration().decode_response;
-        let response = decode(&self.read_frame(deadline)?)
-            .map_err(|e| ClientError::InvalidResponse(e.to_string()))?;
+        let response = decode(&self.read_frame(deadline)?).map_err(|e| ClientError::InvalidResponse(e.to_string()))?;
         request.after = response.next;
         match response.outcome {
             Outcome::Ok(reply) => Ok(reply),
@@ -126,8 +115,7 @@ impl AdminClient {
         command: Command,
         note: Option<&str>,
     ) -> Result<T, ClientError> {
-        T::try_from(self.execute(command, note)?)
-            .map_err(|e| ClientError::InvalidResponse(e.to_string()))
+        T::try_from(self.execute(command, note)?).map_err(|e| ClientError::InvalidResponse(e.to_string()))
     }
 
     fn send(&mut self, mut frame: &[u8], deadline: Instant) -> io::Result<()> {
@@ -144,23 +132,15 @@ impl AdminClient {
     }
 
     fn read_frame(&mut self, deadline: Instant) -> Result<Vec<u8>, ClientError> {
-        let no_response = |error| ClientError::NoResponse {
-            path: self.path.clone(),
-            error,
-        };
+        let no_response = |error| ClientError::NoResponse { path: self.path.clone(), error };
         let mut bytes = [0; 16 << 10];
         loop {
-            let frame = self
-                .reader
-                .next_frame()
-                .map_err(|e| ClientError::InvalidResponse(e.to_string()))?;
+            let frame = self.reader.next_frame().map_err(|e| ClientError::InvalidResponse(e.to_string()))?;
             if let Some(frame) = frame {
                 return Ok(frame);
             }
             let remaining = remaining(deadline).map_err(no_response)?;
-            self.stream
-                .set_read_timeout(Some(remaining))
-                .map_err(no_response)?;
+            self.stream.set_read_timeout(Some(remaining)).map_err(no_response)?;
             match self.stream.read(&mut bytes) {
                 Ok(0) => return Err(no_response(io::ErrorKind::UnexpectedEof.into())),
                 Ok(length) => self.reader.push(&bytes[..length]),
@@ -182,10 +162,7 @@ fn remaining(deadline: Instant) -> io::Result<Duration> {
 
 /// Returns whether the call can be retried after this error.
 fn is_transient(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut | io::ErrorKind::Interrupted
-    )
+    matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut | io::ErrorKind::Interrupted)
 }
 
 /// Connects on a separate thread, because `connect` blocks indefinitely if a hung node's listen
@@ -193,12 +170,10 @@ fn is_transient(error: &io::Error) -> bool {
 fn connect_within(path: &Path, timeout: Duration) -> io::Result<UnixStream> {
     let (done, connected) = sync_channel(1);
     let path = path.to_owned();
-    std::thread::Builder::new()
-        .name("connect".into())
-        .spawn(move || {
-            // The receiver is gone after a timeout.
-            let _ = done.send(UnixStream::connect(path));
-        })?;
+    std::thread::Builder::new().name("connect".into()).spawn(move || {
+        // The receiver is gone after a timeout.
+        let _ = done.send(UnixStream::connect(path));
+    })?;
     let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "connect timed out");
     connected.recv_timeout(timeout).map_err(timed_out)?
 }

@@ -27,10 +27,7 @@ pub struct FrameReader {
 
 impl FrameReader {
     pub fn new(length_max: usize) -> Self {
-        Self {
-            bytes: Vec::new(),
-            length_max,
-        }
+        Self { bytes: Vec::new(), length_max }
     }
 
     pub fn push(&mut self, bytes: &[u8]) {
@@ -49,10 +46,7 @@ impl FrameReader {
         };
         let length = u32::from_le_bytes(*prefix) as usize;
         if length > self.length_max {
-            return Err(FrameTooLong {
-                length,
-                max: self.length_max,
-            });
+            return Err(FrameTooLong { length, max: self.length_max });
         }
         if rest.len() < length {
             return Ok(None);
@@ -115,10 +109,7 @@ mod tests {
     fn rejects_oversized_length_before_payload() {
         let mut reader = FrameReader::new(10);
         reader.push(&11u32.to_le_bytes());
-        let refused = FrameTooLong {
-            length: 11,
-            max: 10,
-        };
+        let refused = FrameTooLong { length: 11, max: 10 };
         assert_eq!(reader.next_frame(), Err(refused));
     }
 }

@@ -13,9 +13,7 @@ impl IdempotencyKey {
     /// A new key. Fails if the kernel provides no random numbers.
     pub fn random() -> std::io::Result<Self> {
         let random = ThisMachine::shared().random_id()?;
-        Ok(Self(u64::from_le_bytes(
-            *random.first_chunk().expect("sixteen bytes"),
-        )))
+        Ok(Self(u64::from_le_bytes(*random.first_chunk().expect("sixteen bytes"))))
     }
 }
 
@@ -26,24 +24,15 @@ impl AdminClient {
     /// Once an attempt may have taken effect, no later error claims that nothing was done.
     pub fn request_with_retries(&mut self, request: &Request) -> Result<Reply, ClientError> {
         let (command, deadline) = (&request.command, Instant::now() + self.timeout());
-        let is_safe = command.is_safe_to_retry()
-            && (request.idempotency_key.is_some() || !command.appends_records());
+        let is_safe = command.is_safe_to_retry() && (request.idempotency_key.is_some() || !command.appends_records());
         let mut result = self.request(request.clone());
         while is_safe && is_unknown(&result) && Instant::now() + RETRY_PAUSE < deadline {
             std::thread::sleep(RETRY_PAUSE);
-            match self
-                .reconnect()
-                .and_then(|()| self.request(request.clone()))
-            {
+            match self.reconnect().and_then(|()| self.request(request.clone())) {
                 Err(ClientError::Problem(problem)) if is_final(&problem) => {
                     let why = problem.message.replace("; nothing was done", "");
-                    let what = format!(
-                        "the outcome of the first attempt is unknown, and its retry failed: {why}"
-                    );
-                    return Err(ClientError::Problem(Problem::new(
-                        ProblemCode::TimedOut,
-                        what,
-                    )));
+                    let what = format!("the outcome of the first attempt is unknown, and its retry failed: {why}");
+                    return Err(ClientError::Problem(Problem::new(ProblemCode::TimedOut, what)));
                 }
                 retried @ (Ok(_) | Err(ClientError::InvalidResponse(_))) => result = retried,
                 Err(_) => {}
@@ -64,10 +53,6 @@ fn is_unknown(result: &Result<Reply, ClientError>) -> bool {
 
 /// Whether another retry would fail in the same way.
 fn is_final(problem: &Problem) -> bool {
-    let transient = [
-        ProblemCode::TimedOut,
-        ProblemCode::NotLeader,
-        ProblemCode::Stopping,
-    ];
+    let transient = [ProblemCode::TimedOut, ProblemCode::NotLeader, ProblemCode::Stopping];
     !transient.contains(&problem.code)
 }

@@ -74,18 +74,9 @@ impl AdminConfig {
     pub(super) fn check(&self) -> Result<(), String> {
         for OperatorName { name, .. } in &self.operators {
             let allowed = "letters, digits or `._@-`";
-            validate::name(
-                "admin.operators.name",
-                name,
-                OPERATOR_NAME_MAX,
-                allowed,
-                is_name_byte,
-            )?;
+            validate::name("admin.operators.name", name, OPERATOR_NAME_MAX, allowed, is_name_byte)?;
         }
-        validate::unique(
-            "admin.operators.uid",
-            self.operators.iter().map(|it| it.uid),
-        )
+        validate::unique("admin.operators.uid", self.operators.iter().map(|it| it.uid))
     }
 
     /// Path of the socket.
@@ -130,8 +121,7 @@ impl AdminConfig {
     /// The peer's role, or `None` if it has no access. `owner` is the user that runs the node.
     pub fn role(&self, peer: &Peer, owner: u32) -> Option<Role> {
         let among = |gids: &[u32]| peer.gids.iter().any(|gid| gids.contains(gid));
-        let operates =
-            peer.uid == owner || self.operate_uids.contains(&peer.uid) || among(&self.operate_gids);
+        let operates = peer.uid == owner || self.operate_uids.contains(&peer.uid) || among(&self.operate_gids);
         if operates {
             return Some(Role::Operate);
         }
@@ -161,11 +151,7 @@ mod tests {
     use super::*;
 
     fn peer(uid: u32, gids: &[u32]) -> Peer {
-        Peer {
-            pid: 1,
-            uid,
-            gids: gids.to_vec(),
-        }
+        Peer { pid: 1, uid, gids: gids.to_vec() }
     }
 
     #[test]
@@ -186,9 +172,7 @@ mod tests {
         };
         let missing = named.clone().resolve_groups("ops:x:20:\n").unwrap_err();
         assert!(missing.contains("admin.operate_groups") && missing.contains("ops-admin"));
-        named
-            .resolve_groups("ops-admin:x:30:ops\nops:x:20:\n")
-            .unwrap();
+        named.resolve_groups("ops-admin:x:30:ops\nops:x:20:\n").unwrap();
         assert_eq!(named.role(&peer(8, &[20]), 7), Some(Role::View));
         assert_eq!(named.role(&peer(8, &[20, 30]), 7), Some(Role::Operate));
         assert!(!named.is_private());

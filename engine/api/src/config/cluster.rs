@@ -95,9 +95,7 @@ impl ClusterConfig {
         validate::unique("cluster.standbys: node", self.standbys.iter())?;
         let is_listed = |node: u64| self.nodes.iter().any(|entry| entry.node == node);
         if let Some(node) = self.standbys.iter().find(|node| !is_listed(**node)) {
-            return Err(format!(
-                "cluster.standbys: node {node} must be one of cluster.nodes"
-            ));
+            return Err(format!("cluster.standbys: node {node} must be one of cluster.nodes"));
         }
         let (voters, standbys) = (self.voters().count(), self.standbys.len());
         if !(1..=VOTERS_MAX).contains(&voters) || standbys > VOTERS_MAX {
@@ -126,35 +124,25 @@ impl ClusterConfig {
         }
         if policy == AcknowledgementPolicy::Local {
             return Err(
-                "acknowledge.policy = \"local\" is for a standalone node; in a cluster, use \"replicated\"".into(),
+                "acknowledge.policy = \"local\" is for a standalone node; in a cluster, use \"replicated\"".into()
             );
         }
         self.check_roles()?;
         if self.nodes.iter().any(|entry| entry.node == 0) {
             return Err("cluster.nodes: node = 0: ids start at 1".into());
         }
-        validate::unique(
-            "cluster.nodes: node",
-            self.nodes.iter().map(|entry| entry.node),
-        )?;
-        validate::unique(
-            "cluster.nodes: address",
-            self.nodes.iter().map(|entry| &entry.address),
-        )?;
+        validate::unique("cluster.nodes: node", self.nodes.iter().map(|entry| entry.node))?;
+        validate::unique("cluster.nodes: address", self.nodes.iter().map(|entry| &entry.address))?;
         self.nodes.iter().try_for_each(ClusterNode::check)?;
         if self.this_node().is_none() {
-            return Err(format!(
-                "cluster.node = {}: must be one of cluster.nodes",
-                self.node
-            ));
+            return Err(format!("cluster.node = {}: must be one of cluster.nodes", self.node));
         }
         if self.key_file.is_none() {
             return Err("cluster.key_file is missing: a cluster needs a shared key of at least 32 random bytes".into());
         }
         validate::nonzero("cluster.heartbeat", self.heartbeat_ms)?;
         if self.election_timeout_ms < 3 * self.heartbeat_ms {
-            let [timeout, heartbeat] =
-                [self.election_timeout_ms, self.heartbeat_ms].map(Milliseconds::format);
+            let [timeout, heartbeat] = [self.election_timeout_ms, self.heartbeat_ms].map(Milliseconds::format);
             return Err(format!(
                 "cluster.election_timeout = {timeout}: must be at least three times cluster.heartbeat ({heartbeat})"
             ));
@@ -165,13 +153,10 @@ impl ClusterConfig {
 
 impl ClusterNode {
     fn check(&self) -> Result<(), String> {
-        for (key, address, listen) in [
-            ("address", &self.address, "cluster.listen"),
-            ("clients", &self.clients, "network.listen"),
-        ] {
-            let is_wildcard = address
-                .socket_addr()
-                .is_some_and(|address| address.ip().is_unspecified());
+        for (key, address, listen) in
+            [("address", &self.address, "cluster.listen"), ("clients", &self.clients, "network.listen")]
+        {
+            let is_wildcard = address.socket_addr().is_some_and(|address| address.ip().is_unspecified());
             if is_wildcard || address.port() == 0 {
                 return Err(format!(
                     "cluster.nodes: node {}: {key} = \"{address}\": must be a host and port that others can connect to. To listen on all \
@@ -222,11 +207,7 @@ mod tests {
             let text = format!("node = 1\nkey_file = \"k\"\n{NODES}").replace("a:1", clients);
             let mut config = parse(&text, "durable").unwrap();
             config.network.listen = listen.parse().unwrap();
-            assert_eq!(
-                config.redirect_warning().is_some(),
-                warns,
-                "{listen} {clients}"
-            );
+            assert_eq!(config.redirect_warning().is_some(), warns, "{listen} {clients}");
         }
     }
 
@@ -237,37 +218,17 @@ mod tests {
         let cases = [
             (with("node = 3"), "durable", "must be one of"),
             (with("node = 1"), "local", "replicated"),
-            (
-                with("node = 1\nheartbeat = \"50ms\""),
-                "durable",
-                "three times",
-            ),
-            (
-                with("node = 1\nstandbys = [3]"),
-                "durable",
-                "node 3 must be",
-            ),
+            (with("node = 1\nheartbeat = \"50ms\""), "durable", "three times"),
+            (with("node = 1\nstandbys = [3]"), "durable", "node 3 must be"),
             (with("node = 1\nstandbys = [1, 2]"), "durable", "0 voters"),
             (with("node = 1\njoin = \"1f\""), "durable", "64 hexadecimal"),
-            (
-                with("node = 1\nprevious_node = 1"),
-                "durable",
-                "never reused",
-            ),
+            (with("node = 1\nprevious_node = 1"), "durable", "never reused"),
             (format!("node = 1\n{NODES}"), "durable", "key_file"),
-            (
-                with("node = 1").replace("10.0.0.2", "0.0.0.0"),
-                "durable",
-                "set cluster.listen",
-            ),
+            (with("node = 1").replace("10.0.0.2", "0.0.0.0"), "durable", "set cluster.listen"),
             (with("node = 1").replace("b:1", "b"), "durable", "HOST:PORT"),
             ("node = 1".to_owned(), "durable", "nodes is empty"),
             (String::new(), "replicated", "needs cluster.nodes"),
-            (
-                with("node = 1").replace("node = 2", "node = 1"),
-                "durable",
-                "node 1 is defined twice",
-            ),
+            (with("node = 1").replace("node = 2", "node = 1"), "durable", "node 1 is defined twice"),
         ];
         for (text, policy, why) in cases {
             let refused = parse(&text, policy).unwrap_err();

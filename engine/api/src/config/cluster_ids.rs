@@ -29,14 +29,9 @@ impl FromStr for ClusterIds {
         let is_valid = text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
         let halves = is_valid.then(|| half(&text[..32]).zip(half(&text[32..])));
         let (cluster, timeline) = halves.flatten().ok_or_else(|| {
-            format!(
-                "{text:?}: expected the 64 hexadecimal digits that `lockstep cluster add` prints"
-            )
+            format!("{text:?}: expected the 64 hexadecimal digits that `lockstep cluster add` prints")
         })?;
-        Ok(Self {
-            cluster_id: ClusterId(cluster),
-            timeline_id: TimelineId(timeline),
-        })
+        Ok(Self { cluster_id: ClusterId(cluster), timeline_id: TimelineId(timeline) })
     }
 }
 

@@ -35,9 +35,7 @@ pub enum AfterOutage {
     Trade,
 }
 
-#[derive(
-    Clone, Copy, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, PartialOrd, Ord,
-)]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(rename_all = "snake_case")]
 pub enum Weekday {
     Monday,
@@ -81,10 +79,7 @@ impl ZoneName {
 
 impl Default for ZoneName {
     fn default() -> Self {
-        Self {
-            name: "UTC".to_owned(),
-            zone: TimeZone::UTC,
-        }
+        Self { name: "UTC".to_owned(), zone: TimeZone::UTC }
     }
 }
 
@@ -203,16 +198,9 @@ impl DayConfig {
             return Ok(());
         };
         if close_at == TimeOfDay::MIDNIGHT {
-            return Err(
-                "day.close_at: 00:00 is the start of the date; omit the key to close at midnight"
-                    .into(),
-            );
+            return Err("day.close_at: 00:00 is the start of the date; omit the key to close at midnight".into());
         }
-        let begins = if self.begins_on_the_evening_before() {
-            TimeOfDay::MIDNIGHT
-        } else {
-            self.open_at
-        };
+        let begins = if self.begins_on_the_evening_before() { TimeOfDay::MIDNIGHT } else { self.open_at };
         let wrong = |at: &TimeOfDay| *at <= begins || *at >= close_at;
         if let Some((date, at)) = self.half_days.iter().find(|(_, at)| wrong(at)) {
             return Err(format!(
@@ -242,8 +230,7 @@ impl DayConfig {
             times.map(|time| since(*time)).collect::<Vec<_>>()
         };
         let opens = given(opening).last().copied().unwrap_or(0);
-        let (Some(closes), Some(close_at)) = (given(closing).first().copied(), self.close_time())
-        else {
+        let (Some(closes), Some(close_at)) = (given(closing).first().copied(), self.close_time()) else {
             return Ok(());
         };
         let is_wrong = |at: &TimeOfDay| {
@@ -261,11 +248,7 @@ impl DayConfig {
 
     /// Checks that an instrument's times ascend within a trading day.
     pub fn check_schedule(&self, schedule: &Schedule) -> Result<(), String> {
-        let begin = if self.begins_on_the_evening_before() {
-            self.open_at.ms()
-        } else {
-            0
-        };
+        let begin = if self.begins_on_the_evening_before() { self.open_at.ms() } else { 0 };
         let times = schedule.times_ms.iter().filter(|time| **time < DAY_MS);
         let since: Vec<u32> = times.map(|time| (time + DAY_MS - begin) % DAY_MS).collect();
         if since.windows(2).all(|pair| pair[0] < pair[1]) {
@@ -287,9 +270,7 @@ fn check_dates<'a>(
 ) -> Result<(), String> {
     let count = dates.len();
     if count > count_max {
-        return Err(format!(
-            "day.{key} has {count} dates: must have at most {count_max}; remove past dates"
-        ));
+        return Err(format!("day.{key} has {count} dates: must have at most {count_max}; remove past dates"));
     }
     match dates.find(|date| date.year() < 1970) {
         Some(date) => Err(format!("day.{key}: {date} must not be before 1970")),
@@ -306,7 +287,5 @@ pub fn date_of(number: u32) -> Option<Date> {
 /// Converts a date to YYYYMMDD.
 pub fn number_of(date: Date) -> u32 {
     let (year, month, day) = (date.year(), date.month(), date.day());
-    u32::from(year.unsigned_abs()) * 10_000
-        + u32::from(month.unsigned_abs()) * 100
-        + u32::from(day.unsigned_abs())
+    u32::from(year.unsigned_abs()) * 10_000 + u32::from(month.unsigned_abs()) * 100 + u32::from(day.unsigned_abs())
 }

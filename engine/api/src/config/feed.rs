@@ -66,9 +66,7 @@ impl FeedConfig {
 
     /// `taken` has the node's other TCP listen addresses, each with its key.
     pub(super) fn check(&self, mut taken: Vec<(&str, SocketAddr)>) -> Result<(), String> {
-        let drop_copy = self
-            .drop_copy_listen
-            .map(|it| ("feed.drop_copy_listen", it));
+        let drop_copy = self.drop_copy_listen.map(|it| ("feed.drop_copy_listen", it));
         for (key, address) in [("feed.listen", self.listen)].into_iter().chain(drop_copy) {
             if address.ip().is_multicast() {
                 return Err(format!(
@@ -76,23 +74,13 @@ impl FeedConfig {
                 ));
             }
             if let Some((other, _)) = taken.iter().find(|(_, it)| overlaps(*it, address)) {
-                return Err(format!(
-                    "{key} = \"{address}\": {other} uses the same port; choose another one"
-                ));
+                return Err(format!("{key} = \"{address}\": {other} uses the same port; choose another one"));
             }
             taken.push((key, address));
         }
         validate::range("feed.connections_max", self.connections_max, 1..=4096)?;
-        validate::range(
-            "feed.connections_per_address_max",
-            self.connections_per_address_max,
-            1..=4096,
-        )?;
-        validate::range(
-            "feed.retransmits_per_second_max",
-            self.retransmits_per_second_max,
-            1..=100_000,
-        )?;
+        validate::range("feed.connections_per_address_max", self.connections_per_address_max, 1..=4096)?;
+        validate::range("feed.retransmits_per_second_max", self.retransmits_per_second_max, 1..=100_000)?;
         self.check_multicast()
     }
 
@@ -101,15 +89,16 @@ impl FeedConfig {
             (Some(group), _) if !group.ip().is_multicast() || group.port() == 0 => Err(format!(
                 "feed.multicast = \"{group}\": must be a group in 224.0.0.0/4 with a port above 0, such as \"239.1.1.1:9110\""
             )),
-            (Some(_), None) => Err(
-                "feed.multicast requires feed.multicast_interface, the IPv4 address of the NIC that sends it".to_owned(),
-            ),
+            (Some(_), None) => {
+                Err("feed.multicast requires feed.multicast_interface, the IPv4 address of the NIC that sends it"
+                    .to_owned())
+            }
             (_, Some(nic)) if nic.is_multicast() || nic.is_unspecified() || nic.is_broadcast() => Err(format!(
                 "feed.multicast_interface = \"{nic}\": must be the address of one NIC of this host, as shown by `ip address`"
             )),
-            (None, Some(_)) => Err(
-                "feed.multicast_interface requires feed.multicast; set the group or remove this key".to_owned(),
-            ),
+            (None, Some(_)) => {
+                Err("feed.multicast_interface requires feed.multicast; set the group or remove this key".to_owned())
+            }
             _ => Ok(()),
         }
     }
@@ -117,8 +106,7 @@ impl FeedConfig {
 
 /// Whether the kernel refuses to listen on both addresses.
 fn overlaps(a: SocketAddr, b: SocketAddr) -> bool {
-    let covers =
-        |a: SocketAddr, b: SocketAddr| a.ip().is_unspecified() && (a.is_ipv6() || b.is_ipv4());
+    let covers = |a: SocketAddr, b: SocketAddr| a.ip().is_unspecified() && (a.is_ipv6() || b.is_ipv4());
     a.port() != 0 && a.port() == b.port() && (a.ip() == b.ip() || covers(a, b) || covers(b, a))
 }
 
@@ -158,25 +146,13 @@ mod tests {
     #[test]
     fn errors_name_the_key() {
         let why = parse("listen = \"127.0.0.1:9001\"").unwrap_err();
-        assert!(
-            why.starts_with("line 6: feed.listen") && why.contains("network.listen"),
-            "{why}"
-        );
+        assert!(why.starts_with("line 6: feed.listen") && why.contains("network.listen"), "{why}");
         for (keys, expected) in [
-            (
-                "drop_copy_listen = \"[::]:9100\"",
-                "feed.listen uses the same port",
-            ),
+            ("drop_copy_listen = \"[::]:9100\"", "feed.listen uses the same port"),
             ("multicast = \"10.0.0.1:9110\"", "224.0.0.0/4"),
             ("multicast = \"239.1.1.1:0\"", "a port above 0"),
-            (
-                "multicast = \"239.1.1.1:9110\"",
-                "requires feed.multicast_interface",
-            ),
-            (
-                "multicast_interface = \"10.0.0.1\"",
-                "requires feed.multicast;",
-            ),
+            ("multicast = \"239.1.1.1:9110\"", "requires feed.multicast_interface"),
+            ("multicast_interface = \"10.0.0.1\"", "requires feed.multicast;"),
             ("multicast_interface = \"0.0.0.0\"", "one NIC"),
             ("connections_max = 0", "must be 1 to 4096"),
         ] {

@@ -18,11 +18,7 @@ pub const REQUEST_BUFFER_BYTES_MIN: u32 = 32 << 10;
 /// Each client takes two of a driver's 10,000 connections. The rest is for spare slots and watch connections.
 const CLIENTS_MAX_MAX: u32 = 4_900;
 /// The keys of `[network]` that have no meaning in a gateway.
-pub(super) const NODE_ONLY_KEYS: [&str; 3] = [
-    "requests_per_second_max",
-    "ingress_ring_bytes",
-    "egress_ring_bytes",
-];
+pub(super) const NODE_ONLY_KEYS: [&str; 3] = ["requests_per_second_max", "ingress_ring_bytes", "egress_ring_bytes"];
 
 /// A gateway's configuration.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
@@ -53,19 +49,11 @@ pub struct RelayConfig {
     pub key_file: PathBuf,
     /// A request that the gateway has held for longer is marked stale, and the venue rejects it unless it only reduces risk.
     /// 500ms to 60s.
-    #[serde(
-        default = "defaults::stale_after_ms",
-        rename = "stale_after",
-        with = "Milliseconds"
-    )]
+    #[serde(default = "defaults::stale_after_ms", rename = "stale_after", with = "Milliseconds")]
     pub stale_after_ms: u32,
     /// How long a client stays connected while the gateway has no link to a leader, and how long the venue defers its
     /// cancel-on-disconnect. At least `stale_after`, at most 10m.
-    #[serde(
-        default = "defaults::grace_ms",
-        rename = "grace",
-        with = "Milliseconds"
-    )]
+    #[serde(default = "defaults::grace_ms", rename = "grace", with = "Milliseconds")]
     pub grace_ms: u32,
     /// Buffer per client for requests that the venue has not confirmed, 32KiB to 16MiB. While it is full, the client is not read.
     #[serde(default = "defaults::request_buffer_bytes", with = "Bytes")]
@@ -86,11 +74,7 @@ pub struct RelayThreadConfig {
 
 impl Default for RelayThreadConfig {
     fn default() -> Self {
-        Self {
-            core: None,
-            idle: Idle::Park,
-            nice: None,
-        }
+        Self { core: None, idle: Idle::Park, nice: None }
     }
 }
 
@@ -111,13 +95,9 @@ mod defaults {
 
 impl GatewayConfig {
     /// Reads and checks a file, and resolves its relative paths.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "a gateway has no storage; only the real process reads this file"
-    )]
+    #[expect(clippy::disallowed_methods, reason = "a gateway has no storage; only the real process reads this file")]
     pub fn load(path: &Path) -> Result<Self, Fatal> {
-        let text = std::fs::read_to_string(path)
-            .map_err(|error| format!("{error}; specify a readable file"));
+        let text = std::fs::read_to_string(path).map_err(|error| format!("{error}; specify a readable file"));
         let config = text.and_then(|text| Self::parse(&text)).map_err(|why| {
             let what = format!("configuration {}: {why}", path.display());
             Fatal::new(ExitCode::Configuration, what)
@@ -136,20 +116,15 @@ impl GatewayConfig {
         let document = DeTable::parse(text).map_err(|why| why.to_string())?;
         // The parser would quote a line of a node's file, which may hold a password hash.
         if !document.get_ref().contains_key("gateway") {
-            return Err(
-                "it has no section [gateway], so it is not a gateway's file; \
+            return Err("it has no section [gateway], so it is not a gateway's file; \
                  `lockstep init` writes one as gateway.toml"
-                    .to_owned(),
-            );
+                .to_owned());
         }
-        let config: Self =
-            toml::from_str(text).map_err(|why| super::with_release(why.to_string()))?;
+        let config: Self = toml::from_str(text).map_err(|why| super::with_release(why.to_string()))?;
         let network = document.get_ref().get("network");
         let is_set = |key: &&str| network.is_some_and(|it| it.get_ref().get(*key).is_some());
         let checked = match NODE_ONLY_KEYS.into_iter().find(is_set) {
-            Some(key) => Err(format!(
-                "network.{key} has no effect in a gateway: set it in the nodes' files"
-            )),
+            Some(key) => Err(format!("network.{key} has no effect in a gateway: set it in the nodes' files")),
             None => config.check(),
         };
         checked.map_err(|why| Invalid::from(why).in_text(text))?;
@@ -198,22 +173,12 @@ impl RelayConfig {
         }
         validate::unique("gateway.nodes:", self.nodes.iter().map(ToString::to_string))?;
         if let Some(node) = self.nodes.iter().find(|node| node.port() == 0) {
-            return Err(format!(
-                "gateway.nodes: \"{node}\" has port 0; write the port on which the node listens"
-            ));
+            return Err(format!("gateway.nodes: \"{node}\" has port 0; write the port on which the node listens"));
         }
         within::<Milliseconds>("gateway.stale_after", self.stale_after_ms, 500..=60_000)?;
-        within::<Milliseconds>(
-            "gateway.grace",
-            self.grace_ms,
-            self.stale_after_ms..=600_000,
-        )?;
+        within::<Milliseconds>("gateway.grace", self.grace_ms, self.stale_after_ms..=600_000)?;
         let buffer_bytes = self.request_buffer_bytes;
-        within::<Bytes>(
-            "gateway.request_buffer_bytes",
-            buffer_bytes,
-            REQUEST_BUFFER_BYTES_MIN..=16 << 20,
-        )
+        within::<Bytes>("gateway.request_buffer_bytes", buffer_bytes, REQUEST_BUFFER_BYTES_MIN..=16 << 20)
     }
 }
 
@@ -232,9 +197,7 @@ mod tests {
     const NODES: &str = "nodes = [\"a.example:9001\", \"10.0.0.2:9001\"]";
 
     fn parse(gateway: &str, network: &str) -> Result<GatewayConfig, String> {
-        GatewayConfig::parse(&format!(
-            "[gateway]\n{gateway}\n[network]\nlisten = \"127.0.0.1:9002\"\n{network}\n"
-        ))
+        GatewayConfig::parse(&format!("[gateway]\n{gateway}\n[network]\nlisten = \"127.0.0.1:9002\"\n{network}\n"))
     }
 
     #[test]

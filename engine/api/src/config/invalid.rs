@@ -16,10 +16,7 @@ pub struct Entry {
 
 impl Entry {
     pub fn invalid(&self, message: impl Into<String>) -> Invalid {
-        Invalid {
-            entry: Some(self.clone()),
-            message: message.into(),
-        }
+        Invalid { entry: Some(self.clone()), message: message.into() }
     }
 }
 
@@ -60,10 +57,7 @@ pub struct Invalid {
 
 impl From<String> for Invalid {
     fn from(message: String) -> Self {
-        Self {
-            entry: None,
-            message,
-        }
+        Self { entry: None, message }
     }
 }
 

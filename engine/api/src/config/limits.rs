@@ -71,11 +71,7 @@ impl From<Limits> for LimitsConfig {
 impl LimitsConfig {
     /// The key of the first position limit that is set.
     pub fn position_limit(&self) -> Option<&'static str> {
-        let limits = [
-            ("long_max", self.long_max),
-            ("short_max", self.short_max),
-            ("gross_max", self.gross_max),
-        ];
+        let limits = [("long_max", self.long_max), ("short_max", self.short_max), ("gross_max", self.gross_max)];
         let (key, _) = limits.into_iter().find(|(_, limit)| !limit.is_zero())?;
         Some(key)
     }
@@ -83,11 +79,7 @@ impl LimitsConfig {
     /// The record that gives these limits to a session (`scope` is `S`) or a firm (`F`). The error begins with the key.
     pub fn record(&self, scope: u8, id: u32, operator: &str) -> Result<Vec<u8>, String> {
         let exponent = common_exponent(&[
-            (
-                "order_quantity_max",
-                self.order_quantity_max,
-                u32::MAX.into(),
-            ),
+            ("order_quantity_max", self.order_quantity_max, u32::MAX.into()),
             ("long_max", self.long_max, u64::MAX),
             ("short_max", self.short_max, u64::MAX),
             ("gross_max", self.gross_max, u64::MAX),
@@ -121,9 +113,6 @@ pub struct ThrottleConfig {
 
 impl Default for ThrottleConfig {
     fn default() -> Self {
-        Self {
-            messages_max: 0,
-            window_ns: SECOND_NS,
-        }
+        Self { messages_max: 0, window_ns: SECOND_NS }
     }
 }

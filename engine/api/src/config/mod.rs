@@ -32,9 +32,7 @@ mod threads;
 pub mod units;
 mod validate;
 
-pub use admin::{
-    AdminConfig, OPERATOR_NAME_MAX, OperatorName, Peer, Role, SOCKET_PATH_MAX, is_operator_name,
-};
+pub use admin::{AdminConfig, OPERATOR_NAME_MAX, OperatorName, Peer, Role, SOCKET_PATH_MAX, is_operator_name};
 pub use capacity_fields::{SetCapacity, capacity_fields};
 pub use cluster::{ClusterConfig, ClusterNode};
 pub use cluster_ids::ClusterIds;
@@ -42,9 +40,7 @@ pub use day::{AfterOutage, CloseAt, DayConfig, DayOpening, Weekday, ZoneName, da
 use definition::{InstrumentFields, SessionFields};
 pub use definition_file::DefinitionFile;
 pub use feed::FeedConfig;
-pub use gateway::{
-    GATEWAY_PORT, GatewayConfig, REQUEST_BUFFER_BYTES_MIN, RelayConfig, RelayThreadConfig,
-};
+pub use gateway::{GATEWAY_PORT, GatewayConfig, REQUEST_BUFFER_BYTES_MIN, RelayConfig, RelayThreadConfig};
 pub use instrument::InstrumentConfig;
 pub use invalid::{Entry, Invalid};
 pub use limits::{LimitsConfig, ThrottleConfig};
@@ -60,16 +56,16 @@ pub use notional::NotionalConfig;
 pub use participant::{FirmConfig, SessionConfig};
 pub use password::{HashCost, Secret, hash_password, parse_hash};
 pub use paths::{
-    ARCHIVE_DIRECTORY, FEED_DIRECTORY, JOURNAL_DIRECTORY, STREAM_DIRECTORY, counters_file,
-    default_archive_directory, feed_directory, journal_directory, stream_directory,
+    ARCHIVE_DIRECTORY, FEED_DIRECTORY, JOURNAL_DIRECTORY, STREAM_DIRECTORY, counters_file, default_archive_directory,
+    feed_directory, journal_directory, stream_directory,
 };
 pub use proxies::AddressRange;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 pub use storage::{
-    AcknowledgeConfig, ArchiveConfig, CapacityConfig, DataConfig, DiskConfig, JournalConfig,
-    SealConfig, SnapshotConfig, StreamsConfig,
+    AcknowledgeConfig, ArchiveConfig, CapacityConfig, DataConfig, DiskConfig, JournalConfig, SealConfig,
+    SnapshotConfig, StreamsConfig,
 };
 pub use threads::{AgentName, Idle, MemoryConfig, ThreadConfig};
 
@@ -145,8 +141,7 @@ impl Config {
 
     /// Like [`Self::parse`], but does not check the definition.
     pub(crate) fn parse_settings(text: &str) -> Result<Self, String> {
-        let mut config: Self =
-            toml::from_str(text).map_err(|e| without_hashes(&with_release(explain(text, &e))))?;
+        let mut config: Self = toml::from_str(text).map_err(|e| without_hashes(&with_release(explain(text, &e))))?;
         invalid::check_floats(text)?;
         config.add_default_threads();
         config.check().map_err(|why| why.in_text(text))?;
@@ -173,8 +168,7 @@ impl Config {
     /// The memory that the tables of one copy of the state may take: `memory.state_bytes_max`, or its default.
     pub fn state_bytes_max(&self) -> u64 {
         // The engine, the snapshot writer and the publisher each have a copy.
-        self.memory
-            .state_bytes_max(2 + u64::from(self.feed.is_some()))
+        self.memory.state_bytes_max(2 + u64::from(self.feed.is_some()))
     }
 
     /// The effective configuration as TOML, with all defaults filled in and without password hashes.
@@ -185,8 +179,7 @@ impl Config {
 
     /// Whether the file defines anything: a firm, a session, an instrument or a calendar other than the default.
     pub fn has_definition(&self) -> bool {
-        let has_entries =
-            !(self.firms.is_empty() && self.sessions.is_empty() && self.instruments.is_empty());
+        let has_entries = !(self.firms.is_empty() && self.sessions.is_empty() && self.instruments.is_empty());
         has_entries || self.day != DayConfig::default()
     }
 }
@@ -237,10 +230,7 @@ fn explain(text: &str, error: &toml::de::Error) -> String {
 fn valid_keys<T: JsonSchema>() -> String {
     let schema = schemars::schema_for!(T);
     let properties = schema.get("properties").and_then(|it| it.as_object());
-    let keys = properties
-        .into_iter()
-        .flatten()
-        .map(|(key, _)| format!("`{key}`"));
+    let keys = properties.into_iter().flatten().map(|(key, _)| format!("`{key}`"));
     format!("expected one of {}\n", keys.collect::<Vec<_>>().join(", "))
 }
 

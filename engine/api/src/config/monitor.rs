@@ -24,11 +24,7 @@ pub struct MonitorConfig {
 
 impl Default for MonitorConfig {
     fn default() -> Self {
-        Self {
-            listen: (Ipv4Addr::LOCALHOST, MONITOR_PORT).into(),
-            token_file: None,
-            host_names: Vec::new(),
-        }
+        Self { listen: (Ipv4Addr::LOCALHOST, MONITOR_PORT).into(), token_file: None, host_names: Vec::new() }
     }
 }
 
@@ -37,8 +33,7 @@ impl MonitorConfig {
     pub fn check(&self) -> Result<(), String> {
         let allowed = "letters, digits or `.-_`, without a port";
         let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b".-_".contains(byte);
-        (self.host_names.iter()).try_for_each(|name| {
-            validate::name("monitor.host_names", name, 253, allowed, is_allowed)
-        })
+        (self.host_names.iter())
+            .try_for_each(|name| validate::name("monitor.host_names", name, 253, allowed, is_allowed))
     }
 }

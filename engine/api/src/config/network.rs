@@ -75,25 +75,13 @@ pub struct NetworkConfig {
     #[serde(default = "defaults::send_buffer_bytes", with = "Bytes")]
     pub send_buffer_bytes: u32,
     /// A connection that has not logged in within this time is closed.
-    #[serde(
-        default = "defaults::login_timeout_ms",
-        rename = "login_timeout",
-        with = "Milliseconds"
-    )]
+    #[serde(default = "defaults::login_timeout_ms", rename = "login_timeout", with = "Milliseconds")]
     pub login_timeout_ms: u64,
     /// A heartbeat is sent to a client after this time without other messages.
-    #[serde(
-        default = "defaults::heartbeat_ms",
-        rename = "heartbeat",
-        with = "Milliseconds"
-    )]
+    #[serde(default = "defaults::heartbeat_ms", rename = "heartbeat", with = "Milliseconds")]
     pub heartbeat_ms: u64,
     /// A connection is closed after this time without data from the client.
-    #[serde(
-        default = "defaults::peer_timeout_ms",
-        rename = "peer_timeout",
-        with = "Milliseconds"
-    )]
+    #[serde(default = "defaults::peer_timeout_ms", rename = "peer_timeout", with = "Milliseconds")]
     pub peer_timeout_ms: u64,
     /// Size of the ring from order entry to the sequencer; a power of two, at least 64KiB.
     #[serde(default = "defaults::ingress_ring_bytes", with = "Bytes")]
@@ -108,24 +96,19 @@ impl NetworkConfig {
         let (ingress, egress) = (self.ingress_ring_bytes, self.egress_ring_bytes);
         validate::power_of_two("network.ingress_ring_bytes", ingress.into(), 64 << 10)?;
         validate::power_of_two("network.egress_ring_bytes", egress.into(), 64 << 10)?;
-        validate::range(
-            "network.connections_max",
-            self.connections_max,
-            1..=CONNECTIONS_MAX_MAX,
-        )?;
+        validate::range("network.connections_max", self.connections_max, 1..=CONNECTIONS_MAX_MAX)?;
         if self.bypass == BypassChoice::Required && self.listen.is_ipv6() {
-            return Err(
-                "network.bypass = \"required\" needs an IPv4 address in network.listen".into(),
-            );
+            return Err("network.bypass = \"required\" needs an IPv4 address in network.listen".into());
         }
         if self.bypass_sessions_max == 0 {
-            return Err("network.bypass_sessions_max must be above 0; to disable kernel bypass, set network.bypass = \"off\"".into());
+            return Err(
+                "network.bypass_sessions_max must be above 0; to disable kernel bypass, set network.bypass = \"off\""
+                    .into(),
+            );
         }
         if self.send_buffer_bytes < 16 << 10 {
             let size = Bytes::format(self.send_buffer_bytes.into());
-            return Err(format!(
-                "network.send_buffer_bytes = {size}: must be at least 16KiB"
-            ));
+            return Err(format!("network.send_buffer_bytes = {size}: must be at least 16KiB"));
         }
         validate::nonzero("network.heartbeat", self.heartbeat_ms)?;
         validate::nonzero("network.peer_timeout", self.peer_timeout_ms)

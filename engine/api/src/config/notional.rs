@@ -30,10 +30,7 @@ impl From<Rates> for NotionalConfig {
     fn from(rates: Rates) -> Self {
         let real = |rate: u64| Decimal::new(rate.into(), RATE_EXPONENT).trimmed();
         let entry = |(currency, rate): (Currency, u64)| (trimmed(&currency.padded()), real(rate));
-        Self {
-            currency: rates.currency().get().map(str::to_owned),
-            rates: rates.iter().map(entry).collect(),
-        }
+        Self { currency: rates.currency().get().map(str::to_owned), rates: rates.iter().map(entry).collect() }
     }
 }
 
@@ -41,29 +38,24 @@ impl NotionalConfig {
     /// The record that sets these rates. The error begins with the key.
     pub fn record(&self, operator: &str) -> Result<Vec<u8>, String> {
         let own = self.currency.as_deref();
-        let own = own
-            .map(|text| currency("notional.currency", text))
-            .transpose()?;
+        let own = own.map(|text| currency("notional.currency", text)).transpose()?;
         if own.is_none() && !self.rates.is_empty() {
-            return Err("notional.rates: rates need a currency: set notional.currency in a file, and apply it".to_owned());
+            return Err(
+                "notional.rates: rates need a currency: set notional.currency in a file, and apply it".to_owned()
+            );
         }
         if self.rates.len() > RATES_MAX {
             let count = self.rates.len();
-            return Err(format!(
-                "notional.rates: {count} currencies; the limit is {RATES_MAX}"
-            ));
+            return Err(format!("notional.rates: {count} currencies; the limit is {RATES_MAX}"));
         }
         let mut parts = Vec::new();
         for (text, rate) in &self.rates {
             let other = currency("notional.rates", text)?;
             let key = format!("notional.rates.{other}");
             if Some(other) == own {
-                return Err(format!(
-                    "{key}: this is notional.currency, whose rate is always 1"
-                ));
+                return Err(format!("{key}: this is notional.currency, whose rate is always 1"));
             }
-            let [least, most] =
-                [1, RATE_MAX].map(|units| Decimal::new(units.into(), RATE_EXPONENT).trimmed());
+            let [least, most] = [1, RATE_MAX].map(|units| Decimal::new(units.into(), RATE_EXPONENT).trimmed());
             if !(least..=most).contains(rate) {
                 return Err(format!("{key} = {rate}: must be {least} to {most}"));
             }

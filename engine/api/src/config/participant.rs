@@ -54,13 +54,7 @@ pub struct SessionConfig {
 impl FirmConfig {
     pub(crate) fn check_code(&self) -> Result<(), String> {
         let is_allowed = |b: &u8| b.is_ascii_uppercase() || b.is_ascii_digit();
-        validate::name(
-            "code",
-            &self.code,
-            4,
-            "upper-case letters or digits",
-            is_allowed,
-        )
+        validate::name("code", &self.code, 4, "upper-case letters or digits", is_allowed)
     }
 }
 
@@ -78,8 +72,7 @@ impl SessionConfig {
             validate::name("user", &self.user, 6, "letters or digits", is_allowed)?;
         }
         let id_of = |key: &str, code: &String| {
-            let undefined =
-                || format!("{key}: {code:?} is not defined; add a [[firm]] with this code");
+            let undefined = || format!("{key}: {code:?} is not defined; add a [[firm]] with this code");
             firms.get(code).copied().ok_or_else(undefined)
         };
         let (firm, user) = (id_of("firm", &self.firm)?, self.user.to_ascii_uppercase());
@@ -90,9 +83,7 @@ impl SessionConfig {
             let ids = permitted_firms(ids.collect::<Result<Vec<_>, _>>()?);
             definition.permitted_firms = ids.ok_or_else(|| {
                 let count = codes.len();
-                format!(
-                    "permitted_firms has {count} entries: must have at most {PERMITTED_FIRMS_MAX}"
-                )
+                format!("permitted_firms has {count} entries: must have at most {PERMITTED_FIRMS_MAX}")
             })?;
         }
         if let Some(hash) = &self.password_argon2id {

@@ -47,31 +47,21 @@ pub struct HashCost {
 }
 
 impl HashCost {
-    pub const DEFAULT: Self = Self {
-        memory_kib: 19 * 1024,
-        passes: 2,
-    };
-    pub const CHEAP: Self = Self {
-        memory_kib: 64,
-        passes: 1,
-    };
+    pub const DEFAULT: Self = Self { memory_kib: 19 * 1024, passes: 2 };
+    pub const CHEAP: Self = Self { memory_kib: 64, passes: 1 };
 }
 
 /// Creates the PHC string for `password_argon2id` in the configuration.
 pub fn hash_password(password: &Password, cost: HashCost) -> Result<String, String> {
     let params = Params::new(cost.memory_kib, cost.passes, 1, None).map_err(|e| e.to_string())?;
     let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
-    let hash = argon2
-        .hash_password(password.as_bytes())
-        .map_err(|e| e.to_string())?;
+    let hash = argon2.hash_password(password.as_bytes()).map_err(|e| e.to_string())?;
     Ok(hash.to_string())
 }
 
 /// Checks that `text` is an argon2id PHC string that a node can verify. The error does not contain `text`.
 pub fn parse_hash(text: &str) -> Result<lockstep_core::PasswordHash, String> {
-    check_hash(text).map_err(|e| {
-        format!("password_argon2id {e}; create a hash with `lockstep admin hash-password`")
-    })
+    check_hash(text).map_err(|e| format!("password_argon2id {e}; create a hash with `lockstep admin hash-password`"))
 }
 
 fn check_hash(text: &str) -> Result<lockstep_core::PasswordHash, String> {
@@ -85,9 +75,7 @@ fn check_hash(text: &str) -> Result<lockstep_core::PasswordHash, String> {
     let params = Params::try_from(&hash).map_err(|e| format!("has invalid parameters: {e}"))?;
     let (memory_kib, passes) = (params.m_cost(), params.t_cost());
     if memory_kib > MEMORY_KIB_MAX || passes > PASSES_MAX {
-        return Err(format!(
-            "has m={memory_kib},t={passes}: must be at most m={MEMORY_KIB_MAX},t={PASSES_MAX}"
-        ));
+        return Err(format!("has m={memory_kib},t={passes}: must be at most m={MEMORY_KIB_MAX},t={PASSES_MAX}"));
     }
     lockstep_core::PasswordHash::new(text.as_bytes()).ok_or_else(|| {
         let length = text.len();

@@ -27,9 +27,7 @@ impl FromStr for AddressRange {
             Ok(net) => IpNet::new(net.addr().to_canonical(), net.prefix_len()).ok(),
             Err(_) => text.parse().ok().map(|ip: IpAddr| ip.to_canonical().into()),
         };
-        network.map(Self).ok_or_else(|| {
-            format!("{text:?} is not an address (10.0.0.5) or a network (10.0.0.0/24)")
-        })
+        network.map(Self).ok_or_else(|| format!("{text:?} is not an address (10.0.0.5) or a network (10.0.0.0/24)"))
     }
 }
 
@@ -62,14 +60,7 @@ mod tests {
         assert!(has("10.1.0.0/16", "10.1.255.1") && !has("10.1.0.0/16", "10.2.0.1"));
         assert!(has("0.0.0.0/0", "1.2.3.4") && !has("0.0.0.0/0", "::1"));
         assert!(has("2001:db8::/32", "2001:db8:1::9") && !has("2001:db8::/32", "2001:db9::9"));
-        for wrong in [
-            "",
-            "proxy",
-            "10.0.0.0/33",
-            "10.0.0.0/x",
-            "10.0.0.0/",
-            "::1/129",
-        ] {
+        for wrong in ["", "proxy", "10.0.0.0/33", "10.0.0.0/x", "10.0.0.0/", "::1/129"] {
             let error = wrong.parse::<AddressRange>().unwrap_err();
             assert!(error.contains("10.0.0.0/24"), "{error}");
         }

@@ -107,9 +107,7 @@ pub fn common_exponent(quantities: &[(&str, Decimal, u64)]) -> Result<i8, String
         })
     };
     let max = Scale::QUANTITY_EXPONENT_MAX;
-    let places = quantities
-        .iter()
-        .map(|(_, value, _)| value.trimmed().places());
+    let places = quantities.iter().map(|(_, value, _)| value.trimmed().places());
     let first = -(places.max().unwrap_or(0).min(max) as i8);
     let found = (first..=max as i8).find(|exponent| fit(*exponent).is_ok());
     found.map_or_else(|| fit(first).map(|()| first), Ok)

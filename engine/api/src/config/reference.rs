@@ -8,19 +8,13 @@ use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde_json::{Value, json};
 
-const PAGE: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../../docs/reference/configuration.md"
-);
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/configuration.md");
 /// The text up to the end of the line with this marker is maintained manually.
 const MARKER: &str = "<!-- Generated";
 
 fn schema<T: JsonSchema>() -> Value {
     let settings = SchemaSettings::default().with(|settings| settings.inline_subschemas = true);
-    settings
-        .into_generator()
-        .into_root_schema_for::<T>()
-        .to_value()
+    settings.into_generator().into_root_schema_for::<T>().to_value()
 }
 
 /// Unwraps the schema of an `Option`.
@@ -46,10 +40,7 @@ fn keys(schema: &Value) -> Vec<(&String, &Value, bool)> {
 }
 
 fn description(schema: &Value) -> String {
-    schema["description"]
-        .as_str()
-        .unwrap_or_default()
-        .replace('\n', " ")
+    schema["description"].as_str().unwrap_or_default().replace('\n', " ")
 }
 
 /// The values of an enum, each with its description, which may be empty.
@@ -60,14 +51,8 @@ fn variants(schema: &Value) -> Vec<(String, String)> {
     if let Some(name) = schema["const"].as_str() {
         return vec![(format!("`{name}`"), description(schema))];
     }
-    let names = schema["enum"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(Value::as_str);
-    names
-        .map(|name| (format!("`{name}`"), String::new()))
-        .collect()
+    let names = schema["enum"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    names.map(|name| (format!("`{name}`"), String::new())).collect()
 }
 
 fn type_name(schema: &Value) -> String {
@@ -100,10 +85,7 @@ fn write_rows(page: &mut String, prefix: &str, table: &Value, new: &Value) {
                 text += &format!("<br>{name}: {meaning}");
             }
         }
-        *page += &format!(
-            "| `{prefix}{key}` | {} | {default} | {text} |\n",
-            type_name(schema)
-        );
+        *page += &format!("| `{prefix}{key}` | {} | {default} | {text} |\n", type_name(schema));
         write_rows(page, &format!("{prefix}{key}."), schema, &Value::Null);
     }
 }
@@ -115,11 +97,7 @@ fn generated() -> String {
     });
     let mut page = String::new();
     for (name, section, _) in keys(&schema::<Config>()) {
-        let header = if section["type"] == "array" {
-            format!("[[{name}]]")
-        } else {
-            format!("[{name}]")
-        };
+        let header = if section["type"] == "array" { format!("[[{name}]]") } else { format!("[{name}]") };
         page += &format!("\n## `{header}`\n\n{}\n\n", description(element(section)));
         page += "| key | type | default | description |\n|---|---|---|---|\n";
         write_rows(&mut page, &format!("{name}."), section, &new[name]);
@@ -138,10 +116,7 @@ fn gateway_section() -> String {
     let schema = schema::<GatewayConfig>();
     for name in ["gateway", "thread"] {
         let section = &schema["properties"][name];
-        page += &format!(
-            "\n### `[{name}]` of a gateway\n\n{}\n\n",
-            description(section)
-        );
+        page += &format!("\n### `[{name}]` of a gateway\n\n{}\n\n", description(section));
         page += "| key | type | default | description |\n|---|---|---|---|\n";
         write_rows(&mut page, &format!("{name}."), section, &Value::Null);
     }
@@ -157,10 +132,7 @@ fn page_is_up_to_date() {
     if std::env::var_os("LOCKSTEP_BLESS").is_some() {
         return std::fs::write(PAGE, expected).expect("write the page");
     }
-    assert!(
-        page == expected,
-        "docs/reference/configuration.md is stale: run this test with LOCKSTEP_BLESS=1"
-    );
+    assert!(page == expected, "docs/reference/configuration.md is stale: run this test with LOCKSTEP_BLESS=1");
 }
 
 /// The schema's defaults come from serde attributes, but `Config::parse` could override them.
@@ -173,9 +145,7 @@ fn schema_defaults_are_the_effective_values() {
         if effective[name].is_null() {
             continue;
         }
-        let optional = keys(section)
-            .into_iter()
-            .filter(|(.., is_required)| !is_required);
+        let optional = keys(section).into_iter().filter(|(.., is_required)| !is_required);
         for (key, schema, _) in optional.filter(|_| section["type"] != "array") {
             assert_eq!(schema["default"], effective[name][key], "{name}.{key}");
             compared += 1;

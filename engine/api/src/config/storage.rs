@@ -52,10 +52,7 @@ pub struct AcknowledgeConfig {
 
 impl Default for AcknowledgeConfig {
     fn default() -> Self {
-        Self {
-            policy: AcknowledgementPolicy::Durable,
-            allow_volatile: false,
-        }
+        Self { policy: AcknowledgementPolicy::Durable, allow_volatile: false }
     }
 }
 
@@ -122,12 +119,7 @@ pub struct SnapshotConfig {
 
 impl Default for SnapshotConfig {
     fn default() -> Self {
-        Self {
-            every_records: 0,
-            every_seconds: 0,
-            keep: 3,
-            keep_seconds: 0,
-        }
+        Self { every_records: 0, every_seconds: 0, keep: 3, keep_seconds: 0 }
     }
 }
 
@@ -148,11 +140,7 @@ pub struct DiskConfig {
 
 impl Default for DiskConfig {
     fn default() -> Self {
-        Self {
-            warn_bytes: None,
-            warn_days: 7,
-            cancel_only_bytes: None,
-        }
+        Self { warn_bytes: None, warn_days: 7, cancel_only_bytes: None }
     }
 }
 
@@ -174,11 +162,7 @@ pub struct StreamsConfig {
 
 impl Default for StreamsConfig {
     fn default() -> Self {
-        Self {
-            keep_days: 7,
-            keep_bytes: 0,
-            readers_max: 64,
-        }
+        Self { keep_days: 7, keep_bytes: 0, readers_max: 64 }
     }
 }
 
@@ -260,13 +244,12 @@ impl JournalConfig {
     pub(super) fn check(&self) -> Result<(), String> {
         validate::power_of_two("journal.segment_bytes", self.segment_bytes, 1 << 20)?;
         validate::power_of_two("journal.log_buffer_bytes", self.log_buffer_bytes, 1 << 20)?;
-        validate::range(
-            "journal.writes_in_flight",
-            self.writes_in_flight,
-            1..=LANE_DEPTH_MAX as u32,
-        )?;
+        validate::range("journal.writes_in_flight", self.writes_in_flight, 1..=LANE_DEPTH_MAX as u32)?;
         if self.scrub_every_seconds == 0 {
-            return Err("journal.scrub_every = 0s: must be at least 1s; `scrub_bytes_per_second = 0` disables the scrub".to_owned());
+            return Err(
+                "journal.scrub_every = 0s: must be at least 1s; `scrub_bytes_per_second = 0` disables the scrub"
+                    .to_owned(),
+            );
         }
         let batch = u64::from(self.batch_bytes_max);
         // Includes the header: a payload of exactly a quarter of the log buffer does not fit.
@@ -282,11 +265,7 @@ impl JournalConfig {
                  {max} and a quarter of both log_buffer_bytes and segment_bytes"
             ));
         }
-        validate::range(
-            "journal.batch_records_max",
-            self.batch_records_max,
-            1..=65_536,
-        )
+        validate::range("journal.batch_records_max", self.batch_records_max, 1..=65_536)
     }
 }
 
@@ -325,8 +304,6 @@ impl CapacityConfig {
         let required = bounds.rows().map(|row| (row, 1));
         let optional = risk.rows().map(|row| (row, 0));
         let mut rows = required.into_iter().chain(optional);
-        rows.try_for_each(|((key, value, max), min)| {
-            validate::range(&format!("capacity.{key}"), value, min..=max)
-        })
+        rows.try_for_each(|((key, value, max), min)| validate::range(&format!("capacity.{key}"), value, min..=max))
     }
 }

@@ -15,9 +15,7 @@ pub enum Idle {
     Park,
 }
 
-#[derive(
-    Clone, Copy, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, PartialOrd, Ord,
-)]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(rename_all = "snake_case")]
 pub enum AgentName {
     OrderEntry,
@@ -37,14 +35,8 @@ pub enum AgentName {
 
 impl AgentName {
     /// The mandatory agents in data-flow order. Agents that share a thread run and stop in this order.
-    pub const ALL: [Self; 6] = [
-        Self::OrderEntry,
-        Self::Sequencer,
-        Self::Consensus,
-        Self::Journal,
-        Self::Engine,
-        Self::Stream,
-    ];
+    pub const ALL: [Self; 6] =
+        [Self::OrderEntry, Self::Sequencer, Self::Consensus, Self::Journal, Self::Engine, Self::Stream];
 
     /// The agents that a node may lack, in the order in which they run and stop.
     pub const OPTIONAL: [Self; 3] = [Self::Snapshot, Self::Publisher, Self::FeedServer];
@@ -117,23 +109,13 @@ impl MemoryConfig {
 /// Adds the default threads: one for all mandatory agents, and one for each of `optional`.
 pub(super) fn add_defaults(threads: &mut Vec<ThreadConfig>, optional: &[AgentName]) {
     if threads.is_empty() {
-        threads.push(ThreadConfig {
-            core: None,
-            idle: Idle::Park,
-            nice: None,
-            agents: AgentName::ALL.to_vec(),
-        });
+        threads.push(ThreadConfig { core: None, idle: Idle::Park, nice: None, agents: AgentName::ALL.to_vec() });
     }
     for name in optional {
         if threads.iter().any(|thread| thread.agents.contains(name)) {
             continue;
         }
-        threads.push(ThreadConfig {
-            core: None,
-            idle: Idle::Park,
-            nice: None,
-            agents: vec![*name],
-        });
+        threads.push(ThreadConfig { core: None, idle: Idle::Park, nice: None, agents: vec![*name] });
     }
 }
 
@@ -142,25 +124,16 @@ pub(super) fn check(threads: &[ThreadConfig], has_feed: bool) -> Result<(), Stri
         let agents = threads.iter().flat_map(|t| &t.agents);
         let n = agents.filter(|a| **a == name).count();
         if n != 1 {
-            return Err(format!(
-                "[[thread]]: agent {name:?} is on {n} threads; each agent must be on exactly one"
-            ));
+            return Err(format!("[[thread]]: agent {name:?} is on {n} threads; each agent must be on exactly one"));
         }
     }
     let snapshot = |thread: &&ThreadConfig| thread.agents.contains(&AgentName::Snapshot);
     let mut with_snapshot = threads.iter().filter(snapshot);
-    let is_dedicated = with_snapshot
-        .next()
-        .is_none_or(|thread| thread.agents.len() == 1);
+    let is_dedicated = with_snapshot.next().is_none_or(|thread| thread.agents.len() == 1);
     if !is_dedicated || with_snapshot.next().is_some() {
-        return Err(
-            "[[thread]]: agent Snapshot may block on the disk; give it one dedicated thread"
-                .to_owned(),
-        );
+        return Err("[[thread]]: agent Snapshot may block on the disk; give it one dedicated thread".to_owned());
     }
-    AgentName::FEED
-        .into_iter()
-        .try_for_each(|name| check_feed_agent(threads, name, has_feed))?;
+    AgentName::FEED.into_iter().try_for_each(|name| check_feed_agent(threads, name, has_feed))?;
     for (thread, number) in threads.iter().zip(1..) {
         let nice = thread.nice.unwrap_or(0);
         validate::range(&format!("[[thread]] {number}: nice"), nice, -20..=19)?;
@@ -168,21 +141,14 @@ pub(super) fn check(threads: &[ThreadConfig], has_feed: bool) -> Result<(), Stri
     validate::unique("[[thread]]: core", threads.iter().filter_map(|t| t.core))
 }
 
-fn check_feed_agent(
-    threads: &[ThreadConfig],
-    name: AgentName,
-    has_feed: bool,
-) -> Result<(), String> {
+fn check_feed_agent(threads: &[ThreadConfig], name: AgentName, has_feed: bool) -> Result<(), String> {
     let agents = threads.iter().flat_map(|thread| &thread.agents);
     let count = agents.filter(|agent| **agent == name).count();
     let is_shared = |thread: &ThreadConfig| {
-        thread.agents.contains(&name)
-            && !thread.agents.iter().all(|it| AgentName::FEED.contains(it))
+        thread.agents.contains(&name) && !thread.agents.iter().all(|it| AgentName::FEED.contains(it))
     };
     if count != 0 && !has_feed {
-        Err(format!(
-            "[[thread]]: agent {name:?} requires [feed]; add that section or remove the agent"
-        ))
+        Err(format!("[[thread]]: agent {name:?} requires [feed]; add that section or remove the agent"))
     } else if count > 1 || threads.iter().any(is_shared) {
         Err(format!(
             "[[thread]]: agent {name:?} may block on the disk; give it one thread that runs only `publisher`, `feed_server` or both"

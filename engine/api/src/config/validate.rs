@@ -28,9 +28,7 @@ pub(super) fn nonzero(key: &str, value: u64) -> Result<(), String> {
 pub(super) fn power_of_two(key: &str, bytes: u64, min: u64) -> Result<(), String> {
     if !bytes.is_power_of_two() || bytes < min {
         let [bytes, min] = [bytes, min].map(Bytes::format);
-        return Err(format!(
-            "{key} = {bytes}: must be a power of two and at least {min}"
-        ));
+        return Err(format!("{key} = {bytes}: must be a power of two and at least {min}"));
     }
     Ok(())
 }
@@ -44,17 +42,12 @@ pub(super) fn name(
     is_allowed: fn(&u8) -> bool,
 ) -> Result<(), String> {
     if !(1..=length_max).contains(&value.len()) || !value.as_bytes().iter().all(is_allowed) {
-        return Err(format!(
-            "{key} = {value:?}: must be 1 to {length_max} {allowed}"
-        ));
+        return Err(format!("{key} = {value:?}: must be 1 to {length_max} {allowed}"));
     }
     Ok(())
 }
 
-pub(super) fn unique<T: Eq + Hash + Debug>(
-    key: &str,
-    values: impl Iterator<Item = T>,
-) -> Result<(), String> {
+pub(super) fn unique<T: Eq + Hash + Debug>(key: &str, values: impl Iterator<Item = T>) -> Result<(), String> {
     let mut seen = HashSet::new();
     for value in values {
         if let Some(value) = seen.replace(value) {

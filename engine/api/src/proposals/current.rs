@@ -6,8 +6,7 @@ use super::ids::InstrumentIds;
 use crate::config::capacity_fields;
 use crate::config::definition::{InstrumentDefinition, SessionDefinition, trimmed};
 use crate::config::{
-    DayConfig, FirmConfig, InstrumentConfig, LimitsConfig, NotionalConfig, SessionConfig,
-    ThrottleConfig,
+    DayConfig, FirmConfig, InstrumentConfig, LimitsConfig, NotionalConfig, SessionConfig, ThrottleConfig,
 };
 use lockstep_core::inspect::Schedule;
 use lockstep_core::{Bounds, Calendar, FeatureLimits, Rates, RiskBounds, StateMachine};
@@ -91,29 +90,19 @@ impl Settings {
 
 impl Firm {
     pub fn of(machine: &StateMachine, id: u32) -> Option<Self> {
-        Some(Self {
-            id,
-            code: machine.firm_of(id)?.code,
-            limits: machine.firm_limits(FirmId(id))?.into(),
-        })
+        Some(Self { id, code: machine.firm_of(id)?.code, limits: machine.firm_limits(FirmId(id))?.into() })
     }
 
     pub(super) fn config(&self) -> FirmConfig {
-        FirmConfig {
-            id: Some(self.id),
-            code: trimmed(&self.code),
-            limits: Some(self.limits),
-        }
+        FirmConfig { id: Some(self.id), code: trimmed(&self.code), limits: Some(self.limits) }
     }
 }
 
 impl Session {
     pub fn of(machine: &StateMachine, id: u32) -> Option<Self> {
         let throttle = machine.throttle(SessionId(id));
-        let throttle = throttle.map(|throttle| ThrottleConfig {
-            messages_max: throttle.messages_max,
-            window_ns: throttle.window,
-        });
+        let throttle =
+            throttle.map(|throttle| ThrottleConfig { messages_max: throttle.messages_max, window_ns: throttle.window });
         Some(Self {
             definition: SessionDefinition::of(machine, id)?,
             limits: machine.session_limits(SessionId(id))?.into(),
@@ -175,9 +164,7 @@ impl VenueDefinition {
             settings: Settings::of(machine),
             firms: firms.filter_map(|id| Firm::of(machine, id)).collect(),
             sessions: sessions.filter_map(|id| Session::of(machine, id)).collect(),
-            instruments: instruments
-                .filter_map(|locate| Instrument::at(machine, locate))
-                .collect(),
+            instruments: instruments.filter_map(|locate| Instrument::at(machine, locate)).collect(),
         }
     }
 
@@ -205,11 +192,7 @@ impl VenueDefinition {
         if let Some(calendar) = settings.calendar() {
             write_table(&mut text, "[day]", &calendar);
         }
-        write_table(
-            &mut text,
-            "[notional]",
-            &NotionalConfig::from(settings.rates),
-        );
+        write_table(&mut text, "[notional]", &NotionalConfig::from(settings.rates));
         for firm in &self.firms {
             write_table(&mut text, "[[firm]]", &firm.config());
         }

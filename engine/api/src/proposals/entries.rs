@@ -4,12 +4,9 @@ use super::ids::Names;
 use super::{Firm, Instrument, OPERATOR, Plan, Session, Step, VenueDefinition};
 use super::{differences, set_schedule};
 use crate::admin::protocol::{Change, ChangeKind};
-use crate::config::definition::{
-    Expiry, InstrumentDefinition, SessionDefinition, padded, record, trimmed,
-};
+use crate::config::definition::{Expiry, InstrumentDefinition, SessionDefinition, padded, record, trimmed};
 use crate::config::{
-    DayConfig, Entry, FirmConfig, InstrumentConfig, Invalid, LimitsConfig, SessionConfig,
-    ThrottleConfig,
+    DayConfig, Entry, FirmConfig, InstrumentConfig, Invalid, LimitsConfig, SessionConfig, ThrottleConfig,
 };
 use lockstep_core::inspect::Schedule;
 use lockstep_core::{FeatureLimits, PasswordHash};
@@ -25,11 +22,7 @@ pub(super) struct Firms {
 }
 
 impl Plan {
-    pub(super) fn define_firms(
-        &mut self,
-        configs: &[FirmConfig],
-        venue: &VenueDefinition,
-    ) -> Result<Firms, Invalid> {
+    pub(super) fn define_firms(&mut self, configs: &[FirmConfig], venue: &VenueDefinition) -> Result<Firms, Invalid> {
         let current: BTreeMap<_, _> = venue.firms.iter().map(|it| (it.id, it)).collect();
         let mut codes = venue.firm_codes();
         let names = Names {
@@ -39,12 +32,7 @@ impl Plan {
             instrument_ids: None,
             defined: codes.clone().into_iter().collect(),
         };
-        let resolved = names.resolve(
-            configs
-                .iter()
-                .map(|it| (it.id, it.code.clone()))
-                .enumerate(),
-        )?;
+        let resolved = names.resolve(configs.iter().map(|it| (it.id, it.code.clone())).enumerate())?;
         for (config, (entry, id)) in configs.iter().zip(resolved) {
             let before = current.get(&id).copied();
             let limits_before = before.map_or(LimitsConfig::default(), |firm| firm.limits);
@@ -88,9 +76,7 @@ impl Plan {
             instrument_ids: None,
             defined: current.iter().map(user).collect(),
         };
-        let users = configs
-            .iter()
-            .map(|it| (it.id, it.user.to_ascii_uppercase()));
+        let users = configs.iter().map(|it| (it.id, it.user.to_ascii_uppercase()));
         let mut without_password = Vec::new();
         for (config, (entry, id)) in configs.iter().zip(names.resolve(users.enumerate())?) {
             let before = current.remove(&id);
@@ -138,11 +124,8 @@ impl Plan {
         prune: bool,
     ) -> Result<(), Invalid> {
         if let Some(index) = configs.iter().position(|it| it.symbol.is_empty()) {
-            let entry = Entry {
-                section: "instrument",
-                index,
-                name: configs[index].fields.name.clone().unwrap_or_default(),
-            };
+            let entry =
+                Entry { section: "instrument", index, name: configs[index].fields.name.clone().unwrap_or_default() };
             let what = "symbol is missing: give the instrument a code of 1 to 8 characters for OUCH and ITCH";
             return Err(entry.invalid(what.to_owned()));
         }
@@ -159,12 +142,7 @@ impl Plan {
         let listed = self.without_ended(configs, venue).into_iter();
         for (entry, id) in names.resolve(listed.map(|(at, it)| (at, (it.id, it.symbol.clone()))))? {
             let before = current.remove(&id);
-            let changed = instrument(
-                &configs[entry.index],
-                id,
-                before,
-                venue.settings.feature_limits,
-            );
+            let changed = instrument(&configs[entry.index], id, before, venue.settings.feature_limits);
             let (after, records) = changed.map_err(|e| entry.invalid(e))?;
             let checked = self.check_expiry(&after.definition, venue.settings.now);
             checked.map_err(|e| entry.invalid(e))?;
@@ -186,10 +164,7 @@ impl Plan {
                 let checked = calendar.check_schedule(&omitted.schedule);
                 checked.map_err(|e| format!("day: conflicts with the instrument {symbol}: {e}"))?;
             }
-            let retire = RetireInstrument {
-                instrument,
-                _reserved: [0; 4],
-            };
+            let retire = RetireInstrument { instrument, _reserved: [0; 4] };
             removals.push((instrument, symbol, record(&retire, &[], OPERATOR)));
         }
         self.remove("instrument", removals, prune);
@@ -204,9 +179,7 @@ impl Plan {
         venue: &VenueDefinition,
     ) -> Vec<(usize, &'a InstrumentConfig)> {
         let holders = venue.instruments.iter();
-        let holders: HashMap<_, _> = holders
-            .map(|it| (trimmed(&it.definition.symbol), it))
-            .collect();
+        let holders: HashMap<_, _> = holders.map(|it| (trimmed(&it.definition.symbol), it)).collect();
         let has_ended = |config: &InstrumentConfig| {
             let written = config.fields.expires_at.map(|it| it.0);
             let is_past = written.flatten().is_some_and(|at| at <= venue.settings.now);
@@ -216,10 +189,7 @@ impl Plan {
                 holder.is_retired && (is_past || is_same)
             })
         };
-        let (ended, listed): (Vec<_>, _) = configs
-            .iter()
-            .enumerate()
-            .partition(|(_, it)| has_ended(it));
+        let (ended, listed): (Vec<_>, _) = configs.iter().enumerate().partition(|(_, it)| has_ended(it));
         self.notes.extend(ended.first().map(|(_, first)| {
             let (count, first) = (ended.len(), escaped(&first.symbol));
             format!("contracts in the file that have ended are ignored: {count}, first {first}")
@@ -227,11 +197,7 @@ impl Plan {
         listed
     }
 
-    fn check_expiry(
-        &self,
-        definition: &InstrumentDefinition,
-        now: Timestamp,
-    ) -> Result<(), String> {
+    fn check_expiry(&self, definition: &InstrumentDefinition, now: Timestamp) -> Result<(), String> {
         let (expiry, time) = (Expiry(definition.expires_at), Expiry(Some(now)));
         match definition.expires_at {
             Some(at) if at <= now => Err(format!(
@@ -246,13 +212,7 @@ impl Plan {
     }
 
     /// Adds a step, unless it has no records. `fields` returns the differences, or `None` for a new entry.
-    fn define(
-        &mut self,
-        entry: Entry,
-        id: u32,
-        records: Vec<Vec<u8>>,
-        fields: impl FnOnce() -> Option<Vec<String>>,
-    ) {
+    fn define(&mut self, entry: Entry, id: u32, records: Vec<Vec<u8>>, fields: impl FnOnce() -> Option<Vec<String>>) {
         if records.is_empty() {
             return;
         }
@@ -260,18 +220,9 @@ impl Plan {
             Some(fields) => (ChangeKind::Change, fields),
             None => (ChangeKind::Add, Vec::new()),
         };
-        let change = Change {
-            kind,
-            section: entry.section.to_owned(),
-            name: Some(entry.name.clone()),
-            id: Some(id),
-            fields,
-        };
-        self.steps.push(Step {
-            change,
-            entry: Some(entry),
-            records,
-        });
+        let change =
+            Change { kind, section: entry.section.to_owned(), name: Some(entry.name.clone()), id: Some(id), fields };
+        self.steps.push(Step { change, entry: Some(entry), records });
     }
 
     /// Handles the entries that the file omits, each given as its id, its name and the record that removes it.
@@ -291,11 +242,7 @@ impl Plan {
                 id: Some(id),
                 fields: Vec::new(),
             };
-            self.steps.push(Step {
-                change,
-                entry: None,
-                records: vec![record],
-            });
+            self.steps.push(Step { change, entry: None, records: vec![record] });
         }
     }
 }
@@ -316,9 +263,7 @@ fn session(
     let limits_before = before.map_or(LimitsConfig::default(), |it| it.limits);
     let limits = config.limits.unwrap_or(limits_before);
     if let Some(key) = limits.position_limit() {
-        return Err(format!(
-            "limits.{key}: positions belong to firms; set it in the [[firm]]"
-        ));
+        return Err(format!("limits.{key}: positions belong to firms; set it in the [[firm]]"));
     }
     if limits != limits_before {
         records.push(limits_record(b'S', id, &limits)?);
@@ -339,11 +284,7 @@ fn session(
         };
         records.push(record(&body, &[], OPERATOR));
     }
-    let after = Session {
-        definition,
-        limits,
-        throttle,
-    };
+    let after = Session { definition, limits, throttle };
     Ok((after, records))
 }
 

@@ -17,7 +17,8 @@ pub struct InstrumentIds {
 }
 
 impl InstrumentIds {
-    pub const EXHAUSTED: &str = "all 4294967295 instrument ids were used, and none is ever reused: this venue cannot list again";
+    pub const EXHAUSTED: &str =
+        "all 4294967295 instrument ids were used, and none is ever reused: this venue cannot list again";
 
     pub fn of(machine: &StateMachine) -> Self {
         Self {
@@ -34,9 +35,9 @@ impl InstrumentIds {
     /// Checks an id that an operator has chosen for a new instrument.
     pub fn check_chosen(self, id: u32) -> Result<(), String> {
         match self.deleted_max {
-            _ if !(1..=CHOSEN_ID_MAX).contains(&id) => Err(format!(
-                "id = {id}: must be 1 to {CHOSEN_ID_MAX}; omit it to get the next id"
-            )),
+            _ if !(1..=CHOSEN_ID_MAX).contains(&id) => {
+                Err(format!("id = {id}: must be 1 to {CHOSEN_ID_MAX}; omit it to get the next id"))
+            }
             deleted if id <= deleted => Err(format!(
                 "id = {id}: ids are never reused, and instruments up to id {deleted} were deleted; omit it to list a new instrument"
             )),
@@ -70,17 +71,12 @@ impl Names {
         let (mut names, mut resolved) = (HashSet::new(), Vec::new());
         for (index, (written, name)) in entries {
             let current = ids.get(&name).copied();
-            let entry = Entry {
-                section,
-                index,
-                name,
-            };
+            let entry = Entry { section, index, name };
             if !names.insert(entry.name.clone()) {
                 return Err(entry.invalid(format!("{key} {:?} is defined twice", entry.name)));
             }
             if let Some(id) = written.filter(|id| Some(*id) != current) {
-                self.check_new_id(id, current)
-                    .map_err(|e| entry.invalid(e))?;
+                self.check_new_id(id, current).map_err(|e| entry.invalid(e))?;
                 if !used.insert(id) {
                     return Err(entry.invalid(format!("id {id} is defined twice")));
                 }
@@ -88,16 +84,12 @@ impl Names {
             resolved.push((entry, written.or(current)));
         }
         if let Some(ids) = self.instrument_ids {
-            return self
-                .allocate_instruments(resolved, ids.free(used.last().copied().unwrap_or(0)));
+            return self.allocate_instruments(resolved, ids.free(used.last().copied().unwrap_or(0)));
         }
         let mut free = free_ids(&used, self.id_max);
         let allocate = |(entry, id): (Entry, Option<u32>)| match id.or_else(|| free.next()) {
             Some(id) => Ok((entry, id)),
-            None => Err(entry.invalid(format!(
-                "all {} ids are in use: raise capacity.{section}s_max",
-                self.id_max
-            ))),
+            None => Err(entry.invalid(format!("all {} ids are in use: raise capacity.{section}s_max", self.id_max))),
         };
         resolved.into_iter().map(allocate).collect()
     }
@@ -142,9 +134,7 @@ impl Names {
             return ids.check_chosen(id);
         }
         if !(1..=id_max).contains(&id) {
-            return Err(format!(
-                "id = {id}: must be 1 to {id_max} (capacity.{section}s_max)"
-            ));
+            return Err(format!("id = {id}: must be 1 to {id_max} (capacity.{section}s_max)"));
         }
         Ok(())
     }

@@ -68,21 +68,14 @@ pub fn plan(file: &DefinitionFile, venue: &VenueDefinition, prune: bool) -> Resu
     };
     plan.raise_capacity(&file.capacity)?;
     let before = settings.calendar();
-    let new_calendar = file
-        .day
-        .as_ref()
-        .filter(|day| Some(*day) != before.as_ref());
+    let new_calendar = file.day.as_ref().filter(|day| Some(*day) != before.as_ref());
     if let Some(calendar) = new_calendar {
         plan.set_calendar(calendar, settings)?;
     }
     let calendar = new_calendar.cloned().or(before).unwrap_or_default();
     let rates = NotionalConfig::from(settings.rates);
     if let Some(wanted) = file.notional.as_ref().filter(|wanted| **wanted != rates) {
-        plan.change_section(
-            "notional",
-            differences(&rates, wanted),
-            vec![wanted.record(OPERATOR)?],
-        );
+        plan.change_section("notional", differences(&rates, wanted), vec![wanted.record(OPERATOR)?]);
     }
     let firms = plan.define_firms(&file.firms, venue)?;
     plan.define_sessions(&file.sessions, venue, &firms, prune)?;
@@ -131,9 +124,7 @@ impl Plan {
         };
         match entry {
             Some(entry) => entry.invalid(format!("{fields}{reason}")),
-            None if change.kind == ChangeKind::Remove => {
-                format!("cannot remove {}: {reason}", change.title()).into()
-            }
+            None if change.kind == ChangeKind::Remove => format!("cannot remove {}: {reason}", change.title()).into(),
             None => format!("{}: {fields}{reason}", change.section).into(),
         }
     }
@@ -186,18 +177,8 @@ impl Plan {
     }
 
     fn change_section(&mut self, section: &str, fields: Vec<String>, records: Vec<Vec<u8>>) {
-        let change = Change {
-            kind: ChangeKind::Change,
-            section: section.to_owned(),
-            name: None,
-            id: None,
-            fields,
-        };
-        self.steps.push(Step {
-            change,
-            entry: None,
-            records,
-        });
+        let change = Change { kind: ChangeKind::Change, section: section.to_owned(), name: None, id: None, fields };
+        self.steps.push(Step { change, entry: None, records });
     }
 }
 
@@ -230,11 +211,7 @@ pub fn capacity_records(bounds: &Bounds, risk: &RiskBounds) -> [Vec<u8>; 2] {
 pub fn staged<'a>(records: impl Iterator<Item = &'a [u8]>, revision: Sequence) -> Vec<Vec<u8>> {
     let stage = |(record, position)| definition::staged(record, position);
     let mut all: Vec<_> = records.zip(0..).map(stage).collect();
-    let commit = CommitDefinition {
-        revision: revision.0,
-        records: all.len() as u32,
-        _reserved: 0,
-    };
+    let commit = CommitDefinition { revision: revision.0, records: all.len() as u32, _reserved: 0 };
     all.extend((!all.is_empty()).then(|| record(&commit, &[], OPERATOR)));
     all
 }

@@ -97,27 +97,15 @@ impl Venue {
 fn ids_are_matched_by_name_or_allocated() {
     let mut venue = Venue::new();
     let id = |symbol| venue.0.find_instrument(symbol).unwrap().0;
-    assert_eq!(
-        [*b"A       ", *b"B       ", *b"C       "].map(id),
-        [2, 1, 3]
-    );
+    assert_eq!([*b"A       ", *b"B       ", *b"C       "].map(id), [2, 1, 3]);
     let file = "instrument = [{ symbol = \"D\" }, { symbol = \"A\", lot_size = 5 }]";
-    assert_eq!(
-        venue.apply(file, false),
-        [
-            "Add instrument D (id 4)",
-            "Change instrument A (id 2) lot_size 1 -> 5"
-        ]
-    );
+    assert_eq!(venue.apply(file, false), ["Add instrument D (id 4)", "Change instrument A (id 2) lot_size 1 -> 5"]);
     let more = "instrument = [{ symbol = \"E\" }]";
     let error = venue.plan(more, false).unwrap_err();
     assert!(error.contains("raise capacity.instruments_max"), "{error}");
     assert_eq!(
         venue.apply(&format!("{more}\n[capacity]\ninstruments_max = 5"), false),
-        [
-            "Change capacity instruments_max 4 -> 5",
-            "Add instrument E (id 5)"
-        ]
+        ["Change capacity instruments_max 4 -> 5", "Add instrument E (id 5)"]
     );
     let used = [1, 3].into();
     assert_eq!(free_ids(&used, 4).collect::<Vec<_>>(), [4, 2]);
@@ -149,10 +137,7 @@ fn omitted_keys_keep_their_values_and_empty_ones_remove_them() {
         .replace("code = \"BETA\"", "code = \"BETA\", limits = {}")
         .replace("\"A\"", "\"A\", static_collar = 0, schedule = {}")
         .replace("\"B\"", "\"B\", tick_bands = []")
-        .replace(
-            "\"ALICE\"",
-            "\"ALICE\", permitted_firms = [], self_trade_mode = \"none\"",
-        )
+        .replace("\"ALICE\"", "\"ALICE\", permitted_firms = [], self_trade_mode = \"none\"")
         .replace("\"bob\"", "\"bob\", throttle = {}");
     assert_eq!(
         venue.apply(&empty, false),
@@ -174,10 +159,7 @@ fn removals_need_prune() {
         session = [{ user = \"ALICE\", firm = \"ACME\" }]";
     let kept = venue.plan(file, false).unwrap();
     assert!(kept.is_empty() && kept.notes.len() == 2, "{kept:?}");
-    assert_eq!(
-        venue.apply(file, true),
-        ["Remove session BOB (id 2)", "Remove instrument B (id 1)"]
-    );
+    assert_eq!(venue.apply(file, true), ["Remove session BOB (id 2)", "Remove instrument B (id 1)"]);
     assert!(venue.has_password(1) && !venue.has_password(2));
     // Regression: an export did not restore the password, and nothing said so.
     let restored = venue.plan(&venue.definition().export(), false).unwrap();
@@ -185,10 +167,7 @@ fn removals_need_prune() {
     assert!(notes.contains("cannot log in: 1, first BOB;"), "{notes}");
     assert!(venue.0.instrument(InstrumentId(1)).unwrap().retired);
     let error = venue.plan(&entries(), false).unwrap_err();
-    assert!(
-        error.contains("instrument B: symbol: the instrument is retired"),
-        "{error}"
-    );
+    assert!(error.contains("instrument B: symbol: the instrument is retired"), "{error}");
 }
 
 /// Regression: a file with an old contract under a reused id renamed the new contract, and moved its positions.
@@ -197,22 +176,13 @@ fn removals_need_prune() {
 fn errors_name_line_entry_key_and_limit() {
     let venue = Venue::new();
     for (text, expected) in [
-        (
-            "[[instrument]]\nsymbol = \"OLD\"\nid = 2",
-            "line 3: instrument OLD: id = 2: belongs to the instrument A",
-        ),
+        ("[[instrument]]\nsymbol = \"OLD\"\nid = 2", "line 3: instrument OLD: id = 2: belongs to the instrument A"),
         (
             "[[session]]\nid = 3\nuser = \"bob\"\nfirm = \"BETA\"",
             "line 2: session BOB: id = 3: the venue has this session under id 2",
         ),
-        (
-            "[[firm]]\ncode = \"X\"\nid = 5",
-            "line 3: firm X: id = 5: must be 1 to 4 (capacity.firms_max)",
-        ),
-        (
-            "[[firm]]\ncode = \"X\"\n\n[[firm]]\ncode = \"X\"",
-            "line 5: firm X: code \"X\" is defined twice",
-        ),
+        ("[[firm]]\ncode = \"X\"\nid = 5", "line 3: firm X: id = 5: must be 1 to 4 (capacity.firms_max)"),
+        ("[[firm]]\ncode = \"X\"\n\n[[firm]]\ncode = \"X\"", "line 5: firm X: code \"X\" is defined twice"),
         (
             "[[instrument]]\nsymbol = \"A\"\n[[instrument]]\nsymbol = \"D\"\nlot_size = 1000000",
             "line 5: instrument D: lot_size = 1000000: must be 1 to 999999",
@@ -225,48 +195,27 @@ fn errors_name_line_entry_key_and_limit() {
             "[[session]]\nuser = \"BOB\"\nfirm = \"BETA\"\n[session.limits]\n\nlong_max = 1",
             "line 6: session BOB: limits.long_max: positions belong to firms",
         ),
-        (
-            "[capacity]\n\ninstruments_max = 100000",
-            "line 3: capacity.instruments_max = 100000: must be at most 65535",
-        ),
-        (
-            "[day]\nopen_at = \"12:00\"\nclose_at = \"11:00\"",
-            "line 1: day: conflicts with the instrument A: schedule:",
-        ),
-        (
-            "\n[[instruments]]\nsymbol = \"A\"",
-            "line 2: instruments: unknown section",
-        ),
+        ("[capacity]\n\ninstruments_max = 100000", "line 3: capacity.instruments_max = 100000: must be at most 65535"),
+        ("[day]\nopen_at = \"12:00\"\nclose_at = \"11:00\"", "line 1: day: conflicts with the instrument A: schedule:"),
+        ("\n[[instruments]]\nsymbol = \"A\"", "line 2: instruments: unknown section"),
     ] {
         let error = venue.plan(text, false).unwrap_err();
         assert!(error.starts_with(expected), "{error}");
     }
     let broken = format!("[[session]]\npassword_argon2id = \"{HASH}");
     let error = venue.plan(&broken, false).unwrap_err();
-    assert!(
-        error.contains("line 2") && !error.contains("c29t"),
-        "{error}"
-    );
-    let config = Config::parse(&format!(
-        "{NODE}[[instrument]]\nsymbol = \"A\"\n[[instrument]]\nsymbol = \"B\"\nname = \"A\""
-    ));
+    assert!(error.contains("line 2") && !error.contains("c29t"), "{error}");
+    let config =
+        Config::parse(&format!("{NODE}[[instrument]]\nsymbol = \"A\"\n[[instrument]]\nsymbol = \"B\"\nname = \"A\""));
     let error = config.unwrap().check_seed().unwrap_err();
-    assert!(
-        error
-            .message
-            .contains("instrument B: the name is already in use"),
-        "{error}"
-    );
+    assert!(error.message.contains("instrument B: the name is already in use"), "{error}");
 }
 
 #[test]
 fn a_refusal_is_attributed_to_its_entry() {
     let text = "[[firm]]\ncode = \"NEW\"\nlimits = { long_max = 1 }\n[[instrument]]\nsymbol = \"A\"\ntick_size = 0.05";
     let plan = Venue::new().plan(text, false).unwrap();
-    assert_eq!(
-        plan.refused(2, "why").in_text(text),
-        "line 6: instrument A: tick_size 0.01 -> 0.05: why"
-    );
+    assert_eq!(plan.refused(2, "why").in_text(text), "line 6: instrument A: tick_size 0.01 -> 0.05: why");
 }
 
 #[test]
@@ -280,18 +229,12 @@ fn rates_precede_the_limits_that_need_them() {
     assert_eq!(Vec::from_iter(ranges.into_values()), [range]);
     assert_eq!(venue.apply(file, false).len(), 3);
     let export = venue.definition().export();
-    assert!(
-        export.contains("BTC = \"97000.5\"") && export.contains("order_quantity_max = \"0.5\""),
-        "{export}"
-    );
+    assert!(export.contains("BTC = \"97000.5\"") && export.contains("order_quantity_max = \"0.5\""), "{export}");
     assert_eq!(venue.apply(&export, true), [""; 0]);
     let plan = venue.plan("[notional]\ncurrency = \"USD\"", false).unwrap();
     let (position, refusal) = venue.0.check_definition(plan.records()).unwrap_err();
     let error = plan.refused(position, refusal.text()).to_string();
-    assert!(
-        error.contains("notional: rates.BTC 97000.5 -> none") && error.contains("no rate"),
-        "{error}"
-    );
+    assert!(error.contains("notional: rates.BTC 97000.5 -> none") && error.contains("no rate"), "{error}");
 }
 
 /// Commands accept names and values that a file could not introduce.
@@ -299,10 +242,7 @@ fn rates_precede_the_limits_that_need_them() {
 fn an_export_has_whatever_commands_defined() {
     let mut venue = Venue::new();
     let code = *b"a\"\\#";
-    let retire = RetireInstrument {
-        instrument: 3,
-        _reserved: [0; 4],
-    };
+    let retire = RetireInstrument { instrument: 3, _reserved: [0; 4] };
     venue.send(&[
         record(&DefineFirm { firm: 4, code }, &[], ""),
         SessionDefinition::new(4, 4, *b"A'-B  ").record(""),
@@ -348,24 +288,15 @@ fn any_file() -> impl Strategy<Value = String> {
         "schedule = { pre_open = \"08:00:01\", trading = \"09:30\", random_end = \"30s\" }",
     ]);
     let throttle = (0..3u32, 1..u64::MAX / 2);
-    let values = (
-        day,
-        any_limits(true),
-        any_limits(false),
-        session,
-        throttle,
-        instrument,
-    );
-    values.prop_map(
-        |(day, firm, limits, session, (messages, window), instrument)| {
-            format!(
-                "[day]\n{day}\n[[firm]]\ncode = \"ACME\"\n{firm}\n\
+    let values = (day, any_limits(true), any_limits(false), session, throttle, instrument);
+    values.prop_map(|(day, firm, limits, session, (messages, window), instrument)| {
+        format!(
+            "[day]\n{day}\n[[firm]]\ncode = \"ACME\"\n{firm}\n\
              [[session]]\nuser = \"BOB\"\nfirm = \"ACME\"\n{limits}\n{session}\n\
              throttle = {{ messages_max = {messages}, window = \"{window}ns\" }}\n\
              [[instrument]]\nsymbol = \"C\"\n{instrument}\n"
-            )
-        },
-    )
+        )
+    })
 }
 
 proptest! {
@@ -416,43 +347,21 @@ fn a_file_never_lists_an_expired_contract_again() {
     assert_eq!(venue.apply(&old, false), ["Add instrument WINS (id 4)"]);
     let is_ignored = |venue: &Venue| {
         let plan = venue.plan(&old, false).unwrap();
-        plan.is_empty()
-            && plan
-                .notes
-                .concat()
-                .contains("have ended are ignored: 1, first WINS")
+        plan.is_empty() && plan.notes.concat().contains("have ended are ignored: 1, first WINS")
     };
-    let settle = SettleInstrument {
-        price: 0,
-        instrument: 4,
-        _reserved: 0,
-    };
+    let settle = SettleInstrument { price: 0, instrument: 4, _reserved: 0 };
     venue.send(&[record(&settle, &[], "")]);
     assert!(is_ignored(&venue) && !venue.definition().export().contains("WINS"));
     for date in [19_700_101, 19_700_102] {
         let open = day::day_open(&day::venue_day(&DayConfig::default(), date).unwrap());
-        let open = DayOpen {
-            midnight: 0,
-            ..open
-        };
-        venue.send(&[
-            record(&open, &[], ""),
-            record(&DayClose { _reserved: 0 }, &[], ""),
-        ]);
+        let open = DayOpen { midnight: 0, ..open };
+        venue.send(&[record(&open, &[], ""), record(&DayClose { _reserved: 0 }, &[], "")]);
     }
     assert!(venue.0.instrument(InstrumentId(4)).is_none() && is_ignored(&venue));
-    let error = venue
-        .plan("instrument = [{ symbol = \"D\", id = 4 }]", false)
-        .unwrap_err();
+    let error = venue.plan("instrument = [{ symbol = \"D\", id = 4 }]", false).unwrap_err();
     assert!(error.contains("id = 4: ids are never reused"), "{error}");
     // The symbol is free, but the old file must not change its new holder.
-    assert_eq!(
-        venue.apply(&contract(1 << 60), false),
-        ["Add instrument WINS (id 5)"]
-    );
+    assert_eq!(venue.apply(&contract(1 << 60), false), ["Add instrument WINS (id 5)"]);
     let error = venue.plan(&old, false).unwrap_err();
-    assert!(
-        error.contains("an instrument with this symbol is trading"),
-        "{error}"
-    );
+    assert!(error.contains("an instrument with this symbol is trading"), "{error}");
 }

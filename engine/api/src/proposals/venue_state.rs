@@ -9,10 +9,7 @@ use lockstep_record::{FirmId, InstrumentId, InstrumentName, SessionId};
 
 /// Read access to the definitions. It is async because the admin worker must wait for the engine; a
 /// state machine completes immediately.
-#[expect(
-    async_fn_in_trait,
-    reason = "`Send` is inferred for the futures of each implementation"
-)]
+#[expect(async_fn_in_trait, reason = "`Send` is inferred for the futures of each implementation")]
 pub trait VenueState {
     /// The id for a new entry; `None` if all are in use.
     async fn free_id(&self, table: Table) -> Option<u32>;
@@ -65,9 +62,7 @@ pub fn instrument_named(machine: &StateMachine, name: [u8; 32]) -> Option<Instru
     let exact = symbol.and_then(|symbol| machine.find_instrument(symbol));
     let alike = || {
         let symbol = symbol?;
-        let mut alike = machine
-            .instruments_alike(symbol)
-            .filter(|item| !item.retired);
+        let mut alike = machine.instruments_alike(symbol).filter(|item| !item.retired);
         let only = alike.next()?;
         alike.next().is_none().then_some(only.instrument)
     };
@@ -81,13 +76,7 @@ pub fn instrument_named(machine: &StateMachine, name: [u8; 32]) -> Option<Instru
 
 /// The record that sets this schedule.
 pub fn set_schedule(instrument: u32, schedule: &Schedule) -> SetSchedule {
-    let [
-        pre_open_ms,
-        opening_auction_ms,
-        trading_ms,
-        closing_auction_ms,
-        closed_ms,
-    ] = schedule.times_ms;
+    let [pre_open_ms, opening_auction_ms, trading_ms, closing_auction_ms, closed_ms] = schedule.times_ms;
     SetSchedule {
         instrument,
         pre_open_ms,
@@ -113,10 +102,7 @@ impl VenueState for StateMachine {
 
     async fn firm(&self, id: u32) -> Option<DefineFirm> {
         let firm = self.firm_of(id)?;
-        Some(DefineFirm {
-            firm: id,
-            code: firm.code,
-        })
+        Some(DefineFirm { firm: id, code: firm.code })
     }
 
     async fn session(&self, id: u32) -> Option<SessionDefinition> {
@@ -143,8 +129,7 @@ impl VenueState for StateMachine {
 
     async fn find_firm(&self, code: &str) -> Option<u32> {
         let is_named = |name: &[u8]| name.trim_ascii_end().eq_ignore_ascii_case(code.as_bytes());
-        (1..=self.bounds().firms_max)
-            .find(|id| self.firm_of(*id).is_some_and(|firm| is_named(&firm.code)))
+        (1..=self.bounds().firms_max).find(|id| self.firm_of(*id).is_some_and(|firm| is_named(&firm.code)))
     }
 
     async fn instrument_ids(&self) -> Vec<u32> {

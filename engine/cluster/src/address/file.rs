@@ -6,7 +6,8 @@ use lockstep_pipeline::addresses::{ADDRESSES_MAX, NodeAddress};
 /// The file in the journal directory.
 pub const NAME: &str = "addresses";
 
-const HEADING: &str = "# Written by the node: id, version, peer address, client address (docs/how-to/cluster.md, \"Addresses\").\n";
+const HEADING: &str =
+    "# Written by the node: id, version, peer address, client address (docs/how-to/cluster.md, \"Addresses\").\n";
 
 /// Reads the file. A corrupt line is skipped: gossip from a peer restores it.
 pub fn read<S: Storage>(journal: &S) -> Result<Vec<NodeAddress>, StorageError> {

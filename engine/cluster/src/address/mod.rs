@@ -36,12 +36,7 @@ pub(crate) struct AddressBook {
 
 impl AddressBook {
     /// Fills the table from `stored`, which was read from disk, and from the configuration.
-    pub fn new(
-        config: &ClusterConfig,
-        stored: &[NodeAddress],
-        status: Arc<Status>,
-        names: Names,
-    ) -> Self {
+    pub fn new(config: &ClusterConfig, stored: &[NodeAddress], status: Arc<Status>, names: Names) -> Self {
         let entry = |configured: &ClusterNode| {
             let mut entry = NodeAddress {
                 node: configured.node,

@@ -84,8 +84,7 @@ impl Names {
 
     /// Whether the first lookup of a name has yet to end.
     pub fn is_pending(&self, name: &HostPort) -> bool {
-        self.find(name)
-            .is_some_and(|known| known.resolved_ns.is_none())
+        self.find(name).is_some_and(|known| known.resolved_ns.is_none())
     }
 
     /// Whether the last lookup of a name has failed.
@@ -123,8 +122,8 @@ impl Names {
         };
         addresses.truncate(RESULTS_MAX);
         // Round-robin DNS changes only the order.
-        let has_changed = addresses.len() != known.addresses.len()
-            || addresses.iter().any(|new| !known.addresses.contains(new));
+        let has_changed =
+            addresses.len() != known.addresses.len() || addresses.iter().any(|new| !known.addresses.contains(new));
         if has_changed || had_failed {
             let list = Vec::from_iter(addresses.iter().map(ToString::to_string)).join(",");
             tracing::info!(%name, addresses = list, "cluster: host name resolved");
@@ -136,11 +135,7 @@ impl Names {
 
 impl Name {
     fn due_ns(&self) -> u64 {
-        let period_ns = if self.is_urgent {
-            DISCONNECTED_NS
-        } else {
-            CONNECTED_NS
-        };
+        let period_ns = if self.is_urgent { DISCONNECTED_NS } else { CONNECTED_NS };
         self.resolved_ns.map_or(0, |at_ns| at_ns + period_ns)
     }
 }

@@ -35,11 +35,8 @@ pub enum FenceState {
 }
 
 impl FenceState {
-    const ALL: [(Self, &'static str); 3] = [
-        (Self::Pending, "waits"),
-        (Self::Notified, "told"),
-        (Self::Settled, "settled"),
-    ];
+    const ALL: [(Self, &'static str); 3] =
+        [(Self::Pending, "waits"), (Self::Notified, "told"), (Self::Settled, "settled")];
 
     pub fn of_number(number: u8) -> Option<Self> {
         Self::ALL.get(usize::from(number)).map(|(state, _)| *state)
@@ -68,19 +65,9 @@ pub struct FencedNodes {
 
 impl FencedNodes {
     /// Adds all members except `this`, which is force-promoted after the record `since`.
-    pub fn add_membership(
-        &mut self,
-        membership: &Membership,
-        this: NodeId,
-        (timeline_id, since): (u64, u64),
-    ) {
+    pub fn add_membership(&mut self, membership: &Membership, this: NodeId, (timeline_id, since): (u64, u64)) {
         for node in membership.nodes().into_iter().filter(|node| *node != this) {
-            self.merge(FencedNode {
-                node,
-                timeline_id,
-                since,
-                state: FenceState::Pending,
-            });
+            self.merge(FencedNode { node, timeline_id, since, state: FenceState::Pending });
         }
     }
 
@@ -93,8 +80,7 @@ impl FencedNodes {
     pub fn valid(&self, timeline_id: u64) -> impl Iterator<Item = &FencedNode> {
         let generation = timeline::generation;
         self.iter().filter(move |known| {
-            known.timeline_id == timeline_id
-                || generation(known.timeline_id) < generation(timeline_id)
+            known.timeline_id == timeline_id || generation(known.timeline_id) < generation(timeline_id)
         })
     }
 
@@ -128,9 +114,7 @@ impl FencedNodes {
         let free = self.nodes.iter().position(Option::is_none);
         // If the list is full, a pending node evicts a settled or notified one.
         let settled = || self.slot_of(FenceState::Settled);
-        let at = free
-            .or_else(settled)
-            .or_else(|| self.slot_of(FenceState::Notified));
+        let at = free.or_else(settled).or_else(|| self.slot_of(FenceState::Notified));
         match at {
             Some(at) if free.is_some() || received.state == FenceState::Pending => {
                 self.nodes[at] = Some(received);
@@ -156,12 +140,7 @@ impl FencedNodes {
     fn encode(&self) -> String {
         let mut text = HEADING.to_owned();
         for known in self.iter() {
-            let FencedNode {
-                node,
-                timeline_id,
-                since,
-                state,
-            } = known;
+            let FencedNode { node, timeline_id, since, state } = known;
             let name = state.name();
             let _ = writeln!(text, "{node} {timeline_id:016x} {name} {since}");
         }
@@ -173,16 +152,9 @@ impl FencedNodes {
         let node = NodeId(words.next()?.parse().ok()?);
         let timeline_id = u64::from_str_radix(words.next()?, 16).ok()?;
         let name = words.next()?;
-        let (state, _) = FenceState::ALL
-            .into_iter()
-            .find(|(_, known)| *known == name)?;
+        let (state, _) = FenceState::ALL.into_iter().find(|(_, known)| *known == name)?;
         let since = words.next().map_or(Some(0), |word| word.parse().ok())?;
-        Some(FencedNode {
-            node,
-            timeline_id,
-            since,
-            state,
-        })
+        Some(FencedNode { node, timeline_id, since, state })
     }
 
     /// Reads the file. A corrupt line is skipped: gossip from a peer restores it.
@@ -217,12 +189,7 @@ mod tests {
     use lockstep_journal::storage::MemoryStorage;
 
     fn fenced(node: u64, timeline_id: u64, state: FenceState) -> FencedNode {
-        FencedNode {
-            node: NodeId(node),
-            timeline_id,
-            since: 5,
-            state,
-        }
+        FencedNode { node: NodeId(node), timeline_id, since: 5, state }
     }
 
     #[test]
@@ -249,11 +216,8 @@ mod tests {
     /// All members converge on the same list, whatever the order of the updates.
     #[test]
     fn fence_state_only_advances() {
-        let update = [
-            fenced(1, 7, FenceState::Pending),
-            fenced(1, 7, FenceState::Settled),
-            fenced(1, 7, FenceState::Notified),
-        ];
+        let update =
+            [fenced(1, 7, FenceState::Pending), fenced(1, 7, FenceState::Settled), fenced(1, 7, FenceState::Notified)];
         for order in [[0, 1, 2], [2, 1, 0], [1, 0, 2], [1, 2, 0]] {
             let mut all = FencedNodes::default();
             for at in order {
@@ -262,21 +226,10 @@ mod tests {
             assert!(all.iter().eq([&update[1]]), "{order:?}");
         }
         let mut all = FencedNodes::default();
-        assert_eq!(
-            all.advance(NodeId(1), FenceState::Notified),
-            None,
-            "it is not known"
-        );
+        assert_eq!(all.advance(NodeId(1), FenceState::Notified), None, "it is not known");
         all.merge(update[0]);
-        assert_eq!(
-            all.advance(NodeId(1), FenceState::Notified),
-            Some(update[2])
-        );
-        assert_eq!(
-            all.advance(NodeId(1), FenceState::Notified),
-            None,
-            "nothing has changed"
-        );
+        assert_eq!(all.advance(NodeId(1), FenceState::Notified), Some(update[2]));
+        assert_eq!(all.advance(NodeId(1), FenceState::Notified), None, "nothing has changed");
     }
 
     /// A full list first evicts the nodes that need no notification.

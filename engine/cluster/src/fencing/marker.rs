@@ -30,9 +30,7 @@ impl fmt::Debug for Marker {
 impl Marker {
     pub fn new<S: Storage>(journal: &S) -> Self {
         let journal = journal.clone();
-        Self(Box::new(move |text| {
-            replace_file(&journal, NAME, text.as_bytes())
-        }))
+        Self(Box::new(move |text| replace_file(&journal, NAME, text.as_bytes())))
     }
 
     /// Writes the marker, and returns the error with which the node exits. `by`: the timeline that
@@ -44,10 +42,7 @@ impl Marker {
             lost\"). Only if every node of the new timeline is permanently lost: remove the file `{NAME}` from the journal directory, on \
             each node of this site"
         );
-        let TimelineRank {
-            timeline_id,
-            records_log2,
-        } = by;
+        let TimelineRank { timeline_id, records_log2 } = by;
         if let Err(error) = (self.0)(&format!("{what}\n{timeline_id} {records_log2}\n")) {
             tracing::error!(%error, "cluster: cannot write the fencing marker: do not start this node again; `lockstep cluster rejoin` on the new site replaces it");
         }
@@ -64,10 +59,7 @@ pub fn read<S: Storage>(journal: &S) -> Result<Option<TimelineRank>, Fatal> {
     let text = String::from_utf8_lossy(&text);
     let mut numbers = text.lines().nth(1).unwrap_or_default().split(' ');
     let timeline_rank = (|| {
-        Some(TimelineRank {
-            timeline_id: numbers.next()?.parse().ok()?,
-            records_log2: numbers.next()?.parse().ok()?,
-        })
+        Some(TimelineRank { timeline_id: numbers.next()?.parse().ok()?, records_log2: numbers.next()?.parse().ok()? })
     })();
     // Without the rank, this node cannot notify its peers, so it exits immediately.
     let why = || Fatal::new(ExitCode::Removed, text.lines().next().unwrap_or(NAME));

@@ -38,10 +38,7 @@ impl TimelineRank {
     /// `records`: since the last promotion.
     pub fn new(timeline_id: u64, records: u64) -> Self {
         let records_log2 = (u64::BITS - records.leading_zeros()) as u8;
-        Self {
-            timeline_id,
-            records_log2,
-        }
+        Self { timeline_id, records_log2 }
     }
 
     /// Whether this timeline fences the other one. The one with more promotions wins, then the one
@@ -63,11 +60,8 @@ mod tests {
     /// earlier.
     #[test]
     fn higher_rank_supersedes() {
-        let at = |ms: u64, random, records| {
-            TimelineRank::new(next_timeline(0, ms * NS_PER_MS, random), records)
-        };
-        let again =
-            |before: TimelineRank| TimelineRank::new(next_timeline(before.timeline_id, 0, 4), 1);
+        let at = |ms: u64, random, records| TimelineRank::new(next_timeline(0, ms * NS_PER_MS, random), records);
+        let again = |before: TimelineRank| TimelineRank::new(next_timeline(before.timeline_id, 0, 4), 1);
         for (supersedes, ends) in [
             (at(8, 4, 5_000_000), at(7, 5, 60)),
             (at(7, 5, 1_000), at(8, 4, 1_001)),
@@ -75,10 +69,7 @@ mod tests {
             (again(at(7, 4, 1)), at(7, 5, 5_000_000)),
             (at(7, 4, 0), TimelineRank::new(0, 5_000_000)),
         ] {
-            assert!(
-                supersedes.supersedes(&ends) && !ends.supersedes(&supersedes),
-                "{supersedes:x?} {ends:x?}"
-            );
+            assert!(supersedes.supersedes(&ends) && !ends.supersedes(&supersedes), "{supersedes:x?} {ends:x?}");
         }
     }
 }

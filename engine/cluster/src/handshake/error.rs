@@ -24,13 +24,9 @@ pub enum HandshakeError {
         partition"
     )]
     OtherPartition(u16),
-    #[error(
-        "its segments have {found} bytes and ours {ours}: format all nodes with the same `journal.segment_bytes`"
-    )]
+    #[error("its segments have {found} bytes and ours {ours}: format all nodes with the same `journal.segment_bytes`")]
     SegmentLength { ours: u64, found: u64 },
-    #[error(
-        "node {0} is not a member of this cluster. If it is new, run `lockstep cluster add {0}` on a running node"
-    )]
+    #[error("node {0} is not a member of this cluster. If it is new, run `lockstep cluster add {0}` on a running node")]
     NotAMember(NodeId),
     #[error("it is configured as node {0}, like this one")]
     SameNodeId(NodeId),
@@ -40,9 +36,7 @@ pub enum HandshakeError {
     OtherKey,
     #[error("node {0} is already connected: two nodes have the same id")]
     DuplicateNodeId(NodeId),
-    #[error(
-        "node {0} has a different journal than before: add it under a new id (`lockstep cluster replace {0}`)"
-    )]
+    #[error("node {0} has a different journal than before: add it under a new id (`lockstep cluster replace {0}`)")]
     OtherJournal(NodeId),
     #[error(
         "it has another `acknowledge.policy`: a new cluster needs the same one in all configuration files; an existing one keeps its \
@@ -136,9 +130,7 @@ fn reason(number: u8) -> &'static str {
         9 => "another node with this id is already connected; stop this one",
         11 => "its configuration has another `acknowledge.policy`",
         12 => "its cluster's members differ from those in this node's configuration",
-        13 | 14 => {
-            "it is on another timeline, because an operator has force-promoted a node (docs/how-to/disaster.md)"
-        }
+        13 | 14 => "it is on another timeline, because an operator has force-promoted a node (docs/how-to/disaster.md)",
         15 => "this node's handshake message was altered in transit",
         16 => "it has no random numbers",
         17 => "it was a second process with its id, and connects to no peer until it is restarted",

@@ -100,10 +100,7 @@ impl Hello {
     }
 
     pub fn timeline_rank(&self) -> TimelineRank {
-        TimelineRank {
-            timeline_id: self.timeline_id().unwrap_or_default(),
-            records_log2: self.records_log2,
-        }
+        TimelineRank { timeline_id: self.timeline_id().unwrap_or_default(), records_log2: self.records_log2 }
     }
 
     /// How many bytes of uncommitted batches the sender can hold; `None`: unspecified.
@@ -147,10 +144,7 @@ impl Identity {
 
     /// The rank of this node's timeline.
     pub fn timeline_rank(&self) -> TimelineRank {
-        TimelineRank {
-            timeline_id: self.timeline_id.unwrap_or_default(),
-            records_log2: self.records_log2,
-        }
+        TimelineRank { timeline_id: self.timeline_id.unwrap_or_default(), records_log2: self.records_log2 }
     }
 
     /// Whether the sender of `hello` may belong to this cluster.
@@ -160,11 +154,7 @@ impl Identity {
 
     /// Like [`Self::check`], for the response to a hello in which this node sent the rank
     /// `claimed`.
-    pub fn check_response(
-        &self,
-        claimed: &TimelineRank,
-        hello: &Hello,
-    ) -> Result<(), HandshakeError> {
+    pub fn check_response(&self, claimed: &TimelineRank, hello: &Hello) -> Result<(), HandshakeError> {
         let ours = self.segment_data_length;
         let found = hello.segment_data_length.get();
         let (from, index) = (hello.sender(), hello.membership_index.get());
@@ -189,17 +179,13 @@ impl Identity {
             }
         } else if from == self.node {
             Err(HandshakeError::SameNodeId(from))
-        } else if self.timeline_id.is_some()
-            && hello.timeline_id().is_none()
-            && !self.admits(from, index)
-        {
+        } else if self.timeline_id.is_some() && hello.timeline_id().is_none() && !self.admits(from, index) {
             // A new node connects to an established cluster, and lists itself as a member only
             // because its configuration does.
             Err(HandshakeError::NotAMember(from))
         } else if index == self.membership.index && voters != self.membership.voters {
             Err(HandshakeError::OtherMembers(members::set(&voters)))
-        } else if index == self.membership.index && hello.policy != policy_number(&self.membership)
-        {
+        } else if index == self.membership.index && hello.policy != policy_number(&self.membership) {
             Err(HandshakeError::OtherPolicy)
         } else if !self.admits(from, index) {
             Err(HandshakeError::NotAMember(from))
@@ -242,16 +228,10 @@ pub(super) mod tests {
             journal_id: JournalId([node as u8; 16]),
             segment_data_length: 1 << 20,
             ring_length: 1 << 20,
-            membership: StoredMembership {
-                voters: [1, 2, 3, 0, 0, 0, 0],
-                ..StoredMembership::default()
-            },
+            membership: StoredMembership { voters: [1, 2, 3, 0, 0, 0, 0], ..StoredMembership::default() },
             timeline_id: Some(0),
             records_log2: 0,
-            start: NodeStart {
-                generation: 3,
-                id: node,
-            },
+            start: NodeStart { generation: 3, id: node },
             allows_cleartext: false,
         }
     }
@@ -301,10 +281,7 @@ pub(super) mod tests {
     #[test]
     fn newer_timeline_fences_despite_duplicate_ids() {
         let timeline_id = Some(next_timeline(0, 0, 7));
-        let newer = Identity {
-            timeline_id,
-            ..identity(1)
-        };
+        let newer = Identity { timeline_id, ..identity(1) };
         let old = identity(1);
         for to in [1, 2, 9] {
             let opening = hello(&newer, to);

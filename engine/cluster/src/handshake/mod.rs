@@ -88,10 +88,7 @@ struct Response {
 }
 
 impl Versions {
-    const SUPPORTED: Self = Self {
-        newest: LINK_VERSION,
-        oldest: LINK_VERSION_OLDEST,
-    };
+    const SUPPORTED: Self = Self { newest: LINK_VERSION, oldest: LINK_VERSION_OLDEST };
 
     /// The newest version in both ranges.
     fn common(self, other: Self) -> Option<u8> {
@@ -102,12 +99,7 @@ impl Versions {
 
 impl Preamble {
     fn new(versions: Versions, refusal: u8, offer: u8) -> Self {
-        Self {
-            magic: MAGIC,
-            versions,
-            refusal,
-            offer,
-        }
+        Self { magic: MAGIC, versions, refusal, offer }
     }
 
     /// `None`: more bytes are needed.
@@ -270,12 +262,7 @@ pub struct Session {
 }
 
 impl Session {
-    fn new(
-        ours: Hello,
-        theirs: Hello,
-        key: Fingerprint,
-        noise: HandshakeState,
-    ) -> Result<Self, HandshakeError> {
+    fn new(ours: Hello, theirs: Hello, key: Fingerprint, noise: HandshakeState) -> Result<Self, HandshakeError> {
         let Versions { newest, oldest } = theirs.versions;
         let version = ours.versions.common(theirs.versions);
         let noise = noise.into_transport_mode();
@@ -303,10 +290,7 @@ impl Session {
     }
 
     /// For the responder: `Ok` if the initiator is authenticated and accepts this node.
-    pub fn read_confirmation(
-        &mut self,
-        message: &[u8; CONFIRMATION_LENGTH],
-    ) -> Result<(), HandshakeError> {
+    pub fn read_confirmation(&mut self, message: &[u8; CONFIRMATION_LENGTH]) -> Result<(), HandshakeError> {
         let mut number = [0];
         let read = self.noise.read_message(message, &mut number);
         read.map_err(|_| HandshakeError::Tampered)?;

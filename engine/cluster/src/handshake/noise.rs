@@ -21,12 +21,7 @@ pub(super) enum Role {
 }
 
 /// Begins a handshake. It succeeds only if the other side has the same `key` and `prologue`.
-pub(super) fn begin(
-    role: Role,
-    key: &SealKey,
-    prologue: &[u8],
-    platform: &SharedPlatform,
-) -> HandshakeState {
+pub(super) fn begin(role: Role, key: &SealKey, prologue: &[u8], platform: &SharedPlatform) -> HandshakeState {
     let psk = Zeroizing::new(key.mac(PSK_LABEL));
     let build = || {
         let resolver = Box::new(Resolver(Arc::clone(platform)));

@@ -9,23 +9,9 @@ use lockstep_runtime::platform::ThisMachine;
 pub(crate) fn golden_hello() -> Hello {
     let mut two = identity(2);
     (two.ring_length, two.records_log2, two.timeline_id) = (1 << 24, 11, Some(12));
-    (
-        two.membership.index,
-        two.membership.is_replicated,
-        two.start.id,
-    ) = (13, true, 14);
-    let known_start = NodeStart {
-        generation: 15,
-        id: 16,
-    };
-    let mut hello = two.hello(
-        NodeId(1),
-        known_start,
-        Acknowledged {
-            term: 17,
-            index: 18,
-        },
-    );
+    (two.membership.index, two.membership.is_replicated, two.start.id) = (13, true, 14);
+    let known_start = NodeStart { generation: 15, id: 16 };
+    let mut hello = two.hello(NodeId(1), known_start, Acknowledged { term: 17, index: 18 });
     hello.as_mut_bytes()[180..186].copy_from_slice(&[0, 0, 1, 0, 0, 0]);
     hello.versions.newest = 0;
     hello
@@ -34,10 +20,7 @@ pub(crate) fn golden_hello() -> Hello {
 /// Each number stands for a key; the last one is the current key.
 pub(crate) fn keyring(keys: &[u8]) -> Keyring {
     let mut keys = keys.iter().map(|key| SealKey::new(&[*key; 32]).unwrap());
-    Keyring {
-        current: keys.next_back().unwrap(),
-        new: keys.next(),
-    }
+    Keyring { current: keys.next_back().unwrap(), new: keys.next() }
 }
 
 fn open(from: &Identity, keys: &[u8]) -> (Initiator, [u8; OPENING_LENGTH]) {
@@ -76,12 +59,8 @@ fn only_two_nodes_that_both_allow_it_use_cleartext() {
 
 #[test]
 fn the_first_common_key_is_used() {
-    let cases: [(&[u8], &[u8], u8); 4] = [
-        (&[2, 1], &[1], 1),
-        (&[1], &[2, 1], 1),
-        (&[2, 1], &[2, 1], 2),
-        (&[2, 1], &[2], 2),
-    ];
+    let cases: [(&[u8], &[u8], u8); 4] =
+        [(&[2, 1], &[1], 1), (&[1], &[2, 1], 1), (&[2, 1], &[2, 1], 2), (&[2, 1], &[2], 2)];
     for (offered, accepted, used) in cases {
         let (mut initiator, opening) = open(&identity(2), offered);
         let (listening, response) = respond(&opening, accepted, &identity(1));

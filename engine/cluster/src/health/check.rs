@@ -99,8 +99,7 @@ impl Outage {
         }
         // A failure that has expired stays expired when this node steps down.
         let hold_down_ns = HOLD_DOWN_NS / if sample.leads { 2 } else { 1 };
-        self.failed_ns
-            .take_if(|at| sample.now_ns.saturating_sub(*at) >= hold_down_ns);
+        self.failed_ns.take_if(|at| sample.now_ns.saturating_sub(*at) >= hold_down_ns);
         self.failed_ns.is_some()
     }
 }
@@ -128,9 +127,7 @@ impl HealthCheck {
     /// long batch, so another leader would not help.
     fn engine_lags(&mut self, sample: &Sample, passed_ns: u64) -> bool {
         let engine = (sample.applied, sample.engine_progress);
-        if std::mem::replace(&mut self.engine, engine) == engine
-            && sample.applied < sample.committed
-        {
+        if std::mem::replace(&mut self.engine, engine) == engine && sample.applied < sample.committed {
             self.engine_stalled_ns += passed_ns.min(STALL_STEP_NS_MAX);
         } else {
             self.engine_stalled_ns = 0;
@@ -153,33 +150,22 @@ impl HealthCheck {
         let passed_ns = sample.now_ns.saturating_sub(self.checked_ns);
         self.checked_ns = sample.now_ns;
         let stall_ns = (DISK_STALL_TIMEOUTS * self.period_ns).max(DISK_STALL_NS_MIN);
-        let (stall_ns, down_ns) = if sample.leads {
-            (stall_ns + stall_ns / 3, INTERFACE_DOWN_NS_MAX)
-        } else {
-            (stall_ns, 0)
-        };
+        let (stall_ns, down_ns) =
+            if sample.leads { (stall_ns + stall_ns / 3, INTERFACE_DOWN_NS_MAX) } else { (stall_ns, 0) };
         let has_moved = std::mem::replace(&mut self.durable, sample.durable) != sample.durable;
         if has_moved {
             self.journal.lasted_ns = None;
         }
         let is_waiting = sample.durable < sample.published;
         let journal_hangs = self.journal.update(is_waiting, stall_ns, passed_ns, sample);
-        let is_waiting = std::mem::replace(&mut self.stream_progress, sample.stream_progress)
-            == sample.stream_progress;
-        let streams_hang = self.streams.update(
-            is_waiting,
-            STREAM_STALL_FACTOR * stall_ns,
-            passed_ns,
-            sample,
-        );
+        let is_waiting = std::mem::replace(&mut self.stream_progress, sample.stream_progress) == sample.stream_progress;
+        let streams_hang = self.streams.update(is_waiting, STREAM_STALL_FACTOR * stall_ns, passed_ns, sample);
         let is_down = sample.client_interface_is_down;
         Health {
             engine_lags: self.engine_lags(sample, passed_ns),
             disk_is_stalled: journal_hangs || streams_hang,
             disk_is_full: sample.disk_is_full,
-            client_interface_is_down: self
-                .client_interface
-                .update(is_down, down_ns, passed_ns, sample),
+            client_interface_is_down: self.client_interface.update(is_down, down_ns, passed_ns, sample),
             clock_is_wrong: sample.clock_is_wrong,
             lacks_cluster_time: sample.lacks_cluster_time,
             is_catching_up: sample.is_catching_up,
@@ -195,20 +181,13 @@ mod tests {
     const MS: u64 = 1_000_000;
 
     fn at(ms: u64) -> Sample {
-        Sample {
-            now_ns: ms * MS,
-            stream_progress: ms,
-            ..Sample::default()
-        }
+        Sample { now_ns: ms * MS, stream_progress: ms, ..Sample::default() }
     }
 
     /// Regression: a full disk and a stalled one were reported alike, although the remedies differ.
     #[test]
     fn a_full_disk_is_not_reported_as_stalled() {
-        let sample = Sample {
-            disk_is_full: true,
-            ..at(1)
-        };
+        let sample = Sample { disk_is_full: true, ..at(1) };
         let health = HealthCheck::new(100 * MS, 0).check(&sample);
         assert!(health.disk_is_full && !health.disk_is_stalled && !health.is_healthy());
     }
@@ -217,12 +196,7 @@ mod tests {
     fn a_follower_that_is_an_election_timeout_behind_a_peer_lags() {
         let mut health_check = HealthCheck::new(100 * MS, 0);
         let mut lags = |ms, committed, applied| {
-            let sample = Sample {
-                committed,
-                applied,
-                applied_by_peer: committed,
-                ..at(ms)
-            };
+            let sample = Sample { committed, applied, applied_by_peer: committed, ..at(ms) };
             health_check.check(&sample).engine_lags
         };
         assert!(!lags(100, 50, 0));
@@ -268,11 +242,7 @@ mod tests {
                 (last.now_ns, last.stream_progress) = (between * MS, between);
                 health_check.check(&last);
             }
-            last = Sample {
-                published,
-                durable,
-                ..at(ms)
-            };
+            last = Sample { published, durable, ..at(ms) };
             health_check.check(&last).disk_is_stalled
         };
         assert!(!fails(1_000, 64, 64));
@@ -290,11 +260,7 @@ mod tests {
     fn node_pause_is_not_a_disk_stall() {
         let mut health_check = HealthCheck::new(100 * MS, 0);
         for ms in [1_000, 1_001, 2_300, 2_301, 3_600] {
-            let sample = Sample {
-                published: 128,
-                durable: 64,
-                ..at(ms)
-            };
+            let sample = Sample { published: 128, durable: 64, ..at(ms) };
             assert!(!health_check.check(&sample).disk_is_stalled, "at {ms} ms");
         }
     }

@@ -32,9 +32,7 @@ pub struct TimeStep {
 impl TimeStep {
     /// Returns the limit that the step exceeds, if it is based on the host's clock only.
     pub fn exceeded_limit_ns(&self) -> Option<i64> {
-        let limit_ns = self
-            .step_ns
-            .clamp(-CLOCK_STEP_NS_MAX.cast_signed(), STEP_NS_MAX);
+        let limit_ns = self.step_ns.clamp(-CLOCK_STEP_NS_MAX.cast_signed(), STEP_NS_MAX);
         (self.skew_ns.is_none() && limit_ns != self.step_ns).then_some(limit_ns)
     }
 }
@@ -81,13 +79,7 @@ pub struct ClusterTime {
 impl ClusterTime {
     pub fn new(clock: Arc<SteadyClock>, accept_clock: bool) -> Self {
         clock.set_host_suspect(true);
-        Self {
-            clock,
-            accept_clock,
-            peers: Vec::new(),
-            is_suspect: true,
-            is_ignored: false,
-        }
+        Self { clock, accept_clock, peers: Vec::new(), is_suspect: true, is_ignored: false }
     }
 
     pub(crate) fn is_known(&self) -> bool {
@@ -99,11 +91,7 @@ impl ClusterTime {
     }
 
     pub(crate) fn report(&self, leads: bool) -> ClockReport {
-        ClockReport {
-            host_ns: self.clock.host_ns(),
-            cluster_ns: self.is_known().then(|| self.clock.wall_ns()),
-            leads,
-        }
+        ClockReport { host_ns: self.clock.host_ns(), cluster_ns: self.is_known().then(|| self.clock.wall_ns()), leads }
     }
 
     /// Discards the samples of a peer whose connection has ended or was replaced.
@@ -114,19 +102,13 @@ impl ClusterTime {
     /// `sequences`: this node's sequencer runs, so its time must not step.
     pub(crate) fn handle_report(&mut self, node: NodeId, report: ClockReport, sequences: bool) {
         let ahead_ns = difference(report.host_ns, self.clock.host_ns());
-        let skew_ns = report
-            .cluster_ns
-            .map_or(0, |ns| difference(report.host_ns, ns));
+        let skew_ns = report.cluster_ns.map_or(0, |ns| difference(report.host_ns, ns));
         match self.peers.iter_mut().find(|peer| peer.node == node) {
             Some(peer) => {
                 peer.samples_ns.rotate_right(1);
                 (peer.samples_ns[0], peer.skew_ns) = (ahead_ns, skew_ns);
             }
-            None => self.peers.push(PeerClock {
-                node,
-                samples_ns: [ahead_ns; SAMPLES],
-                skew_ns,
-            }),
+            None => self.peers.push(PeerClock { node, samples_ns: [ahead_ns; SAMPLES], skew_ns }),
         }
         if let Some(cluster_ns) = report.cluster_ns
             && (!self.is_known() || report.leads && !sequences)
@@ -189,8 +171,7 @@ impl ClusterTime {
         if let Err(refusal) = compare_with_log(self.clock.host_ns(), log_ns, self.accept_clock) {
             return refusal.to_string();
         }
-        let describe =
-            |peer: &PeerClock| format!("node {}: {}", peer.node, signed_span(peer.ahead_ns()));
+        let describe = |peer: &PeerClock| format!("node {}: {}", peer.node, signed_span(peer.ahead_ns()));
         let peers: Vec<_> = self.peers.iter().map(describe).collect();
         format!(
             "no quorum of host clocks agrees within {} s (relative to this one, {}). Correct the wrong clock (`timedatectl`, \
@@ -202,10 +183,7 @@ impl ClusterTime {
 
     /// `log_ns`: the time of the last batch.
     pub(crate) fn step(&self, log_ns: u64) -> TimeStep {
-        TimeStep {
-            step_ns: difference(self.clock.wall_ns(), log_ns),
-            skew_ns: self.clock.skew_ns(),
-        }
+        TimeStep { step_ns: difference(self.clock.wall_ns(), log_ns), skew_ns: self.clock.skew_ns() }
     }
 
     /// An operator promotes this node. Without cluster time, it continues with the host's clock.

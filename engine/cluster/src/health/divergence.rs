@@ -28,13 +28,7 @@ pub struct Comparison {
 
 impl Comparison {
     pub fn new(subject: &'static str, message: fn(StateDigest) -> ControlMessage) -> Self {
-        Self {
-            subject,
-            message,
-            verdict: Verdict::Same,
-            sent_ns: 0,
-            sent_index: 0,
-        }
+        Self { subject, message, verdict: Verdict::Same, sent_ns: 0, sent_index: 0 }
     }
 
     /// Sends the checksum again, even if no batch follows.
@@ -62,9 +56,7 @@ impl Comparison {
             return;
         }
         (self.sent_ns, self.sent_index) = (now_ns, index);
-        peers.send_control(to, |node| {
-            reports.state_for(node, history, index).map(self.message)
-        });
+        peers.send_control(to, |node| reports.state_for(node, history, index).map(self.message));
     }
 
     /// Stores the verdict, and logs a change.
@@ -107,11 +99,9 @@ impl Comparison {
                 "cluster: two nodes differ in their {subject} after batch `other`, and a third one must break the tie; until then \
                 clients get no response. Start the other nodes"
             ),
-            Verdict::InMinority => tracing::error!(
-                same,
-                other,
-                "cluster: this node's {subject} has diverged from the quorum's; it halts"
-            ),
+            Verdict::InMinority => {
+                tracing::error!(same, other, "cluster: this node's {subject} has diverged from the quorum's; it halts")
+            }
         }
     }
 }

@@ -87,9 +87,7 @@ impl FeedComparison {
         if self.differing.is_empty() {
             return;
         }
-        self.verdict = self
-            .reports
-            .verdict(&[&self.publishers[..], &[self.node]].concat());
+        self.verdict = self.reports.verdict(&[&self.publishers[..], &[self.node]].concat());
         if self.verdict == Verdict::InMinority && !feed.is_outvoted() {
             feed.set_outvoted();
             tracing::error!(
@@ -100,13 +98,7 @@ impl FeedComparison {
 
     /// Sends the newest checksum if it is due. A node without a feed has none.
     #[inline]
-    pub fn send(
-        &mut self,
-        now_ns: u64,
-        feed: &FeedStatus,
-        peers: &mut Peers,
-        to: &mut Connections,
-    ) {
+    pub fn send(&mut self, now_ns: u64, feed: &FeedStatus, peers: &mut Peers, to: &mut Connections) {
         // Reading the publisher's index in every duty cycle would cost a cache miss each time.
         if now_ns < self.due_ns {
             return;

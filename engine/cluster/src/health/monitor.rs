@@ -203,8 +203,7 @@ impl HealthMonitor {
             let waited_ns = now.monotonic_ns.saturating_sub(self.begun_ns);
             self.peer_reports.is_start_stored_by_any(self.start) || waited_ns > STANDBY_WAIT_NS_MAX
         } else {
-            self.peer_reports
-                .is_start_stored_by_quorum(voters, self.start)
+            self.peer_reports.is_start_stored_by_quorum(voters, self.start)
         };
         self.is_start_stored
     }
@@ -242,16 +241,11 @@ impl HealthMonitor {
             self.log_stalled_peers(log);
         }
         self.check_divergence(voters, applied)?;
-        if self
-            .held_end
-            .is_some_and(|end| self.status.commit_index().0 >= end)
-        {
+        if self.held_end.is_some_and(|end| self.status.commit_index().0 >= end) {
             self.status.permit_held();
         }
         self.feed.check(&self.status.feed);
-        self.status
-            .feed
-            .set_leader_index(self.leader_index(log, applied), now.monotonic_ns);
+        self.status.feed.set_leader_index(self.leader_index(log, applied), now.monotonic_ns);
         let (published, durable) = log.positions();
         let is_start_stored = self.is_start_stored(now, log.raft.membership());
         if is_start_stored {
@@ -260,11 +254,7 @@ impl HealthMonitor {
             // old ones can establish cluster time.
             let leaving = log.raft.membership().leaving_voters;
             let is_leaving = leaving.contains(self.node) && !voters.contains(&self.node);
-            let quorum_of = if is_leaving {
-                leaving.as_slice()
-            } else {
-                voters
-            };
+            let quorum_of = if is_leaving { leaving.as_slice() } else { voters };
             self.time.check(self.node, quorum_of, leads, log_ns);
         }
         let health = self.health_check.check(&Sample {
@@ -282,8 +272,7 @@ impl HealthMonitor {
             clock_is_wrong: is_start_stored && self.time.is_skewed(),
             // A restricted node can win a unanimous election although no peer has stored its
             // incarnation.
-            lacks_cluster_time: (is_start_stored || log.raft.is_recovering())
-                && !self.time.is_known(),
+            lacks_cluster_time: (is_start_stored || log.raft.is_recovering()) && !self.time.is_known(),
             is_bootstrapping: !is_joining && (is_bootstrapping || !is_start_stored),
             is_catching_up: is_joining,
             leads: log.raft.is_leader(),
@@ -392,10 +381,7 @@ impl HealthMonitor {
             let position = self.position(log);
             peers.send_control(to, |node| {
                 let known_start = journals.start(node.0).id;
-                Some(ControlMessage::LogReport(LogReport {
-                    known_start,
-                    ..position
-                }))
+                Some(ControlMessage::LogReport(LogReport { known_start, ..position }))
             });
         }
         self.feed.send(now_ns, &self.status.feed, peers, to);
@@ -407,11 +393,9 @@ impl HealthMonitor {
         let times = (now_ns, if is_new_term { CHECK_NS } else { DIGEST_NS });
         let status = &self.status;
         let digests = (&status.digests, || status.applied_index().0);
-        self.state
-            .send(times, &mut self.peer_reports, digests, (peers, to));
+        self.state.send(times, &mut self.peer_reports, digests, (peers, to));
         let checksums = (&status.streams.checksums, || status.streams.index());
-        self.streams
-            .send(times, &mut self.stream_reports, checksums, (peers, to));
+        self.streams.send(times, &mut self.stream_reports, checksums, (peers, to));
     }
 
     /// Returns true periodically while this node has no leader. It then warns if it is also connected to no peer.
@@ -432,13 +416,7 @@ impl HealthMonitor {
     }
 
     /// Logs why there is no leader, and the remedy.
-    fn warn_if_leaderless(
-        &mut self,
-        now: Now,
-        log: &ReplicatedLog,
-        is_bootstrapping: bool,
-        is_refused: bool,
-    ) {
+    fn warn_if_leaderless(&mut self, now: Now, log: &ReplicatedLog, is_bootstrapping: bool, is_refused: bool) {
         let now_ns = now.monotonic_ns;
         if log.raft.leader().is_some() {
             self.led_ns = now_ns;
@@ -449,21 +427,12 @@ impl HealthMonitor {
         }
         self.warn_ns = now_ns + WARNING_PERIOD_NS;
         let voters = log.raft.membership().voters;
-        let reported = |node: NodeId| {
-            self.peer_reports
-                .iter()
-                .any(|o| o.node == node && o.position.is_some())
-        };
-        let missing = voters
-            .iter()
-            .filter(|node| *node != self.node && !reported(*node));
+        let reported = |node: NodeId| self.peer_reports.iter().any(|o| o.node == node && o.position.is_some());
+        let missing = voters.iter().filter(|node| *node != self.node && !reported(*node));
         let missing: Vec<_> = missing.map(|node| node.to_string()).collect();
         let (missing, reached) = (missing.join(", "), voters.len() - missing.len());
         let own = self.position(log);
-        let positions = self
-            .peer_reports
-            .iter()
-            .filter_map(|o| Some((o.node, o.position?)));
+        let positions = self.peer_reports.iter().filter_map(|o| Some((o.node, o.position?)));
         let positions: Vec<_> = [(self.node, own)].into_iter().chain(positions).collect();
         let any_is = |kind| positions.iter().any(|(_, p)| p.restriction == Some(kind));
         let leader = self.peer_reports.leader(log.raft.term().0);
@@ -493,26 +462,15 @@ impl HealthMonitor {
                 missing,
                 "cluster: no leader yet: to bootstrap a cluster, each node must connect to every other one once; start the missing nodes"
             );
-        } else if positions
-            .iter()
-            .any(|(_, position)| position.restriction.is_some())
-        {
-            let ends: Vec<_> = positions
-                .iter()
-                .map(|(node, position)| end_text(*node, position))
-                .collect();
+        } else if positions.iter().any(|(_, position)| position.restriction.is_some()) {
+            let ends: Vec<_> = positions.iter().map(|(node, position)| end_text(*node, position)).collect();
             tracing::error!(
                 "cluster: possible data loss prevents an election. {}. If a node without data loss can be started, start it. Otherwise \
                 `lockstep cluster recover --accept-loss unknown` continues with the longest of these logs",
                 ends.join("; ")
             );
         } else {
-            tracing::warn!(
-                reached,
-                voters = voters.len(),
-                missing,
-                "cluster: no leader elected"
-            );
+            tracing::warn!(reached, voters = voters.len(), missing, "cluster: no leader elected");
         }
     }
 
@@ -536,26 +494,10 @@ impl HealthMonitor {
 fn log_health(before: Health, now: Health) {
     let all = [
         (before.engine_lags, now.engine_lags, "the engine lags"),
-        (
-            before.disk_is_stalled,
-            now.disk_is_stalled,
-            "writes to the disk are stalled",
-        ),
-        (
-            before.disk_is_full,
-            now.disk_is_full,
-            "the disk is nearly full",
-        ),
-        (
-            before.client_interface_is_down,
-            now.client_interface_is_down,
-            "the client interface is down",
-        ),
-        (
-            before.clock_is_wrong,
-            now.clock_is_wrong,
-            "no quorum agrees with the host's clock",
-        ),
+        (before.disk_is_stalled, now.disk_is_stalled, "writes to the disk are stalled"),
+        (before.disk_is_full, now.disk_is_full, "the disk is nearly full"),
+        (before.client_interface_is_down, now.client_interface_is_down, "the client interface is down"),
+        (before.clock_is_wrong, now.clock_is_wrong, "no quorum agrees with the host's clock"),
     ];
     for (_, is_so, what) in all.iter().filter(|(before, now, _)| before != now) {
         match is_so {
@@ -567,13 +509,6 @@ fn log_health(before: Health, now: Health) {
 
 fn end_text(node: NodeId, position: &LogReport) -> String {
     let time = Timestamp::from_nanosecond(i128::from(position.timestamp)).unwrap_or_default();
-    let loss = if position.restriction.is_some() {
-        " (possible data loss)"
-    } else {
-        ""
-    };
-    format!(
-        "node {node} ends with record {} of {time:.3}{loss}",
-        position.sequence
-    )
+    let loss = if position.restriction.is_some() { " (possible data loss)" } else { "" };
+    format!("node {node} ends with record {} of {time:.3}{loss}", position.sequence)
 }

@@ -106,9 +106,7 @@ impl PeerReport {
 
 impl PeerReports {
     pub fn new(nodes: impl Iterator<Item = NodeId>) -> Self {
-        Self {
-            peers: nodes.map(PeerReport::new).collect(),
-        }
+        Self { peers: nodes.map(PeerReport::new).collect() }
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &PeerReport> {
@@ -117,12 +115,8 @@ impl PeerReports {
 
     /// Returns a peer that reports a leader in `term` or later, and that leader.
     pub fn leader(&self, term: u64) -> Option<(NodeId, u64)> {
-        let positions = self
-            .peers
-            .iter()
-            .filter_map(|other| Some((other.node, other.position?)));
-        let leading =
-            positions.filter(|(_, position)| position.leader != 0 && position.term >= term);
+        let positions = self.peers.iter().filter_map(|other| Some((other.node, other.position?)));
+        let leading = positions.filter(|(_, position)| position.leader != 0 && position.term >= term);
         let newest = leading.max_by_key(|(_, position)| position.term);
         newest.map(|(node, position)| (node, position.leader))
     }
@@ -192,12 +186,7 @@ impl PeerReports {
 
     /// The digest to send to `node`: the newest one, or the next step of the search for the
     /// divergence.
-    pub fn state_for(
-        &mut self,
-        node: NodeId,
-        digests: &ChecksumHistory,
-        applied: u64,
-    ) -> Option<StateDigest> {
+    pub fn state_for(&mut self, node: NodeId, digests: &ChecksumHistory, applied: u64) -> Option<StateDigest> {
         let other = self.find(node)?;
         let mut index = applied;
         if other.is_searching() {
@@ -286,9 +275,7 @@ impl PeerReports {
     /// detect a rollback of this node's disk.
     pub fn is_start_stored_by_quorum(&self, voters: &[NodeId], start: u64) -> bool {
         let has_stored = |other: &&PeerReport| {
-            let position = other
-                .position
-                .filter(|position| position.known_start == start);
+            let position = other.position.filter(|position| position.known_start == start);
             voters.contains(&other.node) && position.is_some()
         };
         self.peers.iter().filter(has_stored).count() + 1 > voters.len() / 2
@@ -322,11 +309,7 @@ mod tests {
                 digests.record(index, digest);
             }
             let peers = VOTERS.into_iter().filter(|other| other.0 != node);
-            Self {
-                peers: PeerReports::new(peers),
-                digests,
-                applied,
-            }
+            Self { peers: PeerReports::new(peers), digests, applied }
         }
 
         fn verdict(&self) -> Verdict {
@@ -341,9 +324,7 @@ mod tests {
                 for to in up.iter().filter(|to| *to != from) {
                     let sender = &mut machines[*from];
                     let node = VOTERS[*to];
-                    let message = sender
-                        .peers
-                        .state_for(node, &sender.digests, sender.applied);
+                    let message = sender.peers.state_for(node, &sender.digests, sender.applied);
                     if let Some(state) = message {
                         let receiver = &mut machines[*to];
                         receiver.peers.handle_state(VOTERS[*from], state);
@@ -372,18 +353,10 @@ mod tests {
 
     #[test]
     fn finds_diverged_node_and_batch() {
-        let mut all = [
-            Machine::new(1, 100, NEVER),
-            Machine::new(2, 90, 37),
-            Machine::new(3, 95, NEVER),
-        ];
+        let mut all = [Machine::new(1, 100, NEVER), Machine::new(2, 90, 37), Machine::new(3, 95, NEVER)];
         exchange(&mut all, &[0, 1, 2]);
         let verdicts = all.each_ref().map(Machine::verdict);
-        let expected = [
-            Verdict::InMajority,
-            Verdict::InMinority,
-            Verdict::InMajority,
-        ];
+        let expected = [Verdict::InMajority, Verdict::InMinority, Verdict::InMajority];
         assert_eq!(verdicts, expected);
         assert_eq!(all[1].peers.diverged(), Some((36, 37)));
         assert!(all.iter().all(|machine| !machine.peers.is_searching()));
@@ -392,11 +365,7 @@ mod tests {
     /// Two nodes with different states cannot decide which one is right. The third node decides.
     #[test]
     fn third_node_breaks_the_tie() {
-        let mut all = [
-            Machine::new(1, 100, 50),
-            Machine::new(2, 100, NEVER),
-            Machine::new(3, 100, NEVER),
-        ];
+        let mut all = [Machine::new(1, 100, 50), Machine::new(2, 100, NEVER), Machine::new(3, 100, NEVER)];
         exchange(&mut all, &[0, 1]);
         assert_eq!(all[0].verdict(), Verdict::Undecided);
         assert_eq!(all[1].verdict(), Verdict::Undecided);

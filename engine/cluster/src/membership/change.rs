@@ -9,9 +9,7 @@
 use crate::health::peer_reports::PeerReports;
 use crate::replication::log::ReplicatedLog;
 use lockstep_journal::state_sync::TransferProgress;
-use lockstep_raft::{
-    AcknowledgePolicy, ChangeRefused, LogIndex, MembershipChange, NodeId, NodeSet, PeerStatus,
-};
+use lockstep_raft::{AcknowledgePolicy, ChangeRefused, LogIndex, MembershipChange, NodeId, NodeSet, PeerStatus};
 
 /// Which node joins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -96,9 +94,7 @@ pub fn remove(
     };
     match log.change_members(change) {
         Err(ChangeRefused::InProgress) => Ok(ChangeProgress::Changing),
-        Err(ChangeRefused::NotVoter(_)) if node > highest_known => {
-            Err(ChangeRefused::Unknown(node))
-        }
+        Err(ChangeRefused::NotVoter(_)) if node > highest_known => Err(ChangeRefused::Unknown(node)),
         // The command is repeated until the node is no longer a member.
         Err(ChangeRefused::NotVoter(_)) => Ok(ChangeProgress::Done),
         changed => changed.map(|()| ChangeProgress::Changing),
@@ -129,11 +125,7 @@ pub fn check_lost(
             && peer.last_contact_ns.is_some_and(is_recent)
     };
     let peer = status.peers.iter().find(|peer| peer.node == old);
-    if is_connected && peer.is_some_and(is_healthy) {
-        Err(ChangeRefused::Alive(old))
-    } else {
-        Ok(())
-    }
+    if is_connected && peer.is_some_and(is_healthy) { Err(ChangeRefused::Alive(old)) } else { Ok(()) }
 }
 
 /// Takes the next step, if it is due. Returns the new node and its progress. `highest`: the highest
@@ -151,9 +143,7 @@ pub fn advance(
     // A standby is never chosen for a vote by default, but an operator may name it.
     let is_expected = |node: &NodeId| members.standbys.contains(*node) == request.is_standby;
     let learner = members.learners.iter().filter(is_expected);
-    let learner = learner
-        .filter(|node| !request.is_standby || !log.raft.is_caught_up(*node))
-        .max();
+    let learner = learner.filter(|node| !request.is_standby || !log.raft.is_caught_up(*node)).max();
     let next_free = NodeId(highest.0.saturating_add(1));
     let new = request.new.or(learner).unwrap_or(next_free);
     let left = request.old.filter(|old| !members.voters.contains(*old));
@@ -190,18 +180,10 @@ pub fn advance(
     // the quorum without contributing to it.
     if let Ok(next) = log.raft.propose_change(change) {
         let unreached = peer_reports.unreached(new);
-        let Some(unreached) = unreached.filter(|_| has_applied_history(log, new, peer_reports))
-        else {
-            return Ok((
-                new,
-                sync_progress(log, new, peer_reports, (now_ns, silence_ns)),
-            ));
+        let Some(unreached) = unreached.filter(|_| has_applied_history(log, new, peer_reports)) else {
+            return Ok((new, sync_progress(log, new, peer_reports, (now_ns, silence_ns))));
         };
-        if let Some(missing) = next
-            .voters
-            .iter()
-            .find(|voter| unreached.contains(&voter.0))
-        {
+        if let Some(missing) = next.voters.iter().find(|voter| unreached.contains(&voter.0)) {
             let status = log.raft.status();
             let peer = status.peers.iter().find(|peer| peer.node == missing);
             let last_contact_ns = peer.and_then(|peer| peer.last_contact_ns);
@@ -215,10 +197,7 @@ pub fn advance(
     }
     match log.change_members(change) {
         Ok(()) | Err(ChangeRefused::InProgress) => Ok((new, ChangeProgress::Changing)),
-        Err(ChangeRefused::NotCaughtUp(_)) => Ok((
-            new,
-            sync_progress(log, new, peer_reports, (now_ns, silence_ns)),
-        )),
+        Err(ChangeRefused::NotCaughtUp(_)) => Ok((new, sync_progress(log, new, peer_reports, (now_ns, silence_ns)))),
         Err(refused) => Err(refused),
     }
 }
@@ -233,8 +212,7 @@ fn add_standby(
 ) -> Result<(NodeId, ChangeProgress), ChangeRefused> {
     let members = *log.raft.membership();
     if members.standbys.contains(new) {
-        let progress = if log.raft.is_caught_up(new) && has_applied_history(log, new, peer_reports)
-        {
+        let progress = if log.raft.is_caught_up(new) && has_applied_history(log, new, peer_reports) {
             ChangeProgress::Done
         } else {
             sync_progress(log, new, peer_reports, since)
@@ -286,12 +264,8 @@ fn sync_progress(
         Some(peer) if peer.needs_state_sync && log.is_history_missing => ChangeProgress::Stuck,
         Some(peer) if peer.last_contact_ns.is_some_and(is_up) => {
             let report = peer_reports.iter().find(|report| report.node == new);
-            let applied = report
-                .and_then(|report| report.state)
-                .map_or(0, |state| state.index);
-            ChangeProgress::CatchingUp {
-                lag_batches: status.last.0.saturating_sub(applied),
-            }
+            let applied = report.and_then(|report| report.state).map_or(0, |state| state.index);
+            ChangeProgress::CatchingUp { lag_batches: status.last.0.saturating_sub(applied) }
         }
         _ => ChangeProgress::AwaitingNode,
     }

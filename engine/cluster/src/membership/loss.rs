@@ -75,15 +75,9 @@ impl LossExceeded {
     pub fn check(accepted: AcceptedLoss, preview: &PromotionPreview) -> Result<(), LossExceeded> {
         let (lag_records, lag_ms) = (preview.lag_records, preview.lag_ns / 1_000_000);
         match accepted {
-            AcceptedLoss::Records(_) if !preview.is_loss_known => Err(LossExceeded::Unknown {
-                lag_records,
-                lag_ms,
-            }),
+            AcceptedLoss::Records(_) if !preview.is_loss_known => Err(LossExceeded::Unknown { lag_records, lag_ms }),
             AcceptedLoss::Records(accepted) if lag_records > accepted => {
-                Err(LossExceeded::Records {
-                    lag_records,
-                    accepted,
-                })
+                Err(LossExceeded::Records { lag_records, accepted })
             }
             AcceptedLoss::Records(_) | AcceptedLoss::Unknown => Ok(()),
         }
@@ -100,14 +94,11 @@ pub fn is_known(raft: &RaftNode, connected: &[(NodeId, LogReport)]) -> bool {
         let mut peers = connected.iter();
         peers.any(|(other, position)| *other == node && position.restriction.is_none())
     };
-    let meets_every_quorum = |voters: NodeSet| {
-        voters.iter().filter(|node| !is_intact(*node)).count() <= voters.len() / 2
-    };
+    let meets_every_quorum =
+        |voters: NodeSet| voters.iter().filter(|node| !is_intact(*node)).count() <= voters.len() / 2;
     let membership = raft.membership();
     // After a membership change, quorums may have existed that this node does not know.
-    !membership.is_joint()
-        && raft.pending_membership().is_none()
-        && meets_every_quorum(membership.voters)
+    !membership.is_joint() && raft.pending_membership().is_none() && meets_every_quorum(membership.voters)
 }
 
 /// Whether an operator may accept possible data loss: only if nothing else helps, and only on the
@@ -121,9 +112,7 @@ pub fn check_recovery(health: &HealthMonitor, log: &ReplicatedLog) -> Result<(),
         return Err(LossRefused::NoVote);
     }
     let reports = health.peer_reports.iter();
-    let reports: Vec<_> = reports
-        .filter_map(|other| Some((other.node, other.position?)))
-        .collect();
+    let reports: Vec<_> = reports.filter_map(|other| Some((other.node, other.position?))).collect();
     let voting = reports.iter().filter(|(node, _)| voters.contains(*node));
     let (reached, count) = (1 + voting.clone().count(), voters.len());
     if reached <= count / 2 {
@@ -137,13 +126,11 @@ pub fn check_recovery(health: &HealthMonitor, log: &ReplicatedLog) -> Result<(),
     }
     let longest = reports.iter().max_by_key(|(_, position)| position.order());
     match longest {
-        Some((node, position)) if position.order() > own.order() => {
-            Err(if voters.contains(*node) {
-                LossRefused::PeerHasLongerLog(*node)
-            } else {
-                LossRefused::StandbyHasLongerLog(*node)
-            })
-        }
+        Some((node, position)) if position.order() > own.order() => Err(if voters.contains(*node) {
+            LossRefused::PeerHasLongerLog(*node)
+        } else {
+            LossRefused::StandbyHasLongerLog(*node)
+        }),
         _ => Ok(()),
     }
 }
@@ -163,17 +150,9 @@ mod tests {
             ("18446744073709551615", 0, false, false),
             ("unknown", 70, false, true),
         ] {
-            let preview = PromotionPreview {
-                lag_records,
-                is_loss_known,
-                ..PromotionPreview::default()
-            };
+            let preview = PromotionPreview { lag_records, is_loss_known, ..PromotionPreview::default() };
             let accepted: AcceptedLoss = accepted.parse().unwrap();
-            assert_eq!(
-                LossExceeded::check(accepted, &preview).is_ok(),
-                is_accepted,
-                "{accepted:?}"
-            );
+            assert_eq!(LossExceeded::check(accepted, &preview).is_ok(), is_accepted, "{accepted:?}");
         }
     }
 }

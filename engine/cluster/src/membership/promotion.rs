@@ -73,9 +73,7 @@ pub enum PromotionRefused {
          `lockstep cluster status` shows why; after data loss, the remedy is `lockstep cluster recover`"
     )]
     HasQuorum { reached: usize, voters: usize },
-    #[error(
-        "node {node} is connected and has {records} more records, which would be lost: run the command there"
-    )]
+    #[error("node {node} is connected and has {records} more records, which would be lost: run the command there")]
     PeerHasLongerLog { node: NodeId, records: u64 },
     #[error(
         "this node is still catching up: its clients' streams do not reach back to the day's first message, so today's messages could \
@@ -181,10 +179,7 @@ impl ClusterState {
         let own = health.position(log);
         let voters = log.raft.membership().voters;
         let mut absent = voters;
-        for node in voters
-            .iter()
-            .filter(|node| *node == log.raft.node() || is_up(*node))
-        {
+        for node in voters.iter().filter(|node| *node == log.raft.node() || is_up(*node)) {
             absent.remove(node);
         }
         Self {
@@ -205,8 +200,7 @@ impl ClusterState {
     pub fn preview(&self) -> PromotionPreview {
         let own = &self.own;
         let ahead = self.furthest.filter(|f| f.order() > own.order());
-        let lag_records =
-            |of: fn(&LogReport) -> u64| ahead.map_or(0, |f| of(&f).saturating_sub(of(own)));
+        let lag_records = |of: fn(&LogReport) -> u64| ahead.map_or(0, |f| of(&f).saturating_sub(of(own)));
         let silent = |last_contact_ns: u64| self.now_ns.saturating_sub(last_contact_ns);
         PromotionPreview {
             sequence: own.sequence,
@@ -269,8 +263,7 @@ impl ClusterState {
         }
         let current = raft.membership();
         let this = raft.node();
-        let is_here =
-            |node: NodeId| node == this || self.connected.iter().any(|(other, _)| *other == node);
+        let is_here = |node: NodeId| node == this || self.connected.iter().any(|(other, _)| *other == node);
         // A joint configuration needs both quorums.
         let sets = [current.voters, current.leaving_voters];
         let sets = sets.iter().filter(|set| !set.is_empty());
@@ -284,21 +277,14 @@ impl ClusterState {
         if !self.is_synced || raft.health().is_catching_up {
             return Err(PromotionRefused::NotCaughtUp);
         }
-        let longest = self
-            .connected
-            .iter()
-            .max_by_key(|(_, position)| position.order());
+        let longest = self.connected.iter().max_by_key(|(_, position)| position.order());
         if let Some((node, position)) = longest.filter(|(_, p)| p.order() > self.own.order()) {
             let records = position.sequence.saturating_sub(self.own.sequence);
-            return Err(PromotionRefused::PeerHasLongerLog {
-                node: *node,
-                records,
-            });
+            return Err(PromotionRefused::PeerHasLongerLog { node: *node, records });
         }
         let preview = self.preview();
         let accepted = LossExceeded::check(request.accepted_loss, &preview);
-        accepted
-            .map_err(|exceeded| PromotionRefused::Loss(UnreachableVoters(self.absent), exceeded))?;
+        accepted.map_err(|exceeded| PromotionRefused::Loss(UnreachableVoters(self.absent), exceeded))?;
         if request.dry_run {
             return Ok(preview);
         }
@@ -323,11 +309,7 @@ impl ClusterState {
 
 impl Promotion {
     pub fn new(timeline_id: u64, request: PromotionRequest) -> Self {
-        Self {
-            timeline_id,
-            fenced_by: request.fenced_by,
-            identity: request.identity,
-        }
+        Self { timeline_id, fenced_by: request.fenced_by, identity: request.identity }
     }
 
     /// The record of the new membership, with the operator's identity and the fencing note.
@@ -345,21 +327,12 @@ mod tests {
     /// that "may be trading".
     #[test]
     fn refusal_lists_unreachable_voters_only_if_any() {
-        let exceeded = LossExceeded::Unknown {
-            lag_records: 0,
-            lag_ms: 0,
-        };
+        let exceeded = LossExceeded::Unknown { lag_records: 0, lag_ms: 0 };
         let sole_voter = PromotionRefused::Loss(UnreachableVoters(NodeSet::default()), exceeded);
         assert!(sole_voter.to_string().starts_with("The loss is unknown"));
         let absent = NodeSet::new(&[NodeId(2), NodeId(3)]).unwrap();
         let refused = PromotionRefused::Loss(UnreachableVoters(absent), exceeded).to_string();
-        assert!(
-            refused.contains("on the nodes 2, 3: they may be trading"),
-            "{refused}"
-        );
-        assert!(
-            refused.contains("nothing is lost. The loss is unknown"),
-            "{refused}"
-        );
+        assert!(refused.contains("on the nodes 2, 3: they may be trading"), "{refused}");
+        assert!(refused.contains("nothing is lost. The loss is unknown"), "{refused}");
     }
 }

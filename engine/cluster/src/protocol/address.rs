@@ -15,10 +15,7 @@ pub struct AddressFragment {
 pub fn fragments(address: &NodeAddress) -> Vec<AddressFragment> {
     let mut text = address.to_string().into_bytes();
     text.resize((text.len() + 1).next_multiple_of(FRAGMENT_LENGTH), 0);
-    let fragment = |(bytes, index): (&[u8; FRAGMENT_LENGTH], u8)| AddressFragment {
-        index,
-        bytes: *bytes,
-    };
+    let fragment = |(bytes, index): (&[u8; FRAGMENT_LENGTH], u8)| AddressFragment { index, bytes: *bytes };
     text.as_chunks().0.iter().zip(0..).map(fragment).collect()
 }
 

@@ -28,11 +28,7 @@ pub struct BuildVersion(pub [u16; 3]);
 
 impl BuildVersion {
     pub fn of_this_binary() -> Self {
-        let parts = [
-            env!("CARGO_PKG_VERSION_MAJOR"),
-            env!("CARGO_PKG_VERSION_MINOR"),
-            env!("CARGO_PKG_VERSION_PATCH"),
-        ];
+        let parts = [env!("CARGO_PKG_VERSION_MAJOR"), env!("CARGO_PKG_VERSION_MINOR"), env!("CARGO_PKG_VERSION_PATCH")];
         Self(parts.map(|part| part.parse().unwrap_or_default()))
     }
 }

@@ -65,13 +65,7 @@ impl std::fmt::Debug for Encryption {
 
 impl Channel {
     pub(crate) fn cleartext(version: u8) -> Self {
-        Self {
-            version,
-            encryption: None,
-            frames_out: 0,
-            frames_in: 0,
-            has_partial_input: false,
-        }
+        Self { version, encryption: None, frames_out: 0, frames_in: 0, has_partial_input: false }
     }
 
     pub(crate) fn encrypted(version: u8, noise: TransportState) -> Self {
@@ -83,10 +77,7 @@ impl Channel {
             opened_length: 0,
             is_paused: false,
         };
-        Self {
-            encryption: Some(Box::new(encryption)),
-            ..Self::cleartext(version)
-        }
+        Self { encryption: Some(Box::new(encryption)), ..Self::cleartext(version) }
     }
 
     /// The protocol version that the handshake has chosen. Nothing of a later version may be sent.
@@ -108,12 +99,7 @@ impl Channel {
     }
 
     /// Begins the next frame. Exactly `payload_length` bytes must follow by [`Self::write`]. `out` takes the bytes for the connection.
-    pub fn begin_frame(
-        &mut self,
-        content: &Content,
-        payload_length: usize,
-        out: impl FnMut(&[u8]),
-    ) {
+    pub fn begin_frame(&mut self, content: &Content, payload_length: usize, out: impl FnMut(&[u8])) {
         self.frames_out += 1;
         let number = self.frames_out;
         match content {
@@ -325,9 +311,7 @@ mod tests {
             ("replayed", |[a, b, _]| [a, a, b].concat()),
             ("reordered", |[a, b, c]| [a, c, b].concat()),
             ("truncated", |[a, b, c]| [a, &b[..40], c].concat()),
-            ("altered", |[a, b, _]| {
-                [a, &b[..9], &[!b[9]], &b[10..]].concat()
-            }),
+            ("altered", |[a, b, _]| [a, &b[..9], &[!b[9]], &b[10..]].concat()),
             ("shortened", |[a, b, _]| [a, &[0, 50], &b[2..]].concat()),
         ];
         for (what, attack) in attacks {

@@ -30,10 +30,7 @@ const WORDS: usize = 7;
 const PREFIX_LENGTH: usize = MESSAGE_LENGTH - 8 * WORDS;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "only the rare capability report is large, and a box is not `Copy`"
-)]
+#[expect(clippy::large_enum_variant, reason = "only the rare capability report is large, and a box is not `Copy`")]
 pub enum ControlMessage {
     LogReport(LogReport),
     Clock(ClockReport),
@@ -198,12 +195,7 @@ impl StateDigest {
     }
 
     fn of_numbers([index, digest, same_index, other_index, ..]: [u64; WORDS]) -> Self {
-        Self {
-            index,
-            digest,
-            same_index,
-            other_index,
-        }
+        Self { index, digest, same_index, other_index }
     }
 }
 
@@ -273,28 +265,17 @@ struct LoginBody {
 
 impl Layout {
     fn new(kind: Kind, body: Body) -> Self {
-        Self {
-            version: VERSION.into(),
-            kind: kind as u8,
-            flags: 0,
-            extra: U32::ZERO,
-            body,
-        }
+        Self { version: VERSION.into(), kind: kind as u8, flags: 0, extra: U32::ZERO, body }
     }
 
     /// A message whose body is these numbers, and then zeros.
     fn of_numbers(kind: Kind, numbers: &[u64]) -> Self {
-        let words: [U64; WORDS] =
-            std::array::from_fn(|at| numbers.get(at).copied().unwrap_or(0).into());
+        let words: [U64; WORDS] = std::array::from_fn(|at| numbers.get(at).copied().unwrap_or(0).into());
         Self::new(kind, transmute!(words))
     }
 
     fn with(self, flags: u8, extra: u32) -> Self {
-        Self {
-            flags,
-            extra: extra.into(),
-            ..self
-        }
+        Self { flags, extra: extra.into(), ..self }
     }
 }
 
@@ -302,15 +283,7 @@ impl ControlMessage {
     pub fn encode(&self) -> [u8; MESSAGE_LENGTH] {
         let layout = match *self {
             Self::LogReport(p) => {
-                let numbers = [
-                    p.term,
-                    p.last,
-                    p.last_term,
-                    p.timestamp,
-                    p.sequence,
-                    p.known_start,
-                    p.restart_id,
-                ];
+                let numbers = [p.term, p.last, p.last_term, p.timestamp, p.sequence, p.known_start, p.restart_id];
                 let restriction = p.restriction.map_or(0, |restriction| restriction as u8);
                 let leader = u32::try_from(p.leader).unwrap_or(0);
                 Layout::of_numbers(Kind::Position, &numbers).with(restriction, leader)
@@ -321,9 +294,7 @@ impl ControlMessage {
             }
             Self::State(state) => Layout::of_numbers(Kind::State, &state.numbers()),
             Self::FeedChecksum(state) => Layout::of_numbers(Kind::FeedChecksum, &state.numbers()),
-            Self::StreamChecksum(state) => {
-                Layout::of_numbers(Kind::StreamChecksum, &state.numbers())
-            }
+            Self::StreamChecksum(state) => Layout::of_numbers(Kind::StreamChecksum, &state.numbers()),
             Self::LoginMac(login) => {
                 let body = LoginBody {
                     mac: login.mac,
@@ -341,16 +312,9 @@ impl ControlMessage {
             Self::OtherJournal => Layout::of_numbers(Kind::OtherJournal, &[]),
             Self::AcceptLoss => Layout::of_numbers(Kind::AcceptLoss, &[]),
             Self::LossTerm(term) => Layout::of_numbers(Kind::LossTerm, &[term]),
-            Self::ChunkRequest(at) => {
-                Layout::of_numbers(Kind::ChunkRequest, &[at.list, at.file, at.offset])
-            }
+            Self::ChunkRequest(at) => Layout::of_numbers(Kind::ChunkRequest, &[at.list, at.file, at.offset]),
             Self::Chunk(chunk) => {
-                let numbers = [
-                    chunk.at.list,
-                    chunk.at.file,
-                    chunk.at.offset,
-                    chunk.list_length,
-                ];
+                let numbers = [chunk.at.list, chunk.at.file, chunk.at.offset, chunk.list_length];
                 Layout::of_numbers(Kind::Chunk, &numbers).with(chunk.leads.into(), chunk.checksum)
             }
             Self::Keys(keys) => Layout::of_numbers(Kind::Keys, &keys.map(Fingerprint::encode)),
@@ -359,32 +323,21 @@ impl ControlMessage {
             }
             Self::Admin(it) => {
                 let numbers = [it.number, it.offset, it.length, it.term, it.committed];
-                Layout::of_numbers(Kind::Admin, &numbers)
-                    .with(it.kind as u8, it.is_acknowledgement.into())
+                Layout::of_numbers(Kind::Admin, &numbers).with(it.kind as u8, it.is_acknowledgement.into())
             }
             Self::Ping(number) => Layout::of_numbers(Kind::Ping, &[number]),
             Self::Pong(number) => Layout::of_numbers(Kind::Pong, &[number]),
             Self::Acknowledged(a) => Layout::of_numbers(Kind::Acknowledged, &[a.term, a.index]),
-            Self::Damage(d) => {
-                Layout::of_numbers(Kind::Damage, &[d.damaged_files, d.repaired_files])
-            }
+            Self::Damage(d) => Layout::of_numbers(Kind::Damage, &[d.damaged_files, d.repaired_files]),
             Self::Unreached(nodes) => Layout::of_numbers(Kind::Unreached, &nodes),
-            Self::SyncProgress(TransferProgress { done, all }) => {
-                Layout::of_numbers(Kind::SyncProgress, &[done, all])
-            }
-            Self::Address(fragment) => {
-                Layout::new(Kind::Address, fragment.bytes).with(fragment.index, 0)
-            }
+            Self::SyncProgress(TransferProgress { done, all }) => Layout::of_numbers(Kind::SyncProgress, &[done, all]),
+            Self::Address(fragment) => Layout::new(Kind::Address, fragment.bytes).with(fragment.index, 0),
             Self::Fenced(fenced) => {
                 let numbers = [fenced.node.0, fenced.timeline_id, fenced.since];
                 Layout::of_numbers(Kind::Fenced, &numbers).with(fenced.state as u8, 0)
             }
-            Self::Audit(fragment) => {
-                Layout::new(Kind::Audit, fragment.bytes).with(fragment.index, fragment.last_term)
-            }
-            Self::Superseded(by) => {
-                Layout::of_numbers(Kind::Superseded, &[by.timeline_id, by.records_log2.into()])
-            }
+            Self::Audit(fragment) => Layout::new(Kind::Audit, fragment.bytes).with(fragment.index, fragment.last_term),
+            Self::Superseded(by) => Layout::of_numbers(Kind::Superseded, &[by.timeline_id, by.records_log2.into()]),
         };
         transmute!(layout)
     }
@@ -398,21 +351,10 @@ impl ControlMessage {
     }
 
     /// `payload`: the rest of the frame. `None`: an ignorable kind of a later release. Never panics, whatever the input.
-    pub fn decode(
-        bytes: &[u8; MESSAGE_LENGTH],
-        payload: &[u8],
-    ) -> Result<Option<Self>, ControlError> {
-        let Layout {
-            version,
-            kind,
-            flags,
-            extra,
-            body,
-        } = transmute!(*bytes);
+    pub fn decode(bytes: &[u8; MESSAGE_LENGTH], payload: &[u8]) -> Result<Option<Self>, ControlError> {
+        let Layout { version, kind, flags, extra, body } = transmute!(*bytes);
         if version != VERSION {
-            return Err(ControlError::Version {
-                found: version.get(),
-            });
+            return Err(ControlError::Version { found: version.get() });
         }
         let known: Result<Kind, _> = try_transmute!(kind);
         let message = match known {
@@ -429,22 +371,10 @@ impl ControlMessage {
     fn from_parts(kind: Kind, flags: u8, extra: u32, body: Body, payload: &[u8]) -> Option<Self> {
         let words: [U64; WORDS] = transmute!(body);
         let words = words.map(U64::get);
-        let at = ChunkPosition {
-            list: words[0],
-            file: words[1],
-            offset: words[2],
-        };
+        let at = ChunkPosition { list: words[0], file: words[1], offset: words[2] };
         Some(match kind {
             Kind::Position => {
-                let [
-                    term,
-                    last,
-                    last_term,
-                    timestamp,
-                    sequence,
-                    known_start,
-                    restart_id,
-                ] = words;
+                let [term, last, last_term, timestamp, sequence, known_start, restart_id] = words;
                 let restrictions = [Restriction::TruncatedTail, Restriction::DataLoss];
                 let restriction = restrictions.into_iter().find(|known| *known as u8 == flags);
                 Self::LogReport(LogReport {
@@ -476,24 +406,16 @@ impl ControlMessage {
                     used_s: body.used_s.get(),
                 })
             }
-            Kind::Capabilities => {
-                Self::Report(CapabilitiesBody::to_report(&transmute!(body), payload)?)
-            }
+            Kind::Capabilities => Self::Report(CapabilitiesBody::to_report(&transmute!(body), payload)?),
             Kind::OtherJournal => Self::OtherJournal,
             Kind::AcceptLoss => Self::AcceptLoss,
             Kind::LossTerm => Self::LossTerm(words[0]),
             Kind::ChunkRequest => Self::ChunkRequest(at),
-            Kind::Chunk => Self::Chunk(ChunkHeader {
-                at,
-                list_length: words[3],
-                checksum: extra,
-                leads: flags == 1,
-            }),
+            Kind::Chunk => Self::Chunk(ChunkHeader { at, list_length: words[3], checksum: extra, leads: flags == 1 }),
             Kind::Keys => Self::Keys([words[0], words[1]].map(Fingerprint::decode)),
-            Kind::GatewayKeys => Self::GatewayKeys(GatewayKeysFragment {
-                index: flags,
-                keys: words.map(Fingerprint::decode),
-            }),
+            Kind::GatewayKeys => {
+                Self::GatewayKeys(GatewayKeysFragment { index: flags, keys: words.map(Fingerprint::decode) })
+            }
             Kind::Admin => {
                 let [number, offset, length, term, committed, ..] = words;
                 let kind: Result<AdminKind, _> = try_transmute!(flags);
@@ -509,38 +431,21 @@ impl ControlMessage {
             }
             Kind::Ping => Self::Ping(words[0]),
             Kind::Pong => Self::Pong(words[0]),
-            Kind::Acknowledged => Self::Acknowledged(Acknowledged {
-                term: words[0],
-                index: words[1],
-            }),
-            Kind::Damage => Self::Damage(DamageReport {
-                damaged_files: words[0],
-                repaired_files: words[1],
-            }),
+            Kind::Acknowledged => Self::Acknowledged(Acknowledged { term: words[0], index: words[1] }),
+            Kind::Damage => Self::Damage(DamageReport { damaged_files: words[0], repaired_files: words[1] }),
             Kind::Unreached => Self::Unreached(words),
-            Kind::SyncProgress => Self::SyncProgress(TransferProgress {
-                done: words[0],
-                all: words[1],
-            }),
-            Kind::Address => Self::Address(AddressFragment {
-                index: flags,
-                bytes: body,
-            }),
+            Kind::SyncProgress => Self::SyncProgress(TransferProgress { done: words[0], all: words[1] }),
+            Kind::Address => Self::Address(AddressFragment { index: flags, bytes: body }),
             Kind::Fenced => Self::Fenced(FencedNode {
                 node: NodeId(words[0]),
                 timeline_id: words[1],
                 since: words[2],
                 state: FenceState::of_number(flags)?,
             }),
-            Kind::Audit => Self::Audit(Fragment {
-                index: flags,
-                last_term: extra,
-                bytes: body,
-            }),
-            Kind::Superseded => Self::Superseded(TimelineRank {
-                timeline_id: words[0],
-                records_log2: words[1].try_into().ok()?,
-            }),
+            Kind::Audit => Self::Audit(Fragment { index: flags, last_term: extra, bytes: body }),
+            Kind::Superseded => {
+                Self::Superseded(TimelineRank { timeline_id: words[0], records_log2: words[1].try_into().ok()? })
+            }
         })
     }
 }
@@ -555,19 +460,8 @@ pub(crate) mod tests {
             let bytes = std::array::from_fn(|at| at as u8);
             ControlMessage::Address(AddressFragment { index, bytes })
         };
-        let fenced = |state| {
-            ControlMessage::Fenced(FencedNode {
-                node: NodeId(1),
-                timeline_id: 2,
-                since: 3,
-                state,
-            })
-        };
-        let at = ChunkPosition {
-            list: 1,
-            file: 2,
-            offset: 3,
-        };
+        let fenced = |state| ControlMessage::Fenced(FencedNode { node: NodeId(1), timeline_id: 2, since: 3, state });
+        let at = ChunkPosition { list: 1, file: 2, offset: 3 };
         vec![
             ControlMessage::LogReport(LogReport {
                 term: 1,
@@ -580,12 +474,7 @@ pub(crate) mod tests {
                 known_start: 7,
                 restart_id: 8,
             }),
-            ControlMessage::State(StateDigest {
-                index: 1,
-                digest: u64::MAX,
-                same_index: 3,
-                other_index: 4,
-            }),
+            ControlMessage::State(StateDigest { index: 1, digest: u64::MAX, same_index: 3, other_index: 4 }),
             ControlMessage::LoginMac(LoginMac {
                 session: 7,
                 mac: std::array::from_fn(|i| i as u8),
@@ -600,11 +489,7 @@ pub(crate) mod tests {
                 release: [1, 2, 3],
                 image_version: 4,
             }),
-            ControlMessage::Clock(ClockReport {
-                host_ns: 1,
-                cluster_ns: Some(2),
-                leads: true,
-            }),
+            ControlMessage::Clock(ClockReport { host_ns: 1, cluster_ns: Some(2), leads: true }),
             ControlMessage::Unreached([1, 2, 3, 4, 5, 6, 7]),
             ControlMessage::SyncProgress(TransferProgress { done: 1, all: 2 }),
             ControlMessage::Admin(AdminFragment {
@@ -626,27 +511,12 @@ pub(crate) mod tests {
             address(1),
             fenced(FenceState::Notified),
             fenced(FenceState::Pending),
-            ControlMessage::Audit(Fragment {
-                index: 2,
-                last_term: 3,
-                bytes: std::array::from_fn(|at| at as u8),
-            }),
-            ControlMessage::Superseded(TimelineRank {
-                timeline_id: 1,
-                records_log2: 2,
-            }),
+            ControlMessage::Audit(Fragment { index: 2, last_term: 3, bytes: std::array::from_fn(|at| at as u8) }),
+            ControlMessage::Superseded(TimelineRank { timeline_id: 1, records_log2: 2 }),
             ControlMessage::ChunkRequest(at),
-            ControlMessage::Chunk(ChunkHeader {
-                at,
-                list_length: 4,
-                checksum: 5,
-                leads: true,
-            }),
+            ControlMessage::Chunk(ChunkHeader { at, list_length: 4, checksum: 5, leads: true }),
             ControlMessage::FeedChecksum(StateDigest::of_numbers([1, 2, 3, 4, 0, 0, 0])),
-            ControlMessage::Damage(DamageReport {
-                damaged_files: 1,
-                repaired_files: 2,
-            }),
+            ControlMessage::Damage(DamageReport { damaged_files: 1, repaired_files: 2 }),
             ControlMessage::Keys([1, 2].map(Fingerprint::decode)),
             ControlMessage::StreamChecksum(StateDigest::of_numbers([1, 2, 3, 4, 0, 0, 0])),
             ControlMessage::GatewayKeys(GatewayKeysFragment {
@@ -676,9 +546,7 @@ pub(crate) mod tests {
     #[test]
     fn a_report_with_missing_or_damaged_features_is_refused() {
         let mut all = messages().into_iter();
-        let report = all
-            .find(|it| matches!(it, ControlMessage::Report(_)))
-            .unwrap();
+        let report = all.find(|it| matches!(it, ControlMessage::Report(_))).unwrap();
         let mut features = report.payload().to_vec();
         features[255] ^= 1;
         for payload in [&features[..], &report.payload()[..255]] {

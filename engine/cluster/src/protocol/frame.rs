@@ -46,10 +46,7 @@ pub enum FrameError {
 
 /// The content of a frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "only the rare capability report is large, and a box is not `Copy`"
-)]
+#[expect(clippy::large_enum_variant, reason = "only the rare capability report is large, and a box is not `Copy`")]
 pub enum Content {
     /// Shows only that the sender is alive: an empty frame, or one with an ignorable message of a later release.
     Keepalive,
@@ -92,11 +89,7 @@ pub fn encode_keepalive(number: u64) -> [u8; HEADER_LENGTH] {
 
 /// Writes the header in front of the message in `head`.
 fn seal(head: &mut [u8], number: u64, length: usize) {
-    let mut header = Header {
-        length: (length as u32).into(),
-        checksum: [0; 4],
-        number: number.into(),
-    };
+    let mut header = Header { length: (length as u32).into(), checksum: [0; 4], number: number.into() };
     head[..HEADER_LENGTH].copy_from_slice(header.as_bytes());
     header.checksum.copy_from_slice(&Checksum::of(head).0[..4]);
     head[..HEADER_LENGTH].copy_from_slice(header.as_bytes());
@@ -135,14 +128,11 @@ pub fn decode(bytes: &[u8], number: u64, length_max: u32) -> Result<Option<Frame
         Some(message_bytes) if message_bytes[2] < control::FIRST_KIND => {
             Content::Message(Message::decode(message_bytes)?)
         }
-        Some(message_bytes) => ControlMessage::decode(message_bytes, batches)?
-            .map_or(Content::Keepalive, Content::Control),
+        Some(message_bytes) => {
+            ControlMessage::decode(message_bytes, batches)?.map_or(Content::Keepalive, Content::Control)
+        }
     };
-    Ok(Some(Frame {
-        content,
-        batches,
-        length: end,
-    }))
+    Ok(Some(Frame { content, batches, length: end }))
 }
 
 #[cfg(test)]
@@ -176,21 +166,12 @@ mod tests {
             assert_eq!(decode(&bytes[..length], 7, 100), Ok(None), "{length}");
         }
         let first = decode(&bytes, 7, 100).unwrap().unwrap();
-        assert_eq!(
-            (first.content, first.batches),
-            (Content::Message(message()), &b"abc"[..])
-        );
+        assert_eq!((first.content, first.batches), (Content::Message(message()), &b"abc"[..]));
         let rest = &bytes[first.length..];
         let second = decode(rest, 8, 100).unwrap().unwrap();
-        assert_eq!(
-            (second.content, second.length),
-            (Content::Keepalive, rest.len())
-        );
+        assert_eq!((second.content, second.length), (Content::Keepalive, rest.len()));
         let (expected, found) = (9, 8);
-        assert_eq!(
-            decode(rest, 9, 100),
-            Err(FrameError::Number { expected, found })
-        );
+        assert_eq!(decode(rest, 9, 100), Err(FrameError::Number { expected, found }));
     }
 
     #[test]
@@ -203,10 +184,7 @@ mod tests {
             decode(&bytes, 1, 100).map(|frame| frame.map(|it| (it.content, it.length)))
         };
         let whole = |content| Ok(Some((content, HEAD_LENGTH + 3)));
-        assert_eq!(
-            decoded(132),
-            whole(Content::Control(ControlMessage::AcceptLoss))
-        );
+        assert_eq!(decoded(132), whole(Content::Control(ControlMessage::AcceptLoss)));
         assert_eq!(decoded(255), whole(Content::Keepalive));
         assert_eq!(decoded(191), Err(ControlError::Kind { found: 191 }.into()));
     }
@@ -222,12 +200,6 @@ mod tests {
             assert!(matches!(found, Err(_) | Ok(None)), "{bit}: {found:?}");
         }
         let refused = decode(&bytes, 7, 66);
-        assert_eq!(
-            refused,
-            Err(FrameError::TooLong {
-                length: 67,
-                max: 66
-            })
-        );
+        assert_eq!(refused, Err(FrameError::TooLong { length: 67, max: 66 }));
     }
 }

@@ -22,11 +22,7 @@ pub fn to_record(membership: &Membership) -> Vec<u8> {
 }
 
 /// Like [`to_record`], with additional parts and the identity of the requester.
-pub fn signed_record(
-    membership: &Membership,
-    parts: &[(PartTag, Vec<u8>)],
-    identity: &str,
-) -> Vec<u8> {
+pub fn signed_record(membership: &Membership, parts: &[(PartTag, Vec<u8>)], identity: &str) -> Vec<u8> {
     let stored = to_stored(0, membership);
     let body = SetMembers {
         voters: stored.voters,
@@ -127,11 +123,7 @@ pub fn of_stored(stored: &StoredMembership) -> Option<Membership> {
 
 /// The cluster's acknowledgement policy.
 pub fn policy(stored: &StoredMembership) -> AcknowledgePolicy {
-    if stored.is_replicated {
-        AcknowledgePolicy::Replicated
-    } else {
-        AcknowledgePolicy::Durable
-    }
+    if stored.is_replicated { AcknowledgePolicy::Replicated } else { AcknowledgePolicy::Durable }
 }
 
 pub fn set(numbers: &NodeIds) -> NodeSet {
@@ -165,13 +157,8 @@ mod tests {
     #[test]
     fn membership_round_trips() {
         let membership = Membership::with_voters(&[1, 2, 3].map(NodeId)).unwrap();
-        let learner = membership
-            .with(MembershipChange::AddLearner(NodeId(4)))
-            .unwrap();
-        let joint = learner.with(MembershipChange::Replace {
-            old: NodeId(2),
-            new: NodeId(4),
-        });
+        let learner = membership.with(MembershipChange::AddLearner(NodeId(4))).unwrap();
+        let joint = learner.with(MembershipChange::Replace { old: NodeId(2), new: NodeId(4) });
         let replicated = membership.with_policy(AcknowledgePolicy::Replicated);
         let standby = learner.with(MembershipChange::AddStandby(NodeId(7)));
         let standby = standby.unwrap();

@@ -41,9 +41,7 @@ impl<D: Driver> Replica<D> {
 
     pub(super) fn handle_address(&mut self, from: NodeId, fragment: &AddressFragment) {
         let (current, fenced) = (&self.membership.current, &self.fencing.nodes);
-        let is_needed = |node| {
-            members::is_member(current, node) || fenced.iter().any(|known| known.node == node)
-        };
+        let is_needed = |node| members::is_member(current, node) || fenced.iter().any(|known| known.node == node);
         if let Some(changed) = self.addresses.handle_fragment(from, fragment, is_needed) {
             self.send_address(&changed, None);
             self.update_routes();
@@ -63,9 +61,7 @@ impl<D: Driver> Replica<D> {
         let highest = self.log.raft.membership().highest_node;
         let all = self.addresses.table().all().into_iter();
         let nodes = all.map(|known| NodeId(known.node));
-        nodes
-            .filter(|node| *node > highest && *node != self.node)
-            .collect()
+        nodes.filter(|node| *node > highest && *node != self.node).collect()
     }
 
     /// Makes the transport dial [`Self::later_nodes`] from now on.

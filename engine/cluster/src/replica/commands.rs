@@ -33,35 +33,22 @@ impl<D: Driver> Replica<D> {
         self.log.raft.accept_loss();
         self.send_audit_entry();
         let connections = self.driver.connections();
-        self.peers
-            .send_control(connections, |_| Some(ControlMessage::AcceptLoss));
+        self.peers.send_control(connections, |_| Some(ControlMessage::AcceptLoss));
         Ok(())
     }
 
     /// Leaves the audit record of an accepted command to the next leader, if it is not in the log.
     fn send_audit_entry(&mut self) {
         let connections = self.driver.connections();
-        for fragment in self
-            .host
-            .status
-            .audit
-            .accept(self.log.last_tail().term as u32)
-        {
-            self.peers
-                .send_control(connections, |_| Some(ControlMessage::Audit(fragment)));
+        for fragment in self.host.status.audit.accept(self.log.last_tail().term as u32) {
+            self.peers.send_control(connections, |_| Some(ControlMessage::Audit(fragment)));
         }
     }
 
     /// Force-promotes this node, if all checks pass.
-    fn promote(
-        &mut self,
-        request: PromotionRequest,
-        now: Now,
-    ) -> Result<PromotionPreview, PromotionRefused> {
+    fn promote(&mut self, request: PromotionRequest, now: Now) -> Result<PromotionPreview, PromotionRefused> {
         let contacts = self.probe_members(request.since_ns);
-        let preview = self
-            .cluster_state(now)
-            .check(&self.log, &request, &contacts)?;
+        let preview = self.cluster_state(now).check(&self.log, &request, &contacts)?;
         if request.dry_run {
             return Ok(preview);
         }
@@ -69,8 +56,7 @@ impl<D: Driver> Replica<D> {
         let random = random.map_err(|_| PromotionRefused::Busy)?;
         let random = u64::from_le_bytes(*random.first_chunk().expect("sixteen bytes"));
         let cluster = *self.log.raft.membership();
-        let timeline_id =
-            timeline::next_timeline(cluster.timeline_id, self.host.platform.wall_ns(), random);
+        let timeline_id = timeline::next_timeline(cluster.timeline_id, self.host.platform.wall_ns(), random);
         tracing::warn!(
             after_sequence = preview.sequence,
             fenced_by = request.fenced_by,
@@ -81,9 +67,7 @@ impl<D: Driver> Replica<D> {
         self.fencing.nodes.remove_invalid(cluster.timeline_id);
         let begins = (timeline_id, preview.sequence);
         if !self.peers.is_drill {
-            self.fencing
-                .nodes
-                .add_membership(&cluster, self.node, begins);
+            self.fencing.nodes.add_membership(&cluster, self.node, begins);
         }
         self.health.time.handle_promotion();
         self.peers.isolate(&mut self.driver);
@@ -91,13 +75,8 @@ impl<D: Driver> Replica<D> {
         // In a term below the loss term, the next leader would start another timeline for the same loss.
         let term_min = Term(self.peers.loss_term);
         self.log.force_promote(timeline_id, id, term_min);
-        assert_eq!(
-            self.log.raft.membership().nodes(),
-            [self.node],
-            "a promoted node has no peers"
-        );
-        self.lifecycle
-            .begin_promotion(Promotion::new(timeline_id, request));
+        assert_eq!(self.log.raft.membership().nodes(), [self.node], "a promoted node has no peers");
+        self.lifecycle.begin_promotion(Promotion::new(timeline_id, request));
         Ok(preview)
     }
 
@@ -142,17 +121,10 @@ impl<D: Driver> Replica<D> {
     pub(super) fn lags(&self) -> impl Iterator<Item = (PeerStatus, Lag)> {
         let own = self.health.position(&self.log);
         let lag = move |peer: PeerStatus| {
-            let position = self
-                .health
-                .peer_reports
-                .iter()
-                .find(|other| other.node == peer.node);
+            let position = self.health.peer_reports.iter().find(|other| other.node == peer.node);
             let by_position = || {
                 let position = position?.position?;
-                Some(Lag {
-                    records: own.sequence.saturating_sub(position.sequence),
-                    since: position.timestamp,
-                })
+                Some(Lag { records: own.sequence.saturating_sub(position.sequence), since: position.timestamp })
             };
             peer.last_contact_ns?;
             let lag = self.log.lag_after(peer.buffered).or_else(by_position)?;
@@ -163,8 +135,8 @@ impl<D: Driver> Replica<D> {
 
     /// The view on which a forced promotion or recovery is decided.
     pub(super) fn cluster_state(&self, now: Now) -> ClusterState {
-        let is_member = self.membership.is_member_in_log
-            || members::is_member(&self.persistence.stored.membership, self.node);
+        let is_member =
+            self.membership.is_member_in_log || members::is_member(&self.persistence.stored.membership, self.node);
         let is_up = |node| self.peers.is_up(node);
         ClusterState::new(&self.health, &self.log, now, is_member, is_up)
     }
@@ -181,9 +153,7 @@ impl<D: Driver> Replica<D> {
     #[cold]
     pub(super) fn execute(&mut self, request: AdminRequest, now: Now) -> AdminResponse {
         match request {
-            AdminRequest::AcceptLoss(accepted) => {
-                AdminResponse::AcceptLoss(self.accept_loss(accepted, now))
-            }
+            AdminRequest::AcceptLoss(accepted) => AdminResponse::AcceptLoss(self.accept_loss(accepted, now)),
             AdminRequest::Status => AdminResponse::Status(Box::new(ClusterStatus {
                 is_bootstrapping: self.is_bootstrapping(),
                 consensus: self.log.raft.status(),
@@ -208,11 +178,7 @@ impl<D: Driver> Replica<D> {
                 segment_bytes: self.membership.meta.segment_data_length,
                 is_drill: self.peers.is_drill,
                 feed_suspects: self.health.feed.suspects(&self.host.status.feed),
-                damage: [
-                    &self.repairs.reports[..],
-                    &[(self.node, self.damage_report())],
-                ]
-                .concat(),
+                damage: [&self.repairs.reports[..], &[(self.node, self.damage_report())]].concat(),
                 now_ns: now.monotonic_ns,
                 silence_ns: self.admin.silence_ns,
             })),
@@ -220,17 +186,13 @@ impl<D: Driver> Replica<D> {
                 let begun = self.log.raft.transfer(to);
                 AdminResponse::Transfer(begun.map(|()| self.send_audit_entry()))
             }
-            AdminRequest::Remove(node) if self.settle(node) => {
-                AdminResponse::Remove(Ok(ChangeProgress::Done))
-            }
+            AdminRequest::Remove(node) if self.settle(node) => AdminResponse::Remove(Ok(ChangeProgress::Done)),
             AdminRequest::Remove(node) => {
                 let highest = self.highest_node_id();
                 AdminResponse::Remove(change::remove(&mut self.log, self.node, node, highest))
             }
             AdminRequest::Promote(request) => AdminResponse::Promote(self.promote(request, now)),
-            AdminRequest::SwitchSite(request) => {
-                AdminResponse::SwitchSite(self.switch_site(request))
-            }
+            AdminRequest::SwitchSite(request) => AdminResponse::SwitchSite(self.switch_site(request)),
             AdminRequest::SetPolicy(policy) => {
                 let change = MembershipChange::SetPolicy(policy);
                 AdminResponse::SetPolicy(self.log.change_members(change))
@@ -239,21 +201,15 @@ impl<D: Driver> Replica<D> {
                 let change = MembershipChange::SetPolicy(policy);
                 AdminResponse::SetPolicy(self.log.propose_change(change).map(drop))
             }
-            AdminRequest::Join(_) if self.peers.is_drill => {
-                AdminResponse::Join(Err(ChangeRefused::Drill))
-            }
+            AdminRequest::Join(_) if self.peers.is_drill => AdminResponse::Join(Err(ChangeRefused::Drill)),
             AdminRequest::Join(join) => {
                 let (now_ns, silence_ns) = (now.monotonic_ns, self.admin.silence_ns);
                 let highest = self.highest_node_id();
                 let log = &mut self.log;
                 let peer_reports = &self.health.peer_reports;
                 let since = (now_ns, silence_ns);
-                let is_lost = join.old.map_or(Ok(()), |old| {
-                    change::check_lost(log, old, self.peers.is_up(old), since)
-                });
-                AdminResponse::Join(
-                    is_lost.and_then(|()| change::advance(log, join, highest, peer_reports, since)),
-                )
+                let is_lost = join.old.map_or(Ok(()), |old| change::check_lost(log, old, self.peers.is_up(old), since));
+                AdminResponse::Join(is_lost.and_then(|()| change::advance(log, join, highest, peer_reports, since)))
             }
         }
     }

@@ -31,8 +31,7 @@ impl<D: Driver> Replica<D> {
         let is_connection = |event: &PeerEvent| matches!(event, PeerEvent::Connection(_));
         if self.peers.take_events().iter().any(is_connection) || is_first {
             let connections = self.driver.connections();
-            self.peers
-                .send_control(connections, |_| Some(ControlMessage::Superseded(by)));
+            self.peers.send_control(connections, |_| Some(ControlMessage::Superseded(by)));
         }
         self.driver.flush();
         Ok(work)
@@ -59,14 +58,8 @@ impl<D: Driver> Replica<D> {
         let promotions = crate::fencing::timeline::generation(timeline_id);
         self.host.status.set_promotions(promotions);
         let own = self.log.last_tail().next_sequence.saturating_sub(1);
-        let peer_reports = self
-            .health
-            .peer_reports
-            .iter()
-            .filter_map(|other| other.position);
-        let last = peer_reports
-            .map(|position| position.sequence)
-            .fold(own, u64::max);
+        let peer_reports = self.health.peer_reports.iter().filter_map(|other| other.position);
+        let last = peer_reports.map(|position| position.sequence).fold(own, u64::max);
         let records = last.saturating_sub(self.fencing.nodes.since(timeline_id));
         let timeline_rank = TimelineRank::new(timeline_id, records);
         self.peers.set_records_log2(timeline_rank.records_log2);
@@ -77,7 +70,6 @@ impl<D: Driver> Replica<D> {
         self.persistence.clean_inputs = None;
         self.update_routes();
         let connections = self.driver.connections();
-        self.peers
-            .send_control(connections, |_| Some(ControlMessage::Fenced(*update)));
+        self.peers.send_control(connections, |_| Some(ControlMessage::Fenced(*update)));
     }
 }

@@ -13,10 +13,7 @@ impl<D: Driver> Replica<D> {
     /// Sends this node's capabilities and its login cache to a peer that has just connected.
     fn send_initial_gossip(&mut self, node: NodeId) {
         let connections = self.driver.connections();
-        let report = ControlMessage::Report(ReportMember {
-            node: 0,
-            ..self.host.capabilities
-        });
+        let report = ControlMessage::Report(ReportMember { node: 0, ..self.host.capabilities });
         let to_it = |other| (other == node).then_some(report);
         self.peers.send_control(connections, to_it);
         for login in self.host.logins.all() {
@@ -28,8 +25,7 @@ impl<D: Driver> Replica<D> {
     /// Reports this node's gateway keys, and steers leadership away from voters that lack one of them.
     pub(super) fn exchange_gateway_keys(&mut self) {
         let keys = &self.host.status.gateway_keys;
-        self.peers
-            .report_gateway_keys(keys, self.driver.connections());
+        self.peers.report_gateway_keys(keys, self.driver.connections());
         let raft = &mut self.log.raft;
         raft.avoid_successors(self.peers.lacking_gateway_keys(raft.membership().voters));
     }
@@ -41,8 +37,7 @@ impl<D: Driver> Replica<D> {
         });
         let connections = self.driver.connections();
         for control in [position, ControlMessage::Pong(number)] {
-            self.peers
-                .send_control(connections, |to| (to == node).then_some(control));
+            self.peers.send_control(connections, |to| (to == node).then_some(control));
         }
     }
 
@@ -50,8 +45,7 @@ impl<D: Driver> Replica<D> {
     pub(super) fn send_loss_term(&mut self) {
         let term = self.peers.loss_term;
         let control = (term != 0).then_some(ControlMessage::LossTerm(term));
-        self.peers
-            .send_control(self.driver.connections(), |_| control);
+        self.peers.send_control(self.driver.connections(), |_| control);
     }
 
     /// Handles control messages, and connections that were established or lost.
@@ -65,19 +59,11 @@ impl<D: Driver> Replica<D> {
                     tracing::warn!(%node, "cluster: an operator accepts possible data loss, and continues from a peer's log");
                     self.log.raft.accept_loss_at(node);
                 }
-                PeerEvent::Control(node, ControlMessage::Ping(number)) => {
-                    self.respond_to_ping(node, number)
-                }
-                PeerEvent::Control(node, ControlMessage::Pong(number)) => {
-                    self.peers.handle_pong(node, number)
-                }
+                PeerEvent::Control(node, ControlMessage::Ping(number)) => self.respond_to_ping(node, number),
+                PeerEvent::Control(node, ControlMessage::Pong(number)) => self.peers.handle_pong(node, number),
                 PeerEvent::Control(_, ControlMessage::LossTerm(_)) => self.send_loss_term(),
-                PeerEvent::Control(_, ControlMessage::LoginMac(login)) => {
-                    self.host.logins.handle(login)
-                }
-                PeerEvent::Control(node, ControlMessage::Report(report)) => {
-                    self.peers.set_report(node, report)
-                }
+                PeerEvent::Control(_, ControlMessage::LoginMac(login)) => self.host.logins.handle(login),
+                PeerEvent::Control(node, ControlMessage::Report(report)) => self.peers.set_report(node, report),
                 PeerEvent::Admin(node, header, bytes) => {
                     self.admin.relay.handle_fragment(node, header, bytes);
                     self.admin.waker.wake();
@@ -95,25 +81,18 @@ impl<D: Driver> Replica<D> {
                     self.update_routes();
                     self.handle_link_for_repairs(node);
                 }
-                PeerEvent::Control(node, ControlMessage::Damage(report)) => {
-                    self.handle_damage_report(node, report)
-                }
+                PeerEvent::Control(node, ControlMessage::Damage(report)) => self.handle_damage_report(node, report),
                 PeerEvent::Control(from, ControlMessage::Audit(fragment)) => {
                     self.host.status.audit.handle_fragment(from.0, &fragment);
                 }
-                PeerEvent::Control(from, ControlMessage::Address(fragment)) => {
-                    self.handle_address(from, &fragment)
-                }
+                PeerEvent::Control(from, ControlMessage::Address(fragment)) => self.handle_address(from, &fragment),
                 PeerEvent::Control(_, ControlMessage::Fenced(received)) => {
                     if self.fencing.nodes.merge(received) {
                         self.handle_fenced_node_changed(&received);
                     }
                     // The fenced node has rejoined: it is this node now.
                     if self.fencing.previous_id == Some(received.node)
-                        && let Some(update) = self
-                            .fencing
-                            .nodes
-                            .advance(received.node, FenceState::Settled)
+                        && let Some(update) = self.fencing.nodes.advance(received.node, FenceState::Settled)
                     {
                         self.handle_fenced_node_changed(&update);
                     }

@@ -24,11 +24,7 @@ pub(super) struct ReplicaMetrics {
 
 impl ReplicaMetrics {
     pub fn new(counters: RoleCounters) -> Self {
-        Self {
-            counters,
-            due_ns: 0,
-            led_term: None,
-        }
+        Self { counters, due_ns: 0, led_term: None }
     }
 
     /// Makes an update due in the next duty cycle.
@@ -70,22 +66,13 @@ impl<D: Driver> Replica<D> {
         };
         let others = raft.peer_statuses().filter(supports_quorum).count() as u64;
         let healthy = others + u64::from(members.voters.contains(self.node));
-        counters
-            .voters_healthy
-            .set_optional(raft.is_leader().then_some(healthy));
+        counters.voters_healthy.set_optional(raft.is_leader().then_some(healthy));
         let wall_ns = self.host.platform.wall_ns();
-        counters
-            .lag_records
-            .set(self.lags().map(|(peer, lag)| (peer.node.0, lag.records)));
-        counters.lag_ms.set(
-            self.lags()
-                .map(|(peer, lag)| (peer.node.0, lag.age_ms(wall_ns))),
-        );
+        counters.lag_records.set(self.lags().map(|(peer, lag)| (peer.node.0, lag.records)));
+        counters.lag_ms.set(self.lags().map(|(peer, lag)| (peer.node.0, lag.age_ms(wall_ns))));
         let Rpo { ready, lag } = self.rpo(now, wall_ns);
         counters.standbys_ready.set_optional(ready);
-        counters
-            .standby_lag_records
-            .set_optional(lag.map(|(records, _)| records));
+        counters.standby_lag_records.set_optional(lag.map(|(records, _)| records));
         counters.standby_lag_ms.set_optional(lag.map(|(_, ms)| ms));
     }
 
@@ -111,12 +98,7 @@ impl<D: Driver> Replica<D> {
         counters.term.set(term.0);
         counters.leader.set(leader.unwrap_or(NodeId(0)).0);
         counters.has_leader.set(leader.is_some().into());
-        if leader.is_some()
-            && metrics
-                .led_term
-                .replace(term)
-                .is_some_and(|before| before != term)
-        {
+        if leader.is_some() && metrics.led_term.replace(term).is_some_and(|before| before != term) {
             counters.leader_changes.add(1);
         }
     }
@@ -138,15 +120,12 @@ impl<D: Driver> Replica<D> {
             return Rpo::default();
         }
         let lags = || {
-            let usable = self.lags().filter(|(peer, _)| {
-                standbys.contains(peer.node) && self.peers.is_up(peer.node) && peer.is_healthy()
-            });
+            let usable = self
+                .lags()
+                .filter(|(peer, _)| standbys.contains(peer.node) && self.peers.is_up(peer.node) && peer.is_healthy());
             usable.map(|(_, lag)| (lag.records, lag.age_ms(wall_ns)))
         };
-        Rpo {
-            ready: Some(lags().filter(|(_, ms)| *ms <= LAG_MS_MAX).count() as u64),
-            lag: lags().min(),
-        }
+        Rpo { ready: Some(lags().filter(|(_, ms)| *ms <= LAG_MS_MAX).count() as u64), lag: lags().min() }
     }
 }
 

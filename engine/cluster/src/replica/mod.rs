@@ -62,9 +62,8 @@ pub struct Replica<D> {
 impl<D: Driver> Replica<D> {
     /// Call it on the thread that will run the replica.
     pub fn new(parts: ReplicaParts, mut driver: D, now: Now) -> Result<Self, Fatal> {
-        let setup = |what: &str, e: &dyn std::fmt::Display| {
-            Fatal::new(ExitCode::Setup, format!("cluster: {what}: {e}"))
-        };
+        let setup =
+            |what: &str, e: &dyn std::fmt::Display| Fatal::new(ExitCode::Setup, format!("cluster: {what}: {e}"));
         let (config, host, stored) = (parts.config, parts.host, parts.persistence.stored);
         transport::listen(&mut driver, parts.listen)?;
         if let Some(waker) = host.status.wakers.of(AgentName::Consensus) {
@@ -76,21 +75,12 @@ impl<D: Driver> Replica<D> {
         let seed = host.platform.random_id();
         let seed = seed.map_err(|e| setup("random numbers", &e))?;
         let seed = u64::from_le_bytes(*seed.first_chunk().expect("sixteen bytes"));
-        let mut raft = RaftNode::new(
-            config,
-            stored.hard_state,
-            &parts.log,
-            seed,
-            now.monotonic_ns,
-        );
+        let mut raft = RaftNode::new(config, stored.hard_state, &parts.log, seed, now.monotonic_ns);
         assert_eq!(raft.restriction(), stored.restriction);
         raft.set_acks_from_memory(stored.has_unsynced_acks);
         raft.set_volatile(parts.is_volatile);
         // The node must not vote before its first health check.
-        raft.set_health(Health {
-            is_bootstrapping: raft.membership().nodes() != [config.node],
-            ..Health::default()
-        });
+        raft.set_health(Health { is_bootstrapping: raft.membership().nodes() != [config.node], ..Health::default() });
         let monitor = MonitorParts {
             node: config.node,
             peer_reports: parts.peers.clone(),
@@ -113,10 +103,7 @@ impl<D: Driver> Replica<D> {
                 window,
                 parts.catch_up,
             ),
-            committed: LogEnd {
-                index: LogIndex(parts.committed.index),
-                position: parts.committed.position.0,
-            },
+            committed: LogEnd { index: LogIndex(parts.committed.index), position: parts.committed.position.0 },
             has_appended: false,
             repairs: repairs::RepairState::default(),
             metrics: ReplicaMetrics::new(parts.counters.role.clone()),
@@ -170,12 +157,8 @@ impl<D: Driver> Replica<D> {
 
     /// Maintains the connections and handles what has arrived. Returns the amount of work.
     fn poll_network(&mut self) -> usize {
-        self.peers
-            .maintain(&mut Some(&mut self.log), &mut self.driver);
-        self.driver.poll(&mut Callbacks {
-            peers: &mut self.peers,
-            log: Some(&mut self.log),
-        })
+        self.peers.maintain(&mut Some(&mut self.log), &mut self.driver);
+        self.driver.poll(&mut Callbacks { peers: &mut self.peers, log: Some(&mut self.log) })
     }
 
     fn check_health(&mut self, now: Now) -> Result<(), Fatal> {
@@ -185,11 +168,9 @@ impl<D: Driver> Replica<D> {
         self.exchange_gateway_keys();
         let is_bootstrapping = self.is_bootstrapping();
         // A peer has a later membership, which this node has yet to replicate.
-        let is_joining =
-            is_bootstrapping && self.peers.peer_membership_index() > self.membership.current.index;
+        let is_joining = is_bootstrapping && self.peers.peer_membership_index() > self.membership.current.index;
         let is_refused = self.peers.is_refused();
-        self.health
-            .check(now, &mut self.log, is_bootstrapping, is_joining, is_refused)?;
+        self.health.check(now, &mut self.log, is_bootstrapping, is_joining, is_refused)?;
         // The members that this node knows may all have been replaced.
         if self.health.poll_leaderless(now, &self.peers) {
             self.dial_later_nodes();
@@ -202,8 +183,7 @@ impl<D: Driver> Replica<D> {
     fn check_accepted_loss(&self, failed: Option<&Fatal>) -> Result<(), Fatal> {
         let has_diverged = failed.is_some_and(|why| why.code == ExitCode::Diverged);
         let loss_term = self.peers.loss_term;
-        let has_missed_recovery =
-            self.log.last_tail().term < loss_term && loss_term <= self.log.raft.term().0;
+        let has_missed_recovery = self.log.last_tail().term < loss_term && loss_term <= self.log.raft.term().0;
         if !has_missed_recovery || !(has_diverged || self.log.is_ahead_of_leader()) {
             return Ok(());
         }
@@ -220,10 +200,7 @@ impl<D: Driver> Replica<D> {
     /// that refuses it and has a later membership. A joining node is refused for the same reason,
     /// but was never a member and keeps running.
     fn check_removed(&mut self, now: Now) -> Result<(), Fatal> {
-        let (current, stored) = (
-            &self.membership.current,
-            &self.persistence.stored.membership,
-        );
+        let (current, stored) = (&self.membership.current, &self.persistence.stored.membership);
         let is_removed_by_peer = self.peers.removed_index() > current.index;
         // The fast path, taken in nearly every duty cycle.
         if current.index <= stored.index && !is_removed_by_peer {
@@ -254,10 +231,7 @@ impl<D: Driver> Replica<D> {
     }
 
     fn has_other_leader(&self) -> bool {
-        self.log
-            .raft
-            .leader()
-            .is_some_and(|leader| leader != self.node)
+        self.log.raft.leader().is_some_and(|leader| leader != self.node)
     }
 
     /// Whether an absent peer can no longer belong to a newer timeline, or has had the time to
@@ -266,13 +240,7 @@ impl<D: Driver> Replica<D> {
         let is_present = |node| node == self.node || self.peers.is_up(node);
         self.lifecycle.has_timed_out(now.monotonic_ns)
             || self.has_other_leader()
-            || self
-                .log
-                .raft
-                .membership()
-                .nodes()
-                .into_iter()
-                .all(is_present)
+            || self.log.raft.membership().nodes().into_iter().all(is_present)
     }
 
     /// Publishes the leader to the other threads of the node.
@@ -393,13 +361,9 @@ impl<D: Driver> Consensus for Replica<D> {
     fn poll_commit(&mut self) -> LogEnd {
         let committed = self.log.poll_commit();
         // A snapshot has no membership, so nothing after a membership change is applied before the hard state has it.
-        let is_membership_stored =
-            self.log.raft.membership_index().0 <= self.persistence.stored.membership.index;
+        let is_membership_stored = self.log.raft.membership_index().0 <= self.persistence.stored.membership.index;
         if self.lifecycle.may_commit() && is_membership_stored {
-            assert!(
-                committed.index >= self.committed.index,
-                "the commit index decreased"
-            );
+            assert!(committed.index >= self.committed.index, "the commit index decreased");
             self.committed = committed;
         }
         self.committed
@@ -407,8 +371,7 @@ impl<D: Driver> Consensus for Replica<D> {
 
     /// A promotion needs nothing on disk for this: it counts only after a later batch of the same log is committed.
     fn poll_timeline(&mut self) -> Option<StartTimeline> {
-        let is_forked = self.lifecycle.promotion().is_some()
-            || self.log.last_tail().term < self.peers.loss_term;
+        let is_forked = self.lifecycle.promotion().is_some() || self.log.last_tail().term < self.peers.loss_term;
         let (last, committed) = (self.log.last_tail().index, self.committed.index.0);
         if is_forked && last > committed {
             tracing::warn!(
@@ -430,16 +393,9 @@ impl<D: Driver> Consensus for Replica<D> {
             return 0;
         }
         let connections = self.driver.connections();
-        self.health.send_reports(
-            now,
-            &self.log,
-            &self.persistence.stored.journals,
-            &mut self.peers,
-            connections,
-        );
+        self.health.send_reports(now, &self.log, &self.persistence.stored.journals, &mut self.peers, connections);
         for login in self.host.logins.take_unsent() {
-            self.peers
-                .send_control(connections, |_| Some(ControlMessage::LoginMac(login)));
+            self.peers.send_control(connections, |_| Some(ControlMessage::LoginMac(login)));
         }
         self.send()
     }
@@ -456,8 +412,7 @@ impl<D: Driver> Consensus for Replica<D> {
     fn may_shut_down(&mut self, _: bool, now: Now) -> bool {
         let has_timed_out = self.lifecycle.poll_handover_timeout(now.monotonic_ns);
         let has_no_peers = self.peers.up_count() == 0;
-        !self.persistence.writer.is_waiting()
-            && (self.has_other_leader() || has_no_peers || has_timed_out)
+        !self.persistence.writer.is_waiting() && (self.has_other_leader() || has_no_peers || has_timed_out)
     }
 
     fn prepare_wait(&mut self, wait: &mut WaitSet) {

@@ -43,10 +43,7 @@ impl<D: Driver> Replica<D> {
             return Ok(());
         }
         let state = self.state_to_store(next, &inputs);
-        assert!(
-            state.loss_term >= stored.loss_term,
-            "the loss term decreased"
-        );
+        assert!(state.loss_term >= stored.loss_term, "the loss term decreased");
         if next.is_some() || state != *stored {
             self.persistence.writer.send(state);
         } else {
@@ -63,22 +60,14 @@ impl<D: Driver> Replica<D> {
         let has_new_members = stored.membership != self.persistence.stored.membership;
         (self.persistence.stored, self.persistence.clean_inputs) = (stored, None);
         let timeline = stored.membership.timeline_id;
-        if self
-            .lifecycle
-            .promotion()
-            .is_some_and(|promotion| promotion.timeline_id == timeline)
-        {
+        if self.lifecycle.promotion().is_some_and(|promotion| promotion.timeline_id == timeline) {
             self.lifecycle.finish_promotion(timeline);
         }
         let is_promoting = self.lifecycle.promotion().is_some();
         if !is_promoting && members::has_timeline(&stored.membership, self.node) {
             self.peers.set_timeline(timeline);
         }
-        assert_eq!(
-            self.peers.is_isolated(),
-            is_promoting,
-            "a node is isolated exactly while it is promoted"
-        );
+        assert_eq!(self.peers.is_isolated(), is_promoting, "a node is isolated exactly while it is promoted");
         self.log.raft.handle_hard_state_stored(stored.hard_state);
         if has_new_fences || has_new_members {
             self.update_routes();
@@ -102,30 +91,22 @@ impl<D: Driver> Replica<D> {
         let is_settled = if current.index == 0 {
             // Until a bootstrapping node has reached all voters, its configuration may still turn out to be wrong. A joining node
             // learns the membership from the log.
-            self.membership.may_bootstrap
-                && self.peers.peer_membership_index() == 0
-                && self.knows_all_voters(&journals)
+            self.membership.may_bootstrap && self.peers.peer_membership_index() == 0 && self.knows_all_voters(&journals)
         } else {
             // A membership ahead of the log would survive a power loss without its batch, and hide later ones at lower indices.
             inputs.is_membership_synced
         };
         // A node does not store its own removal, so that it can detect at its next start that it
         // was a member.
-        let has_left = members::is_member(&stored.membership, self.node)
-            && !members::is_member(current, self.node);
-        let membership = if is_settled && !has_left {
-            *current
-        } else {
-            stored.membership
-        };
+        let has_left = members::is_member(&stored.membership, self.node) && !members::is_member(current, self.node);
+        let membership = if is_settled && !has_left { *current } else { stored.membership };
         // A crash undoes a promotion whose membership is not stored, so the restriction must outlast it.
         let promotion = self.lifecycle.promotion();
-        let restriction =
-            if promotion.is_some_and(|promotion| promotion.timeline_id != membership.timeline_id) {
-                stored.restriction
-            } else {
-                inputs.restriction
-            };
+        let restriction = if promotion.is_some_and(|promotion| promotion.timeline_id != membership.timeline_id) {
+            stored.restriction
+        } else {
+            inputs.restriction
+        };
         PersistentState {
             hard_state: next.unwrap_or(stored.hard_state),
             restriction,

@@ -65,17 +65,12 @@ impl<D: Driver> Replica<D> {
         let is_behind = |node| (status.peers.iter()).any(|p| p.node == node && p.needs_state_sync);
         let reports = self.health.peer_reports.iter();
         let behind = reports.filter(|report| is_behind(report.node));
-        behind
-            .filter_map(|report| Some(report.position?.last))
-            .min()
+        behind.filter_map(|report| Some(report.position?.last)).min()
     }
 
     pub(super) fn damage_report(&self) -> DamageReport {
         let repairs = &self.host.status.repairs;
-        DamageReport {
-            damaged_files: repairs.damaged_files(),
-            repaired_files: repairs.repaired_files(),
-        }
+        DamageReport { damaged_files: repairs.damaged_files(), repaired_files: repairs.repaired_files() }
     }
 
     /// Handles a connection that was established or lost.

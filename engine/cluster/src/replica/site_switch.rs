@@ -9,25 +9,18 @@ use lockstep_net::Driver;
 use lockstep_raft::{ChangeRefused, MembershipChange, NodeId};
 
 impl<D: Driver> Replica<D> {
-    pub(super) fn switch_site(
-        &mut self,
-        request: SwitchRequest,
-    ) -> Result<SwitchProgress, ChangeRefused> {
+    pub(super) fn switch_site(&mut self, request: SwitchRequest) -> Result<SwitchProgress, ChangeRefused> {
         let (raft, to) = (&self.log.raft, request.to);
         let membership = *raft.membership();
         let latest = raft.pending_membership().unwrap_or(membership);
         if latest.voters.contains(to) {
             let has_moved = membership.voters.contains(to) && !membership.leaving_stay;
-            let leader = raft
-                .leader()
-                .filter(|leader| has_moved && membership.voters.contains(*leader));
-            return Ok(
-                leader.map_or(SwitchProgress::Changing, |leader| SwitchProgress::Done {
-                    leader,
-                    voters: membership.voters,
-                    policy: membership.policy,
-                }),
-            );
+            let leader = raft.leader().filter(|leader| has_moved && membership.voters.contains(*leader));
+            return Ok(leader.map_or(SwitchProgress::Changing, |leader| SwitchProgress::Done {
+                leader,
+                voters: membership.voters,
+                policy: membership.policy,
+            }));
         }
         if !request.may_begin {
             return Err(ChangeRefused::NotLeader);
@@ -48,9 +41,7 @@ impl<D: Driver> Replica<D> {
         }
         // No short circuit: all standbys are pinged at the same time.
         let standbys = membership.standbys.iter();
-        let waiting = standbys.fold(None, |first, node| {
-            first.or(self.check_standby(node, &request).err())
-        });
+        let waiting = standbys.fold(None, |first, node| first.or(self.check_standby(node, &request).err()));
         if let Some(why) = waiting {
             return Ok(SwitchProgress::Waiting(why));
         }
@@ -59,19 +50,11 @@ impl<D: Driver> Replica<D> {
     }
 
     /// The first entry of the change needs the standbys for every later commit. If they are gone, healthy voters stop.
-    fn check_standby(
-        &mut self,
-        node: NodeId,
-        request: &SwitchRequest,
-    ) -> Result<(), ChangeRefused> {
+    fn check_standby(&mut self, node: NodeId, request: &SwitchRequest) -> Result<(), ChangeRefused> {
         if self.peers.probe(node, request.since_ns, &mut self.driver) != Contact::Responded {
             return Err(ChangeRefused::Unresponsive(node));
         }
-        let other = self
-            .health
-            .peer_reports
-            .iter()
-            .find(|other| other.node == node);
+        let other = self.health.peer_reports.iter().find(|other| other.node == node);
         match other.and_then(|other| other.position) {
             Some(position) if position.last >= request.committed.0 => Ok(()),
             _ => Err(ChangeRefused::NotCaughtUp(node)),
@@ -81,10 +64,7 @@ impl<D: Driver> Replica<D> {
     /// Whether a site switch could begin now. Standbys that have never reached each other would not
     /// count as voters.
     fn check_switch(&self) -> Result<(), ChangeRefused> {
-        let standbys = self
-            .log
-            .propose_change(MembershipChange::SwitchSite)?
-            .voters;
+        let standbys = self.log.propose_change(MembershipChange::SwitchSite)?.voters;
         if let Some(node) = standbys.iter().find(|node| !self.peers.is_up(*node)) {
             return Err(ChangeRefused::Unresponsive(node));
         }

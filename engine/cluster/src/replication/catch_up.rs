@@ -3,9 +3,7 @@
 use crate::mailbox::{self, Requester, Responder};
 use lockstep_journal::archive::{Archive, LayeredStorage};
 use lockstep_journal::directory::JournalMeta;
-use lockstep_journal::reader::{
-    JournalReader, ReadError, ReadOptions, TermAt, oldest_index, terms_before,
-};
+use lockstep_journal::reader::{JournalReader, ReadError, ReadOptions, TermAt, oldest_index, terms_before};
 use lockstep_journal::repair::{FileName, FileServer};
 use lockstep_journal::state_sync::{Chunk, ChunkPosition, StateSyncSender};
 use lockstep_journal::storage::Storage;
@@ -91,12 +89,7 @@ pub struct ReadChunk {
 
 impl ReadChunk {
     pub fn new(peer: usize, requested: ChunkPosition, chunk: Chunk) -> Self {
-        Self {
-            peer,
-            requested,
-            checksum: checksum(&chunk.bytes),
-            chunk,
-        }
+        Self { peer, requested, checksum: checksum(&chunk.bytes), chunk }
     }
 }
 
@@ -110,10 +103,7 @@ pub fn read_file<S: Storage>(
     files.read(at, commit_index, end).unwrap_or_else(|error| {
         let warning = format_args!("cluster: cannot read a file for a peer's repair: {error}");
         warnings.warn(now_ns, warning);
-        Chunk {
-            at,
-            ..Chunk::default()
-        }
+        Chunk { at, ..Chunk::default() }
     })
 }
 
@@ -147,8 +137,7 @@ impl<S: Storage> CatchUpReader<S> {
         repairs: Arc<Repairs>,
     ) -> (Self, Requester<ReadRequest, ReadResponse>) {
         let (requester, requests) = mailbox::create();
-        let offer =
-            StateSyncSender::new(storage.clone(), streams.clone(), meta, Arc::clone(&buffer));
+        let offer = StateSyncSender::new(storage.clone(), streams.clone(), meta, Arc::clone(&buffer));
         let length = meta.segment_data_length;
         let worker = Self {
             files: FileServer::new(Some(storage.clone()), streams, archive.clone(), length),
@@ -173,10 +162,7 @@ impl<S: Storage> CatchUpReader<S> {
         match opened {
             Some(Ok(archive)) => LayeredStorage::with_archive(self.storage.clone(), archive),
             Some(Err(error)) => {
-                self.warnings.warn(
-                    now_ns,
-                    format_args!("cluster: the archive cannot be read: {error}"),
-                );
+                self.warnings.warn(now_ns, format_args!("cluster: the archive cannot be read: {error}"));
                 LayeredStorage::new(self.storage.clone())
             }
             None => LayeredStorage::new(self.storage.clone()),
@@ -185,10 +171,7 @@ impl<S: Storage> CatchUpReader<S> {
 
     fn find(&mut self, wanted: &BatchRange, now_ns: u64) -> Result<ReadBatches, ReadError> {
         // Sampled before the read, because a batch after it may not be written yet.
-        let end = self
-            .buffer
-            .commit_position()
-            .min(self.buffer.durable_position());
+        let end = self.buffer.commit_position().min(self.buffer.durable_position());
         let journal = LayeredStorage::new(self.storage.clone());
         let (mut found, mut stop) = self.read(wanted, journal)?;
         if found.ends.is_empty() {
@@ -207,8 +190,7 @@ impl<S: Storage> CatchUpReader<S> {
             // The unreadable batch is there, or begins the next segment.
             let number = stop.segment(self.meta.segment_data_length);
             self.repairs.report_unreadable(FileName::Segment(number));
-            self.repairs
-                .report_unreadable(FileName::Segment(number + 1));
+            self.repairs.report_unreadable(FileName::Segment(number + 1));
         }
         Ok(found)
     }
@@ -219,19 +201,12 @@ impl<S: Storage> CatchUpReader<S> {
         wanted: &BatchRange,
         storage: LayeredStorage<S>,
     ) -> Result<(ReadBatches, LogPosition), ReadError> {
-        let mut found = ReadBatches {
-            peer: wanted.peer,
-            first: wanted.first,
-            ..ReadBatches::default()
-        };
+        let mut found = ReadBatches { peer: wanted.peer, first: wanted.first, ..ReadBatches::default() };
         let continues = |reader: &JournalReader<_>| reader.tail().index + 1 == wanted.first;
         let mut reader = match self.reader.take().filter(continues) {
             Some(reader) => reader,
             None => {
-                let all = ReadOptions {
-                    from: LogTail::EMPTY,
-                    ..ReadOptions::ALL
-                };
+                let all = ReadOptions { from: LogTail::EMPTY, ..ReadOptions::ALL };
                 JournalReader::concurrent(storage, &self.meta, all).seek_index(wanted.first)?
             }
         };
@@ -256,19 +231,11 @@ impl<S: Storage> CatchUpReader<S> {
     fn serve(&mut self, request: &ReadRequest, now: Now) -> ReadResponse {
         let now_ns = now.monotonic_ns;
         match request {
-            ReadRequest::Batches(wanted) => {
-                ReadResponse::Batches(self.find(wanted, now_ns).unwrap_or_else(|error| {
-                    let batch = wanted.first;
-                    self.warnings.warn(
-                        now_ns,
-                        format_args!("cannot serve a lagging peer from batch {batch}: {error}"),
-                    );
-                    ReadBatches {
-                        peer: wanted.peer,
-                        ..ReadBatches::default()
-                    }
-                }))
-            }
+            ReadRequest::Batches(wanted) => ReadResponse::Batches(self.find(wanted, now_ns).unwrap_or_else(|error| {
+                let batch = wanted.first;
+                self.warnings.warn(now_ns, format_args!("cannot serve a lagging peer from batch {batch}: {error}"));
+                ReadBatches { peer: wanted.peer, ..ReadBatches::default() }
+            })),
             ReadRequest::Chunk(peer, at) if FileName::of(*at).is_some() => {
                 self.served_ns = Some(now_ns);
                 let end = (self.buffer.commit_index(), self.buffer.durable_position());
@@ -278,12 +245,8 @@ impl<S: Storage> CatchUpReader<S> {
             ReadRequest::Chunk(peer, at) => {
                 let chunk = self.offer.read(*peer, *at, now_ns);
                 let chunk = chunk.unwrap_or_else(|error| {
-                    self.warnings.warn(
-                        now_ns,
-                        format_args!(
-                            "cluster: cannot read this node's files for a state sync: {error}"
-                        ),
-                    );
+                    self.warnings
+                        .warn(now_ns, format_args!("cluster: cannot read this node's files for a state sync: {error}"));
                     None
                 });
                 ReadResponse::Chunk(ReadChunk::new(*peer, *at, chunk.unwrap_or_default()))
@@ -316,8 +279,7 @@ where
             let response = self.serve(&request, now);
             self.requests.respond(response);
         }
-        let is_old =
-            |served_ns: &mut u64| now.monotonic_ns - *served_ns >= IDLE_PAUSE.as_nanos() as u64;
+        let is_old = |served_ns: &mut u64| now.monotonic_ns - *served_ns >= IDLE_PAUSE.as_nanos() as u64;
         if self.served_ns.take_if(is_old).is_some() {
             self.files.release();
         }

@@ -3,9 +3,7 @@
 use crate::address;
 use crate::fencing::fenced_nodes::FencedNodes;
 use crate::mailbox::{self, Requester, Responder};
-use lockstep_journal::directory::{
-    self, AcknowledgementPolicy, HardStateFile, PeerJournals, StoredMembership,
-};
+use lockstep_journal::directory::{self, AcknowledgementPolicy, HardStateFile, PeerJournals, StoredMembership};
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_pipeline::status::Status;
 use lockstep_raft::{HardState, Restriction};
@@ -59,14 +57,7 @@ impl<S: Storage> HardStateWriter<S> {
         status: Arc<Status>,
     ) -> (Self, Requester<PersistentState, WriteResult>) {
         let (requester, requests) = mailbox::create();
-        let worker = Self {
-            file,
-            journal,
-            fenced,
-            status,
-            address_revision: 0,
-            requests,
-        };
+        let worker = Self { file, journal, fenced, status, address_revision: 0, requests };
         (worker, requester)
     }
 

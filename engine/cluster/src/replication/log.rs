@@ -6,14 +6,12 @@ use crate::mailbox::Requester;
 use crate::protocol::members::{self, Unreadable};
 use lockstep_journal::state_sync::ChunkPosition;
 use lockstep_journal::{
-    BATCH_HEADER_LENGTH, BatchError, BatchHeader, BatchView, FollowError, Follower, LogBuffer,
-    LogTail, TimelineId,
+    BATCH_HEADER_LENGTH, BatchError, BatchHeader, BatchView, FollowError, Follower, LogBuffer, LogTail, TimelineId,
 };
 use lockstep_pipeline::consensus::LogEnd;
 use lockstep_raft::message::Body;
 use lockstep_raft::{
-    ChangeRefused, LogEntry, LogIndex, Membership, MembershipChange, Message, NodeId, RaftNode,
-    Refused, Term,
+    ChangeRefused, LogEntry, LogIndex, Membership, MembershipChange, Message, NodeId, RaftNode, Refused, Term,
 };
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -52,11 +50,7 @@ pub enum MessageRefused {
     #[error("a batch that does not continue the log: {0}")]
     Follow(#[from] FollowError),
     #[error("batch {index} of term {found}, but the message names term {expected}")]
-    Term {
-        index: u64,
-        expected: Term,
-        found: u64,
-    },
+    Term { index: u64, expected: Term, found: u64 },
     #[error(transparent)]
     Members(#[from] Unreadable),
 }
@@ -185,11 +179,7 @@ impl ReplicatedLog {
 
     /// The membership after a change, if it could begin now.
     pub fn propose_change(&self, change: MembershipChange) -> Result<Membership, ChangeRefused> {
-        if self.is_changing() {
-            Err(ChangeRefused::InProgress)
-        } else {
-            self.raft.propose_change(change)
-        }
+        if self.is_changing() { Err(ChangeRefused::InProgress) } else { self.raft.propose_change(change) }
     }
 
     /// Begins a membership change.
@@ -207,10 +197,7 @@ impl ReplicatedLog {
     /// See [`RaftNode::force_promote`]. `timeline_id` goes into the membership, and `id`, which is
     /// derived from it, into the batch headers.
     pub fn force_promote(&mut self, timeline_id: u64, id: TimelineId, term_min: Term) {
-        assert!(
-            self.may_force_promote(),
-            "the end of the log may still change"
-        );
+        assert!(self.may_force_promote(), "the end of the log may still change");
         self.follower.set_timeline(id);
         self.changes = Changes {
             wanted: Some(self.raft.force_promote(timeline_id, term_min)),
@@ -228,10 +215,7 @@ impl ReplicatedLog {
         }
         let first = self.window.get(last.0 + 1)?;
         let header = BatchHeader::decode(first).ok()?;
-        Some(Lag {
-            records: end.next_sequence.saturating_sub(header.first_sequence),
-            since: header.timestamp,
-        })
+        Some(Lag { records: end.next_sequence.saturating_sub(header.first_sequence), since: header.timestamp })
     }
 
     /// Whether a change is in flight, or this leader has not published the commit of the last one. Until then no
@@ -239,9 +223,7 @@ impl ReplicatedLog {
     pub fn is_changing(&self) -> bool {
         let raft = &self.raft;
         let is_published = raft.covers_membership(self.published_commit(), raft.term());
-        self.changes.is_submitted
-            || self.changes.wanted.is_some()
-            || raft.is_leader() && !is_published
+        self.changes.is_submitted || self.changes.wanted.is_some() || raft.is_leader() && !is_published
     }
 
     /// The commit index that the sequencer writes into headers. It lags that of consensus while the hard state is written.
@@ -288,18 +270,13 @@ impl ReplicatedLog {
             return;
         }
         // Raft already has recovered and replicated batches, so this one is from the sequencer.
-        assert!(
-            !self.is_following,
-            "batch {} was appended by no leader",
-            entry.index
-        );
+        assert!(!self.is_following, "batch {} was appended by no leader", entry.index);
         match self.changes.written.take() {
             Some((header, next)) if header.index == entry.index.0 => {
                 // The batch has not been sent yet.
                 let commit = LogIndex(header.commit_index);
                 assert!(
-                    std::mem::take(&mut self.changes.is_forced)
-                        || self.raft.covers_membership(commit, entry.term),
+                    std::mem::take(&mut self.changes.is_forced) || self.raft.covers_membership(commit, entry.term),
                     "membership batch {} carries commit index {commit}, which does not cover the previous membership",
                     entry.index
                 );
@@ -314,10 +291,7 @@ impl ReplicatedLog {
     pub fn poll_leadership(&mut self) -> Option<Term> {
         let term = self.raft.poll_leadership();
         if term.is_some() && self.is_following {
-            assert!(
-                self.follower.deactivate(),
-                "a leader's log has no truncation in progress"
-            );
+            assert!(self.follower.deactivate(), "a leader's log has no truncation in progress");
             self.is_following = false;
         }
         term
@@ -335,10 +309,7 @@ impl ReplicatedLog {
     /// Where the log ends, if the last batch did not come from this node's sequencer.
     pub fn log_end(&self) -> LogEnd {
         let tail = self.follower.tail();
-        LogEnd {
-            index: LogIndex(tail.index),
-            position: tail.position.0,
-        }
+        LogEnd { index: LogIndex(tail.index), position: tail.position.0 }
     }
 
     /// The end of the last batch in the log buffer.
@@ -412,15 +383,11 @@ impl ReplicatedLog {
 
     #[inline]
     fn contradicts_commit(&self, message: &Message) -> bool {
-        self.tails
-            .front()
-            .is_some_and(|committed| match message.body {
-                Body::Heartbeat(heartbeat) => heartbeat.last.0 < committed.index,
-                Body::Append(append) => {
-                    append.previous.0 == committed.index && append.previous_term.0 != committed.term
-                }
-                _ => false,
-            })
+        self.tails.front().is_some_and(|committed| match message.body {
+            Body::Heartbeat(heartbeat) => heartbeat.last.0 < committed.index,
+            Body::Append(append) => append.previous.0 == committed.index && append.previous_term.0 != committed.term,
+            _ => false,
+        })
     }
 
     /// Whether a peer acknowledges a batch after the end of this log.
@@ -443,11 +410,7 @@ impl ReplicatedLog {
             self.waiting = None;
             return BufferSpace::Enough;
         }
-        if self.follower.awaits_commit() {
-            BufferSpace::AfterCommit
-        } else {
-            BufferSpace::Later
-        }
+        if self.follower.awaits_commit() { BufferSpace::AfterCommit } else { BufferSpace::Later }
     }
 
     /// Requests old batches from the catch-up reader, unless it is busy.
@@ -493,10 +456,7 @@ impl ReplicatedLog {
             && !self.knows_archived_terms(needed)
             && !self.catch_up.is_waiting()
         {
-            let known = self
-                .tails
-                .front()
-                .map_or((0, 0), |tail| (tail.index, tail.term));
+            let known = self.tails.front().map_or((0, 0), |tail| (tail.index, tail.term));
             self.archived_terms = ArchivedTerms::Requested(needed);
             let needed = needed.0;
             self.catch_up.send(ReadRequest::Terms { needed, known });
@@ -524,11 +484,7 @@ impl ReplicatedLog {
         let membership = members::of_batch(header.kind, body.unwrap_or_default())?;
         let published = self.follower.append(batch)?;
         self.record_end(*self.follower.tail());
-        let entry = LogEntry {
-            index: LogIndex(published.index),
-            term: Term(header.term),
-            position: published.end().0,
-        };
+        let entry = LogEntry { index: LogIndex(published.index), term: Term(header.term), position: published.end().0 };
         match membership {
             Some(next) => self.raft.handle_appended_membership(entry, next),
             None => self.raft.handle_appended(entry),

@@ -141,20 +141,13 @@ impl Outbox {
     /// Handles a chunk from the catch-up reader. One that was requested on an earlier connection is
     /// dropped.
     pub fn handle_chunk(&mut self, read: ReadChunk) {
-        if self
-            .requested
-            .take_if(|requested| *requested == read.requested)
-            .is_some()
-        {
+        if self.requested.take_if(|requested| *requested == read.requested).is_some() {
             self.chunk = Some(read);
         }
     }
 
     /// Returns the next requested chunk, unless an earlier one is still being read or sent, or `read` does not accept it.
-    pub fn begin_chunk(
-        &mut self,
-        read: impl FnOnce(ChunkPosition) -> bool,
-    ) -> Option<ChunkPosition> {
+    pub fn begin_chunk(&mut self, read: impl FnOnce(ChunkPosition) -> bool) -> Option<ChunkPosition> {
         let is_free = self.requested.is_none() && self.chunk.is_none();
         self.wanted.front().filter(|next| is_free && read(**next))?;
         self.requested = self.wanted.pop_front();
@@ -164,22 +157,12 @@ impl Outbox {
     /// Sends the chunk that was read, if there is space. Returns the number of frames.
     pub fn send_chunk(&mut self, leads: bool, wire: &mut Wire<'_>) -> usize {
         let capacity = wire.capacity();
-        let fits = |read: &mut ReadChunk| {
-            HEAD_LENGTH + read.chunk.bytes.len() + SHORT_MESSAGES_BYTES <= capacity
-        };
+        let fits = |read: &mut ReadChunk| HEAD_LENGTH + read.chunk.bytes.len() + SHORT_MESSAGES_BYTES <= capacity;
         let read = self.chunk.take_if(fits);
-        let Some(ReadChunk {
-            chunk, checksum, ..
-        }) = read
-        else {
+        let Some(ReadChunk { chunk, checksum, .. }) = read else {
             return 0;
         };
-        let sent_part = ControlMessage::Chunk(ChunkHeader {
-            at: chunk.at,
-            list_length: chunk.length,
-            checksum,
-            leads,
-        });
+        let sent_part = ControlMessage::Chunk(ChunkHeader { at: chunk.at, list_length: chunk.length, checksum, leads });
         self.sent_ns = self.now_ns;
         wire.begin_frame(&Content::Control(sent_part), chunk.bytes.len());
         wire.write(&chunk.bytes);
@@ -199,12 +182,7 @@ impl Outbox {
     }
 
     /// `peer` identifies this outbox in read requests. Returns the number of messages sent.
-    pub fn send_waiting(
-        &mut self,
-        peer: usize,
-        log: &mut ReplicatedLog,
-        wire: &mut Wire<'_>,
-    ) -> usize {
+    pub fn send_waiting(&mut self, peer: usize, log: &mut ReplicatedLog, wire: &mut Wire<'_>) -> usize {
         let mut work = self.send_chunk(log.raft.is_leader(), wire);
         self.begin_chunk(|at| log.read_chunk(peer, at));
         self.budget.refresh(self.now_ns);
@@ -225,11 +203,7 @@ impl Outbox {
                 Sent::BufferFull => break,
                 Sent::NotInMemory if self.now_ns < self.retry_ns => break,
                 Sent::NotInMemory => {
-                    log.read_batches(BatchRange {
-                        peer,
-                        first: append.previous.0 + 1,
-                        last: append.last.0,
-                    });
+                    log.read_batches(BatchRange { peer, first: append.previous.0 + 1, last: append.last.0 });
                     break;
                 }
             }
@@ -243,13 +217,7 @@ impl Outbox {
         self.budget.is_spent() && !self.waiting.is_empty()
     }
 
-    fn send_append(
-        &mut self,
-        term: Term,
-        append: Append,
-        log: &ReplicatedLog,
-        wire: &mut Wire<'_>,
-    ) -> Sent {
+    fn send_append(&mut self, term: Term, append: Append, log: &ReplicatedLog, wire: &mut Wire<'_>) -> Sent {
         let capacity = wire.capacity();
         let capacity = capacity.saturating_sub(SHORT_MESSAGES_BYTES + HEAD_LENGTH);
         let batch = |index| log.window.get(index).or_else(|| self.from_disk.get(index));
@@ -275,26 +243,15 @@ impl Outbox {
             return Sent::BufferFull;
         }
         let is_whole = last == append.last.0;
-        let sent_part = if is_whole {
-            append
-        } else {
-            append.split_after(LogIndex(last)).0
-        };
-        let message = Message {
-            term,
-            body: Body::Append(sent_part),
-        };
+        let sent_part = if is_whole { append } else { append.split_after(LogIndex(last)).0 };
+        let message = Message { term, body: Body::Append(sent_part) };
         wire.begin_frame(&Content::Message(message), length);
         for index in append.previous.0 + 1..=last {
             wire.write(batch(index).expect("the batch was measured above"));
         }
         self.sent_ns = self.now_ns;
         self.budget.bytes += length;
-        if is_whole {
-            Sent::Whole
-        } else {
-            Sent::UpTo(LogIndex(last))
-        }
+        if is_whole { Sent::Whole } else { Sent::UpTo(LogIndex(last)) }
     }
 
     /// Sends a keepalive if nothing was sent for `after_ns`.

@@ -20,11 +20,7 @@ pub struct Window {
 
 impl Window {
     pub fn new(capacity: usize) -> Self {
-        Self {
-            bytes: vec![0; capacity].into_boxed_slice(),
-            first: 1,
-            slots: VecDeque::with_capacity(capacity / 256),
-        }
+        Self { bytes: vec![0; capacity].into_boxed_slice(), first: 1, slots: VecDeque::with_capacity(capacity / 256) }
     }
 
     /// Adds the next batch of the log. After a truncation, it replaces the old batch with this
@@ -66,8 +62,7 @@ impl Window {
     /// Removes all batches after `last`.
     pub fn truncate(&mut self, last: u64) {
         let left = (last + 1).saturating_sub(self.first);
-        self.slots
-            .truncate(usize::try_from(left).unwrap_or(usize::MAX));
+        self.slots.truncate(usize::try_from(left).unwrap_or(usize::MAX));
     }
 
     /// Returns a batch, if it is still here.

@@ -13,22 +13,13 @@ pub struct Wire<'a> {
 }
 
 impl<'a> Wire<'a> {
-    pub fn new(
-        channel: &'a mut Channel,
-        id: ConnectionId,
-        connections: &'a mut Connections,
-    ) -> Self {
-        Self {
-            channel,
-            id,
-            connections,
-        }
+    pub fn new(channel: &'a mut Channel, id: ConnectionId, connections: &'a mut Connections) -> Self {
+        Self { channel, id, connections }
     }
 
     /// How many bytes of frames fit now.
     pub fn capacity(&self) -> usize {
-        self.channel
-            .capacity(self.connections.send_capacity(self.id))
+        self.channel.capacity(self.connections.send_capacity(self.id))
     }
 
     /// See [`Channel::begin_frame`].
@@ -51,9 +42,6 @@ impl<'a> Wire<'a> {
 fn sink(connections: &mut Connections, id: ConnectionId) -> impl FnMut(&[u8]) {
     move |bytes| {
         let is_whole = connections.send(id, bytes) == bytes.len();
-        debug_assert!(
-            is_whole || !connections.is_open(id),
-            "the capacity was checked"
-        );
+        debug_assert!(is_whole || !connections.is_open(id), "the capacity was checked");
     }
 }

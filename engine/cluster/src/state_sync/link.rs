@@ -143,11 +143,7 @@ fn authenticate(stream: &mut TcpStream, local: &LocalNode, to: NodeId) -> Result
 }
 
 /// Reads what arrives within the socket's read timeout.
-fn read_some(
-    stream: &mut TcpStream,
-    bytes: &mut [u8],
-    platform: &SharedPlatform,
-) -> Result<usize, Refusal> {
+fn read_some(stream: &mut TcpStream, bytes: &mut [u8], platform: &SharedPlatform) -> Result<usize, Refusal> {
     if platform.must_stop() {
         let why = "shutdown was requested";
         return Err(Refusal::Other(why.to_owned()));
@@ -174,11 +170,7 @@ impl Drop for Link {
 
 impl Link {
     /// `None`: the peer is down or unreachable.
-    pub fn open(
-        local: &LocalNode,
-        to: NodeId,
-        address: &HostPort,
-    ) -> Option<Result<Self, Refusal>> {
+    pub fn open(local: &LocalNode, to: NodeId, address: &HostPort) -> Option<Result<Self, Refusal>> {
         let resolved = address.resolve(&*local.platform).ok()?;
         let connect = |address| TcpStream::connect_timeout(address, CONNECT_TIMEOUT).ok();
         let stream = resolved.iter().take(RESULTS_MAX).find_map(connect)?;
@@ -189,22 +181,14 @@ impl Link {
         let text = |e: std::io::Error| e.to_string();
         stream.set_nodelay(true).map_err(text)?;
         // With a short timeout, each read periodically checks whether the process must stop.
-        stream
-            .set_read_timeout(Some(KEEPALIVE_PERIOD))
-            .map_err(text)?;
+        stream.set_read_timeout(Some(KEEPALIVE_PERIOD)).map_err(text)?;
         stream.set_write_timeout(Some(TIMEOUT)).map_err(text)?;
         let shared = Arc::new(Mutex::new(Shared {
             channel: authenticate(&mut stream, local, to)?,
             stream: stream.try_clone().map_err(text)?,
         }));
         Shared::send_keepalive(&shared, Arc::clone(&local.copied));
-        Ok(Self {
-            stream,
-            bytes: Vec::new(),
-            chunks: VecDeque::new(),
-            shared,
-            platform: Arc::clone(&local.platform),
-        })
+        Ok(Self { stream, bytes: Vec::new(), chunks: VecDeque::new(), shared, platform: Arc::clone(&local.platform) })
     }
 
     /// Requests a chunk. Responses arrive in the order of the requests.

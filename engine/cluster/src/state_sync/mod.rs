@@ -19,9 +19,7 @@ use crate::replication::outbox::CHUNKS_IN_FLIGHT_MAX;
 use link::{Link, LocalNode, Refusal, SharedProgress};
 use lockstep_api::config::{Config, HostPort, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_journal::directory::{LOCK_NAME, NodeStart, read_meta};
-use lockstep_journal::state_sync::{
-    Chunk, ChunkPosition, StateSyncError, StateSyncReceiver, is_unfinished,
-};
+use lockstep_journal::state_sync::{Chunk, ChunkPosition, StateSyncError, StateSyncReceiver, is_unfinished};
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
 use lockstep_pipeline::journal::storage_fatal;
 use lockstep_raft::NodeId;
@@ -58,19 +56,14 @@ pub fn run(
     let node = config.cluster.node;
     let peers = config.cluster.nodes.iter();
     let peers = peers.filter(|member| member.node != node);
-    let mut peers: Vec<_> = peers
-        .map(|member| (NodeId(member.node), member.address.clone()))
-        .collect();
+    let mut peers: Vec<_> = peers.map(|member| (NodeId(member.node), member.address.clone())).collect();
     let journal = data.open_directory(JOURNAL_DIRECTORY).ok();
     // Recovery reports what is wrong with the directory.
     let journal = journal.and_then(|journal| Some((read_meta(&journal).ok()?, journal)));
     let Some((meta, journal)) = journal.filter(|_| !peers.is_empty()) else {
         return Ok(());
     };
-    if Drill::read(&journal)
-        .map_err(|e| storage_fatal(&e))?
-        .is_some()
-    {
+    if Drill::read(&journal).map_err(|e| storage_fatal(&e))?.is_some() {
         return Ok(());
     }
     let _lock = match journal.lock(LOCK_NAME) {
@@ -123,13 +116,8 @@ pub fn run(
             },
             Ok(Outcome::NothingOffered) => return receiver.clear().map_err(|e| storage_fatal(&e)),
             Ok(Outcome::NoResponse) if must_copy => {
-                let peers = peers
-                    .iter()
-                    .map(|(node, address)| format!("node {node} at {address}"));
-                format!(
-                    "no peer responds ({})",
-                    peers.collect::<Vec<_>>().join(", ")
-                )
+                let peers = peers.iter().map(|(node, address)| format!("node {node} at {address}"));
+                format!("no peer responds ({})", peers.collect::<Vec<_>>().join(", "))
             }
             Ok(Outcome::NoResponse) => {
                 report(
@@ -157,8 +145,7 @@ pub fn run(
         if !must_copy && failures >= BOOTSTRAP_ATTEMPTS {
             return Ok(());
         }
-        let is_known =
-            |(known, at): &(String, Instant)| *known == why && at.elapsed() < REMINDER_PERIOD;
+        let is_known = |(known, at): &(String, Instant)| *known == why && at.elapsed() < REMINDER_PERIOD;
         if !reported.as_ref().is_some_and(is_known) {
             report(&format!("cluster: state sync waits: {why}"));
             reported = Some((why, Instant::now()));
@@ -235,12 +222,7 @@ fn sync_once(
         let offered = opened.and_then(|mut link| {
             link.request(ChunkPosition::default())?;
             let (header, list) = link.next_chunk()?;
-            Ok(Source {
-                node: *node,
-                link,
-                header,
-                list,
-            })
+            Ok(Source { node: *node, link, header, list })
         });
         match offered {
             Ok(source) if source.header.at.list == 0 => {
@@ -317,18 +299,9 @@ fn copy(
     local: &LocalNode,
     report: fn(&str),
 ) -> Result<(), Refusal> {
-    let Source {
-        node,
-        mut link,
-        header,
-        list,
-    } = source;
+    let Source { node, mut link, header, list } = source;
     let take = |receiver: &mut StateSyncReceiver<_>, header: &ChunkHeader, bytes| {
-        let chunk = Chunk {
-            at: header.at,
-            length: header.list_length,
-            bytes,
-        };
+        let chunk = Chunk { at: header.at, length: header.list_length, bytes };
         let taken = receiver.take(&chunk);
         taken.map_err(|why| Refusal::Other(format!("node {node}: {why}")))
     };

@@ -2,13 +2,9 @@
 
 use super::probe::Contact;
 use super::rotation::LinkKeys;
-use super::{
-    Connection, FENCE_BACKOFF_NS, HANDSHAKE_NS_MAX, MaybeLog, PeerEvent, Peers, REFUSED_RETRY_NS,
-    Stage,
-};
+use super::{Connection, FENCE_BACKOFF_NS, HANDSHAKE_NS_MAX, MaybeLog, PeerEvent, Peers, REFUSED_RETRY_NS, Stage};
 use crate::handshake::{
-    self, CONFIRMATION_LENGTH, HandshakeError, Hello, Initiator, OPENING_LENGTH, RESPONSE_LENGTH,
-    Responder, Session,
+    self, CONFIRMATION_LENGTH, HandshakeError, Hello, Initiator, OPENING_LENGTH, RESPONSE_LENGTH, Responder, Session,
 };
 use crate::protocol::control::ControlMessage;
 use crate::protocol::members;
@@ -25,19 +21,17 @@ impl Peers {
     pub(super) fn begin_handshake(&mut self, id: ConnectionId, to: &mut Connections) {
         let is_it = |c: &Connection| c.id == id && matches!(c.stage, Stage::Connecting);
         let slot = self.connections.iter().position(is_it);
-        let Some((slot, at)) = slot.and_then(|slot| Some((slot, self.connections[slot].peer?)))
-        else {
+        let Some((slot, at)) = slot.and_then(|slot| Some((slot, self.connections[slot].peer?))) else {
             return to.close(id, Close::Now);
         };
         let ours = self.hello(self.node(at));
-        self.connections[slot].stage =
-            match Initiator::open(ours, &self.keys.keyring, &self.platform) {
-                Ok((initiator, opening)) => {
-                    to.send(id, &opening);
-                    Stage::AwaitingResponse(Box::new(initiator))
-                }
-                Err(why) => self.fail(slot, None, why, to),
-            };
+        self.connections[slot].stage = match Initiator::open(ours, &self.keys.keyring, &self.platform) {
+            Ok((initiator, opening)) => {
+                to.send(id, &opening);
+                Stage::AwaitingResponse(Box::new(initiator))
+            }
+            Err(why) => self.fail(slot, None, why, to),
+        };
     }
 
     /// Handles one message of a handshake. Returns the number of bytes consumed; 0 if more are needed.
@@ -58,10 +52,7 @@ impl Peers {
             (Stage::AwaitingOpening, _) => self.handle_opening(slot, bytes, to),
             (Stage::AwaitingResponse(mut initiator), _) => match initiator.read_response(bytes) {
                 Ok(None) => (Stage::AwaitingResponse(initiator), 0),
-                Ok(Some(session)) => (
-                    self.handle_response(slot, session, to, log),
-                    RESPONSE_LENGTH,
-                ),
+                Ok(Some(session)) => (self.handle_response(slot, session, to, log), RESPONSE_LENGTH),
                 Err(why) => (self.fail(slot, None, why, to), bytes.len()),
             },
             (Stage::AwaitingConfirmation(session), Some(message)) => {
@@ -87,12 +78,7 @@ impl Peers {
     }
 
     /// Returns the next stage and the number of bytes consumed.
-    fn handle_opening(
-        &mut self,
-        slot: usize,
-        bytes: &[u8],
-        to: &mut Connections,
-    ) -> (Stage, usize) {
+    fn handle_opening(&mut self, slot: usize, bytes: &[u8], to: &mut Connections) -> (Stage, usize) {
         let (cluster_id, keys) = (self.identity.cluster_id, &self.keys.keyring);
         let responder = match Responder::read_opening(bytes, cluster_id, keys, &self.platform) {
             Ok(Some(responder)) => responder,
@@ -172,15 +158,11 @@ impl Peers {
             }
         }
         // Of the responder's refusals, only the one that fences this node is acknowledged.
-        if !matches!(
-            verdict,
-            Err(HandshakeError::ByPeer(_) | HandshakeError::Removed(_))
-        ) {
+        if !matches!(verdict, Err(HandshakeError::ByPeer(_) | HandshakeError::Removed(_))) {
             to.send(id, &session.confirm(verdict));
         }
         if verdict == Err(HandshakeError::OlderTimeline) {
-            self.events
-                .push(PeerEvent::FenceAcknowledged(theirs.sender()));
+            self.events.push(PeerEvent::FenceAcknowledged(theirs.sender()));
         }
         match verdict {
             Ok(()) => self.establish(slot, at, session, to, log),
@@ -227,22 +209,12 @@ impl Peers {
     /// would keep a different one.
     fn has_crossed(&self, slot: usize, at: usize) -> bool {
         let (peer, since_ns) = (&self.peers[at], self.connections[slot].since_ns);
-        let mut in_use = self
-            .connections
-            .iter()
-            .filter(|c| peer.is_up && Some(c.id) == peer.connection);
-        peer.node < self.identity.node
-            && in_use.any(|c| c.is_outgoing && c.since_ns + HANDSHAKE_NS_MAX > since_ns)
+        let mut in_use = self.connections.iter().filter(|c| peer.is_up && Some(c.id) == peer.connection);
+        peer.node < self.identity.node && in_use.any(|c| c.is_outgoing && c.since_ns + HANDSHAKE_NS_MAX > since_ns)
     }
 
     /// Ends a handshake that has failed. `claimed`: the id in the opening, if it could be read.
-    fn fail(
-        &mut self,
-        slot: usize,
-        claimed: Option<NodeId>,
-        why: HandshakeError,
-        to: &mut Connections,
-    ) -> Stage {
+    fn fail(&mut self, slot: usize, claimed: Option<NodeId>, why: HandshakeError, to: &mut Connections) -> Stage {
         self.report_failure(slot, claimed, why);
         to.close(self.connections[slot].id, Close::AfterFlush);
         Stage::Closing
@@ -274,11 +246,7 @@ impl Peers {
         let is_old_node = why == HandshakeError::OlderTimeline
             || why.is_other_key()
             || why.number() == HandshakeError::NotAMember(peer.node).number();
-        let pause_ns = if peer.is_fenced && !is_old_node {
-            FENCE_BACKOFF_NS
-        } else {
-            REFUSED_RETRY_NS
-        };
+        let pause_ns = if peer.is_fenced && !is_old_node { FENCE_BACKOFF_NS } else { REFUSED_RETRY_NS };
         peer.retry_ns = peer.retry_ns.max(self.now_ns + pause_ns);
     }
 
@@ -329,8 +297,7 @@ impl Peers {
         let is_initiator = self.connections[slot].is_outgoing;
         let Connection { id, address, .. } = self.connections[slot];
         let (node, theirs, key) = (self.node(at), session.theirs, session.key);
-        let (mut channel, membership_index) =
-            (session.into_channel(), theirs.membership_index.get());
+        let (mut channel, membership_index) = (session.into_channel(), theirs.membership_index.get());
         self.peers[at].version = Some(theirs.version());
         self.peer_membership_index = self.peer_membership_index.max(membership_index);
         self.peer_set_version += 1;
@@ -371,13 +338,7 @@ impl Peers {
     ///
     /// The responder closes it, because it is the second to switch. If the initiator did, the close could overtake the confirmation,
     /// and a follower that loses the connection to its leader starts an election.
-    fn retire_connection(
-        &mut self,
-        at: usize,
-        new: ConnectionId,
-        is_initiator: bool,
-        to: &mut Connections,
-    ) {
+    fn retire_connection(&mut self, at: usize, new: ConnectionId, is_initiator: bool, to: &mut Connections) {
         let (peer, now_ns) = (&self.peers[at], self.now_ns);
         let old = peer.connection.filter(|old| *old != new);
         if let Some(old) = old.and_then(|id| self.find(id)) {
@@ -431,8 +392,7 @@ impl Peers {
         if !self.journals.insert(node.0, journal_id) {
             // The table is full: drop former members. All current members fit.
             let membership = self.identity.membership;
-            self.journals
-                .retain(|known| members::is_member(&membership, NodeId(known)));
+            self.journals.retain(|known| members::is_member(&membership, NodeId(known)));
             return self.journals.insert(node.0, journal_id);
         }
         true

@@ -1,8 +1,8 @@
 //! Opens, supervises and closes connections, and receives the driver's callbacks.
 
 use super::{
-    Connection, FENCE_BACKOFF_NS, FENCE_RETRY_NS, HANDSHAKE_NS_MAX, MaybeLog, PeerEvent, Peers,
-    RETRY_NS, REVERSE_RETRY_NS, SILENCE_NS_MAX, Stage, UNAUTHENTICATED_MAX,
+    Connection, FENCE_BACKOFF_NS, FENCE_RETRY_NS, HANDSHAKE_NS_MAX, MaybeLog, PeerEvent, Peers, RETRY_NS,
+    REVERSE_RETRY_NS, SILENCE_NS_MAX, Stage, UNAUTHENTICATED_MAX,
 };
 use crate::replication::log::BufferSpace;
 use lockstep_net::{Close, CloseReason, ConnectionId, Connections, Driver, Handler, ListenerId};
@@ -26,10 +26,7 @@ impl Peers {
             };
             if peer.is_paused {
                 peer.received_ns = now_ns;
-                match log
-                    .as_mut()
-                    .map_or(BufferSpace::Enough, |log| log.buffer_space())
-                {
+                match log.as_mut().map_or(BufferSpace::Enough, |log| log.buffer_space()) {
                     BufferSpace::Later => {}
                     BufferSpace::Enough => {
                         peer.is_paused = false;
@@ -84,9 +81,8 @@ impl Peers {
             return;
         };
         // Without a timeline of its own, this node cannot fence another.
-        let may_connect = !self.is_isolated
-            && !self.is_drill
-            && (!peer.is_fenced || self.identity.timeline_id.is_some());
+        let may_connect =
+            !self.is_isolated && !self.is_drill && (!peer.is_fenced || self.identity.timeline_id.is_some());
         // An error: there is no route, or no free descriptor or slot.
         let Some(Ok(id)) = may_connect.then(|| driver.connect(address)) else {
             return peer.route.handle_ended(address, self.now_ns, false);
@@ -115,9 +111,7 @@ impl Peers {
             let same_host = unauthenticated().filter(|other| is_same_host(other.address));
             (
                 !matches!(c.stage, Stage::Closing),
-                self.peers
-                    .iter()
-                    .any(|peer| peer.route.has_host_of(c.address)),
+                self.peers.iter().any(|peer| peer.route.has_host_of(c.address)),
                 Reverse(same_host.count()),
                 matches!(c.stage, Stage::AwaitingConfirmation(_)),
                 c.since_ns,
@@ -146,8 +140,7 @@ impl Peers {
         };
         if ended.is_outgoing {
             let has_worked = matches!(ended.stage, Stage::Up);
-            peer.route
-                .handle_ended(ended.address, ended.since_ns, has_worked);
+            peer.route.handle_ended(ended.address, ended.since_ns, has_worked);
         }
         if peer.connection != Some(id) {
             return;
@@ -156,8 +149,7 @@ impl Peers {
         if matches!(ended.stage, Stage::AwaitingResponse(_)) {
             peer.probe.abandoned_ns = Some(ended.since_ns);
         }
-        let is_hung_up =
-            matches!(ended.stage, Stage::AwaitingResponse(_)) && why != CloseReason::Local;
+        let is_hung_up = matches!(ended.stage, Stage::AwaitingResponse(_)) && why != CloseReason::Local;
         if peer.is_fenced && is_hung_up {
             // Something accepts connections there, but does not use this protocol.
             let retry_ns = self.now_ns + FENCE_BACKOFF_NS;
@@ -171,12 +163,7 @@ impl Peers {
             (peer.keys, peer.gateway_keys) = (None, Default::default());
             // The process may come back soon.
             let is_reverse = peer.node > self.identity.node;
-            peer.retry_ns = self.now_ns
-                + if is_reverse {
-                    REVERSE_RETRY_NS
-                } else {
-                    RETRY_NS / 4
-                };
+            peer.retry_ns = self.now_ns + if is_reverse { REVERSE_RETRY_NS } else { RETRY_NS / 4 };
             self.counters.up.set(self.up_count() as u64);
             tracing::warn!(%node, "cluster: connection lost");
             if is_truncated {
@@ -199,13 +186,7 @@ pub struct Callbacks<'a> {
 }
 
 impl Handler for Callbacks<'_> {
-    fn accepted(
-        &mut self,
-        to: &mut Connections,
-        _: ListenerId,
-        id: ConnectionId,
-        address: SocketAddr,
-    ) {
+    fn accepted(&mut self, to: &mut Connections, _: ListenerId, id: ConnectionId, address: SocketAddr) {
         self.peers.connections.push(Connection {
             id,
             stage: Stage::AwaitingOpening,
@@ -217,12 +198,7 @@ impl Handler for Callbacks<'_> {
         self.peers.evict_unauthenticated(id, to);
     }
 
-    fn connected(
-        &mut self,
-        to: &mut Connections,
-        id: ConnectionId,
-        result: Result<(), std::io::ErrorKind>,
-    ) {
+    fn connected(&mut self, to: &mut Connections, id: ConnectionId, result: Result<(), std::io::ErrorKind>) {
         match result {
             Ok(()) => self.peers.begin_handshake(id, to),
             Err(_) => self.peers.end(id, CloseReason::Local, &mut self.log),

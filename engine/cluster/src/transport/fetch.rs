@@ -44,19 +44,15 @@ impl Peers {
         };
         let control = ControlMessage::ChunkRequest(request.at);
         self.send_control(to, |other| (other == node).then_some(control));
-        self.fetch = Some(Fetch {
-            node,
-            at: request.at,
-            until_ns: self.now_ns + TIMEOUT_NS,
-            response: None,
-        });
+        self.fetch = Some(Fetch { node, at: request.at, until_ns: self.now_ns + TIMEOUT_NS, response: None });
     }
 
     #[cold]
     fn finish_fetch(&mut self, repairs: &Repairs) {
-        let is_over = self.fetch.as_ref().is_some_and(|fetch| {
-            fetch.response.is_some() || !self.is_up(fetch.node) || self.now_ns >= fetch.until_ns
-        });
+        let is_over = self
+            .fetch
+            .as_ref()
+            .is_some_and(|fetch| fetch.response.is_some() || !self.is_up(fetch.node) || self.now_ns >= fetch.until_ns);
         if let Some(Fetch { node, response, .. }) = self.fetch.take_if(|_| is_over) {
             let (node, chunk) = (node.0, response.unwrap_or_default());
             repairs.respond(FetchResponse::Chunk { node, chunk });
@@ -71,11 +67,7 @@ impl Peers {
             fetch.response = Some(Chunk {
                 at: header.at,
                 length: header.list_length,
-                bytes: if is_intact {
-                    bytes.to_vec()
-                } else {
-                    Vec::new()
-                },
+                bytes: if is_intact { bytes.to_vec() } else { Vec::new() },
             });
         }
     }

@@ -14,10 +14,7 @@ use std::ops::ControlFlow;
 
 impl Peer {
     /// `None` unless the connection is up.
-    pub(super) fn wire<'a>(
-        &'a mut self,
-        connections: &'a mut Connections,
-    ) -> Option<(&'a mut Outbox, Wire<'a>)> {
+    pub(super) fn wire<'a>(&'a mut self, connections: &'a mut Connections) -> Option<(&'a mut Outbox, Wire<'a>)> {
         let wire = Wire::new(self.channel.as_mut()?, self.connection?, connections);
         Some((&mut self.outbox, wire))
     }
@@ -35,11 +32,7 @@ impl Peers {
     }
 
     /// Sends each connected peer the control message that `control` returns for it.
-    pub fn send_control(
-        &mut self,
-        to: &mut Connections,
-        mut control: impl FnMut(NodeId) -> Option<ControlMessage>,
-    ) {
+    pub fn send_control(&mut self, to: &mut Connections, mut control: impl FnMut(NodeId) -> Option<ControlMessage>) {
         for peer in &mut self.peers {
             let node = peer.node;
             if let Some((outbox, mut wire)) = peer.wire(to)
@@ -62,19 +55,11 @@ impl Peers {
         let Some((outbox, mut wire)) = peer.and_then(|peer| peer.wire(to)) else {
             return FragmentSent::NotConnected;
         };
-        if outbox.send_admin(header, bytes, &mut wire) {
-            FragmentSent::Yes
-        } else {
-            FragmentSent::BufferFull
-        }
+        if outbox.send_admin(header, bytes, &mut wire) { FragmentSent::Yes } else { FragmentSent::BufferFull }
     }
 
     /// Sends queued batches while there is buffer space, and flushes each channel. Returns the number of messages sent.
-    pub fn send_waiting(
-        &mut self,
-        log: &mut ReplicatedLog,
-        connections: &mut Connections,
-    ) -> usize {
+    pub fn send_waiting(&mut self, log: &mut ReplicatedLog, connections: &mut Connections) -> usize {
         let mut work = 0;
         let first = self.first;
         for at in (first..self.peers.len()).chain(0..first) {

@@ -48,8 +48,7 @@ impl Peers {
         for peer in &mut self.peers {
             if peer.gateway_keys.reported != Some(*version)
                 && let Some((outbox, mut wire)) = peer.wire(connections)
-                && fragments(ours)
-                    .all(|it| outbox.send_control(&ControlMessage::GatewayKeys(it), &mut wire))
+                && fragments(ours).all(|it| outbox.send_control(&ControlMessage::GatewayKeys(it), &mut wire))
             {
                 peer.gateway_keys.reported = Some(*version);
             }
@@ -64,9 +63,7 @@ impl Peers {
     /// Those of `nodes` that have reported their gateway keys without one of this node's.
     pub fn lacking_gateway_keys(&self, mut nodes: NodeSet) -> NodeSet {
         let ours = self.gateway_keys();
-        let has_all = |theirs: &Vec<Fingerprint>| {
-            theirs == ours || ours.iter().all(|key| theirs.contains(key))
-        };
+        let has_all = |theirs: &Vec<Fingerprint>| theirs == ours || ours.iter().all(|key| theirs.contains(key));
         nodes.remove(self.identity.node);
         for peer in &self.peers {
             if peer.gateway_keys.theirs.as_ref().is_none_or(has_all) {

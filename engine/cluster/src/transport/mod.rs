@@ -175,10 +175,7 @@ struct Probe {
 
 /// What the transport reports to the replica, apart from Raft messages.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "only the rare capability report is large, and a box is not `Copy`"
-)]
+#[expect(clippy::large_enum_variant, reason = "only the rare capability report is large, and a box is not `Copy`")]
 pub enum PeerEvent {
     /// A connection was established or lost.
     Connection(NodeId),
@@ -234,16 +231,14 @@ pub struct Peers {
 }
 
 /// Listens for peers at `address`, or else at `alternative`.
-pub fn listen(
-    driver: &mut impl Driver,
-    (address, alternative): (SocketAddr, Option<SocketAddr>),
-) -> Result<(), Fatal> {
+pub fn listen(driver: &mut impl Driver, (address, alternative): (SocketAddr, Option<SocketAddr>)) -> Result<(), Fatal> {
     let listening = match (driver.listen(address, SPARE_CONNECTIONS), alternative) {
         (Err(_), Some(alternative)) => driver.listen(alternative, SPARE_CONNECTIONS),
         (listening, _) => listening,
     };
     listening.map(drop).map_err(|e| {
-        let remedy = "if this node's address in `cluster.nodes` is not on this host, as behind NAT, set `cluster.listen`";
+        let remedy =
+            "if this node's address in `cluster.nodes` is not on this host, as behind NAT, set `cluster.listen`";
         Fatal::new(ExitCode::Bind, format!("cluster: {e}; {remedy}"))
     })
 }
@@ -347,10 +342,7 @@ impl Peers {
     /// connected. It limits uncommitted batches.
     pub fn shortest_ring(&self) -> u64 {
         let membership = &self.identity.membership;
-        let members = self
-            .peers
-            .iter()
-            .filter(|p| members::is_member(membership, p.node));
+        let members = self.peers.iter().filter(|p| members::is_member(membership, p.node));
         let lengths = members.filter_map(|peer| peer.ring_length);
         lengths.fold(self.identity.ring_length, u64::min)
     }
@@ -434,10 +426,7 @@ impl Peers {
     /// Records a peer's capabilities.
     pub fn set_report(&mut self, node: NodeId, report: ReportMember) {
         if let Some(at) = self.index_of(node) {
-            self.peers[at].report = Some(ReportMember {
-                node: node.0,
-                ..report
-            });
+            self.peers[at].report = Some(ReportMember { node: node.0, ..report });
         }
     }
 
@@ -469,9 +458,7 @@ impl Peers {
 
     /// The hello for `node`, with the evidence from which it detects a rollback of its disk.
     fn hello(&self, node: NodeId) -> Hello {
-        let latest = self
-            .index_of(node)
-            .and_then(|at| self.peers[at].acknowledged);
+        let latest = self.index_of(node).and_then(|at| self.peers[at].acknowledged);
         let acknowledged = latest.unwrap_or_else(|| self.journals.acknowledged(node.0));
         let known_start = self.journals.start(node.0);
         self.identity.hello(node, known_start, acknowledged)

@@ -69,20 +69,12 @@ impl Peers {
         let redialed_ns = peer.probe.redialed_ns.filter(|at_ns| *at_ns >= since_ns);
         if peer.route.is_exhausted(redialed_ns.unwrap_or(since_ns)) {
             if redialed_ns.is_some() || peer.probe.abandoned_ns < Some(since_ns) {
-                return if peer.has_other_key {
-                    Contact::OtherKey
-                } else {
-                    Contact::Unreachable
-                };
+                return if peer.has_other_key { Contact::OtherKey } else { Contact::Unreachable };
             }
             // A live peer closes the connection without a response if it still has a dead one under this node's id.
             peer.probe.redialed_ns = Some(self.now_ns);
         }
-        match self
-            .connections
-            .iter()
-            .find(|c| Some(c.id) == peer.connection)
-        {
+        match self.connections.iter().find(|c| Some(c.id) == peer.connection) {
             Some(old) if old.since_ns < since_ns && matches!(old.stage, Stage::Connecting) => {
                 driver.close(old.id, Close::Now)
             }

@@ -69,12 +69,7 @@ impl LocalKeys {
 
 impl LinkKeys {
     pub fn new(used: Fingerprint, is_initiator: bool) -> Self {
-        Self {
-            used,
-            theirs: None,
-            reported: None,
-            is_initiator,
-        }
+        Self { used, theirs: None, reported: None, is_initiator }
     }
 
     /// Whether this node must open a new connection, because a handshake would choose another key now.
@@ -82,10 +77,7 @@ impl LinkKeys {
         let Some(theirs) = self.theirs.filter(|_| self.is_initiator) else {
             return false;
         };
-        let mut common = ours
-            .iter()
-            .flatten()
-            .filter(|key| theirs.contains(&Some(**key)));
+        let mut common = ours.iter().flatten().filter(|key| theirs.contains(&Some(**key)));
         common.next().is_some_and(|key| *key != self.used)
     }
 }
@@ -126,8 +118,7 @@ impl Peers {
         let old = before.into_iter().flatten().last();
         for peer in &mut self.peers {
             peer.has_other_key = false;
-            let is_shared =
-                |key: Option<Fingerprint>| key.is_some() && peer.last_keys.contains(&key);
+            let is_shared = |key: Option<Fingerprint>| key.is_some() && peer.last_keys.contains(&key);
             if !ours.contains(&old)
                 && !ours.into_iter().any(is_shared)
                 && members::is_member(&self.identity.membership, peer.node)
@@ -158,8 +149,8 @@ impl Peers {
                 let reported = Some(ours);
                 peer.keys = Some(LinkKeys { reported, ..keys });
             }
-            let is_expired = !ours.contains(&Some(keys.used))
-                && self.now_ns > self.keys.changed_ns + REMOVED_KEY_NS_MAX;
+            let is_expired =
+                !ours.contains(&Some(keys.used)) && self.now_ns > self.keys.changed_ns + REMOVED_KEY_NS_MAX;
             if is_expired && driver.connections().is_open(id) {
                 driver.close(id, Close::Now);
                 let node = self.node(at);
@@ -167,10 +158,7 @@ impl Peers {
                 self.log_refusal(format_args!("node {node}"), HandshakeError::OtherKey);
             } else if keys.needs_renewal(&ours)
                 && self.now_ns >= peer.retry_ns
-                && !self
-                    .connections
-                    .iter()
-                    .any(|c| c.peer == Some(at) && c.id != id)
+                && !self.connections.iter().any(|c| c.peer == Some(at) && c.id != id)
             {
                 self.connect(at, driver);
             }

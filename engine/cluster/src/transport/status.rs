@@ -105,12 +105,8 @@ impl Peers {
 
     /// Whether a peer refuses this node. If none does, this node may still be disconnected.
     pub fn is_refused(&self) -> bool {
-        let by_peer = |why| {
-            matches!(
-                why,
-                HandshakeError::ByPeer(_) | HandshakeError::Removed(_) | HandshakeError::Duplicate
-            )
-        };
+        let by_peer =
+            |why| matches!(why, HandshakeError::ByPeer(_) | HandshakeError::Removed(_) | HandshakeError::Duplicate);
         let mut members = self.peers.iter().filter(|peer| !peer.is_fenced);
         members.any(|peer| self.last_error_of(peer).is_some_and(by_peer))
     }
@@ -139,8 +135,7 @@ impl Peers {
     /// Logs and counts why something was refused.
     pub(super) fn log_refusal(&mut self, who: impl Display, why: impl Display) {
         self.counters.refused.add(1);
-        self.warnings
-            .warn(self.now_ns, format_args!("cluster: {who}: {why}"));
+        self.warnings.warn(self.now_ns, format_args!("cluster: {who}: {why}"));
     }
 
     /// Like [`Self::log_refusal`], for a connection that was accepted and is not authenticated.

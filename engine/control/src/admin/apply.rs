@@ -4,8 +4,7 @@ use super::context::CommandContext;
 use super::records::malformed;
 use super::views::{self, Page};
 use lockstep_api::admin::protocol::{
-    Applied, ApplyDefinition, CommandResult, Difference, ExportedDefinition, Problem, ProblemCode,
-    RecordOutcome,
+    Applied, ApplyDefinition, CommandResult, Difference, ExportedDefinition, Problem, ProblemCode, RecordOutcome,
 };
 use lockstep_api::config::{DefinitionFile, Invalid};
 use lockstep_api::proposals::{self, Firm, Instrument, Plan, Session, Settings, VenueDefinition};
@@ -53,14 +52,10 @@ impl CommandContext {
             notes: plan.notes.clone(),
             ..CommandResult::default()
         };
-        result
-            .notes
-            .extend(plan.ranges.values().take(LOGGED_MAX).cloned());
+        result.notes.extend(plan.ranges.values().take(LOGGED_MAX).cloned());
         if plan.ranges.len() > LOGGED_MAX {
             let more = plan.ranges.len() - LOGGED_MAX;
-            result.notes.push(format!(
-                "`lockstep admin show instrument` has the ranges of {more} more instruments"
-            ));
+            result.notes.push(format!("`lockstep admin show instrument` has the ranges of {more} more instruments"));
         }
         if !request.dry_run && !plan.is_empty() {
             // The state machine decides whether the operator's revision is stale.
@@ -68,20 +63,13 @@ impl CommandContext {
             let locate = |why: Invalid| in_file(&why.in_text(&text));
             result.records = vec![self.commit(&plan, identity, locate).await];
             let ids = changed_instruments(&plan);
-            result
-                .notes
-                .extend(views::collar_warning(&self.queries, ids).await);
+            result.notes.extend(views::collar_warning(&self.queries, ids).await);
         }
         Ok(result)
     }
 
     /// Stages and commits a plan. Returns the result of the commit; a refusal names the entry that caused it.
-    async fn commit(
-        &mut self,
-        plan: &Plan,
-        identity: &str,
-        locate: impl FnOnce(Invalid) -> String,
-    ) -> Applied {
+    async fn commit(&mut self, plan: &Plan, identity: &str, locate: impl FnOnce(Invalid) -> String) -> Applied {
         let mut staged = self.apply(&plan.staged(), identity).await;
         let mut commit = staged.pop().expect("a plan with changes has a commit");
         if commit.outcome == RecordOutcome::Applied {
@@ -93,10 +81,7 @@ impl CommandContext {
             commit.reason = Some(match position.await.flatten() {
                 Some(position) => locate(plan.refused(position, &reason)),
                 // If staging failed, the commit only reports that records are missing.
-                None => staged
-                    .into_iter()
-                    .find_map(|it| it.reason)
-                    .unwrap_or(reason),
+                None => staged.into_iter().find_map(|it| it.reason).unwrap_or(reason),
             });
         }
         commit

@@ -21,11 +21,8 @@ const UNFINISHED_MAX: usize = 16;
 impl CommandContext {
     /// Records a cluster command. If that fails, the command must not be executed.
     pub(super) async fn audit(&mut self, command: &Command, identity: &str) -> Result<(), Problem> {
-        let entry = || AuditEntry {
-            node: self.config.cluster.node,
-            command: words(command),
-            identity: identity.to_owned(),
-        };
+        let entry =
+            || AuditEntry { node: self.config.cluster.node, command: words(command), identity: identity.to_owned() };
         let entry = match command {
             _ if self.cluster.is_none() || !command.has_effect() => return Ok(()),
             Command::AcceptLoss(_) => {
@@ -36,10 +33,7 @@ impl CommandContext {
             Command::TransferLeadership(_) if self.status.leading().is_some() => {
                 let timeout = Duration::from_millis(self.config.cluster.election_timeout_ms);
                 let entry = entry();
-                let is_written = self
-                    .submitter
-                    .sequence(&audit_record(&entry), timeout)
-                    .await;
+                let is_written = self.submitter.sequence(&audit_record(&entry), timeout).await;
                 self.status.audit.offer((!is_written).then_some(entry));
                 return Ok(());
             }
@@ -60,16 +54,11 @@ impl CommandContext {
         let record = audit_record(&entry.1);
         if !self.submitter.sequence(&record, RESULT_TIMEOUT).await {
             let (code, why) = if self.status.term_tag() == entry.0 {
-                (
-                    ProblemCode::Refused,
-                    "the sequencer is not accepting records",
-                )
+                (ProblemCode::Refused, "the sequencer is not accepting records")
             } else {
                 (ProblemCode::NotLeader, "this node has just lost leadership")
             };
-            let what = format!(
-                "cannot record the command: {why}; nothing was done. See `lockstep cluster status`"
-            );
+            let what = format!("cannot record the command: {why}; nothing was done. See `lockstep cluster status`");
             return Err(Problem::new(code, what));
         }
         let unfinished = &mut self.unfinished.0;
@@ -82,26 +71,18 @@ impl CommandContext {
 
 pub(super) fn audit_record(entry: &AuditEntry) -> Vec<u8> {
     let parts = [(PartTag::COMMAND, entry.command.clone().into_bytes())];
-    record(
-        &ClusterCommand { node: entry.node },
-        &parts,
-        &entry.identity,
-    )
+    record(&ClusterCommand { node: entry.node }, &parts, &entry.identity)
 }
 
 /// Formats the request with its admin protocol names: `replace_node by=4 node=2`.
 fn words(command: &Command) -> String {
     fn word(value: &Value) -> String {
-        value
-            .as_str()
-            .map_or_else(|| value.to_string(), str::to_owned)
+        value.as_str().map_or_else(|| value.to_string(), str::to_owned)
     }
     let request = serde_json::to_value(command).unwrap_or_default();
     let Some((name, fields)) = request.as_object().and_then(|one| one.iter().next()) else {
         return word(&request);
     };
     let fields = fields.as_object().into_iter().flatten();
-    fields.fold(name.clone(), |text, (field, value)| {
-        format!("{text} {field}={}", word(value))
-    })
+    fields.fold(name.clone(), |text, (field, value)| format!("{text} {field}={}", word(value)))
 }

@@ -15,22 +15,14 @@ use lockstep_xdp::{BypassCommand, BypassView, XdpMode};
 use std::collections::BTreeMap;
 
 impl CommandContext {
-    pub(super) async fn set_bypass(
-        &mut self,
-        set: &SetBypass,
-        identity: &str,
-    ) -> Result<BypassStatus, Problem> {
+    pub(super) async fn set_bypass(&mut self, set: &SetBypass, identity: &str) -> Result<BypassStatus, Problem> {
         let session = match (&set.session, set.all) {
             (Some(session), false) => Some(views::session_id(&self.queries, session).await?),
             (None, true) => None,
             _ => return Err(malformed("specify exactly one of `session` and `all`")),
         };
         let permitted = set.permitted;
-        let command = if permitted {
-            BypassCommand::Enable(session)
-        } else {
-            BypassCommand::FallBack(session)
-        };
+        let command = if permitted { BypassCommand::Enable(session) } else { BypassCommand::FallBack(session) };
         let mut view = self.bypass_status(command).await?;
         let is_there = |id| view.sessions.iter().any(|it| it.session == id);
         if let Some(id) = session.filter(|&id| !is_there(id)) {
@@ -55,14 +47,10 @@ impl CommandContext {
     }
 
     /// The state with one page of the sessions, and the cursor of the next page.
-    pub(super) async fn show_bypass(
-        &mut self,
-        after: u32,
-    ) -> Result<(BypassStatus, Option<u32>), Problem> {
+    pub(super) async fn show_bypass(&mut self, after: u32) -> Result<(BypassStatus, Option<u32>), Problem> {
         let mut view = self.bypass_status(BypassCommand::Query).await?;
         view.sessions.retain(|it| it.session > after);
-        let next =
-            (view.sessions.len() > ENTRIES_MAX).then(|| view.sessions[ENTRIES_MAX - 1].session);
+        let next = (view.sessions.len() > ENTRIES_MAX).then(|| view.sessions[ENTRIES_MAX - 1].session);
         view.sessions.truncate(ENTRIES_MAX);
         Ok((view, next))
     }
@@ -77,23 +65,13 @@ impl CommandContext {
         if last_ns == 0 || now_ns - last_ns > SAME_CAPTURE_NS {
             tracing::info!(identity, "capture of bypassed packets started");
         }
-        Ok(PacketsView {
-            packets: hex::encode(&response.packets),
-            missed: response.packets_missed,
-        })
+        Ok(PacketsView { packets: hex::encode(&response.packets), missed: response.packets_missed })
     }
 
     /// Executes `command`, and returns the resulting status.
-    pub(super) async fn bypass_status(
-        &mut self,
-        command: BypassCommand,
-    ) -> Result<BypassStatus, Problem> {
+    pub(super) async fn bypass_status(&mut self, command: BypassCommand) -> Result<BypassStatus, Problem> {
         let (report, response) = self.bypass.ask(command).await?;
-        let ids: Vec<u32> = response
-            .sessions
-            .iter()
-            .map(|(session, _)| *session)
-            .collect();
+        let ids: Vec<u32> = response.sessions.iter().map(|(session, _)| *session).collect();
         let users = views::users(&self.queries, &ids).await?;
         Ok(BypassStatus {
             interface: report.nic.name.clone(),

@@ -23,17 +23,11 @@ pub struct BypassControl {
 
 impl BypassControl {
     /// Sends a command to the driver. Returns how the bypass is attached, and the response.
-    pub(super) async fn ask(
-        &self,
-        command: BypassCommand,
-    ) -> Result<(&BypassReport, BypassView), Problem> {
-        let off =
-            || views::not_found("kernel bypass is off (`network.bypass` in the configuration)");
+    pub(super) async fn ask(&self, command: BypassCommand) -> Result<(&BypassReport, BypassView), Problem> {
+        let off = || views::not_found("kernel bypass is off (`network.bypass` in the configuration)");
         let requests = self.requests.as_ref().ok_or_else(off)?;
         let report = requests.report().ok_or_else(|| {
-            views::not_found(
-                "kernel bypass is unavailable on this host; see the event log for the cause",
-            )
+            views::not_found("kernel bypass is unavailable on this host; see the event log for the cause")
         })?;
         let until_ns = self.steps.now_ns() + TIMEOUT.as_nanos() as u64;
         requests.put(command);

@@ -7,9 +7,7 @@ use super::apply::read_settings;
 use super::context::CommandContext;
 use super::records::malformed;
 use super::{members, views};
-use lockstep_api::admin::protocol::{
-    CapacityView, CommandResult, NodeMemory, Problem, ProblemCode, SetCapacity,
-};
+use lockstep_api::admin::protocol::{CapacityView, CommandResult, NodeMemory, Problem, ProblemCode, SetCapacity};
 use lockstep_api::proposals::{capacity_records, staged};
 use lockstep_cluster::ClusterStatus;
 use lockstep_core::{Bounds, RiskBounds, TooSmall, state_bytes};
@@ -31,11 +29,7 @@ impl CommandContext {
         })
     }
 
-    pub(super) async fn set_capacity(
-        &mut self,
-        set: &SetCapacity,
-        identity: &str,
-    ) -> Result<CommandResult, Problem> {
+    pub(super) async fn set_capacity(&mut self, set: &SetCapacity, identity: &str) -> Result<CommandResult, Problem> {
         let before = read_settings(&self.queries).await?;
         let (bounds, risk) = (before.bounds, before.risk_bounds);
         let bounds = Bounds {
@@ -61,11 +55,7 @@ impl CommandContext {
 
     /// Checks that these capacities may replace those in force, and that every node can hold them. Call it before
     /// submitting a record that sets them.
-    pub(super) async fn check_capacity(
-        &mut self,
-        bounds: &Bounds,
-        risk: &RiskBounds,
-    ) -> Result<(), Problem> {
+    pub(super) async fn check_capacity(&mut self, bounds: &Bounds, risk: &RiskBounds) -> Result<(), Problem> {
         let before = views::all_bounds(&self.queries).await?;
         if before == (*bounds, *risk) {
             return Ok(());
@@ -82,8 +72,7 @@ impl CommandContext {
         let needed_bytes = state_bytes(bounds, risk);
         let obstacle = |node: &NodeMemory| {
             let why = match node.state_bytes_max {
-                0 => "it has not reported its memory yet: start it, or remove it from the cluster"
-                    .to_owned(),
+                0 => "it has not reported its memory yet: start it, or remove it from the cluster".to_owned(),
                 held_bytes => too_small(held_bytes, needed_bytes)?.to_string(),
             };
             Some(match node.node {
@@ -104,10 +93,7 @@ impl CommandContext {
     /// that the cluster's status is available while the engine is not.
     pub(super) fn memory_problem(&self, status: &ClusterStatus, node: u64) -> Option<String> {
         let link = status.links.iter().find(|link| link.node.0 == node)?;
-        let why = too_small(
-            link.report?.state_bytes_max,
-            self.monitor.as_ref()?.state_bytes,
-        )?;
+        let why = too_small(link.report?.state_bytes_max, self.monitor.as_ref()?.state_bytes)?;
         Some(format!("too small: {why}"))
     }
 
@@ -116,26 +102,17 @@ impl CommandContext {
     async fn node_memory(&mut self) -> Result<Vec<NodeMemory>, Problem> {
         if self.cluster.is_none() {
             let state_bytes_max = self.platform.capacity().state_bytes_max;
-            return Ok(vec![NodeMemory {
-                node: 0,
-                state_bytes_max,
-            }]);
+            return Ok(vec![NodeMemory { node: 0, state_bytes_max }]);
         }
         let status = self.cluster_status().await?;
         let logged = members::known(&self.queries).await?;
         let memory = |node| {
             let closed = status.links.iter().filter_map(|link| link.report);
             let logged = logged.iter().filter(|member| member.since.sequence.0 != 0);
-            let mut reports = status
-                .reports()
-                .chain(logged.map(|m| m.report))
-                .chain(closed);
+            let mut reports = status.reports().chain(logged.map(|m| m.report)).chain(closed);
             let report = reports.find(|report| report.node == node);
             let state_bytes_max = report.map_or(0, |report| report.state_bytes_max);
-            NodeMemory {
-                node,
-                state_bytes_max,
-            }
+            NodeMemory { node, state_bytes_max }
         };
         let nodes = status.consensus.membership.nodes().into_iter();
         Ok(nodes.map(|node| memory(node.0)).collect())
@@ -143,8 +120,5 @@ impl CommandContext {
 }
 
 fn too_small(held_bytes: u64, needed_bytes: u64) -> Option<TooSmall> {
-    (held_bytes < needed_bytes).then_some(TooSmall {
-        needed_bytes,
-        held_bytes,
-    })
+    (held_bytes < needed_bytes).then_some(TooSmall { needed_bytes, held_bytes })
 }

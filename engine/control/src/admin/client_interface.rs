@@ -28,11 +28,7 @@ impl ClientInterface {
             return Err(format!("{name} is down, has no carrier or was removed"));
         }
         let listen = [network.listen.ip().to_canonical()];
-        let watched = if listen[0].is_unspecified() {
-            advertised
-        } else {
-            &listen
-        };
+        let watched = if listen[0].is_unspecified() { advertised } else { &listen };
         let with = |ip: IpAddr| interfaces.iter().filter(move |nic| nic.address == Some(ip));
         let is_local = |ip: &IpAddr| self.seen.contains(ip) || with(*ip).count() > 0;
         self.seen = watched.iter().copied().filter(is_local).collect();
@@ -64,14 +60,9 @@ mod tests {
         let mut watch = ClientInterface::default();
         let own = Some([10, 0, 0, 1]);
         [(own, true), (own, false), (None, true), (own, true)].map(|(address, is_up)| {
-            let interfaces = [
-                nic("eth0", Some([10, 9, 0, 1]), true),
-                nic("eth1", address, is_up),
-            ];
+            let interfaces = [nic("eth0", Some([10, 9, 0, 1]), true), nic("eth1", address, is_up)];
             let advertised = [advertised.parse().unwrap()];
-            watch
-                .check(&config.network, &advertised, &interfaces)
-                .is_err()
+            watch.check(&config.network, &advertised, &interfaces).is_err()
         })
     }
 

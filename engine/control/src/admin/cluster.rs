@@ -5,23 +5,20 @@ use super::context::CommandContext;
 use super::gateway_keys;
 use super::views::timed_out;
 use lockstep_api::admin::protocol::{
-    AcceptedLoss, ChangeState, ClusterPolicy, ClusterView, DigestView, FencedView, MemberView,
-    MembershipChange, NodeRole, PolicyView, Problem, ProblemCode, PromoteNode, PromotionView,
-    SetPolicy, SwitchSite, SwitchView, SyncProgress, TransferLeadership, TransferView,
+    AcceptedLoss, ChangeState, ClusterPolicy, ClusterView, DigestView, FencedView, MemberView, MembershipChange,
+    NodeRole, PolicyView, Problem, ProblemCode, PromoteNode, PromotionView, SetPolicy, SwitchSite, SwitchView,
+    SyncProgress, TransferLeadership, TransferView,
 };
 use lockstep_cluster::fencing::fenced_nodes::{FenceState, FencedNode};
 use lockstep_cluster::keys::Fingerprints;
 use lockstep_cluster::{
-    AdminRequest, AdminResponse, BuildVersion, ChangeProgress, ClusterStatus, JoinRequest,
-    LogReport, PeerReport, PromotionPreview, PromotionRequest, SwitchProgress, SwitchRequest,
+    AdminRequest, AdminResponse, BuildVersion, ChangeProgress, ClusterStatus, JoinRequest, LogReport, PeerReport,
+    PromotionPreview, PromotionRequest, SwitchProgress, SwitchRequest,
 };
 use lockstep_journal::state_sync::TransferProgress;
 use lockstep_pipeline::addresses::Addresses;
 use lockstep_pipeline::status::AppliedDigest;
-use lockstep_raft::{
-    AcknowledgePolicy, ChangeRefused, Health, NodeId, PeerStatus, Restriction, Role,
-    TransferRefused,
-};
+use lockstep_raft::{AcknowledgePolicy, ChangeRefused, Health, NodeId, PeerStatus, Restriction, Role, TransferRefused};
 use std::time::Duration;
 
 /// Poll interval while waiting for a new leader.
@@ -36,8 +33,7 @@ const DIAL_TIMEOUT_NS: u64 = 12_000_000_000;
 
 impl CommandContext {
     pub(super) async fn cluster_status(&mut self) -> Result<ClusterStatus, Problem> {
-        let single_node =
-            "this node is not in a cluster: `cluster.nodes` in its configuration is empty";
+        let single_node = "this node is not in a cluster: `cluster.nodes` in its configuration is empty";
         let cluster = self.cluster.as_mut();
         let cluster = cluster.ok_or_else(|| Problem::new(ProblemCode::NotFound, single_node))?;
         match cluster.ask(AdminRequest::Status).await {
@@ -57,10 +53,7 @@ impl CommandContext {
             node: consensus.node.0,
             role: role(consensus.role),
             term: consensus.term.0,
-            leader: consensus
-                .leader
-                .map(|leader| leader.0)
-                .or_else(|| status.reported_leader()),
+            leader: consensus.leader.map(|leader| leader.0).or_else(|| status.reported_leader()),
             policy: cluster_policy(consensus.policy),
             committed: consensus.committed.0,
             applied: applied.index.0,
@@ -71,26 +64,14 @@ impl CommandContext {
                 .switch_refused
                 .map(|why| why.to_string())
                 .or_else(|| gateway_keys::switch_obstacle(&status)),
-            members: members
-                .into_iter()
-                .map(|node| member_view(node, addresses, &status, applied, wall_ns))
-                .collect(),
+            members: members.into_iter().map(|node| member_view(node, addresses, &status, applied, wall_ns)).collect(),
             fenced: fenced_views(&status, addresses),
             damage: self.status.repairs.damage(),
         };
         for member in &mut view.members {
-            let logged = || {
-                Some(
-                    self.monitor
-                        .as_ref()?
-                        .logged_release(member.node)?
-                        .to_string(),
-                )
-            };
+            let logged = || Some(self.monitor.as_ref()?.logged_release(member.node)?.to_string());
             member.version = member.version.take().or_else(logged);
-            member
-                .problems
-                .extend(self.memory_problem(&status, member.node));
+            member.problems.extend(self.memory_problem(&status, member.node));
         }
         let own = |member: &&mut MemberView| member.node == consensus.node.0;
         if let Some(sequence) = self.status.held()
@@ -104,11 +85,7 @@ impl CommandContext {
 
     /// Accepts possible data loss. Allowed only if there is no leader and this node has the longest
     /// log.
-    pub(super) async fn accept_loss(
-        &mut self,
-        accepted: AcceptedLoss,
-        identity: &str,
-    ) -> Result<(), Problem> {
+    pub(super) async fn accept_loss(&mut self, accepted: AcceptedLoss, identity: &str) -> Result<(), Problem> {
         self.cluster_status().await?;
         let cluster = self.cluster.as_mut().ok_or_else(timed_out)?;
         match cluster.ask(AdminRequest::AcceptLoss(accepted)).await {
@@ -133,11 +110,7 @@ impl CommandContext {
     ) -> Result<MembershipChange, Problem> {
         let status = self.cluster_status().await?;
         let cluster = self.cluster.as_mut().ok_or_else(timed_out)?;
-        let request = AdminRequest::Join(JoinRequest {
-            old: old.map(NodeId),
-            new: new.map(NodeId),
-            is_standby,
-        });
+        let request = AdminRequest::Join(JoinRequest { old: old.map(NodeId), new: new.map(NodeId), is_standby });
         let (node, progress) = match cluster.ask(request).await {
             Some(AdminResponse::Join(Ok(reply))) => reply,
             Some(AdminResponse::Join(Err(refused))) => return Err(change_problem(refused)),
@@ -163,11 +136,7 @@ impl CommandContext {
     }
 
     /// Starts a policy change, or reports its progress.
-    pub(super) async fn set_policy(
-        &mut self,
-        requested: SetPolicy,
-        identity: &str,
-    ) -> Result<PolicyView, Problem> {
+    pub(super) async fn set_policy(&mut self, requested: SetPolicy, identity: &str) -> Result<PolicyView, Problem> {
         let SetPolicy { policy, dry_run } = requested;
         self.cluster_status().await?;
         let cluster = self.cluster.as_mut().ok_or_else(timed_out)?;
@@ -175,11 +144,7 @@ impl CommandContext {
             ClusterPolicy::Durable => AcknowledgePolicy::Durable,
             ClusterPolicy::Replicated => AcknowledgePolicy::Replicated,
         };
-        let request = if dry_run {
-            AdminRequest::CheckPolicy(wanted)
-        } else {
-            AdminRequest::SetPolicy(wanted)
-        };
+        let request = if dry_run { AdminRequest::CheckPolicy(wanted) } else { AdminRequest::SetPolicy(wanted) };
         let (started, done) = match cluster.ask(request).await {
             Some(AdminResponse::SetPolicy(Ok(()))) if dry_run => {
                 let what = "the requested policy is not in force: another command changed it, or the change was lost in an \
@@ -195,19 +160,11 @@ impl CommandContext {
             Some(AdminResponse::SetPolicy(Err(refused))) => return Err(change_problem(refused)),
             _ => return Err(timed_out()),
         };
-        Ok(PolicyView {
-            policy,
-            started,
-            done,
-        })
+        Ok(PolicyView { policy, started, done })
     }
 
     /// Force-promotes this node after quorum is lost.
-    pub(super) async fn promote(
-        &mut self,
-        requested: &PromoteNode,
-        identity: &str,
-    ) -> Result<PromotionView, Problem> {
+    pub(super) async fn promote(&mut self, requested: &PromoteNode, identity: &str) -> Result<PromotionView, Problem> {
         let status = self.cluster_status().await?;
         let cluster = self.cluster.as_mut().ok_or_else(timed_out)?;
         let request = PromotionRequest {
@@ -241,9 +198,7 @@ impl CommandContext {
     ) -> Result<SwitchView, Problem> {
         let status = self.cluster_status().await?;
         // It prevents only the beginning: the repeated command must still await a switch that is in progress.
-        let key_refusal = gateway_keys::check_switch(&status, to)
-            .err()
-            .filter(|_| !force);
+        let key_refusal = gateway_keys::check_switch(&status, to).err().filter(|_| !force);
         let mut request = SwitchRequest {
             to: NodeId(to),
             since_ns: status.now_ns,
@@ -254,18 +209,12 @@ impl CommandContext {
         let requested_ns = cluster.steps().now_ns();
         let (mut changing_ns, mut moved) = (None, false);
         loop {
-            let Some(AdminResponse::SwitchSite(progress)) =
-                cluster.ask(AdminRequest::SwitchSite(request)).await
-            else {
+            let Some(AdminResponse::SwitchSite(progress)) = cluster.ask(AdminRequest::SwitchSite(request)).await else {
                 return Err(switch_unconfirmed(to));
             };
             let now_ns = cluster.steps().now_ns();
             match progress {
-                Ok(SwitchProgress::Done {
-                    leader,
-                    voters,
-                    policy,
-                }) => {
+                Ok(SwitchProgress::Done { leader, voters, policy }) => {
                     return Ok(SwitchView {
                         from: status.consensus.node.0,
                         to: leader.0,
@@ -292,9 +241,7 @@ impl CommandContext {
                 }
             }
             request.may_begin &= changing_ns.is_none();
-            if changing_ns
-                .is_some_and(|at_ns| now_ns >= at_ns + TRANSFER_TIMEOUTS * status.silence_ns)
-            {
+            if changing_ns.is_some_and(|at_ns| now_ns >= at_ns + TRANSFER_TIMEOUTS * status.silence_ns) {
                 return Err(switch_unconfirmed(to));
             }
             cluster.steps().pause(TRANSFER_PAUSE).await;
@@ -310,39 +257,24 @@ impl CommandContext {
         let status = self.cluster_status().await?;
         let node = status.consensus.node.0;
         if requested.to == Some(node) && self.status.leading().is_some() {
-            return Ok(TransferView {
-                from: node,
-                to: node,
-                after_ms: 0,
-            });
+            return Ok(TransferView { from: node, to: node, after_ms: 0 });
         }
         if !requested.force {
             gateway_keys::check_transfer(&status, requested.to)?;
         }
         let cluster = self.cluster.as_mut().ok_or_else(timed_out)?;
         let begun_ns = cluster.steps().now_ns();
-        match cluster
-            .ask(AdminRequest::Transfer(requested.to.map(NodeId)))
-            .await
-        {
+        match cluster.ask(AdminRequest::Transfer(requested.to.map(NodeId))).await {
             Some(AdminResponse::Transfer(Ok(()))) => {}
             Some(AdminResponse::Transfer(Err(refused))) => return Err(problem(refused)),
             _ => return Err(timed_out()),
         }
-        tracing::info!(
-            to = requested.to,
-            identity,
-            "cluster: leadership transfer started"
-        );
+        tracing::info!(to = requested.to, identity, "cluster: leadership transfer started");
         self.successor(&status, begun_ns).await
     }
 
     /// Waits until another node is leader. `status` is from before the transfer.
-    async fn successor(
-        &mut self,
-        status: &ClusterStatus,
-        begun_ns: u64,
-    ) -> Result<TransferView, Problem> {
+    async fn successor(&mut self, status: &ClusterStatus, begun_ns: u64) -> Result<TransferView, Problem> {
         let from = status.consensus.node.0;
         let cluster = self.cluster.as_mut().ok_or_else(timed_out)?;
         let until_ns = begun_ns + TRANSFER_TIMEOUTS * status.silence_ns;
@@ -352,11 +284,7 @@ impl CommandContext {
             let what = "timed out waiting for the new leader; see `lockstep cluster status`";
             return Err(Problem::new(ProblemCode::TimedOut, what));
         };
-        Ok(TransferView {
-            from,
-            to,
-            after_ms: (steps.now_ns() - begun_ns) / 1_000_000,
-        })
+        Ok(TransferView { from, to, after_ms: (steps.now_ns() - begun_ns) / 1_000_000 })
     }
 }
 
@@ -383,9 +311,7 @@ fn problem(refused: TransferRefused) -> Problem {
 fn change_problem(refused: ChangeRefused) -> Problem {
     let code = match refused {
         ChangeRefused::NotLeader => ProblemCode::NotLeader,
-        ChangeRefused::NotVoter(_) | ChangeRefused::NotStandby(_) | ChangeRefused::Unknown(_) => {
-            ProblemCode::NotFound
-        }
+        ChangeRefused::NotVoter(_) | ChangeRefused::NotStandby(_) | ChangeRefused::Unknown(_) => ProblemCode::NotFound,
         _ => ProblemCode::Refused,
     };
     Problem::new(code, format!("{refused}; nothing was done"))
@@ -406,14 +332,7 @@ fn join_view(node: u64, replaces: Option<u64>, progress: ChangeProgress) -> Memb
         ChangeProgress::Changing => (ChangeState::Reconfiguring, None),
         ChangeProgress::Done => (ChangeState::Done, None),
     };
-    MembershipChange {
-        node,
-        replaces,
-        state,
-        lag_batches,
-        copied,
-        join: None,
-    }
+    MembershipChange { node, replaces, state, lag_batches, copied, join: None }
 }
 
 fn cluster_policy(policy: AcknowledgePolicy) -> ClusterPolicy {
@@ -439,9 +358,7 @@ fn fenced_views(status: &ClusterStatus, addresses: &Addresses) -> Vec<FencedView
         let last_error = link.and_then(|link| link.last_error);
         FencedView {
             node: known.node.0,
-            address: addresses
-                .get(known.node.0)
-                .map(|known| known.peer.to_string()),
+            address: addresses.get(known.node.0).map(|known| known.peer.to_string()),
             notified: known.state == FenceState::Notified,
             error: last_error.map(|why| why.to_string()),
         }
@@ -467,12 +384,7 @@ fn promotion_view(preview: &PromotionPreview) -> PromotionView {
 }
 
 fn own_digest((index, digest): (u64, u64)) -> DigestView {
-    DigestView {
-        index,
-        digest: format!("{digest:016x}"),
-        same_index: index,
-        diverged_index: None,
-    }
+    DigestView { index, digest: format!("{digest:016x}"), same_index: index, diverged_index: None }
 }
 
 fn peer_digest(peer: &PeerReport) -> Option<DigestView> {
@@ -493,10 +405,7 @@ fn member_view(
     let consensus = &status.consensus;
     let mut view = MemberView {
         node: node.0,
-        address: addresses
-            .get(node.0)
-            .map(|known| known.peer.to_string())
-            .unwrap_or_default(),
+        address: addresses.get(node.0).map(|known| known.peer.to_string()).unwrap_or_default(),
         clients: addresses.clients(node.0).unwrap_or_default(),
         voter: consensus.membership.is_voter(node),
         standby: consensus.membership.standbys.contains(node),
@@ -566,8 +475,7 @@ fn member_view(
             add_position(&mut view, position);
         }
         let copied = other.copied;
-        view.copied =
-            copied.map(|TransferProgress { done, all }| SyncProgress { done, total: all });
+        view.copied = copied.map(|TransferProgress { done, all }| SyncProgress { done, total: all });
         view.digest = peer_digest(other);
     }
     let streams = status.stream_reports.iter().find(|it| it.node == node);
@@ -623,10 +531,7 @@ fn problems(health: Health) -> Vec<String> {
         (health.engine_lags, MemberView::ENGINE_LAGGING),
         (health.disk_is_stalled, MemberView::DISK_STALLED),
         (health.disk_is_full, MemberView::DISK_FULL),
-        (
-            health.client_interface_is_down,
-            MemberView::CLIENT_INTERFACE_DOWN,
-        ),
+        (health.client_interface_is_down, MemberView::CLIENT_INTERFACE_DOWN),
         (health.clock_is_wrong, MemberView::CLOCK_SKEW),
         (health.lacks_cluster_time, MemberView::NO_CLUSTER_TIME),
         (health.is_catching_up, MemberView::CATCHING_UP),

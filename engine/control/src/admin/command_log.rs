@@ -21,12 +21,7 @@ pub fn command(identity: &str, command: &Command, outcome: &Outcome) {
     };
     let text: String = text.chars().take(COMMAND_LENGTH_MAX).collect();
     match refusal(outcome) {
-        None => tracing::info!(
-            identity,
-            command = text,
-            state = state(outcome).as_deref(),
-            "admin command executed"
-        ),
+        None => tracing::info!(identity, command = text, state = state(outcome).as_deref(), "admin command executed"),
         Some(reason) => {
             tracing::warn!(identity, command = text, reason, "admin command refused");
         }
@@ -56,9 +51,7 @@ fn text(command: &Command) -> Option<String> {
 /// The progress of a membership change or snapshot, or that a feature change awaits confirmation.
 fn state(outcome: &Outcome) -> Option<String> {
     match outcome {
-        Outcome::Ok(Reply::Records(result)) if result.pending => {
-            Some("awaiting confirmation".to_owned())
-        }
+        Outcome::Ok(Reply::Records(result)) if result.pending => Some("awaiting confirmation".to_owned()),
         Outcome::Ok(Reply::Membership(change)) => Some(views::lower(change.state)),
         Outcome::Ok(Reply::Snapshot(snapshot)) => Some(views::lower(snapshot.state)),
         _ => None,
@@ -71,17 +64,8 @@ fn refusal(outcome: &Outcome) -> Option<String> {
         Outcome::Error(problem) => Some(problem.message.clone()),
         Outcome::Ok(Reply::Records(result)) => {
             let failures = [RecordOutcome::Refused, RecordOutcome::Unknown];
-            let failed = result
-                .records
-                .iter()
-                .find(|record| failures.contains(&record.outcome))?;
-            Some(
-                failed
-                    .reason
-                    .as_deref()
-                    .unwrap_or("result unknown")
-                    .to_owned(),
-            )
+            let failed = result.records.iter().find(|record| failures.contains(&record.outcome))?;
+            Some(failed.reason.as_deref().unwrap_or("result unknown").to_owned())
         }
         Outcome::Ok(_) => None,
     }
@@ -93,15 +77,8 @@ pub fn not_permitted(context: &mut CommandContext, peer: &Peer, problem: &Proble
         return;
     }
     if let Some(suppressed) = context.refusals.take(context.platform.wall_ns()) {
-        let (user, suppressed) = (
-            operator_name(&context.config.admin, peer.uid),
-            u64::from(suppressed),
-        );
-        tracing::warn!(
-            user,
-            suppressed,
-            "admin command denied: user lacks permission"
-        );
+        let (user, suppressed) = (operator_name(&context.config.admin, peer.uid), u64::from(suppressed));
+        tracing::warn!(user, suppressed, "admin command denied: user lacks permission");
     }
 }
 
@@ -112,13 +89,8 @@ mod tests {
     /// Regression: only argon2 hashes were withheld.
     #[test]
     fn invalid_password_hash_is_not_logged() {
-        let json =
-            |hash| format!(r#"{{"define_session":{{"id":1,"password_argon2id":"{hash}"}}}}"#);
-        for (given, logged) in [
-            ("hunter2", WITHHELD),
-            ("$2b$12$abc", WITHHELD),
-            ("none", "none"),
-        ] {
+        let json = |hash| format!(r#"{{"define_session":{{"id":1,"password_argon2id":"{hash}"}}}}"#);
+        for (given, logged) in [("hunter2", WITHHELD), ("$2b$12$abc", WITHHELD), ("none", "none")] {
             let command = serde_json::from_str(&json(given)).unwrap();
             assert_eq!(text(&command), Some(json(logged)));
         }

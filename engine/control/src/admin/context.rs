@@ -87,12 +87,7 @@ pub struct Unfinished(pub(super) Vec<(u32, AuditEntry)>);
 
 impl Unfinished {
     /// Removes an operator's command when it completes or fails, so that it is audited again next time.
-    pub(super) fn handle_reply(
-        &mut self,
-        command: &Command,
-        identity: &str,
-        reply: Option<&Reply>,
-    ) {
+    pub(super) fn handle_reply(&mut self, command: &Command, identity: &str, reply: Option<&Reply>) {
         if !command.is_view() && !reply.is_some_and(Reply::is_in_progress) {
             self.0.retain(|(_, entry)| entry.identity != identity);
         }

@@ -4,9 +4,7 @@ use super::context::CommandContext;
 use super::records::{kind_of, malformed};
 use super::views;
 use crate::schedule::{self, Schedule};
-use lockstep_api::admin::protocol::{
-    Applied, CloseDayIn, CommandResult, OpenDay, Problem, ProblemCode, RecordOutcome,
-};
+use lockstep_api::admin::protocol::{Applied, CloseDayIn, CommandResult, OpenDay, Problem, ProblemCode, RecordOutcome};
 use lockstep_api::config::DayConfig;
 use lockstep_api::config::definition::record;
 use lockstep_api::day::{self, VenueDay};
@@ -20,11 +18,7 @@ const CLOSE_DELAY_MS_MAX: u64 = 3_600_000;
 impl CommandContext {
     /// Opens the day that is due now, or the day of a given date. If a day is open in a venue that never closes, it
     /// rolls to that date.
-    pub(super) async fn open_day(
-        &mut self,
-        open: &OpenDay,
-        identity: &str,
-    ) -> Result<CommandResult, Problem> {
+    pub(super) async fn open_day(&mut self, open: &OpenDay, identity: &str) -> Result<CommandResult, Problem> {
         let (date, now_ns) = (open.date, self.venue_now_ns());
         let day = match date {
             None => day::day_at(self.schedule.calendar(), now_ns),
@@ -58,9 +52,7 @@ impl CommandContext {
             if takes_effect {
                 self.schedule.note_opened(day.date);
                 let at = day::clock_text(self.schedule.calendar(), day.ends_ns);
-                result
-                    .notes
-                    .push(format!("the next roll is at {at}, when day {next} ends"));
+                result.notes.push(format!("the next roll is at {at}, when day {next} ends"));
             }
             return Ok(result);
         }
@@ -86,9 +78,7 @@ impl CommandContext {
     pub async fn push_due(&mut self, due: &[Vec<u8>]) -> bool {
         match due {
             // A roll is always due alone. `confirm_roll` needs its result.
-            [roll] if kind_of(roll) == Kind::DAY_ROLL => {
-                self.submitter.push_numbered(roll, schedule::IDENTITY).await
-            }
+            [roll] if kind_of(roll) == Kind::DAY_ROLL => self.submitter.push_numbered(roll, schedule::IDENTITY).await,
             _ => self.submitter.push(due).await,
         }
     }
@@ -139,10 +129,7 @@ impl CommandContext {
                 day.date
             )));
         }
-        let records = [
-            record(&day.times, &[], identity),
-            record(&open, &day::random_seed(&self.platform), identity),
-        ];
+        let records = [record(&day.times, &[], identity), record(&open, &day::random_seed(&self.platform), identity)];
         // The times of a day that is not going to open must not take effect. The log still records the refusal.
         let is_refused = last.open || (!is_reopening && day.date <= last.date);
         let records = &records[usize::from(is_refused)..];
@@ -156,16 +143,11 @@ impl CommandContext {
             let why = if last.open {
                 format!("a day is open ({}); close it first", last.date)
             } else if day.date <= last.date {
-                format!(
-                    "the date is not after the last day's ({0}); use reopen-day to reopen {0}",
-                    last.date
-                )
+                format!("the date is not after the last day's ({0}); use reopen-day to reopen {0}", last.date)
             } else {
                 return Ok(records.into());
             };
-            let refused = records
-                .iter_mut()
-                .filter(|r| r.outcome == RecordOutcome::Refused);
+            let refused = records.iter_mut().filter(|r| r.outcome == RecordOutcome::Refused);
             refused.for_each(|record| record.reason = Some(why.clone()));
             return Ok(records.into());
         }
@@ -177,10 +159,7 @@ impl CommandContext {
     }
 
     /// The schedule with another calendar, and the effect of the change on the open day.
-    pub(super) async fn with_calendar(
-        &mut self,
-        wanted: &DayConfig,
-    ) -> Result<(Schedule, Vec<String>), Problem> {
+    pub(super) async fn with_calendar(&mut self, wanted: &DayConfig) -> Result<(Schedule, Vec<String>), Problem> {
         let mut after = self.schedule.clone();
         after.set_config(wanted.clone(), self.venue_now_ns());
         let day = views::last_day(&self.queries).await?;
@@ -193,14 +172,8 @@ impl CommandContext {
         };
         let (date, before, ends) = (day.date, self.schedule.end_ns(), after.end_ns());
         let note = if let Some(rolls_ns) = after.rolls_at_ns() {
-            let when = if rolls_ns <= self.venue_now_ns() {
-                "at once".to_owned()
-            } else {
-                at(Some(rolls_ns))
-            };
-            format!(
-                "the open day {date} does not close: it rolls {when}, and its day orders expire then"
-            )
+            let when = if rolls_ns <= self.venue_now_ns() { "at once".to_owned() } else { at(Some(rolls_ns)) };
+            format!("the open day {date} does not close: it rolls {when}, and its day orders expire then")
         } else if after.is_left_open() {
             let orders = views::open_order_count(&self.queries).await?;
             format!(
@@ -210,11 +183,7 @@ impl CommandContext {
                 at(ends)
             )
         } else if before != ends {
-            format!(
-                "the open day {date} ends {} instead of {}",
-                at(ends),
-                at(before)
-            )
+            format!("the open day {date} ends {} instead of {}", at(ends), at(before))
         } else {
             return Ok((after, Vec::new()));
         };
@@ -228,9 +197,7 @@ impl CommandContext {
             self.schedule.note_closed();
         }
         if records.last().map(|record| record.outcome) == Some(RecordOutcome::Applied) {
-            let date = views::last_day(&self.queries)
-                .await
-                .map_or(0, |day| day.date);
+            let date = views::last_day(&self.queries).await.map_or(0, |day| day.date);
             tracing::warn!("{date} will not reopen automatically; use reopen-day");
         }
         Ok(records.into())
@@ -258,11 +225,7 @@ impl CommandContext {
             return Ok(records.into());
         }
         self.schedule.announce_close(at_ns, identity);
-        tracing::warn!(
-            delay_ms = request.delay_ms,
-            identity,
-            "close of the trading day announced"
-        );
+        tracing::warn!(delay_ms = request.delay_ms, identity, "close of the trading day announced");
         Ok(self.announced(records))
     }
 

@@ -2,9 +2,7 @@
 
 use super::records::{field, firm_id, malformed, unsigned};
 use super::views;
-use lockstep_api::admin::protocol::{
-    DefineFirm, DefineInstrument, DefineSession, IdOrName, Problem,
-};
+use lockstep_api::admin::protocol::{DefineFirm, DefineInstrument, DefineSession, IdOrName, Problem};
 use lockstep_api::config::definition::{
     InstrumentDefinition, PermittedFirms, SessionDefinition, padded, permitted_firms, trimmed,
 };
@@ -30,9 +28,7 @@ async fn id_of(table: Table, id: Option<u32>, known: &impl VenueState) -> Result
     };
     id.ok_or_else(|| {
         let entry = views::lower(table);
-        malformed(format!(
-            "all {entry} ids are in use: raise capacity.{entry}s_max"
-        ))
+        malformed(format!("all {entry} ids are in use: raise capacity.{entry}s_max"))
     })
 }
 
@@ -55,17 +51,10 @@ fn check_name<const N: usize>(
 
 /// Unwraps a field that a new entry must have.
 fn required<T>(value: Option<T>, entry: &str, id: u32, name: &str) -> Result<T, Problem> {
-    value.ok_or_else(|| {
-        malformed(format!(
-            "{entry} {id} does not exist: a {name} is required to create it"
-        ))
-    })
+    value.ok_or_else(|| malformed(format!("{entry} {id} does not exist: a {name} is required to create it")))
 }
 
-pub(super) async fn session(
-    define: &DefineSession,
-    known: &impl VenueState,
-) -> Result<Vec<u8>, Problem> {
+pub(super) async fn session(define: &DefineSession, known: &impl VenueState) -> Result<Vec<u8>, Problem> {
     let named = match (define.id, &define.user) {
         (None, Some(user)) => known.find_session(user).await,
         (id, _) => id,
@@ -118,18 +107,14 @@ async fn permitted(firms: &[IdOrName], known: &impl VenueState) -> Result<Permit
     permitted_firms(ids).ok_or_else(too_many)
 }
 
-pub(super) async fn instrument(
-    define: &DefineInstrument,
-    known: &impl VenueState,
-) -> Result<Vec<u8>, Problem> {
+pub(super) async fn instrument(define: &DefineInstrument, known: &impl VenueState) -> Result<Vec<u8>, Problem> {
     let symbol = define.symbol.as_ref();
     let named = match (define.id, symbol.or(define.fields.name.as_ref())) {
         (None, Some(text)) if text.len() <= 32 => known.find_instrument(padded(text)).await,
         (id, _) => id,
     };
     let symbol = symbol.map(|symbol| field("symbol", symbol)).transpose();
-    let symbol = symbol
-        .map_err(|it| malformed(format!("{}; a longer name goes into --name", it.message)))?;
+    let symbol = symbol.map_err(|it| malformed(format!("{}; a longer name goes into --name", it.message)))?;
     let ids = known.used_instrument_ids().await;
     let id = named.or_else(|| ids.free(0).next());
     let id = id.ok_or_else(|| malformed(InstrumentIds::EXHAUSTED))?;
@@ -139,12 +124,7 @@ pub(super) async fn instrument(
     }
     let names = current.map(|it| it.symbol).zip(symbol);
     check_name("instrument", id, names, define.rename)?;
-    let symbol = required(
-        symbol.or(current.map(|c| c.symbol)),
-        "instrument",
-        id,
-        "symbol",
-    )?;
+    let symbol = required(symbol.or(current.map(|c| c.symbol)), "instrument", id, "symbol")?;
     let current = current.unwrap_or(InstrumentDefinition::new(id, symbol));
     let definition = InstrumentDefinition { symbol, ..current }.with(&define.fields);
     let definition = definition.map_err(malformed)?;

@@ -6,9 +6,8 @@ use super::records::{kind_name, malformed};
 use super::views::Page;
 use super::{feature, translate, views};
 use lockstep_api::admin::protocol::{
-    Applied, Command, CommandResult, CounterView, DayView, NodeRole, Outcome, Problem, ProblemCode,
-    RecordOutcome, Reply, SetPosition, SetReferencePrice, SetState, SettleInstrument,
-    SnapshotState, SnapshotView, StatusView,
+    Applied, Command, CommandResult, CounterView, DayView, NodeRole, Outcome, Problem, ProblemCode, RecordOutcome,
+    Reply, SetPosition, SetReferencePrice, SetState, SettleInstrument, SnapshotState, SnapshotView, StatusView,
 };
 use lockstep_api::config;
 use lockstep_api::config::AcknowledgementPolicy;
@@ -32,12 +31,7 @@ impl CommandContext {
         }
     }
 
-    async fn page(
-        &mut self,
-        command: &Command,
-        after: u32,
-        identity: &str,
-    ) -> Result<(Reply, Option<u32>), Problem> {
+    async fn page(&mut self, command: &Command, after: u32, identity: &str) -> Result<(Reply, Option<u32>), Problem> {
         fn listed<T>(page: Page<T>) -> (Reply, Option<u32>)
         where
             Reply: From<Vec<T>>,
@@ -61,8 +55,7 @@ impl CommandContext {
             }
             _ => {
                 let reply = self.reply(command, identity).await;
-                self.unfinished
-                    .handle_reply(command, identity, reply.as_ref().ok());
+                self.unfinished.handle_reply(command, identity, reply.as_ref().ok());
                 (reply?, None)
             }
         })
@@ -95,9 +88,7 @@ impl CommandContext {
             | Command::RevertFeature(_)
             | Command::FinaliseFeature(_)
             | Command::ConfirmFeature(_)
-            | Command::SetFeatureOperators(_) => {
-                self.change_feature(command, identity).await?.into()
-            }
+            | Command::SetFeatureOperators(_) => self.change_feature(command, identity).await?.into(),
             Command::OpenDay(open) => self.open_day(open, identity).await?.into(),
             Command::ReopenDay => self.reopen_day(identity).await?.into(),
             Command::CloseDay => self.close_day(identity).await?.into(),
@@ -114,18 +105,12 @@ impl CommandContext {
             Command::ShowSnapshot(show) => self.snapshot(show.ticket)?.into(),
             Command::RestartNode(restart) => self.restart_node(restart, identity)?.into(),
             Command::ShowRestart => self.show_restart().await?.into(),
-            Command::TakeRestartTurn(turn) => {
-                Reply::Empty(self.take_restart_turn(turn, identity).await?)
-            }
-            Command::ReturnRestartTurn(turn) => {
-                Reply::Empty(self.return_restart_turn(turn.node).await?)
-            }
+            Command::TakeRestartTurn(turn) => Reply::Empty(self.take_restart_turn(turn, identity).await?),
+            Command::ReturnRestartTurn(turn) => Reply::Empty(self.return_restart_turn(turn.node).await?),
             Command::SetBypass(set) => self.set_bypass(set, identity).await?.into(),
             Command::CapturePackets => self.capture_packets(identity).await?.into(),
             Command::ShowCluster => self.show_cluster().await?.into(),
-            Command::AcceptLoss(accept) => {
-                Reply::Empty(self.accept_loss(accept.records, identity).await?)
-            }
+            Command::AcceptLoss(accept) => Reply::Empty(self.accept_loss(accept.records, identity).await?),
             Command::TransferLeadership(to) => self.transfer_leadership(to, identity).await?.into(),
             Command::SwitchSite(switch) => self.switch_site(*switch, identity).await?.into(),
             Command::PromoteNode(promote) => self.promote(promote, identity).await?.into(),
@@ -142,11 +127,7 @@ impl CommandContext {
     }
 
     /// Appends the records of a command to the log, and returns the result of each.
-    pub(super) async fn log(
-        &mut self,
-        command: &Command,
-        identity: &str,
-    ) -> Result<Vec<Applied>, Problem> {
+    pub(super) async fn log(&mut self, command: &Command, identity: &str) -> Result<Vec<Applied>, Problem> {
         if translate::merges_with_state(command) && self.submitter.has_records_in_flight() {
             let what = "an earlier command has timed out and may still take effect, and this one depends on its result";
             return Err(Problem::new(ProblemCode::TimedOut, what));
@@ -160,11 +141,7 @@ impl CommandContext {
         Ok(self.apply(&records?.ok_or_else(unhandled)?, identity).await)
     }
 
-    async fn set_state(
-        &mut self,
-        set: &SetState,
-        identity: &str,
-    ) -> Result<CommandResult, Problem> {
+    async fn set_state(&mut self, set: &SetState, identity: &str) -> Result<CommandResult, Problem> {
         let state = EngineState::new(&self.queries);
         let selected = translate::set_state(set, &state).await;
         if state.has_failed() {
@@ -173,25 +150,16 @@ impl CommandContext {
         let (ids, records) = selected?;
         let mut records = self.apply(&records, identity).await;
         // The records have taken effect, so a failed lookup is not an error.
-        let mut symbols = views::symbols(&self.queries, &ids)
-            .await
-            .unwrap_or_default();
+        let mut symbols = views::symbols(&self.queries, &ids).await.unwrap_or_default();
         for (record, id) in records.iter_mut().zip(&ids) {
             record.symbol = symbols.remove(id);
         }
         Ok(records.into())
     }
 
-    async fn append(
-        &mut self,
-        command: &Command,
-        identity: &str,
-    ) -> Result<CommandResult, Problem> {
+    async fn append(&mut self, command: &Command, identity: &str) -> Result<CommandResult, Problem> {
         if let Command::SetSchedule(set) = command {
-            let checked = self
-                .schedule
-                .calendar()
-                .check_schedule(&set.schedule.schedule());
+            let checked = self.schedule.calendar().check_schedule(&set.schedule.schedule());
             checked.map_err(malformed)?;
         }
         let applied = self.log(command, identity).await?;
@@ -330,8 +298,7 @@ impl CommandContext {
     }
 
     fn snapshots(&self) -> Result<&SnapshotRequest, Problem> {
-        let none =
-            || views::not_found("the `snapshot` agent is not running on this node".to_owned());
+        let none = || views::not_found("the `snapshot` agent is not running on this node".to_owned());
         self.snapshots.as_deref().ok_or_else(none)
     }
 
@@ -343,21 +310,13 @@ impl CommandContext {
             Some(Some(index)) => (SnapshotState::Taken, index),
             Some(None) => (SnapshotState::Failed, 0),
         };
-        Ok(SnapshotView {
-            ticket,
-            state,
-            index,
-        })
+        Ok(SnapshotView { ticket, state, index })
     }
 
     fn counters(&self) -> Vec<CounterView> {
         let values = self.counters.sample().values();
-        let view = |c: counters::CounterValue| CounterView {
-            id: c.id,
-            name: c.name,
-            value: c.value,
-            decimals: c.decimals,
-        };
+        let view =
+            |c: counters::CounterValue| CounterView { id: c.id, name: c.name, value: c.value, decimals: c.decimals };
         values.into_iter().map(view).collect()
     }
 
@@ -381,11 +340,7 @@ impl CommandContext {
 }
 
 /// A record and its result, as the operator sees them.
-fn applied(
-    record: &[u8],
-    result: Option<queries::RecordResult>,
-    reason: Option<String>,
-) -> Applied {
+fn applied(record: &[u8], result: Option<queries::RecordResult>, reason: Option<String>) -> Applied {
     Applied {
         kind: kind_name(record),
         sequence: result.map_or(0, |result| result.sequence.0),

@@ -17,10 +17,7 @@ pub(super) struct EngineState<'a> {
 
 impl<'a> EngineState<'a> {
     pub fn new(queries: &'a EngineQueries) -> Self {
-        Self {
-            queries,
-            failed: AtomicBool::new(false),
-        }
+        Self { queries, failed: AtomicBool::new(false) }
     }
 
     /// Whether a query has timed out. If so, results derived from this state must not be used.
@@ -28,10 +25,7 @@ impl<'a> EngineState<'a> {
         self.failed.load(Ordering::Relaxed)
     }
 
-    async fn ask<R: Send + 'static>(
-        &self,
-        read: impl Fn(&StateMachine) -> Option<R> + Send + 'static,
-    ) -> Option<R> {
+    async fn ask<R: Send + 'static>(&self, read: impl Fn(&StateMachine) -> Option<R> + Send + 'static) -> Option<R> {
         if self.has_failed() {
             return None;
         }
@@ -65,18 +59,15 @@ impl VenueState for EngineState<'_> {
     }
 
     async fn firm(&self, id: u32) -> Option<DefineFirm> {
-        self.ask(move |machine| at_once(VenueState::firm(machine, id)))
-            .await
+        self.ask(move |machine| at_once(VenueState::firm(machine, id))).await
     }
 
     async fn session(&self, id: u32) -> Option<SessionDefinition> {
-        self.ask(move |machine| at_once(VenueState::session(machine, id)))
-            .await
+        self.ask(move |machine| at_once(VenueState::session(machine, id))).await
     }
 
     async fn instrument(&self, id: u32) -> Option<InstrumentDefinition> {
-        self.ask(move |machine| at_once(VenueState::instrument(machine, id)))
-            .await
+        self.ask(move |machine| at_once(VenueState::instrument(machine, id))).await
     }
 
     async fn rates(&self) -> Option<Rates> {
@@ -84,8 +75,7 @@ impl VenueState for EngineState<'_> {
     }
 
     async fn find_instrument(&self, symbol: [u8; 32]) -> Option<u32> {
-        self.ask(move |machine| views::instrument_named(machine, symbol).map(|id| id.0))
-            .await
+        self.ask(move |machine| views::instrument_named(machine, symbol).map(|id| id.0)).await
     }
 
     async fn find_session(&self, user: &str) -> Option<u32> {
@@ -107,12 +97,10 @@ impl VenueState for EngineState<'_> {
     }
 
     async fn session_limits(&self, id: u32) -> Option<Limits> {
-        self.ask(move |machine| at_once(VenueState::session_limits(machine, id)))
-            .await
+        self.ask(move |machine| at_once(VenueState::session_limits(machine, id))).await
     }
 
     async fn firm_limits(&self, id: u32) -> Option<Limits> {
-        self.ask(move |machine| at_once(VenueState::firm_limits(machine, id)))
-            .await
+        self.ask(move |machine| at_once(VenueState::firm_limits(machine, id))).await
     }
 }

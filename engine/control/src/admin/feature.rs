@@ -13,13 +13,11 @@ pub use state::{features_in, operators_in, symbol_of};
 use super::records::malformed;
 use super::views;
 use lockstep_api::admin::protocol::{
-    Command, ConfirmFeature, FeatureChecked, FeatureEvent, FeatureGuard, FeatureTime, FeatureValue,
-    FinaliseFeature, Problem, RevertFeature, SetFeatureOperators,
+    Command, ConfirmFeature, FeatureChecked, FeatureEvent, FeatureGuard, FeatureTime, FeatureValue, FinaliseFeature,
+    Problem, RevertFeature, SetFeatureOperators,
 };
 use lockstep_api::config::{DayConfig, definition};
-use lockstep_core::{
-    AT_DAY_OPEN, Feature, GUARDS_MAX, Guard, Guarded, Guards, MEMBERS_MAX, Member, StateMachine,
-};
+use lockstep_core::{AT_DAY_OPEN, Feature, GUARDS_MAX, Guard, Guarded, Guards, MEMBERS_MAX, Member, StateMachine};
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::command as body;
 use lockstep_record::event::Refusal;
@@ -31,9 +29,7 @@ use explain::Explainer;
 
 fn feature_of(name: &str) -> Result<&'static Feature, Problem> {
     let unknown = || {
-        let what = format!(
-            "no feature {name:?}; `lockstep feature list` shows those that this node supports"
-        );
+        let what = format!("no feature {name:?}; `lockstep feature list` shows those that this node supports");
         views::not_found(what)
     };
     Feature::of_name(name).ok_or_else(unknown)
@@ -53,8 +49,7 @@ pub(super) fn activate(wanted: &FeatureValue, instrument: u32) -> Result<Vec<u8>
     let mut parts: Vec<_> = parts.map(|(tag, text)| (tag, text.to_vec())).into();
     parts.extend(wanted.at.map(at_part));
     if wanted.guards.len() > GUARDS_MAX || wanted.without.len() > MEMBERS_MAX {
-        let what =
-            format!("at most {GUARDS_MAX} guards and {MEMBERS_MAX} exempt nodes are allowed");
+        let what = format!("at most {GUARDS_MAX} guards and {MEMBERS_MAX} exempt nodes are allowed");
         return Err(malformed(what));
     }
     let guards = wanted.guards.iter();
@@ -74,10 +69,7 @@ pub(super) fn revert(wanted: &RevertFeature, instrument: u32) -> Result<Vec<u8>,
                     value (`activate`) or the deactivation (`--default`)";
         return Err(malformed(what.to_owned()));
     }
-    let body = body::RevertFeature {
-        feature: feature_of(&wanted.name)?.number,
-        instrument,
-    };
+    let body = body::RevertFeature { feature: feature_of(&wanted.name)?.number, instrument };
     let mut parts: Vec<_> = wanted.at.map(at_part).into_iter().collect();
     if wanted.planned {
         parts.push((PartTag::FEATURE_PLAN, vec![1]));
@@ -88,40 +80,26 @@ pub(super) fn revert(wanted: &RevertFeature, instrument: u32) -> Result<Vec<u8>,
 }
 
 pub(super) fn finalise(wanted: &FinaliseFeature) -> Result<Vec<u8>, Problem> {
-    let body = body::FinaliseFeature {
-        feature: feature_of(&wanted.name)?.number,
-        instrument: 0,
-    };
+    let body = body::FinaliseFeature { feature: feature_of(&wanted.name)?.number, instrument: 0 };
     Ok(definition::record(&body, &[], ""))
 }
 
 pub(super) fn confirm(wanted: &ConfirmFeature) -> Result<Vec<u8>, Problem> {
     let feature = wanted.name.as_deref().map(feature_of).transpose()?;
-    let body = body::ConfirmFeature {
-        feature: feature.map_or(0, |feature| feature.number),
-        _reserved: [0; 4],
-    };
+    let body = body::ConfirmFeature { feature: feature.map_or(0, |feature| feature.number), _reserved: [0; 4] };
     Ok(definition::record(&body, &[], ""))
 }
 
 pub(super) fn set_operators(set: SetFeatureOperators) -> Result<Vec<u8>, Problem> {
     if !(1..=2).contains(&set.operators) {
-        return Err(malformed(
-            "the number of required operators must be 1 or 2".to_owned(),
-        ));
+        return Err(malformed("the number of required operators must be 1 or 2".to_owned()));
     }
-    let body = body::SetFeatureOperators {
-        operators: set.operators,
-        _reserved: [0; 7],
-    };
+    let body = body::SetFeatureOperators { operators: set.operators, _reserved: [0; 7] };
     Ok(definition::record(&body, &[], ""))
 }
 
 fn at_part(at: FeatureTime) -> (PartTag, Vec<u8>) {
-    (
-        PartTag::FEATURE_AT,
-        timestamp_of(at).0.to_le_bytes().to_vec(),
-    )
+    (PartTag::FEATURE_AT, timestamp_of(at).0.to_le_bytes().to_vec())
 }
 
 fn timestamp_of(at: FeatureTime) -> Timestamp {
@@ -190,22 +168,17 @@ fn validate(machine: &StateMachine, wanted: &FeatureValue) -> Result<Validation,
     };
     let instrument = wanted.symbol.as_ref().map(named).transpose()?;
     let (before, validation) = match instrument {
-        None => (
-            machine.features().value(feature),
-            validate_for_venue(machine, feature, value, wanted),
-        ),
-        Some(instrument) => (
-            machine.value_for(feature.number, instrument),
-            machine.check_override(feature, instrument, value),
-        ),
+        None => (machine.features().value(feature), validate_for_venue(machine, feature, value, wanted)),
+        Some(instrument) => {
+            (machine.value_for(feature.number, instrument), machine.check_override(feature, instrument, value))
+        }
     };
     let unknown = unknown_node(machine.members(), &wanted.without).map(|_| Refusal::FeatureNode);
     let mut warnings = Vec::new();
     if validation.is_ok() {
         warnings.extend(warnings::of_value(machine, feature, value, instrument));
         let guards = wanted.guards.iter().map(guard_of);
-        warnings
-            .extend(guards.filter_map(|guard| warnings::of_guard(machine, feature, value, &guard)));
+        warnings.extend(guards.filter_map(|guard| warnings::of_guard(machine, feature, value, &guard)));
     }
     let blocker = blocking_node(machine.members(), feature, &wanted.without);
     let unsupported = blocker.map(|_| Refusal::FeatureMember);
@@ -232,16 +205,9 @@ fn validate_for_venue(
 }
 
 impl Validation {
-    fn view(
-        self,
-        explainer: &Explainer<'_>,
-        wanted: &FeatureValue,
-        current: &FeatureSnapshot,
-    ) -> FeatureChecked {
+    fn view(self, explainer: &Explainer<'_>, wanted: &FeatureValue, current: &FeatureSnapshot) -> FeatureChecked {
         let command = Command::ActivateFeature(wanted.clone());
-        let refusal = self
-            .refusal
-            .map(|why| explainer.refusal(why, &command, current));
+        let refusal = self.refusal.map(|why| explainer.refusal(why, &command, current));
         FeatureChecked {
             name: wanted.name.clone(),
             before: self.before,
@@ -270,12 +236,8 @@ async fn check(
 
 /// Validates an activation against a state that a tool has replayed from the log.
 pub fn check_in(machine: &StateMachine, wanted: &FeatureValue) -> Result<FeatureChecked, Problem> {
-    let explainer = Explainer {
-        day: &DayConfig::default(),
-        by: &[],
-    };
-    let mut checked =
-        validate(machine, wanted)?.view(&explainer, wanted, &FeatureSnapshot::of(machine));
+    let explainer = Explainer { day: &DayConfig::default(), by: &[] };
+    let mut checked = validate(machine, wanted)?.view(&explainer, wanted, &FeatureSnapshot::of(machine));
     if wanted.symbol.is_none() && feature_of(&wanted.name)?.concerns_live_orders() {
         checked.add_orders(orders_in(machine, &wanted.name)?);
     }
@@ -284,11 +246,7 @@ pub fn check_in(machine: &StateMachine, wanted: &FeatureValue) -> Result<Feature
 
 /// The first node that blocks an activation because it lacks the feature. Exemptions from earlier
 /// activations do not apply.
-fn blocking_node<'a>(
-    members: &'a [Member],
-    feature: &Feature,
-    without: &[u64],
-) -> Option<&'a Member> {
+fn blocking_node<'a>(members: &'a [Member], feature: &Feature, without: &[u64]) -> Option<&'a Member> {
     let blocks = |member: &&Member| !member.has(feature) && !without.contains(&member.report.node);
     members.iter().find(blocks)
 }

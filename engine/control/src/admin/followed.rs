@@ -27,19 +27,13 @@ impl Followed {
     }
 
     pub(super) fn of(machine: &StateMachine) -> Self {
-        Self {
-            sequence: machine.access_sequence(),
-            is_seeded: machine.is_seeded(),
-        }
+        Self { sequence: machine.access_sequence(), is_seeded: machine.is_seeded() }
     }
 
     /// The calendar to run. A venue without any definition opens no day, because its time zone and hours are not known
     /// yet; neither does a node that cannot read the logged calendar.
     pub(super) fn calendar(&self, logged: Option<&Calendar>) -> DayConfig {
-        let manual = || DayConfig {
-            opening: DayOpening::Operator,
-            ..DayConfig::default()
-        };
+        let manual = || DayConfig { opening: DayOpening::Operator, ..DayConfig::default() };
         match logged.map(DayConfig::of) {
             Some(Ok(calendar)) => calendar,
             Some(Err(error)) => {

@@ -88,18 +88,13 @@ impl CommandContext {
                 }
                 self.execute_request(request, &call.identity).await
             }
-            Err((id, problem)) => self
-                .is_in_charge(None)
-                .then(|| error(*id, self.unparsed(problem))),
+            Err((id, problem)) => self.is_in_charge(None).then(|| error(*id, self.unparsed(problem))),
         }
     }
 
     /// Names this node in the error of a request that a later release may accept.
     fn unparsed(&self, problem: &Problem) -> Problem {
-        Problem::new(
-            problem.code,
-            format!("{} ({})", problem.message, self.own_release()),
-        )
+        Problem::new(problem.code, format!("{} ({})", problem.message, self.own_release()))
     }
 
     fn why_not_forwarded(&self, call: &Call) -> Option<String> {
@@ -147,7 +142,10 @@ impl CommandContext {
                     if now_ns < *since_ns + APPLY_WAIT_NS {
                         return None;
                     }
-                    tracing::warn!(index, "cluster: the leader has executed a command that queries on this lagging node do not show yet");
+                    tracing::warn!(
+                        index,
+                        "cluster: the leader has executed a command that queries on this lagging node do not show yet"
+                    );
                 }
                 Some(std::mem::take(response))
             }
@@ -183,9 +181,7 @@ impl CommandContext {
 
     async fn handle_event(&mut self, event: ChannelEvent) {
         let now_ns = self.queries.steps().now_ns();
-        let resend = Stage::Unsent {
-            due_ns: now_ns + RESEND_NS,
-        };
+        let resend = Stage::Unsent { due_ns: now_ns + RESEND_NS };
         let (message, index) = match event {
             ChannelEvent::Message(message, index) => (message, index),
             ChannelEvent::Undelivered(number) => {
@@ -199,21 +195,12 @@ impl CommandContext {
                     Some(response) => (AdminKind::Response, response),
                     None => (AdminKind::NotLeader, Vec::new()),
                 };
-                return self.send_message(AdminMessage {
-                    kind,
-                    bytes,
-                    ..message
-                });
+                return self.send_message(AdminMessage { kind, bytes, ..message });
             }
             AdminKind::NotLeader => resend,
-            AdminKind::Response => Stage::Applying {
-                response: message.bytes,
-                index,
-                since_ns: now_ns,
-            },
+            AdminKind::Response => Stage::Applying { response: message.bytes, index, since_ns: now_ns },
         };
-        self.forwarder
-            .advance(Some(message.peer), message.number, next);
+        self.forwarder.advance(Some(message.peer), message.number, next);
     }
 
     /// The peer has authorised the request for the role *operate*. `None` if this node does not lead the request's term.
@@ -236,10 +223,7 @@ impl CommandContext {
             Some(_) if !self.is_in_charge(Some(&request.command)) => return None,
             Some(identity) => return self.execute_request(&request, identity).await,
         };
-        Some(error(
-            request.id,
-            Problem::new(ProblemCode::Malformed, what),
-        ))
+        Some(error(request.id, Problem::new(ProblemCode::Malformed, what)))
     }
 
     pub(super) fn no_leader(&self) -> Problem {

@@ -76,7 +76,8 @@ pub struct Forwarder {
 impl Forwarder {
     /// Whether a response is about to become ready without a wake-up.
     pub fn needs_polling(&self, now_ns: u64) -> bool {
-        let is_recent = |it: &Pending| matches!(it.stage, Stage::Applying { since_ns, .. } if now_ns < since_ns + APPLY_POLL_NS);
+        let is_recent =
+            |it: &Pending| matches!(it.stage, Stage::Applying { since_ns, .. } if now_ns < since_ns + APPLY_POLL_NS);
         self.pending.iter().any(is_recent)
     }
 

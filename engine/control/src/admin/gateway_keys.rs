@@ -19,14 +19,8 @@ fn keys_of(status: &ClusterStatus, node: NodeId) -> Option<&[Fingerprint]> {
 /// Names the keys that one of `others` accepts and `node` does not.
 fn missing(status: &ClusterStatus, node: NodeId, others: &[NodeId]) -> Option<String> {
     let own = keys_of(status, node)?;
-    let all = others
-        .iter()
-        .filter_map(|other| keys_of(status, *other))
-        .flatten();
-    let missing = BTreeSet::from_iter(
-        all.filter(|key| !own.contains(key))
-            .map(ToString::to_string),
-    );
+    let all = others.iter().filter_map(|other| keys_of(status, *other)).flatten();
+    let missing = BTreeSet::from_iter(all.filter(|key| !own.contains(key)).map(ToString::to_string));
     let names = Vec::from_iter(missing).join(" and ");
     (!names.is_empty()).then(|| format!("{} {names}", MemberView::LACKS_GATEWAY_KEY))
 }
@@ -69,10 +63,7 @@ pub(super) fn check_transfer(status: &ClusterStatus, to: Option<u64>) -> Result<
     let Some(to) = to.map(NodeId).or(status.successor).filter(is_voter) else {
         return Ok(());
     };
-    refuse(
-        obstacle(status, [to].into_iter()),
-        &format!("transfer {to}"),
-    )
+    refuse(obstacle(status, [to].into_iter()), &format!("transfer {to}"))
 }
 
 fn refuse(why: Option<String>, command: &str) -> Result<(), Problem> {

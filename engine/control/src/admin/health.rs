@@ -22,20 +22,12 @@ impl CommandContext {
         if is_due {
             monitor.next_ns = now_ns + PERIOD.as_nanos() as u64;
             let empty = (0, 0, Vec::with_capacity(MEMBERS_MAX));
-            let query = self.queries.ask(
-                empty,
-                |machine: &StateMachine, (served, bytes, releases)| {
-                    *served = machine.handover().term.0;
-                    *bytes = state_bytes(&machine.bounds(), &machine.risk_bounds());
-                    let reported = machine
-                        .members()
-                        .iter()
-                        .filter(|it| it.since.sequence.0 != 0);
-                    releases.extend(
-                        reported.map(|it| (it.report.node, BuildVersion(it.report.release))),
-                    );
-                },
-            );
+            let query = self.queries.ask(empty, |machine: &StateMachine, (served, bytes, releases)| {
+                *served = machine.handover().term.0;
+                *bytes = state_bytes(&machine.bounds(), &machine.risk_bounds());
+                let reported = machine.members().iter().filter(|it| it.since.sequence.0 != 0);
+                releases.extend(reported.map(|it| (it.report.node, BuildVersion(it.report.release))));
+            });
             if let Some(found) = query.await {
                 (monitor.served_term, monitor.state_bytes, monitor.releases) = found;
             }
@@ -69,14 +61,8 @@ impl CommandContext {
             }
         };
         let advertised = self.status.client_ips().clone();
-        let checked =
-            monitor
-                .client_interface
-                .check(&self.config.network, &advertised, &interfaces);
-        match (
-            self.status.set_client_interface_down(checked.is_err()),
-            checked,
-        ) {
+        let checked = monitor.client_interface.check(&self.config.network, &advertised, &interfaces);
+        match (self.status.set_client_interface_down(checked.is_err()), checked) {
             (false, Err(why)) => tracing::warn!("cluster: clients cannot reach this node: {why}"),
             (true, Ok(())) => tracing::info!("cluster: the client interface is up again"),
             _ => {}

@@ -9,16 +9,9 @@ use lockstep_api::config::{AdminConfig, Config, is_operator_name};
 pub(super) const IDENTITY_LENGTH_MAX: usize = 256;
 
 /// The name in `admin.operators`, or else the login name, or else `uid N`.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the simulator passes identities itself"
-)]
+#[expect(clippy::disallowed_methods, reason = "the simulator passes identities itself")]
 pub(super) fn operator_name(access: &AdminConfig, uid: u32) -> String {
-    name_in(
-        access,
-        &std::fs::read_to_string("/etc/passwd").unwrap_or_default(),
-        uid,
-    )
+    name_in(access, &std::fs::read_to_string("/etc/passwd").unwrap_or_default(), uid)
 }
 
 fn name_in(access: &AdminConfig, passwd: &str, uid: u32) -> String {
@@ -30,9 +23,7 @@ fn name_in(access: &AdminConfig, passwd: &str, uid: u32) -> String {
             (id.parse() == Ok(uid) && is_operator_name(name)).then_some(name)
         })
     };
-    let name = configured
-        .map(|operator| operator.name.as_str())
-        .or_else(login);
+    let name = configured.map(|operator| operator.name.as_str()).or_else(login);
     name.map_or_else(|| format!("uid {uid}"), str::to_owned)
 }
 
@@ -50,9 +41,7 @@ fn format_identity(
     note: Option<&str>,
 ) -> Result<String, String> {
     if note.is_some_and(|note| note.len() > NOTE_LENGTH_MAX || note.chars().any(char::is_control)) {
-        return Err(format!(
-            "note: at most {NOTE_LENGTH_MAX} bytes, no control characters"
-        ));
+        return Err(format!("note: at most {NOTE_LENGTH_MAX} bytes, no control characters"));
     }
     let node = node.map_or_else(String::new, |node| format!(", node {node}"));
     let note = note.map_or_else(String::new, |note| format!(": {note}"));
@@ -61,8 +50,7 @@ fn format_identity(
 
 /// Checks an identity that a peer has sent.
 pub(super) fn validated(bytes: &[u8]) -> Option<&str> {
-    let is_valid =
-        |text: &&str| text.len() <= IDENTITY_LENGTH_MAX && !text.chars().any(char::is_control);
+    let is_valid = |text: &&str| text.len() <= IDENTITY_LENGTH_MAX && !text.chars().any(char::is_control);
     str::from_utf8(bytes).ok().filter(is_valid)
 }
 
@@ -73,13 +61,8 @@ mod tests {
 
     #[test]
     fn name_is_the_configured_one_or_the_login_name() {
-        let access = AdminConfig {
-            operators: vec![OperatorName {
-                name: "anna".to_owned(),
-                uid: 7,
-            }],
-            ..AdminConfig::default()
-        };
+        let access =
+            AdminConfig { operators: vec![OperatorName { name: "anna".to_owned(), uid: 7 }], ..AdminConfig::default() };
         let passwd = "asmith:x:7:7::/:\nben:x:8:8::/:\nben (again):x:9:9::/:\n";
         let names = [7, 8, 9, 10].map(|uid| name_in(&access, passwd, uid));
         assert_eq!(names, ["anna", "ben", "uid 9", "uid 10"]);
@@ -89,21 +72,12 @@ mod tests {
     fn identity_is_one_line_of_bounded_length() {
         let anna = |node, note| format_identity("anna", (4, 3), node, note);
         assert_eq!(anna(None, None).unwrap(), "anna (uid 4, pid 3)");
-        assert_eq!(
-            anna(Some(2), Some("fat finger")).unwrap(),
-            "anna (uid 4, pid 3, node 2): fat finger"
-        );
+        assert_eq!(anna(Some(2), Some("fat finger")).unwrap(), "anna (uid 4, pid 3, node 2): fat finger");
         assert!(anna(None, Some("two\nlines")).is_err());
         let note = "x".repeat(NOTE_LENGTH_MAX + 1);
         assert!(anna(None, Some(&note)).is_err());
         let name = "n".repeat(OPERATOR_NAME_MAX);
-        let longest = format_identity(
-            &name,
-            (u32::MAX, i32::MIN),
-            Some(u64::MAX),
-            Some(&note[1..]),
-        )
-        .unwrap();
+        let longest = format_identity(&name, (u32::MAX, i32::MIN), Some(u64::MAX), Some(&note[1..])).unwrap();
         assert_eq!(validated(longest.as_bytes()), Some(&*longest));
         assert_eq!(validated(longest.repeat(2).as_bytes()), None);
     }

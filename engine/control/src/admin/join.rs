@@ -9,17 +9,10 @@ use lockstep_raft::{AcknowledgePolicy, NodeId};
 
 impl CommandContext {
     /// The arguments of `lockstep join` for node `new`, which may replace node `old`.
-    pub(super) fn join_arguments(
-        &self,
-        status: &ClusterStatus,
-        new: u64,
-        old: Option<u64>,
-    ) -> JoinView {
+    pub(super) fn join_arguments(&self, status: &ClusterStatus, new: u64, old: Option<u64>) -> JoinView {
         let membership = &status.consensus.membership;
         let mut known = self.status.addresses.all();
-        known.retain(|it| {
-            membership.is_member(NodeId(it.node)) && it.node != new && Some(it.node) != old
-        });
+        known.retain(|it| membership.is_member(NodeId(it.node)) && it.node != new && Some(it.node) != old);
         known.sort_by_key(|it| (!membership.is_voter(NodeId(it.node)), it.node));
         let peers = known.iter().map(|it| JoinPeer {
             node: it.node,
@@ -48,37 +41,12 @@ impl CommandContext {
             }
         };
         let (ours, default) = (&self.config.journal, JournalConfig::default());
-        add(
-            "journal.segment_bytes",
-            status.segment_bytes,
-            default.segment_bytes,
-            Bytes::format,
-        );
-        add(
-            "journal.log_buffer_bytes",
-            ours.log_buffer_bytes,
-            default.log_buffer_bytes,
-            Bytes::format,
-        );
-        add(
-            "journal.batch_bytes_max",
-            ours.batch_bytes_max.into(),
-            default.batch_bytes_max.into(),
-            Bytes::format,
-        );
+        add("journal.segment_bytes", status.segment_bytes, default.segment_bytes, Bytes::format);
+        add("journal.log_buffer_bytes", ours.log_buffer_bytes, default.log_buffer_bytes, Bytes::format);
+        add("journal.batch_bytes_max", ours.batch_bytes_max.into(), default.batch_bytes_max.into(), Bytes::format);
         let (ours, default) = (&self.config.cluster, ClusterConfig::default());
-        add(
-            "cluster.heartbeat",
-            ours.heartbeat_ms,
-            default.heartbeat_ms,
-            Milliseconds::format,
-        );
-        add(
-            "cluster.election_timeout",
-            ours.election_timeout_ms,
-            default.election_timeout_ms,
-            Milliseconds::format,
-        );
+        add("cluster.heartbeat", ours.heartbeat_ms, default.heartbeat_ms, Milliseconds::format);
+        add("cluster.election_timeout", ours.election_timeout_ms, default.election_timeout_ms, Milliseconds::format);
         settings
     }
 }

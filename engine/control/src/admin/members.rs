@@ -58,8 +58,7 @@ impl CommandContext {
     /// Refuses the activation of a feature that this binary lacks. The operator may be on another node, so the error names this one.
     pub(super) fn check_own_support(&self, command: &Command) -> Result<(), Problem> {
         match command {
-            Command::ActivateFeature(FeatureValue { name, .. })
-            | Command::CheckFeature(FeatureValue { name, .. })
+            Command::ActivateFeature(FeatureValue { name, .. }) | Command::CheckFeature(FeatureValue { name, .. })
                 if Feature::of_name(name).is_none() =>
             {
                 Err(views::not_found(format!(
@@ -113,12 +112,11 @@ fn missing_reports(
     membership: &Membership,
     reports: impl Iterator<Item = ReportMember>,
 ) -> Vec<ReportMember> {
-    let is_missing =
-        |report: &ReportMember| match known.iter().find(|m| m.report.node == report.node) {
-            Some(member) => member.report != *report,
-            // In a new cluster, the membership record directly precedes these reports.
-            None => known.is_empty() && membership.is_member(NodeId(report.node)),
-        };
+    let is_missing = |report: &ReportMember| match known.iter().find(|m| m.report.node == report.node) {
+        Some(member) => member.report != *report,
+        // In a new cluster, the membership record directly precedes these reports.
+        None => known.is_empty() && membership.is_member(NodeId(report.node)),
+    };
     reports.filter(is_missing).collect()
 }
 
@@ -172,12 +170,8 @@ mod tests {
         let nodes = |reports: Vec<ReportMember>| reports.iter().map(|r| r.node).collect::<Vec<_>>();
         let missing = missing_reports(&[], &cluster, [report(2), report(1), report(9)].into_iter());
         assert_eq!(nodes(missing), [2, 1]);
-        let known = [1, 2, 3].map(|node| {
-            Member::reporting(ReportMember {
-                release: [0, 0, u16::from(node == 1)],
-                ..report(node)
-            })
-        });
+        let known = [1, 2, 3]
+            .map(|node| Member::reporting(ReportMember { release: [0, 0, u16::from(node == 1)], ..report(node) }));
         let missing = missing_reports(&known, &cluster, [known[0].report, report(2)].into_iter());
         assert_eq!(nodes(missing), [2]);
     }
@@ -190,10 +184,7 @@ mod tests {
         member.report.release = [4, 5, 6];
         let feature = Feature::of_name("quantity_max").unwrap();
         let text = explained(&member, feature);
-        assert!(
-            text.contains("node 3 runs release 4.5.6") && text.contains("--without 3"),
-            "{text}"
-        );
+        assert!(text.contains("node 3 runs release 4.5.6") && text.contains("--without 3"), "{text}");
         member.report.release = [0; 3];
         assert!(explained(&member, feature).contains("start it"));
     }

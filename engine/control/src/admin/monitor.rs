@@ -82,10 +82,7 @@ mod tests {
     fn submits_in_flight_report_once() {
         let platform: SharedPlatform = Arc::new(SimulatedMachine::new(1, 1, Path::new("none")));
         let report = |node| capabilities::of_this_binary(node, &*platform);
-        let other = ReportMember {
-            release: [9, 9, 9],
-            ..report(3)
-        };
+        let other = ReportMember { release: [9, 9, 9], ..report(3) };
         let mut monitor = ClusterMonitor::new(report(1));
         let mut new = |reports: &[ReportMember]| {
             let mut reports = reports.to_vec();

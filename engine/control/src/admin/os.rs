@@ -19,23 +19,13 @@ pub fn own_uid() -> u32 {
 pub fn peer_of(stream: &UnixStream) -> io::Result<Peer> {
     // Not `rustix::net::sockopt::socket_peercred`: its pid cannot be 0, which is that of a peer in another PID namespace.
     let mut credentials = [0; 3];
-    if sockopt::read(
-        stream,
-        libc::SOL_SOCKET,
-        libc::SO_PEERCRED,
-        &mut credentials,
-    )? != credentials.len()
-    {
+    if sockopt::read(stream, libc::SOL_SOCKET, libc::SO_PEERCRED, &mut credentials)? != credentials.len() {
         return Err(io::ErrorKind::InvalidData.into());
     }
     let [pid, uid, gid] = credentials;
     let mut gids = peer_groups(stream);
     gids.push(gid);
-    Ok(Peer {
-        pid: pid.cast_signed(),
-        uid,
-        gids,
-    })
+    Ok(Peer { pid: pid.cast_signed(), uid, gids })
 }
 
 /// Supplementary groups. Empty if the kernel does not report them (before Linux 4.13) or if there are too many.
@@ -50,9 +40,7 @@ fn peer_groups(stream: &UnixStream) -> Vec<u32> {
 pub fn has_hung_up(stream: &UnixStream) -> bool {
     let mut polled = [PollFd::new(stream, PollFlags::empty())];
     poll(&mut polled, Some(&Timespec::default())).is_ok()
-        && polled[0]
-            .revents()
-            .intersects(PollFlags::HUP | PollFlags::ERR)
+        && polled[0].revents().intersects(PollFlags::HUP | PollFlags::ERR)
 }
 
 #[cfg(test)]

@@ -10,11 +10,7 @@ fn refused(what: impl std::fmt::Display) -> Problem {
 
 impl CommandContext {
     /// This node must be holding at the record, and no other node may have applied it.
-    pub(super) async fn skip_poison(
-        &mut self,
-        sequence: u64,
-        identity: &str,
-    ) -> Result<CommandResult, Problem> {
+    pub(super) async fn skip_poison(&mut self, sequence: u64, identity: &str) -> Result<CommandResult, Problem> {
         if self.status.held().map(|held| held.0) != Some(sequence) {
             return Err(refused(self.why_not_skippable(sequence)));
         }

@@ -19,10 +19,7 @@ pub(super) fn unsigned<B: lockstep_record::Body>(body: &B) -> Vec<u8> {
 pub(super) async fn firm_id(firm: &IdOrName, known: &impl VenueState) -> Result<u32, Problem> {
     match firm {
         IdOrName::Id(id) => Ok(*id),
-        IdOrName::Name(code) => known
-            .find_firm(code)
-            .await
-            .ok_or_else(|| views::unknown_firm(code)),
+        IdOrName::Name(code) => known.find_firm(code).await.ok_or_else(|| views::unknown_firm(code)),
     }
 }
 
@@ -45,6 +42,5 @@ pub(super) fn kind_of(record: &[u8]) -> Kind {
 
 pub(super) fn kind_name(record: &[u8]) -> String {
     let kind = kind_of(record);
-    kind.name()
-        .map_or_else(|| format!("kind_{}", kind.0), str::to_owned)
+    kind.name().map_or_else(|| format!("kind_{}", kind.0), str::to_owned)
 }

@@ -12,13 +12,9 @@ impl RepeatFilter {
     pub fn is_repetition(&mut self, outcome: &Outcome) -> bool {
         let step = match outcome {
             // The lag differs each time.
-            Outcome::Ok(Reply::Membership(change)) => Some(
-                MembershipChange {
-                    lag_batches: None,
-                    ..change.clone()
-                }
-                .into(),
-            ),
+            Outcome::Ok(Reply::Membership(change)) => {
+                Some(MembershipChange { lag_batches: None, ..change.clone() }.into())
+            }
             Outcome::Ok(reply @ Reply::Policy(_)) => Some(reply.clone()),
             _ => None,
         };
@@ -38,14 +34,7 @@ mod tests {
     fn logs_polled_command_only_on_state_change() {
         let mut repeats = RepeatFilter::default();
         let mut is_logged = |state, lag_batches| {
-            let change = MembershipChange {
-                node: 4,
-                replaces: None,
-                state,
-                lag_batches,
-                copied: None,
-                join: None,
-            };
+            let change = MembershipChange { node: 4, replaces: None, state, lag_batches, copied: None, join: None };
             !repeats.is_repetition(&Outcome::Ok(change.into()))
         };
         assert!(is_logged(ChangeState::AwaitingNode, None));

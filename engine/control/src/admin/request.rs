@@ -12,23 +12,16 @@ use lockstep_journal::Checksum;
 impl CommandContext {
     /// Executes and logs an authorised request. Returns the payload of the response frame, or `None` if nothing was done because this
     /// node has just lost leadership.
-    pub(super) async fn execute_request(
-        &mut self,
-        request: &Request,
-        identity: &str,
-    ) -> Option<Vec<u8>> {
+    pub(super) async fn execute_request(&mut self, request: &Request, identity: &str) -> Option<Vec<u8>> {
         let command = &request.command;
         let (outcome, next) = match request.idempotency_key {
-            Some(key) if command.appends_records() => {
-                (self.execute_once(command, key.0, identity).await, None)
-            }
+            Some(key) if command.appends_records() => (self.execute_once(command, key.0, identity).await, None),
             _ => {
                 let after = request.after.unwrap_or(0);
                 self.execute_page(command, after, identity).await
             }
         };
-        let is_deposed =
-            matches!(&outcome, Outcome::Error(problem) if problem.code == ProblemCode::NotLeader);
+        let is_deposed = matches!(&outcome, Outcome::Error(problem) if problem.code == ProblemCode::NotLeader);
         if is_deposed && command.attributes().is_forwarded {
             return None;
         }
@@ -56,12 +49,7 @@ impl CommandContext {
     }
 
     /// The outcome of an earlier attempt. `None` if there was none, or if the engine times out.
-    async fn earlier_outcome(
-        &mut self,
-        command: &Command,
-        key: u64,
-        fingerprint: u32,
-    ) -> Option<Outcome> {
+    async fn earlier_outcome(&mut self, command: &Command, key: u64, fingerprint: u32) -> Option<Outcome> {
         let read = move |machine: &StateMachine, found: &mut _| *found = machine.execution(key);
         let earlier = self.queries.ask(None, read).await.flatten()?;
         let (sequence, kind) = (earlier.sequence.0, earlier.kind.name().unwrap_or("unknown"));

@@ -6,21 +6,14 @@ use lockstep_api::admin::protocol::{Outcome, Problem, ProblemCode, Response, VER
 /// The payload of a response frame.
 pub(super) fn response(id: u64, outcome: Outcome, next: Option<u32>) -> Vec<u8> {
     let encode = |outcome| {
-        let response: Response = Response {
-            version: VERSION,
-            id,
-            outcome,
-            next,
-        };
+        let response: Response = Response { version: VERSION, id, outcome, next };
         serde_json::to_vec(&response).unwrap_or_default()
     };
     let content = encode(outcome);
     if (1..=RESPONSE_LENGTH_MAX).contains(&content.len()) {
         return content;
     }
-    let what = format!(
-        "the request was executed, but its response is longer than {RESPONSE_LENGTH_MAX} bytes"
-    );
+    let what = format!("the request was executed, but its response is longer than {RESPONSE_LENGTH_MAX} bytes");
     encode(Outcome::Error(Problem::new(ProblemCode::Unreported, what)))
 }
 

@@ -8,8 +8,8 @@ use super::gateway_keys;
 use super::records::malformed;
 use super::restart_state::Turns;
 use lockstep_api::admin::protocol::{
-    Problem, ProblemCode, RESTART_WAIT_MS_MAX, RestartNode, RestartState, RestartStatus,
-    RestartView, TakeRestartTurn, TransferLeadership,
+    Problem, ProblemCode, RESTART_WAIT_MS_MAX, RestartNode, RestartState, RestartStatus, RestartView, TakeRestartTurn,
+    TransferLeadership,
 };
 use lockstep_cluster::ClusterStatus;
 use lockstep_raft::{NodeId, Role};
@@ -37,8 +37,7 @@ impl Quorum {
         let is_present = |node: NodeId| {
             let is_up = status.links.iter().any(|it| it.node == node && it.is_up);
             let peer = consensus.peers.iter().find(|peer| peer.node == node);
-            let counts =
-                peer.is_some_and(|it| it.supports_quorum(status.now_ns, status.silence_ns));
+            let counts = peer.is_some_and(|it| it.supports_quorum(status.now_ns, status.silence_ns));
             node == consensus.node || is_up && counts
         };
         let members = membership.nodes();
@@ -89,8 +88,7 @@ impl Turns {
             return check_downtime(&format!("node {node} is the only voter"), request);
         }
         let others = quorum.voters.iter().filter(|voter| **voter != node);
-        let (absent, present): (Vec<u64>, Vec<u64>) =
-            others.partition(|voter| quorum.absent.contains(voter));
+        let (absent, present): (Vec<u64>, Vec<u64>) = others.partition(|voter| quorum.absent.contains(voter));
         let names = Vec::from_iter(absent.iter().map(|voter| format!("node {voter}"))).join(", ");
         let needed = quorum.voters.len() / 2 + 1;
         if present.len() < needed {
@@ -118,9 +116,7 @@ fn check_downtime(why: &str, request: &TakeRestartTurn) -> Result<(), String> {
     if request.allow_downtime {
         return Ok(());
     }
-    Err(format!(
-        "{why}, so trading stops until it has restarted: confirm that with --allow-downtime"
-    ))
+    Err(format!("{why}, so trading stops until it has restarted: confirm that with --allow-downtime"))
 }
 
 fn refused(why: impl std::fmt::Display) -> Problem {
@@ -131,28 +127,19 @@ fn check_range(field: &str, value_ms: u32, min_ms: u32, max_ms: u32) -> Result<(
     if (min_ms..=max_ms).contains(&value_ms) {
         return Ok(());
     }
-    Err(malformed(format!(
-        "{field}: {value_ms} ms is out of range; choose {min_ms} to {max_ms} ms"
-    )))
+    Err(malformed(format!("{field}: {value_ms} ms is out of range; choose {min_ms} to {max_ms} ms")))
 }
 
 impl CommandContext {
     /// Lets consensus report to the peers whether this node has a turn.
     pub(crate) fn report_restart(&self) {
         let last = self.restarts.restarter.as_ref().and_then(|it| it.last());
-        let has_turn = |it: &RestartView| {
-            matches!(it.state, RestartState::Starting | RestartState::RollingBack)
-        };
-        self.status
-            .set_restart_id(last.filter(has_turn).map_or(0, |it| it.id));
+        let has_turn = |it: &RestartView| matches!(it.state, RestartState::Starting | RestartState::RollingBack);
+        self.status.set_restart_id(last.filter(has_turn).map_or(0, |it| it.id));
     }
 
     /// The admin server has checked the caller's user.
-    pub(super) fn restart_node(
-        &self,
-        request: &RestartNode,
-        identity: &str,
-    ) -> Result<RestartView, Problem> {
+    pub(super) fn restart_node(&self, request: &RestartNode, identity: &str) -> Result<RestartView, Problem> {
         let max_ms = RESTART_WAIT_MS_MAX;
         check_range("start_timeout_ms", request.start_timeout_ms, 1, max_ms)?;
         check_range("probation_ms", request.probation_ms, 0, max_ms)?;
@@ -188,11 +175,7 @@ impl CommandContext {
             && self.status.confirmed_index().0 >= index)
     }
 
-    pub(super) async fn take_restart_turn(
-        &mut self,
-        request: &TakeRestartTurn,
-        identity: &str,
-    ) -> Result<(), Problem> {
+    pub(super) async fn take_restart_turn(&mut self, request: &TakeRestartTurn, identity: &str) -> Result<(), Problem> {
         check_range("lease_ms", request.lease_ms, 1, LEASE_MS_MAX)?;
         if self.cluster.is_none() {
             return check_downtime("this is a single node", request).map_err(refused);
@@ -218,8 +201,7 @@ impl CommandContext {
             return Ok(());
         }
         // A turn would end with this process. After this error, the request goes to the successor.
-        self.transfer_leadership(&TransferLeadership::default(), identity)
-            .await?;
+        self.transfer_leadership(&TransferLeadership::default(), identity).await?;
         Err(self.no_leader())
     }
 
@@ -246,12 +228,7 @@ mod tests {
 
     /// Nodes 1 to `voters` vote, and node 9 is a standby.
     fn check(turns: &Turns, node: u64, voters: u64, absent: &[u64], now_ns: u64) -> String {
-        let request = TakeRestartTurn {
-            node,
-            lease_ms: 1,
-            allow_downtime: false,
-            dry_run: false,
-        };
+        let request = TakeRestartTurn { node, lease_ms: 1, allow_downtime: false, dry_run: false };
         let quorum = Quorum {
             members: (1..=voters).chain([9]).collect(),
             voters: (1..=voters).collect(),
@@ -285,11 +262,7 @@ mod tests {
 
     #[test]
     fn a_turn_excludes_other_nodes_until_it_expires_or_its_node_is_removed() {
-        let turns = Turns {
-            since_ns: 0,
-            granted: Some((4, 100)),
-            known: [4].into(),
-        };
+        let turns = Turns { since_ns: 0, granted: Some((4, 100)), known: [4].into() };
         assert!(check(&turns, 2, 5, &[], 99).contains("node 4 is restarting"));
         for (node, voters, now_ns) in [(2, 5, 100), (4, 5, 99), (2, 3, 99)] {
             assert_eq!(check(&turns, node, voters, &[], now_ns), "granted");

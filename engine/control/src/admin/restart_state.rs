@@ -22,18 +22,11 @@ pub struct Restarts {
 
 impl Restarts {
     pub fn new(restarter: Option<Arc<dyn Restarter>>) -> Self {
-        Self {
-            restarter,
-            catch_up_index: None,
-            turns: Turns::default(),
-        }
+        Self { restarter, catch_up_index: None, turns: Turns::default() }
     }
 
     pub(super) fn begin_term(&mut self, now_ns: u64) {
-        self.turns = Turns {
-            since_ns: now_ns,
-            ..Turns::default()
-        };
+        self.turns = Turns { since_ns: now_ns, ..Turns::default() };
     }
 }
 

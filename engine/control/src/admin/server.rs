@@ -3,10 +3,7 @@
 //! It executes one request at a time, so the commands of two operators never interleave. A client
 //! that does not read its responses is served no further requests, and an idle one is disconnected.
 //! Memory use is bounded.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "the simulator submits commands without a socket"
-)]
+#![expect(clippy::disallowed_methods, reason = "the simulator submits commands without a socket")]
 
 use super::context::CommandContext;
 use super::forwarder::{Call, Ticket};
@@ -68,10 +65,7 @@ pub struct AdminServer {
 }
 
 fn setup(path: &Path, what: impl std::fmt::Display) -> Fatal {
-    Fatal::new(
-        ExitCode::Setup,
-        format!("admin socket {}: {what}", path.display()),
-    )
+    Fatal::new(ExitCode::Setup, format!("admin socket {}: {what}", path.display()))
 }
 
 impl AdminServer {
@@ -110,13 +104,10 @@ impl AdminServer {
         let path = whole.filter(fits).unwrap_or(path);
         remove_stale(&path)?;
         let listener = UnixListener::bind(&path).map_err(|e| setup(&path, e))?;
-        listener
-            .set_nonblocking(true)
-            .map_err(|e| setup(&path, e))?;
+        listener.set_nonblocking(true).map_err(|e| setup(&path, e))?;
         // The user who connects is checked in any case. For a private socket, other users cannot even connect.
         let mode = if access.is_private() { 0o600 } else { 0o666 };
-        fs::set_permissions(&path, fs::Permissions::from_mode(mode))
-            .map_err(|e| setup(&path, e))?;
+        fs::set_permissions(&path, fs::Permissions::from_mode(mode)).map_err(|e| setup(&path, e))?;
         Ok(Ok(Self {
             listener,
             path,
@@ -155,11 +146,7 @@ impl AdminServer {
         interests.clear();
         for c in &self.connections {
             // `poll` ignores a negative descriptor. Unread input would wake the worker continuously.
-            let descriptor = if c.forwarded.is_some() {
-                -1
-            } else {
-                c.stream.as_raw_fd()
-            };
+            let descriptor = if c.forwarded.is_some() { -1 } else { c.stream.as_raw_fd() };
             // A socket is nearly always writable, so a connection with buffered requests is served again at once.
             interests.push(descriptor, c.sent < c.out.len() || c.has_executed);
         }
@@ -270,12 +257,7 @@ impl Connection {
 
     /// Executes the next complete request, once all earlier responses have been sent.
     async fn take_requests(&mut self, context: &mut CommandContext) {
-        while self.take_response()
-            && !self.ending
-            && self.send()
-            && self.out.is_empty()
-            && !self.has_executed
-        {
+        while self.take_response() && !self.ending && self.send() && self.out.is_empty() && !self.has_executed {
             let content = match self.reader.next_frame() {
                 Ok(Some(content)) => content,
                 Ok(None) => return,
@@ -322,17 +304,10 @@ impl Connection {
     fn admit(&self, config: &Config, content: Vec<u8>) -> Result<Call, (u64, Problem)> {
         let request = Request::parse(&content);
         let (id, role, note) = match &request {
-            Ok(request) => (
-                request.id,
-                request.command.attributes().role,
-                request.note.clone(),
-            ),
+            Ok(request) => (request.id, request.command.attributes().role, request.note.clone()),
             Err((id, problem)) => match Envelope::parse(&content) {
                 // A version is refused by this node, so that the client falls back to one that this node serves.
-                Some(envelope)
-                    if self.role == Some(Role::Operate)
-                        && (0..=VERSION).contains(&envelope.version) =>
-                {
+                Some(envelope) if self.role == Some(Role::Operate) && (0..=VERSION).contains(&envelope.version) => {
                     (*id, Role::Operate, envelope.note)
                 }
                 _ => return Err((*id, problem.clone())),
@@ -340,9 +315,7 @@ impl Connection {
         };
         let Peer { uid, pid, .. } = self.peer;
         if self.role < Some(role) {
-            let what = format!(
-                "user {uid} is not permitted to run this command; see `[admin]` in the configuration"
-            );
+            let what = format!("user {uid} is not permitted to run this command; see `[admin]` in the configuration");
             return Err((id, Problem::new(ProblemCode::NotPermitted, what)));
         }
         let names_binary = |it: &Request| matches!(it.command, Command::RestartNode(_));
@@ -355,11 +328,7 @@ impl Connection {
         }
         let identity = identity(config, uid, pid, note.as_deref())
             .map_err(|what| (id, Problem::new(ProblemCode::Malformed, what)))?;
-        Ok(Call {
-            content,
-            request,
-            identity,
-        })
+        Ok(Call { content, request, identity })
     }
 
     /// Sends pending bytes. Returns false if the connection is closed.
@@ -380,10 +349,7 @@ impl Connection {
 
 /// Returns whether the call can be repeated later.
 fn is_transient(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted
-    )
+    matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }
 
 #[cfg(test)]
@@ -391,10 +357,7 @@ mod tests {
     use super::*;
 
     fn config(directory: &Path, more: &str) -> Config {
-        let text = format!(
-            "[data]\ndirectory = {:?}\n[network]\nlisten = \"127.0.0.1:0\"\n{more}",
-            directory
-        );
+        let text = format!("[data]\ndirectory = {:?}\n[network]\nlisten = \"127.0.0.1:0\"\n{more}", directory);
         Config::parse(&text).unwrap()
     }
 
@@ -450,10 +413,7 @@ mod tests {
         let admit = |uid| {
             let connection = Connection {
                 stream: UnixStream::pair().unwrap().0,
-                peer: Peer {
-                    uid,
-                    ..Peer::default()
-                },
+                peer: Peer { uid, ..Peer::default() },
                 role: Some(Role::Operate),
                 reader: FrameReader::new(0),
                 out: Vec::new(),
@@ -495,11 +455,7 @@ mod tests {
             let content = format!(r#"{{"version":0,"note":"why","command":{command}}}"#);
             connection.admit(&config, content.into_bytes())
         };
-        let later = [
-            r#""settle""#,
-            r#"{"halt":{"segment":1}}"#,
-            r#"{"halt":{"symbol":["A"]}}"#,
-        ];
+        let later = [r#""settle""#, r#"{"halt":{"segment":1}}"#, r#"{"halt":{"symbol":["A"]}}"#];
         for later in later {
             let call = admit(Role::Operate, later).unwrap();
             assert!(call.request.is_err() && call.identity.ends_with("): why"));

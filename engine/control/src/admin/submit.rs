@@ -151,19 +151,11 @@ impl Submitter {
     }
 
     /// Sends records with this identity and waits for their results, in order. `None`: the result did not come in time.
-    pub async fn submit(
-        &mut self,
-        records: &[Vec<u8>],
-        identity: &str,
-    ) -> Vec<(Vec<u8>, Option<RecordResult>)> {
+    pub async fn submit(&mut self, records: &[Vec<u8>], identity: &str) -> Vec<(Vec<u8>, Option<RecordResult>)> {
         let (status, tag) = (Arc::clone(&self.status), self.status.term_tag());
         let gives_up = |waited_ns| {
             let is_deposed = status.term_tag() != tag;
-            let timeout = if is_deposed {
-                DEPOSED_TIMEOUT
-            } else {
-                RESULT_TIMEOUT
-            };
+            let timeout = if is_deposed { DEPOSED_TIMEOUT } else { RESULT_TIMEOUT };
             Duration::from_nanos(waited_ns) >= timeout
         };
         self.submit_until(records, identity, gives_up).await
@@ -171,11 +163,7 @@ impl Submitter {
 
     /// Sends the records that the node proposes at its start, and reports refusals. It waits as long as necessary; a
     /// result is `None` only if the node stops first.
-    pub async fn submit_at_start(
-        &mut self,
-        records: &[Vec<u8>],
-        identity: &str,
-    ) -> Vec<Option<RecordResult>> {
+    pub async fn submit_at_start(&mut self, records: &[Vec<u8>], identity: &str) -> Vec<Option<RecordResult>> {
         let (stop, status) = (Arc::clone(&self.stop), Arc::clone(&self.status));
         let tag = status.term_tag();
         let is_over = |_| stop.is_requested() || status.term_tag() != tag;
@@ -210,15 +198,7 @@ impl Submitter {
                 let mut record = signed(&records[sent.len()], identity, self.last_request);
                 if let Some((key, fingerprint)) = key {
                     let (is_first, is_last) = (sent.is_empty(), sent.len() + 1 == records.len());
-                    add_key(
-                        &mut record,
-                        Idempotency {
-                            key,
-                            fingerprint,
-                            is_first,
-                            is_last,
-                        },
-                    );
+                    add_key(&mut record, Idempotency { key, fingerprint, is_first, is_last });
                 }
                 if !self.ring.push(tag, &record) {
                     self.last_request -= 1;
@@ -252,18 +232,10 @@ impl Submitter {
 
 fn add_key(record: &mut Vec<u8>, key: Idempotency) {
     let mut part = [0; 32];
-    let length = write_part(
-        &mut part,
-        PartTag::IDEMPOTENCY_KEY,
-        Policy::Ignore,
-        &key.encode(),
-    );
+    let length = write_part(&mut part, PartTag::IDEMPOTENCY_KEY, Policy::Ignore, &key.encode());
     record.extend_from_slice(&part[..length]);
     let length = record.len();
-    assert!(
-        length <= lockstep_record::RECORD_LENGTH_MAX,
-        "no space for an idempotency key"
-    );
+    assert!(length <= lockstep_record::RECORD_LENGTH_MAX, "no space for an idempotency key");
     record[..4].copy_from_slice(&(length as u32).to_le_bytes());
 }
 
@@ -271,11 +243,7 @@ fn add_key(record: &mut Vec<u8>, key: Idempotency) {
 fn report(result: &RecordResult) {
     if let Some(why) = result.refusal {
         let sequence = result.sequence.0;
-        tracing::warn!(
-            sequence,
-            reason = why.text(),
-            "an operator command was refused"
-        );
+        tracing::warn!(sequence, reason = why.text(), "an operator command was refused");
     }
 }
 
@@ -310,11 +278,7 @@ mod tests {
         });
         operator.do_work(Now { monotonic_ns: 0 });
         status.set_leading(Some(Term(2)));
-        sender.send(&Control::OperatorResult {
-            request: (1 << 32) + 1,
-            sequence: Sequence(1),
-            refusal: None,
-        });
+        sender.send(&Control::OperatorResult { request: (1 << 32) + 1, sequence: Sequence(1), refusal: None });
         operator.do_work(Now { monotonic_ns: 0 });
         let mut tags = Vec::new();
         while let Some(frame) = out.peek() {
@@ -354,15 +318,9 @@ mod tests {
         let status = Arc::new(Status::new(AppliedDigest::default(), LogIndex(0)));
         status.set_leading(Some(Term(1)));
         let mut submitter = Submitter::new(ring, results, Arc::default(), Steps::default(), status);
-        assert!(lockstep_runtime::task::at_once(
-            submitter.push_numbered(&record, "schedule")
-        ));
+        assert!(lockstep_runtime::task::at_once(submitter.push_numbered(&record, "schedule")));
         assert!(!submitter.has_all_results() && !submitter.has_records_in_flight());
-        sender.send(&Control::OperatorResult {
-            request: (1 << 32) + 1,
-            sequence: Sequence(1),
-            refusal: None,
-        });
+        sender.send(&Control::OperatorResult { request: (1 << 32) + 1, sequence: Sequence(1), refusal: None });
         assert!(submitter.has_all_results());
     }
 
@@ -376,8 +334,7 @@ mod tests {
         let steps = Steps::default();
         let status = Arc::new(Status::new(AppliedDigest::default(), LogIndex(0)));
         let mut submitter = Submitter::new(ring, results, Arc::default(), steps.clone(), status);
-        let record =
-            lockstep_api::config::definition::record(&DayClose { _reserved: 0 }, &[], "operator");
+        let record = lockstep_api::config::definition::record(&DayClose { _reserved: 0 }, &[], "operator");
         let (sink, results) = std::sync::mpsc::channel();
         let mut operator = Task::new(steps, async move {
             let results = submitter.submit(&vec![record; RECORDS], "uid 5").await;

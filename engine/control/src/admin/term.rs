@@ -94,20 +94,18 @@ impl CommandContext {
     async fn state_of(&mut self, term: Term, steps: &Steps) -> Option<TermStart> {
         let report = self.monitor.as_ref().map(|monitor| monitor.report);
         while self.status.leading() == Some(term) {
-            let query = self
-                .queries
-                .ask(None, move |machine: &StateMachine, result| {
-                    let mut members = machine.members().iter();
-                    let start = TermStart {
-                        index: machine.last_index(),
-                        day: machine.day(),
-                        handover: machine.handover(),
-                        is_cancel_only: machine.is_cancel_only(),
-                        grace_ns: machine.grace_period(),
-                        is_reported: members.any(|member| Some(member.report) == report),
-                    };
-                    *result = Some((machine.last_term(), start));
-                });
+            let query = self.queries.ask(None, move |machine: &StateMachine, result| {
+                let mut members = machine.members().iter();
+                let start = TermStart {
+                    index: machine.last_index(),
+                    day: machine.day(),
+                    handover: machine.handover(),
+                    is_cancel_only: machine.is_cancel_only(),
+                    grace_ns: machine.grace_period(),
+                    is_reported: members.any(|member| Some(member.report) == report),
+                };
+                *result = Some((machine.last_term(), start));
+            });
             let applied = query.await.flatten();
             if let Some((_, start)) = applied.filter(|(applied, _)| *applied == term) {
                 return Some(start);
@@ -139,8 +137,7 @@ impl CommandContext {
         let platform = Arc::clone(&self.platform);
         let calendar = self.schedule.calendar().clone();
         self.schedule = Schedule::new(calendar, open_date, day.date, platform);
-        self.schedule
-            .resume(served_until_ns.max(start.handover.until.0));
+        self.schedule.resume(served_until_ns.max(start.handover.until.0));
         if start.handover.closes_at != Timestamp(0) {
             self.schedule.continue_close(start.handover.closes_at.0);
         }

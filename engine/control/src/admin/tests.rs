@@ -36,10 +36,7 @@ struct Venue {
 impl Venue {
     /// A state with two firms, two sessions, two instruments and an open day.
     fn new() -> Self {
-        let mut venue = Self {
-            machine: StateMachine::new(Capacity::default()),
-            now: MIDNIGHT,
-        };
+        let mut venue = Self { machine: StateMachine::new(Capacity::default()), now: MIDNIGHT };
         let bounds = lockstep_record::command::SetBounds {
             open_orders_max: 64,
             instruments_max: 8,
@@ -66,8 +63,7 @@ impl Venue {
         ] {
             venue.accepts(command);
         }
-        let day =
-            lockstep_api::day::day_at(&lockstep_api::config::DayConfig::default(), MIDNIGHT + 1);
+        let day = lockstep_api::day::day_at(&lockstep_api::config::DayConfig::default(), MIDNIGHT + 1);
         let open = lockstep_api::day::day_open(&day.expect("a date"));
         venue.put(&[definition::record(&open, &[], "")]);
         venue
@@ -75,10 +71,8 @@ impl Venue {
 
     fn put(&mut self, records: &[Vec<u8>]) -> Vec<Option<Refusal>> {
         self.now += 1_000_000;
-        let signed: Vec<_> = (1..)
-            .zip(records)
-            .map(|(number, record)| definition::signed(record, "uid 1 pid 2", number))
-            .collect();
+        let signed: Vec<_> =
+            (1..).zip(records).map(|(number, record)| definition::signed(record, "uid 1 pid 2", number)).collect();
         let mut results = Results::default();
         apply_to(&mut self.machine, &signed, self.now, &mut results);
         self.machine.check_invariants().expect("the invariants");
@@ -100,10 +94,7 @@ impl Venue {
     #[track_caller]
     fn accepts(&mut self, command: &str) {
         let results = self.run(command).expect(command);
-        assert!(
-            !results.is_empty() && results.iter().all(Option::is_none),
-            "{command}: {results:?}"
-        );
+        assert!(!results.is_empty() && results.iter().all(Option::is_none), "{command}: {results:?}");
     }
 
     #[track_caller]
@@ -115,11 +106,7 @@ impl Venue {
     fn rejects(&mut self, command: &str, code: ProblemCode, names: &str) {
         let problem = self.run(command).expect_err(command);
         assert_eq!(problem.code, code, "{command}");
-        assert!(
-            problem.message.contains(names),
-            "{} of {command}",
-            problem.message
-        );
+        assert!(problem.message.contains(names), "{} of {command}", problem.message);
     }
 
     fn state(&self, id: u32) -> u8 {
@@ -135,12 +122,7 @@ const ALL_RULES: &str = r#"{"define_instrument":{"id":1,"tick_size":"0.0005","lo
     "indication_interval":"500ms"}}"#;
 
 /// Applies records as one batch.
-fn apply_to(
-    machine: &mut StateMachine,
-    records: &[Vec<u8>],
-    timestamp: u64,
-    sink: &mut dyn EventSink,
-) {
+fn apply_to(machine: &mut StateMachine, records: &[Vec<u8>], timestamp: u64, sink: &mut dyn EventSink) {
     let bytes = records.concat();
     // Records must be aligned to 8 bytes, as in a log buffer.
     let mut aligned = vec![0u8; bytes.len() + 8];
@@ -205,20 +187,12 @@ fn instrument_change_keeps_omitted_fields() {
         assert_eq!(found, differences, "{field}");
         venue.accepts(&change(r#""symbol":"AAPL","rename":true"#));
         venue.accepts(ALL_RULES);
-        assert_eq!(
-            at_once(VenueState::instrument(&venue.machine, 1)),
-            Some(all)
-        );
+        assert_eq!(at_once(VenueState::instrument(&venue.machine, 1)), Some(all));
     }
     let other = at_once(VenueState::instrument(&venue.machine, 2)).unwrap();
     assert_eq!(other.tick_size, 500);
     venue.accepts(r#"{"define_instrument":{"id":2,"static_collar":"0.5%"}}"#);
-    assert_eq!(
-        at_once(VenueState::instrument(&venue.machine, 2))
-            .unwrap()
-            .tick_size,
-        500
-    );
+    assert_eq!(at_once(VenueState::instrument(&venue.machine, 2)).unwrap().tick_size, 500);
 }
 
 /// Regression: only a raw record could set a session's self-trade prevention, and any change of the session by an operator
@@ -236,10 +210,7 @@ fn session_change_keeps_omitted_fields() {
     assert!(all.cancel_on_disconnect && all.order_entry);
     venue.accepts(r#"{"define_session":{"id":2,"order_entry":false}}"#);
     let now = at_once(VenueState::session(&venue.machine, 2)).unwrap();
-    let wanted = definition::SessionDefinition {
-        order_entry: false,
-        ..all
-    };
+    let wanted = definition::SessionDefinition { order_entry: false, ..all };
     assert_eq!(now, wanted);
     venue.accepts(r#"{"define_session":{"id":2,"permitted_firms":[],"self_trade_mode":"none"}}"#);
     let now = at_once(VenueState::session(&venue.machine, 2)).unwrap();
@@ -254,11 +225,7 @@ fn limit_change_keeps_omitted_limits() {
     venue.accepts(r#"{"set_limits":{"firm":1,"open_orders_max":5,"long_max":100}}"#);
     venue.accepts(r#"{"set_limits":{"firm":1,"order_quantity_max":7,"long_max":0}}"#);
     let limits = at_once(VenueState::firm_limits(&venue.machine, 1)).unwrap();
-    let found = (
-        limits.open_orders_max,
-        limits.order_quantity_max,
-        limits.long_max,
-    );
+    let found = (limits.open_orders_max, limits.order_quantity_max, limits.long_max);
     assert_eq!(found, (5, 7, 0));
     venue.accepts(r#"{"set_limits":{"session":1,"gross_max":0,"open_notional_max":"0.0003"}}"#);
     let limits = at_once(VenueState::session_limits(&venue.machine, 1)).unwrap();
@@ -277,11 +244,7 @@ fn resolves_session_and_firm_names() {
     let session = at_once(VenueState::session_limits(&venue.machine, 2)).unwrap();
     let firm = at_once(VenueState::firm_limits(&venue.machine, 2)).unwrap();
     assert_eq!((session.open_orders_max, firm.open_orders_max), (5, 6));
-    venue.rejects(
-        r#"{"kill":{"session":"BO"}}"#,
-        ProblemCode::NotFound,
-        "user BO",
-    );
+    venue.rejects(r#"{"kill":{"session":"BO"}}"#, ProblemCode::NotFound, "user BO");
     venue.rejects(r#"{"kill":{"firm":""}}"#, ProblemCode::NotFound, "no firm");
 }
 
@@ -303,9 +266,7 @@ fn rejects_an_empty_selection() {
 fn starts_auctions_and_reports_refusals() {
     let mut venue = Venue::new();
     let start = |symbol: &str, auction: &str, more: &str| {
-        format!(
-            r#"{{"start_auction":{{"symbol":"{symbol}","auction":"{auction}","duration_ms":1000{more}}}}}"#
-        )
+        format!(r#"{{"start_auction":{{"symbol":"{symbol}","auction":"{auction}","duration_ms":1000{more}}}}}"#)
     };
     venue.accepts(&start("AAPL", "volatility", ""));
     assert_eq!(venue.state(1), b'V');
@@ -318,11 +279,7 @@ fn starts_auctions_and_reports_refusals() {
     venue.accepts(&start("AAPL", "closing", ""));
     venue.now += 2_000_000_000;
     venue.put(&[]);
-    assert_eq!(
-        venue.state(1),
-        b'C',
-        "the usual state after a closing auction"
-    );
+    assert_eq!(venue.state(1), b'C', "the usual state after a closing auction");
     venue.accepts(&start("AAPL", "opening", r#","next_state":"closed""#));
     venue.now += 2_000_000_000;
     venue.put(&[]);
@@ -332,27 +289,20 @@ fn starts_auctions_and_reports_refusals() {
     venue.refuses(&long, Refusal::Value);
     let nothing = start("NONE", "opening", "");
     venue.rejects(&nothing, ProblemCode::NotFound, "NONE");
-    let reference =
-        |price| format!(r#"{{"set_reference_price":{{"symbol":"MSFT","price":{price}}}}}"#);
+    let reference = |price| format!(r#"{{"set_reference_price":{{"symbol":"MSFT","price":{price}}}}}"#);
     venue.accepts(&reference("\"1.00\""));
     venue.refuses(&reference("\"-1.00\""), Refusal::Value);
     let off_grid = "price = 1.01: must be a multiple of the tick size, 0.05";
     venue.rejects(&reference("\"1.01\""), ProblemCode::Malformed, off_grid);
-    let schedule =
-        |times: &str| format!(r#"{{"set_schedule":{{"symbol":"MSFT","schedule":{{{times}}}}}}}"#);
-    venue.accepts(&schedule(
-        r#""trading":"00:00:00.005","closed":"23:59:59.999","random_end":"7ms""#,
-    ));
+    let schedule = |times: &str| format!(r#"{{"set_schedule":{{"symbol":"MSFT","schedule":{{{times}}}}}}}"#);
+    venue.accepts(&schedule(r#""trading":"00:00:00.005","closed":"23:59:59.999","random_end":"7ms""#));
     let known = |venue: &Venue| {
         let schedule = venue.machine.schedule(lockstep_record::InstrumentId(2));
         schedule.map(|it| (it.times(), it.random_end_ms))
     };
     let times = [None, None, Some(5), None, Some(86_399_999)];
     assert_eq!(known(&venue), Some((times, 7)));
-    venue.refuses(
-        &schedule(r#""trading":"09:00","closed":"09:00""#),
-        Refusal::Value,
-    );
+    venue.refuses(&schedule(r#""trading":"09:00","closed":"09:00""#), Refusal::Value);
     venue.accepts(r#"{"set_schedule":{"symbol":"MSFT","none":true}}"#);
     assert_eq!(known(&venue), Some(([None; 5], 0)));
     let close = lockstep_record::command::DayClose { _reserved: 0 };
@@ -366,29 +316,21 @@ fn halt_all_skips_retired_instruments() {
     venue.accepts(r#"{"retire_instrument":{"symbol":"AAPL"}}"#);
     venue.accepts(r#"{"halt":{"all":true}}"#);
     assert_eq!((venue.state(1), venue.state(2)), (b'C', b'H'));
-    venue.refuses(
-        r#"{"define_instrument":{"id":1,"lot_size":5}}"#,
-        Refusal::Retired,
-    );
+    venue.refuses(r#"{"define_instrument":{"id":1,"lot_size":5}}"#, Refusal::Retired);
 }
 
 #[test]
 fn a_contract_is_listed_under_the_next_id_and_settled_after_its_end() {
     let mut venue = Venue::new();
     venue.accepts(r#"{"define_instrument":{"id":70000,"symbol":"FAR"}}"#);
-    venue.accepts(r#"{"define_instrument":{"symbol":"WINS","price_min":"-10.00","expires_at":"2100-01-01T00:00:00Z"}}"#);
+    venue
+        .accepts(r#"{"define_instrument":{"symbol":"WINS","price_min":"-10.00","expires_at":"2100-01-01T00:00:00Z"}}"#);
     let settle = r#"{"settle_instrument":{"symbol":"WINS","price":"-5.25"}}"#;
     venue.refuses(settle, Refusal::NotExpired);
     venue.accepts(r#"{"retire_instrument":{"symbol":"WINS"}}"#);
     venue.accepts(settle);
-    let contract = venue
-        .machine
-        .instrument(lockstep_record::InstrumentId(70_001))
-        .unwrap();
-    assert_eq!(
-        contract.settlement_price.map(|price| price.0),
-        Some(-52_500)
-    );
+    let contract = venue.machine.instrument(lockstep_record::InstrumentId(70_001)).unwrap();
+    assert_eq!(contract.settlement_price.map(|price| price.0), Some(-52_500));
     assert_eq!(contract.locate.0, 4);
 }
 
@@ -397,8 +339,7 @@ fn a_contract_is_listed_under_the_next_id_and_settled_after_its_end() {
 fn a_settlement_price_must_be_within_the_range() {
     let mut venue = Venue::new();
     venue.accepts(r#"{"retire_instrument":{"symbol":"AAPL"}}"#);
-    let settle =
-        |price| format!(r#"{{"settle_instrument":{{"symbol":"AAPL","price":"{price}"}}}}"#);
+    let settle = |price| format!(r#"{{"settle_instrument":{{"symbol":"AAPL","price":"{price}"}}}}"#);
     for price in ["0", "0.0001", "199999.99"] {
         venue.accepts(&settle(price));
     }
@@ -434,16 +375,8 @@ fn ids_are_optional_and_renamed_only_on_request() {
 fn missing_settings_of_a_new_entry_are_named() {
     let mut venue = Venue::new();
     let malformed = ProblemCode::Malformed;
-    venue.rejects(
-        r#"{"define_session":{"id":3,"firm":1}}"#,
-        malformed,
-        "a user",
-    );
-    venue.rejects(
-        r#"{"define_session":{"id":3,"user":"X"}}"#,
-        malformed,
-        "a firm",
-    );
+    venue.rejects(r#"{"define_session":{"id":3,"firm":1}}"#, malformed, "a user");
+    venue.rejects(r#"{"define_session":{"id":3,"user":"X"}}"#, malformed, "a firm");
     venue.rejects(r#"{"define_instrument":{"id":3}}"#, malformed, "a symbol");
     for field in [
         r#""top_share":5"#,
@@ -459,18 +392,12 @@ fn missing_settings_of_a_new_entry_are_named() {
     let zero = format!(r#"{{"define_session":{{"id":1,"permitted_firms":[{firms}]}}}}"#);
     venue.rejects(&zero, malformed, "begin at 1");
     let many: Vec<String> = (1..=17).map(|firm| firm.to_string()).collect();
-    let many = format!(
-        r#"{{"define_session":{{"id":1,"permitted_firms":[{}]}}}}"#,
-        many.join(",")
-    );
+    let many = format!(r#"{{"define_session":{{"id":1,"permitted_firms":[{}]}}}}"#, many.join(","));
     venue.rejects(&many, malformed, "at most 16");
 }
 
 fn usd() -> Vec<u8> {
-    let notional = lockstep_api::config::NotionalConfig {
-        currency: Some("USD".to_owned()),
-        ..Default::default()
-    };
+    let notional = lockstep_api::config::NotionalConfig { currency: Some("USD".to_owned()), ..Default::default() };
     notional.record("test").unwrap()
 }
 
@@ -484,46 +411,31 @@ fn commands_take_names_and_real_decimals() {
     venue.accepts(r#"{"define_instrument":{"name":"SHIB-USDT","lot_size":"5000"}}"#);
     let id = venue.machine.find_instrument(*b"SHIBUSDT").unwrap();
     assert_eq!(venue.machine.instrument(id).unwrap().lot_size, 5);
-    let reference =
-        |price| format!(r#"{{"set_reference_price":{{"symbol":"shib-usdt","price":"{price}"}}}}"#);
+    let reference = |price| format!(r#"{{"set_reference_price":{{"symbol":"shib-usdt","price":"{price}"}}}}"#);
     for (price, units) in [("0.00001234", Some(1_234)), ("none", None)] {
         venue.accepts(&reference(price));
         let stored = venue.machine.auction(id).unwrap().reference_price;
         assert_eq!(stored.map(|price| price.0), units);
     }
     let malformed = ProblemCode::Malformed;
-    venue.rejects(
-        &reference("0.000012345"),
-        malformed,
-        "more than 8 decimal places",
-    );
+    venue.rejects(&reference("0.000012345"), malformed, "more than 8 decimal places");
     for (field, limit) in [
-        (
-            r#""order_quantity_max":"3000000000000""#,
-            "must be 1000 to 2147483647000",
-        ),
-        (
-            r#""order_quantity_max":"4000""#,
-            "lot_size = 5000: must be 1000 to 4000",
-        ),
+        (r#""order_quantity_max":"3000000000000""#, "must be 1000 to 2147483647000"),
+        (r#""order_quantity_max":"4000""#, "lot_size = 5000: must be 1000 to 4000"),
     ] {
         let define = format!(r#"{{"define_instrument":{{"name":"SHIB-USDT",{field}}}}}"#);
         venue.rejects(&define, malformed, limit);
     }
     let position = r#"{"set_position":{"firm":1,"symbol":"SHIB-USDT","position":"-1500"}}"#;
     venue.rejects(position, malformed, "-1500 is not a multiple of 1000");
-    let limits =
-        r#"{"set_limits":{"firm":1,"open_notional_max":"5.00","order_quantity_max":"5000000000"}}"#;
+    let limits = r#"{"set_limits":{"firm":1,"open_notional_max":"5.00","order_quantity_max":"5000000000"}}"#;
     let rate = r#"{"set_rate":{"currency":"usdt","rate":"0.9998"}}"#;
     venue.refuses(limits, Refusal::NoRate);
     venue.rejects(rate, malformed, "set notional.currency");
     venue.put(&[usd()]);
     venue.accepts(rate);
     venue.accepts(limits);
-    venue.refuses(
-        r#"{"set_rate":{"currency":"USDT","rate":"none"}}"#,
-        Refusal::NoRate,
-    );
+    venue.refuses(r#"{"set_rate":{"currency":"USDT","rate":"none"}}"#, Refusal::NoRate);
 }
 
 /// A definition that has timed out may still change the scale in which these were converted.
@@ -540,13 +452,7 @@ fn commands_in_an_instruments_units_wait_for_records_in_flight() {
 
 /// JSON commands with arbitrary numbers and words, as an operator's tool could send them.
 fn commands() -> impl Strategy<Value = String> {
-    let number = prop_oneof![
-        0u64..4,
-        Just(100),
-        Just(10_000),
-        any::<u64>(),
-        Just(u64::from(u32::MAX))
-    ];
+    let number = prop_oneof![0u64..4, Just(100), Just(10_000), any::<u64>(), Just(u64::from(u32::MAX))];
     let word = prop_oneof![
         Just("AAPL".to_owned()),
         Just("MSFT".to_owned()),
@@ -593,10 +499,7 @@ fn commands() -> impl Strategy<Value = String> {
             .replace("OTHER_TIME", &notation::clock_time(other as u32))
             .replace("NUMBER_PRICE", &notation::short_price(number))
             .replace("OTHER_PRICE", &notation::short_price(other))
-            .replace(
-                "OTHER_PERCENT",
-                &format!("{}.{:02}%", other / 100, other % 100),
-            )
+            .replace("OTHER_PERCENT", &format!("{}.{:02}%", other / 100, other % 100))
             .replace("NUMBER", &number.to_string())
             .replace("OTHER", &other.to_string())
             .replace("\"WORD\"", &word)
@@ -681,9 +584,7 @@ fn every_operators_kind_has_a_command() {
 /// The longest record that a command can create, with the longest note, is a valid record.
 #[test]
 fn the_longest_command_fits_a_record() {
-    let bands: Vec<String> = (1..=20)
-        .map(|n| format!(r#"{{"from_price":"{n}.00","tick_size":"0.01"}}"#))
-        .collect();
+    let bands: Vec<String> = (1..=20).map(|n| format!(r#"{{"from_price":"{n}.00","tick_size":"0.01"}}"#)).collect();
     let instrument = format!(
         r#"{{"define_instrument":{{"id":1,"rename":true,"symbol":"LONGNAME","tick_bands":[{}],"allocation":"pro-rata",
         "allocation_minimum":1,"static_collar":"0.01%","dynamic_collar":"0.01%","collar_action":"auction",

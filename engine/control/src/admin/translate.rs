@@ -7,8 +7,8 @@ use super::records::{firm_id, malformed, unsigned};
 use super::views::{self, not_found};
 use super::{define, feature};
 use lockstep_api::admin::protocol::{
-    Auction, Command, Disable, IdOrName, MassCancel, NextState, Problem, Scope, SetLimits,
-    SetSchedule, SetState, SettleInstrument, StartAuction, State,
+    Auction, Command, Disable, IdOrName, MassCancel, NextState, Problem, Scope, SetLimits, SetSchedule, SetState,
+    SettleInstrument, StartAuction, State,
 };
 use lockstep_api::admin::protocol::{SetPosition, SetProtection, SetRate, SetReferencePrice};
 use lockstep_api::config::definition::{InstrumentDefinition, record};
@@ -35,10 +35,7 @@ pub(super) fn merges_with_state(command: &Command) -> bool {
 }
 
 /// The records of a command. `None` for a command that has its own handler in `dispatch.rs`.
-pub async fn records(
-    command: &Command,
-    known: &impl VenueState,
-) -> Result<Option<Vec<Vec<u8>>>, Problem> {
+pub async fn records(command: &Command, known: &impl VenueState) -> Result<Option<Vec<Vec<u8>>>, Problem> {
     if let Some(set) = state_change(command) {
         let (_, records) = set_state(&set, known).await?;
         return Ok(Some(records));
@@ -75,11 +72,7 @@ pub async fn records(
         Command::SetLimits(set) => set_limits(set, known).await?,
         Command::SetThrottle(set) => unsigned(&body::SetThrottle {
             // Without a limit there is no window, whatever the command's default is.
-            window: if set.messages_max == 0 {
-                0
-            } else {
-                set.window_ns
-            },
+            window: if set.messages_max == 0 { 0 } else { set.window_ns },
             session: session_id(&set.session, known).await?,
             messages_max: set.messages_max,
         }),
@@ -92,22 +85,18 @@ pub async fn records(
             _reserved: 0,
         }),
         Command::SetPosition(set) => set_position(set, known).await?,
-        Command::SetGrace(set) => unsigned(&body::SetGrace {
-            grace: set.grace_ns,
-        }),
+        Command::SetGrace(set) => unsigned(&body::SetGrace { grace: set.grace_ns }),
         Command::SetProtocolLevel(set) => unsigned(&body::SetProtocolLevel {
             session: session_id(&set.session, known).await?,
             level: set.level,
             _reserved: [0; 3],
         }),
-        Command::ActivateFeature(wanted) => feature::activate(
-            wanted,
-            instrument_or_all(wanted.symbol.as_ref(), known).await?,
-        )?,
-        Command::RevertFeature(wanted) => feature::revert(
-            wanted,
-            instrument_or_all(wanted.symbol.as_ref(), known).await?,
-        )?,
+        Command::ActivateFeature(wanted) => {
+            feature::activate(wanted, instrument_or_all(wanted.symbol.as_ref(), known).await?)?
+        }
+        Command::RevertFeature(wanted) => {
+            feature::revert(wanted, instrument_or_all(wanted.symbol.as_ref(), known).await?)?
+        }
         Command::FinaliseFeature(wanted) => feature::finalise(wanted)?,
         Command::ConfirmFeature(wanted) => feature::confirm(wanted)?,
         Command::SetFeatureOperators(set) => feature::set_operators(*set)?,
@@ -125,29 +114,18 @@ pub(super) fn state_change(command: &Command) -> Option<SetState> {
         Command::Close(instruments) => (State::Closed, instruments),
         _ => return None,
     };
-    Some(SetState {
-        state,
-        symbol: instruments.symbol.clone(),
-        all: instruments.all,
-    })
+    Some(SetState { state, symbol: instruments.symbol.clone(), all: instruments.all })
 }
 
 /// The selected instruments, and one record for each.
-pub(super) async fn set_state(
-    set: &SetState,
-    known: &impl VenueState,
-) -> Result<(Vec<u32>, Vec<Vec<u8>>), Problem> {
+pub(super) async fn set_state(set: &SetState, known: &impl VenueState) -> Result<(Vec<u32>, Vec<Vec<u8>>), Problem> {
     let ids = match (&set.symbol, set.all) {
         (Some(symbol), false) => vec![instrument_id(symbol, known).await?],
         (None, true) => known.instrument_ids().await,
         _ => return Err(malformed("specify exactly one of `symbol` and `all`")),
     };
     let record = |&instrument: &u32| {
-        unsigned(&body::SetInstrumentState {
-            instrument,
-            state: set.state.letter(),
-            _reserved: [0; 3],
-        })
+        unsigned(&body::SetInstrumentState { instrument, state: set.state.letter(), _reserved: [0; 3] })
     };
     let records = ids.iter().map(record).collect();
     Ok((ids, records))
@@ -179,40 +157,20 @@ async fn set_schedule(set: &SetSchedule, known: &impl VenueState) -> Result<Vec<
         return Err(malformed("set_schedule: specify either a time or `none`"));
     }
     let instrument = instrument_id(&set.symbol, known).await?;
-    Ok(unsigned(&proposals::set_schedule(
-        instrument,
-        &set.schedule.schedule(),
-    )))
+    Ok(unsigned(&proposals::set_schedule(instrument, &set.schedule.schedule())))
 }
 
 async fn disable(disable: &Disable, known: &impl VenueState) -> Result<Vec<u8>, Problem> {
-    let Disable {
-        session,
-        firm,
-        venue,
-        duration_ms,
-    } = disable.clone();
+    let Disable { session, firm, venue, duration_ms } = disable.clone();
     let Some(duration_ms) = duration_ms else {
-        return set_entry(
-            &Scope {
-                session,
-                firm,
-                venue,
-            },
-            b'D',
-            known,
-        )
-        .await;
+        return set_entry(&Scope { session, firm, venue }, b'D', known).await;
     };
     if !venue || session.is_some() || firm.is_some() {
         return Err(malformed(
             "a cancel-only window applies to the whole venue: specify `duration_ms` only with `venue`",
         ));
     }
-    let (duration, limit) = (
-        duration_ms.saturating_mul(1_000_000),
-        body::StartCancelOnly::DURATION_MAX,
-    );
+    let (duration, limit) = (duration_ms.saturating_mul(1_000_000), body::StartCancelOnly::DURATION_MAX);
     if !(1..=limit).contains(&duration) {
         return Err(malformed(format!(
             "the duration of a cancel-only window must be from 1ms to {}, not {duration_ms}ms: omit it to disable order \
@@ -220,10 +178,7 @@ async fn disable(disable: &Disable, known: &impl VenueState) -> Result<Vec<u8>, 
             notation::duration(limit)
         )));
     }
-    Ok(unsigned(&body::StartCancelOnly {
-        duration,
-        _reserved: 0,
-    }))
+    Ok(unsigned(&body::StartCancelOnly { duration, _reserved: 0 }))
 }
 
 async fn set_entry(scope: &Scope, state: u8, known: &impl VenueState) -> Result<Vec<u8>, Problem> {
@@ -232,24 +187,14 @@ async fn set_entry(scope: &Scope, state: u8, known: &impl VenueState) -> Result<
         (None, Some(firm), false) => (firm_id(firm, known).await?, b'F'),
         (None, None, true) => (0, b'V'),
         _ => {
-            return Err(malformed(
-                "specify exactly one of `session`, `firm` and `venue`",
-            ));
+            return Err(malformed("specify exactly one of `session`, `firm` and `venue`"));
         }
     };
-    Ok(unsigned(&body::SetEntryState {
-        id,
-        scope,
-        state,
-        _reserved: [0; 2],
-    }))
+    Ok(unsigned(&body::SetEntryState { id, scope, state, _reserved: [0; 2] }))
 }
 
 fn disconnect(session: u32) -> Vec<u8> {
-    unsigned(&body::OperatorDisconnect {
-        session,
-        _reserved: [0; 4],
-    })
+    unsigned(&body::OperatorDisconnect { session, _reserved: [0; 4] })
 }
 
 async fn mass_cancel(cancel: &MassCancel, known: &impl VenueState) -> Result<Vec<u8>, Problem> {
@@ -293,9 +238,7 @@ async fn set_limits(set: &SetLimits, known: &impl VenueState) -> Result<Vec<u8>,
             (id, b'F', "firm", known.firm_limits(id).await)
         }
         _ => {
-            return Err(malformed(
-                "set_limits: specify exactly one of `session` and `firm`",
-            ));
+            return Err(malformed("set_limits: specify exactly one of `session` and `firm`"));
         }
     };
     let before = before.ok_or_else(|| not_found(format!("no {kind} {id}")))?;
@@ -325,8 +268,7 @@ async fn set_rate(set: &SetRate, known: &impl VenueState) -> Result<Vec<u8>, Pro
 }
 
 async fn set_protection(set: &SetProtection, known: &impl VenueState) -> Result<Vec<u8>, Problem> {
-    let exponent =
-        common_exponent(&[("quantity_max", set.quantity_max, u64::MAX)]).map_err(malformed)?;
+    let exponent = common_exponent(&[("quantity_max", set.quantity_max, u64::MAX)]).map_err(malformed)?;
     let body = body::SetProtection {
         window: set.window_ns,
         quantity_max: units("quantity_max", set.quantity_max, exponent).map_err(malformed)?,
@@ -350,21 +292,14 @@ async fn set_position(set: &SetPosition, known: &impl VenueState) -> Result<Vec<
     }))
 }
 
-async fn set_reference_price(
-    set: &SetReferencePrice,
-    known: &impl VenueState,
-) -> Result<Vec<u8>, Problem> {
+async fn set_reference_price(set: &SetReferencePrice, known: &impl VenueState) -> Result<Vec<u8>, Problem> {
     let definition = instrument_definition(&set.symbol, known).await?;
     let mut price = Price::NONE.0;
     if let Some(value) = set.price.0 {
         price = price_units(value, definition.scale())?;
         definition.check_tick(price).map_err(malformed)?;
     }
-    Ok(unsigned(&body::SetReferencePrice {
-        price,
-        instrument: definition.id,
-        _reserved: 0,
-    }))
+    Ok(unsigned(&body::SetReferencePrice { price, instrument: definition.id, _reserved: 0 }))
 }
 
 /// Every valid price fits 32 bits, and no such value is [`Price::NONE`].
@@ -374,10 +309,7 @@ fn price_units(price: Decimal, scale: Scale) -> Result<i64, Problem> {
 }
 
 /// The instrument with this symbol or name.
-async fn instrument_definition(
-    symbol: &str,
-    known: &impl VenueState,
-) -> Result<InstrumentDefinition, Problem> {
+async fn instrument_definition(symbol: &str, known: &impl VenueState) -> Result<InstrumentDefinition, Problem> {
     let id = instrument_id(symbol, known).await?;
     let definition = known.instrument(id).await;
     definition.ok_or_else(|| not_found(format!("no instrument {symbol:?}")))
@@ -386,38 +318,21 @@ async fn instrument_definition(
 /// Checks a one-letter code of the wire protocol.
 fn letter(name: &str, value: char) -> Result<u8, Problem> {
     let byte = u8::try_from(value).ok().filter(u8::is_ascii_graphic);
-    byte.ok_or_else(|| {
-        malformed(format!(
-            "{name} {value:?}: must be a printable ASCII character"
-        ))
-    })
+    byte.ok_or_else(|| malformed(format!("{name} {value:?}: must be a printable ASCII character")))
 }
 
 async fn session_id(session: &IdOrName, known: &impl VenueState) -> Result<u32, Problem> {
     match session {
         IdOrName::Id(id) => Ok(*id),
-        IdOrName::Name(user) => known
-            .find_session(user)
-            .await
-            .ok_or_else(|| views::unknown_user(user)),
+        IdOrName::Name(user) => known.find_session(user).await.ok_or_else(|| views::unknown_user(user)),
     }
 }
 
-async fn settle_instrument(
-    settle: &SettleInstrument,
-    known: &impl VenueState,
-) -> Result<Vec<u8>, Problem> {
+async fn settle_instrument(settle: &SettleInstrument, known: &impl VenueState) -> Result<Vec<u8>, Problem> {
     let definition = instrument_definition(&settle.symbol, known).await?;
-    let price =
-        units("price", settle.price, definition.scale().price_exponent()).map_err(malformed)?;
-    definition
-        .check_settlement_price(price)
-        .map_err(malformed)?;
-    Ok(unsigned(&body::SettleInstrument {
-        price,
-        instrument: definition.id,
-        _reserved: 0,
-    }))
+    let price = units("price", settle.price, definition.scale().price_exponent()).map_err(malformed)?;
+    definition.check_settlement_price(price).map_err(malformed)?;
+    Ok(unsigned(&body::SettleInstrument { price, instrument: definition.id, _reserved: 0 }))
 }
 
 async fn instrument_id(symbol: &str, known: &impl VenueState) -> Result<u32, Problem> {
@@ -426,10 +341,7 @@ async fn instrument_id(symbol: &str, known: &impl VenueState) -> Result<u32, Pro
 }
 
 /// The instrument with this symbol, or 0 for the whole venue.
-async fn instrument_or_all(
-    symbol: Option<&String>,
-    known: &impl VenueState,
-) -> Result<u32, Problem> {
+async fn instrument_or_all(symbol: Option<&String>, known: &impl VenueState) -> Result<u32, Problem> {
     match symbol {
         Some(symbol) => instrument_id(symbol, known).await,
         None => Ok(0),

@@ -2,9 +2,7 @@
 
 use super::records::malformed;
 use super::views;
-use lockstep_api::admin::protocol::{
-    DEFINITION_LENGTH_MAX, Problem, UploadDefinition, upload_name,
-};
+use lockstep_api::admin::protocol::{DEFINITION_LENGTH_MAX, Problem, UploadDefinition, upload_name};
 use std::collections::VecDeque;
 
 /// The number of uploaded files that a node retains. A further one replaces the oldest.
@@ -86,13 +84,7 @@ mod tests {
             uploads.append(&file(other).2[0]).unwrap();
         }
         assert!(uploads.text(&name).is_err(), "it was replaced");
-        let beyond = UploadDefinition {
-            offset: DEFINITION_LENGTH_MAX as u32,
-            ..pieces[0].clone()
-        };
-        assert_eq!(
-            uploads.append(&beyond).unwrap_err().code,
-            ProblemCode::Malformed
-        );
+        let beyond = UploadDefinition { offset: DEFINITION_LENGTH_MAX as u32, ..pieces[0].clone() };
+        assert_eq!(uploads.append(&beyond).unwrap_err().code, ProblemCode::Malformed);
     }
 }

@@ -47,18 +47,14 @@ fn a_day_closes_at_its_time_and_is_not_opened_again() {
 /// without reporting until when.
 #[test]
 fn reports_next_opening_while_closed() {
-    let mut s =
-        schedule("open_at = \"08:00\"\nclose_at = \"17:00\"\nclosed_weekdays = [\"sunday\"]");
+    let mut s = schedule("open_at = \"08:00\"\nclose_at = \"17:00\"\nclosed_weekdays = [\"sunday\"]");
     assert_eq!(s.opens_after(MIDNIGHT + HOUR), Some(MIDNIGHT + 8 * HOUR));
     assert_eq!(kinds(&mut s, MIDNIGHT + 9 * HOUR), OPEN);
     assert_eq!(s.opens_after(MIDNIGHT + 10 * HOUR), None, "a day is open");
     assert_eq!(kinds(&mut s, MIDNIGHT + 17 * HOUR), [Kind::DAY_CLOSE]);
     let monday = MIDNIGHT + 2 * 24 * HOUR + 8 * HOUR;
     assert_eq!(s.opens_after(MIDNIGHT + 18 * HOUR), Some(monday));
-    assert_eq!(
-        schedule("opening = \"operator\"").opens_after(MIDNIGHT),
-        None
-    );
+    assert_eq!(schedule("opening = \"operator\"").opens_after(MIDNIGHT), None);
 }
 
 /// The operator's thread checks ten times a second only while a change is near.
@@ -116,9 +112,8 @@ fn evening_sessions_open_by_themselves_for_the_next_date() {
 
 #[test]
 fn only_operators_open_weekends_and_holidays() {
-    let mut s = schedule(
-        "closed_weekdays = [\"saturday\", \"sunday\"]\nholidays = [\"2026-11-23\"]\nclose_at = \"17:00\"",
-    );
+    let mut s =
+        schedule("closed_weekdays = [\"saturday\", \"sunday\"]\nholidays = [\"2026-11-23\"]\nclose_at = \"17:00\"");
     for hour in [1, 25, 49] {
         assert!(kinds(&mut s, MIDNIGHT + hour * HOUR).is_empty(), "{hour}");
     }
@@ -151,12 +146,7 @@ fn an_edit_of_the_calendar_closes_no_day_at_once() {
         assert!(kinds(&mut s, MIDNIGHT + hour * HOUR).is_empty());
     }
     assert_eq!(s.closes_at_ns(), Some(MIDNIGHT + 17 * HOUR), "as before");
-    let mut restarted = Schedule::new(
-        config(half),
-        s.open_date,
-        s.last_date,
-        ThisMachine::shared(),
-    );
+    let mut restarted = Schedule::new(config(half), s.open_date, s.last_date, ThisMachine::shared());
     restarted.resume(MIDNIGHT + 15 * HOUR);
     assert!(kinds(&mut restarted, MIDNIGHT + 16 * HOUR).is_empty());
     assert_eq!(kinds(&mut s, MIDNIGHT + 17 * HOUR), [Kind::DAY_CLOSE]);

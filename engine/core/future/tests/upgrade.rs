@@ -82,9 +82,7 @@ fn load_later(image: &Image) -> future::StateMachine {
 
 fn records(commands: &[Command]) -> Records {
     let mut records = Records::default();
-    commands
-        .iter()
-        .for_each(|command| command.write(&mut records));
+    commands.iter().for_each(|command| command.write(&mut records));
     records
 }
 
@@ -106,19 +104,10 @@ fn apply(machine: &mut future::StateMachine, batch: &BatchInfo, records: &Record
 /// Commands for an inactive feature that only the future build supports.
 fn about_the_feature() -> Vec<Command> {
     let number = feature().number;
-    let mut commands = vec![operator(ConfirmFeature {
-        feature: number,
-        _reserved: [0; 4],
-    })];
+    let mut commands = vec![operator(ConfirmFeature { feature: number, _reserved: [0; 4] })];
     for instrument in [0, 1, 7] {
-        commands.push(operator(RevertFeature {
-            feature: number,
-            instrument,
-        }));
-        commands.push(operator(FinaliseFeature {
-            feature: number,
-            instrument,
-        }));
+        commands.push(operator(RevertFeature { feature: number, instrument }));
+        commands.push(operator(FinaliseFeature { feature: number, instrument }));
     }
     let ask = |command: Command| command.option(PartTag::OPERATOR_REQUEST, 9u64.to_le_bytes());
     commands.into_iter().map(ask).collect()
@@ -150,9 +139,7 @@ fn builds_agree_until_activation() {
         let mut today = StateMachine::new(Capacity::default());
         let mut later = future::StateMachine::new(future::Capacity::default());
         for (at, (batch, records)) in stream(&mut runner).iter().enumerate() {
-            records
-                .with(|bytes| today.apply(batch, bytes, &mut NullSink))
-                .unwrap();
+            records.with(|bytes| today.apply(batch, bytes, &mut NullSink)).unwrap();
             apply(&mut later, batch, records);
             assert_eq!(today.digest(), later.digest(), "batch {}", batch.index);
             // Each continues from the other's snapshot.
@@ -179,9 +166,7 @@ fn current_build_refuses_activated_feature_by_name() {
     let mut before = set_order_count(5);
     order(1).write(&mut before);
     let batch = today.batch(BatchKind::Commands, before.count);
-    before
-        .with(|bytes| today.machine.apply(&batch, bytes, &mut NullSink))
-        .unwrap();
+    before.with(|bytes| today.machine.apply(&batch, bytes, &mut NullSink)).unwrap();
     apply(&mut later, &batch, &before);
     assert_eq!(today.machine.state_hash(), later.state_hash());
 
@@ -212,27 +197,19 @@ fn current_build_refuses_activated_feature_by_name() {
         panic!("the current build loaded the future image");
     };
     assert!(matches!(error, LoadError::Feature { number: 12, .. }));
-    for part in [
-        "orders_max",
-        "release 99.1.0",
-        &format!("since record {since}"),
-    ] {
+    for part in ["orders_max", "release 99.1.0", &format!("since record {since}")] {
         assert!(error.to_string().contains(part), "{error}");
     }
 
     // After a revert, the current build can continue from the future build's state.
-    let reverts = records(&[operator(RevertFeature {
-        feature: 12,
-        instrument: 0,
-    })]);
+    let reverts = records(&[operator(RevertFeature { feature: 12, instrument: 0 })]);
     let batch = today_batch(&later, batch.timestamp.0 + 1, reverts.count);
     apply(&mut later, &batch, &reverts);
     let mut again = load(&image(&later)).unwrap();
     let more = records(&[order(6), order(7)]);
     let batch = today_batch(&later, batch.timestamp.0 + 1, more.count);
     apply(&mut later, &batch, &more);
-    more.with(|bytes| again.apply(&batch, bytes, &mut NullSink))
-        .unwrap();
+    more.with(|bytes| again.apply(&batch, bytes, &mut NullSink)).unwrap();
     assert_eq!(again.state_hash(), later.state_hash());
 }
 

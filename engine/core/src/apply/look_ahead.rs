@@ -13,9 +13,7 @@ use crate::table::NONE;
 use core::hint::select_unpredictable;
 use core::mem::offset_of;
 use lockstep_prefetch::prefetch;
-use lockstep_record::command::{
-    ArchivedCancelOrder, ArchivedEnterOrder, ArchivedModifyOrder, ArchivedReplaceOrder,
-};
+use lockstep_record::command::{ArchivedCancelOrder, ArchivedEnterOrder, ArchivedModifyOrder, ArchivedReplaceOrder};
 use lockstep_record::{FirmId, Kind, Locate, RECORD_HEADER_LENGTH, SessionId, Side};
 
 /// A record takes its first step this many records before it is applied, with [`Far`].
@@ -38,11 +36,7 @@ impl<'a> LookAhead<'a> {
     /// Creates the prefetcher for the records of one batch. It does nothing until [`Self::begin`].
     #[inline(always)]
     pub fn new(records: &'a [u8]) -> Self {
-        Self {
-            far: None,
-            near: Near::new(records),
-            enabled: false,
-        }
+        Self { far: None, near: Near::new(records), enabled: false }
     }
 
     /// Prefetches for the first records of the batch. `next_batch` holds the bytes of the next batch,
@@ -115,12 +109,7 @@ struct Far<'a> {
 
 impl<'a> Far<'a> {
     pub fn new(records: &'a [u8], next_batch: &'a [u8]) -> Self {
-        Self {
-            rest: records,
-            next_batch,
-            ring: [UNRESOLVED; RING],
-            step_count: 0,
-        }
+        Self { rest: records, next_batch, ring: [UNRESOLVED; RING], step_count: 0 }
     }
 
     /// Takes the first step of the next record and the later steps of those before it.
@@ -151,10 +140,7 @@ struct Near<'a> {
 
 impl<'a> Near<'a> {
     pub fn new(records: &'a [u8]) -> Self {
-        Self {
-            rest: records,
-            bucket: Bucket::FIRST,
-        }
+        Self { rest: records, bucket: Bucket::FIRST }
     }
 
     /// Takes the first step of the next record and the second of the one before it.
@@ -196,12 +182,9 @@ const _: () = assert!(SYMBOL + 8 <= PEEK_LENGTH && SIDE < PEEK_LENGTH && PRICE +
 const NUMBERS: [usize; 4] = {
     let mut numbers = [0; 4];
     numbers[Kind::ENTER_ORDER.0 as usize % 4] = BODY + offset_of!(ArchivedEnterOrder, user_ref_num);
-    numbers[Kind::REPLACE_ORDER.0 as usize % 4] =
-        BODY + offset_of!(ArchivedReplaceOrder, original_user_ref_num);
-    numbers[Kind::CANCEL_ORDER.0 as usize % 4] =
-        BODY + offset_of!(ArchivedCancelOrder, user_ref_num);
-    numbers[Kind::MODIFY_ORDER.0 as usize % 4] =
-        BODY + offset_of!(ArchivedModifyOrder, user_ref_num);
+    numbers[Kind::REPLACE_ORDER.0 as usize % 4] = BODY + offset_of!(ArchivedReplaceOrder, original_user_ref_num);
+    numbers[Kind::CANCEL_ORDER.0 as usize % 4] = BODY + offset_of!(ArchivedCancelOrder, user_ref_num);
+    numbers[Kind::MODIFY_ORDER.0 as usize % 4] = BODY + offset_of!(ArchivedModifyOrder, user_ref_num);
     numbers
 };
 
@@ -262,8 +245,7 @@ impl StateMachine {
         resolved.firm = firm;
         prefetch(&self.details, last_order as usize);
         resolved.instrument = self.instruments.symbols.peek(resolved.symbol);
-        self.instruments
-            .warm(resolved.instrument, lane(resolved.side, false));
+        self.instruments.warm(resolved.instrument, lane(resolved.side, false));
     }
 
     /// Prefetches what is linked to the order: its neighbours on its level and in its session's
@@ -276,14 +258,11 @@ impl StateMachine {
         let instrument = select_unpredictable(enters, resolved.instrument, order.instrument());
         let lane = select_unpredictable(enters, lane(resolved.side, false), order.lane());
         self.instruments.warm(instrument, lane);
-        let rests = self
-            .instruments
-            .get_clamped(resolved.instrument)
-            .map_or(NONE, |listing| {
-                let height = resolved.price.wrapping_sub(listing.origin.cast_unsigned());
-                let tick = height / listing.tick_size.max(1);
-                self.pool.level_at(&listing.book, resolved.side, tick)
-            });
+        let rests = self.instruments.get_clamped(resolved.instrument).map_or(NONE, |listing| {
+            let height = resolved.price.wrapping_sub(listing.origin.cast_unsigned());
+            let tick = height / listing.tick_size.max(1);
+            self.pool.level_at(&listing.book, resolved.side, tick)
+        });
         resolved.level = select_unpredictable(enters, rests, order.level);
         self.pool.levels.warm(resolved.level);
         let last = self.details.len().saturating_sub(1);

@@ -8,15 +8,13 @@ use crate::rules::staging::{is_definition, is_staged};
 use crate::state::bounds::Bounds;
 use crate::state::machine::StateMachine;
 use lockstep_record::command::{
-    AccountQuery, ActivateFeature, BreakTrade, CancelOrder, CommitDefinition, ConfirmFeature,
-    DayClose, DayOpen, DayRoll, DefineFirm, DefineInstrument, DefineSession, DisableEntry,
-    Disconnect, EnableEntry, EnterOrder, FinaliseFeature, Handover, Login, Logout, MassCancel,
-    ModifyOrder, OperatorCancel, OperatorDisconnect, OperatorMassCancel, ReplaceOrder,
-    ReportMember, ResetProtection, Resume, RetireInstrument, RevertFeature, SetBounds, SetCalendar,
-    SetDayTimes, SetEntryState, SetFeatureOperators, SetGrace, SetInstrumentState, SetLimits,
-    SetMembers, SetPosition, SetProtection, SetProtocolLevel, SetRates, SetReferencePrice,
-    SetRiskBounds, SetSchedule, SetThrottle, SettleInstrument, SkipRecord, StartAuction,
-    StartCancelOnly, StartTimeline,
+    AccountQuery, ActivateFeature, BreakTrade, CancelOrder, CommitDefinition, ConfirmFeature, DayClose, DayOpen,
+    DayRoll, DefineFirm, DefineInstrument, DefineSession, DisableEntry, Disconnect, EnableEntry, EnterOrder,
+    FinaliseFeature, Handover, Login, Logout, MassCancel, ModifyOrder, OperatorCancel, OperatorDisconnect,
+    OperatorMassCancel, ReplaceOrder, ReportMember, ResetProtection, Resume, RetireInstrument, RevertFeature,
+    SetBounds, SetCalendar, SetDayTimes, SetEntryState, SetFeatureOperators, SetGrace, SetInstrumentState, SetLimits,
+    SetMembers, SetPosition, SetProtection, SetProtocolLevel, SetRates, SetReferencePrice, SetRiskBounds, SetSchedule,
+    SetThrottle, SettleInstrument, SkipRecord, StartAuction, StartCancelOnly, StartTimeline,
 };
 use lockstep_record::event::{Control, EventSink, Refusal, RejectReason};
 use lockstep_record::{Body, Idempotency, Kind, PartTag, Partition, Policy, Record, SessionId};
@@ -31,10 +29,7 @@ impl StateMachine {
         let header = record.header();
         if header.partition != Partition(0) {
             let (sequence, partition) = (self.position.sequence, header.partition);
-            return Err(ApplyError::Partition {
-                sequence,
-                partition,
-            });
+            return Err(ApplyError::Partition { sequence, partition });
         }
         // The most frequent kinds come first. The first two use comparisons instead of the jump
         // table: their order is unpredictable, and a mispredicted conditional branch costs less
@@ -57,11 +52,7 @@ impl StateMachine {
     }
 
     #[inline(never)]
-    fn apply_uncommon<S: EventSink>(
-        &mut self,
-        record: &Record<'_>,
-        out: &mut Outbox<'_, S>,
-    ) -> Result<(), ApplyError> {
+    fn apply_uncommon<S: EventSink>(&mut self, record: &Record<'_>, out: &mut Outbox<'_, S>) -> Result<(), ApplyError> {
         match record.header().kind {
             Kind::REPLACE_ORDER => self.client::<ReplaceOrder, S>(record, out, Self::replace_order),
             Kind::MODIFY_ORDER => self.client::<ModifyOrder, S>(record, out, Self::modify_order),
@@ -86,11 +77,9 @@ impl StateMachine {
             return self.apply_staged(record, out);
         }
         match kind {
-            Kind::ACCOUNT_QUERY => {
-                self.client::<AccountQuery, S>(record, out, |machine, session, _, options, out| {
-                    machine.account_query(session, record.parts(), options, out);
-                })
-            }
+            Kind::ACCOUNT_QUERY => self.client::<AccountQuery, S>(record, out, |machine, session, _, options, out| {
+                machine.account_query(session, record.parts(), options, out);
+            }),
             Kind::MASS_CANCEL => self.client::<MassCancel, S>(record, out, Self::mass_cancel),
             Kind::DISABLE_ENTRY => self.client::<DisableEntry, S>(record, out, Self::disable_entry),
             Kind::ENABLE_ENTRY => self.client::<EnableEntry, S>(record, out, Self::enable_entry),
@@ -100,28 +89,18 @@ impl StateMachine {
             Kind::DISCONNECT => self.system::<Disconnect, S>(record, out, Self::disconnect),
             Kind::SET_BOUNDS => self.set_bounds(record, out),
             Kind::DEFINE_FIRM => self.operator::<DefineFirm, S>(record, out, Self::define_firm),
-            Kind::DEFINE_SESSION => {
-                self.operator::<DefineSession, S>(record, out, Self::define_session)
-            }
-            Kind::DEFINE_INSTRUMENT => {
-                self.operator::<DefineInstrument, S>(record, out, Self::define_instrument)
-            }
+            Kind::DEFINE_SESSION => self.operator::<DefineSession, S>(record, out, Self::define_session),
+            Kind::DEFINE_INSTRUMENT => self.operator::<DefineInstrument, S>(record, out, Self::define_instrument),
             Kind::COMMIT_DEFINITION => {
                 self.fallible_command::<CommitDefinition, S>(record, out, Self::commit_definition)
             }
             Kind::SET_INSTRUMENT_STATE => {
                 self.operator::<SetInstrumentState, S>(record, out, Self::set_instrument_state)
             }
-            Kind::START_AUCTION => {
-                self.operator::<StartAuction, S>(record, out, Self::start_auction)
-            }
+            Kind::START_AUCTION => self.operator::<StartAuction, S>(record, out, Self::start_auction),
             Kind::SET_SCHEDULE => self.operator::<SetSchedule, S>(record, out, Self::set_schedule),
-            Kind::SET_REFERENCE_PRICE => {
-                self.operator::<SetReferencePrice, S>(record, out, Self::set_reference_price)
-            }
-            Kind::SET_DAY_TIMES => {
-                self.operator::<SetDayTimes, S>(record, out, Self::set_day_times)
-            }
+            Kind::SET_REFERENCE_PRICE => self.operator::<SetReferencePrice, S>(record, out, Self::set_reference_price),
+            Kind::SET_DAY_TIMES => self.operator::<SetDayTimes, S>(record, out, Self::set_day_times),
             Kind::SET_CALENDAR => self.operator::<SetCalendar, S>(record, out, Self::set_calendar),
             Kind::DAY_OPEN => self.operator::<DayOpen, S>(record, out, Self::open_day),
             Kind::DAY_ROLL => self.operator::<DayRoll, S>(record, out, Self::roll_day),
@@ -137,38 +116,22 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) -> Result<(), ApplyError> {
         match record.header().kind {
-            Kind::SET_ENTRY_STATE => {
-                self.operator::<SetEntryState, S>(record, out, Self::set_entry_state)
-            }
-            Kind::START_CANCEL_ONLY => {
-                self.operator::<StartCancelOnly, S>(record, out, Self::start_cancel_only)
-            }
-            Kind::OPERATOR_DISCONNECT => {
-                self.operator::<OperatorDisconnect, S>(record, out, Self::operator_disconnect)
-            }
+            Kind::SET_ENTRY_STATE => self.operator::<SetEntryState, S>(record, out, Self::set_entry_state),
+            Kind::START_CANCEL_ONLY => self.operator::<StartCancelOnly, S>(record, out, Self::start_cancel_only),
+            Kind::OPERATOR_DISCONNECT => self.operator::<OperatorDisconnect, S>(record, out, Self::operator_disconnect),
             Kind::OPERATOR_MASS_CANCEL => {
                 self.operator::<OperatorMassCancel, S>(record, out, Self::operator_mass_cancel)
             }
-            Kind::OPERATOR_CANCEL => {
-                self.operator::<OperatorCancel, S>(record, out, Self::operator_cancel)
-            }
+            Kind::OPERATOR_CANCEL => self.operator::<OperatorCancel, S>(record, out, Self::operator_cancel),
             Kind::BREAK_TRADE => self.operator::<BreakTrade, S>(record, out, Self::break_trade),
             Kind::SET_LIMITS => self.operator::<SetLimits, S>(record, out, Self::set_limits),
             Kind::SET_RATES => self.operator::<SetRates, S>(record, out, Self::set_rates),
             Kind::SET_THROTTLE => self.operator::<SetThrottle, S>(record, out, Self::set_throttle),
-            Kind::SET_PROTECTION => {
-                self.operator::<SetProtection, S>(record, out, Self::set_protection)
-            }
-            Kind::RESET_PROTECTION => {
-                self.operator::<ResetProtection, S>(record, out, Self::reset_protection)
-            }
+            Kind::SET_PROTECTION => self.operator::<SetProtection, S>(record, out, Self::set_protection),
+            Kind::RESET_PROTECTION => self.operator::<ResetProtection, S>(record, out, Self::reset_protection),
             Kind::SET_POSITION => self.operator::<SetPosition, S>(record, out, Self::set_position),
-            Kind::RETIRE_INSTRUMENT => {
-                self.operator::<RetireInstrument, S>(record, out, Self::retire_instrument)
-            }
-            Kind::SETTLE_INSTRUMENT => {
-                self.operator::<SettleInstrument, S>(record, out, Self::settle_instrument)
-            }
+            Kind::RETIRE_INSTRUMENT => self.operator::<RetireInstrument, S>(record, out, Self::retire_instrument),
+            Kind::SETTLE_INSTRUMENT => self.operator::<SettleInstrument, S>(record, out, Self::settle_instrument),
             Kind::SET_RISK_BOUNDS => {
                 let mut beyond = None;
                 self.operator::<SetRiskBounds, S>(record, out, |machine, _, body, out| {
@@ -181,22 +144,14 @@ impl StateMachine {
                 beyond.map_or(Ok(()), Err)
             }
             // Valid only as the first record of a term, where `apply_start_timeline` consumes it.
-            Kind::START_TIMELINE => {
-                self.operator::<StartTimeline, S>(record, out, |_, _, _, _| Err(Refusal::Value))
-            }
+            Kind::START_TIMELINE => self.operator::<StartTimeline, S>(record, out, |_, _, _, _| Err(Refusal::Value)),
             Kind::SET_GRACE => self.operator::<SetGrace, S>(record, out, Self::set_grace),
             Kind::HANDOVER => self.operator::<Handover, S>(record, out, Self::set_handover),
             Kind::SET_MEMBERS => self.operator::<SetMembers, S>(record, out, Self::set_members),
-            Kind::REPORT_MEMBER => {
-                self.operator::<ReportMember, S>(record, out, Self::report_member)
-            }
+            Kind::REPORT_MEMBER => self.operator::<ReportMember, S>(record, out, Self::report_member),
             Kind::SKIP_RECORD => self.operator::<SkipRecord, S>(record, out, Self::skip_record),
-            Kind::ACTIVATE_FEATURE => {
-                self.fallible_command::<ActivateFeature, S>(record, out, Self::activate_or_defer)
-            }
-            Kind::CONFIRM_FEATURE => {
-                self.fallible_command::<ConfirmFeature, S>(record, out, Self::confirm_feature)
-            }
+            Kind::ACTIVATE_FEATURE => self.fallible_command::<ActivateFeature, S>(record, out, Self::activate_or_defer),
+            Kind::CONFIRM_FEATURE => self.fallible_command::<ConfirmFeature, S>(record, out, Self::confirm_feature),
             Kind::SET_FEATURE_OPERATORS => {
                 self.operator::<SetFeatureOperators, S>(record, out, Self::set_feature_operators)
             }
@@ -205,18 +160,10 @@ impl StateMachine {
             }
             #[cfg(feature = "future")]
             crate::rules::future::SetOrderCount::KIND if self.features.orders_max != u32::MAX => {
-                self.operator::<crate::rules::future::SetOrderCount, S>(
-                    record,
-                    out,
-                    Self::set_order_count,
-                )
+                self.operator::<crate::rules::future::SetOrderCount, S>(record, out, Self::set_order_count)
             }
-            Kind::REVERT_FEATURE => {
-                self.operator::<RevertFeature, S>(record, out, Self::revert_or_defer)
-            }
-            Kind::FINALISE_FEATURE => {
-                self.operator::<FinaliseFeature, S>(record, out, Self::finalise_or_defer)
-            }
+            Kind::REVERT_FEATURE => self.operator::<RevertFeature, S>(record, out, Self::revert_or_defer),
+            Kind::FINALISE_FEATURE => self.operator::<FinaliseFeature, S>(record, out, Self::finalise_or_defer),
             _ => self.unknown(record, out),
         }
     }
@@ -248,11 +195,7 @@ impl StateMachine {
     /// feature also count as unknown, so that binaries with and without the feature behave
     /// identically.
     #[cold]
-    fn unknown<S: EventSink>(
-        &mut self,
-        record: &Record<'_>,
-        out: &mut Outbox<'_, S>,
-    ) -> Result<(), ApplyError> {
+    fn unknown<S: EventSink>(&mut self, record: &Record<'_>, out: &mut Outbox<'_, S>) -> Result<(), ApplyError> {
         let header = record.header();
         match header.policy {
             Policy::Ignore => Ok(()),
@@ -271,11 +214,7 @@ impl StateMachine {
     }
 
     /// Rejects a client request of unknown kind or version, and consumes its user reference number.
-    fn reject_unknown<S: EventSink>(
-        &mut self,
-        record: &Record<'_>,
-        out: &mut Outbox<'_, S>,
-    ) -> Result<(), ApplyError> {
+    fn reject_unknown<S: EventSink>(&mut self, record: &Record<'_>, out: &mut Outbox<'_, S>) -> Result<(), ApplyError> {
         let options = Options::parse(record.parts(), &self.features);
         let options = options.map_err(|halt| self.halt(record, halt))?;
         self.counters.refused += 1;
@@ -323,8 +262,7 @@ impl StateMachine {
         let options = if record.parts().is_empty() {
             Options::NONE
         } else {
-            Options::parse(record.parts(), &self.features)
-                .map_err(|halt| self.halt(record, halt))?
+            Options::parse(record.parts(), &self.features).map_err(|halt| self.halt(record, halt))?
         };
         if self.is_current(record, out) {
             handle(self, record.header().source.session, body, &options, out);
@@ -352,17 +290,12 @@ impl StateMachine {
     fn is_current<S: EventSink>(&mut self, record: &Record<'_>, out: &mut Outbox<'_, S>) -> bool {
         let source = record.header().source;
         let session = self.sessions.find(source.session);
-        let Some(session) =
-            session.filter(|session| session.connected && session.epoch == source.epoch)
-        else {
+        let Some(session) = session.filter(|session| session.connected && session.epoch == source.epoch) else {
             self.counters.stale += 1;
             return false;
         };
         self.risk.is_restricted = session.is_screened
-            && self
-                .risk
-                .throttle_mut(source.session)
-                .count(self.position.timestamp)
+            && self.risk.throttle_mut(source.session).count(self.position.timestamp)
             && self.screen_request(source.session, record.parts(), out);
         true
     }
@@ -377,9 +310,7 @@ impl StateMachine {
         let Some(body) = record.body::<B>() else {
             return self.no_body::<B, S>(record, out);
         };
-        self.check_parts(record, |tag| {
-            matches!(tag, PartTag::CREDENTIAL_SEQUENCE | PartTag::GATEWAY_LOGIN)
-        })?;
+        self.check_parts(record, |tag| matches!(tag, PartTag::CREDENTIAL_SEQUENCE | PartTag::GATEWAY_LOGIN))?;
         handle(self, record, body, out);
         Ok(())
     }
@@ -389,12 +320,7 @@ impl StateMachine {
         &mut self,
         record: &Record<'_>,
         out: &mut Outbox<'_, S>,
-        handle: impl FnOnce(
-            &mut Self,
-            &Record<'_>,
-            &B::Archived,
-            &mut Outbox<'_, S>,
-        ) -> Result<(), Refusal>,
+        handle: impl FnOnce(&mut Self, &Record<'_>, &B::Archived, &mut Outbox<'_, S>) -> Result<(), Refusal>,
     ) -> Result<(), ApplyError> {
         let Some(body) = record.body::<B>() else {
             return self.no_body::<B, S>(record, out);
@@ -414,11 +340,7 @@ impl StateMachine {
 
     /// Handles a definition record that takes effect only with a later commit.
     #[cold]
-    fn apply_staged<S: EventSink>(
-        &mut self,
-        record: &Record<'_>,
-        out: &mut Outbox<'_, S>,
-    ) -> Result<(), ApplyError> {
+    fn apply_staged<S: EventSink>(&mut self, record: &Record<'_>, out: &mut Outbox<'_, S>) -> Result<(), ApplyError> {
         let is_known = |tag| tag == PartTag::STAGED || is_operator_part(tag);
         let refusal = if !self.check_parts(record, is_known)? {
             Some(Refusal::UnknownPart)
@@ -473,29 +395,16 @@ impl StateMachine {
     }
 
     /// Reports the result of the record if it carries a request id.
-    fn report_result<S: EventSink>(
-        &self,
-        record: &Record<'_>,
-        refusal: Option<Refusal>,
-        out: &mut Outbox<'_, S>,
-    ) {
+    fn report_result<S: EventSink>(&self, record: &Record<'_>, refusal: Option<Refusal>, out: &mut Outbox<'_, S>) {
         let part = record.parts().find(PartTag::OPERATOR_REQUEST);
         let request = part.and_then(|part| part.u64()).unwrap_or(0);
         if request != 0 {
-            out.control(&Control::OperatorResult {
-                request,
-                sequence: self.position.sequence,
-                refusal,
-            });
+            out.control(&Control::OperatorResult { request, sequence: self.position.sequence, refusal });
         }
     }
 
     /// Returns whether all parts of a record are known or may be ignored.
-    pub(crate) fn check_parts(
-        &self,
-        record: &Record<'_>,
-        is_known: fn(PartTag) -> bool,
-    ) -> Result<bool, ApplyError> {
+    pub(crate) fn check_parts(&self, record: &Record<'_>, is_known: fn(PartTag) -> bool) -> Result<bool, ApplyError> {
         let mut readable = true;
         for part in record.parts().filter(|part| !is_known(part.tag)) {
             match part.policy {
@@ -510,18 +419,10 @@ impl StateMachine {
     #[cold]
     fn halt(&self, record: &Record<'_>, halt: Halt) -> ApplyError {
         let (sequence, kind) = (self.position.sequence, record.header().kind);
-        ApplyError::HaltPart {
-            sequence,
-            kind,
-            tag: halt.0.0,
-        }
+        ApplyError::HaltPart { sequence, kind, tag: halt.0.0 }
     }
 
-    fn set_bounds<S: EventSink>(
-        &mut self,
-        record: &Record<'_>,
-        out: &mut Outbox<'_, S>,
-    ) -> Result<(), ApplyError> {
+    fn set_bounds<S: EventSink>(&mut self, record: &Record<'_>, out: &mut Outbox<'_, S>) -> Result<(), ApplyError> {
         let Some(body) = record.body::<SetBounds>() else {
             return self.no_body::<SetBounds, S>(record, out);
         };

@@ -78,18 +78,13 @@ impl Round {
         let share = u64::from(open) * self.wanted / self.displayed;
         let share = share - share % self.lot_size;
         // The share is at most the aggressor's quantity, so it fits in a u32.
-        if share < self.minimum {
-            0
-        } else {
-            share as u32
-        }
+        if share < self.minimum { 0 } else { share as u32 }
     }
 
     /// The smallest size of an order that gets a share; `None` if no order is that large.
     fn open_min(&self) -> Option<i32> {
         let share_min = self.minimum.max(1).next_multiple_of(self.lot_size);
-        let open =
-            (u128::from(share_min) * u128::from(self.displayed)).div_ceil(u128::from(self.wanted));
+        let open = (u128::from(share_min) * u128::from(self.displayed)).div_ceil(u128::from(self.wanted));
         i32::try_from(open).ok()
     }
 }
@@ -159,21 +154,13 @@ impl OrderPool {
             self.fill_pro_rata(level, lane, tick, open, rule, sink)
         };
         if self.levels.level(level).head == NONE {
-            self.levels
-                .vacate(&mut book.best[lane], &mut book.ladders[lane], level);
+            self.levels.vacate(&mut book.best[lane], &mut book.ladders[lane], level);
         }
         open
     }
 
     /// Fills every displayed order of a level. The aggressor's quantity covers them all.
-    fn fill_all<S: FillSink>(
-        &mut self,
-        level: u32,
-        lane: usize,
-        tick: u32,
-        mut open: u32,
-        sink: &mut S,
-    ) -> u32 {
+    fn fill_all<S: FillSink>(&mut self, level: u32, lane: usize, tick: u32, mut open: u32, sink: &mut S) -> u32 {
         // Reserve orders refresh at the back of the queue; the next round matches them.
         let last = self.levels.level(level).tail;
         let mut slot = self.levels.level(level).head;
@@ -266,11 +253,7 @@ impl OrderPool {
             let share = round.share(order.open);
             let more = over.min(order.open - share);
             over -= more;
-            let next = if over == 0 {
-                self.sizes.next(slot, open_min)
-            } else {
-                order.next
-            };
+            let next = if over == 0 { self.sizes.next(slot, open_min) } else { order.next };
             open = self.fill_order(level, slot, lane, tick, open, share + more, sink);
             left -= share + more;
             slot = next;
@@ -313,8 +296,7 @@ impl OrderPool {
         } else {
             self.attach(level, fill.slot, refresh_quantity);
             let key = self.levels.key(level);
-            self.sizes
-                .enter(fill.slot, &self.orders[fill.slot as usize], key);
+            self.sizes.enter(fill.slot, &self.orders[fill.slot as usize], key);
         }
     }
 

@@ -1,9 +1,7 @@
 //! `OrderBooks`: the books of many instruments in one pool, as the state machine uses them.
 
 use super::pool::{Book, OrderPool, lane};
-use super::{
-    BookCapacity, BookError, LiveOrder, OrderKey, PrefetchHint, Prefetcher, Side, TradeSink, depth,
-};
+use super::{BookCapacity, BookError, LiveOrder, OrderKey, PrefetchHint, Prefetcher, Side, TradeSink, depth};
 use crate::table::NONE;
 use alloc::vec::Vec;
 
@@ -43,16 +41,10 @@ impl OrderBooks {
     /// If a capacity exceeds [`super::ORDERS_MAX`] or [`super::LEVELS_MAX`], or if `books` is 0 or
     /// above 2^30.
     pub fn new(bounds: BookCapacity, books: u32) -> Self {
-        assert!(
-            (1..=1 << 30).contains(&books),
-            "the number of books must be between 1 and 2^30, got {books}"
-        );
+        assert!((1..=1 << 30).contains(&books), "the number of books must be between 1 and 2^30, got {books}");
         let mut pool = OrderPool::new();
         pool.grow(bounds.orders_max, bounds.levels_max, 0, &mut || ());
-        Self {
-            pool,
-            books: (0..books).map(Book::new).map(Lines).collect(),
-        }
+        Self { pool, books: (0..books).map(Book::new).map(Lines).collect() }
     }
 
     /// Adds a limit order to a book, like [`super::OrderBook::add`].
@@ -116,8 +108,7 @@ impl OrderBooks {
             return Err(BookError::NotLive);
         }
         let book = &mut self.books[self.pool.order(slot).book() as usize].0;
-        self.pool
-            .replace_at(book, slot, bucket, new, tick, quantity, sink)
+        self.pool.replace_at(book, slot, bucket, new, tick, quantity, sink)
     }
 
     /// Hints an upcoming operation, like [`super::OrderBook::prefetch_for`]. `book` is the book of a

@@ -37,13 +37,7 @@ impl OrderPool {
         self.sizes.check((book.id, lane), orders)
     }
 
-    fn check_level(
-        &self,
-        book: &Book,
-        lane: usize,
-        id: u32,
-        tick: u32,
-    ) -> Result<u32, &'static str> {
+    fn check_level(&self, book: &Book, lane: usize, id: u32, tick: u32) -> Result<u32, &'static str> {
         let level = self.level(id);
         let (mut count, mut quantity, mut last) = (0, 0u64, NONE);
         for slot in self.level_orders(id) {

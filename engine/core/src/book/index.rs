@@ -53,14 +53,7 @@ fn mix(key: u64) -> u64 {
 
 impl OrderIndex {
     pub fn new() -> Self {
-        let mut index = Self {
-            heads: Vec::new(),
-            next: Vec::new(),
-            used: 0,
-            mask: 0,
-            live: 0,
-            seed: 0,
-        };
+        let mut index = Self { heads: Vec::new(), next: Vec::new(), used: 0, mask: 0, live: 0, seed: 0 };
         index.grow(0, 0, core::iter::empty(), &mut || ());
         index
     }
@@ -145,13 +138,7 @@ impl OrderIndex {
     /// Adds a key that is not in the table. `key_of` returns the (owner, number) of any order in
     /// the table, including this one. The caller keeps the number of keys within the capacity.
     #[inline(always)]
-    pub fn insert(
-        &mut self,
-        owner: u32,
-        number: u32,
-        order: u32,
-        key_of: impl Fn(u32) -> (u32, u32),
-    ) {
+    pub fn insert(&mut self, owner: u32, number: u32, order: u32, key_of: impl Fn(u32) -> (u32, u32)) {
         self.link(self.bucket(owner, number), order);
         self.live += 1;
         if self.live * BUCKETS_PER_ORDER > self.used {
@@ -218,10 +205,7 @@ mod tests {
 
     /// Mostly keys that share groups.
     fn key() -> impl Strategy<Value = (u32, u32)> {
-        (
-            1..4u32,
-            prop_oneof![1..700u32, (1..300u32).prop_map(|i| i * 1024), 1..=u32::MAX],
-        )
+        (1..4u32, prop_oneof![1..700u32, (1..300u32).prop_map(|i| i * 1024), 1..=u32::MAX])
     }
 
     proptest! {
@@ -275,9 +259,7 @@ mod tests {
     /// one.
     #[test]
     fn dense_and_sparse_numbers_have_short_chains() {
-        for step in [
-            1u32, 2, 8, 16, 64, 100, 256, 1000, 1024, 4096, 65_536, 65_537,
-        ] {
+        for step in [1u32, 2, 8, 16, 64, 100, 256, 1000, 1024, 4096, 65_536, 65_537] {
             for orders_max in [50_000, 1_000_000] {
                 let number = |order: u32| (order + 1).wrapping_mul(step);
                 let mut index = OrderIndex::new();
@@ -294,10 +276,7 @@ mod tests {
                     assert_eq!(index.find(1, number(order), has_key).0, order);
                 }
                 let probes = compared.get();
-                assert!(
-                    probes < 70_000,
-                    "step {step}: {probes} probes for 50,000 keys"
-                );
+                assert!(probes < 70_000, "step {step}: {probes} probes for 50,000 keys");
             }
         }
     }
@@ -315,14 +294,7 @@ mod tests {
             }
             index.insert(1, number, order, |order| {
                 let newest = number - number % 1_000 + order;
-                (
-                    1,
-                    if newest > number {
-                        newest - 1_000
-                    } else {
-                        newest
-                    },
-                )
+                (1, if newest > number { newest - 1_000 } else { newest })
             });
         }
         assert!(index.used <= 2 * BUCKETS_MIN, "{} buckets", index.used);

@@ -77,11 +77,7 @@ pub(crate) struct Level {
 }
 const _: () = assert!(size_of::<Level>() == 16);
 
-const EMPTY_LEVEL: Level = Level {
-    head: NONE,
-    tail: NONE,
-    quantity: 0,
-};
+const EMPTY_LEVEL: Level = Level { head: NONE, tail: NONE, quantity: 0 };
 
 /// Price and occupancy of sixteen levels. In a free leaf `base` is the next free leaf.
 #[derive(Clone, Copy, Debug)]
@@ -121,10 +117,7 @@ pub(crate) struct Best {
 }
 
 impl Best {
-    pub const NONE: Self = Self {
-        key: Key(NONE),
-        level: NONE,
-    };
+    pub const NONE: Self = Self { key: Key(NONE), level: NONE };
 
     #[inline(always)]
     pub fn is_none(&self) -> bool {
@@ -150,12 +143,8 @@ pub(crate) struct Ladder {
 const _: () = assert!(size_of::<Ladder>() == 64);
 
 impl Ladder {
-    pub const EMPTY: Self = Self {
-        bases: [NONE; CACHE_SLOTS],
-        leaves: [NONE; CACHE_SLOTS],
-        root: NONE,
-        trie_min_base: NONE,
-    };
+    pub const EMPTY: Self =
+        Self { bases: [NONE; CACHE_SLOTS], leaves: [NONE; CACHE_SLOTS], root: NONE, trie_min_base: NONE };
 
     /// The level of a key if its leaf is cached. Otherwise returns an arbitrary level or `NONE`.
     #[inline(always)]
@@ -195,21 +184,8 @@ impl LevelPool {
         assert!(levels_max >= self.levels_max && levels_max <= LEVELS_MAX);
         let from = self.levels_max;
         self.levels_max = levels_max;
-        grow_in_steps(
-            &mut self.levels,
-            levels_max as usize * LEAF_LEVELS as usize,
-            EMPTY_LEVEL,
-            progress,
-        );
-        grow_in_steps(
-            &mut self.leaves,
-            levels_max as usize,
-            Leaf {
-                base: NONE,
-                bits: 0,
-            },
-            progress,
-        );
+        grow_in_steps(&mut self.levels, levels_max as usize * LEAF_LEVELS as usize, EMPTY_LEVEL, progress);
+        grow_in_steps(&mut self.leaves, levels_max as usize, Leaf { base: NONE, bits: 0 }, progress);
         grow_in_steps(&mut self.nodes, levels_max as usize, FREE_NODE, progress);
         // Free leaves and nodes with the lowest index are used first.
         for index in in_steps((from..levels_max).rev(), progress) {
@@ -250,11 +226,7 @@ impl LevelPool {
     #[inline(always)]
     fn find_leaf(&self, ladder: &Ladder, base: u32) -> u32 {
         let at = cache_slot(base);
-        if ladder.bases[at] == base {
-            ladder.leaves[at]
-        } else {
-            self.find_in_trie(ladder, base)
-        }
+        if ladder.bases[at] == base { ladder.leaves[at] } else { self.find_in_trie(ladder, base) }
     }
 
     /// Prefetches the lines of a level and its leaf; see [`crate::book::prefetcher`].
@@ -286,11 +258,7 @@ impl LevelPool {
     pub fn find_occupied(&self, ladder: &Ladder, key: Key) -> u32 {
         let leaf = self.find_leaf(ladder, key.base());
         let id = level_id(leaf, key.0);
-        if leaf == NONE || self.level(id).head == NONE {
-            NONE
-        } else {
-            id
-        }
+        if leaf == NONE || self.level(id).head == NONE { NONE } else { id }
     }
 
     /// Returns the level at `key` and marks it as occupied. The caller must put an order on it at once.
@@ -299,11 +267,8 @@ impl LevelPool {
     #[inline(always)]
     pub fn occupy(&mut self, best: &mut Best, ladder: &mut Ladder, key: Key) -> u32 {
         let at = cache_slot(key.base());
-        let leaf = if ladder.bases[at] == key.base() {
-            ladder.leaves[at]
-        } else {
-            self.promote_leaf(ladder, key.base())
-        };
+        let leaf =
+            if ladder.bases[at] == key.base() { ladder.leaves[at] } else { self.promote_leaf(ladder, key.base()) };
         let id = level_id(leaf, key.0);
         if self.level(id).head == NONE {
             self.leaves[leaf as usize].bits |= 1 << (id % LEAF_LEVELS);
@@ -321,11 +286,7 @@ impl LevelPool {
     #[inline(never)]
     fn promote_leaf(&mut self, ladder: &mut Ladder, base: u32) -> u32 {
         let in_trie = self.find_in_trie(ladder, base);
-        let leaf = if in_trie == NONE {
-            self.take_leaf(base)
-        } else {
-            in_trie
-        };
+        let leaf = if in_trie == NONE { self.take_leaf(base) } else { in_trie };
         let at = cache_slot(base);
         let (other_base, other) = (ladder.bases[at], ladder.leaves[at]);
         if other_base < base {
@@ -397,10 +358,7 @@ impl LevelPool {
             return Best::NONE;
         };
         let level = self.first_of(leaf);
-        Best {
-            key: self.key(level),
-            level,
-        }
+        Best { key: self.key(level), level }
     }
 
     /// Lowest occupied level of a leaf.

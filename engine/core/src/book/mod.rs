@@ -146,10 +146,7 @@ impl OrderBook {
     pub fn new(bounds: BookCapacity) -> Self {
         let mut pool = OrderPool::new();
         pool.grow(bounds.orders_max, bounds.levels_max, 0, &mut || ());
-        Self {
-            pool,
-            book: Book::new(0),
-        }
+        Self { pool, book: Book::new(0) }
     }
 
     /// Adds a limit order. It matches at prices up to `tick`, and the remainder rests. Returns the
@@ -171,23 +168,14 @@ impl OrderBook {
         quantity: u32,
         sink: &mut S,
     ) -> Result<u32, BookError> {
-        self.pool
-            .add(&mut self.book, key, side, tick, quantity, sink)
+        self.pool.add(&mut self.book, key, side, tick, quantity, sink)
     }
 
     /// Executes an immediate-or-cancel (IOC) order up to `limit`. Returns the unfilled quantity,
     /// which does not rest.
     #[inline]
-    pub fn take<S: TradeSink>(
-        &mut self,
-        key: OrderKey,
-        side: Side,
-        limit: Limit,
-        quantity: u32,
-        sink: &mut S,
-    ) -> u32 {
-        self.pool
-            .take_for(&mut self.book, key, side, limit, quantity, sink)
+    pub fn take<S: TradeSink>(&mut self, key: OrderKey, side: Side, limit: Limit, quantity: u32, sink: &mut S) -> u32 {
+        self.pool.take_for(&mut self.book, key, side, limit, quantity, sink)
     }
 
     /// Cancels an order. Returns the cancelled order, or `None` if it is not live.
@@ -238,8 +226,7 @@ impl OrderBook {
         if slot == NONE {
             return Err(BookError::NotLive);
         }
-        self.pool
-            .replace_at(&mut self.book, slot, bucket, new, tick, quantity, sink)
+        self.pool.replace_at(&mut self.book, slot, bucket, new, tick, quantity, sink)
     }
 
     /// Prefetches for the operation that comes [`Prefetcher::DISTANCE`] operations after the next one. A

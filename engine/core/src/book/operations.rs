@@ -54,13 +54,7 @@ impl OrderPool {
             open = self.take_for(book, key, side, Limit::Tick(tick), quantity, sink);
         }
         if open != 0 {
-            let new = NewOrder {
-                owner: key.owner,
-                number: key.number,
-                open,
-                executed: 0,
-                hidden: false,
-            };
+            let new = NewOrder { owner: key.owner, number: key.number, open, executed: 0, hidden: false };
             self.rest(book, side, tick, &new);
         }
         open
@@ -77,10 +71,7 @@ impl OrderPool {
         quantity: u32,
         sink: &mut S,
     ) -> u32 {
-        let mut trades = Trades {
-            aggressor: key,
-            sink,
-        };
+        let mut trades = Trades { aggressor: key, sink };
         self.take(book, side, limit, quantity, &mut trades)
     }
 
@@ -121,11 +112,7 @@ impl OrderPool {
 
 #[cold]
 fn refusal(tick: u32) -> BookError {
-    if tick > TICK_MAX {
-        BookError::Tick(tick)
-    } else {
-        BookError::Zero
-    }
+    if tick > TICK_MAX { BookError::Tick(tick) } else { BookError::Zero }
 }
 
 struct Trades<'a, S> {
@@ -137,10 +124,7 @@ impl<S: TradeSink> FillSink for Trades<'_, S> {
     #[inline(always)]
     fn filled(&mut self, fill: &Fill) -> u32 {
         self.sink.traded(&Trade {
-            resting: OrderKey {
-                owner: fill.owner,
-                number: fill.number,
-            },
+            resting: OrderKey { owner: fill.owner, number: fill.number },
             aggressor: self.aggressor,
             tick: fill.tick,
             quantity: fill.quantity,

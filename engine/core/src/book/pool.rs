@@ -40,25 +40,13 @@ pub(crate) struct Order {
 }
 const _: () = assert!(size_of::<Order>() == 32);
 
-pub(crate) const FREE_ORDER: Order = Order {
-    next: NONE,
-    prev: NONE,
-    level: NONE,
-    open: 0,
-    executed: 0,
-    number: 0,
-    owner: 0,
-    location: 0,
-};
+pub(crate) const FREE_ORDER: Order =
+    Order { next: NONE, prev: NONE, level: NONE, open: 0, executed: 0, number: 0, owner: 0, location: 0 };
 
 impl Order {
     #[inline(always)]
     pub fn side(&self) -> Side {
-        if self.location & 1 == 0 {
-            Side::Buy
-        } else {
-            Side::Sell
-        }
+        if self.location & 1 == 0 { Side::Buy } else { Side::Sell }
     }
 
     #[inline(always)]
@@ -118,11 +106,7 @@ pub(crate) fn lane(side: Side, hidden: bool) -> usize {
 
 impl Book {
     pub const fn new(id: u32) -> Self {
-        Self {
-            ladders: [Ladder::EMPTY; LANES],
-            best: [Best::NONE; LANES],
-            id,
-        }
+        Self { ladders: [Ladder::EMPTY; LANES], best: [Best::NONE; LANES], id }
     }
 
     /// Price of the best displayed level, in ticks.
@@ -199,21 +183,14 @@ impl OrderPool {
         assert!(orders_max >= self.orders_max && orders_max <= ORDERS_MAX);
         let from = self.orders_max;
         self.orders_max = orders_max;
-        grow_in_steps(
-            &mut self.orders,
-            orders_max as usize + 1,
-            FREE_ORDER,
-            progress,
-        );
+        grow_in_steps(&mut self.orders, orders_max as usize + 1, FREE_ORDER, progress);
         for slot in in_steps((from..orders_max).rev(), progress) {
             self.orders[slot as usize].next = self.free;
             self.free = slot;
         }
         if orders_max != from {
             let slots = self.orders.iter().zip(0..);
-            let slots = slots.map(|(order, slot)| {
-                (order.open != 0).then_some((order.owner, order.number, slot))
-            });
+            let slots = slots.map(|(order, slot)| (order.open != 0).then_some((order.owner, order.number, slot)));
             self.index.grow(orders_max, seed, slots, progress);
         }
         self.levels.grow(levels_max, progress);
@@ -251,11 +228,7 @@ impl OrderPool {
     #[inline(always)]
     pub fn live_order(&self, slot: u32) -> LiveOrder {
         let order = self.order(slot);
-        LiveOrder {
-            side: order.side(),
-            tick: self.tick(order),
-            quantity: order.open,
-        }
+        LiveOrder { side: order.side(), tick: self.tick(order), quantity: order.open }
     }
 
     /// Slot of the live order of this key, or `NONE`.
@@ -297,11 +270,7 @@ impl OrderPool {
     pub fn rest(&mut self, book: &mut Book, side: Side, tick: u32, new: &NewOrder) -> u32 {
         debug_assert!(new.open != 0 && self.free != NONE);
         let (slot, lane) = (self.free, lane(side, new.hidden));
-        let level = self.levels.occupy(
-            &mut book.best[lane],
-            &mut book.ladders[lane],
-            Key::of(side, tick),
-        );
+        let level = self.levels.occupy(&mut book.best[lane], &mut book.ladders[lane], Key::of(side, tick));
         let entry = self.levels.level_mut(level);
         let last = entry.tail;
         entry.tail = slot;
@@ -323,8 +292,7 @@ impl OrderPool {
         };
         self.neighbour(last).next = slot;
         self.live += 1;
-        self.sizes
-            .enter(slot, &self.orders[slot as usize], Key::of(side, tick));
+        self.sizes.enter(slot, &self.orders[slot as usize], Key::of(side, tick));
         self.list(new, slot);
         slot
     }
@@ -428,8 +396,7 @@ impl OrderPool {
         entry.tail = select_unpredictable(is_last, order.prev, entry.tail);
         if is_first & is_last {
             let lane = order.lane();
-            self.levels
-                .vacate(&mut book.best[lane], &mut book.ladders[lane], order.level);
+            self.levels.vacate(&mut book.best[lane], &mut book.ladders[lane], order.level);
         }
     }
 

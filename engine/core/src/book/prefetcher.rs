@@ -43,15 +43,8 @@ struct Resolved {
     match_level: u32,
 }
 
-const UNRESOLVED: Resolved = Resolved {
-    bucket: Bucket::FIRST,
-    slot: NONE,
-    book: 0,
-    side: Side::Buy,
-    tick: 0,
-    level: NONE,
-    match_level: NONE,
-};
+const UNRESOLVED: Resolved =
+    Resolved { bucket: Bucket::FIRST, slot: NONE, book: 0, side: Side::Buy, tick: 0, level: NONE, match_level: NONE };
 
 /// Number of operations between two steps of the same operation.
 pub(crate) const STEP: usize = 4;
@@ -66,10 +59,7 @@ pub struct Prefetcher {
 
 impl Default for Prefetcher {
     fn default() -> Self {
-        Self {
-            ring: [UNRESOLVED; RING],
-            hinted: 0,
-        }
+        Self { ring: [UNRESOLVED; RING], hinted: 0 }
     }
 }
 
@@ -241,10 +231,7 @@ mod tests {
     type Command = (u8, u32, u32, u32);
 
     fn play(commands: &[Command], hinted: &[Command]) -> (Vec<Trade>, Vec<Option<u32>>) {
-        let bounds = BookCapacity {
-            orders_max: 40,
-            levels_max: 30,
-        };
+        let bounds = BookCapacity { orders_max: 40, levels_max: 30 };
         let mut books = OrderBooks::new(bounds, BOOKS);
         let (mut ahead, mut trades, mut left) = (Prefetcher::default(), Vec::new(), Vec::new());
         let mut sink = |trade: &Trade| trades.push(*trade);

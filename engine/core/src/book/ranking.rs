@@ -26,13 +26,7 @@ struct Node {
 }
 const _: () = assert!(size_of::<Node>() == 24);
 
-const FREE: Node = Node {
-    rank: 0,
-    value: 0,
-    highest: 0,
-    parent: NONE,
-    children: [NONE; 2],
-};
+const FREE: Node = Node { rank: 0, value: 0, highest: 0, parent: NONE, children: [NONE; 2] };
 
 /// The nodes of many rankings, by an index that the caller chooses.
 #[derive(Debug)]
@@ -47,10 +41,7 @@ const AFTER: usize = 1;
 
 impl Rankings {
     pub fn new() -> Self {
-        Self {
-            nodes: Vec::new(),
-            seed: 0,
-        }
+        Self { nodes: Vec::new(), seed: 0 }
     }
 
     /// Grows the capacity to `length` nodes. Later calls keep the first seed.
@@ -88,13 +79,7 @@ impl Rankings {
             side = if rank < node.rank { BEFORE } else { AFTER };
             (parent, at) = (at, node.children[side]);
         }
-        self.nodes[index as usize] = Node {
-            rank,
-            value,
-            highest: value,
-            parent,
-            children: [NONE; 2],
-        };
+        self.nodes[index as usize] = Node { rank, value, highest: value, parent, children: [NONE; 2] };
         if parent == NONE {
             *root = index;
             return;
@@ -210,9 +195,7 @@ impl Rankings {
     fn highest_of(&self, index: u32) -> i32 {
         let node = &self.nodes[index as usize];
         let children = node.children.iter().filter(|&&child| child != NONE);
-        children.fold(node.value, |highest, &child| {
-            highest.max(self.nodes[child as usize].highest)
-        })
+        children.fold(node.value, |highest, &child| highest.max(self.nodes[child as usize].highest))
     }
 
     /// Updates the subtree maxima from a node up to the root.

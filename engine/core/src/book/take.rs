@@ -109,14 +109,7 @@ impl OrderPool {
     /// Matches an order against the opposite side up to `limit`, by price, then displayed before
     /// hidden, then time. Returns the unfilled quantity.
     #[inline]
-    pub fn take<S: FillSink>(
-        &mut self,
-        book: &mut Book,
-        side: Side,
-        limit: Limit,
-        mut open: u32,
-        sink: &mut S,
-    ) -> u32 {
+    pub fn take<S: FillSink>(&mut self, book: &mut Book, side: Side, limit: Limit, mut open: u32, sink: &mut S) -> u32 {
         let against = side.opposite();
         let limit = limit.key(against);
         while open != 0 && sink.executions_left() != 0 {
@@ -130,13 +123,7 @@ impl OrderPool {
         open
     }
 
-    pub(super) fn take_level<S: FillSink>(
-        &mut self,
-        book: &mut Book,
-        lane: usize,
-        mut open: u32,
-        sink: &mut S,
-    ) -> u32 {
+    pub(super) fn take_level<S: FillSink>(&mut self, book: &mut Book, lane: usize, mut open: u32, sink: &mut S) -> u32 {
         let Best { key, level } = book.best[lane];
         let tick = key.tick(side_of(lane));
         let mut lost = 0;
@@ -152,19 +139,15 @@ impl OrderPool {
             if fill.resting_open != 0 {
                 break;
             }
-            slot = if refresh_quantity == 0 {
-                self.leave(&fill)
-            } else {
-                self.move_back(level, slot, refresh_quantity)
-            };
+            slot =
+                if refresh_quantity == 0 { self.leave(&fill) } else { self.move_back(level, slot, refresh_quantity) };
         }
         let entry = self.levels.level_mut(level);
         entry.head = slot;
         entry.quantity -= lost;
         if slot == NONE {
             entry.tail = NONE;
-            self.levels
-                .vacate(&mut book.best[lane], &mut book.ladders[lane], level);
+            self.levels.vacate(&mut book.best[lane], &mut book.ladders[lane], level);
         } else {
             self.orders[slot as usize].prev = NONE;
         }

@@ -58,12 +58,7 @@ impl<'a> Walk<'a> {
             let (book, lane) = ladder_at(side, index);
             *level = books[book].best[lane].level;
         }
-        Self {
-            pool,
-            books,
-            side,
-            at,
-        }
+        Self { pool, books, side, at }
     }
 
     fn best(&self) -> Key {
@@ -88,10 +83,7 @@ impl<'a> Walk<'a> {
             }
             quantity += self.pool.level(level).quantity;
             let (book, lane) = ladder_at(self.side, at);
-            self.at[at] = self
-                .pool
-                .levels
-                .behind(&self.books[book].ladders[lane], level);
+            self.at[at] = self.pool.levels.behind(&self.books[book].ladders[lane], level);
         }
         Some((best.tick(self.side), quantity))
     }
@@ -182,11 +174,7 @@ impl OrderPool {
             Ordering::Greater => ask,
             Ordering::Equal => nearest(lowest, highest),
         };
-        Some(if tick <= bid {
-            of(tick, bid_over, Side::Buy)
-        } else {
-            of(tick, ask_over, Side::Sell)
-        })
+        Some(if tick <= bid { of(tick, bid_over, Side::Buy) } else { of(tick, ask_over, Side::Sell) })
     }
 
     /// Matches the best bid with the best ask while they cross.
@@ -200,11 +188,7 @@ impl OrderPool {
         {
             let matched = bid_left.min(ask_left);
             let quantity = range.map_or(0, |range: Range| range.quantity) + matched;
-            range = Some(Range {
-                quantity,
-                low,
-                high,
-            });
+            range = Some(Range { quantity, low, high });
             bid = step(&mut bids, high, bid_left - matched);
             ask = step(&mut asks, low, ask_left - matched);
         }
@@ -213,11 +197,7 @@ impl OrderPool {
 
     /// The range without prices beyond all limits. `None` if there is no limit order.
     fn within_limits(&self, books: Books<'_>, range: &Range) -> Option<Range> {
-        let Range {
-            quantity,
-            low,
-            high,
-        } = *range;
+        let Range { quantity, low, high } = *range;
         let open = low == market_tick(Side::Sell) || high == market_tick(Side::Buy);
         let (mut lowest, mut highest) = (low, high);
         if open {
@@ -230,11 +210,7 @@ impl OrderPool {
             );
             (lowest, highest) = (first, last);
         }
-        Some(Range {
-            quantity,
-            low: low.max(lowest),
-            high: high.min(highest),
-        })
+        Some(Range { quantity, low: low.max(lowest), high: high.min(highest) })
     }
 
     fn at_reference(&self, books: Books<'_>, quantity: u64, tick: u32) -> Option<Equilibrium> {
@@ -245,20 +221,12 @@ impl OrderPool {
             Ordering::Equal => None,
             Ordering::Greater => Some(Side::Buy),
         };
-        Some(Equilibrium {
-            tick,
-            quantity,
-            imbalance: bids.abs_diff(asks),
-            surplus,
-        })
+        Some(Equilibrium { tick, quantity, imbalance: bids.abs_diff(asks), surplus })
     }
 
     /// Returns whether orders of these books would trade with each other.
     pub fn is_crossed(&self, books: Books<'_>) -> bool {
-        let (bid, ask) = (
-            Walk::new(self, books, Side::Buy).best(),
-            Walk::new(self, books, Side::Sell).best(),
-        );
+        let (bid, ask) = (Walk::new(self, books, Side::Buy).best(), Walk::new(self, books, Side::Sell).best());
         bid != Key(NONE) && ask != Key(NONE) && bid.tick(Side::Buy) >= ask.tick(Side::Sell)
     }
 
@@ -267,22 +235,13 @@ impl OrderPool {
     pub fn first_in_auction(&self, books: Books<'_>, side: Side) -> u32 {
         let walk = Walk::new(self, books, side);
         let best = walk.best();
-        let at = walk
-            .at
-            .iter()
-            .find(|&&level| level != NONE && self.levels.key(level) == best);
+        let at = walk.at.iter().find(|&&level| level != NONE && self.levels.key(level) == best);
         at.map_or(NONE, |&level| self.levels.level(level).head)
     }
 
     /// Visits the orders in the displayed ladder of the continuous book that execute if `quantity` of a side does, in
     /// the order of [`Self::first_in_auction`], each with its total fill.
-    pub fn displayed_fills(
-        &self,
-        books: Books<'_>,
-        side: Side,
-        mut quantity: u64,
-        mut visit: impl FnMut(u32, u32),
-    ) {
+    pub fn displayed_fills(&self, books: Books<'_>, side: Side, mut quantity: u64, mut visit: impl FnMut(u32, u32)) {
         let mut walk = Walk::new(self, books, side);
         while quantity != 0 && walk.at[0] != NONE {
             let level = walk.at[0];
@@ -327,9 +286,5 @@ impl OrderPool {
 }
 
 fn step(walk: &mut Walk<'_>, tick: u32, left: u64) -> Option<(u32, u64)> {
-    if left == 0 {
-        walk.next()
-    } else {
-        Some((tick, left))
-    }
+    if left == 0 { walk.next() } else { Some((tick, left)) }
 }

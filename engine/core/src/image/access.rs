@@ -8,15 +8,7 @@ use lockstep_record::command::SetCalendar;
 
 pub(super) fn walk_calendar(walk: &mut impl Walk, calendar: &mut Calendar) {
     let Calendar {
-        body:
-            SetCalendar {
-                open_at_ms,
-                close_at_ms,
-                opening,
-                after_outage,
-                closed_weekdays,
-                _reserved: _,
-            },
+        body: SetCalendar { open_at_ms, close_at_ms, opening, after_outage, closed_weekdays, _reserved: _ },
         sequence,
         time_zone,
         holidays,
@@ -47,11 +39,7 @@ fn walk_bytes<const N: usize>(walk: &mut impl Walk, value: &mut Bytes<N>) {
 }
 
 /// The password is empty if the record `sequence` has removed it.
-pub(super) fn walk_credential(
-    walk: &mut impl Walk,
-    sequence: &mut Sequence,
-    password: &mut PasswordHash,
-) {
+pub(super) fn walk_credential(walk: &mut impl Walk, sequence: &mut Sequence, password: &mut PasswordHash) {
     let PasswordHash { length, bytes } = password;
     walk.u64(&mut sequence.0);
     walk.u8(length);

@@ -20,9 +20,7 @@ impl StateMachine {
         reader.flag(&mut is_used);
         reader.check()?;
         if !entry.is_legal() || self.directory.find(&entry.data.name).is_some() {
-            return Err(
-                reader.invalid("an instrument has an invalid quantity limit or a duplicate name")
-            );
+            return Err(reader.invalid("an instrument has an invalid quantity limit or a duplicate name"));
         }
         self.set_directory_entry(id, entry);
         self.directory.set_used(id, is_used);
@@ -50,32 +48,16 @@ impl StateMachine {
         }
         reader.check()?;
         let rates = Rates::new(currency, rates.iter().copied());
-        self.store_rates(
-            rates.ok_or_else(|| reader.invalid("a rate is out of order or out of range"))?,
-        );
+        self.store_rates(rates.ok_or_else(|| reader.invalid("a rate is out of order or out of range"))?);
         Ok(())
     }
 }
 
 fn walk_entry<W: Walk>(walk: &mut W, entry: &mut DirectoryEntry) {
-    let DirectoryEntry {
-        data:
-            ReferenceData {
-                scale,
-                name,
-                base_currency,
-                quote_currency,
-                isin,
-            },
-        quantity_max,
-    } = entry;
+    let DirectoryEntry { data: ReferenceData { scale, name, base_currency, quote_currency, isin }, quantity_max } =
+        entry;
     walk_encoded(walk, scale, Scale::to_bytes, Scale::from_bytes);
-    walk_encoded(
-        walk,
-        name,
-        InstrumentName::padded,
-        InstrumentName::from_padded,
-    );
+    walk_encoded(walk, name, InstrumentName::padded, InstrumentName::from_padded);
     walk_currency(walk, base_currency);
     walk_currency(walk, quote_currency);
     walk_encoded(walk, isin, Isin::padded, Isin::from_padded);

@@ -39,14 +39,7 @@ impl StateMachine {
 }
 
 fn walk_execution(walk: &mut impl Walk, execution: &mut Execution) {
-    let Execution {
-        key,
-        fingerprint,
-        is_complete,
-        sequence,
-        kind,
-        refusal,
-    } = execution;
+    let Execution { key, fingerprint, is_complete, sequence, kind, refusal } = execution;
     walk.u64(key);
     walk.u32(fingerprint);
     walk.flag(is_complete);

@@ -10,9 +10,7 @@ use crate::error::ShortText;
 use crate::state::active::{Active, FeatureState, Override, Planned, PreviousValue, Since};
 use crate::state::features::Features;
 use crate::state::guard::{FirmCount, GUARDS_MAX, Guard, Guarded, Guards};
-use crate::state::registry::{
-    Feature, LAST_IN_RULES, NAME_LENGTH_MAX, REGISTRY, RELEASE_LENGTH_MAX,
-};
+use crate::state::registry::{Feature, LAST_IN_RULES, NAME_LENGTH_MAX, REGISTRY, RELEASE_LENGTH_MAX};
 use lockstep_record::{InstrumentId, Sequence, Timestamp};
 
 /// Identifies a feature, even to a binary that lacks it.
@@ -24,11 +22,7 @@ struct Named {
 }
 
 impl Named {
-    const BLANK: Self = Self {
-        number: 0,
-        name: [0; NAME_LENGTH_MAX],
-        release: [0; RELEASE_LENGTH_MAX],
-    };
+    const BLANK: Self = Self { number: 0, name: [0; NAME_LENGTH_MAX], release: [0; RELEASE_LENGTH_MAX] };
 
     fn of(feature: &Feature) -> Self {
         let mut named = Self::BLANK;
@@ -60,10 +54,7 @@ fn without_padding(text: &[u8]) -> &[u8] {
 /// Flag in the feature count: per-instrument overrides follow the features.
 const OVERRIDES_FOLLOW: u32 = 1 << 31;
 
-const NO_SINCE: Since = Since {
-    sequence: Sequence(0),
-    timestamp: Timestamp(0),
-};
+const NO_SINCE: Since = Since { sequence: Sequence(0), timestamp: Timestamp(0) };
 
 impl StateMachine {
     pub(super) fn write_active(&self, writer: &mut Writer<'_>) {
@@ -115,9 +106,7 @@ impl StateMachine {
             let legal = feature.per_instrument && values.all(|value| feature.allows(value));
             let in_time = sequence == own.since.sequence && sequence <= self.position.sequence;
             if key <= last || !legal || !in_time || !self.active.set_override(own) {
-                return Err(reader.invalid(
-                    "an override is out of order, out of range or has an invalid sequence",
-                ));
+                return Err(reader.invalid("an override is out of order, out of range or has an invalid sequence"));
             }
             last = key;
         }
@@ -164,9 +153,7 @@ impl StateMachine {
                 let in_range = values.all(|value| feature.allows(value));
                 let in_time = since <= self.position.sequence && since == last_since(&state);
                 if feature.number <= last || !changed || !in_range || !in_time {
-                    return Err(reader.invalid(
-                        "a feature is out of order, out of range or has an invalid sequence",
-                    ));
+                    return Err(reader.invalid("a feature is out of order, out of range or has an invalid sequence"));
                 }
                 last = feature.number;
                 rules.set(feature, value);
@@ -199,11 +186,7 @@ fn last_since(state: &FeatureState) -> Sequence {
 }
 
 fn walk_named(walk: &mut impl Walk, named: &mut Named, since: &mut Sequence) {
-    let Named {
-        number,
-        name,
-        release,
-    } = named;
+    let Named { number, name, release } = named;
     walk.u32(number);
     walk.bytes(name);
     walk.bytes(release);
@@ -215,19 +198,10 @@ fn walk_state(walk: &mut impl Walk, value: &mut u64, state: &mut FeatureState) {
     let (mut is_active, mut is_planned) = (active.is_some(), planned.is_some());
     let mut now_final = active.is_some_and(|active| active.is_final);
     let earlier = active.map(|active| active.earlier).unwrap_or_default();
-    let (mut had_value, mut is_restored) = (
-        matches!(earlier, PreviousValue::Value(_)),
-        earlier == PreviousValue::Restored,
-    );
+    let (mut had_value, mut is_restored) =
+        (matches!(earlier, PreviousValue::Value(_)), earlier == PreviousValue::Restored);
     let mut now_latest = active.is_some_and(|active| active.is_latest);
-    let flags = [
-        &mut is_active,
-        &mut is_planned,
-        &mut now_final,
-        &mut had_value,
-        &mut is_restored,
-        &mut now_latest,
-    ];
+    let flags = [&mut is_active, &mut is_planned, &mut now_final, &mut had_value, &mut is_restored, &mut now_latest];
     walk_flags(walk, flags);
     let has_earlier = had_value || is_restored;
     if now_final && (!is_active || is_planned || has_earlier)
@@ -241,13 +215,7 @@ fn walk_state(walk: &mut impl Walk, value: &mut u64, state: &mut FeatureState) {
         walk.refuse("a feature is neither active nor planned");
     }
     if is_active {
-        let Active {
-            since,
-            guards,
-            is_final,
-            earlier,
-            is_latest,
-        } = active.get_or_insert(Active {
+        let Active { since, guards, is_final, earlier, is_latest } = active.get_or_insert(Active {
             since: NO_SINCE,
             guards: Guards::default(),
             is_final: false,
@@ -261,12 +229,7 @@ fn walk_state(walk: &mut impl Walk, value: &mut u64, state: &mut FeatureState) {
         walk_earlier(walk, earlier, had_value, is_restored);
     }
     if is_planned {
-        let Planned {
-            value,
-            at,
-            guards,
-            since,
-        } = planned.get_or_insert(Planned {
+        let Planned { value, at, guards, since } = planned.get_or_insert(Planned {
             value: None,
             at: Timestamp(0),
             guards: Guards::default(),
@@ -286,12 +249,7 @@ fn walk_state(walk: &mut impl Walk, value: &mut u64, state: &mut FeatureState) {
 }
 
 /// Walks the previous value. The caller has already walked the two flags.
-fn walk_earlier(
-    walk: &mut impl Walk,
-    earlier: &mut PreviousValue,
-    had_value: bool,
-    is_restored: bool,
-) {
+fn walk_earlier(walk: &mut impl Walk, earlier: &mut PreviousValue, had_value: bool, is_restored: bool) {
     if is_restored {
         *earlier = PreviousValue::Restored;
     } else if had_value {
@@ -305,14 +263,7 @@ fn walk_earlier(
 }
 
 fn walk_override(walk: &mut impl Walk, own: &mut Override) {
-    let Override {
-        feature: _,
-        instrument,
-        value,
-        since,
-        earlier,
-        is_latest,
-    } = own;
+    let Override { feature: _, instrument, value, since, earlier, is_latest } = own;
     walk.u32(&mut instrument.0);
     walk.u64(value);
     walk_since(walk, since);
@@ -326,10 +277,7 @@ fn walk_override(walk: &mut impl Walk, own: &mut Override) {
 }
 
 pub(super) fn walk_since(walk: &mut impl Walk, since: &mut Since) {
-    let Since {
-        sequence,
-        timestamp,
-    } = since;
+    let Since { sequence, timestamp } = since;
     walk.u64(&mut sequence.0);
     walk.u64(&mut timestamp.0);
 }
@@ -353,18 +301,7 @@ fn walk_guards(walk: &mut impl Walk, guards: &mut Guards) {
 }
 
 fn walk_guard(walk: &mut impl Walk, guard: &mut Guard) {
-    let Guard {
-        counts,
-        reason,
-        most,
-        window,
-        firms,
-        lifetime,
-        warn_only,
-        since,
-        by_firm,
-        start,
-    } = guard;
+    let Guard { counts, reason, most, window, firms, lifetime, warn_only, since, by_firm, start } = guard;
     let mut letter = *counts as u8;
     walk.u8(&mut letter);
     match Guarded::from_u8(letter) {

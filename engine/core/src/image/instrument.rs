@@ -55,10 +55,7 @@ pub(super) fn walk_ticks(walk: &mut impl Walk, ticks: &mut TickTable) {
         *count = 0;
     }
     for band in &mut bands[..usize::from(*count)] {
-        let TickBand {
-            from_price,
-            tick_size,
-        } = band;
+        let TickBand { from_price, tick_size } = band;
         walk.u32(from_price);
         walk.u32(tick_size);
     }
@@ -87,11 +84,7 @@ pub(super) fn walk_statistics(walk: &mut impl Walk, statistics: &mut Statistics)
 
 pub(super) fn walk_phase(walk: &mut impl Walk, phase: &mut Phase) {
     let Phase {
-        schedule:
-            Schedule {
-                times_ms,
-                random_end_ms: schedule_random_end_ms,
-            },
+        schedule: Schedule { times_ms, random_end_ms: schedule_random_end_ms },
         next_scheduled,
         call_ends,
         next_state,
@@ -133,10 +126,7 @@ pub(super) fn walk_phase(walk: &mut impl Walk, phase: &mut Phase) {
 }
 
 fn walk_contract(walk: &mut impl Walk, contract: &mut Contract) {
-    let Contract {
-        expires_at,
-        settlement_price,
-    } = contract;
+    let Contract { expires_at, settlement_price } = contract;
     let mut time = expires_at.map_or(0, |time| time.0);
     walk.u64(&mut time);
     *expires_at = (time != 0).then_some(Timestamp(time));

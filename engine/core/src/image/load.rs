@@ -8,8 +8,7 @@ use super::instrument::{walk_instrument, walk_phase, walk_ticks};
 use super::order::{walk_extension, walk_order, walk_peg, walk_waiting};
 use super::session::{walk_channel, walk_restatement, walk_session, walk_sweep};
 use super::venue::{
-    OptionalParts, walk_bounds, walk_counters, walk_day, walk_features, walk_last_numbers,
-    walk_position,
+    OptionalParts, walk_bounds, walk_counters, walk_day, walk_features, walk_last_numbers, walk_position,
 };
 use super::walk::{Reader, Walk};
 use super::{IMAGE_VERSION, LoadError, Section};
@@ -51,10 +50,7 @@ type References = Vec<(u64, u32)>;
 impl StateMachine {
     /// Loads the state from an image, within this process's capacity. Allocates memory for the
     /// image's [`Bounds`].
-    pub fn load_image(
-        capacity: Capacity,
-        sections: &[(Section, &[u8])],
-    ) -> Result<Self, LoadError> {
+    pub fn load_image(capacity: Capacity, sections: &[(Section, &[u8])]) -> Result<Self, LoadError> {
         Self::load_image_with(capacity, sections, |one, other| (one(), other()))
     }
 
@@ -89,12 +85,7 @@ impl StateMachine {
         self.read_active(reader)?;
         let mut optional = OptionalParts::default();
         walk_day(reader, &mut self.day, &mut self.handover, &mut optional);
-        let OptionalParts {
-            has_members,
-            has_confirmation,
-            has_feature_only_orders,
-            has_calendar,
-        } = optional;
+        let OptionalParts { has_members, has_confirmation, has_feature_only_orders, has_calendar } = optional;
         if has_members {
             self.read_members(reader)?;
         }
@@ -104,11 +95,7 @@ impl StateMachine {
         if has_calendar {
             walk_calendar(reader, &mut self.calendar);
         }
-        walk_last_numbers(
-            reader,
-            &mut self.last.reference,
-            &mut self.last.match_number,
-        );
+        walk_last_numbers(reader, &mut self.last.reference, &mut self.last.match_number);
         reader.u64(&mut self.random_seed);
         walk_counters(reader, &mut self.counters);
         reader.u64(&mut self.random.0);
@@ -232,12 +219,7 @@ impl StateMachine {
         Ok(())
     }
 
-    fn read_book(
-        &mut self,
-        id: Locate,
-        reader: &mut Reader<'_>,
-        references: &mut References,
-    ) -> Loaded {
+    fn read_book(&mut self, id: Locate, reader: &mut Reader<'_>, references: &mut References) -> Loaded {
         if !self.instruments.in_bounds(id) {
             return Err(reader.invalid("a locate is out of range"));
         }
@@ -251,27 +233,20 @@ impl StateMachine {
         walk_ticks(reader, self.ticks.get_mut(id));
         reader.check()?;
         let (tick_size, lot_size) = (instrument.tick_size, instrument.lot_size);
-        let legal =
-            (1..=TICK_MAX).contains(&tick_size) && instrument.grid().is_legal() && lot_size != 0;
+        let legal = (1..=TICK_MAX).contains(&tick_size) && instrument.grid().is_legal() && lot_size != 0;
         if !legal || self.instruments.find(instrument.symbol).is_some() {
-            return Err(reader.invalid(
-                "an instrument has an invalid tick size, origin or lot size, or a duplicate symbol",
-            ));
+            return Err(
+                reader.invalid("an instrument has an invalid tick size, origin or lot size, or a duplicate symbol")
+            );
         }
-        self.instruments
-            .define(id, instrument.symbol, instrument.grid(), lot_size);
-        let last = instrument
-            .last_price
-            .get()
-            .map(|price| instrument.grid().height(price));
+        self.instruments.define(id, instrument.symbol, instrument.grid(), lot_size);
+        let last = instrument.last_price.get().map(|price| instrument.grid().height(price));
         if last.is_some_and(|height| !(1..=u64::from(TICK_MAX)).contains(&height)) {
             return Err(reader.invalid("a last price is out of range"));
         }
         let ticks = self.ticks.get(id);
         if !ticks.is_legal(tick_size, PRICE_CEILING) {
-            return Err(reader.invalid(
-                "a tick table is not sorted by price or not in multiples of the tick size",
-            ));
+            return Err(reader.invalid("a tick table is not sorted by price or not in multiples of the tick size"));
         }
         let banded = ticks.count != 0;
         let mut phase = *self.instruments.phase(id);
@@ -375,20 +350,14 @@ impl StateMachine {
             let mut pegged = false;
             reader.flag(&mut pegged);
             if pegged {
-                let mut value = Peg {
-                    kind: PegKind::Primary,
-                    offset: 0,
-                    price: 0,
-                };
+                let mut value = Peg { kind: PegKind::Primary, offset: 0, price: 0 };
                 walk_peg(reader, &mut value);
                 peg = Some(value);
             }
         }
         reader.check()?;
         let (owner, number) = (order.owner, order.number);
-        if self.sessions.find(owner_session(owner)).is_none()
-            || !self.firms.is_defined(detail.firm())
-        {
+        if self.sessions.find(owner_session(owner)).is_none() || !self.firms.is_defined(detail.firm()) {
             return Err(reader.invalid("an order's session or firm is not defined"));
         }
         if order.open == 0 || self.pool.find(owner, number) != NONE {
@@ -397,9 +366,7 @@ impl StateMachine {
         let book = self.instruments.book_mut(id, book_kind);
         let no_level = |tick| self.pool.lacks_level(book, lane, tick);
         if self.pool.is_full() || tick.is_some_and(no_level) {
-            return Err(
-                reader.invalid("orders exceed open_orders_max or levels exceed price_levels_max")
-            );
+            return Err(reader.invalid("orders exceed open_orders_max or levels exceed price_levels_max"));
         }
         if peg.is_some() && tick.is_some() {
             return Err(reader.invalid("a pegged order rests at a price"));
@@ -407,13 +374,7 @@ impl StateMachine {
         if extended && self.extensions.is_full() {
             return Err(reader.invalid("order extensions exceed their capacity"));
         }
-        let new = NewOrder {
-            owner,
-            number,
-            open: order.open,
-            executed: order.executed,
-            hidden: lane & 2 != 0,
-        };
+        let new = NewOrder { owner, number, open: order.open, executed: order.executed, hidden: lane & 2 != 0 };
         let slot = match tick {
             Some(tick) => self.pool.rest(book, side_of(lane), tick, &new),
             None => self.pool.hold(book, side_of(lane), &new),
@@ -424,8 +385,7 @@ impl StateMachine {
         if let Some(peg) = peg {
             // `link_sessions` puts it into its session's list later.
             let order = (slot, detail.reference);
-            self.pegs
-                .hold(detail.extension, (id.0, side_of(lane)), peg, order);
+            self.pegs.hold(detail.extension, (id.0, side_of(lane)), peg, order);
         }
         self.details[slot as usize] = detail;
         self.extensions.deadlines.add(slot, deadline, &self.details);
@@ -450,11 +410,7 @@ impl StateMachine {
                 return Err(reader.invalid("a held order has an invalid instrument or side"));
             }
             let slot = self.read_order((id, BookKind::Continuous), lane, None, reader)?;
-            let Detail {
-                reference,
-                extension,
-                ..
-            } = self.details[slot as usize];
+            let Detail { reference, extension, .. } = self.details[slot as usize];
             let target = Some((owner_session(self.pool.order(slot).owner), reference));
             if target <= last {
                 return Err(reader.invalid("held orders are not sorted by session and reference"));
@@ -465,12 +421,7 @@ impl StateMachine {
                 continue;
             }
             let side = side_of(lane);
-            let mut waiting = Waiting {
-                slot,
-                reference,
-                price: 0,
-                side,
-            };
+            let mut waiting = Waiting { slot, reference, price: 0, side };
             let mut trigger = Trigger::fixed(side, 0);
             walk_waiting(reader, &mut waiting, &mut trigger);
             reader.check()?;
@@ -483,15 +434,9 @@ impl StateMachine {
         for _ in 0..reader.get()? {
             let slot = self.pool.find(reader.get()?, reader.get()?);
             let held = slot != NONE && self.pool.order(slot).is_held();
-            let index = if held {
-                self.details[slot as usize].extension
-            } else {
-                NONE
-            };
+            let index = if held { self.details[slot as usize].extension } else { NONE };
             if index == NONE || !self.stops.holds(index) || self.stops.is_triggered(index) {
-                return Err(
-                    reader.invalid("a triggered order is not a held stop, or is listed twice")
-                );
+                return Err(reader.invalid("a triggered order is not a held stop, or is listed twice"));
             }
             let instrument = self.pool.order(slot).book();
             if instrument < last {
@@ -518,23 +463,12 @@ impl StateMachine {
             if next != (0, 0) {
                 sweep.slot = self.pool.find(next.0, next.1);
             }
-            let known =
-                next == (0, 0) || (sweep.slot != NONE && owner_session(next.0) == sweep.session);
+            let known = next == (0, 0) || (sweep.slot != NONE && owner_session(next.0) == sweep.session);
             let (has_session, has_capacity) = if sweep.is_venue_wide() {
                 let in_bounds = (1..self.sessions.id_end()).contains(&sweep.session.0);
-                (
-                    in_bounds,
-                    !self
-                        .sessions
-                        .sweeps
-                        .iter()
-                        .any(|other| other.reason == sweep.reason),
-                )
+                (in_bounds, !self.sessions.sweeps.iter().any(|other| other.reason == sweep.reason))
             } else {
-                let has_capacity = self
-                    .sessions
-                    .sweeps
-                    .has_capacity(sweep.session, &self.features);
+                let has_capacity = self.sessions.sweeps.has_capacity(sweep.session, &self.features);
                 (self.sessions.find(sweep.session).is_some(), has_capacity)
             };
             if !has_session || !known {
@@ -550,10 +484,7 @@ impl StateMachine {
 
     fn read_restatements(&mut self, reader: &mut Reader<'_>) -> Loaded {
         for _ in 0..reader.get()? {
-            let mut restatement = Restatement {
-                owner: 0,
-                slot: NONE,
-            };
+            let mut restatement = Restatement { owner: 0, slot: NONE };
             let mut next = (0, 0);
             walk_restatement(reader, &mut restatement, &mut next);
             reader.check()?;
@@ -581,8 +512,7 @@ impl StateMachine {
             if extension != NONE && !order.is_held() {
                 self.extensions.link(extension, instrument);
             }
-            self.sessions
-                .link(&mut self.details, session, instrument, slot);
+            self.sessions.link(&mut self.details, session, instrument, slot);
             let extension = self.details[slot as usize].extension;
             if extension != NONE && self.pegs.holds(extension) {
                 self.rank_peg(extension, instrument);

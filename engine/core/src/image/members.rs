@@ -51,10 +51,7 @@ impl StateMachine {
         if self.confirmation == Confirmation::default() {
             return;
         }
-        let Confirmation {
-            mut is_needed,
-            pending,
-        } = self.confirmation;
+        let Confirmation { mut is_needed, pending } = self.confirmation;
         walk_flags(writer, [&mut is_needed, &mut pending.is_some()]);
         if let Some(mut pending) = pending {
             let (mut bytes, length) = ([0; RECORD_MAX], pending.record().bytes().len());
@@ -93,15 +90,7 @@ impl StateMachine {
 
 fn walk_member(walk: &mut impl Walk, member: &mut Member) {
     let Member {
-        report:
-            ReportMember {
-                node,
-                binary_hash,
-                features,
-                state_bytes_max,
-                release,
-                image_version,
-            },
+        report: ReportMember { node, binary_hash, features, state_bytes_max, release, image_version },
         since,
         without,
     } = member;

@@ -42,10 +42,7 @@ pub use page::{PageCursor, StatePage};
 use session::{walk_channel, walk_restatement, walk_session, walk_sweep};
 use sha2::{Digest as _, Sha256};
 use thiserror::Error;
-use venue::{
-    OptionalParts, walk_bounds, walk_counters, walk_day, walk_features, walk_last_numbers,
-    walk_position,
-};
+use venue::{OptionalParts, walk_bounds, walk_counters, walk_day, walk_features, walk_last_numbers, walk_position};
 pub(crate) use walk::Walk;
 use walk::Writer;
 
@@ -126,10 +123,7 @@ pub enum LoadError {
     )]
     Version { found: u32 },
     #[error("expected section {wanted:?}, found {found:?}")]
-    Section {
-        wanted: Section,
-        found: Option<Section>,
-    },
+    Section { wanted: Section, found: Option<Section> },
     #[error("section {section:?} is not expected after the last one")]
     Unknown { section: Section },
     #[error("section {section:?} ends within a field")]
@@ -137,22 +131,14 @@ pub enum LoadError {
     #[error("section {section:?} has {bytes} bytes after its last field")]
     Trailing { section: Section, bytes: usize },
     #[error("section {section:?}: {what}")]
-    Value {
-        section: Section,
-        what: &'static str,
-    },
+    Value { section: Section, what: &'static str },
     #[error(transparent)]
     Capacity(#[from] crate::error::TooSmall),
     #[error(
         "the feature {name} (number {number}) is active since record {since}, and this binary does not have it: run \
          release {release} or a newer one"
     )]
-    Feature {
-        number: u32,
-        name: ShortText,
-        release: ShortText,
-        since: Sequence,
-    },
+    Feature { number: u32, name: ShortText, release: ShortText, since: Sequence },
     #[error("the loaded state violates an invariant: {0}")]
     Invariant(#[from] InvariantError),
 }
@@ -226,12 +212,7 @@ impl StateMachine {
             has_feature_only_orders: self.extensions.has_feature_only_orders,
             has_calendar: calendar.is_set(),
         };
-        walk_day(
-            writer,
-            &mut day.clone(),
-            &mut handover.clone(),
-            &mut optional,
-        );
+        walk_day(writer, &mut day.clone(), &mut handover.clone(), &mut optional);
         self.write_members(writer);
         self.write_confirmation(writer);
         if calendar.is_set() {

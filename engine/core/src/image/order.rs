@@ -11,12 +11,7 @@ use lockstep_record::Timestamp;
 /// Walks a resting order. Price, side and display are those of the level under which it is written. Only
 /// GTT and GTD orders have a `deadline`.
 #[inline(always)]
-pub(super) fn walk_order(
-    walk: &mut impl Walk,
-    order: &mut Order,
-    detail: &mut Detail,
-    deadline: &mut Timestamp,
-) {
+pub(super) fn walk_order(walk: &mut impl Walk, order: &mut Order, detail: &mut Detail, deadline: &mut Timestamp) {
     let Order {
         next: _, // orders are written in order of priority
         prev: _,
@@ -99,11 +94,7 @@ pub(super) fn walk_waiting(walk: &mut impl Walk, waiting: &mut Waiting, trigger:
         price,
         side: _, // taken from the order
     } = waiting;
-    let Trigger {
-        extreme,
-        offset,
-        fixed,
-    } = trigger;
+    let Trigger { extreme, offset, fixed } = trigger;
     walk.i64(price);
     walk.u32(extreme);
     walk.u32(offset);
@@ -111,11 +102,7 @@ pub(super) fn walk_waiting(walk: &mut impl Walk, waiting: &mut Waiting, trigger:
 }
 
 pub(super) fn walk_peg(walk: &mut impl Walk, peg: &mut Peg) {
-    let Peg {
-        kind,
-        offset,
-        price,
-    } = peg;
+    let Peg { kind, offset, price } = peg;
     let mut letter = *kind as u8;
     walk.u8(&mut letter);
     match PegKind::from_u8(letter) {

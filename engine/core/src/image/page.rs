@@ -36,10 +36,7 @@ impl fmt::Display for PageCursor {
         match (self.session, self.reference) {
             (0, _) => write!(f, "an instrument from {} on", self.instrument),
             (session, 0) => write!(f, "a session from {session} on, or its orders"),
-            (session, reference) => write!(
-                f,
-                "an order of session {session} after order reference {reference}"
-            ),
+            (session, reference) => write!(f, "an order of session {session} after order reference {reference}"),
         }
     }
 }
@@ -82,11 +79,7 @@ impl StateMachine {
     fn sum_instrument(&self, from: u32, writer: &mut Writer<'_>) -> PageCursor {
         if from == 0 {
             walk_bounds(writer, &mut self.bounds.clone());
-            walk_last_numbers(
-                writer,
-                &mut self.last.reference.clone(),
-                &mut self.last.match_number.clone(),
-            );
+            walk_last_numbers(writer, &mut self.last.reference.clone(), &mut self.last.match_number.clone());
             walk_counters(writer, &mut self.counters.clone());
             self.write_rates(writer);
             writer.put(self.instruments.locates.deleted_max.0);
@@ -103,21 +96,13 @@ impl StateMachine {
             self.write_directory_entry(id, writer);
         }
         let next = found.map_or(end, |id| id + 1);
-        PageCursor {
-            instrument: next,
-            session: u32::from(next >= self.instruments.id_end()),
-            ..PageCursor::default()
-        }
+        PageCursor { instrument: next, session: u32::from(next >= self.instruments.id_end()), ..PageCursor::default() }
     }
 
     fn sum_session(&self, cursor: PageCursor, writer: &mut Writer<'_>) -> PageCursor {
         let end = self.sessions.id_end().min(cursor.session + SKIPPED_MAX);
         let is_defined = |id: &u32| self.sessions.find(SessionId(*id)).is_some();
-        let after = |session| PageCursor {
-            instrument: cursor.instrument,
-            session,
-            ..PageCursor::default()
-        };
+        let after = |session| PageCursor { instrument: cursor.instrument, session, ..PageCursor::default() };
         let Some(id) = (cursor.session..end).find(is_defined) else {
             return after(end);
         };
@@ -156,10 +141,7 @@ impl StateMachine {
         if self.details.get(slot as usize).is_none() || orders == 0 {
             after(id.0 + 1)
         } else {
-            PageCursor {
-                session: id.0,
-                ..last
-            }
+            PageCursor { session: id.0, ..last }
         }
     }
 

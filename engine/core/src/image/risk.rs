@@ -114,11 +114,7 @@ impl StateMachine {
         walk_account(reader, self.risk.session_mut(id));
         let throttle = self.risk.throttle_mut(id);
         walk_throttle(reader, throttle);
-        let Throttle {
-            window,
-            messages_max,
-            ..
-        } = *throttle;
+        let Throttle { window, messages_max, .. } = *throttle;
         if (window == 0) != (messages_max == 0) {
             return Err(reader.invalid("a throttle has no window"));
         }
@@ -128,13 +124,7 @@ impl StateMachine {
             let mut protection = FREE_PROTECTION;
             walk_protection(reader, &mut protection);
             reader.check()?;
-            let Protection {
-                window,
-                group_key,
-                executions_max,
-                quantity_max,
-                ..
-            } = protection;
+            let Protection { window, group_key, executions_max, quantity_max, .. } = protection;
             let limits = executions_max != 0 || quantity_max != 0;
             if group_key < above || group_key > 1 << 16 || window == 0 || !limits {
                 return Err(reader.invalid("a protection is out of order or has no limit"));
@@ -157,8 +147,7 @@ impl StateMachine {
             reader.check()?;
             let pair = (read.firm, read.instrument);
             let (firm, instrument) = (FirmId(read.firm), Locate(read.instrument));
-            let known = self.firms.is_defined(firm)
-                && (1..self.instruments.id_end()).contains(&instrument.0);
+            let known = self.firms.is_defined(firm) && (1..self.instruments.id_end()).contains(&instrument.0);
             needs_purge |= !self.instruments.is_defined(instrument);
             let sane = (-CARRIED_MAX..=CARRIED_MAX).contains(&read.carried);
             if pair <= last || !known || !sane {
@@ -198,10 +187,7 @@ impl StateMachine {
             reader.check()?;
             let trades = &self.risk.trades;
             let has_slot = trades.are_kept() && trades.overwritten_by(trade.match_number) == 0;
-            if !has_slot
-                || trade.match_number <= last
-                || trade.match_number > self.last.match_number
-            {
+            if !has_slot || trade.match_number <= last || trade.match_number > self.last.match_number {
                 return Err(reader.invalid("a trade is out of order or does not fit the ring"));
             }
             last = trade.match_number;
@@ -222,9 +208,7 @@ impl StateMachine {
     pub(super) fn count_loaded(&mut self, reader: &Reader<'_>) -> Loaded {
         let kept = self.risk.positions.are_kept();
         let is_limited = self.all_limits().any(|limits| *limits != Limits::default());
-        let has_exponent = self
-            .all_limits()
-            .any(|limits| limits.quantity_exponent != 0);
+        let has_exponent = self.all_limits().any(|limits| limits.quantity_exponent != 0);
         let notional_limits = self.all_limits().filter(|limits| limits.limits_notional());
         self.risk.conversion.notional_limits = notional_limits.count() as u32;
         self.risk.converts |= has_exponent;
@@ -293,11 +277,7 @@ impl Limits {
 }
 
 fn walk_bounds(walk: &mut impl Walk, bounds: &mut RiskBounds) {
-    let RiskBounds {
-        positions_max,
-        trades_max,
-        protections_max,
-    } = bounds;
+    let RiskBounds { positions_max, trades_max, protections_max } = bounds;
     walk.u32(positions_max);
     walk.u32(trades_max);
     walk.u32(protections_max);
@@ -379,15 +359,7 @@ fn walk_position(walk: &mut impl Walk, position: &mut Position) {
 }
 
 fn walk_trade(walk: &mut impl Walk, trade: &mut Trade) {
-    let Trade {
-        match_number,
-        instrument,
-        quantity,
-        side,
-        counted,
-        resting,
-        aggressor,
-    } = trade;
+    let Trade { match_number, instrument, quantity, side, counted, resting, aggressor } = trade;
     walk.u64(match_number);
     walk.u32(&mut instrument.0);
     walk.u32(quantity);
@@ -396,12 +368,7 @@ fn walk_trade(walk: &mut impl Walk, trade: &mut Trade) {
     *side = if sell { Side::Sell } else { Side::Buy };
     walk.flag(counted);
     for side in [resting, aggressor] {
-        let TradeSide {
-            owner,
-            number,
-            firm,
-            client_order_id,
-        } = side;
+        let TradeSide { owner, number, firm, client_order_id } = side;
         walk.u32(owner);
         walk.u32(number);
         walk.u32(&mut firm.0);

@@ -90,10 +90,7 @@ pub(super) fn walk_session(walk: &mut impl Walk, session: &mut Session) {
         walk.u64(&mut reconnect_by.get_or_insert_default().0);
     }
     if has_gateway {
-        let unread = GatewayConnection::new(GatewayLogin {
-            token: 0,
-            grace_ns: 0,
-        });
+        let unread = GatewayConnection::new(GatewayLogin { token: 0, grace_ns: 0 });
         walk_gateway_connection(walk, through_gateway.get_or_insert(unread));
     }
     if has_level {
@@ -128,11 +125,7 @@ pub(super) fn walk_session(walk: &mut impl Walk, session: &mut Session) {
 }
 
 fn walk_gateway_connection(walk: &mut impl Walk, connection: &mut GatewayConnection) {
-    let GatewayConnection {
-        login: GatewayLogin { token, grace_ns },
-        requests,
-        ended,
-    } = connection;
+    let GatewayConnection { login: GatewayLogin { token, grace_ns }, requests, ended } = connection;
     walk.u64(token);
     walk.u64(grace_ns);
     walk.u64(requests);
@@ -152,11 +145,7 @@ pub(super) fn walk_channel(walk: &mut impl Walk, index: &mut u8, channel: &mut C
 }
 
 /// Walks a restatement. `next` is as in [`walk_sweep`].
-pub(super) fn walk_restatement(
-    walk: &mut impl Walk,
-    restatement: &mut Restatement,
-    next: &mut (u32, u32),
-) {
+pub(super) fn walk_restatement(walk: &mut impl Walk, restatement: &mut Restatement, next: &mut (u32, u32)) {
     let Restatement {
         owner,
         slot: _, // found by its key
@@ -175,12 +164,7 @@ pub(super) fn walk_sweep(walk: &mut impl Walk, sweep: &mut Sweep, next: &mut (u3
         last_reference,
         slot: _, // found by its key
     } = sweep;
-    let OrderFilter {
-        firm,
-        instrument,
-        side,
-        group_id,
-    } = filter;
+    let OrderFilter { firm, instrument, side, group_id } = filter;
     walk.u32(&mut session.0);
     let mut ids = [firm.map_or(0, |id| id.0), instrument.map_or(0, |id| id.0)];
     ids.iter_mut().for_each(|id| walk.u32(id));

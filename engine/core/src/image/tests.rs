@@ -32,15 +32,8 @@ use lockstep_record::{FirmId, Timestamp};
 struct Aligned([u8; RECORD_LENGTH_MAX]);
 
 fn apply<B: Body>(machine: &mut StateMachine, session: u32, body: &B, parts: &[(PartTag, &[u8])]) {
-    let epoch = machine
-        .sessions
-        .find(SessionId(session))
-        .map_or(0, |session| session.epoch.0);
-    let source = Source {
-        session: SessionId(session),
-        epoch: ConnectionEpoch(epoch),
-        gateway: Gateway(7),
-    };
+    let epoch = machine.sessions.find(SessionId(session)).map_or(0, |session| session.epoch.0);
+    let source = Source { session: SessionId(session), epoch: ConnectionEpoch(epoch), gateway: Gateway(7) };
     let mut bytes = Aligned([0; RECORD_LENGTH_MAX]);
     let mut writer = RecordWriter::new(&mut bytes.0, source, body);
     for (tag, value) in parts {
@@ -56,9 +49,7 @@ fn apply<B: Body>(machine: &mut StateMachine, session: u32, body: &B, parts: &[(
         timestamp: Timestamp(machine.position.timestamp.0 + 1),
         feature_set_version: 0,
     };
-    machine
-        .apply(&batch, &bytes.0[..length], &mut NullSink)
-        .unwrap();
+    machine.apply(&batch, &bytes.0[..length], &mut NullSink).unwrap();
     machine.check_invariants().unwrap();
 }
 
@@ -80,15 +71,7 @@ fn order(number: u32, side: u8, quantity: u32, price: i64) -> EnterOrder {
 }
 
 fn cancel(machine: &mut StateMachine, number: u32) {
-    apply(
-        machine,
-        1,
-        &CancelOrder {
-            user_ref_num: number,
-            quantity: 0,
-        },
-        &[],
-    );
+    apply(machine, 1, &CancelOrder { user_ref_num: number, quantity: 0 }, &[]);
 }
 
 /// A venue with a session, an instrument, and no order.
@@ -103,24 +86,8 @@ fn empty() -> StateMachine {
         _reserved: [0; 12],
     };
     apply(&mut machine, 0, &bounds, &[]);
-    apply(
-        &mut machine,
-        0,
-        &DefineFirm {
-            firm: 1,
-            code: *b"ACME",
-        },
-        &[],
-    );
-    apply(
-        &mut machine,
-        0,
-        &DefineFirm {
-            firm: 2,
-            code: *b"BEST",
-        },
-        &[],
-    );
+    apply(&mut machine, 0, &DefineFirm { firm: 1, code: *b"ACME" }, &[]);
+    apply(&mut machine, 0, &DefineFirm { firm: 2, code: *b"BEST" }, &[]);
     let session = DefineSession {
         session: 1,
         firm: 1,
@@ -129,28 +96,13 @@ fn empty() -> StateMachine {
         order_entry: 1,
         _reserved: [0; 8],
     };
-    apply(
-        &mut machine,
-        0,
-        &session,
-        &[(PartTag::PERMITTED_FIRM, &2u32.to_le_bytes())],
-    );
-    let instrument = DefineInstrument {
-        symbol: *b"AAAA    ",
-        instrument: 1,
-        tick_size: 100,
-        lot_size: 1,
-        _reserved: [0; 12],
-    };
+    apply(&mut machine, 0, &session, &[(PartTag::PERMITTED_FIRM, &2u32.to_le_bytes())]);
+    let instrument =
+        DefineInstrument { symbol: *b"AAAA    ", instrument: 1, tick_size: 100, lot_size: 1, _reserved: [0; 12] };
     // Tick size 200 from price 100,000 on.
     let band: &[(PartTag, &[u8])] = &[(PartTag::TICK_BAND, &[0xA0, 0x86, 1, 0, 200, 0, 0, 0])];
     apply(&mut machine, 0, &instrument, band);
-    let day = DayOpen {
-        midnight: 0,
-        date: 1,
-        session_name: *b"       DAY",
-        _reserved: [0; 10],
-    };
+    let day = DayOpen { midnight: 0, date: 1, session_name: *b"       DAY", _reserved: [0; 10] };
     apply(&mut machine, 0, &day, &[]);
     apply(&mut machine, 1, &login(5), &[]);
     machine
@@ -170,12 +122,7 @@ fn login(connection: u64) -> Login {
 
 /// Sets every field of a market-maker protection.
 fn guard(machine: &mut StateMachine) {
-    let bounds = SetRiskBounds {
-        positions_max: 4,
-        trades_max: 4,
-        protections_max: 2,
-        _reserved: [0; 4],
-    };
+    let bounds = SetRiskBounds { positions_max: 4, trades_max: 4, protections_max: 2, _reserved: [0; 4] };
     apply(machine, 0, &bounds, &[]);
     let limits = SetLimits {
         order_notional_max: 1 << 40,
@@ -190,11 +137,7 @@ fn guard(machine: &mut StateMachine) {
         _reserved: [0; 3],
     };
     apply(machine, 0, &limits, &[]);
-    let throttle = SetThrottle {
-        window: 1_000,
-        session: 1,
-        messages_max: 40,
-    };
+    let throttle = SetThrottle { window: 1_000, session: 1, messages_max: 40 };
     apply(machine, 0, &throttle, &[]);
     let protection = SetProtection {
         window: 1_000,
@@ -212,35 +155,18 @@ fn guard(machine: &mut StateMachine) {
 fn busy() -> StateMachine {
     let mut machine = empty();
     guard(&mut machine);
-    let group: &[(PartTag, &[u8])] = &[
-        (PartTag::GROUP_ID, &[1, 0]),
-        (PartTag::CUSTOMER_TYPE, b"R"),
-        (PartTag::MAX_FLOOR, &[4, 0, 0, 0]),
-    ];
+    let group: &[(PartTag, &[u8])] =
+        &[(PartTag::GROUP_ID, &[1, 0]), (PartTag::CUSTOMER_TYPE, b"R"), (PartTag::MAX_FLOOR, &[4, 0, 0, 0])];
     apply(&mut machine, 1, &order(1, b'B', 10, 10_000), group);
-    apply(
-        &mut machine,
-        1,
-        &order(2, b'B', 10, 10_000),
-        &[(PartTag::USER_REF_IDX, &[9])],
-    );
+    apply(&mut machine, 1, &order(2, b'B', 10, 10_000), &[(PartTag::USER_REF_IDX, &[9])]);
     apply(&mut machine, 1, &order(3, b'S', 4, 10_000), &[]);
     apply(&mut machine, 1, &order(4, b'S', 4, 10_200), &[]);
     let stop: &[(PartTag, &[u8])] = &[(PartTag::STOP_PRICE, &11_000u64.to_le_bytes())];
     apply(&mut machine, 1, &order(5, b'B', 3, 10_500), stop);
-    let trails: &[(PartTag, &[u8])] = &[
-        (PartTag::STOP_KIND, b"T"),
-        (PartTag::TRAIL_OFFSET, &500i32.to_le_bytes()),
-    ];
+    let trails: &[(PartTag, &[u8])] = &[(PartTag::STOP_KIND, b"T"), (PartTag::TRAIL_OFFSET, &500i32.to_le_bytes())];
     apply(&mut machine, 1, &order(6, b'S', 3, 9_000), trails);
-    let peg: &[(PartTag, &[u8])] = &[
-        (PartTag::PRICE_TYPE, b"R"),
-        (PartTag::PEG_OFFSET, &(-100i32).to_le_bytes()),
-    ];
-    let hidden = EnterOrder {
-        display: b'N',
-        ..order(7, b'B', 3, 10_100)
-    };
+    let peg: &[(PartTag, &[u8])] = &[(PartTag::PRICE_TYPE, b"R"), (PartTag::PEG_OFFSET, &(-100i32).to_le_bytes())];
+    let hidden = EnterOrder { display: b'N', ..order(7, b'B', 3, 10_100) };
     apply(&mut machine, 1, &hidden, peg);
     machine
 }

@@ -10,12 +10,7 @@ use crate::state::handover::Handover;
 use crate::state::machine::{Counters, Position};
 
 pub(super) fn walk_position(walk: &mut impl Walk, position: &mut Position, digest: &mut Digest) {
-    let Position {
-        term,
-        index,
-        sequence,
-        timestamp,
-    } = position;
+    let Position { term, index, sequence, timestamp } = position;
     walk.u64(&mut term.0);
     walk.u64(&mut index.0);
     walk.u64(&mut sequence.0);
@@ -24,13 +19,7 @@ pub(super) fn walk_position(walk: &mut impl Walk, position: &mut Position, diges
 }
 
 pub(super) fn walk_bounds(walk: &mut impl Walk, bounds: &mut Bounds) {
-    let Bounds {
-        open_orders_max,
-        instruments_max,
-        sessions_max,
-        firms_max,
-        price_levels_max,
-    } = bounds;
+    let Bounds { open_orders_max, instruments_max, sessions_max, firms_max, price_levels_max } = bounds;
     walk.u32(open_orders_max);
     walk.u32(instruments_max);
     walk.u32(sessions_max);
@@ -83,30 +72,11 @@ pub(super) struct OptionalParts {
     pub has_calendar: bool,
 }
 
-pub(super) fn walk_day(
-    walk: &mut impl Walk,
-    day: &mut Day,
-    handover: &mut Handover,
-    optional: &mut OptionalParts,
-) {
-    let Day {
-        open,
-        has_rolled,
-        date,
-        midnight,
-        session_name,
-        timeline,
-        forked_from,
-        times,
-    } = day;
+pub(super) fn walk_day(walk: &mut impl Walk, day: &mut Day, handover: &mut Handover, optional: &mut OptionalParts) {
+    let Day { open, has_rolled, date, midnight, session_name, timeline, forked_from, times } = day;
     let mut has_timeline = *timeline != 0;
     let mut is_operated = *handover != Handover::default();
-    let OptionalParts {
-        has_members,
-        has_confirmation,
-        has_feature_only_orders,
-        has_calendar,
-    } = optional;
+    let OptionalParts { has_members, has_confirmation, has_feature_only_orders, has_calendar } = optional;
     walk_flags(
         walk,
         [
@@ -141,11 +111,7 @@ pub(super) fn walk_timeline(walk: &mut impl Walk, timeline: &mut u32) {
 }
 
 pub(super) fn walk_handover(walk: &mut impl Walk, handover: &mut Handover) {
-    let Handover {
-        term,
-        until,
-        closes_at,
-    } = handover;
+    let Handover { term, until, closes_at } = handover;
     walk.u64(&mut term.0);
     walk.u64(&mut until.0);
     walk.u64(&mut closes_at.0);
@@ -155,13 +121,7 @@ pub(super) fn walk_handover(walk: &mut impl Walk, handover: &mut Handover) {
 }
 
 pub(super) fn walk_day_times(walk: &mut impl Walk, times: &mut DayTimes) {
-    let DayTimes {
-        date,
-        from,
-        evening_from,
-        evening_ms,
-        early_ms,
-    } = times;
+    let DayTimes { date, from, evening_from, evening_ms, early_ms } = times;
     walk.u32(date);
     walk.u64(from);
     walk.u64(evening_from);
@@ -172,21 +132,13 @@ pub(super) fn walk_day_times(walk: &mut impl Walk, times: &mut DayTimes) {
     }
 }
 
-pub(super) fn walk_last_numbers(
-    walk: &mut impl Walk,
-    last_reference: &mut u64,
-    last_match: &mut u64,
-) {
+pub(super) fn walk_last_numbers(walk: &mut impl Walk, last_reference: &mut u64, last_match: &mut u64) {
     walk.u64(last_reference);
     walk.u64(last_match);
 }
 
 pub(super) fn walk_counters(walk: &mut impl Walk, counters: &mut Counters) {
-    let Counters {
-        stale,
-        refused,
-        silent,
-    } = counters;
+    let Counters { stale, refused, silent } = counters;
     walk.u64(stale);
     walk.u64(refused);
     walk.u64(silent);

@@ -96,11 +96,7 @@ pub(crate) struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     pub fn new(sink: &'a mut dyn ImageSink) -> Self {
-        Self {
-            sink,
-            buffer: [0; BUFFER_BYTES],
-            filled: 0,
-        }
+        Self { sink, buffer: [0; BUFFER_BYTES], filled: 0 }
     }
 
     /// Begins a section. The sink includes the section's tag in the hash.
@@ -148,12 +144,7 @@ pub(crate) struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     pub fn new(sections: &'a [(Section, &'a [u8])]) -> Self {
-        Self {
-            sections: sections.iter(),
-            section: Section::Position,
-            rest: &[],
-            fault: None,
-        }
+        Self { sections: sections.iter(), section: Section::Position, rest: &[], fault: None }
     }
 
     /// Begins a section. The previous section must be fully read, and `wanted` must be the next
@@ -183,10 +174,7 @@ impl<'a> Reader<'a> {
 
     fn next_section(&mut self) -> Result<Option<Section>, LoadError> {
         if !self.rest.is_empty() {
-            return Err(LoadError::Trailing {
-                section: self.section,
-                bytes: self.rest.len(),
-            });
+            return Err(LoadError::Trailing { section: self.section, bytes: self.rest.len() });
         }
         let Some((section, bytes)) = self.sections.next() else {
             return Ok(None);
@@ -207,10 +195,7 @@ impl<'a> Reader<'a> {
     /// An error for a value of this section that contradicts other values.
     #[cold]
     pub fn invalid(&self, what: &'static str) -> LoadError {
-        LoadError::Value {
-            section: self.section,
-            what,
-        }
+        LoadError::Value { section: self.section, what }
     }
 
     /// Peeks at two words `distance` bytes ahead, as a prefetch hint. Returns zeros past the end of

@@ -13,9 +13,7 @@ use crate::state::machine::StateMachine;
 use crate::state::session::{owner, owner_ref, owner_session};
 use crate::state::sweep::{RESTATEMENTS_MAX, Restatement};
 use crate::table::NONE;
-use lockstep_record::event::{
-    AccountQueryResponse, Event, EventSink, OpenOrder, RestatementMark, TradingTerms,
-};
+use lockstep_record::event::{AccountQueryResponse, Event, EventSink, OpenOrder, RestatementMark, TradingTerms};
 use lockstep_record::{InstrumentName, PartTag, Parts, SessionId, Timestamp};
 
 /// How long a session waits for its next restatement, for each order that it had at the last one.
@@ -37,8 +35,7 @@ impl StateMachine {
             out.deliver(&mut self.sessions, session, Event::TradingTerms(&terms));
         }
         let asked = parts.find(PartTag::CANCEL_ONLY_UNTIL);
-        let until = (asked.and_then(|part| part.u64()))
-            .map(|_| self.cancel_only_until().map_or(0, |until| until.0));
+        let until = (asked.and_then(|part| part.u64())).map(|_| self.cancel_only_until().map_or(0, |until| until.0));
         if parts.find(PartTag::OPEN_ORDERS).and_then(|part| part.u8()) != Some(b'Y') {
             return self.respond_to_query(owner, None, until, out);
         }
@@ -129,11 +126,7 @@ impl StateMachine {
             self.instruments.get(order.instrument()).symbol,
             echo_of(&options, &mut echo),
         );
-        let open = OpenOrder {
-            instrument: self.instruments.id(order.instrument()),
-            terms,
-            executed: order.executed,
-        };
+        let open = OpenOrder { instrument: self.instruments.id(order.instrument()), terms, executed: order.executed };
         let session = owner_session(order.owner);
         out.deliver(&mut self.sessions, session, Event::OpenOrder(&open));
     }
@@ -145,11 +138,8 @@ impl StateMachine {
         cancel_only_until: Option<u64>,
         out: &mut Outbox<'_, S>,
     ) {
-        let response = AccountQueryResponse {
-            next: owner_ref(owner, self.next_number(owner)),
-            restatement,
-            cancel_only_until,
-        };
+        let response =
+            AccountQueryResponse { next: owner_ref(owner, self.next_number(owner)), restatement, cancel_only_until };
         let event = Event::AccountQueryResponse(&response);
         out.deliver(&mut self.sessions, owner_session(owner), event);
     }

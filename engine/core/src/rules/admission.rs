@@ -106,9 +106,7 @@ impl StateMachine {
         if immediate && instrument.state.accumulates() {
             return Err(RejectReason::Other);
         }
-        let deadline = self
-            .deadline_of(request, options)
-            .ok_or(RejectReason::Other)?;
+        let deadline = self.deadline_of(request, options).ok_or(RejectReason::Other)?;
         if !matches!(request.capacity, b'A' | b'P' | b'R' | b'O') {
             return Err(RejectReason::Other);
         }
@@ -175,9 +173,7 @@ impl StateMachine {
             return Some(inherited);
         }
         let deadline = match (options.expire_time, options.expire_date_time) {
-            (seconds @ 1..SECONDS_PER_DAY, 0) => {
-                now.saturating_add(u64::from(seconds) * 1_000_000_000)
-            }
+            (seconds @ 1..SECONDS_PER_DAY, 0) => now.saturating_add(u64::from(seconds) * 1_000_000_000),
             (0, date_time) if date_time > now => date_time,
             _ => return None,
         };
@@ -258,10 +254,7 @@ impl StateMachine {
         }
         let tick_size = u64::from(instrument.tick_size);
         let bands = || self.ticks.get(Locate(instrument.book.id));
-        if height == 0
-            || !height.is_multiple_of(tick_size)
-            || (instrument.banded && !bands().allows(request.price))
-        {
+        if height == 0 || !height.is_multiple_of(tick_size) || (instrument.banded && !bands().allows(request.price)) {
             return Err(RejectReason::InvalidPrice);
         }
         // PRICE_CEILING is within a tick's range.

@@ -49,9 +49,6 @@ pub(crate) fn deliver_execution<S: EventSink>(
         0 => BLANK_FIRM,
         _ => firms.code(other.firm()),
     };
-    let executed = ExecutedWith {
-        executed: *executed,
-        counterparty,
-    };
+    let executed = ExecutedWith { executed: *executed, counterparty };
     out.deliver(sessions, session, Event::ExecutedWith(&executed));
 }

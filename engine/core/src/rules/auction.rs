@@ -24,16 +24,9 @@ impl StateMachine {
     /// The books that take part in the uncrossing that ends `state`. On-close orders take part only
     /// in the closing auction.
     pub(crate) fn auction_books(&self, id: Locate, state: TradingState) -> Books<'_> {
-        let close = if state == TradingState::ClosingAuction {
-            self.instruments.book(id, BookKind::Close)
-        } else {
-            &NO_BOOK
-        };
-        [
-            self.instruments.book(id, BookKind::Continuous),
-            self.instruments.book(id, BookKind::Call),
-            close,
-        ]
+        let close =
+            if state == TradingState::ClosingAuction { self.instruments.book(id, BookKind::Close) } else { &NO_BOOK };
+        [self.instruments.book(id, BookKind::Continuous), self.instruments.book(id, BookKind::Call), close]
     }
 
     pub(crate) fn is_crossed(&self, id: Locate, state: TradingState) -> bool {
@@ -46,8 +39,7 @@ impl StateMachine {
         // The grid may have changed since the reference price was set.
         let valid = |price| grid.tick(price).min(grid.tick_max()).max(1);
         let reference = self.instruments.phase(id).reference_price.get().map(valid);
-        self.pool
-            .equilibrium(self.auction_books(id, state), reference)
+        self.pool.equilibrium(self.auction_books(id, state), reference)
     }
 
     pub(crate) fn indicate<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) {
@@ -87,12 +79,7 @@ impl StateMachine {
     }
 
     /// Executes the auction that ends `state`, at a single price. Reserves must already be exposed.
-    pub(crate) fn uncross<S: EventSink>(
-        &mut self,
-        id: Locate,
-        state: TradingState,
-        out: &mut Outbox<'_, S>,
-    ) {
+    pub(crate) fn uncross<S: EventSink>(&mut self, id: Locate, state: TradingState, out: &mut Outbox<'_, S>) {
         if self.risk.tracking {
             self.enforce_notional_in_auction(id, state, out);
         }
@@ -163,21 +150,14 @@ impl StateMachine {
             self.pool.fill(slot, quantity);
             let extension = self.details[slot as usize].extension;
             if extension != NONE {
-                self.extensions
-                    .filled_in_auction(extension, order.open - quantity);
+                self.extensions.filled_in_auction(extension, order.open - quantity);
             }
         }
         quantity
     }
 
     /// Updates positions, the stored trades and the market-maker protections. The buyer counts as the aggressor.
-    fn account_crossing<S>(
-        &mut self,
-        id: Locate,
-        slots: [u32; 2],
-        quantity: u32,
-        out: &Outbox<'_, S>,
-    ) {
+    fn account_crossing<S>(&mut self, id: Locate, slots: [u32; 2], quantity: u32, out: &Outbox<'_, S>) {
         if self.risk.follows_trades() {
             let [aggressor, resting] = slots.map(|slot| {
                 let (order, detail) = (self.pool.order(slot), &self.details[slot as usize]);
@@ -203,20 +183,12 @@ impl StateMachine {
             let first = self.sessions.get(session).first_protection;
             if first != NONE {
                 let group_id = self.details[slot as usize].group_id;
-                self.risk
-                    .count_execution(first, group_id, (id, quantity), out.timestamp);
+                self.risk.count_execution(first, group_id, (id, quantity), out.timestamp);
             }
         }
     }
 
-    fn auction_traded(
-        &mut self,
-        id: Locate,
-        state: TradingState,
-        price: Price,
-        quantity: u64,
-        trades: u32,
-    ) {
+    fn auction_traded(&mut self, id: Locate, state: TradingState, price: Price, quantity: u64, trades: u32) {
         let statistics = &mut self.instruments.get_mut(id).statistics;
         statistics.traded(price.0, price.0, quantity, trades);
         let price = OptionalPrice::some(price.0);
@@ -266,21 +238,14 @@ impl StateMachine {
         }
     }
 
-    fn refresh_after_auction<S: EventSink>(
-        &mut self,
-        id: Locate,
-        index: u32,
-        out: &mut Outbox<'_, S>,
-    ) {
+    fn refresh_after_auction<S: EventSink>(&mut self, id: Locate, index: u32, out: &mut Outbox<'_, S>) {
         let slot = self.extensions.get(index).slot;
         let draw = Draw {
             seed: self.random_seed,
             reference: self.details[slot as usize].reference,
             lot_size: self.instruments.get(id).lot_size,
         };
-        let shown = self
-            .extensions
-            .refresh(index, &draw, &mut self.last.reference);
+        let shown = self.extensions.refresh(index, &draw, &mut self.last.reference);
         self.pool.requeue(slot, shown);
         self.publish_added(slot, out);
     }

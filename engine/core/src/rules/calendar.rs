@@ -19,17 +19,10 @@ impl StateMachine {
         Ok(())
     }
 
-    pub(crate) fn check_calendar(
-        &self,
-        record: &Record<'_>,
-        body: &ArchivedSetCalendar,
-    ) -> Result<Calendar, Refusal> {
+    pub(crate) fn check_calendar(&self, record: &Record<'_>, body: &ArchivedSetCalendar) -> Result<Calendar, Refusal> {
         let part = |tag| record.parts().find(tag).map_or(&[][..], |part| part.value);
         let calendar = Calendar {
-            body: SetCalendar {
-                _reserved: [0; 5],
-                ..SetCalendar::from_archived(body)
-            },
+            body: SetCalendar { _reserved: [0; 5], ..SetCalendar::from_archived(body) },
             sequence: self.position.sequence,
             time_zone: Bytes::new(part(PartTag::TIME_ZONE)).ok_or(Refusal::Value)?,
             holidays: Bytes::new(part(PartTag::HOLIDAYS)).ok_or(Refusal::Value)?,

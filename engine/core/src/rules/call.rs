@@ -13,12 +13,7 @@ use lockstep_record::event::EventSink;
 impl StateMachine {
     /// Resets the timers for a new trading state. An auction begins with an indication; its end is
     /// not set yet.
-    pub(crate) fn begin_call<S: EventSink>(
-        &mut self,
-        id: Locate,
-        state: TradingState,
-        out: &mut Outbox<'_, S>,
-    ) {
+    pub(crate) fn begin_call<S: EventSink>(&mut self, id: Locate, state: TradingState, out: &mut Outbox<'_, S>) {
         let phase = self.instruments.phase_mut(id);
         phase.call_ends = Timestamp(0);
         phase.next_state = TradingState::Trading;
@@ -47,13 +42,7 @@ impl StateMachine {
     }
 
     /// Sets the end of the call phase: `at` plus a random time.
-    pub(crate) fn end_call_after(
-        &mut self,
-        id: Locate,
-        at: Timestamp,
-        random_end_ms: u32,
-        next_state: TradingState,
-    ) {
+    pub(crate) fn end_call_after(&mut self, id: Locate, at: Timestamp, random_end_ms: u32, next_state: TradingState) {
         let random_ns = match random_end_ms {
             0 => 0,
             random_end_ms => self.random.below(u64::from(random_end_ms) * NS_PER_MS + 1),

@@ -22,9 +22,7 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) {
         let owner = owner(session, options.user_ref_idx);
-        let (slot, bucket) = self
-            .pool
-            .find_with_bucket(owner, body.user_ref_num.to_native());
+        let (slot, bucket) = self.pool.find_with_bucket(owner, body.user_ref_num.to_native());
         if slot == NONE || options.faulty {
             self.counters.silent += 1;
             return;
@@ -86,19 +84,13 @@ impl StateMachine {
         if open >= self.open_of(slot) || !total.is_multiple_of(lot) {
             return None;
         }
-        let too_far =
-            self.features.reduced_percent_min != 0 && self.is_reduced_too_far(slot, total);
+        let too_far = self.features.reduced_percent_min != 0 && self.is_reduced_too_far(slot, total);
         Some(if too_far { 0 } else { open })
     }
 
     /// Cancels the open quantity of a live order and reports it.
     #[inline(always)]
-    pub(crate) fn cancel_live<S: EventSink>(
-        &mut self,
-        slot: u32,
-        reason: CancelReason,
-        out: &mut Outbox<'_, S>,
-    ) {
+    pub(crate) fn cancel_live<S: EventSink>(&mut self, slot: u32, reason: CancelReason, out: &mut Outbox<'_, S>) {
         self.cancel_found(slot, None, reason, out);
     }
 
@@ -120,16 +112,8 @@ impl StateMachine {
         let counted = self.count_out(slot);
         let order = self.take_out(slot, bucket);
         let user_ref = owner_ref(order.owner, order.number);
-        let canceled = Canceled {
-            user_ref,
-            quantity,
-            reason,
-        };
-        out.deliver(
-            &mut self.sessions,
-            owner_session(order.owner),
-            Event::Canceled(&canceled),
-        );
+        let canceled = Canceled { user_ref, quantity, reason };
+        out.deliver(&mut self.sessions, owner_session(order.owner), Event::Canceled(&canceled));
         if let Some(counted) = counted {
             self.risk.closed(&counted, quantity);
         }
@@ -175,8 +159,7 @@ impl StateMachine {
             }
         };
         let session = owner_session(order.owner);
-        self.sessions
-            .unlink(&mut self.details, session, instrument, slot);
+        self.sessions.unlink(&mut self.details, session, instrument, slot);
         let detail = &mut self.details[slot as usize];
         if detail.extension != NONE {
             if self.pegs.holds(detail.extension) {

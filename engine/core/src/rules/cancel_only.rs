@@ -39,9 +39,7 @@ impl StateMachine {
     #[inline(never)]
     pub(crate) fn end_cancel_only<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
         if core::mem::replace(&mut self.risk.cancel_only_until, NEVER) != NEVER {
-            out.control(&Control::CancelOnly {
-                until: Timestamp(0),
-            });
+            out.control(&Control::CancelOnly { until: Timestamp(0) });
             self.announce_window(SystemEventCode::CancelOnlyEnded, out);
         }
     }

@@ -77,8 +77,7 @@ impl StateMachine {
         };
         let outcome = self.execute(&bounded, detail, out);
         let minimum_missed = order.min_quantity != 0 && outcome.traded == 0;
-        let stopped =
-            outcome.left != 0 && !minimum_missed && !outcome.limited && self.would_take(order);
+        let stopped = outcome.left != 0 && !minimum_missed && !outcome.limited && self.would_take(order);
         let left = match (stopped, volatility) {
             (false, _) => Remainder::Normal,
             (true, false) => Remainder::Canceled(CancelReason::MarketCollar),
@@ -88,11 +87,7 @@ impl StateMachine {
     }
 
     /// Starts a volatility auction because a collar has stopped an order.
-    pub(crate) fn call_volatility_auction<S: EventSink>(
-        &mut self,
-        id: Locate,
-        out: &mut Outbox<'_, S>,
-    ) {
+    pub(crate) fn call_volatility_auction<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) {
         self.enter_state(id, TradingState::VolatilityAuction, out);
         let rules = self.instruments.phase(id).rules;
         let (duration_ms, random_end_ms) = (rules.duration_ms, rules.random_end_ms);

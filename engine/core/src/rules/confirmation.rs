@@ -54,11 +54,7 @@ impl StateMachine {
         body: &ArchivedFinaliseFeature,
         out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
-        if !self.confirmation.is_needed {
-            self.finalise_feature(body, out)
-        } else {
-            self.defer(record, out)
-        }
+        if !self.confirmation.is_needed { self.finalise_feature(body, out) } else { self.defer(record, out) }
     }
 
     /// One operator can enable the two-person rule; disabling it needs two.
@@ -81,11 +77,7 @@ impl StateMachine {
 
     /// Stores the record until it is confirmed. The same user may replace it; other users are
     /// refused.
-    pub(super) fn defer<S: EventSink>(
-        &mut self,
-        record: &Record<'_>,
-        out: &mut Outbox<'_, S>,
-    ) -> Result<(), Refusal> {
+    pub(super) fn defer<S: EventSink>(&mut self, record: &Record<'_>, out: &mut Outbox<'_, S>) -> Result<(), Refusal> {
         let by_other = |pending: &UnconfirmedChange| user(&pending.record()) != user(record);
         if self.pending_change().is_some_and(by_other) {
             return Err(Refusal::FeaturePending);
@@ -132,8 +124,7 @@ impl StateMachine {
     /// Drops the pending change if it is for this feature and instrument (0 = the whole venue).
     /// Returns whether it did.
     pub(crate) fn drop_pending(&mut self, feature: u32, instrument: u32) -> bool {
-        let is_of =
-            |pending: &UnconfirmedChange| target_of(&pending.record()) == (feature, instrument);
+        let is_of = |pending: &UnconfirmedChange| target_of(&pending.record()) == (feature, instrument);
         let is_pending = self.pending_change().is_some_and(is_of);
         if is_pending {
             self.confirmation.pending = None;
@@ -169,8 +160,6 @@ fn user<'a>(record: &Record<'a>) -> &'a [u8] {
     let operator = record.parts().find(PartTag::OPERATOR);
     let text = operator.map_or(&[][..], |part| part.value);
     let ends = [&b" ("[..], b": "];
-    let ends = ends
-        .iter()
-        .filter_map(|end| text.windows(end.len()).position(|part| part == *end));
+    let ends = ends.iter().filter_map(|end| text.windows(end.len()).position(|part| part == *end));
     &text[..ends.min().unwrap_or(text.len())]
 }

@@ -9,31 +9,21 @@ use lockstep_record::command::{
     ArchivedDisconnect, ArchivedLogin, ArchivedLogout, ArchivedOperatorDisconnect, Disconnect,
 };
 use lockstep_record::event::{
-    CancelReason, ConnectionEnd, Control, Event, EventSink, LoginRejectReason, Refusal,
-    SystemEventCode,
+    CancelReason, ConnectionEnd, Control, Event, EventSink, LoginRejectReason, Refusal, SystemEventCode,
 };
 use lockstep_record::{
-    ConnectionEpoch, GatewayLogin, PartTag, Record, ResumeRefusal, SessionId, SessionName, Source,
-    StreamNumber, Timestamp,
+    ConnectionEpoch, GatewayLogin, PartTag, Record, ResumeRefusal, SessionId, SessionName, Source, StreamNumber,
+    Timestamp,
 };
 
 impl StateMachine {
-    pub(crate) fn login<S: EventSink>(
-        &mut self,
-        record: &Record<'_>,
-        body: &ArchivedLogin,
-        out: &mut Outbox<'_, S>,
-    ) {
+    pub(crate) fn login<S: EventSink>(&mut self, record: &Record<'_>, body: &ArchivedLogin, out: &mut Outbox<'_, S>) {
         let source = record.header().source;
         let (gateway, connection) = (source.gateway, body.connection.to_native());
         let number = body.requested_number.to_native();
         let id = source.session;
         if let Err(reason) = self.check_login(record, body, number) {
-            out.control(&Control::LoginRejected {
-                gateway,
-                connection,
-                reason,
-            });
+            out.control(&Control::LoginRejected { gateway, connection, reason });
             return;
         }
         // The stream of a past day is read-only, so such a login does not become the session's
@@ -87,21 +77,14 @@ impl StateMachine {
         self.update_screening(id);
     }
 
-    fn check_login(
-        &self,
-        record: &Record<'_>,
-        body: &ArchivedLogin,
-        number: u64,
-    ) -> Result<(), LoginRejectReason> {
+    fn check_login(&self, record: &Record<'_>, body: &ArchivedLogin, number: u64) -> Result<(), LoginRejectReason> {
         let user = body.user.map(|letter| letter.to_ascii_uppercase());
         // The password may have changed since order entry verified it.
         let verified = record.parts().find(PartTag::CREDENTIAL_SEQUENCE);
         let session = self.sessions.find(record.header().source.session);
         let session = session.filter(|session| {
             let current = Some(session.credential_sequence.0);
-            session.user == user
-                && session.drop_copy.is_none()
-                && verified.is_none_or(|part| part.u64() == current)
+            session.user == user && session.drop_copy.is_none() && verified.is_none_or(|part| part.u64() == current)
         });
         let through = record.parts().find(PartTag::GATEWAY_LOGIN);
         let is_readable = through.is_none_or(|part| GatewayLogin::decode(part.value).is_some());
@@ -112,11 +95,7 @@ impl StateMachine {
         if !wanted.is_empty() && wanted != trim(&self.day.session_name) {
             // Order entry withholds the days on which this session id belonged to another user.
             let named = SessionName::parse(wanted);
-            return Err(
-                named.map_or(LoginRejectReason::SessionNotAvailable, |named| {
-                    self.other_session(named)
-                }),
-            );
+            return Err(named.map_or(LoginRejectReason::SessionNotAvailable, |named| self.other_session(named)));
         }
         // Without a session name, the number may refer to a session that a recovery has ended.
         let may_be_forked = wanted.is_empty() && session.timeline != self.day.timeline;
@@ -150,12 +129,7 @@ impl StateMachine {
         }
     }
 
-    pub(crate) fn logout<S: EventSink>(
-        &mut self,
-        record: &Record<'_>,
-        _: &ArchivedLogout,
-        out: &mut Outbox<'_, S>,
-    ) {
+    pub(crate) fn logout<S: EventSink>(&mut self, record: &Record<'_>, _: &ArchivedLogout, out: &mut Outbox<'_, S>) {
         let Some(id) = self.current(record) else {
             return;
         };
@@ -208,11 +182,7 @@ impl StateMachine {
 
     /// Ends a session's connection or its grace period, and applies cancel-on-disconnect. The connection's requests that
     /// are later in the log are stale.
-    pub(crate) fn force_disconnect<S: EventSink>(
-        &mut self,
-        id: SessionId,
-        out: &mut Outbox<'_, S>,
-    ) {
+    pub(crate) fn force_disconnect<S: EventSink>(&mut self, id: SessionId, out: &mut Outbox<'_, S>) {
         let session = self.sessions.get(id);
         let is_awaited = session.reconnect_by.is_some();
         if session.connected {
@@ -238,22 +208,11 @@ impl StateMachine {
         None
     }
 
-    fn end_connection<S: EventSink>(
-        &mut self,
-        id: SessionId,
-        why: ConnectionEnd,
-        out: &mut Outbox<'_, S>,
-    ) {
+    fn end_connection<S: EventSink>(&mut self, id: SessionId, why: ConnectionEnd, out: &mut Outbox<'_, S>) {
         let session = self.sessions.get_mut(id);
         session.connected = false;
         let (gateway, connection, epoch) = (session.gateway, session.connection, session.epoch);
-        out.control(&Control::ConnectionEnded {
-            gateway,
-            connection,
-            session: id,
-            epoch,
-            why,
-        });
+        out.control(&Control::ConnectionEnded { gateway, connection, session: id, epoch, why });
     }
 
     /// Ends a disconnected session's grace period and voids its token. If it uses cancel-on-disconnect, cancels its
@@ -276,13 +235,7 @@ impl StateMachine {
 /// Removes spaces and NULs on either side.
 pub(crate) fn trim(text: &[u8; 10]) -> &[u8] {
     let padding = |&letter: &u8| letter == b' ' || letter == 0;
-    let start = text
-        .iter()
-        .position(|letter| !padding(letter))
-        .unwrap_or(text.len());
-    let end = text
-        .iter()
-        .rposition(|letter| !padding(letter))
-        .map_or(start, |last| last + 1);
+    let start = text.iter().position(|letter| !padding(letter)).unwrap_or(text.len());
+    let end = text.iter().rposition(|letter| !padding(letter)).map_or(start, |last| last + 1);
     &text[start..end]
 }

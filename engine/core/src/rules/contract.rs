@@ -40,11 +40,7 @@ impl StateMachine {
             && (self.instruments.get(locate).retired || expires_at().is_some_and(is_due))
     }
 
-    pub(crate) fn expire_contract<S: EventSink>(
-        &mut self,
-        locate: Locate,
-        out: &mut Outbox<'_, S>,
-    ) {
+    pub(crate) fn expire_contract<S: EventSink>(&mut self, locate: Locate, out: &mut Outbox<'_, S>) {
         self.retire(locate, out);
         let instrument = self.instruments.id(locate);
         out.control(&Control::InstrumentExpired { instrument });

@@ -9,13 +9,10 @@ use crate::state::day::{Day, DayTimes};
 use crate::state::machine::StateMachine;
 use crate::state::session::owner_ref;
 use crate::table::NONE;
-use lockstep_record::command::{
-    ArchivedDayClose, ArchivedDayOpen, ArchivedDayRoll, ArchivedSetDayTimes,
-};
+use lockstep_record::command::{ArchivedDayClose, ArchivedDayOpen, ArchivedDayRoll, ArchivedSetDayTimes};
 use lockstep_record::event::{Control, Event, EventSink, Refusal, Restated, SystemEventCode};
 use lockstep_record::{
-    Locate, OrderReference, PartTag, Price, Record, ResumeRefusal, SessionId, SessionName,
-    Timestamp,
+    Locate, OrderReference, PartTag, Price, Record, ResumeRefusal, SessionId, SessionName, Timestamp,
 };
 
 impl StateMachine {
@@ -32,8 +29,7 @@ impl StateMachine {
         }
         // A day that was closed by mistake reopens under a later session name, because its stream
         // has ended.
-        let is_new = date > self.day.date
-            || (date == self.day.date && body.session_name > self.day.session_name);
+        let is_new = date > self.day.date || (date == self.day.date && body.session_name > self.day.session_name);
         if !is_new || midnight > out.timestamp.0 {
             return Err(Refusal::Date);
         }
@@ -52,22 +48,10 @@ impl StateMachine {
             0 => body.session_name,
             timeline => SessionName::following(&self.day.session_name, date, timeline),
         };
-        self.day = Day {
-            open: true,
-            has_rolled: false,
-            date,
-            midnight,
-            session_name,
-            times,
-            ..self.day
-        };
+        self.day = Day { open: true, has_rolled: false, date, midnight, session_name, times, ..self.day };
         self.sessions.begin_day();
         self.risk.protections.reset_all();
-        let opened = Control::DayOpened {
-            date,
-            midnight,
-            session_name,
-        };
+        let opened = Control::DayOpened { date, midnight, session_name };
         self.begin_day(&opened, is_next, out);
         self.expire_overdue_contracts(out);
         self.expire(out);
@@ -120,18 +104,8 @@ impl StateMachine {
         self.random_seed = self.seed_of(record)?;
         self.for_each_instrument(record, out, Self::end_instrument_day_by_roll);
         self.expire_day_orders_lazily();
-        self.day = Day {
-            has_rolled: true,
-            date,
-            midnight,
-            times,
-            ..self.day
-        };
-        let rolled = Control::DayRolled {
-            date,
-            midnight,
-            session_name: self.day.session_name,
-        };
+        self.day = Day { has_rolled: true, date, midnight, times, ..self.day };
+        let rolled = Control::DayRolled { date, midnight, session_name: self.day.session_name };
         self.begin_day(&rolled, true, out);
         self.withdraw_orders(out);
         self.for_each_instrument(record, out, |machine, id, out| {
@@ -194,18 +168,12 @@ impl StateMachine {
         self.sessions.void_tokens(ResumeRefusal::DayClosed);
         self.begin_grace(out.timestamp);
         self.handover.closes_at = Timestamp(0);
-        out.control(&Control::DayClosed {
-            session_name: self.day.session_name,
-        });
+        out.control(&Control::DayClosed { session_name: self.day.session_name });
         Ok(())
     }
 
     /// Sends one system event on every stream, by session id.
-    pub(super) fn broadcast_system_event<S: EventSink>(
-        &mut self,
-        code: SystemEventCode,
-        out: &mut Outbox<'_, S>,
-    ) {
+    pub(super) fn broadcast_system_event<S: EventSink>(&mut self, code: SystemEventCode, out: &mut Outbox<'_, S>) {
         for id in 1..self.sessions.id_end() {
             let session = self.sessions.get(SessionId(id));
             if session.defined && session.drop_copy.is_none() {
@@ -253,10 +221,7 @@ impl StateMachine {
                 let price = self.price_of(slot);
                 let detail = &self.details[slot as usize];
                 let next = detail.next;
-                let (reference, drawn) = (
-                    OrderReference(detail.reference),
-                    self.display_reference(slot),
-                );
+                let (reference, drawn) = (OrderReference(detail.reference), self.display_reference(slot));
                 let user_ref = owner_ref(order.owner, order.number);
                 let shown = if order.is_hidden() || order.is_held() {
                     0
@@ -294,9 +259,7 @@ impl StateMachine {
         self.day.times = times;
         if self.day.open {
             for id in (1..self.instruments.id_end()).map(Locate) {
-                self.instruments
-                    .phase_mut(id)
-                    .skip_to(&times, out.timestamp);
+                self.instruments.phase_mut(id).skip_to(&times, out.timestamp);
                 self.arm(id);
             }
         }

@@ -18,9 +18,7 @@ use crate::state::price::{Grid, OptionalPrice};
 use crate::state::schedule::AuctionRules;
 use crate::state::session::PERMITTED_FIRMS_MAX;
 use crate::state::tick::TickTable;
-use lockstep_record::command::{
-    ArchivedDefineFirm, ArchivedDefineInstrument, ArchivedDefineSession,
-};
+use lockstep_record::command::{ArchivedDefineFirm, ArchivedDefineInstrument, ArchivedDefineSession};
 use lockstep_record::event::{Event, EventSink, Refusal, SystemEventCode};
 use lockstep_record::{FirmId, InstrumentId, Locate, PartTag, Record, SessionId};
 
@@ -36,11 +34,7 @@ impl StateMachine {
         Ok(())
     }
 
-    pub(crate) fn check_firm(
-        &self,
-        body: &ArchivedDefineFirm,
-        pending: &Pending,
-    ) -> Result<(), Refusal> {
+    pub(crate) fn check_firm(&self, body: &ArchivedDefineFirm, pending: &Pending) -> Result<(), Refusal> {
         let firm = FirmId(body.firm.to_native());
         check_id(firm.0, pending.bounds.firms_max, Refusal::FirmCapacity)?;
         if body.code == BLANK_FIRM {
@@ -72,9 +66,7 @@ impl StateMachine {
         }
         // A defined user is unique already, and the search visits every session.
         let is_same_user = self.sessions.find(id).is_some_and(|now| now.user == user);
-        if !is_same_user && self.sessions.defined().any(taken)
-            || pending.sessions.is_taken(user, id.0)
-        {
+        if !is_same_user && self.sessions.defined().any(taken) || pending.sessions.is_taken(user, id.0) {
             return Err(Refusal::Taken);
         }
         let permitted = self.permitted_firms(record, pending);
@@ -134,10 +126,7 @@ impl StateMachine {
         session.drop_copy = drop_copy.map(|it| it.scope);
         // Order entry that the client disabled stays disabled for each firm that is still
         // permitted.
-        let disabled = session
-            .firms()
-            .zip(0u32..)
-            .filter(|(firm, _)| before.is_disabled(*firm));
+        let disabled = session.firms().zip(0u32..).filter(|(firm, _)| before.is_disabled(*firm));
         session.disabled = disabled.fold(0, |mask, (_, at)| mask | 1 << at);
         if is_other_user && before.level != 0 {
             // The new user's client may not support the fields of that level.
@@ -149,11 +138,7 @@ impl StateMachine {
             }
         } else if is_new && self.day.open {
             // A session defined while a day is open begins its stream like all others.
-            out.deliver(
-                &mut self.sessions,
-                id,
-                Event::System(SystemEventCode::StartOfDay),
-            );
+            out.deliver(&mut self.sessions, id, Event::System(SystemEventCode::StartOfDay));
         }
         Ok(())
     }
@@ -171,17 +156,10 @@ impl StateMachine {
 
     /// The permitted firms in a session's definition, in its order. `None` if one is not defined, or if there are too
     /// many.
-    fn permitted_firms(
-        &self,
-        record: &Record<'_>,
-        pending: &Pending,
-    ) -> Option<([FirmId; PERMITTED_FIRMS_MAX], u8)> {
+    fn permitted_firms(&self, record: &Record<'_>, pending: &Pending) -> Option<([FirmId; PERMITTED_FIRMS_MAX], u8)> {
         let mut permitted = [FirmId(0); PERMITTED_FIRMS_MAX];
         let mut count = 0;
-        for part in record
-            .parts()
-            .filter(|part| part.tag == PartTag::PERMITTED_FIRM)
-        {
+        for part in record.parts().filter(|part| part.tag == PartTag::PERMITTED_FIRM) {
             let firm = FirmId(part.u32()?);
             *permitted.get_mut(count)? = self.has_firm(firm, pending).then_some(firm)?;
             count += 1;
@@ -196,8 +174,7 @@ impl StateMachine {
         let before = core::mem::replace(&mut instrument.allocation, allocation);
         if by_size(before) != by_size(allocation) {
             let ranked = by_size(allocation);
-            self.pool
-                .set_ranked(&instrument.book, self.bounds.instruments_max, ranked);
+            self.pool.set_ranked(&instrument.book, self.bounds.instruments_max, ranked);
         }
     }
 
@@ -208,8 +185,7 @@ impl StateMachine {
         body: &ArchivedDefineInstrument,
         out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
-        let (grid, ticks, allocation, rules) =
-            self.check_instrument(record, body, &self.nothing_pending())?;
+        let (grid, ticks, allocation, rules) = self.check_instrument(record, body, &self.nothing_pending())?;
         let entry = self.check_directory_entry(record, body, &self.nothing_pending())?;
         let expires_at = self.check_expires_at(record, &self.nothing_pending())?;
         let id = match self.locate(body.instrument.to_native()) {
@@ -217,8 +193,7 @@ impl StateMachine {
             locate => locate,
         };
         self.set_allocation(id, allocation);
-        self.instruments
-            .define(id, body.symbol, grid, body.lot_size.to_native());
+        self.instruments.define(id, body.symbol, grid, body.lot_size.to_native());
         self.instruments.get_mut(id).banded = ticks.count != 0;
         *self.ticks.get_mut(id) = ticks;
         self.instruments.phase_mut(id).rules = rules;
@@ -262,10 +237,7 @@ impl StateMachine {
         if self.instruments.is_defined(id) && self.has_orders(id) {
             let now = self.instruments.get(id);
             let is_fixed = self.day.open && !self.features.live_allocation;
-            if now.grid() != grid
-                || now.symbol != body.symbol
-                || is_fixed && now.allocation != allocation
-            {
+            if now.grid() != grid || now.symbol != body.symbol || is_fixed && now.allocation != allocation {
                 return Err(Refusal::LiveOrders);
             }
         }
@@ -273,12 +245,7 @@ impl StateMachine {
     }
 
     /// Checks that a definition may use this id and symbol, and that a new instrument has a locate.
-    fn check_identity(
-        &self,
-        id: InstrumentId,
-        symbol: [u8; 8],
-        pending: &Pending,
-    ) -> Result<(), Refusal> {
+    fn check_identity(&self, id: InstrumentId, symbol: [u8; 8], pending: &Pending) -> Result<(), Refusal> {
         if id.0 == 0 {
             return Err(Refusal::OutOfBounds);
         }
@@ -291,13 +258,8 @@ impl StateMachine {
                 return Err(Refusal::InstrumentCapacity);
             }
         }
-        let has_ended = |id: InstrumentId| {
-            pending.retired.contains(&id.0) || self.has_ended(locates.locate(id))
-        };
-        let holder = self
-            .instruments
-            .find(symbol)
-            .map(|locate| locates.id(locate));
+        let has_ended = |id: InstrumentId| pending.retired.contains(&id.0) || self.has_ended(locates.locate(id));
+        let holder = self.instruments.find(symbol).map(|locate| locates.id(locate));
         if has_ended(id) || holder.is_some_and(has_ended) {
             return Err(Refusal::Retired);
         }
@@ -323,9 +285,7 @@ pub(crate) struct CheckedSession {
 /// The password hash in a session's definition. `None` if it is invalid.
 fn password_of(record: &Record<'_>) -> Option<PasswordHash> {
     let part = record.parts().find(PartTag::PASSWORD_HASH);
-    part.map_or(Some(PasswordHash::NONE), |part| {
-        PasswordHash::new(part.value)
-    })
+    part.map_or(Some(PasswordHash::NONE), |part| PasswordHash::new(part.value))
 }
 
 /// Self-trade group and mode in a session's definition; both 0 if it has none.
@@ -335,9 +295,7 @@ fn self_trade(record: &Record<'_>) -> Option<(u32, u8)> {
         None => 0,
     };
     let mode = match record.parts().find(PartTag::SELF_TRADE_MODE) {
-        Some(part) => part
-            .u8()
-            .filter(|mode| matches!(mode, b'N' | b'O' | b'B' | b'D'))?,
+        Some(part) => part.u8().filter(|mode| matches!(mode, b'N' | b'O' | b'B' | b'D'))?,
         None => 0,
     };
     Some((group, mode))

@@ -51,11 +51,7 @@ impl StateMachine {
     fn drop_copy_session(&self, id: SessionId, pending: &Pending) -> Option<DropCopySession> {
         pending.drop_copy.get(&id.0).copied().or_else(|| {
             let session = self.sessions.find(id)?;
-            Some(DropCopySession {
-                user: session.user,
-                firm: session.firm,
-                scope: session.drop_copy?,
-            })
+            Some(DropCopySession { user: session.user, firm: session.firm, scope: session.drop_copy? })
         })
     }
 

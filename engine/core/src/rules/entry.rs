@@ -35,21 +35,13 @@ impl StateMachine {
         }
         #[cfg(feature = "future")]
         if self.is_beyond_orders_max() {
-            return self.reject(
-                owner,
-                number,
-                RejectReason::Other,
-                body.client_order_id,
-                out,
-            );
+            return self.reject(owner, number, RejectReason::Other, body.client_order_id, out);
         }
         let request = request_of(body);
         match self.check_entry(session, body.symbol, &request, options) {
             Ok((instrument, firm, admitted)) => {
                 let detail = Detail::new(&request, firm, body.client_order_id);
-                self.accept(
-                    instrument, owner, number, &request, &admitted, detail, options, out,
-                );
+                self.accept(instrument, owner, number, &request, &admitted, detail, options, out);
             }
             Err(reason) => {
                 self.reject(owner, number, reason, body.client_order_id, out);
@@ -106,12 +98,8 @@ impl StateMachine {
         if options.faulty || options.has(PartTag::SIDE) || options.unsupported(&self.features) {
             return Err(RejectReason::Other);
         }
-        let firm = self
-            .named_firm(session, options.firm)
-            .ok_or(RejectReason::FirmNotAuthorized)?;
-        if self.sessions.get(session).is_disabled(firm)
-            || !self.permits_entry(session, firm, options.group_id)
-        {
+        let firm = self.named_firm(session, options.firm).ok_or(RejectReason::FirmNotAuthorized)?;
+        if self.sessions.get(session).is_disabled(firm) || !self.permits_entry(session, firm, options.group_id) {
             return Err(RejectReason::Other);
         }
         let instrument = instrument.ok_or(RejectReason::InvalidSymbol)?;
@@ -119,13 +107,7 @@ impl StateMachine {
             return Err(RejectReason::Halted);
         }
         let admitted = self.check_request(instrument, request, options)?;
-        self.check_limits(
-            (session, firm, instrument),
-            request,
-            &admitted,
-            options,
-            None,
-        )?;
+        self.check_limits((session, firm, instrument), request, &admitted, options, None)?;
         let book = self.instruments.book(instrument, admitted.book);
         let full = if admitted.stop || admitted.peg {
             self.pool.is_full() || self.extensions.is_full()
@@ -136,11 +118,7 @@ impl StateMachine {
                     || self.pool.lacks_level(book, admitted.lane(), tick)
             })
         };
-        if full {
-            Err(RejectReason::Other)
-        } else {
-            Ok((instrument, firm, admitted))
-        }
+        if full { Err(RejectReason::Other) } else { Ok((instrument, firm, admitted)) }
     }
 
     /// The firm that a request names: the session's own if the code is blank, or a permitted one.
@@ -186,23 +164,9 @@ impl StateMachine {
         } else {
             Parts::NONE
         };
-        let terms = detail.terms(
-            owner,
-            number,
-            request.quantity,
-            request.price,
-            symbol,
-            echoed,
-        );
-        let accepted = Accepted {
-            instrument: self.instruments.id(instrument),
-            terms,
-        };
-        out.deliver(
-            &mut self.sessions,
-            owner_session(owner),
-            Event::Accepted(&accepted),
-        );
+        let terms = detail.terms(owner, number, request.quantity, request.price, symbol, echoed);
+        let accepted = Accepted { instrument: self.instruments.id(instrument), terms };
+        out.deliver(&mut self.sessions, owner_session(owner), Event::Accepted(&accepted));
         let aggressor = Aggressor {
             instrument,
             owner,

@@ -11,9 +11,7 @@ use crate::state::risk::{EntryState, Scope};
 use crate::state::session::{owner, owner_ref};
 use crate::table::NONE;
 use lockstep_record::command::{ArchivedDisableEntry, ArchivedEnableEntry, ArchivedSetEntryState};
-use lockstep_record::event::{
-    CancelReason, EntryResponse, Event, EventSink, Refusal, RejectReason,
-};
+use lockstep_record::event::{CancelReason, EntryResponse, Event, EventSink, Refusal, RejectReason};
 use lockstep_record::{FirmId, Record, SessionId};
 
 impl StateMachine {
@@ -53,9 +51,7 @@ impl StateMachine {
         if !self.consume_number(session, number, options) {
             return;
         }
-        let selected = self
-            .named_firm(session, firm)
-            .ok_or(RejectReason::FirmNotAuthorized);
+        let selected = self.named_firm(session, firm).ok_or(RejectReason::FirmNotAuthorized);
         // Enabling adds risk: it also resets tripped protections.
         let selected = if !disable && self.is_request_stale() {
             Err(RejectReason::Stale)
@@ -126,11 +122,7 @@ impl StateMachine {
                 out.sink.progress();
                 let detail = &self.details[slot as usize];
                 let next = detail.next;
-                let states = [
-                    self.risk.entry,
-                    self.sessions.get(id).entry,
-                    self.risk.firm(detail.firm()).entry,
-                ];
+                let states = [self.risk.entry, self.sessions.get(id).entry, self.risk.firm(detail.firm()).entry];
                 if states.contains(&EntryState::Killed) {
                     self.cancel_live(slot, CancelReason::Supervisory, out);
                 }
@@ -147,10 +139,6 @@ impl StateMachine {
             && self.risk.node_entry == EntryState::Enabled
             && who.entry == EntryState::Enabled
             && self.risk.firm(firm).entry == EntryState::Enabled
-            && (who.first_protection == NONE
-                || !self
-                    .risk
-                    .protections
-                    .refuses(who.first_protection, group_id))
+            && (who.first_protection == NONE || !self.risk.protections.refuses(who.first_protection, group_id))
     }
 }

@@ -24,8 +24,7 @@ use crate::state::session::{Sessions, owner_ref, owner_session};
 use crate::table::NONE;
 use lockstep_prefetch::prefetch;
 use lockstep_record::event::{
-    BookEvent, CancelReason, Canceled, DisplayedOrder, Event, EventSink, Executed, Restated,
-    SelfMatchCanceled,
+    BookEvent, CancelReason, Canceled, DisplayedOrder, Event, EventSink, Executed, Restated, SelfMatchCanceled,
 };
 use lockstep_record::{Locate, MatchNumber, OrderReference, Price, Side};
 
@@ -34,9 +33,7 @@ impl StateMachine {
         let Admitted { side, limit, .. } = order.admitted;
         let id = order.instrument;
         self.instruments.get(id).book.would_match(side, limit)
-            || (self.pegs.any()
-                && self.pegs.any_of(id.0)
-                && self.first_peg_against(id, side, limit).is_some())
+            || (self.pegs.any() && self.pegs.any_of(id.0) && self.first_peg_against(id, side, limit).is_some())
     }
 
     /// The self-trade prevention mode of an order: its own, or its session's.
@@ -87,11 +84,7 @@ impl Outcome {
     /// The outcome of an order that matched nothing.
     #[inline(always)]
     pub fn untraded(order: &Aggressor) -> Self {
-        Self {
-            left: order.open,
-            traded: 0,
-            limited: false,
-        }
+        Self { left: order.open, traded: 0, limited: false }
     }
 }
 
@@ -185,8 +178,7 @@ impl<S: EventSink> FillSink for Executions<'_, '_, S> {
         }
         self.extensions.deadlines.leave(fill.slot, self.details);
         let session = owner_session(fill.owner);
-        self.sessions
-            .unlink(self.details, session, self.instrument, fill.slot);
+        self.sessions.unlink(self.details, session, self.instrument, fill.slot);
         0
     }
 }
@@ -203,22 +195,13 @@ impl<S: EventSink> Executions<'_, '_, S> {
         let reference = self.extensions.display_reference(detail);
         let (quantity, match_number) = (fill.resting_loss, MatchNumber(self.last.match_number));
         let event = match fill.action {
-            MatchAction::Trade if fill.hidden => BookEvent::HiddenTrade {
-                quantity,
-                price: self.price(fill),
-                match_number,
-            },
-            MatchAction::Trade => BookEvent::Executed {
-                reference,
-                quantity,
-                match_number,
-            },
+            MatchAction::Trade if fill.hidden => {
+                BookEvent::HiddenTrade { quantity, price: self.price(fill), match_number }
+            }
+            MatchAction::Trade => BookEvent::Executed { reference, quantity, match_number },
             _ if fill.hidden || quantity == 0 => return,
             _ if fill.resting_open == 0 => BookEvent::Deleted(reference),
-            _ => BookEvent::Reduced {
-                reference,
-                quantity,
-            },
+            _ => BookEvent::Reduced { reference, quantity },
         };
         self.out.sink.book(self.instrument, &event);
     }
@@ -260,8 +243,7 @@ impl<S: EventSink> Executions<'_, '_, S> {
         }
         self.executions_left -= 1;
         pool.remove_held(priced.slot);
-        self.sessions
-            .unlink(self.details, counted.session, self.instrument, priced.slot);
+        self.sessions.unlink(self.details, counted.session, self.instrument, priced.slot);
         self.pegs.remove(detail.extension);
         self.extensions.remove(detail.extension, self.instrument);
         self.extensions.deadlines.leave(priced.slot, self.details);
@@ -272,8 +254,7 @@ impl<S: EventSink> Executions<'_, '_, S> {
             quantity: order.open,
             reason: CancelReason::NotionalLimit,
         };
-        self.out
-            .deliver(self.sessions, counted.session, Event::Canceled(&canceled));
+        self.out.deliver(self.sessions, counted.session, Event::Canceled(&canceled));
         true
     }
 
@@ -303,12 +284,7 @@ impl<S: EventSink> Executions<'_, '_, S> {
             let first = self.sessions.get(owner_session(owner)).first_protection;
             if first != NONE {
                 let now = self.out.timestamp;
-                self.risk.count_execution(
-                    first,
-                    detail.group_id,
-                    (self.instrument, fill.quantity),
-                    now,
-                );
+                self.risk.count_execution(first, detail.group_id, (self.instrument, fill.quantity), now);
             }
         }
     }
@@ -333,13 +309,11 @@ impl<S: EventSink> Executions<'_, '_, S> {
             return self.deliver_by_level(fill, executed);
         }
         let resting = owner_session(fill.owner);
-        self.out
-            .deliver(self.sessions, resting, Event::Executed(&executed));
+        self.out.deliver(self.sessions, resting, Event::Executed(&executed));
         executed.user_ref = owner_ref(self.owner, self.number);
         executed.liquidity = REMOVED;
         let aggressor = owner_session(self.owner);
-        self.out
-            .deliver(self.sessions, aggressor, Event::Executed(&executed));
+        self.out.deliver(self.sessions, aggressor, Event::Executed(&executed));
     }
 
     /// Reports a trade to both sides when some session has a protocol level above 0.
@@ -357,10 +331,7 @@ impl<S: EventSink> Executions<'_, '_, S> {
     /// Refreshes a reserve order, restates it and returns its new display quantity. If nothing is
     /// left, frees the extension and returns 0.
     fn refresh_or_end(&mut self, fill: &Fill, extension: u32) -> u32 {
-        let whole = matches!(
-            fill.action,
-            MatchAction::CancelResting | MatchAction::CancelBoth
-        );
+        let whole = matches!(fill.action, MatchAction::CancelResting | MatchAction::CancelBoth);
         let shown = if whole {
             0
         } else {
@@ -369,8 +340,7 @@ impl<S: EventSink> Executions<'_, '_, S> {
                 reference: self.details[fill.slot as usize].reference,
                 lot_size: self.lot_size,
             };
-            self.extensions
-                .refresh(extension, &draw, &mut self.last.reference)
+            self.extensions.refresh(extension, &draw, &mut self.last.reference)
         };
         if shown == 0 {
             if self.pegs.holds(extension) {
@@ -386,26 +356,18 @@ impl<S: EventSink> Executions<'_, '_, S> {
             price: self.price(fill),
             quantity: shown,
         };
-        self.out
-            .book(self.instrument, || BookEvent::Added(refreshed));
+        self.out.book(self.instrument, || BookEvent::Added(refreshed));
         let user_ref = owner_ref(fill.owner, fill.number);
         let restated = Restated::display(user_ref, shown, Some(refreshed.reference));
         let session = owner_session(fill.owner);
-        self.out
-            .deliver(self.sessions, session, Event::Restated(&restated));
+        self.out.deliver(self.sessions, session, Event::Restated(&restated));
         shown
     }
 
     #[cold]
     fn prevent(&mut self, fill: &Fill) {
-        let whole = matches!(
-            fill.action,
-            MatchAction::CancelResting | MatchAction::CancelBoth
-        );
-        let reserve = self
-            .extensions
-            .of(self.details[fill.slot as usize].extension)
-            .reserve;
+        let whole = matches!(fill.action, MatchAction::CancelResting | MatchAction::CancelBoth);
+        let reserve = self.extensions.of(self.details[fill.slot as usize].extension).reserve;
         let resting_loss = fill.resting_loss + if whole { reserve } else { 0 };
         if resting_loss != 0 && self.extensions.first.is_kept {
             self.extensions.first.lose(fill.slot, resting_loss);
@@ -425,8 +387,7 @@ impl<S: EventSink> Executions<'_, '_, S> {
                 strategy: self.self_trade,
             };
             let session = owner_session(owner);
-            self.out
-                .deliver(self.sessions, session, Event::SelfMatchCanceled(&canceled));
+            self.out.deliver(self.sessions, session, Event::SelfMatchCanceled(&canceled));
         }
     }
 }
@@ -482,10 +443,7 @@ impl StateMachine {
             first_tick: 0,
             last_tick: 0,
         };
-        let rule = AllocationRule {
-            allocation: instrument.allocation,
-            lot_size: instrument.lot_size,
-        };
+        let rule = AllocationRule { allocation: instrument.allocation, lot_size: instrument.lot_size };
         let book = &mut instrument.book;
         let pool = &mut self.pool;
         let mut open = order.open;
@@ -511,30 +469,20 @@ impl StateMachine {
                 _ => break open,
             }
         };
-        let (traded, first, last) = (
-            executions.traded,
-            executions.first_tick,
-            executions.last_tick,
-        );
+        let (traded, first, last) = (executions.traded, executions.first_tick, executions.last_tick);
         let executions_left = executions.executions_left;
         self.work.done += self.features.work_max - executions_left;
         if traded != 0 {
             let trades = (self.last.match_number - first_match) as u32;
             let prices = [first, last].map(|tick| instrument.grid().price(tick));
-            instrument
-                .statistics
-                .traded(prices[0], prices[1], u64::from(traded), trades);
+            instrument.statistics.traded(prices[0], prices[1], u64::from(traded), trades);
             self.traded_at(order.instrument, prices[0], prices[1]);
             if first != last && self.active.is_guarded {
                 self.count_order_event(Guarded::TradesThrough, order, Limit::Tick(first.max(last)));
             }
         }
         let limited = executions_left == 0 && left != 0 && self.would_take(order);
-        Outcome {
-            left,
-            traded,
-            limited,
-        }
+        Outcome { left, traded, limited }
     }
 
     /// Records that an order traded from price `first` to price `last`: sets the last trade price and
@@ -559,11 +507,6 @@ impl StateMachine {
 /// The cap of a live order without a hidden reserve that was entered at the price `limit`. It is
 /// never below its absolute value, because lowering a risk limit does not affect accepted orders.
 pub(crate) fn live_cap(risk: &Risk, counted: &Counted, order: &Order, limit: i64) -> u64 {
-    let floor = if Price(limit).is_market() {
-        0
-    } else {
-        limit.unsigned_abs()
-    };
-    risk.price_cap(counted, order.open, order.executed)
-        .max(floor)
+    let floor = if Price(limit).is_market() { 0 } else { limit.unsigned_abs() };
+    risk.price_cap(counted, order.open, order.executed).max(floor)
 }

@@ -23,11 +23,7 @@ impl StateMachine {
     /// Prepares for an aggressor. Returns false if more than `work_max` expired orders are in its way.
     #[cold]
     #[inline(never)]
-    pub(crate) fn clear_for_order<S: EventSink>(
-        &mut self,
-        order: &Aggressor,
-        out: &mut Outbox<'_, S>,
-    ) -> bool {
+    pub(crate) fn clear_for_order<S: EventSink>(&mut self, order: &Aggressor, out: &mut Outbox<'_, S>) -> bool {
         // Otherwise large batches of short-lived orders could expire faster than the slices remove them.
         if order.admitted.deadline != Timestamp(0)
             && let Some(slot) = self.first_timed_out()
@@ -35,8 +31,7 @@ impl StateMachine {
             self.remove_expired(slot, out);
         }
         let (id, budget) = (order.instrument, &mut { self.features.work_max });
-        (!self.pegs.any_of(id.0) || self.clear_quote(id, budget, out))
-            && self.clear_reach(order, budget, out)
+        (!self.pegs.any_of(id.0) || self.clear_quote(id, budget, out)) && self.clear_reach(order, budget, out)
     }
 
     /// Like [`Self::clear_for_order`], for a new pegged order.
@@ -50,11 +45,10 @@ impl StateMachine {
         if !self.clear_quote(id, budget, out) {
             return false;
         }
-        self.peg_tick(id, order.admitted.side, peg)
-            .is_none_or(|tick| {
-                order.admitted.limit = Limit::Tick(tick);
-                self.clear_reach(&order, budget, out)
-            })
+        self.peg_tick(id, order.admitted.side, peg).is_none_or(|tick| {
+            order.admitted.limit = Limit::Tick(tick);
+            self.clear_reach(&order, budget, out)
+        })
     }
 
     /// Prepares for a resting pegged order that crosses. Returns whether it removed an order; then the pegged order may
@@ -79,16 +73,10 @@ impl StateMachine {
     }
 
     /// Removes expired orders until the best displayed bid and offer, which pegged orders follow, are live.
-    fn clear_quote<S: EventSink>(
-        &mut self,
-        id: Locate,
-        budget: &mut u32,
-        out: &mut Outbox<'_, S>,
-    ) -> bool {
+    fn clear_quote<S: EventSink>(&mut self, id: Locate, budget: &mut u32, out: &mut Outbox<'_, S>) -> bool {
         for side in [Side::Buy, Side::Sell] {
-            while let Some(slot) = self
-                .first_in_lane(id, BookKind::Continuous, lane(side, false))
-                .filter(|&slot| self.is_expired(slot))
+            while let Some(slot) =
+                self.first_in_lane(id, BookKind::Continuous, lane(side, false)).filter(|&slot| self.is_expired(slot))
             {
                 if !self.clear_one(slot, budget, out) {
                     return false;
@@ -100,35 +88,22 @@ impl StateMachine {
 
     /// Removes the expired orders within an aggressor's limit, in priority order, until the live ones before them would
     /// fill it or use up its executions.
-    fn clear_reach<S: EventSink>(
-        &mut self,
-        order: &Aggressor,
-        budget: &mut u32,
-        out: &mut Outbox<'_, S>,
-    ) -> bool {
+    fn clear_reach<S: EventSink>(&mut self, order: &Aggressor, budget: &mut u32, out: &mut Outbox<'_, S>) -> bool {
         let post_only = order.admitted.post_only;
-        let is_allocated = !post_only
-            && self.instruments.get(order.instrument).allocation != Allocation::PriceTime;
+        let is_allocated = !post_only && self.instruments.get(order.instrument).allocation != Allocation::PriceTime;
         let mut wanted = order.open;
         // The order after the last execution decides whether the work limit has stopped the aggressor.
-        let mut visits = if post_only {
-            1
-        } else {
-            self.features.work_max + 1
-        };
+        let mut visits = if post_only { 1 } else { self.features.work_max + 1 };
         let mut liquidity = Liquidity::new(self, order);
         while let Some(next) = liquidity.next(self) {
             // An allocation depends on all displayed orders at the price.
             let (mut slot, whole) = match next {
-                Next::Level(level, displayed) => (
-                    self.pool.level(level).head,
-                    (displayed && is_allocated).then_some(level),
-                ),
+                Next::Level(level, displayed) => {
+                    (self.pool.level(level).head, (displayed && is_allocated).then_some(level))
+                }
                 Next::Pegged(priced) => (priced.slot, None),
             };
-            let fills = |level| {
-                order.self_trade != b'O' && self.pool.level(level).quantity >= u64::from(wanted)
-            };
+            let fills = |level| order.self_trade != b'O' && self.pool.level(level).quantity >= u64::from(wanted);
             if whole.is_some_and(|level| self.is_clean(level) && fills(level)) {
                 break;
             }
@@ -155,13 +130,8 @@ impl StateMachine {
     /// The quantity that an aggressor is certain to lose before it can pass a live order.
     fn absorbed(&self, order: &Aggressor, resting: &Order, at: &Next) -> u32 {
         let is_over_notional = matches!(at, Next::Pegged(priced) if self.exceeds_notional(priced));
-        let is_prevented =
-            order.self_trade == b'O' && self.sessions.same_party(order.owner, resting.owner);
-        if is_over_notional || is_prevented {
-            0
-        } else {
-            resting.open
-        }
+        let is_prevented = order.self_trade == b'O' && self.sessions.same_party(order.owner, resting.owner);
+        if is_over_notional || is_prevented { 0 } else { resting.open }
     }
 
     /// Removes the expired orders that cross in the auction that ends `state`. No other order influences its result.
@@ -178,21 +148,16 @@ impl StateMachine {
         let (Some(bid), Some(ask)) = (best(Side::Buy).max(), best(Side::Sell).min()) else {
             return true;
         };
-        let takes_part =
-            |kind: &BookKind| *kind != BookKind::Close || state == TradingState::ClosingAuction;
+        let takes_part = |kind: &BookKind| *kind != BookKind::Close || state == TradingState::ClosingAuction;
         for kind in BookKind::ALL.into_iter().filter(takes_part) {
             for lane in 0..LANES {
                 let crosses = |&(_, tick): &(u32, u32)| match side_of(lane) {
                     Side::Buy => tick >= ask,
                     Side::Sell => tick <= bid,
                 };
-                let mut next = self
-                    .pool
-                    .next_level(self.instruments.book(id, kind), lane, None);
+                let mut next = self.pool.next_level(self.instruments.book(id, kind), lane, None);
                 while let Some((level, _)) = next.filter(crosses) {
-                    next = self
-                        .pool
-                        .next_level(self.instruments.book(id, kind), lane, Some(level));
+                    next = self.pool.next_level(self.instruments.book(id, kind), lane, Some(level));
                     let mut slot = self.pool.level(level).head;
                     while slot != NONE {
                         let behind = self.pool.order(slot).next;
@@ -207,12 +172,7 @@ impl StateMachine {
         true
     }
 
-    fn clear_one<S: EventSink>(
-        &mut self,
-        slot: u32,
-        budget: &mut u32,
-        out: &mut Outbox<'_, S>,
-    ) -> bool {
+    fn clear_one<S: EventSink>(&mut self, slot: u32, budget: &mut u32, out: &mut Outbox<'_, S>) -> bool {
         if *budget == 0 {
             return false;
         }

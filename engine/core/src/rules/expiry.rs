@@ -25,10 +25,7 @@ impl StateMachine {
             return;
         }
         // The sweep of an earlier roll has passed orders that expire now.
-        self.sessions
-            .sweeps
-            .queue
-            .retain(|sweep| !sweep.is_expiry());
+        self.sessions.sweeps.queue.retain(|sweep| !sweep.is_expiry());
         self.sessions.sweeps.add(Sweep {
             session: SessionId(1),
             filter: OrderFilter::ALL,
@@ -129,10 +126,7 @@ impl StateMachine {
         let in_book = |kind| (0..LANES).find_map(|lane| self.first_in_lane(id, kind, lane));
         let resting = BookKind::ALL.into_iter().find_map(in_book);
         resting.or_else(|| {
-            let held = self
-                .stops
-                .first_of(id.0)
-                .or_else(|| self.pegs.first_of(id.0))?;
+            let held = self.stops.first_of(id.0).or_else(|| self.pegs.first_of(id.0))?;
             Some(self.extensions.get(held).slot)
         })
     }
@@ -159,15 +153,10 @@ impl StateMachine {
         if !self.day.open {
             return None;
         }
-        if self.first_timed_out().is_some() || self.expiry.retired().any(|id| self.is_draining(id))
-        {
+        if self.first_timed_out().is_some() || self.expiry.retired().any(|id| self.is_draining(id)) {
             return Some(self.position.timestamp);
         }
-        let order = self
-            .extensions
-            .deadlines
-            .first()
-            .map(|(deadline, _)| deadline);
+        let order = self.extensions.deadlines.first().map(|(deadline, _)| deadline);
         order.into_iter().chain(self.next_timer()).min()
     }
 
@@ -176,14 +165,10 @@ impl StateMachine {
     pub(crate) fn expire_day_orders<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
         for id in (1..self.instruments.id_end()).map(Locate) {
             for lane in 0..LANES {
-                let mut at = self
-                    .pool
-                    .next_level(&self.instruments.get(id).book, lane, None);
+                let mut at = self.pool.next_level(&self.instruments.get(id).book, lane, None);
                 while let Some((level, tick)) = at {
                     self.expire_level(level, out);
-                    at = self
-                        .pool
-                        .level_behind(&self.instruments.get(id).book, lane, tick);
+                    at = self.pool.level_behind(&self.instruments.get(id).book, lane, tick);
                 }
             }
             // No auction continues after its day.

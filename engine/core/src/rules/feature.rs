@@ -6,9 +6,7 @@
 
 use crate::error::{ApplyError, ShortText};
 use crate::rules::outbox::Outbox;
-use crate::state::active::{
-    AT_DAY_OPEN, Active, FeatureState, OVERRIDES_MAX, Override, Planned, PreviousValue, Since,
-};
+use crate::state::active::{AT_DAY_OPEN, Active, FeatureState, OVERRIDES_MAX, Override, Planned, PreviousValue, Since};
 use crate::state::guard::Guards;
 use crate::state::initial_quantity::PREPARATION;
 use crate::state::machine::StateMachine;
@@ -39,9 +37,7 @@ impl StateMachine {
         let checked = self.check_activation(feature, value, at);
         let active = self.active.get(feature).active;
         let active = active.filter(|active| !active.is_final && at.is_none());
-        let (Err(Refusal::FeatureUnchanged), Some(active), Some(guards)) =
-            (checked, active, guards)
-        else {
+        let (Err(Refusal::FeatureUnchanged), Some(active), Some(guards)) = (checked, active, guards) else {
             return checked.map(|()| Changes::Value);
         };
         if guards.has_bounds_of(&active.guards.in_force(self.position.timestamp)) {
@@ -55,12 +51,7 @@ impl StateMachine {
     }
 
     /// Checks whether a feature can take this value, now or by a change planned for `at`.
-    pub(super) fn check_activation(
-        &self,
-        feature: &Feature,
-        value: u64,
-        at: Option<Timestamp>,
-    ) -> Result<(), Refusal> {
+    pub(super) fn check_activation(&self, feature: &Feature, value: u64, at: Option<Timestamp>) -> Result<(), Refusal> {
         if !feature.allows(value) {
             return Err(Refusal::Value);
         }
@@ -70,8 +61,7 @@ impl StateMachine {
         if self.is_final(feature) {
             return Err(Refusal::FeatureFinal);
         }
-        let plan =
-            Feature::of_number(feature.needs).and_then(|other| self.active.get(other).planned);
+        let plan = Feature::of_number(feature.needs).and_then(|other| self.active.get(other).planned);
         let is_coming = plan.is_some_and(|plan| plan.value.is_some() && plan.is_due_by(at));
         if !self.has_needed(feature, InstrumentId(0)) && !is_coming {
             return Err(Refusal::FeatureNeeds);
@@ -79,20 +69,12 @@ impl StateMachine {
         if value == feature.default {
             return Err(Refusal::FeatureDefault);
         }
-        let mut live = self
-            .instruments
-            .defined()
-            .filter(|id| self.instruments.is_live(*id));
+        let mut live = self.instruments.defined().filter(|id| self.instruments.is_live(*id));
         live.try_for_each(|id| self.check_tradable_at(feature, value, id))
     }
 
     /// Checks whether an instrument can take this override now.
-    pub fn check_override(
-        &self,
-        feature: &Feature,
-        instrument: InstrumentId,
-        value: u64,
-    ) -> Result<(), Refusal> {
+    pub fn check_override(&self, feature: &Feature, instrument: InstrumentId, value: u64) -> Result<(), Refusal> {
         if !feature.per_instrument || !self.instruments.is_live(self.locate(instrument.0)) {
             return Err(Refusal::FeatureScope);
         }
@@ -112,23 +94,14 @@ impl StateMachine {
         self.check_tradable_with(feature, instrument, value)
     }
 
-    fn check_tradable_with(
-        &self,
-        feature: &Feature,
-        instrument: InstrumentId,
-        value: u64,
-    ) -> Result<(), Refusal> {
+    fn check_tradable_with(&self, feature: &Feature, instrument: InstrumentId, value: u64) -> Result<(), Refusal> {
         self.check_tradable_at(feature, value, self.locate(instrument.0))
     }
 
     /// Checks whether an instrument could still trade without this override. The check is advisory,
     /// for operators: a record that reverts the override is applied regardless.
     pub fn check_without_override(&self, own: &Override) -> Result<(), Refusal> {
-        self.check_tradable_with(
-            own.feature,
-            own.instrument,
-            self.features.value(own.feature),
-        )
+        self.check_tradable_with(own.feature, own.instrument, self.features.value(own.feature))
     }
 
     pub(super) fn is_final(&self, feature: &Feature) -> bool {
@@ -139,8 +112,7 @@ impl StateMachine {
     /// Returns whether the feature that this one needs is active, for the venue or for an instrument.
     fn has_needed(&self, feature: &Feature, instrument: InstrumentId) -> bool {
         Feature::of_number(feature.needs).is_none_or(|needed| {
-            self.active.get(needed).active.is_some()
-                || self.active.own(needed, instrument).is_some()
+            self.active.get(needed).active.is_some() || self.active.own(needed, instrument).is_some()
         })
     }
 
@@ -174,8 +146,7 @@ impl StateMachine {
         let name = name.map_or(&[][..], |part| part.value);
         let feature = self.capacity.feature(body.feature.to_native(), name);
         // No feature of this binary has a value of type letters or text.
-        let is_of_later_type =
-            |tag| [PartTag::FEATURE_LETTERS, PartTag::FEATURE_VALUE].contains(&tag);
+        let is_of_later_type = |tag| [PartTag::FEATURE_LETTERS, PartTag::FEATURE_VALUE].contains(&tag);
         let has_later_type = record.parts().any(|part| is_of_later_type(part.tag));
         let known = feature.filter(|feature| !has_later_type && feature.is_described_by(body));
         let Some(feature) = known else {
@@ -205,12 +176,7 @@ impl StateMachine {
     }
 
     /// Replaces the guards of an active feature. Its value and any planned change stay.
-    fn change_guards<S: EventSink>(
-        &mut self,
-        feature: &Feature,
-        guards: Guards,
-        out: &mut Outbox<'_, S>,
-    ) {
+    fn change_guards<S: EventSink>(&mut self, feature: &Feature, guards: Guards, out: &mut Outbox<'_, S>) {
         let FeatureState { active, planned } = *self.active.get(feature);
         let guards = guards.armed(out.timestamp);
         let active = active.map(|active| Active { guards, ..active });
@@ -265,18 +231,11 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
         let parts = record.parts();
-        if parts.find(PartTag::FEATURE_AT).is_some() || parts.find(PartTag::FEATURE_GUARD).is_some()
-        {
+        if parts.find(PartTag::FEATURE_AT).is_some() || parts.find(PartTag::FEATURE_GUARD).is_some() {
             return Err(Refusal::FeatureScope);
         }
         self.check_override(feature, instrument, value)?;
-        self.change_override(
-            feature,
-            instrument,
-            Some(value),
-            FeatureChange::Activated,
-            out,
-        )
+        self.change_override(feature, instrument, Some(value), FeatureChange::Activated, out)
     }
 
     /// Sets a per-instrument override from the next record on, or removes it if `value` is `None`.
@@ -358,12 +317,7 @@ impl StateMachine {
             return Ok(());
         };
         self.report_superseded_plan(feature, out);
-        let planned = Some(Planned {
-            value,
-            at,
-            guards,
-            since: self.since(out.timestamp),
-        });
+        let planned = Some(Planned { value, at, guards, since: self.since(out.timestamp) });
         let active = self.active.get(feature).active;
         self.set_feature_state(feature, FeatureState { active, planned });
         out.control(&Control::FeatureChanged {
@@ -381,11 +335,7 @@ impl StateMachine {
     /// Applies the planned changes whose time has come or, if `with_the_day`, those planned for the
     /// day open.
     #[cold]
-    pub(crate) fn change_due_features<S: EventSink>(
-        &mut self,
-        with_the_day: bool,
-        out: &mut Outbox<'_, S>,
-    ) {
+    pub(crate) fn change_due_features<S: EventSink>(&mut self, with_the_day: bool, out: &mut Outbox<'_, S>) {
         let known = self.features.professional_customers;
         // After an outage several may be due. They are applied in the order of their planned times.
         while let Some((feature, planned)) = self.first_due_change(with_the_day, out.timestamp) {
@@ -416,11 +366,7 @@ impl StateMachine {
         self.withdraw_if_unknown(known && !with_the_day, out);
     }
 
-    fn first_due_change(
-        &self,
-        with_the_day: bool,
-        now: Timestamp,
-    ) -> Option<(&'static Feature, Planned)> {
+    fn first_due_change(&self, with_the_day: bool, now: Timestamp) -> Option<(&'static Feature, Planned)> {
         let is_due = |planned: &Planned| match planned.at {
             AT_DAY_OPEN => with_the_day,
             at => !with_the_day && at <= now,
@@ -436,11 +382,7 @@ impl StateMachine {
 
     /// Withdraws feature-only orders if their feature was active before a change (`known`) and no
     /// longer is.
-    pub(super) fn withdraw_if_unknown<S: EventSink>(
-        &mut self,
-        known: bool,
-        out: &mut Outbox<'_, S>,
-    ) {
+    pub(super) fn withdraw_if_unknown<S: EventSink>(&mut self, known: bool, out: &mut Outbox<'_, S>) {
         if known && !self.features.professional_customers {
             self.withdraw_orders(out);
         }
@@ -481,10 +423,7 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) {
         self.report_superseded_plan(feature, out);
-        let (before, after) = (
-            self.features.value(feature),
-            value.unwrap_or(feature.default),
-        );
+        let (before, after) = (self.features.value(feature), value.unwrap_or(feature.default));
         let earlier = earlier_after(why, self.active.get(feature).active.map(|_| before));
         self.active.supersede(feature);
         self.features.set(feature, after);
@@ -520,10 +459,7 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) {
         let planned = None;
-        let state = FeatureState {
-            planned,
-            ..*self.active.get(feature)
-        };
+        let state = FeatureState { planned, ..*self.active.get(feature) };
         self.keep_value(feature, state, FeatureChange::Dropped, refusal, out);
     }
 
@@ -580,10 +516,7 @@ impl StateMachine {
     }
 
     pub(crate) fn since(&self, timestamp: Timestamp) -> Since {
-        Since {
-            sequence: self.position.sequence,
-            timestamp,
-        }
+        Since { sequence: self.position.sequence, timestamp }
     }
 
     #[cold]

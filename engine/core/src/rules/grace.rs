@@ -41,8 +41,7 @@ impl StateMachine {
     /// orders that outlive the day. A session that can still be resumed gets its deadline from the next term.
     pub(crate) fn begin_grace_of_day(&mut self, now: Timestamp) {
         let until = Timestamp(now.0.saturating_add(self.risk.grace.period));
-        self.sessions
-            .set_missing_deadlines(|session| session.resumable().map_or(until, |_| NEVER));
+        self.sessions.set_missing_deadlines(|session| session.resumable().map_or(until, |_| NEVER));
         self.risk.grace.deadline = self.sessions.earliest_deadline();
     }
 

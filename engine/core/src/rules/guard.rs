@@ -39,10 +39,7 @@ impl StateMachine {
             let in_force = machine.features;
             machine.features.set(feature, previous);
             // The fast-path limits are derived from the values in force. 0 disables them.
-            (
-                machine.features.fast_quantity_max,
-                machine.features.fast_price_max,
-            ) = (0, 0);
+            (machine.features.fast_quantity_max, machine.features.fast_price_max) = (0, 0);
             let is_caused = is_admitted(machine);
             machine.features = in_force;
             is_caused
@@ -60,20 +57,13 @@ impl StateMachine {
         };
         let quantity = u64::from(order.open) + u64::from(order.executed);
         let is_caused = |machine: &mut Self, feature: &Feature, previous: u64| {
-            let (limits, entry) = (
-                FeatureLimits::only(feature, previous),
-                machine.directory.get(order.instrument),
-            );
+            let (limits, entry) = (FeatureLimits::only(feature, previous), machine.directory.get(order.instrument));
             let is_above = if feature.number == PRICE_MAX {
                 price > limits.price_max(entry.data.scale)
             } else {
                 quantity > limits.quantity_max(entry).into()
             };
-            is_above
-                && machine
-                    .active
-                    .own(feature, machine.instruments.id(order.instrument))
-                    .is_none()
+            is_above && machine.active.own(feature, machine.instruments.id(order.instrument)).is_none()
         };
         self.count_for_guards(what, 0, owner_session(order.owner), is_caused);
     }
@@ -125,12 +115,7 @@ impl StateMachine {
                 match self.previous_value(feature) {
                     Ok(value) => self.change_feature(feature, value, Guards::default(), why, out),
                     Err(refusal) => {
-                        self.report_unchanged_value(
-                            feature,
-                            FeatureChange::Warned,
-                            Some(refusal),
-                            out,
-                        );
+                        self.report_unchanged_value(feature, FeatureChange::Warned, Some(refusal), out);
                     }
                 }
             } else if exceeded.any & 1 << at != 0 {

@@ -18,11 +18,7 @@ impl StateMachine {
         if closes_at != Timestamp(0) && !self.day.open {
             return Err(Refusal::NoDay);
         }
-        self.handover = Handover {
-            term: self.position.term,
-            until: Timestamp(0),
-            closes_at,
-        };
+        self.handover = Handover { term: self.position.term, until: Timestamp(0), closes_at };
         Ok(())
     }
 

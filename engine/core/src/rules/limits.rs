@@ -45,10 +45,7 @@ impl StateMachine {
     /// The limits of all sessions and firms.
     pub(crate) fn all_limits(&self) -> impl Iterator<Item = &Limits> {
         let sessions = self.sessions.defined().map(|id| self.risk.session(id));
-        let firms = self
-            .firms
-            .defined()
-            .map(|(id, _)| &self.risk.firm(id).account);
+        let firms = self.firms.defined().map(|(id, _)| &self.risk.firm(id).account);
         sessions.chain(firms).map(|account| &account.limits)
     }
 
@@ -82,11 +79,7 @@ impl StateMachine {
         Ok((scope, limits))
     }
 
-    pub(crate) fn check_throttle(
-        &self,
-        body: &ArchivedSetThrottle,
-        pending: &Pending,
-    ) -> Result<(), Refusal> {
+    pub(crate) fn check_throttle(&self, body: &ArchivedSetThrottle, pending: &Pending) -> Result<(), Refusal> {
         if !self.has_session(SessionId(body.session.to_native()), pending) {
             return Err(Refusal::Undefined);
         }
@@ -105,11 +98,7 @@ impl StateMachine {
         let id = SessionId(body.session.to_native());
         let (window, messages_max) = (body.window.to_native(), body.messages_max.to_native());
         self.check_throttle(body, &self.nothing_pending())?;
-        *self.risk.throttle_mut(id) = Throttle {
-            window,
-            messages_max,
-            ..Throttle::default()
-        };
+        *self.risk.throttle_mut(id) = Throttle { window, messages_max, ..Throttle::default() };
         self.update_screening(id);
         Ok(())
     }
@@ -157,15 +146,11 @@ impl Account {
         let open_orders = i64::from(exposure.open_orders) + increment.orders;
         let open_notional = exposure.open_notional as i128 + increment.notional;
         let most = limits.open_orders_max;
-        let quantity =
-            (limits.order_quantity_max != 0) & (increment.total > limits.order_quantity_max);
+        let quantity = (limits.order_quantity_max != 0) & (increment.total > limits.order_quantity_max);
         let notional = exceeds(limits.order_notional_max, increment.worth);
         let orders = increment.may_rest & (most != 0) & (open_orders > i64::from(most));
         let open = exceeds(limits.open_notional_max, open_notional);
-        u32::from(quantity)
-            | u32::from(notional) << 1
-            | u32::from(orders) << 2
-            | u32::from(open) << 3
+        u32::from(quantity) | u32::from(notional) << 1 | u32::from(orders) << 2 | u32::from(open) << 3
     }
 }
 
@@ -199,12 +184,7 @@ impl StateMachine {
             firm,
             instrument,
             side: admitted.side,
-            price: u64::from(self.valuation(
-                instrument,
-                admitted,
-                request.price,
-                options.stop_price,
-            )),
+            price: u64::from(self.valuation(instrument, admitted, request.price, options.stop_price)),
             total: request.quantity,
             open: request.quantity - executed,
             may_rest: admitted.rests_at.is_some() || admitted.stop || admitted.peg,
@@ -213,16 +193,10 @@ impl StateMachine {
     }
 
     #[inline(never)]
-    fn check_incoming(
-        &self,
-        incoming: &IncomingOrder,
-        replaced: Option<u32>,
-    ) -> Result<(), RejectReason> {
+    fn check_incoming(&self, incoming: &IncomingOrder, replaced: Option<u32>) -> Result<(), RejectReason> {
         // What the replaced order releases.
         let freed = replaced.map(|slot| (self.counted(slot), self.open_of(slot)));
-        let (orders, freed_notional) = freed.map_or((0, 0), |(order, open)| {
-            (1, notional(order.price, open) as i128)
-        });
+        let (orders, freed_notional) = freed.map_or((0, 0), |(order, open)| (1, notional(order.price, open) as i128));
         // Prices and quantities have at most 32 bits (state/features.rs).
         let worth = |quantity| notional(incoming.price, quantity) as i128;
         let increment = Increment {
@@ -247,47 +221,29 @@ impl StateMachine {
     /// The same checks, for any scale and currency. A replacement releases `freed_notional` and the open quantity `freed`.
     #[cold]
     #[inline(never)]
-    fn check_converted(
-        &self,
-        incoming: IncomingOrder,
-        freed_notional: u128,
-        freed: i128,
-    ) -> Result<(), RejectReason> {
+    fn check_converted(&self, incoming: IncomingOrder, freed_notional: u128, freed: i128) -> Result<(), RejectReason> {
         let (conversion, id) = (&self.risk.conversion, incoming.instrument);
         let unit = conversion.units(id).quantity_unit();
         let worth = |quantity| conversion.value(id, notional(incoming.price, quantity));
         let mut bits = 0;
-        for (Account { exposure, limits }, totals) in
-            self.risk.accounts(incoming.session, incoming.firm)
-        {
-            let quantity = limits.is_exceeded(
-                limits.order_quantity_max.into(),
-                incoming.total.into(),
-                unit,
-            );
+        for (Account { exposure, limits }, totals) in self.risk.accounts(incoming.session, incoming.firm) {
+            let quantity = limits.is_exceeded(limits.order_quantity_max.into(), incoming.total.into(), unit);
             let limit = limits.order_notional_max;
             let single = limit != 0 && worth(incoming.total) > Notional::plain(limit.into());
             let open_orders = i128::from(exposure.open_orders) + i128::from(freed == 0);
             let orders = incoming.may_rest && exceeds(limits.open_orders_max.into(), open_orders);
             let limit = limits.open_notional_max;
             let open = limit != 0 && {
-                let all = conversion
-                    .sum(exposure.open_notional, totals)
-                    .plus(worth(incoming.open));
+                let all = conversion.sum(exposure.open_notional, totals).plus(worth(incoming.open));
                 all > Notional::plain(limit.into()).plus(conversion.value(id, freed_notional))
             };
-            bits |= u32::from(quantity)
-                | u32::from(single) << 1
-                | u32::from(orders) << 2
-                | u32::from(open) << 3;
+            bits |= u32::from(quantity) | u32::from(single) << 1 | u32::from(orders) << 2 | u32::from(open) << 3;
         }
         if bits != 0 {
             return Err(first_exceeded(bits));
         }
         let limits = &self.risk.firm(incoming.firm).account.limits;
-        self.check_position(&incoming, freed, |limit, quantity| {
-            limits.is_exceeded(limit, quantity, unit)
-        })
+        self.check_position(&incoming, freed, |limit, quantity| limits.is_exceeded(limit, quantity, unit))
     }
 
     /// Checks the firm's position limits. A replacement first releases the open quantity `freed` on
@@ -307,9 +263,7 @@ impl StateMachine {
         if !limits.limits_position() {
             return Ok(());
         }
-        let position = positions
-            .find(incoming.firm, incoming.instrument)
-            .unwrap_or(&FREE_POSITION);
+        let position = positions.find(incoming.firm, incoming.instrument).unwrap_or(&FREE_POSITION);
         let open = i128::from(incoming.open) - freed;
         let net = position.net();
         // A buy counts towards the long limit, a sell towards the short limit. There is no branch on the side, because

@@ -34,18 +34,10 @@ impl StateMachine {
 
     /// Call it before an order's open quantity, including its reserve, is reduced to `open`.
     #[inline(always)]
-    pub(crate) fn publish_reduced<S: EventSink>(
-        &self,
-        slot: u32,
-        open: u32,
-        out: &mut Outbox<'_, S>,
-    ) {
+    pub(crate) fn publish_reduced<S: EventSink>(&self, slot: u32, open: u32, out: &mut Outbox<'_, S>) {
         if out.sink.wants_book() && self.displayed_of(slot) > open {
             let quantity = self.displayed_of(slot) - open;
-            self.publish_order(slot, out, |reference| BookEvent::Reduced {
-                reference,
-                quantity,
-            });
+            self.publish_order(slot, out, |reference| BookEvent::Reduced { reference, quantity });
         }
     }
 
@@ -66,22 +58,16 @@ impl StateMachine {
         let match_number = MatchNumber(self.last.match_number + 1);
         let quantity = equilibrium.quantity;
         for side in [Side::Buy, Side::Sell] {
-            self.pool
-                .displayed_fills(books, side, quantity, |slot, fill| {
-                    self.publish_order(slot, out, |reference| BookEvent::AuctionExecuted {
-                        reference,
-                        quantity: fill.min(self.displayed_of(slot)),
-                        price,
-                        match_number,
-                    });
+            self.pool.displayed_fills(books, side, quantity, |slot, fill| {
+                self.publish_order(slot, out, |reference| BookEvent::AuctionExecuted {
+                    reference,
+                    quantity: fill.min(self.displayed_of(slot)),
+                    price,
+                    match_number,
                 });
+            });
         }
-        out.book(id, || BookEvent::Uncrossed {
-            quantity,
-            price,
-            match_number,
-            cross_type: state.cross_type(),
-        });
+        out.book(id, || BookEvent::Uncrossed { quantity, price, match_number, cross_type: state.cross_type() });
     }
 
     /// Call it whenever an instrument's reference data may have changed.
@@ -90,9 +76,7 @@ impl StateMachine {
     }
 
     pub(crate) fn publish_state<S: EventSink>(&self, id: Locate, out: &mut Outbox<'_, S>) {
-        out.book(id, || {
-            BookEvent::State(self.instruments.get(id).state as u8)
-        });
+        out.book(id, || BookEvent::State(self.instruments.get(id).state as u8));
     }
 
     /// Call it when a feature's value has changed for an instrument, or for all if that is 0.
@@ -137,11 +121,7 @@ impl StateMachine {
     }
 
     /// Visits the defined instruments by id.
-    fn publish_each<S: EventSink>(
-        &self,
-        out: &mut Outbox<'_, S>,
-        publish: impl Fn(Locate, &mut Outbox<'_, S>),
-    ) {
+    fn publish_each<S: EventSink>(&self, out: &mut Outbox<'_, S>, publish: impl Fn(Locate, &mut Outbox<'_, S>)) {
         if out.sink.wants_book() {
             for id in self.instruments.locates.by_id() {
                 publish(id, out);

@@ -28,16 +28,8 @@ impl StateMachine {
         match self.mass_cancel_filter(session, body, options) {
             Ok(filter) => {
                 let (firm, symbol) = (body.firm, body.symbol);
-                let response = MassCancelResponse {
-                    user_ref,
-                    firm,
-                    symbol,
-                };
-                out.deliver(
-                    &mut self.sessions,
-                    session,
-                    Event::MassCancelResponse(&response),
-                );
+                let response = MassCancelResponse { user_ref, firm, symbol };
+                out.deliver(&mut self.sessions, session, Event::MassCancelResponse(&response));
                 self.sweep(session, &filter, CancelReason::User, out);
             }
             Err(reason) => self.reject_request(session, number, options, reason, out),
@@ -53,9 +45,7 @@ impl StateMachine {
         if options.faulty {
             return Err(RejectReason::Other);
         }
-        let firm = self
-            .named_firm(session, body.firm)
-            .ok_or(RejectReason::FirmNotAuthorized)?;
+        let firm = self.named_firm(session, body.firm).ok_or(RejectReason::FirmNotAuthorized)?;
         let instrument = match self.instruments.find(body.symbol) {
             _ if body.symbol == [b' '; 8] => None,
             None => return Err(RejectReason::InvalidSymbol),
@@ -69,12 +59,7 @@ impl StateMachine {
             return Err(RejectReason::Other);
         }
         let group_id = options.has(PartTag::GROUP_ID).then_some(options.group_id);
-        Ok(OrderFilter {
-            firm: Some(firm),
-            instrument,
-            side,
-            group_id,
-        })
+        Ok(OrderFilter { firm: Some(firm), instrument, side, group_id })
     }
 
     /// Cancels all selected orders in one step, oldest order reference first. Used for operators' commands and tripped

@@ -8,8 +8,7 @@ use crate::state::machine::StateMachine;
 use crate::state::member::{Member, fingerprint};
 use crate::state::registry::Feature;
 use lockstep_record::command::{
-    ActivateFeature, ArchivedActivateFeature, ArchivedReportMember, ArchivedSetMembers,
-    ReportMember, SetMembers,
+    ActivateFeature, ArchivedActivateFeature, ArchivedReportMember, ArchivedSetMembers, ReportMember, SetMembers,
 };
 use lockstep_record::event::{EventSink, Refusal};
 use lockstep_record::{Body, PartTag, Record};
@@ -66,11 +65,7 @@ impl StateMachine {
 
     /// Refuses an activation that would stop a node, unless the record exempts that node. The
     /// result depends only on the log, not on this binary's features.
-    pub(crate) fn check_members(
-        &self,
-        record: &Record<'_>,
-        body: &ArchivedActivateFeature,
-    ) -> Result<(), Refusal> {
+    pub(crate) fn check_members(&self, record: &Record<'_>, body: &ArchivedActivateFeature) -> Result<(), Refusal> {
         let is_member = |node| self.members.all().iter().any(|m| m.report.node == node);
         let parts = record.parts();
         let mut excepted = parts.filter(|part| part.tag == PartTag::FEATURE_EXEMPT_NODE);
@@ -78,20 +73,11 @@ impl StateMachine {
             return Err(Refusal::FeatureNode);
         }
         let name = record.parts().find(PartTag::FEATURE_NAME);
-        let fingerprint = fingerprint(
-            name.map_or(&[], |part| part.value),
-            &ActivateFeature::from_archived(body),
-        );
+        let fingerprint = fingerprint(name.map_or(&[], |part| part.value), &ActivateFeature::from_archived(body));
         let mut members = self.members.all().iter();
-        let blocks = |m: &Member| {
-            !m.has_fingerprint(body.feature.to_native(), fingerprint)
-                && !names(record, m.report.node)
-        };
-        if members.any(blocks) {
-            Err(Refusal::FeatureMember)
-        } else {
-            Ok(())
-        }
+        let blocks =
+            |m: &Member| !m.has_fingerprint(body.feature.to_native(), fingerprint) && !names(record, m.report.node);
+        if members.any(blocks) { Err(Refusal::FeatureMember) } else { Ok(()) }
     }
 
     /// Stores the exemptions of an accepted activation, because a planned one is validated again

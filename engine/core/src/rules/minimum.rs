@@ -69,14 +69,9 @@ impl Liquidity {
             NONE => Key(NONE),
             level => pool.levels.key(level),
         });
-        let pegged = self
-            .peg
-            .map_or(Key(NONE), |peg| Key::of(self.against, peg.tick));
+        let pegged = self.peg.map_or(Key(NONE), |peg| Key::of(self.against, peg.tick));
         let best = displayed.min(hidden).min(pegged);
-        let in_reach = best != Key(NONE)
-            && self
-                .limit
-                .allows(self.against.opposite(), best.tick(self.against));
+        let in_reach = best != Key(NONE) && self.limit.allows(self.against.opposite(), best.tick(self.against));
         if !in_reach {
             return None;
         }
@@ -112,10 +107,7 @@ impl StateMachine {
     pub(crate) fn miss_minimum(&self, order: &Aggressor) -> Option<Outcome> {
         let is_available = self.can_take_minimum(order);
         let limited = is_available && !self.fits_work_limit(order);
-        (limited || !is_available).then(|| Outcome {
-            limited,
-            ..Outcome::untraded(order)
-        })
+        (limited || !is_available).then(|| Outcome { limited, ..Outcome::untraded(order) })
     }
 
     /// Returns whether an order whose minimum is available reaches it within the work limit.
@@ -133,11 +125,9 @@ impl StateMachine {
         // Without self-trade prevention everything that rests may trade, so whole levels can be counted. Reserves are
         // counted only if this is not enough.
         let enough = order.self_trade == 0 && self.levels_reach_minimum(order);
-        let counts_orders =
-            order.self_trade != 0 || self.extensions.first_reserve(order.instrument) != NONE;
+        let counts_orders = order.self_trade != 0 || self.extensions.first_reserve(order.instrument) != NONE;
         let scan_limit = self.value_at(LOOKS_MAX, order.instrument) as u32;
-        enough
-            || (counts_orders && self.scan_reaches_minimum(order, scan_limit, Scan::scan_allocated))
+        enough || (counts_orders && self.scan_reaches_minimum(order, scan_limit, Scan::scan_allocated))
     }
 
     fn levels_reach_minimum(&self, order: &Aggressor) -> bool {
@@ -166,13 +156,7 @@ impl StateMachine {
         scan_allocated: fn(&mut Scan<'a>, u32),
     ) -> bool {
         let shared = self.instruments.get(order.instrument).allocation != Allocation::PriceTime;
-        let mut scan = Scan {
-            machine: self,
-            order,
-            open: order.open,
-            found: 0,
-            left: scan_limit,
-        };
+        let mut scan = Scan { machine: self, order, open: order.open, found: 0, left: scan_limit };
         for next in Liquidity::new(self, order).iter(self) {
             match next {
                 Next::Level(level, true) if shared => scan_allocated(&mut scan, level),
@@ -182,8 +166,7 @@ impl StateMachine {
                     // Over a notional limit the pegged order is cancelled instead of trading. It
                     // may fit again by the time it is reached, so the scan must still allow for
                     // self-trade prevention.
-                    let is_lost = scan.action(pegged.owner) == MatchAction::Trade
-                        && self.exceeds_notional(&priced);
+                    let is_lost = scan.action(pegged.owner) == MatchAction::Trade && self.exceeds_notional(&priced);
                     scan.match_order(pegged.owner, if is_lost { 0 } else { pegged.open });
                 }
             }
@@ -200,13 +183,8 @@ impl StateMachine {
 
 impl Scan<'_> {
     fn action(&self, owner: u32) -> MatchAction {
-        let own =
-            self.order.self_trade != 0 && self.machine.sessions.same_party(self.order.owner, owner);
-        if own {
-            self_trade_action(self.order.self_trade)
-        } else {
-            MatchAction::Trade
-        }
+        let own = self.order.self_trade != 0 && self.machine.sessions.same_party(self.order.owner, owner);
+        if own { self_trade_action(self.order.self_trade) } else { MatchAction::Trade }
     }
 
     fn match_order(&mut self, owner: u32, shown: u32) {

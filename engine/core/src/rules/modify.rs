@@ -49,11 +49,8 @@ impl StateMachine {
         order_counts.leave(session, order.instrument(), detail);
         detail.side = body.side;
         order_counts.enter(session, order.instrument(), detail);
-        let modified = Modified {
-            user_ref: owner_ref(owner, order.number),
-            side: body.side,
-            quantity: self.open_of(slot),
-        };
+        let modified =
+            Modified { user_ref: owner_ref(owner, order.number), side: body.side, quantity: self.open_of(slot) };
         out.deliver(&mut self.sessions, session, Event::Modified(&modified));
     }
 }

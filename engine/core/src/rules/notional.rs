@@ -32,13 +32,7 @@ impl StateMachine {
     /// The absolute price at which a new order with a valid `price` is checked against notional limits. It must not
     /// depend on hidden orders, because a reject would reveal them.
     #[inline(always)]
-    pub(crate) fn valuation(
-        &self,
-        id: Locate,
-        admitted: &Admitted,
-        price: i64,
-        stop_price: i64,
-    ) -> u32 {
+    pub(crate) fn valuation(&self, id: Locate, admitted: &Admitted, price: i64, stop_price: i64) -> u32 {
         let (instrument, side) = (self.instruments.get(id), admitted.side);
         let grid = instrument.grid();
         let is_market = admitted.limit == Limit::Market;
@@ -56,12 +50,7 @@ impl StateMachine {
             }));
         };
         if admitted.takes {
-            consider(
-                instrument
-                    .book
-                    .best(side.opposite())
-                    .map(|tick| grid.price(tick)),
-            );
+            consider(instrument.book.best(side.opposite()).map(|tick| grid.price(tick)));
         }
         if admitted.stop || admitted.peg || !admitted.takes {
             let reference = self.instruments.phase(id).reference_price;
@@ -89,12 +78,7 @@ impl StateMachine {
     /// The cap of an aggressor, if it could otherwise trade beyond it.
     #[inline(never)]
     pub(crate) fn binding_cap(&self, order: &Aggressor, detail: &Detail) -> Option<u64> {
-        let Admitted {
-            side,
-            limit,
-            rests_at,
-            ..
-        } = order.admitted;
+        let Admitted { side, limit, rests_at, .. } = order.admitted;
         let grid = self.instruments.get(order.instrument).grid();
         // Its trades lie between its next one and its limit, so one of these is furthest from zero.
         let mut highest = grid.magnitude(match limit {
@@ -118,9 +102,7 @@ impl StateMachine {
         let resting = resting.filter(|&tick| limit.allows(side, tick));
         let pegged = self.pegs.any() && self.pegs.any_of(id.0);
         let pegged = pegged.then(|| self.first_peg_against(id, side, limit));
-        let ticks = resting
-            .into_iter()
-            .chain(pegged.flatten().map(|priced| priced.tick));
+        let ticks = resting.into_iter().chain(pegged.flatten().map(|priced| priced.tick));
         match side {
             Side::Buy => ticks.min(),
             Side::Sell => ticks.max(),
@@ -146,10 +128,7 @@ impl StateMachine {
         let next = |machine: &Self| machine.next_tick(order).map(|tick| grid.price(tick));
         let (starts_beyond, limit) = match order.admitted.side {
             Side::Buy => (next(self).is_some_and(|price| price < -cap), grid.tick(cap)),
-            Side::Sell => (
-                next(self).is_some_and(|price| price > cap),
-                grid.tick_up(-cap),
-            ),
+            Side::Sell => (next(self).is_some_and(|price| price > cap), grid.tick_up(-cap)),
         };
         if !starts_beyond {
             let mut capped = *order;
@@ -197,10 +176,7 @@ impl StateMachine {
             (lowest, highest) = (lowest.min(checked), highest.max(checked));
             round += 1;
             let price = checked.unsigned_abs();
-            let revalued = |counted: Counted| Counted {
-                price: price.max(counted.price),
-                ..counted
-            };
+            let revalued = |counted: Counted| Counted { price: price.max(counted.price), ..counted };
             // An order that fits counts at this price while the following ones are checked, because they execute
             // together.
             self.for_each_undervalued(id, state, checked, |machine, slot| {
@@ -231,9 +207,7 @@ impl StateMachine {
         mut visit: impl FnMut(&mut Self, u32),
     ) {
         let grid = self.instruments.get(id).grid();
-        let takes_part = |book_kind: &BookKind| {
-            *book_kind != BookKind::Close || state == TradingState::ClosingAuction
-        };
+        let takes_part = |book_kind: &BookKind| *book_kind != BookKind::Close || state == TradingState::ClosingAuction;
         for book_kind in BookKind::ALL.into_iter().filter(takes_part) {
             for lane in 0..LANES {
                 let is_undervalued = |&(_, limit): &(u32, u32)| match side_of(lane) {
@@ -241,9 +215,7 @@ impl StateMachine {
                     Side::Sell if price > 0 => grid.price(limit) < price,
                     side => limit == market_tick(side),
                 };
-                let mut next =
-                    self.pool
-                        .next_level(self.instruments.book(id, book_kind), lane, None);
+                let mut next = self.pool.next_level(self.instruments.book(id, book_kind), lane, None);
                 while let Some((level, limit)) = next.filter(is_undervalued) {
                     let mut slot = self.pool.level(level).head;
                     while slot != NONE {
@@ -251,9 +223,7 @@ impl StateMachine {
                         visit(self, slot);
                         slot = behind;
                     }
-                    next =
-                        self.pool
-                            .level_behind(self.instruments.book(id, book_kind), lane, limit);
+                    next = self.pool.level_behind(self.instruments.book(id, book_kind), lane, limit);
                 }
             }
         }

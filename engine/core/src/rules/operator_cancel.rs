@@ -39,8 +39,7 @@ impl StateMachine {
         let instrument = self.locate(body.instrument.to_native());
         let group_id = body.group_id.to_native();
         let firm_known = firm.0 == 0 || self.firms.is_defined(firm);
-        let instrument_known =
-            body.instrument.to_native() == 0 || self.instruments.is_defined(instrument);
+        let instrument_known = body.instrument.to_native() == 0 || self.instruments.is_defined(instrument);
         let side_known = matches!(body.side, 0 | b'B' | b'S' | b'T' | b'E');
         let group_known = body.by_group == 1 || (body.by_group == 0 && group_id == 0);
         if !firm_known || !instrument_known {

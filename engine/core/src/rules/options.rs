@@ -7,8 +7,8 @@
 use crate::state::extension::Extension;
 use crate::state::features::Features;
 use crate::state::order::{
-    Detail, KEPT_ATTRIBUTED, KEPT_CUSTOMER_TYPE, KEPT_FIRM, KEPT_GROUP_ID, KEPT_POST_ONLY,
-    KEPT_SELF_TRADE, KEPT_TRADE_NOW, PackedOptions,
+    Detail, KEPT_ATTRIBUTED, KEPT_CUSTOMER_TYPE, KEPT_FIRM, KEPT_GROUP_ID, KEPT_POST_ONLY, KEPT_SELF_TRADE,
+    KEPT_TRADE_NOW, PackedOptions,
 };
 use crate::state::price::Grid;
 use lockstep_record::{Part, PartTag, Parts, Policy, Timestamp, write_part};
@@ -187,12 +187,7 @@ impl Options {
             detail.kept |= KEPT_ATTRIBUTED;
         }
         detail.group_id = self.group_id;
-        let codes = [
-            self.customer_type,
-            self.trade_now,
-            self.post_only,
-            self.self_trade_prevention,
-        ];
+        let codes = [self.customer_type, self.trade_now, self.post_only, self.self_trade_prevention];
         let packed = PackedOptions::new(codes, self.expire_time);
         detail.options = packed.expect("admission rejects all other values");
     }
@@ -228,11 +223,7 @@ impl Options {
 impl Options {
     /// Inherits the original's display quantity if this replacement omits it.
     pub fn inherit_extension(&mut self, original: &Extension, time_in_force: u8, displayed: bool) {
-        if original.max_floor != 0
-            && !self.has(PartTag::MAX_FLOOR)
-            && displayed
-            && time_in_force != b'3'
-        {
+        if original.max_floor != 0 && !self.has(PartTag::MAX_FLOOR) && displayed && time_in_force != b'3' {
             self.put(PartTag::MAX_FLOOR);
             self.max_floor = original.max_floor;
             if original.random != 0 && !self.has(PartTag::RANDOM_RESERVES) {
@@ -243,12 +234,7 @@ impl Options {
     }
 
     /// Inherits the original's `deadline` (0 = none) if this replacement needs one and omits it. Returns it if so.
-    pub fn inherit_deadline(
-        &mut self,
-        original: &Detail,
-        deadline: Timestamp,
-        time_in_force: u8,
-    ) -> Option<Timestamp> {
+    pub fn inherit_deadline(&mut self, original: &Detail, deadline: Timestamp, time_in_force: u8) -> Option<Timestamp> {
         let given = self.has(PartTag::EXPIRE_TIME) || self.has(PartTag::EXPIRE_DATE_TIME);
         if time_in_force != b'6' || given || deadline == Timestamp(0) {
             return None;
@@ -303,8 +289,6 @@ impl Options {
     }
 
     pub(crate) fn has_stop_option(&self) -> bool {
-        self.has(PartTag::STOP_KIND)
-            || self.has(PartTag::STOP_PRICE)
-            || self.has(PartTag::TRAIL_OFFSET)
+        self.has(PartTag::STOP_KIND) || self.has(PartTag::STOP_PRICE) || self.has(PartTag::TRAIL_OFFSET)
     }
 }

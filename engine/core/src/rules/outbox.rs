@@ -26,11 +26,7 @@ impl<S: EventSink> Outbox<'_, S> {
     #[inline(always)]
     pub fn deliver(&mut self, sessions: &mut Sessions, session: SessionId, event: Event<'_>) {
         let stream = &mut sessions.get_mut(session).next_outbound;
-        let to = Delivery {
-            session,
-            number: StreamNumber(*stream),
-            time_ns: self.time_ns,
-        };
+        let to = Delivery { session, number: StreamNumber(*stream), time_ns: self.time_ns };
         *stream += 1;
         self.digest.event(&to, &event);
         self.sink.deliver(&to, event);

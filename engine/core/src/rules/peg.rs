@@ -23,10 +23,7 @@ use lockstep_record::{Locate, PartTag, Side};
 
 impl Instrument {
     pub(crate) fn quote(&self) -> Quote {
-        Quote {
-            bid: self.book.best(Side::Buy),
-            ask: self.book.best(Side::Sell),
-        }
+        Quote { bid: self.book.best(Side::Buy), ask: self.book.best(Side::Sell) }
     }
 }
 
@@ -45,11 +42,7 @@ impl StateMachine {
             return Err(RejectReason::PeggingNotAllowed);
         }
         if options.price_type == b'L' {
-            return if offset == 0 {
-                Ok(false)
-            } else {
-                Err(RejectReason::PeggingNotAllowed)
-            };
+            return if offset == 0 { Ok(false) } else { Err(RejectReason::PeggingNotAllowed) };
         }
         if PegKind::from_u8(options.price_type).is_none() {
             return Err(RejectReason::InvalidPegType);
@@ -66,13 +59,7 @@ impl StateMachine {
     }
 
     /// Lets a replacement without peg options keep the original's peg, unless it is displayed or immediate.
-    pub(crate) fn inherit_peg(
-        &self,
-        options: &mut Options,
-        original: &Detail,
-        tick_size: u32,
-        plain: bool,
-    ) {
+    pub(crate) fn inherit_peg(&self, options: &mut Options, original: &Detail, tick_size: u32, plain: bool) {
         let is_given = options.has(PartTag::PRICE_TYPE) || options.has(PartTag::PEG_OFFSET);
         let index = original.extension;
         if plain || is_given || index == NONE || !self.pegs.holds(index) {
@@ -125,29 +112,18 @@ impl StateMachine {
         if left == 0 {
             return;
         }
-        let new = NewOrder {
-            owner: order.owner,
-            number: order.number,
-            open: left,
-            executed,
-            hidden: order.admitted.hidden,
-        };
+        let new =
+            NewOrder { owner: order.owner, number: order.number, open: left, executed, hidden: order.admitted.hidden };
         let book = &self.instruments.get(id).book;
         let slot = self.pool.hold(book, side, &new);
         self.details[slot as usize] = *detail;
         let session = owner_session(order.owner);
         self.sessions.link(&mut self.details, session, id, slot);
-        let extension = Extension {
-            valuation,
-            ..Extension::NONE
-        };
+        let extension = Extension { valuation, ..Extension::NONE };
         let index = self.extensions.add(extension, slot);
-        self.extensions
-            .deadlines
-            .add(slot, order.admitted.deadline, &self.details);
+        self.extensions.deadlines.add(slot, order.admitted.deadline, &self.details);
         self.details[slot as usize].extension = index;
-        self.pegs
-            .hold(index, (id.0, side), peg, (slot, detail.reference));
+        self.pegs.hold(index, (id.0, side), peg, (slot, detail.reference));
         self.rank_peg(index, id);
         if self.extensions.first.is_kept {
             self.record_initial_quantity(slot);

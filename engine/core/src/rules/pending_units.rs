@@ -21,17 +21,12 @@ impl PendingUnits {
     pub fn define(&mut self, body: &ArchivedDefineInstrument, entry: &DirectoryEntry) {
         self.quote_currencies.insert(entry.data.quote_currency);
         let id = body.instrument.to_native();
-        self.names
-            .extend(names_of(body.symbol, entry).map(|name| (name, id)));
+        self.names.extend(names_of(body.symbol, entry).map(|name| (name, id)));
     }
 }
 
 /// The name, and the symbol if a name could equal it.
-pub(crate) fn names_of(
-    symbol: [u8; 8],
-    entry: &DirectoryEntry,
-) -> impl Iterator<Item = InstrumentName> + use<> {
+pub(crate) fn names_of(symbol: [u8; 8], entry: &DirectoryEntry) -> impl Iterator<Item = InstrumentName> + use<> {
     let name = Some(entry.data.name).filter(|name| *name != InstrumentName::NONE);
-    name.into_iter()
-        .chain(InstrumentName::new(symbol.trim_ascii_end()))
+    name.into_iter().chain(InstrumentName::new(symbol.trim_ascii_end()))
 }

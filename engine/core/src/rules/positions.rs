@@ -46,28 +46,14 @@ impl StateMachine {
         if !matches!(body.reason, b'E' | b'C' | b'S' | b'X') {
             return Err(Refusal::Value);
         }
-        let trade = *self
-            .risk
-            .trades
-            .find(body.match_number.to_native(), self.last.match_number)?;
-        let sides = [
-            (trade.resting, trade.side.opposite()),
-            (trade.aggressor, trade.side),
-        ];
+        let trade = *self.risk.trades.find(body.match_number.to_native(), self.last.match_number)?;
+        let sides = [(trade.resting, trade.side.opposite()), (trade.aggressor, trade.side)];
         // A position that was flat at the roll may have been purged.
         let firms = [trade.resting.firm, trade.aggressor.firm];
-        if trade.counted
-            && !self
-                .risk
-                .positions
-                .has_capacity_for(firms, trade.instrument)
-        {
+        if trade.counted && !self.risk.positions.has_capacity_for(firms, trade.instrument) {
             return Err(Refusal::PositionCapacity);
         }
-        self.risk.trades.keep(&Trade {
-            quantity: 0,
-            ..trade
-        });
+        self.risk.trades.keep(&Trade { quantity: 0, ..trade });
         let is_today = trade.match_number >= self.risk.trades.today;
         for (side, traded) in sides {
             if trade.counted
@@ -104,9 +90,7 @@ impl StateMachine {
         let (is_roll, instruments) = (self.day.has_rolled, &self.instruments);
         let locates = (1..instruments.id_end()).map(Locate);
         let free = locates.filter(|locate| !instruments.is_defined(*locate));
-        self.risk
-            .trades
-            .begin_day(self.last.match_number, is_roll, free);
+        self.risk.trades.begin_day(self.last.match_number, is_roll, free);
         self.risk.positions.begin_day();
         self.purge_positions(if is_roll { PURGE_SLICE } else { usize::MAX });
     }

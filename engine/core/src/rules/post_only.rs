@@ -25,8 +25,7 @@ impl StateMachine {
         let tick = reprices.then(|| self.nearest_passive_tick(order)).flatten();
         let grid = self.instruments.get(order.instrument).grid();
         // Repricing can raise the absolute price, and so the notional.
-        let fits =
-            |tick: &u32| !self.risk.tracking || grid.magnitude(*tick) <= self.cap(order, detail);
+        let fits = |tick: &u32| !self.risk.tracking || grid.magnitude(*tick) <= self.cap(order, detail);
         let Some(tick) = tick.filter(fits) else {
             return self.cancel_remainder(order, order.open, reason, out);
         };
@@ -61,10 +60,7 @@ impl StateMachine {
             Side::Sell => (contra.max()? + 1, false),
         };
         let grid = instrument.grid();
-        let price = self
-            .ticks
-            .get(id)
-            .nearest(grid.price(first), grid.tick_size, down);
+        let price = self.ticks.get(id).nearest(grid.price(first), grid.tick_size, down);
         if !grid.contains(price) {
             return None;
         }

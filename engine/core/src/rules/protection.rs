@@ -46,14 +46,7 @@ impl StateMachine {
         if protections.is_full() && !protections.has(*first, group_key) {
             return Err(Refusal::ProtectionCapacity);
         }
-        let new = Protection {
-            window,
-            quantity_max,
-            executions_max,
-            group_key,
-            session: id,
-            ..FREE_PROTECTION
-        };
+        let new = Protection { window, quantity_max, executions_max, group_key, session: id, ..FREE_PROTECTION };
         match protections.set(first, &new) {
             Some(()) => Ok(()),
             None => Err(Refusal::ProtectionCapacity),
@@ -79,9 +72,7 @@ impl StateMachine {
         if group_key != 0 && !self.risk.protections.has(first, group_key) {
             return Err(Refusal::Undefined);
         }
-        self.risk.protections.reset(first, |protection| {
-            group_key == 0 || protection.group_key == group_key
-        });
+        self.risk.protections.reset(first, |protection| group_key == 0 || protection.group_key == group_key);
         Ok(())
     }
 
@@ -94,12 +85,7 @@ impl StateMachine {
             self.risk.protections.pending.swap_remove(at);
             let Protection { session, .. } = *self.risk.protections.get(index);
             let group_id = self.risk.protections.get(index).group_id();
-            let filter = crate::state::sweep::OrderFilter {
-                firm: None,
-                instrument: None,
-                side: None,
-                group_id,
-            };
+            let filter = crate::state::sweep::OrderFilter { firm: None, instrument: None, side: None, group_id };
             self.cancel_all(session, &filter, BY_SYSTEM, out);
         }
     }

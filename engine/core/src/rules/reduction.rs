@@ -12,8 +12,7 @@ use crate::state::registry::{Feature, REDUCED_PERCENT_MIN};
 /// The initial quantity that the migration gives an order: open plus executed. `None` if that is
 /// out of range, which means that the state is corrupt.
 pub(crate) fn initial_quantity(open: u32, executed: u32) -> Option<u32> {
-    open.checked_add(executed)
-        .filter(|total| (1..=QUANTITY_CEILING).contains(total))
+    open.checked_add(executed).filter(|total| (1..=QUANTITY_CEILING).contains(total))
 }
 
 impl StateMachine {
@@ -38,8 +37,7 @@ impl StateMachine {
     /// Returns whether a reduction to `total` falls below `reduced_percent_min`.
     #[cold]
     pub(crate) fn is_reduced_too_far(&self, slot: u32, total: u32) -> bool {
-        let least =
-            u64::from(self.initial_quantity(slot)) * u64::from(self.features.reduced_percent_min);
+        let least = u64::from(self.initial_quantity(slot)) * u64::from(self.features.reduced_percent_min);
         u64::from(total) * 100 < least
     }
 
@@ -87,10 +85,7 @@ mod tests {
     #[test]
     fn migrates_only_valid_quantities() {
         assert_eq!(initial_quantity(70, 30), Some(100));
-        assert_eq!(
-            initial_quantity(QUANTITY_CEILING, 0),
-            Some(QUANTITY_CEILING)
-        );
+        assert_eq!(initial_quantity(QUANTITY_CEILING, 0), Some(QUANTITY_CEILING));
         for (open, executed) in [(0, 0), (QUANTITY_CEILING, 1), (u32::MAX, 1)] {
             assert_eq!(initial_quantity(open, executed), None, "{open} {executed}");
         }

@@ -21,25 +21,12 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) {
         let user_ref = owner_ref(owner, number);
-        let rejected = Rejected {
-            user_ref,
-            reason,
-            client_order_id,
-        };
-        out.deliver(
-            &mut self.sessions,
-            owner_session(owner),
-            Event::Rejected(&rejected),
-        );
+        let rejected = Rejected { user_ref, reason, client_order_id };
+        out.deliver(&mut self.sessions, owner_session(owner), Event::Rejected(&rejected));
     }
 
     /// Returns whether the number of a numbered request is new, and marks it as used.
-    pub(crate) fn consume_number(
-        &mut self,
-        session: SessionId,
-        number: u32,
-        options: &Options,
-    ) -> bool {
+    pub(crate) fn consume_number(&mut self, session: SessionId, number: u32, options: &Options) -> bool {
         let owner = owner(session, options.user_ref_idx);
         let new = self.is_new_number(owner, number);
         if new {
@@ -58,12 +45,6 @@ impl StateMachine {
         reason: RejectReason,
         out: &mut Outbox<'_, S>,
     ) {
-        self.reject(
-            owner(session, options.user_ref_idx),
-            number,
-            reason,
-            [b' '; 14],
-            out,
-        );
+        self.reject(owner(session, options.user_ref_idx), number, reason, [b' '; 14], out);
     }
 }

@@ -34,9 +34,7 @@ impl StateMachine {
     ) {
         let owner = owner(session, options.user_ref_idx);
         let number = body.user_ref_num.to_native();
-        let slot = self
-            .pool
-            .find(owner, body.original_user_ref_num.to_native());
+        let slot = self.pool.find(owner, body.original_user_ref_num.to_native());
         let swept = slot != NONE && self.cancel_if_pending(slot, out);
         if slot == NONE || swept {
             self.counters.silent += 1;
@@ -68,11 +66,7 @@ impl StateMachine {
         self.sessions.consume(owner, number);
         let whose = (session, original.firm(), instrument);
         let within = self.check_limits(whose, &request, &admitted, &options, Some(slot));
-        let fits = if self.lacks_capacity(&order, &original, &admitted) {
-            Err(RejectReason::Other)
-        } else {
-            within
-        };
+        let fits = if self.lacks_capacity(&order, &original, &admitted) { Err(RejectReason::Other) } else { within };
         if let Err(reason) = fits {
             self.reject(owner, number, reason, body.client_order_id, out);
             return;
@@ -83,14 +77,8 @@ impl StateMachine {
         });
         self.remove_live(slot);
         let detail = Detail::new(&request, original.firm(), body.client_order_id);
-        let replacing = Replacing {
-            original: order.number,
-            executed: order.executed,
-            instrument,
-        };
-        self.enter_replacement(
-            &replacing, owner, number, &request, &admitted, detail, &options, out,
-        );
+        let replacing = Replacing { original: order.number, executed: order.executed, instrument };
+        self.enter_replacement(&replacing, owner, number, &request, &admitted, detail, &options, out);
     }
 
     /// Builds the replacement from its own values and options, inheriting those that it omits.
@@ -102,16 +90,11 @@ impl StateMachine {
         options: &Options,
     ) -> (Options, OrderRequest) {
         let mut options = *options;
-        let inherited_deadline =
-            self.inherit_options(&mut options, slot, body.time_in_force, body.display);
+        let inherited_deadline = self.inherit_options(&mut options, slot, body.time_in_force, body.display);
         let request = OrderRequest {
             price: body.price.to_native(),
             quantity: body.quantity.to_native(),
-            side: if options.has(PartTag::SIDE) {
-                options.side
-            } else {
-                original.side
-            },
+            side: if options.has(PartTag::SIDE) { options.side } else { original.side },
             time_in_force: body.time_in_force,
             display: body.display,
             capacity: original.capacity,
@@ -134,17 +117,13 @@ impl StateMachine {
         display: u8,
     ) -> Option<Timestamp> {
         let original = &self.details[slot as usize];
-        let tick_size = self
-            .instruments
-            .get(self.pool.order(slot).instrument())
-            .tick_size;
+        let tick_size = self.instruments.get(self.pool.order(slot).instrument()).tick_size;
         let firm = self.firms.code(original.firm());
         options.inherit(original, firm, &self.features);
         let extension = self.extensions.of(original.extension);
         let displayed = display != b'N';
         options.inherit_extension(&extension, time_in_force, displayed);
-        let inherited_deadline =
-            options.inherit_deadline(original, self.deadline_at(slot), time_in_force);
+        let inherited_deadline = options.inherit_deadline(original, self.deadline_at(slot), time_in_force);
         self.inherit_stop(options, original, time_in_force);
         let plain = displayed || time_in_force == b'3';
         self.inherit_peg(options, original, tick_size, plain);
@@ -152,12 +131,7 @@ impl StateMachine {
     }
 
     /// Checks whether the original may be replaced now.
-    fn may_replace(
-        &self,
-        session: SessionId,
-        listing: &Instrument,
-        original: &Detail,
-    ) -> Result<(), RejectReason> {
+    fn may_replace(&self, session: SessionId, listing: &Instrument, original: &Detail) -> Result<(), RejectReason> {
         if self.risk.is_restricted {
             return Err(self.risk.restriction);
         }
@@ -176,21 +150,11 @@ impl StateMachine {
     }
 
     /// Checks the new values. `None` if they are invalid.
-    fn check_replacement(
-        &self,
-        order: &Order,
-        request: &OrderRequest,
-        options: &Options,
-    ) -> Option<Admitted> {
-        if options.faulty
-            || options.unsupported(&self.features)
-            || request.quantity <= order.executed
-        {
+    fn check_replacement(&self, order: &Order, request: &OrderRequest, options: &Options) -> Option<Admitted> {
+        if options.faulty || options.unsupported(&self.features) || request.quantity <= order.executed {
             return None;
         }
-        let admitted = self
-            .check_request(order.instrument(), request, options)
-            .ok()?;
+        let admitted = self.check_request(order.instrument(), request, options).ok()?;
         // A sell may become another kind of sell, never a buy.
         let open = request.quantity - order.executed;
         let valid = admitted.side == order.side() && options.min_quantity <= open;
@@ -199,12 +163,7 @@ impl StateMachine {
 
     /// Returns whether the new order needs a price level or an extension, none is free, and the
     /// original does not free one.
-    pub(crate) fn lacks_capacity(
-        &self,
-        order: &Order,
-        original: &Detail,
-        admitted: &Admitted,
-    ) -> bool {
+    pub(crate) fn lacks_capacity(&self, order: &Order, original: &Detail, admitted: &Admitted) -> bool {
         let extended = original.extension != NONE;
         if admitted.stop || admitted.peg {
             return !extended && self.extensions.is_full();
@@ -230,11 +189,7 @@ impl StateMachine {
         options: &Options,
         out: &mut Outbox<'_, S>,
     ) {
-        let Replacing {
-            original,
-            executed,
-            instrument,
-        } = *replacing;
+        let Replacing { original, executed, instrument } = *replacing;
         self.last.reference += 1;
         detail.reference = self.last.reference;
         options.keep(&mut detail);
@@ -250,16 +205,8 @@ impl StateMachine {
             Parts::NONE
         };
         let terms = detail.terms(owner, number, open, request.price, symbol, echoed);
-        let replaced = Replaced {
-            instrument: self.instruments.id(instrument),
-            original,
-            terms,
-        };
-        out.deliver(
-            &mut self.sessions,
-            owner_session(owner),
-            Event::Replaced(&replaced),
-        );
+        let replaced = Replaced { instrument: self.instruments.id(instrument), original, terms };
+        out.deliver(&mut self.sessions, owner_session(owner), Event::Replaced(&replaced));
         let aggressor = Aggressor {
             instrument,
             owner,

@@ -10,15 +10,9 @@ use lockstep_record::event::{ConnectionEnd, Control, EventSink};
 use lockstep_record::{Record, ResumeRefusal, SessionId, StreamNumber};
 
 impl StateMachine {
-    pub(crate) fn resume<S: EventSink>(
-        &mut self,
-        record: &Record<'_>,
-        body: &ArchivedResume,
-        out: &mut Outbox<'_, S>,
-    ) {
+    pub(crate) fn resume<S: EventSink>(&mut self, record: &Record<'_>, body: &ArchivedResume, out: &mut Outbox<'_, S>) {
         let source = record.header().source;
-        let (id, gateway, connection) =
-            (source.session, source.gateway, body.connection.to_native());
+        let (id, gateway, connection) = (source.session, source.gateway, body.connection.to_native());
         let control = match self.check_resume(id, body) {
             Ok(requests) => {
                 self.connect(source, connection, ConnectionEnd::Resumed, out);
@@ -34,11 +28,7 @@ impl StateMachine {
                     requests,
                 }
             }
-            Err(reason) => Control::ResumeRefused {
-                gateway,
-                connection,
-                reason,
-            },
+            Err(reason) => Control::ResumeRefused { gateway, connection, reason },
         };
         out.control(&control);
     }

@@ -13,11 +13,7 @@ use lockstep_record::{InstrumentId, Locate, Record};
 
 impl StateMachine {
     /// Gives a new instrument a locate, and clears all that an earlier holder left there.
-    pub(crate) fn list_instrument<S: EventSink>(
-        &mut self,
-        id: InstrumentId,
-        out: &mut Outbox<'_, S>,
-    ) -> Locate {
+    pub(crate) fn list_instrument<S: EventSink>(&mut self, id: InstrumentId, out: &mut Outbox<'_, S>) -> Locate {
         let locate = self.instruments.locates.choose(id);
         let locate = locate.expect("the capacity was checked");
         self.set_allocation(locate, Allocation::PriceTime);
@@ -50,11 +46,7 @@ impl StateMachine {
         self.publish_listing(id, out);
     }
 
-    pub(crate) fn check_retire(
-        &self,
-        body: &ArchivedRetireInstrument,
-        pending: &Pending,
-    ) -> Result<(), Refusal> {
+    pub(crate) fn check_retire(&self, body: &ArchivedRetireInstrument, pending: &Pending) -> Result<(), Refusal> {
         let id = InstrumentId(body.instrument.to_native());
         if !self.has_live_instrument(id, pending) {
             return Err(Refusal::Undefined);
@@ -72,7 +64,6 @@ impl StateMachine {
     pub(crate) fn remove_retired(&mut self) {
         let (stops, pegs) = (&self.stops, &self.pegs);
         let has_held = |id: Locate| stops.any_of(id.0) || pegs.any_of(id.0);
-        self.instruments
-            .delete_retired(has_held, |id| self.directory.release_currency(id));
+        self.instruments.delete_retired(has_held, |id| self.directory.release_currency(id));
     }
 }

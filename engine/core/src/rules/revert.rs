@@ -41,8 +41,8 @@ impl StateMachine {
         let (number, instrument) = (body.feature.to_native(), body.instrument.to_native());
         match self.validate_revert(record, body) {
             Ok((feature, revert)) => {
-                let is_exempt = planned_for(record)?.is_none()
-                    && self.is_undo(feature, InstrumentId(instrument), revert);
+                let is_exempt =
+                    planned_for(record)?.is_none() && self.is_undo(feature, InstrumentId(instrument), revert);
                 if self.confirmation.is_needed && !is_exempt {
                     return self.defer(record, out);
                 }
@@ -61,11 +61,7 @@ impl StateMachine {
     }
 
     /// The value that this record would put in force if it were applied now. `None` if it would change no value.
-    pub fn value_after_revert(
-        &self,
-        record: &Record<'_>,
-        body: &ArchivedRevertFeature,
-    ) -> Option<u64> {
+    pub fn value_after_revert(&self, record: &Record<'_>, body: &ArchivedRevertFeature) -> Option<u64> {
         match self.validate_revert(record, body).ok()? {
             (_, Revert::DropPlan) => None,
             (_, Revert::Restore(value)) => Some(value),
@@ -120,10 +116,7 @@ impl StateMachine {
             if at.is_some() {
                 return Err(Refusal::FeatureScope);
             }
-            return Ok((
-                feature,
-                self.validate_override_revert(feature, instrument, only_last)?,
-            ));
+            return Ok((feature, self.validate_override_revert(feature, instrument, only_last)?));
         }
         if only_last && at.is_some() {
             // By then, another change may be the last one.
@@ -152,8 +145,7 @@ impl StateMachine {
         only_last: bool,
     ) -> Result<Revert, Refusal> {
         let own = self.active.own(feature, instrument);
-        let needs =
-            |own: &Override| own.feature.needs == feature.number && own.instrument == instrument;
+        let needs = |own: &Override| own.feature.needs == feature.number && own.instrument == instrument;
         let is_active = self.active.get(feature).active.is_some();
         match own.ok_or(Refusal::FeatureInactive)?.earlier {
             PreviousValue::Value(value) if only_last => {
@@ -161,9 +153,7 @@ impl StateMachine {
                 Ok(Revert::Restore(value))
             }
             PreviousValue::Restored if only_last => Err(Refusal::FeatureRestored),
-            _ if !is_active && self.active.overrides().iter().any(needs) => {
-                Err(Refusal::FeatureNeeded)
-            }
+            _ if !is_active && self.active.overrides().iter().any(needs) => Err(Refusal::FeatureNeeded),
             _ => Ok(Revert::End),
         }
     }
@@ -175,11 +165,7 @@ impl StateMachine {
             Revert::Restore(value) => PreviousValue::Value(value),
             Revert::End => PreviousValue::Inactive,
         };
-        let venue = self
-            .active
-            .get(feature)
-            .active
-            .filter(|_| instrument.0 == 0);
+        let venue = self.active.get(feature).active.filter(|_| instrument.0 == 0);
         let own = self.active.own(feature, instrument);
         let change = (venue.map(|venue| (venue.is_latest, venue.earlier, venue.since)))
             .or(own.map(|own| (own.is_latest, own.earlier, own.since)));
@@ -202,10 +188,6 @@ impl StateMachine {
         if let Some(feature) = planned {
             self.drop_plan(feature, None, out);
         }
-        if self.drop_pending(number, instrument) || planned.is_some() {
-            Ok(())
-        } else {
-            Err(Refusal::FeatureInactive)
-        }
+        if self.drop_pending(number, instrument) || planned.is_some() { Ok(()) } else { Err(Refusal::FeatureInactive) }
     }
 }

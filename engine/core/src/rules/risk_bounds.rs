@@ -29,21 +29,13 @@ impl StateMachine {
     }
 
     /// Fails if this node cannot hold the tables for these limits.
-    pub(crate) fn check_capacity(
-        &self,
-        bounds: &Bounds,
-        risk: &RiskBounds,
-    ) -> Result<(), ApplyError> {
+    pub(crate) fn check_capacity(&self, bounds: &Bounds, risk: &RiskBounds) -> Result<(), ApplyError> {
         let sequence = self.position.sequence;
         let checked = self.capacity.check(bounds, risk);
         checked.map_err(|source| ApplyError::BoundsExceedNode { sequence, source })
     }
 
-    pub(crate) fn check_risk_bounds(
-        &self,
-        bounds: &RiskBounds,
-        pending: &Pending,
-    ) -> Result<(), Refusal> {
+    pub(crate) fn check_risk_bounds(&self, bounds: &RiskBounds, pending: &Pending) -> Result<(), Refusal> {
         if !bounds.may_follow(&pending.risk_bounds) {
             return Err(Refusal::BoundLowered);
         }

@@ -43,8 +43,7 @@ impl StateMachine {
         check_tradable(limits, &entry, tick_size, lot_size).map_err(|_| Refusal::Value)?;
         let is_taken = |name: InstrumentName| {
             let holder = self.holder_of(&name).map(|it| self.instruments.id(it));
-            holder.is_some_and(|holder| holder != id)
-                || pending.units.names.get(&name).is_some_and(|it| *it != id.0)
+            holder.is_some_and(|holder| holder != id) || pending.units.names.get(&name).is_some_and(|it| *it != id.0)
         };
         if names_of(body.symbol, &entry).any(is_taken) {
             return Err(Refusal::Taken);
@@ -69,9 +68,7 @@ impl StateMachine {
         let symbol = padded.first_chunk().filter(|_| name.as_str().len() <= 8);
         let by_symbol = symbol.and_then(|symbol| self.instruments.find(*symbol));
         let by_name = self.directory.find(name);
-        by_name
-            .filter(|id| self.instruments.is_defined(*id))
-            .or(by_symbol)
+        by_name.filter(|id| self.instruments.is_defined(*id)).or(by_symbol)
     }
 
     /// Stores the entry of a defined instrument, and the values that follow from it.
@@ -104,10 +101,7 @@ impl StateMachine {
 
     /// The values of the features `price_max` and `quantity_max` for an instrument, which need not be defined.
     pub fn feature_limits(&self, id: InstrumentId) -> FeatureLimits {
-        FeatureLimits {
-            price: self.value_for(PRICE_MAX, id),
-            quantity: self.value_for(QUANTITY_MAX, id),
-        }
+        FeatureLimits { price: self.value_for(PRICE_MAX, id), quantity: self.value_for(QUANTITY_MAX, id) }
     }
 
     /// The highest price of a new order, in the instrument's units.
@@ -123,16 +117,8 @@ impl StateMachine {
     }
 
     /// Refuses a feature's value that would reject even an order of one lot at one tick.
-    pub(crate) fn check_tradable_at(
-        &self,
-        feature: &Feature,
-        value: u64,
-        id: Locate,
-    ) -> Result<(), Refusal> {
-        let (instrument, limits) = (
-            self.instruments.get(id),
-            FeatureLimits::only(feature, value),
-        );
+    pub(crate) fn check_tradable_at(&self, feature: &Feature, value: u64, id: Locate) -> Result<(), Refusal> {
+        let (instrument, limits) = (self.instruments.get(id), FeatureLimits::only(feature, value));
         let entry = self.directory.get(id);
         check_tradable(limits, entry, instrument.tick_size, instrument.lot_size)
     }
@@ -179,9 +165,7 @@ impl StateMachine {
     pub(crate) fn check_covered(&self, rates: &Rates, pending: &Pending) -> Result<(), Refusal> {
         let staged = pending.units.quote_currencies.iter().copied();
         let mut all = self.directory.quote_currencies().chain(staged);
-        all.all(|it| rates.covers(it))
-            .then_some(())
-            .ok_or(Refusal::NoRate)
+        all.all(|it| rates.covers(it)).then_some(()).ok_or(Refusal::NoRate)
     }
 
     pub(crate) fn rates_after<'a>(&'a self, pending: &'a Pending) -> &'a Rates {
@@ -194,12 +178,7 @@ impl StateMachine {
     }
 }
 
-fn check_tradable(
-    limits: FeatureLimits,
-    entry: &DirectoryEntry,
-    tick_size: u32,
-    lot_size: u32,
-) -> Result<(), Refusal> {
+fn check_tradable(limits: FeatureLimits, entry: &DirectoryEntry, tick_size: u32, lot_size: u32) -> Result<(), Refusal> {
     if lot_size > limits.quantity_max(entry) {
         Err(Refusal::FeatureLot)
     } else if tick_size > limits.tick_size_max(entry.data.scale) {

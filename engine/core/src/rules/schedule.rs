@@ -30,11 +30,7 @@ impl StateMachine {
         Ok(())
     }
 
-    pub(crate) fn check_schedule(
-        &self,
-        body: &ArchivedSetSchedule,
-        pending: &Pending,
-    ) -> Result<Schedule, Refusal> {
+    pub(crate) fn check_schedule(&self, body: &ArchivedSetSchedule, pending: &Pending) -> Result<Schedule, Refusal> {
         if !self.has_live_instrument(InstrumentId(body.instrument.to_native()), pending) {
             return Err(Refusal::Undefined);
         }
@@ -90,10 +86,7 @@ impl StateMachine {
     fn skip_scheduled(&mut self, id: Locate) {
         let phase = self.instruments.phase_mut(id);
         phase.next_scheduled += 1;
-        while let Some(&time) = phase
-            .schedule
-            .times_ms
-            .get(usize::from(phase.next_scheduled))
+        while let Some(&time) = phase.schedule.times_ms.get(usize::from(phase.next_scheduled))
             && time == NEVER
         {
             phase.next_scheduled += 1;
@@ -102,13 +95,7 @@ impl StateMachine {
 
     /// Enters a scheduled state. Operator actions take precedence: a transition that is not
     /// allowed, or that would end a halt before the close, is skipped and counted.
-    fn enter_scheduled<S: EventSink>(
-        &mut self,
-        id: Locate,
-        at: Timestamp,
-        to: TradingState,
-        out: &mut Outbox<'_, S>,
-    ) {
+    fn enter_scheduled<S: EventSink>(&mut self, id: Locate, at: Timestamp, to: TradingState, out: &mut Outbox<'_, S>) {
         let from = self.instruments.get(id).state;
         let halted = from == TradingState::Halted && to != TradingState::Closed;
         // A volatility auction runs to its own end, and then enters the scheduled state.
@@ -134,11 +121,7 @@ impl StateMachine {
 
     /// Begins an instrument's day. A schedule starts again, and states whose time has passed are entered at once. If
     /// the instrument trades continuously, its book is uncrossed, because orders may remain from the day before.
-    pub(crate) fn begin_instrument_day<S: EventSink>(
-        &mut self,
-        id: Locate,
-        out: &mut Outbox<'_, S>,
-    ) {
+    pub(crate) fn begin_instrument_day<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) {
         let phase = self.instruments.phase_mut(id);
         let passed = phase.skip_to(&self.day.times, out.timestamp);
         let scheduled = !phase.schedule.is_none();
@@ -162,11 +145,7 @@ impl StateMachine {
     }
 
     /// Ends an instrument's day at a roll. A scheduled closing auction is uncrossed. Every other state continues.
-    pub(crate) fn end_instrument_day_by_roll<S: EventSink>(
-        &mut self,
-        id: Locate,
-        out: &mut Outbox<'_, S>,
-    ) {
+    pub(crate) fn end_instrument_day_by_roll<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) {
         if self.instruments.get(id).state == TradingState::ClosingAuction
             && !self.instruments.phase(id).schedule.is_none()
         {
@@ -177,11 +156,7 @@ impl StateMachine {
 
     /// Begins an instrument's day at a roll. A schedule starts again, and the instrument enters the state that is due,
     /// unless it is halted. Without a schedule nothing changes, so a running auction keeps its end time.
-    pub(crate) fn begin_instrument_day_by_roll<S: EventSink>(
-        &mut self,
-        id: Locate,
-        out: &mut Outbox<'_, S>,
-    ) {
+    pub(crate) fn begin_instrument_day_by_roll<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) {
         let phase = self.instruments.phase_mut(id);
         if phase.schedule.is_none() {
             return;
@@ -204,13 +179,7 @@ impl StateMachine {
     /// Restarts the auction that the previous day's close interrupted. It runs for its full
     /// duration, so that participants can react.
     fn restart_auction<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) {
-        let Phase {
-            interrupted,
-            next_state,
-            call_ms,
-            rules,
-            ..
-        } = *self.instruments.phase(id);
+        let Phase { interrupted, next_state, call_ms, rules, .. } = *self.instruments.phase(id);
         self.enter_state(id, interrupted, out);
         if call_ms != NEVER {
             self.time_call(id, call_ms, rules.random_end_ms, next_state, out.timestamp);
@@ -223,11 +192,7 @@ impl StateMachine {
         match self.instruments.get(id).state {
             TradingState::ClosingAuction => self.enter_state(id, TradingState::Closed, out),
             state @ (TradingState::OpeningAuction | TradingState::VolatilityAuction) => {
-                let Phase {
-                    next_state,
-                    call_ms,
-                    ..
-                } = *self.instruments.phase(id);
+                let Phase { next_state, call_ms, .. } = *self.instruments.phase(id);
                 self.enter_state(id, TradingState::PreOpen, out);
                 let phase = self.instruments.phase_mut(id);
                 phase.interrupted = state;

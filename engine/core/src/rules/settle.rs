@@ -58,9 +58,7 @@ impl StateMachine {
     pub(crate) fn is_unsettled(&self, id: Locate) -> bool {
         self.is_trading(id)
             && (self.stops.first_triggered(id.0).is_some()
-                || self
-                    .stops
-                    .any_reached(id.0, self.instruments.get(id).last_height())
+                || self.stops.any_reached(id.0, self.instruments.get(id).last_height())
                 || (self.pegs.any_of(id.0) && self.crossing_peg(id).is_some()))
     }
 
@@ -134,17 +132,12 @@ impl StateMachine {
         let book = &self.instruments.get(id).book;
         let bid = bid.filter(|bid| cross || book.crosses(Side::Buy, bid.tick));
         let ask = ask.filter(|ask| cross || book.crosses(Side::Sell, ask.tick));
-        bid.into_iter()
-            .chain(ask)
-            .max_by_key(|priced| priced.reference)
+        bid.into_iter().chain(ask).max_by_key(|priced| priced.reference)
     }
 
     /// A resting pegged order as an aggressor at its current price.
     pub(crate) fn aggressor_from_peg(&self, priced: &PricedPeg, id: Locate) -> Aggressor {
-        let (order, detail) = (
-            self.pool.order(priced.slot),
-            &self.details[priced.slot as usize],
-        );
+        let (order, detail) = (self.pool.order(priced.slot), &self.details[priced.slot as usize]);
         let extension = self.extensions.get(detail.extension);
         let price = self.pegs.get(detail.extension).price;
         let mut aggressor = self.aggressor_from_held(id, order, detail, extension, price);
@@ -154,12 +147,7 @@ impl StateMachine {
 
     /// Matches a pegged order against the opposite side at its price. It keeps its reference and
     /// its priority.
-    pub(crate) fn trade_peg<S: EventSink>(
-        &mut self,
-        priced: &PricedPeg,
-        id: Locate,
-        out: &mut Outbox<'_, S>,
-    ) {
+    pub(crate) fn trade_peg<S: EventSink>(&mut self, priced: &PricedPeg, id: Locate, out: &mut Outbox<'_, S>) {
         let order = *self.pool.order(priced.slot);
         let detail = self.details[priced.slot as usize];
         let aggressor = self.aggressor_from_peg(priced, id);
@@ -174,8 +162,7 @@ impl StateMachine {
             return;
         }
         if self.risk.tracking {
-            self.risk
-                .reduced(&self.counted(priced.slot), order.open - left);
+            self.risk.reduced(&self.counted(priced.slot), order.open - left);
         }
         let lost = order.open - left - traded;
         if lost != 0 && self.extensions.first.is_kept {

@@ -16,14 +16,12 @@ use crate::state::risk::RiskBounds;
 use crate::state::staging::{RecordBuffer, StagedRecords};
 use alloc::collections::{BTreeMap, BTreeSet};
 use lockstep_record::command::{
-    ArchivedCommitDefinition, DefineFirm, DefineInstrument, DefineSession, RetireInstrument,
-    SetBounds, SetCalendar, SetDayTimes, SetLimits, SetRates, SetRiskBounds, SetSchedule,
-    SetThrottle,
+    ArchivedCommitDefinition, DefineFirm, DefineInstrument, DefineSession, RetireInstrument, SetBounds, SetCalendar,
+    SetDayTimes, SetLimits, SetRates, SetRiskBounds, SetSchedule, SetThrottle,
 };
 use lockstep_record::event::{EventSink, Refusal};
 use lockstep_record::{
-    FirmId, InstrumentId, Kind, PartTag, RECORD_HEADER_LENGTH, Record, Sequence, SessionId,
-    write_part,
+    FirmId, InstrumentId, Kind, PartTag, RECORD_HEADER_LENGTH, Record, Sequence, SessionId, write_part,
 };
 
 /// Whether records of this kind change the venue's definition, and so its revision.
@@ -96,10 +94,7 @@ impl StateMachine {
 
     /// Checks definition records as a commit would, and changes nothing. They must have no `STAGED` and no
     /// `OPERATOR_REQUEST` part. The error has the position of the first one that would be refused.
-    pub fn check_definition<'a>(
-        &self,
-        records: impl IntoIterator<Item = &'a [u8]>,
-    ) -> Result<(), (u32, Refusal)> {
+    pub fn check_definition<'a>(&self, records: impl IntoIterator<Item = &'a [u8]>) -> Result<(), (u32, Refusal)> {
         let (mut pending, mut buffer) = (self.nothing_pending(), RecordBuffer::new());
         for (bytes, position) in records.into_iter().zip(0..) {
             let record = buffer.parse(bytes).ok_or(Refusal::Value);
@@ -138,8 +133,7 @@ impl StateMachine {
 
     /// Whether the instrument is defined and not retired.
     pub(crate) fn has_live_instrument(&self, id: InstrumentId, pending: &Pending) -> bool {
-        let is_listed =
-            self.instruments.is_live(self.locate(id.0)) || pending.instruments.ids.contains(&id.0);
+        let is_listed = self.instruments.is_live(self.locate(id.0)) || pending.instruments.ids.contains(&id.0);
         is_listed && !pending.retired.contains(&id.0)
     }
 
@@ -175,11 +169,7 @@ impl StateMachine {
 
     /// Called after a definition record has taken effect. Staged records were derived from an earlier revision, so
     /// they can no longer be committed.
-    pub(crate) fn advance_revision<S: EventSink>(
-        &mut self,
-        record: &Record<'_>,
-        out: &mut Outbox<'_, S>,
-    ) {
+    pub(crate) fn advance_revision<S: EventSink>(&mut self, record: &Record<'_>, out: &mut Outbox<'_, S>) {
         self.staging.revision = self.position.sequence;
         self.discard_staged();
         out.sink.defined(record);
@@ -211,21 +201,14 @@ impl StateMachine {
                 unreachable!("the record was checked");
             };
             self.apply_rare(&record, out)?;
-            assert_eq!(
-                self.counters.refused, refused,
-                "a checked definition was refused"
-            );
+            assert_eq!(self.counters.refused, refused, "a checked definition was refused");
             out.sink.progress();
         }
         Ok(Ok(()))
     }
 
     /// Checks one record of a commit, and adds its effects to `pending`.
-    fn check_staged_record(
-        &self,
-        record: &Record<'_>,
-        pending: &mut Pending,
-    ) -> Result<(), Refusal> {
+    fn check_staged_record(&self, record: &Record<'_>, pending: &mut Pending) -> Result<(), Refusal> {
         if record.header().source.session != SessionId::NONE {
             return Err(Refusal::NotOperator);
         }
@@ -252,9 +235,7 @@ impl StateMachine {
             let checked = self.check_session_definition(record, body, pending)?;
             let id = body.session.to_native();
             pending.sessions.claim(id, checked.user);
-            pending
-                .drop_copy
-                .extend(checked.drop_copy.map(|it| (id, it)));
+            pending.drop_copy.extend(checked.drop_copy.map(|it| (id, it)));
         } else if let Some(body) = record.body::<DefineInstrument>() {
             self.check_instrument(record, body, pending)?;
             let entry = self.check_directory_entry(record, body, pending)?;

@@ -42,10 +42,7 @@ impl StateMachine {
         request: &OrderRequest,
         options: &Options,
     ) -> Result<bool, RejectReason> {
-        let (price, offset) = (
-            options.trigger_price(instrument.grid()),
-            options.trail_offset,
-        );
+        let (price, offset) = (options.trigger_price(instrument.grid()), options.trail_offset);
         let legal = price.is_some_and(|price| self.is_valid_price(instrument, price));
         let kind = options.stop_kind().unwrap_or(StopKind::None);
         let right = match kind {
@@ -59,11 +56,7 @@ impl StateMachine {
             }
         };
         let stop = kind != StopKind::None;
-        if right && !(stop && request.time_in_force == b'3') {
-            Ok(stop)
-        } else {
-            Err(RejectReason::InvalidPrice)
-        }
+        if right && !(stop && request.time_in_force == b'3') { Ok(stop) } else { Err(RejectReason::InvalidPrice) }
     }
 
     /// The trigger of a stop order. Its options must have been checked.
@@ -73,49 +66,27 @@ impl StateMachine {
         let price = instrument.stop_height(options.trigger_price(instrument.grid()));
         let side = order.admitted.side;
         match options.stop_kind() {
-            Some(StopKind::Trailing) => {
-                Trigger::trailing(side, options.trail_offset.unsigned_abs(), price, last)
-            }
+            Some(StopKind::Trailing) => Trigger::trailing(side, options.trail_offset.unsigned_abs(), price, last),
             _ => Trigger::fixed(side, price),
         }
     }
 
     pub(crate) fn is_reached(&self, order: &Aggressor, options: &Options) -> bool {
         let last = self.instruments.get(order.instrument).last_height();
-        self.trigger_of(order, options)
-            .is_reached(order.admitted.side, last)
+        self.trigger_of(order, options).is_reached(order.admitted.side, last)
     }
 
     #[cold]
-    pub(crate) fn hold_stop(
-        &mut self,
-        order: &Aggressor,
-        price: i64,
-        detail: &Detail,
-        options: &Options,
-    ) {
-        let Admitted {
-            side,
-            hidden,
-            deadline,
-            max_floor,
-            random_reserves,
-            ..
-        } = order.admitted;
+    pub(crate) fn hold_stop(&mut self, order: &Aggressor, price: i64, detail: &Detail, options: &Options) {
+        let Admitted { side, hidden, deadline, max_floor, random_reserves, .. } = order.admitted;
         let trigger = self.trigger_of(order, options);
-        let new = NewOrder {
-            owner: order.owner,
-            number: order.number,
-            open: order.open,
-            executed: order.executed,
-            hidden,
-        };
+        let new =
+            NewOrder { owner: order.owner, number: order.number, open: order.open, executed: order.executed, hidden };
         let book = &self.instruments.get(order.instrument).book;
         let slot = self.pool.hold(book, side, &new);
         self.details[slot as usize] = *detail;
         let session = owner_session(order.owner);
-        self.sessions
-            .link(&mut self.details, session, order.instrument, slot);
+        self.sessions.link(&mut self.details, session, order.instrument, slot);
         let extension = Extension {
             max_floor,
             random: random_reserves,
@@ -126,12 +97,7 @@ impl StateMachine {
         let index = self.extensions.add(extension, slot);
         self.extensions.deadlines.add(slot, deadline, &self.details);
         self.details[slot as usize].extension = index;
-        let waiting = Waiting {
-            slot,
-            reference,
-            price,
-            side,
-        };
+        let waiting = Waiting { slot, reference, price, side };
         self.stops.add(index, order.instrument.0, trigger, waiting);
         if self.extensions.first.is_kept {
             self.record_initial_quantity(slot);
@@ -152,12 +118,7 @@ impl StateMachine {
     }
 
     /// Turns a triggered stop into a normal order with a new order reference.
-    pub(crate) fn activate_stop<S: EventSink>(
-        &mut self,
-        index: u32,
-        instrument: Locate,
-        out: &mut Outbox<'_, S>,
-    ) {
+    pub(crate) fn activate_stop<S: EventSink>(&mut self, index: u32, instrument: Locate, out: &mut Outbox<'_, S>) {
         let Waiting { slot, price, .. } = *self.stops.get(index);
         if self.cancel_if_pending(slot, out) {
             return;
@@ -177,8 +138,7 @@ impl StateMachine {
         };
         let session = owner_session(order.owner);
         out.deliver(&mut self.sessions, session, Event::PriorityUpdate(&update));
-        let mut aggressor =
-            self.aggressor_from_held(instrument, &order, &detail, &extension, price);
+        let mut aggressor = self.aggressor_from_held(instrument, &order, &detail, &extension, price);
         aggressor.admitted.deadline = deadline;
         self.trade_and_rest(&aggressor, &detail, out);
     }
@@ -218,11 +178,7 @@ impl StateMachine {
         let tick = self.instruments.get(instrument).grid().tick(price);
         Admitted {
             side: order.side(),
-            limit: if market {
-                Limit::Market
-            } else {
-                Limit::Tick(tick)
-            },
+            limit: if market { Limit::Market } else { Limit::Tick(tick) },
             rests_at: (!market).then_some(tick),
             hidden: order.is_hidden(),
             // Stops activate only in continuous trading.
@@ -241,19 +197,12 @@ impl StateMachine {
     /// trigger.
     pub(crate) fn inherit_stop(&self, options: &mut Options, original: &Detail, time_in_force: u8) {
         let index = original.extension;
-        if index == NONE
-            || !self.stops.holds(index)
-            || options.has_stop_option()
-            || time_in_force == b'3'
-        {
+        if index == NONE || !self.stops.holds(index) || options.has_stop_option() || time_in_force == b'3' {
             return;
         }
         let trigger = self.stops.trigger(index);
         let waiting = self.stops.get(index);
-        let grid = self
-            .instruments
-            .get(self.pool.order(waiting.slot).instrument())
-            .grid();
+        let grid = self.instruments.get(self.pool.order(waiting.slot).instrument()).grid();
         let price = grid.price(0) + i64::from(trigger.price(waiting.side));
         if grid.contains(price) {
             options.put(PartTag::STOP_PRICE);

@@ -41,11 +41,7 @@ impl StateMachine {
             slot: self.sessions.get(session).first_order,
         };
         let sliced = self.sessions.sweeps.has_capacity(session, &self.features);
-        let slice = if sliced {
-            self.features.sweep_first
-        } else {
-            u32::MAX
-        };
+        let slice = if sliced { self.features.sweep_first } else { u32::MAX };
         if !self.run_sweep(&mut sweep, slice, 1, out) {
             self.sessions.sweeps.add(sweep);
         }
@@ -67,10 +63,8 @@ impl StateMachine {
         let mut few = core::mem::take(&mut self.sessions.sweeps.few);
         few.clear();
         let scan_limit = self.features.sweep_first as usize;
-        let selected = |slot: &u32| {
-            owner_session(self.pool.order(*slot).owner) == session
-                && self.matches_filter(*slot, filter)
-        };
+        let selected =
+            |slot: &u32| owner_session(self.pool.order(*slot).owner) == session && self.matches_filter(*slot, filter);
         let found = |slot| (self.details[slot as usize].reference, slot);
         match filter.instrument {
             Some(id) => {
@@ -101,9 +95,7 @@ impl StateMachine {
         let ladders = lanes.flat_map(|lane| BookKind::ALL.map(|book_kind| (book_kind, lane)));
         let levels = ladders.flat_map(move |(book_kind, lane)| {
             let next = move |last: Option<u32>| {
-                let level = self
-                    .pool
-                    .next_level(self.instruments.book(id, book_kind), lane, last);
+                let level = self.pool.next_level(self.instruments.book(id, book_kind), lane, last);
                 level.map(|(level, _)| level)
             };
             core::iter::successors(next(None), move |&level| next(Some(level)))
@@ -121,18 +113,10 @@ impl StateMachine {
     /// Runs one slice of the oldest sweep, or else of a restatement. An expiry has its own slices, so it delays neither.
     #[cold]
     pub(crate) fn sweep_slice<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
-        let oldest = self
-            .sessions
-            .sweeps
-            .iter()
-            .position(|sweep| !sweep.is_expiry());
+        let oldest = self.sessions.sweeps.iter().position(|sweep| !sweep.is_expiry());
         if let Some(at) = oldest {
             let mut sweep = self.sessions.sweeps.queue[at];
-            let Features {
-                sweep_slice,
-                sweep_cancel_cost,
-                ..
-            } = self.features;
+            let Features { sweep_slice, sweep_cancel_cost, .. } = self.features;
             if self.run_sweep(&mut sweep, sweep_slice, sweep_cancel_cost, out) {
                 self.sessions.sweeps.queue.remove(at);
             } else {
@@ -161,17 +145,11 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) -> bool {
         let mut left = slice;
-        if self
-            .sessions
-            .order_counts
-            .upper_bound(sweep.session, &sweep.filter)
-            == 0
-        {
+        if self.sessions.order_counts.upper_bound(sweep.session, &sweep.filter) == 0 {
             return true;
         }
         loop {
-            let is_at_end = sweep.slot == NONE
-                || self.details[sweep.slot as usize].reference > sweep.last_reference;
+            let is_at_end = sweep.slot == NONE || self.details[sweep.slot as usize].reference > sweep.last_reference;
             if is_at_end && !self.has_next_session(sweep) {
                 return true;
             }
@@ -191,12 +169,7 @@ impl StateMachine {
             if self.is_swept_by(slot, sweep) {
                 self.cancel_live(slot, sweep.reason, out);
                 cost = cancel_cost;
-                if self
-                    .sessions
-                    .order_counts
-                    .upper_bound(sweep.session, &sweep.filter)
-                    == 0
-                {
+                if self.sessions.order_counts.upper_bound(sweep.session, &sweep.filter) == 0 {
                     return true;
                 }
             }
@@ -222,11 +195,7 @@ impl StateMachine {
     /// Cancels an order that is about to get a new order reference, if it has expired or a sweep has yet to reach it.
     /// With the new reference it would escape. Returns whether it was cancelled.
     #[inline(always)]
-    pub(crate) fn cancel_if_pending<S: EventSink>(
-        &mut self,
-        slot: u32,
-        out: &mut Outbox<'_, S>,
-    ) -> bool {
+    pub(crate) fn cancel_if_pending<S: EventSink>(&mut self, slot: u32, out: &mut Outbox<'_, S>) -> bool {
         if self.is_expired(slot) {
             self.remove_expired(slot, out);
             return true;
@@ -240,19 +209,13 @@ impl StateMachine {
         let reference = self.details[slot as usize].reference;
         let reaches = |sweep: &&Sweep| {
             let from = self.details.get(sweep.slot as usize);
-            let is_in_this_session =
-                sweep.session == session && from.is_some_and(|next| next.reference <= reference);
+            let is_in_this_session = sweep.session == session && from.is_some_and(|next| next.reference <= reference);
             let is_in_a_later_one = sweep.is_withdrawal() && sweep.session < session;
             (is_in_this_session || is_in_a_later_one)
                 && reference <= sweep.last_reference
                 && self.is_swept_by(slot, sweep)
         };
-        let reason = self
-            .sessions
-            .sweeps
-            .iter()
-            .find(reaches)
-            .map(|sweep| sweep.reason);
+        let reason = self.sessions.sweeps.iter().find(reaches).map(|sweep| sweep.reason);
         if let Some(reason) = reason {
             self.cancel_live(slot, reason, out);
         }

@@ -18,14 +18,9 @@ impl StateMachine {
         body: &ArchivedStartTimeline,
         out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
-        let (first_reference, first_match) = (
-            body.first_reference.to_native(),
-            body.first_match.to_native(),
-        );
+        let (first_reference, first_match) = (body.first_reference.to_native(), body.first_match.to_native());
         let mut timeline = body.timeline.to_native();
-        if !(1..=TIMELINE_MAX).contains(&timeline)
-            || first_reference.max(first_match) > FIRST_NUMBER_MAX
-        {
+        if !(1..=TIMELINE_MAX).contains(&timeline) || first_reference.max(first_match) > FIRST_NUMBER_MAX {
             return Err(Refusal::Value);
         }
         if timeline == self.day.timeline {
@@ -39,11 +34,7 @@ impl StateMachine {
         (day.timeline, day.forked_from) = (timeline, day.session_name);
         if day.open {
             day.session_name = SessionName::following(&day.session_name, day.date, timeline);
-            out.control(&Control::DayOpened {
-                date: day.date,
-                midnight: day.midnight,
-                session_name: day.session_name,
-            });
+            out.control(&Control::DayOpened { date: day.date, midnight: day.midnight, session_name: day.session_name });
             self.publish_books(out);
             self.publish_opened(out);
             self.sessions.begin_streams();
@@ -57,9 +48,5 @@ impl StateMachine {
 /// the log is already past it, the clock was wrong at some point, and a wide random gap is used
 /// instead.
 fn last_before(first: u64, last: u64, timeline: u32) -> u64 {
-    if first > last.saturating_add(1) {
-        first - 1
-    } else {
-        last.saturating_add((1 << 32) + (u64::from(timeline) << 8))
-    }
+    if first > last.saturating_add(1) { first - 1 } else { last.saturating_add((1 << 32) + (u64::from(timeline) << 8)) }
 }

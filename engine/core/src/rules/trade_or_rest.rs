@@ -18,12 +18,7 @@ use lockstep_record::event::{BookEvent, CancelReason, Canceled, Event, EventSink
 impl StateMachine {
     /// Matches an order, then rests or cancels the remainder.
     #[inline(always)]
-    pub(crate) fn trade_and_rest<S: EventSink>(
-        &mut self,
-        order: &Aggressor,
-        detail: &Detail,
-        out: &mut Outbox<'_, S>,
-    ) {
+    pub(crate) fn trade_and_rest<S: EventSink>(&mut self, order: &Aggressor, detail: &Detail, out: &mut Outbox<'_, S>) {
         self.touch(order.instrument);
         if !order.admitted.takes {
             let whole = Outcome::untraded(order);
@@ -43,12 +38,7 @@ impl StateMachine {
     }
 
     #[cold]
-    fn trade_in_collar<S: EventSink>(
-        &mut self,
-        order: &Aggressor,
-        detail: &Detail,
-        out: &mut Outbox<'_, S>,
-    ) {
+    fn trade_in_collar<S: EventSink>(&mut self, order: &Aggressor, detail: &Detail, out: &mut Outbox<'_, S>) {
         let (outcome, left) = self.execute_in_collar(order, detail, out);
         match left {
             Remainder::Normal => {
@@ -66,11 +56,7 @@ impl StateMachine {
                 out.book(order.instrument, || auction);
                 self.rest_remainder(order, outcome, CancelReason::MarketCollar, detail, out);
                 if self.active.is_guarded {
-                    self.count_order_event(
-                        Guarded::VolatilityAuctions,
-                        order,
-                        order.admitted.limit,
-                    );
+                    self.count_order_event(Guarded::VolatilityAuctions, order, order.admitted.limit);
                 }
                 self.call_volatility_auction(order.instrument, out);
             }
@@ -88,11 +74,7 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) {
         let session = owner_session(order.owner);
-        let Outcome {
-            left,
-            traded,
-            limited,
-        } = outcome;
+        let Outcome { left, traded, limited } = outcome;
         if left == 0 {
             return;
         }
@@ -114,9 +96,7 @@ impl StateMachine {
             executed: order.executed + traded,
             hidden: order.admitted.hidden,
         };
-        let book = self
-            .instruments
-            .book_mut(order.instrument, order.admitted.book);
+        let book = self.instruments.book_mut(order.instrument, order.admitted.book);
         if self.pool.lacks_level(book, order.admitted.lane(), tick) {
             // Only a triggered stop can run out of price levels here. All other orders were checked
             // at entry.
@@ -124,8 +104,7 @@ impl StateMachine {
         }
         let slot = self.pool.rest(book, order.admitted.side, tick, &new);
         self.details[slot as usize] = *detail;
-        self.sessions
-            .link(&mut self.details, session, order.instrument, slot);
+        self.sessions.link(&mut self.details, session, order.instrument, slot);
         if order.admitted.is_extended() {
             self.extend(slot, order, left - shown);
         }
@@ -146,11 +125,7 @@ impl StateMachine {
         if !order.admitted.takes || order.admitted.peg {
             return self.counted(slot);
         }
-        let price = self
-            .instruments
-            .get(order.instrument)
-            .grid()
-            .magnitude(tick);
+        let price = self.instruments.get(order.instrument).grid().magnitude(tick);
         Counted {
             session: owner_session(order.owner),
             firm,
@@ -162,12 +137,7 @@ impl StateMachine {
 
     #[cold]
     pub(crate) fn extend(&mut self, slot: u32, order: &Aggressor, reserve: u32) {
-        let Admitted {
-            deadline,
-            max_floor,
-            random_reserves,
-            ..
-        } = order.admitted;
+        let Admitted { deadline, max_floor, random_reserves, .. } = order.admitted;
         self.extensions.deadlines.add(slot, deadline, &self.details);
         if max_floor == 0 {
             return;
@@ -194,11 +164,7 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) {
         let user_ref = owner_ref(order.owner, order.number);
-        let canceled = Canceled {
-            user_ref,
-            quantity,
-            reason,
-        };
+        let canceled = Canceled { user_ref, quantity, reason };
         let session = owner_session(order.owner);
         out.deliver(&mut self.sessions, session, Event::Canceled(&canceled));
     }

@@ -36,10 +36,7 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
         let id = self.locate(body.instrument.to_native());
-        let states = (
-            TradingState::from_u8(body.state),
-            TradingState::from_u8(body.next_state),
-        );
+        let states = (TradingState::from_u8(body.state), TradingState::from_u8(body.next_state));
         let (Some(state), Some(next @ (Trading | Closed))) = states else {
             return Err(Refusal::Value);
         };
@@ -68,19 +65,13 @@ impl StateMachine {
 
     /// Changes the trading state. Before continuous trading, and when an auction ends in a close,
     /// the book is uncrossed. Then the unfilled auction-only orders are cancelled.
-    pub(crate) fn enter_state<S: EventSink>(
-        &mut self,
-        id: Locate,
-        mut to: TradingState,
-        out: &mut Outbox<'_, S>,
-    ) {
+    pub(crate) fn enter_state<S: EventSink>(&mut self, id: Locate, mut to: TradingState, out: &mut Outbox<'_, S>) {
         let from = self.instruments.get(id).state;
         if from == to {
             return;
         }
         // All orders of a retired instrument have expired.
-        let ends_call = !self.instruments.get(id).retired
-            && (to == Trading || (to == Closed && from.is_auction()));
+        let ends_call = !self.instruments.get(id).retired && (to == Trading || (to == Closed && from.is_auction()));
         if ends_call && self.expiry.is_pending {
             self.clear_auction(id, from, u32::MAX, out);
         }
@@ -106,10 +97,7 @@ impl StateMachine {
         }
         self.instruments.get_mut(id).state = to;
         self.publish_state(id, out);
-        out.control(&Control::InstrumentState {
-            instrument: self.instruments.id(id),
-            state: to as u8,
-        });
+        out.control(&Control::InstrumentState { instrument: self.instruments.id(id), state: to as u8 });
         self.begin_call(id, to, out);
         if to == Trading {
             // Stops that the uncrossing triggered activate next. Pegged orders are matched again
@@ -130,11 +118,7 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) {
         let unfilled = |traded| {
-            if traded {
-                CancelReason::ImmediateOrCancel
-            } else {
-                CancelReason::Closed
-            }
+            if traded { CancelReason::ImmediateOrCancel } else { CancelReason::Closed }
         };
         if matches!(to, Trading | Closed) {
             let reason = unfilled(to == Trading || from.is_auction());

@@ -119,10 +119,7 @@ const _: () = assert!(REGISTRY.len() <= 32);
 
 impl ActiveFeatures {
     pub fn new() -> Self {
-        let unused = FeatureState {
-            active: None,
-            planned: None,
-        };
+        let unused = FeatureState { active: None, planned: None };
         Self {
             all: Box::new([unused; REGISTRY.len()]),
             own: Vec::new(),
@@ -175,15 +172,12 @@ impl ActiveFeatures {
 
     fn search(&self, feature: &Feature, instrument: InstrumentId) -> Result<usize, usize> {
         let key = |own: &Override| (own.feature.number, own.instrument);
-        self.own
-            .binary_search_by_key(&(feature.number, instrument), key)
+        self.own.binary_search_by_key(&(feature.number, instrument), key)
     }
 
     /// An instrument's override of a feature.
     pub fn own(&self, feature: &Feature, instrument: InstrumentId) -> Option<&Override> {
-        self.search(feature, instrument)
-            .ok()
-            .map(|at| &self.own[at])
+        self.search(feature, instrument).ok().map(|at| &self.own[at])
     }
 
     /// Sets an override. Returns false if `OVERRIDES_MAX` is reached.
@@ -196,11 +190,7 @@ impl ActiveFeatures {
         true
     }
 
-    pub fn remove_override(
-        &mut self,
-        feature: &Feature,
-        instrument: InstrumentId,
-    ) -> Option<Override> {
+    pub fn remove_override(&mut self, feature: &Feature, instrument: InstrumentId) -> Option<Override> {
         let at = self.search(feature, instrument).ok()?;
         Some(self.own.remove(at))
     }
@@ -214,8 +204,7 @@ impl ActiveFeatures {
     pub fn is_needed(&self, feature: &Feature, at: Option<Timestamp>) -> bool {
         let needs = |other: &Feature| other.needs == feature.number;
         let ends = |planned: Planned| planned.value.is_none() && planned.is_due_by(at);
-        let stays =
-            |state: &FeatureState| state.active.is_some() && !state.planned.is_some_and(ends);
+        let stays = |state: &FeatureState| state.active.is_some() && !state.planned.is_some_and(ends);
         let mut active = self.iter().filter(|(_, state)| stays(state));
         active.any(|(other, _)| needs(other)) || self.own.iter().any(|own| needs(own.feature))
     }
@@ -236,9 +225,9 @@ impl ActiveFeatures {
         for (feature, state) in self.iter() {
             is_empty = false;
             let value = state.active.map_or(u64::MAX, |_| features.value(feature));
-            let (planned, at) = state.planned.map_or((u64::MAX, u64::MAX), |planned| {
-                (planned.value.unwrap_or(feature.default), planned.at.0)
-            });
+            let (planned, at) = state
+                .planned
+                .map_or((u64::MAX, u64::MAX), |planned| (planned.value.unwrap_or(feature.default), planned.at.0));
             let is_final = state.active.is_some_and(|active| active.is_final);
             let number = feature.number | u32::from(is_final) << 31;
             hash.update(number.to_le_bytes());
@@ -255,10 +244,6 @@ impl ActiveFeatures {
         }
         let hash: [u8; 32] = hash.finalize().into();
         let [a, b, c, d, e, f, g, h, ..] = hash;
-        if is_empty {
-            0
-        } else {
-            u64::from_le_bytes([a, b, c, d, e, f, g, h]).max(1)
-        }
+        if is_empty { 0 } else { u64::from_le_bytes([a, b, c, d, e, f, g, h]).max(1) }
     }
 }

@@ -30,10 +30,7 @@ pub struct Capacity {
 impl Default for Capacity {
     /// No memory limit. The capacity itself allocates nothing: memory is allocated for the log's [`Bounds`].
     fn default() -> Self {
-        Self {
-            state_bytes_max: u64::MAX,
-            features_max: REGISTRY.len() as u32,
-        }
+        Self { state_bytes_max: u64::MAX, features_max: REGISTRY.len() as u32 }
     }
 }
 
@@ -60,10 +57,7 @@ impl Capacity {
     pub fn check(&self, bounds: &Bounds, risk: &RiskBounds) -> Result<(), TooSmall> {
         let (needed_bytes, held_bytes) = (state_bytes(bounds, risk), self.state_bytes_max);
         if needed_bytes > held_bytes {
-            return Err(TooSmall {
-                needed_bytes,
-                held_bytes,
-            });
+            return Err(TooSmall { needed_bytes, held_bytes });
         }
         Ok(())
     }

@@ -22,10 +22,7 @@ pub(crate) struct Bytes<const N: usize> {
 }
 
 impl<const N: usize> Bytes<N> {
-    const EMPTY: Self = Self {
-        length: 0,
-        bytes: [0; N],
-    };
+    const EMPTY: Self = Self { length: 0, bytes: [0; N] };
 
     /// `None` if `value` is too long.
     pub fn new(value: &[u8]) -> Option<Self> {

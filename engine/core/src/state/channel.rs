@@ -18,11 +18,7 @@ impl Channel {
     /// Returns whether a request with this number is new. `may_wrap`: the venue never closes.
     pub fn is_new(self, number: u32, may_wrap: bool) -> bool {
         let follows = number != 0 && is_after(number, self.last);
-        if self.wrapped {
-            follows
-        } else {
-            number > self.last || (may_wrap && follows)
-        }
+        if self.wrapped { follows } else { number > self.last || (may_wrap && follows) }
     }
 }
 
@@ -51,11 +47,7 @@ mod tests {
             (u32::MAX, true, false, 1, true),
         ] {
             let channel = Channel { last, wrapped };
-            assert_eq!(
-                channel.is_new(number, may_wrap),
-                is_new,
-                "{channel:?} {number}"
-            );
+            assert_eq!(channel.is_new(number, may_wrap), is_new, "{channel:?} {number}");
         }
     }
 }

@@ -23,16 +23,8 @@ pub struct UnconfirmedChange {
 impl UnconfirmedChange {
     /// Returns `None` unless `bytes` is exactly one record of at most `RECORD_MAX` bytes.
     pub fn new(bytes: &[u8], since: Since) -> Option<Self> {
-        let mut pending = Self {
-            bytes: Bytes([0; RECORD_MAX]),
-            length: bytes.len(),
-            since,
-        };
-        pending
-            .bytes
-            .0
-            .get_mut(..bytes.len())?
-            .copy_from_slice(bytes);
+        let mut pending = Self { bytes: Bytes([0; RECORD_MAX]), length: bytes.len(), since };
+        pending.bytes.0.get_mut(..bytes.len())?.copy_from_slice(bytes);
         let is_record = pending.parse().is_some_and(|(_, rest)| rest.is_empty());
         is_record.then_some(pending)
     }

@@ -16,10 +16,7 @@ pub struct PasswordHash {
 
 impl PasswordHash {
     /// No password: the session cannot log in.
-    pub const NONE: Self = Self {
-        length: 0,
-        bytes: [0; PASSWORD_HASH_MAX],
-    };
+    pub const NONE: Self = Self { length: 0, bytes: [0; PASSWORD_HASH_MAX] };
 
     /// `None` unless `text` is 1 to [`PASSWORD_HASH_MAX`] printable ASCII characters.
     pub fn new(text: &[u8]) -> Option<Self> {

@@ -30,13 +30,7 @@ pub(crate) struct DayTimes {
 impl DayTimes {
     /// Times of a day without `SetDayTimes`: times of day count from its midnight.
     pub const fn of_midnight(date: u32, midnight: u64) -> Self {
-        Self {
-            date,
-            from: midnight,
-            evening_from: midnight,
-            evening_ms: u32::MAX,
-            early_ms: 0,
-        }
+        Self { date, from: midnight, evening_from: midnight, evening_ms: u32::MAX, early_ms: 0 }
     }
 
     pub fn is_legal(&self) -> bool {
@@ -46,11 +40,7 @@ impl DayTimes {
 
     /// When the scheduled time at `index` is due.
     pub fn instant(&self, index: usize, time_ms: u32) -> Timestamp {
-        let from = if time_ms >= self.evening_ms {
-            self.evening_from
-        } else {
-            self.from
-        };
+        let from = if time_ms >= self.evening_ms { self.evening_from } else { self.from };
         let early_ms = if index >= CLOSING { self.early_ms } else { 0 };
         let at = from.saturating_add(u64::from(time_ms) * NS_PER_MS);
         Timestamp(at.saturating_sub(u64::from(early_ms) * NS_PER_MS))

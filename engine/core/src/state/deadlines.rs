@@ -36,20 +36,14 @@ pub(crate) struct Deadlines {
 
 impl Deadlines {
     pub fn new() -> Self {
-        Self {
-            heap: Vec::new(),
-            heap_index: Vec::new(),
-        }
+        Self { heap: Vec::new(), heap_index: Vec::new() }
     }
 
     pub fn grow(&mut self, orders_max: u32, progress: Progress<'_>) {
         grow_in_steps(&mut self.heap_index, orders_max as usize, NONE, progress);
         // Pre-fault the memory, so that no later push takes a page fault.
         let length = self.heap.len();
-        let unused = Entry {
-            deadline: Timestamp(0),
-            slot: NONE,
-        };
+        let unused = Entry { deadline: Timestamp(0), slot: NONE };
         grow_in_steps(&mut self.heap, orders_max as usize, unused, progress);
         self.heap.truncate(length);
     }
@@ -123,11 +117,7 @@ impl Deadlines {
     }
 
     /// Checks the heap order and the stored indices. `is_live` returns whether a slot holds an order.
-    pub fn check(
-        &self,
-        details: &[Detail],
-        is_live: impl Fn(u32) -> bool,
-    ) -> Result<(), &'static str> {
+    pub fn check(&self, details: &[Detail], is_live: impl Fn(u32) -> bool) -> Result<(), &'static str> {
         for (at, entry) in self.heap.iter().enumerate() {
             if at != 0 && entry.is_before(self.heap[(at - 1) / 2], details) {
                 return Err("the expiry heap is out of order");

@@ -4,9 +4,7 @@
 //! multiplied in pairs with per-position keys, so that only one multiplication per event depends on
 //! the previous event.
 
-use lockstep_record::event::{
-    Accepted, ConnectionEnd, Control, Delivery, Event, OrderTerms, Replaced, UserRef,
-};
+use lockstep_record::event::{Accepted, ConnectionEnd, Control, Delivery, Event, OrderTerms, Replaced, UserRef};
 use lockstep_record::{ConnectionEpoch, Gateway, SessionId};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -88,20 +86,12 @@ impl Digest {
 
     #[inline(always)]
     pub fn event(&mut self, to: &Delivery, event: &Event<'_>) {
-        let address = mix(
-            u64::from(to.session.0) << 40 ^ to.number.0 ^ KEYS[15],
-            to.time_ns ^ KEYS[14],
-        );
+        let address = mix(u64::from(to.session.0) << 40 ^ to.number.0 ^ KEYS[15], to.time_ns ^ KEYS[14]);
         let (kind, folded) = match event {
-            Event::Accepted(Accepted {
-                instrument,
-                terms: t,
-            }) => (1, terms(u64::from(instrument.0), 0, t)),
-            Event::Replaced(Replaced {
-                instrument,
-                original,
-                terms: t,
-            }) => (2, terms(u64::from(instrument.0), u64::from(*original), t)),
+            Event::Accepted(Accepted { instrument, terms: t }) => (1, terms(u64::from(instrument.0), 0, t)),
+            Event::Replaced(Replaced { instrument, original, terms: t }) => {
+                (2, terms(u64::from(instrument.0), u64::from(*original), t))
+            }
             Event::Executed(e) => (
                 3,
                 fold([
@@ -111,13 +101,7 @@ impl Digest {
                     e.match_number.0,
                 ]),
             ),
-            Event::Canceled(c) => (
-                4,
-                fold([
-                    user_ref(c.user_ref),
-                    u64::from(c.quantity) << 8 | c.reason as u64,
-                ]),
-            ),
+            Event::Canceled(c) => (4, fold([user_ref(c.user_ref), u64::from(c.quantity) << 8 | c.reason as u64])),
             rare => rare_event(rare),
         };
         self.absorb(kind, folded ^ address);
@@ -125,47 +109,22 @@ impl Digest {
 
     pub fn control(&mut self, control: &Control) {
         let (kind, folded) = match control {
-            Control::LoginAccepted {
-                gateway,
-                connection,
-                session,
-                epoch,
-                session_name,
-                first_number,
-                next_number,
-            } => {
+            Control::LoginAccepted { gateway, connection, session, epoch, session_name, first_number, next_number } => {
                 let [a, b] = text(session_name);
                 let who = link(*gateway, *session, *epoch);
-                (
-                    33,
-                    fold([*connection, who, a, b, first_number.0, next_number.0]),
-                )
+                (33, fold([*connection, who, a, b, first_number.0, next_number.0]))
             }
-            Control::LoginRejected {
-                gateway,
-                connection,
-                reason,
-            } => (
-                34,
-                fold([*connection, u64::from(gateway.0) << 8 | *reason as u64]),
-            ),
-            Control::ConnectionEnded {
-                gateway,
-                connection,
-                session,
-                epoch,
-                why,
-            } => {
+            Control::LoginRejected { gateway, connection, reason } => {
+                (34, fold([*connection, u64::from(gateway.0) << 8 | *reason as u64]))
+            }
+            Control::ConnectionEnded { gateway, connection, session, epoch, why } => {
                 let why = match why {
                     ConnectionEnd::Superseded => 1,
                     ConnectionEnd::Logout => 2,
                     ConnectionEnd::Operator => 3,
                     ConnectionEnd::Resumed => 4,
                 };
-                (
-                    35,
-                    fold([*connection, link(*gateway, *session, *epoch), why, 0]),
-                )
+                (35, fold([*connection, link(*gateway, *session, *epoch), why, 0]))
             }
             Control::Resumed {
                 gateway,
@@ -180,96 +139,45 @@ impl Digest {
                 let [a, b] = text(session_name);
                 let who = link(*gateway, *session, *epoch);
                 let (first, next) = (first_number.0, next_number.0);
-                (
-                    80,
-                    fold([*connection, who, a, b, first, next, *requests, 0]),
-                )
+                (80, fold([*connection, who, a, b, first, next, *requests, 0]))
             }
-            Control::ResumeRefused {
-                gateway,
-                connection,
-                reason,
-            } => (
-                81,
-                fold([*connection, u64::from(gateway.0) << 8 | *reason as u64]),
-            ),
-            Control::RequestsConfirmed {
-                gateway,
-                connection,
-                token,
-                requests,
-            } => (
-                82,
-                fold([*connection, u64::from(gateway.0), *token, *requests]),
-            ),
+            Control::ResumeRefused { gateway, connection, reason } => {
+                (81, fold([*connection, u64::from(gateway.0) << 8 | *reason as u64]))
+            }
+            Control::RequestsConfirmed { gateway, connection, token, requests } => {
+                (82, fold([*connection, u64::from(gateway.0), *token, *requests]))
+            }
             Control::CancelOnly { until } => (83, fold([until.0, 0])),
-            Control::DayOpened {
-                date,
-                midnight,
-                session_name,
-            } => {
+            Control::DayOpened { date, midnight, session_name } => {
                 let [a, b] = text(session_name);
                 (36, fold([u64::from(*date), *midnight, a, b]))
             }
-            Control::DayRolled {
-                date,
-                midnight,
-                session_name,
-            } => {
+            Control::DayRolled { date, midnight, session_name } => {
                 let [a, b] = text(session_name);
                 (57, fold([u64::from(*date), *midnight, a, b]))
             }
             Control::DayClosed { session_name } => (37, fold(text(session_name))),
-            Control::InstrumentState { instrument, state } => {
-                (38, fold([u64::from(instrument.0), u64::from(*state)]))
-            }
+            Control::InstrumentState { instrument, state } => (38, fold([u64::from(instrument.0), u64::from(*state)])),
             Control::InstrumentExpired { instrument } => (65, fold([u64::from(instrument.0), 0])),
             Control::InstrumentSettled { instrument, price } => {
                 (66, fold([u64::from(instrument.0), price.0.cast_unsigned()]))
             }
-            Control::Indication {
-                instrument,
-                price,
-                quantity,
-                imbalance,
-                imbalance_side,
-            } => {
+            Control::Indication { instrument, price, quantity, imbalance, imbalance_side } => {
                 let which = u64::from(instrument.0) << 8 | u64::from(*imbalance_side);
-                (
-                    39,
-                    fold([which, price.0.cast_unsigned(), *quantity, *imbalance]),
-                )
+                (39, fold([which, price.0.cast_unsigned(), *quantity, *imbalance]))
             }
-            Control::Uncrossed {
-                instrument,
-                price,
-                quantity,
-                cross_type,
-                scale: _,
-            } => {
+            Control::Uncrossed { instrument, price, quantity, cross_type, scale: _ } => {
                 let which = u64::from(instrument.0) << 8 | u64::from(*cross_type);
                 (40, fold([which, price.0.cast_unsigned(), *quantity, 0]))
             }
-            Control::FeatureChanged {
-                feature,
-                instrument,
-                before,
-                after,
-                at,
-                why,
-                refusal,
-            } => {
+            Control::FeatureChanged { feature, instrument, before, after, at, why, refusal } => {
                 let of = u64::from(instrument.0).rotate_left(40);
                 let which = of ^ (u64::from(*feature) << 8 | *why as u64);
                 // A change that is refused has no time.
                 let at = refusal.map_or(at.0, |why| why as u64);
                 (49, fold([which, *before, *after, at]))
             }
-            Control::OperatorResult {
-                request,
-                sequence,
-                refusal,
-            } => {
+            Control::OperatorResult { request, sequence, refusal } => {
                 let why = refusal.map_or(0, |why| why as u64);
                 (48, fold([*request, sequence.0, why, 0]))
             }
@@ -296,11 +204,7 @@ fn terms(instrument: u64, original: u64, terms: &OrderTerms<'_>) -> u64 {
         terms.state as u8,
         0,
     ]);
-    let options = if terms.options.is_empty() {
-        0
-    } else {
-        bytes(terms.options.bytes())
-    };
+    let options = if terms.options.is_empty() { 0 } else { bytes(terms.options.bytes()) };
     fold([
         user_ref(terms.user_ref),
         original << 32 | instrument,
@@ -335,19 +239,13 @@ fn rare_event(event: &Event<'_>) -> (u64, u64) {
         }
         Event::Rejected(r) => {
             let [id, id_rest] = text(&r.client_order_id);
-            (
-                8,
-                fold([user_ref(r.user_ref), r.reason as u64, id, id_rest]),
-            )
+            (8, fold([user_ref(r.user_ref), r.reason as u64, id, id_rest]))
         }
         Event::CancelPending(u) => (9, fold([user_ref(*u), 0])),
         Event::CancelReject(u) => (10, fold([user_ref(*u), 0])),
         Event::PriorityUpdate(p) => {
             let who = user_ref(p.user_ref) << 8 | u64::from(p.display);
-            (
-                11,
-                fold([who, p.price.0.cast_unsigned(), p.order_reference.0, 0]),
-            )
+            (11, fold([who, p.price.0.cast_unsigned(), p.order_reference.0, 0]))
         }
         Event::Modified(m) => {
             let who = user_ref(m.user_ref) << 8 | u64::from(m.side);
@@ -372,19 +270,10 @@ fn rare_event(event: &Event<'_>) -> (u64, u64) {
         }
         Event::MassCancelResponse(m) => {
             let firm = u64::from(u32::from_le_bytes(m.firm));
-            (
-                14,
-                fold([user_ref(m.user_ref), firm, u64::from_le_bytes(m.symbol), 0]),
-            )
+            (14, fold([user_ref(m.user_ref), firm, u64::from_le_bytes(m.symbol), 0]))
         }
-        Event::DisableResponse(e) => (
-            15,
-            fold([user_ref(e.user_ref), u64::from(u32::from_le_bytes(e.firm))]),
-        ),
-        Event::EnableResponse(e) => (
-            16,
-            fold([user_ref(e.user_ref), u64::from(u32::from_le_bytes(e.firm))]),
-        ),
+        Event::DisableResponse(e) => (15, fold([user_ref(e.user_ref), u64::from(u32::from_le_bytes(e.firm))])),
+        Event::EnableResponse(e) => (16, fold([user_ref(e.user_ref), u64::from(u32::from_le_bytes(e.firm))])),
         Event::AccountQueryResponse(a) => {
             let mark = a.restatement.map_or(0, |mark| mark as u64);
             let next = user_ref(a.next);
@@ -405,21 +294,11 @@ fn rare_event(event: &Event<'_>) -> (u64, u64) {
             ];
             (20, fold(words))
         }
-        Event::OpenOrder(o) => (
-            19,
-            terms(u64::from(o.instrument.0), u64::from(o.executed), &o.terms),
-        ),
+        Event::OpenOrder(o) => (19, terms(u64::from(o.instrument.0), u64::from(o.executed), &o.terms)),
         Event::ExecutedWith(e) => {
             let (e, other) = (&e.executed, u32::from_le_bytes(e.counterparty));
             let who = user_ref(e.user_ref) << 8 | u64::from(e.liquidity);
-            let words = [
-                who,
-                u64::from(e.quantity),
-                e.price.0.cast_unsigned(),
-                e.match_number.0,
-                u64::from(other),
-                0,
-            ];
+            let words = [who, u64::from(e.quantity), e.price.0.cast_unsigned(), e.match_number.0, u64::from(other), 0];
             (18, fold(words))
         }
         Event::Accepted(_) | Event::Replaced(_) | Event::Executed(_) | Event::Canceled(_) => {

@@ -67,10 +67,7 @@ impl Default for FeatureLimits {
 
 impl FeatureLimits {
     /// The defaults of both features.
-    pub const NONE: Self = Self {
-        price: PRICE_CEILING,
-        quantity: OUCH_QUANTITY_MAX as u64,
-    };
+    pub const NONE: Self = Self { price: PRICE_CEILING, quantity: OUCH_QUANTITY_MAX as u64 };
 
     /// The highest price, in the units of a scale.
     pub fn price_max(self, scale: Scale) -> u64 {
@@ -102,11 +99,7 @@ impl FeatureLimits {
 /// `value` × 10^`digits`, rounded down: a whole number is above the result exactly if it is above the product.
 fn shifted(value: u64, digits: i8) -> u64 {
     let power = 10u64.pow(digits.unsigned_abs().into());
-    if digits < 0 {
-        value / power
-    } else {
-        value.saturating_mul(power)
-    }
+    if digits < 0 { value / power } else { value.saturating_mul(power) }
 }
 
 /// The entries by locate. That of a deleted instrument stays until its locate is reused, because a day roll has no time

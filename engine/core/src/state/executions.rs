@@ -38,13 +38,7 @@ impl Executions {
     }
 
     /// Stores the result of one record of a command that is not complete.
-    pub fn insert(
-        &mut self,
-        part: Idempotency,
-        sequence: Sequence,
-        kind: Kind,
-        refusal: Option<Refusal>,
-    ) {
+    pub fn insert(&mut self, part: Idempotency, sequence: Sequence, kind: Kind, refusal: Option<Refusal>) {
         let at = self.0.iter().rposition(|other| other.key == part.key);
         let earlier = at.and_then(|at| self.0.remove(at));
         let refused = earlier.filter(|earlier| !part.is_first && earlier.refusal.is_some());
@@ -59,9 +53,6 @@ impl Executions {
             kind,
             refusal,
         });
-        self.0.push_back(Execution {
-            is_complete: part.is_last,
-            ..execution
-        });
+        self.0.push_back(Execution { is_complete: part.is_last, ..execution });
     }
 }

@@ -70,9 +70,7 @@ impl StateMachine {
 
     /// Must be called whenever orders may have expired.
     pub(crate) fn update_pending_expiry(&mut self) {
-        let any = self.expiry.day_reference != 0
-            || self.expiry.retired_count != 0
-            || self.first_timed_out().is_some();
+        let any = self.expiry.day_reference != 0 || self.expiry.retired_count != 0 || self.first_timed_out().is_some();
         // Between days nothing can be reported, so nothing expires.
         self.expiry.is_pending = self.day.open && any;
     }

@@ -91,9 +91,8 @@ pub(crate) struct Draw {
 impl Draw {
     /// Random number below `span`: the `number`-th one of this order.
     fn below(&self, span: u64, number: u64) -> u64 {
-        let bits = self.seed
-            ^ self.reference.wrapping_mul(0x9E37_79B9_7F4A_7C15)
-            ^ number.wrapping_mul(0xD1B5_4A32_D192_ED03);
+        let bits =
+            self.seed ^ self.reference.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ number.wrapping_mul(0xD1B5_4A32_D192_ED03);
         scale(mix(bits), span)
     }
 }
@@ -134,21 +133,11 @@ impl Extensions {
     }
 
     pub fn grow(&mut self, open_orders_max: u32, instruments_max: u32, progress: Progress<'_>) {
-        grow_in_steps(
-            &mut self.reserves,
-            instruments_max as usize + 1,
-            (NONE, NONE),
-            progress,
-        );
+        grow_in_steps(&mut self.reserves, instruments_max as usize + 1, (NONE, NONE), progress);
         self.first.grow(open_orders_max);
         let from = self.table.len() as u32;
         let slots_max = Self::slots_max(open_orders_max);
-        grow_in_steps(
-            &mut self.table,
-            slots_max as usize,
-            Extension::NONE,
-            progress,
-        );
+        grow_in_steps(&mut self.table, slots_max as usize, Extension::NONE, progress);
         for index in in_steps((from..slots_max).rev(), progress) {
             self.table[index as usize].next = self.free;
             self.free = index;
@@ -172,11 +161,7 @@ impl Extensions {
     /// The extension at `index`. For `NONE`, an empty one.
     #[inline(always)]
     pub fn of(&self, index: u32) -> Extension {
-        if index == NONE {
-            Extension::NONE
-        } else {
-            self.table[index as usize]
-        }
+        if index == NONE { Extension::NONE } else { self.table[index as usize] }
     }
 
     pub fn live(&self) -> u32 {
@@ -198,10 +183,7 @@ impl Extensions {
             self.unlink(index, instrument);
         }
         self.live -= 1;
-        self.table[index as usize] = Extension {
-            next: self.free,
-            ..Extension::NONE
-        };
+        self.table[index as usize] = Extension { next: self.free, ..Extension::NONE };
         self.free = index;
     }
 

@@ -40,8 +40,6 @@ impl Firms {
     /// Defined firms by ascending id.
     pub fn defined(&self) -> impl Iterator<Item = (FirmId, [u8; 4])> + '_ {
         let codes = self.codes.iter().zip(0..);
-        codes
-            .filter(|(code, _)| **code != BLANK_FIRM)
-            .map(|(code, id)| (FirmId(id), *code))
+        codes.filter(|(code, _)| **code != BLANK_FIRM).map(|(code, id)| (FirmId(id), *code))
     }
 }

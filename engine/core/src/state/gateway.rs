@@ -15,10 +15,6 @@ pub(crate) struct GatewayConnection {
 
 impl GatewayConnection {
     pub const fn new(login: GatewayLogin) -> Self {
-        Self {
-            login,
-            requests: 0,
-            ended: None,
-        }
+        Self { login, requests: 0, ended: None }
     }
 }

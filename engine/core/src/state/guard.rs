@@ -228,13 +228,7 @@ impl Guards {
     }
 
     /// Counts an event of a firm. Returns whether it exceeds any guard, and whether it exceeds one that reverts.
-    pub(crate) fn count(
-        &mut self,
-        what: Guarded,
-        reason: u16,
-        firm: u32,
-        now: Timestamp,
-    ) -> (bool, bool) {
+    pub(crate) fn count(&mut self, what: Guarded, reason: u16, firm: u32, now: Timestamp) -> (bool, bool) {
         let (mut any, mut reverts) = (false, false);
         for guard in self.0.iter_mut().flatten() {
             if guard.applies_to(what, reason, now) && guard.count(firm, now) {

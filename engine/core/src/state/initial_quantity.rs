@@ -65,12 +65,7 @@ pub(crate) struct InitialQuantities {
 
 impl InitialQuantities {
     pub const fn new() -> Self {
-        Self {
-            chunks: Vec::new(),
-            migration: 0,
-            stage: Stage::Unused,
-            is_kept: false,
-        }
+        Self { chunks: Vec::new(), migration: 0, stage: Stage::Unused, is_kept: false }
     }
 
     /// Returns whether a batch is needed to continue the migration.
@@ -166,11 +161,7 @@ impl InitialQuantities {
                         }
                     }
                 }
-                self.stage = if end == orders_max {
-                    Stage::Complete
-                } else {
-                    Stage::Backfilling(end)
-                };
+                self.stage = if end == orders_max { Stage::Complete } else { Stage::Backfilling(end) };
             }
             _ => {}
         }
@@ -240,9 +231,7 @@ mod tests {
         first.prepare();
         assert!(first.is_busy());
         while first.is_busy() {
-            first.step(10_000, |_| {
-                unreachable!("no order is visited before the activation")
-            });
+            first.step(10_000, |_| unreachable!("no order is visited before the activation"));
         }
         first.begin();
         assert_eq!(first.get(9_999, 3), 3);
@@ -273,11 +262,7 @@ mod tests {
             }
             assert_eq!(first.is_busy(), prepared < 41);
             first.begin();
-            assert_eq!(
-                in_use(&first),
-                prepared,
-                "the activation allocates no memory"
-            );
+            assert_eq!(in_use(&first), prepared, "the activation allocates no memory");
             let (visited, mut steps) = (Cell::new(0), 0);
             while first.is_busy() {
                 let before = in_use(&first);

@@ -39,10 +39,7 @@ pub(crate) struct Instrument {
 }
 
 const _: () = {
-    let (first, end) = (
-        offset_of!(Instrument, book.best),
-        offset_of!(Instrument, retired) + 1,
-    );
+    let (first, end) = (offset_of!(Instrument, book.best), offset_of!(Instrument, retired) + 1);
     assert!(first.is_multiple_of(64) && end <= first + 64);
 };
 
@@ -64,10 +61,7 @@ const UNDEFINED: Instrument = Instrument {
 impl Instrument {
     #[inline(always)]
     pub fn grid(&self) -> Grid {
-        Grid {
-            tick_size: self.tick_size,
-            origin: self.origin,
-        }
+        Grid { tick_size: self.tick_size, origin: self.origin }
     }
 
     pub fn is_defined(&self) -> bool {
@@ -88,28 +82,13 @@ pub(crate) struct Instruments {
 
 impl Instruments {
     pub fn new() -> Self {
-        Self {
-            table: Vec::new(),
-            phases: Vec::new(),
-            locates: Locates::default(),
-            symbols: Symbols::default(),
-        }
+        Self { table: Vec::new(), phases: Vec::new(), locates: Locates::default(), symbols: Symbols::default() }
     }
 
     pub fn grow(&mut self, instruments_max: u32, progress: Progress<'_>) {
         let from = self.table.len();
-        grow_in_steps(
-            &mut self.table,
-            instruments_max as usize + 1,
-            UNDEFINED,
-            progress,
-        );
-        grow_in_steps(
-            &mut self.phases,
-            instruments_max as usize + 1,
-            Phase::new(0),
-            progress,
-        );
+        grow_in_steps(&mut self.table, instruments_max as usize + 1, UNDEFINED, progress);
+        grow_in_steps(&mut self.phases, instruments_max as usize + 1, Phase::new(0), progress);
         for id in from..self.table.len() {
             self.table[id].book = Book::new(id as u32);
             self.phases[id] = Phase::new(id as u32);
@@ -201,9 +180,7 @@ impl Instruments {
 
     /// Returns whether all books of an instrument are empty.
     pub fn is_empty(&self, id: Locate) -> bool {
-        BookKind::ALL
-            .iter()
-            .all(|&book_kind| self.book(id, book_kind).is_empty())
+        BookKind::ALL.iter().all(|&book_kind| self.book(id, book_kind).is_empty())
     }
 
     /// Defines an instrument or changes it in place. No other instrument may have the symbol.
@@ -229,29 +206,20 @@ impl Instruments {
     /// [`Self::define`].
     pub fn list(&mut self, id: InstrumentId, locate: Locate) {
         self.locates.insert(id, locate);
-        *self.get_mut(locate) = Instrument {
-            book: Book::new(locate.0),
-            ..UNDEFINED
-        };
+        *self.get_mut(locate) = Instrument { book: Book::new(locate.0), ..UNDEFINED };
         *self.phase_mut(locate) = Phase::new(locate.0);
     }
 
     /// Deletes the retired instruments that await no settlement and have no orders. `has_held` returns whether one has
     /// orders outside its books. Only the slot's first line is written, because a day roll may delete thousands:
     /// [`Self::list`] clears the rest.
-    pub fn delete_retired(
-        &mut self,
-        has_held: impl Fn(Locate) -> bool,
-        mut deleted: impl FnMut(Locate),
-    ) {
+    pub fn delete_retired(&mut self, has_held: impl Fn(Locate) -> bool, mut deleted: impl FnMut(Locate)) {
         self.locates.delete_if(|locate| {
             let at = locate.0 as usize;
             let (instrument, phase) = (&mut self.table[at], &self.phases[at]);
             let is_deleted = instrument.retired
                 && !phase.contract.is_unsettled()
-                && [&instrument.book, &phase.call, &phase.close]
-                    .iter()
-                    .all(|book| book.is_empty())
+                && [&instrument.book, &phase.call, &phase.close].iter().all(|book| book.is_empty())
                 && !has_held(locate);
             if is_deleted {
                 self.symbols.remove(instrument.symbol);
@@ -265,9 +233,7 @@ impl Instruments {
     /// Locates of the defined instruments, in ascending order.
     pub fn defined(&self) -> impl Iterator<Item = Locate> + '_ {
         let table = self.table.iter().zip(0..);
-        table
-            .filter(|(instrument, _)| instrument.is_defined())
-            .map(|(_, id)| Locate(id))
+        table.filter(|(instrument, _)| instrument.is_defined()).map(|(_, id)| Locate(id))
     }
 
     /// The highest locate plus one.

@@ -35,18 +35,13 @@ impl StateMachine {
 
     /// The reference under which the market sees a live order.
     pub(crate) fn display_reference(&self, slot: u32) -> OrderReference {
-        self.extensions
-            .display_reference(&self.details[slot as usize])
+        self.extensions.display_reference(&self.details[slot as usize])
     }
 
     /// When a live order expires; 0 = it has no expiry time.
     #[inline(always)]
     pub(crate) fn deadline_at(&self, slot: u32) -> Timestamp {
-        if self.details[slot as usize].has_deadline() {
-            self.extensions.deadlines.of(slot)
-        } else {
-            Timestamp(0)
-        }
+        if self.details[slot as usize].has_deadline() { self.extensions.deadlines.of(slot) } else { Timestamp(0) }
     }
 
     /// Price of a live order: the price at which it rests, or else the price with which it was entered.
@@ -58,10 +53,7 @@ impl StateMachine {
         if order.book_kind() != BookKind::Continuous && self.pool.is_at_market(order) {
             return Price::market(self.directory.get(order.instrument()).data.scale).0;
         }
-        self.instruments
-            .get(order.instrument())
-            .grid()
-            .price(self.pool.tick(order))
+        self.instruments.get(order.instrument()).grid().price(self.pool.tick(order))
     }
 
     /// The price with which a live order was entered.
@@ -92,10 +84,7 @@ impl StateMachine {
         let (order, detail) = (self.pool.order(slot), &self.details[slot as usize]);
         let instrument = order.instrument();
         let price = if detail.extension == NONE && order.book_kind() == BookKind::Continuous {
-            self.instruments
-                .get(instrument)
-                .grid()
-                .magnitude(self.pool.tick(order))
+            self.instruments.get(instrument).grid().magnitude(self.pool.tick(order))
         } else if order.is_held() {
             u64::from(self.extensions.get(detail.extension).valuation)
         } else if order.book_kind() != BookKind::Continuous && self.pool.is_at_market(order) {
@@ -103,13 +92,7 @@ impl StateMachine {
         } else {
             self.price_of(slot).unsigned_abs()
         };
-        Counted {
-            session: owner_session(order.owner),
-            firm: detail.firm(),
-            instrument,
-            side: order.side(),
-            price,
-        }
+        Counted { session: owner_session(order.owner), firm: detail.firm(), instrument, side: order.side(), price }
     }
 
     pub(crate) fn matches_filter(&self, slot: u32, filter: &OrderFilter) -> bool {
@@ -118,16 +101,12 @@ impl StateMachine {
         filter.firm.is_none_or(|wanted| wanted == detail.firm())
             && filter.instrument.is_none_or(|wanted| wanted == instrument)
             && filter.side.is_none_or(|wanted| wanted == detail.side)
-            && filter
-                .group_id
-                .is_none_or(|wanted| wanted == detail.group_id)
+            && filter.group_id.is_none_or(|wanted| wanted == detail.group_id)
     }
 
     /// The order with the highest priority on one ladder of a book.
     pub(crate) fn first_in_lane(&self, id: Locate, kind: BookKind, lane: usize) -> Option<u32> {
-        let (level, _) = self
-            .pool
-            .next_level(self.instruments.book(id, kind), lane, None)?;
+        let (level, _) = self.pool.next_level(self.instruments.book(id, kind), lane, None)?;
         Some(self.pool.level(level).head)
     }
 
@@ -139,18 +118,12 @@ impl StateMachine {
 
     /// The current price of a pegged order, in ticks.
     pub(crate) fn peg_tick(&self, id: Locate, side: Side, peg: &Peg) -> Option<u32> {
-        self.peg_inputs(id, side)
-            .price(peg, self.peg_limit(id, peg))
+        self.peg_inputs(id, side).price(peg, self.peg_limit(id, peg))
     }
 
     /// The pegged order with which an order of `side` would trade first, up to `limit`.
     #[cold]
-    pub(crate) fn first_peg_against(
-        &self,
-        id: Locate,
-        side: Side,
-        limit: Limit,
-    ) -> Option<PricedPeg> {
+    pub(crate) fn first_peg_against(&self, id: Locate, side: Side, limit: Limit) -> Option<PricedPeg> {
         let against = side.opposite();
         let first = self.pegs.first(id.0, &self.peg_inputs(id, against))?;
         limit.allows(side, first.tick).then_some(first)

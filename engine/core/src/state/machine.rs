@@ -37,13 +37,8 @@ impl StateMachine {
     /// Allocates and pre-faults the memory for new capacity limits. No other function allocates.
     pub(crate) fn grow(&mut self, bounds: &Bounds, progress: Progress<'_>) {
         let before = core::mem::replace(&mut self.bounds, *bounds);
-        let Bounds {
-            open_orders_max: orders_max,
-            instruments_max,
-            sessions_max,
-            firms_max,
-            price_levels_max,
-        } = *bounds;
+        let Bounds { open_orders_max: orders_max, instruments_max, sessions_max, firms_max, price_levels_max } =
+            *bounds;
         self.executions.reserve();
         self.firms.grow(firms_max);
         self.sessions.grow(sessions_max, progress);
@@ -51,8 +46,7 @@ impl StateMachine {
         self.instruments.grow(instruments_max, progress);
         self.ticks.grow(instruments_max, progress);
         self.directory.grow(instruments_max, progress);
-        self.risk
-            .grow(instruments_max, sessions_max, firms_max, progress);
+        self.risk.grow(instruments_max, sessions_max, firms_max, progress);
         // The hash seed is the same on every node, and a client can neither know nor choose it.
         let seed = self.position.timestamp.0;
         self.pool.grow(orders_max, price_levels_max, seed, progress);
@@ -180,12 +174,7 @@ impl StateMachine {
             members: Box::new(Members::NONE),
             confirmation: Confirmation::default(),
             staging: Staging::default(),
-            position: Position {
-                term: Term(0),
-                index: LogIndex(0),
-                sequence: Sequence(0),
-                timestamp: Timestamp(0),
-            },
+            position: Position { term: Term(0), index: LogIndex(0), sequence: Sequence(0), timestamp: Timestamp(0) },
             executions: Executions::default(),
             day: Day {
                 open: false,

@@ -43,10 +43,7 @@ impl Member {
     pub const fn reporting(report: ReportMember) -> Self {
         Self {
             report,
-            since: Since {
-                sequence: lockstep_record::Sequence(0),
-                timestamp: lockstep_record::Timestamp(0),
-            },
+            since: Since { sequence: lockstep_record::Sequence(0), timestamp: lockstep_record::Timestamp(0) },
             without: [0; FEATURES_MAX.div_ceil(32)],
         }
     }
@@ -94,19 +91,15 @@ pub(crate) fn fingerprint(name: &[u8], body: &ActivateFeature) -> u8 {
     let words = words.iter().flat_map(|word| word.to_le_bytes());
     let bytes = name.iter().copied().chain([body.value_type]).chain(words);
     // FNV-1a.
-    let hash = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
-    });
+    let hash =
+        bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
     ((hash >> 32) as u8).max(1)
 }
 
 /// The feature fingerprints of this binary, as a node reports them.
 pub fn supported_features(capacity: &Capacity) -> [u8; FEATURES_MAX] {
     let mut known = [0; FEATURES_MAX];
-    for feature in REGISTRY
-        .iter()
-        .filter(|f| f.number <= capacity.features_max)
-    {
+    for feature in REGISTRY.iter().filter(|f| f.number <= capacity.features_max) {
         known[feature.index()] = feature.fingerprint();
     }
     known
@@ -124,11 +117,7 @@ pub(crate) struct Members {
 }
 
 impl Members {
-    pub const NONE: Self = Self {
-        all: [Member::new(0); MEMBERS_MAX],
-        count: 0,
-        standalone: None,
-    };
+    pub const NONE: Self = Self { all: [Member::new(0); MEMBERS_MAX], count: 0, standalone: None };
 
     pub fn all(&self) -> &[Member] {
         &self.all[..self.count]
@@ -183,18 +172,9 @@ mod tests {
         member.report.features = supported_features(&Capacity::default());
         assert!(REGISTRY.iter().all(|feature| member.has(feature)));
         let others = [
-            Feature {
-                name: "quantity_min",
-                ..*feature
-            },
-            Feature {
-                lowest: 2,
-                ..*feature
-            },
-            Feature {
-                default: 5,
-                ..*feature
-            },
+            Feature { name: "quantity_min", ..*feature },
+            Feature { lowest: 2, ..*feature },
+            Feature { default: 5, ..*feature },
         ];
         for other in others {
             assert!(!member.has(&other), "{other:?}");
@@ -207,10 +187,7 @@ mod tests {
         let mut members = Members::NONE;
         members.set(&body);
         let nodes = |members: &Members| {
-            let reports = members
-                .all()
-                .iter()
-                .map(|m| (m.report.node, m.report.release[0]));
+            let reports = members.all().iter().map(|m| (m.report.node, m.report.release[0]));
             reports.collect::<alloc::vec::Vec<_>>()
         };
         assert_eq!(nodes(&members), [(1, 0), (2, 0), (3, 0)]);

@@ -106,9 +106,7 @@ impl PackedOptions {
 
     /// CustomerType, TradeNow, PostOnly and the self-trade prevention mode.
     pub fn codes(self) -> [u8; 4] {
-        core::array::from_fn(|at| {
-            CODES[at][(self.0 >> (at * CODE_BITS)) as usize % (1 << CODE_BITS)]
-        })
+        core::array::from_fn(|at| CODES[at][(self.0 >> (at * CODE_BITS)) as usize % (1 << CODE_BITS)])
     }
 
     pub fn customer_type(self) -> u8 {

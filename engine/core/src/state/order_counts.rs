@@ -56,10 +56,7 @@ impl OrderCounts {
     pub const BYTES_PER_ORDER: usize = 4;
 
     pub fn new() -> Self {
-        Self {
-            table: Vec::new(),
-            shift: 0,
-        }
+        Self { table: Vec::new(), shift: 0 }
     }
 
     /// Resizes the table for `orders_max` orders and clears it. The caller must count all live
@@ -124,9 +121,7 @@ impl OrderCounts {
             let counts = self.table[(hash.wrapping_add(of_group(group)) >> self.shift) as usize];
             match filter.side {
                 Some(side) => counts[letter(side)],
-                None => counts
-                    .iter()
-                    .fold(0, |sum, &count| count.saturating_add(sum)),
+                None => counts.iter().fold(0, |sum, &count| count.saturating_add(sum)),
             }
         };
         match filter.group_id {

@@ -165,11 +165,7 @@ struct Node {
 const _: () = assert!(size_of::<Node>() <= 32);
 
 const FREE: Node = Node {
-    peg: Peg {
-        kind: PegKind::Primary,
-        offset: 0,
-        price: 0,
-    },
+    peg: Peg { kind: PegKind::Primary, offset: 0, price: 0 },
     slot: NONE,
     reference: 0,
     instrument: 0,
@@ -186,12 +182,7 @@ struct Roots {
     settled: Option<Quote>,
 }
 
-const EMPTY: Roots = Roots {
-    by_offset: [[NONE; KINDS]; 2],
-    by_limit: [[NONE; KINDS]; 2],
-    live: 0,
-    settled: None,
-};
+const EMPTY: Roots = Roots { by_offset: [[NONE; KINDS]; 2], by_limit: [[NONE; KINDS]; 2], live: 0, settled: None };
 
 /// A pegged order and its current price.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -225,32 +216,15 @@ pub(crate) struct Pegs {
 
 impl Pegs {
     pub fn new() -> Self {
-        Self {
-            nodes: Vec::new(),
-            by_offset: Rankings::new(),
-            by_limit: Rankings::new(),
-            trees: Vec::new(),
-            live: 0,
-        }
+        Self { nodes: Vec::new(), by_offset: Rankings::new(), by_limit: Rankings::new(), trees: Vec::new(), live: 0 }
     }
 
     /// Grows the capacity to one pegged order per extension.
-    pub fn grow(
-        &mut self,
-        extensions: u32,
-        instruments_max: u32,
-        seed: u64,
-        progress: Progress<'_>,
-    ) {
+    pub fn grow(&mut self, extensions: u32, instruments_max: u32, seed: u64, progress: Progress<'_>) {
         grow_in_steps(&mut self.nodes, extensions as usize, FREE, progress);
         self.by_offset.grow(extensions, seed, progress);
         self.by_limit.grow(extensions, seed, progress);
-        grow_in_steps(
-            &mut self.trees,
-            instruments_max as usize + 1,
-            EMPTY,
-            progress,
-        );
+        grow_in_steps(&mut self.trees, instruments_max as usize + 1, EMPTY, progress);
     }
 
     #[inline(always)]
@@ -283,13 +257,7 @@ impl Pegs {
     }
 
     /// Stores what an order follows. Call `rank` afterwards to give it its priority.
-    pub fn hold(
-        &mut self,
-        index: u32,
-        (instrument, side): (u32, Side),
-        peg: Peg,
-        (slot, reference): (u32, u64),
-    ) {
+    pub fn hold(&mut self, index: u32, (instrument, side): (u32, Side), peg: Peg, (slot, reference): (u32, u64)) {
         self.nodes[index as usize] = Node {
             peg,
             slot,
@@ -304,12 +272,7 @@ impl Pegs {
     /// Ranks an order, which must have the highest reference of its instrument's pegged orders. `limit` is its price in
     /// ticks, `None` without a limit.
     pub fn rank(&mut self, index: u32, limit: Option<u32>) {
-        let Node {
-            peg,
-            instrument,
-            side,
-            ..
-        } = self.nodes[index as usize];
+        let Node { peg, instrument, side, .. } = self.nodes[index as usize];
         let terms = Terms::new(side, peg.offset, limit);
         let trees = &mut self.trees[instrument as usize];
         trees.live += 1;
@@ -394,27 +357,15 @@ impl Pegs {
             walk.by_offset[kind] = self.by_offset.next(at, follows);
             at
         };
-        Some(PricedPeg {
-            slot: self.nodes[at as usize].slot,
-            reference,
-            tick,
-        })
+        Some(PricedPeg { slot: self.nodes[at as usize].slot, reference, tick })
     }
 
     /// The pegged order of a side that trades first.
     pub fn first(&self, instrument: u32, peg_inputs: &PegInputs) -> Option<PricedPeg> {
         let walk = self.walk(instrument, *peg_inputs);
         let (wanted, Reverse(reference), kind, held_back) = self.peek(&walk)?;
-        let at = if held_back {
-            walk.by_limit[kind]
-        } else {
-            walk.by_offset[kind]
-        };
-        Some(PricedPeg {
-            slot: self.nodes[at as usize].slot,
-            reference,
-            tick: peg_inputs.tick(wanted)?,
-        })
+        let at = if held_back { walk.by_limit[kind] } else { walk.by_offset[kind] };
+        Some(PricedPeg { slot: self.nodes[at as usize].slot, reference, tick: peg_inputs.tick(wanted)? })
     }
 
     /// One pegged order of an instrument, with or without a price: bids first, by kind, most aggressive offset first.
@@ -456,10 +407,6 @@ impl Pegs {
             }
             live += by_offset;
         }
-        if live == self.live {
-            Ok(())
-        } else {
-            Err("pegged orders and their count disagree")
-        }
+        if live == self.live { Ok(()) } else { Err("pegged orders and their count disagree") }
     }
 }

@@ -74,9 +74,7 @@ impl Grid {
     /// Returns whether the origin is on a tick and the range reaches zero.
     pub fn is_legal(self) -> bool {
         let depth = self.origin.unsigned_abs();
-        self.origin <= 0
-            && u64::from(depth) <= PRICE_CEILING
-            && depth.is_multiple_of(self.tick_size)
+        self.origin <= 0 && u64::from(depth) <= PRICE_CEILING && depth.is_multiple_of(self.tick_size)
     }
 
     /// Returns whether zero, and possibly negative prices, are valid.
@@ -145,27 +143,14 @@ mod tests {
         ] {
             let grid = Grid::new(100, price_min).unwrap();
             assert_eq!(grid.price_min(), price_min);
-            assert_eq!(
-                (grid.price(1), grid.price(grid.tick_max())),
-                (lowest, highest)
-            );
+            assert_eq!((grid.price(1), grid.price(grid.tick_max())), (lowest, highest));
             assert!(grid.contains(lowest) && grid.contains(highest));
             let wrapped = lowest + (1 << 32);
-            for price in [
-                lowest - 100,
-                lowest + 1,
-                highest + 100,
-                wrapped,
-                i64::MIN,
-                i64::MAX,
-            ] {
+            for price in [lowest - 100, lowest + 1, highest + 100, wrapped, i64::MIN, i64::MAX] {
                 assert!(!grid.contains(price), "{price}");
             }
             assert_eq!((grid.tick(lowest + 1), grid.tick_up(lowest + 1)), (1, 2));
-            assert_eq!(
-                (grid.tick_up(i64::MIN), grid.tick_up(i64::MAX)),
-                (0, TICK_MAX)
-            );
+            assert_eq!((grid.tick_up(i64::MIN), grid.tick_up(i64::MAX)), (0, TICK_MAX));
         }
         for price_min in [100, -50, -1_999_999_900, i32::MIN] {
             assert_eq!(Grid::new(100, Some(price_min)), None, "{price_min}");

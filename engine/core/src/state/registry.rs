@@ -257,10 +257,7 @@ impl Feature {
     pub(crate) fn is_described_by(&self, body: &ArchivedActivateFeature) -> bool {
         let own = self.activation(body.value.to_native());
         let other = ActivateFeature::from_archived(body);
-        own == ActivateFeature {
-            instrument: own.instrument,
-            ..other
-        }
+        own == ActivateFeature { instrument: own.instrument, ..other }
     }
 }
 

@@ -39,23 +39,16 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    pub const NONE: Self = Self {
-        times_ms: [NEVER; 5],
-        random_end_ms: 0,
-    };
+    pub const NONE: Self = Self { times_ms: [NEVER; 5], random_end_ms: 0 };
 
     /// `times_ms` has the order of the field. A state without a time is never entered automatically.
     pub fn new(times_ms: [Option<u32>; 5], random_end_ms: u32) -> Self {
-        Self {
-            times_ms: times_ms.map(|time| time.unwrap_or(NEVER)),
-            random_end_ms,
-        }
+        Self { times_ms: times_ms.map(|time| time.unwrap_or(NEVER)), random_end_ms }
     }
 
     /// The times as [`Schedule::new`] takes them.
     pub fn times(&self) -> [Option<u32>; 5] {
-        self.times_ms
-            .map(|time| Some(time).filter(|&time| time != NEVER))
+        self.times_ms.map(|time| Some(time).filter(|&time| time != NEVER))
     }
 
     pub(crate) fn is_none(&self) -> bool {
@@ -70,10 +63,7 @@ impl Schedule {
             body.closing_auction_ms.to_native(),
             body.closed_ms.to_native(),
         ];
-        let schedule = Self {
-            times_ms,
-            random_end_ms: body.random_end_ms.to_native(),
-        };
+        let schedule = Self { times_ms, random_end_ms: body.random_end_ms.to_native() };
         schedule.is_legal().then_some(schedule)
     }
 
@@ -83,10 +73,7 @@ impl Schedule {
         // A trading day may begin in the evening and run past midnight, so the times may wrap
         // around once.
         let next = times().skip(1).chain(times().take(1));
-        let begins = times()
-            .zip(next)
-            .filter(|(time, next)| next <= time)
-            .count();
+        let begins = times().zip(next).filter(|(time, next)| next <= time).count();
         begins <= 1 && times().all(|time| time < DAY_MS) && self.random_end_ms <= RANDOM_END_MS_MAX
     }
 }
@@ -277,10 +264,7 @@ impl Phase {
             indicates: Timestamp(0),
             rules: AuctionRules::NONE,
             reference_price: OptionalPrice::NONE,
-            contract: Contract {
-                expires_at: None,
-                settlement_price: None,
-            },
+            contract: Contract { expires_at: None, settlement_price: None },
             call: Book::new(BookKind::Call.book_id(id)),
             close: Book::new(BookKind::Close.book_id(id)),
         }

@@ -16,9 +16,7 @@ use alloc::vec::Vec;
 use core::hint::select_unpredictable;
 use lockstep_prefetch::prefetch;
 use lockstep_record::event::UserRef;
-use lockstep_record::{
-    ConnectionEpoch, FirmId, Gateway, Locate, ResumeRefusal, Sequence, SessionId, Timestamp,
-};
+use lockstep_record::{ConnectionEpoch, FirmId, Gateway, Locate, ResumeRefusal, Sequence, SessionId, Timestamp};
 
 /// Highest protocol level of a session.
 pub const LEVEL_MAX: u8 = 1;
@@ -98,8 +96,7 @@ pub(crate) struct Session {
     pub restate_from: Timestamp,
 }
 
-const _: () =
-    assert!(core::mem::offset_of!(Session, permitted) <= 64 && size_of::<Session>() == 448);
+const _: () = assert!(core::mem::offset_of!(Session, permitted) <= 64 && size_of::<Session>() == 448);
 
 const _: () = assert!(PERMITTED_FIRMS_MAX < u32::BITS as usize);
 
@@ -204,10 +201,7 @@ pub(crate) fn owner_session(owner: u32) -> SessionId {
 /// The client's reference for an order: its user reference number and channel.
 #[inline(always)]
 pub(crate) fn owner_ref(owner: u32, number: u32) -> UserRef {
-    UserRef {
-        number,
-        index: owner as u8,
-    }
+    UserRef { number, index: owner as u8 }
 }
 
 impl Sessions {
@@ -258,17 +252,13 @@ impl Sessions {
     pub fn peek(&self, id: SessionId) -> (FirmId, u32) {
         let last = self.table.len().saturating_sub(1);
         let session = self.table.get((id.0 as usize).min(last));
-        session.map_or((FirmId(0), NONE), |session| {
-            (session.firm, session.last_order)
-        })
+        session.map_or((FirmId(0), NONE), |session| (session.firm, session.last_order))
     }
 
     /// The session, if it is defined.
     #[inline(always)]
     pub fn find(&self, id: SessionId) -> Option<&Session> {
-        self.table
-            .get(id.0 as usize)
-            .filter(|session| session.defined)
+        self.table.get(id.0 as usize).filter(|session| session.defined)
     }
 
     /// A session. The caller has checked that the id is in range.
@@ -290,9 +280,7 @@ impl Sessions {
     /// Ids of the defined sessions, in ascending order.
     pub fn defined(&self) -> impl Iterator<Item = SessionId> + '_ {
         let table = self.table.iter().zip(0..);
-        table
-            .filter(|(session, _)| session.defined)
-            .map(|(_, id)| SessionId(id))
+        table.filter(|(session, _)| session.defined).map(|(_, id)| SessionId(id))
     }
 
     /// The highest id plus one.
@@ -304,11 +292,7 @@ impl Sessions {
     pub fn channel(&self, owner: u32) -> Channel {
         let (session, index) = (self.get(owner_session(owner)), usize::from(owner as u8));
         let wrapped = session.wrapped[index / 64] >> (index % 64) & 1 != 0;
-        let last = if index == 0 && !wrapped {
-            session.number
-        } else {
-            self.numbers[owner as usize]
-        };
+        let last = if index == 0 && !wrapped { session.number } else { self.numbers[owner as usize] };
         Channel { last, wrapped }
     }
 
@@ -341,13 +325,7 @@ impl Sessions {
         if owner as u8 == 0 && !wrapped {
             self.get_mut(owner_session(owner)).number = number;
         } else {
-            self.set_channel(
-                owner,
-                Channel {
-                    last: number,
-                    wrapped,
-                },
-            );
+            self.set_channel(owner, Channel { last: number, wrapped });
         }
     }
 

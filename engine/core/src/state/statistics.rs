@@ -35,9 +35,7 @@ impl Statistics {
     /// The official close so far: the price of the closing auction, else of the last trade, else the close of the day
     /// before.
     pub fn close_price(&self) -> OptionalPrice {
-        self.closing_price
-            .or(self.last_price)
-            .or(self.previous_close_price)
+        self.closing_price.or(self.last_price).or(self.previous_close_price)
     }
 
     /// Records the trades of one order or one uncrossing, between its first and its last price.
@@ -55,10 +53,7 @@ impl Statistics {
     }
 
     pub(crate) fn begin_day(&mut self) {
-        *self = Self {
-            previous_close_price: self.previous_close_price,
-            ..Self::NONE
-        };
+        *self = Self { previous_close_price: self.previous_close_price, ..Self::NONE };
     }
 
     /// Ends the day: its close becomes the next day's reference.

@@ -44,11 +44,7 @@ pub(crate) struct Trigger {
 
 impl Trigger {
     pub fn fixed(side: Side, price: u32) -> Self {
-        Self {
-            extreme: NOT_TRAILING,
-            offset: NOT_TRAILING,
-            fixed: reach(side, price),
-        }
+        Self { extreme: NOT_TRAILING, offset: NOT_TRAILING, fixed: reach(side, price) }
     }
 
     /// A trailing stop at distance `offset` from the best trade price. It begins at `start` (0 = not given) or at the
@@ -56,11 +52,7 @@ impl Trigger {
     pub fn trailing(side: Side, offset: u32, start: u32, last: u32) -> Self {
         let given = (start != 0).then(|| reach(side, start) + offset);
         let traded = (last != 0).then(|| reach(side, last));
-        Self {
-            extreme: given.max(traded).unwrap_or(0),
-            offset,
-            fixed: 0,
-        }
+        Self { extreme: given.max(traded).unwrap_or(0), offset, fixed: 0 }
     }
 
     pub fn is_trailing(&self) -> bool {
@@ -69,21 +61,13 @@ impl Trigger {
 
     /// The reach at or below which a trade triggers the stop.
     pub fn level(&self) -> u32 {
-        if self.is_trailing() {
-            self.extreme.saturating_sub(self.offset)
-        } else {
-            self.fixed
-        }
+        if self.is_trailing() { self.extreme.saturating_sub(self.offset) } else { self.fixed }
     }
 
     /// Like [`Self::level`], but negative for a trigger beyond every price. Trees are ordered by this, because a lazy
     /// update orders trailing stops by their offsets even then. The trigger must be legal.
     fn signed_level(&self) -> i32 {
-        if self.is_trailing() {
-            self.extreme.wrapping_sub(self.offset).cast_signed()
-        } else {
-            self.fixed.cast_signed()
-        }
+        if self.is_trailing() { self.extreme.wrapping_sub(self.offset).cast_signed() } else { self.fixed.cast_signed() }
     }
 
     /// The height of the trigger price; 0 if no legal price is so far away.
@@ -99,11 +83,8 @@ impl Trigger {
 
     /// Returns whether `fixed` or `trailing` can create this trigger.
     pub fn is_legal(&self) -> bool {
-        let formed = if self.is_trailing() {
-            self.fixed == 0 && self.offset <= TICK_MAX
-        } else {
-            self.offset == NOT_TRAILING
-        };
+        let formed =
+            if self.is_trailing() { self.fixed == 0 && self.offset <= TICK_MAX } else { self.offset == NOT_TRAILING };
         formed && self.level() <= TICK_MAX
     }
 
@@ -155,21 +136,12 @@ const FREE: Node = Node {
     left: NONE,
     right: NONE,
     parent: NONE,
-    trigger: Trigger {
-        extreme: NOT_TRAILING,
-        offset: NOT_TRAILING,
-        fixed: 0,
-    },
+    trigger: Trigger { extreme: NOT_TRAILING, offset: NOT_TRAILING, fixed: 0 },
     lazy_extreme: 0,
     next: NONE,
     next_level: 0,
     closest: NONE,
-    waiting: Waiting {
-        slot: NONE,
-        reference: 0,
-        price: 0,
-        side: Side::Buy,
-    },
+    waiting: Waiting { slot: NONE, reference: 0, price: 0, side: Side::Buy },
 };
 
 /// The stops of one instrument.
@@ -196,38 +168,17 @@ pub(crate) struct Stops {
 
 impl Stops {
     pub fn new() -> Self {
-        Self {
-            nodes: Vec::new(),
-            trees: Vec::new(),
-            waiting: 0,
-            triggered: 0,
-            seed: 0,
-        }
+        Self { nodes: Vec::new(), trees: Vec::new(), waiting: 0, triggered: 0, seed: 0 }
     }
 
     /// Grows the capacity to one stop per extension. The first `seed` stays; it influences only the shape of the trees.
-    pub fn grow(
-        &mut self,
-        extensions: u32,
-        instruments_max: u32,
-        seed: u64,
-        progress: Progress<'_>,
-    ) {
+    pub fn grow(&mut self, extensions: u32, instruments_max: u32, seed: u64, progress: Progress<'_>) {
         if self.nodes.is_empty() {
             self.seed = seed;
         }
         grow_in_steps(&mut self.nodes, extensions as usize, FREE, progress);
-        let none = Trees {
-            roots: [NONE; 2],
-            first: NONE,
-            last: NONE,
-        };
-        grow_in_steps(
-            &mut self.trees,
-            instruments_max as usize + 1,
-            none,
-            progress,
-        );
+        let none = Trees { roots: [NONE; 2], first: NONE, last: NONE };
+        grow_in_steps(&mut self.trees, instruments_max as usize + 1, none, progress);
     }
 
     /// Returns whether any stop is waiting, or triggered and not yet activated.
@@ -282,11 +233,7 @@ impl Stops {
 
     /// Adds a stop that waits.
     pub fn add(&mut self, index: u32, instrument: u32, trigger: Trigger, waiting: Waiting) {
-        self.nodes[index as usize] = Node {
-            trigger,
-            waiting,
-            ..FREE
-        };
+        self.nodes[index as usize] = Node { trigger, waiting, ..FREE };
         self.pull_up(index);
         self.waiting += 1;
         let root = self.root(instrument, waiting.side);
@@ -311,13 +258,7 @@ impl Stops {
 
     fn take_out(&mut self, index: u32, instrument: u32) {
         self.push_down(index);
-        let Node {
-            left,
-            right,
-            parent,
-            waiting,
-            ..
-        } = self.nodes[index as usize];
+        let Node { left, right, parent, waiting, .. } = self.nodes[index as usize];
         let merged = self.merge(left, right);
         if parent == NONE {
             return self.set_root(instrument, waiting.side, merged);
@@ -478,12 +419,7 @@ impl Stops {
 
     /// Pushes a lazy update down to the children.
     fn push_down(&mut self, index: u32) {
-        let Node {
-            left,
-            right,
-            lazy_extreme,
-            ..
-        } = self.nodes[index as usize];
+        let Node { left, right, lazy_extreme, .. } = self.nodes[index as usize];
         if lazy_extreme == 0 {
             return;
         }
@@ -542,12 +478,7 @@ impl Stops {
             return (NONE, NONE);
         }
         self.push_down(index);
-        let Node {
-            left,
-            right,
-            trigger,
-            ..
-        } = self.nodes[index as usize];
+        let Node { left, right, trigger, .. } = self.nodes[index as usize];
         let cut = if trigger.extreme < extreme {
             let (below, above) = self.split(right, extreme);
             self.nodes[index as usize].right = below;
@@ -615,13 +546,7 @@ impl Stops {
         Ok(self.waiting)
     }
 
-    fn check_tree(
-        &self,
-        index: u32,
-        parent: u32,
-        side: Side,
-        lazy_extreme: u32,
-    ) -> Result<u32, &'static str> {
+    fn check_tree(&self, index: u32, parent: u32, side: Side, lazy_extreme: u32) -> Result<u32, &'static str> {
         if index == NONE {
             return Ok(0);
         }

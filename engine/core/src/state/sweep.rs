@@ -18,12 +18,7 @@ pub(crate) struct OrderFilter {
 }
 
 impl OrderFilter {
-    pub const ALL: Self = Self {
-        firm: None,
-        instrument: None,
-        side: None,
-        group_id: None,
-    };
+    pub const ALL: Self = Self { firm: None, instrument: None, side: None, group_id: None };
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -81,19 +76,14 @@ pub(crate) struct Sweeps {
 
 impl Sweeps {
     pub fn new() -> Self {
-        Self {
-            queue: Vec::new(),
-            restatements: VecDeque::new(),
-            few: Vec::new(),
-        }
+        Self { queue: Vec::new(), restatements: VecDeque::new(), few: Vec::new() }
     }
 
     pub fn grow(&mut self, features: &Features) {
         // Two extra slots are reserved for a withdrawal and an expiry.
         let additional = features.sweeps_max as usize + 2 - self.queue.len();
         self.queue.reserve_exact(additional);
-        self.restatements
-            .reserve_exact(RESTATEMENTS_MAX - self.restatements.len());
+        self.restatements.reserve_exact(RESTATEMENTS_MAX - self.restatements.len());
         self.few.reserve_exact(features.sweep_first as usize);
     }
 
@@ -110,8 +100,7 @@ impl Sweeps {
     pub fn has_capacity(&self, session: SessionId, features: &Features) -> bool {
         let of_sessions = self.queue.iter().filter(|sweep| !sweep.is_venue_wide());
         let own = of_sessions.clone().filter(|sweep| sweep.session == session);
-        of_sessions.count() < features.sweeps_max as usize
-            && own.count() < features.sweeps_of_session_max as usize
+        of_sessions.count() < features.sweeps_max as usize && own.count() < features.sweeps_of_session_max as usize
     }
 
     pub fn add(&mut self, sweep: Sweep) {

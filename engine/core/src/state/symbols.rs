@@ -12,10 +12,7 @@ struct Entry {
     locate: u32,
 }
 
-const EMPTY: Entry = Entry {
-    symbol: 0,
-    locate: NONE,
-};
+const EMPTY: Entry = Entry { symbol: 0, locate: NONE };
 
 #[derive(Debug, Default)]
 pub(crate) struct Symbols {

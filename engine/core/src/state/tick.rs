@@ -36,10 +36,7 @@ impl TickTable {
         let mut table = Self::default();
         for part in record.parts().filter(|part| part.tag == PartTag::TICK_BAND) {
             let value = part.u64()?;
-            let band = TickBand {
-                from_price: value as u32,
-                tick_size: (value >> 32) as u32,
-            };
+            let band = TickBand { from_price: value as u32, tick_size: (value >> 32) as u32 };
             *table.bands.get_mut(usize::from(table.count))? = band;
             table.count += 1;
         }
@@ -62,10 +59,7 @@ impl TickTable {
     }
 
     fn allows_absolute(&self, price: u64) -> bool {
-        let band = self
-            .bands()
-            .iter()
-            .rfind(|band| price >= u64::from(band.from_price));
+        let band = self.bands().iter().rfind(|band| price >= u64::from(band.from_price));
         band.is_none_or(|band| price.is_multiple_of(u64::from(band.tick_size)))
     }
 
@@ -130,9 +124,7 @@ mod tests {
     #[test]
     fn nearest_matches_linear_search() {
         let mut table = TickTable::default();
-        for (at, (from_price, tick_size)) in
-            [(105, 10), (1_012, 25), (1_500, 100)].iter().enumerate()
-        {
+        for (at, (from_price, tick_size)) in [(105, 10), (1_012, 25), (1_500, 100)].iter().enumerate() {
             (table.bands[at].from_price, table.bands[at].tick_size) = (*from_price, *tick_size);
         }
         table.count = 3;
@@ -155,10 +147,7 @@ mod tests {
         let mut table = TickTable::default();
         let bands = [(10_000, 100), (50_000, 500)];
         for (band, (from_price, tick_size)) in table.bands.iter_mut().zip(bands) {
-            *band = TickBand {
-                from_price,
-                tick_size,
-            };
+            *band = TickBand { from_price, tick_size };
         }
         table.count = 2;
         let cases = [

@@ -14,10 +14,7 @@ pub(crate) struct Timers {
 
 impl Timers {
     pub fn new() -> Self {
-        Self {
-            heap: Vec::new(),
-            heap_index: Vec::new(),
-        }
+        Self { heap: Vec::new(), heap_index: Vec::new() }
     }
 
     pub fn grow(&mut self, instruments_max: u32) {
@@ -80,9 +77,7 @@ impl Timers {
         let entry = self.heap[at];
         loop {
             let children = [at * 2 + 1, at * 2 + 2];
-            let below = children
-                .into_iter()
-                .filter_map(|child| Some((*self.heap.get(child)?, child)));
+            let below = children.into_iter().filter_map(|child| Some((*self.heap.get(child)?, child)));
             match below.min() {
                 Some((first, child)) if first < entry => {
                     self.set_entry(at, first);

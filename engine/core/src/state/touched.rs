@@ -13,10 +13,7 @@ pub(crate) struct Touched {
 
 impl Touched {
     pub fn new() -> Self {
-        Self {
-            ids: Vec::new(),
-            marked: Vec::new(),
-        }
+        Self { ids: Vec::new(), marked: Vec::new() }
     }
 
     pub fn grow(&mut self, instruments_max: u32) {

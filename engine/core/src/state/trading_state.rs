@@ -1,8 +1,6 @@
 //! The trading states of an instrument, and the allowed changes between them.
 
-use TradingState::{
-    Closed, ClosingAuction, Halted, OpeningAuction, PreOpen, Trading, VolatilityAuction,
-};
+use TradingState::{Closed, ClosingAuction, Halted, OpeningAuction, PreOpen, Trading, VolatilityAuction};
 
 /// Trading state of an instrument. The value is the code in `SetInstrumentState`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -88,18 +86,9 @@ mod tests {
     /// Compares with the table in `docs/reference/matching.md`, "Trading states": rows from, columns to, in the order of `ALL`.
     #[test]
     fn transitions_match_the_documented_table() {
-        const ALL: [TradingState; 7] = [
-            Closed,
-            PreOpen,
-            OpeningAuction,
-            Trading,
-            Halted,
-            VolatilityAuction,
-            ClosingAuction,
-        ];
-        const TABLE: [&str; 7] = [
-            "xxxxx..", "xxxxx..", "x.xxx..", "x..xxxx", "xxxxxxx", "x..xxxx", "x..xx.x",
-        ];
+        const ALL: [TradingState; 7] =
+            [Closed, PreOpen, OpeningAuction, Trading, Halted, VolatilityAuction, ClosingAuction];
+        const TABLE: [&str; 7] = ["xxxxx..", "xxxxx..", "x.xxx..", "x..xxxx", "xxxxxxx", "x..xxxx", "x..xx.x"];
         for (from, row) in ALL.iter().zip(TABLE) {
             for (to, mark) in ALL.iter().zip(row.chars()) {
                 assert_eq!(from.may_become(*to), mark == 'x', "{from:?} to {to:?}");

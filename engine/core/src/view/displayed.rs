@@ -9,11 +9,7 @@ use lockstep_record::{InstrumentId, Locate, Price, Side};
 impl StateMachine {
     /// The displayed orders of one side, best price first, and within a price in priority order. An expired order is
     /// included until it is removed. Empty if the instrument is not defined.
-    pub fn displayed_orders(
-        &self,
-        id: InstrumentId,
-        side: Side,
-    ) -> impl Iterator<Item = DisplayedOrder> + '_ {
+    pub fn displayed_orders(&self, id: InstrumentId, side: Side) -> impl Iterator<Item = DisplayedOrder> + '_ {
         let id = self.instruments.locate(id);
         let next = move |last| {
             let book = &self.instruments.get(id).book;

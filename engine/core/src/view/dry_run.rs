@@ -37,17 +37,13 @@ impl StateMachine {
         if order.open == 0 {
             return None;
         }
-        Some(
-            if feature.has_feature_only_orders() && self.is_feature_only(slot) {
-                DryRunResult::FeatureOnly
-            } else if feature.migrates
-                && initial_quantity(self.open_of(slot), order.executed).is_none()
-            {
-                DryRunResult::NotMigratable
-            } else {
-                DryRunResult::Kept
-            },
-        )
+        Some(if feature.has_feature_only_orders() && self.is_feature_only(slot) {
+            DryRunResult::FeatureOnly
+        } else if feature.migrates && initial_quantity(self.open_of(slot), order.executed).is_none() {
+            DryRunResult::NotMigratable
+        } else {
+            DryRunResult::Kept
+        })
     }
 
     /// The live order in a slot.

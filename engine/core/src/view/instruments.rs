@@ -7,9 +7,7 @@ use crate::state::schedule::{AuctionRules, Schedule};
 use crate::state::statistics::Statistics;
 use crate::state::tick::TickBand;
 use crate::state::trading_state::TradingState;
-use lockstep_record::{
-    InstrumentId, InstrumentName, Locate, Price, ReferenceData, Scale, Side, Timestamp,
-};
+use lockstep_record::{InstrumentId, InstrumentName, Locate, Price, ReferenceData, Scale, Side, Timestamp};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct InstrumentView {
@@ -137,11 +135,7 @@ impl StateMachine {
     /// Its tick table, by price. Below the first band the instrument's tick size applies.
     pub fn tick_bands(&self, id: InstrumentId) -> &[TickBand] {
         let id = self.instruments.locate(id);
-        if self.instruments.is_defined(id) {
-            self.ticks.get(id).bands()
-        } else {
-            &[]
-        }
+        if self.instruments.is_defined(id) { self.ticks.get(id).bands() } else { &[] }
     }
 
     /// A defined instrument.
@@ -159,9 +153,7 @@ impl StateMachine {
     /// The reference data of a defined instrument, and the quantity limit in its definition.
     pub fn directory_entry(&self, id: InstrumentId) -> Option<DirectoryEntry> {
         let id = self.instruments.locate(id);
-        self.instruments
-            .is_defined(id)
-            .then(|| *self.directory.get(id))
+        self.instruments.is_defined(id).then(|| *self.directory.get(id))
     }
 
     /// The instrument with this name, or with this text as its symbol.

@@ -6,9 +6,7 @@ use crate::state::book_kind::BookKind;
 use crate::state::machine::StateMachine;
 use crate::state::session::{owner_ref, owner_session};
 use lockstep_record::event::UserRef;
-use lockstep_record::{
-    FirmId, InstrumentId, Locate, OrderReference, Price, SessionId, Side, Timestamp,
-};
+use lockstep_record::{FirmId, InstrumentId, Locate, OrderReference, Price, SessionId, Side, Timestamp};
 
 /// One price level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -72,10 +70,7 @@ impl StateMachine {
     /// Displayed price levels of one side, best first. Empty if the instrument is not defined.
     pub fn depth(&self, id: InstrumentId, side: Side) -> impl Iterator<Item = LevelView> + '_ {
         let id = self.instruments.locate(id);
-        let defined = self
-            .instruments
-            .in_bounds(id)
-            .then(|| self.instruments.get(id));
+        let defined = self.instruments.in_bounds(id).then(|| self.instruments.get(id));
         defined.into_iter().flat_map(move |instrument| {
             let levels = crate::book::depth(&self.pool, &instrument.book, lane(side, false));
             levels.map(|(tick, quantity, order_count)| LevelView {
@@ -97,18 +92,13 @@ impl StateMachine {
         orders_max: u32,
     ) -> impl Iterator<Item = DepthView> + '_ {
         let id = self.instruments.locate(id);
-        let instrument = self
-            .instruments
-            .is_defined(id)
-            .then(|| self.instruments.get(id));
+        let instrument = self.instruments.is_defined(id).then(|| self.instruments.get(id));
         let lane = lane(side, false);
         let (mut left, mut at) = (orders_max, None);
-        let mut behind = behind
-            .zip(instrument)
-            .map(|(price, instrument)| match side {
-                Side::Buy => instrument.grid().tick_up(price.0),
-                Side::Sell => instrument.grid().tick(price.0),
-            });
+        let mut behind = behind.zip(instrument).map(|(price, instrument)| match side {
+            Side::Buy => instrument.grid().tick_up(price.0),
+            Side::Sell => instrument.grid().tick(price.0),
+        });
         core::iter::from_fn(move || {
             let book = &instrument?.book;
             let (level, tick) = match behind.take() {
@@ -138,16 +128,9 @@ impl StateMachine {
     /// Live orders of one side in order of priority: displayed ones, then hidden ones; then in the same way those for
     /// the next auction only, and those for the closing auction only. At the end, the pegged orders that have a price
     /// now, with that price. Empty if the instrument is not defined.
-    pub fn book_orders(
-        &self,
-        id: InstrumentId,
-        side: Side,
-    ) -> impl Iterator<Item = OrderView> + '_ {
+    pub fn book_orders(&self, id: InstrumentId, side: Side) -> impl Iterator<Item = OrderView> + '_ {
         let id = self.instruments.locate(id);
-        let defined = self
-            .instruments
-            .in_bounds(id)
-            .then(|| self.instruments.get(id));
+        let defined = self.instruments.in_bounds(id).then(|| self.instruments.get(id));
         let ladders = defined.into_iter().flat_map(move |instrument| {
             let id = Locate(instrument.book.id);
             BookKind::ALL.into_iter().flat_map(move |book_kind| {
@@ -163,9 +146,7 @@ impl StateMachine {
                     at = Some(level);
                     Some(level)
                 });
-                levels
-                    .flat_map(|level| self.pool.level_orders(level))
-                    .map(|slot| self.order_view(slot))
+                levels.flat_map(|level| self.pool.level_orders(level)).map(|slot| self.order_view(slot))
             })
             .chain(self.pegged_orders(id, side))
     }
@@ -192,10 +173,7 @@ impl StateMachine {
 
     /// A session's live orders, oldest order reference first.
     pub fn open_orders(&self, id: SessionId) -> impl Iterator<Item = OrderView> + '_ {
-        let mut slot = self
-            .sessions
-            .find(id)
-            .map_or(crate::table::NONE, |session| session.first_order);
+        let mut slot = self.sessions.find(id).map_or(crate::table::NONE, |session| session.first_order);
         core::iter::from_fn(move || {
             if slot == crate::table::NONE {
                 return None;
@@ -207,18 +185,11 @@ impl StateMachine {
     }
 
     /// The session's live orders after a given one. If there is none, or it is no longer live, from the oldest on.
-    pub fn open_orders_after(
-        &self,
-        id: SessionId,
-        at: Option<UserRef>,
-    ) -> impl Iterator<Item = OrderView> + '_ {
+    pub fn open_orders_after(&self, id: SessionId, at: Option<UserRef>) -> impl Iterator<Item = OrderView> + '_ {
         let defined = self.sessions.find(id);
         let at = at
             .filter(|_| defined.is_some())
-            .map_or(crate::table::NONE, |at| {
-                self.pool
-                    .find(crate::state::session::owner(id, at.index), at.number)
-            });
+            .map_or(crate::table::NONE, |at| self.pool.find(crate::state::session::owner(id, at.index), at.number));
         let mut slot = if at == crate::table::NONE {
             defined.map_or(crate::table::NONE, |session| session.first_order)
         } else {

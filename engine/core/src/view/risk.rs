@@ -11,9 +11,7 @@ use crate::state::session::{owner_ref, owner_session};
 use crate::table::NONE;
 use lockstep_record::event::Refusal;
 use lockstep_record::event::UserRef;
-use lockstep_record::{
-    Currency, FirmId, InstrumentId, Locate, MatchNumber, SessionId, Side, Timestamp,
-};
+use lockstep_record::{Currency, FirmId, InstrumentId, Locate, MatchNumber, SessionId, Side, Timestamp};
 
 /// A firm's position in an instrument, as quantities.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -118,16 +116,11 @@ impl StateMachine {
     pub fn open_notional(&self, scope: Scope) -> Option<Notional> {
         let conversion = &self.risk.conversion;
         let (exposure, totals) = match scope {
-            Scope::Session(id) => (
-                self.tracked_session_exposure(id)?,
-                conversion.of_session(id),
-            ),
+            Scope::Session(id) => (self.tracked_session_exposure(id)?, conversion.of_session(id)),
             Scope::Firm(id) => (self.tracked_firm_exposure(id)?, conversion.of_firm(id)),
             Scope::Venue | Scope::Node => return None,
         };
-        let is_covered = self
-            .quote_currencies()
-            .all(|it| conversion.rates.covers(it));
+        let is_covered = self.quote_currencies().all(|it| conversion.rates.covers(it));
         is_covered.then(|| conversion.sum(exposure.open_notional, totals))
     }
 
@@ -160,10 +153,7 @@ impl StateMachine {
 
     fn exposure_of(&self, id: SessionId, selected: impl Fn(FirmId) -> bool) -> Exposure {
         let mut sum = Exposure::default();
-        let mut slot = self
-            .sessions
-            .find(id)
-            .map_or(NONE, |session| session.first_order);
+        let mut slot = self.sessions.find(id).map_or(NONE, |session| session.first_order);
         while slot != NONE {
             let order = self.counted(slot);
             if selected(order.firm) {
@@ -188,12 +178,9 @@ impl StateMachine {
 
     /// A firm's position in an instrument, if it has one.
     pub fn position(&self, firm: FirmId, instrument: InstrumentId) -> Option<PositionView> {
-        let defined =
-            self.firms.is_defined(firm) && self.instruments.is_defined(self.locate(instrument.0));
+        let defined = self.firms.is_defined(firm) && self.instruments.is_defined(self.locate(instrument.0));
         let position = defined.then(|| self.risk.positions.find(firm, self.locate(instrument.0)));
-        position
-            .flatten()
-            .map(|position| self.position_view(position))
+        position.flatten().map(|position| self.position_view(position))
     }
 
     /// The session's throttle. `None` if it has none.
@@ -210,10 +197,7 @@ impl StateMachine {
 
     /// A session's market-maker protections: the one for all orders first, then by group.
     pub fn protections(&self, id: SessionId) -> impl Iterator<Item = ProtectionView> + '_ {
-        let first = self
-            .sessions
-            .find(id)
-            .map_or(NONE, |session| session.first_protection);
+        let first = self.sessions.find(id).map_or(NONE, |session| session.first_protection);
         let list = self.risk.protections.list(first);
         list.map(|protection| ProtectionView {
             group_id: protection.group_id(),
@@ -229,10 +213,7 @@ impl StateMachine {
 
     /// A trade that can be broken, or why it cannot.
     pub fn breakable_trade(&self, match_number: MatchNumber) -> Result<TradeView, Refusal> {
-        let trade = self
-            .risk
-            .trades
-            .find(match_number.0, self.last.match_number)?;
+        let trade = self.risk.trades.find(match_number.0, self.last.match_number)?;
         let side = |side: &TradeSide| TradeSideView {
             session: owner_session(side.owner),
             firm: side.firm,

@@ -12,9 +12,7 @@ use crate::state::machine::{Counters, StateMachine};
 use crate::state::registry::Feature;
 use crate::state::risk::EntryState;
 use lockstep_record::command::SetDayTimes;
-use lockstep_record::{
-    ConnectionEpoch, FirmId, Sequence, SessionId, StreamNumber, Term, Timestamp,
-};
+use lockstep_record::{ConnectionEpoch, FirmId, Sequence, SessionId, StreamNumber, Term, Timestamp};
 
 /// The trading day.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -127,15 +125,7 @@ impl StateMachine {
     }
 
     pub fn day(&self) -> DayView {
-        let crate::state::day::Day {
-            open,
-            date,
-            midnight,
-            session_name,
-            timeline,
-            times,
-            ..
-        } = self.day;
+        let crate::state::day::Day { open, date, midnight, session_name, timeline, times, .. } = self.day;
         DayView {
             open,
             date,
@@ -178,25 +168,17 @@ impl StateMachine {
     /// machine, and refresh them when this increases.
     #[inline]
     pub fn access_sequence(&self) -> Sequence {
-        self.sessions
-            .credential_sequence
-            .max(self.calendar.sequence)
+        self.sessions.credential_sequence.max(self.calendar.sequence)
     }
 
     /// Whether the venue has a definition: a calendar, a firm or an instrument. No configuration file seeds it then.
     pub fn is_seeded(&self) -> bool {
-        self.calendar.is_set()
-            || self.firms.defined().next().is_some()
-            || self.instruments.defined().next().is_some()
+        self.calendar.is_set() || self.firms.defined().next().is_some() || self.instruments.defined().next().is_some()
     }
 
     /// Defined firms by id.
     pub fn firms(&self) -> impl Iterator<Item = FirmView> + '_ {
-        self.firms.defined().map(|(firm, code)| FirmView {
-            firm,
-            code,
-            entry: self.risk.firm(firm).entry,
-        })
+        self.firms.defined().map(|(firm, code)| FirmView { firm, code, entry: self.risk.firm(firm).entry })
     }
 
     /// The order entry state that the operator has set for the whole venue.
@@ -240,11 +222,7 @@ impl StateMachine {
     pub fn firm_of(&self, id: u32) -> Option<FirmView> {
         let firm = FirmId(id);
         let defined = self.firms.in_bounds(firm) && self.firms.is_defined(firm);
-        defined.then(|| FirmView {
-            firm,
-            code: self.firms.code(firm),
-            entry: self.risk.firm(firm).entry,
-        })
+        defined.then(|| FirmView { firm, code: self.firms.code(firm), entry: self.risk.firm(firm).entry })
     }
 
     /// Firms for which a session may enter orders, or receives drop copy, in addition to its own. Empty if the session is not defined.
@@ -256,12 +234,6 @@ impl StateMachine {
     /// The last user reference number on a session's channel today; 0 = none.
     pub fn last_user_ref(&self, id: SessionId, channel: u8) -> u32 {
         let defined = self.sessions.find(id).is_some();
-        if defined {
-            self.sessions
-                .channel(crate::state::session::owner(id, channel))
-                .last
-        } else {
-            0
-        }
+        if defined { self.sessions.channel(crate::state::session::owner(id, channel)).last } else { 0 }
     }
 }

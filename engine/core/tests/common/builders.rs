@@ -18,78 +18,36 @@ pub fn define_firm(firm: u32, code: &[u8; 4]) -> Command {
 }
 
 pub fn define_session(session: u32, firm: u32, user: &[u8; 6]) -> Command {
-    operator(DefineSession {
-        session,
-        firm,
-        user: *user,
-        cancel_on_disconnect: 0,
-        order_entry: 1,
-        _reserved: [0; 8],
-    })
+    operator(DefineSession { session, firm, user: *user, cancel_on_disconnect: 0, order_entry: 1, _reserved: [0; 8] })
 }
 
-pub fn define_instrument(
-    instrument: u32,
-    symbol: &[u8; 8],
-    tick_size: u32,
-    lot_size: u32,
-) -> Command {
-    operator(DefineInstrument {
-        symbol: *symbol,
-        instrument,
-        tick_size,
-        lot_size,
-        _reserved: [0; 12],
-    })
+pub fn define_instrument(instrument: u32, symbol: &[u8; 8], tick_size: u32, lot_size: u32) -> Command {
+    operator(DefineInstrument { symbol: *symbol, instrument, tick_size, lot_size, _reserved: [0; 12] })
 }
 
 /// Defines an instrument with a tick size of 100 that expires at a time in ns.
 pub fn define_contract(instrument: u32, symbol: &[u8; 8], expires_at: u64) -> Command {
-    define_instrument(instrument, symbol, 100, 1)
-        .option(PartTag::EXPIRES_AT, expires_at.to_le_bytes())
+    define_instrument(instrument, symbol, 100, 1).option(PartTag::EXPIRES_AT, expires_at.to_le_bytes())
 }
 
 pub fn settle_instrument(instrument: u32, price: i64) -> Command {
-    operator(SettleInstrument {
-        price,
-        instrument,
-        _reserved: 0,
-    })
+    operator(SettleInstrument { price, instrument, _reserved: 0 })
 }
 
 pub fn set_state(instrument: u32, state: u8) -> Command {
-    operator(SetInstrumentState {
-        instrument,
-        state,
-        _reserved: [0; 3],
-    })
+    operator(SetInstrumentState { instrument, state, _reserved: [0; 3] })
 }
 
 pub fn set_entry_state(scope: u8, id: u32, state: u8) -> Command {
-    operator(SetEntryState {
-        id,
-        scope,
-        state,
-        _reserved: [0; 2],
-    })
+    operator(SetEntryState { id, scope, state, _reserved: [0; 2] })
 }
 
 pub fn operator_disconnect(session: u32) -> Command {
-    operator(OperatorDisconnect {
-        session,
-        _reserved: [0; 4],
-    })
+    operator(OperatorDisconnect { session, _reserved: [0; 4] })
 }
 
 pub fn start_auction(instrument: u32, state: u8, duration_ms: u32, random_end_ms: u32) -> Command {
-    operator(StartAuction {
-        instrument,
-        duration_ms,
-        random_end_ms,
-        state,
-        next_state: b'T',
-        _reserved: [0; 2],
-    })
+    operator(StartAuction { instrument, duration_ms, random_end_ms, state, next_state: b'T', _reserved: [0; 2] })
 }
 
 /// Times in ms for pre-open, opening auction, trading, closing auction and closed; 0 = never.
@@ -111,20 +69,11 @@ pub fn set_schedule(instrument: u32, times_ms: [u32; 5], random_end_ms: u32) -> 
 }
 
 pub fn set_reference(instrument: u32, price: i64) -> Command {
-    operator(SetReferencePrice {
-        price,
-        instrument,
-        _reserved: 0,
-    })
+    operator(SetReferencePrice { price, instrument, _reserved: 0 })
 }
 
 pub fn risk_bounds(positions_max: u32, trades_max: u32, protections_max: u32) -> Command {
-    operator(SetRiskBounds {
-        positions_max,
-        trades_max,
-        protections_max,
-        _reserved: [0; 4],
-    })
+    operator(SetRiskBounds { positions_max, trades_max, protections_max, _reserved: [0; 4] })
 }
 
 /// The record that activates a feature with a value.
@@ -149,25 +98,15 @@ pub fn only_for(instrument: u32, mut command: Command) -> Command {
 }
 
 pub fn finalise(name: &str) -> Command {
-    operator(FinaliseFeature {
-        feature: Feature::of_name(name).unwrap().number,
-        instrument: 0,
-    })
+    operator(FinaliseFeature { feature: Feature::of_name(name).unwrap().number, instrument: 0 })
 }
 
 pub fn revert(name: &str) -> Command {
-    operator(RevertFeature {
-        feature: Feature::of_name(name).unwrap().number,
-        instrument: 0,
-    })
+    operator(RevertFeature { feature: Feature::of_name(name).unwrap().number, instrument: 0 })
 }
 
 pub fn set_protocol_level(session: u32, level: u8) -> Command {
-    operator(SetProtocolLevel {
-        session,
-        level,
-        _reserved: [0; 3],
-    })
+    operator(SetProtocolLevel { session, level, _reserved: [0; 3] })
 }
 
 /// The state without its log position and digest.
@@ -205,23 +144,12 @@ pub fn query_open_orders(session: u32, epoch: u32) -> Command {
 }
 
 pub fn open_day(date: u32) -> Command {
-    operator(DayOpen {
-        midnight: 0,
-        date,
-        session_name: *b"     DAY01",
-        _reserved: [0; 10],
-    })
+    operator(DayOpen { midnight: 0, date, session_name: *b"     DAY01", _reserved: [0; 10] })
 }
 
 /// Rolls to `date`. Times of day and message timestamps count from `midnight`.
 pub fn roll_day_at(date: u32, midnight: u64) -> Command {
-    operator(DayRoll {
-        midnight,
-        times_from: midnight,
-        evening_times_from: midnight,
-        date,
-        evening_ms: u32::MAX,
-    })
+    operator(DayRoll { midnight, times_from: midnight, evening_times_from: midnight, date, evening_ms: u32::MAX })
 }
 
 pub fn roll_day(date: u32) -> Command {
@@ -268,11 +196,7 @@ pub fn small_venue() -> Vec<Command> {
         define_instrument(2, b"BBBB    ", 5, 10),
         open_day(20_250_101),
     ];
-    commands.extend(
-        (1..)
-            .zip(&USERS)
-            .map(|(session, user)| login(session, user, 1)),
-    );
+    commands.extend((1..).zip(&USERS).map(|(session, user)| login(session, user, 1)));
     commands
 }
 
@@ -309,19 +233,11 @@ pub fn replace(original: u32, user_ref_num: u32, quantity: u32, price: i64) -> R
 }
 
 pub fn cancel(user_ref_num: u32, quantity: u32) -> CancelOrder {
-    CancelOrder {
-        user_ref_num,
-        quantity,
-    }
+    CancelOrder { user_ref_num, quantity }
 }
 
 pub fn modify(user_ref_num: u32, side: u8, quantity: u32) -> ModifyOrder {
-    ModifyOrder {
-        user_ref_num,
-        quantity,
-        side,
-        _reserved: [0; 7],
-    }
+    ModifyOrder { user_ref_num, quantity, side, _reserved: [0; 7] }
 }
 
 /// A small venue that is ready to trade.

@@ -38,10 +38,7 @@ pub struct Driver {
 impl Driver {
     /// Creates a driver that retains its log.
     pub fn logging() -> Self {
-        Self {
-            log: Some(Vec::new()),
-            ..Self::default()
-        }
+        Self { log: Some(Vec::new()), ..Self::default() }
     }
 }
 
@@ -79,18 +76,11 @@ impl Driver {
         }
     }
 
-    pub fn try_apply(
-        &mut self,
-        kind: BatchKind,
-        records: &Records,
-    ) -> Result<Vec<Output>, ApplyError> {
+    pub fn try_apply(&mut self, kind: BatchKind, records: &Records) -> Result<Vec<Output>, ApplyError> {
         let batch = self.batch(kind, records.count);
         self.note(&batch, records);
         let mut output = Recorder::default();
-        records.with(|bytes| {
-            self.machine
-                .apply_with_prefetch(&batch, bytes, &self.next_batch, &mut output)
-        })?;
+        records.with(|bytes| self.machine.apply_with_prefetch(&batch, bytes, &self.next_batch, &mut output))?;
         Ok(output.0)
     }
 
@@ -115,10 +105,8 @@ impl Driver {
         let batch = self.batch(BatchKind::Commands, records.count);
         self.note(&batch, &records);
         let mut output = ByRecord(vec![Recorder::default()]);
-        let applied = records.with(|bytes| {
-            self.machine
-                .apply_with_prefetch(&batch, bytes, &self.next_batch, &mut output)
-        });
+        let applied =
+            records.with(|bytes| self.machine.apply_with_prefetch(&batch, bytes, &self.next_batch, &mut output));
         applied.map_err(|error| error.to_string())?;
         let whole = self.machine.check_invariants();
         whole.map_err(|error| format!("{error}, after {commands:?}"))?;
@@ -129,11 +117,7 @@ impl Driver {
     /// identical image.
     pub fn reload(&mut self) -> Result<(), String> {
         let image = SavedImage::of(&self.machine);
-        let sections: Vec<_> = image
-            .0
-            .iter()
-            .map(|(tag, bytes)| (*tag, &bytes[..]))
-            .collect();
+        let sections: Vec<_> = image.0.iter().map(|(tag, bytes)| (*tag, &bytes[..])).collect();
         let capacity = Capacity::default();
         let loaded = StateMachine::load_image(capacity, &sections).map_err(|e| e.to_string())?;
         let hashes = loaded.state_hash() == self.machine.state_hash();
@@ -158,20 +142,14 @@ impl Driver {
 
     pub fn term_start(&mut self) -> Vec<Output> {
         self.term += 1;
-        self.try_apply(BatchKind::TermStart, &Records::default())
-            .unwrap()
+        self.try_apply(BatchKind::TermStart, &Records::default()).unwrap()
     }
 
     /// Begins a term after possible data loss. Order references and match numbers continue at `first`.
     pub fn start_timeline(&mut self, timeline: u32, first: u64) -> Vec<Output> {
         let mut records = Records::default();
-        operator(StartTimeline {
-            first_reference: first,
-            first_match: first,
-            timeline,
-            _reserved: 0,
-        })
-        .write(&mut records);
+        operator(StartTimeline { first_reference: first, first_match: first, timeline, _reserved: 0 })
+            .write(&mut records);
         self.term += 1;
         let output = self.try_apply(BatchKind::TermStart, &records).unwrap();
         self.machine.check_invariants().unwrap();
@@ -181,7 +159,6 @@ impl Driver {
     /// Begins a term in which overdue auctions do not uncross.
     pub fn term_start_after_outage(&mut self) -> Vec<Output> {
         self.term += 1;
-        self.try_apply(BatchKind::TermStartAfterOutage, &Records::default())
-            .unwrap()
+        self.try_apply(BatchKind::TermStartAfterOutage, &Records::default()).unwrap()
     }
 }

@@ -5,12 +5,7 @@ use super::*;
 /// A state machine event as a comparable value.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Output {
-    Event {
-        session: u32,
-        number: u64,
-        time_ns: u64,
-        message: Message,
-    },
+    Event { session: u32, number: u64, time_ns: u64, message: Message },
     Control(Control),
 }
 
@@ -74,10 +69,7 @@ fn terms(instrument: InstrumentId, terms: &OrderTerms<'_>) -> Terms {
         cross_type: terms.cross_type,
         state: terms.state,
         client_order_id: terms.client_order_id,
-        options: terms
-            .options
-            .map(|part| (part.tag.0, part.value.to_vec()))
-            .collect(),
+        options: terms.options.map(|part| (part.tag.0, part.value.to_vec())).collect(),
     }
 }
 
@@ -110,12 +102,7 @@ impl EventSink for Recorder {
             Event::OpenOrder(e) => Message::OpenOrder(e.executed, terms(e.instrument, &e.terms)),
         };
         let (session, number, time_ns) = (to.session.0, to.number.0, to.time_ns);
-        self.0.push(Output::Event {
-            session,
-            number,
-            time_ns,
-            message,
-        });
+        self.0.push(Output::Event { session, number, time_ns, message });
     }
 
     fn control(&mut self, control: &Control) {

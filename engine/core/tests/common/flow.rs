@@ -70,11 +70,7 @@ impl Step {
             other => other,
         };
         let kind = if is_order { self.kind - 900 } else { self.kind };
-        Self {
-            kind,
-            variation,
-            ..self
-        }
+        Self { kind, variation, ..self }
     }
 
     /// Turns day rolls, and most steps that could remove orders or end an instrument, into new orders, so that the books
@@ -86,21 +82,14 @@ impl Step {
             kind => kind,
         };
         let variation = self.variation + u16::from(self.variation == 77);
-        Self {
-            kind,
-            variation,
-            ..self
-        }
+        Self { kind, variation, ..self }
     }
 
     /// Sets a limit that many orders violate, usually with a guard, or reverts it.
     fn change_limit(&self, oracle: &Oracle) -> Command {
         let few = u64::from(self.price);
         let (name, value) = match self.quantity % 4 {
-            0 => (
-                "price_max",
-                [3, 100_000 + few / 6 * 800][usize::from(few != 0)],
-            ),
+            0 => ("price_max", [3, 100_000 + few / 6 * 800][usize::from(few != 0)]),
             _ => ("quantity_max", 10 + few / 6 * 15),
         };
         let bits = |shift: u32, count: u32| (self.variation_value >> shift) % count;
@@ -138,10 +127,7 @@ impl Step {
         let epoch = oracle.epoch(session);
         let live = oracle.live_numbers(session);
         let picked = (!live.is_empty()).then(|| live[usize::from(self.pick) % live.len()]);
-        let target = picked.unwrap_or(UserRef {
-            number: u32::from(self.pick) % 50,
-            index: 0,
-        });
+        let target = picked.unwrap_or(UserRef { number: u32::from(self.pick) % 50, index: 0 });
         let command = match self.kind {
             LIMIT => self.change_limit(oracle),
             // Few commands are generated between days.
@@ -155,15 +141,8 @@ impl Step {
             0..=549 | 1040.. => self.special(self.enter(session, epoch, oracle, mix), mix),
             550..=719 => self.special(self.replace(session, epoch, target, oracle), mix),
             720..=839 => {
-                let total = if self.side < 4 {
-                    0
-                } else {
-                    u32::from(self.quantity)
-                };
-                with_channel(
-                    command(session, epoch, cancel(target.number, total)),
-                    target.index,
-                )
+                let total = if self.side < 4 { 0 } else { u32::from(self.quantity) };
+                with_channel(command(session, epoch, cancel(target.number, total)), target.index)
             }
             840..=919 => {
                 let side = SIDES[usize::from(self.side)];
@@ -182,24 +161,14 @@ impl Step {
             975..=976 => command(session, epoch, Logout { connection: 0 }),
             977..=978 => {
                 let reason = self.side;
-                command(
-                    session,
-                    epoch,
-                    Disconnect {
-                        connection: 0,
-                        reason,
-                        _reserved: [0; 7],
-                    },
-                )
+                command(session, epoch, Disconnect { connection: 0, reason, _reserved: [0; 7] })
             }
             979..=986 => self.protect(oracle),
             987..=999 => self.operate(),
             _ => self.phase(oracle),
         };
         let replacement = (self.variation % 16 == 13).then(|| self.replace_ended(oracle));
-        let command = replacement
-            .flatten()
-            .unwrap_or_else(|| self.with_ids(command, oracle));
+        let command = replacement.flatten().unwrap_or_else(|| self.with_ids(command, oracle));
         self.varied(command)
     }
 
@@ -211,19 +180,14 @@ impl Step {
     /// never closes, long jumps make the numbers wrap around and reach those of live orders.
     fn number(&self, oracle: &Oracle, session: u32, channel: u8) -> u32 {
         let last = oracle.last_number(session, channel);
-        let is_ahead =
-            |live: &UserRef| live.index == channel && oracle.is_new(session, channel, live.number);
+        let is_ahead = |live: &UserRef| live.index == channel && oracle.is_new(session, channel, live.number);
         let next = last.wrapping_add(1);
         match self.variation % 40 {
             0 => last,
             1 => last.saturating_sub(2),
             2 => last.wrapping_add(1_000),
             23 | 30 if oracle.never_closes() => last.wrapping_add((1 << 31) - u32::from(self.side)),
-            37 => oracle
-                .live_numbers(session)
-                .into_iter()
-                .find(is_ahead)
-                .map_or(next, |live| live.number),
+            37 => oracle.live_numbers(session).into_iter().find(is_ahead).map_or(next, |live| live.number),
             _ => next,
         }
     }
@@ -231,21 +195,13 @@ impl Step {
     /// Bids are mostly below asks, so that a book builds up.
     fn price(&self, symbol: &[u8; 8]) -> i64 {
         let ticks = 1_000 + i64::from(self.price) + if self.side < 4 { 0 } else { 12 };
-        if symbol == b"BBBB    " {
-            ticks * 5
-        } else {
-            ticks * 100
-        }
+        if symbol == b"BBBB    " { ticks * 5 } else { ticks * 100 }
     }
 
     fn enter(&self, session: u32, epoch: u32, oracle: &Oracle, mix: Mix) -> Command {
         let channel = self.channel();
         let side = SIDES[usize::from(self.side)];
-        let symbol = if self.pick.is_multiple_of(5) {
-            *b"BBBB    "
-        } else {
-            *b"AAAA    "
-        };
+        let symbol = if self.pick.is_multiple_of(5) { *b"BBBB    " } else { *b"AAAA    " };
         let lot = if symbol == *b"BBBB    " { 10 } else { 1 };
         let quantity = (u32::from(self.quantity) + 1) * lot;
         let number = self.number(oracle, session, channel);
@@ -306,9 +262,7 @@ impl Step {
             1 => command.option(PartTag::GROUP_ID, 5u16.to_le_bytes()),
             2 => command.option(PartTag::CUSTOMER_TYPE, "R"),
             // Only this mix activates the feature that these require.
-            13 if mix == Mix::All => {
-                command.option(PartTag::CUSTOMER_TYPE, [b"RP"[usize::from(self.side % 2)]])
-            }
+            13 if mix == Mix::All => command.option(PartTag::CUSTOMER_TYPE, [b"RP"[usize::from(self.side % 2)]]),
             14..=19 if oracle.has_feature("attribution") => {
                 command.option(PartTag::ATTRIBUTED, [b"YYYYYNYX"[usize::from(self.side)]])
             }
@@ -329,9 +283,7 @@ impl Step {
     fn special(&self, command: Command, mix: Mix) -> Command {
         let draw = self.variation_value >> 16;
         match (mix, draw % 16) {
-            (Mix::All | Mix::Auctions, 0..=1) | (Mix::Stops, 0..=5) => {
-                self.stop(command, draw / 16)
-            }
+            (Mix::All | Mix::Auctions, 0..=1) | (Mix::Stops, 0..=5) => self.stop(command, draw / 16),
             (Mix::All, 3..=4) | (Mix::Pegs, 0..=7) => self.peg(command, draw / 16),
             (Mix::All, 2) | (Mix::Allocations, 0..=11) => at_few_prices(command, draw / 16),
             _ => command,
@@ -344,11 +296,8 @@ impl Step {
         let tick = match &mut command.request {
             Request::EnterOrder(body) => {
                 if !draw.is_multiple_of(8) {
-                    (body.display, body.time_in_force) =
-                        (b'N', b"0001"[usize::from(self.quantity % 4)]);
-                    command
-                        .parts
-                        .retain(|part| ![3, 5, 12, 15, 204].contains(&part.0));
+                    (body.display, body.time_in_force) = (b'N', b"0001"[usize::from(self.quantity % 4)]);
+                    command.parts.retain(|part| ![3, 5, 12, 15, 204].contains(&part.0));
                 }
                 if body.symbol == *b"BBBB    " { 5 } else { 100 }
             }
@@ -363,9 +312,7 @@ impl Step {
         };
         let offset = ((draw / 16 % 8) as i32 - 4).min(1) * tick;
         let kind = b"RRPPMMmQ"[(draw / 128 % 8) as usize];
-        command
-            .option(PartTag::PRICE_TYPE, [kind])
-            .option(PartTag::PEG_OFFSET, offset.to_le_bytes())
+        command.option(PartTag::PRICE_TYPE, [kind]).option(PartTag::PEG_OFFSET, offset.to_le_bytes())
     }
 
     /// Trigger prices are near trade prices. One in four is a trailing stop.
@@ -379,9 +326,7 @@ impl Step {
         let offset = (draw / 16 % 6) as i32 * tick as i32;
         let price = |command: Command| command.option(PartTag::STOP_PRICE, price.to_le_bytes());
         let trail = |command: Command| {
-            command
-                .option(PartTag::STOP_KIND, "T")
-                .option(PartTag::TRAIL_OFFSET, offset.to_le_bytes())
+            command.option(PartTag::STOP_KIND, "T").option(PartTag::TRAIL_OFFSET, offset.to_le_bytes())
         };
         match draw % 16 {
             0..=2 => trail(command),
@@ -395,16 +340,8 @@ impl Step {
 
     fn replace(&self, session: u32, epoch: u32, target: UserRef, oracle: &Oracle) -> Command {
         let number = self.number(oracle, session, target.index);
-        let symbol = if self.pick.is_multiple_of(5) {
-            *b"BBBB    "
-        } else {
-            *b"AAAA    "
-        };
-        let total = if self.side < 2 {
-            10 * u32::from(self.quantity)
-        } else {
-            40
-        };
+        let symbol = if self.pick.is_multiple_of(5) { *b"BBBB    " } else { *b"AAAA    " };
+        let total = if self.side < 2 { 10 * u32::from(self.quantity) } else { 40 };
         let mut body = replace(target.number, number, total, self.price(&symbol));
         match self.variation % 16 {
             0 => body.time_in_force = b'3',
@@ -420,18 +357,8 @@ impl Step {
             1 => command.option(PartTag::GROUP_ID, 6u16.to_le_bytes()),
             2 => command.option(PartTag::CUSTOMER_TYPE, "N"),
             3 => command.option(PartTag::MIN_QUANTITY, 5u32.to_le_bytes()),
-            4 => command.option(
-                PartTag::POST_ONLY,
-                if self.side.is_multiple_of(2) {
-                    "P"
-                } else {
-                    "N"
-                },
-            ),
-            5 => command.option(
-                PartTag::SELF_TRADE_PREVENTION,
-                [b"NOBD"[usize::from(self.side % 4)]],
-            ),
+            4 => command.option(PartTag::POST_ONLY, if self.side.is_multiple_of(2) { "P" } else { "N" }),
+            5 => command.option(PartTag::SELF_TRADE_PREVENTION, [b"NOBD"[usize::from(self.side % 4)]]),
             6 if oracle.has_feature("attribution") => {
                 command.option(PartTag::ATTRIBUTED, [b"YN"[usize::from(self.side % 2)]])
             }
@@ -446,12 +373,7 @@ impl Step {
         let symbol = [*b"        ", *b"AAAA    ", *b"BBBB    ", *b"ZZZZ    "];
         let symbol = symbol[usize::from(self.quantity % 7 / 2)];
         let request: Request = match self.side % 4 {
-            0 | 1 => MassCancel {
-                user_ref_num,
-                firm,
-                symbol,
-            }
-            .into(),
+            0 | 1 => MassCancel { user_ref_num, firm, symbol }.into(),
             2 => DisableEntry { user_ref_num, firm }.into(),
             _ => EnableEntry { user_ref_num, firm }.into(),
         };
@@ -491,17 +413,10 @@ impl Step {
             ("attribution", 1),
             ("attribution", 1),
         ][usize::from(self.quantity % 15)];
-        let of_level = if oracle.has_feature("attribution") {
-            !self.pick.is_multiple_of(4)
-        } else {
-            self.pick % 8 == 5
-        };
+        let of_level =
+            if oracle.has_feature("attribution") { !self.pick.is_multiple_of(4) } else { self.pick % 8 == 5 };
         let is_work_limit = self.pick % 16 == 13 && !oracle.has_feature("attribution");
-        let (name, value) = if is_work_limit {
-            ("work_max", 1 + few % 4)
-        } else {
-            (name, value)
-        };
+        let (name, value) = if is_work_limit { ("work_max", 1 + few % 4) } else { (name, value) };
         if of_level && !is_work_limit {
             return set_protocol_level(u32::from(self.session) + 1, self.side.min(2));
         }
@@ -509,9 +424,7 @@ impl Step {
             return finalise(name);
         }
         let command = match self.pick % 4 {
-            0 if self.variation.is_multiple_of(2) => {
-                revert(name).option(PartTag::FEATURE_LAST, [1])
-            }
+            0 if self.variation.is_multiple_of(2) => revert(name).option(PartTag::FEATURE_LAST, [1]),
             0 => revert(name),
             _ => activate(name, value),
         };
@@ -561,15 +474,10 @@ impl Step {
                     _ => open,
                 }
             }
-            29 => define_session(
-                u32::from(self.side % 5),
-                u32::from(self.price % 4),
-                &USERS[usize::from(self.session)],
-            )
-            .option(
-                PartTag::PERMITTED_FIRM,
-                u32::from(self.price % 3).to_le_bytes(),
-            ),
+            29 => {
+                define_session(u32::from(self.side % 5), u32::from(self.price % 4), &USERS[usize::from(self.session)])
+                    .option(PartTag::PERMITTED_FIRM, u32::from(self.price % 3).to_le_bytes())
+            }
             30 => operator(DefineSession {
                 session: u32::from(self.session) + 1,
                 firm: 1,
@@ -580,19 +488,12 @@ impl Step {
             }),
             31..=33 => {
                 let tick_size = 50 << (self.price % 3);
-                allocated(
-                    define_instrument(instrument, b"AAAA    ", tick_size, 1),
-                    self.quantity,
-                )
+                allocated(define_instrument(instrument, b"AAAA    ", tick_size, 1), self.quantity)
             }
-            34..=36 => allocated(
-                define_instrument(instrument, b"BBBB    ", 5, u32::from(self.price % 3) * 10),
-                self.quantity,
-            ),
-            37..=39 => define_firm(
-                u32::from(self.side),
-                [b"ACME", b"BEST", b"CORP"][usize::from(self.session)],
-            ),
+            34..=36 => {
+                allocated(define_instrument(instrument, b"BBBB    ", 5, u32::from(self.price % 3) * 10), self.quantity)
+            }
+            37..=39 => define_firm(u32::from(self.side), [b"ACME", b"BEST", b"CORP"][usize::from(self.session)]),
             40..=42 => bounds(28 + u32::from(self.price == 0), 40),
             _ => define_instrument(3, b"CCCC    ", 1, 1),
         }
@@ -604,18 +505,10 @@ impl Step {
         let now_ms = (oracle.now() / 1_000_000) as u32;
         let random_end_ms = u32::from(self.quantity % 3) * 2;
         match self.pick % 16 {
-            0..=5 => set_state(
-                instrument,
-                b"TTTTPPOHVLTC"[usize::from(self.pick / 16 % 12)],
-            ),
+            0..=5 => set_state(instrument, b"TTTTPPOHVLTC"[usize::from(self.pick / 16 % 12)]),
             6..=8 => {
                 let state = b"OVLVLT"[usize::from(self.pick / 16 % 6)];
-                start_auction(
-                    instrument,
-                    state,
-                    u32::from(self.quantity % 9),
-                    random_end_ms,
-                )
+                start_auction(instrument, state, u32::from(self.quantity % 9), random_end_ms)
             }
             9..=10 => {
                 let mut time = now_ms.saturating_sub(u32::from(self.price % 8));
@@ -631,10 +524,7 @@ impl Step {
             11..=12 => {
                 let price = 100_000 + i64::from(self.price) * 100;
                 let price = if instrument == 2 { price / 20 } else { price };
-                set_reference(
-                    instrument,
-                    [Price::NONE.0, price, price, price][usize::from(self.pick / 16 % 4)],
-                )
+                set_reference(instrument, [Price::NONE.0, price, price, price][usize::from(self.pick / 16 % 4)])
             }
             13 if self.variation.is_multiple_of(8) && oracle.is_in_auction() => close_day(),
             13 => self.day_times(oracle),
@@ -671,17 +561,12 @@ impl Step {
             (PartTag::DYNAMIC_COLLAR, u32::from(self.price / 4 % 4) * 30),
             (PartTag::AUCTION_DURATION, u32::from(self.quantity % 9)),
             (PartTag::AUCTION_RANDOM_END, u32::from(self.quantity / 9)),
-            (
-                PartTag::INDICATION_INTERVAL,
-                u32::from(self.pick / 16 % 4) * 10,
-            ),
+            (PartTag::INDICATION_INTERVAL, u32::from(self.pick / 16 % 4) * 10),
         ];
         if self.variation_value.is_multiple_of(16) {
             parts[0].1 = self.variation_value;
         }
-        let command = parts.into_iter().fold(command, |command, (tag, value)| {
-            command.option(tag, value.to_le_bytes())
-        });
+        let command = parts.into_iter().fold(command, |command, (tag, value)| command.option(tag, value.to_le_bytes()));
         match self.variation_value % 8 {
             0 => command,
             1 => command.option(PartTag::COLLAR_ACTION, "X"),
@@ -694,17 +579,11 @@ impl Step {
     fn varied(&self, mut command: Command) -> Command {
         let value = self.variation_value;
         let letter = value as u8;
-        let policy = if value.is_multiple_of(2) {
-            Policy::Reject
-        } else {
-            Policy::Ignore
-        };
+        let policy = if value.is_multiple_of(2) { Policy::Reject } else { Policy::Ignore };
         match (self.variation, &mut command.request) {
             (0..=3, _) => command.epoch = command.epoch.wrapping_add(value % 3).wrapping_sub(1),
             (4..=9, _) => {
-                let tag = [
-                    1, 2, 5, 6, 7, 8, 9, 12, 13, 14, 15, 17, 18, 25, 27, 28, 30, 199, 203, 210,
-                ];
+                let tag = [1, 2, 5, 6, 7, 8, 9, 12, 13, 14, 15, 17, 18, 25, 27, 28, 30, 199, 203, 210];
                 let tag = tag[value as usize % tag.len()];
                 let width = [1, 2, 4, 4, 8][value as usize / 32 % 5];
                 let value = u64::from(value / 256 % 3).to_le_bytes()[..width].to_vec();
@@ -737,11 +616,7 @@ impl Step {
 }
 
 fn with_channel(command: Command, channel: u8) -> Command {
-    if channel == 0 {
-        command
-    } else {
-        command.option(PartTag::USER_REF_IDX, [channel])
-    }
+    if channel == 0 { command } else { command.option(PartTag::USER_REF_IDX, [channel]) }
 }
 
 /// An instrument definition with an allocation rule.

@@ -26,14 +26,11 @@ impl Step {
         };
         *instrument = match oracle.id_at(*instrument) {
             Some(id) => id,
-            None if is_definition && *instrument != 0 && oracle.deleted_max() != 0 => {
-                self.new_id(oracle)
-            }
+            None if is_definition && *instrument != 0 && oracle.deleted_max() != 0 => self.new_id(oracle),
             None => *instrument,
         };
         if is_definition && self.variation_value % 4 == 1 {
-            let ahead =
-                [0, 1, 3, 20, 90, 1_000_000, 50_000_000, 1 << 50][usize::from(self.price % 8)];
+            let ahead = [0, 1, 3, 20, 90, 1_000_000, 50_000_000, 1 << 50][usize::from(self.price % 8)];
             command = command.option(PartTag::EXPIRES_AT, (oracle.now() + ahead).to_le_bytes());
         }
         command
@@ -43,33 +40,19 @@ impl Step {
     fn new_id(&self, oracle: &Oracle) -> u32 {
         match self.price % 8 {
             0 => oracle.deleted_max(),
-            _ => {
-                oracle
-                    .instrument_ids()
-                    .into_iter()
-                    .fold(oracle.deleted_max(), u32::max)
-                    + 70_000
-            }
+            _ => oracle.instrument_ids().into_iter().fold(oracle.deleted_max(), u32::max) + 70_000,
         }
     }
 
     /// The next step towards replacing an instrument that has ended, so that the venue does not stay without it. `None`
     /// if all are trading.
     pub(super) fn replace_ended(&self, oracle: &Oracle) -> Option<Command> {
-        let ended = oracle
-            .instrument_ids()
-            .into_iter()
-            .find(|id| oracle.has_ended(*id));
+        let ended = oracle.instrument_ids().into_iter().find(|id| oracle.has_ended(*id));
         let Some(id) = ended else {
             let free = (1..=2).find(|locate| oracle.id_at(*locate).is_none())?;
             let (tick_size, lot_size) = [(100, 1), (5, 10)][free as usize - 1];
             let symbol = SYMBOLS[free as usize - 1];
-            return Some(define_instrument(
-                self.new_id(oracle),
-                symbol,
-                tick_size,
-                lot_size,
-            ));
+            return Some(define_instrument(self.new_id(oracle), symbol, tick_size, lot_size));
         };
         Some(match (oracle.contract(id).2, self.side) {
             (Some(_), 1..) if oracle.is_day_open() => close_day(),

@@ -8,9 +8,7 @@ use super::*;
 pub fn gateway_login(session: u32, token: u64, grace_ns: u64) -> Command {
     let mut command = login(session, &USERS[session as usize - 1], 0);
     let value = GatewayLogin { token, grace_ns }.encode().to_vec();
-    command
-        .parts
-        .push((PartTag::GATEWAY_LOGIN.0, Policy::Halt, value));
+    command.parts.push((PartTag::GATEWAY_LOGIN.0, Policy::Halt, value));
     command
 }
 
@@ -27,29 +25,16 @@ pub fn resume(session: u32, token: u64, requested_number: u64) -> Command {
 }
 
 pub fn disconnected(session: u32, epoch: u32, reason: u8) -> Command {
-    command(
-        session,
-        epoch,
-        Disconnect {
-            connection: 0,
-            reason,
-            _reserved: [0; 7],
-        },
-    )
+    command(session, epoch, Disconnect { connection: 0, reason, _reserved: [0; 7] })
 }
 
 pub fn stale(mut command: Command) -> Command {
-    command
-        .parts
-        .push((PartTag::STALE.0, Policy::Halt, Vec::new()));
+    command.parts.push((PartTag::STALE.0, Policy::Halt, Vec::new()));
     command
 }
 
 pub fn start_cancel_only(duration: u64) -> Command {
-    operator(StartCancelOnly {
-        duration,
-        _reserved: 0,
-    })
+    operator(StartCancelOnly { duration, _reserved: 0 })
 }
 
 impl Step {
@@ -63,27 +48,15 @@ impl Step {
         let time = [3, 20, 1_000_000, 4_000_000_000][usize::from(self.price % 4)];
         let command = self.command_of(oracle, Mix::All);
         match (self.variation_value >> 8) % 64 {
-            0..=4 => resume(
-                session,
-                token,
-                [0, 1, 1, 1, 1, 2, 2, u64::MAX][usize::from(self.side)],
-            ),
+            0..=4 => resume(session, token, [0, 1, 1, 1, 1, 2, 2, u64::MAX][usize::from(self.side)]),
             5 => resume(session, token + 1, 1),
-            6 => disconnected(
-                session,
-                epoch,
-                [7, 7, 7, 7, 7, 5, 3, 1][usize::from(self.side)],
-            ),
-            7 if self.side < 3 => {
-                start_cancel_only([time % 23, time, u64::MAX][usize::from(self.side)])
-            }
+            6 => disconnected(session, epoch, [7, 7, 7, 7, 7, 5, 3, 1][usize::from(self.side)]),
+            7 if self.side < 3 => start_cancel_only([time % 23, time, u64::MAX][usize::from(self.side)]),
             8 => set_entry_state(b'V', 0, b'E'),
             9..=16 if !is_valid => gateway_login(session, token + 1, time),
             17..=22 if command.session != 0 => stale_request(command),
             // Most connections live long enough for a confirmation.
-            _ if matches!(command.request, Request::Login(_)) && self.side != 0 => {
-                resume(session, token, 1)
-            }
+            _ if matches!(command.request, Request::Login(_)) && self.side != 0 => resume(session, token, 1),
             _ => command,
         }
     }
@@ -93,9 +66,7 @@ impl Step {
 fn stale_request(command: Command) -> Command {
     match command.request {
         Request::Login(_) | Request::Logout(_) | Request::Disconnect(_) => command,
-        _ if command.with_bytes(|bytes| Record::parse(bytes).unwrap().0.header().kind.0 >= 64) => {
-            command
-        }
+        _ if command.with_bytes(|bytes| Record::parse(bytes).unwrap().0.header().kind.0 >= 64) => command,
         _ => stale(command),
     }
 }

@@ -36,21 +36,14 @@ impl Step {
                 reason: b"ECSXECSZ"[usize::from(side)],
                 _reserved: [0; 7],
             }),
-            16 => risk_bounds(
-                4 + u32::from(self.price == 0),
-                8 + u32::from(self.price % 2),
-                2 + u32::from(side == 0),
-            ),
-            17 if self.price % 8 == 7 => operator(Handover {
-                closes_at: u64::from(side),
-            }),
-            17 => operator(SetGrace {
-                grace: [0, 1, 2, 30, 3_000, 2_000_000, 400_000_000, u64::MAX][usize::from(side)],
-            }),
-            21 if self.price < 5 => operator(RetireInstrument {
-                instrument: 1 + u32::from(side % 4),
-                _reserved: [0; 4],
-            }),
+            16 => risk_bounds(4 + u32::from(self.price == 0), 8 + u32::from(self.price % 2), 2 + u32::from(side == 0)),
+            17 if self.price % 8 == 7 => operator(Handover { closes_at: u64::from(side) }),
+            17 => {
+                operator(SetGrace { grace: [0, 1, 2, 30, 3_000, 2_000_000, 400_000_000, u64::MAX][usize::from(side)] })
+            }
+            21 if self.price < 5 => {
+                operator(RetireInstrument { instrument: 1 + u32::from(side % 4), _reserved: [0; 4] })
+            }
             21 | 22 => self.tick_table(),
             20 => operator(DefineSession {
                 session,
@@ -70,10 +63,8 @@ impl Step {
             }),
             _ => {
                 let live = oracle.live_numbers(session);
-                let UserRef { number, index } = live
-                    .get(usize::from(self.quantity) % live.len().max(1))
-                    .copied()
-                    .unwrap_or_default();
+                let UserRef { number, index } =
+                    live.get(usize::from(self.quantity) % live.len().max(1)).copied().unwrap_or_default();
                 operator(OperatorCancel {
                     reference: [0, 0, 0, 7][usize::from(side % 4)],
                     session,
@@ -98,11 +89,7 @@ impl Step {
             gross_max: pick(8, [0, 0, 900, u64::MAX]) * u64::from(scope == b'F'),
             order_quantity_max: pick(10, [0, 0, 300, 40]) as u32,
             open_orders_max: pick(12, [0, 0, 3, 9]) as u32,
-            id: if scope == b'F' {
-                u32::from(self.price % 4)
-            } else {
-                u32::from(self.session) + 1
-            },
+            id: if scope == b'F' { u32::from(self.price % 4) } else { u32::from(self.session) + 1 },
             scope,
             _reserved: [0; 3],
         })

@@ -11,9 +11,7 @@ impl fmt::Display for Output {
     /// One readable line, without times and stream numbers.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Output::Event {
-                session, message, ..
-            } => write!(f, "{session}: {message}"),
+            Output::Event { session, message, .. } => write!(f, "{session}: {message}"),
             Output::Control(control) => write!(f, "-: {}", control_line(control)),
         }
     }
@@ -21,62 +19,31 @@ impl fmt::Display for Output {
 
 fn control_line(control: &Control) -> String {
     match control {
-        Control::LoginAccepted {
-            session,
-            epoch,
-            first_number,
-            next_number,
-            ..
-        } => format!(
-            "login of {session} accepted, connection {epoch}, from {first_number}, next {next_number}"
-        ),
-        Control::LoginRejected {
-            connection, reason, ..
-        } => format!(
-            "login on connection {connection} rejected {}",
-            *reason as u8 as char
-        ),
+        Control::LoginAccepted { session, epoch, first_number, next_number, .. } => {
+            format!("login of {session} accepted, connection {epoch}, from {first_number}, next {next_number}")
+        }
+        Control::LoginRejected { connection, reason, .. } => {
+            format!("login on connection {connection} rejected {}", *reason as u8 as char)
+        }
         Control::ConnectionEnded { session, why, .. } => match why {
             ConnectionEnd::Superseded => format!("connection of {session} ended by a newer login"),
             ConnectionEnd::Logout => format!("connection of {session} ended by its logout"),
             ConnectionEnd::Operator => format!("connection of {session} ended by an operator"),
             ConnectionEnd::Resumed => format!("link of {session} ended by a resume"),
         },
-        Control::Resumed {
-            session,
-            epoch,
-            first_number,
-            requests,
-            ..
-        } => format!(
-            "{session} resumed, connection {epoch}, from {first_number}, after {requests} requests"
-        ),
+        Control::Resumed { session, epoch, first_number, requests, .. } => {
+            format!("{session} resumed, connection {epoch}, from {first_number}, after {requests} requests")
+        }
         Control::ResumeRefused { reason, .. } => format!("resume refused: {reason:?}"),
-        Control::RequestsConfirmed {
-            token, requests, ..
-        } => format!("token {token}: {requests} requests"),
+        Control::RequestsConfirmed { token, requests, .. } => format!("token {token}: {requests} requests"),
         Control::CancelOnly { until } if until.0 == 0 => "cancel-only ended".into(),
         Control::CancelOnly { .. } => "cancel-only".into(),
         Control::DayOpened { date, .. } => format!("day {date} opened"),
         Control::DayRolled { date, .. } => format!("day rolled to {date}"),
         Control::DayClosed { .. } => "day closed".into(),
-        Control::OperatorResult {
-            request, refusal, ..
-        } => format!("operator's request {request}: {refusal:?}"),
-        Control::FeatureChanged {
-            feature,
-            instrument,
-            before,
-            after,
-            at,
-            why,
-            refusal,
-        } => {
-            let at = if at.0 == 0 {
-                String::new()
-            } else {
-                format!(" {at}")
-            };
+        Control::OperatorResult { request, refusal, .. } => format!("operator's request {request}: {refusal:?}"),
+        Control::FeatureChanged { feature, instrument, before, after, at, why, refusal } => {
+            let at = if at.0 == 0 { String::new() } else { format!(" {at}") };
             let why = *why as u8 as char;
             let of = match instrument.0 {
                 0 => String::new(),
@@ -88,39 +55,21 @@ fn control_line(control: &Control) -> String {
         Control::InstrumentState { instrument, state } => {
             format!("{instrument} is {}", *state as char)
         }
-        Control::Indication {
-            instrument,
-            price,
-            quantity,
-            imbalance,
-            imbalance_side,
-        } => format!(
-            "{instrument} would trade {quantity} @{price}, {imbalance} {} over",
-            *imbalance_side as char
-        ),
+        Control::Indication { instrument, price, quantity, imbalance, imbalance_side } => {
+            format!("{instrument} would trade {quantity} @{price}, {imbalance} {} over", *imbalance_side as char)
+        }
         Control::InstrumentExpired { instrument } => format!("{instrument} expired"),
         Control::InstrumentSettled { instrument, price } => {
             format!("{instrument} settled @{price}")
         }
-        Control::Uncrossed {
-            instrument,
-            price,
-            quantity,
-            cross_type,
-            scale: _,
-        } => format!(
-            "{instrument} uncrossed {quantity} @{price} {}",
-            *cross_type as char
-        ),
+        Control::Uncrossed { instrument, price, quantity, cross_type, scale: _ } => {
+            format!("{instrument} uncrossed {quantity} @{price} {}", *cross_type as char)
+        }
     }
 }
 
 pub(super) fn user_ref(u: UserRef) -> String {
-    if u.index == 0 {
-        format!("#{}", u.number)
-    } else {
-        format!("#{}/{}", u.number, u.index)
-    }
+    if u.index == 0 { format!("#{}", u.number) } else { format!("#{}/{}", u.number, u.index) }
 }
 
 fn entry_response_line(response: &EntryResponse) -> String {
@@ -132,13 +81,7 @@ impl fmt::Display for Terms {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (side, tif) = (self.side as char, self.time_in_force as char);
         let who = user_ref(self.user_ref);
-        write!(
-            f,
-            "{who} {side} {} {} @{} tif {tif}",
-            self.quantity,
-            text(&self.symbol),
-            self.price
-        )?;
+        write!(f, "{who} {side} {} {} @{} tif {tif}", self.quantity, text(&self.symbol), self.price)?;
         write!(f, " ref {}", self.order_reference)?;
         if self.state == OrderState::Dead {
             write!(f, " dead")?;
@@ -157,13 +100,7 @@ impl fmt::Display for Message {
             Message::Accepted(terms) => write!(f, "accepted {terms}"),
             Message::Replaced(original, terms) => write!(f, "replaced #{original} by {terms}"),
             Message::Canceled(c) => {
-                write!(
-                    f,
-                    "canceled {} {} {}",
-                    user_ref(c.user_ref),
-                    c.quantity,
-                    c.reason as u8 as char
-                )
+                write!(f, "canceled {} {} {}", user_ref(c.user_ref), c.quantity, c.reason as u8 as char)
             }
             Message::Executed(e) => write!(
                 f,
@@ -179,21 +116,10 @@ impl fmt::Display for Message {
                 write!(f, "{} with '{other}'", Message::Executed(e.executed))
             }
             Message::Rejected(r) => {
-                write!(
-                    f,
-                    "rejected {} 0x{:02X}",
-                    user_ref(r.user_ref),
-                    r.reason as u16
-                )
+                write!(f, "rejected {} 0x{:02X}", user_ref(r.user_ref), r.reason as u16)
             }
             Message::Modified(m) => {
-                write!(
-                    f,
-                    "modified {} {} {}",
-                    user_ref(m.user_ref),
-                    m.side as char,
-                    m.quantity
-                )
+                write!(f, "modified {} {} {}", user_ref(m.user_ref), m.side as char, m.quantity)
             }
             Message::Broken(b) => {
                 let (who, reason) = (user_ref(b.user_ref), b.reason as char);
@@ -217,19 +143,13 @@ impl fmt::Display for Message {
             Message::Restated(r) => {
                 write!(f, "restated {} {}", user_ref(r.user_ref), r.reason as char)?;
                 write!(f, " shows {}", r.display_quantity.unwrap_or(0))?;
-                r.display_price
-                    .map_or(Ok(()), |price| write!(f, " @{price}"))?;
-                r.secondary_reference
-                    .map_or(Ok(()), |reference| write!(f, " ref {reference}"))
+                r.display_price.map_or(Ok(()), |price| write!(f, " @{price}"))?;
+                r.secondary_reference.map_or(Ok(()), |reference| write!(f, " ref {reference}"))
             }
             Message::PriorityUpdate(p) => {
                 let who = user_ref(p.user_ref);
                 let shown = p.display as char;
-                write!(
-                    f,
-                    "active {who} @{} {shown} ref {}",
-                    p.price, p.order_reference
-                )
+                write!(f, "active {who} @{} {shown} ref {}", p.price, p.order_reference)
             }
             Message::MassCancelResponse(r) => {
                 let (firm, symbol) = (text(&r.firm), text(&r.symbol));
@@ -251,9 +171,7 @@ pub fn lines(output: &[Output]) -> Vec<String> {
 /// Stream numbers of the events for one session.
 pub fn numbers(output: &[Output], of: u32) -> Vec<u64> {
     let number = |output: &Output| match output {
-        Output::Event {
-            session, number, ..
-        } if *session == of => Some(*number),
+        Output::Event { session, number, .. } if *session == of => Some(*number),
         _ => None,
     };
     output.iter().filter_map(number).collect()

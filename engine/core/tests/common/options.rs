@@ -25,16 +25,8 @@ pub const OPTIONS: &[(&str, PartTag, Form)] = &[
     ("price-type", PartTag::PRICE_TYPE, Letters(1)),
     ("peg-offset", PartTag::PEG_OFFSET, Signed(4)),
     ("discretion", PartTag::DISCRETION_PRICE, Unsigned(8)),
-    (
-        "discretion-type",
-        PartTag::DISCRETION_PRICE_TYPE,
-        Letters(1),
-    ),
-    (
-        "discretion-offset",
-        PartTag::DISCRETION_PEG_OFFSET,
-        Signed(4),
-    ),
+    ("discretion-type", PartTag::DISCRETION_PRICE_TYPE, Letters(1)),
+    ("discretion-offset", PartTag::DISCRETION_PEG_OFFSET, Signed(4)),
     ("post", PartTag::POST_ONLY, Letters(1)),
     ("random-reserves", PartTag::RANDOM_RESERVES, Unsigned(4)),
     ("route", PartTag::ROUTE, Letters(4)),
@@ -110,20 +102,14 @@ pub fn write(tag: u16, value: &[u8]) -> String {
     let row = OPTIONS.iter().find(|row| row.1.0 == tag);
     let text = row.and_then(|&(name, _, form)| {
         let value = match form {
-            Letters(count) if value.len() == count => {
-                String::from_utf8_lossy(value).trim_end().to_string()
-            }
+            Letters(count) if value.len() == count => String::from_utf8_lossy(value).trim_end().to_string(),
             Unsigned(count) if value.len() == count => {
                 let mut bytes = [0; 8];
                 bytes[..count].copy_from_slice(value);
                 u64::from_le_bytes(bytes).to_string()
             }
-            Signed(4) if value.len() == 4 => {
-                i32::from_le_bytes(value.try_into().unwrap()).to_string()
-            }
-            Signed(8) if value.len() == 8 => {
-                i64::from_le_bytes(value.try_into().unwrap()).to_string()
-            }
+            Signed(4) if value.len() == 4 => i32::from_le_bytes(value.try_into().unwrap()).to_string(),
+            Signed(8) if value.len() == 8 => i64::from_le_bytes(value.try_into().unwrap()).to_string(),
             _ => return None,
         };
         Some(format!("{name}={value}"))

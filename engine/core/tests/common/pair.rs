@@ -93,18 +93,9 @@ impl Coverage {
         self.without_trace += one.without_trace;
         self.in_use += one.in_use;
         self.restated += one.restated;
-        let more = one
-            .changed
-            .iter()
-            .chain(&one.changed_while)
-            .chain(&one.by_sign)
-            .chain(&one.contracts);
-        let all = self
-            .changed
-            .iter_mut()
-            .chain(&mut self.changed_while)
-            .chain(&mut self.by_sign)
-            .chain(&mut self.contracts);
+        let more = one.changed.iter().chain(&one.changed_while).chain(&one.by_sign).chain(&one.contracts);
+        let all =
+            self.changed.iter_mut().chain(&mut self.changed_while).chain(&mut self.by_sign).chain(&mut self.contracts);
         all.zip(more).for_each(|(all, more)| *all += more);
     }
 
@@ -120,31 +111,24 @@ impl Coverage {
                 Output::Control(Control::InstrumentSettled { .. }) => self.contracts[1] += 1,
                 Output::Event { message, .. } => match message {
                     Message::Accepted(terms) if terms.instrument > 65_535 => self.contracts[2] += 1,
-                    Message::Canceled(canceled)
-                        if canceled.reason == CancelReason::MarketCollar =>
-                    {
+                    Message::Canceled(canceled) if canceled.reason == CancelReason::MarketCollar => {
                         self.stopped += 1;
                     }
                     Message::Canceled(canceled) if canceled.reason == CancelReason::WorkLimit => {
                         self.limited += 1;
                     }
                     Message::PriorityUpdate(_) => triggered += 1,
-                    Message::Rejected(it) if it.reason == RejectReason::UserRefInUse => {
-                        self.in_use += 1
-                    }
+                    Message::Rejected(it) if it.reason == RejectReason::UserRefInUse => self.in_use += 1,
                     Message::OpenOrder(..) => self.restated += 1,
                     Message::Rejected(it)
                         if matches!(
                             it.reason,
-                            RejectReason::ExceedsMaxNotional
-                                | RejectReason::RiskSingleOrderNotional
+                            RejectReason::ExceedsMaxNotional | RejectReason::RiskSingleOrderNotional
                         ) =>
                     {
                         self.over_notional += 1;
                     }
-                    Message::Canceled(it) if it.reason == CancelReason::NotionalLimit => {
-                        self.over_notional += 1
-                    }
+                    Message::Canceled(it) if it.reason == CancelReason::NotionalLimit => self.over_notional += 1,
                     Message::Executed(executed) => {
                         self.large += usize::from(executed.quantity > 1 << 29);
                         self.by_sign[(executed.price.0.signum() + 1) as usize] += 1
@@ -181,25 +165,14 @@ impl Pair {
     }
 
     /// Like `with`, but every command is moved to prices around zero (`signed.rs`).
-    pub fn signed(
-        driver: Driver,
-        fault: Fault,
-        bounds: (u32, u32),
-        allocation: u16,
-        floor: i32,
-    ) -> Self {
+    pub fn signed(driver: Driver, fault: Fault, bounds: (u32, u32), allocation: u16, floor: i32) -> Self {
         let mut pair = Self::before_all(driver, fault);
         pair.floor = Some(floor);
         Self::set_up(pair, bounds, allocation)
     }
 
     /// Like `new`, but every command is moved to other units (`scaled.rs`), and with a `floor` also to prices around zero.
-    pub fn scaled(
-        bounds: (u32, u32),
-        allocation: u16,
-        scaling: scaled::Scaling,
-        floor: Option<i32>,
-    ) -> Self {
+    pub fn scaled(bounds: (u32, u32), allocation: u16, scaling: scaled::Scaling, floor: Option<i32>) -> Self {
         let mut pair = Self::before_all(Driver::default(), Fault::None);
         (pair.scaling, pair.floor) = (Some(scaling), floor);
         Self::set_up(pair, bounds, allocation)
@@ -298,8 +271,7 @@ impl Pair {
             }
             self.coverage.count(output);
             self.count_changes(output);
-            let opened =
-                |output: &Output| matches!(output, Output::Control(Control::DayOpened { .. }));
+            let opened = |output: &Output| matches!(output, Output::Control(Control::DayOpened { .. }));
             let is_inside = (2..commands.len()).contains(&at);
             self.coverage.opened_inside += usize::from(is_inside && output.iter().any(opened));
         }
@@ -354,10 +326,7 @@ impl Pair {
         if content(&changed.machine) == content(&same.machine) {
             Ok(())
         } else {
-            Err(format!(
-                "activating and reverting {} changed the state",
-                feature.name
-            ))
+            Err(format!("activating and reverting {} changed the state", feature.name))
         }
     }
 
@@ -384,11 +353,7 @@ impl Pair {
     pub fn term_start(&mut self) -> Result<(), String> {
         // This depends on the time, so that both kinds of start occur.
         let after_outage = self.driver.timestamp.is_multiple_of(2);
-        let output = if after_outage {
-            self.driver.term_start_after_outage()
-        } else {
-            self.driver.term_start()
-        };
+        let output = if after_outage { self.driver.term_start_after_outage() } else { self.driver.term_start() };
         if let Some(events) = &mut self.events {
             events.extend(output.iter().cloned());
         }
@@ -411,10 +376,7 @@ impl Pair {
         let view = |p: inspect::PositionView| {
             let shares = [p.bought, p.sold, p.open_buy, p.open_sell].map(i128::from);
             let [bought, sold, bids, asks] = shares;
-            (
-                (p.firm.0, p.instrument.0),
-                [p.net, bought, sold, bids, asks],
-            )
+            ((p.firm.0, p.instrument.0), [p.net, bought, sold, bids, asks])
         };
         let mut positions: Vec<_> = machine.positions().map(view).collect();
         positions.sort_unstable();
@@ -429,22 +391,12 @@ impl Pair {
             for side in [Side::Buy, Side::Sell] {
                 let view = |o: inspect::OrderView| {
                     let (number, channel) = (o.user_ref.number, o.user_ref.index);
-                    (
-                        o.session.0,
-                        number,
-                        channel,
-                        o.price.0,
-                        (o.open, o.shown),
-                        o.executed,
-                        o.reference.0,
-                    )
+                    (o.session.0, number, channel, o.price.0, (o.open, o.shown), o.executed, o.reference.0)
                 };
                 let orders: Vec<_> = machine.book_orders(id, side).map(view).collect();
                 let wanted = self.oracle.side(instrument, side == Side::Buy);
                 if orders != wanted {
-                    return Err(format!(
-                        "{id} {side:?}\nmachine: {orders:?}\noracle: {wanted:?}"
-                    ));
+                    return Err(format!("{id} {side:?}\nmachine: {orders:?}\noracle: {wanted:?}"));
                 }
                 let depth: u64 = machine.depth(id, side).map(|level| level.quantity).sum();
                 let displayed = machine
@@ -465,10 +417,7 @@ impl Pair {
     /// Compares the ids, locates, expiry times and settlement prices of all instruments.
     fn compare_listings(&self) -> Result<(), String> {
         let view = |it: inspect::InstrumentView| {
-            let (expires_at, price) = (
-                it.expires_at.map(|at| at.0),
-                it.settlement_price.map(|it| it.0),
-            );
+            let (expires_at, price) = (it.expires_at.map(|at| at.0), it.settlement_price.map(|it| it.0));
             (it.instrument.0, (it.locate.0, expires_at, price))
         };
         let listed: Vec<_> = self.driver.machine.instruments().map(view).collect();
@@ -513,11 +462,7 @@ impl Pair {
 
 /// Returns the first line that differs, with the lines before it.
 fn difference(whose: &str, output: &[Output], wanted: &[Output]) -> String {
-    let same = output
-        .iter()
-        .zip(wanted)
-        .take_while(|(output, wanted)| output == wanted)
-        .count();
+    let same = output.iter().zip(wanted).take_while(|(output, wanted)| output == wanted).count();
     let before: Vec<String> = output[..same].iter().map(ToString::to_string).collect();
     let (output, wanted) = (output.get(same), wanted.get(same));
     format!("{whose}\nboth: {before:#?}\nmachine: {output:?}\noracle: {wanted:?}")

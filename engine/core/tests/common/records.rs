@@ -104,9 +104,7 @@ impl Records {
     }
 
     pub fn push(&mut self, record: &[u8]) {
-        let words = record
-            .chunks_exact(8)
-            .map(|word| u64::from_ne_bytes(word.try_into().unwrap()));
+        let words = record.chunks_exact(8).map(|word| u64::from_ne_bytes(word.try_into().unwrap()));
         self.words.extend(words);
         self.count += 1;
     }
@@ -126,12 +124,7 @@ impl Records {
 
 /// A client or operator command without options.
 pub fn command(session: u32, epoch: u32, request: impl Into<Request>) -> Command {
-    Command {
-        session,
-        epoch,
-        request: request.into(),
-        parts: Vec::new(),
-    }
+    Command { session, epoch, request: request.into(), parts: Vec::new() }
 }
 
 pub fn operator(request: impl Into<Request>) -> Command {
@@ -154,11 +147,7 @@ impl Command {
     /// Adds an option as the order entry agent would.
     pub fn option(mut self, tag: PartTag, value: impl AsRef<[u8]>) -> Self {
         let assigned = matches!(tag.0, 1..=7 | 9..=18 | 22..=28);
-        let policy = if tag.0 < 200 && !assigned {
-            Policy::Ignore
-        } else {
-            Policy::Reject
-        };
+        let policy = if tag.0 < 200 && !assigned { Policy::Ignore } else { Policy::Reject };
         self.parts.push((tag.0, policy, value.as_ref().to_vec()));
         self
     }

@@ -61,10 +61,7 @@ fn decode(mut rest: &[u8]) -> Vec<Stream> {
             batches.push((batch, Records::of(bytes, records), digest));
         }
         let state_hash = take(&mut rest);
-        streams.push(Stream {
-            batches,
-            state_hash,
-        });
+        streams.push(Stream { batches, state_hash });
     }
     streams
 }

@@ -65,9 +65,7 @@ impl Stage {
     fn book(&self, symbol: [u8; 8]) -> Result<Vec<String>, String> {
         let machine = &self.driver.machine;
         let instrument = machine.instruments().find(|view| view.symbol == symbol);
-        let instrument = instrument
-            .ok_or("no instrument has this symbol")?
-            .instrument;
+        let instrument = instrument.ok_or("no instrument has this symbol")?.instrument;
         let sides = [Side::Buy, Side::Sell].into_iter();
         let orders = sides.flat_map(|side| machine.book_orders(instrument, side));
         let output = orders.map(|order| {
@@ -80,11 +78,7 @@ impl Stage {
             format!("{side} {} @{price} {session} {who}{reserve}", order.shown)
         });
         let output: Vec<String> = output.collect();
-        Ok(if output.is_empty() {
-            vec!["empty".into()]
-        } else {
-            output
-        })
+        Ok(if output.is_empty() { vec!["empty".into()] } else { output })
     }
 }
 
@@ -140,9 +134,7 @@ pub fn run(scenario: &Scenario) -> Result<(), String> {
     if !output.is_empty() {
         fail(last, format!("unexpected events {output:?}"));
     }
-    wrong.map_or(Ok(()), |wrong| {
-        Err(format!("{wrong}\n  actual events:\n{log}"))
-    })
+    wrong.map_or(Ok(()), |wrong| Err(format!("{wrong}\n  actual events:\n{log}")))
 }
 
 /// Runs one scenario given as text, without a title.

@@ -9,10 +9,7 @@ use lockstep_record::command::{AccountQuery, DisableEntry, EnableEntry, MassCanc
 type Parsed<T> = Result<T, String>;
 
 /// A line of a script.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "nearly every line of a script is a command"
-)]
+#[expect(clippy::large_enum_variant, reason = "nearly every line of a script is a command")]
 #[derive(Clone, Debug)]
 pub enum Line {
     /// A client record (the runner fills in the epoch) or an operator record.
@@ -103,9 +100,7 @@ fn split<'a>(words: &[&'a str], mut letters: Letters<'_>) -> Parsed<Vec<&'a str>
 fn with_options(mut command: Command, words: &[&str]) -> Parsed<Command> {
     for word in words {
         let word = if *word == "post" { "post=P" } else { word };
-        let (name, value) = word
-            .split_once('=')
-            .ok_or_else(|| format!("'{word}' is not a word of this line"))?;
+        let (name, value) = word.split_once('=').ok_or_else(|| format!("'{word}' is not a word of this line"))?;
         let (tag, value) = options::read(name, value)?;
         command = command.option(tag, value);
     }
@@ -150,20 +145,14 @@ fn parse_client(session: u32, words: &[&str]) -> Parsed<Command> {
     match words {
         ["enter", rest @ ..] => parse_enter(session, rest),
         ["replace", rest @ ..] => parse_replace(session, rest),
-        ["cancel", n, total, rest @ ..] => {
-            with_options(client(cancel(number(n)?, number(total)?).into()), rest)
-        }
+        ["cancel", n, total, rest @ ..] => with_options(client(cancel(number(n)?, number(total)?).into()), rest),
         ["modify", n, side, total, rest @ ..] => {
             let body = modify(number(n)?, letter(side)?, number(total)?);
             with_options(client(body.into()), rest)
         }
         ["query", rest @ ..] => with_options(client(AccountQuery { _reserved: 0 }.into()), rest),
         ["cancel-all", n, firm, symbol, rest @ ..] => {
-            let body = MassCancel {
-                user_ref_num: number(n)?,
-                firm: padded(firm)?,
-                symbol: padded(symbol)?,
-            };
+            let body = MassCancel { user_ref_num: number(n)?, firm: padded(firm)?, symbol: padded(symbol)? };
             with_options(client(body.into()), rest)
         }
         ["disable", n, firm, rest @ ..] => {
@@ -178,20 +167,10 @@ fn parse_client(session: u32, words: &[&str]) -> Parsed<Command> {
         }
         ["login"] => Ok(login(session, &user(session)?, 0)),
         ["login", from] => Ok(login(session, &user(session)?, number(from)?)),
-        ["logout"] => Ok(client(
-            Logout {
-                connection: u64::from(session),
-            }
-            .into(),
-        )),
-        ["disconnect"] => Ok(client(
-            Disconnect {
-                connection: u64::from(session),
-                reason: 1,
-                _reserved: [0; 7],
-            }
-            .into(),
-        )),
+        ["logout"] => Ok(client(Logout { connection: u64::from(session) }.into())),
+        ["disconnect"] => {
+            Ok(client(Disconnect { connection: u64::from(session), reason: 1, _reserved: [0; 7] }.into()))
+        }
         _ => Err("not a request".into()),
     }
 }

@@ -32,12 +32,8 @@ pub fn around_zero(command: &Command, floor: i32) -> Command {
                 let from = u32::from_le_bytes(value[..4].try_into().unwrap());
                 value[..4].copy_from_slice(&(from % 99_700).to_le_bytes());
             }
-            PartTag::STATIC_COLLAR if ticks(value).is_some() => {
-                *tag = PartTag::STATIC_COLLAR_TICKS.0
-            }
-            PartTag::DYNAMIC_COLLAR if ticks(value).is_some() => {
-                *tag = PartTag::DYNAMIC_COLLAR_TICKS.0
-            }
+            PartTag::STATIC_COLLAR if ticks(value).is_some() => *tag = PartTag::STATIC_COLLAR_TICKS.0,
+            PartTag::DYNAMIC_COLLAR if ticks(value).is_some() => *tag = PartTag::DYNAMIC_COLLAR_TICKS.0,
             _ => {}
         }
     }

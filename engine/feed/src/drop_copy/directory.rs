@@ -34,9 +34,7 @@ impl Directory {
             *entry(&mut directory.owners, session.session.0) = Owner { user, firm };
         }
         let instruments = machine.instruments();
-        directory.instruments = instruments
-            .map(|it| (it.instrument, (it.symbol, it.scale)))
-            .collect();
+        directory.instruments = instruments.map(|it| (it.instrument, (it.symbol, it.scale))).collect();
         directory
     }
 
@@ -49,9 +47,7 @@ impl Directory {
                 firm: FirmId(body.firm.to_native()),
             };
         } else if let Some(body) = record.body::<DefineInstrument>() {
-            let scale = ReferenceData::read(record.parts())
-                .unwrap_or_default()
-                .scale;
+            let scale = ReferenceData::read(record.parts()).unwrap_or_default().scale;
             let id = InstrumentId(body.instrument.to_native());
             self.instruments.insert(id, (body.symbol, scale));
         }

@@ -20,11 +20,7 @@ impl Entitlement {
         let mut firms: Vec<_> = firms.filter(|_| scope == DropCopy::Firms).collect();
         firms.sort_unstable();
         firms.dedup();
-        Self {
-            stream: StreamId(session),
-            scope,
-            firms,
-        }
+        Self { stream: StreamId(session), scope, firms }
     }
 
     fn of_view(machine: &StateMachine, view: &SessionView) -> Option<Self> {
@@ -36,17 +32,9 @@ impl Entitlement {
     /// `None` if the record, which the state machine has accepted, defines an order entry session.
     pub fn of_record(record: &Record<'_>, body: &ArchivedDefineSession) -> Option<Self> {
         let scope = DropCopy::from_u8(record.parts().find(PartTag::DROP_COPY)?.u8()?)?;
-        let permitted = record
-            .parts()
-            .filter(|part| part.tag == PartTag::PERMITTED_FIRM);
-        let firms = permitted
-            .filter_map(|part| part.u32())
-            .chain([body.firm.to_native()]);
-        Some(Self::new(
-            body.session.to_native(),
-            scope,
-            firms.map(FirmId),
-        ))
+        let permitted = record.parts().filter(|part| part.tag == PartTag::PERMITTED_FIRM);
+        let firms = permitted.filter_map(|part| part.u32()).chain([body.firm.to_native()]);
+        Some(Self::new(body.session.to_native(), scope, firms.map(FirmId)))
     }
 
     pub fn covers(&self, firm: FirmId) -> bool {
@@ -67,9 +55,7 @@ pub(super) struct Entitlements {
 
 impl Entitlements {
     pub fn read(machine: &StateMachine) -> Self {
-        let all = machine
-            .sessions()
-            .filter_map(|view| Entitlement::of_view(machine, &view));
+        let all = machine.sessions().filter_map(|view| Entitlement::of_view(machine, &view));
         Self::new(all.collect())
     }
 
@@ -85,11 +71,7 @@ impl Entitlements {
                 by_firm[firm].push(at);
             }
         }
-        Self {
-            all,
-            of_venue,
-            by_firm,
-        }
+        Self { all, of_venue, by_firm }
     }
 
     /// Removes from a stream's entitlement what its new definition does not cover. It adds nothing.

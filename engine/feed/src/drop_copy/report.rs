@@ -25,12 +25,7 @@ pub(super) struct Order {
 }
 
 impl Order {
-    pub fn of_terms(
-        session: SessionId,
-        firm: FirmId,
-        instrument: InstrumentId,
-        terms: &OrderTerms<'_>,
-    ) -> Self {
+    pub fn of_terms(session: SessionId, firm: FirmId, instrument: InstrumentId, terms: &OrderTerms<'_>) -> Self {
         let is_live = terms.state == OrderState::Live;
         Self {
             session,
@@ -72,9 +67,7 @@ impl Order {
             Event::Canceled(it) => self.reduce(it.quantity),
             Event::SelfMatchCanceled(it) => self.reduce(it.decrement),
             Event::Modified(it) => (self.side, self.leaves) = (it.side, it.quantity),
-            Event::PriorityUpdate(it) => {
-                (self.price, self.reference) = (it.price, it.order_reference)
-            }
+            Event::PriorityUpdate(it) => (self.price, self.reference) = (it.price, it.order_reference),
             _ => {}
         }
     }
@@ -94,19 +87,11 @@ pub(super) struct Sender<'a, O> {
 
 impl<'a, O: Output> Sender<'a, O> {
     pub fn new(timestamp: u64, streams: &'a mut Streams<O>) -> Self {
-        Self {
-            timestamp,
-            date: streams.checkpoint().day.map_or(0, |day| day.date),
-            streams,
-        }
+        Self { timestamp, date: streams.checkpoint().day.map_or(0, |day| day.date), streams }
     }
 
     pub fn system_event(&mut self, to: &Entitlement, code: SystemEventCode) {
-        let message = SystemEvent {
-            timestamp: self.timestamp,
-            code: code as u8,
-            date: self.date,
-        };
+        let message = SystemEvent { timestamp: self.timestamp, code: code as u8, date: self.date };
         self.streams.send(to.stream, &message.encode());
     }
 
@@ -130,11 +115,7 @@ impl<'a, O: Output> Sender<'a, O> {
             user_ref_idx: order.user_ref.index,
             client_order_id: order.client_order_id,
             // A client may write "market" in two ways, and the state does not keep which.
-            order_price: if order.price.is_market() {
-                Price::market(scale)
-            } else {
-                order.price
-            },
+            order_price: if order.price.is_market() { Price::market(scale) } else { order.price },
             quantity: order.leaves,
             leaves: order.leaves,
             execution_price: Price(0),
@@ -162,11 +143,7 @@ impl<'a, O: Output> Sender<'a, O> {
             if entered_by == order.firm || to.covers(entered_by) {
                 self.streams.send(to.stream, &message);
             } else {
-                let anonymous = Report {
-                    session: 0,
-                    user: [b' '; 6],
-                    ..report
-                };
+                let anonymous = Report { session: 0, user: [b' '; 6], ..report };
                 self.streams.send(to.stream, &anonymous.encode());
             }
         }

@@ -6,9 +6,7 @@
 use crate::common::flow::{Mix, Step, step};
 use crate::common::oracle::fault::Fault;
 use crate::common::pair::{BOUNDS, Pair};
-use crate::common::{
-    Driver, Records, USERS, activate, close_day, login, open_day, operator, risk_bounds,
-};
+use crate::common::{Driver, Records, USERS, activate, close_day, login, open_day, operator, risk_bounds};
 use crate::replay::Replay;
 use lockstep_core::StateMachine;
 use lockstep_record::command::{BreakTrade, RetireInstrument, StartTimeline};
@@ -85,13 +83,7 @@ fn between_batches(pair: &mut Pair, step: &Step) -> Result<(), String> {
             pair.send(&open_day(pair.oracle.date() + 1))?;
         }
         2..=9 => {
-            return pair.send(
-                &Step {
-                    quantity: 7,
-                    ..*step
-                }
-                .about_units(),
-            );
+            return pair.send(&Step { quantity: 7, ..*step }.about_units());
         }
         10..=17 => {
             return pair.send(&operator(BreakTrade {
@@ -102,10 +94,8 @@ fn between_batches(pair: &mut Pair, step: &Step) -> Result<(), String> {
         }
         18 => {
             let second = pair.driver.machine.instrument_at(Locate(2));
-            return pair.send(&operator(RetireInstrument {
-                instrument: second.map_or(0, |id| id.0),
-                _reserved: [0; 4],
-            }));
+            return pair
+                .send(&operator(RetireInstrument { instrument: second.map_or(0, |id| id.0), _reserved: [0; 4] }));
         }
         _ => return Ok(()),
     }
@@ -151,9 +141,7 @@ fn count_messages(batch: &BatchInfo, texts: &[String], reached: &mut Reached) {
     reached.add("roll", (has("S S") && !has("S O")).into());
     let follows = |first, second| {
         let pairs = texts.windows(2);
-        pairs
-            .filter(|it| it[0].starts_with(first) && it[1].starts_with(second))
-            .count()
+        pairs.filter(|it| it[0].starts_with(first) && it[1].starts_with(second)).count()
     };
     reached.add("refresh after an auction", follows('Q', 'A'));
 }

@@ -103,10 +103,7 @@ impl Reader {
 
     fn directory(&mut self, locate: u64, m: Fields<'_>) -> String {
         assert_ne!(locate, 0);
-        let carried = self
-            .rolled
-            .remove(&locate)
-            .map(|it| Instrument { state: None, ..it });
+        let carried = self.rolled.remove(&locate).map(|it| Instrument { state: None, ..it });
         let instrument = self.instruments.entry(locate);
         let instrument = instrument.or_insert(carried.unwrap_or_default());
         let (symbol, scale) = (m.0[11..19].to_vec(), m.number(34, 4));
@@ -161,11 +158,7 @@ impl Reader {
                 format!("{first} {} match {}", m.number(19, 4), m.number(23, 8))
             }
             'P' => {
-                assert_eq!(
-                    (first, m.letter(19)),
-                    (0, 'B'),
-                    "it identifies a hidden order"
-                );
+                assert_eq!((first, m.letter(19)), (0, 'B'), "it identifies a hidden order");
                 self.print(m.number(20, 4), m.number(36, 8))
             }
             'Q' => self.print(first, m.number(31, 8)),

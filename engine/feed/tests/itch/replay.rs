@@ -68,10 +68,7 @@ impl Node {
     fn restarted(&self) -> Self {
         let driver = self.driver.copy();
         let checkpoint = Checkpoint::decode(&self.feed.checkpoint().encode()).unwrap();
-        let tape = Tape {
-            count: checkpoint.mark(StreamId::ITCH).count,
-            ..Tape::default()
-        };
+        let tape = Tape { count: checkpoint.mark(StreamId::ITCH).count, ..Tape::default() };
         let feed = Feed::resume(&driver.machine, checkpoint, tape);
         Self { driver, feed }
     }
@@ -134,9 +131,7 @@ impl Replay {
 }
 
 fn volume(machine: &StateMachine) -> u64 {
-    let statistics = machine
-        .instruments()
-        .map(|it| machine.statistics(it.instrument));
+    let statistics = machine.instruments().map(|it| machine.statistics(it.instrument));
     statistics.map(|it| it.unwrap().volume).sum()
 }
 
@@ -155,11 +150,7 @@ fn compare(reader: &Reader, machine: &StateMachine, context: &str) -> usize {
             _ => 'Q',
         };
         let wanted = (&view.symbol[..], view.lot_size.into(), Some(state));
-        assert_eq!(
-            (&seen.symbol[..], seen.lot_size, seen.state),
-            wanted,
-            "{context}"
-        );
+        assert_eq!((&seen.symbol[..], seen.lot_size, seen.state), wanted, "{context}");
         let is_signed = view.price_min.is_some_and(|price| price < 0);
         let scale = lockstep_wire::itch::scale_field(view.scale, is_signed);
         assert_eq!(seen.scale, u64::from(scale), "{context}");
@@ -170,11 +161,7 @@ fn compare(reader: &Reader, machine: &StateMachine, context: &str) -> usize {
                 let is_public = order.display != b'N' && order.cross_type == b'N';
                 assert!(is_public && order.displayed <= order.open);
                 assert!(order.max_floor == 0 || order.displayed < 2 * order.max_floor);
-                (
-                    order.display_reference.0,
-                    order.price.0,
-                    order.displayed.into(),
-                )
+                (order.display_reference.0, order.price.0, order.displayed.into())
             });
             assert_eq!(*seen, displayed.collect::<Vec<Order>>(), "{context}");
             let public = |it: DisplayedOrder| (it.reference.0, it.price.0, it.quantity.into());

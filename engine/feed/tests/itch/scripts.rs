@@ -3,8 +3,7 @@
 use crate::common::scaled::with_scale;
 use crate::common::script::{Line, parse};
 use crate::common::{
-    Command, Driver, activate, define_instrument, lines, operator, risk_bounds, roll_day_at,
-    venue_of,
+    Command, Driver, activate, define_instrument, lines, operator, risk_bounds, roll_day_at, venue_of,
 };
 use crate::replay::{Node, Replay};
 use lockstep_feed::{Checkpoint, Mark, StreamId};
@@ -22,11 +21,7 @@ struct Venue {
 
 impl Venue {
     fn new() -> Self {
-        let mut venue = Self {
-            driver: venue_of(Driver::logging()),
-            replay: Replay::default(),
-            private: Vec::new(),
-        };
+        let mut venue = Self { driver: venue_of(Driver::logging()), replay: Replay::default(), private: Vec::new() };
         venue.send(&[risk_bounds(8, 64, 0)]);
         venue
     }
@@ -35,9 +30,7 @@ impl Venue {
     fn messages(&mut self) -> Vec<String> {
         let log = self.driver.log.replace(Vec::new()).unwrap();
         let batches = log.iter();
-        batches
-            .flat_map(|(batch, records)| self.replay.apply(batch, records))
-            .collect()
+        batches.flat_map(|(batch, records)| self.replay.apply(batch, records)).collect()
     }
 
     fn send(&mut self, commands: &[Command]) -> Vec<String> {
@@ -61,11 +54,7 @@ impl Venue {
 }
 
 fn break_trade(match_number: u64) -> Command {
-    operator(BreakTrade {
-        match_number,
-        reason: b'E',
-        _reserved: [0; 7],
-    })
+    operator(BreakTrade { match_number, reason: b'E', _reserved: [0; 7] })
 }
 
 /// Each refresh was once added under the order's first reference, which showed the market that it had a reserve.
@@ -73,17 +62,9 @@ fn break_trade(match_number: u64) -> Command {
 fn a_refreshed_iceberg_has_a_new_reference() {
     let mut venue = Venue::new();
     venue.play(&["1 enter #1 S 25 AAAA @10000 shows=10"]);
-    let wanted = [
-        "E 1 10 match 1",
-        "A 3 S 10 @10000",
-        "E 3 10 match 2",
-        "A 4 S 5 @10000",
-    ];
+    let wanted = ["E 1 10 match 1", "A 3 S 10 @10000", "E 3 10 match 2", "A 4 S 5 @10000"];
     assert_eq!(venue.play(&["2 enter #1 B 20 AAAA @10000"]), wanted);
-    assert_eq!(
-        venue.private.last().unwrap(),
-        "1: restated #1 R shows 5 ref 4"
-    );
+    assert_eq!(venue.private.last().unwrap(), "1: restated #1 R shows 5 ref 4");
     assert_eq!(venue.play(&["1 cancel #1 0"]), ["D 4"]);
 }
 
@@ -91,28 +72,12 @@ fn a_refreshed_iceberg_has_a_new_reference() {
 #[test]
 fn carried_orders_are_added_in_priority_order() {
     let mut venue = Venue::new();
-    venue.play(&[
-        "2 enter #1 S 10 AAAA @10000 tif=1",
-        "1 enter #1 S 20 AAAA @10000 tif=1",
-    ]);
+    venue.play(&["2 enter #1 S 10 AAAA @10000 tif=1", "1 enter #1 S 20 AAAA @10000 tif=1"]);
     assert_eq!(venue.play(&["operator close-day"]), ["S M", "S E", "S C"]);
-    let wanted = [
-        "S O",
-        "S S",
-        "R [1]",
-        "R [2]",
-        "A 1 S 10 @10000",
-        "A 2 S 20 @10000",
-        "H [1] T",
-        "H [2] T",
-        "S Q",
-    ];
+    let wanted = ["S O", "S S", "R [1]", "R [2]", "A 1 S 10 @10000", "A 2 S 20 @10000", "H [1] T", "H [2] T", "S Q"];
     assert_eq!(venue.play(&["operator open-day 20250102"]), wanted);
     venue.play(&["3 login"]);
-    assert_eq!(
-        venue.play(&["3 enter #1 B 5 AAAA @10000"]),
-        ["E 1 5 match 1"]
-    );
+    assert_eq!(venue.play(&["3 enter #1 B 5 AAAA @10000"]), ["E 1 5 match 1"]);
 }
 
 /// Such an order was once added at the end of its batch, behind later orders, and its trades printed as hidden.
@@ -125,10 +90,7 @@ fn a_stop_limit_that_triggers_at_once_is_added_at_once() {
         "3 enter #1 B 10 AAAA @9900",
         "1 enter #2 S 4 AAAA @9900",
     ]);
-    assert_eq!(
-        messages,
-        ["A 3 B 10 @9900", "A 4 B 10 @9900", "E 3 4 match 2"]
-    );
+    assert_eq!(messages, ["A 3 B 10 @9900", "A 4 B 10 @9900", "E 3 4 match 2"]);
 }
 
 /// It once had locate 0, so a subscriber that filters by instrument missed it.
@@ -171,19 +133,9 @@ fn an_auction_reports_each_displayed_order_once() {
         "2 enter #1 B 4 AAAA @10000",
         "2 enter #2 B 30 AAAA @10000",
     ]);
-    let wanted = [
-        "C 3 4 match 1",
-        "C 4 30 match 1",
-        "C 1 10 match 1",
-        "Q 34 match 1",
-        "A 5 S 10 @10000",
-        "H [1] T",
-    ];
+    let wanted = ["C 3 4 match 1", "C 4 30 match 1", "C 1 10 match 1", "Q 34 match 1", "A 5 S 10 @10000", "H [1] T"];
     assert_eq!(venue.play(&["operator state 1 T"]), wanted);
-    assert_eq!(
-        venue.play(&["2 enter #3 B 1 AAAA @10000"]),
-        ["E 2 1 match 3"]
-    );
+    assert_eq!(venue.play(&["2 enter #3 B 1 AAAA @10000"]), ["E 2 1 match 3"]);
 }
 
 #[test]
@@ -208,10 +160,7 @@ fn what_is_not_displayed_sends_nothing_until_it_trades() {
 fn a_replacement_that_trades_is_a_delete_and_an_add() {
     let mut venue = Venue::new();
     venue.play(&["1 enter #1 S 5 AAAA @10100", "2 enter #1 B 10 AAAA @9900"]);
-    assert_eq!(
-        venue.play(&["2 replace #1 #2 10 @10000"]),
-        ["U 2 to 3 10 @10000"]
-    );
+    assert_eq!(venue.play(&["2 replace #1 #2 10 @10000"]), ["U 2 to 3 10 @10000"]);
     let wanted = ["D 3", "E 1 5 match 1", "A 4 B 5 @10100"];
     assert_eq!(venue.play(&["2 replace #2 #3 10 @10100"]), wanted);
     assert_eq!(venue.play(&["2 replace #3 #4 10 @10100 hidden"]), ["D 4"]);
@@ -225,11 +174,7 @@ fn a_volatility_auction_is_announced_before_the_order_that_crosses() {
         .option(PartTag::COLLAR_ACTION, "V")
         .option(PartTag::AUCTION_DURATION, 3u32.to_le_bytes());
     assert_eq!(venue.send(&[collared]), ["R [1]"]);
-    venue.play(&[
-        "1 enter #1 S 1 AAAA @10000",
-        "1 enter #2 S 5 AAAA @11000",
-        "2 enter #1 B 1 AAAA @10000",
-    ]);
+    venue.play(&["1 enter #1 S 1 AAAA @10000", "1 enter #2 S 5 AAAA @11000", "2 enter #1 B 1 AAAA @10000"]);
     let wanted = ["H [1] Q", "A 4 B 5 @11000", "I 5 paired"];
     assert_eq!(venue.play(&["2 enter #2 B 5 AAAA @11000"]), wanted);
 }
@@ -252,27 +197,13 @@ fn a_crossed_carried_book_is_uncrossed_before_it_trades() {
 #[test]
 fn a_roll_keeps_the_session_and_the_book_and_restarts_the_time() {
     let mut venue = Venue::new();
-    venue.play(&[
-        "1 enter #1 S 5 AAAA @10000 tif=1",
-        "1 enter #2 S 5 AAAA @10000",
-    ]);
-    let count = |venue: &Venue| {
-        venue
-            .replay
-            .node
-            .feed
-            .checkpoint()
-            .mark(StreamId::ITCH)
-            .count
-    };
+    venue.play(&["1 enter #1 S 5 AAAA @10000 tif=1", "1 enter #2 S 5 AAAA @10000"]);
+    let count = |venue: &Venue| venue.replay.node.feed.checkpoint().mark(StreamId::ITCH).count;
     let before = count(&venue);
     venue.driver.timestamp = 1_006;
     let wanted = ["S S", "R [1]", "R [2]", "H [1] T", "H [2] T"];
     assert_eq!(venue.send(&[roll_day_at(20_250_102, 1_000)]), wanted);
-    assert_eq!(
-        (count(&venue), venue.replay.reader.time_ns),
-        (before + 5, 7)
-    );
+    assert_eq!((count(&venue), venue.replay.reader.time_ns), (before + 5, 7));
     assert_eq!(venue.send(&[]), ["D 2"]);
 }
 
@@ -280,10 +211,7 @@ fn a_roll_keeps_the_session_and_the_book_and_restarts_the_time() {
 #[test]
 fn a_timeline_begins_a_session_without_ending_the_last() {
     let mut venue = Venue::new();
-    venue.play(&[
-        "1 enter #1 S 25 AAAA @10000 shows=10",
-        "2 enter #1 B 10 AAAA @10000",
-    ]);
+    venue.play(&["1 enter #1 S 25 AAAA @10000 shows=10", "2 enter #1 B 10 AAAA @10000"]);
     let before = venue.replay.node.feed.checkpoint().day.unwrap();
     let private = lines(&venue.driver.start_timeline(7, 1_000));
     assert_eq!(private.last().unwrap(), "1: restated #1 R shows 10 ref 3");
@@ -300,9 +228,7 @@ fn time_wraps_on_a_day_that_never_ends() {
     driver.timestamp = (1 << 48) + 4;
     driver.send(&[define_instrument(1, b"AAAA    ", 100, 1)]);
     let (mut node, log) = (Node::default(), driver.log.unwrap());
-    let messages = log
-        .iter()
-        .flat_map(|(batch, records)| node.apply(batch, records));
+    let messages = log.iter().flat_map(|(batch, records)| node.apply(batch, records));
     let last = messages.last().unwrap();
     assert_eq!(Message::parse(&last).unwrap().header().time_ns, 5);
 }
@@ -317,29 +243,16 @@ fn reference_data_follows_definitions_and_limits() {
     let messages = venue.send(&[activate("quantity_max", 50)]);
     assert_eq!(messages, ["R [1]", "R [2]", "R [3]"]);
     let (node, mut messages) = (&venue.replay.node, Vec::new());
-    node.feed
-        .reference_data(node.machine(), |it| messages.push(it.to_vec()));
+    node.feed.reference_data(node.machine(), |it| messages.push(it.to_vec()));
     let end = EndOfSnapshot::parse(&messages.pop().unwrap()).unwrap();
-    assert_eq!(
-        end.next_number,
-        node.feed.checkpoint().mark(StreamId::ITCH).count + 1
-    );
+    assert_eq!(end.next_number, node.feed.checkpoint().mark(StreamId::ITCH).count + 1);
     assert_eq!(messages.len(), 3);
     let it = InstrumentReference::parse(&messages[2]).unwrap();
-    assert_eq!(
-        (it.instrument, it.header.locate, it.date),
-        (3, 3, 20_250_101)
-    );
-    assert_eq!(
-        (it.name.trim_ascii(), &it.base_currency),
-        (&b"BTC-USD"[..], b"BTC     ")
-    );
+    assert_eq!((it.instrument, it.header.locate, it.date), (3, 3, 20_250_101));
+    assert_eq!((it.name.trim_ascii(), &it.base_currency), (&b"BTC-USD"[..], b"BTC     "));
     assert_eq!((it.price_decimals, it.quantity_exponent), (2, -5));
     assert_eq!((it.tick_size, it.lot_size, it.price_min), (5, 10, 5));
-    assert_eq!(
-        (it.quantity_max, it.state, it.retired),
-        (5_000_000, b'T', b'N')
-    );
+    assert_eq!((it.quantity_max, it.state, it.retired), (5_000_000, b'T', b'N'));
 }
 
 #[test]
@@ -372,23 +285,14 @@ fn the_bytes_of_every_message_type_are_frozen() {
     messages.extend(venue.send(&[break_trade(1), roll_day_at(20_250_102, 2)]));
     let (node, mut snapshots) = (&venue.replay.node, Mark::default());
     node.feed.glimpse(node.machine(), |it| snapshots.add(it));
-    node.feed
-        .reference_data(node.machine(), |it| snapshots.add(it));
+    node.feed.reference_data(node.machine(), |it| snapshots.add(it));
     messages.extend(venue.play(&["operator close-day"]));
     for kind in "SRHAECXDUPQIB".chars() {
         assert!(messages.iter().any(|text| text.starts_with(kind)), "{kind}");
     }
     let checkpoint = venue.replay.node.feed.checkpoint();
     let stream = checkpoint.mark(StreamId::ITCH);
-    let found = format!(
-        "{} {:016x} {:016x} {:016x}",
-        stream.count,
-        stream.checksum,
-        checkpoint.checksum(),
-        snapshots.checksum
-    );
-    assert_eq!(
-        found,
-        "34 1594f6e25d8ea8c8 d722dcd0b122e211 33a999737c516884"
-    );
+    let found =
+        format!("{} {:016x} {:016x} {:016x}", stream.count, stream.checksum, checkpoint.checksum(), snapshots.checksum);
+    assert_eq!(found, "34 1594f6e25d8ea8c8 d722dcd0b122e211 33a999737c516884");
 }

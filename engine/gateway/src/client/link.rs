@@ -18,10 +18,8 @@ use std::net::SocketAddr;
 /// The least time between two links of a client to the same leader. A resume is a record in the log.
 const RETRY_NS: u64 = 50_000_000;
 
-const NOT_RESUMABLE: &str =
-    "the gateway has lost its link, and a day that is over cannot be resumed: log in again";
-const INCONSISTENT: &str =
-    "the venue's count of requests does not match the gateway's: log in again";
+const NOT_RESUMABLE: &str = "the gateway has lost its link, and a day that is over cannot be resumed: log in again";
+const INCONSISTENT: &str = "the venue's count of requests does not match the gateway's: log in again";
 
 /// How clients and the leader find each other.
 #[derive(Debug)]
@@ -159,22 +157,12 @@ impl Client {
         self.link.stage = Stage::Waiting;
     }
 
-    pub fn handle_link_lost(
-        &mut self,
-        routes: &mut Routes,
-        cx: &mut Context,
-        net: &mut Connections,
-    ) {
+    pub fn handle_link_lost(&mut self, routes: &mut Routes, cx: &mut Context, net: &mut Connections) {
         self.drop_link(cx, net);
         self.retry_if_due(routes, cx);
     }
 
-    pub(super) fn poll_link_timers(
-        &mut self,
-        routes: &mut Routes,
-        cx: &mut Context,
-        net: &mut Connections,
-    ) {
+    pub(super) fn poll_link_timers(&mut self, routes: &mut Routes, cx: &mut Context, net: &mut Connections) {
         let link = self.link;
         if link.stage == Stage::Unused {
             return;
@@ -225,24 +213,12 @@ impl Client {
             }
             Phase::LoggingIn { ref packet, .. } => {
                 self.token = cx.random();
-                let request = Request::Open {
-                    token: self.token,
-                    grace_ns: cx.grace_ns,
-                    client,
-                };
+                let request = Request::Open { token: self.token, grace_ns: cx.grace_ns, client };
                 cx.send_request(id, nonce, frame, &request, net)?;
                 net.send(id, &*packet.0);
             }
-            Phase::Trading {
-                session,
-                next_number,
-            } => {
-                let request = Request::Resume {
-                    token: self.token,
-                    session,
-                    next_number,
-                    client,
-                };
+            Phase::Trading { session, next_number } => {
+                let request = Request::Resume { token: self.token, session, next_number, client };
                 cx.send_request(id, nonce, frame, &request, net)?;
             }
             Phase::AwaitingLogin | Phase::Reading | Phase::Ended => {
@@ -265,15 +241,10 @@ impl Client {
             ServerPacket::LoginAccepted(accepted) => accepted.number().ok(),
             _ => None,
         };
-        let next_number = number
-            .filter(|&it| it != 0)
-            .ok_or(LinkError::Malformed(b'A'))?;
+        let next_number = number.filter(|&it| it != 0).ok_or(LinkError::Malformed(b'A'))?;
         self.phase = Phase::Reading;
         if let Some(session) = session {
-            self.phase = Phase::Trading {
-                session,
-                next_number,
-            };
+            self.phase = Phase::Trading { session, next_number };
             routes.tokens.insert(self.token, self.index);
         }
         self.link.stage = Stage::Open(id);
@@ -293,13 +264,7 @@ impl Client {
         Ok(())
     }
 
-    fn handle_resumed(
-        &mut self,
-        id: ConnectionId,
-        applied: u64,
-        cx: &mut Context,
-        net: &mut Connections,
-    ) {
+    fn handle_resumed(&mut self, id: ConnectionId, applied: u64, cx: &mut Context, net: &mut Connections) {
         if !self.requests.rewind(applied) {
             return self.end_inconsistent(cx, net);
         }
@@ -321,19 +286,12 @@ impl Client {
     }
 
     /// Ends a session that the venue has ended.
-    fn handle_final_refusal(
-        &mut self,
-        why: u8,
-        text: &str,
-        cx: &mut Context,
-        net: &mut Connections,
-    ) {
+    fn handle_final_refusal(&mut self, why: u8, text: &str, cx: &mut Context, net: &mut Connections) {
         let known = ResumeRefusal::from_u8(why);
         let is_expected = match self.ending {
             Some(Ending::Gone(_)) => true,
             Some(Ending::Logout) => {
-                matches!(self.link.stage, Stage::Finished(_))
-                    || known == Some(ResumeRefusal::LoggedOut)
+                matches!(self.link.stage, Stage::Finished(_)) || known == Some(ResumeRefusal::LoggedOut)
             }
             None => false,
         };
@@ -486,14 +444,7 @@ impl Client {
             (NodePacket::Ignored, _) => {}
             (NodePacket::Soup(_), _) if frame.packet_type == b'H' => {}
             (NodePacket::Soup(_), _) => {
-                return self.take_soup_packet(
-                    id,
-                    &bytes[..frame.length()],
-                    &frame,
-                    routes,
-                    cx,
-                    net,
-                );
+                return self.take_soup_packet(id, &bytes[..frame.length()], &frame, routes, cx, net);
             }
             (NodePacket::Refused { reason, text }, _) => match reason {
                 Refusal::Session(why) => self.handle_final_refusal(why, text, cx, net),

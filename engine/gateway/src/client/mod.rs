@@ -25,8 +25,8 @@ use lockstep_order_entry::eviction::{Candidate, EvictionClass, GRACE_PERIOD_NS};
 use lockstep_record::event::LoginRejectReason;
 use lockstep_wire::link::{Departure, FRAME_LENGTH_MAX};
 use lockstep_wire::soup::{
-    self, DEBUG_PACKET_LENGTH_MAX, Input, LOGIN_REJECTED_FRAME_LENGTH, LOGIN_REQUEST_FRAME_LENGTH,
-    ServerSession, TimerAction, Violation,
+    self, DEBUG_PACKET_LENGTH_MAX, Input, LOGIN_REJECTED_FRAME_LENGTH, LOGIN_REQUEST_FRAME_LENGTH, ServerSession,
+    TimerAction, Violation,
 };
 use std::net::SocketAddr;
 use zeroize::Zeroizing;
@@ -40,10 +40,8 @@ const _: () = assert!(RESERVE_BYTES + FRAME_LENGTH_MAX < SEND_BUFFER_BYTES_MIN a
 const CACHED_LOGIN_NS_MAX: u64 = 100_000_000;
 
 const NO_LEADER: &str = "the gateway could not pass the login to a leader in time: retry";
-const STOPPING: &str =
-    "the gateway is stopping: log in again, through another gateway if there is one";
-const GRACE_OVER: &str =
-    "the gateway has had no link to the venue for its grace period: log in again";
+const STOPPING: &str = "the gateway is stopping: log in again, through another gateway if there is one";
+const GRACE_OVER: &str = "the gateway has had no link to the venue for its grace period: log in again";
 
 /// A Login Request. It holds a password, so it is erased once it is answered, and never printed.
 struct LoginPacket(Zeroizing<[u8; LOGIN_REQUEST_FRAME_LENGTH]>);
@@ -113,18 +111,8 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub fn new(
-        index: u32,
-        socket: ConnectionId,
-        address: SocketAddr,
-        requests: Requests,
-        cx: &Context,
-    ) -> Self {
-        let is_proxy = cx
-            .settings
-            .proxies
-            .iter()
-            .any(|it| it.contains(address.ip()));
+    pub fn new(index: u32, socket: ConnectionId, address: SocketAddr, requests: Requests, cx: &Context) -> Self {
+        let is_proxy = cx.settings.proxies.iter().any(|it| it.contains(address.ip()));
         Self {
             index,
             socket: Some(socket),
@@ -132,11 +120,7 @@ impl Client {
             accepted_ns: cx.clock.now_ns,
             address,
             user: NO_USER,
-            prelude: if is_proxy {
-                Prelude::Header
-            } else {
-                Prelude::Nothing
-            },
+            prelude: if is_proxy { Prelude::Header } else { Prelude::Nothing },
             soup: ServerSession::new(cx.clock.now_ns, cx.settings.timing),
             phase: Phase::AwaitingLogin,
             ending: None,
@@ -166,8 +150,7 @@ impl Client {
     /// The connection, if messages are still sent to it.
     #[inline]
     fn reader(&self) -> Option<ConnectionId> {
-        self.socket
-            .filter(|_| !matches!(self.ending, Some(Ending::Gone(_))))
+        self.socket.filter(|_| !matches!(self.ending, Some(Ending::Gone(_))))
     }
 
     /// `Some` if it has left and has had no link for the grace period. The least is the oldest.
@@ -179,26 +162,16 @@ impl Client {
     /// `None` if it has logged in and not ended.
     pub fn candidate(&self, is_newest: bool, cx: &Context) -> Option<Candidate> {
         let class = match self.phase {
-            Phase::AwaitingLogin if cx.clock.age_ns(self.accepted_ns) < GRACE_PERIOD_NS => {
-                EvictionClass::InGracePeriod
-            }
+            Phase::AwaitingLogin if cx.clock.age_ns(self.accepted_ns) < GRACE_PERIOD_NS => EvictionClass::InGracePeriod,
             Phase::AwaitingLogin => EvictionClass::Idle,
-            Phase::LoggingIn { received_ns, .. }
-                if cx.clock.age_ns(received_ns) < CACHED_LOGIN_NS_MAX =>
-            {
+            Phase::LoggingIn { received_ns, .. } if cx.clock.age_ns(received_ns) < CACHED_LOGIN_NS_MAX => {
                 EvictionClass::CacheLookup
             }
             Phase::LoggingIn { .. } => EvictionClass::CacheMiss,
             Phase::Ended => EvictionClass::Closing,
             Phase::Trading { .. } | Phase::Reading => return None,
         };
-        Some(Candidate {
-            id: self.socket?,
-            number: self.number,
-            address: self.address.ip(),
-            class,
-            is_newest,
-        })
+        Some(Candidate { id: self.socket?, number: self.number, address: self.address.ip(), class, is_newest })
     }
 
     /// Consumes whole packets from the client, and forwards its requests. Returns the number of bytes consumed.
@@ -213,13 +186,10 @@ impl Client {
         let received_ns = self.receive_time(bytes.len(), cx, net);
         let (mut consumed, has_packets) = match self.prelude {
             Prelude::Nothing => (0, true),
-            _ => self
-                .prelude
-                .take(bytes, &mut self.address)
-                .unwrap_or_else(|_| {
-                    self.violate(None, cx, net);
-                    (bytes.len(), false)
-                }),
+            _ => self.prelude.take(bytes, &mut self.address).unwrap_or_else(|_| {
+                self.violate(None, cx, net);
+                (bytes.len(), false)
+            }),
         };
         while has_packets && consumed < bytes.len() {
             match self.take_packet(&bytes[consumed..], received_ns, routes, cx, net) {
@@ -239,8 +209,7 @@ impl Client {
             return cx.clock.now_ns;
         };
         let (read, limits) = (length.saturating_sub(self.kept_bytes), net.limits());
-        let is_full = read >= limits.receive_budget_bytes as usize
-            || read == limits.short_budget_bytes as usize;
+        let is_full = read >= limits.receive_budget_bytes as usize || read == limits.short_budget_bytes as usize;
         self.backlog.handle_read(is_full, &cx.clock);
         since_ns
     }
@@ -296,14 +265,8 @@ impl Client {
         cx: &mut Context,
         net: &mut Connections,
     ) {
-        let packet = packet
-            .try_into()
-            .expect("the session has checked the length");
-        self.phase = Phase::LoggingIn {
-            packet: LoginPacket(Zeroizing::new(packet)),
-            received_ns,
-            session: None,
-        };
+        let packet = packet.try_into().expect("the session has checked the length");
+        self.phase = Phase::LoggingIn { packet: LoginPacket(Zeroizing::new(packet)), received_ns, session: None };
         if cx.is_stale(received_ns) {
             return self.give_up(NO_LEADER, cx, net);
         }
@@ -313,12 +276,7 @@ impl Client {
     /// Stops reading at the first input behind a pending login, and records its time. Until then the connection is read, so
     /// that a slow login does not age the requests of a client that waits for it. Returns the number of bytes consumed.
     #[cold]
-    fn hold_behind_login(
-        &mut self,
-        bytes: &[u8],
-        received_ns: u64,
-        net: &mut Connections,
-    ) -> usize {
+    fn hold_behind_login(&mut self, bytes: &[u8], received_ns: u64, net: &mut Connections) -> usize {
         if bytes.starts_with(&soup::CLIENT_HEARTBEAT) {
             return soup::CLIENT_HEARTBEAT.len();
         }
@@ -341,10 +299,7 @@ impl Client {
 
     /// Reads again if the request buffer has space.
     fn unpause(&mut self, cx: &Context, net: &mut Connections) {
-        if self
-            .paused_ns
-            .take_if(|_| self.requests.has_space())
-            .is_some()
+        if self.paused_ns.take_if(|_| self.requests.has_space()).is_some()
             && let Some(socket) = self.socket
         {
             self.backlog.extend(&cx.clock);
@@ -489,13 +444,7 @@ impl Client {
 
     /// Like [`Client::give_up`], with a `text` for the client that may be another than `why` in the log.
     #[cold]
-    fn disconnect(
-        &mut self,
-        text: &str,
-        why: &'static str,
-        cx: &mut Context,
-        net: &mut Connections,
-    ) {
+    fn disconnect(&mut self, text: &str, why: &'static str, cx: &mut Context, net: &mut Connections) {
         self.explain(text, net);
         match (&self.phase, self.socket) {
             (Phase::LoggingIn { .. }, Some(socket)) => {

@@ -17,10 +17,7 @@ const ENDINGS: [(Ending, EndingState); 5] = [
     (Ending::Gone(Departure::Lost), EndingState::Lost),
     (Ending::Gone(Departure::TimedOut), EndingState::TimedOut),
     (Ending::Gone(Departure::Violation), EndingState::Violation),
-    (
-        Ending::Gone(Departure::GatewayStop),
-        EndingState::GatewayStop,
-    ),
+    (Ending::Gone(Departure::GatewayStop), EndingState::GatewayStop),
 ];
 
 impl Client {
@@ -67,34 +64,17 @@ impl Client {
                 Prelude::Header => PreludeState::Header,
                 Prelude::RestOfHeader(length) => PreludeState::RestOfHeader(length as u16),
             }),
-            Phase::LoggingIn {
-                ref packet,
-                received_ns,
-                session,
-            } => PhaseState::LoggingIn {
-                packet: BASE64.encode(&*packet.0),
-                received_ns,
-                session,
-            },
-            Phase::Trading {
-                session,
-                next_number,
-            } => PhaseState::Trading {
-                session,
-                next_number,
-            },
+            Phase::LoggingIn { ref packet, received_ns, session } => {
+                PhaseState::LoggingIn { packet: BASE64.encode(&*packet.0), received_ns, session }
+            }
+            Phase::Trading { session, next_number } => PhaseState::Trading { session, next_number },
             Phase::Reading => PhaseState::Reading,
             Phase::Ended => PhaseState::Ended,
         }
     }
 
     /// The error names what is invalid. The client's idle timer starts again.
-    pub fn import(
-        index: u32,
-        state: &ClientState,
-        mut requests: Requests,
-        cx: &Context,
-    ) -> Result<Self, &'static str> {
+    pub fn import(index: u32, state: &ClientState, mut requests: Requests, cx: &Context) -> Result<Self, &'static str> {
         let sent_bytes = usize::try_from(state.sent_bytes).unwrap_or(usize::MAX);
         if !requests.restore(state.confirmed, &state.requests, sent_bytes) {
             return Err("requests");
@@ -139,26 +119,12 @@ fn import_phase(state: &PhaseState) -> Result<(Phase, Prelude), &'static str> {
             };
             Phase::AwaitingLogin
         }
-        PhaseState::LoggingIn {
-            ref packet,
-            received_ns,
-            session,
-        } => {
+        PhaseState::LoggingIn { ref packet, received_ns, session } => {
             let bytes = Zeroizing::new(BASE64.decode(packet.as_bytes()).unwrap_or_default());
             let packet = bytes.as_slice().try_into().map_err(|_| "login")?;
-            Phase::LoggingIn {
-                packet: LoginPacket(Zeroizing::new(packet)),
-                received_ns,
-                session,
-            }
+            Phase::LoggingIn { packet: LoginPacket(Zeroizing::new(packet)), received_ns, session }
         }
-        PhaseState::Trading {
-            session,
-            next_number,
-        } => Phase::Trading {
-            session,
-            next_number,
-        },
+        PhaseState::Trading { session, next_number } => Phase::Trading { session, next_number },
         PhaseState::Reading => Phase::Reading,
         PhaseState::Ended => Phase::Ended,
     };
@@ -174,8 +140,7 @@ fn import_session(state: &ClientState, cx: &Context) -> ServerSession {
     match state.phase {
         PhaseState::AwaitingLogin(_) => soup = ServerSession::new(state.accepted_ns, timing),
         PhaseState::Trading { .. } | PhaseState::Reading if state.ending.is_none() => {}
-        PhaseState::Trading { .. }
-            if state.ending == Some(EndingState::Logout) && state.connection.is_some() => {}
+        PhaseState::Trading { .. } if state.ending == Some(EndingState::Logout) && state.connection.is_some() => {}
         // A pending login decodes no input and has no timers. Login Accepted replaces the session.
         _ => soup.end(),
     }
@@ -190,9 +155,7 @@ fn import_link(state: &ClientState, phase: &Phase, cx: &Context) -> Result<Link,
         (Some(LinkState::Requested(id)), Phase::LoggingIn { .. } | Phase::Trading { .. }) => {
             Stage::Requested(ConnectionId(id))
         }
-        (Some(LinkState::Open(id)), Phase::Trading { .. } | Phase::Reading) => {
-            Stage::Open(ConnectionId(id))
-        }
+        (Some(LinkState::Open(id)), Phase::Trading { .. } | Phase::Reading) => Stage::Open(ConnectionId(id)),
         (Some(LinkState::Finished(id)), Phase::Trading { .. }) => Stage::Finished(ConnectionId(id)),
         _ => return Err("link"),
     };

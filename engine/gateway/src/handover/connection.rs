@@ -90,9 +90,7 @@ pub fn decode_connections<S>(
     for record in records {
         let mut take = |count| payload.split_off(..count).ok_or_else(|| mismatch("bytes"));
         let stage = Stage::from(record.stage);
-        let socket = stage
-            .has_socket()
-            .then(|| sockets.next().ok_or_else(|| mismatch("descriptors")));
+        let socket = stage.has_socket().then(|| sockets.next().ok_or_else(|| mismatch("descriptors")));
         released.push(Released {
             id: ConnectionId(record.id),
             socket: socket.transpose()?,

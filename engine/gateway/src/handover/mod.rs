@@ -56,11 +56,7 @@ pub enum Message {
     /// Command to gateway: start `binary`, an absolute path, and allow it `timeout_ms` to become ready.
     Upgrade { binary: PathBuf, timeout_ms: u32 },
     /// New to old: its configuration is valid.
-    Hello {
-        versions: Versions,
-        release: String,
-        pid: u32,
-    },
+    Hello { versions: Versions, release: String, pid: u32 },
     /// Old to new, with the control socket. `listen` is the address of the listener that will follow.
     Prepare {
         version: u32,
@@ -119,12 +115,7 @@ impl Message {
         let text = serde_json::to_vec(self).map_err(|error| InvalidMessage(error.to_string()))?;
         let text_bytes = at_most("text", text.len(), TEXT_BYTES_MAX)?;
         let payload_bytes = at_most("payload", payload_bytes, u32::MAX as usize)?;
-        Ok([
-            &text_bytes.to_le_bytes()[..],
-            &payload_bytes.to_le_bytes(),
-            &text,
-        ]
-        .concat())
+        Ok([&text_bytes.to_le_bytes()[..], &payload_bytes.to_le_bytes(), &text].concat())
     }
 
     /// The lengths of the text and of the payload, in bytes.
@@ -141,9 +132,7 @@ impl Message {
 
 fn at_most(part: &str, bytes: usize, max: usize) -> Result<u32, InvalidMessage> {
     if bytes > max {
-        return Err(InvalidMessage(format!(
-            "its {part} has {bytes} bytes, and the limit is {max}"
-        )));
+        return Err(InvalidMessage(format!("its {part} has {bytes} bytes, and the limit is {max}")));
     }
     Ok(bytes as u32)
 }

@@ -18,18 +18,11 @@ fn check(message: &Message, text: &str) {
 fn messages_have_their_golden_bytes() {
     let release = || "0.1.0".to_owned();
     check(
-        &Message::Upgrade {
-            binary: "/bin/l".into(),
-            timeout_ms: 9,
-        },
+        &Message::Upgrade { binary: "/bin/l".into(), timeout_ms: 9 },
         r#"{"type":"upgrade","binary":"/bin/l","timeout_ms":9}"#,
     );
     check(
-        &Message::Hello {
-            versions: Versions { min: 1, max: 2 },
-            release: release(),
-            pid: 7,
-        },
+        &Message::Hello { versions: Versions { min: 1, max: 2 }, release: release(), pid: 7 },
         r#"{"type":"hello","versions":{"min":1,"max":2},"release":"0.1.0","pid":7}"#,
     );
     check(
@@ -45,15 +38,9 @@ fn messages_have_their_golden_bytes() {
     check(&Message::Checked, r#"{"type":"checked"}"#);
     check(&Message::Detached, r#"{"type":"detached"}"#);
     check(&Message::Ready, r#"{"type":"ready"}"#);
-    check(
-        &Message::State { paused_at_ns: 5 },
-        r#"{"type":"state","paused_at_ns":5}"#,
-    );
+    check(&Message::State { paused_at_ns: 5 }, r#"{"type":"state","paused_at_ns":5}"#);
     check(&Message::Commit, r#"{"type":"commit"}"#);
-    check(
-        &Message::Running { pause_us: 3 },
-        r#"{"type":"running","pause_us":3}"#,
-    );
+    check(&Message::Running { pause_us: 3 }, r#"{"type":"running","pause_us":3}"#);
     check(
         &Message::Upgraded(Upgraded {
             old_release: release(),
@@ -64,12 +51,7 @@ fn messages_have_their_golden_bytes() {
         }),
         r#"{"type":"upgraded","old_release":"0.1.0","new_release":"0.2.0","pid":7,"connections":4,"pause_us":3}"#,
     );
-    check(
-        &Message::Failed {
-            reason: "why".to_owned(),
-        },
-        r#"{"type":"failed","reason":"why"}"#,
-    );
+    check(&Message::Failed { reason: "why".to_owned() }, r#"{"type":"failed","reason":"why"}"#);
 }
 
 fn plain(slot: u8, stage: Stage) -> Released<u8> {
@@ -103,10 +85,7 @@ fn connections_have_their_golden_bytes() {
             ..plain(0, Stage::Open)
         },
         plain(1, Stage::Closed(CloseReason::Error(110))),
-        plain(
-            2,
-            Stage::Accepted(ListenerId(0), "10.0.0.1:5".parse().unwrap()),
-        ),
+        plain(2, Stage::Accepted(ListenerId(0), "10.0.0.1:5".parse().unwrap())),
         plain(3, Stage::Draining(CloseReason::Local)),
         plain(4, Stage::Lingering(CloseReason::PeerClosed)),
         plain(5, Stage::Closed(CloseReason::Reset)),
@@ -131,9 +110,7 @@ fn connections_have_their_golden_bytes() {
     let Message::Connections { connections } = message else {
         panic!("{message:?}");
     };
-    let decode = |payload: &[u8], sockets: &[u8]| {
-        decode_connections(&connections, payload, sockets.iter().copied())
-    };
+    let decode = |payload: &[u8], sockets: &[u8]| decode_connections(&connections, payload, sockets.iter().copied());
     assert_eq!(decode(b"inout", &[0, 2, 3, 4]).unwrap(), released);
     decode(b"inou", &[0, 2, 3, 4]).unwrap_err();
     decode(b"inout!", &[0, 2, 3, 4]).unwrap_err();
@@ -147,10 +124,7 @@ fn later_releases_may_add_fields_and_types() {
     assert_eq!(decode(r#"{"type":"ready","more":1}"#), Ok(Message::Ready));
     assert_eq!(decode(r#"{"type":"later","more":1}"#), Ok(Message::Unknown));
     let error = Message::lengths(*b"usage: x").unwrap_err();
-    assert!(
-        error.to_string().contains("the limit is 1048576"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("the limit is 1048576"), "{error}");
 }
 
 #[test]

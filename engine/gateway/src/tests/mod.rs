@@ -73,12 +73,7 @@ fn a_stall_marks_what_waited_but_not_the_later_bursts() {
 fn requests_behind_a_slow_login_are_marked_by_their_own_age() {
     for hands_over in [false, true] {
         // Requests with the login, 1.2 s before its acceptance, and 0.2 s before it. Then the number of stale ones.
-        for (counts, stale) in [
-            ([2_000, 0, 0], 2_000),
-            ([0, 3, 0], 3),
-            ([0, 0, 3], 0),
-            ([0, 0, 0], 0),
-        ] {
+        for (counts, stale) in [([2_000, 0, 0], 2_000), ([0, 3, 0], 3), ([0, 0, 3], 0), ([0, 0, 0], 0)] {
             let mut rig = Rig::logging_in();
             rig.venue.delays_logins = true;
             for (count, duration_ms) in counts.into_iter().zip([100, 1_000, 200]) {
@@ -319,10 +314,7 @@ fn a_handover_at_any_step_of_a_resume_loses_nothing() {
 #[test]
 fn links_can_be_opened_after_a_handover_to_another_key() {
     let mut rig = Rig::new();
-    rig.hand_over(Settings {
-        key: key(2),
-        ..settings()
-    });
+    rig.hand_over(Settings { key: key(2), ..settings() });
     rig.send(1);
     rig.run(100);
     assert!(rig.check_answered().is_empty());

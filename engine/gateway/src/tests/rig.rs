@@ -5,8 +5,7 @@ use lockstep_net::{Driver, Handover, MemoryDriver, MemoryListener, MemoryNetwork
 use lockstep_pipeline::gateway_keys::GatewayKey;
 use lockstep_record::{CONFIRM_INTERVAL, ResumeRefusal};
 use lockstep_wire::link::{
-    self, Departure, GatewayPacket, Hello, Key, NodePacket, PACKET_LENGTH_MAX, Refusal, Request,
-    Status, Transcript,
+    self, Departure, GatewayPacket, Hello, Key, NodePacket, PACKET_LENGTH_MAX, Refusal, Request, Status, Transcript,
 };
 use lockstep_wire::soup::{self, Frame};
 use std::io::{ErrorKind, Read, Write};
@@ -47,13 +46,7 @@ pub struct End {
 
 impl End {
     fn new(stream: MemoryStream) -> Self {
-        Self {
-            stream,
-            input: Vec::new(),
-            output: Vec::new(),
-            is_closed: false,
-            is_reading: true,
-        }
+        Self { stream, input: Vec::new(), output: Vec::new(), is_closed: false, is_reading: true }
     }
 
     fn exchange(&mut self) {
@@ -140,12 +133,7 @@ impl Venue {
 
     fn step(&mut self, is_heartbeat_due: bool) {
         while let Some(Ok(stream)) = self.listener.as_ref().map(MemoryListener::accept) {
-            self.peers.push(Peer {
-                end: End::new(stream),
-                handshake: None,
-                request: None,
-                next: None,
-            });
+            self.peers.push(Peer { end: End::new(stream), handshake: None, request: None, next: None });
         }
         for at in 0..self.peers.len() {
             let input = std::mem::take(&mut self.peers[at].end.input);
@@ -194,8 +182,7 @@ impl Venue {
             let mut keys = [key(1), key(2)].into_iter();
             let key = keys.find(|it| it.fingerprint() == hello.fingerprint);
             let (key, mut out) = (key.unwrap(), [0; PACKET_LENGTH_MAX]);
-            let (transcript, length) =
-                Transcript::challenge(&key, frame, version, [0; 16], &mut out);
+            let (transcript, length) = Transcript::challenge(&key, frame, version, [0; 16], &mut out);
             peer.end.output.extend(&out[..length]);
             peer.handshake = Some((hello, key, transcript));
             return;
@@ -207,12 +194,7 @@ impl Venue {
             _ if !has_watch => peer.end.is_closed = true,
             (Request::Open { token, .. }, _) => self.token = token,
             (Request::Resume { .. }, Some(why)) => peer.end.send(refused(why)),
-            (
-                Request::Resume {
-                    token, next_number, ..
-                },
-                None,
-            ) => {
+            (Request::Resume { token, next_number, .. }, None) => {
                 assert_eq!(token, self.token);
                 let applied = self.applied.len() as u64;
                 peer.end.send(NodePacket::Resumed { applied });
@@ -255,17 +237,11 @@ impl Venue {
 }
 
 fn status(term: u64) -> NodePacket<'static> {
-    NodePacket::Status(Status {
-        term,
-        ..Status::default()
-    })
+    NodePacket::Status(Status { term, ..Status::default() })
 }
 
 fn refused(why: ResumeRefusal) -> NodePacket<'static> {
-    NodePacket::Refused {
-        reason: Refusal::Session(why as u8),
-        text: why.text(),
-    }
+    NodePacket::Refused { reason: Refusal::Session(why as u8), text: why.text() }
 }
 
 #[derive(Debug)]
@@ -347,10 +323,7 @@ impl Rig {
         let sockets = self.driver.release().unwrap();
         self.driver = (self.network.driver(GATEWAY.ip(), &settings.limits())).unwrap();
         self.driver.adopt(sockets).unwrap();
-        let (state, now_ns) = (
-            crate::State::decode(&bytes).unwrap(),
-            self.now_ms * 1_000_000,
-        );
+        let (state, now_ns) = (crate::State::decode(&bytes).unwrap(), self.now_ms * 1_000_000);
         let seed = u128::from(now_ns).to_le_bytes();
         self.relay = Relay::import(settings, seed, now_ns, &state, Duration::ZERO).unwrap();
     }

@@ -6,9 +6,7 @@
 use crate::setup_fatal;
 use lockstep_api::config::GatewayConfig;
 use lockstep_gateway::{Gauges, Relay, Stats};
-use lockstep_runtime::counters::{
-    Counter, CounterId as Id, Counters, StagedFile, is_in_use, remove_orphans,
-};
+use lockstep_runtime::counters::{Counter, CounterId as Id, Counters, StagedFile, is_in_use, remove_orphans};
 use lockstep_runtime::event_log;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::io;
@@ -52,10 +50,7 @@ pub fn refuse_second_start(config: &GatewayConfig) -> Result<(), Fatal> {
     if !is_in_use(&GatewayConfig::metrics_file_of(&config.file)) {
         return Ok(());
     }
-    let what = format!(
-        "the gateway of {} is already running; nothing was changed",
-        config.file.display()
-    );
+    let what = format!("the gateway of {} is already running; nothing was changed", config.file.display());
     Err(Fatal::new(ExitCode::Bind, what))
 }
 

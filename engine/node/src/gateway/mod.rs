@@ -2,10 +2,7 @@
 //!
 //! The relay runs on the calling thread, and its owner gets control between two duty cycles. It never starts `quick_close`,
 //! which would shut down sockets that a successor has taken over.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "only the real process runs this; the simulator steps the relay itself"
-)]
+#![expect(clippy::disallowed_methods, reason = "only the real process runs this; the simulator steps the relay itself")]
 
 mod handover;
 mod metrics;
@@ -94,11 +91,7 @@ pub fn settings(config: &GatewayConfig) -> Result<Settings, Fatal> {
 impl Host {
     /// Does all of the start that can fail, except for listening, and changes nothing that a running gateway uses. Threads
     /// that the caller starts before [`Self::begin`] stay off the relay's core, and keep the capabilities of kernel bypass.
-    pub fn prepare(
-        config: &GatewayConfig,
-        allocations: Option<AllocationCount>,
-        start: Start,
-    ) -> Result<Self, Fatal> {
+    pub fn prepare(config: &GatewayConfig, allocations: Option<AllocationCount>, start: Start) -> Result<Self, Fatal> {
         keep_workers_off(config.thread.core.as_slice());
         let platform = ThisMachine::shared();
         let mut settings = settings(config)?;
@@ -114,24 +107,20 @@ impl Host {
         let metrics = Metrics::stage(config)?;
         let counters = metrics.counters();
         network.count(counters);
-        let health =
-            HealthReporter::start(counters, &platform).map_err(|e| thread_fatal("health", &e))?;
+        let health = HealthReporter::start(counters, &platform).map_err(|e| thread_fatal("health", &e))?;
         let page_bytes = signals::page_bytes();
         Housekeeping::new(counters, allocations, page_bytes, Box::new(()))
             .and_then(|worker| start_worker(worker, &platform, &Arc::default()))
             .map_err(|e| thread_fatal("housekeeping", &e))?;
         let waker = Waker::new().map_err(setup_fatal("eventfd of the relay's thread"))?;
         signals::wake(vec![waker.clone()]);
-        let names =
-            NodeNames::start(&platform, &waker).map_err(|e| thread_fatal("resolver", &e))?;
-        let driver = (network.driver(&limits))
-            .map_err(|e| Fatal::new(ExitCode::Setup, format!("network driver: {e}")))?;
+        let names = NodeNames::start(&platform, &waker).map_err(|e| thread_fatal("resolver", &e))?;
+        let driver =
+            (network.driver(&limits)).map_err(|e| Fatal::new(ExitCode::Setup, format!("network driver: {e}")))?;
         if let Err(error) = mlock::prefault_binary() {
             tracing::warn!(%error, "cannot prefault the binary; its code is paged in on first use");
         }
-        let seed = platform
-            .random_id()
-            .map_err(setup_fatal("random numbers"))?;
+        let seed = platform.random_id().map_err(setup_fatal("random numbers"))?;
         Ok(Self {
             driver,
             relay: Relay::new(settings.clone(), seed, platform.monotonic_ns()),
@@ -171,8 +160,7 @@ impl Host {
         take_core(self.config.thread.core, self.config.thread.nice);
         let bypass = self.driver.bypass_report();
         capabilities::restrict(bypass.map_or(Retain::Nothing, |_| Retain::Fallback));
-        self.health
-            .watch("relay".to_owned(), Arc::clone(&self.pulse));
+        self.health.watch("relay".to_owned(), Arc::clone(&self.pulse));
         self.health.set_state(NodeState::Running);
     }
 
@@ -205,9 +193,7 @@ impl Host {
     #[inline]
     fn run_cycle(&mut self) -> usize {
         let now_ns = self.platform.monotonic_ns();
-        self.pulse.beat(Now {
-            monotonic_ns: now_ns,
-        });
+        self.pulse.beat(Now { monotonic_ns: now_ns });
         let work = self.relay.do_work(&mut self.driver, now_ns);
         if now_ns >= self.next_tick_ns {
             self.tick(now_ns);
@@ -255,12 +241,8 @@ fn open_network(config: &GatewayConfig, limits: &Limits, start: Start) -> Result
 /// Raises the limit of open files, and returns the number of clients that it allows.
 fn budget_descriptors(settings: &Settings) -> Result<u32, Fatal> {
     let needed = FILES + u64::from(settings.limits().connections_max);
-    let limit =
-        descriptors::raise(needed).map_err(setup_fatal("cannot raise the open files limit"))?;
-    let (wanted, allowed) = (
-        settings.clients_max,
-        clients_within(settings, needed, limit),
-    );
+    let limit = descriptors::raise(needed).map_err(setup_fatal("cannot raise the open files limit"))?;
+    let (wanted, allowed) = (settings.clients_max, clients_within(settings, needed, limit));
     let shortage = format!(
         "open files: the host allows {limit}, which is enough for {allowed} clients, not {wanted}: ulimit -n {needed} \
          (systemd: LimitNOFILE={needed})"

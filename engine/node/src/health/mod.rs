@@ -37,9 +37,7 @@ impl HealthReporter {
         let period = watchdog.map_or(HEARTBEAT_PERIOD, |timeout| timeout / FEEDS_PER_TIMEOUT);
         let period = period.clamp(PERIOD_MIN, HEARTBEAT_PERIOD);
         let notifier = std::env::var_os("NOTIFY_SOCKET").and_then(|address| {
-            Notifier::new(&address)
-                .inspect_err(|error| tracing::warn!(%error, "cannot use NOTIFY_SOCKET"))
-                .ok()
+            Notifier::new(&address).inspect_err(|error| tracing::warn!(%error, "cannot use NOTIFY_SOCKET")).ok()
         });
         let reporter = Arc::new(Mutex::new(Reporter {
             watch: Watch::new(period),
@@ -54,10 +52,7 @@ impl HealthReporter {
             has_sent_ready: false,
             is_restarting: false,
         }));
-        let worker = HealthWorker {
-            reporter: Arc::downgrade(&reporter),
-            period,
-        };
+        let worker = HealthWorker { reporter: Arc::downgrade(&reporter), period };
         start_worker(worker, platform, &Arc::default())?;
         Ok(Self(reporter))
     }
@@ -76,11 +71,7 @@ impl HealthReporter {
 
     /// Adds a thread of the order path.
     pub fn watch(&self, name: String, pulse: Arc<Pulse>) {
-        let thread = Watched {
-            name,
-            pulse,
-            last: 0,
-        };
+        let thread = Watched { name, pulse, last: 0 };
         lock(&self.0).threads.push(thread);
     }
 
@@ -165,11 +156,7 @@ impl Reporter {
         self.heartbeat.set(heartbeat_clock_ns());
         let cluster = self.cluster.as_ref();
         let leadership = cluster.map(|status| (status.leading().is_some(), status.leader()));
-        let summary = Summary {
-            state,
-            stall,
-            leadership,
-        };
+        let summary = Summary { state, stall, leadership };
         match (std::mem::replace(&mut self.stall, stall), stall) {
             (None, Some(_)) => {
                 let line = self.status_line(summary);
@@ -187,9 +174,7 @@ impl Reporter {
         };
         if let Some(line) = line
             && notifier.send(&NotifyState::Status(&line))
-            && (state != NodeState::Stopping
-                || self.is_restarting
-                || notifier.send(&NotifyState::Stopping))
+            && (state != NodeState::Stopping || self.is_restarting || notifier.send(&NotifyState::Stopping))
         {
             self.sent = Some(summary);
         }
@@ -203,11 +188,7 @@ impl Reporter {
 
     fn status_line(&self, summary: Summary) -> String {
         if let Some(Stall { thread, is_blocked }) = summary.stall {
-            let what = if is_blocked {
-                "is blocked in I/O"
-            } else {
-                "makes no progress"
-            };
+            let what = if is_blocked { "is blocked in I/O" } else { "makes no progress" };
             return format!("stalled: thread {} {what}", self.threads[thread].name);
         }
         match (summary.state, summary.leadership) {

@@ -28,19 +28,14 @@ impl Notifier {
         };
         let socket = UnixDatagram::unbound()?;
         socket.set_nonblocking(true)?;
-        Ok(Self {
-            socket,
-            address,
-            message: Vec::new(),
-            has_failed: false,
-        })
+        Ok(Self { socket, address, message: Vec::new(), has_failed: false })
     }
 
     /// Returns whether the message was sent. It never blocks, and logs the first of consecutive failures.
     pub fn send(&mut self, state: &NotifyState<'_>) -> bool {
         self.message.clear();
-        let result = writeln!(self.message, "{state}")
-            .and_then(|()| self.socket.send_to_addr(&self.message, &self.address));
+        let result =
+            writeln!(self.message, "{state}").and_then(|()| self.socket.send_to_addr(&self.message, &self.address));
         let had_failed = std::mem::replace(&mut self.has_failed, result.is_err());
         if let Some(error) = result.err().filter(|_| !had_failed) {
             tracing::warn!(%error, "cannot notify the service manager at NOTIFY_SOCKET");

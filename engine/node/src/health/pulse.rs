@@ -38,10 +38,7 @@ impl Pulse {
 }
 
 /// Reads the state letter from the `stat` file of a process or thread.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "reads /proc about a real process"
-)]
+#[expect(clippy::disallowed_methods, reason = "reads /proc about a real process")]
 pub(crate) fn scheduler_state(path: &str) -> Option<char> {
     // The state follows the command name, which is in parentheses and may itself contain parentheses.
     let stat = std::fs::read_to_string(path).ok()?;

@@ -58,13 +58,7 @@ pub(super) struct Watch {
 
 impl Watch {
     pub fn new(period: Duration) -> Self {
-        Self {
-            period,
-            state: NodeState::Starting,
-            in_state: Duration::ZERO,
-            is_started: false,
-            threads: Vec::new(),
-        }
+        Self { period, state: NodeState::Starting, in_state: Duration::ZERO, is_started: false, threads: Vec::new() }
     }
 
     pub fn set_state(&mut self, state: NodeState) -> Verdict {
@@ -97,10 +91,7 @@ impl Watch {
             // A signal cannot end a process that waits for a disk, and the next one would wait for the same disk.
             feeds_watchdog &= is_blocked;
             if thread.silent >= STALL_TIMEOUT {
-                stall = stall.or(Some(Stall {
-                    thread: at,
-                    is_blocked,
-                }));
+                stall = stall.or(Some(Stall { thread: at, is_blocked }));
             }
         }
         self.verdict(stall, feeds_watchdog)
@@ -132,10 +123,7 @@ mod tests {
         let step = |(healthy, pulse): (u64, &u64)| {
             let samples = [healthy, *pulse].map(|pulse| Sample { pulse, is_blocked });
             let verdict = watch.handle_samples(samples.into_iter());
-            let stall = Stall {
-                thread: 1,
-                is_blocked,
-            };
+            let stall = Stall { thread: 1, is_blocked };
             assert_eq!(verdict.stall, (verdict.state == Stalled).then_some(stall));
             (verdict.state, verdict.feeds_watchdog)
         };
@@ -147,16 +135,7 @@ mod tests {
         let (fed, starved) = ((Running, true), (Running, false));
         assert_eq!(
             run(&mut watch_in(Running), &[1, 2, 2, 2, 2, 2, 3, 3], false),
-            [
-                fed,
-                fed,
-                starved,
-                starved,
-                (Stalled, false),
-                (Stalled, false),
-                fed,
-                starved
-            ]
+            [fed, fed, starved, starved, (Stalled, false), (Stalled, false), fed, starved]
         );
     }
 
@@ -178,13 +157,7 @@ mod tests {
 
     #[test]
     fn start_up_and_shutdown_feed_the_watchdog_without_duty_cycles() {
-        for (state, pulse) in [
-            (StateSync, 0),
-            (Recovering, 0),
-            (Repairing, 0),
-            (Starting, 0),
-            (Stopping, 7),
-        ] {
+        for (state, pulse) in [(StateSync, 0), (Recovering, 0), (Repairing, 0), (Starting, 0), (Stopping, 7)] {
             let verdicts = run(&mut watch_in(state), &[pulse; 100], false);
             assert_eq!(verdicts, [(state, true); 100]);
         }

@@ -37,9 +37,7 @@ use lockstep_pipeline::queries::{QuerySlot, RecordResultReceiver};
 use lockstep_pipeline::status::Status;
 use lockstep_publisher::drop_copy_logins::DropCopyLogins;
 use lockstep_publisher::publisher::{Log, MulticastSocket, PublisherAgent, PublisherParts};
-use lockstep_publisher::server::{
-    Authenticator, FeedServerAgent, FeedServerSetup, connection_slots,
-};
+use lockstep_publisher::server::{Authenticator, FeedServerAgent, FeedServerSetup, connection_slots};
 use lockstep_publisher::shared::Shared;
 use lockstep_publisher::store::FeedStore;
 use lockstep_raft::NodeId;
@@ -99,10 +97,7 @@ impl<N: Network> ClusterEnds<N> {
     ) -> Result<Self, Fatal> {
         let members = recovered.machine.members().iter();
         Ok(Self {
-            log: LogEnds {
-                committed: recovered.log.committed,
-                tail: recovered.log.tail,
-            },
+            log: LogEnds { committed: recovered.log.committed, tail: recovered.log.tail },
             logged_members: members.map(|member| NodeId(member.report.node)).collect(),
             time,
             logins,
@@ -132,12 +127,7 @@ pub(super) struct ControlEnds {
 }
 
 impl<'a> Builder<'a> {
-    pub fn new(
-        config: &'a Config,
-        counters: &'a Counters,
-        platform: &SharedPlatform,
-        status: Arc<Status>,
-    ) -> Self {
+    pub fn new(config: &'a Config, counters: &'a Counters, platform: &SharedPlatform, status: Arc<Status>) -> Self {
         Self {
             config,
             counters,
@@ -174,15 +164,7 @@ impl<'a> Builder<'a> {
             counters: LinkCounters::new(self.counters),
             logged_members: ends.logged_members,
         };
-        let built = replica::build(
-            self.config,
-            consensus,
-            recovered,
-            ends.log,
-            log,
-            shared,
-            ends.peers,
-        )?;
+        let built = replica::build(self.config, consensus, recovered, ends.log, log, shared, ends.peers)?;
         self.agents.push((AgentName::Consensus, built.agent));
         self.workers.extend(built.workers);
         Ok(built.requests)
@@ -206,11 +188,7 @@ impl<'a> Builder<'a> {
             (streams, boot_id),
         )?;
         if !self.has_snapshots() {
-            archiver.take_roll_snapshots(
-                &log.meta,
-                self.config.cluster.is_enabled(),
-                self.counters,
-            );
+            archiver.take_roll_snapshots(&log.meta, self.config.cluster.is_enabled(), self.counters);
         }
         self.add_worker(archiver);
         Ok(())
@@ -218,29 +196,14 @@ impl<'a> Builder<'a> {
 
     /// Adds the continuous backup, if it is configured.
     pub fn add_backup<S: Storage>(&mut self, log: &LogAccess<S>) {
-        if let Some(archive) = log
-            .archive
-            .clone()
-            .filter(|_| self.config.archive.continuous)
-        {
+        if let Some(archive) = log.archive.clone().filter(|_| self.config.archive.continuous) {
             let buffer = Arc::clone(&log.buffer);
-            self.add_worker(BackupWorker::new(
-                &log.storage,
-                &log.meta,
-                archive,
-                buffer,
-                self.counters,
-            ));
+            self.add_worker(BackupWorker::new(&log.storage, &log.meta, archive, buffer, self.counters));
         }
     }
 
     /// Adds the worker that scrubs and repairs files. `repaired_files`: how many the start has repaired.
-    pub fn add_repair<S: Storage>(
-        &mut self,
-        log: &LogAccess<S>,
-        streams: LiveStreams<S>,
-        repaired_files: u64,
-    ) {
+    pub fn add_repair<S: Storage>(&mut self, log: &LogAccess<S>, streams: LiveStreams<S>, repaired_files: u64) {
         let parts = RepairParts {
             journal: log.storage.clone(),
             meta: log.meta,
@@ -251,13 +214,7 @@ impl<'a> Builder<'a> {
             repairs: Arc::clone(&self.status.repairs),
         };
         let (files, config) = ((streams, Arc::clone(&log.buffer)), &self.config.journal);
-        self.add_worker(RepairWorker::new(
-            parts,
-            files,
-            config,
-            repaired_files,
-            self.counters,
-        ));
+        self.add_worker(RepairWorker::new(parts, files, config, repaired_files, self.counters));
     }
 
     /// Adds the snapshot agent, if a thread is configured for it.
@@ -290,10 +247,7 @@ impl<'a> Builder<'a> {
         let Some(config) = &self.config.feed else {
             return Ok(());
         };
-        if Drill::read(&log.storage)
-            .map_err(|e| storage_fatal(&e))?
-            .is_some()
-        {
+        if Drill::read(&log.storage).map_err(|e| storage_fatal(&e))?.is_some() {
             // With production's file, it would multicast other messages under production's numbers.
             (parts.report)("feed: off, because this journal is a drill");
             return Ok(());
@@ -309,21 +263,11 @@ impl<'a> Builder<'a> {
             );
         }
         let wakers = &self.status.wakers;
-        let shared = Arc::new(Shared::new(
-            wakers.of(AgentName::Publisher),
-            wakers.of(AgentName::FeedServer),
-        ));
-        let store = FeedStore::new(
-            data,
-            self.platform.boot_id().map_err(setup_fatal("boot id"))?,
-        );
+        let shared = Arc::new(Shared::new(wakers.of(AgentName::Publisher), wakers.of(AgentName::FeedServer)));
+        let store = FeedStore::new(data, self.platform.boot_id().map_err(setup_fatal("boot id"))?);
         let levels = Levels::new(&self.config.disk, log.meta.segment_data_length);
         let publisher = PublisherParts {
-            log: Log {
-                journal: log.storage.clone(),
-                meta: log.meta,
-                buffer: Arc::clone(&log.buffer),
-            },
+            log: Log { journal: log.storage.clone(), meta: log.meta, buffer: Arc::clone(&log.buffer) },
             store: store.clone(),
             shared: Arc::clone(&shared),
             status: Arc::clone(&self.status),
@@ -332,10 +276,7 @@ impl<'a> Builder<'a> {
             catch_up_free_bytes_min: levels.cancel_only.saturating_mul(2),
         };
         let multicast = MulticastSocket::bind(config, &parts.network)?;
-        self.add_agent(
-            AgentName::Publisher,
-            PublisherAgent::new(publisher, multicast, self.counters),
-        );
+        self.add_agent(AgentName::Publisher, PublisherAgent::new(publisher, multicast, self.counters));
         let authenticator = self.add_drop_copy_logins(config, passwords)?;
         self.add_feed_server(FeedServerSetup {
             config: config.clone(),
@@ -367,8 +308,7 @@ impl<'a> Builder<'a> {
         let hash_key = self.platform.random_id();
         let hash = KeyedHash(hash_key.map_err(setup_fatal("random numbers"))?);
         let (limits, status) = (self.config.logins.clone(), Arc::clone(&self.status));
-        let (logins, workers) =
-            DropCopyLogins::new(verifier, (limits, hash), status, self.counters);
+        let (logins, workers) = DropCopyLogins::new(verifier, (limits, hash), status, self.counters);
         self.workers.extend(workers);
         Ok(Some(Box::new(logins)))
     }
@@ -409,21 +349,14 @@ impl<'a> Builder<'a> {
         let root = streams.root().clone();
         let discard = move || drop(mark_damaged(&root));
         self.status.streams.on_discard(discard);
-        let store = StreamAgent::new(
-            to_streams,
-            streams,
-            Arc::clone(&flush_wanted),
-            Arc::clone(&self.status),
-            self.counters,
-        );
+        let store =
+            StreamAgent::new(to_streams, streams, Arc::clone(&flush_wanted), Arc::clone(&self.status), self.counters);
         self.add_agent(AgentName::Stream, store);
 
         let (verifier, cache_checker, hashers) = Verifier::new(sessions.verifier);
         self.add_worker(stream_loader);
         self.add_worker(cache_checker);
-        hashers
-            .into_iter()
-            .for_each(|hasher| self.add_worker(hasher));
+        hashers.into_iter().for_each(|hasher| self.add_worker(hasher));
 
         let gateway_keys = self.status.gateway_keys.clone();
         match parts.gateway_keys {
@@ -434,11 +367,7 @@ impl<'a> Builder<'a> {
                 parts.cluster_key,
             )),
         }
-        let random = || {
-            self.platform
-                .random_id()
-                .map_err(setup_fatal("random numbers"))
-        };
+        let random = || self.platform.random_id().map_err(setup_fatal("random numbers"));
         let (hash_key, nonce_key) = (random()?, random()?);
         let redirect = || Redirector::new(config.cluster.node, Arc::clone(&self.status));
         let order_entry = OrderEntryParts {
@@ -471,8 +400,7 @@ impl<'a> Builder<'a> {
             ready: sessions.ready,
             status: Arc::clone(&self.status),
         };
-        let make: MakeAgent =
-            Box::new(move || Ok(Box::new(OrderEntryAgent::new(order_entry, setup)?)));
+        let make: MakeAgent = Box::new(move || Ok(Box::new(OrderEntryAgent::new(order_entry, setup)?)));
         self.agents.push((AgentName::OrderEntry, make));
         Ok(())
     }
@@ -484,22 +412,10 @@ impl<'a> Builder<'a> {
         let report = || capabilities::of_this_binary(self.config.cluster.node, &*self.platform);
         let context = CommandContext {
             config: self.config.clone(),
-            queries: EngineQueries::new(ends.queries, steps.clone())
-                .with_waker(status.wakers.of(AgentName::Engine)),
-            monitor: ends
-                .cluster
-                .is_some()
-                .then(|| ClusterMonitor::new(report())),
-            cluster: ends
-                .cluster
-                .map(|requests| ReplicaClient::new(requests, steps.clone())),
-            submitter: Submitter::new(
-                ends.records,
-                ends.results,
-                Arc::clone(stop),
-                steps.clone(),
-                Arc::clone(status),
-            ),
+            queries: EngineQueries::new(ends.queries, steps.clone()).with_waker(status.wakers.of(AgentName::Engine)),
+            monitor: ends.cluster.is_some().then(|| ClusterMonitor::new(report())),
+            cluster: ends.cluster.map(|requests| ReplicaClient::new(requests, steps.clone())),
+            submitter: Submitter::new(ends.records, ends.results, Arc::clone(stop), steps.clone(), Arc::clone(status)),
             schedule: state.schedule,
             passwords: state.passwords,
             followed: state.followed,
@@ -508,14 +424,8 @@ impl<'a> Builder<'a> {
             space: state.space,
             counters: self.counters.clone(),
             status: Arc::clone(status),
-            snapshots: self
-                .has_snapshots()
-                .then(|| Arc::clone(&self.snapshot_request)),
-            bypass: BypassControl {
-                requests: ends.bypass,
-                steps: steps.clone(),
-                captured_at_ns: 0,
-            },
+            snapshots: self.has_snapshots().then(|| Arc::clone(&self.snapshot_request)),
+            bypass: BypassControl { requests: ends.bypass, steps: steps.clone(), captured_at_ns: 0 },
             refusals: Bucket::new(REFUSALS_BURST, REFUSALS_PERIOD_NS),
             platform: Arc::clone(&self.platform),
             feature_changes: Vec::new(),

@@ -13,9 +13,7 @@ use lockstep_runtime::clock::compare_with_log;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::platform::SharedPlatform;
 use lockstep_storage::archiver::ArchiverParts;
-use lockstep_storage::recovery::{
-    Recovered, RecoveryContext, RecoveryFailure, host_of, try_recover,
-};
+use lockstep_storage::recovery::{Recovered, RecoveryContext, RecoveryFailure, host_of, try_recover};
 use lockstep_storage::streams::is_marked_damaged;
 use std::sync::Arc;
 
@@ -42,21 +40,12 @@ pub struct Parts<N> {
 impl<N: Network> Parts<N> {
     /// Recovers the node from the data directory `data`. Pass the result to
     /// [`Pipeline::new`](super::Pipeline::new).
-    pub fn recover<S: Storage>(
-        &mut self,
-        config: &Config,
-        data: &S,
-    ) -> Result<Recovered<S>, Fatal> {
-        self.try_recover(config, data)
-            .map_err(|failure| failure.fatal)
+    pub fn recover<S: Storage>(&mut self, config: &Config, data: &S) -> Result<Recovered<S>, Fatal> {
+        self.try_recover(config, data).map_err(|failure| failure.fatal)
     }
 
     /// Like [`Self::recover`]. Pass a failure to [`RepairingNode::new`](crate::repair::RepairingNode::new).
-    pub fn try_recover<S: Storage>(
-        &mut self,
-        config: &Config,
-        data: &S,
-    ) -> Result<Recovered<S>, RecoveryFailure> {
+    pub fn try_recover<S: Storage>(&mut self, config: &Config, data: &S) -> Result<Recovered<S>, RecoveryFailure> {
         if !config.cluster.is_enabled() {
             bootstrap::refuse_single_node_start(data)?;
         }
@@ -73,11 +62,7 @@ impl<N: Network> Parts<N> {
             report: self.report,
             reserve_address: &mut reserve,
             uses_one_thread: self.uses_one_thread,
-            commit_mode: if config.cluster.is_enabled() {
-                CommitMode::Cluster
-            } else {
-                CommitMode::SingleNode
-            },
+            commit_mode: if config.cluster.is_enabled() { CommitMode::Cluster } else { CommitMode::SingleNode },
         };
         let recovered = match try_recover(data, config, &mut context) {
             Err(failure) if failure.fatal.code == ExitCode::Io && is_marked_damaged(data) => {
@@ -98,12 +83,7 @@ impl<N: Network> Parts<N> {
 
     /// The platform, network and key for connections to peers.
     pub(super) fn for_peers(&mut self) -> Result<(SharedPlatform, N, ClusterKeys), Fatal> {
-        let missing = || {
-            Fatal::new(
-                ExitCode::Configuration,
-                "a cluster node needs `cluster.key_file`",
-            )
-        };
+        let missing = || Fatal::new(ExitCode::Configuration, "a cluster node needs `cluster.key_file`");
         let key = self.cluster_key.clone().ok_or_else(missing)?;
         Ok((Arc::clone(&self.platform), self.network.for_nodes(), key))
     }
@@ -131,11 +111,7 @@ impl<S: Storage> WorkerParts<S> {
     /// Returns parts without an archive, a seal key or an admin socket.
     pub fn none() -> Self {
         Self {
-            archiver: ArchiverParts {
-                key: None,
-                archive: None,
-                default_parent: None,
-            },
+            archiver: ArchiverParts { key: None, archive: None, default_parent: None },
             admin: None,
             segments_nice: None,
         }

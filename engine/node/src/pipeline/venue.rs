@@ -110,18 +110,12 @@ impl Venue {
 
 /// Opens the login cache, which survives process restarts until the host reboots. Without it, every
 /// session's next login costs a password hash.
-fn cache<S: Storage, N>(
-    config: &Config,
-    recovered: &Recovered<S>,
-    parts: &Parts<N>,
-) -> Result<LoginCache, Fatal> {
+fn cache<S: Storage, N>(config: &Config, recovered: &Recovered<S>, parts: &Parts<N>) -> Result<LoginCache, Fatal> {
     let journal = recovered.log.meta.journal_id.to_string();
     let platform = || Arc::clone(&parts.platform);
     let persistent = LoginCache::open_for_directory(&config.data.directory, &journal, platform());
     persistent.or_else(|error| {
-        (parts.report)(&format!(
-            "logins: the login cache will not survive a restart: {error}"
-        ));
+        (parts.report)(&format!("logins: the login cache will not survive a restart: {error}"));
         let ephemeral = LoginCache::ephemeral(platform());
         ephemeral.map_err(setup_fatal("login cache key"))
     })

@@ -105,11 +105,7 @@ impl LoginCache {
     /// it.
     ///
     /// `journal` is the journal's id as text. A copy of the directory has its own cache.
-    pub fn open_for_directory(
-        directory: &Path,
-        journal: &str,
-        platform: SharedPlatform,
-    ) -> io::Result<Self> {
+    pub fn open_for_directory(directory: &Path, journal: &str, platform: SharedPlatform) -> io::Result<Self> {
         let memory = platform.memory_directory().to_owned();
         remove_orphans(&memory);
         let directory = directory.canonicalize()?;
@@ -171,9 +167,7 @@ impl LoginCache {
             Some((cached, mac(&cluster.key(), credential, password)))
         });
         match known {
-            Some((cached, mac))
-                if equal(&cached.mac, &mac) && self.now_s().abs_diff(cached.used_s) < AGE_MAX_S =>
-            {
+            Some((cached, mac)) if equal(&cached.mac, &mac) && self.now_s().abs_diff(cached.used_s) < AGE_MAX_S => {
                 if cached.network == network {
                     Lookup::HitFromUsualNetwork
                 } else {
@@ -185,23 +179,12 @@ impl LoginCache {
     }
 
     /// Looks the password up. An entry expires unless each hit is stored again.
-    pub(super) fn check(
-        &self,
-        credential: &Credential,
-        password: &Password,
-        address: IpAddr,
-    ) -> Lookup {
+    pub(super) fn check(&self, credential: &Credential, password: &Password, address: IpAddr) -> Lookup {
         let (mac, now_s) = (self.mac(credential, password), self.now_s());
         let cached = self.table().entries.get(&credential.session).copied();
         match cached {
-            Some(cached)
-                if equal(&cached.mac, &mac) && now_s.abs_diff(cached.used_s) < AGE_MAX_S =>
-            {
-                if cached.network == network_of(address) {
-                    Lookup::HitFromUsualNetwork
-                } else {
-                    Lookup::Hit
-                }
+            Some(cached) if equal(&cached.mac, &mac) && now_s.abs_diff(cached.used_s) < AGE_MAX_S => {
+                if cached.network == network_of(address) { Lookup::HitFromUsualNetwork } else { Lookup::Hit }
             }
             _ => self.check_cluster(credential, password, network_of(address)),
         }
@@ -209,11 +192,8 @@ impl LoginCache {
 
     /// Stores a password that a hash or a cache hit has verified.
     pub(super) fn insert(&self, credential: &Credential, password: &Password, address: IpAddr) {
-        let cached = CachedLogin {
-            mac: self.mac(credential, password),
-            network: network_of(address),
-            used_s: self.now_s(),
-        };
+        let cached =
+            CachedLogin { mac: self.mac(credential, password), network: network_of(address), used_s: self.now_s() };
         if let Some(cluster) = &self.cluster {
             cluster.logins.record(logins::LoginMac {
                 session: credential.session,
@@ -226,9 +206,7 @@ impl LoginCache {
         let Table { entries, file } = &mut *table;
         entries.insert(credential.session, cached);
         let at = (HEADER + credential.session as usize * ENTRY) as u64;
-        let written = file
-            .as_ref()
-            .map(|file| file.write_all_at(&encode(&cached), at));
+        let written = file.as_ref().map(|file| file.write_all_at(&encode(&cached), at));
         if let Some(Err(error)) = written {
             tracing::warn!(%error, "cannot write the login cache file; the cache ends with this process");
             *file = None;
@@ -307,11 +285,8 @@ fn open_private(path: &Path) -> io::Result<File> {
         .open(path)?;
     let status = file.metadata()?;
     let own = std::fs::metadata("/proc/self")?.uid();
-    if !status.is_file() || status.uid() != own || status.mode() & 0o077 != 0 || status.nlink() != 1
-    {
-        return Err(refused(
-            "is not a private file of this user (mode 0600); remove it",
-        ));
+    if !status.is_file() || status.uid() != own || status.mode() & 0o077 != 0 || status.nlink() != 1 {
+        return Err(refused("is not a private file of this user (mode 0600); remove it"));
     }
     Ok(file)
 }
@@ -395,21 +370,12 @@ fn file_suffix(status: &Metadata) -> String {
 }
 
 fn directory_named_in(path: &Path) -> Option<PathBuf> {
-    let file = OpenOptions::new()
-        .read(true)
-        .custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK)
-        .open(path)
-        .ok()?;
+    let file = OpenOptions::new().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path).ok()?;
     let mut header = vec![0; HEADER];
     file.read_exact_at(&mut header, 0).ok()?;
-    let length = usize::from(u16::from_le_bytes([
-        header[DIRECTORY_AT - 2],
-        header[DIRECTORY_AT - 1],
-    ]));
+    let length = usize::from(u16::from_le_bytes([header[DIRECTORY_AT - 2], header[DIRECTORY_AT - 1]]));
     let directory = header.get(DIRECTORY_AT..DIRECTORY_AT + length)?;
-    header
-        .starts_with(MAGIC)
-        .then(|| PathBuf::from(std::ffi::OsStr::from_bytes(directory)))
+    header.starts_with(MAGIC).then(|| PathBuf::from(std::ffi::OsStr::from_bytes(directory)))
 }
 
 #[cfg(test)]
@@ -447,14 +413,8 @@ mod tests {
         assert_eq!(check(&alice, "secret", HOME), Lookup::HitFromUsualNetwork);
         assert_eq!(check(&alice, "secret", REMOTE), Lookup::Hit);
         assert_eq!(check(&alice, "secreT2", HOME), Lookup::Miss);
-        assert_eq!(
-            check(&credential("ALICE", 3, "hash 2"), "secret", HOME),
-            Lookup::Miss
-        );
-        assert_eq!(
-            check(&credential("BOB", 3, "hash 1"), "secret", HOME),
-            Lookup::Miss
-        );
+        assert_eq!(check(&credential("ALICE", 3, "hash 2"), "secret", HOME), Lookup::Miss);
+        assert_eq!(check(&credential("BOB", 3, "hash 1"), "secret", HOME), Lookup::Miss);
     }
 
     /// After an upgrade or a failover, another release reads these entries. If they missed, every login would need a hash. The MACs
@@ -462,14 +422,8 @@ mod tests {
     #[test]
     fn golden_file_and_shared_entry() {
         let bytes = |halves: [u128; 2]| halves.map(u128::to_be_bytes).concat();
-        let own = bytes([
-            0x98dac5655c600df00acd970e57a4433a,
-            0x4721ac024658bfbce0befc8d1bfdc5bd,
-        ]);
-        let shared = bytes([
-            0x2cbe2aa228f93f0df67322973e109eb1,
-            0xb8c6a96b6afa16f4fdb49e2e8d2b5fbf,
-        ]);
+        let own = bytes([0x98dac5655c600df00acd970e57a4433a, 0x4721ac024658bfbce0befc8d1bfdc5bd]);
+        let shared = bytes([0x2cbe2aa228f93f0df67322973e109eb1, 0xb8c6a96b6afa16f4fdb49e2e8d2b5fbf]);
         let mut golden = [&b"LKSPROOF"[..], &[0; 8], &[1; 32], b"\x02\0/d"].concat();
         golden.resize(4_096 + 3 * 64, 0);
         let memory = tempfile::tempdir_in(DIRECTORY_OF_FILES).unwrap();
@@ -503,9 +457,7 @@ mod tests {
         let alice = credential("ALICE", 3, "hash");
         one.insert(&alice, &password("secret"), HOME);
         let unsent = logins[0].take_unsent();
-        unsent
-            .into_iter()
-            .for_each(|cached| logins[1].handle(cached));
+        unsent.into_iter().for_each(|cached| logins[1].handle(cached));
         let check = |p: &str, at| two.check(&alice, &password(p), at);
         assert_eq!(check("secret", HOME), Lookup::HitFromUsualNetwork);
         assert_eq!(check("secret", REMOTE), Lookup::Hit);
@@ -529,15 +481,10 @@ mod tests {
         let other = tempfile::tempdir().unwrap();
         let journal = format!("test-{}", std::process::id());
         let alice = credential("ALICE", 70_000, "hash");
-        let of = |directory: &Path| {
-            LoginCache::open_for_directory(directory, &journal, ThisMachine::shared()).unwrap()
-        };
+        let of = |directory: &Path| LoginCache::open_for_directory(directory, &journal, ThisMachine::shared()).unwrap();
         of(directory.path()).insert(&alice, &password("secret"), HOME);
         let again = of(directory.path());
-        assert_eq!(
-            again.check(&alice, &password("secret"), HOME),
-            Lookup::HitFromUsualNetwork
-        );
+        assert_eq!(again.check(&alice, &password("secret"), HOME), Lookup::HitFromUsualNetwork);
         let copy = of(other.path());
         assert_eq!(copy.check(&alice, &password("secret"), HOME), Lookup::Miss);
         let files = || {
@@ -554,12 +501,10 @@ mod tests {
     #[test]
     fn rejects_world_readable_file() {
         use std::os::unix::fs::PermissionsExt;
-        let path =
-            Path::new(DIRECTORY_OF_FILES).join(format!("lockstep-open-{}", std::process::id()));
+        let path = Path::new(DIRECTORY_OF_FILES).join(format!("lockstep-open-{}", std::process::id()));
         std::fs::write(&path, "").unwrap();
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).unwrap();
-        let refused =
-            LoginCache::in_file(&path, Path::new("/"), ThisMachine::shared()).unwrap_err();
+        let refused = LoginCache::in_file(&path, Path::new("/"), ThisMachine::shared()).unwrap_err();
         std::fs::remove_file(&path).unwrap();
         assert!(refused.to_string().contains("mode 0600"), "{refused}");
     }

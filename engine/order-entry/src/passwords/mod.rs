@@ -114,10 +114,7 @@ impl Passwords {
 
     /// A handle to the same copy that finds the drop copy users.
     pub fn of_drop_copy(&self) -> Self {
-        Self {
-            tables: Arc::clone(&self.tables),
-            is_drop_copy: true,
-        }
+        Self { tables: Arc::clone(&self.tables), is_drop_copy: true }
     }
 
     /// The copy has all changes up to this record.
@@ -151,11 +148,7 @@ impl Passwords {
     }
 
     fn table(&self, is_drop_copy: bool) -> MutexGuard<'_, Table> {
-        let table = if is_drop_copy {
-            &self.tables.drop_copy
-        } else {
-            &self.tables.order_entry
-        };
+        let table = if is_drop_copy { &self.tables.drop_copy } else { &self.tables.order_entry };
         table.lock().unwrap_or_else(|e| e.into_inner())
     }
 }
@@ -183,11 +176,7 @@ pub fn network_of(address: IpAddr) -> u64 {
 
 /// Returns whether `password` matches this PHC string. Costs one hash.
 fn is_right(password: &Password, phc: &str) -> bool {
-    PasswordHash::new(phc).is_ok_and(|hash| {
-        Argon2::default()
-            .verify_password(password.as_bytes(), &hash)
-            .is_ok()
-    })
+    PasswordHash::new(phc).is_ok_and(|hash| Argon2::default().verify_password(password.as_bytes(), &hash).is_ok())
 }
 
 #[cfg(test)]

@@ -42,38 +42,20 @@ pub(super) struct Taken {
 impl HashQueue {
     /// Adds a login. `is_known`: the user exists.
     pub fn push(&mut self, request: Request, is_known: bool) {
-        let user = if is_known {
-            *request.user.padded()
-        } else {
-            UNKNOWN_USER
-        };
+        let user = if is_known { *request.user.padded() } else { UNKNOWN_USER };
         let network = network_of(request.address);
-        self.waiting.push(Waiting {
-            request,
-            user,
-            network,
-        });
+        self.waiting.push(Waiting { request, user, network });
     }
 
     /// Takes the login that is hashed next. Removes logins whose connection is closed.
     pub fn take(&mut self, is_live: impl Fn(u64) -> bool) -> Option<Taken> {
-        self.waiting
-            .retain(|waiting| is_live(waiting.request.connection));
+        self.waiting.retain(|waiting| is_live(waiting.request.connection));
         let free = |(_, waiting): &(usize, &Waiting)| !self.in_progress.contains(&waiting.user);
-        let (index, _) = (self.waiting.iter().enumerate())
-            .filter(free)
-            .min_by_key(|(_, waiting)| self.wasted(waiting))?;
-        let Waiting {
-            request,
-            user,
-            network,
-        } = self.waiting.remove(index);
+        let (index, _) =
+            (self.waiting.iter().enumerate()).filter(free).min_by_key(|(_, waiting)| self.wasted(waiting))?;
+        let Waiting { request, user, network } = self.waiting.remove(index);
         self.in_progress.push(user);
-        Some(Taken {
-            request,
-            user,
-            network,
-        })
+        Some(Taken { request, user, network })
     }
 
     /// Returns whether [`Self::take`] would find a login.
@@ -97,9 +79,7 @@ impl HashQueue {
             let of_user = self.waiting.extract_if(.., |w| w.user == taken.user);
             return of_user.map(|waiting| waiting.request).collect();
         }
-        if self.waiting.is_empty()
-            || self.wasted_by_user.len().max(self.wasted_by_network.len()) >= WASTED_MAX
-        {
+        if self.waiting.is_empty() || self.wasted_by_user.len().max(self.wasted_by_network.len()) >= WASTED_MAX {
             // The queue is empty or the tables are full, so the counts of wasted hashes start over.
             self.wasted_by_user.clear();
             self.wasted_by_network.clear();
@@ -154,10 +134,7 @@ mod tests {
         let mut queue = HashQueue::default();
         for connection in 0..50 {
             queue.push(request(connection, &format!("X{connection}"), 66), false);
-            queue.push(
-                request(100 + connection, &format!("V{connection}"), 66),
-                true,
-            );
+            queue.push(request(100 + connection, &format!("V{connection}"), 66), true);
         }
         // One participant shares the attacker's address.
         for (connection, host) in [(200, 1), (201, 66), (202, 2)] {
@@ -179,10 +156,7 @@ mod tests {
         let taken = queue.take(|_| true).unwrap();
         assert!(queue.take(|_| true).is_none());
         let others = queue.finish(&taken, true);
-        assert_eq!(
-            others.iter().map(|r| r.connection).collect::<Vec<_>>(),
-            [2, 3]
-        );
+        assert_eq!(others.iter().map(|r| r.connection).collect::<Vec<_>>(), [2, 3]);
         assert!(queue.take(|_| true).is_none());
     }
 

@@ -34,8 +34,7 @@ fn user_that_moves_to_another_session_keeps_its_login() {
         other_user_until: 0,
         session: lockstep_record::SessionId(session),
         user: *user,
-        password: lockstep_core::PasswordHash::new(hash)
-            .unwrap_or(lockstep_core::PasswordHash::NONE),
+        password: lockstep_core::PasswordHash::new(hash).unwrap_or(lockstep_core::PasswordHash::NONE),
         sequence: Sequence(1),
     };
     let passwords = Passwords::default();
@@ -46,8 +45,5 @@ fn user_that_moves_to_another_session_keeps_its_login() {
     assert_eq!(["ALICE", "BOB"].map(session_of), [Some(1), Some(2)]);
     passwords.update(&logged(1, b"CAROL ", b"$a"));
     passwords.update(&logged(2, b"BOB   ", b""));
-    assert_eq!(
-        ["ALICE", "BOB", "CAROL"].map(session_of),
-        [None, None, Some(1)]
-    );
+    assert_eq!(["ALICE", "BOB", "CAROL"].map(session_of), [None, None, Some(1)]);
 }

@@ -140,23 +140,10 @@ impl Verifier {
             responses,
             waker: parts.waker,
         });
-        let hashing = || HashWorker {
-            shared: Arc::clone(&shared),
-            decoy: None,
-        };
+        let hashing = || HashWorker { shared: Arc::clone(&shared), decoy: None };
         let hashing = (0..hash_threads).map(|_| hashing()).collect();
-        let cache_worker = CacheWorker {
-            shared,
-            incoming,
-            next: None,
-        };
-        let verifier = Self {
-            requests,
-            verdicts,
-            live,
-            cache_miss,
-            unread,
-        };
+        let cache_worker = CacheWorker { shared, incoming, next: None };
+        let verifier = Self { requests, verdicts, live, cache_miss, unread };
         (verifier, cache_worker, hashing)
     }
 
@@ -211,14 +198,9 @@ impl Shared {
         if let Some(credential) = &credential {
             let (password, address) = (&request.password, request.address);
             let lookup = self.cache.check(credential, password, address);
-            if lookup == Lookup::HitFromUsualNetwork || lookup == Lookup::Hit && !request.is_limited
-            {
+            if lookup == Lookup::HitFromUsualNetwork || lookup == Lookup::Hit && !request.is_limited {
                 self.cache.insert(credential, password, address);
-                return self.respond(
-                    &request,
-                    Some(credential),
-                    Finding::Cached(credential.session),
-                );
+                return self.respond(&request, Some(credential), Finding::Cached(credential.session));
             }
         }
         if request.is_limited {
@@ -263,8 +245,7 @@ impl Shared {
         if let Some(credential) = right {
             // Cache it before responding, even if the connection is closed: the next login then
             // needs no hash.
-            self.cache
-                .insert(credential, &request.password, request.address);
+            self.cache.insert(credential, &request.password, request.address);
         }
         let mut unhashed = self.unhashed();
         let others = unhashed.queue.finish(taken, right.is_some());
@@ -296,11 +277,7 @@ impl Worker for CacheWorker {
     }
 
     fn do_work(&mut self, _: Now) -> Wake {
-        match self
-            .next
-            .take()
-            .map_or_else(|| self.incoming.try_recv(), Ok)
-        {
+        match self.next.take().map_or_else(|| self.incoming.try_recv(), Ok) {
             Ok(request) => {
                 self.shared.receive(request);
                 Wake::AtOnce
@@ -345,9 +322,8 @@ impl Worker for HashWorker {
     /// A login that waits for a hash ends the sleep, unless another login of the same user is being hashed.
     fn sleep(&mut self, timeout: Duration) {
         let unhashed = self.shared.unhashed();
-        let has_nothing = |u: &mut Unhashed| {
-            !u.is_closed && u.verified.is_empty() && !u.queue.has_free(|c| self.shared.is_live(c))
-        };
+        let has_nothing =
+            |u: &mut Unhashed| !u.is_closed && u.verified.is_empty() && !u.queue.has_free(|c| self.shared.is_live(c));
         let woken = (self.shared.changed).wait_timeout_while(unhashed, timeout, has_nothing);
         drop(woken);
     }

@@ -150,9 +150,7 @@ fn new_connection_waits_for_pending_cache_lookups() {
         harness.work();
         assert!(harness.closed().is_empty() && harness.out.holds_newcomers);
     }
-    let now = Now {
-        monotonic_ns: harness.now_ns,
-    };
+    let now = Now { monotonic_ns: harness.now_ns };
     assert_eq!(cache_worker.do_work(now), Wake::AtOnce);
     harness.now_ns += 1_000_000;
     harness.work();
@@ -174,11 +172,7 @@ fn stalled_venue_reads_before_evicting_as_idle() {
     assert_eq!(harness.closed(), [1]);
     harness.work();
     harness.accept_from(9, ATTACKER);
-    assert_eq!(
-        harness.closed(),
-        [0, 1],
-        "its input would have been read by now"
-    );
+    assert_eq!(harness.closed(), [0, 1], "its input would have been read by now");
 }
 
 /// Participants who share an address have just connected, and another connection has been idle for
@@ -248,11 +242,7 @@ fn proxy_header_sets_client_address() {
                 end = (end + piece).min(bytes.len());
                 begin += harness.feed(0, &bytes[begin..end]);
             }
-            assert_eq!(
-                harness.login_address(),
-                mapped(address),
-                "pieces of {piece}"
-            );
+            assert_eq!(harness.login_address(), mapped(address), "pieces of {piece}");
         }
     }
 }
@@ -312,9 +302,5 @@ fn few_stream_files_are_read_in_one_duty_cycle() {
     let reads = || harness.other_reads.load(Ordering::Relaxed);
     let before = reads();
     harness.order_entry.do_work(1, &mut harness.out).unwrap();
-    assert!(
-        (1..=4).contains(&(reads() - before)),
-        "{}",
-        reads() - before
-    );
+    assert!((1..=4).contains(&(reads() - before)), "{}", reads() - before);
 }

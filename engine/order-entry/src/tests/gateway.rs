@@ -5,8 +5,7 @@ use lockstep_pipeline::gateway_keys::GatewayKey;
 use lockstep_record::command::Resume;
 use lockstep_record::{GatewayLogin, PartTag, ResumeRefusal};
 use lockstep_wire::link::{
-    self, Departure, GatewayPacket, Hello, Key, NodePacket, PACKET_LENGTH_MAX, Refusal, Request,
-    Status, Transcript,
+    self, Departure, GatewayPacket, Hello, Key, NodePacket, PACKET_LENGTH_MAX, Refusal, Request, Status, Transcript,
 };
 use std::time::Duration;
 
@@ -30,27 +29,15 @@ fn packet(packet: NodePacket<'_>) -> Vec<u8> {
 }
 
 fn status(term: u64) -> Vec<u8> {
-    packet(NodePacket::Status(Status {
-        term,
-        ..Status::default()
-    }))
+    packet(NodePacket::Status(Status { term, ..Status::default() }))
 }
 
 fn open() -> Request {
-    Request::Open {
-        token: TOKEN,
-        grace_ns: 10 * SECOND_NS,
-        client: CLIENT.parse().unwrap(),
-    }
+    Request::Open { token: TOKEN, grace_ns: 10 * SECOND_NS, client: CLIENT.parse().unwrap() }
 }
 
 fn resume() -> Request {
-    Request::Resume {
-        token: TOKEN,
-        session: SESSION.0,
-        next_number: 1,
-        client: CLIENT.parse().unwrap(),
-    }
+    Request::Resume { token: TOKEN, session: SESSION.0, next_number: 1, client: CLIENT.parse().unwrap() }
 }
 
 fn resumed(slot: u64, next: u64) -> Control {
@@ -88,12 +75,7 @@ impl Harness {
     }
 
     fn hello(&mut self, slot: u64, key: &GatewayKey) -> Hello {
-        let hello = Hello {
-            fingerprint: key.fingerprint(),
-            nonce: [2; 16],
-            instance: 9,
-            stale_after_ns: SECOND_NS,
-        };
+        let hello = Hello { fingerprint: key.fingerprint(), nonce: [2; 16], instance: 9, stale_after_ns: SECOND_NS };
         self.accept(slot);
         let bytes = encoded(|out| hello.encode(out));
         for split in 1..bytes.len() {
@@ -119,10 +101,7 @@ impl Harness {
         let bytes = self.sent(slot);
         let packet = NodePacket::parse(&link::split(&bytes).unwrap().unwrap()).unwrap();
         let is_expected = |reason, text: &str| reason == expected && text.contains(words);
-        assert!(
-            matches!(packet, NodePacket::Refused { reason, text } if is_expected(reason, text)),
-            "{packet:?}"
-        );
+        assert!(matches!(packet, NodePacket::Refused { reason, text } if is_expected(reason, text)), "{packet:?}");
         assert_eq!(self.out.closed[&id(slot).0], "flush");
     }
 
@@ -208,10 +187,9 @@ fn an_unknown_key_a_replayed_request_and_a_login_without_a_request_are_refused()
     harness.hello(0, &GatewayKey::new(&[3; 32]));
     harness.assert_refused(0, Refusal::Key, "logins.gateway_keys");
     let recorded = harness.request(1, &open());
-    for (slot, bytes, words) in [
-        (2, recorded, "wrong MAC"),
-        (3, login_packet("alice", "secret", 1), "unexpected packet"),
-    ] {
+    for (slot, bytes, words) in
+        [(2, recorded, "wrong MAC"), (3, login_packet("alice", "secret", 1), "unexpected packet")]
+    {
         harness.hello(slot, &key());
         harness.sent(slot);
         harness.feed(slot, &bytes);

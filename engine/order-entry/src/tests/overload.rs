@@ -66,15 +66,9 @@ fn no_session_starves_while_others_flood_the_ring() {
     }
     // A ring full of other clients' records, plus one budget for each of those clients.
     let bound = (64 << 10) / 40 + 4 * (2048 / QUERY.len());
-    assert!(
-        longest_wait <= bound,
-        "waited {longest_wait} records, at most {bound}"
-    );
+    assert!(longest_wait <= bound, "waited {longest_wait} records, at most {bound}");
     for slot in MODEST {
-        assert!(
-            served[slot as usize] > CYCLES * DRAINED / bound,
-            "{served:?}"
-        );
+        assert!(served[slot as usize] > CYCLES * DRAINED / bound, "{served:?}");
     }
     assert_eq!(drained, CYCLES * DRAINED, "the ring was never empty");
 }
@@ -91,10 +85,7 @@ fn a_logout_that_finds_the_ring_full_stays_a_logout() {
     assert!(harness.is_paused(1), "the ring is full");
     assert_eq!(harness.feed(0, b"\0\x01O"), 3);
     harness.work();
-    assert!(
-        !harness.out.closed.contains_key(&id(0).0),
-        "not closed before the logout is sequenced"
-    );
+    assert!(!harness.out.closed.contains_key(&id(0).0), "not closed before the logout is sequenced");
     let mut of_session_1 = Vec::new();
     for _ in 0..10 {
         while let Some((kind, session, epoch)) = harness.next_record() {
@@ -181,10 +172,7 @@ fn a_session_has_one_connection_that_reads_the_closed_day() {
         harness.log_in(slot, 1, 1);
     }
     assert_eq!(harness.out.closed.len(), 2, "{:?}", harness.out.closed);
-    assert!(
-        !harness.out.closed.contains_key(&id(2).0),
-        "the newest stays"
-    );
+    assert!(!harness.out.closed.contains_key(&id(2).0), "the newest stays");
 }
 
 /// Regression: a lagging connection closed, and the next one in its slot also lagged. The counter
@@ -210,10 +198,7 @@ fn a_slot_that_is_behind_twice_is_counted_once() {
         harness.work();
     }
     assert!(harness.sent(0).ends_with(b"\0\x02SA"));
-    let lagging = read_counter(
-        &harness._directory.path().join("counters"),
-        CounterId::SessionsReplaying,
-    );
+    let lagging = read_counter(&harness._directory.path().join("counters"), CounterId::SessionsReplaying);
     assert_eq!(lagging.unwrap(), 0);
 }
 
@@ -230,9 +215,7 @@ fn a_flood_of_logins_does_not_delay_other_clients() {
     for _ in 0..100 {
         assert_eq!(harness.feed(0, QUERY), QUERY.len());
         harness.work();
-        let record = harness
-            .next_record()
-            .map(|(kind, session, _)| (kind, session));
+        let record = harness.next_record().map(|(kind, session, _)| (kind, session));
         assert_eq!(record, Some((Kind::ACCOUNT_QUERY, 1)));
     }
 }

@@ -69,10 +69,7 @@ fn sequencer_stops_before_another_writer_gets_the_log() {
     };
     format(&storage, &options).unwrap();
     let start = StartOptions {
-        open: OpenOptions {
-            policy: AcknowledgementPolicy::Durable,
-            allow_volatile: true,
-        },
+        open: OpenOptions { policy: AcknowledgementPolicy::Durable, allow_volatile: true },
         host: None,
         log_buffer_path: Some(memory.path().join("buffer")),
         ring_length: 1 << 20,
@@ -99,19 +96,9 @@ fn sequencer_stops_before_another_writer_gets_the_log() {
     };
     let mut consensus = parts.into_agent(Scripted(Arc::clone(&script)));
     let clock = BatchClock::new(FixedClock, Timestamp(0));
-    let limits = BatchLimits {
-        records_max: 10,
-        bytes_max: 1_000,
-    };
+    let limits = BatchLimits { records_max: 10, bytes_max: 1_000 };
     let status_of_sequencer = Arc::clone(&status);
-    let sequencer = Sequencer::new(
-        appender,
-        clock,
-        vec![],
-        limits,
-        status_of_sequencer,
-        &counters,
-    );
+    let sequencer = Sequencer::new(appender, clock, vec![], limits, status_of_sequencer, &counters);
     let mut sequencer = SequencerAgent::new(sequencer, leadership);
     let decide = |term: Option<u64>| script.lock().unwrap().term = term.map(Term);
 
@@ -130,10 +117,7 @@ fn sequencer_stops_before_another_writer_gets_the_log() {
     status.set_applied(AppliedDigest::default(), Sequence(0), None);
     for _ in 0..3 {
         consensus.do_work(NOW).unwrap();
-        assert!(
-            script.lock().unwrap().stopped_after.is_empty(),
-            "the sequencer may still seal batches"
-        );
+        assert!(script.lock().unwrap().stopped_after.is_empty(), "the sequencer may still seal batches");
     }
     sequencer.do_work(NOW).unwrap();
     assert_eq!(status.leading(), None);

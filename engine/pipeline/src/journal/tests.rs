@@ -24,10 +24,7 @@ fn journal<S: Storage>(storage: &S, directory: &TempDir) -> Journal<S> {
     };
     format(storage, &options).unwrap();
     let start = StartOptions {
-        open: OpenOptions {
-            policy: AcknowledgementPolicy::Durable,
-            allow_volatile: true,
-        },
+        open: OpenOptions { policy: AcknowledgementPolicy::Durable, allow_volatile: true },
         host: None,
         log_buffer_path: Some(directory.path().join("buffer")),
         ring_length: SEGMENT_LENGTH,
@@ -70,9 +67,7 @@ fn truncation_does_not_wait_for_write_timer() {
     let journal = journal(&MemoryStorage::new(), &directory);
     let buffer = Arc::clone(&journal.buffer);
     let mut follower = buffer.follower().unwrap();
-    let mut appender = buffer
-        .appender(journal.directory.meta().timeline_id)
-        .unwrap();
+    let mut appender = buffer.appender(journal.directory.meta().timeline_id).unwrap();
     let counters = Counters::create(&directory.path().join("counters")).unwrap();
     let mut agent = agent(&journal, &counters);
     agent.status.set_may_defer_writes(true);
@@ -108,16 +103,13 @@ fn deferred_writes_meet_deadline_at_every_rate() {
         let directory = tempfile::tempdir().unwrap();
         let journal = journal(&MemoryStorage::new(), &directory);
         let buffer = Arc::clone(&journal.buffer);
-        let mut appender = buffer
-            .appender(journal.directory.meta().timeline_id)
-            .unwrap();
+        let mut appender = buffer.appender(journal.directory.meta().timeline_id).unwrap();
         let counters = Counters::create(&directory.path().join("counters")).unwrap();
         let mut agent = agent(&journal, &counters);
         agent.status.set_may_defer_writes(true);
         let mut preparer = journal.preparer();
         while preparer.do_work() > 0 {}
-        let record =
-            lockstep_api::config::definition::record(&DayClose { _reserved: 0 }, &[], "test");
+        let record = lockstep_api::config::definition::record(&DayClose { _reserved: 0 }, &[], "test");
         let mut ends = Vec::new();
         for ms in 0..400 {
             appender.begin(records * record.len()).unwrap();
@@ -142,9 +134,7 @@ fn only_a_write_that_completes_late_counts_as_slow() {
     let directory = tempfile::tempdir().unwrap();
     let journal = journal(&MemoryStorage::new(), &directory);
     let buffer = Arc::clone(&journal.buffer);
-    let mut appender = buffer
-        .appender(journal.directory.meta().timeline_id)
-        .unwrap();
+    let mut appender = buffer.appender(journal.directory.meta().timeline_id).unwrap();
     let counters = Counters::create(&directory.path().join("counters")).unwrap();
     let mut agent = agent(&journal, &counters);
     let mut preparer = journal.preparer();
@@ -159,10 +149,7 @@ fn only_a_write_that_completes_late_counts_as_slow() {
             agent.do_work(Now { monotonic_ns }).unwrap();
             monotonic_ns += duration_ns * agent.writer.unfinished().in_flight as u64;
         }
-        assert_eq!(
-            counters.counter(CounterId::JournalSlowWrites).get(),
-            slow_writes
-        );
+        assert_eq!(counters.counter(CounterId::JournalSlowWrites).get(), slow_writes);
     }
 }
 
@@ -174,9 +161,7 @@ fn segment_stall_is_counted_until_segment_is_ready() {
     let storage = DirectStorage::create(&directory.path().join("journal")).unwrap();
     let journal = journal(&storage, &directory);
     let buffer = Arc::clone(&journal.buffer);
-    let mut appender = buffer
-        .appender(journal.directory.meta().timeline_id)
-        .unwrap();
+    let mut appender = buffer.appender(journal.directory.meta().timeline_id).unwrap();
     let mut preparer = journal.preparer();
     let path = directory.path().join("counters");
     let counters = Counters::create(&path).unwrap();
@@ -198,10 +183,7 @@ fn segment_stall_is_counted_until_segment_is_ready() {
         assert!(durable.0 <= SEGMENT_LENGTH, "wrote beyond the last segment");
     }
     let awaited = agent.awaits();
-    assert!(
-        awaited.ends_with(" bytes to write, 0 writes in flight"),
-        "{awaited}"
-    );
+    assert!(awaited.ends_with(" bytes to write, 0 writes in flight"), "{awaited}");
     assert!(!awaited.contains(" 0 bytes"), "{awaited}");
     while preparer.do_work() > 0 {}
     let waited = stalls();

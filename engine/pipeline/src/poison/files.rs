@@ -72,11 +72,7 @@ impl Skip {
         let ["record", sequence, "logged", logged] = words[..] else {
             return None;
         };
-        Some(Self {
-            sequence: sequence.parse().ok()?,
-            logged: logged.parse().ok()?,
-            by: by.to_owned(),
-        })
+        Some(Self { sequence: sequence.parse().ok()?, logged: logged.parse().ok()?, by: by.to_owned() })
     }
 }
 
@@ -122,9 +118,7 @@ pub fn read_skips<S: Storage>(journal: &S) -> Result<Vec<Skip>, Fatal> {
         );
         Fatal::new(ExitCode::JournalDamaged, what)
     };
-    let skips = text
-        .lines()
-        .map(|line| Skip::parse(line).ok_or_else(damaged));
+    let skips = text.lines().map(|line| Skip::parse(line).ok_or_else(damaged));
     let mut skips = skips.collect::<Result<Vec<_>, _>>()?;
     skips.sort_by_key(|skip| skip.sequence);
     Ok(skips)
@@ -148,9 +142,7 @@ pub fn add_skip<S: Storage>(journal: &S, skip: &Skip) -> Result<(), Fatal> {
 pub fn mark_logged<S: Storage>(journal: &S, logged: &[(u64, u64)]) -> Result<(), Fatal> {
     let mut skips = read_skips(journal)?;
     for skip in &mut skips {
-        let found = logged
-            .iter()
-            .find(|(sequence, _)| *sequence == skip.sequence);
+        let found = logged.iter().find(|(sequence, _)| *sequence == skip.sequence);
         skip.logged = found.map_or(skip.logged, |(_, by)| *by);
     }
     write_skips(journal, &skips)
@@ -177,20 +169,13 @@ mod tests {
         remove_poison(&journal).unwrap();
         assert_eq!(read_poison(&journal).unwrap(), None);
 
-        let skip = |sequence, by: &str| Skip {
-            sequence,
-            logged: 0,
-            by: by.to_owned(),
-        };
+        let skip = |sequence, by: &str| Skip { sequence, logged: 0, by: by.to_owned() };
         add_skip(&journal, &skip(20, "uid 7 pid 8: by chance\nrecord 9")).unwrap();
         add_skip(&journal, &skip(10, "operator")).unwrap();
         mark_logged(&journal, &[(10, 31)]).unwrap();
         let skips = read_skips(&journal).unwrap();
         let logged = |skip: &Skip| (skip.sequence, skip.logged);
-        assert_eq!(
-            skips.iter().map(logged).collect::<Vec<_>>(),
-            [(10, 31), (20, 0)]
-        );
+        assert_eq!(skips.iter().map(logged).collect::<Vec<_>>(), [(10, 31), (20, 0)]);
         assert_eq!(skips[1].by, "uid 7 pid 8: by chance record 9");
     }
 

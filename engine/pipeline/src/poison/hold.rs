@@ -33,11 +33,7 @@ impl std::fmt::Debug for Hold {
 
 impl Hold {
     pub fn new(sequence: Sequence, persist: Persist) -> Self {
-        Self {
-            sequence,
-            scanned: LogPosition(0),
-            persist,
-        }
+        Self { sequence, scanned: LogPosition(0), persist }
     }
 
     pub fn persist(&mut self, decision: Decision<'_>) -> Result<(), Fatal> {

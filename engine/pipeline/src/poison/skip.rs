@@ -70,13 +70,7 @@ fn user_ref_num_of(record: &Record<'_>) -> u32 {
 
 /// The record with which an operator skips another. `by` is the operator's identity and reason.
 pub fn skip_record(sequence: u64, by: &str) -> Vec<u8> {
-    let body = SkipRecord {
-        sequence,
-        session: 0,
-        user_ref_num: 0,
-        user_ref_idx: 0,
-        _reserved: [0; 7],
-    };
+    let body = SkipRecord { sequence, session: 0, user_ref_num: 0, user_ref_idx: 0, _reserved: [0; 7] };
     definition::record(&body, &[], by)
 }
 
@@ -89,11 +83,7 @@ pub fn skip_in(records: &[u8], first: Sequence, poison: u64) -> Option<Skip> {
         if body.is_some_and(|body| body.sequence.to_native() == poison) {
             let operator = record.parts().find(PartTag::OPERATOR);
             let by = operator.map_or(&[][..], |part| part.value);
-            return Some(Skip {
-                sequence: poison,
-                logged: sequence,
-                by: String::from_utf8_lossy(by).into_owned(),
-            });
+            return Some(Skip { sequence: poison, logged: sequence, by: String::from_utf8_lossy(by).into_owned() });
         }
         (rest, sequence) = (after, sequence + 1);
     }
@@ -112,10 +102,7 @@ pub struct Exclusions {
 impl Exclusions {
     /// Reads the current lists from the journal directory.
     pub fn read<S: Storage>(journal: &S) -> Result<Self, Fatal> {
-        Ok(Self {
-            skips: read_skips(journal)?,
-            poison: read_poison(journal).map_err(|e| storage_fatal(&e))?,
-        })
+        Ok(Self { skips: read_skips(journal)?, poison: read_poison(journal).map_err(|e| storage_fatal(&e))? })
     }
 
     /// The first excluded record at or after `sequence`; `u64::MAX` = none.
@@ -134,10 +121,7 @@ mod tests {
     use lockstep_record::{RecordWriter, SessionId, Source};
 
     fn of_client(session: u32) -> Vec<u8> {
-        let source = Source {
-            session: SessionId(session),
-            ..Source::default()
-        };
+        let source = Source { session: SessionId(session), ..Source::default() };
         let mut bytes = vec![0; 64];
         let length = RecordWriter::new(&mut bytes, source, &DayClose { _reserved: 0 }).finish();
         bytes.truncate(length);
@@ -149,11 +133,7 @@ mod tests {
     fn skipping_preserves_sequence_numbers() {
         let records: Vec<_> = [1, 2, 3].into_iter().flat_map(of_client).collect();
         let records = Body::of(&records);
-        let skip = Skip {
-            sequence: 11,
-            logged: 0,
-            by: "operator".to_owned(),
-        };
+        let skip = Skip { sequence: 11, logged: 0, by: "operator".to_owned() };
         let left = apply_skips(records.bytes(), Sequence(10), &[skip]).unwrap();
         let mut rest = left.bytes();
         let mut kinds = Vec::new();
@@ -165,11 +145,7 @@ mod tests {
             }
             rest = after;
         }
-        let expected = [
-            (Kind::DAY_CLOSE, 1),
-            (Kind::SKIP_RECORD, 0),
-            (Kind::DAY_CLOSE, 3),
-        ];
+        let expected = [(Kind::DAY_CLOSE, 1), (Kind::SKIP_RECORD, 0), (Kind::DAY_CLOSE, 3)];
         assert_eq!(kinds, expected);
         let found = skip_in(left.bytes(), Sequence(20), 11).unwrap();
         assert_eq!((found.logged, found.by.as_str()), (21, "operator"));

@@ -31,19 +31,10 @@ impl Harness {
             hash_threads: 1,
             waker: None,
         };
-        let config = LoginsConfig {
-            user_failures_max: 2,
-            ..LoginsConfig::default()
-        };
+        let config = LoginsConfig { user_failures_max: 2, ..LoginsConfig::default() };
         let status = Arc::new(Status::new(AppliedDigest::default(), LogIndex(0)));
-        let (logins, workers) =
-            DropCopyLogins::new(parts, (config, KeyedHash([7; 16])), status, &counters);
-        let harness = Self {
-            logins,
-            workers,
-            passwords,
-            _directory: directory,
-        };
+        let (logins, workers) = DropCopyLogins::new(parts, (config, KeyedHash([7; 16])), status, &counters);
+        let harness = Self { logins, workers, passwords, _directory: directory };
         harness.define((1, b"ALICE "), "secret", Access::OrderEntry);
         harness.define((5, b"CLEAR "), "secret", Access::DropCopy);
         harness
@@ -72,8 +63,7 @@ impl Harness {
             panic!("not a login");
         };
         let peer = "10.0.0.1:5000".parse().unwrap();
-        self.logins
-            .handle_login(ConnectionId(1 << 32 | slot), peer, &request, 0);
+        self.logins.handle_login(ConnectionId(1 << 32 | slot), peer, &request, 0);
     }
 
     /// Runs the workers until they are idle, and returns the verdicts with their slots.
@@ -100,19 +90,12 @@ fn every_wrong_login_gets_the_same_verdict() {
     let mut harness = Harness::new();
     harness.define((6, b"OFF   "), "secret", Access::Suspended);
     for (user, password) in [("CLEAR", "wrong"), ("ALICE", "secret"), ("OFF", "secret")] {
-        assert_eq!(
-            harness.log_in(1, user, password),
-            [(1, Verdict::Denied)],
-            "{user}"
-        );
+        assert_eq!(harness.log_in(1, user, password), [(1, Verdict::Denied)], "{user}");
     }
     assert_eq!(harness.log_in(1, "clear", "secret"), [(1, GRANTED)]);
     let clear = User::new("CLEAR").unwrap();
     assert!(harness.logins.passwords.is_current(&clear, 2));
-    assert!(
-        !harness.passwords.is_current(&clear, 2),
-        "order entry knows the user"
-    );
+    assert!(!harness.passwords.is_current(&clear, 2), "order entry knows the user");
 }
 
 #[test]
@@ -126,9 +109,7 @@ fn guesses_are_limited_even_if_their_connections_are_closed() {
             for worker in &mut harness.workers[..workers_before_close] {
                 worker.do_work(Now { monotonic_ns: 0 });
             }
-            harness
-                .logins
-                .handle_closed(ConnectionId(1 << 32 | slot), 0);
+            harness.logins.handle_closed(ConnectionId(1 << 32 | slot), 0);
             assert_eq!(harness.verdicts(), []);
         }
         assert_eq!(harness.log_in(2, "CLEAR", "secret"), [(2, Verdict::Denied)]);
@@ -138,21 +119,12 @@ fn guesses_are_limited_even_if_their_connections_are_closed() {
 #[test]
 fn connection_ends_with_its_credential_only() {
     let mut harness = Harness::new();
-    for (slot, password, access) in [
-        (1, "secret", Access::DropCopy),
-        (2, "new", Access::Suspended),
-    ] {
-        assert_eq!(
-            harness.log_in(slot, "CLEAR", password),
-            [(slot as u32, GRANTED)]
-        );
+    for (slot, password, access) in [(1, "secret", Access::DropCopy), (2, "new", Access::Suspended)] {
+        assert_eq!(harness.log_in(slot, "CLEAR", password), [(slot as u32, GRANTED)]);
         harness.define((1, b"ALICE "), "other", Access::OrderEntry);
         assert_eq!(harness.verdicts(), []);
         harness.define((5, b"CLEAR "), "new", access);
-        assert_eq!(
-            harness.verdicts(),
-            [(slot as u32, Verdict::Revoked(CHANGED))]
-        );
+        assert_eq!(harness.verdicts(), [(slot as u32, Verdict::Revoked(CHANGED))]);
     }
 }
 
@@ -172,15 +144,9 @@ fn old_password_is_not_accepted_by_a_stale_copy() {
 fn login_above_the_limit_ends_the_oldest_connection() {
     let mut harness = Harness::new();
     for slot in 0..USER_CONNECTIONS_MAX as u32 {
-        assert_eq!(
-            harness.log_in(slot.into(), "CLEAR", "secret"),
-            [(slot, GRANTED)]
-        );
+        assert_eq!(harness.log_in(slot.into(), "CLEAR", "secret"), [(slot, GRANTED)]);
     }
     harness.logins.handle_closed(ConnectionId(1 << 32), 0);
     assert_eq!(harness.log_in(10, "CLEAR", "secret"), [(10, GRANTED)]);
-    assert_eq!(
-        harness.log_in(11, "CLEAR", "secret"),
-        [(1, Verdict::Revoked(TOO_MANY)), (11, GRANTED)]
-    );
+    assert_eq!(harness.log_in(11, "CLEAR", "secret"), [(1, Verdict::Revoked(TOO_MANY)), (11, GRANTED)]);
 }

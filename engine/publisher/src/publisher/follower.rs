@@ -73,26 +73,14 @@ impl<S: Storage> Follower<S> {
         // The engine stores a skip before it ends its hold, so this order cannot miss one.
         let held = parts.status.held();
         let skips = skips(&log.journal)?;
-        let resumed = parts
-            .store
-            .resume(&log.journal, &log.meta, parts.platform.capacity());
-        let Resumed {
-            machine,
-            checkpoint,
-            tail,
-            writer,
-        } = resumed.map_err(|e| failure(&e))?;
+        let resumed = parts.store.resume(&log.journal, &log.meta, parts.platform.capacity());
+        let Resumed { machine, checkpoint, tail, writer } = resumed.map_err(|e| failure(&e))?;
         multicast.iter_mut().for_each(|it| it.resume(&checkpoint));
-        let outputs = Outputs {
-            store: writer,
-            multicast: multicast.take(),
-        };
+        let outputs = Outputs { store: writer, multicast: multicast.take() };
         Ok(Self {
             source: Source::new(log.clone(), tail, segment_batches),
             feed: Feed::resume(&machine, checkpoint, outputs),
-            replayer: Replayer::after_snapshot(machine)
-                .clustered(parts.is_clustered)
-                .excluding(skips),
+            replayer: Replayer::after_snapshot(machine).clustered(parts.is_clustered).excluding(skips),
             held,
         })
     }
@@ -121,37 +109,24 @@ impl<S: Storage> Follower<S> {
 
     /// Applies some of the batches that the engine has applied. Returns how many.
     pub fn follow(&mut self, parts: &PublisherParts<S>, muted: Muted) -> Result<usize, Fatal> {
-        let Self {
-            source,
-            replayer,
-            feed,
-            held,
-        } = self;
+        let Self { source, replayer, feed, held } = self;
         let (engine, mut batches) = (parts.status.applied(), 0);
         let until = engine.index.0.max(parts.status.applied_index().0);
         let sequence_max = source.tail().next_sequence + RECORDS_MAX;
         while batches < BATCHES_MAX && source.tail().next_sequence < sequence_max {
             let is_applied = source.next(until, |batch| {
                 let header = &batch.header;
-                if held
-                    .take_if(|held| held.0 < header.next_sequence())
-                    .is_some()
-                {
+                if held.take_if(|held| held.0 < header.next_sequence()).is_some() {
                     replayer.set_exclusions(skips(&parts.log.journal)?);
                 }
                 if let Some(multicast) = &mut feed.output_mut().multicast {
-                    multicast.set_muted(
-                        header.index <= muted.index || header.timestamp < muted.before_ns,
-                    );
+                    multicast.set_muted(header.index <= muted.index || header.timestamp < muted.before_ns);
                 }
                 feed.batch(header.timestamp);
                 replayer.apply_for(batch, &mut *feed)?;
                 feed.batch_applied(&replayer.machine);
                 if header.index == engine.index.0 && replayer.machine.digest() != engine.digest {
-                    let what = format!(
-                        "its state differs from the engine's after batch {}",
-                        header.index
-                    );
+                    let what = format!("its state differs from the engine's after batch {}", header.index);
                     return Err(Fatal::new(ExitCode::Diverged, what));
                 }
                 let checksums = &parts.status.feed.checksums;
@@ -203,8 +178,5 @@ impl<S: Storage> Follower<S> {
 
 /// An unresolved poison record needs no exclusion, because the publisher never passes the engine.
 fn skips<S: Storage>(journal: &S) -> Result<Exclusions, Fatal> {
-    Ok(Exclusions {
-        skips: read_skips(journal)?,
-        poison: None,
-    })
+    Ok(Exclusions { skips: read_skips(journal)?, poison: None })
 }

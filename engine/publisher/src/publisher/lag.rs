@@ -47,10 +47,7 @@ mod tests {
         }
         assert!(is_current(5_700, 490, 500));
         assert!(!is_current(5_800, 490, 500));
-        assert!(
-            !is_current(7_000, 500, 900),
-            "it has only reached an old target"
-        );
+        assert!(!is_current(7_000, 500, 900), "it has only reached an old target");
         assert!(is_current(7_001, 900, 900));
     }
 }

@@ -84,11 +84,7 @@ pub struct PublisherAgent<S: Storage> {
 
 impl<S: Storage> PublisherAgent<S> {
     /// Touches no file. Call it before the engine runs.
-    pub fn new(
-        parts: PublisherParts<S>,
-        socket: Option<MulticastSocket>,
-        counters: &Counters,
-    ) -> Self {
+    pub fn new(parts: PublisherParts<S>, socket: Option<MulticastSocket>, counters: &Counters) -> Self {
         Self {
             follower: None,
             multicast: socket.map(|socket| Multicast::new(socket, counters)),
@@ -152,10 +148,7 @@ impl<S: Storage> PublisherAgent<S> {
         } else {
             0
         };
-        let muted = Muted {
-            index: self.published_index,
-            before_ns,
-        };
+        let muted = Muted { index: self.published_index, before_ns };
         let mut batches = 0;
         if follower.multicast().is_none_or(|it| it.poll_ready(now_ns)) {
             batches = follower.follow(&self.parts, muted)?;
@@ -163,8 +156,7 @@ impl<S: Storage> PublisherAgent<S> {
         let flushed = follower.flush();
         self.published_index = self.published_index.max(follower.index());
         flushed?;
-        if is_catching_up && batches != 0 && follower.index() < self.parts.status.applied_index().0
-        {
+        if is_catching_up && batches != 0 && follower.index() < self.parts.status.applied_index().0 {
             follower.check_free_space(self.parts.catch_up_free_bytes_min)?;
         }
         if let Some((committed, known_ns)) = committed {
@@ -177,17 +169,9 @@ impl<S: Storage> PublisherAgent<S> {
     }
 
     fn serve_snapshots(&mut self) -> usize {
-        let PublisherParts {
-            shared, platform, ..
-        } = &self.parts;
-        let mut tickets = SnapshotKind::ALL
-            .into_iter()
-            .filter_map(|kind| shared.requested_snapshot(kind))
-            .peekable();
-        let follower = self
-            .follower
-            .as_ref()
-            .filter(|_| self.now_ns >= self.snapshot_due_ns);
+        let PublisherParts { shared, platform, .. } = &self.parts;
+        let mut tickets = SnapshotKind::ALL.into_iter().filter_map(|kind| shared.requested_snapshot(kind)).peekable();
+        let follower = self.follower.as_ref().filter(|_| self.now_ns >= self.snapshot_due_ns);
         let Some(follower) = follower.filter(|_| tickets.peek().is_some()) else {
             return 0;
         };
@@ -207,11 +191,7 @@ impl<S: Storage> PublisherAgent<S> {
         self.counters.failures.add(1);
         // The attempt may have taken longer than the backoff.
         let retry_s = self.backoff.on_failure(self.parts.platform.monotonic_ns());
-        tracing::error!(
-            retry_s,
-            "feed: the publisher has failed, and trading continues: {}",
-            why.message
-        );
+        tracing::error!(retry_s, "feed: the publisher has failed, and trading continues: {}", why.message);
     }
 
     fn state(&self) -> FeedState {
@@ -237,24 +217,15 @@ impl<S: Storage> PublisherAgent<S> {
         }
         if (state == FeedState::Suppressed) != (before == FeedState::Suppressed) {
             // Its last messages may be wrong, and must not be retransmitted either.
-            self.parts
-                .store
-                .set_withheld(state == FeedState::Suppressed);
+            self.parts.store.set_withheld(state == FeedState::Suppressed);
         }
         let report = &mut self.report;
         report.state = state;
-        report.expires_ns = self
-            .lag
-            .current_until_ns(self.now_ns)
-            .filter(|_| is_live)
-            .unwrap_or(0);
+        report.expires_ns = self.lag.current_until_ns(self.now_ns).filter(|_| is_live).unwrap_or(0);
         if let Some(follower) = &mut self.follower {
             if is_live {
                 self.backoff.on_success();
-                follower
-                    .multicast()
-                    .into_iter()
-                    .for_each(Multicast::send_heartbeat);
+                follower.multicast().into_iter().for_each(Multicast::send_heartbeat);
             }
             let checkpoint = follower.checkpoint();
             report.session = checkpoint.day.map(|day| day.session_name);
@@ -276,14 +247,8 @@ impl<S: Storage> Agent for PublisherAgent<S> {
 
     fn do_work(&mut self, now: Now) -> Result<usize, Fatal> {
         self.now_ns = now.monotonic_ns;
-        let published = if self.is_suppressed() {
-            Ok(0)
-        } else {
-            self.publish()
-        };
-        let work = published
-            .inspect_err(|why| self.handle_failure(why))
-            .unwrap_or(1);
+        let published = if self.is_suppressed() { Ok(0) } else { self.publish() };
+        let work = published.inspect_err(|why| self.handle_failure(why)).unwrap_or(1);
         self.announce();
         Ok(work)
     }
@@ -310,13 +275,9 @@ impl<S: Storage> Agent for PublisherAgent<S> {
         let began_ns = *self.stop_began_ns.get_or_insert(now.monotonic_ns);
         let applied = self.parts.status.applied_index().0;
         let has_work = self.follower.as_mut().is_some_and(|follower| {
-            follower.index() < applied
-                || follower
-                    .multicast()
-                    .is_some_and(|it| !it.poll_ready(now.monotonic_ns))
+            follower.index() < applied || follower.multicast().is_some_and(|it| !it.poll_ready(now.monotonic_ns))
         });
-        let is_done =
-            !has_work || self.is_suppressed() || now.monotonic_ns - began_ns >= STOP_NS_MAX;
+        let is_done = !has_work || self.is_suppressed() || now.monotonic_ns - began_ns >= STOP_NS_MAX;
         if is_done {
             self.counters.live.set(0);
         }

@@ -41,11 +41,7 @@ impl MulticastSocket {
             return Ok(None);
         };
         let ttl = config.multicast_ttl;
-        let endpoint = Endpoint::MulticastSender {
-            group,
-            interface,
-            ttl,
-        };
+        let endpoint = Endpoint::MulticastSender { group, interface, ttl };
         let socket = network.bind_datagram(endpoint, SEND_BUFFER_BYTES).map_err(|error| {
             let what = format!(
                 "feed.multicast_interface = \"{interface}\": cannot send to {group}: {error}; name the IPv4 address of a NIC of \
@@ -53,10 +49,7 @@ impl MulticastSocket {
             );
             Fatal::new(ExitCode::Bind, what)
         })?;
-        Ok(Some(Self {
-            socket,
-            group: group.into(),
-        }))
+        Ok(Some(Self { socket, group: group.into() }))
     }
 }
 
@@ -79,11 +72,7 @@ struct Session {
 
 impl Session {
     fn new(name: [u8; 10], next_number: u64, is_open: bool) -> Self {
-        Self {
-            name,
-            packet: PacketBuilder::new(&name, next_number),
-            end_repeats: (!is_open).then_some(END_REPEATS),
-        }
+        Self { name, packet: PacketBuilder::new(&name, next_number), end_repeats: (!is_open).then_some(END_REPEATS) }
     }
 }
 
@@ -108,8 +97,7 @@ impl Multicast {
     /// Continues after a checkpoint. Messages that were not flushed are discarded.
     pub fn resume(&mut self, checkpoint: &Checkpoint) {
         let next_number = checkpoint.mark(StreamId::ITCH).count + 1;
-        let session =
-            |day: FeedDay| Session::new(day.session_name, next_number, checkpoint.is_open);
+        let session = |day: FeedDay| Session::new(day.session_name, next_number, checkpoint.is_open);
         self.session = checkpoint.day.map(session);
     }
 
@@ -137,15 +125,10 @@ impl Multicast {
     /// Appends the next ITCH message, and sends the datagram before it if that is full.
     #[inline]
     pub fn push(&mut self, message: &[u8]) {
-        let push = |session: &mut Option<Session>| {
-            session.as_mut().is_some_and(|it| it.packet.push(message))
-        };
+        let push = |session: &mut Option<Session>| session.as_mut().is_some_and(|it| it.packet.push(message));
         if !push(&mut self.session) {
             self.flush();
-            assert!(
-                push(&mut self.session),
-                "a message belongs to a session, and fits a datagram"
-            );
+            assert!(push(&mut self.session), "a message belongs to a session, and fits a datagram");
         }
     }
 
@@ -163,8 +146,7 @@ impl Multicast {
 
     /// Sends the incomplete datagram.
     pub fn flush(&mut self) {
-        let Some(Session { packet, .. }) = self.session.as_mut().filter(|it| !it.packet.is_empty())
-        else {
+        let Some(Session { packet, .. }) = self.session.as_mut().filter(|it| !it.packet.is_empty()) else {
             return;
         };
         if !self.is_muted {
@@ -177,11 +159,7 @@ impl Multicast {
     /// Sends a heartbeat or End of Session if it is due. Call it only after [`Self::flush`].
     pub fn send_heartbeat(&mut self) {
         let now_ns = self.sender.now_ns;
-        let Some(session) = self
-            .session
-            .as_mut()
-            .filter(|_| now_ns >= self.heartbeat_ns)
-        else {
+        let Some(session) = self.session.as_mut().filter(|_| now_ns >= self.heartbeat_ns) else {
             return;
         };
         self.heartbeat_ns = now_ns + HEARTBEAT_NS;

@@ -30,13 +30,7 @@ pub(super) struct Source<S: Storage> {
 
 impl<S: Storage> Source<S> {
     pub fn new(log: Log<S>, tail: LogTail, segment_batches: Counter) -> Self {
-        Self {
-            ring: LossyReader::new(Arc::clone(&log.buffer)),
-            log,
-            tail,
-            segments: None,
-            segment_batches,
-        }
+        Self { ring: LossyReader::new(Arc::clone(&log.buffer)), log, tail, segments: None, segment_batches }
     }
 
     /// The end of the last batch that was read.
@@ -46,11 +40,7 @@ impl<S: Storage> Source<S> {
 
     /// Passes the next batch to `apply`, unless it comes after the committed batch `until` or cannot be read yet. Returns
     /// whether it did.
-    pub fn next(
-        &mut self,
-        until: u64,
-        apply: impl FnOnce(&BatchView<'_>) -> Result<(), Fatal>,
-    ) -> Result<bool, Fatal> {
+    pub fn next(&mut self, until: u64, apply: impl FnOnce(&BatchView<'_>) -> Result<(), Fatal>) -> Result<bool, Fatal> {
         if self.tail.index >= until {
             return Ok(false);
         }
@@ -71,10 +61,7 @@ impl<S: Storage> Source<S> {
     /// Returning to the ring at its very end would only lead to the next overrun.
     fn is_well_within_ring(&self) -> bool {
         let buffer = &self.log.buffer;
-        let lag = buffer
-            .published_position()
-            .0
-            .saturating_sub(self.tail.position.0);
+        let lag = buffer.published_position().0.saturating_sub(self.tail.position.0);
         lag <= buffer.identity().ring_length / 2
     }
 
@@ -83,29 +70,14 @@ impl<S: Storage> Source<S> {
         until: u64,
         apply: impl FnOnce(&BatchView<'_>) -> Result<(), Fatal>,
     ) -> Result<bool, Fatal> {
-        let (
-            Log {
-                journal,
-                meta,
-                buffer,
-            },
-            from,
-        ) = (&self.log, self.tail);
+        let (Log { journal, meta, buffer }, from) = (&self.log, self.tail);
         // The batch ends before this position, even after the gap at the end of a segment.
-        let end_max = buffer
-            .commit_position()
-            .min(from.position.plus(2 * BATCH_LENGTH_MAX));
+        let end_max = buffer.commit_position().min(from.position.plus(2 * BATCH_LENGTH_MAX));
         // A reader that existed before may have cached an incomplete write.
         let must_exist = self.segments.is_none() && buffer.durable_position() >= end_max;
         let (reader, limit) = self.segments.get_or_insert_with(|| {
-            let options = ReadOptions {
-                from,
-                ..ReadOptions::ALL
-            };
-            (
-                JournalReader::concurrent(journal.clone(), meta, options),
-                until,
-            )
+            let options = ReadOptions { from, ..ReadOptions::ALL };
+            (JournalReader::concurrent(journal.clone(), meta, options), until)
         });
         if from.index >= *limit {
             *limit = until;
@@ -117,10 +89,7 @@ impl<S: Storage> Source<S> {
         }
         self.segments = None;
         if must_exist {
-            let what = format!(
-                "batch {} was trimmed from the journal, or is damaged",
-                from.index + 1
-            );
+            let what = format!("batch {} was trimmed from the journal, or is damaged", from.index + 1);
             return Err(Fatal::new(ExitCode::JournalDamaged, what));
         }
         Ok(false)

@@ -76,9 +76,7 @@ impl<S: Storage, N: Network> FeedServerAgent<S, N> {
             Err(error) => Err(Fatal::new(ExitCode::Bind, format!("feed.{key}: {error}"))),
         };
         let public = listen("listen", config.listen)?;
-        let drop_copy = (config.drop_copy_listen)
-            .map(|address| listen("drop_copy_listen", address))
-            .transpose()?;
+        let drop_copy = (config.drop_copy_listen).map(|address| listen("drop_copy_listen", address)).transpose()?;
         let retransmission = (!config.retransmit_networks.is_empty())
             .then(|| bind_retransmission(&network, public))
             .transpose()?
@@ -137,10 +135,7 @@ fn limits(config: &FeedConfig) -> Limits {
     }
 }
 
-fn bind_retransmission(
-    network: &impl Network,
-    address: SocketAddr,
-) -> Result<DatagramSocket, Fatal> {
+fn bind_retransmission(network: &impl Network, address: SocketAddr) -> Result<DatagramSocket, Fatal> {
     let bound = network.bind_datagram(Endpoint::Unicast(address), DATAGRAM_BUFFER_BYTES);
     bound.map_err(|error| {
         let message = format!(
@@ -163,10 +158,7 @@ impl<S: Storage, N: Network> Agent for FeedServerAgent<S, N> {
         self.driver.flush();
         work += self.answer_requests(now.monotonic_ns);
         // A send frees space in a send buffer, which the next duty cycle may fill.
-        let (counter, sent_bytes) = (
-            &self.server.counters.sent_bytes,
-            self.driver.stats().bytes_sent,
-        );
+        let (counter, sent_bytes) = (&self.server.counters.sent_bytes, self.driver.stats().bytes_sent);
         if counter.get() != sent_bytes {
             counter.set(sent_bytes);
             work += 1;

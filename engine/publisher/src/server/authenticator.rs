@@ -9,13 +9,7 @@ use std::net::SocketAddr;
 /// Checks the credentials and the entitlement of connections to `feed.drop_copy_listen`. No method may block.
 pub trait Authenticator: Send + Debug {
     /// Begins the check of a login. A verdict must follow, unless the connection is closed first.
-    fn handle_login(
-        &mut self,
-        connection: ConnectionId,
-        peer: SocketAddr,
-        request: &LoginRequest<'_>,
-        now_ns: u64,
-    );
+    fn handle_login(&mut self, connection: ConnectionId, peer: SocketAddr, request: &LoginRequest<'_>, now_ns: u64);
 
     /// Called for every connection of the drop copy port, whether or not it has sent a login.
     fn handle_closed(&mut self, connection: ConnectionId, now_ns: u64);

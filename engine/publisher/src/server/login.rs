@@ -25,12 +25,7 @@ enum Refusal {
 }
 
 impl<S: Storage> FeedServer<S> {
-    pub(super) fn handle_login(
-        &mut self,
-        id: ConnectionId,
-        request: &LoginRequest<'_>,
-        out: &mut Connections,
-    ) {
+    pub(super) fn handle_login(&mut self, id: ConnectionId, request: &LoginRequest<'_>, out: &mut Connections) {
         out.hold(id);
         if let Err(reason) = self.begin_login(id, request, out)
             && let Some(subscriber) = self.subscribers.get_mut(&id)
@@ -145,11 +140,7 @@ impl<S: Storage> FeedServer<S> {
 }
 
 fn seeking(session: [u8; 10], stream: StreamId, number: u64) -> Phase {
-    Phase::Seeking(Cursor {
-        session,
-        stream,
-        number,
-    })
+    Phase::Seeking(Cursor { session, stream, number })
 }
 
 /// Returns the number of the first message to send. It does no I/O for a login that has to wait.
@@ -171,11 +162,7 @@ fn seek<S: Storage>(store: &mut StoreReader<S>, wanted: &Cursor) -> Result<u64, 
         let is_earlier = wanted.session.trim_ascii() < current.name.trim_ascii();
         let has_ended = is_earlier || wanted.session == current.name && current.has_ended;
         return Err(if has_ended {
-            Refusal::Final(Reason::Permanent(PermanentRefusal::BeyondEnd {
-                session,
-                number,
-                end: next,
-            }))
+            Refusal::Final(Reason::Permanent(PermanentRefusal::BeyondEnd { session, number, end: next }))
         } else {
             Refusal::NotYet(Reason::Ahead { number, next })
         });
@@ -184,11 +171,9 @@ fn seek<S: Storage>(store: &mut StoreReader<S>, wanted: &Cursor) -> Result<u64, 
     match number {
         0 => Ok(next),
         _ if number >= retained.start => Ok(number),
-        _ => Err(Refusal::Final(Reason::Permanent(
-            PermanentRefusal::Trimmed {
-                session,
-                first_available: retained.start,
-            },
-        ))),
+        _ => Err(Refusal::Final(Reason::Permanent(PermanentRefusal::Trimmed {
+            session,
+            first_available: retained.start,
+        }))),
     }
 }

@@ -113,8 +113,7 @@ impl<S: Storage> FeedServer<S> {
     /// Begins a duty cycle. The driver's callbacks and [`Self::do_work`] follow.
     fn begin_cycle(&mut self, now_ns: u64) {
         self.now_ns = now_ns;
-        self.not_live_since_ns =
-            (!self.shared.is_live(now_ns)).then(|| self.not_live_since_ns.unwrap_or(now_ns));
+        self.not_live_since_ns = (!self.shared.is_live(now_ns)).then(|| self.not_live_since_ns.unwrap_or(now_ns));
     }
 
     fn do_work(&mut self, out: &mut Connections) -> usize {
@@ -149,9 +148,8 @@ impl<S: Storage> FeedServer<S> {
                 Some(TimerAction::SendHeartbeat) | None => None,
             };
             let is_stale = is_stale && subscriber.phase.depends_on_publisher();
-            let reason = reason
-                .or(is_stale.then_some(Reason::NotLive))
-                .or_else(|| subscriber.poll_deadline(now_ns, out));
+            let reason =
+                reason.or(is_stale.then_some(Reason::NotLive)).or_else(|| subscriber.poll_deadline(now_ns, out));
             if let Some(reason) = reason {
                 self.counters.end(subscriber, &reason, now_ns, out);
             }
@@ -179,13 +177,7 @@ impl ServerCounters {
 }
 
 impl<S: Storage> Handler for FeedServer<S> {
-    fn accepted(
-        &mut self,
-        out: &mut Connections,
-        listener: ListenerId,
-        id: ConnectionId,
-        peer: SocketAddr,
-    ) {
+    fn accepted(&mut self, out: &mut Connections, listener: ListenerId, id: ConnectionId, peer: SocketAddr) {
         let mut subscriber = Subscriber::new(id, Port::of(listener), peer, self.now_ns);
         if !(self.admission).admit(&mut subscriber, &mut self.subscribers, self.now_ns, out) {
             self.counters.refused.add(1);
@@ -194,12 +186,7 @@ impl<S: Storage> Handler for FeedServer<S> {
         self.counters.connections.set(self.subscribers.len() as u64);
     }
 
-    fn connected(
-        &mut self,
-        _: &mut Connections,
-        _: ConnectionId,
-        _: Result<(), std::io::ErrorKind>,
-    ) {
+    fn connected(&mut self, _: &mut Connections, _: ConnectionId, _: Result<(), std::io::ErrorKind>) {
         unreachable!("the feed server opens no outbound connections");
     }
 

@@ -29,9 +29,7 @@ pub(super) enum Reason {
     Read(ReadError),
     #[error("feed.connections_max ({0}) is reached; try another node")]
     ConnectionsMax(u32),
-    #[error(
-        "the limit of {0} ITCH streams (7/8 of feed.connections_max) is reached; try another node"
-    )]
+    #[error("the limit of {0} ITCH streams (7/8 of feed.connections_max) is reached; try another node")]
     ItchStreamsMax(u32),
     #[error("feed.connections_per_address_max ({0}) is reached; close another connection")]
     ConnectionsPerAddressMax(u32),

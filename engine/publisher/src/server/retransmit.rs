@@ -49,8 +49,7 @@ impl Retransmitter {
         store: &mut StoreReader<S>,
         now_ns: u64,
     ) -> Result<Option<PacketBuilder>, ReadError> {
-        let is_allowed = source.port() >= SOURCE_PORT_MIN
-            && self.networks.iter().any(|it| it.contains(source.ip()));
+        let is_allowed = source.port() >= SOURCE_PORT_MIN && self.networks.iter().any(|it| it.contains(source.ip()));
         let request = Request::parse(datagram).ok();
         let Some(request) = request.filter(|request| is_allowed && request.count != 0) else {
             self.ignored.add(1);
@@ -69,15 +68,8 @@ impl Retransmitter {
     }
 }
 
-fn respond<S: Storage>(
-    request: &Request,
-    store: &mut StoreReader<S>,
-) -> Result<Option<PacketBuilder>, ReadError> {
-    let cursor = Cursor {
-        session: request.session,
-        stream: StreamId::ITCH,
-        number: request.number,
-    };
+fn respond<S: Storage>(request: &Request, store: &mut StoreReader<S>) -> Result<Option<PacketBuilder>, ReadError> {
+    let cursor = Cursor { session: request.session, stream: StreamId::ITCH, number: request.number };
     let mut response = PacketBuilder::new(&request.session, request.number);
     // SoupBinTCP framing is one byte longer per message, so more is read than fits.
     let packets = store.read(&cursor, 2 * PACKET_LENGTH_MAX)?;

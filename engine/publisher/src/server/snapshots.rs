@@ -32,11 +32,7 @@ impl<S: Storage> FeedServer<S> {
                     continue;
                 }
                 if session == *snapshot.session() {
-                    let phase = Phase::SendingSnapshot {
-                        ticket: built,
-                        snapshot: Arc::clone(&snapshot),
-                        sent: 0,
-                    };
+                    let phase = Phase::SendingSnapshot { ticket: built, snapshot: Arc::clone(&snapshot), sent: 0 };
                     subscriber.enter(phase, self.now_ns);
                 } else {
                     (self.counters).end(subscriber, &Reason::SessionChanged, self.now_ns, out);
@@ -74,9 +70,9 @@ impl<S: Storage> FeedServer<S> {
 /// The ticket number and the length of the snapshot that a subscriber holds, if it is of this kind.
 fn held_build(phase: &Phase, kind: SnapshotKind) -> Option<(u64, usize)> {
     match phase {
-        Phase::SendingSnapshot {
-            ticket, snapshot, ..
-        } if ticket.kind == kind => Some((ticket.number, snapshot.packets().len())),
+        Phase::SendingSnapshot { ticket, snapshot, .. } if ticket.kind == kind => {
+            Some((ticket.number, snapshot.packets().len()))
+        }
         _ => None,
     }
 }

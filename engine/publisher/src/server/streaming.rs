@@ -50,11 +50,7 @@ impl<S: Storage> FeedServer<S> {
         work + failure.map_or(0, |(id, error)| self.handle_read_error(id, error, out))
     }
 
-    fn send_replay_chunk(
-        &mut self,
-        id: ConnectionId,
-        out: &mut Connections,
-    ) -> Result<usize, ReadError> {
+    fn send_replay_chunk(&mut self, id: ConnectionId, out: &mut Connections) -> Result<usize, ReadError> {
         let subscriber = self.subscribers.get_mut(&id).expect("it was just chosen");
         self.replay_chunks += 1;
         subscriber.last_chunk = self.replay_chunks;
@@ -75,12 +71,7 @@ impl<S: Storage> FeedServer<S> {
     }
 
     /// Disconnects the subscriber, unless the error is temporary. Its next login gets the exact reason.
-    fn handle_read_error(
-        &mut self,
-        id: ConnectionId,
-        error: ReadError,
-        out: &mut Connections,
-    ) -> usize {
+    fn handle_read_error(&mut self, id: ConnectionId, error: ReadError, out: &mut Connections) -> usize {
         if error == ReadError::Unavailable {
             return 0;
         }
@@ -129,10 +120,8 @@ fn send_chunk<S: Storage>(
             // A blank session means the newest, so a client that has missed a whole one could not find it otherwise.
             if let Some(next) = store.session_after(&cursor.session) {
                 let mut packet = [0; DEBUG_PACKET_LENGTH_MAX];
-                let length = encode_debug(
-                    &format_args!("next session {}", next.trim_ascii().escape_ascii()),
-                    &mut packet,
-                );
+                let length =
+                    encode_debug(&format_args!("next session {}", next.trim_ascii().escape_ascii()), &mut packet);
                 subscriber.send(&packet[..length], now_ns, out);
             }
             subscriber.finish(now_ns, out);

@@ -7,8 +7,8 @@ use lockstep_net::{Close, ConnectionId, Connections, ListenerId};
 use lockstep_record::StreamNumber;
 use lockstep_record::event::LoginRejectReason;
 use lockstep_wire::soup::{
-    DEBUG_PACKET_LENGTH_MAX, END_OF_SESSION, LOGIN_ACCEPTED_FRAME_LENGTH,
-    LOGIN_REJECTED_FRAME_LENGTH, ServerSession, State, Timing, encode_debug, encode_login_rejected,
+    DEBUG_PACKET_LENGTH_MAX, END_OF_SESSION, LOGIN_ACCEPTED_FRAME_LENGTH, LOGIN_REJECTED_FRAME_LENGTH, ServerSession,
+    State, Timing, encode_debug, encode_login_rejected,
 };
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -77,10 +77,7 @@ pub(super) enum Phase {
 
 impl Phase {
     pub fn depends_on_publisher(&self) -> bool {
-        !matches!(
-            self,
-            Self::AwaitingLogin | Self::SendingSnapshot { .. } | Self::Closing { .. }
-        )
+        !matches!(self, Self::AwaitingLogin | Self::SendingSnapshot { .. } | Self::Closing { .. })
     }
 }
 
@@ -153,9 +150,7 @@ impl Subscriber {
     /// Sends Login Accepted. `number` is that of the first message.
     pub fn accept(&mut self, session: &[u8; 10], number: u64, now_ns: u64, out: &mut Connections) {
         let mut packet = [0; LOGIN_ACCEPTED_FRAME_LENGTH];
-        (self.soup)
-            .login_accepted(session, StreamNumber(number), now_ns, &mut packet)
-            .expect("a login is pending");
+        (self.soup).login_accepted(session, StreamNumber(number), now_ns, &mut packet).expect("a login is pending");
         self.send(&packet, now_ns, out);
         out.resume(self.id);
     }
@@ -170,9 +165,7 @@ impl Subscriber {
                 None
             }
             _ if now_ns - self.progress_ns < STALL_NS_MAX => None,
-            Phase::Authenticating { .. } | Phase::AwaitingSnapshot { .. } => {
-                Some(Reason::Overloaded)
-            }
+            Phase::Authenticating { .. } | Phase::AwaitingSnapshot { .. } => Some(Reason::Overloaded),
             _ => Some(Reason::Stalled),
         }
     }
@@ -185,25 +178,16 @@ impl Subscriber {
 
     /// Sends the reason, then Login Rejected if a login is pending or still expected, and closes.
     pub fn end(&mut self, reason: &Reason, now_ns: u64, out: &mut Connections) {
-        if matches!(
-            self.phase,
-            Phase::SendingSnapshot { .. } | Phase::Closing { .. }
-        ) {
+        if matches!(self.phase, Phase::SendingSnapshot { .. } | Phase::Closing { .. }) {
             return self.close(now_ns, out);
         }
         tracing::debug!(peer = %self.peer, %reason, "feed connection closed");
         let mut packets = [0; RESERVED_BYTES];
         let (mut length, code) = match reason {
             Reason::Denied => (0, LoginRejectReason::NotAuthorized),
-            _ => (
-                encode_debug(reason, &mut packets),
-                LoginRejectReason::SessionNotAvailable,
-            ),
+            _ => (encode_debug(reason, &mut packets), LoginRejectReason::SessionNotAvailable),
         };
-        if matches!(
-            self.soup.state(),
-            State::AwaitingLogin | State::LoginPending
-        ) {
+        if matches!(self.soup.state(), State::AwaitingLogin | State::LoginPending) {
             length += encode_login_rejected(code, &mut packets[length..]);
         }
         self.send(&packets[..length], now_ns, out);

@@ -6,8 +6,8 @@ use lockstep_feed::{Checkpoint, FeedDay, Mark, StreamId};
 use lockstep_journal::BootId;
 use lockstep_journal::storage::{Storage, StorageError, remove_file};
 use lockstep_journal::stream::{
-    Appended, Begin, DayEnd, STREAM_PACKET_LENGTH_MAX, STREAM_SESSIONS_MAX, StreamDay, StreamError,
-    StreamMark, StreamMarks, StreamOptions, StreamReader, StreamSlot, StreamWriter, index_name,
+    Appended, Begin, DayEnd, STREAM_PACKET_LENGTH_MAX, STREAM_SESSIONS_MAX, StreamDay, StreamError, StreamMark,
+    StreamMarks, StreamOptions, StreamReader, StreamSlot, StreamWriter, index_name,
 };
 use std::sync::Arc;
 
@@ -25,11 +25,7 @@ pub(super) const PACKET_HEADER_LENGTH: usize = 3;
 
 pub(super) fn stream_day(day: &FeedDay) -> StreamDay {
     let first = StreamDay::first(&day.session_name);
-    if day.is_rolled {
-        first.rolled(day.date)
-    } else {
-        first
-    }
+    if day.is_rolled { first.rolled(day.date) } else { first }
 }
 
 #[derive(Debug)]
@@ -81,9 +77,7 @@ impl<S: Storage> OpenDay<S> {
             return Ok(None);
         };
         let names = directory.list()?;
-        let streams = names
-            .iter()
-            .filter_map(|name| name.strip_suffix(".stream")?.parse().ok());
+        let streams = names.iter().filter_map(|name| name.strip_suffix(".stream")?.parse().ok());
         if !begun.is_valid_in(boot_id) {
             // Without its index, a stream is verified from its beginning.
             for stream in streams.clone() {
@@ -99,10 +93,8 @@ impl<S: Storage> OpenDay<S> {
     }
 
     fn new(directory: S, begun: StreamMarks, begin: Begin) -> Result<Self, StoreError> {
-        let mut files = StreamWriter::new(StreamOptions {
-            open_sessions_max: OPEN_STREAMS_MAX,
-            ..StreamOptions::default()
-        });
+        let mut files =
+            StreamWriter::new(StreamOptions { open_sessions_max: OPEN_STREAMS_MAX, ..StreamOptions::default() });
         files.begin_day_at(directory.clone(), begin, &begun)?;
         Ok(Self {
             itch_slot: files.add_session(StreamId::ITCH.0)?,
@@ -131,12 +123,7 @@ impl<S: Storage> OpenDay<S> {
     }
 
     #[inline]
-    pub fn append(
-        &mut self,
-        stream: StreamId,
-        number: u64,
-        message: &[u8],
-    ) -> Result<(), StoreError> {
+    pub fn append(&mut self, stream: StreamId, number: u64, message: &[u8]) -> Result<(), StoreError> {
         if stream != StreamId::ITCH {
             let slot = self.files.add_session(stream.0)?;
             return self.append_packet((stream.0, slot), number, message);
@@ -198,9 +185,7 @@ impl<S: Storage> OpenDay<S> {
             let (own, count) = (stored.get(stream), checkpoint.mark(StreamId(stream)).count);
             stream == CHECKSUMS || (own.before..=own.last()).contains(&count)
         };
-        if !stored.all().all(|(stream, _)| has(stream))
-            || !checkpoint.marks().all(|(stream, _)| has(stream.0))
-        {
+        if !stored.all().all(|(stream, _)| has(stream)) || !checkpoint.marks().all(|(stream, _)| has(stream.0)) {
             return Ok(false);
         }
         let wanted = checkpoint.mark(StreamId::ITCH);
@@ -217,17 +202,12 @@ impl<S: Storage> OpenDay<S> {
         if number > checksums.packets {
             return Ok(None);
         }
-        let mut mark = Mark {
-            count: itch.before + (number - 1) * CHECKSUM_INTERVAL,
-            checksum: 0,
-        };
+        let mut mark = Mark { count: itch.before + (number - 1) * CHECKSUM_INTERVAL, checksum: 0 };
         self.read((CHECKSUMS, checksums), number, number, |bytes| {
             mark.checksum = bytes.try_into().map_or(0, u64::from_le_bytes);
         })?;
         let first = mark.count + 1;
-        self.read((StreamId::ITCH.0, itch), first, count, |message| {
-            mark.add(message)
-        })?;
+        self.read((StreamId::ITCH.0, itch), first, count, |message| mark.add(message))?;
         Ok(Some(mark))
     }
 
@@ -245,9 +225,7 @@ impl<S: Storage> OpenDay<S> {
             let read = reader.read(first - mark.before, &mut buffer)?;
             assert!(read.count != 0, "message {first} is within the mark");
             let wanted = (last - first + 1) as usize;
-            messages(&buffer[..read.length])
-                .take(wanted)
-                .for_each(&mut visit);
+            messages(&buffer[..read.length]).take(wanted).for_each(&mut visit);
             first += read.count;
         }
         Ok(())
@@ -281,10 +259,7 @@ impl<S: Storage> OpenDay<S> {
 }
 
 /// `None` if the day has no directory.
-pub(super) fn open_directory<S: Storage>(
-    root: &S,
-    day: StreamDay,
-) -> Result<Option<S>, StorageError> {
+pub(super) fn open_directory<S: Storage>(root: &S, day: StreamDay) -> Result<Option<S>, StorageError> {
     match root.open_directory(&day.directory()) {
         Err(StorageError::NotFound { .. }) => Ok(None),
         opened => opened.map(Some),

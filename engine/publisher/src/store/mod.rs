@@ -58,11 +58,7 @@ pub struct FeedStore<S: Storage> {
 impl<S: Storage> FeedStore<S> {
     /// `data` is the data directory. No file is touched, and nothing can be read, before [`Self::resume`].
     pub fn new(data: &S, boot_id: BootId) -> Self {
-        Self {
-            data: data.clone(),
-            boot_id,
-            shared: Arc::new(Shared::new()),
-        }
+        Self { data: data.clone(), boot_id, shared: Arc::new(Shared::new()) }
     }
 
     /// While the store is withheld, every read fails with [`ReadError::Unavailable`].

@@ -92,10 +92,7 @@ impl<S: Storage> StoreReader<S> {
             shared,
             version: 0,
             catalog: None,
-            files: Files {
-                open: Vec::new(),
-                buffer: vec![0; READ_LENGTH_MAX],
-            },
+            files: Files { open: Vec::new(), buffer: vec![0; READ_LENGTH_MAX] },
             tail: Tail::default(),
         }
     }
@@ -112,10 +109,7 @@ impl<S: Storage> StoreReader<S> {
     pub fn session(&mut self) -> Option<Session> {
         self.refresh();
         let catalog = self.catalog.as_ref()?;
-        Some(Session {
-            name: catalog.days.last()?.day().session_name,
-            has_ended: catalog.has_ended,
-        })
+        Some(Session { name: catalog.days.last()?.day().session_name, has_ended: catalog.has_ended })
     }
 
     /// The session that followed `session`, if the store has both. It does no I/O.
@@ -159,18 +153,13 @@ impl<S: Storage> StoreReader<S> {
         let end = last.numbers(stream).end;
         if number >= end {
             let (count, bytes, is_end) = (0, &[][..], has_ended);
-            return Ok(Packets {
-                count,
-                bytes,
-                is_end,
-            });
+            return Ok(Packets { count, bytes, is_end });
         }
         let mut days = days_of(catalog, &cursor.session).rev();
         let day = days.find(|day| day.numbers(stream).contains(&number));
         let day = day.ok_or(ReadError::NotRetained)?;
         let file = (&catalog.root, day, stream);
-        let is_tail =
-            stream == StreamId::ITCH && day.progress.is_some() && end - number <= TAIL_MESSAGES;
+        let is_tail = stream == StreamId::ITCH && day.progress.is_some() && end - number <= TAIL_MESSAGES;
         let read = if is_tail {
             let filled = self.files.fill(&mut self.tail, file, number..end);
             filled.map(|()| self.tail.get(number, length_max))
@@ -184,37 +173,24 @@ impl<S: Storage> StoreReader<S> {
             Err(error) => return Err(classify(&self.shared, file, error)),
         };
         let is_end = has_ended && number + count == end;
-        Ok(Packets {
-            count,
-            bytes,
-            is_end,
-        })
+        Ok(Packets { count, bytes, is_end })
     }
 }
 
-fn days_of<'a, S>(
-    catalog: &'a Catalog<S>,
-    session: &'a [u8; 10],
-) -> impl DoubleEndedIterator<Item = &'a StoredDay> {
+fn days_of<'a, S>(catalog: &'a Catalog<S>, session: &'a [u8; 10]) -> impl DoubleEndedIterator<Item = &'a StoredDay> {
     let days = catalog.days.iter().map(|day| &**day);
     days.filter(move |day| day.day().is_of(session))
 }
 
 /// Distinguishes damage, which it reports to the writer, from a day that retention has removed.
-fn classify<S: Storage>(
-    shared: &Shared<S>,
-    (root, day, stream): StreamFile<'_, S>,
-    error: StreamError,
-) -> ReadError {
+fn classify<S: Storage>(shared: &Shared<S>, (root, day, stream): StreamFile<'_, S>, error: StreamError) -> ReadError {
     match error {
         StreamError::Storage(StorageError::NotFound { .. })
             if day.progress.is_none() && matches!(open_directory(root, day.day()), Ok(None)) =>
         {
             ReadError::NotRetained
         }
-        StreamError::Storage(error) if !matches!(error, StorageError::NotFound { .. }) => {
-            error.into()
-        }
+        StreamError::Storage(error) if !matches!(error, StorageError::NotFound { .. }) => error.into(),
         _ => {
             shared.damage().get_or_insert((day.day(), stream));
             ReadError::Damaged
@@ -235,12 +211,7 @@ struct Files<S: Storage> {
 
 impl<S: Storage> Files<S> {
     /// Makes the tail contain the first of `wanted`, which ends with the stream.
-    fn fill(
-        &mut self,
-        tail: &mut Tail,
-        file: StreamFile<'_, S>,
-        wanted: Range<u64>,
-    ) -> Result<(), StreamError> {
+    fn fill(&mut self, tail: &mut Tail, file: StreamFile<'_, S>, wanted: Range<u64>) -> Result<(), StreamError> {
         let held = tail.numbers();
         if held.is_empty() || wanted.start < held.start || held.end + TAIL_MESSAGES < wanted.end {
             tail.reset(wanted.start);
@@ -267,15 +238,12 @@ impl<S: Storage> Files<S> {
                 }
                 let directory = root.open_directory(&day.day().directory())?;
                 match &day.progress {
-                    Some(progress) => {
-                        StreamReader::live(&directory, stream.0, Arc::clone(progress))?
-                    }
+                    Some(progress) => StreamReader::live(&directory, stream.0, Arc::clone(progress))?,
                     None => StreamReader::ended(&directory, stream.0, &mark)?,
                 }
             }
         };
-        let target =
-            &mut self.buffer[..length_max.clamp(STREAM_PACKET_LENGTH_MAX, READ_LENGTH_MAX)];
+        let target = &mut self.buffer[..length_max.clamp(STREAM_PACKET_LENGTH_MAX, READ_LENGTH_MAX)];
         let read = reader.read(number - mark.before, target)?;
         assert!(read.count != 0, "the catalog has message {number}");
         self.open.push((key, reader));

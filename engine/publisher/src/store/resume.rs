@@ -16,9 +16,7 @@ use lockstep_journal::directory::JournalMeta;
 use lockstep_journal::reader::oldest_index;
 use lockstep_journal::snapshot::{self, SnapshotFile};
 use lockstep_journal::storage::{Storage, remove_file};
-use lockstep_journal::stream::{
-    DayEnd, StreamDay, StreamMarks, index_name, matches_mark, truncate_to_mark,
-};
+use lockstep_journal::stream::{DayEnd, StreamDay, StreamMarks, index_name, matches_mark, truncate_to_mark};
 use lockstep_storage::snapshot::{load, read_checkpoint};
 use lockstep_storage::streams::day_directories;
 use std::sync::Arc;
@@ -56,21 +54,14 @@ impl Start {
         };
         let loaded = load(file, capacity);
         let loaded = loaded.inspect_err(|unusable| tracing::warn!("feed store: {unusable}"));
-        loaded
-            .ok()
-            .map(|loaded| (loaded.machine, loaded.header.info.tail))
+        loaded.ok().map(|loaded| (loaded.machine, loaded.header.info.tail))
     }
 }
 
 impl<S: Storage> FeedStore<S> {
     /// Loads a snapshot of `journal`, cuts the store back to it, and opens the store for reading. It blocks on the disk;
     /// after a reboot it reads all files of that snapshot's day. Any earlier writer must have been dropped.
-    pub fn resume(
-        &self,
-        journal: &S,
-        meta: &JournalMeta,
-        capacity: Capacity,
-    ) -> Result<Resumed<S>, StoreError> {
+    pub fn resume(&self, journal: &S, meta: &JournalMeta, capacity: Capacity) -> Result<Resumed<S>, StoreError> {
         self.shared.publish(None);
         let root = self.data.create_directory(FEED_DIRECTORY)?;
         let damage = *self.shared.damage();
@@ -80,10 +71,7 @@ impl<S: Storage> FeedStore<S> {
         *self.shared.damage() = None;
         let starts = starts(journal, meta)?;
         let days = day_directories(&root)?;
-        let days: Vec<_> = days
-            .iter()
-            .filter_map(|name| StreamDay::parse(name))
-            .collect();
+        let days: Vec<_> = days.iter().filter_map(|name| StreamDay::parse(name)).collect();
         let mut preferred: Vec<&Start> = starts.iter().collect();
         if let Some(&previous) = days.get(1)
             && complete_day(&root, previous)?.is_none()
@@ -115,8 +103,7 @@ impl<S: Storage> FeedStore<S> {
                 if open.reaches(&start.checkpoint)?
                     && let Some(state) = start.load(capacity)
                 {
-                    let (later, earlier) =
-                        days.split_at(days.partition_point(|other| *other > day));
+                    let (later, earlier) = days.split_at(days.partition_point(|other| *other > day));
                     remove_days(root, later)?;
                     open.cut(&start.checkpoint)?;
                     let past = past_days(root, &open.stored(), earlier)?;
@@ -148,10 +135,7 @@ impl<S: Storage> FeedStore<S> {
             first_number = itch.count + 1,
             "the feed store reaches no snapshot; filling it from the log"
         );
-        let counts = start
-            .checkpoint
-            .marks()
-            .map(|(id, mark)| (id.0, mark.count));
+        let counts = start.checkpoint.marks().map(|(id, mark)| (id.0, mark.count));
         let create = |day| OpenDay::create(root, (day, self.boot_id), itch, counts);
         let open = start.day().map(create).transpose()?;
         Ok(self.resumed(root, start, state, Vec::new(), open))
@@ -165,11 +149,7 @@ impl<S: Storage> FeedStore<S> {
         days: Vec<Arc<StoredDay>>,
         open: Option<OpenDay<S>>,
     ) -> Resumed<S> {
-        let catalog = Catalog {
-            root: root.clone(),
-            days,
-            has_ended: !start.checkpoint.is_open,
-        };
+        let catalog = Catalog { root: root.clone(), days, has_ended: !start.checkpoint.is_open };
         Resumed {
             machine,
             checkpoint: start.checkpoint.clone(),
@@ -237,18 +217,13 @@ fn complete_day<S: Storage>(root: &S, day: StreamDay) -> Result<Option<StreamMar
 }
 
 /// The complete days that lead up to `open` without a gap, oldest first. `days` are newest first.
-fn past_days<S: Storage>(
-    root: &S,
-    open: &StoredDay,
-    days: &[StreamDay],
-) -> Result<Vec<Arc<StoredDay>>, StoreError> {
+fn past_days<S: Storage>(root: &S, open: &StoredDay, days: &[StreamDay]) -> Result<Vec<Arc<StoredDay>>, StoreError> {
     let mut past: Vec<Arc<StoredDay>> = Vec::new();
     for &day in days.iter().filter(|day| **day < open.day()) {
         let next = past.last().map_or(open, |next| next);
         let leads_up = |marks: &StreamMarks| {
             let next_number = marks.get(StreamId::ITCH.0).last() + 1;
-            !day.is_of(&next.day().session_name)
-                || next_number == next.numbers(StreamId::ITCH).start
+            !day.is_of(&next.day().session_name) || next_number == next.numbers(StreamId::ITCH).start
         };
         let Some(marks) = complete_day(root, day)?.filter(leads_up) else {
             tracing::warn!(

@@ -23,11 +23,7 @@ fn message(stream: StreamId, number: u64) -> Vec<u8> {
 }
 
 fn at(stream: StreamId, number: u64) -> Cursor {
-    Cursor {
-        session: SESSION,
-        stream,
-        number,
-    }
+    Cursor { session: SESSION, stream, number }
 }
 
 impl Harness {
@@ -36,11 +32,7 @@ impl Harness {
         let store = FeedStore::new(&root, BOOT);
         let mut reader = store.reader();
         assert_eq!(reader.read(&at(ITCH, 1), 100), Err(ReadError::Unavailable));
-        let catalog = Catalog {
-            root: root.clone(),
-            days: Vec::new(),
-            has_ended: true,
-        };
+        let catalog = Catalog { root: root.clone(), days: Vec::new(), has_ended: true };
         let mut harness = Self {
             root,
             writer: StoreWriter::new(store.shared, BOOT, catalog, None),
@@ -53,12 +45,7 @@ impl Harness {
     }
 
     fn begin_day(&mut self, session_name: [u8; 10], date: u32, is_rolled: bool) {
-        let day = FeedDay {
-            session_name,
-            date,
-            midnight: 0,
-            is_rolled,
-        };
+        let day = FeedDay { session_name, date, midnight: 0, is_rolled };
         self.checkpoint.begin_day(&day);
         self.writer.begin_day(&day);
     }
@@ -101,10 +88,7 @@ fn streams_continue_over_rolls_until_retention_removes_their_days() {
     store.send(late, 5);
     store.begin_day(SESSION, 20_261_219, true);
     store.send(ITCH, 1);
-    assert_eq!(
-        (store.read_to_end(ITCH, 1), store.read_to_end(late, 1)),
-        (202, 6)
-    );
+    assert_eq!((store.read_to_end(ITCH, 1), store.read_to_end(late, 1)), (202, 6));
     assert_eq!(store.reader.range(&SESSION, late), Ok(1..6));
     assert_eq!(store.reader.range(&SESSION, StreamId(8)), Ok(1..1));
     assert!(!store.reader.read(&at(ITCH, 201), 100).unwrap().is_end);
@@ -112,10 +96,7 @@ fn streams_continue_over_rolls_until_retention_removes_their_days() {
     store.root.remove_directory("20261217").unwrap();
     let mut reader = store.reader.clone();
     assert_eq!(reader.range(&SESSION, ITCH), Ok(101..202));
-    assert_eq!(
-        reader.read(&at(ITCH, 100), 100),
-        Err(ReadError::NotRetained)
-    );
+    assert_eq!(reader.read(&at(ITCH, 100), 100), Err(ReadError::NotRetained));
     assert_eq!(store.writer.flush(), Ok(()), "retention is not damage");
 
     store.writer.message(late, 6, &message(late, 6));
@@ -131,10 +112,7 @@ fn streams_continue_over_rolls_until_retention_removes_their_days() {
     assert_eq!(reader.session(), Some(Session { name, has_ended }));
     assert_eq!(reader.range(&name, late), Ok(1..1));
     assert!(reader.read(&at(ITCH, 202), 100).unwrap().is_end);
-    assert_eq!(
-        reader.range(b"  20261216", ITCH),
-        Err(ReadError::UnknownSession)
-    );
+    assert_eq!(reader.range(b"  20261216", ITCH), Err(ReadError::UnknownSession));
 }
 
 #[test]
@@ -155,14 +133,8 @@ fn subscribers_at_any_distance_share_the_reader_and_the_tail_needs_no_file() {
     let file = directory.open("0.stream", WriteMode::Buffered);
     file.unwrap().set_length(0).unwrap();
     assert_eq!(store.read_to_end(ITCH, next - TAIL_MESSAGES), next);
-    assert_eq!(
-        store.reader.read(&at(ITCH, 1), 100),
-        Err(ReadError::Damaged)
-    );
-    assert!(matches!(
-        store.writer.flush(),
-        Err(StoreError::Damaged { .. })
-    ));
+    assert_eq!(store.reader.read(&at(ITCH, 1), 100), Err(ReadError::Damaged));
+    assert!(matches!(store.writer.flush(), Err(StoreError::Damaged { .. })));
 }
 
 #[test]
@@ -216,8 +188,7 @@ fn a_day_reaches_only_checkpoints_of_its_own_log() {
     assert_eq!(open.reaches(&checkpoints[2]), Ok(false));
     let number = checkpoints[2].mark(ITCH).count;
     open.append(ITCH, number, &message(ITCH, number)).unwrap();
-    open.append(StreamId(7), 2, &message(StreamId(7), 2))
-        .unwrap();
+    open.append(StreamId(7), 2, &message(StreamId(7), 2)).unwrap();
     open.flush().unwrap();
     assert_eq!(open.reaches(&checkpoints[2]), Ok(true));
 }

@@ -38,12 +38,7 @@ impl<S: Storage> StoreWriter<S> {
     ) -> Self {
         catalog.days.extend(open.as_ref().map(OpenDay::stored));
         shared.publish(Some(catalog.clone()));
-        Self {
-            shared,
-            boot_id,
-            catalog,
-            state: open.map_or(State::Empty, |open| State::Open(Box::new(open))),
-        }
+        Self { shared, boot_id, catalog, state: open.map_or(State::Empty, |open| State::Open(Box::new(open))) }
     }
 
     /// Writes the buffered messages to their files, without syncing. Call it in every duty cycle, also when idle.
@@ -56,10 +51,7 @@ impl<S: Storage> StoreWriter<S> {
             return Err(error.clone());
         }
         match *self.shared.damage() {
-            Some((day, StreamId(stream))) => Err(StoreError::Damaged {
-                day: day.directory(),
-                stream,
-            }),
+            Some((day, StreamId(stream))) => Err(StoreError::Damaged { day: day.directory(), stream }),
             None => Ok(()),
         }
     }

@@ -5,12 +5,7 @@ fn node_state() -> impl Strategy<Value = NodeState> {
     let health = (0u16..1024).prop_filter_map("an unknown bit", Health::from_bits);
     (health, any::<[bool; 3]>()).prop_map(|(health, flags)| {
         let [is_recovering, acks_from_memory, is_volatile] = flags;
-        NodeState {
-            health,
-            is_recovering,
-            acks_from_memory,
-            is_volatile,
-        }
+        NodeState { health, is_recovering, acks_from_memory, is_volatile }
     })
 }
 
@@ -27,11 +22,7 @@ fn message() -> impl Strategy<Value = Message> {
             commit_term: Term(low),
             is_transfer: flag,
         };
-        let reply = VoteReply {
-            granted: flag,
-            commit: LogIndex(low),
-            commit_term: Term(middle),
-        };
+        let reply = VoteReply { granted: flag, commit: LogIndex(low), commit_term: Term(middle) };
         let body = match kind {
             1 => Body::PreVote(request),
             2 => Body::PreVoteReply(reply),
@@ -149,10 +140,7 @@ fn each_fault_has_its_error() {
         bytes[at] = byte;
         Message::decode(&bytes).unwrap_err()
     };
-    assert_eq!(
-        Message::decode(&good[..63]),
-        Err(DecodeError::Length { found: 63 })
-    );
+    assert_eq!(Message::decode(&good[..63]), Err(DecodeError::Length { found: 63 }));
     assert_eq!(with(0, 1), DecodeError::Version { found: 1 });
     assert_eq!(with(2, 13), DecodeError::Kind { found: 13 });
     assert_eq!(with(3, 8), DecodeError::Reserved, "an unknown flag");
@@ -160,11 +148,7 @@ fn each_fault_has_its_error() {
     assert_eq!(with(6, 1), DecodeError::Reserved);
     assert_eq!(with(63, 0x80), DecodeError::Number);
     assert_eq!(with(56, 1), DecodeError::Reserved, "an unused number");
-    assert_eq!(
-        with(24, 10),
-        DecodeError::Range,
-        "more stored than buffered"
-    );
+    assert_eq!(with(24, 10), DecodeError::Range, "more stored than buffered");
     assert_eq!(with(8, 0), DecodeError::Number, "term 0");
 }
 
@@ -180,8 +164,5 @@ fn split_append_covers_same_range() {
     let (first, second) = append.split_after(LogIndex(10));
     assert_eq!((first.previous, first.last), (LogIndex(7), LogIndex(10)));
     assert_eq!((second.previous, second.last), (LogIndex(10), LogIndex(12)));
-    assert_eq!(
-        (second.previous_term, second.batch_term),
-        (Term(4), Term(4))
-    );
+    assert_eq!((second.previous_term, second.batch_term), (Term(4), Term(4)));
 }

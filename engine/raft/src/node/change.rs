@@ -2,9 +2,7 @@
 //! it is committed.
 
 use super::RaftNode;
-use crate::{
-    AcknowledgePolicy, ChangeRefused, Health, LogIndex, Membership, MembershipChange, Term,
-};
+use crate::{AcknowledgePolicy, ChangeRefused, Health, LogIndex, Membership, MembershipChange, Term};
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2};
 
 impl RaftNode {
@@ -22,10 +20,7 @@ impl RaftNode {
         }
         let next = self.membership.with(change)?;
         if matches!(change, MembershipChange::SwitchSite)
-            && let Some(lagging) = next
-                .voters
-                .iter()
-                .find(|node| !self.peer_is_caught_up(*node))
+            && let Some(lagging) = next.voters.iter().find(|node| !self.peer_is_caught_up(*node))
         {
             return Err(ChangeRefused::NotCaughtUp(lagging));
         }
@@ -36,9 +31,7 @@ impl RaftNode {
             return Err(ChangeRefused::Volatile(node));
         }
         match change {
-            MembershipChange::Promote(new) | MembershipChange::Replace { new, .. }
-                if !self.peer_is_caught_up(new) =>
-            {
+            MembershipChange::Promote(new) | MembershipChange::Replace { new, .. } if !self.peer_is_caught_up(new) => {
                 Err(ChangeRefused::NotCaughtUp(new))
             }
             // The batch that leaves the joint configuration could never be committed.
@@ -81,10 +74,7 @@ impl RaftNode {
     /// applied before that batch is committed. A restart without that batch undoes the promotion.
     /// The node will lead in `term_min` or a later term.
     pub fn force_promote(&mut self, timeline_id: u64, term_min: Term) -> Membership {
-        assert!(
-            !self.is_leader(),
-            "a leader has a quorum, and needs no promotion"
-        );
+        assert!(!self.is_leader(), "a leader has a quorum, and needs no promotion");
         if self.raft.term + 1 < term_min.0 {
             self.raft.become_follower(term_min.0 - 1, 0);
         }
@@ -92,9 +82,7 @@ impl RaftNode {
         let latest = self.pending_membership().unwrap_or(self.membership);
         // Pending memberships stay in the log, and the new one supersedes them.
         self.store_mut().memberships.clear();
-        let mut next = self
-            .membership
-            .with_sole_voter(self.config.node, timeline_id);
+        let mut next = self.membership.with_sole_voter(self.config.node, timeline_id);
         next.highest_node = next.highest_node.max(latest.highest_node);
         next.policy = self.policy_after_promotion();
         self.apply_membership(next);
@@ -110,11 +98,7 @@ impl RaftNode {
 
     /// `durable` if the disk permits it, because no other node would have a copy of this node's memory.
     pub fn policy_after_promotion(&self) -> AcknowledgePolicy {
-        if self.is_volatile {
-            self.membership.policy
-        } else {
-            AcknowledgePolicy::Durable
-        }
+        if self.is_volatile { self.membership.policy } else { AcknowledgePolicy::Durable }
     }
 
     /// The last membership in this node's log that is not known to be committed.
@@ -159,9 +143,7 @@ impl RaftNode {
             self.send_commit();
         }
         for change in steps_between(&self.membership, &next) {
-            self.raft
-                .apply_conf_change(&change)
-                .expect("each step is a valid configuration change");
+            self.raft.apply_conf_change(&change).expect("each step is a valid configuration change");
         }
         self.membership = next;
         self.update_peers();
@@ -185,10 +167,7 @@ fn steps_between(from: &Membership, to: &Membership) -> Vec<ConfChangeV2> {
         at = at.without_leaving();
     }
     if to.is_joint() && at.voters != to.leaving_voters {
-        let before = Membership {
-            voters: to.leaving_voters,
-            ..at
-        };
+        let before = Membership { voters: to.leaving_voters, ..at };
         steps.extend(steps_between(&at, &before));
         at = before;
     }
@@ -213,10 +192,7 @@ fn steps_between(from: &Membership, to: &Membership) -> Vec<ConfChangeV2> {
 fn changes_between(from: &Membership, to: &Membership) -> Vec<ConfChangeSingle> {
     let mut changes = Vec::new();
     let mut change = |node: crate::NodeId, kind| {
-        let mut single = ConfChangeSingle {
-            node_id: node.0,
-            ..ConfChangeSingle::default()
-        };
+        let mut single = ConfChangeSingle { node_id: node.0, ..ConfChangeSingle::default() };
         single.set_change_type(kind);
         changes.push(single);
     };

@@ -45,14 +45,8 @@ pub(super) fn new_raft(config: &Config, hard_state: HardState, log: &LogState) -
         ..raft::Config::default()
     };
     let terms = Log::new(&log.terms, log.committed);
-    let last_term = log
-        .tail
-        .last()
-        .map_or(terms.last_term(), |b| b.entry.term.0);
-    let mut initial = raft::eraftpb::HardState {
-        commit: log.committed.index.0,
-        ..raft::eraftpb::HardState::default()
-    };
+    let last_term = log.tail.last().map_or(terms.last_term(), |b| b.entry.term.0);
+    let mut initial = raft::eraftpb::HardState { commit: log.committed.index.0, ..raft::eraftpb::HardState::default() };
     if last_term > hard_state.term.0 {
         // A batch of a new term was stored before the term itself. This node had sent no message in that term, so it
         // has not voted in it.
@@ -61,15 +55,9 @@ pub(super) fn new_raft(config: &Config, hard_state: HardState, log: &LogState) -
         initial.term = hard_state.term.0;
         initial.vote = hard_state.vote.map_or(0, |node| node.0);
     }
-    let store = Store {
-        log: terms,
-        memberships: VecDeque::new(),
-        start: initial,
-        membership: log.membership,
-    };
+    let store = Store { log: terms, memberships: VecDeque::new(), start: initial, membership: log.membership };
     let logger = slog::Logger::root(slog::Discard, slog::o!());
-    let mut raft =
-        Raft::new(&raft_config, store, &logger).expect("the configuration was validated");
+    let mut raft = Raft::new(&raft_config, store, &logger).expect("the configuration was validated");
     raft.raft_log.applied = log.committed.index.0;
     raft
 }
@@ -90,8 +78,7 @@ impl RaftNode {
             self.advance();
         }
         self.reply_due |= std::mem::take(&mut self.reply_stale);
-        self.early_vote
-            .take_if(|early_vote| now_ns > early_vote.until_ns);
+        self.early_vote.take_if(|early_vote| now_ns > early_vote.until_ns);
         if self.is_leader() {
             self.track_progress(passed.min(enough) * TICK_NS);
             self.transfer_if_unhealthy();
@@ -168,12 +155,7 @@ impl RaftNode {
 
     /// Handles a message from the authenticated peer `from`. Returns which of the message's batches
     /// must be written. If it returns none, discard them.
-    pub fn handle_message(
-        &mut self,
-        from: NodeId,
-        message: &Message,
-        now_ns: u64,
-    ) -> Result<Option<Batches>, Refused> {
+    pub fn handle_message(&mut self, from: NodeId, message: &Message, now_ns: u64) -> Result<Option<Batches>, Refused> {
         self.now_ns = self.now_ns.max(now_ns);
         let ours = Term(self.raft.term);
         if from == self.config.node || from.0 == 0 {
@@ -201,11 +183,7 @@ impl RaftNode {
             Body::PreVoteReply(reply) => self.handle_vote_reply((from, None), term, true, &reply),
             Body::VoteReply(reply) => self.handle_vote_reply((from, None), term, false, &reply),
             Body::RestrictedVote(vote) => {
-                let reply = VoteReply {
-                    granted: true,
-                    commit: vote.commit,
-                    commit_term: vote.commit_term,
-                };
+                let reply = VoteReply { granted: true, commit: vote.commit, commit_term: vote.commit_term };
                 let voter = (from, Some(vote.restriction));
                 self.handle_vote_reply(voter, term, vote.is_pre_vote, &reply);
             }
@@ -246,10 +224,7 @@ impl RaftNode {
     fn check_leader(&self, from: NodeId, term: u64) -> Result<(), Refused> {
         let other = self.raft.leader_id;
         if term == self.raft.term && other != 0 && other != from.0 {
-            return Err(Refused::SecondLeader {
-                term: Term(term),
-                other: NodeId(other),
-            });
+            return Err(Refused::SecondLeader { term: Term(term), other: NodeId(other) });
         }
         Ok(())
     }
@@ -304,9 +279,7 @@ impl RaftNode {
     pub(super) fn confirm_successor(&mut self) {
         let leader = NodeId(self.raft.leader_id);
         let stored = self.hard_state_stored;
-        let is_stored = self
-            .early_vote
-            .is_some_and(|early_vote| early_vote.state == stored);
+        let is_stored = self.early_vote.is_some_and(|early_vote| early_vote.state == stored);
         match stored.vote.filter(|_| is_stored && leader.0 != 0) {
             Some(_) if self.is_leader() => self.handle_vote_stored(leader),
             Some(node) => self.send_body(leader, Body::Successor(node)),
@@ -324,13 +297,7 @@ impl RaftNode {
         }
     }
 
-    pub(super) fn step_reply(
-        &mut self,
-        from: NodeId,
-        term: u64,
-        kind: MessageType,
-        reply: &VoteReply,
-    ) {
+    pub(super) fn step_reply(&mut self, from: NodeId, term: u64, kind: MessageType, reply: &VoteReply) {
         let mut response = raft_message(from, term, kind);
         response.reject = !reply.granted;
         response.commit = reply.commit.0;
@@ -375,8 +342,7 @@ impl RaftNode {
         let drawn = Random(self.incarnation ^ term).next() % (step as u64 / 2 + 1);
         let timeout = least + self.rank() * step + drawn as usize;
         // Only a learner's timeout can exceed the range that `raft` allows.
-        self.raft
-            .set_randomized_election_timeout(timeout.min(2 * least - 1));
+        self.raft.set_randomized_election_timeout(timeout.min(2 * least - 1));
         if self.raft.leader_id != 0 {
             (self.quick_attempts, self.skipped_elections) = (0, 0);
         }
@@ -434,11 +400,7 @@ impl RaftNode {
 }
 
 pub(super) fn raft_message(from: NodeId, term: u64, kind: MessageType) -> RaftMessage {
-    let mut message = RaftMessage {
-        from: from.0,
-        term,
-        ..RaftMessage::default()
-    };
+    let mut message = RaftMessage { from: from.0, term, ..RaftMessage::default() };
     message.set_msg_type(kind);
     message
 }

@@ -27,11 +27,7 @@ pub(super) struct Recovery {
 
 impl Recovery {
     pub fn new(restriction: Restriction) -> Self {
-        Self {
-            restriction,
-            chosen: None,
-            until: None,
-        }
+        Self { restriction, chosen: None, until: None }
     }
 }
 
@@ -98,11 +94,7 @@ impl RaftNode {
                 theirs: append.batch_term,
             });
         }
-        self.matched = if conflicts {
-            common_end
-        } else {
-            self.matched.max(common_end)
-        };
+        self.matched = if conflicts { common_end } else { self.matched.max(common_end) };
         self.leader_commit = self.leader_commit.max(append.commit.0);
         self.follow_commit();
         if common_end == last {
@@ -117,10 +109,7 @@ impl RaftNode {
             return Ok(None);
         }
         self.incoming = Some(IncomingBatches { last, term });
-        Ok(Some(Batches {
-            first: LogIndex(common_end + 1),
-            last: append.last,
-        }))
+        Ok(Some(Batches { first: LogIndex(common_end + 1), last: append.last }))
     }
 
     /// Truncates the index of the log after the batch `after`. The log buffer and the disk still
@@ -145,10 +134,7 @@ impl RaftNode {
     /// Reports that the batches after the index from [`Self::poll_truncation`] are removed, also from stable storage. From
     /// now on, [`Self::handle_stored`] refers to the shorter log.
     pub fn handle_truncated(&mut self) {
-        assert!(
-            self.truncating.take().is_some(),
-            "no truncation is in progress"
-        );
+        assert!(self.truncating.take().is_some(), "no truncation is in progress");
         self.request_retransmission();
     }
 
@@ -192,23 +178,14 @@ impl RaftNode {
     /// Handles a new batch in the log buffer of a node that does not lead. It is from the leader,
     /// or the sequencer sealed it before it stopped.
     pub(super) fn handle_follower_append(&mut self, entry: LogEntry) {
-        let is_from_leader = self
-            .incoming
-            .is_some_and(|t| entry.index.0 <= t.last && entry.term.0 == t.term);
+        let is_from_leader = self.incoming.is_some_and(|t| entry.index.0 <= t.last && entry.term.0 == t.term);
         if !is_from_leader {
-            assert!(
-                self.sequencer_runs,
-                "a batch from neither the leader nor the sequencer"
-            );
+            assert!(self.sequencer_runs, "a batch from neither the leader nor the sequencer");
             return;
         }
         self.matched = entry.index.0;
         self.follow_commit();
-        if self.relies_on_memory() {
-            self.reply_due = true
-        } else {
-            self.reply_stale = true
-        }
+        if self.relies_on_memory() { self.reply_due = true } else { self.reply_stale = true }
     }
 
     pub(super) fn handle_follower_stored(&mut self) {

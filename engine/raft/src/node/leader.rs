@@ -3,9 +3,7 @@
 use super::elections::raft_message;
 use super::round::Rounds;
 use super::{AcknowledgePolicy, RaftNode, Refused};
-use crate::message::{
-    APPEND_BATCHES_MAX, Append, AppendReply, Body, HeartbeatReply, Mismatch, NodeState,
-};
+use crate::message::{APPEND_BATCHES_MAX, Append, AppendReply, Body, HeartbeatReply, Mismatch, NodeState};
 use crate::status::{PeerStatus, Role, Status};
 use crate::{LogIndex, NodeId, NodeSet, Term};
 use raft::eraftpb::MessageType;
@@ -42,9 +40,7 @@ pub enum TransferRefused {
     Unresponsive(NodeId),
     #[error("node {0} cannot lead yet: it is still catching up")]
     Recovering(NodeId),
-    #[error(
-        "node {0} cannot lead: it lags and makes no progress. `lockstep cluster status` shows its state"
-    )]
+    #[error("node {0} cannot lead: it lags and makes no progress. `lockstep cluster status` shows its state")]
     Stalled(NodeId),
 }
 
@@ -93,11 +89,7 @@ impl Peer {
 
     /// The match index of this peer under `policy`.
     fn counted(&self, policy: AcknowledgePolicy) -> u64 {
-        if self.counts() {
-            self.acknowledged(policy)
-        } else {
-            0
-        }
+        if self.counts() { self.acknowledged(policy) } else { 0 }
     }
 
     /// The last batch that the peer holds as `policy` requires.
@@ -145,11 +137,7 @@ impl RaftNode {
     }
 
     fn own_counted(&self) -> u64 {
-        if !self.relies_on_memory() {
-            self.log().stored()
-        } else {
-            self.log().last()
-        }
+        if !self.relies_on_memory() { self.log().stored() } else { self.log().last() }
     }
 
     /// Updates the leader's own match index like that of any peer. A quorum may have a batch before
@@ -244,10 +232,7 @@ impl RaftNode {
         let peer = &mut self.peers[at];
         (peer.state, peer.has_refused) = (mismatch.state, true);
         let (node, counts) = (peer.node, peer.counts());
-        let (hint, _) = self
-            .raft
-            .raft_log
-            .find_conflict_by_term(mismatch.hint.0, mismatch.hint_term.0);
+        let (hint, _) = self.raft.raft_log.find_conflict_by_term(mismatch.hint.0, mismatch.hint_term.0);
         let Some(progress) = self.raft.mut_prs().get_mut(node.0) else {
             return;
         };
@@ -397,9 +382,7 @@ impl RaftNode {
     pub fn send_commit_to(&mut self, node: NodeId) {
         let commit = self.raft.raft_log.committed;
         let is_due = |peer: &Peer| {
-            peer.node == node
-                && peer.commit_sent < commit
-                && commit <= peer.buffered + PROMPT_COMMIT_LAG_MAX
+            peer.node == node && peer.commit_sent < commit && commit <= peer.buffered + PROMPT_COMMIT_LAG_MAX
         };
         if self.is_leader()
             && let Some(at) = self.peers.iter().position(is_due)
@@ -427,8 +410,8 @@ impl RaftNode {
             None => self.successor(false).ok_or(TransferRefused::NoSuccessor)?,
         };
         let node = self.peers[at].node;
-        let is_in_progress = self.raft.lead_transferee == Some(node.0)
-            || self.successor.is_some_and(|(to, _)| to == node);
+        let is_in_progress =
+            self.raft.lead_transferee == Some(node.0) || self.successor.is_some_and(|(to, _)| to == node);
         if !is_in_progress {
             for at in 0..self.peers.len() {
                 self.peers[at].is_ready = false;
@@ -453,8 +436,7 @@ impl RaftNode {
         let voters = self.membership.voters;
         let is_ready = |peer: &&Peer| peer.is_ready && voters.contains(peer.node);
         let ready = self.peers.iter().filter(is_ready);
-        let own =
-            self.early_vote.map(|early_vote| early_vote.state) == Some(self.hard_state_stored);
+        let own = self.early_vote.map(|early_vote| early_vote.state) == Some(self.hard_state_stored);
         let has_successor = ready.clone().any(|peer| peer.node == to);
         if has_successor && ready.count() + usize::from(own) > voters.len() / 2 {
             self.successor = Some((to, self.now_ns));
@@ -487,11 +469,7 @@ impl RaftNode {
         let Some(to) = self.raft.lead_transferee.filter(|_| !self.sequencer_runs) else {
             return;
         };
-        if self
-            .peers
-            .iter()
-            .any(|peer| peer.node.0 == to && peer.buffered == last)
-        {
+        if self.peers.iter().any(|peer| peer.node.0 == to && peer.buffered == last) {
             self.raft.send_timeout_now(to);
         }
     }
@@ -576,24 +554,16 @@ impl RaftNode {
             .filter(|(_, peer)| !only_healthy || peer.state.health.is_healthy())
             .max_by_key(|(_, peer)| {
                 let is_preferred = !self.avoided.contains(peer.node);
-                (
-                    peer.state.health.is_healthy(),
-                    is_preferred,
-                    peer.buffered,
-                    peer.stored,
-                )
+                (peer.state.health.is_healthy(), is_preferred, peer.buffered, peer.stored)
             })
             .map(|(at, _)| at)
     }
 
     pub(super) fn transfer_if_unhealthy(&mut self) {
-        let wants = self.is_leader()
-            && !self.health.is_healthy()
-            && !self.is_leaving()
-            && self.now_ns >= self.next_attempt_ns;
+        let wants =
+            self.is_leader() && !self.health.is_healthy() && !self.is_leaving() && self.now_ns >= self.next_attempt_ns;
         if wants && let Some(at) = self.successor(true) {
-            self.next_attempt_ns =
-                self.now_ns + TRANSFER_RETRY_TIMEOUTS * self.config.election_timeout_ns;
+            self.next_attempt_ns = self.now_ns + TRANSFER_RETRY_TIMEOUTS * self.config.election_timeout_ns;
             // The successor was checked just now.
             let _ = self.transfer(Some(self.peers[at].node));
         }

@@ -23,12 +23,8 @@ impl RaftNode {
     /// Handles the last batch that a peer has stored as committed. A sole voter has stored each committed batch, and its own vote is
     /// unanimous. So if it has truncated that batch, the write was not torn, and nothing else would keep it from replacing the batch.
     pub fn handle_committed_at_peer(&mut self, batch: (Term, LogIndex)) {
-        let is_sole_voter =
-            self.membership.voters.as_slice() == [self.config.node] && !self.membership.is_joint();
-        if is_sole_voter
-            && self.restriction() == Some(Restriction::TruncatedTail)
-            && self.is_behind(batch)
-        {
+        let is_sole_voter = self.membership.voters.as_slice() == [self.config.node] && !self.membership.is_joint();
+        if is_sole_voter && self.restriction() == Some(Restriction::TruncatedTail) && self.is_behind(batch) {
             self.handle_disk_rollback();
         }
     }
@@ -53,20 +49,14 @@ impl RaftNode {
             // Peers do not store the incarnation of such a node, so `is_bootstrapping` stays set
             // until it has caught up.
             Some(Restriction::DataLoss) => {
-                let may_count =
-                    self.chosen().is_some() || self.tolerates_loss(|node| node == self.config.node);
+                let may_count = self.chosen().is_some() || self.tolerates_loss(|node| node == self.config.node);
                 !self.health.is_catching_up && may_count
             }
         }
     }
 
     /// Translates the response of `raft` to a vote request of `candidate`.
-    pub(super) fn vote_reply(
-        &self,
-        candidate: NodeId,
-        reply: VoteReply,
-        is_pre_vote: bool,
-    ) -> Body {
+    pub(super) fn vote_reply(&self, candidate: NodeId, reply: VoteReply, is_pre_vote: bool) -> Body {
         let is_restricted = reply.granted && self.chosen() != Some(candidate);
         match self.restriction().filter(|_| is_restricted) {
             Some(restriction) => Body::RestrictedVote(RestrictedVote {
@@ -91,15 +81,9 @@ impl RaftNode {
     ) {
         self.learn_commit(reply.commit.0, reply.commit_term.0);
         let (kind, election) = if is_pre_vote {
-            (
-                MessageType::MsgRequestPreVoteResponse,
-                (StateRole::PreCandidate, self.raft.term + 1),
-            )
+            (MessageType::MsgRequestPreVoteResponse, (StateRole::PreCandidate, self.raft.term + 1))
         } else {
-            (
-                MessageType::MsgRequestVoteResponse,
-                (StateRole::Candidate, self.raft.term),
-            )
+            (MessageType::MsgRequestVoteResponse, (StateRole::Candidate, self.raft.term))
         };
         let is_current = (self.raft.state, term) == election && self.membership.is_voter(from);
         if !reply.granted || restriction.or(self.restriction()).is_none() {
@@ -128,8 +112,7 @@ impl RaftNode {
 
     /// Whether every quorum has a node without data loss.
     fn tolerates_loss(&self, has_loss: impl Fn(NodeId) -> bool) -> bool {
-        let is_no_quorum =
-            |set: &NodeSet| set.iter().filter(|node| has_loss(*node)).count() <= set.len() / 2;
+        let is_no_quorum = |set: &NodeSet| set.iter().filter(|node| has_loss(*node)).count() <= set.len() / 2;
         is_no_quorum(&self.membership.voters) && is_no_quorum(&self.membership.leaving_voters)
     }
 }

@@ -53,9 +53,6 @@ mod tests {
         assert!(keeps_up(delayed), "a constant lag of 150,000 batches");
         assert!(!keeps_up(|ms| 900 * ms), "a growing lag");
         assert!(!keeps_up(|ms| 1_200 * ms), "it has not caught up yet");
-        assert!(
-            !keeps_up(|ms| delayed(ms.min(1_500))),
-            "it has stopped replying"
-        );
+        assert!(!keeps_up(|ms| delayed(ms.min(1_500))), "it has stopped replying");
     }
 }

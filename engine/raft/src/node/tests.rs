@@ -1,19 +1,13 @@
 //! Tests of one node. Each test plays the peers.
 
 use super::*;
-use crate::message::{
-    Append, AppendReply, Body, Heartbeat, HeartbeatReply, VoteReply, VoteRequest,
-};
+use crate::message::{Append, AppendReply, Body, Heartbeat, HeartbeatReply, VoteReply, VoteRequest};
 use crate::{ChangeRefused, MembershipChange, NodeSet};
 
 const MS: u64 = 1_000_000;
 
 fn entry(index: u64, term: u64) -> LogEntry {
-    LogEntry {
-        index: LogIndex(index),
-        term: Term(term),
-        position: index * 64,
-    }
+    LogEntry { index: LogIndex(index), term: Term(term), position: index * 64 }
 }
 
 /// Node 1 of `voters`, with batches 1 to 5 of term 1, all committed.
@@ -21,25 +15,15 @@ fn raft_node(voters: u64, policy: AcknowledgePolicy, has_data_loss: bool) -> Raf
     let ids: Vec<_> = (1..=voters).map(NodeId).collect();
     let log = LogState {
         terms: vec![(LogIndex(1), Term(1))],
-        committed: LogEnd {
-            index: LogIndex(5),
-            position: 5 * 64,
-        },
+        committed: LogEnd { index: LogIndex(5), position: 5 * 64 },
         membership: Membership::with_voters(&ids).unwrap().with_policy(policy),
         committed_membership: LogIndex(0),
         tail: Vec::new(),
         stored_position: 5 * 64,
         restriction: has_data_loss.then_some(Restriction::DataLoss),
     };
-    let config = Config {
-        node: NodeId(1),
-        heartbeat_ns: 10 * MS,
-        election_timeout_ns: 50 * MS,
-    };
-    let state = HardState {
-        term: Term(1),
-        vote: None,
-    };
+    let config = Config { node: NodeId(1), heartbeat_ns: 10 * MS, election_timeout_ns: 50 * MS };
+    let state = HardState { term: Term(1), vote: None };
     let mut raft_node = RaftNode::new(config, state, &log, 99, 0);
     raft_node.set_acks_from_memory(raft_node.has_unsynced_acks());
     raft_node
@@ -61,11 +45,7 @@ fn deliver(raft_node: &mut RaftNode, from: u64, term: u64, body: Body) -> Option
 
 /// Makes the node leader of term 2, with batch 6 as the first of that term.
 fn lead(raft_node: &mut RaftNode, voters: u64) {
-    let granted = VoteReply {
-        granted: true,
-        commit: LogIndex(0),
-        commit_term: Term(0),
-    };
+    let granted = VoteReply { granted: true, commit: LogIndex(0), commit_term: Term(0) };
     raft_node.tick(100 * MS);
     sent_by(raft_node);
     (2..=voters).for_each(|from| _ = deliver(raft_node, from, 2, Body::PreVoteReply(granted)));
@@ -80,11 +60,7 @@ fn ack(buffered: u64, stored: u64, is_recovering: bool) -> Body {
         buffered: LogIndex(buffered),
         stored: LogIndex(stored),
         commit: LogIndex(5),
-        state: NodeState {
-            is_recovering,
-            acks_from_memory: true,
-            ..NodeState::default()
-        },
+        state: NodeState { is_recovering, acks_from_memory: true, ..NodeState::default() },
     })
 }
 
@@ -96,11 +72,7 @@ fn committed(raft_node: &mut RaftNode) -> u64 {
 /// and the node became leader without orders that it had acknowledged.
 #[test]
 fn disk_rollback_ends_candidacy() {
-    let granted = VoteReply {
-        granted: true,
-        commit: LogIndex(0),
-        commit_term: Term(0),
-    };
+    let granted = VoteReply { granted: true, commit: LogIndex(0), commit_term: Term(0) };
     for is_rolled_back in [false, true] {
         let mut candidate = raft_node(3, AcknowledgePolicy::Durable, false);
         candidate.tick(100 * MS);
@@ -120,11 +92,7 @@ fn disk_rollback_ends_candidacy() {
 #[test]
 fn vote_waits_until_early_vote_is_reverted() {
     let mut follower = raft_node(3, AcknowledgePolicy::Durable, false);
-    let heartbeat = Heartbeat {
-        commit: LogIndex(5),
-        last: LogIndex(5),
-        incarnation: 0,
-    };
+    let heartbeat = Heartbeat { commit: LogIndex(5), last: LogIndex(5), incarnation: 0 };
     let state = |term, vote| {
         let term = Term(term);
         Some(HardState { term, vote })
@@ -153,10 +121,7 @@ fn vote_waits_until_early_vote_is_reverted() {
         is_transfer: false,
     };
     deliver(&mut follower, 3, 2, Body::Vote(request));
-    assert!(
-        follower.poll_message().is_none(),
-        "the disk may have no vote"
-    );
+    assert!(follower.poll_message().is_none(), "the disk may have no vote");
     follower.handle_hard_state_stored(back.unwrap());
     assert!(follower.poll_message().is_none(), "the disk has no vote");
     let vote = follower.poll_hard_state();
@@ -212,10 +177,7 @@ fn stricter_policy_applies_when_appended() {
     deliver(&mut leader, 2, 2, ack(8, 8, false));
     assert_eq!(committed(&mut leader), 8);
     assert!(!leader.has_unsynced_acks());
-    assert_eq!(
-        leader.propose_change(stricter),
-        Err(ChangeRefused::HasPolicy)
-    );
+    assert_eq!(leader.propose_change(stricter), Err(ChangeRefused::HasPolicy));
 }
 
 /// Batch 7 changes the policy to `replicated`, and is itself committed under the old one. A node's
@@ -244,11 +206,7 @@ fn weaker_policy_applies_when_committed_and_persisted() {
     leader.handle_stored(7 * 64);
     deliver(&mut leader, 2, 2, ack(8, 7, false));
     assert_eq!(committed(&mut leader), 7);
-    assert_eq!(
-        committed(&mut leader),
-        7,
-        "two copies in memory do not count yet"
-    );
+    assert_eq!(committed(&mut leader), 7, "two copies in memory do not count yet");
     assert!(leader.has_unsynced_acks());
     leader.set_acks_from_memory(true);
     assert_eq!(committed(&mut leader), 8);
@@ -280,10 +238,7 @@ fn acknowledgements_from_memory_are_unsynced_until_they_are_stored() {
     follower.handle_appended(entry(8, 2));
     assert_eq!(follower.membership(), &durable);
     follower.handle_stored(6 * 64);
-    assert!(
-        follower.has_unsynced_acks(),
-        "batch 7 was acknowledged from memory"
-    );
+    assert!(follower.has_unsynced_acks(), "batch 7 was acknowledged from memory");
     follower.handle_stored(8 * 64);
     assert!(!follower.has_unsynced_acks());
 }
@@ -299,10 +254,7 @@ fn a_cluster_with_a_volatile_disk_cannot_become_durable() {
             buffered: LogIndex(6),
             stored: LogIndex(6),
             commit: LogIndex(5),
-            state: NodeState {
-                is_volatile,
-                ..NodeState::default()
-            },
+            state: NodeState { is_volatile, ..NodeState::default() },
         })
     };
     deliver(&mut leader, 2, 2, reply(true));
@@ -330,25 +282,15 @@ fn a_restricted_node_votes_again_when_it_has_caught_up() {
         // restricted one.
         deliver(raft_node, 3, term, Body::PreVote(request));
         let replies = sent_by(raft_node);
-        replies
-            .iter()
-            .any(|out| matches!(out.message.body, Body::PreVoteReply(reply) if reply.granted))
+        replies.iter().any(|out| matches!(out.message.body, Body::PreVoteReply(reply) if reply.granted))
     };
-    let heartbeat = |incarnation| {
-        Body::Heartbeat(Heartbeat {
-            commit: LogIndex(5),
-            last: LogIndex(7),
-            incarnation,
-        })
-    };
+    let heartbeat = |incarnation| Body::Heartbeat(Heartbeat { commit: LogIndex(5), last: LogIndex(7), incarnation });
     // The leader sent this heartbeat before it learned of this incarnation, so it does not end the
     // restriction.
     deliver(&mut follower, 2, 2, heartbeat(0));
     let replies = sent_by(&mut follower);
     let incarnation = replies.iter().find_map(|out| match out.message.body {
-        Body::HeartbeatReply(HeartbeatReply {
-            incarnation, state, ..
-        }) => {
+        Body::HeartbeatReply(HeartbeatReply { incarnation, state, .. }) => {
             assert!(state.is_recovering);
             Some(incarnation)
         }
@@ -435,13 +377,8 @@ fn truncated_batches_are_not_acknowledged_or_committed() {
 #[test]
 fn stale_vote_rejection_advances_commit_index() {
     let mut last = raft_node(2, AcknowledgePolicy::Durable, false);
-    let of =
-        |ids: &[u64]| NodeSet::new(&ids.iter().copied().map(NodeId).collect::<Vec<_>>()).unwrap();
-    let joint = Membership {
-        voters: of(&[1]),
-        leaving_voters: of(&[1, 2]),
-        ..Membership::default()
-    };
+    let of = |ids: &[u64]| NodeSet::new(&ids.iter().copied().map(NodeId).collect::<Vec<_>>()).unwrap();
+    let joint = Membership { voters: of(&[1]), leaving_voters: of(&[1, 2]), ..Membership::default() };
     let append = |previous, previous_term, commit| {
         Body::Append(Append {
             previous: LogIndex(previous),
@@ -459,19 +396,12 @@ fn stale_vote_rejection_advances_commit_index() {
     // Meanwhile it has seen a later term.
     deliver(&mut last, 2, 4, Body::TimeoutNow);
     sent_by(&mut last);
-    let refusal = VoteReply {
-        granted: false,
-        commit: LogIndex(7),
-        commit_term: Term(2),
-    };
+    let refusal = VoteReply { granted: false, commit: LogIndex(7), commit_term: Term(2) };
     deliver(&mut last, 2, 2, Body::PreVoteReply(refusal));
     assert_eq!(committed(&mut last), 7);
     last.tick(200 * MS);
     sent_by(&mut last);
-    assert!(
-        last.poll_leadership().is_some(),
-        "its own vote is enough now"
-    );
+    assert!(last.poll_leadership().is_some(), "its own vote is enough now");
 }
 
 #[test]
@@ -480,17 +410,11 @@ fn members_change_one_at_a_time() {
     lead(&mut leader, 3);
     let add = |node| MembershipChange::AddLearner(NodeId(node));
     // The leader cannot yet rule out an unfinished change by an earlier leader.
-    assert_eq!(
-        leader.propose_change(add(4)),
-        Err(ChangeRefused::InProgress)
-    );
+    assert_eq!(leader.propose_change(add(4)), Err(ChangeRefused::InProgress));
     (2..=3).for_each(|from| _ = deliver(&mut leader, from, 2, ack(6, 6, false)));
     let next = leader.propose_change(add(4)).unwrap();
     leader.handle_appended_membership(entry(7, 2), next);
-    assert_eq!(
-        leader.propose_change(add(5)),
-        Err(ChangeRefused::InProgress)
-    );
+    assert_eq!(leader.propose_change(add(5)), Err(ChangeRefused::InProgress));
     assert!(!leader.membership().is_member(NodeId(4)));
     (2..=3).for_each(|from| _ = deliver(&mut leader, from, 2, ack(7, 7, false)));
     assert!(leader.membership().is_member(NodeId(4)));
@@ -541,9 +465,7 @@ fn leaving_leader_sends_commit_index_before_timeout_now() {
     (2..=3).for_each(|from| _ = deliver(&mut leader, from, 2, ack(8, 8, false)));
     assert!(!leader.is_leader());
     let sent = sent_by(&mut leader);
-    let call = sent
-        .iter()
-        .position(|out| out.message.body == Body::TimeoutNow);
+    let call = sent.iter().position(|out| out.message.body == Body::TimeoutNow);
     let has_commit = |out: &&Outgoing| matches!(out.message.body, Body::Append(append) if append.commit == LogIndex(8));
     let informed = sent[..call.unwrap()].iter().filter(has_commit);
     assert!(informed.map(|out| out.to.0).eq([2, 3]), "{sent:?}");
@@ -565,34 +487,19 @@ fn contradictions_are_refused() {
     let mut refused = |from, term, body| {
         let term = Term(term);
         let message = Message { term, body };
-        follower
-            .handle_message(NodeId(from), &message, 0)
-            .unwrap_err()
+        follower.handle_message(NodeId(from), &message, 0).unwrap_err()
     };
-    let conflict = Refused::ConflictsWithCommitted {
-        index: LogIndex(4),
-        ours: Term(1),
-        theirs: Term(2),
-    };
+    let conflict = Refused::ConflictsWithCommitted { index: LogIndex(4), ours: Term(1), theirs: Term(2) };
     assert_eq!(refused(2, 2, append(3, 1, 6, 2)), conflict);
-    let second = Refused::SecondLeader {
-        term: Term(2),
-        other: NodeId(2),
-    };
+    let second = Refused::SecondLeader { term: Term(2), other: NodeId(2) };
     assert_eq!(refused(3, 2, append(5, 1, 5, 1)), second);
     assert_eq!(refused(1, 2, append(5, 1, 5, 1)), Refused::FromItself);
     let jump = refused(2, 1 << 40, append(5, 1, 5, 1));
     assert!(matches!(jump, Refused::TermJump { .. }));
-    assert_eq!(
-        (follower.term(), follower.last_index()),
-        (Term(2), LogIndex(5))
-    );
+    assert_eq!((follower.term(), follower.last_index()), (Term(2), LogIndex(5)));
     let mut leader = raft_node(3, AcknowledgePolicy::Durable, false);
     lead(&mut leader, 3);
-    let beyond = Message {
-        term: Term(2),
-        body: ack(9, 9, false),
-    };
+    let beyond = Message { term: Term(2), body: ack(9, 9, false) };
     let refused = leader.handle_message(NodeId(2), &beyond, 0);
     let (index, last) = (LogIndex(9), LogIndex(6));
     assert_eq!(refused, Err(Refused::BeyondLog { index, last }));
@@ -603,8 +510,7 @@ fn contradictions_are_refused() {
 /// the log. These need not follow from the configured one.
 #[test]
 fn applies_any_sequence_of_memberships() {
-    let of =
-        |ids: &[u64]| NodeSet::new(&ids.iter().copied().map(NodeId).collect::<Vec<_>>()).unwrap();
+    let of = |ids: &[u64]| NodeSet::new(&ids.iter().copied().map(NodeId).collect::<Vec<_>>()).unwrap();
     let set = |voters: &[u64], leaving: &[u64], learners: &[u64]| Membership {
         voters: of(voters),
         leaving_voters: of(leaving),
@@ -624,10 +530,7 @@ fn applies_any_sequence_of_memberships() {
         moving,
         moving.completed(),
     ];
-    for (from, to) in all
-        .iter()
-        .flat_map(|from| all.iter().map(move |to| (from, to)))
-    {
+    for (from, to) in all.iter().flat_map(|from| all.iter().map(move |to| (from, to))) {
         let mut follower = raft_node(3, AcknowledgePolicy::Durable, false);
         for (index, next) in [(6, *from), (7, *to)] {
             let append = Append {

@@ -22,10 +22,7 @@ fn gaps(voters: u64, fail: fn(&mut World, NodeId)) -> (u64, u64) {
         })
         .collect();
     gaps.sort_unstable();
-    println!(
-        "{voters} voters: median {} ms, p99 {} ms",
-        gaps[100], gaps[197]
-    );
+    println!("{voters} voters: median {} ms, p99 {} ms", gaps[100], gaps[197]);
     (gaps[100], gaps[197])
 }
 
@@ -51,7 +48,5 @@ fn isolated_leader_steps_down() {
     let mut world = World::new(3, AcknowledgePolicy::Durable, 1);
     let (leader, _) = world.run_until_serving(1_000 * MS);
     world.isolate(leader);
-    world.run_until(200 * MS, "the old leader steps down", |world| {
-        !world.raft(leader).is_leader()
-    });
+    world.run_until(200 * MS, "the old leader steps down", |world| !world.raft(leader).is_leader());
 }

@@ -38,10 +38,7 @@ fn fault(world: &mut World, choice: &mut crate::random::Random, changes_members:
     let nodes = world.nodes.len() as u64;
     let other = NodeId(choice.range(1, nodes + 1));
     // Faults at the leader are the most interesting ones.
-    let victim = world
-        .leader()
-        .filter(|_| choice.chance(50))
-        .unwrap_or(other);
+    let victim = world.leader().filter(|_| choice.chance(50)).unwrap_or(other);
     match choice.range(0, 18) {
         0 | 1 => world.kill(victim),
         2 if may_lose_power(world, victim) => world.cut_power(victim),
@@ -55,10 +52,7 @@ fn fault(world: &mut World, choice: &mut crate::random::Random, changes_members:
         11 => world.freeze(victim, choice.range(0, 400 * MS)),
         12 => {
             if world.node(victim).process.is_some() {
-                let health = Health {
-                    engine_lags: choice.chance(50),
-                    ..Health::default()
-                };
+                let health = Health { engine_lags: choice.chance(50), ..Health::default() };
                 world.with_raft(victim, |raft| raft.set_health(health));
             }
         }
@@ -149,10 +143,6 @@ pub fn try_seeds(seeds: u64, run: fn(u64, Mutant) -> u64) {
 #[test]
 fn runs_are_deterministic() {
     for seed in 0..10 {
-        assert_eq!(
-            run(seed, Mutant::None),
-            run(seed, Mutant::None),
-            "seed {seed}"
-        );
+        assert_eq!(run(seed, Mutant::None), run(seed, Mutant::None), "seed {seed}");
     }
 }

@@ -32,10 +32,7 @@ impl Invariants {
     /// committed batch.
     pub fn begin_leading(&mut self, nodes: &[Node], id: NodeId, term: u64) {
         let other = self.leaders.insert(term, id);
-        assert!(
-            other.is_none(),
-            "INVARIANT election-safety: {other:?} and {id} lead term {term}"
-        );
+        assert!(other.is_none(), "INVARIANT election-safety: {other:?} and {id} lead term {term}");
         let disk = disk_of(nodes, id);
         if let Some(chain) = self.chains.last() {
             assert!(
@@ -47,23 +44,14 @@ impl Invariants {
     }
 
     /// Checks batches that node `id` has committed. `membership` was in effect before them.
-    pub fn commit(
-        &mut self,
-        nodes: &[Node],
-        id: NodeId,
-        batches: RangeInclusive<u64>,
-        membership: Membership,
-    ) {
+    pub fn commit(&mut self, nodes: &[Node], id: NodeId, batches: RangeInclusive<u64>, membership: Membership) {
         let disk = disk_of(nodes, id);
         // A new membership takes effect when it is committed. Later batches may be committed by it
         // or by the previous one.
         let mut memberships = vec![membership];
         let mut policy = membership.policy;
         for index in batches {
-            assert!(
-                index <= disk.last(),
-                "INVARIANT commit-within-log: node {id} does not have batch {index}"
-            );
+            assert!(index <= disk.last(), "INVARIANT commit-within-log: node {id} does not have batch {index}");
             let batch = &disk.log[index as usize - 1];
             let next = batch.membership.map_or(policy, |next| next.policy);
             // The batch that changes the policy is committed under the stricter of both.
@@ -73,17 +61,12 @@ impl Invariants {
             };
             policy = next;
             match self.chains.get(index as usize - 1) {
-                Some(known) => assert_eq!(
-                    *known, batch.chain,
-                    "INVARIANT state-machine-safety: {index} on node {id}"
-                ),
+                Some(known) => assert_eq!(*known, batch.chain, "INVARIANT state-machine-safety: {index} on node {id}"),
                 None => {
                     assert_eq!(self.committed() + 1, index);
                     self.chains.push(batch.chain);
                     assert!(
-                        memberships
-                            .iter()
-                            .any(|members| is_on_quorum(nodes, members, batch, promised)),
+                        memberships.iter().any(|members| is_on_quorum(nodes, members, batch, promised)),
                         "INVARIANT quorum-durability: batch {index} is on no quorum of {memberships:?} under {promised:?}"
                     );
                 }
@@ -94,12 +77,7 @@ impl Invariants {
 }
 
 /// Whether a quorum has a committed batch, in memory or on disk as the policy requires.
-fn is_on_quorum(
-    nodes: &[Node],
-    members: &Membership,
-    batch: &Batch,
-    policy: AcknowledgePolicy,
-) -> bool {
+fn is_on_quorum(nodes: &[Node], members: &Membership, batch: &Batch, policy: AcknowledgePolicy) -> bool {
     let holds = |voter: &NodeId| {
         let disk = disk_of(nodes, *voter);
         match policy {
@@ -107,14 +85,10 @@ fn is_on_quorum(
             _ if disk.is_damaged => true,
             AcknowledgePolicy::Durable => disk.has(batch.index, batch.chain, true),
             // A node that lost its log buffer had the batch, and is restricted.
-            AcknowledgePolicy::Replicated => {
-                disk.has(batch.index, batch.chain, false) || disk.has_data_loss
-            }
+            AcknowledgePolicy::Replicated => disk.has(batch.index, batch.chain, false) || disk.has_data_loss,
         }
     };
-    let majority = |voters: &NodeSet| {
-        voters.is_empty() || voters.iter().filter(holds).count() > voters.len() / 2
-    };
+    let majority = |voters: &NodeSet| voters.is_empty() || voters.iter().filter(holds).count() > voters.len() / 2;
     majority(&members.voters) && majority(&members.leaving_voters)
 }
 

@@ -13,13 +13,8 @@ fn assert_killed(mutant: Mutant, invariant: &str, seeds_max: u64, run: fn(u64, M
         let Err(panic) = std::panic::catch_unwind(|| run(seed, mutant)) else {
             continue;
         };
-        let text = panic
-            .downcast_ref::<String>()
-            .expect("a violation's message");
-        assert!(
-            text.contains(invariant),
-            "seed {seed} violated another invariant: {text}"
-        );
+        let text = panic.downcast_ref::<String>().expect("a violation's message");
+        assert!(text.contains(invariant), "seed {seed} violated another invariant: {text}");
         println!("{mutant:?}: found by seed {seed}");
         return;
     }
@@ -71,12 +66,8 @@ fn power_cut_after_weaker_policy(seed: u64, mutant: Mutant) {
     let followers = (1..=3).map(NodeId).filter(|node| *node != leader);
     let followers: Vec<_> = followers.collect();
     let (lossy, behind) = (followers[0], followers[1]);
-    world
-        .change(MembershipChange::SetPolicy(REPLICATED))
-        .unwrap();
-    world.run_until(1_000 * MS, "the policy", |world| {
-        world.raft(lossy).membership().policy == REPLICATED
-    });
+    world.change(MembershipChange::SetPolicy(REPLICATED)).unwrap();
+    world.run_until(1_000 * MS, "the policy", |world| world.raft(lossy).membership().policy == REPLICATED);
     world.kill(behind);
     world.run_for(seed % 8 * MS);
     world.cut_power(lossy);

@@ -2,8 +2,7 @@
 
 use lockstep_raft::Restriction;
 use lockstep_raft::{
-    Config, HardState, LogEnd, LogEntry, LogIndex, LogState, Membership, NodeId, RaftNode,
-    TailBatch, Term,
+    Config, HardState, LogEnd, LogEntry, LogIndex, LogState, Membership, NodeId, RaftNode, TailBatch, Term,
 };
 
 pub const US: u64 = 1_000;
@@ -30,11 +29,7 @@ impl Batch {
     }
 
     pub fn entry(&self) -> LogEntry {
-        LogEntry {
-            index: LogIndex(self.index),
-            term: Term(self.term),
-            position: self.position(),
-        }
+        LogEntry { index: LogIndex(self.index), term: Term(self.term), position: self.position() }
     }
 }
 
@@ -84,11 +79,7 @@ impl Disk {
     }
 
     pub fn has(&self, index: u64, chain: u64, only_synced: bool) -> bool {
-        let end = if only_synced {
-            self.synced
-        } else {
-            self.last()
-        };
+        let end = if only_synced { self.synced } else { self.last() };
         index <= end && self.log[index as usize - 1].chain == chain
     }
 
@@ -107,23 +98,16 @@ impl Disk {
         }
         LogState {
             terms,
-            committed: LogEnd {
-                index: LogIndex(committed),
-                position: committed * BATCH_BYTES,
-            },
+            committed: LogEnd { index: LogIndex(committed), position: committed * BATCH_BYTES },
             membership,
             committed_membership: LogIndex(0),
             tail: self.log[committed as usize..]
                 .iter()
-                .map(|batch| TailBatch {
-                    entry: batch.entry(),
-                    membership: batch.membership,
-                })
+                .map(|batch| TailBatch { entry: batch.entry(), membership: batch.membership })
                 .collect(),
             stored_position: self.synced.max(committed) * BATCH_BYTES,
-            restriction: (self.has_data_loss.then_some(Restriction::DataLoss)).or(self
-                .has_truncated_tail
-                .then_some(Restriction::TruncatedTail)),
+            restriction: (self.has_data_loss.then_some(Restriction::DataLoss))
+                .or(self.has_truncated_tail.then_some(Restriction::TruncatedTail)),
         }
     }
 }
@@ -147,11 +131,7 @@ pub struct Process {
 
 impl Process {
     pub fn start(node: NodeId, disk: &Disk, seed: u64, now_ns: u64) -> Self {
-        let config = Config {
-            node,
-            heartbeat_ns: 10 * MS,
-            election_timeout_ns: 80 * MS,
-        };
+        let config = Config { node, heartbeat_ns: 10 * MS, election_timeout_ns: 80 * MS };
         let log = disk.recover();
         let mut raft = RaftNode::new(config, disk.hard_state, &log, seed, now_ns);
         raft.set_acks_from_memory(disk.has_unsynced_acks);

@@ -11,8 +11,7 @@ use crate::world::{Mutant, World};
 use lockstep_raft::{AcknowledgePolicy, MembershipChange, NodeId};
 
 const POWER_CUTS: u64 = 20;
-const POLICIES: [AcknowledgePolicy; 2] =
-    [AcknowledgePolicy::Durable, AcknowledgePolicy::Replicated];
+const POLICIES: [AcknowledgePolicy; 2] = [AcknowledgePolicy::Durable, AcknowledgePolicy::Replicated];
 
 pub fn run(seed: u64, mutant: Mutant) -> u64 {
     let mut choice = Random::new(seed ^ 0x9011);

@@ -4,9 +4,7 @@
 use crate::node::{Disk, MS};
 use crate::world::{Mutant, World};
 use lockstep_raft::message::{Body, HeartbeatReply, NodeState};
-use lockstep_raft::{
-    AcknowledgePolicy, Health, LogIndex, MembershipChange, Message, NodeId, Role, Term,
-};
+use lockstep_raft::{AcknowledgePolicy, Health, LogIndex, MembershipChange, Message, NodeId, Role, Term};
 
 const DURABLE: AcknowledgePolicy = AcknowledgePolicy::Durable;
 const REPLICATED: AcknowledgePolicy = AcknowledgePolicy::Replicated;
@@ -40,10 +38,7 @@ fn longer_log_of_older_term_does_not_count() {
         let long = world.node(old).disk.last();
         world.kill(old);
         let (leader, _) = world.run_until_serving(1_000 * MS);
-        assert!(
-            world.node(leader).disk.last() < long,
-            "the old log must be longer"
-        );
+        assert!(world.node(leader).disk.last() < long, "the old log must be longer");
         world.heal();
         world.start(old);
         // The invariants check at each commit that a quorum has the same batch on stable storage.
@@ -71,20 +66,14 @@ fn restart_applies_only_committed_batches() {
         world.start(follower);
         assert!(world.committed(follower) <= known);
         world.run_for(300 * MS);
-        assert!(
-            world.committed(follower) <= known,
-            "an isolated node commits nothing"
-        );
+        assert!(world.committed(follower) <= known, "an isolated node commits nothing");
     }
 }
 
 /// A follower whose engine lagged was elected, and served with a gap (aeron#1923).
 #[test]
 fn lagging_node_leads_only_as_last_resort() {
-    let lags = Health {
-        engine_lags: true,
-        ..Health::default()
-    };
+    let lags = Health { engine_lags: true, ..Health::default() };
     for (voters, seed) in clusters(20) {
         let (mut world, leader) = serving(voters, DURABLE, seed);
         let followers = others(&world, leader);
@@ -131,9 +120,7 @@ fn shutdown_transfers_leadership() {
     for (voters, seed) in clusters(50) {
         let (mut world, leader) = serving(voters, DURABLE, seed);
         let begun = world.now;
-        world.run_until(50 * MS, "the leader may stop", |world| {
-            world.with_raft(leader, |raft| raft.stop())
-        });
+        world.run_until(50 * MS, "the leader may stop", |world| world.with_raft(leader, |raft| raft.stop()));
         world.kill(leader);
         let (next, _) = world.run_until_serving(50 * MS);
         assert_ne!(next, leader);
@@ -153,11 +140,7 @@ fn node_with_lost_log_catches_up_before_it_counts() {
         let emptied = others(&world, leader)[0];
         world.kill(emptied);
         let disk = &mut world.node_mut(emptied).disk;
-        *disk = Disk {
-            has_data_loss: true,
-            hard_state: disk.hard_state,
-            ..Disk::new(disk.first_membership)
-        };
+        *disk = Disk { has_data_loss: true, hard_state: disk.hard_state, ..Disk::new(disk.first_membership) };
         world.start(emptied);
         assert_eq!(world.raft(emptied).status().role, Role::Recovering);
         world.run_for(200 * MS);
@@ -175,18 +158,12 @@ fn restored_node_records_vote_for_current_leader() {
         let restored = others(&world, leader)[0];
         world.kill(restored);
         let disk = &mut world.node_mut(restored).disk;
-        *disk = Disk {
-            has_data_loss: true,
-            ..Disk::new(disk.first_membership)
-        };
+        *disk = Disk { has_data_loss: true, ..Disk::new(disk.first_membership) };
         world.start(restored);
         world.run_for(200 * MS);
         assert_eq!(world.raft(restored).status().role, Role::Follower);
         let state = world.node(restored).disk.hard_state;
-        assert_eq!(
-            (state.term, state.vote),
-            (world.raft(leader).term(), Some(leader))
-        );
+        assert_eq!((state.term, state.vote), (world.raft(leader).term(), Some(leader)));
     }
 }
 
@@ -217,11 +194,7 @@ fn node_with_data_loss_elects_no_stale_leader() {
         assert!(followers.iter().all(|node| last(&world, node) < known));
         followers.iter().for_each(|node| world.start(*node));
         world.run_for(1_000 * MS);
-        assert_eq!(
-            world.leader(),
-            None,
-            "better no leader than one without acknowledged orders"
-        );
+        assert_eq!(world.leader(), None, "better no leader than one without acknowledged orders");
         let role = |world: &World, node: &NodeId| world.raft(*node).status().role;
         let are = |world: &World, expected| lossy.iter().all(|n| role(world, n) == expected);
         assert!(are(&world, Role::Recovering));
@@ -240,9 +213,7 @@ fn uncommitted_membership_has_no_effect() {
     for (voters, seed) in clusters(20) {
         let (mut world, leader) = serving(voters, DURABLE, seed);
         world.isolate(leader);
-        world
-            .change(MembershipChange::RemoveVoter(others(&world, leader)[0]))
-            .unwrap();
+        world.change(MembershipChange::RemoveVoter(others(&world, leader)[0])).unwrap();
         world.run_for(5 * MS);
         assert_eq!(world.raft(leader).membership().voters.len() as u64, voters);
         world.kill(leader);
@@ -280,20 +251,11 @@ fn observed_term_is_not_a_vote() {
         let (mut world, leader) = serving(voters, DURABLE, seed);
         let follower = others(&world, leader)[0];
         let seen = Term(world.raft(follower).term().0 + 5);
-        let reply = HeartbeatReply {
-            commit: LogIndex(0),
-            incarnation: 1,
-            state: NodeState::default(),
-        };
-        let message = Message {
-            term: seen,
-            body: Body::HeartbeatReply(reply),
-        };
+        let reply = HeartbeatReply { commit: LogIndex(0), incarnation: 1, state: NodeState::default() };
+        let message = Message { term: seen, body: Body::HeartbeatReply(reply) };
         world.isolate(follower);
         let clock = world.now;
-        world
-            .with_raft(follower, |m| m.handle_message(leader, &message, clock))
-            .unwrap();
+        world.with_raft(follower, |m| m.handle_message(leader, &message, clock)).unwrap();
         let state = world.with_raft(follower, |raft| raft.poll_hard_state());
         assert_eq!(state, None, "the write is already in flight");
         world.run_for(10 * MS);
@@ -332,19 +294,11 @@ fn leader_with_hung_disk_commits_and_transfers_leadership() {
         let known = world.invariants.committed();
         world.node_mut(leader).disk_hangs_until = world.now + 10_000 * MS;
         world.run_for(20 * MS);
-        assert!(
-            world.invariants.committed() > known + 10,
-            "the other disks are a quorum"
-        );
+        assert!(world.invariants.committed() > known + 10, "the other disks are a quorum");
         // The node's health check detects the stall.
-        let fails = Health {
-            disk_is_stalled: true,
-            ..Health::default()
-        };
+        let fails = Health { disk_is_stalled: true, ..Health::default() };
         world.with_raft(leader, |raft| raft.set_health(fails));
-        world.run_until(20 * MS, "another node leads", |world| {
-            world.leader().is_some_and(|next| next != leader)
-        });
+        world.run_until(20 * MS, "another node leads", |world| world.leader().is_some_and(|next| next != leader));
         world.run_until_serving(20 * MS);
     }
 }
@@ -357,18 +311,12 @@ fn an_unhealthy_leader_without_a_successor_stays() {
     let (healthy, gone) = (others(&world, leader)[0], others(&world, leader)[1]);
     world.kill(gone);
     assert!(world.with_raft(healthy, |raft| raft.stop()));
-    let lags = Health {
-        engine_lags: true,
-        ..Health::default()
-    };
+    let lags = Health { engine_lags: true, ..Health::default() };
     world.with_raft(leader, |raft| raft.set_health(lags));
     let known = world.invariants.committed();
     world.run_for(5_000 * MS);
     assert_eq!(world.leader(), Some(leader));
-    assert!(
-        world.invariants.committed() > known + 4_500,
-        "a batch a millisecond"
-    );
+    assert!(world.invariants.committed() > known + 4_500, "a batch a millisecond");
 }
 
 /// Two nodes could not reach each other, but both reached a third one. Leadership flapped for six
@@ -434,11 +382,7 @@ fn asymmetric_partitions_do_not_block_progress() {
         world.run_for(100 * MS);
         let known = world.invariants.committed();
         let nodes = world.nodes.iter();
-        assert!(
-            nodes
-                .map(|node| world.committed(node.id))
-                .all(|end| end + 10 > known)
-        );
+        assert!(nodes.map(|node| world.committed(node.id)).all(|end| end + 10 > known));
     }
 }
 
@@ -454,10 +398,7 @@ fn node_in_state_sync_does_not_count() {
         let mut disk = Disk::new(world.node(lost).disk.first_membership);
         disk.has_data_loss = false;
         world.add_node(new, disk);
-        let catching_up = Health {
-            is_catching_up: true,
-            ..Health::default()
-        };
+        let catching_up = Health { is_catching_up: true, ..Health::default() };
         world.with_raft(new, |raft| raft.set_health(catching_up));
         world.run_for(200 * MS);
         assert!(world.committed(new) > 0, "it replicates the log");
@@ -467,14 +408,10 @@ fn node_in_state_sync_does_not_count() {
         world.run_for(20 * MS);
         world.change(replace).unwrap();
         world.run_until(200 * MS, "the change is complete", |world| {
-            world
-                .nodes
-                .iter()
-                .filter(|n| n.process.is_some())
-                .all(|node| {
-                    let membership = world.raft(node.id).membership();
-                    !membership.is_joint() && membership.voters.contains(new)
-                })
+            world.nodes.iter().filter(|n| n.process.is_some()).all(|node| {
+                let membership = world.raft(node.id).membership();
+                !membership.is_joint() && membership.voters.contains(new)
+            })
         });
         assert!(!world.raft(leader).membership().is_member(lost));
         // It counts now: the cluster survives the loss of as many nodes as before.
@@ -500,9 +437,7 @@ fn detects_commit_of_older_term_batch() {
     let broken = |seed| std::panic::catch_unwind(|| older_term(seed, Mutant::CommitOfOlderTerm));
     let found = (0..50).find_map(|seed| broken(seed).err());
     let text = found.expect("some seed finds it");
-    let text = text
-        .downcast_ref::<String>()
-        .expect("a violation's message");
+    let text = text.downcast_ref::<String>().expect("a violation's message");
     assert!(text.contains("INVARIANT"), "{text}");
 }
 
@@ -515,9 +450,7 @@ fn older_term(seed: u64, mutant: Mutant) {
     rest.iter().for_each(|node| world.cut_link(first, *node));
     world.run_for(20 * MS);
     let old = world.node(first).disk.last();
-    world.run_until(MS, "two nodes have the old batch", |world| {
-        world.node(second).disk.synced >= old
-    });
+    world.run_until(MS, "two nodes have the old batch", |world| world.node(second).disk.synced >= old);
     world.kill(first);
     world.kill(second);
     // One of the remaining nodes wins, and is isolated after the first batch of its term.
@@ -538,8 +471,7 @@ fn older_term(seed: u64, mutant: Mutant) {
     // A node with the old batch leads again. The other two store slowly, so the old batch reaches a
     // quorum before the new one.
     let slow: Vec<_> = rest.into_iter().filter(|node| *node != younger).collect();
-    slow.iter()
-        .for_each(|node| world.node_mut(*node).write_ns = 4 * MS);
+    slow.iter().for_each(|node| world.node_mut(*node).write_ns = 4 * MS);
     world.heal();
     world.start(first);
     world.start(second);

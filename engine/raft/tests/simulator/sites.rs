@@ -41,9 +41,7 @@ fn site_switch_needs_quorum_of_old_voters() {
         }
         world.change(MembershipChange::SwitchSite).unwrap();
         world.run_until(1_000 * MS, "the old site leads", |world| {
-            world
-                .leader()
-                .is_some_and(|leader| others.contains(&leader))
+            world.leader().is_some_and(|leader| others.contains(&leader))
         });
         world.run_for(100 * MS);
         world.heal();
@@ -72,10 +70,7 @@ fn site_switch_is_atomic_when_leader_dies() {
         world.run_for(300 * MS);
         let left: Vec<_> = (1..=6).filter(|node| *node != leader.0).collect();
         let now = voters(&world, left[0]);
-        assert!(
-            [[1, 2, 3], [4, 5, 6]].iter().any(|site| now == site),
-            "{now:?}"
-        );
+        assert!([[1, 2, 3], [4, 5, 6]].iter().any(|site| now == site), "{now:?}");
         assert!(left.iter().all(|node| voters(&world, *node) == now));
         assert_eq!(now == [4, 5, 6], is_replicated, "seed {seed}");
     }

@@ -26,10 +26,7 @@ fn commit_follows_the_policy() {
     world.run_for(20 * MS);
     let known = world.invariants.committed();
     world.run_for(20 * MS);
-    assert!(
-        world.invariants.committed() >= known + 10,
-        "memory is enough"
-    );
+    assert!(world.invariants.committed() >= known + 10, "memory is enough");
     // The cluster changes to `durable`. From now on, batches that are only in memory are not
     // committed.
     let change = MembershipChange::SetPolicy;
@@ -39,20 +36,14 @@ fn commit_follows_the_policy() {
     world.run_for(50 * MS);
     assert_eq!(world.invariants.committed(), known);
     world.run_for(1_000 * MS);
-    assert!(
-        world.invariants.committed() > known + 50,
-        "the disks are back"
-    );
+    assert!(world.invariants.committed() > known + 50, "the disks are back");
 
     world.change(change(AcknowledgePolicy::Replicated)).unwrap();
     world.run_for(20 * MS);
     hang_disks(&mut world, 1_000 * MS);
     let known = world.invariants.committed();
     world.run_for(50 * MS);
-    assert!(
-        world.invariants.committed() > known + 30,
-        "memory is enough"
-    );
+    assert!(world.invariants.committed() > known + 30, "memory is enough");
 }
 
 /// A learner replicates the log. It does not count towards a quorum, so its failure does not stop
@@ -70,10 +61,7 @@ fn a_learner_has_the_log_and_no_vote() {
     others.iter().for_each(|node| world.kill(*node));
     let known = world.invariants.committed();
     world.run_for(1_000 * MS);
-    assert!(
-        world.invariants.committed() <= known + 1,
-        "one voter of three"
-    );
+    assert!(world.invariants.committed() <= known + 1, "one voter of three");
     assert_eq!(world.leader(), None);
     world.start(others[0]);
     world.run_until_serving(1_000 * MS);
@@ -96,17 +84,13 @@ fn a_distant_standby_of_a_busy_cluster_can_take_over() {
     let membership = world.node(leader).disk.first_membership;
     world.add_node(standby, Disk::new(membership));
     assert!(world.change(MembershipChange::SwitchSite).is_err());
-    world.run_until(5_000 * MS, "the standby can take over", |world| {
-        world.raft(leader).is_caught_up(standby)
-    });
+    world.run_until(5_000 * MS, "the standby can take over", |world| world.raft(leader).is_caught_up(standby));
     world.run_for(200 * MS);
     let lag = world.node(leader).disk.last() - world.node(standby).disk.last();
     assert!(lag > 500, "the lag is only {lag} batches");
     assert!(world.raft(leader).is_caught_up(standby));
     world.change(MembershipChange::SwitchSite).unwrap();
-    world.run_until(1_000 * MS, "the standby leads", |world| {
-        world.leader() == Some(standby)
-    });
+    world.run_until(1_000 * MS, "the standby leads", |world| world.leader() == Some(standby));
     world.run_until_serving(1_000 * MS);
 }
 
@@ -125,11 +109,7 @@ fn a_follower_that_needs_removed_batches_gets_a_state_sync() {
     world.start(stopped);
     world.run_for(100 * MS);
     let status = world.raft(leader).status();
-    let peer = status
-        .peers
-        .iter()
-        .find(|peer| peer.node == stopped)
-        .unwrap();
+    let peer = status.peers.iter().find(|peer| peer.node == stopped).unwrap();
     assert!(peer.needs_state_sync && world.committed(stopped) < trimmed.0);
     // Simulates the state sync.
     world.kill(stopped);
@@ -156,9 +136,7 @@ fn a_cluster_whose_quorum_lost_data_waits_for_an_operator() {
         assert_eq!(world.raft(NodeId(node)).status().role, Role::Recovering);
     }
     // Two nodes accept the loss. That is enough, because they are a quorum.
-    let longest = (1..=3)
-        .map(NodeId)
-        .max_by_key(|node| world.node(*node).disk.last());
+    let longest = (1..=3).map(NodeId).max_by_key(|node| world.node(*node).disk.last());
     let longest = longest.unwrap();
     let second = NodeId(longest.0 % 3 + 1);
     world.invariants.accept_loss(&world.nodes, longest);
@@ -167,11 +145,7 @@ fn a_cluster_whose_quorum_lost_data_waits_for_an_operator() {
     world.run_until_serving(1_000 * MS);
     world.run_for(100 * MS);
     let third = NodeId(6 - longest.0 - second.0);
-    assert_eq!(
-        world.raft(third).status().role,
-        Role::Follower,
-        "it has caught up"
-    );
+    assert_eq!(world.raft(third).status().role, Role::Follower, "it has caught up");
 }
 
 #[test]
@@ -179,9 +153,7 @@ fn transfers_leadership_to_named_node() {
     let (mut world, leader, others) = serving(5, AcknowledgePolicy::Durable);
     for to in others {
         let from = world.leader().unwrap();
-        world
-            .with_raft(from, |raft| raft.transfer(Some(to)))
-            .unwrap();
+        world.with_raft(from, |raft| raft.transfer(Some(to))).unwrap();
         let took = world.run_until(10 * MS, "it leads", |world| world.leader() == Some(to));
         assert!(took < 5 * MS);
         world.run_until_serving(10 * MS);
@@ -190,9 +162,6 @@ fn transfers_leadership_to_named_node() {
     world.kill(leader);
     world.run_for(200 * MS);
     let refused = world.with_raft(last, |raft| raft.transfer(Some(leader)));
-    assert_eq!(
-        refused,
-        Err(lockstep_raft::TransferRefused::Unresponsive(leader))
-    );
+    assert_eq!(refused, Err(lockstep_raft::TransferRefused::Unresponsive(leader)));
     assert_eq!(world.leader(), Some(last));
 }

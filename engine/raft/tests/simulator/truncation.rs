@@ -70,9 +70,7 @@ fn run(seed: u64, _: Mutant) -> u64 {
             1 => world.tear_tail(node, 0),
             2 | 3 if may_damage => {
                 let leader = world.leader().filter(|_| choice.chance(50));
-                leader
-                    .into_iter()
-                    .for_each(|leader| world.cut_power(leader));
+                leader.into_iter().for_each(|leader| world.cut_power(leader));
                 world.tear_tail(node, choice.range(1, 50));
                 world.start(node);
             }

@@ -4,9 +4,7 @@ use crate::invariants::Invariants;
 use crate::node::{Batch, Disk, MS, Process, US, chain};
 use crate::random::Random;
 use lockstep_raft::message::Body;
-use lockstep_raft::{
-    AcknowledgePolicy, HardState, LogIndex, Membership, MembershipChange, Message, NodeId, Refused,
-};
+use lockstep_raft::{AcknowledgePolicy, HardState, LogIndex, Membership, MembershipChange, Message, NodeId, Refused};
 use std::collections::BTreeMap;
 
 /// A bug injected into the node around the Raft core, to check that the invariants detect it.
@@ -112,12 +110,7 @@ impl World {
             queue: BTreeMap::new(),
             events: 0,
             nodes: Vec::new(),
-            network: Network {
-                delay_least: 20 * US,
-                delay_most: 200 * US,
-                loss_percent: 0,
-                reorders: false,
-            },
+            network: Network { delay_least: 20 * US, delay_most: 200 * US, loss_percent: 0, reorders: false },
             cut: Vec::new(),
             last_arrival: BTreeMap::new(),
             mutant: Mutant::None,
@@ -165,8 +158,7 @@ impl World {
     fn at(&mut self, time: u64, node: NodeId, event: Event) {
         let start = self.node(node).start;
         self.events += 1;
-        self.queue
-            .insert((time.max(self.now), self.events), (node, start, event));
+        self.queue.insert((time.max(self.now), self.events), (node, start, event));
     }
 
     // ---- Faults and restarts.
@@ -273,20 +265,10 @@ impl World {
     }
 
     /// Runs until `done` returns true. Fails after `ns`.
-    pub fn run_until(
-        &mut self,
-        ns: u64,
-        what: &str,
-        mut done: impl FnMut(&mut Self) -> bool,
-    ) -> u64 {
+    pub fn run_until(&mut self, ns: u64, what: &str, mut done: impl FnMut(&mut Self) -> bool) -> u64 {
         let (begun, end) = (self.now, self.now + ns);
         while !done(self) {
-            assert!(
-                self.step(end),
-                "INVARIANT liveness: after {} ms still not: {what}\n{}",
-                ns / MS,
-                self.describe()
-            );
+            assert!(self.step(end), "INVARIANT liveness: after {} ms still not: {what}\n{}", ns / MS, self.describe());
         }
         self.now - begun
     }
@@ -327,11 +309,7 @@ impl World {
                 process.raft.tick(clock);
                 self.at(self.now + MS, id, Event::Tick);
             }
-            Event::Message {
-                from,
-                bytes,
-                batches,
-            } => self.receive(id, from, &bytes, &batches),
+            Event::Message { from, bytes, batches } => self.receive(id, from, &bytes, &batches),
             Event::LinkLost { peer } => process.raft.handle_link_lost(peer),
             Event::Written { up_to } => {
                 process.is_writing = false;
@@ -376,10 +354,7 @@ impl World {
                         continue;
                     }
                     assert_eq!(batch.index, node.disk.last() + 1);
-                    assert_eq!(
-                        chain(node.disk.last_chain(), batch.term, batch.value),
-                        batch.chain
-                    );
+                    assert_eq!(chain(node.disk.last_chain(), batch.term, batch.value), batch.chain);
                     node.disk.log.push(*batch);
                     match batch.membership {
                         Some(next) => process.raft.handle_appended_membership(batch.entry(), next),
@@ -413,18 +388,11 @@ impl World {
             Some(term) => {
                 let ran = std::mem::replace(&mut process.sequencer_runs, true);
                 if process.begun != term.0 {
-                    assert!(
-                        !ran,
-                        "INVARIANT sequencer-stops: it still runs when a new term begins"
-                    );
+                    assert!(!ran, "INVARIANT sequencer-stops: it still runs when a new term begins");
                     process.begun = term.0;
                     self.invariants.begin_leading(&self.nodes, id, term.0);
                     self.append(id, term.0, None);
-                    self.at(
-                        self.now + self.batch_every,
-                        id,
-                        Event::Input { term: term.0 },
-                    );
+                    self.at(self.now + self.batch_every, id, Event::Input { term: term.0 });
                 }
                 let published = LogIndex(self.committed(id));
                 while let Some(next) = self.process(id).raft.poll_membership(published) {
@@ -510,9 +478,7 @@ impl World {
             self.process(id).raft.set_acks_from_memory(known);
         }
         let has_unsynced_acks = self.process(id).raft.has_unsynced_acks();
-        if has_unsynced_acks != self.node(id).disk.has_unsynced_acks
-            && !self.process(id).is_writing_unsynced_acks
-        {
+        if has_unsynced_acks != self.node(id).disk.has_unsynced_acks && !self.process(id).is_writing_unsynced_acks {
             self.process(id).is_writing_unsynced_acks = true;
             let done = self.write_time(id);
             self.at(done, id, Event::UnsyncedAcksWritten { has_unsynced_acks });
@@ -561,15 +527,9 @@ impl World {
                 println!("{} us: {id} to {to}: {message:?}", self.now / US);
             }
             let bytes = message.encode();
-            let event = Event::Message {
-                from: id,
-                bytes,
-                batches,
-            };
+            let event = Event::Message { from: id, bytes, batches };
             if network.reorders && self.random.chance(5) {
-                let again = self
-                    .random
-                    .range(network.delay_least, 10 * network.delay_most);
+                let again = self.random.range(network.delay_least, 10 * network.delay_most);
                 self.at(self.now + again, to, event.clone());
             }
             self.at(arrives, to, event);
@@ -581,10 +541,7 @@ impl World {
         let node = self.nodes.iter_mut().find(|node| node.id == id).unwrap();
         let process = node.process.as_mut().unwrap();
         let mut committed = process.raft.poll_commit().index.0;
-        assert!(
-            committed >= process.committed || mutant != Mutant::None,
-            "the commit index decreased"
-        );
+        assert!(committed >= process.committed || mutant != Mutant::None, "the commit index decreased");
         committed = committed.max(mutant_commit(mutant, process));
         node.disk.has_data_loss &= process.raft.is_recovering();
         node.disk.has_truncated_tail &= process.raft.is_recovering();
@@ -594,8 +551,7 @@ impl World {
             // A membership takes effect only after the commit that it is part of.
             let now = *process.raft.membership();
             let membership = std::mem::replace(&mut process.membership, now);
-            self.invariants
-                .commit(&self.nodes, id, from + 1..=committed, membership);
+            self.invariants.commit(&self.nodes, id, from + 1..=committed, membership);
         }
     }
 
@@ -608,9 +564,7 @@ impl World {
             node.frozen_until <= self.now && process.is_some_and(|p| p.raft.leadership().is_some())
         };
         let leaders = self.nodes.iter().filter(leads);
-        leaders
-            .max_by_key(|node| node.process.as_ref().unwrap().raft.term())
-            .map(|node| node.id)
+        leaders.max_by_key(|node| node.process.as_ref().unwrap().raft.term()).map(|node| node.id)
     }
 
     pub fn raft(&self, id: NodeId) -> &lockstep_raft::RaftNode {
@@ -641,11 +595,7 @@ impl World {
     }
 
     /// Calls the Raft core of a running node, and then runs one duty cycle.
-    pub fn with_raft<T>(
-        &mut self,
-        id: NodeId,
-        call: impl FnOnce(&mut lockstep_raft::RaftNode) -> T,
-    ) -> T {
+    pub fn with_raft<T>(&mut self, id: NodeId, call: impl FnOnce(&mut lockstep_raft::RaftNode) -> T) -> T {
         let result = call(&mut self.process(id).raft);
         self.pump(id);
         result
@@ -654,12 +604,7 @@ impl World {
     pub fn describe(&self) -> String {
         let lines = self.nodes.iter().map(|node| {
             let raft = node.process.as_ref().map(|p| &p.raft);
-            format!(
-                "node {}: log {} synced {} {raft:?}",
-                node.id,
-                node.disk.last(),
-                node.disk.synced
-            )
+            format!("node {}: log {} synced {} {raft:?}", node.id, node.disk.last(), node.disk.synced)
         });
         lines.collect::<Vec<_>>().join("\n")
     }
@@ -667,12 +612,7 @@ impl World {
 
 /// The commit index of a mutant leader.
 fn mutant_commit(mutant: Mutant, process: &Process) -> u64 {
-    if !process.raft.is_leader()
-        || !matches!(
-            mutant,
-            Mutant::CommitWithoutQuorum | Mutant::CommitOfOlderTerm
-        )
-    {
+    if !process.raft.is_leader() || !matches!(mutant, Mutant::CommitWithoutQuorum | Mutant::CommitOfOlderTerm) {
         return 0;
     }
     let status = process.raft.status();

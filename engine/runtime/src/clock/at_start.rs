@@ -21,11 +21,7 @@ pub struct ClockRefusal {
 
 /// Compares the clock with the timestamp of the log's last batch (0 = an empty log). Returns a message for the
 /// operator, if there is one. `accepted`: the operator has confirmed that the clock is right.
-pub fn compare_with_log(
-    clock_ns: u64,
-    log_ns: u64,
-    accepted: bool,
-) -> Result<Option<String>, ClockRefusal> {
+pub fn compare_with_log(clock_ns: u64, log_ns: u64, accepted: bool) -> Result<Option<String>, ClockRefusal> {
     let refusal = ClockRefusal { clock_ns, log_ns };
     let behind_ns = log_ns.saturating_sub(clock_ns);
     let is_ahead = log_ns != 0 && clock_ns.saturating_sub(log_ns) > IDLE_NS_MAX;
@@ -91,10 +87,7 @@ impl fmt::Display for ClockRefusal {
 /// `2026-12-17 18:30:05 UTC`
 fn instant(ns: u64) -> String {
     let text = Timestamp::from_second((ns / SECOND_NS) as i64).map(|at| at.to_string());
-    text.map_or_else(
-        |_| format!("{ns} ns after 1970"),
-        |text| text.replace('T', " ").replace('Z', " UTC"),
-    )
+    text.map_or_else(|_| format!("{ns} ns after 1970"), |text| text.replace('T', " ").replace('Z', " UTC"))
 }
 
 /// A step or a skew: `+2 h`, `-59 min 58 s`.
@@ -108,18 +101,10 @@ pub fn signed_span(ns: i64) -> String {
 /// The two largest units: `365 d 2 h`, `59 min 58 s`.
 fn span(ns: u64) -> String {
     let seconds = ns.div_ceil(SECOND_NS);
-    let units = [
-        (seconds / 86_400, "d"),
-        (seconds / 3600 % 24, "h"),
-        (seconds / 60 % 60, "min"),
-        (seconds % 60, "s"),
-    ];
+    let units = [(seconds / 86_400, "d"), (seconds / 3600 % 24, "h"), (seconds / 60 % 60, "min"), (seconds % 60, "s")];
     let first = units.iter().position(|(count, _)| *count != 0);
     let shown = units.iter().skip(first.unwrap_or(3)).take(2);
-    let texts: Vec<_> = shown
-        .filter(|(count, _)| *count != 0)
-        .map(|(count, unit)| format!("{count} {unit}"))
-        .collect();
+    let texts: Vec<_> = shown.filter(|(count, _)| *count != 0).map(|(count, unit)| format!("{count} {unit}")).collect();
     if texts.is_empty() {
         return "0 s".to_owned();
     }
@@ -146,13 +131,7 @@ mod tests {
     fn a_clock_behind_the_log_is_refused_with_both_times_and_the_remedy() {
         let refused = compare_with_log(NOW, NOW + HOUR, false).unwrap_err();
         let message = refused.to_string();
-        let names = [
-            "2026-12-17 18:30:05 UTC",
-            "2026-12-17 19:30:05 UTC",
-            "1 h before",
-            "--accept-clock",
-            "in 8 h",
-        ];
+        let names = ["2026-12-17 18:30:05 UTC", "2026-12-17 19:30:05 UTC", "1 h before", "--accept-clock", "in 8 h"];
         for name in names {
             assert!(message.contains(name), "{name}: {message}");
         }
@@ -167,10 +146,6 @@ mod tests {
         let message = refused.to_string();
         assert!(message.contains("365 d after"), "{message}");
         assert!(message.contains("cannot be undone"), "{message}");
-        assert!(
-            compare_with_log(NOW + 365 * DAY_NS, NOW, true)
-                .unwrap()
-                .is_some()
-        );
+        assert!(compare_with_log(NOW + 365 * DAY_NS, NOW, true).unwrap().is_some());
     }
 }

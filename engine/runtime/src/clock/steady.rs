@@ -126,10 +126,7 @@ impl SteadyClock {
                 break;
             }
         }
-        (
-            host_ns.wrapping_sub(monotonic_ns).cast_signed(),
-            monotonic_ns,
-        )
+        (host_ns.wrapping_sub(monotonic_ns).cast_signed(), monotonic_ns)
     }
 }
 
@@ -227,19 +224,13 @@ mod tests {
             fixture.pass(HOUR);
             let right = fixture.machine.wall_ns();
             fixture.step(step_ns);
-            assert_eq!(
-                (fixture.clock.wall_ns(), fixture.clock.skew_ns()),
-                (right, Some(step_ns))
-            );
+            assert_eq!((fixture.clock.wall_ns(), fixture.clock.skew_ns()), (right, Some(step_ns)));
             fixture.pass(S);
             fixture.clock.follow(right + S);
             fixture.clock.establish();
             assert_eq!(fixture.clock.wall_ns(), right + S);
             fixture.step(-step_ns);
-            assert_eq!(
-                (fixture.clock.wall_ns(), fixture.clock.skew_ns()),
-                (right + S, Some(0))
-            );
+            assert_eq!((fixture.clock.wall_ns(), fixture.clock.skew_ns()), (right + S, Some(0)));
         }
     }
 

@@ -94,9 +94,6 @@ mod tests {
         assert_eq!(history.get(oldest - 1), None);
         assert_eq!(history.at_or_after(oldest - 1), Some((last, last * 7)));
         assert_eq!(history.get(oldest), Some(oldest * 7));
-        assert_eq!(
-            (history.get(last), history.at_or_after(last + 1)),
-            (Some(last * 7), None)
-        );
+        assert_eq!((history.get(last), history.at_or_after(last + 1)), (Some(last * 7), None));
     }
 }

@@ -85,9 +85,7 @@ impl Descriptor {
         is_valid.then_some(Self {
             id: id.parse().ok()?,
             name: name.to_owned(),
-            metric_type: MetricType::ALL
-                .into_iter()
-                .find(|it| it.name() == metric_type)?,
+            metric_type: MetricType::ALL.into_iter().find(|it| it.name() == metric_type)?,
             decimals: decimals.parse().ok().filter(|decimals| *decimals <= 9)?,
             start: start.parse::<u32>().ok()? as usize,
             label: label.to_owned(),
@@ -107,19 +105,12 @@ pub(super) struct Layout {
 }
 
 pub(super) static LAYOUT: LazyLock<Layout> = LazyLock::new(|| Layout::new(Definition::is_of_node));
-pub(super) static GATEWAY_LAYOUT: LazyLock<Layout> =
-    LazyLock::new(|| Layout::new(Definition::is_of_gateway));
+pub(super) static GATEWAY_LAYOUT: LazyLock<Layout> = LazyLock::new(|| Layout::new(Definition::is_of_gateway));
 
 impl Layout {
     fn new(is_included: fn(&Definition) -> bool) -> Self {
         let (mut descriptors, mut schema, mut start) = (Vec::new(), String::new(), SERIES_AT);
-        for Definition {
-            id,
-            name,
-            shape,
-            help,
-        } in COUNTERS.iter().filter(|it| is_included(it))
-        {
+        for Definition { id, name, shape, help } in COUNTERS.iter().filter(|it| is_included(it)) {
             let line = format!(
                 "{}\t{name}\t{}\t{}\t{start}\t{}\t{}\t{help}",
                 *id as u32,
@@ -134,11 +125,7 @@ impl Layout {
             // Writing to a string cannot fail.
             let _ = writeln!(schema, "{line}");
         }
-        Self {
-            descriptors,
-            schema_at: start,
-            schema,
-        }
+        Self { descriptors, schema_at: start, schema }
     }
 
     pub fn descriptor(&self, id: CounterId) -> &Descriptor {
@@ -154,8 +141,7 @@ impl Layout {
     /// The content of a new file. `directory` is left out if it is too long.
     pub fn initial_bytes(&self, directory: &[u8], heartbeat_ns: u64) -> Vec<u8> {
         let mut bytes = vec![0; 8 * self.schema_at];
-        let mut set =
-            |at: usize, word: u64| bytes[8 * at..8 * at + 8].copy_from_slice(&word.to_le_bytes());
+        let mut set = |at: usize, word: u64| bytes[8 * at..8 * at + 8].copy_from_slice(&word.to_le_bytes());
         let process = std::process::id().into();
         let header = [
             MAGIC,
@@ -173,8 +159,7 @@ impl Layout {
         set(HEARTBEAT_AT, heartbeat_ns);
         set(self.descriptor(CounterId::BuildInfo).start, 1);
         for descriptor in &self.descriptors {
-            let is_optional =
-                |it: &Definition| it.id as u32 == descriptor.id && it.shape.is_optional;
+            let is_optional = |it: &Definition| it.id as u32 == descriptor.id && it.shape.is_optional;
             if COUNTERS.iter().any(is_optional) {
                 descriptor.series().for_each(|(_, at)| set(at, ABSENT));
             }
@@ -199,17 +184,13 @@ pub(super) fn parse_schema(words: &[u64]) -> io::Result<Vec<Descriptor>> {
         return Err(invalid("not a metrics file"));
     };
     if version != VERSION {
-        let what = format!(
-            "metrics file of format {version}: this binary reads format {VERSION}; use the node's binary"
-        );
+        let what =
+            format!("metrics file of format {version}: this binary reads format {VERSION}; use the node's binary");
         return Err(invalid(what));
     }
     let damaged = || invalid("the schema of the metrics file is damaged");
     let schema_at = schema_at as usize;
-    let text = words
-        .get(schema_at..)
-        .filter(|_| schema_at >= SERIES_AT)
-        .ok_or_else(damaged)?;
+    let text = words.get(schema_at..).filter(|_| schema_at >= SERIES_AT).ok_or_else(damaged)?;
     let text = text.iter().take(schema_bytes.div_ceil(8) as usize);
     let text: Vec<u8> = text.flat_map(|word| word.to_le_bytes()).collect();
     let text = text.get(..schema_bytes as usize).ok_or_else(damaged)?;

@@ -1,8 +1,5 @@
 //! The name of a node's metrics file, its lock, and the removal of files that belong to no data directory.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "the metrics file is a real file in shared memory"
-)]
+#![expect(clippy::disallowed_methods, reason = "the metrics file is a real file in shared memory")]
 
 use super::layout::{DIRECTORY_AT, MAGIC, WARNINGS_AT};
 use sha2::{Digest, Sha256};
@@ -21,9 +18,7 @@ const SUFFIX: &str = ".metrics";
 /// The name is a hash of the directory's path, so a reader needs no access to the directory, which need not exist.
 pub fn counters_path(data_directory: &Path, log_buffer: Option<&Path>) -> PathBuf {
     let hash = Sha256::digest(resolved(data_directory).as_os_str().as_bytes());
-    let id = hash[..8]
-        .iter()
-        .fold(0, |id, byte| id << 8 | u64::from(*byte));
+    let id = hash[..8].iter().fold(0, |id, byte| id << 8 | u64::from(*byte));
     let memory = log_buffer.and_then(Path::parent);
     let memory = memory.unwrap_or(Path::new(lockstep_journal::log_buffer::DEFAULT_DIRECTORY));
     memory.join(format!("{PREFIX}{id:016x}{SUFFIX}"))
@@ -37,9 +32,7 @@ pub(super) fn resolved(path: &Path) -> PathBuf {
         resolved.extend(path.strip_prefix(ancestor).ok()?);
         Some(resolved)
     };
-    path.ancestors()
-        .find_map(resolve)
-        .unwrap_or_else(|| path.clone())
+    path.ancestors().find_map(resolve).unwrap_or_else(|| path.clone())
 }
 
 /// Opens a file in a directory that every user may write: it follows no link, and does not wait for a FIFO.
@@ -62,10 +55,7 @@ pub fn remove_orphans(memory: &Path) {
     for entry in std::fs::read_dir(memory).into_iter().flatten().flatten() {
         let name = entry.file_name();
         let name = name.to_string_lossy();
-        if name.starts_with(PREFIX)
-            && name.ends_with(SUFFIX)
-            && is_orphan(&entry.path()).unwrap_or(false)
-        {
+        if name.starts_with(PREFIX) && name.ends_with(SUFFIX) && is_orphan(&entry.path()).unwrap_or(false) {
             // A failure only wastes a little memory.
             let _ = std::fs::remove_file(entry.path());
         }

@@ -57,21 +57,13 @@ pub(super) struct Cells {
 impl Cells {
     pub fn new(mapping: &Arc<Mapping>, start: usize, length: usize) -> Self {
         assert!(length > 0 && start + length <= mapping.words().len());
-        Self {
-            mapping: Arc::clone(mapping),
-            start,
-            length,
-        }
+        Self { mapping: Arc::clone(mapping), start, length }
     }
 
     #[inline(always)]
     pub fn all(&self) -> &[AtomicU64] {
         // SAFETY: `new` has checked the range, and the mapping never changes its length.
-        unsafe {
-            self.mapping
-                .words()
-                .get_unchecked(self.start..self.start + self.length)
-        }
+        unsafe { self.mapping.words().get_unchecked(self.start..self.start + self.length) }
     }
 
     #[inline(always)]

@@ -19,8 +19,8 @@ pub use checksums::{CHECKSUM_SLOTS, ChecksumHistory, ChecksumKind};
 pub use location::{counters_path, remove_orphans};
 pub use sample::{CounterValue, Metric, Sample, Series};
 pub use table::{
-    CAPACITIES, COUNTERS, CounterId, DISCONNECT_CAUSES, Definition, HEALTH_FAULTS, MetricType,
-    PEERS_MAX, QUEUES, ROLES, STAGES, Shape,
+    CAPACITIES, COUNTERS, CounterId, DISCONNECT_CAUSES, Definition, HEALTH_FAULTS, MetricType, PEERS_MAX, QUEUES,
+    ROLES, STAGES, Shape,
 };
 pub use view::{CounterOffset, CountersView, read_counter};
 pub use warnings::{Severity, WARNINGS_MAX, Warning, WarningWriter};

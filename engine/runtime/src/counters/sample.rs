@@ -98,10 +98,7 @@ impl Sample {
 
     /// The series with this label value, if it exists now.
     pub fn series(&self, id: CounterId, label_value: &str) -> Option<&Series> {
-        self.metric(id)?
-            .series
-            .iter()
-            .find(|series| series.label_value == label_value)
+        self.metric(id)?.series.iter().find(|series| series.label_value == label_value)
     }
 
     /// Every series as a name and a number; a histogram as its count and percentiles.
@@ -121,11 +118,7 @@ impl Metric {
         let mut seen = std::collections::BTreeSet::new();
         let read = |(label_value, at): (&str, usize)| {
             let is_numbered = label_value.is_empty() && !descriptor.label.is_empty();
-            let label_value = if is_numbered {
-                words[at + 1].to_string()
-            } else {
-                label_value.to_owned()
-            };
+            let label_value = if is_numbered { words[at + 1].to_string() } else { label_value.to_owned() };
             let (value, cells) = if descriptor.metric_type == MetricType::Histogram {
                 let cells = &words[at..at + HISTOGRAM_WORDS];
                 let buckets = cells[..crate::histogram::BUCKETS].iter().copied();
@@ -135,11 +128,7 @@ impl Metric {
             };
             // While the writer moves peers between slots, an id can be 0 or appear twice.
             let exists = value != ABSENT && !(is_numbered && words[at + 1] == 0);
-            (exists && seen.insert(label_value.clone())).then_some(Series {
-                label_value,
-                value,
-                cells,
-            })
+            (exists && seen.insert(label_value.clone())).then_some(Series { label_value, value, cells })
         };
         Self {
             id: descriptor.id,
@@ -155,13 +144,7 @@ impl Metric {
     fn list(&self, series: &Series, values: &mut Vec<CounterValue>) {
         let label = format!("{}=\"{}\"", self.label, series.label_value);
         let mut push = |name: String, value, decimals| {
-            values.push(CounterValue {
-                id: self.id,
-                name,
-                metric_type: self.metric_type,
-                value,
-                decimals,
-            });
+            values.push(CounterValue { id: self.id, name, metric_type: self.metric_type, value, decimals });
         };
         let name = &self.name;
         if self.metric_type == MetricType::Histogram {
@@ -169,11 +152,7 @@ impl Metric {
             let distribution = series.distribution();
             for quantile in QUANTILES {
                 if let Some(value) = distribution.quantile_ns(quantile) {
-                    push(
-                        format!("{name}{{{label},quantile=\"{quantile}\"}}"),
-                        value,
-                        self.decimals,
-                    );
+                    push(format!("{name}{{{label},quantile=\"{quantile}\"}}"), value, self.decimals);
                 }
             }
         } else if self.label.is_empty() {

@@ -8,30 +8,14 @@ use lockstep_core::REGISTRY;
 use lockstep_record::event::RejectReason;
 
 /// Values of the label `role`.
-pub const ROLES: &[&str] = &[
-    "leader",
-    "candidate",
-    "follower",
-    "learner",
-    "standby",
-    "recovering",
-    "fenced",
-];
+pub const ROLES: &[&str] = &["leader", "candidate", "follower", "learner", "standby", "recovering", "fenced"];
 /// Values of the label `stage`.
 pub const STAGES: &[&str] = &["sequence", "commit", "apply", "send", "total"];
 /// Values of the label `queue`.
 pub const QUEUES: &[&str] = &["ingress", "log_buffer", "egress"];
 /// Values of the label `capacity`: the keys of `[capacity]` without `_max`.
-pub const CAPACITIES: &[&str] = &[
-    "open_orders",
-    "instruments",
-    "sessions",
-    "firms",
-    "price_levels",
-    "positions",
-    "trades",
-    "protections",
-];
+pub const CAPACITIES: &[&str] =
+    &["open_orders", "instruments", "sessions", "firms", "price_levels", "positions", "trades", "protections"];
 /// Values of the label `reason` of `node_unhealthy`.
 pub const HEALTH_FAULTS: &[&str] = &[
     "engine_lag",
@@ -102,63 +86,31 @@ pub struct Shape {
     labels: Labels,
 }
 
-const GAUGE: Shape = Shape {
-    metric_type: MetricType::Gauge,
-    decimals: 0,
-    is_optional: false,
-    label: "",
-    labels: Labels::None,
-};
-const OPTIONAL: Shape = Shape {
-    is_optional: true,
-    ..GAUGE
-};
-const COUNTER: Shape = Shape {
-    metric_type: MetricType::Counter,
-    ..GAUGE
-};
-const HISTOGRAM: Shape = Shape {
-    metric_type: MetricType::Histogram,
-    ..GAUGE.nanoseconds()
-};
+const GAUGE: Shape =
+    Shape { metric_type: MetricType::Gauge, decimals: 0, is_optional: false, label: "", labels: Labels::None };
+const OPTIONAL: Shape = Shape { is_optional: true, ..GAUGE };
+const COUNTER: Shape = Shape { metric_type: MetricType::Counter, ..GAUGE };
+const HISTOGRAM: Shape = Shape { metric_type: MetricType::Histogram, ..GAUGE.nanoseconds() };
 
 impl Shape {
     const fn milliseconds(self) -> Self {
-        Self {
-            decimals: 3,
-            ..self
-        }
+        Self { decimals: 3, ..self }
     }
 
     const fn nanoseconds(self) -> Self {
-        Self {
-            decimals: 9,
-            ..self
-        }
+        Self { decimals: 9, ..self }
     }
 
     const fn among(self, label: &'static str, values: &'static [&'static str]) -> Self {
-        Self {
-            label,
-            labels: Labels::Listed(values),
-            ..self
-        }
+        Self { label, labels: Labels::Listed(values), ..self }
     }
 
     const fn by(self, label: &'static str, values: fn() -> Vec<String>) -> Self {
-        Self {
-            label,
-            labels: Labels::Computed(values),
-            ..self
-        }
+        Self { label, labels: Labels::Computed(values), ..self }
     }
 
     const fn by_peer(self) -> Self {
-        Self {
-            label: "peer",
-            labels: Labels::Peers,
-            ..self
-        }
+        Self { label: "peer", labels: Labels::Peers, ..self }
     }
 
     /// The label's value in each series. It is empty if there is no label, or if the value is a node id.
@@ -190,15 +142,10 @@ impl Definition {
 
     /// Whether a gateway's file has this metric. It shares those of the process and of kernel bypass with a node.
     pub fn is_of_gateway(&self) -> bool {
-        use CounterId::{
-            Allocations, BuildInfo, LogLinesLost, MinorFaults, ResidentBytes, UptimeMs,
-        };
+        use CounterId::{Allocations, BuildInfo, LogLinesLost, MinorFaults, ResidentBytes, UptimeMs};
         !self.is_of_node()
             || self.name.starts_with("bypass_")
-            || matches!(
-                self.id,
-                BuildInfo | Allocations | ResidentBytes | MinorFaults | UptimeMs | LogLinesLost
-            )
+            || matches!(self.id, BuildInfo | Allocations | ResidentBytes | MinorFaults | UptimeMs | LogLinesLost)
     }
 }
 
@@ -207,10 +154,7 @@ fn version() -> Vec<String> {
 }
 
 fn features() -> Vec<String> {
-    REGISTRY
-        .iter()
-        .map(|feature| feature.name.to_owned())
-        .collect()
+    REGISTRY.iter().map(|feature| feature.name.to_owned()).collect()
 }
 
 /// The names of [`RejectReason::ALL`] in snake case.

@@ -29,17 +29,8 @@ fn words(bytes: &[u8]) -> Vec<u64> {
 
 #[test]
 fn ids_and_names_are_unique_and_follow_the_conventions_of_prometheus() {
-    for (
-        i,
-        Definition {
-            id, name, shape, ..
-        },
-    ) in COUNTERS.iter().enumerate()
-    {
-        assert!(
-            COUNTERS[..i].iter().all(|it| it.name != *name),
-            "{name} twice"
-        );
+    for (i, Definition { id, name, shape, .. }) in COUNTERS.iter().enumerate() {
+        assert!(COUNTERS[..i].iter().all(|it| it.name != *name), "{name} twice");
         assert_ne!(*id as u32, 81, "the id of a removed metric");
         let is_counter = shape.metric_type == MetricType::Counter;
         assert_eq!(name.ends_with("_total"), is_counter, "{name}");
@@ -59,12 +50,7 @@ fn a_successor_replaces_the_file_of_a_gateway_only_when_it_publishes_its_own() {
         counters.counter(CounterId::GatewayRequests).set(requests);
         (counters, file)
     };
-    let seen = || {
-        (
-            is_in_use(&path),
-            sample(&path).value(CounterId::GatewayRequests),
-        )
-    };
+    let seen = || (is_in_use(&path), sample(&path).value(CounterId::GatewayRequests));
     let (old, file) = stage(1);
     file.publish().unwrap();
     assert_eq!(sample(&path).metric(CounterId::HasLeader), None);
@@ -82,12 +68,8 @@ fn values_labels_and_histograms_are_read_from_outside() {
     let (_directory, path, counters) = created();
     counters.counter(CounterId::Records).add(5);
     counters.counter(CounterId::Records).add(2);
-    counters
-        .labelled(CounterId::OrdersRejected, "invalid_price")
-        .add(3);
-    counters
-        .labelled(CounterId::OrdersRejected, "halted")
-        .add(1);
+    counters.labelled(CounterId::OrdersRejected, "invalid_price").add(3);
+    counters.labelled(CounterId::OrdersRejected, "halted").add(1);
     record(counters.histogram("total").cells(), 20, 9);
     assert_eq!(read_counter(&path, CounterId::Records).unwrap(), 7);
     assert_eq!(read_counter(&path, CounterId::OrdersRejected).unwrap(), 4);
@@ -97,15 +79,9 @@ fn values_labels_and_histograms_are_read_from_outside() {
     let values = sample(&path).values();
     let value = |name| values.iter().find(|it| it.name == name).map(|it| it.value);
     assert_eq!(value(r#"orders_rejected_total{reason="halted"}"#), Some(1));
-    assert_eq!(
-        value(r#"order_latency_seconds_count{stage="total"}"#),
-        Some(9)
-    );
+    assert_eq!(value(r#"order_latency_seconds_count{stage="total"}"#), Some(9));
     assert!(value(r#"order_latency_seconds{stage="total",quantile="0.99"}"#).is_some());
-    assert_eq!(
-        value(r#"order_latency_seconds{stage="send",quantile="0.99"}"#),
-        None
-    );
+    assert_eq!(value(r#"order_latency_seconds{stage="send",quantile="0.99"}"#), None);
     assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o640);
 }
 
@@ -113,16 +89,8 @@ fn values_labels_and_histograms_are_read_from_outside() {
 fn optional_series_and_peers_come_and_go() {
     let (_directory, path, counters) = created();
     let lags = || {
-        let series = sample(&path)
-            .metric(CounterId::ReplicationLag)
-            .unwrap()
-            .series
-            .clone();
-        Vec::from_iter(
-            series
-                .into_iter()
-                .map(|it| format!("{}={}", it.label_value, it.value)),
-        )
+        let series = sample(&path).metric(CounterId::ReplicationLag).unwrap().series.clone();
+        Vec::from_iter(series.into_iter().map(|it| format!("{}={}", it.label_value, it.value)))
     };
     assert!(lags().is_empty());
     let peers = counters.peers(CounterId::ReplicationLag);
@@ -164,10 +132,7 @@ fn a_lock_without_a_heartbeat_does_not_stop_a_start() {
     let (directory, path, counters) = created();
     let stale_ns = heartbeat_clock_ns().wrapping_sub(2 * HEARTBEAT_AGE_MAX.as_nanos() as u64);
     counters.heartbeat().set(stale_ns);
-    assert!(matches!(
-        CountersView::open(&path).unwrap().health(),
-        Health::Frozen { .. }
-    ));
+    assert!(matches!(CountersView::open(&path).unwrap().health(), Health::Frozen { .. }));
     Counters::create_for_node(&path, directory.path()).unwrap();
 }
 
@@ -204,10 +169,7 @@ fn only_files_without_node_and_directory_are_orphans() {
     let (_node, running) = create("running");
     let (stopped, deleted) = (create("stopped").1, create("deleted").1);
     remove_orphans(memory.path());
-    assert_eq!(
-        [running, stopped, deleted].map(|it| it.exists()),
-        [true, true, false]
-    );
+    assert_eq!([running, stopped, deleted].map(|it| it.exists()), [true, true, false]);
 }
 
 #[test]
@@ -228,10 +190,7 @@ fn the_ring_keeps_the_newest_warnings_and_cuts_between_characters() {
     // A writer that has begun to replace the first slot has stored only its last word.
     let mut torn = words(&std::fs::read(&path).unwrap());
     torn[WARNINGS_AT + WARNING_WORDS - 1] += WARNINGS_MAX as u64;
-    assert_eq!(
-        Sample::parse(&torn).unwrap().warnings.len(),
-        WARNINGS_MAX - 1
-    );
+    assert_eq!(Sample::parse(&torn).unwrap().warnings.len(), WARNINGS_MAX - 1);
 }
 
 #[test]
@@ -251,20 +210,14 @@ fn a_reader_never_sees_a_mix_of_two_warnings() {
         }
     });
     for warning in seen {
-        assert_eq!(
-            (warning.time_ns, warning.text),
-            (warning.number, text(warning.number))
-        );
+        assert_eq!((warning.time_ns, warning.text), (warning.number, text(warning.number)));
     }
 }
 
 #[test]
 fn checksums_are_read_from_outside_and_never_torn() {
     let (_directory, path, counters) = created();
-    let (history, view) = (
-        counters.checksums(ChecksumKind::Streams),
-        CountersView::open(&path).unwrap(),
-    );
+    let (history, view) = (counters.checksums(ChecksumKind::Streams), CountersView::open(&path).unwrap());
     const LAST: u64 = 300_000;
     std::thread::scope(|scope| {
         scope.spawn(|| (1..=LAST).for_each(|index| history.record(index, !index)));
@@ -291,10 +244,7 @@ fn unknown_fields_and_types_of_a_later_release_are_skipped() {
     let rest = rest.replacen("\tgauge\t", "\tnovel\t", 1);
     let schema = format!("{before}\t{after}\n{rest}");
     let later = Sample::parse(&words(&[&good[..schema_at], schema.as_bytes()].concat()));
-    assert_eq!(
-        later.unwrap().metrics.len(),
-        sample(&path).metrics.len() - 1
-    );
+    assert_eq!(later.unwrap().metrics.len(), sample(&path).metrics.len() - 1);
 }
 
 #[test]
@@ -307,12 +257,7 @@ fn damaged_and_truncated_files_are_errors() {
     // Markup in a label, a quote in a name, and series that overlap or lie beyond the file.
     let far = "9".repeat(start.len());
     let near = "0".repeat(start.len());
-    for (from, to) in [
-        ("leader,", "<b>der,"),
-        ("node_id", "node\"id"),
-        (&*start, &*near),
-        (&*start, &*far),
-    ] {
+    for (from, to) in [("leader,", "<b>der,"), ("node_id", "node\"id"), (&*start, &*near), (&*start, &*far)] {
         let bytes = [&good[..schema_at], schema.replacen(from, to, 1).as_bytes()].concat();
         assert!(Sample::parse(&words(&bytes)).is_err(), "{to}");
     }
@@ -328,43 +273,23 @@ fn damaged_and_truncated_files_are_errors() {
     drop(counters);
 }
 
-const PAGE: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../../docs/reference/metrics.md"
-);
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/metrics.md");
 const MARKER: &str = "<!-- Generated from engine/runtime/src/counters/table.rs. To update: LOCKSTEP_BLESS=1 cargo test -p lockstep-runtime -->\n";
 
 fn generated() -> String {
     let mut page = String::from("\n| name | type | description |\n|---|---|---|\n");
-    let mut labels =
-        String::from("\n## Label values\n\n| metric | label | values |\n|---|---|---|\n");
-    for Definition {
-        id,
-        name,
-        shape,
-        help,
-    } in COUNTERS
-    {
+    let mut labels = String::from("\n## Label values\n\n| metric | label | values |\n|---|---|---|\n");
+    for Definition { id, name, shape, help } in COUNTERS {
         let label = match shape.label {
             "" => String::new(),
             label => format!("{{{label}}}"),
         };
         let optional = if shape.is_optional { ", optional" } else { "" };
         let metric_type = shape.metric_type.name();
-        writeln!(
-            page,
-            "| `lockstep_{name}{label}` | {metric_type}{optional} | {help} |"
-        )
-        .unwrap();
+        writeln!(page, "| `lockstep_{name}{label}` | {metric_type}{optional} | {help} |").unwrap();
         let values = shape.label_values();
         if *id != CounterId::BuildInfo && !values[0].is_empty() {
-            writeln!(
-                labels,
-                "| `lockstep_{name}` | `{}` | `{}` |",
-                shape.label,
-                values.join("`, `")
-            )
-            .unwrap();
+            writeln!(labels, "| `lockstep_{name}` | `{}` | `{}` |", shape.label, values.join("`, `")).unwrap();
         }
     }
     page + &labels
@@ -378,8 +303,5 @@ fn reference_page_is_up_to_date() {
     if std::env::var_os("LOCKSTEP_BLESS").is_some() {
         return std::fs::write(PAGE, expected).unwrap();
     }
-    assert!(
-        page == expected,
-        "docs/reference/metrics.md is stale: run this test with LOCKSTEP_BLESS=1"
-    );
+    assert!(page == expected, "docs/reference/metrics.md is stale: run this test with LOCKSTEP_BLESS=1");
 }

@@ -2,8 +2,7 @@
 
 use super::checksums::{self, ChecksumKind};
 use super::layout::{
-    ABSENT, CHECKSUM_FIELDS_AT, Descriptor, FILE_BYTES_MAX, HEARTBEAT_AT, SERIES_AT, STATE_AT,
-    invalid, parse_schema,
+    ABSENT, CHECKSUM_FIELDS_AT, Descriptor, FILE_BYTES_MAX, HEARTBEAT_AT, SERIES_AT, STATE_AT, invalid, parse_schema,
 };
 use super::location::{is_locked, open_untrusted};
 use super::mapping::Mapping;
@@ -46,11 +45,7 @@ impl Rings {
         let [start, slots, count] = fields.each_ref().map(load);
         let words = slots.checked_mul(count)?.checked_mul(2)?;
         let is_inside = start >= SERIES_AT && start.checked_add(words)? <= mapping.words().len();
-        is_inside.then_some(Self {
-            start,
-            slots,
-            count,
-        })
+        is_inside.then_some(Self { start, slots, count })
     }
 }
 
@@ -70,13 +65,7 @@ impl CountersView {
         let length = rings.as_ref().map_or(mapping.words().len(), |it| it.start);
         let schema = parse_schema(&mapping.copy(length))?;
         let rings = rings.ok_or_else(|| invalid("the metrics file is truncated"))?;
-        Ok(Self {
-            file,
-            inode: status.ino(),
-            mapping,
-            schema,
-            rings,
-        })
+        Ok(Self { file, inode: status.ino(), mapping, schema, rings })
     }
 
     /// Differs between two consecutive runs of a node.
@@ -88,12 +77,7 @@ impl CountersView {
     pub fn health(&self) -> Health {
         let is_alive = self.is_whole() && is_locked(&self.file).unwrap_or(false);
         let load = |at| if is_alive { self.load(at) } else { 0 };
-        Health::derive(
-            is_alive,
-            load(STATE_AT),
-            load(HEARTBEAT_AT),
-            heartbeat_clock_ns(),
-        )
+        Health::derive(is_alive, load(STATE_AT), load(HEARTBEAT_AT), heartbeat_clock_ns())
     }
 
     /// Copies and decodes everything except the checksums. Cells are read one after the other, not at one instant.
@@ -104,27 +88,19 @@ impl CountersView {
         if !self.is_whole() {
             return Err(invalid("the metrics file was truncated"));
         }
-        Ok(Sample::with_schema(
-            &self.schema,
-            &self.mapping.copy(self.rings.start),
-        ))
+        Ok(Sample::with_schema(&self.schema, &self.mapping.copy(self.rings.start)))
     }
 
     /// Finds a metric without a label. `None`: the node that wrote the file did not have it.
     pub fn find(&self, id: CounterId) -> Option<CounterOffset> {
-        let found = self
-            .schema
-            .iter()
-            .find(|it| it.id == id as u32 && it.label.is_empty());
+        let found = self.schema.iter().find(|it| it.id == id as u32 && it.label.is_empty());
         found.map(|descriptor| CounterOffset(descriptor.start))
     }
 
     /// The value at an offset that [`Self::find`] returned; 0 while the series does not exist. Unlike [`Self::sample`],
     /// it allocates nothing and takes only one cache line from the node.
     pub fn value(&self, offset: CounterOffset) -> u64 {
-        Some(self.load(offset.0))
-            .filter(|value| *value != ABSENT)
-            .unwrap_or(0)
+        Some(self.load(offset.0)).filter(|value| *value != ABSENT).unwrap_or(0)
     }
 
     /// The retained checksums of one kind, as pairs of batch index and checksum after that batch, oldest first. All
@@ -136,16 +112,9 @@ impl CountersView {
         if !self.is_whole() {
             return Err(invalid("the metrics file was truncated"));
         }
-        let Rings {
-            start,
-            slots,
-            count,
-        } = self.rings;
+        let Rings { start, slots, count } = self.rings;
         let all = &self.mapping.words()[start..].as_chunks().0[..slots * count];
-        let ring = all
-            .iter()
-            .skip(slots.saturating_mul(kind as usize))
-            .take(slots);
+        let ring = all.iter().skip(slots.saturating_mul(kind as usize)).take(slots);
         let mut found = Vec::from_iter(ring.filter_map(checksums::load));
         found.sort_unstable();
         Ok(found)
@@ -158,9 +127,7 @@ impl CountersView {
     /// Reading a page beyond the end of the file would raise SIGBUS.
     fn is_whole(&self) -> bool {
         let length = 8 * self.mapping.words().len() as u64;
-        self.file
-            .metadata()
-            .is_ok_and(|status| status.len() >= length)
+        self.file.metadata().is_ok_and(|status| status.len() >= length)
     }
 }
 

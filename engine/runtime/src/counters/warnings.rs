@@ -55,8 +55,7 @@ impl WarningWriter {
         let at = (self.number % WARNING_SLOTS as u64) as usize * WARNING_WORDS;
         self.number += 1;
         let text = &text.as_bytes()[..text.floor_char_boundary(TEXT_BYTES_MAX)];
-        let store =
-            |word: usize, value| self.cells.all()[at + word].store(value, Ordering::Release);
+        let store = |word: usize, value| self.cells.all()[at + word].store(value, Ordering::Release);
         store(LAST, self.number);
         store(1, time_ns);
         store(2, severity as u64);
@@ -82,18 +81,12 @@ fn parse_slot(slot: &[u64]) -> Option<Warning> {
     if slot[0] == 0 || slot[0] != slot[LAST] {
         return None;
     }
-    let bytes = slot[TEXT_AT..LAST]
-        .iter()
-        .flat_map(|word| word.to_le_bytes());
+    let bytes = slot[TEXT_AT..LAST].iter().flat_map(|word| word.to_le_bytes());
     let bytes: Vec<u8> = bytes.take(slot[3] as usize).collect();
     Some(Warning {
         number: slot[0],
         time_ns: slot[1],
-        severity: if slot[2] == 0 {
-            Severity::Warning
-        } else {
-            Severity::Error
-        },
+        severity: if slot[2] == 0 { Severity::Warning } else { Severity::Error },
         text: escaped(&String::from_utf8_lossy(&bytes)).to_string(),
     })
 }

@@ -1,9 +1,7 @@
 //! The node's side of the metrics file: creates it, and hands out the writers of its cells.
 
 use super::checksums::{ChecksumHistory, ChecksumKind, RING_WORDS};
-use super::layout::{
-    ABSENT, GATEWAY_LAYOUT, HEARTBEAT_AT, HISTOGRAM_WORDS, LAYOUT, Layout, STATE_AT,
-};
+use super::layout::{ABSENT, GATEWAY_LAYOUT, HEARTBEAT_AT, HISTOGRAM_WORDS, LAYOUT, Layout, STATE_AT};
 use super::location::resolved;
 use super::mapping::{Cells, Mapping};
 use super::sample::Sample;
@@ -38,10 +36,7 @@ pub struct StagedFile {
     path: PathBuf,
 }
 
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the metrics file is a real file in shared memory"
-)]
+#[expect(clippy::disallowed_methods, reason = "the metrics file is a real file in shared memory")]
 impl StagedFile {
     /// Replaces the previous file. Its readers keep its last values.
     pub fn publish(mut self) -> io::Result<()> {
@@ -63,10 +58,7 @@ impl Drop for StagedFile {
 
 /// Whether a live process of this user writes the metrics file. The lock alone must not stop a start, because every reader can
 /// take it. Only this user can write a heartbeat.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the metrics file is a real file in shared memory"
-)]
+#[expect(clippy::disallowed_methods, reason = "the metrics file is a real file in shared memory")]
 pub fn is_in_use(path: &Path) -> bool {
     let user = rustix::process::geteuid().as_raw();
     std::fs::symlink_metadata(path).is_ok_and(|status| status.uid() == user)
@@ -85,10 +77,7 @@ impl Drop for Lock {
     }
 }
 
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the metrics file is a real file in shared memory"
-)]
+#[expect(clippy::disallowed_methods, reason = "the metrics file is a real file in shared memory")]
 impl Counters {
     /// Creates a metrics file at `path`, or replaces it. For tests, benches and the simulator.
     pub fn create(path: &Path) -> io::Result<Self> {
@@ -124,37 +113,21 @@ impl Counters {
         file.publish().map(|()| counters)
     }
 
-    fn stage(
-        layout: &'static Layout,
-        path: &Path,
-        directory: &[u8],
-    ) -> io::Result<(Self, StagedFile)> {
-        let file = StagedFile {
-            staged: path.with_added_extension("new"),
-            path: path.to_owned(),
-        };
+    fn stage(layout: &'static Layout, path: &Path, directory: &[u8]) -> io::Result<(Self, StagedFile)> {
+        let file = StagedFile { staged: path.with_added_extension("new"), path: path.to_owned() };
         file.remove();
         Ok((Self::create_new(layout, &file.staged, directory)?, file))
     }
 
     fn create_new(layout: &'static Layout, path: &Path, directory: &[u8]) -> io::Result<Self> {
         let mut options = OpenOptions::new();
-        let mut file = options
-            .read(true)
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(path)?;
+        let mut file = options.read(true).write(true).create_new(true).mode(0o600).open(path)?;
         let lock = Lock(File::open(path)?);
         lock.0.try_lock()?;
         file.set_permissions(Permissions::from_mode(MODE))?;
         // Every byte is written, so a full file system causes an error here, and not a SIGBUS later.
         file.write_all(&layout.initial_bytes(directory, heartbeat_clock_ns()))?;
-        Ok(Self {
-            mapping: Arc::new(Mapping::for_writing(&file)?),
-            layout,
-            _lock: Some(Arc::new(lock)),
-        })
+        Ok(Self { mapping: Arc::new(Mapping::for_writing(&file)?), layout, _lock: Some(Arc::new(lock)) })
     }
 }
 
@@ -170,19 +143,12 @@ impl Counters {
     }
 
     fn without_file(layout: &'static Layout) -> io::Result<Self> {
-        Ok(Self {
-            mapping: Arc::new(Mapping::private(&layout.initial_bytes(b"", 0))?),
-            layout,
-            _lock: None,
-        })
+        Ok(Self { mapping: Arc::new(Mapping::private(&layout.initial_bytes(b"", 0))?), layout, _lock: None })
     }
 
     /// Copies and decodes all cells.
     pub fn sample(&self) -> Sample {
-        Sample::with_schema(
-            &self.layout.descriptors,
-            &self.mapping.copy(self.layout.checksums_at()),
-        )
+        Sample::with_schema(&self.layout.descriptors, &self.mapping.copy(self.layout.checksums_at()))
     }
 
     /// The writer of a metric without a label. Give it to one thread only, because adding is a plain load and store.
@@ -205,9 +171,7 @@ impl Counters {
     pub fn peers(&self, id: CounterId) -> PeerGauges {
         let descriptor = self.layout.descriptor(id);
         assert_eq!(descriptor.label, "peer");
-        let slots = descriptor
-            .series()
-            .map(|(_, at)| (self.word(at + 1), self.word(at)));
+        let slots = descriptor.series().map(|(_, at)| (self.word(at + 1), self.word(at)));
         PeerGauges(slots.collect())
     }
 

@@ -14,13 +14,7 @@ pub struct Bucket {
 
 impl Bucket {
     pub fn new(burst: u32, period_ns: u64) -> Self {
-        Self {
-            burst,
-            period_ns: period_ns.max(1),
-            left: burst,
-            since_ns: 0,
-            suppressed: 0,
-        }
+        Self { burst, period_ns: period_ns.max(1), left: burst, since_ns: 0, suppressed: 0 }
     }
 
     /// Takes a token. Returns the number of lines suppressed since the last one, or `None` if this

@@ -29,9 +29,7 @@ impl LoginRefusal {
             Self::TooMany => "rate limited after too many logins or failures",
             Self::NotRetained => "the requested sequence number is older than the retained streams",
             Self::Session(LoginRejectReason::NotAuthorized) => "the session is not defined",
-            Self::Session(_) => {
-                "the requested session or sequence number is not available, or no day is open"
-            }
+            Self::Session(_) => "the requested session or sequence number is not available, or no day is open",
         }
     }
 }
@@ -156,68 +154,37 @@ impl LogEvent {
         let info = |event| Line::new(time, Level::INFO, event);
         let warning = |event| Line::new(time, Level::WARN, event);
         let (line, suppressed) = match *self {
-            Self::LoggedIn {
-                user,
-                session,
-                address,
-                first_number,
-                earlier,
-                suppressed,
-            } => {
+            Self::LoggedIn { user, session, address, first_number, earlier, suppressed } => {
                 names.users.insert(session, text(&user));
                 let line = match earlier {
                     None => info("logged in"),
-                    Some(day) => info("logged in to read an earlier day")
-                        .with("trading_session", text(&day).trim_start()),
+                    Some(day) => {
+                        info("logged in to read an earlier day").with("trading_session", text(&day).trim_start())
+                    }
                 };
                 let line = line.with("user", names.user(session));
                 let line = line.with("session", u64::from(session));
                 let line = line.with("address", &*address.to_string());
                 (line.with("from_number", first_number), suppressed)
             }
-            Self::LoginRefused {
-                user,
-                address,
-                why,
-                suppressed,
-            } => {
+            Self::LoginRefused { user, address, why, suppressed } => {
                 let line = warning("login refused").with("user", &*text(&user));
                 let line = line.with("address", &*address.to_string());
                 (line.with("reason", why.text()), suppressed)
             }
-            Self::Disconnected {
-                session,
-                address,
-                why,
-                suppressed,
-            } => {
+            Self::Disconnected { session, address, why, suppressed } => {
                 let line = info("disconnected").with("user", names.user(session));
                 let line = line.with("session", u64::from(session));
                 let line = line.with("address", &*address.to_string());
                 (line.with("reason", why.text()), suppressed)
             }
-            Self::ClosedBeforeLogin {
-                address,
-                why,
-                suppressed,
-            } => {
+            Self::ClosedBeforeLogin { address, why, suppressed } => {
                 let line = warning("connection closed before a login");
                 let line = line.with("address", &*address.to_string());
                 (line.with("reason", why.text()), suppressed)
             }
-            Self::GatewayClient {
-                what,
-                is_warning,
-                user,
-                address,
-                why,
-                suppressed,
-            } => {
-                let mut line = if is_warning {
-                    warning(what)
-                } else {
-                    info(what)
-                };
+            Self::GatewayClient { what, is_warning, user, address, why, suppressed } => {
+                let mut line = if is_warning { warning(what) } else { info(what) };
                 if user != [b' '; 6] {
                     line = line.with("user", &*text(&user));
                 }
@@ -239,15 +206,11 @@ impl LogEvent {
 fn market(control: &Control, time: SystemTime, names: &Names) -> Option<Line> {
     let info = |event| Line::new(time, Level::INFO, event);
     Some(match *control {
-        Control::DayOpened {
-            date, session_name, ..
-        } => {
+        Control::DayOpened { date, session_name, .. } => {
             let line = info("day opened").with("date", u64::from(date));
             line.with("trading_session", text(&session_name).trim_start())
         }
-        Control::DayRolled {
-            date, session_name, ..
-        } => {
+        Control::DayRolled { date, session_name, .. } => {
             let line = info("day rolled").with("date", u64::from(date));
             line.with("trading_session", text(&session_name).trim_start())
         }
@@ -255,8 +218,9 @@ fn market(control: &Control, time: SystemTime, names: &Names) -> Option<Line> {
             info("day closed").with("trading_session", text(&session_name).trim_start())
         }
         Control::CancelOnly { until } if until.0 == 0 => info("cancel-only window ended"),
-        Control::CancelOnly { until } => info("cancel-only window")
-            .with("until", &*crate::notation::utc::Utc(until.0).to_string()),
+        Control::CancelOnly { until } => {
+            info("cancel-only window").with("until", &*crate::notation::utc::Utc(until.0).to_string())
+        }
         Control::InstrumentState { instrument, state } => {
             let line = info("trading state").with("symbol", &*names.symbol(instrument.0));
             line.with("state", state_name(state))
@@ -267,50 +231,26 @@ fn market(control: &Control, time: SystemTime, names: &Names) -> Option<Line> {
         Control::InstrumentSettled { instrument, .. } => {
             info("instrument settled").with("symbol", &*names.symbol(instrument.0))
         }
-        Control::Uncrossed {
-            instrument,
-            price,
-            quantity,
-            cross_type,
-            scale,
-        } => {
+        Control::Uncrossed { instrument, price, quantity, cross_type, scale } => {
             let line = info("auction traded").with("symbol", &*names.symbol(instrument.0));
-            let (price, quantity) = (
-                Decimal::price(price.0, scale).short(),
-                Decimal::quantity(quantity, scale).trimmed(),
-            );
+            let (price, quantity) =
+                (Decimal::price(price.0, scale).short(), Decimal::quantity(quantity, scale).trimmed());
             let line = line.with("price", &*price.to_string());
             let line = line.with("quantity", &*quantity.to_string());
             line.with("auction", cross_name(cross_type))
         }
-        Control::FeatureChanged {
-            feature,
-            instrument,
-            before,
-            after,
-            at: _,
-            why,
-            refusal,
-        } => {
+        Control::FeatureChanged { feature, instrument, before, after, at: _, why, refusal } => {
             let feature = Feature::of_number(feature)?;
             let line = match why {
                 FeatureChange::Activated => info("feature activated"),
                 FeatureChange::Reverted => info("feature reverted"),
                 FeatureChange::Planned => info("feature will change"),
-                FeatureChange::Dropped if refusal.is_some() => {
-                    Line::new(time, Level::WARN, "feature will not change")
-                }
+                FeatureChange::Dropped if refusal.is_some() => Line::new(time, Level::WARN, "feature will not change"),
                 FeatureChange::Dropped => info("feature will not change"),
                 FeatureChange::Finalised => info("feature is final"),
                 FeatureChange::Retired => info("feature's value ended with its instrument"),
-                FeatureChange::Warned => Line::new(
-                    time,
-                    Level::WARN,
-                    "feature's guard exceeded; the value stays",
-                ),
-                FeatureChange::Guarded => {
-                    Line::new(time, Level::WARN, "feature reverted by its guard")
-                }
+                FeatureChange::Warned => Line::new(time, Level::WARN, "feature's guard exceeded; the value stays"),
+                FeatureChange::Guarded => Line::new(time, Level::WARN, "feature reverted by its guard"),
             };
             let line = line.with("feature", feature.name);
             let line = match instrument.0 {
@@ -320,10 +260,9 @@ fn market(control: &Control, time: SystemTime, names: &Names) -> Option<Line> {
             let line = line.with("before", &*feature_value(feature, before));
             let line = line.with("after", &*feature_value(feature, after));
             let line = match why {
-                FeatureChange::Guarded if instrument.0 == 0 && feature.per_instrument => line.with(
-                    "note",
-                    "per-instrument overrides stay in force: see `lockstep feature show`",
-                ),
+                FeatureChange::Guarded if instrument.0 == 0 && feature.per_instrument => {
+                    line.with("note", "per-instrument overrides stay in force: see `lockstep feature show`")
+                }
                 _ => line,
             };
             match refusal {

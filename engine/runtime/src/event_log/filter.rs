@@ -20,13 +20,11 @@ pub(super) fn parse(text: &str) -> Result<Targets, Fatal> {
         Fatal::new(ExitCode::Configuration, what)
     };
     // `Targets` takes a misspelled level for a target.
-    let misspelled = directives.iter().find(|it| {
-        !it.contains('=') && !it.starts_with("lockstep") && it.parse::<LevelFilter>().is_err()
-    });
+    let misspelled = directives
+        .iter()
+        .find(|it| !it.contains('=') && !it.starts_with("lockstep") && it.parse::<LevelFilter>().is_err());
     if let Some(word) = misspelled {
-        return Err(invalid(format!(
-            "{word:?} is not a level (off, error, warn, info, debug or trace)"
-        )));
+        return Err(invalid(format!("{word:?} is not a level (off, error, warn, info, debug or trace)")));
     }
     let targets = directives.join(",").parse::<Targets>();
     targets.map_err(|error| invalid(error.to_string()))
@@ -48,35 +46,19 @@ mod tests {
             ("lockstep_storage", STORAGE, Some(Level::TRACE)),
             ("lockstep_storage=debug,", STORAGE, Some(Level::DEBUG)),
             ("lockstep_storage=debug,", EVENTS_TARGET, Some(Level::INFO)),
-            (
-                "error, lockstep_events=info",
-                EVENTS_TARGET,
-                Some(Level::INFO),
-            ),
+            ("error, lockstep_events=info", EVENTS_TARGET, Some(Level::INFO)),
             ("error, lockstep_events=info", STORAGE, Some(Level::ERROR)),
         ] {
             let filter = parse(text).unwrap();
-            let levels = [
-                Level::TRACE,
-                Level::DEBUG,
-                Level::INFO,
-                Level::WARN,
-                Level::ERROR,
-            ];
-            let found = levels
-                .into_iter()
-                .find(|level| filter.would_enable(target, level));
+            let levels = [Level::TRACE, Level::DEBUG, Level::INFO, Level::WARN, Level::ERROR];
+            let found = levels.into_iter().find(|level| filter.would_enable(target, level));
             assert_eq!(found, most_verbose, "RUST_LOG={text} for {target}");
         }
     }
 
     #[test]
     fn an_unknown_level_is_a_configuration_error() {
-        for text in [
-            "lockstep_storage=loud",
-            "debgu",
-            "lockstep_storage=debug,wran",
-        ] {
+        for text in ["lockstep_storage=loud", "debgu", "lockstep_storage=debug,wran"] {
             let fatal = parse(text).unwrap_err();
             assert_eq!(fatal.code, ExitCode::Configuration);
             assert!(fatal.message.contains(text), "{}", fatal.message);

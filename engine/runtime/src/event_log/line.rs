@@ -37,12 +37,7 @@ pub struct Line {
 
 impl Line {
     pub fn new(time: SystemTime, level: Level, event: &str) -> Self {
-        Self {
-            time,
-            level,
-            event: event.to_owned(),
-            fields: Vec::new(),
-        }
+        Self { time, level, event: event.to_owned(), fields: Vec::new() }
     }
 
     pub fn with(mut self, name: &'static str, value: impl Into<Value>) -> Self {

@@ -4,10 +4,7 @@
 //! reader, a full disk or a closed terminal only drops lines, which are counted, and never delays
 //! trading. Any code can log through the macros of `tracing`; the order path uses [`LogEvent`],
 //! which does not allocate.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "the event log only writes; nothing in the node depends on it"
-)]
+#![expect(clippy::disallowed_methods, reason = "the event log only writes; nothing in the node depends on it")]
 
 mod bucket;
 mod event;
@@ -104,11 +101,10 @@ pub fn start(config: &LogConfig) -> Result<(), Fatal> {
     let filter = filter::parse(&levels.to_string_lossy())?;
     let (sender, entries) = sync_channel(QUEUE_LENGTH);
     let shared = Arc::new(Shared::default());
-    let writer =
-        Writer::new(config, filter.clone(), Arc::clone(&shared)).map_err(|(path, error)| {
-            let what = format!("log.file {}: {error}", path.display());
-            Fatal::new(ExitCode::Configuration, what)
-        })?;
+    let writer = Writer::new(config, filter.clone(), Arc::clone(&shared)).map_err(|(path, error)| {
+        let what = format!("log.file {}: {error}", path.display());
+        Fatal::new(ExitCode::Configuration, what)
+    })?;
     std::thread::Builder::new()
         .name("log".into())
         .spawn(move || {

@@ -38,9 +38,7 @@ impl Recent {
             Self::Ring(ring, held) => {
                 let same = held.iter().filter(|(event, _)| *event == line.event);
                 let newest = same.skip(REPEATS_MAX - 1).last();
-                if newest
-                    .is_some_and(|(_, time)| (*time..*time + REPEAT_PERIOD).contains(&line.time))
-                {
+                if newest.is_some_and(|(_, time)| (*time..*time + REPEAT_PERIOD).contains(&line.time)) {
                     return;
                 }
                 if held.len() == WARNINGS_MAX {
@@ -89,14 +87,8 @@ mod tests {
         recent.add(&line(Level::INFO, "information"));
         recent.add(&line(Level::ERROR, "late"));
         let sample = CountersView::open(&path).unwrap().sample().unwrap();
-        let found = sample
-            .warnings
-            .iter()
-            .map(|it| (it.time_ns, it.severity, &*it.text));
-        let expected = [
-            (7, Severity::Warning, "early user=\"a b\""),
-            (7, Severity::Error, "late"),
-        ];
+        let found = sample.warnings.iter().map(|it| (it.time_ns, it.severity, &*it.text));
+        let expected = [(7, Severity::Warning, "early user=\"a b\""), (7, Severity::Error, "late")];
         assert_eq!(Vec::from_iter(found), expected);
     }
 }

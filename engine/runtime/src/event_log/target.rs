@@ -29,27 +29,14 @@ pub struct Target {
 impl Target {
     /// `format` is for the target's own lines.
     pub fn new(file: File, format: LogFormat) -> Self {
-        Self {
-            file,
-            format,
-            interests: Interests::with_capacity(1),
-            has_failed: false,
-            is_torn: false,
-            lost: 0,
-        }
+        Self { file, format, interests: Interests::with_capacity(1), has_failed: false, is_torn: false, lost: 0 }
     }
 
     /// Writes a line, which must end with a line feed. Returns false if it is lost.
     pub fn write(&mut self, line: &str) -> bool {
-        let timeout = if self.has_failed {
-            Duration::ZERO
-        } else {
-            TIMEOUT
-        };
+        let timeout = if self.has_failed { Duration::ZERO } else { TIMEOUT };
         let until = Instant::now() + timeout;
-        let written = self
-            .catch_up(until)
-            .and_then(|()| self.write_until(line.as_bytes(), until));
+        let written = self.catch_up(until).and_then(|()| self.write_until(line.as_bytes(), until));
         self.has_failed = written.is_err();
         self.lost += u64::from(self.has_failed);
         !self.has_failed
@@ -98,13 +85,8 @@ impl Target {
     fn wait_until(&mut self, until: Instant) -> io::Result<()> {
         self.interests.clear();
         self.interests.push(self.file.as_raw_fd(), true);
-        self.interests
-            .wait(until.saturating_duration_since(Instant::now()));
-        if self.interests.is_ready(0) {
-            Ok(())
-        } else {
-            Err(ErrorKind::TimedOut.into())
-        }
+        self.interests.wait(until.saturating_duration_since(Instant::now()));
+        if self.interests.is_ready(0) { Ok(()) } else { Err(ErrorKind::TimedOut.into()) }
     }
 }
 
@@ -116,10 +98,7 @@ mod tests {
 
     fn pipe() -> (io::PipeReader, Target) {
         let (reader, writer) = io::pipe().unwrap();
-        (
-            reader,
-            Target::new(File::from(OwnedFd::from(writer)), LogFormat::Text),
-        )
+        (reader, Target::new(File::from(OwnedFd::from(writer)), LogFormat::Text))
     }
 
     /// `serve | less`: the reader of the log has stopped reading. Lines are dropped after one

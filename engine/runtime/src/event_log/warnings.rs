@@ -21,11 +21,7 @@ pub struct Warnings {
 
 impl Default for Warnings {
     fn default() -> Self {
-        Self {
-            bucket: Bucket::new(20, SECOND_NS),
-            recent: Vec::new(),
-            text: String::new(),
-        }
+        Self { bucket: Bucket::new(20, SECOND_NS), recent: Vec::new(), text: String::new() }
     }
 }
 
@@ -42,8 +38,7 @@ impl Warnings {
         self.text.clear();
         // Writing to a string cannot fail.
         let _ = self.text.write_fmt(warning);
-        self.recent
-            .retain(|(_, last_ns)| now_ns.saturating_sub(*last_ns) < QUIET_NS);
+        self.recent.retain(|(_, last_ns)| now_ns.saturating_sub(*last_ns) < QUIET_NS);
         if let Some((_, last_ns)) = self.recent.iter_mut().find(|(text, _)| *text == self.text) {
             *last_ns = now_ns;
             return None;
@@ -64,11 +59,8 @@ mod tests {
     #[test]
     fn a_persistent_warning_is_logged_once_and_again_after_a_pause() {
         let mut warnings = Warnings::default();
-        let mut is_logged = |second: u64, node: u8| {
-            warnings
-                .admit(second * SECOND_NS, format_args!("{node}"))
-                .is_some()
-        };
+        let mut is_logged =
+            |second: u64, node: u8| warnings.admit(second * SECOND_NS, format_args!("{node}")).is_some();
         assert!(is_logged(0, 1) && is_logged(0, 2));
         assert!((1..1_000).all(|second| !is_logged(second, 1) && !is_logged(second, 2)));
         assert!(is_logged(999 + 60, 1));

@@ -43,11 +43,7 @@ fn standard(stream: impl AsFd, format: LogFormat) -> io::Result<Target> {
 }
 
 impl Writer {
-    pub fn new(
-        config: &LogConfig,
-        filter: Targets,
-        shared: Arc<Shared>,
-    ) -> Result<Self, (PathBuf, io::Error)> {
+    pub fn new(config: &LogConfig, filter: Targets, shared: Arc<Shared>) -> Result<Self, (PathBuf, io::Error)> {
         let failed = |name: &str| {
             let name = PathBuf::from(name);
             move |error: io::Error| (name, error)
@@ -127,8 +123,7 @@ impl Writer {
 
     fn print(&mut self, text: &str) {
         if let Some(warning) = text.strip_prefix("warning: ") {
-            self.recent
-                .add(&Line::new(SystemTime::now(), Level::WARN, warning));
+            self.recent.add(&Line::new(SystemTime::now(), Level::WARN, warning));
         }
         let written = self.out.write(&format!("{text}\n"));
         self.count(written);
@@ -139,8 +134,7 @@ impl Writer {
     }
 
     fn print_exit_message(&mut self, text: &str) {
-        self.recent
-            .add(&Line::new(SystemTime::now(), Level::ERROR, text));
+        self.recent.add(&Line::new(SystemTime::now(), Level::ERROR, text));
         let written = self.errors.write(&format!("{text}\n"));
         self.count(written);
         self.copy_to_file(Level::ERROR, text);

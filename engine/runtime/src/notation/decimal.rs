@@ -73,33 +73,18 @@ mod tests {
 
     #[test]
     fn percentages_need_their_sign() {
-        for (text, units) in [
-            ("5%", 500),
-            ("0.25%", 25),
-            ("100 %", 10_000),
-            ("0%", 0),
-            ("2.5%", 250),
-        ] {
+        for (text, units) in [("5%", 500), ("0.25%", 25), ("100 %", 10_000), ("0%", 0), ("2.5%", 250)] {
             assert_eq!(parse_percent(text), Ok(units), "{text}");
         }
         for text in ["5", "0.05", "%", "5.125%", "99999999999%"] {
             assert!(parse_percent(text).is_err(), "{text}");
         }
-        assert_eq!(
-            [percent(500), percent(25), percent(250)],
-            ["5%", "0.25%", "2.5%"]
-        );
+        assert_eq!([percent(500), percent(25), percent(250)], ["5%", "0.25%", "2.5%"]);
     }
 
     #[test]
     fn short_prices_keep_two_places() {
-        for (units, text) in [
-            (1_012_500, "101.25"),
-            (0, "0.00"),
-            (100, "0.01"),
-            (1, "0.0001"),
-            (10, "0.001"),
-        ] {
+        for (units, text) in [(1_012_500, "101.25"), (0, "0.00"), (100, "0.01"), (1, "0.0001"), (10, "0.001")] {
             assert_eq!(short_price(units), text);
         }
     }

@@ -30,9 +30,7 @@ fn parse_friendly(text: &str) -> Option<SignedDuration> {
     let span = SpanParser::new().parse_span(text.trim());
     let duration = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
     // jiff also accepts `HH:MM:SS`, which an operator would mean as a time of day.
-    duration
-        .ok()
-        .filter(|duration| !duration.is_negative() && !text.contains(':'))
+    duration.ok().filter(|duration| !duration.is_negative() && !text.contains(':'))
 }
 
 const DAY_MS: u32 = 86_400_000;
@@ -85,9 +83,7 @@ mod tests {
         assert_eq!(parse_duration(" 1h 30m "), Ok(5_400_000_000_000));
         assert_eq!(parse_duration("1.5s"), Ok(1_500_000_000));
         assert_eq!(parse_duration("1d"), Ok(86_400_000_000_000));
-        let bad = [
-            "", "30", "s", "-1s", "1s ago", "00:30:00", "5 months", "1s5", "5é",
-        ];
+        let bad = ["", "30", "s", "-1s", "1s ago", "00:30:00", "5 months", "1s5", "5é"];
         for text in bad {
             let error = NotationError::NotDuration(text.to_owned());
             assert_eq!(parse_duration(text), Err(error));
@@ -132,11 +128,7 @@ mod tests {
 
     #[test]
     fn times_of_day_are_as_short_as_they_can_be() {
-        let times = [
-            (34_200_000, "09:30"),
-            (34_215_000, "09:30:15"),
-            (86_400_001, "24:00:00.001"),
-        ];
+        let times = [(34_200_000, "09:30"), (34_215_000, "09:30:15"), (86_400_001, "24:00:00.001")];
         for (ms, text) in times {
             assert_eq!(clock_time(ms), text);
         }

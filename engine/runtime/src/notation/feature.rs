@@ -43,15 +43,7 @@ mod tests {
                 let text = feature_value(feature, value);
                 assert_eq!(parse_feature_value(feature, &text), Ok(value), "{text}");
             }
-            for wrong in [
-                "",
-                "+5",
-                "-1",
-                "yes",
-                "1e3",
-                "99999999999999999999999",
-                " 7",
-            ] {
+            for wrong in ["", "+5", "-1", "yes", "1e3", "99999999999999999999999", " 7"] {
                 let error = parse_feature_value(feature, wrong);
                 assert!(error.is_err(), "{}={wrong}", feature.name);
             }

@@ -72,9 +72,7 @@ impl Decimal {
         };
         match units.and_then(|units| T::try_from(units).ok()) {
             Some(units) => Ok(units),
-            None if self.units < 0 && T::try_from(-1).is_err() => {
-                Err(NotationError::Negative(text()))
-            }
+            None if self.units < 0 && T::try_from(-1).is_err() => Err(NotationError::Negative(text())),
             None => Err(NotationError::TooLarge(text())),
         }
     }
@@ -86,9 +84,7 @@ impl Decimal {
         let text = number.to_string();
         let value: Self = text.parse()?;
         let is_exact = value.units.unsigned_abs() < 10u128.pow(15);
-        is_exact
-            .then_some(value)
-            .ok_or(NotationError::Inexact(text))
+        is_exact.then_some(value).ok_or(NotationError::Inexact(text))
     }
 
     pub const fn is_zero(&self) -> bool {
@@ -277,9 +273,7 @@ mod tests {
     #[test]
     fn refuses_what_it_would_have_to_round() {
         let error = |text: &str, exponent| {
-            let units = text
-                .parse()
-                .and_then(|d: Decimal| d.to_units::<u32>(exponent));
+            let units = text.parse().and_then(|d: Decimal| d.to_units::<u32>(exponent));
             units.unwrap_err().to_string()
         };
         assert_eq!(error("0.001", -2), "0.001 has more than 2 decimal places");
@@ -297,10 +291,7 @@ mod tests {
     fn a_float_is_accepted_only_if_it_is_exact() {
         let read = |json| serde_json::from_str::<Decimal>(json).map(|it| it.to_string());
         assert_eq!(read("0.00001234").unwrap(), "0.00001234");
-        assert_eq!(
-            read("\"1234567890.123456789\"").unwrap(),
-            "1234567890.123456789"
-        );
+        assert_eq!(read("\"1234567890.123456789\"").unwrap(), "1234567890.123456789");
         let error = read("1234567890.123456789").unwrap_err().to_string();
         assert!(error.contains("write it in quotes"), "{error}");
     }

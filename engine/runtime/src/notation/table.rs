@@ -17,10 +17,7 @@ pub struct Table {
 impl Table {
     /// A table with a header row. `Table::default()` has none, which suits lists of names and values.
     pub fn new(header: impl IntoIterator<Item = impl Display>) -> Self {
-        Self {
-            header: Some(cells(header)),
-            ..Self::default()
-        }
+        Self { header: Some(cells(header)), ..Self::default() }
     }
 
     /// Right-aligns each column that contains only numbers, `-` and empty cells.
@@ -47,9 +44,7 @@ impl<Row: IntoIterator<Item: Display>> Extend<Row> for Table {
 }
 
 fn cells(row: impl IntoIterator<Item = impl Display>) -> Vec<String> {
-    row.into_iter()
-        .map(|cell| escaped(&cell.to_string()).into_owned())
-        .collect()
+    row.into_iter().map(|cell| escaped(&cell.to_string()).into_owned()).collect()
 }
 
 impl Display for Table {
@@ -63,9 +58,7 @@ impl Display for Table {
                 column.set_cell_alignment(CellAlignment::Right);
             }
         }
-        table
-            .lines()
-            .try_for_each(|line| writeln!(f, "{}", line.trim_end()))
+        table.lines().try_for_each(|line| writeln!(f, "{}", line.trim_end()))
     }
 }
 

@@ -20,11 +20,7 @@ impl TimeOfDay {
 
     /// `None` if `ms` is 24 hours or more.
     pub const fn from_ms(ms: u32) -> Option<Self> {
-        if ms < 24 * MS_PER_HOUR {
-            Some(Self { ms })
-        } else {
-            None
-        }
+        if ms < 24 * MS_PER_HOUR { Some(Self { ms }) } else { None }
     }
 
     /// Milliseconds after 00:00 on the clock, as in the log.
@@ -63,8 +59,7 @@ fn parse(text: &str) -> Option<TimeOfDay> {
 
 /// Reads `least` to `most` decimal digits.
 fn digits(text: &str, least: usize, most: usize) -> Option<u32> {
-    let legal =
-        (least..=most).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit());
+    let legal = (least..=most).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit());
     legal.then(|| text.parse().ok())?
 }
 

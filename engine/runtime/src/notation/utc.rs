@@ -17,11 +17,8 @@ impl fmt::Display for Utc {
 
 /// ns since the Unix epoch, as digits, or `YYYY-MM-DD[THH:MM[:SS[.fraction]]][Z]` in UTC.
 pub fn parse(text: &str) -> Result<Utc, String> {
-    let wrong = || {
-        format!(
-            "`{text}` is not a timestamp: specify ns since the Unix epoch or UTC as 2026-01-02T09:30:00.5Z"
-        )
-    };
+    let wrong =
+        || format!("`{text}` is not a timestamp: specify ns since the Unix epoch or UTC as 2026-01-02T09:30:00.5Z");
     if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
         return text.parse().map(Utc).map_err(|_| wrong());
     }
@@ -56,10 +53,7 @@ mod tests {
             assert_eq!(parse(&ns.to_string()), Ok(Utc(ns)));
         }
         assert_eq!(parse("2026-01-02"), parse("2026-01-02T00:00"));
-        assert_eq!(
-            parse("2026-01-02 09:30:00.5"),
-            parse("2026-01-02T09:30:00.500000000Z")
-        );
+        assert_eq!(parse("2026-01-02 09:30:00.5"), parse("2026-01-02T09:30:00.500000000Z"));
     }
 
     #[test]

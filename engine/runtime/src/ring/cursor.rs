@@ -37,12 +37,7 @@ pub struct Tail {
 impl Tail {
     /// `capacity` is in bytes and must be a power of two.
     pub const fn new(capacity: u64, consumers: usize) -> Self {
-        Self {
-            capacity,
-            consumers,
-            tail: 0,
-            head_seen: 0,
-        }
+        Self { capacity, consumers, tail: 0, head_seen: 0 }
     }
 
     /// Claims `needed` bytes (a multiple of 8, at most a quarter of the capacity). `None` if the ring is full.
@@ -55,10 +50,7 @@ impl Tail {
         }
         let at = self.tail;
         self.tail += padding;
-        Some(Claim {
-            padding: (padding != 0).then_some(at),
-            start: self.tail,
-        })
+        Some(Claim { padding: (padding != 0).then_some(at), start: self.tail })
     }
 
     /// Publishes `length` bytes (a multiple of 8) from the start of the last claim.
@@ -108,13 +100,7 @@ pub struct Head {
 
 impl Head {
     pub const fn new(capacity: u64, consumer: usize) -> Self {
-        Self {
-            capacity,
-            consumer,
-            head: 0,
-            tail_seen: 0,
-            published: 0,
-        }
+        Self { capacity, consumer, head: 0, tail_seen: 0, published: 0 }
     }
 
     /// The position where the next frame begins, or `None` if there is none yet.

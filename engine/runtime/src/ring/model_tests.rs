@@ -20,10 +20,7 @@ struct Orders {
     store: Ordering,
 }
 
-const SHIPPED: Orders = Orders {
-    load: Ordering::Acquire,
-    store: Ordering::Release,
-};
+const SHIPPED: Orders = Orders { load: Ordering::Acquire, store: Ordering::Release };
 
 struct Shared {
     orders: Orders,
@@ -140,10 +137,7 @@ struct Reader {
 
 impl Reader {
     fn new(consumer: usize) -> Self {
-        Self {
-            head: Head::new(CAPACITY, consumer),
-            seen: 0,
-        }
+        Self { head: Head::new(CAPACITY, consumer), seen: 0 }
     }
 
     /// Reads one frame, if there is one.
@@ -169,35 +163,18 @@ impl Reader {
 
 #[test]
 fn one_consumer_over_laps_and_padding() {
-    assert_eq!(
-        run(SHIPPED, 1, &[16, 8, 16]),
-        3,
-        "no interleaving made a lap"
-    );
+    assert_eq!(run(SHIPPED, 1, &[16, 8, 16]), 3, "no interleaving made a lap");
 }
 
 #[test]
 fn two_consumers() {
-    assert_eq!(
-        run(SHIPPED, 2, &[16, 8, 16]),
-        3,
-        "no interleaving made a lap"
-    );
+    assert_eq!(run(SHIPPED, 2, &[16, 8, 16]), 3, "no interleaving made a lap");
 }
 
 /// Mutants: without Release or without Acquire, the checker must find a race.
 #[test]
 fn a_weaker_order_is_found() {
-    for orders in [
-        Orders {
-            store: Ordering::Relaxed,
-            ..SHIPPED
-        },
-        Orders {
-            load: Ordering::Relaxed,
-            ..SHIPPED
-        },
-    ] {
+    for orders in [Orders { store: Ordering::Relaxed, ..SHIPPED }, Orders { load: Ordering::Relaxed, ..SHIPPED }] {
         let found = std::panic::catch_unwind(|| run(orders, 1, &[16, 8, 16]));
         assert!(found.is_err(), "the model checker no longer sees a race");
     }

@@ -28,19 +28,11 @@ pub struct Fact {
 
 impl Fact {
     pub fn message(session: [u8; 10], stream: StreamId, number: u64, bytes: &[u8]) -> Self {
-        Self {
-            session,
-            subject: Subject::Message(stream, number),
-            value: Some(fingerprint(bytes)),
-        }
+        Self { session, subject: Subject::Message(stream, number), value: Some(fingerprint(bytes)) }
     }
 
     pub fn exists(session: [u8; 10], subject: Subject) -> Self {
-        Self {
-            session,
-            subject,
-            value: None,
-        }
+        Self { session, subject, value: None }
     }
 
     fn key(&self) -> Key {
@@ -107,11 +99,7 @@ impl Facts {
     }
 
     fn add(&mut self, fact: Fact, source: Source) {
-        let known = self.known.entry(fact.key()).or_insert(Known {
-            value: None,
-            source,
-            is_logged: false,
-        });
+        let known = self.known.entry(fact.key()).or_insert(Known { value: None, source, is_logged: false });
         known.is_logged |= matches!(source, Source::Log);
         match (known.value, fact.value) {
             (None, Some(_)) => (known.value, known.source) = (fact.value, source),

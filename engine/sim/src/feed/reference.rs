@@ -22,17 +22,7 @@ const SIDES: [Side; 2] = [Side::Buy, Side::Sell];
 pub fn book_rows(book: &Book) -> Vec<Row> {
     let sides = (book.instruments()).flat_map(|it| SIDES.map(|side| it.orders(side)));
     let orders = sides.flatten();
-    orders
-        .map(|it| {
-            (
-                it.locate.into(),
-                it.side,
-                it.reference.0,
-                it.price.0,
-                it.quantity,
-            )
-        })
-        .collect()
+    orders.map(|it| (it.locate.into(), it.side, it.reference.0, it.price.0, it.quantity)).collect()
 }
 
 /// The same for the engine's displayed orders.
@@ -40,10 +30,7 @@ fn engine_rows(machine: &StateMachine) -> Vec<Row> {
     let mut rows = Vec::new();
     for view in machine.instruments() {
         for side in SIDES {
-            let (locate, orders) = (
-                view.locate.0,
-                machine.displayed_orders(view.instrument, side),
-            );
+            let (locate, orders) = (view.locate.0, machine.displayed_orders(view.instrument, side));
             rows.extend(orders.map(|it| (locate, side, it.reference.0, it.price.0, it.quantity)));
         }
     }
@@ -57,11 +44,7 @@ pub fn book_fact(session: [u8; 10], next_number: u64, rows: &[Row]) -> Fact {
         let words = [hash, place, reference, price.cast_unsigned()];
         fingerprint(words.map(u64::to_le_bytes).as_flattened())
     };
-    Fact {
-        session,
-        subject: Subject::Book(next_number),
-        value: Some(rows.iter().fold(0, add)),
-    }
+    Fact { session, subject: Subject::Book(next_number), value: Some(rows.iter().fold(0, add)) }
 }
 
 /// Turns the messages into facts and a book.

@@ -111,9 +111,7 @@ impl Checker {
         gateways: &[GatewayHost],
     ) -> Result<(), Violation> {
         let connection = self.connection(address);
-        if explanation.is_none()
-            && !gateways[connection.gateway].has_crashed_since(connection.opened_ns)
-        {
+        if explanation.is_none() && !gateways[connection.gateway].has_crashed_since(connection.opened_ns) {
             let what = format!("{address} is disconnected without an explanation");
             return Err(Violation::new(Invariant::Connection, what));
         }
@@ -122,20 +120,14 @@ impl Checker {
     }
 
     /// Checks the new entries of a ledger.
-    pub fn check(
-        &mut self,
-        ledger: &mut Ledger,
-        gateways: &[GatewayHost],
-    ) -> Result<(), Violation> {
+    pub fn check(&mut self, ledger: &mut Ledger, gateways: &[GatewayHost]) -> Result<(), Violation> {
         for (address, log_ns, entry) in std::mem::take(&mut ledger.entries) {
             if !self.connections.contains_key(&address) {
-                let what =
-                    format!("the log has a login from {address}, which is no client's address");
+                let what = format!("the log has a login from {address}, which is no client's address");
                 return Err(Violation::new(Invariant::Connection, what));
             }
             let checked = self.check_entry(address, self.time_of(log_ns), entry, gateways);
-            checked
-                .map_err(|it| Violation::new(it.invariant, format!("{address}: {}", it.what)))?;
+            checked.map_err(|it| Violation::new(it.invariant, format!("{address}: {}", it.what)))?;
         }
         Ok(())
     }
@@ -153,10 +145,7 @@ impl Checker {
             Entry::Resumed => self.resumes += 1,
             Entry::Voided => connection.is_voided = true,
             Entry::Rolled { has_link } => connection.had_link_at_roll = Some(has_link),
-            Entry::Expired {
-                since_ns,
-                period_ns,
-            } => {
+            Entry::Expired { since_ns, period_ns } => {
                 // A skip cuts it short.
                 let period_ns = period_ns.min(log_ns - self.time_of(since_ns));
                 self.connection(address).expired = Some((log_ns, period_ns));
@@ -164,9 +153,7 @@ impl Checker {
             Entry::Request(applied) => {
                 let (number, sent) = (applied.index + 1, connection.sent.get(applied.index));
                 if sent.is_none_or(|sent| sent.fingerprint != applied.fingerprint) {
-                    let what = format!(
-                        "request {number} in the log is not request {number} of the client"
-                    );
+                    let what = format!("request {number} in the log is not request {number} of the client");
                     return Err(Violation::new(Invariant::Requests, what));
                 }
                 connection.applied = connection.applied.max(number);
@@ -179,32 +166,20 @@ impl Checker {
             }
             Entry::Superseded(by) => {
                 let opened_ns = connection.opened_ns;
-                if self
-                    .connections
-                    .get(&by)
-                    .is_some_and(|it| it.opened_ns < opened_ns)
-                {
+                if self.connections.get(&by).is_some_and(|it| it.opened_ns < opened_ns) {
                     let what = format!("the older connection of {by} displaces it");
                     return Err(Violation::new(Invariant::Connection, what));
                 }
             }
-            Entry::Left {
-                requests,
-                is_logout,
-            } => {
-                let is_orderly = matches!(
-                    connection.left,
-                    Some((Departure::Logout | Departure::HalfClose, _))
-                );
+            Entry::Left { requests, is_logout } => {
+                let is_orderly = matches!(connection.left, Some((Departure::Logout | Departure::HalfClose, _)));
                 let (sent, gateway) = (connection.sent.len(), &gateways[connection.gateway]);
                 let has_crashed = gateway.has_crashed_since(connection.opened_ns);
                 // At the end of its grace period, a gateway disconnects a client without reading the rest, which may have a logout.
-                let was_dropped = !is_logout
-                    && gateway.longest_outage_ns(&(connection.worked_ns()..u64::MAX)) >= GRACE_NS;
+                let was_dropped =
+                    !is_logout && gateway.longest_outage_ns(&(connection.worked_ns()..u64::MAX)) >= GRACE_NS;
                 if is_orderly && requests != sent && !has_crashed && !was_dropped {
-                    let what = format!(
-                        "it has logged out after {sent} requests, of which the log has {requests}"
-                    );
+                    let what = format!("it has logged out after {sent} requests, of which the log has {requests}");
                     return Err(Violation::new(Invariant::Requests, what));
                 }
             }
@@ -227,31 +202,17 @@ impl Checker {
         // The gateway has sent it after both of these.
         let forwarded_ns = resumed_ns.max(thawed_ns.map(|it| it.end)).unwrap_or(0);
         let age_ns = forwarded_ns.saturating_sub(sent_ns);
-        let reset_ns = connection
-            .left
-            .filter(|it| it.0 == Departure::Reset)
-            .map(|it| it.1);
+        let reset_ns = connection.left.filter(|it| it.0 == Departure::Reset).map(|it| it.1);
         let what = if applied.is_stale {
             let is_young = self.has_true_clocks && log_ns < sent_ns + STALE_AFTER_NS;
-            if !is_young
-                || connection.left.is_some()
-                || gateway.longest_outage_ns(&(sent_ns..log_ns)) > 0
-            {
+            if !is_young || connection.left.is_some() || gateway.longest_outage_ns(&(sent_ns..log_ns)) > 0 {
                 return Ok(());
             }
             format!("request {number} is marked, although it is young and there was no outage")
         } else if age_ns > STALE_AFTER_NS + SLACK_NS {
-            format!(
-                "request {number} was held for {} ms, and is not marked",
-                age_ns / MS
-            )
-        } else if reset_ns
-            .zip(resumed_ns)
-            .is_some_and(|(reset, resumed)| resumed > reset + SLACK_NS)
-        {
-            format!(
-                "request {number} is not marked, although its client was gone before the resume"
-            )
+            format!("request {number} was held for {} ms, and is not marked", age_ns / MS)
+        } else if reset_ns.zip(resumed_ns).is_some_and(|(reset, resumed)| resumed > reset + SLACK_NS) {
+            format!("request {number} is not marked, although its client was gone before the resume")
         } else {
             return Ok(());
         };
@@ -259,11 +220,7 @@ impl Checker {
     }
 
     /// Checks that the log has ended the connections that clients have left, if their gateway could report that.
-    pub fn check_departures(
-        &self,
-        ledger: &Ledger,
-        gateways: &[GatewayHost],
-    ) -> Result<(), Violation> {
+    pub fn check_departures(&self, ledger: &Ledger, gateways: &[GatewayHost]) -> Result<(), Violation> {
         let now_ns = self.time_of(ledger.now_ns);
         for address in ledger.linked().filter(|_| self.has_true_clocks) {
             let connection = &self.connections[&address];
@@ -275,9 +232,7 @@ impl Checker {
                 && gateway.longest_outage_ns(&(since_ns..now_ns)) == 0
             {
                 let ms = (now_ns - left_ns) / MS;
-                let what = format!(
-                    "{address} is still connected in the log {ms} ms after it has left: {how:?}"
-                );
+                let what = format!("{address} is still connected in the log {ms} ms after it has left: {how:?}");
                 return Err(Violation::new(Invariant::CancelOnDisconnect, what));
             }
         }
@@ -287,10 +242,7 @@ impl Checker {
     /// At the end of a run: each disconnect, and each end of a grace period, must have had a cause.
     pub fn check_causes(&self, begin_ns: u64, gateways: &[GatewayHost]) -> Result<(), Violation> {
         for (address, connection) in &self.connections {
-            let expired_ns = connection
-                .expired
-                .filter(|_| self.has_true_clocks)
-                .map(|it| it.0);
+            let expired_ns = connection.expired.filter(|_| self.has_true_clocks).map(|it| it.0);
             let (ended_ns, how) = match (&connection.closed, expired_ns) {
                 (Some((at_ns, why)), _) => (*at_ns, format!("is disconnected ({why})")),
                 (None, Some(at_ns)) => (at_ns, "reaches the end of its grace period".to_owned()),
@@ -306,10 +258,7 @@ impl Checker {
             };
             let has_cause = !connection.is_logged
                 || connection.is_voided
-                || self
-                    .forks
-                    .iter()
-                    .any(|it| it.start <= ended_ns && connection.opened_ns <= it.end)
+                || self.forks.iter().any(|it| it.start <= ended_ns && connection.opened_ns <= it.end)
                 || gateway.has_crashed_in(&(connection.opened_ns..ended_ns + 1))
                 || outage_ns >= grace_ns;
             if !has_cause {

@@ -13,8 +13,7 @@ use crate::venue;
 use lockstep_client::CURRENT_SESSION;
 use lockstep_net::{MemoryNetwork, MemoryStream};
 use lockstep_wire::soup::{
-    CLIENT_HEARTBEAT, ClientSession, ClientState, ClientTiming, LOGOUT_REQUEST, Login, ServerInput,
-    encode_unsequenced,
+    CLIENT_HEARTBEAT, ClientSession, ClientState, ClientTiming, LOGOUT_REQUEST, Login, ServerInput, encode_unsequenced,
 };
 use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr};
@@ -143,10 +142,7 @@ impl PlainClient {
         (cx.trace).note(format_args!("{address} connects to gateway {gateway}"));
         let connection = Connection::new(gateway, cx.now_ns);
         cx.checker.connections.insert(address, connection);
-        let timing = ClientTiming {
-            idle_timeout_ns: u64::MAX,
-            ..ClientTiming::default()
-        };
+        let timing = ClientTiming { idle_timeout_ns: u64::MAX, ..ClientTiming::default() };
         self.socket = Some(Socket {
             stream,
             address,
@@ -161,11 +157,7 @@ impl PlainClient {
         });
     }
 
-    fn handle_packets(
-        &mut self,
-        socket: &mut Socket,
-        cx: &mut Context<'_>,
-    ) -> Result<(), Violation> {
+    fn handle_packets(&mut self, socket: &mut Socket, cx: &mut Context<'_>) -> Result<(), Violation> {
         let (address, mut rest) = (socket.address, &socket.unparsed[..]);
         let broken = |what| Violation::new(Invariant::Streams, format!("{address}: {what}"));
         socket.received_ns = cx.now_ns;
@@ -182,8 +174,7 @@ impl PlainClient {
                     let what = format!("is logged in to {name}, next message {number}");
                     // After a forced promotion, a lower number is the first message that was lost.
                     let is_truncated = !cx.checker.forks.is_empty() && number < self.position.1;
-                    let is_requested =
-                        session == self.position.0 && (number == self.position.1 || is_truncated);
+                    let is_requested = session == self.position.0 && (number == self.position.1 || is_truncated);
                     if self.position.0 != CURRENT_SESSION && !is_requested {
                         return Err(broken(format!("{what}, but requested {:?}", self.position)));
                     }
@@ -191,8 +182,7 @@ impl PlainClient {
                     (self.position, socket.is_accepted) = ((session, number), true);
                 }
                 Some(ServerInput::Sequenced { number, payload }) => {
-                    let message =
-                        StreamMessage::of(self.position.0, self.session, number.0, payload);
+                    let message = StreamMessage::of(self.position.0, self.session, number.0, payload);
                     let kind = char::from(payload[0]);
                     (cx.trace).note(format_args!("{address} receives {}: {kind}", number.0));
                     cx.checker.received.push(message);
@@ -230,10 +220,7 @@ impl PlainClient {
     fn run_timers(&self, socket: &mut Socket, cx: &Context<'_>) {
         if socket.soup.state() == ClientState::Connected {
             let login = Login::new(&venue::user(self.session), venue::PASSWORD, self.position.1);
-            let login = Login {
-                session: self.position.0,
-                ..login.expect("constants")
-            };
+            let login = Login { session: self.position.0, ..login.expect("constants") };
             let (mut soup, mut packet) = (socket.soup.clone(), [0; 64]);
             let length = soup.log_in(&login, cx.now_ns, &mut packet);
             if socket.send(&packet[..length.expect("the first login")], cx.now_ns) {
@@ -275,10 +262,7 @@ impl PlainClient {
         let length = encode_unsequenced(message, &mut packet);
         if socket.send(&packet[..length], cx.now_ns) {
             let sent = &mut cx.checker.connection(address).sent;
-            sent.push(Sent {
-                fingerprint: message_fingerprint(message),
-                at_ns: cx.now_ns,
-            });
+            sent.push(Sent { fingerprint: message_fingerprint(message), at_ns: cx.now_ns });
             let (number, kind) = (sent.len(), char::from(message[0]));
             (cx.trace).note(format_args!("{address} sends request {number}: {kind}"));
         }

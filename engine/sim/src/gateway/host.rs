@@ -4,9 +4,7 @@ use super::{GRACE_NS, MS, RESUMES_WITHIN_NS, STALE_AFTER_NS};
 use crate::random::Random;
 use crate::venue;
 use lockstep_gateway::{REQUEST_BUFFER_BYTES_MIN, Relay, SEND_BUFFER_BYTES_MIN, Settings};
-use lockstep_net::{
-    Driver, Handover, MemoryDriver, MemoryListener, MemoryNetwork, MemoryStream, Sockets,
-};
+use lockstep_net::{Driver, Handover, MemoryDriver, MemoryListener, MemoryNetwork, MemoryStream, Sockets};
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
 use std::time::Duration;
@@ -212,11 +210,7 @@ impl GatewayHost {
     /// The length of the longest outage that overlaps this time, with the time to resume after it; 0 if there is none.
     pub fn longest_outage_ns(&self, time: &Range<u64>) -> u64 {
         let overlaps = |it: &&Range<u64>| it.start <= time.end && time.start <= it.end;
-        let lengths = self
-            .outages
-            .iter()
-            .filter(overlaps)
-            .map(|it| it.end - it.start);
+        let lengths = self.outages.iter().filter(overlaps).map(|it| it.end - it.start);
         lengths.max().unwrap_or(0)
     }
 }

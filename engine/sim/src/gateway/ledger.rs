@@ -126,17 +126,13 @@ impl Ledger {
             let venue_ns = Some(machine.grace_period()).filter(|ns| *ns != 0);
             for live in self.live.values_mut() {
                 let period_ns = live.login.grace_ns.min(venue_ns.unwrap_or(u64::MAX));
-                live.grace
-                    .get_or_insert(self.now_ns..self.now_ns + period_ns);
+                live.grace.get_or_insert(self.now_ns..self.now_ns + period_ns);
                 live.epoch = None;
             }
         }
         for (session, live) in self.live.clone() {
             if let Some(grace) = live.grace.filter(|it| self.now_ns >= it.end) {
-                let expired = Entry::Expired {
-                    since_ns: grace.start,
-                    period_ns: grace.end - grace.start,
-                };
+                let expired = Entry::Expired { since_ns: grace.start, period_ns: grace.end - grace.start };
                 self.end(session, expired);
             }
         }
@@ -147,8 +143,7 @@ impl Ledger {
         for view in machine.sessions().filter(|it| it.cancel_on_disconnect) {
             let (session, open) = (view.session.0, view.open_orders);
             if open > 0 && self.cancels.get(&session) == Some(&true) {
-                let what =
-                    format!("session {session} has lost its connection, and keeps {open} orders");
+                let what = format!("session {session} has lost its connection, and keeps {open} orders");
                 self.fail(Invariant::CancelOnDisconnect, what);
             }
         }
@@ -174,10 +169,7 @@ impl Ledger {
         let Some(live) = live.filter(|live| live.epoch == Some(source.epoch)) else {
             return;
         };
-        let left = Entry::Left {
-            requests: live.requests,
-            is_logout: kind == Kind::LOGOUT,
-        };
+        let left = Entry::Left { requests: live.requests, is_logout: kind == Kind::LOGOUT };
         match record.body::<Disconnect>().map(|body| body.reason) {
             Some(Disconnect::LINK_LOST) => {
                 live.grace = Some(self.now_ns..self.now_ns + live.login.grace_ns);
@@ -197,11 +189,7 @@ impl Ledger {
                 };
                 live.requests += 1;
                 (self.entries).push((live.address, self.now_ns, Entry::Request(applied)));
-                self.current = Current::Request {
-                    session,
-                    kind,
-                    is_stale,
-                };
+                self.current = Current::Request { session, kind, is_stale };
             }
             None => {}
         }
@@ -209,18 +197,9 @@ impl Ledger {
 
     pub fn handle_control(&mut self, control: &Control) {
         match (*control, self.current) {
-            (Control::LoginAccepted { session, epoch, .. }, Current::Login(address, login))
-                if self.is_day_open =>
-            {
+            (Control::LoginAccepted { session, epoch, .. }, Current::Login(address, login)) if self.is_day_open => {
                 self.end(session.0, Entry::Superseded(address));
-                let live = Live {
-                    address,
-                    login,
-                    epoch: Some(epoch),
-                    requests: 0,
-                    resumed_ns: None,
-                    grace: None,
-                };
+                let live = Live { address, login, epoch: Some(epoch), requests: 0, resumed_ns: None, grace: None };
                 self.live.insert(session.0, live);
                 self.entries.push((address, self.now_ns, Entry::LoggedIn));
             }
@@ -235,17 +214,11 @@ impl Ledger {
             }
             (Control::ResumeRefused { reason, .. }, Current::Resume { session, token }) => {
                 if let Some(live) = self.live.get(&session).filter(|it| it.login.token == token) {
-                    let what = format!(
-                        "{} cannot resume with a valid token: {reason}",
-                        live.address
-                    );
+                    let what = format!("{} cannot resume with a valid token: {reason}", live.address);
                     self.fail(Invariant::Connection, what);
                 }
             }
-            (
-                Control::OperatorResult { refusal: None, .. },
-                Current::OperatorDisconnect(session),
-            ) => {
+            (Control::OperatorResult { refusal: None, .. }, Current::OperatorDisconnect(session)) => {
                 self.end(session, Entry::Voided);
             }
             (Control::DayOpened { .. } | Control::DayClosed { .. }, _) => {
@@ -265,48 +238,36 @@ impl Ledger {
 
     pub fn handle_event(&mut self, to: u32, event: Event<'_>) {
         let (kind, is_stale) = match self.current {
-            Current::Request {
-                session,
-                kind,
-                is_stale,
-            } if session == to => (Some(kind), is_stale),
+            Current::Request { session, kind, is_stale } if session == to => (Some(kind), is_stale),
             _ => (None, false),
         };
         let (invariant, what) = match event {
             Event::Accepted(_) | Event::Replaced(_) if is_stale => {
                 (Invariant::Stale, "a marked order is accepted".to_owned())
             }
-            Event::Accepted(_) | Event::Replaced(_)
-                if kind.is_some() && self.now_ns < self.cancel_only_until_ns =>
-            {
+            Event::Accepted(_) | Event::Replaced(_) if kind.is_some() && self.now_ns < self.cancel_only_until_ns => {
                 let what = "an order is accepted in a cancel-only window";
                 (Invariant::Consistency, what.to_owned())
             }
             Event::Rejected(it)
-                if it.reason == RejectReason::CancelOnly
-                    && self.now_ns >= self.cancel_only_until_ns =>
+                if it.reason == RejectReason::CancelOnly && self.now_ns >= self.cancel_only_until_ns =>
             {
                 let what = "an order is rejected after the cancel-only window";
                 (Invariant::Consistency, what.to_owned())
             }
             Event::Rejected(it)
-                if it.reason == RejectReason::Stale
-                    && (!is_stale || kind == Some(Kind::CANCEL_ORDER)) =>
+                if it.reason == RejectReason::Stale && (!is_stale || kind == Some(Kind::CANCEL_ORDER)) =>
             {
                 let what = "a cancel or an unmarked request is rejected as stale";
                 (Invariant::Stale, what.to_owned())
             }
             Event::Canceled(it) if it.reason == CancelReason::System => {
-                let is_by_operator =
-                    matches!(self.current, Current::OperatorDisconnect(it) if it == to);
+                let is_by_operator = matches!(self.current, Current::OperatorDisconnect(it) if it == to);
                 let Some(live) = self.live.get(&to).filter(|_| !is_by_operator) else {
                     return;
                 };
                 let ms = (live.grace.as_ref()).map_or(0, |it| (self.now_ns - it.start) / MS);
-                let what = format!(
-                    "an order is cancelled when {} had no link for {ms} ms",
-                    live.address
-                );
+                let what = format!("an order is cancelled when {} had no link for {ms} ms", live.address);
                 (Invariant::CancelOnDisconnect, what)
             }
             _ => return,
@@ -333,7 +294,6 @@ impl Ledger {
     }
 
     fn fail(&mut self, invariant: Invariant, what: String) {
-        self.violation
-            .get_or_insert(Violation::new(invariant, what));
+        self.violation.get_or_insert(Violation::new(invariant, what));
     }
 }

@@ -4,12 +4,11 @@ use crate::random::Random;
 use crate::summaries::fingerprint;
 use crate::venue;
 use lockstep_client::request::{
-    LimitOrder, TimeInForce, encode_account_query, encode_cancel, encode_enter,
-    encode_open_orders_query, encode_replace, symbol,
+    LimitOrder, TimeInForce, encode_account_query, encode_cancel, encode_enter, encode_open_orders_query,
+    encode_replace, symbol,
 };
 use lockstep_record::{
-    PartTag, Price, RECORD_HEADER_LENGTH, RECORD_LENGTH_MAX, Record, STALE_PART_LENGTH, Side,
-    Source,
+    PartTag, Price, RECORD_HEADER_LENGTH, RECORD_LENGTH_MAX, Record, STALE_PART_LENGTH, Side, Source,
 };
 use lockstep_wire::ouch::inbound::{DisableEntry, EnableEntry, MassCancel, ModifyOrder};
 use lockstep_wire::ouch::{Appendage, write_command};
@@ -45,20 +44,10 @@ impl Requests {
             // If this were applied again, it would cancel the next order.
             67..71 => encode_cancel(user_ref_num + 1, 0, out),
             71..80 => encode_replace(recent, user_ref_num, quantity, price, TimeInForce::Day, out),
-            80..84 => ModifyOrder {
-                user_ref_num: recent,
-                side: b'S',
-                quantity,
-            }
-            .encode(Appendage::ABSENT, out),
+            80..84 => ModifyOrder { user_ref_num: recent, side: b'S', quantity }.encode(Appendage::ABSENT, out),
             84..90 => encode_account_query(out),
             90..92 => encode_open_orders_query(out),
-            92..94 => MassCancel {
-                user_ref_num,
-                firm,
-                symbol: [b' '; 8],
-            }
-            .encode(Appendage::EMPTY, out),
+            92..94 => MassCancel { user_ref_num, firm, symbol: [b' '; 8] }.encode(Appendage::EMPTY, out),
             94 => DisableEntry { user_ref_num, firm }.encode(Appendage::EMPTY, out),
             _ => EnableEntry { user_ref_num, firm }.encode(Appendage::EMPTY, out),
         }

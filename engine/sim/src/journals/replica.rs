@@ -2,17 +2,15 @@
 
 use crate::invariant::{Invariant, Violation};
 use crate::random::Random;
-use lockstep_journal::directory::{
-    AcknowledgementPolicy, FormatOptions, HardState, OpenOptions, format,
-};
+use lockstep_journal::directory::{AcknowledgementPolicy, FormatOptions, HardState, OpenOptions, format};
 use lockstep_journal::journal::{Host, Journal, StartOptions};
 use lockstep_journal::recovery::CommitMode;
 use lockstep_journal::segment::{SegmentHeader, SegmentPreparer, segment_name};
 use lockstep_journal::storage::MemoryStorage;
 use lockstep_journal::writer::JournalWriter;
 use lockstep_journal::{
-    Appender, BootId, ClusterId, Follower, JournalId, LogBufferId, LogBufferReader, LogPosition,
-    LogTail, RING_LENGTH_MIN, SealFields, TimelineId,
+    Appender, BootId, ClusterId, Follower, JournalId, LogBufferId, LogBufferReader, LogPosition, LogTail,
+    RING_LENGTH_MIN, SealFields, TimelineId,
 };
 use std::fmt::Display;
 use std::sync::Arc;
@@ -49,9 +47,7 @@ impl Committed {
             Some(known) if **known == *bytes => self.compared += 1,
             None if index == self.batches.len() + 1 => self.batches.push(bytes.into()),
             _ => {
-                let what = format!(
-                    "replica {replica} applies a batch {index} that differs from the committed one"
-                );
+                let what = format!("replica {replica} applies a batch {index} that differs from the committed one");
                 return Err(Violation::new(Invariant::TotalOrder, what));
             }
         }
@@ -126,10 +122,7 @@ impl Replica {
         let mut log_buffer_id = [0; 16];
         log_buffer_id[..8].copy_from_slice(&self.starts.to_le_bytes());
         let options = StartOptions {
-            open: OpenOptions {
-                policy: self.policy,
-                allow_volatile: true,
-            },
+            open: OpenOptions { policy: self.policy, allow_volatile: true },
             host: Some(Host {
                 boot_id: BootId([self.boots; 16]),
                 log_buffer_id: LogBufferId(log_buffer_id),
@@ -166,11 +159,7 @@ impl Replica {
     }
 
     /// Applies the committed log from its beginning, as a start does.
-    fn replay(
-        &mut self,
-        journal: &Journal<MemoryStorage>,
-        committed: &mut Committed,
-    ) -> Result<(), Violation> {
+    fn replay(&mut self, journal: &Journal<MemoryStorage>, committed: &mut Committed) -> Result<(), Violation> {
         self.log.clear();
         self.applied = 0;
         let mut reader = journal.reader(LogTail::EMPTY);
@@ -204,11 +193,7 @@ impl Replica {
     }
 
     /// Cuts the power. The log buffer is lost too, and any part of the unsynced data.
-    pub fn cut_power(
-        &mut self,
-        random: &mut Random,
-        committed: &mut Committed,
-    ) -> Result<(), Violation> {
+    pub fn cut_power(&mut self, random: &mut Random, committed: &mut Committed) -> Result<(), Violation> {
         self.process = None;
         self.storage = self.storage.power_cut(|| random.happens(50));
         self.memory = crate::machine::memory_directory().map_err(refused)?;
@@ -261,8 +246,7 @@ impl Replica {
             AcknowledgementPolicy::Durable => self.buffer().durable_position(),
             _ => self.buffer().published_position(),
         };
-        self.log
-            .partition_point(|entry| entry.end.position <= stored)
+        self.log.partition_point(|entry| entry.end.position <= stored)
     }
 
     /// Consensus reads new batches from the log buffer, and the engine applies the committed ones.
@@ -323,10 +307,7 @@ impl Replica {
         let hard_state = &mut self.process().journal.hard_state;
         let state = *hard_state.state();
         let commit_index = state.commit_index.max(commit_index);
-        let state = HardState {
-            commit_index,
-            ..state
-        };
+        let state = HardState { commit_index, ..state };
         hard_state.store(&state).map_err(refused)
     }
 
@@ -334,18 +315,12 @@ impl Replica {
     pub fn lead(&mut self) -> Result<(), Violation> {
         let end = self.tail();
         let process = self.process();
-        assert!(
-            process.follower.deactivate(),
-            "no truncation is in progress"
-        );
+        assert!(process.follower.deactivate(), "no truncation is in progress");
         let tail = process.appender.resume_at(end.index, end.position);
         if tail.map_err(refused)? == end {
             Ok(())
         } else {
-            Err(Violation::new(
-                Invariant::TotalOrder,
-                "a new leader's appender does not resume at the end of its log",
-            ))
+            Err(Violation::new(Invariant::TotalOrder, "a new leader's appender does not resume at the end of its log"))
         }
     }
 
@@ -360,10 +335,7 @@ impl Replica {
     pub fn append(&mut self, term: u64, random: &mut Random) -> bool {
         let commit_index = self.commit_index();
         let appender = &mut self.process().appender;
-        if appender
-            .begin(8 * (1 + random.below(1000) as usize))
-            .is_err()
-        {
+        if appender.begin(8 * (1 + random.below(1000) as usize)).is_err() {
             return false;
         }
         for _ in 0..random.below(4) {
@@ -426,10 +398,7 @@ impl Replica {
         let header = |file: Vec<u8>| {
             let header = SegmentHeader::decode(&file).ok()?;
             let journal_id = JournalId::ZERO;
-            Some(SegmentHeader {
-                journal_id,
-                ..header
-            })
+            Some(SegmentHeader { journal_id, ..header })
         };
         self.segments().map(header).collect()
     }
@@ -437,10 +406,7 @@ impl Replica {
     /// The log on disk from its beginning to its end, with gaps.
     pub fn log_on_disk(&self) -> Vec<u8> {
         let LogPosition(end) = self.tail().position;
-        let data = |file: Vec<u8>| {
-            file.into_iter()
-                .skip(lockstep_journal::BLOCK_LENGTH as usize)
-        };
+        let data = |file: Vec<u8>| file.into_iter().skip(lockstep_journal::BLOCK_LENGTH as usize);
         self.segments().flat_map(data).take(end as usize).collect()
     }
 }

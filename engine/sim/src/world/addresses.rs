@@ -37,38 +37,26 @@ impl World {
         self.addresses.moves += 1;
         let (moves, old) = (self.addresses.moves, self.machines[at].host);
         let new = IpAddr::from([10, 100 + at as u8, moves, 1]);
-        let own = self.machines[at]
-            .config
-            .cluster
-            .this_node()
-            .expect("a node of a cluster");
+        let own = self.machines[at].config.cluster.this_node().expect("a node of a cluster");
         let name = match (random.below(3), own.address.socket_addr()) {
             (0, _) => None,
             (1, None) => Some(own.address.host()),
-            _ => Some(format!(
-                "node{at}-{moves}.a-rather-long-domain-name.example"
-            )),
+            _ => Some(format!("node{at}-{moves}.a-rather-long-domain-name.example")),
         };
         self.addresses.records.retain(|(_, ip)| *ip != old);
         if let Some(name) = &name {
             self.addresses.records.retain(|(known, _)| known != name);
             // A record that leads nowhere may come first.
-            let stale = random
-                .happens(30)
-                .then_some(IpAddr::from([10, 99, moves, 1]));
+            let stale = random.happens(30).then_some(IpAddr::from([10, 99, moves, 1]));
             let records = stale.into_iter().chain([new]).map(|ip| (name.clone(), ip));
             self.addresses.records.extend(records);
         }
         let host = name.unwrap_or_else(|| new.to_string());
-        self.trace.note(format_args!(
-            "node {at} moves from {old} to {new}, as {host}"
-        ));
+        self.trace.note(format_args!("node {at} moves from {old} to {new}, as {host}"));
         self.trace.count_fault(FaultKind::Moves);
         self.network.power_off(old);
         self.kill(at);
-        self.addresses
-            .interface_failures
-            .retain(|(failed, _)| *failed != at);
+        self.addresses.interface_failures.retain(|(failed, _)| *failed != at);
         self.machines[at].host = new;
         let moved = self.machines[at].configure(|config| {
             config.network.listen = SocketAddr::new(new, 7000);
@@ -81,20 +69,14 @@ impl World {
         });
         self.configure_hosts();
         self.redirect_subscribers();
-        let own_files = |e| {
-            Violation::new(
-                Invariant::ExpectedExit,
-                format!("the simulator's files: {e}"),
-            )
-        };
+        let own_files = |e| Violation::new(Invariant::ExpectedExit, format!("the simulator's files: {e}"));
         moved.map_err(own_files)
     }
 
     pub(super) fn fail_name_server(&mut self, at: usize, random: &mut Random) {
         let until_ns = self.now_ns + random.around(Duration::from_secs(3));
         self.addresses.name_failures.push((at, until_ns));
-        self.trace
-            .note(format_args!("the name server of host {at} fails"));
+        self.trace.note(format_args!("the name server of host {at} fails"));
         if !self.addresses.records.is_empty() {
             self.trace.count_fault(FaultKind::Names);
         }
@@ -109,9 +91,7 @@ impl World {
         };
         let until_ns = self.now_ns + random.around(Duration::from_secs(8));
         self.addresses.interface_failures.push((at, until_ns));
-        self.trace.note(format_args!(
-            "host {at} loses the carrier of its interface for clients"
-        ));
+        self.trace.note(format_args!("host {at} loses the carrier of its interface for clients"));
         self.trace.count_fault(FaultKind::ClientInterface);
         self.configure_hosts();
     }
@@ -132,11 +112,7 @@ impl World {
             if failures.all(|(failed, _)| *failed != at) {
                 host.names.clone_from(&self.addresses.records);
             }
-            host.interfaces = vec![Interface {
-                name: "eth0".to_owned(),
-                address: Some(machine.host),
-                is_up,
-            }];
+            host.interfaces = vec![Interface { name: "eth0".to_owned(), address: Some(machine.host), is_up }];
             if !is_up {
                 self.network.partition(&[machine.host], &clients);
             }
@@ -149,12 +125,8 @@ impl World {
         if faults.name_failures.is_empty() && faults.interface_failures.is_empty() {
             return Ok(());
         }
-        faults
-            .name_failures
-            .retain(|(_, until_ns)| now_ns < *until_ns);
-        faults
-            .interface_failures
-            .retain(|(_, until_ns)| now_ns < until_ns + HEALTHY_AFTER_NS);
+        faults.name_failures.retain(|(_, until_ns)| now_ns < *until_ns);
+        faults.interface_failures.retain(|(_, until_ns)| now_ns < until_ns + HEALTHY_AFTER_NS);
         self.configure_hosts();
         let leader = self.leader().filter(|at| self.is_interface_down(*at));
         let leader = leader.filter(|at| self.has_healthy_follower(*at));
@@ -162,9 +134,8 @@ impl World {
         self.addresses.overdue = before.or(leader.map(|at| (at, now_ns)));
         match before {
             Some((at, since_ns)) if now_ns - since_ns > HANDOVER_NS_MAX => {
-                let what = format!(
-                    "node {at} has no interface for clients, and does not hand over to a healthy follower"
-                );
+                let what =
+                    format!("node {at} has no interface for clients, and does not hand over to a healthy follower");
                 Err(Violation::new(Invariant::Liveness, what))
             }
             _ => Ok(()),
@@ -175,10 +146,7 @@ impl World {
         let id = self.machines[leader].config.cluster.node;
         self.machines.iter().enumerate().any(|(at, machine)| {
             let mut failures = self.addresses.interface_failures.iter();
-            machine
-                .node
-                .as_ref()
-                .is_some_and(|node| node.status.leader() == id)
+            machine.node.as_ref().is_some_and(|node| node.status.leader() == id)
                 && self.now_ns > machine.since_ns + HANDOVER_NS_MAX / 2
                 && failures.all(|(failed, _)| *failed != at)
         })
@@ -200,14 +168,9 @@ impl World {
     fn are_addresses_stored(&self) -> bool {
         let has_all = |machine: &Machine| {
             let stored = machine.stored_addresses();
-            let mut own = self
-                .machines
-                .iter()
-                .filter_map(|other| other.config.cluster.this_node());
+            let mut own = self.machines.iter().filter_map(|other| other.config.cluster.this_node());
             own.all(|own| {
-                let mut entries = stored
-                    .iter()
-                    .filter(|known| known.node == own.node && known.version > 0);
+                let mut entries = stored.iter().filter(|known| known.node == own.node && known.version > 0);
                 entries.any(|known| known.peer == own.address && known.clients == own.clients)
             })
         };

@@ -14,8 +14,8 @@ use crate::machine::{Machine, Role};
 use crate::random::Random;
 use injection::Injection;
 use lockstep_api::admin::protocol::{
-    self, AddNode, ChangeState, ClusterPolicy, Command, Outcome, RemoveNode, ReplaceNode, Reply,
-    SetPolicy, TransferLeadership,
+    self, AddNode, ChangeState, ClusterPolicy, Command, Outcome, RemoveNode, ReplaceNode, Reply, SetPolicy,
+    TransferLeadership,
 };
 use lockstep_cluster::protocol::members;
 use lockstep_journal::directory::StoredMembership;
@@ -191,8 +191,7 @@ impl World {
         };
         let stored = |machine: &Machine| {
             let (node, membership) = (machine.config.cluster.node, machine.hard_state().membership);
-            let [voters, old] =
-                [membership.voters, membership.leaving_voters].map(|set| members::set(&set));
+            let [voters, old] = [membership.voters, membership.leaving_voters].map(|set| members::set(&set));
             format!("node id {node} has voters {voters:?}, old voters {old:?}")
         };
         let nodes = self.machines.iter().filter(|m| m.role == Role::Node);
@@ -217,18 +216,12 @@ impl World {
             return;
         }
         let operation = self.plan_command(operator, leader, &membership);
-        self.trace
-            .note(format_args!("the operator begins {operation:?}"));
+        self.trace.note(format_args!("the operator begins {operation:?}"));
         operator.injection = self.plan_injection(operator, &operation);
         (operator.operation, operator.since_ns) = (Some(operation), self.now_ns);
     }
 
-    fn plan_command(
-        &self,
-        operator: &mut ClusterOperator,
-        leader: usize,
-        membership: &StoredMembership,
-    ) -> Operation {
+    fn plan_command(&self, operator: &mut ClusterOperator, leader: usize, membership: &StoredMembership) -> Operation {
         use ClusterCommand::*;
         let [voters, standbys] = [membership.voters, membership.learners].map(|nodes| {
             let hosts = nodes.into_iter().filter_map(|node| self.host_of(node));
@@ -248,44 +241,21 @@ impl World {
         operator.next_node += u64::from(joining.is_some());
         let new = joining.map(|(_, node)| node);
         let command = match kind {
-            Add | AddStandby => Command::AddNode(AddNode {
-                node: new,
-                standby: kind == AddStandby,
-            }),
+            Add | AddStandby => Command::AddNode(AddNode { node: new, standby: kind == AddStandby }),
             Remove | RemoveStandby => Command::RemoveNode(RemoveNode { node }),
             Replace => Command::ReplaceNode(ReplaceNode { node, by: new }),
             Policy => Command::SetPolicy(SetPolicy {
-                policy: if membership.is_replicated {
-                    ClusterPolicy::Durable
-                } else {
-                    ClusterPolicy::Replicated
-                },
+                policy: if membership.is_replicated { ClusterPolicy::Durable } else { ClusterPolicy::Replicated },
                 dry_run: false,
             }),
-            SwitchSite => Command::SwitchSite(protocol::SwitchSite {
-                to: membership.learners[0],
-                force: false,
-            }),
+            SwitchSite => Command::SwitchSite(protocol::SwitchSite { to: membership.learners[0], force: false }),
             Transfer => Command::TransferLeadership(TransferLeadership::default()),
         };
-        Operation {
-            kind,
-            command,
-            leader,
-            voters,
-            standbys,
-            joining,
-            leaving,
-            is_done: false,
-        }
+        Operation { kind, command, leader, voters, standbys, joining, leaving, is_done: false }
     }
 
     /// Handles the response to the last request, if there is one.
-    fn is_done(
-        &mut self,
-        operation: &Operation,
-        response: Option<Outcome>,
-    ) -> Result<bool, Violation> {
+    fn is_done(&mut self, operation: &Operation, response: Option<Outcome>) -> Result<bool, Violation> {
         if let Some((at, node)) = operation.joining {
             return Ok(self.prepare_host(at, node, response)? == Some(ChangeState::Done));
         }
@@ -294,17 +264,16 @@ impl World {
             Some(Outcome::Ok(Reply::Transfer(_))) => false,
             Some(Outcome::Ok(reply)) => !reply.is_in_progress(),
             Some(Outcome::Error(problem)) => {
-                self.trace
-                    .note(format_args!("the command is refused: {}", problem.message));
+                self.trace.note(format_args!("the command is refused: {}", problem.message));
                 false
             }
             None => false,
         };
         Ok(match operation.kind {
             ClusterCommand::Transfer => self.leader().is_some_and(|at| at != operation.leader),
-            ClusterCommand::SwitchSite => self.leader().is_some_and(|at| {
-                operation.standbys.contains(&at) && !self.machines[at].voters().is_empty()
-            }),
+            ClusterCommand::SwitchSite => self
+                .leader()
+                .is_some_and(|at| operation.standbys.contains(&at) && !self.machines[at].voters().is_empty()),
 
             _ => is_complete,
         })
@@ -320,15 +289,9 @@ impl World {
             _ => operation.command.clone(),
         };
         let leader_id = self.machines[leader].config.cluster.node;
-        let staying = self
-            .machines
-            .iter()
-            .enumerate()
-            .filter(|(at, _)| Some(*at) != operation.leaving);
+        let staying = self.machines.iter().enumerate().filter(|(at, _)| Some(*at) != operation.leaving);
         let running = staying.filter_map(|(_, machine)| machine.node.as_ref());
-        let nodes: Vec<_> = running
-            .filter(|node| node.status.leader() == leader_id)
-            .collect();
+        let nodes: Vec<_> = running.filter(|node| node.status.leader() == leader_id).collect();
         let node = nodes.get(random.below(nodes.len().max(1) as u64) as usize)?;
         Some(node.commands.give(command, "simulator"))
     }

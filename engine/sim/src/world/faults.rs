@@ -36,12 +36,7 @@ impl Due {
                 _ => kind.interval()?,
             };
             let mut random = Random::new(seed, kind.name());
-            Some(Self {
-                kind: *kind,
-                at_ns: random.around(interval),
-                interval,
-                random,
-            })
+            Some(Self { kind: *kind, at_ns: random.around(interval), interval, random })
         };
         chosen.iter().filter_map(due).collect()
     }
@@ -49,22 +44,12 @@ impl Due {
 
 /// `has_power`: the host never loses power, because its policy does not survive that.
 pub fn disk_plan(seed: u64, chosen: &[FaultKind], has_power: bool) -> FaultPlan {
-    let honest = [
-        (Fault::Fail, 60),
-        (Fault::NoSpace, 30),
-        (Fault::ShortWrite, 60),
-        (Fault::PowerCut, 60),
-        (Fault::Torn, 60),
-    ];
-    let slow = [
-        (Fault::Stall(30_000_000), 2_000),
-        (Fault::Stall(900_000_000), 100),
-    ];
+    let honest =
+        [(Fault::Fail, 60), (Fault::NoSpace, 30), (Fault::ShortWrite, 60), (Fault::PowerCut, 60), (Fault::Torn, 60)];
+    let slow = [(Fault::Stall(30_000_000), 2_000), (Fault::Stall(900_000_000), 100)];
     // Only a power cut ends it.
     let hanging = [(Fault::Hang, 20)];
-    let lying = |per_million| {
-        [Fault::Flip, Fault::Misdirect, Fault::Lost].map(|fault| (fault, per_million))
-    };
+    let lying = |per_million| [Fault::Flip, Fault::Misdirect, Fault::Lost].map(|fault| (fault, per_million));
     let mut chances = Vec::new();
     let mut add = |faults: &[(Fault, u32)], path: &str| {
         let chance = |(fault, per_million): &(Fault, u32)| FaultChance {
@@ -97,11 +82,7 @@ pub fn disk_plan(seed: u64, chosen: &[FaultKind], has_power: bool) -> FaultPlan 
     }
     let cuts_power = |fault: Fault| matches!(fault, Fault::PowerCut | Fault::Torn);
     chances.retain(|chance| !has_power || !cuts_power(chance.fault));
-    FaultPlan {
-        seed,
-        chances,
-        ..FaultPlan::default()
-    }
+    FaultPlan { seed, chances, ..FaultPlan::default() }
 }
 
 /// Counts the faults that the hosts have injected, and their disks from their plans. Call it once, at the end of a run.
@@ -111,13 +92,9 @@ pub fn count_disk_faults(world: &World) {
     }
     for hit in world.machines.iter().flat_map(|m| m.disk.hits()) {
         world.trace.count_fault(match hit.fault {
-            Fault::Fail | Fault::NoSpace | Fault::ShortWrite | Fault::PowerCut | Fault::Torn => {
-                FaultKind::Disk
-            }
+            Fault::Fail | Fault::NoSpace | Fault::ShortWrite | Fault::PowerCut | Fault::Torn => FaultKind::Disk,
             Fault::Stall(_) | Fault::Hang => FaultKind::SlowDisk,
-            Fault::Flip | Fault::Misdirect | Fault::Lost
-                if hit.path.starts_with(JOURNAL_DIRECTORY) =>
-            {
+            Fault::Flip | Fault::Misdirect | Fault::Lost if hit.path.starts_with(JOURNAL_DIRECTORY) => {
                 FaultKind::LyingDisk
             }
             _ if hit.path.starts_with(FEED_DIRECTORY) => FaultKind::DamagedFeed,
@@ -149,9 +126,7 @@ pub fn inject_due(world: &mut World) -> Result<(), Violation> {
 /// Suspends the leader's order entry, and transfers leadership to another node.
 fn preempt_order_entry(world: &mut World) {
     if let Some(at) = world.leader() {
-        world
-            .trace
-            .note(format_args!("order entry of node {at} is suspended"));
+        world.trace.note(format_args!("order entry of node {at} is suspended"));
         world.machines[at].preempt_order_entry(PREEMPTION_NS_MAX);
         let command = Command::TransferLeadership(TransferLeadership::default());
         command_node(world, at, command, None);
@@ -215,21 +190,15 @@ fn inject(world: &mut World, kind: FaultKind, random: &mut Random) -> Result<(),
         FaultKind::KeyRotation => links::rotate_key(world, at),
         FaultKind::Clients => {
             let client = random.below(world.clients.len() as u64) as usize;
-            world.trace.note(format_args!(
-                "session {} disconnects",
-                world.clients[client].session
-            ));
+            world.trace.note(format_args!("session {} disconnects", world.clients[client].session));
             if world.clients[client].is_ready() {
                 world.trace.count_fault(kind);
             }
             world.clients[client].cut();
         }
         FaultKind::Operator if is_up => {
-            let command = if random.happens(10) {
-                edit_configuration(world, random)?
-            } else {
-                world.operator.some_command()
-            };
+            let command =
+                if random.happens(10) { edit_configuration(world, random)? } else { world.operator.some_command() };
             command_node(world, at, command, Some(kind));
         }
         FaultKind::Days if is_up => command_node(world, at, change_day(world), Some(kind)),
@@ -245,17 +214,15 @@ fn inject(world: &mut World, kind: FaultKind, random: &mut Random) -> Result<(),
         FaultKind::Sites => world.change_sites(random)?,
         FaultKind::SlowHardState => {
             let mean = Duration::from_millis(*random.pick(&[10, 100, 1_000]));
-            world
-                .trace
-                .note(format_args!("hard-state writes of host {at} stall"));
+            world.trace.note(format_args!("hard-state writes of host {at} stall"));
             world.machines[at].stall_hard_state(random.around(mean));
         }
         FaultKind::Moves => world.move_node(at, random)?,
         FaultKind::Names => world.fail_name_server(at, random),
         FaultKind::ClientInterface => world.fail_client_interface(random),
-        FaultKind::DatagramLoss
-        | FaultKind::DatagramDuplication
-        | FaultKind::DatagramReordering => world.change_datagram_rate(kind, random),
+        FaultKind::DatagramLoss | FaultKind::DatagramDuplication | FaultKind::DatagramReordering => {
+            world.change_datagram_rate(kind, random)
+        }
         FaultKind::Subscribers => world.disturb_subscriber(at, random),
         FaultKind::DamagedFeed => {
             world.damage_feed(at, random);
@@ -274,16 +241,9 @@ fn inject(world: &mut World, kind: FaultKind, random: &mut Random) -> Result<(),
     Ok(())
 }
 
-pub(super) fn command_node(
-    world: &mut World,
-    at: usize,
-    command: Command,
-    fault: Option<FaultKind>,
-) {
+pub(super) fn command_node(world: &mut World, at: usize, command: Command, fault: Option<FaultKind>) {
     if let Some(node) = &world.machines[at].node {
-        world
-            .operator
-            .send_as(fault, &node.commands, command, &world.trace);
+        world.operator.send_as(fault, &node.commands, command, &world.trace);
     }
 }
 
@@ -294,10 +254,7 @@ fn edit_configuration(world: &mut World, random: &mut Random) -> Result<Command,
         *random = before.clone();
         let edited = machine.configure(|config| Operator::edit(random, config));
         edited.map_err(|e| {
-            Violation::new(
-                Invariant::ExpectedExit,
-                format!("cannot access the simulator's own files: {e}"),
-            )
+            Violation::new(Invariant::ExpectedExit, format!("cannot access the simulator's own files: {e}"))
         })?;
     }
     let text = crate::venue::text(&world.machines[0].config);
@@ -306,10 +263,7 @@ fn edit_configuration(world: &mut World, random: &mut Random) -> Result<Command,
     let (apply, uploads) = ApplyDefinition::new("venue.toml", entries);
     assert!(uploads.is_empty(), "the simulated venue is small");
     let dry_run = random.happens(20);
-    Ok(Command::ApplyDefinition(ApplyDefinition {
-        dry_run,
-        ..apply
-    }))
+    Ok(Command::ApplyDefinition(ApplyDefinition { dry_run, ..apply }))
 }
 
 fn change_day(world: &World) -> Command {
@@ -346,10 +300,7 @@ fn fill_disk(world: &mut World, at: usize, random: &mut Random) {
         used + random.below(3 << 20)
     };
     disk.set_size(size);
-    world.trace.note(format_args!(
-        "the disk of host {at} has {} free bytes",
-        size - used
-    ));
+    world.trace.note(format_args!("the disk of host {at} has {} free bytes", size - used));
 }
 
 fn move_clock(world: &mut World, at: usize, random: &mut Random) {
@@ -369,9 +320,7 @@ fn move_clock(world: &mut World, at: usize, random: &mut Random) {
         }
     }
     let ahead_ms = (machine.wall_ns() as i64 - true_ns as i64) / 1_000_000;
-    world.trace.note(format_args!(
-        "the clock of host {at} is moved: {ahead_ms} ms ahead"
-    ));
+    world.trace.note(format_args!("the clock of host {at} is moved: {ahead_ms} ms ahead"));
 }
 
 fn change_network(world: &mut World, random: &mut Random) {
@@ -422,9 +371,7 @@ fn change_network(world: &mut World, random: &mut Random) {
             "every partition is healed"
         }
     };
-    world
-        .trace
-        .note(format_args!("network of {client} to {node}: {what}"));
+    world.trace.note(format_args!("network of {client} to {node}: {what}"));
 }
 
 /// Stops fault injection, and heals every fault.

@@ -38,15 +38,8 @@ impl FeedWorld {
     pub fn new(network: &MemoryNetwork, machines: &[Machine], chosen: &[FaultKind]) -> Self {
         let groups: Vec<_> = (1..=machines.len() as u8).map(venue::feed_group).collect();
         let a_and_b = groups.iter().copied().take(2).collect();
-        let kinds = [
-            Kind::Multicast(a_and_b),
-            Kind::Multicast(vec![groups[groups.len() - 1]]),
-            Kind::Tcp,
-            Kind::Tcp,
-        ];
-        let kinds = kinds
-            .into_iter()
-            .chain(venue::DROP_COPIES.map(Kind::DropCopy));
+        let kinds = [Kind::Multicast(a_and_b), Kind::Multicast(vec![groups[groups.len() - 1]]), Kind::Tcp, Kind::Tcp];
+        let kinds = kinds.into_iter().chain(venue::DROP_COPIES.map(Kind::DropCopy));
         let mut hosts: Vec<_> = machines.iter().map(|machine| machine.host).collect();
         let subscribe = |(number, kind)| {
             let mut subscriber = SimSubscriber::new(number, kind);
@@ -55,16 +48,12 @@ impl FeedWorld {
             subscriber
         };
         let wiretap = |group: &_| {
-            let endpoint = Endpoint::MulticastReceiver {
-                group: *group,
-                interface: WIRETAP,
-            };
+            let endpoint = Endpoint::MulticastReceiver { group: *group, interface: WIRETAP };
             let socket = network.bind_datagram(WIRETAP.into(), endpoint, u32::MAX);
             socket.expect("the host is its own")
         };
-        let damages = |kind: &FaultKind| {
-            kind.is_disk_fault() || matches!(kind, FaultKind::BitRot | FaultKind::DamagedFeed)
-        };
+        let damages =
+            |kind: &FaultKind| kind.is_disk_fault() || matches!(kind, FaultKind::BitRot | FaultKind::DamagedFeed);
         Self {
             subscribers: (1..).zip(kinds).map(subscribe).collect(),
             wiretaps: groups.iter().map(wiretap).collect(),
@@ -85,9 +74,8 @@ impl FeedWorld {
         let mut datagram = [0; PACKET_LENGTH_MAX];
         for (at, socket) in self.wiretaps.iter().enumerate() {
             while let Ok(Some((length, source))) = socket.receive(&mut datagram) {
-                let packet = Packet::parse(&datagram[..length]).map_err(|error| {
-                    Violation::new(Invariant::Feed, format!("node {at} multicasts: {error}"))
-                })?;
+                let packet = Packet::parse(&datagram[..length])
+                    .map_err(|error| Violation::new(Invariant::Feed, format!("node {at} multicasts: {error}")))?;
                 let (session, first, host) = (packet.session(), packet.number(), source.ip());
                 for (number, message) in (first..).zip(packet.messages()) {
                     let fact = Fact::message(session, StreamId::ITCH, number, message);
@@ -96,11 +84,8 @@ impl FeedWorld {
                 if packet.count() != 0 {
                     continue;
                 }
-                let subject = if packet.is_end_of_session() {
-                    Subject::End(StreamId::ITCH, first)
-                } else {
-                    Subject::Book(first)
-                };
+                let subject =
+                    if packet.is_end_of_session() { Subject::End(StreamId::ITCH, first) } else { Subject::Book(first) };
                 (self.facts).add_observed(Fact::exists(session, subject), host);
                 if let Some(isolation) = &self.isolation {
                     isolation.check_heartbeat(at, now_ns)?;

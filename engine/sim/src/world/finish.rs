@@ -21,9 +21,7 @@ impl World {
             self.step_until(until_ns, what, Self::is_whole)?;
         }
         let until_ns = self.now_ns + SERVES_WITHIN.as_nanos() as u64;
-        self.step_until(until_ns, "the last cluster command is done", |world| {
-            !world.has_cluster_command()
-        })?;
+        self.step_until(until_ns, "the last cluster command is done", |world| !world.has_cluster_command())?;
         self.step_until(until_ns, "the day has rolled", Self::has_rolled_to_today)?;
         while !self.open_venue(until_ns)? {}
         let opened_ns = self.now_ns;
@@ -34,11 +32,8 @@ impl World {
             client.settle(self.now_ns);
         }
         // A disconnected client has not received the fate of its orders.
-        let has_no_pending =
-            |client: &SimClient| client.is_ready() && client.trader.outbox().is_empty();
-        self.step_until(until_ns, "every request has a response", |world| {
-            world.clients.iter().all(has_no_pending)
-        })?;
+        let has_no_pending = |client: &SimClient| client.is_ready() && client.trader.outbox().is_empty();
+        self.step_until(until_ns, "every request has a response", |world| world.clients.iter().all(has_no_pending))?;
         let feed_began_ns = self.now_ns;
         self.converge_feed()?;
         // The feed has its own deadline.
@@ -56,14 +51,8 @@ impl World {
         }
         self.trace.note("the node stops cleanly");
         self.stop(0);
-        self.step_until(until_ns, "the node has stopped", |world| {
-            world.machines[0].node.is_none()
-        })?;
-        if self.is_over {
-            Ok(())
-        } else {
-            self.compare_final_state()
-        }
+        self.step_until(until_ns, "the node has stopped", |world| world.machines[0].node.is_none())?;
+        if self.is_over { Ok(()) } else { self.compare_final_state() }
     }
 
     /// Opens the day and lets all clients trade. Returns false if meanwhile the node exited, the
@@ -78,9 +67,7 @@ impl World {
             nodes.all(listens) && world.leader().is_some()
         })?;
         // An earlier command may still close the day.
-        self.step_until(until_ns, "earlier commands are done", |world| {
-            !world.operator.is_waiting()
-        })?;
+        self.step_until(until_ns, "earlier commands are done", |world| !world.operator.is_waiting())?;
         self.audit()?;
         // The auditor reads the disk, which may lag behind the commit index, so it can see the
         // close of the day late.
@@ -127,25 +114,14 @@ impl World {
         for client in &self.clients {
             let session = lockstep_record::SessionId(client.session);
             let state = self.auditor.machine().open_orders(session);
-            let mut state: Vec<_> = state
-                .map(|o| (o.user_ref.number, o.reference.0, o.open))
-                .collect();
-            let open = client
-                .trader
-                .orders()
-                .iter()
-                .filter(|(_, order)| order.open > 0);
-            let mut open: Vec<_> = open
-                .map(|(id, o)| (id.user_ref, o.order_reference.0, o.open))
-                .collect();
+            let mut state: Vec<_> = state.map(|o| (o.user_ref.number, o.reference.0, o.open)).collect();
+            let open = client.trader.orders().iter().filter(|(_, order)| order.open > 0);
+            let mut open: Vec<_> = open.map(|(id, o)| (id.user_ref, o.order_reference.0, o.open)).collect();
             state.sort_unstable();
             open.sort_unstable();
             if state != open {
                 let (session, has) = (client.session, open.len());
-                let what = format!(
-                    "session {session} has {has} open orders, the state {}",
-                    state.len()
-                );
+                let what = format!("session {session} has {has} open orders, the state {}", state.len());
                 return Err(Violation::new(Invariant::Durability, what));
             }
         }
@@ -183,13 +159,7 @@ mod tests {
         let mut absent = world.clients.pop().unwrap();
         absent.cut();
         for date in [20_261_218, 20_261_219] {
-            for command in [
-                Command::CloseDay,
-                Command::OpenDay(OpenDay {
-                    date: Some(date),
-                    far_ahead: false,
-                }),
-            ] {
+            for command in [Command::CloseDay, Command::OpenDay(OpenDay { date: Some(date), far_ahead: false })] {
                 let node = world.machines[0].node.as_ref().unwrap();
                 (world.operator).give(&node.commands, command, &world.trace);
                 trade(&mut world, 2);
@@ -222,9 +192,7 @@ mod tests {
     fn unlogged_message_of_an_earlier_day_is_a_violation() {
         for (number, invariant) in [(1, Invariant::Streams), (1_000_000, Invariant::Durability)] {
             let mut world = venue_with_a_client_two_days_behind();
-            world
-                .auditor
-                .receive(StreamMessage::of(*b"  20261217", 4, number, b"?"));
+            world.auditor.receive(StreamMessage::of(*b"  20261217", 4, number, b"?"));
             assert_eq!(world.end().unwrap_err().invariant, invariant);
         }
     }

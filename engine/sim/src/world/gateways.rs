@@ -31,31 +31,16 @@ pub(crate) struct Gateways {
 }
 
 impl Gateways {
-    pub fn new(
-        seed: u64,
-        network: &MemoryNetwork,
-        machines: &[Machine],
-        chosen: &[FaultKind],
-    ) -> Self {
+    pub fn new(seed: u64, network: &MemoryNetwork, machines: &[Machine], chosen: &[FaultKind]) -> Self {
         let mut random = Random::new(seed, "gateways");
         // At first they know only the voters, and must learn the standbys.
         let nodes = addresses(machines);
         let nodes = &nodes[..machines[0].config.cluster.nodes.len().max(1)];
-        let host = |it| {
-            GatewayHost::new(
-                it,
-                nodes,
-                network,
-                Random::new(seed, &format!("gateway {it}")),
-            )
-        };
+        let host = |it| GatewayHost::new(it, nodes, network, Random::new(seed, &format!("gateway {it}")));
         let hosts: Vec<_> = (1..=venue::GATEWAYS).map(host).collect();
         let client = |it| PlainClient::new(it, Random::new(seed, &format!("client {it}")));
         let clients: Vec<_> = (1..=venue::GATEWAY_CLIENTS).map(client).collect();
-        for (host, client) in hosts
-            .iter()
-            .flat_map(|host| clients.iter().map(move |it| (host.host(), it.host)))
-        {
+        for (host, client) in hosts.iter().flat_map(|host| clients.iter().map(move |it| (host.host(), it.host))) {
             let link = Link {
                 delay: Duration::from_micros(*random.pick(&[10, 2_000])),
                 segment_bytes_max: *random.pick(&[40, u32::MAX, u32::MAX]),
@@ -63,22 +48,12 @@ impl Gateways {
             };
             network.set_link(client, host, link);
             // Small, so that a stalled reader soon fills its gateway's buffer.
-            network.set_link(
-                host,
-                client,
-                Link {
-                    buffer_bytes: 2_048,
-                    ..link
-                },
-            );
+            network.set_link(host, client, Link { buffer_bytes: 2_048, ..link });
         }
         Self {
             hosts,
             clients,
-            checker: Checker {
-                has_true_clocks: !chosen.contains(&FaultKind::Clock),
-                ..Checker::default()
-            },
+            checker: Checker { has_true_clocks: !chosen.contains(&FaultKind::Clock), ..Checker::default() },
             broken: Vec::new(),
             progress: (None, 0, 0),
             has_departure_due: false,
@@ -161,15 +136,16 @@ impl World {
             let status = &self.machines[at].node.as_ref()?.status;
             Some(((at, status.leading()?.0), status.applied_index().0))
         });
-        let is_forked = self.machines.iter().enumerate().any(|(at, machine)| {
-            self.is_promoted(at) || machine.history != history && machine.role != Role::Free
-        });
+        let is_forked = self
+            .machines
+            .iter()
+            .enumerate()
+            .any(|(at, machine)| self.is_promoted(at) || machine.history != history && machine.role != Role::Free);
         let Some(gateways) = &mut self.gateways else {
             return;
         };
         let (before, index, since_ns) = gateways.progress;
-        let is_stable =
-            leader.is_some_and(|it| Some(it.0) == before) && now_ns < since_ns + PROGRESS_NS_MAX;
+        let is_stable = leader.is_some_and(|it| Some(it.0) == before) && now_ns < since_ns + PROGRESS_NS_MAX;
         if leader.map(|it| it.0) != before || leader.is_some_and(|it| it.1 != index) {
             gateways.progress = (leader.map(|it| it.0), leader.map_or(0, |it| it.1), now_ns);
         }
@@ -205,13 +181,9 @@ impl World {
             });
         }
         let mut received = checker.received.iter();
-        if let Some(it) =
-            received.find(|it| has_one_history && self.auditor.agrees(it) == Some(false))
-        {
+        if let Some(it) = received.find(|it| has_one_history && self.auditor.agrees(it) == Some(false)) {
             let (session, number) = (it.session, it.number);
-            let what = format!(
-                "session {session} received message {number} with content that differs from the log"
-            );
+            let what = format!("session {session} received message {number} with content that differs from the log");
             return Err(Violation::new(Invariant::Streams, what));
         }
         checker.check_departures(self.auditor.ledger(), hosts)
@@ -244,8 +216,7 @@ impl World {
             let Some((address, _)) = client.logged_in() else {
                 return false;
             };
-            let (connection, (name, next)) =
-                (&gateways.checker.connections[&address], client.position);
+            let (connection, (name, next)) = (&gateways.checker.connections[&address], client.position);
             self.auditor.ledger().linked().any(|it| it == address)
                 && connection.applied == connection.sent.len()
                 && self.auditor.sent(name, client.session) + 1 == next
@@ -260,9 +231,7 @@ impl World {
         };
         if let Some(it) = checker.received.first() {
             let (session, number, name) = (it.session, it.number, text(&it.name));
-            let what = format!(
-                "session {session} received a message {number} of {name} that is in no log"
-            );
+            let what = format!("session {session} received a message {number} of {name} that is in no log");
             return Err(Violation::new(Invariant::Durability, what));
         }
         checker.check_causes(self.gateway_ns() - self.now_ns, hosts)

@@ -49,15 +49,11 @@ pub fn tamper(world: &mut World, at: usize, random: &mut Random) {
 /// Takes the next step of a rotation on one host. As in docs/how-to/cluster.md, all hosts finish a step before any takes the next one.
 pub fn rotate_key(world: &mut World, from: usize) {
     let hosts = (from..world.machines.len()).chain(0..from);
-    let at = hosts
-        .min_by_key(|at| world.machines[*at].rotation_steps)
-        .unwrap_or(from);
+    let at = hosts.min_by_key(|at| world.machines[*at].rotation_steps).unwrap_or(from);
     let machine = &mut world.machines[at];
     machine.rotation_steps += 1;
     let steps = machine.rotation_steps;
     machine.keys.set(venue::cluster_keys(steps));
-    world.trace.note(format_args!(
-        "host {at} takes step {steps} of the key rotations"
-    ));
+    world.trace.note(format_args!("host {at} takes step {steps} of the key rotations"));
     world.trace.count_fault(FaultKind::KeyRotation);
 }

@@ -30,23 +30,14 @@ impl World {
             return Ok(());
         }
         let failed = |what: String| Violation::new(Invariant::ExpectedExit, what);
-        let journal = self.machines[at]
-            .disk
-            .inner()
-            .open_directory(JOURNAL_DIRECTORY);
+        let journal = self.machines[at].disk.inner().open_directory(JOURNAL_DIRECTORY);
         let journal = journal.map_err(|e| failed(e.to_string()))?;
         let poison = read_poison(&journal).map_err(|e| failed(e.to_string()))?;
         let Some(poison) = poison else {
-            return Err(failed(
-                "the node reported a poison record but wrote no poison file".to_owned(),
-            ));
+            return Err(failed("the node reported a poison record but wrote no poison file".to_owned()));
         };
-        self.trace.note(format_args!(
-            "the operator skips record {}",
-            poison.sequence
-        ));
-        skip_while_stopped(&journal, poison.sequence, "simulator")
-            .map_err(|fatal| failed(fatal.message))
+        self.trace.note(format_args!("the operator skips record {}", poison.sequence));
+        skip_while_stopped(&journal, poison.sequence, "simulator").map_err(|fatal| failed(fatal.message))
     }
 }
 

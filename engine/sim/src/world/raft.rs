@@ -25,9 +25,8 @@ impl RaftChecker {
         let (term, index) = (header.term, header.index);
         let known = self.appended.entry((header.timeline_id.0, term, index));
         if *known.or_insert(header.header_checksum) != header.header_checksum {
-            let what = format!(
-                "log matching: node {at} has a batch {index} of term {term} that differs from an earlier log"
-            );
+            let what =
+                format!("log matching: node {at} has a batch {index} of term {term} that differs from an earlier log");
             return Err(Violation::new(Invariant::TotalOrder, what));
         }
         Ok(())
@@ -40,10 +39,7 @@ impl RaftChecker {
         batch: LogTail,
         leader_term: u64,
     ) -> Result<(), Violation> {
-        let known = *self
-            .committed
-            .entry((history, batch.index))
-            .or_insert(batch);
+        let known = *self.committed.entry((history, batch.index)).or_insert(batch);
         if known.header_checksum != batch.header_checksum {
             let what = format!(
                 "state machine safety: node {at} commits batch {} of term {}, but that of term {} was committed",
@@ -62,12 +58,7 @@ impl RaftChecker {
     }
 
     /// Leader completeness: a leader has every batch that is committed in an earlier term, even after its own election.
-    fn check_leader(
-        &self,
-        (at, history): (usize, u32),
-        term: u64,
-        log: &LogObserver,
-    ) -> Result<(), Violation> {
+    fn check_leader(&self, (at, history): (usize, u32), term: u64, log: &LogObserver) -> Result<(), Violation> {
         let mut earlier = self.last_committed.range((history, 0)..(history, term));
         match earlier.next_back() {
             Some((_, batch)) if !log.has(batch) => {

@@ -7,8 +7,7 @@ use crate::random::Random;
 use crate::release::{CURRENT, some_release};
 use crate::venue;
 use lockstep_api::admin::protocol::{
-    Command, FeatureEvent, FeatureGuard, FeatureTime, FeatureValue, RevertFeature,
-    SetProtocolLevel, TransferLeadership,
+    Command, FeatureEvent, FeatureGuard, FeatureTime, FeatureValue, RevertFeature, SetProtocolLevel, TransferLeadership,
 };
 use lockstep_core::{Feature, REGISTRY};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -24,18 +23,12 @@ pub fn restart(world: &mut World, at: usize, random: &mut Random) {
         return;
     }
     let release = some_release(random);
-    world.trace.note(format_args!(
-        "host {at} gets a release with {release} features"
-    ));
+    world.trace.note(format_args!("host {at} gets a release with {release} features"));
     if release != world.machines[at].binary.release {
         world.trace.count_fault(FaultKind::Releases);
     }
     world.machines[at].install(release);
-    if random.happens(50) {
-        world.stop(at)
-    } else {
-        world.kill(at)
-    }
+    if random.happens(50) { world.stop(at) } else { world.kill(at) }
 }
 
 /// A command that activates a feature, changes its value or reverts it.
@@ -110,11 +103,7 @@ fn some_value(feature: &Feature, random: &mut Random) -> u64 {
 
 /// Handles the exit of a node that reached an unsupported feature: the operator installs the
 /// current release.
-pub fn handle_unsupported_feature(
-    world: &mut World,
-    at: usize,
-    fatal: &Fatal,
-) -> Result<bool, Violation> {
+pub fn handle_unsupported_feature(world: &mut World, at: usize, fatal: &Fatal) -> Result<bool, Violation> {
     let binary = world.machines[at].binary;
     if fatal.code != ExitCode::NewerFormat || binary.release == CURRENT {
         return Ok(false);
@@ -126,9 +115,7 @@ pub fn handle_unsupported_feature(
         );
         return Err(Violation::new(Invariant::ExpectedExit, what));
     }
-    world
-        .trace
-        .note(format_args!("host {at} gets the current release"));
+    world.trace.note(format_args!("host {at} gets the current release"));
     world.machines[at].install(CURRENT);
     Ok(true)
 }

@@ -21,13 +21,7 @@ const DAY_NS: u64 = 86_400_000 * MS;
 /// Clients send in every step for this long after each skip, so that the log of a single node fills segments. In a cluster
 /// the skip disconnects them.
 const RUSH_NS: u64 = 15 * MS;
-const ROLL_FAULTS: [FaultKind; 5] = [
-    RollCrash,
-    RollPowerLoss,
-    RollPartition,
-    RollOutage,
-    RollStateSync,
-];
+const ROLL_FAULTS: [FaultKind; 5] = [RollCrash, RollPowerLoss, RollPartition, RollOutage, RollStateSync];
 
 /// A moment of a roll.
 #[derive(Clone, Copy, Debug)]
@@ -104,8 +98,7 @@ impl World {
             && self.has_roll_reached(step, rolls.due_ns)
         {
             rolls.aim = None;
-            self.trace
-                .note(format_args!("{} at {step:?}", fault.name()));
+            self.trace.note(format_args!("{} at {step:?}", fault.name()));
             self.inject_at_roll(fault, rolls)?;
             self.rush_until_ns = self.now_ns + RUSH_NS / 5;
         }
@@ -163,18 +156,12 @@ impl World {
         rolls.aim = (!rolls.faults.is_empty() && !is_spared).then(|| {
             use RollStep::*;
             let steps = [Due, Appended(1), Appended(2), Committed];
-            (
-                *rolls.random.pick(&rolls.faults),
-                *rolls.random.pick(&steps),
-            )
+            (*rolls.random.pick(&rolls.faults), *rolls.random.pick(&steps))
         });
     }
 
     fn skip(&mut self, by_ns: u64) {
-        self.trace.note(format_args!(
-            "the clocks of all hosts skip {} s",
-            by_ns / (1_000 * MS)
-        ));
+        self.trace.note(format_args!("the clocks of all hosts skip {} s", by_ns / (1_000 * MS)));
         self.hide_skip_from_gateways(by_ns);
         self.begin_ns += by_ns;
         for machine in &mut self.machines {
@@ -217,8 +204,7 @@ impl World {
             RollPartition => {
                 let others = all.iter().filter(|at| **at != leader);
                 let others: Vec<_> = others.map(|at| self.machines[*at].host).collect();
-                self.network
-                    .partition(&[self.machines[leader].host], &others);
+                self.network.partition(&[self.machines[leader].host], &others);
                 let for_ns = 300 * MS + rolls.random.around(Duration::from_millis(500));
                 rolls.heal_ns = Some(self.now_ns + for_ns);
             }
@@ -249,14 +235,8 @@ impl World {
         };
         let lifetimes = self.auditor.lifetimes();
         for client in &self.clients {
-            let mut open = client
-                .trader
-                .orders()
-                .iter()
-                .filter(|(_, order)| order.open > 0);
-            if let Some((id, _)) =
-                open.find(|(id, _)| lifetimes.has_expired(client.session, id.user_ref))
-            {
+            let mut open = client.trader.orders().iter().filter(|(_, order)| order.open > 0);
+            if let Some((id, _)) = open.find(|(id, _)| lifetimes.has_expired(client.session, id.user_ref)) {
                 let (session, number) = (client.session, id.user_ref);
                 let what = format!("session {session} got no cancel of its expired order {number}");
                 return Err(Violation::new(Invariant::Expiry, what));
@@ -273,10 +253,7 @@ impl World {
             return Err(Violation::new(Invariant::Expiry, what));
         }
         if let Some(client) = self.clients.iter().find(|client| client.logins != 1) {
-            let what = format!(
-                "session {} has logged in {} times",
-                client.session, client.logins
-            );
+            let what = format!("session {} has logged in {} times", client.session, client.logins);
             return Err(Violation::new(Invariant::Liveness, what));
         }
         usage::check_flat(&rolls.usage)

@@ -26,11 +26,7 @@ fn directory(machine: &Machine, day: Option<&str>) -> Option<MemoryStorage> {
     let disk = machine.disk.inner();
     match day {
         None => disk.open_directory(JOURNAL_DIRECTORY).ok(),
-        Some(day) => disk
-            .open_directory(STREAM_DIRECTORY)
-            .ok()?
-            .open_directory(day)
-            .ok(),
+        Some(day) => disk.open_directory(STREAM_DIRECTORY).ok()?.open_directory(day).ok(),
     }
 }
 
@@ -43,10 +39,7 @@ impl World {
         let machine = &self.machines[host];
         let journal = directory(machine, None)?;
         let (day, name) = match random.below(4) {
-            0 => (
-                None,
-                snapshot_name(pick(&snapshot::list(&journal).ok()?, random)?),
-            ),
+            0 => (None, snapshot_name(pick(&snapshot::list(&journal).ok()?, random)?)),
             // After a power cut, and until the next start, the streams are not what they must become.
             1 if machine.node.is_some() => {
                 let streams = machine.disk.inner().open_directory(STREAM_DIRECTORY).ok()?;
@@ -55,10 +48,7 @@ impl World {
                 names.retain(|name| name.ends_with(".stream") || name.ends_with(".index"));
                 (Some(day), pick(&names, random)?)
             }
-            _ => (
-                None,
-                segment_name(pick(&self.redundant_segments(host), random)?),
-            ),
+            _ => (None, segment_name(pick(&self.redundant_segments(host), random)?)),
         };
         let files = directory(machine, day.as_deref())?;
         let intact = files.get(&name).filter(|bytes| !bytes.is_empty())?;
@@ -71,22 +61,15 @@ impl World {
         } else {
             let offset = random.below(intact.len() as u64);
             let file = files.open(&name, WriteMode::Buffered).ok()?;
-            file.write_at(offset, &[intact[offset as usize] ^ 1 << random.below(8)])
-                .ok()?;
+            file.write_at(offset, &[intact[offset as usize] ^ 1 << random.below(8)]).ok()?;
             file.sync().ok()?;
             "has a flipped bit"
         };
-        self.trace
-            .note(format_args!("{name} of host {host} {what}"));
+        self.trace.note(format_args!("{name} of host {host} {what}"));
         self.trace.count_fault(FaultKind::BitRot);
         let is_same = |known: &Rotten| (known.host, &known.day, &known.name) == (host, &day, &name);
         if !self.rotten.iter().any(is_same) {
-            self.rotten.push(Rotten {
-                host,
-                day,
-                name,
-                intact,
-            });
+            self.rotten.push(Rotten { host, day, name, intact });
         }
         Some(())
     }
@@ -100,17 +83,12 @@ impl World {
         let is_begun = |number: &u64| {
             let own = first_batch(&self.machines[host], *number);
             own.is_some_and(|header| header.index <= self.auditor.index())
-                && self
-                    .machines
-                    .iter()
-                    .all(|other| first_batch(other, *number) == own)
+                && self.machines.iter().all(|other| first_batch(other, *number) == own)
         };
         let files = directory(&self.machines[host], None).and_then(|journal| journal.list().ok());
         let finished = (0..files.map_or(0, |names| names.len() as u64)).rfind(is_begun);
         let hosts = self.machines.len() as u64;
-        (0..finished.unwrap_or(0))
-            .filter(|number| number % hosts != host as u64)
-            .collect()
+        (0..finished.unwrap_or(0)).filter(|number| number % hosts != host as u64).collect()
     }
 
     /// The first damaged file that is not restored. Retention may have removed a snapshot or a day, and only the newest snapshot is

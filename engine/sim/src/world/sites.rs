@@ -14,8 +14,8 @@ use crate::machine::{Machine, Role};
 use crate::random::Random;
 use crate::venue;
 use lockstep_api::admin::protocol::{
-    AcceptedLoss, AddNode, ChangeState, Command, Outcome, PromoteNode, RemoveNode, Reply,
-    SwitchSite, TransferLeadership,
+    AcceptedLoss, AddNode, ChangeState, Command, Outcome, PromoteNode, RemoveNode, Reply, SwitchSite,
+    TransferLeadership,
 };
 use lockstep_pipeline::status::AppliedDigest;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -149,10 +149,7 @@ impl World {
             return Ok(());
         };
         let voters = self.machines[leader].voters();
-        let voters: Vec<_> = voters
-            .iter()
-            .filter_map(|node| self.host_of(*node))
-            .collect();
+        let voters: Vec<_> = voters.iter().filter_map(|node| self.host_of(*node)).collect();
         if voters.is_empty() || voters.len() == self.machines.len() {
             return Ok(());
         }
@@ -171,15 +168,9 @@ impl World {
         if standbys.len() > 1 && random.happens(50) {
             let apart = *random.pick(&standbys);
             let hosts: Vec<_> = self.machines.iter().map(|machine| machine.host).collect();
-            let others: Vec<_> = hosts
-                .iter()
-                .copied()
-                .filter(|host| *host != hosts[apart])
-                .collect();
+            let others: Vec<_> = hosts.iter().copied().filter(|host| *host != hosts[apart]).collect();
             self.network.partition(&[hosts[apart]], &others);
-            self.trace.note(format_args!(
-                "host {apart} loses its links, and its site is needed soon"
-            ));
+            self.trace.note(format_args!("host {apart} loses its links, and its site is needed soon"));
             let until_ns = self.now_ns + random.around(Duration::from_millis(500));
             self.sites.step = Step::Lagging { until_ns };
             return Ok(());
@@ -206,8 +197,7 @@ impl World {
             (_, true) => "crashes",
             _ => "loses power",
         };
-        self.trace
-            .note(format_args!("the site of the hosts {voters:?} {how}"));
+        self.trace.note(format_args!("the site of the hosts {voters:?} {how}"));
         for at in voters.iter().copied().filter(|_| !is_partitioned) {
             if has_power {
                 self.machines[at].kill()
@@ -268,13 +258,8 @@ impl World {
         {
             self.sites.failure = None;
             if self.machines[at].node.is_some() {
-                self.trace
-                    .note(format_args!("host {at} fails in the middle of a command"));
-                if self.sites.random.happens(50) {
-                    self.kill(at)
-                } else {
-                    self.cut_power(at)?
-                }
+                self.trace.note(format_args!("host {at} fails in the middle of a command"));
+                if self.sites.random.happens(50) { self.kill(at) } else { self.cut_power(at)? }
             }
         }
         if let Step::Promote(at) = self.sites.step
@@ -338,8 +323,7 @@ impl World {
         for (at, machine) in self.machines.iter().enumerate() {
             let is_old = machine.history != self.sites.history;
             if is_old && machine.since_ns > since_ns && self.serves(at) {
-                let what =
-                    format!("host {at} of the old site accepts orders, and so does host {leader}");
+                let what = format!("host {at} of the old site accepts orders, and so does host {leader}");
                 return Err(Violation::new(Invariant::TotalOrder, what));
             }
         }
@@ -371,10 +355,7 @@ impl World {
         let Some(leader) = self.leader() else {
             return Ok(());
         };
-        let command = Command::AddNode(AddNode {
-            node: Some(node),
-            standby: true,
-        });
+        let command = Command::AddNode(AddNode { node: Some(node), standby: true });
         self.command(leader, command, &[leader, at]);
         Ok(())
     }
@@ -390,25 +371,15 @@ impl World {
         let state = match response {
             Some(Outcome::Ok(Reply::Membership(change))) => Some(change.state),
             Some(Outcome::Error(problem)) => {
-                self.trace.note(format_args!(
-                    "node {node} does not join yet: {}",
-                    problem.message
-                ));
+                self.trace.note(format_args!("node {node} does not join yet: {}", problem.message));
                 None
             }
             _ => None,
         };
         if state == Some(ChangeState::AwaitingNode) && self.machines[at].role == Role::Free {
-            self.trace.note(format_args!(
-                "host {at} gets an empty journal as node {node}"
-            ));
+            self.trace.note(format_args!("host {at} gets an empty journal as node {node}"));
             let begun = self.machines[at].reformat(node);
-            begun.map_err(|e| {
-                Violation::new(
-                    Invariant::ExpectedExit,
-                    format!("the simulator's disk: {e}"),
-                )
-            })?;
+            begun.map_err(|e| Violation::new(Invariant::ExpectedExit, format!("the simulator's disk: {e}")))?;
             self.machines[at].history = self.sites.history;
             self.start_ns[at] = self.now_ns;
             self.write_members()?;
@@ -417,12 +388,7 @@ impl World {
     }
 
     /// Takes the next step in replacing the promoted host by another.
-    fn exchange(
-        &mut self,
-        (from, to): (usize, usize),
-        node: u64,
-        response: Option<Outcome>,
-    ) -> Result<(), Violation> {
+    fn exchange(&mut self, (from, to): (usize, usize), node: u64, response: Option<Outcome>) -> Result<(), Violation> {
         self.partition_lost_site();
         self.prepare_host(to, node, response)?;
         let Some(leader) = self.leader() else {
@@ -433,21 +399,16 @@ impl World {
         let command = match [node, old].map(|node| voters.contains(&node)) {
             // Joint consensus.
             _ if voters.is_empty() => return Ok(()),
-            [false, _] => Command::AddNode(AddNode {
-                node: Some(node),
-                standby: false,
-            }),
-            [true, true] if leader == from => Command::TransferLeadership(TransferLeadership {
-                to: Some(node),
-                force: false,
-            }),
+            [false, _] => Command::AddNode(AddNode { node: Some(node), standby: false }),
+            [true, true] if leader == from => {
+                Command::TransferLeadership(TransferLeadership { to: Some(node), force: false })
+            }
             [true, true] => {
                 self.sites.removed = Some(from);
                 Command::RemoveNode(RemoveNode { node: old })
             }
             [true, false] => {
-                self.trace
-                    .note(format_args!("host {to} has replaced host {from}"));
+                self.trace.note(format_args!("host {to} has replaced host {from}"));
                 self.await_return();
                 return Ok(());
             }
@@ -459,9 +420,7 @@ impl World {
     /// Schedules the return of the old site.
     fn await_return(&mut self) {
         let pause_ns = self.sites.random.around(Duration::from_secs(2));
-        self.sites.step = Step::Return {
-            at_ns: self.now_ns + pause_ns,
-        };
+        self.sites.step = Step::Return { at_ns: self.now_ns + pause_ns };
     }
 
     fn command(&mut self, at: usize, command: Command, may_fail: &[usize]) {
@@ -481,12 +440,7 @@ impl World {
         let members: Vec<_> = members.collect();
         for machine in &mut self.machines {
             let changed = machine.configure(|config| config.cluster.nodes.clone_from(&members));
-            changed.map_err(|e| {
-                Violation::new(
-                    Invariant::ExpectedExit,
-                    format!("the simulator's files: {e}"),
-                )
-            })?;
+            changed.map_err(|e| Violation::new(Invariant::ExpectedExit, format!("the simulator's files: {e}")))?;
         }
         Ok(())
     }
@@ -500,12 +454,9 @@ impl World {
         }
         let mut at = at;
         if let Some(Outcome::Error(problem)) = response {
-            self.trace.note(format_args!(
-                "host {at} refuses the promotion: {}",
-                problem.message
-            ));
-            let is_other = ["more records, which would be lost", "Promote another"]
-                .map(|why| problem.message.contains(why));
+            self.trace.note(format_args!("host {at} refuses the promotion: {}", problem.message));
+            let is_other =
+                ["more records, which would be lost", "Promote another"].map(|why| problem.message.contains(why));
             if is_other.contains(&true) {
                 let left = self.left();
                 at = *self.sites.random.pick(&left);
@@ -547,10 +498,8 @@ impl World {
             return Ok(());
         }
         self.sites.timeline_id = timeline_id;
-        self.trace.note(format_args!(
-            "host {at} is promoted; the old cluster had committed batch {}",
-            self.auditor.index()
-        ));
+        self.trace
+            .note(format_args!("host {at} is promoted; the old cluster had committed batch {}", self.auditor.index()));
         self.collect_logged_facts();
         let before = std::mem::take(&mut self.auditor);
         let older = self.sites.before.replace((before, false));
@@ -604,9 +553,7 @@ impl World {
             before.read_to_end(disks)?;
             *is_read = true;
             let lost = before.messages_without(&self.auditor);
-            self.trace.note(format_args!(
-                "the old site has ended; {lost} messages to clients are lost"
-            ));
+            self.trace.note(format_args!("the old site has ended; {lost} messages to clients are lost"));
         }
         self.sites.step = Step::Rest;
         self.check_before()
@@ -645,11 +592,7 @@ impl World {
             self.check_promotion(promoted)?;
         }
         let is_old = self.machines[at].history != self.sites.history
-            || self
-                .sites
-                .removed
-                .take_if(|removed| *removed == at)
-                .is_some();
+            || self.sites.removed.take_if(|removed| *removed == at).is_some();
         if is_old {
             self.machines[at].role = Role::Free;
         }

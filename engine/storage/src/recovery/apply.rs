@@ -67,10 +67,7 @@ impl<'a, T: StreamStore> Replay<'a, T> {
     }
 
     /// Starts the journal, and applies its batches while they are being verified.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the simulator calls `run_sequential`"
-    )]
+    #[expect(clippy::disallowed_methods, reason = "the simulator calls `run_sequential`")]
     pub fn run<S: Storage>(
         mut self,
         directory: JournalDirectory<S>,
@@ -80,11 +77,7 @@ impl<'a, T: StreamStore> Replay<'a, T> {
         self.begin_terms(&options.from);
         let verified = VerifiedPosition::new(options.from.position);
         let meta = *directory.meta();
-        let read = ReadOptions {
-            from: options.from,
-            until: None,
-            verify: false,
-        };
+        let read = ReadOptions { from: options.from, until: None, verify: false };
         let mut reader = JournalReader::new(directory.storage().clone(), &meta, read);
         let opened = std::thread::scope(|scope| {
             let verify = scope.spawn(|| Journal::start(directory, options, Some(&verified)));
@@ -99,10 +92,9 @@ impl<'a, T: StreamStore> Replay<'a, T> {
                 Err(panic) => std::panic::resume_unwind(panic),
             };
             match opened {
-                Err(
-                    error @ (OpenError::NotApplied
-                    | OpenError::Recovery(RecoveryError::Interrupted)),
-                ) => Ok(applied.and(Err(open_fatal(&error)))?),
+                Err(error @ (OpenError::NotApplied | OpenError::Recovery(RecoveryError::Interrupted))) => {
+                    Ok(applied.and(Err(open_fatal(&error)))?)
+                }
                 Err(error) => Err(RecoveryFailure::from(error)),
                 Ok(journal) => Ok(applied.map(|()| journal)?),
             }
@@ -114,8 +106,7 @@ impl<'a, T: StreamStore> Replay<'a, T> {
 
     /// The snapshot stores only the term of its last batch.
     fn begin_terms(&mut self, from: &LogTail) {
-        self.terms
-            .extend((from.index > 0).then_some((from.index, from.term)));
+        self.terms.extend((from.index > 0).then_some((from.index, from.term)));
     }
 
     /// Reports the findings of journal recovery, and applies the batches after `from`.
@@ -151,11 +142,7 @@ impl<'a, T: StreamStore> Replay<'a, T> {
         }
     }
 
-    fn apply_until<S: Storage>(
-        &mut self,
-        reader: &mut JournalReader<S>,
-        until: LogPosition,
-    ) -> Result<(), Fatal> {
+    fn apply_until<S: Storage>(&mut self, reader: &mut JournalReader<S>, until: LogPosition) -> Result<(), Fatal> {
         while reader.tail().position < until {
             match reader.next_batch().map_err(|e| read_fatal(&e))? {
                 Some(batch) => self.apply(&batch)?,
@@ -178,15 +165,10 @@ impl<'a, T: StreamStore> Replay<'a, T> {
         if header.kind == BatchKind::Membership as u8 {
             self.members = Some((header.index, batch.body().to_vec()));
         }
-        self.progress
-            .advance(self.replayer.batches, self.replayer.records)
+        self.progress.advance(self.replayer.batches, self.replayer.records)
     }
 
-    fn finish<S: Storage>(
-        mut self,
-        journal: Journal<S>,
-        snapshot_ms: u64,
-    ) -> Result<Replayed<S>, Fatal> {
+    fn finish<S: Storage>(mut self, journal: Journal<S>, snapshot_ms: u64) -> Result<Replayed<S>, Fatal> {
         self.sink.flush()?;
         let replayer = self.replayer;
         if let Some(difference) = replayer.difference() {
@@ -202,12 +184,7 @@ impl<'a, T: StreamStore> Replay<'a, T> {
             self.progress.begun.elapsed_ms(),
             replayer.digests_compared
         ));
-        Ok(Replayed {
-            journal,
-            machine: replayer.machine,
-            terms: self.terms,
-            members: self.members,
-        })
+        Ok(Replayed { journal, machine: replayer.machine, terms: self.terms, members: self.members })
     }
 }
 
@@ -222,11 +199,7 @@ impl Progress {
     const PERIOD_MS: u64 = 2_000;
 
     fn new(begun: Stopwatch, report: fn(&str)) -> Self {
-        Self {
-            begun,
-            report,
-            next_ms: Self::PERIOD_MS,
-        }
+        Self { begun, report, next_ms: Self::PERIOD_MS }
     }
 
     /// Fails if a shutdown was requested.
@@ -247,9 +220,7 @@ impl Progress {
     /// Recovery may take minutes, and a supervisor kills a process that does not stop promptly.
     fn check_stop(&self) -> Result<(), Fatal> {
         if self.begun.must_stop() {
-            Err(Fatal::stop(
-                "stopped during startup, before the log was applied; nothing was changed",
-            ))
+            Err(Fatal::stop("stopped during startup, before the log was applied; nothing was changed"))
         } else {
             Ok(())
         }

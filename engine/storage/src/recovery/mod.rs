@@ -18,8 +18,8 @@ use lockstep_api::config::{Config, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_core::StateMachine;
 use lockstep_core::inspect::SessionView;
 use lockstep_journal::directory::{
-    AcknowledgementPolicy, HardStateFile, HardStateLoad, JournalDirectory, JournalMeta,
-    OpenOptions, StoredMembership, read_meta, refuse_unfinished,
+    AcknowledgementPolicy, HardStateFile, HardStateLoad, JournalDirectory, JournalMeta, OpenOptions, StoredMembership,
+    read_meta, refuse_unfinished,
 };
 use lockstep_journal::journal::{Host, Journal, OpenError, StartOptions};
 use lockstep_journal::reader::terms_before;
@@ -27,9 +27,7 @@ use lockstep_journal::recovery::{CommitMode, RecoveryError};
 use lockstep_journal::segment::{SegmentPreparer, segment_name};
 use lockstep_journal::storage::{DirectStorage, Storage, exists};
 use lockstep_journal::writer::JournalWriter;
-use lockstep_journal::{
-    Appender, Follower, LogBuffer, LogBufferId, LogBufferReader, LogTail, TimelineId,
-};
+use lockstep_journal::{Appender, Follower, LogBuffer, LogBufferId, LogBufferReader, LogTail, TimelineId};
 use lockstep_journal::{LogPosition, repair};
 use lockstep_pipeline::consensus::LogEnd;
 use lockstep_pipeline::journal::{
@@ -110,10 +108,7 @@ pub struct ReplicaLog<S: Storage = DirectStorage> {
 impl<S: Storage> OpenLog<S> {
     /// The end of the committed and applied batches.
     pub fn end(&self) -> LogEnd {
-        LogEnd {
-            index: LogIndex(self.committed.index),
-            position: self.committed.position.0,
-        }
+        LogEnd { index: LogIndex(self.committed.index), position: self.committed.position.0 }
     }
 }
 
@@ -133,9 +128,7 @@ impl<S: Storage> Finish<S> {
         let length = directory.meta().segment_data_length;
         let end = self.journal.buffer.durable_position();
         let last = end.segment(length);
-        if end.offset_in_segment(length) != 0
-            && exists(directory.storage(), &segment_name(last)) == Ok(false)
-        {
+        if end.offset_in_segment(length) != 0 && exists(directory.storage(), &segment_name(last)) == Ok(false) {
             return Err(deleted_segment_fatal(last));
         }
         let commit_index = self.journal.buffer.commit_index();
@@ -143,9 +136,7 @@ impl<S: Storage> Finish<S> {
         stopped.map_err(|e| open_fatal(&OpenError::HardState(e)))?;
         let directory = &self.journal.directory;
         // If this fails, the next start takes longer.
-        let _ = self
-            .owner
-            .end(directory.storage(), directory.meta(), commit_index);
+        let _ = self.owner.end(directory.storage(), directory.meta(), commit_index);
         self.journal.remove_log_buffer();
         Ok(())
     }
@@ -176,10 +167,7 @@ impl std::fmt::Debug for RecoveryContext<'_> {
 }
 
 /// Recovers the journal of a configuration, for a caller that serves no clients.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the simulator calls `recover_in`"
-)]
+#[expect(clippy::disallowed_methods, reason = "the simulator calls `recover_in`")]
 pub fn recover(config: &Config, report: fn(&str)) -> Result<Recovered, Fatal> {
     let platform = ThisMachine::shared();
     let mut context = RecoveryContext {
@@ -190,11 +178,7 @@ pub fn recover(config: &Config, report: fn(&str)) -> Result<Recovered, Fatal> {
         uses_one_thread: false,
         commit_mode: CommitMode::SingleNode,
     };
-    recover_in(
-        &DirectStorage::at(&config.data.directory),
-        config,
-        &mut context,
-    )
+    recover_in(&DirectStorage::at(&config.data.directory), config, &mut context)
 }
 
 /// The platform values that the journal needs at startup.
@@ -235,18 +219,13 @@ impl From<Fatal> for RecoveryFailure {
 impl From<OpenError> for RecoveryFailure {
     fn from(error: OpenError) -> Self {
         let missing = match &error {
-            OpenError::Recovery(RecoveryError::Damaged(damage)) => Some(Missing::Log {
-                segment: damage.tail_segment,
-                end: damage.end(),
-            }),
+            OpenError::Recovery(RecoveryError::Damaged(damage)) => {
+                Some(Missing::Log { segment: damage.tail_segment, end: damage.end() })
+            }
             // Nothing shows how far the log went in that segment.
             OpenError::Recovery(RecoveryError::SegmentMissing { number }) => Some(Missing::Log {
                 segment: *number,
-                end: repair::LogEnd::Stopped {
-                    index: 1,
-                    position: LogPosition(0),
-                    is_final: false,
-                },
+                end: repair::LogEnd::Stopped { index: 1, position: LogPosition(0), is_final: false },
             }),
             _ => None,
         };
@@ -265,10 +244,7 @@ pub fn recover_in<S: Storage>(
 }
 
 /// Like [`recover_in`], for a caller that repairs what is missing.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "spawns no thread if `uses_one_thread`"
-)]
+#[expect(clippy::disallowed_methods, reason = "spawns no thread if `uses_one_thread`")]
 pub fn try_recover<S: Storage>(
     data: &S,
     config: &Config,
@@ -285,13 +261,9 @@ pub fn try_recover<S: Storage>(
         Fatal::new(fatal.code, format!("{}; {hint}", fatal.message))
     })?;
     refuse_unfinished(&storage).map_err(|e| directory_fatal(&e))?;
-    let open = OpenOptions {
-        policy: policy(config, &storage),
-        allow_volatile: config.acknowledge.allow_volatile,
-    };
+    let open = OpenOptions { policy: policy(config, &storage), allow_volatile: config.acknowledge.allow_volatile };
     // The lock is taken before anything is changed, including the stream files.
-    let directory =
-        JournalDirectory::open(storage.clone(), open).map_err(|e| directory_fatal(&e))?;
+    let directory = JournalDirectory::open(storage.clone(), open).map_err(|e| directory_fatal(&e))?;
     (context.reserve_address)()?;
     let root = data.create_directory(STREAM_DIRECTORY);
     let mut streams = DayStreams::new(root.map_err(|e| storage_fatal(&e))?, host.boot_id)?;
@@ -299,22 +271,16 @@ pub fn try_recover<S: Storage>(
     let owner = StreamOwner::new(data.clone(), host.boot_id);
     owner.check_format().map_err(|e| storage_fatal(&e))?;
     // In a copied directory, the stream files may be older or newer than the log.
-    let wrote_last = |load: HardStateLoad| {
-        !load.is_copy && owner.wrote_last(&load.state, &storage, directory.meta())
-    };
+    let wrote_last = |load: HardStateLoad| !load.is_copy && owner.wrote_last(&load.state, &storage, directory.meta());
     let load = HardStateLoad::read(&storage, directory.meta());
-    if load
-        .as_ref()
-        .is_ok_and(|load| load.is_copy && load.state.policy.is_some())
-    {
+    if load.as_ref().is_ok_and(|load| load.is_copy && load.state.policy.is_some()) {
         report(COPIED);
     }
     if load.is_ok_and(wrote_last) && !poison::may_have_left_messages(&storage) {
         streams.continue_files();
     }
     // A replica's streams may be ahead of its known commit index, and its peers detect a rollback.
-    let extent =
-        (context.commit_mode == CommitMode::SingleNode).then(|| owner.keep_extent(streams.root()));
+    let extent = (context.commit_mode == CommitMode::SingleNode).then(|| owner.keep_extent(streams.root()));
     let extent = extent.transpose().map_err(|e| storage_fatal(&e))?;
     let capacity = context.platform.capacity();
     let begin = start_point::choose(&storage, directory.meta(), &mut streams, capacity, &report);
@@ -330,9 +296,8 @@ pub fn try_recover<S: Storage>(
     };
     let exclusions = poison::exclusions(&storage, directory.meta(), &begin.from, &start)?;
     let unlogged = poison::unlogged(&storage, directory.meta(), &exclusions)?;
-    begin.replayer = (begin.replayer)
-        .clustered(context.commit_mode == CommitMode::Cluster)
-        .excluding(exclusions.clone());
+    begin.replayer =
+        (begin.replayer).clustered(context.commit_mode == CommitMode::Cluster).excluding(exclusions.clone());
     let snapshot_ms = begun.elapsed_ms();
     tracing::debug!(
         after_index = begin.from.index,
@@ -371,12 +336,7 @@ pub fn try_recover<S: Storage>(
             }
         })?
     };
-    let Replayed {
-        mut journal,
-        machine,
-        terms,
-        members,
-    } = replayed;
+    let Replayed { mut journal, machine, terms, members } = replayed;
     let sent = |session: SessionView| (session.session.0, session.next_outbound.0 - 1);
     streams.settle(machine.sessions().map(sent))?;
     streams.remove_later_days()?;
@@ -431,11 +391,7 @@ fn policy<S: Storage>(config: &Config, storage: &S) -> AcknowledgementPolicy {
 }
 
 fn described(buffer: &LogBuffer, wanted_bytes: u64) -> String {
-    let locked = if buffer.memory_locked() {
-        "locked"
-    } else {
-        "not locked (`ulimit -l` is too low)"
-    };
+    let locked = if buffer.memory_locked() { "locked" } else { "not locked (`ulimit -l` is too low)" };
     let (length, memory) = (buffer.identity().ring_length, buffer.memory());
     let mut text = format!("log buffer: {} MiB, {locked}, in {memory}", length >> 20);
     if length < wanted_bytes {
@@ -452,16 +408,12 @@ fn described(buffer: &LogBuffer, wanted_bytes: u64) -> String {
 
 /// Adds the terms of the batches before the snapshot that are still in the journal. Without them,
 /// this node could not, as leader, send those batches to a peer that was down for a long time.
-fn whole_history<S: Storage>(
-    journal: &Journal<S>,
-    mut terms: Vec<(u64, u64)>,
-) -> Result<Vec<(u64, u64)>, Fatal> {
+fn whole_history<S: Storage>(journal: &Journal<S>, mut terms: Vec<(u64, u64)>) -> Result<Vec<(u64, u64)>, Fatal> {
     let Some(first) = terms.first().copied().filter(|(index, _)| *index > 1) else {
         return Ok(terms);
     };
     let directory = &journal.directory;
-    let mut all = terms_before(directory.storage(), directory.meta(), first, 0)
-        .map_err(|e| read_fatal(&e))?;
+    let mut all = terms_before(directory.storage(), directory.meta(), first, 0).map_err(|e| read_fatal(&e))?;
     if all.last().is_some_and(|last| last.1 == first.1) {
         terms.remove(0);
     }
@@ -477,9 +429,7 @@ fn open_log<S: Storage>(
 ) -> Result<OpenLog<S>, Fatal> {
     let buffer = Arc::clone(&journal.buffer);
     let consensus_reader = buffer.reader().map_err(|e| log_buffer_fatal(&e))?;
-    let engine_reader = buffer
-        .committed_reader()
-        .map_err(|e| log_buffer_fatal(&e))?;
+    let engine_reader = buffer.committed_reader().map_err(|e| log_buffer_fatal(&e))?;
     let (term, member) = match commit_mode {
         CommitMode::SingleNode => {
             // The term is on disk before it is used, so no two runs can seal batches in the same term.
@@ -493,9 +443,7 @@ fn open_log<S: Storage>(
     };
     // In a cluster the follower, which is the first writer, sets the timeline.
     let timeline_id = timeline_id(journal.directory.storage(), journal.directory.meta())?;
-    let appender = buffer
-        .appender(timeline_id)
-        .map_err(|e| log_buffer_fatal(&e))?;
+    let appender = buffer.appender(timeline_id).map_err(|e| log_buffer_fatal(&e))?;
     Ok(OpenLog {
         term,
         loss_term: journal.hard_state.state().loss_term,

@@ -1,16 +1,13 @@
 //! Startup handling of a record that aborted the last run (`lockstep_pipeline::poison`).
 
-use lockstep_journal::directory::{
-    AcknowledgementPolicy, HardStateLoad, JournalDirectory, JournalMeta, OpenOptions,
-};
+use lockstep_journal::directory::{AcknowledgementPolicy, HardStateLoad, JournalDirectory, JournalMeta, OpenOptions};
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::recovery::CommitMode;
 use lockstep_journal::storage::Storage;
 use lockstep_journal::{BootId, LogTail};
 use lockstep_pipeline::journal::{directory_fatal, read_fatal, storage_fatal};
 use lockstep_pipeline::poison::{
-    Decision, Exclusions, Hold, Poison, Skip, add_skip, mark_logged, read_poison, read_skips,
-    remove_poison, skip_in,
+    Decision, Exclusions, Hold, Poison, Skip, add_skip, mark_logged, read_poison, read_skips, remove_poison, skip_in,
 };
 use lockstep_record::{Record, Sequence};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -108,39 +105,28 @@ pub(super) fn exclusions<S: Storage>(
     from: &LogTail,
     start: &Start<'_>,
 ) -> Result<Exclusions, Fatal> {
-    let mut exclusions = Exclusions {
-        skips: read_skips(journal)?,
-        poison: None,
-    };
+    let mut exclusions = Exclusions { skips: read_skips(journal)?, poison: None };
     let poison = read_poison(journal).map_err(|e| storage_fatal(&e))?;
     let Some(poison) = poison else {
         return Ok(exclusions);
     };
     let sequence = poison.sequence;
     let remove = || remove_poison(journal).map_err(|e| storage_fatal(&e));
-    let is_decided = exclusions
-        .skips
-        .iter()
-        .any(|skip| skip.sequence == sequence);
+    let is_decided = exclusions.skips.iter().any(|skip| skip.sequence == sequence);
     if is_decided || sequence < from.next_sequence {
         remove()?;
         return Ok(exclusions);
     }
     let found = find(journal, meta, sequence)?;
     if let Some(skip) = found.skip {
-        (start.report)(&format!(
-            "recovery: record {sequence} was skipped by {}",
-            skip.by
-        ));
+        (start.report)(&format!("recovery: record {sequence} was skipped by {}", skip.by));
         add_skip(journal, &skip)?;
         remove()?;
         exclusions.skips = read_skips(journal)?;
         return Ok(exclusions);
     }
     if found.what.is_none() && poison.boot != start.boot {
-        (start.report)(&format!(
-            "recovery: record {sequence} aborted the last run, and the log has lost it since"
-        ));
+        (start.report)(&format!("recovery: record {sequence} aborted the last run, and the log has lost it since"));
         remove()?;
         return Ok(exclusions);
     }
@@ -161,19 +147,11 @@ pub(super) fn exclusions<S: Storage>(
     Ok(exclusions)
 }
 
-fn described<S: Storage>(
-    journal: &S,
-    poison: &Poison,
-    what: &str,
-    commit_mode: CommitMode,
-) -> String {
+fn described<S: Storage>(journal: &S, poison: &Poison, what: &str, commit_mode: CommitMode) -> String {
     let (sequence, directory) = (poison.sequence, journal.describe());
     let (does, place) = match commit_mode {
         CommitMode::SingleNode => ("The venue cannot start with it", "here"),
-        CommitMode::Cluster => (
-            "This node pauses before applying it, and serves no clients",
-            "on any node",
-        ),
+        CommitMode::Cluster => ("This node pauses before applying it, and serves no clients", "on any node"),
     };
     format!(
         "record {sequence} ({what}) aborted the last run: {}\n{does}. To continue without it, run `lockstep cluster skip {sequence}` \
@@ -221,36 +199,24 @@ pub(super) fn unlogged<S: Storage>(
 /// Skips the poison record of a stopped standalone node. `by` is the operator's identity and
 /// reason. The next start writes the decision to the log.
 pub fn skip_while_stopped<S: Storage>(journal: &S, sequence: u64, by: &str) -> Result<(), Fatal> {
-    let open = OpenOptions {
-        policy: AcknowledgementPolicy::Local,
-        allow_volatile: true,
-    };
-    let directory =
-        JournalDirectory::open(journal.clone(), open).map_err(|e| directory_fatal(&e))?;
+    let open = OpenOptions { policy: AcknowledgementPolicy::Local, allow_volatile: true };
+    let directory = JournalDirectory::open(journal.clone(), open).map_err(|e| directory_fatal(&e))?;
     let poison = read_poison(journal).map_err(|e| storage_fatal(&e))?;
     let named = poison.map(|poison| poison.sequence);
     if named != Some(sequence) {
         let what = match (find(journal, directory.meta(), sequence)?.what, named) {
             (None, _) => format!("the log has no record {sequence}"),
             (Some(what), Some(named)) => {
-                format!(
-                    "record {sequence} ({what}) is not the one that aborted the last run; record {named} is"
-                )
+                format!("record {sequence} ({what}) is not the one that aborted the last run; record {named} is")
             }
             (Some(what), None) => {
-                format!(
-                    "record {sequence} ({what}) was applied, and no record has aborted the last run"
-                )
+                format!("record {sequence} ({what}) was applied, and no record has aborted the last run")
             }
         };
         let what = format!("{what}; nothing was done");
         return Err(Fatal::new(ExitCode::CheckFailed, what));
     }
-    let skip = Skip {
-        sequence,
-        logged: 0,
-        by: by.chars().take(BY_LENGTH_MAX).collect(),
-    };
+    let skip = Skip { sequence, logged: 0, by: by.chars().take(BY_LENGTH_MAX).collect() };
     add_skip(journal, &skip)?;
     remove_poison(journal).map_err(|e| storage_fatal(&e))
 }

@@ -37,9 +37,7 @@ pub(super) fn choose<S: Storage>(
     let index_max = rebuild_from(storage, meta, first, streams, report)?;
     match choose_at_most(storage, meta, (first, index_max), streams, capacity, report) {
         // The streams of an earlier day must not prevent the start.
-        Err(_) if index_max != u64::MAX => {
-            choose_at_most(storage, meta, (first, u64::MAX), streams, capacity, report)
-        }
+        Err(_) if index_max != u64::MAX => choose_at_most(storage, meta, (first, u64::MAX), streams, capacity, report),
         begun => begun,
     }
 }
@@ -112,10 +110,7 @@ fn choose_at_most<S: Storage>(
             let needed = file.header().info.tail.position;
             let needed = needed.segment(meta.segment_data_length);
             if first.is_some_and(|first| needed < first) {
-                report(&format!(
-                    "recovery: {}: the log after it is missing (segment {needed})",
-                    file.name()
-                ));
+                report(&format!("recovery: {}: the log after it is missing (segment {needed})", file.name()));
                 continue;
             }
         }
@@ -156,11 +151,7 @@ fn after_snapshot(loaded: LoadedSnapshot, witness_index: u64, report: &dyn Fn(&s
         info.tail.index,
         info.tail.next_sequence - 1,
     ));
-    StartPoint {
-        from: info.tail,
-        replayer: Replayer::after_snapshot(loaded.machine),
-        witness_index,
-    }
+    StartPoint { from: info.tail, replayer: Replayer::after_snapshot(loaded.machine), witness_index }
 }
 
 /// Row R24: removed segments cannot be replayed.
@@ -182,25 +173,19 @@ fn from_log_start(
         );
         return Err(Fatal::new(ExitCode::JournalDamaged, what));
     }
-    Ok(StartPoint {
-        replayer: Replayer::new(StateMachine::new(capacity)),
-        from: LogTail::EMPTY,
-        witness_index,
-    })
+    Ok(StartPoint { replayer: Replayer::new(StateMachine::new(capacity)), from: LogTail::EMPTY, witness_index })
 }
 
 /// An error if the snapshot's state has a feature that this binary lacks, or is too large. An older snapshot would not
 /// help: the log after it has the same change, and the state machine would stop there.
 fn check_supported(unusable: &Unusable) -> Result<(), Fatal> {
     match unusable {
-        Unusable::Image {
-            source: LoadError::Feature { .. },
-            ..
-        } => Err(Fatal::new(ExitCode::NewerFormat, unusable.to_string())),
-        Unusable::Image {
-            source: LoadError::Capacity(_),
-            ..
-        } => Err(Fatal::new(ExitCode::BoundsExceedNode, unusable.to_string())),
+        Unusable::Image { source: LoadError::Feature { .. }, .. } => {
+            Err(Fatal::new(ExitCode::NewerFormat, unusable.to_string()))
+        }
+        Unusable::Image { source: LoadError::Capacity(_), .. } => {
+            Err(Fatal::new(ExitCode::BoundsExceedNode, unusable.to_string()))
+        }
         _ => Ok(()),
     }
 }
@@ -209,10 +194,9 @@ fn check_supported(unusable: &Unusable) -> Result<(), Fatal> {
 /// newer format, or could not be read.
 fn non_damage_cause(unusable: &Unusable) -> Option<Fatal> {
     let code = match unusable {
-        Unusable::File(SnapshotError::Header {
-            source: HeaderBlockError::OtherFormat { .. },
-            ..
-        }) => ExitCode::NewerFormat,
+        Unusable::File(SnapshotError::Header { source: HeaderBlockError::OtherFormat { .. }, .. }) => {
+            ExitCode::NewerFormat
+        }
         Unusable::File(SnapshotError::Storage(error)) => storage_code(error),
         _ => return None,
     };
@@ -222,13 +206,8 @@ fn non_damage_cause(unusable: &Unusable) -> Option<Fatal> {
 
 /// Row R27, if the snapshot's list of streams is readable. Damage is detected when the snapshot is
 /// loaded.
-fn incomplete_stream<S: Storage>(
-    streams: &DayStreams<S>,
-    file: &SnapshotFile,
-) -> Result<Option<Unusable>, Fatal> {
-    let marks = file
-        .verified_section(STREAMS_TAG)
-        .and_then(StreamMarks::decode);
+fn incomplete_stream<S: Storage>(streams: &DayStreams<S>, file: &SnapshotFile) -> Result<Option<Unusable>, Fatal> {
+    let marks = file.verified_section(STREAMS_TAG).and_then(StreamMarks::decode);
     let Some(marks) = marks.filter(|_| file.header().info.stream_index != 0) else {
         return Ok(None);
     };
@@ -253,10 +232,9 @@ fn resume_streams<S: Storage>(
     }
     Ok(match streams.resume(&loaded.streams.marks)? {
         None => Ok(loaded),
-        Some(session) => Err(Unusable::StreamFile {
-            name: snapshot::snapshot_name(loaded.header.info.tail.index),
-            session,
-        }),
+        Some(session) => {
+            Err(Unusable::StreamFile { name: snapshot::snapshot_name(loaded.header.info.tail.index), session })
+        }
     })
 }
 
@@ -286,10 +264,7 @@ fn resume_streams_of_earlier_day<S: Storage>(
 /// missing of it.
 fn first_segment<S: Storage>(storage: &S, meta: &JournalMeta) -> Result<Option<u64>, Fatal> {
     let names = storage.list().map_err(|e| storage_fatal(&e))?;
-    let numbers: Vec<_> = names
-        .iter()
-        .filter_map(|name| segment_number(name))
-        .collect();
+    let numbers: Vec<_> = names.iter().filter_map(|name| segment_number(name)).collect();
     let is_empty = |number: u64| {
         let mut source = SegmentSource::new(storage.clone(), meta.segment_data_length);
         let log = source.log(LogPosition(number * meta.segment_data_length));
@@ -311,10 +286,7 @@ mod tests {
     /// message about damage (strimzi#10735). It must exit at once and name the required release.
     #[test]
     fn unknown_feature_error_names_required_release() {
-        let unusable = |source| Unusable::Image {
-            name: "7.snapshot".to_owned(),
-            source,
-        };
+        let unusable = |source| Unusable::Image { name: "7.snapshot".to_owned(), source };
         let incomplete = unusable(LoadError::Feature {
             number: 99,
             name: ShortText::new(b"speed_bump"),

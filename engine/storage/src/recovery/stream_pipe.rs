@@ -35,11 +35,7 @@ pub(super) struct StreamsWriter {
 pub(super) fn pair() -> (StreamsSender, StreamsWriter) {
     let (to_writer, work) = sync_channel(CHUNKS_MAX);
     let (back, emptied) = channel();
-    let sender = StreamsSender {
-        to_writer,
-        emptied,
-        chunk: Vec::with_capacity(CHUNK_LENGTH),
-    };
+    let sender = StreamsSender { to_writer, emptied, chunk: Vec::with_capacity(CHUNK_LENGTH) };
     let emptied = back;
     (sender, StreamsWriter { work, emptied })
 }
@@ -199,10 +195,7 @@ mod tests {
     #[test]
     fn write_failure_stops_both_ends() {
         let (sender, writer) = pair();
-        let mut recorder = Recorder {
-            fails_at: Some(20_000),
-            ..Recorder::default()
-        };
+        let mut recorder = Recorder { fails_at: Some(20_000), ..Recorder::default() };
         std::thread::scope(|scope| {
             let sending = scope.spawn(|| send_all(sender));
             let fatal = writer.run(&mut recorder).unwrap_err();

@@ -14,9 +14,7 @@ use super::*;
 use crate::snapshot::{Shadow, SnapshotAgent, SnapshotRequest, take};
 use crate::stream_agent::{StreamSink, StreamStore};
 use crate::streams::StreamSource;
-use lockstep_api::config::{
-    Config, SnapshotConfig, definition, journal_directory, stream_directory,
-};
+use lockstep_api::config::{Config, SnapshotConfig, definition, journal_directory, stream_directory};
 use lockstep_api::proposals;
 use lockstep_core::Capacity;
 use lockstep_journal::directory::{FormatOptions, HardState, format};
@@ -95,11 +93,7 @@ fn config(data: &str) -> Config {
 impl Venue {
     fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let data = format!(
-            "directory = {:?}\nlog_buffer = {:?}\n",
-            directory.path(),
-            directory.path().join("buffer")
-        );
+        let data = format!("directory = {:?}\nlog_buffer = {:?}\n", directory.path(), directory.path().join("buffer"));
         let config = config(&data);
         let storage = DirectStorage::create(&journal_directory(&config)).unwrap();
         format(&storage, &FORMAT).unwrap();
@@ -117,12 +111,7 @@ impl Venue {
     fn try_start(&self) -> Result<NodeRun, Fatal> {
         let recovered = recover(&self.config, report)?;
         let numbers = recovered.machine.last_user_ref(SessionId(1), 0);
-        Ok(NodeRun {
-            recovered,
-            config: self.config.clone(),
-            number: numbers,
-            reserved: 0,
-        })
+        Ok(NodeRun { recovered, config: self.config.clone(), number: numbers, reserved: 0 })
     }
 
     /// Takes a snapshot of the whole log, as the snapshot agent does.
@@ -130,8 +119,7 @@ impl Venue {
         let storage = self.storage();
         let meta = read_meta(&storage).unwrap();
         let mut on_report = |line: &str| report(line);
-        let mut shadow =
-            Shadow::start(&storage, &meta, Capacity::default(), &mut on_report).unwrap();
+        let mut shadow = Shadow::start(&storage, &meta, Capacity::default(), &mut on_report).unwrap();
         while shadow.follow(u64::MAX, 1000).unwrap() > 0 {}
         shadow.save().unwrap().info.tail.index
     }
@@ -312,12 +300,7 @@ fn definitions(config: &Config, machine: &StateMachine) -> Vec<Vec<u8>> {
 }
 
 fn day_open(date: u32) -> Vec<u8> {
-    let body = DayOpen {
-        midnight: 0,
-        date,
-        session_name: session_name(date),
-        _reserved: [0; 10],
-    };
+    let body = DayOpen { midnight: 0, date, session_name: session_name(date), _reserved: [0; 10] };
     definition::record(&body, &[], "test")
 }
 
@@ -339,11 +322,7 @@ fn login() -> Vec<u8> {
 }
 
 fn client<B: Body>(body: &B, epoch: u32) -> Vec<u8> {
-    let source = Source {
-        session: SessionId(1),
-        epoch: ConnectionEpoch(epoch),
-        gateway: Gateway(1),
-    };
+    let source = Source { session: SessionId(1), epoch: ConnectionEpoch(epoch), gateway: Gateway(1) };
     let mut bytes = vec![0; RECORD_LENGTH_MAX];
     let length = RecordWriter::new(&mut bytes, source, body).finish();
     bytes.truncate(length);
@@ -380,15 +359,7 @@ impl Fixture {
         let streams = venue.stream_files();
         assert!(streams.values().map(Vec::len).sum::<usize>() > 4000);
         reported();
-        Self {
-            venue,
-            before_day,
-            in_day,
-            hash,
-            sequence,
-            streams,
-            _guard: guard,
-        }
+        Self { venue, before_day, in_day, hash, sequence, streams, _guard: guard }
     }
 
     /// Checks that recovery reaches the same state and files. Returns what it reported.
@@ -410,10 +381,7 @@ impl Fixture {
 
 #[track_caller]
 fn assert_reported(lines: &[String], what: &str) {
-    assert!(
-        lines.iter().any(|line| line.contains(what)),
-        "{what}: {lines:#?}"
-    );
+    assert!(lines.iter().any(|line| line.contains(what)), "{what}: {lines:#?}");
 }
 
 #[test]
@@ -446,14 +414,9 @@ fn r22_damaged_snapshot_falls_back_and_stays_a_witness() {
     }
     // If both snapshots are damaged, the replay starts at the beginning of the log.
     fixture.venue.damage(&name, 200);
-    fixture
-        .venue
-        .damage(&snapshot_name(fixture.before_day), 5000);
+    fixture.venue.damage(&snapshot_name(fixture.before_day), 5000);
     let lines = fixture.assert_recovers();
-    assert!(
-        !lines.iter().any(|line| line.contains("from the snapshot")),
-        "{lines:#?}"
-    );
+    assert!(!lines.iter().any(|line| line.contains("from the snapshot")), "{lines:#?}");
 }
 
 /// A log that ends before the batch of a valid snapshot header has lost acknowledged batches.
@@ -491,10 +454,7 @@ fn r23_newer_snapshot_format_is_skipped_or_refused() {
     fixture.assert_from(&lines, fixture.before_day);
     // There is no other snapshot, and the beginning of the log is gone.
     std::fs::remove_file(directory.join(snapshot_name(fixture.before_day))).unwrap();
-    let (first, later) = (
-        directory.join(segment_name(0)),
-        directory.join(segment_name(1)),
-    );
+    let (first, later) = (directory.join(segment_name(0)), directory.join(segment_name(1)));
     std::fs::rename(first, later).unwrap();
     let fatal = fixture.venue.try_start().err().expect("refused");
     assert_eq!(fatal.code, ExitCode::NewerFormat, "{fatal}");
@@ -504,10 +464,7 @@ fn r23_newer_snapshot_format_is_skipped_or_refused() {
 fn r24_trimmed_log_without_snapshot_is_refused() {
     let fixture = Fixture::new();
     let directory = journal_directory(&fixture.venue.config);
-    let (first, later) = (
-        directory.join(segment_name(0)),
-        directory.join(segment_name(1)),
-    );
+    let (first, later) = (directory.join(segment_name(0)), directory.join(segment_name(1)));
     std::fs::rename(first, later).unwrap();
     for index in [fixture.before_day, fixture.in_day] {
         std::fs::remove_file(directory.join(snapshot_name(index))).unwrap();
@@ -693,11 +650,7 @@ fn stream_files_are_continued_after_a_clean_stop() {
         if other {
             let text = String::from_utf8(owner.clone()).unwrap();
             let at = text.find("crc32c:").unwrap() + "crc32c:".len();
-            let first = if text.as_bytes()[at] == b'0' {
-                "1"
-            } else {
-                "0"
-            };
+            let first = if text.as_bytes()[at] == b'0' { "1" } else { "0" };
             let changed = format!("{}{first}{}", &text[..at], &text[at + 1..]);
             std::fs::write(&owner_file, changed).unwrap();
         }
@@ -747,10 +700,7 @@ fn snapshot_between_days_keeps_closed_day_streams() {
     node.close_day();
     node.kill();
     let streams = fixture.venue.stream_files();
-    assert_ne!(
-        streams, fixture.streams,
-        "the end of the day is in the streams"
-    );
+    assert_ne!(streams, fixture.streams, "the end of the day is in the streams");
     let between = fixture.venue.snapshot();
     let first = |node: &mut NodeRun| {
         let mut packets = vec![0; 1 << 16];
@@ -809,11 +759,7 @@ impl AgentHarness {
         let path = fixture.venue.directory.path().join("agent.counters");
         let counters = Counters::create(&path).unwrap();
         let request = Arc::new(SnapshotRequest::default());
-        let config = SnapshotConfig {
-            every_records: 20,
-            every_seconds: 5,
-            ..SnapshotConfig::default()
-        };
+        let config = SnapshotConfig { every_records: 20, every_seconds: 5, ..SnapshotConfig::default() };
         let log = &node.recovered.log;
         let agent = SnapshotAgent::new(
             fixture.venue.storage(),
@@ -823,12 +769,7 @@ impl AgentHarness {
             Arc::clone(&request),
             &counters,
         );
-        Self {
-            agent,
-            request,
-            newest: counters.counter(CounterId::SnapshotIndex),
-            monotonic_ns: 0,
-        }
+        Self { agent, request, newest: counters.counter(CounterId::SnapshotIndex), monotonic_ns: 0 }
     }
 
     /// Index of the newest snapshot after some cycles.
@@ -879,9 +820,7 @@ fn external_process_takes_snapshot_on_demand() {
     let buffer = Some(fixture.venue.directory.path().join("buffer"));
     let storage = fixture.venue.storage();
     let mut on_report = |line: &str| report(line);
-    let header = take(&storage, buffer.clone(), &mut on_report)
-        .unwrap()
-        .unwrap();
+    let header = take(&storage, buffer.clone(), &mut on_report).unwrap().unwrap();
     assert_eq!(header.info.tail.next_sequence, fixture.sequence + 1);
     assert_eq!(take(&storage, buffer, &mut on_report).unwrap(), None);
     let lines = fixture.assert_recovers();

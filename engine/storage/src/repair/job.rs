@@ -70,12 +70,7 @@ pub(super) struct Job<S: Storage> {
 }
 
 impl<S: Storage> Job<S> {
-    pub fn new(
-        parts: &RepairParts<S>,
-        file: FileName,
-        check: impl Check<S> + 'static,
-        commit_index: u64,
-    ) -> Self {
+    pub fn new(parts: &RepairParts<S>, file: FileName, check: impl Check<S> + 'static, commit_index: u64) -> Self {
         Self {
             file,
             check: Box::new(check),
@@ -98,11 +93,7 @@ impl<S: Storage> Job<S> {
     }
 
     pub fn step(&mut self, parts: &RepairParts<S>, window: &mut Window<S::File>) -> Outcome {
-        if let Source::Peer {
-            node: wanted,
-            is_waiting: true,
-        } = self.source
-        {
+        if let Source::Peer { node: wanted, is_waiting: true } = self.source {
             match parts.repairs.take_response() {
                 None => return Outcome::Waiting,
                 Some(FetchResponse::NoPeer) => return self.end_round(parts, window),
@@ -133,12 +124,7 @@ impl<S: Storage> Job<S> {
         }
     }
 
-    fn fetch(
-        &mut self,
-        at: ChunkPosition,
-        parts: &RepairParts<S>,
-        window: &mut Window<S::File>,
-    ) -> Outcome {
+    fn fetch(&mut self, at: ChunkPosition, parts: &RepairParts<S>, window: &mut Window<S::File>) -> Outcome {
         self.round_progress.get_or_insert(self.check.progress());
         match &mut self.source {
             Source::Archive(server) => {
@@ -164,12 +150,7 @@ impl<S: Storage> Job<S> {
         }
     }
 
-    fn try_next_source(
-        &mut self,
-        why: &str,
-        parts: &RepairParts<S>,
-        window: &mut Window<S::File>,
-    ) -> Outcome {
+    fn try_next_source(&mut self, why: &str, parts: &RepairParts<S>, window: &mut Window<S::File>) -> Outcome {
         self.remote = Remote::default();
         if parts.has_archive() || !matches!(self.source, Source::Archive(_)) {
             self.failures.push(format!("{} {why}", self.source));
@@ -194,8 +175,7 @@ impl<S: Storage> Job<S> {
         match self.source {
             Source::Peer { node: 0, .. } => self.failures.push("no peer is connected".to_owned()),
             Source::Archive(_) if !parts.has_archive() => {
-                self.failures
-                    .push("there is no peer and no archive".to_owned());
+                self.failures.push("there is no peer and no archive".to_owned());
             }
             _ => {}
         }

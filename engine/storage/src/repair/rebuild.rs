@@ -48,12 +48,7 @@ impl<S: Storage> Rebuild<S> {
         };
         let (storage, meta) = (parts.with_archive(), &parts.meta);
         let (replayer, sink, from, timeline_id) = match base(parts, &storage, file, offset) {
-            Some(LoadedSnapshot {
-                machine,
-                streams,
-                checkpoint,
-                header,
-            }) => {
+            Some(LoadedSnapshot { machine, streams, checkpoint, header }) => {
                 let sink = SnapshotSink::new(&machine, streams, checkpoint);
                 let replayer = Replayer::after_snapshot(machine);
                 (replayer, sink, header.info.tail, header.info.timeline_id)
@@ -65,10 +60,7 @@ impl<S: Storage> Rebuild<S> {
                 (replayer, sink, LogTail::EMPTY, meta.timeline_id)
             }
         };
-        let options = ReadOptions {
-            from,
-            ..ReadOptions::ALL
-        };
+        let options = ReadOptions { from, ..ReadOptions::ALL };
         let exclusions = Exclusions::read(&parts.journal).map_err(|fatal| fatal.message);
         Some(exclusions.map(|exclusions| Self {
             file,
@@ -87,22 +79,13 @@ impl<S: Storage> Rebuild<S> {
         while records < STEP_RECORDS {
             let next = self.reader.next_committed(self.last_index);
             let Some(batch) = next.map_err(|e| e.to_string())? else {
-                return if records == 0 {
-                    self.finish()
-                } else {
-                    Ok(false)
-                };
+                return if records == 0 { self.finish() } else { Ok(false) };
             };
             self.ids.1 = batch.header.timeline_id;
             records += u64::from(batch.header.record_count).max(1);
             let applied = match self.file {
                 FileName::Stream { day, session } => {
-                    let mut sink = StreamSink {
-                        day,
-                        session,
-                        streams: &mut self.sink.streams,
-                        check: &mut *check,
-                    };
+                    let mut sink = StreamSink { day, session, streams: &mut self.sink.streams, check: &mut *check };
                     self.replayer.apply(&batch, &mut sink)
                 }
                 _ => self.sink.apply(&mut self.replayer, &batch),
@@ -141,8 +124,7 @@ fn base<S: Storage>(
     offset: u64,
 ) -> Option<LoadedSnapshot> {
     let indices = snapshot::list(storage).ok()?.into_iter().rev();
-    let mut indices =
-        indices.filter(|index| !matches!(file, FileName::Snapshot(own) if *index >= own));
+    let mut indices = indices.filter(|index| !matches!(file, FileName::Snapshot(own) if *index >= own));
     indices.find_map(|index| {
         let snapshot = SnapshotFile::open(storage, index, parts.meta.cluster_id).ok()?;
         if let FileName::Stream { day, session } = file {

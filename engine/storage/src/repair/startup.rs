@@ -30,11 +30,7 @@ pub enum RepairProgress {
 }
 
 /// A segment before the first one is complete when it is chained to the next.
-const NO_END: LogEnd = LogEnd::Stopped {
-    index: u64::MAX,
-    position: LogPosition(u64::MAX),
-    is_final: true,
-};
+const NO_END: LogEnd = LogEnd::Stopped { index: u64::MAX, position: LogPosition(u64::MAX), is_final: true };
 
 #[derive(Debug)]
 enum Plan {
@@ -64,13 +60,7 @@ pub struct StartupRepair<S: Storage> {
 
 impl<S: Storage> StartupRepair<S> {
     pub fn new(parts: RepairParts<S>, missing: Missing) -> Self {
-        Self {
-            parts,
-            missing,
-            window: Window::default(),
-            plan: None,
-            job: None,
-        }
+        Self { parts, missing, window: Window::default(), plan: None, job: None }
     }
 
     pub fn step(&mut self) -> Result<RepairProgress, StorageError> {
@@ -82,11 +72,7 @@ impl<S: Storage> StartupRepair<S> {
             Outcome::Busy | Outcome::Waiting => {
                 self.job = Some(job);
                 let is_busy = outcome == Outcome::Busy;
-                return Ok(if is_busy {
-                    RepairProgress::Busy
-                } else {
-                    RepairProgress::Waiting
-                });
+                return Ok(if is_busy { RepairProgress::Busy } else { RepairProgress::Waiting });
             }
             // An older snapshot, or the log alone, may do instead.
             Outcome::Failed(_) if matches!(job.file, FileName::Snapshot(_)) => {
@@ -102,9 +88,7 @@ impl<S: Storage> StartupRepair<S> {
         };
         let first = self.parts.first_segment()?.unwrap_or(0);
         match (job.file, &mut self.plan) {
-            (_, Some(Plan::Forward { .. })) if job.has_reached_end() => {
-                self.plan = Some(Plan::Done)
-            }
+            (_, Some(Plan::Forward { .. })) if job.has_reached_end() => self.plan = Some(Plan::Done),
             (_, Some(Plan::Forward { segment, .. })) => *segment += 1,
             (FileName::Snapshot(index), _) => match self.parts.segment_after(index) {
                 Some(lowest) if lowest < first => self.plan = Some(Plan::Backward { lowest }),
@@ -122,9 +106,7 @@ impl<S: Storage> StartupRepair<S> {
         let plan = match (&mut self.plan, self.missing) {
             (Some(plan), _) => plan,
             (none, Missing::Log { segment, end }) => none.insert(Plan::Forward { segment, end }),
-            (none, Missing::StartPoint) => {
-                none.insert(Plan::Snapshots(snapshot::list(&parts.with_archive())?))
-            }
+            (none, Missing::StartPoint) => none.insert(Plan::Snapshots(snapshot::list(&parts.with_archive())?)),
         };
         let (number, end) = match plan {
             Plan::Done => return Ok(RepairProgress::Done),

@@ -189,8 +189,7 @@ impl<S: Storage> SnapshotAgent<S> {
             self.trial = tried.map(Trial::new);
         }
         let (index, records) = (shadow.tail().index, shadow.tail().next_sequence);
-        let by_records = self.config.every_records != 0
-            && records - self.records_at_last >= self.config.every_records;
+        let by_records = self.config.every_records != 0 && records - self.records_at_last >= self.config.every_records;
         let by_time = self.config.every_seconds != 0 && now.monotonic_ns >= self.next_time_ns;
         let requested = wanted.filter(|_| caught_up);
         let again = self.backoff.is_due(now.monotonic_ns);
@@ -254,10 +253,7 @@ impl<S: Storage> Agent for SnapshotAgent<S> {
     }
 
     fn do_work(&mut self, now: Now) -> Result<usize, Fatal> {
-        if self.shadow.is_none()
-            && self.backoff.is_pending()
-            && !self.backoff.is_due(now.monotonic_ns)
-        {
+        if self.shadow.is_none() && self.backoff.is_pending() && !self.backoff.is_due(now.monotonic_ns) {
             if let Some(wanted) = self.request.waiting() {
                 self.request.complete(wanted, None);
             }

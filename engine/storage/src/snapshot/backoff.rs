@@ -11,10 +11,7 @@ pub struct Backoff {
 
 impl Default for Backoff {
     fn default() -> Self {
-        Self {
-            wait_ns: FIRST_NS,
-            due_ns: None,
-        }
+        Self { wait_ns: FIRST_NS, due_ns: None }
     }
 }
 

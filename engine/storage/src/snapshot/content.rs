@@ -4,9 +4,7 @@ use crate::stream_agent::begun_day;
 use lockstep_core::image::{IMAGE_VERSION, ImageHash, ImageSink, LoadError, Section};
 use lockstep_core::{Capacity, Counted, Part, StateMachine};
 use lockstep_feed::Checkpoint;
-use lockstep_journal::snapshot::{
-    self, SnapshotError, SnapshotFile, SnapshotHeader, SnapshotInfo, SnapshotWriter,
-};
+use lockstep_journal::snapshot::{self, SnapshotError, SnapshotFile, SnapshotHeader, SnapshotInfo, SnapshotWriter};
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::stream::StreamMarks;
 use lockstep_journal::{ClusterId, LogTail, TimelineId};
@@ -97,22 +95,11 @@ pub fn save<S: Storage>(
     tail: &LogTail,
     (cluster_id, timeline_id): (ClusterId, TimelineId),
 ) -> Result<SnapshotHeader, StorageError> {
-    assert_eq!(
-        tail.index,
-        machine.last_index().0,
-        "the state is not at the log tail"
-    );
-    let mut sink = FileSink {
-        writer: SnapshotWriter::create(storage, tail.index)?,
-        hash: ImageHash::default(),
-        failure: None,
-    };
+    assert_eq!(tail.index, machine.last_index().0, "the state is not at the log tail");
+    let mut sink =
+        FileSink { writer: SnapshotWriter::create(storage, tail.index)?, hash: ImageHash::default(), failure: None };
     machine.write_image(&mut sink);
-    let FileSink {
-        mut writer,
-        hash,
-        failure,
-    } = sink;
+    let FileSink { mut writer, hash, failure } = sink;
     if let Some(error) = failure {
         return Err(error);
     }
@@ -149,9 +136,7 @@ pub enum Unusable {
     Feed { name: String },
     #[error("{name}: the stream file of session {session} differs from the messages sent to it")]
     StreamFile { name: String, session: u32 },
-    #[error(
-        "{name}: the stream file of session {session} does not exist, which is normal after a state sync"
-    )]
+    #[error("{name}: the stream file of session {session} does not exist, which is normal after a state sync")]
     StreamFileAbsent { name: String, session: u32 },
 }
 
@@ -165,26 +150,18 @@ pub struct LoadedSnapshot {
 }
 
 /// Verifies a snapshot and loads its state. Another thread calculates the hash concurrently.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "joins a pure computation, so scheduling cannot change the result"
-)]
+#[expect(clippy::disallowed_methods, reason = "joins a pure computation, so scheduling cannot change the result")]
 pub fn load(file: &SnapshotFile, capacity: Capacity) -> Result<LoadedSnapshot, Unusable> {
     file.verify()?;
     let name = || file.name().to_owned();
-    let sections: Vec<(Section, &[u8])> = file
-        .sections()
-        .filter_map(|(tag, bytes)| Some((Section::from_u32(tag)?, bytes)))
-        .collect();
+    let sections: Vec<(Section, &[u8])> =
+        file.sections().filter_map(|(tag, bytes)| Some((Section::from_u32(tag)?, bytes))).collect();
     let (machine, hash) = std::thread::scope(|scope| {
         let hash = scope.spawn(|| image_hash(&sections));
         let machine = StateMachine::load_image_with(capacity, &sections, both_at_once);
         (machine, hash.join())
     });
-    let machine = machine.map_err(|source| Unusable::Image {
-        name: name(),
-        source,
-    })?;
+    let machine = machine.map_err(|source| Unusable::Image { name: name(), source })?;
     let header = file.header().clone();
     if !hash.is_ok_and(|hash| hash == header.info.state_hash) {
         return Err(Unusable::Hash { name: name() });
@@ -199,17 +176,8 @@ pub fn load(file: &SnapshotFile, capacity: Capacity) -> Result<LoadedSnapshot, U
     };
     let checkpoint = read_checkpoint(file).filter(|checkpoint| is_of_day(checkpoint, &machine));
     let checkpoint = checkpoint.ok_or_else(|| Unusable::Feed { name: name() })?;
-    let streams = StreamMarkSink {
-        marks,
-        stream_index: header.info.stream_index,
-        index: header.info.tail.index,
-    };
-    Ok(LoadedSnapshot {
-        machine,
-        streams,
-        checkpoint,
-        header,
-    })
+    let streams = StreamMarkSink { marks, stream_index: header.info.stream_index, index: header.info.tail.index };
+    Ok(LoadedSnapshot { machine, streams, checkpoint, header })
 }
 
 /// The feed's checkpoint in a snapshot, without loading its state. `None` if it is missing or damaged.
@@ -219,14 +187,10 @@ pub fn read_checkpoint(file: &SnapshotFile) -> Option<Checkpoint> {
 
 fn is_of_day(checkpoint: &Checkpoint, machine: &StateMachine) -> bool {
     let (day, own) = (machine.day(), checkpoint.day.unwrap_or_default());
-    checkpoint.is_open == day.open
-        && (!day.open || (own.session_name, own.date) == (day.session_name, day.date))
+    checkpoint.is_open == day.open && (!day.open || (own.session_name, own.date) == (day.session_name, day.date))
 }
 
-#[expect(
-    clippy::disallowed_methods,
-    reason = "joins a pure computation, so scheduling cannot change the result"
-)]
+#[expect(clippy::disallowed_methods, reason = "joins a pure computation, so scheduling cannot change the result")]
 fn both_at_once(one: Part<'_>, other: Part<'_>) -> (Counted, Counted) {
     std::thread::scope(|scope| {
         let one = scope.spawn(one);
@@ -252,16 +216,10 @@ fn contradiction(machine: &StateMachine, header: &SnapshotHeader) -> Option<&'st
     let rows = [
         (machine.last_index().0 == tail.index, "index"),
         (machine.last_term().0 == tail.term, "term"),
-        (
-            machine.last_sequence().0.checked_add(1) == Some(tail.next_sequence),
-            "sequence",
-        ),
+        (machine.last_sequence().0.checked_add(1) == Some(tail.next_sequence), "sequence"),
         (machine.last_timestamp().0 == tail.timestamp, "timestamp"),
         (machine.digest() == info.digest, "digest"),
-        (
-            machine.features().set_version == info.feature_set_version,
-            "feature set",
-        ),
+        (machine.features().set_version == info.feature_set_version, "feature set"),
         (!machine.day().open || info.stream_index != 0, "trading day"),
     ];
     rows.into_iter().find(|(same, _)| !same).map(|row| row.1)
@@ -269,21 +227,14 @@ fn contradiction(machine: &StateMachine, header: &SnapshotHeader) -> Option<&'st
 
 /// Checks that each stream's length agrees with the next message number in the state.
 fn agree(marks: &StreamMarks, machine: &StateMachine) -> bool {
-    let known = |session: u32| {
-        machine
-            .session(lockstep_record::SessionId(session))
-            .is_some()
-    };
+    let known = |session: u32| machine.session(lockstep_record::SessionId(session)).is_some();
     let all_known = marks.all().all(|(session, _)| known(session));
     let same = |session: lockstep_core::inspect::SessionView| {
         session.next_outbound.0 == marks.get(session.session.0).last() + 1
     };
     let (day, own) = (machine.day(), marks.day());
-    let roll_is_same = if own.is_rolled() {
-        own.roll_date == day.date
-    } else {
-        marks.all().all(|(_, mark)| mark.before == 0)
-    };
+    let roll_is_same =
+        if own.is_rolled() { own.roll_date == day.date } else { marks.all().all(|(_, mark)| mark.before == 0) };
     let name_is_same = day.session_name == own.session_name && roll_is_same;
     // The log has no day yet, or an earlier version wrote the snapshot and did not keep the streams of a past day.
     let none_kept = marks.all().next().is_none() && own.session_name == [0; 10];

@@ -22,8 +22,7 @@ impl NewestSnapshot {
     pub fn set(&self, storage: &impl Storage, index: u64) {
         let stat = || storage.stat(&snapshot_name(index)).ok();
         let status = (index != 0).then(stat).flatten();
-        self.written_ms
-            .set_optional(status.map(|it| it.modified_ns / 1_000_000));
+        self.written_ms.set_optional(status.map(|it| it.modified_ns / 1_000_000));
         self.index.set(index);
     }
 }

@@ -17,8 +17,7 @@ mod trial;
 pub use agent::{SnapshotAgent, SnapshotRequest};
 pub use backoff::Backoff;
 pub use content::{
-    FEED_TAG, LoadedSnapshot, STREAMS_TAG, StreamMarkSink, Unusable, load, open_newest,
-    read_checkpoint, save,
+    FEED_TAG, LoadedSnapshot, STREAMS_TAG, StreamMarkSink, Unusable, load, open_newest, read_checkpoint, save,
 };
 pub use process::{FollowOptions, follow, take};
 pub(super) use roll::RollSnapshots;

@@ -2,10 +2,7 @@
 //!
 //! It locks only the snapshot that it writes. It works alongside a running node, or on a directory
 //! that no node uses.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "runs as a separate process beside the node"
-)]
+#![expect(clippy::disallowed_methods, reason = "runs as a separate process beside the node")]
 
 use super::backoff::Backoff;
 use super::shadow::Shadow;
@@ -49,11 +46,7 @@ struct CommitWatch<S: Storage> {
 
 impl<S: Storage> CommitWatch<S> {
     fn new(storage: &S, meta: &JournalMeta, log_buffer: Option<PathBuf>, from: LogTail) -> Self {
-        let options = ReadOptions {
-            from,
-            until: None,
-            verify: true,
-        };
+        let options = ReadOptions { from, until: None, verify: true };
         Self {
             storage: storage.clone(),
             meta: *meta,
@@ -130,8 +123,7 @@ pub fn follow<S: Storage>(
         // A snapshot that is due is taken even if many batches still have to be applied.
         let tail = *shadow.tail();
         let by_time = !options.every.is_zero() && Instant::now() >= due;
-        let by_records =
-            options.every_records != 0 && tail.next_sequence - records >= options.every_records;
+        let by_records = options.every_records != 0 && tail.next_sequence - records >= options.every_records;
         let now_ns = begun.elapsed().as_nanos() as u64;
         let by_roll = shadow.has_rolled() && !backoff.is_pending();
         let is_due = by_time || by_records || by_roll || backoff.is_due(now_ns);

@@ -29,13 +29,7 @@ pub(crate) struct RollSnapshots<S: Storage> {
 }
 
 impl<S: Storage> RollSnapshots<S> {
-    pub fn new(
-        storage: &S,
-        meta: &JournalMeta,
-        capacity: Capacity,
-        is_clustered: bool,
-        counters: &Counters,
-    ) -> Self {
+    pub fn new(storage: &S, meta: &JournalMeta, capacity: Capacity, is_clustered: bool, counters: &Counters) -> Self {
         let newest = NewestSnapshot::new(counters);
         let indices = snapshot::list(storage).unwrap_or_default();
         newest.set(storage, indices.last().copied().unwrap_or(0));
@@ -94,10 +88,7 @@ impl<S: Storage> RollSnapshots<S> {
         self.shadow = None;
         self.failures.add(1);
         let again_in_seconds = self.backoff.on_failure(now_ns);
-        tracing::error!(
-            again_in_seconds,
-            "snapshot failed, the log is not trimmed: {fatal}"
-        );
+        tracing::error!(again_in_seconds, "snapshot failed, the log is not trimmed: {fatal}");
     }
 
     fn newest_day(&self) -> Option<StreamDay> {

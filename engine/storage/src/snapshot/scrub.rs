@@ -31,13 +31,7 @@ pub struct Scrub {
 
 impl Scrub {
     pub fn new(passes: Counter) -> Self {
-        Self {
-            pages: None,
-            is_requested: false,
-            waiting: VecDeque::new(),
-            next: PageCursor::default(),
-            passes,
-        }
+        Self { pages: None, is_requested: false, waiting: VecDeque::new(), next: PageCursor::default(), passes }
     }
 
     pub fn begin(&mut self, pages: Arc<StatePages>) {
@@ -60,12 +54,7 @@ impl Scrub {
     /// Compares the pages whose batch the shadow has reached, and requests more from the engine.
     pub fn compare<S: Storage>(&mut self, shadow: &Shadow<S>) -> Result<(), Fatal> {
         let at = shadow.tail().index;
-        while let Some(checksum) = self
-            .waiting
-            .front()
-            .copied()
-            .filter(|page| page.index <= at)
-        {
+        while let Some(checksum) = self.waiting.front().copied().filter(|page| page.index <= at) {
             self.waiting.pop_front();
             // If the shadow was ahead, the next pass covers this page.
             if checksum.index == at && shadow.machine().page(checksum.place) != checksum.page {

@@ -44,8 +44,7 @@ impl<S: Storage> Shadow<S> {
         report: &mut dyn FnMut(&str),
     ) -> Result<Self, Fatal> {
         let mut on_report = |unusable: &Unusable| report(&format!("snapshot: {unusable}"));
-        let newest = open_newest(storage, meta.cluster_id, capacity, &mut on_report)
-            .map_err(|e| storage_fatal(&e))?;
+        let newest = open_newest(storage, meta.cluster_id, capacity, &mut on_report).map_err(|e| storage_fatal(&e))?;
         let (replayer, sink, from, timeline_id) = match newest {
             Some(loaded) => {
                 let info = &loaded.header.info;
@@ -60,11 +59,7 @@ impl<S: Storage> Shadow<S> {
                 (replayer, sink, LogTail::EMPTY, meta.timeline_id)
             }
         };
-        let options = ReadOptions {
-            from,
-            until: None,
-            verify: true,
-        };
+        let options = ReadOptions { from, until: None, verify: true };
         Ok(Self {
             reader: JournalReader::concurrent(storage.clone(), meta, options),
             storage: storage.clone(),
@@ -132,8 +127,7 @@ impl<S: Storage> Shadow<S> {
         let ids = (self.meta.cluster_id, self.timeline_id);
         let (machine, tail) = (&self.replayer.machine, *self.reader.tail());
         let marks = (&self.sink.streams, self.sink.checkpoint());
-        let header =
-            save(&self.storage, machine, marks, &tail, ids).map_err(|e| storage_fatal(&e))?;
+        let header = save(&self.storage, machine, marks, &tail, ids).map_err(|e| storage_fatal(&e))?;
         if let Err(error) = read_back(&self.storage, &header) {
             let what = format!("a snapshot just written does not read back: {error}");
             return Err(Fatal::new(ExitCode::Io, what));
@@ -147,10 +141,7 @@ impl<S: Storage> Shadow<S> {
     fn sync_log(&mut self) -> Result<(), lockstep_journal::storage::StorageError> {
         let last = self.tail().position.segment(self.meta.segment_data_length);
         for number in self.synced..=last {
-            match self
-                .storage
-                .open(&segment_name(number), WriteMode::Buffered)
-            {
+            match self.storage.open(&segment_name(number), WriteMode::Buffered) {
                 Ok(file) => file.sync()?,
                 // The segment was removed, so it was synced long ago; or the log ends at the end of a segment.
                 Err(lockstep_journal::storage::StorageError::NotFound { .. }) => {}

@@ -52,11 +52,7 @@ pub(super) struct Trial {
 
 impl Trial {
     pub fn new(feature: &'static Feature) -> Self {
-        Self {
-            feature,
-            next: 0,
-            tried: TriedOrders::default(),
-        }
+        Self { feature, next: 0, tried: TriedOrders::default() }
     }
 
     /// Tries some orders. Returns whether these were the last ones. The state must be the same in each step.
@@ -85,8 +81,7 @@ impl Trial {
             return;
         };
         let rows = &mut self.tried.rows;
-        let is_of =
-            |row: &FoundOrders| (row.instrument, row.firm) == (order.instrument, order.firm);
+        let is_of = |row: &FoundOrders| (row.instrument, row.firm) == (order.instrument, order.firm);
         let at = rows.iter().position(is_of).unwrap_or(rows.len());
         if at == ROWS_MAX {
             return;
@@ -175,8 +170,7 @@ impl TrialRequest {
     /// Only the agent calls this. A newer request for another feature stays pending.
     pub(super) fn complete(&self, feature: &Feature, tried: Option<TriedOrders>) {
         let mut exchange = self.exchange();
-        if matches!(*exchange, Exchange::Requested(requested) if requested.number == feature.number)
-        {
+        if matches!(*exchange, Exchange::Requested(requested) if requested.number == feature.number) {
             *exchange = Exchange::Done(tried);
             self.is_requested.store(false, Ordering::Release);
         }

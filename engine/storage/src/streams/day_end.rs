@@ -56,10 +56,7 @@ impl<S: Storage> DayStreams<S> {
         let days = days(&self.root).map_err(|e| storage_fatal(&e))?;
         let mut incomplete = Vec::new();
         for day in days.into_iter().rev().filter(|day| *day < current) {
-            let directory = self
-                .root
-                .open_directory(&day)
-                .map_err(|e| storage_fatal(&e))?;
+            let directory = self.root.open_directory(&day).map_err(|e| storage_fatal(&e))?;
             if !DayEnd::recover(&directory, self.boot_id).map_err(|e| stream_fatal(&e))? {
                 incomplete.push(day);
             }

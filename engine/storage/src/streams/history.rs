@@ -13,9 +13,7 @@ use super::retention::{days, prune};
 use lockstep_api::config::{AgentName, FEED_DIRECTORY, StreamsConfig};
 use lockstep_journal::repair::FileName;
 use lockstep_journal::storage::{Storage, StorageError};
-use lockstep_journal::stream::{
-    DayEnd, SealProgress, StreamDay, StreamError, StreamReader, StreamScan,
-};
+use lockstep_journal::stream::{DayEnd, SealProgress, StreamDay, StreamError, StreamReader, StreamScan};
 use lockstep_pipeline::status::Status;
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::worker::{Wake, Worker};
@@ -41,18 +39,9 @@ enum Query {
     /// Finds the first available number of the current trading session.
     First { reader: u64, cursor: StreamCursor },
     /// Checks that an earlier trading session has the cursor's number; 0 = after the last message.
-    Find {
-        reader: u64,
-        cursor: StreamCursor,
-        is_forked: bool,
-    },
+    Find { reader: u64, cursor: StreamCursor, is_forked: bool },
     /// Reads up to `length_max` bytes of packets.
-    Read {
-        reader: u64,
-        cursor: StreamCursor,
-        length_max: usize,
-        buffer: Box<[u8]>,
-    },
+    Read { reader: u64, cursor: StreamCursor, length_max: usize, buffer: Box<[u8]> },
 }
 
 /// Why a message cannot be sent.
@@ -68,9 +57,15 @@ pub enum Unavailable {
 #[derive(Debug)]
 pub enum Response {
     /// The cursor is at the first available message.
-    First { reader: u64, cursor: StreamCursor },
+    First {
+        reader: u64,
+        cursor: StreamCursor,
+    },
     /// The cursor has its number and its end.
-    Found { reader: u64, cursor: StreamCursor },
+    Found {
+        reader: u64,
+        cursor: StreamCursor,
+    },
     NotFound {
         reader: u64,
         cursor: StreamCursor,
@@ -118,12 +113,7 @@ impl StreamHistory {
             next: None,
             responses: from_worker,
         };
-        let streams = Self {
-            queries,
-            responses,
-            pending: 0,
-            pending_max,
-        };
+        let streams = Self { queries, responses, pending: 0, pending_max };
         (streams, worker)
     }
 
@@ -148,12 +138,7 @@ impl StreamHistory {
     /// Returns false if too many queries are pending. `is_forked`: the tail of the stream may have
     /// been lost, so a number beyond it means its end.
     pub fn find(&mut self, reader: u64, cursor: StreamCursor, is_forked: bool) -> bool {
-        self.has_capacity()
-            && self.submit(Query::Find {
-                reader,
-                cursor,
-                is_forked,
-            })
+        self.has_capacity() && self.submit(Query::Find { reader, cursor, is_forked })
     }
 
     /// Takes the buffer, which is returned with the response. Leaves it in place if too many
@@ -168,14 +153,7 @@ impl StreamHistory {
         if !self.has_capacity() {
             return true;
         }
-        buffer.take().is_none_or(|buffer| {
-            self.submit(Query::Read {
-                reader,
-                cursor,
-                length_max,
-                buffer,
-            })
-        })
+        buffer.take().is_none_or(|buffer| self.submit(Query::Read { reader, cursor, length_max, buffer }))
     }
 
     /// The next response, if any. Costs nothing while no query is pending.
@@ -311,11 +289,7 @@ impl<S: Storage> HistoryWorker<S> {
                 cursor.number = retained.map_or(1, |retained| retained.first);
                 self.respond(Response::First { reader, cursor });
             }
-            Query::Find {
-                reader,
-                cursor,
-                is_forked,
-            } => {
+            Query::Find { reader, cursor, is_forked } => {
                 self.past.clear_cache();
                 self.searches.push_back(Search {
                     reader,
@@ -325,19 +299,9 @@ impl<S: Storage> HistoryWorker<S> {
                     scan: None,
                 });
             }
-            Query::Read {
-                reader,
-                mut cursor,
-                length_max,
-                mut buffer,
-            } => {
+            Query::Read { reader, mut cursor, length_max, mut buffer } => {
                 let length = self.read(&mut cursor, &mut buffer[..length_max]);
-                self.respond(Response::Packets {
-                    reader,
-                    length,
-                    next: cursor,
-                    buffer,
-                });
+                self.respond(Response::Packets { reader, length, next: cursor, buffer });
             }
         }
     }
@@ -374,11 +338,7 @@ impl<S: Storage> HistoryWorker<S> {
         match found {
             Ok(true) => self.respond(Response::Found { reader, cursor }),
             Ok(false) => self.searches.push_back(search),
-            Err(why) => self.respond(Response::NotFound {
-                reader,
-                cursor,
-                why,
-            }),
+            Err(why) => self.respond(Response::NotFound { reader, cursor, why }),
         }
     }
 
@@ -445,12 +405,8 @@ impl<S: Storage> HistoryWorker<S> {
             match DayEnd::read(&directory) {
                 Ok(Some(end)) if end.is_sealed() => {}
                 Ok(Some(end)) => {
-                    self.sealing = Some(Sealing {
-                        day: day.clone(),
-                        directory,
-                        end,
-                        progress: SealProgress::default(),
-                    });
+                    self.sealing =
+                        Some(Sealing { day: day.clone(), directory, end, progress: SealProgress::default() });
                     return;
                 }
                 Ok(None) => self.mark_unsealable(
@@ -494,11 +450,7 @@ impl<S: Storage> HistoryWorker<S> {
     }
 
     fn mark_unsealable(&mut self, day: &str, why: &str) {
-        tracing::warn!(
-            day,
-            why,
-            "stream files of an earlier day are unusable: logins that request it are rejected"
-        );
+        tracing::warn!(day, why, "stream files of an earlier day are unusable: logins that request it are rejected");
         self.unsealable.insert(day.to_owned());
     }
 }
@@ -515,36 +467,19 @@ mod tests {
         for day in ["20261101", "20261101.20261102", "20261101.20261103"] {
             feed.create_directory(day).unwrap();
         }
-        let config = StreamsConfig {
-            keep_days: 1,
-            ..StreamsConfig::default()
-        };
+        let config = StreamsConfig { keep_days: 1, ..StreamsConfig::default() };
         let (_history, worker) = StreamHistory::new(MemoryStorage::new(), &config);
-        worker
-            .pruning_feed(Some(data))
-            .do_work(Now { monotonic_ns: 0 });
-        assert_eq!(
-            feed.list().unwrap(),
-            ["20261101.20261102", "20261101.20261103"]
-        );
+        worker.pruning_feed(Some(data)).do_work(Now { monotonic_ns: 0 });
+        assert_eq!(feed.list().unwrap(), ["20261101.20261102", "20261101.20261103"]);
     }
 
     /// Regression: a participant repeatedly requested earlier days and disconnected. Each query
     /// stayed queued, and other readers lost their connections because the queue was full.
     #[test]
     fn reader_waits_while_query_queue_is_full() {
-        let config = StreamsConfig {
-            readers_max: 1,
-            ..StreamsConfig::default()
-        };
+        let config = StreamsConfig { readers_max: 1, ..StreamsConfig::default() };
         let (mut streams, mut worker) = StreamHistory::new(MemoryStorage::new(), &config);
-        let cursor = StreamCursor {
-            session_name: *b"  20261121",
-            session: 1,
-            date_min: 0,
-            number: 1,
-            end: Some(10),
-        };
+        let cursor = StreamCursor { session_name: *b"  20261121", session: 1, date_min: 0, number: 1, end: Some(10) };
         while streams.find(1, cursor, false) {}
         let mut buffer = Some(vec![0; 8192].into_boxed_slice());
         assert!(streams.read(2, cursor, 8192, &mut buffer));

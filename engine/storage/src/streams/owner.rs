@@ -59,10 +59,7 @@ fn stopped(boot_id: BootId, index: u64, checksum: Checksum) -> String {
 
 /// Header checksum of a batch on disk. Checksums are chained, so it covers all earlier batches.
 fn checksum_of<S: Storage>(storage: &S, meta: &JournalMeta, index: u64) -> Option<Checksum> {
-    let options = ReadOptions {
-        verify: false,
-        ..ReadOptions::ALL
-    };
+    let options = ReadOptions { verify: false, ..ReadOptions::ALL };
     let reader = JournalReader::new(storage.clone(), meta, options);
     let mut reader = reader.seek_index(index).ok()?;
     let header = reader.peek().ok()??;
@@ -104,9 +101,7 @@ impl<S: Storage> StreamOwner<S> {
         }
         let index = state.commit_index;
         let last = checksum_of(storage, meta, index);
-        last.is_some_and(|checksum| {
-            known[..] == *stopped(state.boot_id, index, checksum).as_bytes()
-        })
+        last.is_some_and(|checksum| known[..] == *stopped(state.boot_id, index, checksum).as_bytes())
     }
 
     /// Records that this process writes the files from now on. Without this record, the next start
@@ -117,9 +112,7 @@ impl<S: Storage> StreamOwner<S> {
 
     /// Records that the files are complete up to the end of the log, batch `index`.
     pub fn end(&self, storage: &S, meta: &JournalMeta, index: u64) -> Result<(), StorageError> {
-        let not_found = || StorageError::NotFound {
-            path: format!("{}: batch {index}", storage.describe()),
-        };
+        let not_found = || StorageError::NotFound { path: format!("{}: batch {index}", storage.describe()) };
         let checksum = checksum_of(storage, meta, index).ok_or_else(not_found)?;
         self.write(NAME, &stopped(self.boot_id, index, checksum))
     }
@@ -167,11 +160,7 @@ mod tests {
     fn only_the_latest_process_is_the_last_writer() {
         let (boot_id, mine) = (BootId([5; 16]), LogBufferId([7; 16]));
         let owner = StreamOwner::new(MemoryStorage::new(), boot_id);
-        let of = |boot_id, log_buffer_id| HardState {
-            boot_id,
-            log_buffer_id,
-            ..HardState::default()
-        };
+        let of = |boot_id, log_buffer_id| HardState { boot_id, log_buffer_id, ..HardState::default() };
         let storage = MemoryStorage::new();
         format(&storage, &FormatOptions::new_cluster(0).unwrap()).unwrap();
         let meta = read_meta(&storage).unwrap();

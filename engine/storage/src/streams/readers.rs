@@ -2,9 +2,7 @@
 
 use lockstep_journal::repair::FileName;
 use lockstep_journal::storage::{DirectStorage, Storage};
-use lockstep_journal::stream::{
-    STREAM_PACKET_LENGTH_MAX, StreamDay, StreamError, StreamProgress, StreamReader,
-};
+use lockstep_journal::stream::{STREAM_PACKET_LENGTH_MAX, StreamDay, StreamError, StreamProgress, StreamReader};
 use lockstep_pipeline::journal::storage_fatal;
 use lockstep_pipeline::repairs::Repairs;
 use lockstep_record::SessionId;
@@ -21,12 +19,7 @@ pub trait StreamSource {
     fn rolled_past(&self, session: SessionId, number: u64) -> Option<[u8; 10]>;
     /// Copies whole packets from number `from` on into `out`. Returns (bytes, packets), or (0, 0) if they are not
     /// written yet.
-    fn read(
-        &mut self,
-        session: SessionId,
-        from: u64,
-        out: &mut [u8],
-    ) -> Result<(usize, u64), Fatal>;
+    fn read(&mut self, session: SessionId, from: u64, out: &mut [u8]) -> Result<(usize, u64), Fatal>;
 }
 
 /// Number of sessions whose files a reader keeps open. Other files are opened when they are needed.
@@ -57,11 +50,7 @@ const DAY_STEP: u64 = 2;
 
 impl<S: Storage> DayReaders<S> {
     /// `open` is the day that the writer has begun, with its directory.
-    pub(super) fn new(
-        root: S,
-        open: Option<(StreamDay, S)>,
-        progress: Arc<StreamProgress>,
-    ) -> Self {
+    pub(super) fn new(root: S, open: Option<(StreamDay, S)>, progress: Arc<StreamProgress>) -> Self {
         let (day, directory) = open.unzip();
         Self {
             root,
@@ -93,8 +82,7 @@ impl<S: Storage> DayReaders<S> {
         self.damaged.push(session);
         if let Some(day) = self.day {
             let session = session.0;
-            self.repairs
-                .report_unreadable(FileName::Stream { day, session });
+            self.repairs.report_unreadable(FileName::Stream { day, session });
         }
         (0, 0)
     }
@@ -149,12 +137,7 @@ impl<S: Storage> StreamSource for DayReaders<S> {
         self.close_all();
     }
 
-    fn read(
-        &mut self,
-        session: SessionId,
-        from: u64,
-        out: &mut [u8],
-    ) -> Result<(usize, u64), Fatal> {
+    fn read(&mut self, session: SessionId, from: u64, out: &mut [u8]) -> Result<(usize, u64), Fatal> {
         if self.progress.day() != self.expected_day || out.len() < STREAM_PACKET_LENGTH_MAX {
             return Ok((0, 0));
         }

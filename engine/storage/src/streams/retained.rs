@@ -58,11 +58,7 @@ pub(super) struct PastDays<S> {
 
 impl<S: Storage> PastDays<S> {
     pub fn new(root: S) -> Self {
-        Self {
-            root,
-            open: OpenDay::default(),
-            ends: BTreeMap::new(),
-        }
+        Self { root, open: OpenDay::default(), ends: BTreeMap::new() }
     }
 
     /// Drops the cached end markers.
@@ -82,8 +78,7 @@ impl<S: Storage> PastDays<S> {
         let names = days(&self.root)?;
         self.ends.retain(|name, _| names.contains(name));
         for name in names {
-            let is_past =
-                |day: &StreamDay| day.is_of(&cursor.session_name) && !(is_open && *day >= open);
+            let is_past = |day: &StreamDay| day.is_of(&cursor.session_name) && !(is_open && *day >= open);
             let Some(day) = StreamDay::parse(&name).filter(is_past) else {
                 continue;
             };
@@ -99,18 +94,9 @@ impl<S: Storage> PastDays<S> {
             }
             end.get_or_insert(mark.last() + 1);
             first = Some(mark.before + 1);
-            files.push(PastFile {
-                day,
-                mark,
-                is_sealed,
-            });
+            files.push(PastFile { day, mark, is_sealed });
         }
-        Ok(first.zip(end).map(|(first, end)| Retained {
-            first,
-            end,
-            files,
-            is_open,
-        }))
+        Ok(first.zip(end).map(|(first, end)| Retained { first, end, files, is_open }))
     }
 
     fn end_of(&mut self, name: &str) -> Result<Option<&DayEnd>, StorageError> {

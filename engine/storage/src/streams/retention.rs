@@ -7,11 +7,7 @@ use lockstep_journal::stream::{DayEnd, StreamDay};
 use lockstep_record::SessionName;
 
 /// The first of `days` that ended in this boot and is not synced yet. After a power loss it may have to be rebuilt from the log.
-pub fn awaits_seal<S: Storage>(
-    root: &S,
-    days: Vec<String>,
-    boot_id: BootId,
-) -> Result<Option<String>, StorageError> {
+pub fn awaits_seal<S: Storage>(root: &S, days: Vec<String>, boot_id: BootId) -> Result<Option<String>, StorageError> {
     for day in days {
         let end = match root.open_directory(&day) {
             Err(StorageError::NotFound { .. }) => None,
@@ -36,11 +32,7 @@ pub fn days<S: Storage>(root: &S) -> Result<Vec<String>, StorageError> {
 pub(super) fn date_of(name: &str) -> Option<u32> {
     let day = StreamDay::parse(name)?;
     let opened = SessionName::parse(&day.session_name)?.date;
-    Some(if day.is_rolled() {
-        day.roll_date
-    } else {
-        opened
-    })
+    Some(if day.is_rolled() { day.roll_date } else { opened })
 }
 
 /// Number of different dates among the names from [`days`].
@@ -50,11 +42,7 @@ pub fn date_count(days: &[String]) -> usize {
 
 /// Removes the directories of days before `current` that exceed the retention limits. Returns their
 /// names.
-pub fn prune<S: Storage>(
-    root: &S,
-    keep: &StreamsConfig,
-    current: &str,
-) -> Result<Vec<String>, StorageError> {
+pub fn prune<S: Storage>(root: &S, keep: &StreamsConfig, current: &str) -> Result<Vec<String>, StorageError> {
     let mut removed = Vec::new();
     let measure = |day: &str| match keep.keep_bytes {
         0 => 0,
@@ -109,22 +97,12 @@ mod tests {
     /// Regression: stream files were never removed, and filled the disk.
     #[test]
     fn prunes_by_count_and_size_but_keeps_current_day() {
-        let keep = |keep_days, keep_bytes| StreamsConfig {
-            keep_days,
-            keep_bytes,
-            ..StreamsConfig::default()
-        };
-        assert_eq!(
-            left(&keep(2, 0), "20261104"),
-            ["20261104", "20261103", "20261102"]
-        );
+        let keep = |keep_days, keep_bytes| StreamsConfig { keep_days, keep_bytes, ..StreamsConfig::default() };
+        assert_eq!(left(&keep(2, 0), "20261104"), ["20261104", "20261103", "20261102"]);
         assert_eq!(left(&keep(0, 1), "20261104"), ["20261104"]);
         assert_eq!(left(&keep(9, 250), "20261104"), ["20261104", "20261103"]);
         // A replay rewrites an old day, and must not touch later ones.
-        assert_eq!(
-            left(&keep(0, 0), "20261102"),
-            ["20261104", "20261103", "20261102"]
-        );
+        assert_eq!(left(&keep(0, 0), "20261102"), ["20261104", "20261103", "20261102"]);
     }
 
     /// Regression: the session of a reopened date has a letter in its name, and its directory was
@@ -135,15 +113,9 @@ mod tests {
         for day in ["20261101", "20261102", "20261102B", "20261102C", "20261103"] {
             root.create_directory(day).unwrap();
         }
-        let keep = StreamsConfig {
-            keep_days: 1,
-            ..StreamsConfig::default()
-        };
+        let keep = StreamsConfig { keep_days: 1, ..StreamsConfig::default() };
         assert_eq!(prune(&root, &keep, "20261103").unwrap(), ["20261101"]);
-        assert_eq!(
-            days(&root).unwrap(),
-            ["20261103", "20261102C", "20261102B", "20261102"]
-        );
+        assert_eq!(days(&root).unwrap(), ["20261103", "20261102C", "20261102B", "20261102"]);
         assert_eq!(date_count(&days(&root).unwrap()), 2);
         let removed = prune(&root, &keep, "20261104").unwrap();
         assert_eq!(removed, ["20261102C", "20261102B", "20261102"]);

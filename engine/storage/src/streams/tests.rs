@@ -20,31 +20,15 @@ fn days_are_never_mixed() {
         streams.append(session, number, &packet(number)).unwrap();
     }
     streams.flush().unwrap();
-    assert_eq!(
-        readers.read(session, 1, &mut out).unwrap(),
-        (0, 0),
-        "the reader has not begun the day"
-    );
+    assert_eq!(readers.read(session, 1, &mut out).unwrap(), (0, 0), "the reader has not begun the day");
     readers.begin_day(StreamDay::first(b"  20261121"));
     assert_eq!(readers.read(session, 2, &mut out).unwrap(), (126, 2));
     assert_eq!(&out[..63], packet(2));
-    assert_eq!(
-        readers.read(SessionId(8), 1, &mut out).unwrap(),
-        (0, 0),
-        "the session has no messages"
-    );
+    assert_eq!(readers.read(SessionId(8), 1, &mut out).unwrap(), (0, 0), "the session has no messages");
     readers.begin_day(StreamDay::first(b"  20261122"));
-    assert_eq!(
-        readers.read(session, 1, &mut out).unwrap(),
-        (0, 0),
-        "the store is behind"
-    );
+    assert_eq!(readers.read(session, 1, &mut out).unwrap(), (0, 0), "the store is behind");
     streams.begin_day(StreamDay::first(b"  20261122")).unwrap();
-    assert_eq!(
-        readers.read(session, 1, &mut out).unwrap(),
-        (0, 0),
-        "no messages yet"
-    );
+    assert_eq!(readers.read(session, 1, &mut out).unwrap(), (0, 0), "no messages yet");
     streams.append(session, 1, &packet(77)).unwrap();
     streams.flush().unwrap();
     assert_eq!(readers.read(session, 1, &mut out).unwrap(), (63, 1));
@@ -81,20 +65,14 @@ fn readers_are_bounded() {
     let mut streams = DayStreams::new(MemoryStorage::new(), BootId::ZERO).unwrap();
     streams.begin_day(StreamDay::first(b"  20261121")).unwrap();
     for id in 1..=300 {
-        streams
-            .append(SessionId(id), 1, &packet(u64::from(id)))
-            .unwrap();
+        streams.append(SessionId(id), 1, &packet(u64::from(id))).unwrap();
     }
     streams.flush().unwrap();
     let mut readers = streams.readers();
     let mut out = vec![0; 4096];
     for round in 0..2 {
         for id in 1..=300 {
-            assert_eq!(
-                readers.read(SessionId(id), 1, &mut out).unwrap(),
-                (63, 1),
-                "{round}"
-            );
+            assert_eq!(readers.read(SessionId(id), 1, &mut out).unwrap(), (63, 1), "{round}");
             assert_eq!(&out[..63], packet(u64::from(id)));
             assert!(readers.open_count() <= OPEN_READERS_MAX);
         }
@@ -125,34 +103,20 @@ fn a_roll_of_many_sessions_does_little_file_work_per_duty_cycle() {
         }
         if number == 1 {
             let midnight = 0;
-            let roll = Control::DayRolled {
-                date,
-                midnight,
-                session_name,
-            };
+            let roll = Control::DayRolled { date, midnight, session_name };
             assert!(engine.push(TAG_CONTROL, &egress::write_control(&roll)));
         }
     }
     let directory = tempfile::tempdir().unwrap();
     let counters = lockstep_runtime::counters::Counters::create(&directory.path().join("counters"));
     let egress = egress.pop().unwrap();
-    let status =
-        lockstep_pipeline::status::Status::new(Default::default(), lockstep_record::LogIndex(0));
-    let mut agent = StreamAgent::new(
-        egress,
-        streams,
-        Arc::default(),
-        status.into(),
-        &counters.unwrap(),
-    );
+    let status = lockstep_pipeline::status::Status::new(Default::default(), lockstep_record::LogIndex(0));
+    let mut agent = StreamAgent::new(egress, streams, Arc::default(), status.into(), &counters.unwrap());
     for ms in 0..1_000 {
         let (before, monotonic_ns) = (disk.operation_count(), ms * 1_000_000);
         agent.do_work(Now { monotonic_ns }).unwrap();
         let operations = disk.operation_count() - before;
-        assert!(
-            operations < 100,
-            "{operations} file operations in cycle {ms}"
-        );
+        assert!(operations < 100, "{operations} file operations in cycle {ms}");
     }
     readers.begin_day(StreamDay::first(&session_name).rolled(date));
     let mut out = vec![0; 4096];

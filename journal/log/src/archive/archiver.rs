@@ -35,19 +35,8 @@ pub struct Archiver<S: Storage, A: Storage> {
 impl<S: Storage, A: Storage> Archiver<S, A> {
     /// Creates an archiver. Without an archive, segments are never removed, because they are the
     /// only copy of the log. Old snapshots are still removed, because a replay can recreate them.
-    pub fn new(
-        storage: &S,
-        meta: &JournalMeta,
-        archive: Option<Archive<A>>,
-        retention: Retention,
-    ) -> Self {
-        Self {
-            storage: storage.clone(),
-            meta: *meta,
-            archive,
-            retention,
-            known: BTreeMap::new(),
-        }
+    pub fn new(storage: &S, meta: &JournalMeta, archive: Option<Archive<A>>, retention: Retention) -> Self {
+        Self { storage: storage.clone(), meta: *meta, archive, retention, known: BTreeMap::new() }
     }
 
     /// Archives and removes one file that is no longer needed. Returns `None` if there is none, or
@@ -61,10 +50,7 @@ impl<S: Storage, A: Storage> Archiver<S, A> {
         sealed_snapshots: u64,
     ) -> Result<Option<Removed>, ArchiveError> {
         let plan = self.plan(now_ns)?;
-        let snapshot = plan
-            .snapshots
-            .iter()
-            .find(|index| **index <= sealed_snapshots);
+        let snapshot = plan.snapshots.iter().find(|index| **index <= sealed_snapshots);
         if let Some(index) = snapshot {
             return self.remove(ArchiveKind::Snapshot, *index);
         }
@@ -106,8 +92,7 @@ impl<S: Storage, A: Storage> Archiver<S, A> {
         let segment = point.tail.position.segment(self.meta.segment_data_length);
         let names = self.storage.list()?;
         let first = names.iter().filter_map(|name| segment_number(name)).min();
-        let Some(first) = first.filter(|first| (segment..*first).all(|n| segments.contains(&n)))
-        else {
+        let Some(first) = first.filter(|first| (segment..*first).all(|n| segments.contains(&n))) else {
             return Ok(0);
         };
         let entry = archive.entry(ArchiveKind::Snapshot, point.tail.index);
@@ -153,10 +138,6 @@ impl<S: Storage, A: Storage> Archiver<S, A> {
         };
         self.storage.delete(&kind.name(number))?;
         self.storage.sync_directory()?;
-        Ok(Some(Removed {
-            kind,
-            number,
-            stored_length,
-        }))
+        Ok(Some(Removed { kind, number, stored_length }))
     }
 }

@@ -12,9 +12,7 @@ use crate::reader::{JournalReader, ReadOptions};
 use crate::seal::Hash;
 use crate::segment::{SegmentHeader, segment_file_length, segment_name, segment_number};
 use crate::snapshot;
-use crate::storage::{
-    AlignedBuffer, Storage, StorageError, StorageFile, WriteMode, remove_file, replace_file,
-};
+use crate::storage::{AlignedBuffer, Storage, StorageError, StorageFile, WriteMode, remove_file, replace_file};
 use crate::{LogPosition, LogTail};
 use sha2::{Digest, Sha256};
 
@@ -106,11 +104,7 @@ impl<J: Storage, A: Storage> ContinuousBackup<J, A> {
         let (directory, name) = (self.archive.storage().describe(), segment_name(last.number));
         if last.number >= open {
             let end = LogPosition((last.number + 1).saturating_mul(self.meta.segment_data_length));
-            return Err(ArchiveError::Ahead {
-                end,
-                directory,
-                name,
-            });
+            return Err(ArchiveError::Ahead { end, directory, name });
         }
         match self.journal.map(&name) {
             Ok(bytes) if Hash::from(Sha256::digest(&bytes[..])) != last.hash => {
@@ -172,11 +166,7 @@ impl<J: Storage, A: Storage> ContinuousBackup<J, A> {
     /// Starts or resumes the backup of the open segment. What an earlier process copied must match
     /// the journal. If the backup extends past `until`, the end of the log, it is left untouched:
     /// it may be the only copy.
-    fn begin_end(
-        &mut self,
-        number: u64,
-        until: LogPosition,
-    ) -> Result<Option<End<A::File>>, ArchiveError> {
+    fn begin_end(&mut self, number: u64, until: LogPosition) -> Result<Option<End<A::File>>, ArchiveError> {
         let source = match self.journal.open_to_read(&segment_name(number)) {
             Err(StorageError::NotFound { .. }) => return Ok(None),
             source => source?,
@@ -197,11 +187,7 @@ impl<J: Storage, A: Storage> ContinuousBackup<J, A> {
         }
         let there = begin.plus(file.length()?.saturating_sub(BLOCK_LENGTH));
         if there > until {
-            return Err(ArchiveError::Ahead {
-                end: there,
-                directory,
-                name,
-            });
+            return Err(ArchiveError::Ahead { end: there, directory, name });
         }
         file.write_at(0, block)?;
         file.sync()?;
@@ -220,11 +206,7 @@ impl<J: Storage, A: Storage> ContinuousBackup<J, A> {
             }
             copied = copied.plus(length as u64);
         }
-        Ok(Some(End {
-            number,
-            file,
-            copied,
-        }))
+        Ok(Some(End { number, file, copied }))
     }
 
     /// Copies one finished segment or snapshot. Returns whether there was one.
@@ -236,16 +218,13 @@ impl<J: Storage, A: Storage> ContinuousBackup<J, A> {
         let snapshots = snapshot::list(&self.journal)?.into_iter();
         let snapshots = snapshots.map(|index| (ArchiveKind::Snapshot, index));
         let mut files = segments.chain(snapshots);
-        let is_new =
-            |(kind, number): &(ArchiveKind, u64)| self.archive.entry(*kind, *number).is_none();
+        let is_new = |(kind, number): &(ArchiveKind, u64)| self.archive.entry(*kind, *number).is_none();
         let Some((kind, number)) = files.find(is_new) else {
             return Ok(false);
         };
         match self.archive.add(&self.journal, kind, number) {
             // Another process holds the lock, or the archiver has just removed this file.
-            Err(ArchiveError::Storage(
-                StorageError::Locked { .. } | StorageError::NotFound { .. },
-            )) => Ok(false),
+            Err(ArchiveError::Storage(StorageError::Locked { .. } | StorageError::NotFound { .. })) => Ok(false),
             added => {
                 added?;
                 if kind == ArchiveKind::Segment {
@@ -347,10 +326,7 @@ mod tests {
 
     /// Restores a journal from only the archive, and returns the tail that recovery finds.
     fn restored(archive: &MemoryStorage, meta: &JournalMeta) -> LogTail {
-        let (archive, journal) = (
-            Archive::open(archive.clone()).unwrap(),
-            MemoryStorage::new(),
-        );
+        let (archive, journal) = (Archive::open(archive.clone()).unwrap(), MemoryStorage::new());
         for entry in archive.entries() {
             let restored = archive.restore(&journal, entry.kind, entry.number);
             restored.unwrap();
@@ -392,10 +368,7 @@ mod tests {
         let copied = copy_of(808);
         assert!(copied[..10].iter().all(is_ahead), "{copied:?}");
         let last = copied.last().unwrap();
-        assert!(
-            matches!(last, Err(ArchiveError::OtherLog { .. })),
-            "{copied:?}"
-        );
+        assert!(matches!(last, Err(ArchiveError::OtherLog { .. })), "{copied:?}");
         assert_eq!(archive.list().unwrap(), before, "nothing was added");
     }
 

@@ -7,8 +7,8 @@
 use super::{Archive, ArchiveError, ArchiveKind};
 use crate::LogBuffer;
 use crate::storage::{
-    DirectStorage, DiskSpace, FileId, FileInfo, Storage, StorageBytes, StorageError, Volatility,
-    WriteMode, exists, replace_file,
+    DirectStorage, DiskSpace, FileId, FileInfo, Storage, StorageBytes, StorageError, Volatility, WriteMode, exists,
+    replace_file,
 };
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -30,19 +30,13 @@ pub fn set_archive_location<S: Storage>(journal: &S, archive: &S) -> Result<(), 
     let has_mark = exists(archive, ARCHIVE_MARK_NAME)?;
     if archive_location(journal)?.as_ref() == Some(&path) {
         let directory = archive.describe();
-        return has_mark
-            .then_some(())
-            .ok_or(ArchiveError::NotMounted { directory });
+        return has_mark.then_some(()).ok_or(ArchiveError::NotMounted { directory });
     }
     if !has_mark {
         replace_file(archive, ARCHIVE_MARK_NAME, b"")?;
     }
     let line = format!("{}\n", path.display());
-    Ok(replace_file(
-        journal,
-        ARCHIVE_LOCATION_NAME,
-        line.as_bytes(),
-    )?)
+    Ok(replace_file(journal, ARCHIVE_LOCATION_NAME, line.as_bytes())?)
 }
 
 /// Returns the archive's path, if the journal directory records one.
@@ -72,24 +66,15 @@ struct Layer<S: Storage> {
 impl<S: Storage> LayeredStorage<S> {
     /// Wraps a journal directory that has no archive.
     pub fn new(journal: S) -> Self {
-        Self {
-            journal,
-            archive: None,
-        }
+        Self { journal, archive: None }
     }
 
     /// Wraps a journal directory and its archive. Files archived after this call are not visible.
     pub fn with_archive(journal: S, archive: Archive<S>) -> Self {
         let entries = archive.entries().iter();
         let kinds = entries.map(|entry| (entry.name(), (entry.kind, entry.number)));
-        let layer = Layer {
-            kinds: kinds.collect(),
-            archive,
-        };
-        Self {
-            journal,
-            archive: Some(Arc::new(layer)),
-        }
+        let layer = Layer { kinds: kinds.collect(), archive };
+        Self { journal, archive: Some(Arc::new(layer)) }
     }
 
     /// The journal directory without the archive.
@@ -103,10 +88,7 @@ impl<S: Storage> LayeredStorage<S> {
         let unpacked = layer.archive.content(kind, number);
         Some(unpacked.map_err(|error| match error {
             ArchiveError::Storage(error) => error,
-            other => StorageError::Archive {
-                path: layer.archive.storage().describe(),
-                what: other.to_string(),
-            },
+            other => StorageError::Archive { path: layer.archive.storage().describe(), what: other.to_string() },
         }))
     }
 }
@@ -177,9 +159,7 @@ impl<S: Storage> Storage for LayeredStorage<S> {
 
     fn map(&self, name: &str) -> Result<StorageBytes, StorageError> {
         match self.journal.map(name) {
-            Err(StorageError::NotFound { path }) => self
-                .unpacked(name)
-                .unwrap_or(Err(StorageError::NotFound { path })),
+            Err(StorageError::NotFound { path }) => self.unpacked(name).unwrap_or(Err(StorageError::NotFound { path })),
             other => other,
         }
     }

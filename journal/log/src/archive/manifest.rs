@@ -72,18 +72,8 @@ impl ArchiveEntry {
     /// Parses a manifest line. Returns `None` if its syntax or CRC is invalid.
     pub fn parse(line: &str) -> Option<Self> {
         let words: Vec<&str> = without_crc(line)?.split(' ').collect();
-        let [
-            kind,
-            number,
-            "length",
-            length,
-            "sha256",
-            hash,
-            "stored",
-            stored,
-            "stored_sha256",
-            stored_hash,
-        ] = words[..]
+        let [kind, number, "length", length, "sha256", hash, "stored", stored, "stored_sha256", stored_hash] =
+            words[..]
         else {
             return None;
         };
@@ -165,12 +155,7 @@ impl Manifest {
     }
 
     /// Reads the parts again in which another process may have added or changed this file. The caller holds the archive's lock.
-    pub fn refresh<A: Storage>(
-        &mut self,
-        storage: &A,
-        kind: ArchiveKind,
-        number: u64,
-    ) -> Result<(), ArchiveError> {
+    pub fn refresh<A: Storage>(&mut self, storage: &A, kind: ArchiveKind, number: u64) -> Result<(), ArchiveError> {
         let last = self.ends.len() - 1;
         let has_next = exists(storage, &part_name(last + 1))?;
         let own = self.position(kind, number).map(|at| self.part_of(at));
@@ -190,11 +175,7 @@ impl Manifest {
     }
 
     /// Adds or replaces an entry, durably. Call it after [`Self::refresh`], under the same lock.
-    pub fn insert<A: Storage>(
-        &mut self,
-        storage: &A,
-        entry: ArchiveEntry,
-    ) -> Result<(), ArchiveError> {
+    pub fn insert<A: Storage>(&mut self, storage: &A, entry: ArchiveEntry) -> Result<(), ArchiveError> {
         let last = self.ends.len() - 1;
         let part = match self.position(entry.kind, entry.number) {
             Some(at) => self.part_of(at),
@@ -256,10 +237,7 @@ fn part_name(part: usize) -> String {
 }
 
 /// `None` if the part does not exist.
-fn read_part<A: Storage>(
-    storage: &A,
-    part: usize,
-) -> Result<Option<Vec<ArchiveEntry>>, ArchiveError> {
+fn read_part<A: Storage>(storage: &A, part: usize) -> Result<Option<Vec<ArchiveEntry>>, ArchiveError> {
     let name = part_name(part);
     let text = match storage.map(&name) {
         Err(StorageError::NotFound { .. }) => return Ok(None),
@@ -286,11 +264,7 @@ fn read_part<A: Storage>(
 }
 
 /// Replaces a part atomically. An append in place would let a misdirected write destroy earlier lines.
-fn write_part<A: Storage>(
-    storage: &A,
-    part: usize,
-    entries: &[ArchiveEntry],
-) -> Result<(), ArchiveError> {
+fn write_part<A: Storage>(storage: &A, part: usize, entries: &[ArchiveEntry]) -> Result<(), ArchiveError> {
     let name = part_name(part);
     let mut text = with_crc(&format!("format {FORMAT_VERSION}")) + "\n";
     text.extend(entries.iter().map(|entry| format!("{entry}\n")));

@@ -23,12 +23,7 @@ pub struct TrimPlan {
 
 /// Returns the files that may be removed. `snapshots` are the intact ones, ascending by index;
 /// damaged ones neither count as retained nor are removed. `now_ns` is in ns since the Unix epoch.
-pub fn plan(
-    snapshots: &[SnapshotInfo],
-    retention: Retention,
-    now_ns: u64,
-    segment_data_length: u64,
-) -> TrimPlan {
+pub fn plan(snapshots: &[SnapshotInfo], retention: Retention, now_ns: u64, segment_data_length: u64) -> TrimPlan {
     let Some(newest) = snapshots.last() else {
         return TrimPlan::default();
     };
@@ -100,15 +95,9 @@ mod tests {
 
     fn check(snapshots: &[(u64, u64)], keep: u32, keep_s: u64, gone: &[u64], before: u64) {
         let snapshots: Vec<_> = snapshots.iter().map(|(i, s)| info(*i, *s)).collect();
-        let retention = Retention {
-            keep,
-            keep_ns: keep_s * 1_000_000_000,
-        };
+        let retention = Retention { keep, keep_ns: keep_s * 1_000_000_000 };
         let plan = plan(&snapshots, retention, 100 * 1_000_000_000, LENGTH);
-        let wanted = TrimPlan {
-            snapshots: gone.to_vec(),
-            segments_before: before,
-        };
+        let wanted = TrimPlan { snapshots: gone.to_vec(), segments_before: before };
         assert_eq!(plan, wanted, "{snapshots:?}");
     }
 

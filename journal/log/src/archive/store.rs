@@ -90,8 +90,7 @@ impl<A: Storage> Archive<A> {
                 return Ok(known);
             }
             // A segment may have been archived between its damage and its repair.
-            if kind == ArchiveKind::Segment
-                && !crate::segment::is_damaged_copy(&self.content(kind, number)?, &original)
+            if kind == ArchiveKind::Segment && !crate::segment::is_damaged_copy(&self.content(kind, number)?, &original)
             {
                 let directory = self.storage.describe();
                 return Err(ArchiveError::OtherLog { directory, name });
@@ -99,14 +98,7 @@ impl<A: Storage> Archive<A> {
         }
         let stored = stored_name(kind, number);
         let (stored_length, stored_hash) = self.compress(&stored, &original)?;
-        let entry = ArchiveEntry {
-            kind,
-            number,
-            length: original.len() as u64,
-            hash,
-            stored_length,
-            stored_hash,
-        };
+        let entry = ArchiveEntry { kind, number, length: original.len() as u64, hash, stored_length, stored_hash };
         if self.verify(&entry).is_err() {
             return Err(ArchiveError::ReadBackMismatch { name: stored });
         }
@@ -125,11 +117,7 @@ impl<A: Storage> Archive<A> {
 
     /// Deletes the snapshots before index `snapshot`, and the segments before number `segment`. Returns the number of files.
     /// They leave the manifest first. If a crash leaves some behind, the next call deletes them.
-    pub(super) fn delete_before(
-        &mut self,
-        snapshot: u64,
-        segment: u64,
-    ) -> Result<usize, ArchiveError> {
+    pub(super) fn delete_before(&mut self, snapshot: u64, segment: u64) -> Result<usize, ArchiveError> {
         let _lock = self.storage.lock(LOCK_NAME)?;
         self.manifest = Manifest::read(&self.storage)?;
         let is_kept = |entry: &ArchiveEntry| match entry.kind {
@@ -154,21 +142,14 @@ impl<A: Storage> Archive<A> {
         let preparing = format!("{stored}.preparing");
         remove_file(&self.storage, &preparing)?;
         let file = self.storage.create(&preparing, WriteMode::Buffered)?;
-        let sink = FileWriter {
-            file,
-            offset: 0,
-            hash: Sha256::new(),
-            failure: None,
-        };
+        let sink = FileWriter { file, offset: 0, hash: Sha256::new(), failure: None };
         // The encoder and the decoder each zero a buffer of this size first.
         let block_size = match original.len() {
             0..=0x1_0000 => BlockSize::Max64KB,
             _ => BlockSize::Max1MB,
         };
-        let info = FrameInfo::new()
-            .block_size(block_size)
-            .content_checksum(true)
-            .content_size(Some(original.len() as u64));
+        let info =
+            FrameInfo::new().block_size(block_size).content_checksum(true).content_size(Some(original.len() as u64));
         let mut encoder = FrameEncoder::with_frame_info(info, sink);
         let written = encoder.write_all(original);
         // A file error is reported below, with the file's name and the operation.
@@ -177,9 +158,7 @@ impl<A: Storage> Archive<A> {
         if let Some(failure) = sink.failure {
             return Err(failure);
         }
-        finished.map_err(|error| {
-            StorageError::from_io("compress", std::path::Path::new(stored), &error)
-        })?;
+        finished.map_err(|error| StorageError::from_io("compress", std::path::Path::new(stored), &error))?;
         sink.file.sync()?;
         self.storage.rename(&preparing, stored)?;
         self.storage.sync_directory()?;
@@ -192,12 +171,7 @@ impl<A: Storage> Archive<A> {
     }
 
     /// Restores a file into a journal directory. An existing file must be identical.
-    pub fn restore<S: Storage>(
-        &self,
-        journal: &S,
-        kind: ArchiveKind,
-        number: u64,
-    ) -> Result<(), ArchiveError> {
+    pub fn restore<S: Storage>(&self, journal: &S, kind: ArchiveKind, number: u64) -> Result<(), ArchiveError> {
         let name = kind.name(number);
         let Some(entry) = self.entry(kind, number) else {
             return Err(ArchiveError::NotArchived { name });
@@ -206,11 +180,7 @@ impl<A: Storage> Archive<A> {
             let here: Hash = Sha256::digest(&journal.map(&name)?[..]).into();
             let same = here == entry.hash;
             let path = name.clone();
-            return if same {
-                Ok(())
-            } else {
-                Err(StorageError::Exists { path }.into())
-            };
+            return if same { Ok(()) } else { Err(StorageError::Exists { path }.into()) };
         }
         // Recovery removes a file with this name if the copy is interrupted.
         let preparing = format!("{name}.preparing");
@@ -274,11 +244,7 @@ impl<A: Storage> Archive<A> {
             take(&chunk[..read])?;
         }
         let hash: Hash = hash.finalize().into();
-        if hash == entry.hash && length == entry.length {
-            Ok(())
-        } else {
-            Err(damaged())
-        }
+        if hash == entry.hash && length == entry.length { Ok(()) } else { Err(damaged()) }
     }
 }
 

@@ -7,10 +7,7 @@ use crate::storage::{DirectStorage, Fault, FaultyStorage, MemoryStorage, Storage
 use crate::testing::{DATA_LENGTH, Harness, disk_directory};
 use crate::{LogTail, TimelineId};
 
-const ONE: Retention = Retention {
-    keep: 1,
-    keep_ns: 0,
-};
+const ONE: Retention = Retention { keep: 1, keep_ns: 0 };
 
 /// Four segments, and three snapshots after batches in segments 0, 1 and 2.
 fn journal() -> Harness<MemoryStorage> {
@@ -49,9 +46,7 @@ fn snapshot_of_day(storage: &MemoryStorage, tail: &LogTail, stream_index: u64) {
 
 fn files(storage: &MemoryStorage) -> Vec<String> {
     let names = storage.list().unwrap().into_iter();
-    names
-        .filter(|name| name.ends_with(".segment") || name.ends_with(".snapshot"))
-        .collect()
+    names.filter(|name| name.ends_with(".segment") || name.ends_with(".snapshot")).collect()
 }
 
 fn keep<S: Storage, A: Storage>(storage: &S, archive: A) -> Result<Vec<Removed>, ArchiveError> {
@@ -73,22 +68,15 @@ fn archives_oldest_first_and_restores_identically() {
     let kinds: Vec<_> = gone.iter().map(|kept| kept.kind).collect();
     use ArchiveKind::{Segment, Snapshot};
     assert_eq!(kinds, [Snapshot, Snapshot, Segment, Segment]);
-    assert!(
-        gone.iter().all(|kept| kept.stored_length < DATA_LENGTH),
-        "compressed"
-    );
+    assert!(gone.iter().all(|kept| kept.stored_length < DATA_LENGTH), "compressed");
     assert_eq!(files(&harness.storage).len(), files(&before).len() - 4);
     assert!(!files(&harness.storage).contains(&segment_name(1)));
     assert!(files(&harness.storage).contains(&segment_name(2)));
     let archive = Archive::open(archive).unwrap();
     for entry in archive.entries() {
         archive.verify(entry).unwrap();
-        archive
-            .restore(&harness.storage, entry.kind, entry.number)
-            .unwrap();
-        archive
-            .restore(&harness.storage, entry.kind, entry.number)
-            .unwrap();
+        archive.restore(&harness.storage, entry.kind, entry.number).unwrap();
+        archive.restore(&harness.storage, entry.kind, entry.number).unwrap();
     }
     for name in files(&before) {
         assert_eq!(harness.storage.get(&name), before.get(&name), "{name}");
@@ -115,10 +103,7 @@ fn shared_archive_keeps_original_segments() {
     let kind = ArchiveKind::Segment;
     let kept = of_original.add(&original.storage, kind, 1).unwrap();
     let refused = of_copy.add(&copy.storage, kind, 1).unwrap_err();
-    assert!(
-        matches!(refused, ArchiveError::OtherLog { .. }),
-        "{refused}"
-    );
+    assert!(matches!(refused, ArchiveError::OtherLog { .. }), "{refused}");
     of_copy.add(&copy.storage, kind, 0).unwrap();
     let archive = Archive::open(archive).unwrap();
     assert_eq!(archive.entry(kind, 1), Some(&kept));
@@ -158,10 +143,7 @@ fn adding_a_file_replaces_one_part_of_the_manifest() {
 #[test]
 fn a_damaged_snapshot_is_neither_trimmed_nor_counted() {
     let harness = journal();
-    let newest = *crate::snapshot::list(&harness.storage)
-        .unwrap()
-        .last()
-        .unwrap();
+    let newest = *crate::snapshot::list(&harness.storage).unwrap().last().unwrap();
     let mut bytes = harness.storage.get(&snapshot_name(newest)).unwrap();
     let last = bytes.len() - 4096;
     bytes[last] ^= 1;
@@ -179,24 +161,13 @@ fn without_archive_removes_only_snapshots() {
     let before = crate::snapshot::list(&harness.storage).unwrap();
     let segments = |storage: &MemoryStorage| {
         let names = files(storage).into_iter();
-        names
-            .filter(|name| name.ends_with(".segment"))
-            .collect::<Vec<_>>()
+        names.filter(|name| name.ends_with(".segment")).collect::<Vec<_>>()
     };
     let log = segments(&harness.storage);
-    let mut archiver =
-        Archiver::<_, MemoryStorage>::new(&harness.storage, &harness.meta, None, ONE);
-    assert_eq!(
-        archiver.do_work(u64::MAX, 0, 0).unwrap(),
-        None,
-        "not sealed yet"
-    );
+    let mut archiver = Archiver::<_, MemoryStorage>::new(&harness.storage, &harness.meta, None, ONE);
+    assert_eq!(archiver.do_work(u64::MAX, 0, 0).unwrap(), None, "not sealed yet");
     let mut gone = 0;
-    while archiver
-        .do_work(u64::MAX, u64::MAX, u64::MAX)
-        .unwrap()
-        .is_some()
-    {
+    while archiver.do_work(u64::MAX, u64::MAX, u64::MAX).unwrap().is_some() {
         gone += 1;
     }
     let left = crate::snapshot::list(&harness.storage).unwrap();
@@ -214,10 +185,7 @@ fn skips_locked_archive() {
     let mut archiver = Archiver::new(&harness.storage, &harness.meta, Some(archive), ONE);
     let before = files(&harness.storage);
     let other = directory.lock("archive.lock").unwrap();
-    assert_eq!(
-        archiver.do_work(u64::MAX, u64::MAX, u64::MAX).unwrap(),
-        None
-    );
+    assert_eq!(archiver.do_work(u64::MAX, u64::MAX, u64::MAX).unwrap(), None);
     assert_eq!(files(&harness.storage), before);
     drop(other);
     let kept = archiver.do_work(u64::MAX, u64::MAX, u64::MAX).unwrap();
@@ -246,10 +214,7 @@ fn a_damaged_copy_or_manifest_is_found() {
         bad[at] ^= 1;
         directory.put(MANIFEST_NAME, &bad);
         let result = Archive::open(directory.clone());
-        assert!(
-            matches!(result, Err(ArchiveError::Manifest { .. })),
-            "byte {at}"
-        );
+        assert!(matches!(result, Err(ArchiveError::Manifest { .. })), "byte {at}");
     }
     directory.put(MANIFEST_NAME, &text);
     let archive = Archive::open(directory.clone()).unwrap();
@@ -260,10 +225,7 @@ fn a_damaged_copy_or_manifest_is_found() {
         bad[at] ^= 0x20;
         directory.put(&entry.stored_name(), &bad);
         let damaged = archive.restore(&harness.storage, entry.kind, entry.number);
-        assert!(
-            matches!(damaged, Err(ArchiveError::Damaged { .. })),
-            "byte {at}"
-        );
+        assert!(matches!(damaged, Err(ArchiveError::Damaged { .. })), "byte {at}");
         assert!(!files(&harness.storage).contains(&entry.name()));
     }
 }
@@ -283,20 +245,12 @@ fn archiving_is_crash_safe() {
     let (journal, archive, _) = run(Fault::Fail, 0, 0);
     let counts = (journal.operation_count(), archive.operation_count());
     let meta_reads = 1;
-    let plans = (meta_reads + 1..=counts.0)
-        .map(|at| (at, 0))
-        .chain((1..=counts.1).map(|at| (0, at)));
+    let plans = (meta_reads + 1..=counts.0).map(|at| (at, 0)).chain((1..=counts.1).map(|at| (0, at)));
     let mut failures = 0;
     for (in_journal, in_archive) in plans {
-        for fault in [
-            Fault::Fail,
-            Fault::PowerCut,
-            Fault::Torn,
-            Fault::ShortWrite,
-            Fault::Flip,
-            Fault::Misdirect,
-            Fault::Lost,
-        ] {
+        for fault in
+            [Fault::Fail, Fault::PowerCut, Fault::Torn, Fault::ShortWrite, Fault::Flip, Fault::Misdirect, Fault::Lost]
+        {
             let (journal, archive, result) = run(fault, in_journal, in_archive);
             failures += u32::from(result.is_err());
             let journal = journal.inner().power_cut(|| false);
@@ -309,9 +263,7 @@ fn archiving_is_crash_safe() {
                 }
                 let archive = archive.as_ref().expect("an intact manifest");
                 let entry = archive.entries().iter().find(|entry| entry.name() == *name);
-                archive
-                    .verify(entry.expect("in the manifest"))
-                    .expect("intact");
+                archive.verify(entry.expect("in the manifest")).expect("intact");
             }
         }
     }
@@ -328,24 +280,12 @@ fn round_trip_on_disk() {
         harness.drain().unwrap();
     }
     let mut archive = Archive::open(DirectStorage::open(archive.path()).unwrap()).unwrap();
-    let entry = archive
-        .add(&harness.storage, ArchiveKind::Segment, 0)
-        .unwrap();
-    assert_eq!(
-        archive
-            .add(&harness.storage, ArchiveKind::Segment, 0)
-            .unwrap(),
-        entry
-    );
+    let entry = archive.add(&harness.storage, ArchiveKind::Segment, 0).unwrap();
+    assert_eq!(archive.add(&harness.storage, ArchiveKind::Segment, 0).unwrap(), entry);
     let before = harness.storage.map(&segment_name(0)).unwrap().to_vec();
     harness.storage.delete(&segment_name(0)).unwrap();
-    archive
-        .restore(&harness.storage, ArchiveKind::Segment, 0)
-        .unwrap();
-    assert_eq!(
-        harness.storage.map(&segment_name(0)).unwrap().to_vec(),
-        before
-    );
+    archive.restore(&harness.storage, ArchiveKind::Segment, 0).unwrap();
+    assert_eq!(harness.storage.map(&segment_name(0)).unwrap().to_vec(), before);
 }
 
 /// Seven days with a segment and a snapshot each. The journal keeps the last two.
@@ -385,11 +325,7 @@ fn expiry_survives_a_power_cut_at_every_step() {
             archive.verify(entry).unwrap();
         }
         expire(&harness, disk.clone()).unwrap();
-        assert_eq!(
-            disk.list().unwrap(),
-            counted.inner().list().unwrap(),
-            "{operation}"
-        );
+        assert_eq!(disk.list().unwrap(), counted.inner().list().unwrap(), "{operation}");
     }
 }
 
@@ -405,16 +341,9 @@ fn the_archive_of_another_cluster_never_expires() {
 fn nothing_expires_if_the_first_remaining_snapshot_is_damaged() {
     let (harness, archive) = archived_week();
     let names = archive.list().unwrap();
-    let name = names
-        .iter()
-        .filter(|name| name.ends_with(".snapshot.lz4"))
-        .nth(2)
-        .unwrap();
+    let name = names.iter().filter(|name| name.ends_with(".snapshot.lz4")).nth(2).unwrap();
     archive.put(name, &[archive.get(name).unwrap(), vec![0]].concat());
     let expired = expire(&harness, archive.clone());
-    assert!(
-        matches!(expired, Err(ArchiveError::Damaged { .. })),
-        "{expired:?}"
-    );
+    assert!(matches!(expired, Err(ArchiveError::Damaged { .. })), "{expired:?}");
     assert_eq!(archive.list().unwrap(), names);
 }

@@ -9,8 +9,8 @@
 //! a copy, and the log buffer belongs to the original.
 
 use super::membership::{
-    MEMBERS_MAX, PeerJournals, RawAcknowledged, RawClusterFlags, RawHistory, RawNodeSets, RawPeer,
-    RawStart, StoredMembership,
+    MEMBERS_MAX, PeerJournals, RawAcknowledged, RawClusterFlags, RawHistory, RawNodeSets, RawPeer, RawStart,
+    StoredMembership,
 };
 use super::{AcknowledgementPolicy, HARD_STATE_NAME, JournalMeta};
 use crate::header_block::{self, HeaderBlockError, Prefix};
@@ -81,11 +81,7 @@ impl HardState {
     /// even so.
     pub fn is_only_copy(&self) -> bool {
         let membership = &self.membership;
-        let nodes = [
-            membership.voters,
-            membership.leaving_voters,
-            membership.learners,
-        ];
+        let nodes = [membership.voters, membership.leaving_voters, membership.learners];
         nodes.iter().flatten().filter(|node| **node != 0).count() <= 1
     }
 
@@ -104,11 +100,7 @@ impl HardState {
     /// The `loss_term` after a tool has truncated or restored the log. A replica recovers the lost
     /// batches from its cluster.
     pub(crate) fn loss_term_after_repair(&self) -> u64 {
-        if self.is_only_copy() {
-            LOSS_TERM_NEXT
-        } else {
-            self.loss_term
-        }
+        if self.is_only_copy() { LOSS_TERM_NEXT } else { self.loss_term }
     }
 }
 
@@ -192,9 +184,7 @@ impl<S: Storage> HardStateFile<S> {
             generation: load.generation,
             next_slot: load.older_slot,
             state: load.state,
-            log_buffer_path: load
-                .log_buffer
-                .map_or_else(PathBuf::new, |named| named.path),
+            log_buffer_path: load.log_buffer.map_or_else(PathBuf::new, |named| named.path),
         })
     }
 
@@ -231,13 +221,7 @@ impl<S: Storage> HardStateFile<S> {
     /// unknown.
     pub fn store(&mut self, state: &HardState) -> Result<(), StorageError> {
         let generation = self.generation + 1;
-        let slot = encode(
-            &self.meta,
-            self.file_id,
-            state,
-            generation,
-            &self.log_buffer_path,
-        );
+        let slot = encode(&self.meta, self.file_id, state, generation, &self.log_buffer_path);
         self.file.write_at(self.next_slot * BLOCK_LENGTH, &slot)?;
         self.file.sync()?;
         (self.generation, self.state) = (generation, *state);
@@ -264,8 +248,7 @@ impl HardStateLoad {
         let bytes = storage.map(HARD_STATE_NAME)?;
         let slot = |number: usize| {
             let slot = bytes.get(number * SLOT_LENGTH..(number + 1) * SLOT_LENGTH);
-            slot.ok_or(HeaderBlockError::Empty)
-                .and_then(|slot| decode(slot, meta))
+            slot.ok_or(HeaderBlockError::Empty).and_then(|slot| decode(slot, meta))
         };
         let slots = [slot(0), slot(1)];
         for error in slots.iter().filter_map(|slot| slot.as_ref().err().copied()) {
@@ -287,12 +270,7 @@ impl HardStateLoad {
         Ok(Self::of_slot(slot, older_slot, slot_damaged, &here))
     }
 
-    fn of_slot(
-        slot: Slot,
-        older_slot: u64,
-        slot_damaged: Option<HeaderBlockError>,
-        here: &FileId,
-    ) -> Self {
+    fn of_slot(slot: Slot, older_slot: u64, slot_damaged: Option<HeaderBlockError>, here: &FileId) -> Self {
         let mut state = slot.state;
         let named = (state.log_buffer_id != LogBufferId::ZERO).then_some(NamedLogBuffer {
             id: state.log_buffer_id,
@@ -302,14 +280,9 @@ impl HardStateLoad {
         // Device numbers are comparable only within one boot. There they distinguish a mounted file
         // system snapshot from its original.
         let has_rebooted = || BootId::current().is_ok_and(|boot_id| boot_id != state.boot_id);
-        let is_original =
-            slot.file_id.is_same(here) || slot.file_id.is_same_across_boots(here) && has_rebooted();
+        let is_original = slot.file_id.is_same(here) || slot.file_id.is_same_across_boots(here) && has_rebooted();
         let is_copy = !is_original;
-        let (log_buffer, original_log_buffer) = if is_copy {
-            (None, named)
-        } else {
-            (named, None)
-        };
+        let (log_buffer, original_log_buffer) = if is_copy { (None, named) } else { (named, None) };
         if is_copy {
             state.log_buffer_id = LogBufferId::ZERO;
         }
@@ -318,15 +291,7 @@ impl HardStateLoad {
             // cluster may have truncated batches since that run stopped.
             state.stopped_index = 0;
         }
-        Self {
-            state,
-            log_buffer,
-            original_log_buffer,
-            is_copy,
-            generation: slot.generation,
-            older_slot,
-            slot_damaged,
-        }
+        Self { state, log_buffer, original_log_buffer, is_copy, generation: slot.generation, older_slot, slot_damaged }
     }
 }
 

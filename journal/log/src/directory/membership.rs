@@ -54,18 +54,11 @@ impl StoredMembership {
             standbys: self.standbys,
             leaving_stay: self.leaving_stay.into(),
         };
-        let history = RawHistory {
-            highest_node: self.highest_node.into(),
-            timeline_id: self.timeline_id.into(),
-        };
+        let history = RawHistory { highest_node: self.highest_node.into(), timeline_id: self.timeline_id.into() };
         (sets, flags, history)
     }
 
-    pub(crate) fn decode(
-        sets: &RawNodeSets,
-        flags: &RawClusterFlags,
-        history: &RawHistory,
-    ) -> Self {
+    pub(crate) fn decode(sets: &RawNodeSets, flags: &RawClusterFlags, history: &RawHistory) -> Self {
         Self {
             index: sets.index.get(),
             voters: sets.voters.map(U64::get),
@@ -167,8 +160,7 @@ impl PeerJournals {
 
     /// The last recorded start of a peer; zeros if unknown.
     pub fn start(&self, node: u64) -> NodeStart {
-        self.index_of(node)
-            .map_or_else(NodeStart::default, |at| self.starts[at])
+        self.index_of(node).map_or_else(NodeStart::default, |at| self.starts[at])
     }
 
     /// Records the start of a peer that still has everything it acknowledged.
@@ -180,8 +172,7 @@ impl PeerJournals {
 
     /// How far a peer had acknowledged the log; zeros if that is not known.
     pub fn acknowledged(&self, node: u64) -> Acknowledged {
-        self.index_of(node)
-            .map_or_else(Acknowledged::default, |at| self.acknowledged[at])
+        self.index_of(node).map_or_else(Acknowledged::default, |at| self.acknowledged[at])
     }
 
     /// Records how far a peer has acknowledged the log. An unknown peer is ignored.
@@ -212,25 +203,11 @@ impl PeerJournals {
         }
     }
 
-    pub(super) fn encode(
-        &self,
-    ) -> (
-        [RawPeer; MEMBERS_MAX],
-        [RawStart; MEMBERS_MAX],
-        [RawAcknowledged; MEMBERS_MAX],
-    ) {
-        let peers = self.entries.map(|(node, journal_id)| RawPeer {
-            node: node.into(),
-            journal_id,
-        });
-        let starts = self.starts.map(|start| RawStart {
-            generation: start.generation.into(),
-            id: start.id.into(),
-        });
-        let acknowledged = self.acknowledged.map(|batch| RawAcknowledged {
-            term: batch.term.into(),
-            index: batch.index.into(),
-        });
+    pub(super) fn encode(&self) -> ([RawPeer; MEMBERS_MAX], [RawStart; MEMBERS_MAX], [RawAcknowledged; MEMBERS_MAX]) {
+        let peers = self.entries.map(|(node, journal_id)| RawPeer { node: node.into(), journal_id });
+        let starts = self.starts.map(|start| RawStart { generation: start.generation.into(), id: start.id.into() });
+        let acknowledged =
+            self.acknowledged.map(|batch| RawAcknowledged { term: batch.term.into(), index: batch.index.into() });
         (peers, starts, acknowledged)
     }
 
@@ -240,17 +217,11 @@ impl PeerJournals {
         acknowledged: &[RawAcknowledged; MEMBERS_MAX],
     ) -> Self {
         Self {
-            entries: peers
+            entries: peers.each_ref().map(|peer| (peer.node.get(), peer.journal_id)),
+            starts: starts.each_ref().map(|start| NodeStart { generation: start.generation.get(), id: start.id.get() }),
+            acknowledged: acknowledged
                 .each_ref()
-                .map(|peer| (peer.node.get(), peer.journal_id)),
-            starts: starts.each_ref().map(|start| NodeStart {
-                generation: start.generation.get(),
-                id: start.id.get(),
-            }),
-            acknowledged: acknowledged.each_ref().map(|batch| Acknowledged {
-                term: batch.term.get(),
-                index: batch.index.get(),
-            }),
+                .map(|batch| Acknowledged { term: batch.term.get(), index: batch.index.get() }),
         }
     }
 }

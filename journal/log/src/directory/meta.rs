@@ -115,15 +115,11 @@ impl JournalMeta {
 
     /// Reads the content of a `journal.meta`.
     pub fn decode(bytes: &[u8]) -> Result<Self, HeaderBlockError> {
-        let block = bytes
-            .get(..BLOCK_LENGTH as usize)
-            .ok_or(HeaderBlockError::Checksum)?;
+        let block = bytes.get(..BLOCK_LENGTH as usize).ok_or(HeaderBlockError::Checksum)?;
         let raw: &RawMeta = header_block::decode(block, MAGIC)?;
         let segment_data_length = raw.segment_data_length.get();
         let bounds = SEGMENT_DATA_LENGTH_MIN..=SEGMENT_DATA_LENGTH_MAX;
-        if !segment_data_length.is_multiple_of(BLOCK_LENGTH)
-            || !bounds.contains(&segment_data_length)
-        {
+        if !segment_data_length.is_multiple_of(BLOCK_LENGTH) || !bounds.contains(&segment_data_length) {
             return Err(HeaderBlockError::Malformed);
         }
         Ok(Self {

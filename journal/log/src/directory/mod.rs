@@ -8,12 +8,9 @@ mod membership;
 mod meta;
 
 pub use hard_state::{
-    HardState, HardStateError, HardStateFile, HardStateLoad, LOSS_TERM_NEXT, NamedLogBuffer,
-    OWED_UNKNOWN,
+    HardState, HardStateError, HardStateFile, HardStateLoad, LOSS_TERM_NEXT, NamedLogBuffer, OWED_UNKNOWN,
 };
-pub use membership::{
-    Acknowledged, MEMBERS_MAX, NodeIds, NodeStart, PeerJournals, StoredMembership,
-};
+pub use membership::{Acknowledged, MEMBERS_MAX, NodeIds, NodeStart, PeerJournals, StoredMembership};
 pub(crate) use membership::{RawClusterFlags, RawHistory, RawNodeSets};
 pub use meta::{FormatOptions, JournalMeta};
 
@@ -21,9 +18,7 @@ use crate::header_block::HeaderBlockError;
 use crate::position::BLOCK_LENGTH;
 use crate::position::{SEGMENT_DATA_LENGTH_MAX, SEGMENT_DATA_LENGTH_MIN};
 use crate::segment::{is_preparing_name, segment_number};
-use crate::storage::{
-    Storage, StorageError, StorageFile, Volatility, WriteMode, exists, remove_file, replace_file,
-};
+use crate::storage::{Storage, StorageError, StorageFile, Volatility, WriteMode, exists, remove_file, replace_file};
 use thiserror::Error;
 
 /// Name of the file that holds the [`JournalMeta`].
@@ -118,9 +113,7 @@ pub fn refuse_unfinished<S: Storage>(storage: &S) -> Result<(), DirectoryError> 
     if !exists(storage, RESTORING_NAME)? {
         Ok(())
     } else {
-        Err(DirectoryError::Unfinished {
-            directory: storage.describe(),
-        })
+        Err(DirectoryError::Unfinished { directory: storage.describe() })
     }
 }
 
@@ -171,10 +164,7 @@ pub struct JournalDirectory<S: Storage> {
 }
 
 /// Creates a journal in an empty directory, or in one in which an earlier `format` was interrupted.
-pub fn format<S: Storage>(
-    storage: &S,
-    options: &FormatOptions,
-) -> Result<JournalMeta, DirectoryError> {
+pub fn format<S: Storage>(storage: &S, options: &FormatOptions) -> Result<JournalMeta, DirectoryError> {
     let length = options.segment_data_length;
     let bounds = SEGMENT_DATA_LENGTH_MIN..=SEGMENT_DATA_LENGTH_MAX;
     if !length.is_multiple_of(BLOCK_LENGTH) || !bounds.contains(&length) {
@@ -183,10 +173,7 @@ pub fn format<S: Storage>(
     let entries = storage.list()?;
     let is_own = |name: &String| [HARD_STATE_NAME, META_PREPARING_NAME].contains(&name.as_str());
     if let Some(entry) = entries.iter().find(|name| !is_own(name)) {
-        return Err(DirectoryError::NotEmpty {
-            directory: storage.describe(),
-            entry: entry.clone(),
-        });
+        return Err(DirectoryError::NotEmpty { directory: storage.describe(), entry: entry.clone() });
     }
     for name in &entries {
         storage.delete(name)?;
@@ -215,17 +202,11 @@ fn write_meta<S: Storage>(storage: &S, meta: &JournalMeta) -> Result<(), Storage
 /// counts as the end of the log. So the next start assumes data loss: the only copy of a log starts
 /// a new timeline, and a replica is restricted until it has caught up or an operator accepts the
 /// loss. No other process may use the directory.
-pub fn rebuild_metadata<S: Storage>(
-    storage: &S,
-    meta: &JournalMeta,
-) -> Result<Vec<&'static str>, HardStateError> {
+pub fn rebuild_metadata<S: Storage>(storage: &S, meta: &JournalMeta) -> Result<Vec<&'static str>, HardStateError> {
     let mut made = Vec::new();
     match HardStateLoad::read(storage, meta) {
         Ok(_) => {}
-        Err(
-            error @ (HardStateError::Damaged { .. }
-            | HardStateError::Storage(StorageError::NotFound { .. })),
-        ) => {
+        Err(error @ (HardStateError::Damaged { .. } | HardStateError::Storage(StorageError::NotFound { .. }))) => {
             if matches!(error, HardStateError::Damaged { .. }) {
                 move_aside(storage, HARD_STATE_NAME)?;
             }
@@ -240,10 +221,7 @@ pub fn rebuild_metadata<S: Storage>(
     if !HardStateLoad::read(storage, meta)?.is_copy {
         let mut file = HardStateFile::open(storage, meta)?;
         let state = *file.state();
-        file.store(&HardState {
-            loss_term: state.loss_term_after_repair(),
-            ..state
-        })?;
+        file.store(&HardState { loss_term: state.loss_term_after_repair(), ..state })?;
     }
     match read_meta(storage) {
         Ok(_) => {}
@@ -269,16 +247,11 @@ fn move_aside<S: Storage>(storage: &S, name: &str) -> Result<(), StorageError> {
 pub fn read_meta<S: Storage>(storage: &S) -> Result<JournalMeta, DirectoryError> {
     let bytes = match storage.map(META_NAME) {
         Err(StorageError::NotFound { .. }) => {
-            return Err(DirectoryError::NotAJournal {
-                directory: storage.describe(),
-            });
+            return Err(DirectoryError::NotAJournal { directory: storage.describe() });
         }
         other => other?,
     };
-    JournalMeta::decode(&bytes).map_err(|source| DirectoryError::Meta {
-        directory: storage.describe(),
-        source,
-    })
+    JournalMeta::decode(&bytes).map_err(|source| DirectoryError::Meta { directory: storage.describe(), source })
 }
 
 impl<S: Storage> JournalDirectory<S> {
@@ -290,10 +263,7 @@ impl<S: Storage> JournalDirectory<S> {
         if let (true, false, Volatility::Volatile(file_system)) =
             (durable, options.allow_volatile, storage.volatility()?)
         {
-            return Err(DirectoryError::Volatile {
-                directory: storage.describe(),
-                file_system,
-            });
+            return Err(DirectoryError::Volatile { directory: storage.describe(), file_system });
         }
         let lock = storage.lock(LOCK_NAME)?;
         // The last writes of a killed process may still be in flight to the newest segments.
@@ -302,11 +272,7 @@ impl<S: Storage> JournalDirectory<S> {
         for name in segments.rev().take(SETTLED_SEGMENTS) {
             storage.settle(name)?;
         }
-        Ok(Self {
-            storage,
-            meta,
-            _lock: lock,
-        })
+        Ok(Self { storage, meta, _lock: lock })
     }
 
     /// The underlying directory.
@@ -321,12 +287,7 @@ impl<S: Storage> JournalDirectory<S> {
 
     /// Removes segments whose preparation was interrupted by a crash.
     pub fn remove_unfinished(&self) -> Result<(), DirectoryError> {
-        for name in self
-            .storage
-            .list()?
-            .iter()
-            .filter(|name| is_preparing_name(name))
-        {
+        for name in self.storage.list()?.iter().filter(|name| is_preparing_name(name)) {
             self.storage.delete(name)?;
         }
         Ok(())

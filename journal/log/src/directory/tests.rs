@@ -5,20 +5,11 @@ use crate::{BootId, JournalId, LogBufferId};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-const LOCAL: OpenOptions = OpenOptions {
-    policy: AcknowledgementPolicy::Local,
-    allow_volatile: false,
-};
-const DURABLE: OpenOptions = OpenOptions {
-    policy: AcknowledgementPolicy::Durable,
-    allow_volatile: false,
-};
+const LOCAL: OpenOptions = OpenOptions { policy: AcknowledgementPolicy::Local, allow_volatile: false };
+const DURABLE: OpenOptions = OpenOptions { policy: AcknowledgementPolicy::Durable, allow_volatile: false };
 
 fn options() -> FormatOptions {
-    FormatOptions {
-        segment_data_length: 8192,
-        ..FormatOptions::new_cluster(7).unwrap()
-    }
+    FormatOptions { segment_data_length: 8192, ..FormatOptions::new_cluster(7).unwrap() }
 }
 
 fn formatted() -> (MemoryStorage, JournalMeta) {
@@ -33,9 +24,7 @@ fn formatted() -> (MemoryStorage, JournalMeta) {
 fn an_interrupted_format_can_be_repeated() {
     let (storage, _) = formatted();
     storage.delete(META_NAME).unwrap();
-    storage
-        .create(META_PREPARING_NAME, WriteMode::Buffered)
-        .unwrap();
+    storage.create(META_PREPARING_NAME, WriteMode::Buffered).unwrap();
     let meta = format(&storage, &options()).unwrap();
     assert_eq!(read_meta(&storage).unwrap(), meta);
     // A directory with anything else may be a journal that has lost its `journal.meta`.
@@ -49,38 +38,23 @@ fn an_interrupted_format_can_be_repeated() {
 fn format_makes_a_journal_once() {
     let (storage, meta) = formatted();
     assert_eq!(read_meta(&storage).unwrap(), meta);
-    assert!(matches!(
-        format(&storage, &options()),
-        Err(DirectoryError::NotEmpty { .. })
-    ));
+    assert!(matches!(format(&storage, &options()), Err(DirectoryError::NotEmpty { .. })));
     let directory = JournalDirectory::open(storage.clone(), DURABLE).unwrap();
     assert_eq!(directory.meta(), &meta);
     let second = JournalDirectory::open(storage.clone(), DURABLE);
-    assert!(matches!(
-        second,
-        Err(DirectoryError::Storage(StorageError::Locked { .. }))
-    ));
+    assert!(matches!(second, Err(DirectoryError::Storage(StorageError::Locked { .. }))));
     drop(directory);
     JournalDirectory::open(storage, DURABLE).unwrap();
-    let bad = FormatOptions {
-        segment_data_length: 5000,
-        ..options()
-    };
+    let bad = FormatOptions { segment_data_length: 5000, ..options() };
     let refused = format(&MemoryStorage::new(), &bad);
-    assert_eq!(
-        refused,
-        Err(DirectoryError::SegmentDataLength { length: 5000 })
-    );
+    assert_eq!(refused, Err(DirectoryError::SegmentDataLength { length: 5000 }));
 }
 
 #[test]
 fn rejects_unformatted_directory() {
     let none = JournalDirectory::open(MemoryStorage::new(), LOCAL);
     assert!(matches!(none, Err(DirectoryError::NotAJournal { .. })));
-    assert!(matches!(
-        DirectStorage::open(Path::new("/nonexistent/journal")),
-        Err(StorageError::NotFound { .. })
-    ));
+    assert!(matches!(DirectStorage::open(Path::new("/nonexistent/journal")), Err(StorageError::NotFound { .. })));
 }
 
 /// Row R13, and R9 for the meta file.
@@ -92,10 +66,7 @@ fn a_damaged_or_newer_meta_file_is_refused() {
         let mut bad = good.clone();
         bad[at] ^= 1;
         storage.put(META_NAME, &bad);
-        assert!(
-            matches!(read_meta(&storage), Err(DirectoryError::Meta { .. })),
-            "byte {at}"
-        );
+        assert!(matches!(read_meta(&storage), Err(DirectoryError::Meta { .. })), "byte {at}");
     }
     let mut newer = meta.encode();
     newer[8] = 7;
@@ -103,13 +74,7 @@ fn a_damaged_or_newer_meta_file_is_refused() {
     storage.put(META_NAME, &newer);
     let source = HeaderBlockError::OtherFormat { version: 7 };
     let error = read_meta(&storage).unwrap_err();
-    assert_eq!(
-        error,
-        DirectoryError::Meta {
-            directory: "memory".to_owned(),
-            source
-        }
-    );
+    assert_eq!(error, DirectoryError::Meta { directory: "memory".to_owned(), source });
     assert!(error.to_string().contains("newer"), "{error}");
 }
 
@@ -145,22 +110,9 @@ fn durable_on_a_volatile_file_system_is_refused_unless_allowed() {
     let storage = DirectStorage::open(directory.path()).unwrap();
     format(&storage, &options()).unwrap();
     let refused = JournalDirectory::open(storage.clone(), DURABLE);
-    assert!(matches!(
-        refused,
-        Err(DirectoryError::Volatile {
-            file_system: "tmpfs",
-            ..
-        })
-    ));
+    assert!(matches!(refused, Err(DirectoryError::Volatile { file_system: "tmpfs", .. })));
     JournalDirectory::open(storage.clone(), LOCAL).unwrap();
-    JournalDirectory::open(
-        storage,
-        OpenOptions {
-            allow_volatile: true,
-            ..DURABLE
-        },
-    )
-    .unwrap();
+    JournalDirectory::open(storage, OpenOptions { allow_volatile: true, ..DURABLE }).unwrap();
 }
 
 const CHILD_DIRECTORY: &str = "LOCKSTEP_TEST_LOCK_DIRECTORY";
@@ -183,24 +135,14 @@ fn two_processes_contend_for_the_lock() {
     let storage = DirectStorage::open(directory.path()).unwrap();
     format(&storage, &options()).unwrap();
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .args([
-            "--exact",
-            "--ignored",
-            "--nocapture",
-            "directory::tests::lock_holder_child",
-        ])
+        .args(["--exact", "--ignored", "--nocapture", "directory::tests::lock_holder_child"])
         .env(CHILD_DIRECTORY, directory.path())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
     let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    assert!(
-        lines
-            .map_while(Result::ok)
-            .any(|line| line.contains("held")),
-        "child holds the lock"
-    );
+    assert!(lines.map_while(Result::ok).any(|line| line.contains("held")), "child holds the lock");
     match JournalDirectory::open(storage.clone(), LOCAL) {
         Err(DirectoryError::Storage(StorageError::Locked { process, .. })) => {
             assert_eq!(process, Some(child.id()));
@@ -253,10 +195,7 @@ fn hard_state_survives_every_damaged_byte_of_one_slot() {
     };
     for term in 1..=5 {
         file.store(&state(term)).unwrap();
-        assert_eq!(
-            HardStateFile::open(&storage, &meta).unwrap().state(),
-            &state(term)
-        );
+        assert_eq!(HardStateFile::open(&storage, &meta).unwrap().state(), &state(term));
     }
     let good = storage.get(HARD_STATE_NAME).unwrap();
     for at in 0..good.len() {
@@ -265,10 +204,7 @@ fn hard_state_survives_every_damaged_byte_of_one_slot() {
         storage.put(HARD_STATE_NAME, &bad);
         let load = HardStateLoad::read(&storage, &meta).unwrap();
         assert!(load.slot_damaged.is_some(), "byte {at}");
-        let known = HardState {
-            stopped_index: 0,
-            ..state(5)
-        };
+        let known = HardState { stopped_index: 0, ..state(5) };
         assert_eq!(load.state, known);
     }
     let mut both = good;
@@ -281,10 +217,7 @@ fn hard_state_survives_every_damaged_byte_of_one_slot() {
 
 #[test]
 fn hard_state_store_is_atomic() {
-    let of_term = |term| HardState {
-        term,
-        ..HardState::default()
-    };
+    let of_term = |term| HardState { term, ..HardState::default() };
     // The operations are: read, open, sync; then write, sync and write for each state.
     for operation in 4..=12 {
         for seed in 0..64 {
@@ -309,10 +242,7 @@ fn another_journals_hard_state_is_refused() {
     let (storage, _) = formatted();
     let (_, other) = formatted();
     let refused = HardStateLoad::read(&storage, &other);
-    assert_eq!(
-        refused,
-        Err(HardStateError::Unusable(HeaderBlockError::OtherJournal))
-    );
+    assert_eq!(refused, Err(HardStateError::Unusable(HeaderBlockError::OtherJournal)));
 }
 
 #[test]

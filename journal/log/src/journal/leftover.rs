@@ -5,12 +5,8 @@
 //! file to which it was written (`directory::HardStateLoad`).
 
 use super::{Host, OpenError};
-use crate::directory::{
-    HardState, HardStateError, HardStateFile, HardStateLoad, JournalDirectory, NamedLogBuffer,
-};
-use crate::log_buffer::{
-    DEFAULT_DIRECTORY, Identity, ObservedLogBuffer, Owner, PreviousLogBuffer, list,
-};
+use crate::directory::{HardState, HardStateError, HardStateFile, HardStateLoad, JournalDirectory, NamedLogBuffer};
+use crate::log_buffer::{DEFAULT_DIRECTORY, Identity, ObservedLogBuffer, Owner, PreviousLogBuffer, list};
 use crate::recovery::Finding;
 use crate::storage::{Storage, StorageError};
 use crate::{BootId, LogBuffer, LogBufferError, LogBufferId, LogTail};
@@ -40,10 +36,7 @@ fn observe(
 
 /// Returns the path of the log buffer of this directory's last run, if that run did not stop cleanly and the file still
 /// exists. For tools on the machine of that run.
-pub fn own_log_buffer(
-    load: &HardStateLoad,
-    configured: Option<&Path>,
-) -> Result<Option<PathBuf>, LogBufferError> {
+pub fn own_log_buffer(load: &HardStateLoad, configured: Option<&Path>) -> Result<Option<PathBuf>, LogBufferError> {
     own_log_buffer_in(Path::new(DEFAULT_DIRECTORY), load, configured)
 }
 
@@ -80,11 +73,7 @@ pub(super) fn take_own(
 /// Handles a directory that was copied or moved here while it was in use. If the original directory is gone and only its log
 /// buffer has the last acknowledged batches, the start is refused. If the original still exists, this directory is a copy,
 /// which is only reported.
-pub(super) fn check_original(
-    load: &HardStateLoad,
-    host: &Host,
-    tail: &LogTail,
-) -> Result<Option<Finding>, OpenError> {
+pub(super) fn check_original(load: &HardStateLoad, host: &Host, tail: &LogTail) -> Result<Option<Finding>, OpenError> {
     let named = load.original_log_buffer.as_ref();
     let Some(named) = named.filter(|named| named.boot_id == host.boot_id) else {
         return Ok(None);
@@ -106,10 +95,7 @@ pub(super) fn check_original(
 }
 
 fn is_in_use(path: &Path) -> bool {
-    matches!(
-        PreviousLogBuffer::open(path),
-        Err(LogBufferError::Locked { .. })
-    )
+    matches!(PreviousLogBuffer::open(path), Err(LogBufferError::Locked { .. }))
 }
 
 /// Finds this directory's log buffers of the current boot that its hard state does not name.
@@ -134,11 +120,7 @@ pub(super) fn refuse_unsaved(
 ) -> Result<(), LogBufferError> {
     let unnamed = unnamed(owner, load.state.log_buffer_id, host);
     match unnamed.into_iter().find(|b| b.commit_index > tail.index) {
-        Some(found) => Err(LogBufferError::Unsaved {
-            path: found.path,
-            found: found.commit_index,
-            index: tail.index,
-        }),
+        Some(found) => Err(LogBufferError::Unsaved { path: found.path, found: found.commit_index, index: tail.index }),
         None => Ok(()),
     }
 }
@@ -191,18 +173,13 @@ pub enum TakeError {
 
 /// Reassigns a log buffer to this directory, at an operator's command, and returns its path. The
 /// next start recovers its batches. `path` names it if the hard state does not.
-pub fn take_log_buffer<S: Storage>(
-    directory: &JournalDirectory<S>,
-    path: Option<&Path>,
-) -> Result<PathBuf, TakeError> {
+pub fn take_log_buffer<S: Storage>(directory: &JournalDirectory<S>, path: Option<&Path>) -> Result<PathBuf, TakeError> {
     let (storage, meta) = (directory.storage(), directory.meta());
     let load = HardStateLoad::read(storage, meta)?;
     let named = load.original_log_buffer.or(load.log_buffer);
     let found = match (path, named) {
         (Some(path), _) => Some(path.to_owned()),
-        (None, Some(named)) => {
-            observe(&named, None, Path::new(DEFAULT_DIRECTORY))?.map(|found| found.path)
-        }
+        (None, Some(named)) => observe(&named, None, Path::new(DEFAULT_DIRECTORY))?.map(|found| found.path),
         (None, None) => None,
     };
     let path = found.ok_or(TakeError::None)?;

@@ -60,10 +60,7 @@ impl Host {
 
 fn options() -> StartOptions {
     StartOptions {
-        open: OpenOptions {
-            policy: AcknowledgementPolicy::Local,
-            allow_volatile: true,
-        },
+        open: OpenOptions { policy: AcknowledgementPolicy::Local, allow_volatile: true },
         host: None,
         log_buffer_path: None,
         ring_length: RING_LENGTH_MIN,
@@ -97,9 +94,7 @@ fn acknowledge(journal: &Journal<DirectStorage>, count: u64) {
             digest: 0,
             feature_set_version: 0,
         });
-        journal
-            .buffer
-            .publish_commit(published.index, published.end());
+        journal.buffer.publish_commit(published.index, published.end());
     }
 }
 
@@ -113,10 +108,7 @@ fn copy_does_not_take_original_log_buffer() {
     let copy = host.copy(&original, "copy");
     let rehearsal = start(&copy).unwrap();
     assert_eq!(rehearsal.recovery.tail.index, 0);
-    let finding = Finding::Copied {
-        directory: original.clone(),
-        missing: 5,
-    };
+    let finding = Finding::Copied { directory: original.clone(), missing: 5 };
     assert_eq!(rehearsal.recovery.findings, [finding]);
     acknowledge(&rehearsal, 9);
     // First both at the same time, then one after the other.
@@ -141,10 +133,7 @@ fn the_replay_verifies_batches_that_recovery_has_written() {
     let body = crate::position::BLOCK_LENGTH + crate::BATCH_HEADER_LENGTH as u64;
     segment.write_all_at(&[6], body).unwrap();
     let read = journal.reader(LogTail::EMPTY).next_batch().map(drop);
-    assert!(
-        matches!(read, Err(crate::reader::ReadError::Damaged { .. })),
-        "{read:?}"
-    );
+    assert!(matches!(read, Err(crate::reader::ReadError::Damaged { .. })), "{read:?}");
 }
 
 #[test]
@@ -196,9 +185,7 @@ fn a_moved_directory_starts_without_the_log_buffer_when_the_operator_removes_it(
     let old_disk = host.crashed("old-disk", 5);
     let new_disk = host.copy(&old_disk, "new-disk");
     std::fs::remove_dir_all(&old_disk).unwrap();
-    let [buffer] = &host.log_buffers()[..] else {
-        panic!("one log buffer")
-    };
+    let [buffer] = &host.log_buffers()[..] else { panic!("one log buffer") };
     std::fs::remove_file(buffer).unwrap();
     let journal = start(&new_disk).unwrap();
     assert_eq!(journal.recovery.findings, [Finding::CopiedWithoutLogBuffer]);
@@ -220,10 +207,7 @@ fn take_fails_while_owner_exists() {
 fn rejects_copy_naming_original_log_buffer() {
     let host = Host::new();
     let original = host.crashed("original", 0);
-    let shared = StartOptions {
-        log_buffer_path: Some(host.directory("log-buffer")),
-        ..options()
-    };
+    let shared = StartOptions { log_buffer_path: Some(host.directory("log-buffer")), ..options() };
     let open = |directory: &Path| Journal::open(&DirectStorage::open(directory).unwrap(), &shared);
     let journal = open(&original).unwrap();
     acknowledge(&journal, 4);
@@ -245,15 +229,9 @@ fn stale_hard_state_does_not_hide_last_batches() {
     let directory = host.crashed("directory", 0);
     let backup = host.copy(&directory, "backup");
     acknowledge(&start(&directory).unwrap(), 6);
-    std::fs::copy(
-        backup.join(HARD_STATE_NAME),
-        directory.join(HARD_STATE_NAME),
-    )
-    .unwrap();
+    std::fs::copy(backup.join(HARD_STATE_NAME), directory.join(HARD_STATE_NAME)).unwrap();
     let refused = start(&directory).unwrap_err();
-    let OpenError::LogBuffer(LogBufferError::Unsaved { path, found: 6, .. }) = refused else {
-        panic!("{refused}")
-    };
+    let OpenError::LogBuffer(LogBufferError::Unsaved { path, found: 6, .. }) = refused else { panic!("{refused}") };
     let storage = DirectStorage::open(&directory).unwrap();
     let held = JournalDirectory::open(storage, options().open).unwrap();
     take_log_buffer(&held, Some(&path)).unwrap();

@@ -130,10 +130,7 @@ impl Appender {
     /// leader's term.
     pub fn begin(&mut self, max_body: usize) -> Result<(), Full> {
         assert!(self.open.is_none(), "one batch at a time");
-        assert!(
-            max_body <= self.body_length_max(),
-            "max_body exceeds body_length_max"
-        );
+        assert!(max_body <= self.body_length_max(), "max_body exceeds body_length_max");
         let length = batch_length(max_body as u64);
         let segment = self.head.buffer.identity().segment_data_length;
         let start = batch_start(self.head.tail.position, length, segment);
@@ -144,12 +141,7 @@ impl Appender {
         let body = start.plus(BATCH_HEADER_LENGTH as u64);
         self.head.zero_up_to(body);
         let limit = body.plus(max_body as u64);
-        self.open = Some(OpenBatch {
-            start,
-            end: body,
-            limit,
-            record_count: 0,
-        });
+        self.open = Some(OpenBatch { start, end: body, limit, record_count: 0 });
         Ok(())
     }
 
@@ -188,17 +180,12 @@ impl Appender {
     /// Makes the open batch part of the log. The fields must continue [`Self::tail`]; otherwise the sequencer has a bug,
     /// and the process aborts.
     pub fn seal(&mut self, fields: &SealFields) -> Published {
-        let Some(open) = self.open.take() else {
-            panic!("no batch is open")
-        };
+        let Some(open) = self.open.take() else { panic!("no batch is open") };
         let mut header = self.header(fields, &open);
         if let Err(error) = header.follows(&self.head.tail, header.cluster_id) {
             panic!("the sequencer sealed a batch out of order: {error}");
         }
-        assert!(
-            fields.commit_index < fields.index,
-            "a batch cannot be committed before it exists"
-        );
+        assert!(fields.commit_index < fields.index, "a batch cannot be committed before it exists");
         let bytes = header.encode();
         header.header_checksum = Checksum(crate::bytes::get_array(&bytes, HEADER_CHECKSUM));
         let (index, position, length) = (header.index, open.start, header.length());
@@ -207,12 +194,7 @@ impl Appender {
         let end = position.plus(length);
         self.head.writer.publish(position, &bytes, end, index);
         self.head.tail = LogTail::after(&header, position);
-        Published {
-            index,
-            position,
-            length,
-            header_checksum: header.header_checksum,
-        }
+        Published { index, position, length, header_checksum: header.header_checksum }
     }
 
     fn header(&self, fields: &SealFields, open: &OpenBatch) -> BatchHeader {
@@ -243,9 +225,7 @@ impl Appender {
     /// Discards the open batch, if there is one, and zeroes its bytes.
     pub fn erase(&mut self) {
         if let Some(open) = self.open.take() {
-            self.head
-                .writer
-                .zero(open.start.plus(BATCH_HEADER_LENGTH as u64), open.end);
+            self.head.writer.zero(open.start.plus(BATCH_HEADER_LENGTH as u64), open.end);
         }
     }
 }

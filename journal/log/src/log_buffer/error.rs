@@ -10,9 +10,7 @@ use thiserror::Error;
 #[derive(Debug, Error)]
 pub enum LogBufferError {
     /// The ring length is out of range or not a power of two.
-    #[error(
-        "log buffer length {length} is not a power of two from {RING_LENGTH_MIN} to {RING_LENGTH_MAX}"
-    )]
+    #[error("log buffer length {length} is not a power of two from {RING_LENGTH_MIN} to {RING_LENGTH_MAX}")]
     RingLength {
         /// The requested length in bytes.
         length: u64,
@@ -66,18 +64,13 @@ pub enum LogBufferError {
         source: HeaderBlockError,
     },
     /// A handle was requested twice or out of order: readers, then the follower, then the appender.
-    #[error(
-        "the appender of this log buffer exists already; take all readers before it, and take it only once"
-    )]
+    #[error("the appender of this log buffer exists already; take all readers before it, and take it only once")]
     AppenderTaken,
     /// All [`super::CONSUMERS_MAX`] consumer slots are in use.
     #[error("all consumer slots of this log buffer are taken")]
     TooManyConsumers,
     /// A system call failed.
-    #[error(
-        "cannot {operation} log buffer {path}: {source}{}",
-        crate::log_buffer::error::advice(source)
-    )]
+    #[error("cannot {operation} log buffer {path}: {source}{}", crate::log_buffer::error::advice(source))]
     Io {
         /// The operation, as a verb.
         operation: &'static str,
@@ -94,18 +87,12 @@ impl LogBufferError {
             Some(code) => io::Error::from_raw_os_error(code),
             None => io::Error::new(source.kind(), source.to_string()),
         };
-        Self::Io {
-            operation,
-            path: path.to_owned(),
-            source,
-        }
+        Self::Io { operation, path: path.to_owned(), source }
     }
 }
 
 fn owner(process: Option<u32>) -> String {
-    process
-        .map(|id| format!(" (process {id})"))
-        .unwrap_or_default()
+    process.map(|id| format!(" (process {id})")).unwrap_or_default()
 }
 
 fn advice(source: &io::Error) -> &'static str {

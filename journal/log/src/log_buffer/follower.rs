@@ -114,12 +114,7 @@ pub struct Follower {
 
 impl Follower {
     pub(super) fn new(head: Head) -> Self {
-        Self {
-            head,
-            incoming: None,
-            truncating: None,
-            has_rewound: false,
-        }
+        Self { head, incoming: None, truncating: None, has_rewound: false }
     }
 
     /// The end of the log, which the next batch must continue.
@@ -174,11 +169,7 @@ impl Follower {
     /// Adds one complete batch: header, records and padding, as [`crate::BatchView::bytes`] returns them.
     pub fn append(&mut self, batch: &[u8]) -> Result<Published, FollowError> {
         let (header, rest) =
-            batch
-                .split_at_checked(BATCH_HEADER_LENGTH)
-                .ok_or(BatchError::Short {
-                    available: batch.len() as u64,
-                })?;
+            batch.split_at_checked(BATCH_HEADER_LENGTH).ok_or(BatchError::Short { available: batch.len() as u64 })?;
         self.begin(header)?;
         self.push(rest)?;
         self.finish()
@@ -200,13 +191,8 @@ impl Follower {
         if !self.has_space(&header) {
             return Err(FollowError::Full);
         }
-        self.head
-            .zero_up_to(position.plus(BATCH_HEADER_LENGTH as u64));
-        self.incoming = Some(Incoming {
-            header,
-            header_bytes: crate::bytes::get_array(header_bytes, 0),
-            received: 0,
-        });
+        self.head.zero_up_to(position.plus(BATCH_HEADER_LENGTH as u64));
+        self.incoming = Some(Incoming { header, header_bytes: crate::bytes::get_array(header_bytes, 0), received: 0 });
         Ok(header.length() - BATCH_HEADER_LENGTH as u64)
     }
 
@@ -241,8 +227,7 @@ impl Follower {
         let (body, padding) = bytes.split_at(body as usize);
         let at = incoming.header.position;
         if !body.is_empty() {
-            self.head
-                .store(at.plus(BATCH_HEADER_LENGTH as u64 + begin), body);
+            self.head.store(at.plus(BATCH_HEADER_LENGTH as u64 + begin), body);
         }
         incoming.received += bytes.len() as u64;
         if crate::bytes::all_zero(padding) {
@@ -258,16 +243,10 @@ impl Follower {
             return Err(FollowError::NotActive);
         };
         let (header, header_bytes) = (incoming.header, incoming.header_bytes);
-        let (expected, found) = (
-            header.length(),
-            incoming.received + BATCH_HEADER_LENGTH as u64,
-        );
+        let (expected, found) = (header.length(), incoming.received + BATCH_HEADER_LENGTH as u64);
         let position = header.position;
         let body = position.plus(BATCH_HEADER_LENGTH as u64);
-        let stored = self
-            .head
-            .writer
-            .unpublished(body, u64::from(header.body_length));
+        let stored = self.head.writer.unpublished(body, u64::from(header.body_length));
         let checked = if expected == found {
             header.verify_body(stored).map_err(FollowError::from)
         } else {
@@ -279,9 +258,7 @@ impl Follower {
         }
         self.incoming = None;
         let end = position.plus(header.length());
-        self.head
-            .writer
-            .publish(position, &header_bytes, end, header.index);
+        self.head.writer.publish(position, &header_bytes, end, header.index);
         self.head.tail = LogTail::after(&header, position);
         self.head.timeline_id = header.timeline_id;
         Ok(Published {
@@ -317,10 +294,7 @@ impl Follower {
         let buffer = &self.head.buffer;
         let (index, position, commit_index) = (end.index, end.position, buffer.commit_index());
         if index < commit_index || position < buffer.commit_position() {
-            return Err(TruncateError::Committed {
-                index,
-                commit_index,
-            });
+            return Err(TruncateError::Committed { index, commit_index });
         }
         let first = self.first_after(end);
         let first = first.ok_or(TruncateError::NotInLog { index, position })?;
@@ -333,10 +307,7 @@ impl Follower {
     fn first_after(&self, end: &LogTail) -> Option<LogPosition> {
         let data_length = self.head.buffer.identity().segment_data_length;
         let follows = |position: LogPosition| {
-            let bytes = self
-                .head
-                .writer
-                .published_bytes(position, BATCH_HEADER_LENGTH as u64)?;
+            let bytes = self.head.writer.published_bytes(position, BATCH_HEADER_LENGTH as u64)?;
             let header = BatchHeader::parse(bytes);
             let found = bytes[..8] == BATCH_MAGIC
                 && header.position == position
@@ -379,9 +350,7 @@ impl Follower {
         let zeroed = end.position.block_ceil();
         self.head.writer.zero(end.position, zeroed);
         if first_dropped >= zeroed {
-            self.head
-                .writer
-                .zero(first_dropped, first_dropped.plus(BLOCK_LENGTH));
+            self.head.writer.zero(first_dropped, first_dropped.plus(BLOCK_LENGTH));
         }
         (self.head.tail, self.head.zeroed) = (*end, zeroed);
     }

@@ -61,13 +61,7 @@ impl Head {
     /// Creates a head that is not active yet.
     pub fn new(buffer: Arc<LogBuffer>, writer: RingWriter, timeline_id: TimelineId) -> Self {
         let tail = buffer.tail;
-        Self {
-            buffer,
-            writer,
-            tail,
-            timeline_id,
-            zeroed: tail.position,
-        }
+        Self { buffer, writer, tail, timeline_id, zeroed: tail.position }
     }
 
     /// Starts writing. `expected`: index and position of the log's end; `None` accepts any.
@@ -76,20 +70,14 @@ impl Head {
             self.deactivate();
         }
         let mut idle = self.buffer.idle_end.lock();
-        let idle = idle
-            .as_deref_mut()
-            .unwrap_or_else(|poisoned| poisoned.get_mut());
+        let idle = idle.as_deref_mut().unwrap_or_else(|poisoned| poisoned.get_mut());
         let Some(end) = *idle else {
             return Err(ResumeError::OtherIsActive);
         };
         let tail = end.tail;
         if expected.is_some_and(|expected| expected != (tail.index, tail.position)) {
             let (index, term, position) = (tail.index, tail.term, tail.position);
-            return Err(ResumeError::OtherEnd {
-                index,
-                term,
-                position,
-            });
+            return Err(ResumeError::OtherEnd { index, term, position });
         }
         *idle = None;
         self.tail = tail;
@@ -121,11 +109,7 @@ impl Head {
     /// (`has_body`) must leave [`RESERVE_LENGTH`] free.
     #[inline]
     pub fn has_space(&mut self, end: LogPosition, has_body: bool) -> bool {
-        let reserve = if has_body && self.writer.keeps_uncommitted() {
-            RESERVE_LENGTH
-        } else {
-            0
-        };
+        let reserve = if has_body && self.writer.keeps_uncommitted() { RESERVE_LENGTH } else { 0 };
         let blocks_end = end.block_ceil().plus(reserve);
         if blocks_end > self.writer.ceiling() {
             self.writer.refresh();
@@ -137,8 +121,7 @@ impl Head {
     /// later terms after it.
     #[inline]
     pub fn fits_peers(&self, end: LogPosition) -> bool {
-        self.writer
-            .fits_peers(end.block_ceil().plus(RESERVE_LENGTH))
+        self.writer.fits_peers(end.block_ceil().plus(RESERVE_LENGTH))
     }
 
     /// Writes zeros into the gap before a batch, because the gap is written to disk too.

@@ -39,11 +39,7 @@ pub use crate::os::HUGE_PAGE_LENGTH;
 /// so that a long write consists of few contiguous ranges. The file has a hole between the header
 /// block and the ring.
 pub const fn ring_offset(ring_length: u64) -> u64 {
-    if ring_length < HUGE_PAGE_LENGTH {
-        BLOCK_LENGTH
-    } else {
-        HUGE_PAGE_LENGTH
-    }
+    if ring_length < HUGE_PAGE_LENGTH { BLOCK_LENGTH } else { HUGE_PAGE_LENGTH }
 }
 
 /// The value of an unused consumer slot, which keeps no bytes from being overwritten.

@@ -31,11 +31,7 @@ pub struct LossyReader {
 impl LossyReader {
     /// Allocates memory for the longest batch.
     pub fn new(buffer: Arc<LogBuffer>) -> Self {
-        Self {
-            buffer,
-            bytes: AlignedBuffer::new(BATCH_LENGTH_MAX as usize),
-            copied: 0..0,
-        }
+        Self { buffer, bytes: AlignedBuffer::new(BATCH_LENGTH_MAX as usize), copied: 0..0 }
     }
 
     /// Returns the batch after `tail`, or `None` if it is not committed yet.
@@ -74,9 +70,7 @@ impl LossyReader {
         if !self.copied.contains(&position.0) {
             return &[];
         }
-        let bytes = self
-            .bytes
-            .get((self.copied.end - self.copied.start) as usize);
+        let bytes = self.bytes.get((self.copied.end - self.copied.start) as usize);
         &bytes[(position.0 - self.copied.start) as usize..]
     }
 
@@ -108,18 +102,12 @@ mod tests {
     use crate::testing::Harness;
 
     fn harness(segment_length: u64) -> Harness<MemoryStorage> {
-        Harness::with_length(
-            MemoryStorage::new(),
-            AcknowledgementPolicy::Local,
-            segment_length,
-        )
+        Harness::with_length(MemoryStorage::new(), AcknowledgementPolicy::Local, segment_length)
     }
 
     fn commit(harness: &mut Harness<MemoryStorage>, body_length: usize) {
         let published = harness.append(1, &[body_length], 0);
-        harness
-            .buffer
-            .publish_commit(published.index, published.end());
+        harness.buffer.publish_commit(published.index, published.end());
         harness.drain().unwrap();
     }
 
@@ -139,10 +127,7 @@ mod tests {
                 assert_eq!(tail, *harness.appender.tail());
             }
             harness.append(1, &[8], 0);
-            assert!(
-                reader.next_committed(&tail).unwrap().is_none(),
-                "not committed"
-            );
+            assert!(reader.next_committed(&tail).unwrap().is_none(), "not committed");
         }
     }
 
@@ -153,9 +138,7 @@ mod tests {
         (0..5).for_each(|_| commit(&mut harness, 200_000));
         let first = |harness: &Harness<_>| {
             let mut reader = LossyReader::new(Arc::clone(&harness.buffer));
-            reader
-                .next_committed(&LogTail::EMPTY)
-                .map(|batch| batch.unwrap().header.index)
+            reader.next_committed(&LogTail::EMPTY).map(|batch| batch.unwrap().header.index)
         };
         assert_eq!(first(&harness), Ok(1));
         harness.appender.begin(100_000).unwrap();

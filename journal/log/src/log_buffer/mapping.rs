@@ -7,9 +7,8 @@
 #![allow(unsafe_code)]
 
 use super::layout::{
-    self, COMMIT_INDEX, COMMIT_POSITION, CONSUMERS_MAX, DURABLE_POSITION, FREED_POSITION,
-    HUGE_PAGE_LENGTH, IDENTITY_LENGTH, Identity, NO_CONSUMER, PUBLISHED_INDEX, PUBLISHED_POSITION,
-    SEES_NO_TRUNCATION, TRUNCATION_COUNT,
+    self, COMMIT_INDEX, COMMIT_POSITION, CONSUMERS_MAX, DURABLE_POSITION, FREED_POSITION, HUGE_PAGE_LENGTH,
+    IDENTITY_LENGTH, Identity, NO_CONSUMER, PUBLISHED_INDEX, PUBLISHED_POSITION, SEES_NO_TRUNCATION, TRUNCATION_COUNT,
 };
 use crate::batch::BATCH_HEADER_LENGTH;
 use crate::position::BLOCK_LENGTH;
@@ -86,9 +85,7 @@ impl Mapping {
 
     /// The counter at `offset` of the header block.
     pub fn counter(&self, offset: usize) -> &AtomicU64 {
-        assert!(
-            offset >= IDENTITY_LENGTH && offset + 8 <= HEADER_LENGTH && offset.is_multiple_of(8)
-        );
+        assert!(offset >= IDENTITY_LENGTH && offset + 8 <= HEADER_LENGTH && offset.is_multiple_of(8));
         // SAFETY: in bounds and aligned (asserted; the mapping is page-aligned); counters are only
         // ever accessed as atomics, and live as long as `self`.
         unsafe { AtomicU64::from_ptr(self.header.as_ptr().add(offset).cast()) }
@@ -97,13 +94,7 @@ impl Mapping {
     /// Initialises the memory. It writes, in this order: an invalid identity; the newest `bytes` of the log, from the
     /// start of the block that holds `committed` up to `tail`, then zeros to the end of the block; the counters; the
     /// identity with its magic last.
-    pub fn initialise(
-        &mut self,
-        identity: &[u8; IDENTITY_LENGTH],
-        committed: &LogTail,
-        tail: &LogTail,
-        bytes: &[u8],
-    ) {
+    pub fn initialise(&mut self, identity: &[u8; IDENTITY_LENGTH], committed: &LogTail, tail: &LogTail, bytes: &[u8]) {
         self.magic().store(0, Ordering::SeqCst);
         self.store_end(committed.position.block_floor(), tail.position, bytes);
         self.store_counters(committed, tail);
@@ -117,23 +108,14 @@ impl Mapping {
     }
 
     fn store_end(&mut self, begin: LogPosition, end: LogPosition, bytes: &[u8]) {
-        assert_eq!(
-            begin.0 + bytes.len() as u64,
-            end.0,
-            "the bytes must end at the tail"
-        );
+        assert_eq!(begin.0 + bytes.len() as u64, end.0, "the bytes must end at the tail");
         let length = (end.block_floor().0 + BLOCK_LENGTH - begin.0) as usize;
-        assert!(
-            length as u64 <= self.ring_length,
-            "the bytes must fit the ring"
-        );
+        assert!(length as u64 <= self.ring_length, "the bytes must fit the ring");
         let at = self.offset(begin);
         // SAFETY: `&mut self`: no reader or writer exists; at most one ring's length fits into the doubled ring.
         unsafe { ptr::write_bytes(self.ring.as_ptr().add(at), 0, length) };
         // SAFETY: the bytes are fewer than those just zeroed and do not overlap the ring.
-        unsafe {
-            ptr::copy_nonoverlapping(bytes.as_ptr(), self.ring.as_ptr().add(at), bytes.len())
-        };
+        unsafe { ptr::copy_nonoverlapping(bytes.as_ptr(), self.ring.as_ptr().add(at), bytes.len()) };
     }
 
     fn store_counters(&mut self, committed: &LogTail, tail: &LogTail) {
@@ -150,8 +132,7 @@ impl Mapping {
             self.counter(offset).store(value, Ordering::SeqCst);
         }
         for slot in 0..CONSUMERS_MAX {
-            self.counter(layout::consumer(slot))
-                .store(NO_CONSUMER, Ordering::SeqCst);
+            self.counter(layout::consumer(slot)).store(NO_CONSUMER, Ordering::SeqCst);
         }
     }
 
@@ -192,11 +173,7 @@ impl Drop for Mapping {
 }
 
 fn map_shared(at: *mut u8, file: &File, offset: usize, length: usize) -> io::Result<NonNull<u8>> {
-    let fixed = if at.is_null() {
-        MapFlags::empty()
-    } else {
-        MapFlags::FIXED
-    };
+    let fixed = if at.is_null() { MapFlags::empty() } else { MapFlags::FIXED };
     let flags = MapFlags::SHARED | MapFlags::POPULATE | fixed;
     let protection = ProtFlags::READ | ProtFlags::WRITE;
     // SAFETY: either a fresh mapping (`at` null), or one over a range that `map_twice` reserved and owns.
@@ -220,10 +197,7 @@ fn map_twice(file: &File, offset: usize, length: usize) -> io::Result<NonNull<u8
 
 /// Reserves address space without access, aligned to a huge page, so that the file's huge pages are mapped as such.
 fn reserve_aligned(length: usize) -> io::Result<NonNull<u8>> {
-    let (huge, flags) = (
-        HUGE_PAGE_LENGTH as usize,
-        MapFlags::PRIVATE | MapFlags::NORESERVE,
-    );
+    let (huge, flags) = (HUGE_PAGE_LENGTH as usize, MapFlags::PRIVATE | MapFlags::NORESERVE);
     let (whole, none) = (length + huge, ProtFlags::empty());
     // SAFETY: a fresh anonymous mapping without access; touches no existing memory.
     let address = unsafe { mm::mmap_anonymous(ptr::null_mut(), whole, none, flags) }?;
@@ -273,12 +247,7 @@ impl RingWriter {
     /// Creates a writer that is not active.
     pub(super) fn new(mapping: Arc<Mapping>) -> Self {
         let (published, ceiling) = NOTHING;
-        Self {
-            mapping,
-            published,
-            ceiling,
-            waits: false,
-        }
+        Self { mapping, published, ceiling, waits: false }
     }
 
     /// The caller must make sure that no other writer is active (`Head` does this with a lock).
@@ -333,9 +302,7 @@ impl RingWriter {
         if self.mapping.keeps_uncommitted.load(Ordering::Acquire) {
             freed = freed.min(LogPosition(counter(COMMIT_POSITION)).block_floor().0);
         }
-        self.mapping
-            .counter(FREED_POSITION)
-            .store(freed, Ordering::Relaxed);
+        self.mapping.counter(FREED_POSITION).store(freed, Ordering::Relaxed);
         self.ceiling = LogPosition(freed.saturating_add(self.mapping.ring_length));
     }
 
@@ -349,23 +316,15 @@ impl RingWriter {
         let at = self.mapping.offset(position);
         // SAFETY: published and within the last `ring_length` bytes before the ceiling, so fully stored and not
         // overwritten; a store needs `&mut self`, so none happens while the slice lives.
-        Some(unsafe {
-            std::slice::from_raw_parts(self.mapping.ring.as_ptr().add(at), length as usize)
-        })
+        Some(unsafe { std::slice::from_raw_parts(self.mapping.ring.as_ptr().add(at), length as usize) })
     }
 
     /// Rewinds the published position to `end`, after batch `index`. The truncated bytes stay
     /// intact until all consumers have acknowledged the truncation.
     pub fn rewind(&mut self, end: LogPosition, index: u64) {
-        assert!(
-            end <= self.published,
-            "cannot rewind past the published position"
-        );
+        assert!(end <= self.published, "cannot rewind past the published position");
         let counter = |offset| self.mapping.counter(offset);
-        assert!(
-            end.0 >= counter(COMMIT_POSITION).load(Ordering::Acquire),
-            "cannot truncate committed batches"
-        );
+        assert!(end.0 >= counter(COMMIT_POSITION).load(Ordering::Acquire), "cannot truncate committed batches");
         counter(PUBLISHED_POSITION).store(end.0, Ordering::Release);
         counter(PUBLISHED_INDEX).store(index, Ordering::Release);
         counter(TRUNCATION_COUNT).fetch_add(1, Ordering::AcqRel);
@@ -378,9 +337,7 @@ impl RingWriter {
         let count = counter(TRUNCATION_COUNT);
         let seen = (0..CONSUMERS_MAX).all(|slot| {
             let seen = counter(layout::consumer_truncations(slot));
-            counter(layout::consumer(slot)) == NO_CONSUMER
-                || seen == SEES_NO_TRUNCATION
-                || seen == count
+            counter(layout::consumer(slot)) == NO_CONSUMER || seen == SEES_NO_TRUNCATION || seen == count
         });
         if seen {
             self.waits = false;
@@ -391,10 +348,7 @@ impl RingWriter {
 
     fn check(&self, position: LogPosition, length: u64) -> usize {
         let end = position.0 + length;
-        assert!(
-            position >= self.published && end <= self.ceiling.0,
-            "store outside the free ring"
-        );
+        assert!(position >= self.published && end <= self.ceiling.0, "store outside the free ring");
         self.mapping.offset(position)
     }
 
@@ -413,13 +367,7 @@ impl RingWriter {
     pub fn zero(&mut self, from: LogPosition, to: LogPosition) {
         let at = self.check(from, to.0 - from.0);
         // SAFETY: as in `copy`.
-        unsafe {
-            ptr::write_bytes(
-                self.mapping.ring.as_ptr().add(at),
-                0,
-                (to.0 - from.0) as usize,
-            )
-        };
+        unsafe { ptr::write_bytes(self.mapping.ring.as_ptr().add(at), 0, (to.0 - from.0) as usize) };
     }
 
     /// Returns bytes that this writer has stored after the published position.
@@ -432,29 +380,16 @@ impl RingWriter {
 
     /// Stores the header, its magic last, then moves the published position to `end`.
     #[inline]
-    pub fn publish(
-        &mut self,
-        position: LogPosition,
-        header: &[u8; BATCH_HEADER_LENGTH],
-        end: LogPosition,
-        index: u64,
-    ) {
-        assert!(
-            end.0 >= position.0 + BATCH_HEADER_LENGTH as u64,
-            "a batch is longer than its header"
-        );
+    pub fn publish(&mut self, position: LogPosition, header: &[u8; BATCH_HEADER_LENGTH], end: LogPosition, index: u64) {
+        assert!(end.0 >= position.0 + BATCH_HEADER_LENGTH as u64, "a batch is longer than its header");
         self.copy(position.plus(8), &header[8..]);
         let at = self.check(position, 8);
         let magic = u64::from_le_bytes(crate::bytes::get_array(header, 0));
         // SAFETY: in bounds (`check`) and 8-aligned, since batches are 64-aligned; see `copy`.
         let field = unsafe { AtomicU64::from_ptr(self.mapping.ring.as_ptr().add(at).cast()) };
         field.store(magic, Ordering::Release);
-        self.mapping
-            .counter(PUBLISHED_INDEX)
-            .store(index, Ordering::Relaxed);
-        self.mapping
-            .counter(PUBLISHED_POSITION)
-            .store(end.0, Ordering::Release);
+        self.mapping.counter(PUBLISHED_INDEX).store(index, Ordering::Relaxed);
+        self.mapping.counter(PUBLISHED_POSITION).store(end.0, Ordering::Release);
         self.published = end;
     }
 }
@@ -476,32 +411,12 @@ pub struct RingReader {
 
 impl RingReader {
     /// The caller must ensure that no [`RingWriter`] is active yet and that `slot` is free.
-    pub(super) fn new(
-        mapping: Arc<Mapping>,
-        slot: usize,
-        position: LogPosition,
-        committed_only: bool,
-    ) -> Self {
+    pub(super) fn new(mapping: Arc<Mapping>, slot: usize, position: LogPosition, committed_only: bool) -> Self {
         let truncations = mapping.counter(TRUNCATION_COUNT).load(Ordering::Acquire);
-        let seen = if committed_only {
-            SEES_NO_TRUNCATION
-        } else {
-            truncations
-        };
-        mapping
-            .counter(layout::consumer_truncations(slot))
-            .store(seen, Ordering::SeqCst);
-        mapping
-            .counter(layout::consumer(slot))
-            .store(position.0, Ordering::SeqCst);
-        Self {
-            mapping,
-            slot,
-            position,
-            limit: position,
-            committed_only,
-            truncations,
-        }
+        let seen = if committed_only { SEES_NO_TRUNCATION } else { truncations };
+        mapping.counter(layout::consumer_truncations(slot)).store(seen, Ordering::SeqCst);
+        mapping.counter(layout::consumer(slot)).store(position.0, Ordering::SeqCst);
+        Self { mapping, slot, position, limit: position, committed_only, truncations }
     }
 
     pub fn position(&self) -> LogPosition {
@@ -528,12 +443,8 @@ impl RingReader {
     #[cold]
     fn rewind(&mut self, truncations: u64) {
         self.position = self.position.min(self.limit);
-        self.mapping
-            .counter(layout::consumer(self.slot))
-            .store(self.position.0, Ordering::Release);
-        self.mapping
-            .counter(layout::consumer_truncations(self.slot))
-            .store(truncations, Ordering::Release);
+        self.mapping.counter(layout::consumer(self.slot)).store(self.position.0, Ordering::Release);
+        self.mapping.counter(layout::consumer_truncations(self.slot)).store(truncations, Ordering::Release);
         self.truncations = truncations;
     }
 
@@ -545,10 +456,7 @@ impl RingReader {
     #[inline]
     pub fn slice(&self, position: LogPosition, length: u64) -> &[u8] {
         let end = position.0 + length;
-        assert!(
-            position >= self.position && end <= self.limit.0,
-            "bytes not held"
-        );
+        assert!(position >= self.position && end <= self.limit.0, "bytes not held");
         assert!(length <= self.mapping.ring_length);
         let at = self.mapping.offset(position);
         // SAFETY: published (Acquire in `poll_limit`), so fully stored; at or after this consumer's position, so the
@@ -562,17 +470,13 @@ impl RingReader {
         assert!(position >= self.position, "release position regressed");
         if position > self.position {
             self.position = position;
-            self.mapping
-                .counter(layout::consumer(self.slot))
-                .store(position.0, Ordering::Release);
+            self.mapping.counter(layout::consumer(self.slot)).store(position.0, Ordering::Release);
         }
     }
 }
 
 impl Drop for RingReader {
     fn drop(&mut self) {
-        self.mapping
-            .counter(layout::consumer(self.slot))
-            .store(NO_CONSUMER, Ordering::Release);
+        self.mapping.counter(layout::consumer(self.slot)).store(NO_CONSUMER, Ordering::Release);
     }
 }

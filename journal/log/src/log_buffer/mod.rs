@@ -111,11 +111,7 @@ impl LogBuffer {
     /// batches of an existing buffer are lost, so recovery must have saved them before. A buffer of another directory is
     /// refused, and so is one with committed batches that are missing from the log up to `tail`. All memory is reserved
     /// first: too little memory gives an error or a shorter ring, never a SIGBUS.
-    pub fn create(
-        options: &LogBufferOptions,
-        tail: &LogTail,
-        prefix: &[u8],
-    ) -> Result<Arc<Self>, LogBufferError> {
+    pub fn create(options: &LogBufferOptions, tail: &LogTail, prefix: &[u8]) -> Result<Arc<Self>, LogBufferError> {
         Self::create_with_end(options, tail, tail, prefix)
     }
 
@@ -153,8 +149,7 @@ impl LogBuffer {
             hard_state: options.owner.hard_state,
         };
         let directory = layout::encode_directory(&options.owner.directory);
-        file.write_all_at(&directory, layout::DIRECTORY as u64)
-            .map_err(|error| failed("write", error))?;
+        file.write_all_at(&directory, layout::DIRECTORY as u64).map_err(|error| failed("write", error))?;
         let mut mapping = Mapping::new(&file, &identity).map_err(|e| failed("map", e))?;
         mapping.initialise(&identity.encode(), committed, tail, bytes);
         Ok(Arc::new(Self {
@@ -166,10 +161,7 @@ impl LogBuffer {
             path,
             appender_taken: AtomicBool::new(false),
             follower_taken: AtomicBool::new(false),
-            idle_end: Mutex::new(Some(End {
-                tail: *tail,
-                timeline_id: None,
-            })),
+            idle_end: Mutex::new(Some(End { tail: *tail, timeline_id: None })),
             truncation: Truncation::default(),
             consumers_taken: AtomicUsize::new(0),
             file,
@@ -198,10 +190,7 @@ impl LogBuffer {
 
     /// Returns the sequencer's handle, which can write at once. Call it only once, after all readers and the follower
     /// were taken.
-    pub fn appender(
-        self: &Arc<Self>,
-        timeline_id: crate::TimelineId,
-    ) -> Result<Appender, LogBufferError> {
+    pub fn appender(self: &Arc<Self>, timeline_id: crate::TimelineId) -> Result<Appender, LogBufferError> {
         if self.appender_taken.swap(true, Ordering::AcqRel) {
             return Err(LogBufferError::AppenderTaken);
         }
@@ -250,10 +239,7 @@ impl LogBuffer {
         self.new_reader(true)
     }
 
-    fn new_reader(
-        self: &Arc<Self>,
-        committed_only: bool,
-    ) -> Result<LogBufferReader, LogBufferError> {
+    fn new_reader(self: &Arc<Self>, committed_only: bool) -> Result<LogBufferReader, LogBufferError> {
         let taken = |flag: &AtomicBool| flag.load(Ordering::Acquire);
         if taken(&self.appender_taken) || taken(&self.follower_taken) {
             return Err(LogBufferError::AppenderTaken);
@@ -264,10 +250,7 @@ impl LogBuffer {
         }
         let (mapping, begin) = (Arc::clone(&self.mapping), self.committed);
         let reader = RingReader::new(mapping, slot, begin, committed_only);
-        Ok(LogBufferReader::new(
-            reader,
-            self.identity.segment_data_length,
-        ))
+        Ok(LogBufferReader::new(reader, self.identity.segment_data_length))
     }
 
     /// The end of the last batch that is complete and visible to readers.
@@ -277,9 +260,7 @@ impl LogBuffer {
 
     /// Index of the last published batch. It is never older than a [`Self::published_position`] that was read before.
     pub fn published_index(&self) -> u64 {
-        self.mapping
-            .counter(PUBLISHED_INDEX)
-            .load(Ordering::Acquire)
+        self.mapping.counter(PUBLISHED_INDEX).load(Ordering::Acquire)
     }
 
     /// Everything before this position is in the segments. It may be inside a batch.
@@ -306,51 +287,31 @@ impl LogBuffer {
     ///
     /// Panics if the position is below the commit position or beyond the published one.
     pub fn publish_commit(&self, index: u64, position: LogPosition) {
-        assert!(
-            position >= self.commit_position(),
-            "the commit position must not decrease"
-        );
-        assert!(
-            position <= self.published_position(),
-            "cannot commit unpublished batches"
-        );
+        assert!(position >= self.commit_position(), "the commit position must not decrease");
+        assert!(position <= self.published_position(), "cannot commit unpublished batches");
         let until = match self.truncation.step() {
             Step::None => position,
             _ => self.truncation.end(),
         };
         assert!(position <= until, "cannot commit truncated batches");
-        self.mapping
-            .counter(COMMIT_INDEX)
-            .store(index, Ordering::Release);
-        self.mapping
-            .counter(COMMIT_POSITION)
-            .store(position.0, Ordering::Release);
+        self.mapping.counter(COMMIT_INDEX).store(index, Ordering::Release);
+        self.mapping.counter(COMMIT_POSITION).store(position.0, Ordering::Release);
     }
 
     /// Marks everything before `position` as stored in the segments. Only the journal's writer calls this.
     ///
     /// It is public for benchmarks and simulations without a disk, which replace that writer.
     pub fn publish_durable(&self, position: LogPosition) {
-        assert!(
-            position >= self.durable_position(),
-            "the durable position must not decrease"
-        );
-        assert!(
-            position <= self.published_position(),
-            "only published bytes are durable"
-        );
-        self.mapping
-            .counter(DURABLE_POSITION)
-            .store(position.0, Ordering::Release);
+        assert!(position >= self.durable_position(), "the durable position must not decrease");
+        assert!(position <= self.published_position(), "only published bytes are durable");
+        self.mapping.counter(DURABLE_POSITION).store(position.0, Ordering::Release);
     }
 
     /// Lowers the durable position to `end` for a truncation. The journal's writer calls it once no
     /// write is in flight.
     pub(crate) fn lower_durable(&self, end: LogPosition) {
         let durable = self.durable_position().min(end);
-        self.mapping
-            .counter(DURABLE_POSITION)
-            .store(durable.0, Ordering::Release);
+        self.mapping.counter(DURABLE_POSITION).store(durable.0, Ordering::Release);
     }
 
     /// Whether a truncation is in progress. The journal's writer must run for it to complete.
@@ -401,10 +362,7 @@ fn reserve(file: &File, options: &LogBufferOptions) -> io::Result<(u64, RingMemo
         file.set_len(offset + length)?;
         match pages::reserve(file, offset, length) {
             Ok(memory) => return Ok((length, memory)),
-            Err(error)
-                if error.raw_os_error() == Some(libc::ENOSPC)
-                    && length / 2 >= options.ring_length_min =>
-            {
+            Err(error) if error.raw_os_error() == Some(libc::ENOSPC) && length / 2 >= options.ring_length_min => {
                 file.set_len(0)?;
                 length /= 2;
             }

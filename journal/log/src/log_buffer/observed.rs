@@ -83,10 +83,7 @@ impl ObservedLogBuffer {
 
     /// The journal directory that the log buffer belongs to.
     pub fn owner(&self) -> Owner {
-        Owner {
-            directory: self.directory.clone(),
-            hard_state: self.identity.hard_state,
-        }
+        Owner { directory: self.directory.clone(), hard_state: self.identity.hard_state }
     }
 
     fn open_file(path: &Path) -> Result<Option<(File, Self)>, LogBufferError> {
@@ -103,10 +100,7 @@ impl ObservedLogBuffer {
         }
         let identity = Identity::decode(&header[..IDENTITY_LENGTH])
             .and_then(|found| check(found, length))
-            .map_err(|source| LogBufferError::Header {
-                path: path.to_owned(),
-                source,
-            })?;
+            .map_err(|source| LogBufferError::Header { path: path.to_owned(), source })?;
         Ok(Some((file, Self::of_header(path, identity, &header))))
     }
 
@@ -157,10 +151,7 @@ impl ObservedLogBuffer {
 
     /// The earliest position that the ring may still hold.
     pub fn first_position(&self) -> LogPosition {
-        let retained = self
-            .published_position
-            .0
-            .saturating_sub(self.identity.ring_length);
+        let retained = self.published_position.0.saturating_sub(self.identity.ring_length);
         LogPosition(retained.max(self.identity.base_position.block_floor().0))
     }
 
@@ -225,12 +216,7 @@ mod tests {
             wrapped += u64::from(published.position.0 / ring != published.end().0 / ring);
         }
         assert!(wrapped > 0, "no batch wrapped around the ring");
-        assert_eq!(
-            ObservedLogBuffer::open(Path::new("/nowhere"))
-                .map(|o| o.is_none())
-                .ok(),
-            Some(true)
-        );
+        assert_eq!(ObservedLogBuffer::open(Path::new("/nowhere")).map(|o| o.is_none()).ok(), Some(true));
     }
 
     #[test]

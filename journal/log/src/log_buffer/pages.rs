@@ -59,8 +59,6 @@ fn collapse(file: &File, begin: u64, length: u64) -> io::Result<RingMemory> {
     }
     Ok(match os::collapse(file, begin, length) {
         Ok(()) => RingMemory::HugePages,
-        Err(error) => RingMemory::SmallPages {
-            code: error.raw_os_error().unwrap_or(libc::EINVAL),
-        },
+        Err(error) => RingMemory::SmallPages { code: error.raw_os_error().unwrap_or(libc::EINVAL) },
     })
 }

@@ -74,37 +74,22 @@ impl PreviousLogBuffer {
 
     pub(super) fn open_or_create(path: &Path) -> Result<Self, LogBufferError> {
         let mut options = OpenOptions::new();
-        options
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .mode(0o600);
-        let file = options
-            .open(path)
-            .map_err(|error| LogBufferError::io("create", path, &error))?;
+        options.read(true).write(true).create(true).truncate(false).mode(0o600);
+        let file = options.open(path).map_err(|error| LogBufferError::io("create", path, &error))?;
         Self::lock(file, path)
     }
 
     fn lock(file: File, path: &Path) -> Result<Self, LogBufferError> {
         let failed = |operation, error| LogBufferError::io(operation, path, &error);
         let mut header = [0; BLOCK_LENGTH as usize];
-        let length = file
-            .metadata()
-            .map_err(|error| failed("open", error))?
-            .len();
+        let length = file.metadata().map_err(|error| failed("open", error))?.len();
         if length >= BLOCK_LENGTH {
-            file.read_exact_at(&mut header, 0)
-                .map_err(|error| failed("read", error))?;
+            file.read_exact_at(&mut header, 0).map_err(|error| failed("read", error))?;
         }
-        let identity =
-            Identity::decode(&header[..IDENTITY_LENGTH]).and_then(|found| check(found, length));
+        let identity = Identity::decode(&header[..IDENTITY_LENGTH]).and_then(|found| check(found, length));
         if !lock_with_retry(&file).map_err(|error| failed("lock", error))? {
             let process = identity.ok().map(|identity| identity.process);
-            return Err(LogBufferError::Locked {
-                path: path.to_owned(),
-                process,
-            });
+            return Err(LogBufferError::Locked { path: path.to_owned(), process });
         }
         Ok(Self {
             file,
@@ -124,23 +109,14 @@ impl PreviousLogBuffer {
     /// The directory that the log buffer belongs to, if its header is valid.
     pub fn owner(&self) -> Option<Owner> {
         let identity = self.identity.ok()?;
-        Some(Owner {
-            directory: self.directory.clone(),
-            hard_state: identity.hard_state,
-        })
+        Some(Owner { directory: self.directory.clone(), hard_state: identity.hard_state })
     }
 
     /// Reassigns the log buffer to another directory, at an operator's command. That directory then
     /// recovers its batches.
     pub fn give_to(&mut self, owner: &Owner) -> Result<(), LogBufferError> {
-        let identity = self.identity.map_err(|source| LogBufferError::Header {
-            path: self.path.clone(),
-            source,
-        })?;
-        let given = Identity {
-            hard_state: owner.hard_state,
-            ..identity
-        };
+        let identity = self.identity.map_err(|source| LogBufferError::Header { path: self.path.clone(), source })?;
+        let given = Identity { hard_state: owner.hard_state, ..identity };
         let directory = encode_directory(&owner.directory);
         let written = self.file.write_all_at(&directory, DIRECTORY as u64);
         let written = written.and_then(|()| self.file.write_all_at(&given.encode(), 0));
@@ -156,10 +132,7 @@ impl PreviousLogBuffer {
 
     /// The content for recovery. The first call maps the file.
     pub fn image(&mut self) -> Result<LogBufferImage<'_>, LogBufferError> {
-        let identity = self.identity.map_err(|source| LogBufferError::Header {
-            path: self.path.clone(),
-            source,
-        })?;
+        let identity = self.identity.map_err(|source| LogBufferError::Header { path: self.path.clone(), source })?;
         let mapping = match &mut self.mapping {
             Some(mapping) => mapping,
             empty => {
@@ -198,10 +171,7 @@ impl PreviousLogBuffer {
             return Err(LogBufferError::Header { path, source });
         }
         match self.of_boot(boot_id) {
-            Some(identity)
-                if identity.journal_id != journal_id
-                    || !identity.hard_state.is_same(&owner.hard_state) =>
-            {
+            Some(identity) if identity.journal_id != journal_id || !identity.hard_state.is_same(&owner.hard_state) => {
                 let (path, directory) = (self.path.clone(), self.directory.clone());
                 Err(LogBufferError::OtherDirectory { path, directory })
             }
@@ -210,11 +180,7 @@ impl PreviousLogBuffer {
     }
 
     /// Refuses a log buffer whose committed batches are missing from the log up to `tail`.
-    pub(super) fn refuse_unsaved(
-        &self,
-        tail: &LogTail,
-        boot_id: BootId,
-    ) -> Result<(), LogBufferError> {
+    pub(super) fn refuse_unsaved(&self, tail: &LogTail, boot_id: BootId) -> Result<(), LogBufferError> {
         if self.of_boot(boot_id).is_some() && self.commit_index > tail.index {
             return Err(LogBufferError::Unsaved {
                 path: self.path.clone(),
@@ -246,9 +212,5 @@ pub(super) fn check(identity: Identity, file_length: u64) -> Result<Identity, He
     let (ring, offset) = (identity.ring_length, u64::from(identity.ring_offset));
     let bounded = (RING_LENGTH_MIN..=RING_LENGTH_MAX).contains(&ring) && ring.is_power_of_two();
     let placed = offset == ring_offset(ring);
-    if bounded && placed && file_length >= offset + ring {
-        Ok(identity)
-    } else {
-        Err(HeaderBlockError::Malformed)
-    }
+    if bounded && placed && file_length >= offset + ring { Ok(identity) } else { Err(HeaderBlockError::Malformed) }
 }

@@ -21,11 +21,7 @@ pub struct LogBufferReader {
 impl LogBufferReader {
     pub(super) fn new(ring: RingReader, segment_data_length: u64) -> Self {
         let position = ring.position();
-        Self {
-            ring,
-            segment_data_length,
-            position,
-        }
+        Self { ring, segment_data_length, position }
     }
 
     /// The end of the last returned batch.

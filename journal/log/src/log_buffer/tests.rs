@@ -72,10 +72,7 @@ fn erase_zeroes_open_batch() {
     for _ in 0..1024 {
         appender.push(&[0xff; 8]).unwrap();
     }
-    assert_eq!(
-        (appender.record_count(), appender.body_length()),
-        (1024, 8192)
-    );
+    assert_eq!((appender.record_count(), appender.body_length()), (1024, 8192));
     assert_eq!(appender.push(&[0xff; 8]), Err(BatchFull));
     appender.erase();
     assert_eq!(appender.tail().index, 1);
@@ -101,17 +98,9 @@ fn slow_consumer_or_disk_causes_backpressure() {
         appended += 1;
     }
     let per_segment = SEGMENT / batch_length(4096);
-    assert_eq!(
-        appended,
-        RING_LENGTH_MIN / SEGMENT * per_segment,
-        "fills the ring"
-    );
+    assert_eq!(appended, RING_LENGTH_MIN / SEGMENT * per_segment, "fills the ring");
     buffer.publish_durable(buffer.published_position());
-    assert_eq!(
-        appender.begin(record.len()),
-        Err(Full),
-        "the consumer still holds its bytes"
-    );
+    assert_eq!(appender.begin(record.len()), Err(Full), "the consumer still holds its bytes");
     let mut read = 0;
     while let Some(batch) = reader.next_published() {
         BatchView::verified(batch.bytes(), batch.position).unwrap();
@@ -214,22 +203,11 @@ fn one_owner_one_appender_readers_first() {
     let second = LogBuffer::create(&options(&directory), &LogTail::EMPTY, &[]);
     let own = std::process::id();
     assert!(matches!(second, Err(LogBufferError::Locked { process: Some(id), .. }) if id == own));
-    let readers: Vec<_> = (0..CONSUMERS_MAX)
-        .map(|_| buffer.reader().unwrap())
-        .collect();
-    assert!(matches!(
-        buffer.reader(),
-        Err(LogBufferError::TooManyConsumers)
-    ));
+    let readers: Vec<_> = (0..CONSUMERS_MAX).map(|_| buffer.reader().unwrap()).collect();
+    assert!(matches!(buffer.reader(), Err(LogBufferError::TooManyConsumers)));
     let appender = buffer.appender(TimelineId::ZERO).unwrap();
-    assert!(matches!(
-        buffer.appender(TimelineId::ZERO),
-        Err(LogBufferError::AppenderTaken)
-    ));
-    assert!(matches!(
-        buffer.reader(),
-        Err(LogBufferError::AppenderTaken)
-    ));
+    assert!(matches!(buffer.appender(TimelineId::ZERO), Err(LogBufferError::AppenderTaken)));
+    assert!(matches!(buffer.reader(), Err(LogBufferError::AppenderTaken)));
     drop((readers, appender, buffer));
     LogBuffer::create(&options(&directory), &LogTail::EMPTY, &[]).unwrap();
 }
@@ -241,20 +219,14 @@ fn survives_owner_exit() {
     let mut appender = buffer.appender(TimelineId([3; 16])).unwrap();
     let end = append(&mut appender, &[7; 40]).end();
     drop((appender, buffer));
-    let mut previous = PreviousLogBuffer::open(&directory.path().join("buffer"))
-        .unwrap()
-        .unwrap();
+    let mut previous = PreviousLogBuffer::open(&directory.path().join("buffer")).unwrap().unwrap();
     let image = previous.image().unwrap();
     assert_eq!(image.identity.log_buffer_id, id);
     assert_eq!(image.identity.boot_id, BootId::current().unwrap());
     assert_eq!(image.published_position, end);
     let batch = BatchView::verified(image.ring, LogPosition(0)).unwrap();
     assert_eq!(batch.body(), [7; 40]);
-    assert!(
-        PreviousLogBuffer::open(&directory.path().join("none"))
-            .unwrap()
-            .is_none()
-    );
+    assert!(PreviousLogBuffer::open(&directory.path().join("none")).unwrap().is_none());
 }
 
 /// Regression: a copy of a data directory was started with a configuration that named the original's log buffer.
@@ -262,10 +234,7 @@ fn survives_owner_exit() {
 fn rejects_foreign_log_buffer() {
     let (directory, buffer) = create();
     drop(buffer);
-    let other_journal = LogBufferOptions {
-        journal_id: JournalId([9; 16]),
-        ..options(&directory)
-    };
+    let other_journal = LogBufferOptions { journal_id: JournalId([9; 16]), ..options(&directory) };
     let mut copy = options(&directory);
     copy.owner.hard_state.inode = 77;
     for other in [other_journal, copy] {
@@ -288,10 +257,7 @@ fn keeps_unsaved_committed_batches() {
     let tail = *appender.tail();
     drop((appender, buffer));
     let refused = LogBuffer::create(&options(&directory), &LogTail::EMPTY, &[]);
-    assert!(matches!(
-        refused,
-        Err(LogBufferError::Unsaved { found: 1, .. })
-    ));
+    assert!(matches!(refused, Err(LogBufferError::Unsaved { found: 1, .. })));
     let prefix = vec![1; tail.position.0 as usize];
     LogBuffer::create(&options(&directory), &tail, &prefix).unwrap();
 }
@@ -299,16 +265,10 @@ fn keeps_unsaved_committed_batches() {
 #[test]
 fn impossible_lengths_are_refused() {
     let directory = tempfile::tempdir().unwrap();
-    for (ring_length, segment_data_length) in [
-        (RING_LENGTH_MIN - 1, SEGMENT),
-        (RING_LENGTH_MIN / 2, SEGMENT),
-        (RING_LENGTH_MIN, 4096),
-    ] {
-        let options = LogBufferOptions {
-            ring_length,
-            segment_data_length,
-            ..options(&directory)
-        };
+    for (ring_length, segment_data_length) in
+        [(RING_LENGTH_MIN - 1, SEGMENT), (RING_LENGTH_MIN / 2, SEGMENT), (RING_LENGTH_MIN, 4096)]
+    {
+        let options = LogBufferOptions { ring_length, segment_data_length, ..options(&directory) };
         assert!(LogBuffer::create(&options, &LogTail::EMPTY, &[]).is_err());
     }
 }
@@ -333,10 +293,7 @@ fn a_damaged_header_is_not_a_batch() {
         assert_eq!(error, expected, "byte {at}");
     }
     for length in 0..bytes.len() {
-        assert!(matches!(
-            BatchView::verified(&bytes[..length], LogPosition(0)),
-            Err(BatchError::Short { .. })
-        ));
+        assert!(matches!(BatchView::verified(&bytes[..length], LogPosition(0)), Err(BatchError::Short { .. })));
     }
 }
 
@@ -361,9 +318,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 fn record(number: u64, words: usize) -> Vec<u8> {
-    (0..words as u64)
-        .flat_map(|word| (number * 31 + word).to_le_bytes())
-        .collect()
+    (0..words as u64).flat_map(|word| (number * 31 + word).to_le_bytes()).collect()
 }
 
 proptest! {
@@ -449,9 +404,7 @@ fn threads_pass_batches_through_many_laps() {
             }
         });
         scope.spawn(|| {
-            while buffer.published_index() < BATCHES
-                || buffer.durable_position() < buffer.published_position()
-            {
+            while buffer.published_index() < BATCHES || buffer.durable_position() < buffer.published_position() {
                 buffer.publish_durable(buffer.published_position());
                 std::thread::yield_now();
             }
@@ -469,10 +422,7 @@ fn threads_pass_batches_through_many_laps() {
             }
         }
     });
-    assert!(
-        buffer.published_position().0 > 8 * RING_LENGTH_MIN,
-        "several laps"
-    );
+    assert!(buffer.published_position().0 > 8 * RING_LENGTH_MIN, "several laps");
 }
 
 /// Bytes of this process's mappings of `path` that are in huge pages.
@@ -502,10 +452,7 @@ fn shared_memory_ring_uses_huge_pages() {
         println!("SKIP: no /dev/shm to write to");
         return;
     };
-    let options = LogBufferOptions {
-        ring_length: 4 << 20,
-        ..options(&directory)
-    };
+    let options = LogBufferOptions { ring_length: 4 << 20, ..options(&directory) };
     for run in 0..3u8 {
         let buffer = LogBuffer::create(&options, &LogTail::EMPTY, &[]).unwrap();
         if let RingMemory::SmallPages { code } = buffer.memory() {
@@ -531,16 +478,12 @@ fn shared_memory_ring_uses_huge_pages() {
 
 #[test]
 fn falls_back_to_small_pages() {
-    let directory =
-        tempfile::tempdir_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
+    let directory = tempfile::tempdir_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
     let short = LogBuffer::create(&options(&directory), &LogTail::EMPTY, &[]).unwrap();
     assert_eq!(short.memory(), RingMemory::SmallPages { code: 0 });
     assert_eq!(short.identity().ring_offset, 4096);
     drop(short);
-    let options = LogBufferOptions {
-        ring_length: 4 << 20,
-        ..options(&directory)
-    };
+    let options = LogBufferOptions { ring_length: 4 << 20, ..options(&directory) };
     let long = LogBuffer::create(&options, &LogTail::EMPTY, &[]).unwrap();
     assert_eq!(u64::from(long.identity().ring_offset), 2 << 20);
     let mut appender = long.appender(TimelineId([3; 16])).unwrap();

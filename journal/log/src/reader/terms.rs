@@ -11,11 +11,7 @@ pub type TermAt = (u64, u64);
 
 /// The first batch of each segment, oldest first, in the contiguous run of segments that ends with
 /// the newest. Segments before the one with batch `needed` are not read.
-fn first_batches<S: Storage>(
-    storage: &S,
-    meta: &JournalMeta,
-    needed: u64,
-) -> Result<Vec<TermAt>, ReadError> {
+fn first_batches<S: Storage>(storage: &S, meta: &JournalMeta, needed: u64) -> Result<Vec<TermAt>, ReadError> {
     let mut source = SegmentSource::new(storage.clone(), meta.segment_data_length);
     let mut found = Vec::new();
     let mut later = None;
@@ -69,10 +65,7 @@ pub fn terms_before<S: Storage>(
         if before == after {
             continue;
         }
-        let options = ReadOptions {
-            from: LogTail::EMPTY,
-            ..ReadOptions::ALL
-        };
+        let options = ReadOptions { from: LogTail::EMPTY, ..ReadOptions::ALL };
         let mut reader = JournalReader::new(storage.clone(), meta, options).seek_index(from)?;
         while let Some(header) = reader.peek()?.filter(|header| header.index < until) {
             if terms.last().is_some_and(|last| last.1 != header.term) {

@@ -9,11 +9,7 @@ fn journal(batches: u64) -> Harness<MemoryStorage> {
     let mut harness = Harness::new(MemoryStorage::new(), AcknowledgementPolicy::Durable);
     for n in 0..batches {
         // Every third batch is empty, so its index increases but not the sequence.
-        let records = if n % 3 == 0 {
-            vec![]
-        } else {
-            vec![40; (n % 7) as usize + 1]
-        };
+        let records = if n % 3 == 0 { vec![] } else { vec![40; (n % 7) as usize + 1] };
         harness.append(1, &records, n);
         harness.drain().unwrap();
     }
@@ -144,14 +140,7 @@ fn rereads_partial_write() {
             assert_eq!(batch.header.index, count);
         }
         let is_in_later_segment = |it: &&(Published, Vec<u8>)| it.0.position.0 >= DATA_LENGTH;
-        let expected = harness
-            .appended
-            .iter()
-            .find(is_in_later_segment)
-            .unwrap()
-            .0
-            .index
-            - 1;
+        let expected = harness.appended.iter().find(is_in_later_segment).unwrap().0.index - 1;
         assert_eq!(count, expected, "cut at {cut}");
     }
 }
@@ -161,25 +150,16 @@ fn seeking_finds_every_sequence_and_index() {
     let harness = journal(150);
     let mut sequence = 1;
     for (at, (published, body)) in harness.appended.iter().enumerate() {
-        let mut found = reader(&harness, ReadOptions::ALL)
-            .seek_index(published.index)
-            .unwrap();
+        let mut found = reader(&harness, ReadOptions::ALL).seek_index(published.index).unwrap();
         let batch = found.next_batch().unwrap().unwrap();
         assert_eq!(batch.header.index, at as u64 + 1);
         for _ in 0..body.len() / 40 {
-            let mut found = reader(&harness, ReadOptions::ALL)
-                .seek_sequence(sequence)
-                .unwrap();
-            assert_eq!(
-                found.next_batch().unwrap().unwrap().position,
-                published.position
-            );
+            let mut found = reader(&harness, ReadOptions::ALL).seek_sequence(sequence).unwrap();
+            assert_eq!(found.next_batch().unwrap().unwrap().position, published.position);
             sequence += 1;
         }
     }
-    let mut beyond = reader(&harness, ReadOptions::ALL)
-        .seek_sequence(sequence + 10)
-        .unwrap();
+    let mut beyond = reader(&harness, ReadOptions::ALL).seek_sequence(sequence + 10).unwrap();
     assert!(beyond.next_batch().unwrap().is_none());
     assert!(harness.appender.tail().position.0 > 2 * DATA_LENGTH);
 }
@@ -188,10 +168,7 @@ fn seeking_finds_every_sequence_and_index() {
 fn reports_damage_before_known_end() {
     let harness = journal(50);
     let end = harness.appender.tail().position;
-    let options = ReadOptions {
-        until: Some(end),
-        ..ReadOptions::ALL
-    };
+    let options = ReadOptions { until: Some(end), ..ReadOptions::ALL };
     let mut whole = reader(&harness, options);
     let mut count = 0;
     while whole.next_batch().unwrap().is_some() {
@@ -213,12 +190,7 @@ fn reports_damage_before_known_end() {
         let reason = EndReason::Invalid(BatchError::HeaderChecksum);
         let segment = victim.segment(DATA_LENGTH);
         if options.until.is_some() {
-            let error = ReadError::Damaged {
-                segment,
-                offset,
-                sequence,
-                reason,
-            };
+            let error = ReadError::Damaged { segment, offset, sequence, reason };
             assert_eq!(damaged.next_batch().unwrap_err(), error);
         } else {
             assert!(damaged.next_batch().unwrap().is_none());
@@ -230,10 +202,7 @@ fn reports_damage_before_known_end() {
 #[test]
 fn another_clusters_batches_do_not_follow() {
     let harness = journal(3);
-    let meta = JournalMeta {
-        cluster_id: crate::ClusterId([8; 16]),
-        ..harness.meta
-    };
+    let meta = JournalMeta { cluster_id: crate::ClusterId([8; 16]), ..harness.meta };
     let mut reader = JournalReader::new(harness.storage.clone(), &meta, ReadOptions::ALL);
     assert!(reader.next_batch().unwrap().is_none());
     let found = crate::ClusterId([1; 16]);

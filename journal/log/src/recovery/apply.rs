@@ -69,11 +69,7 @@ impl Recovery {
         Ok(())
     }
 
-    fn repair_segments<S: Storage>(
-        &self,
-        storage: &S,
-        meta: &JournalMeta,
-    ) -> Result<(), StorageError> {
+    fn repair_segments<S: Storage>(&self, storage: &S, meta: &JournalMeta) -> Result<(), StorageError> {
         for &number in &self.segments_to_repair {
             let file = storage.open(&segment_name(number), WriteMode::Buffered)?;
             file.set_length(segment_file_length(meta.segment_data_length))?;
@@ -84,21 +80,11 @@ impl Recovery {
     }
 
     /// Creates missing segments up to that of the tail. Returns how many segments exist, from 0 on.
-    fn make_segments<S: Storage>(
-        &self,
-        storage: &S,
-        meta: &JournalMeta,
-    ) -> Result<u64, StorageError> {
+    fn make_segments<S: Storage>(&self, storage: &S, meta: &JournalMeta) -> Result<u64, StorageError> {
         let names = storage.list()?;
-        let there: Vec<u64> = names
-            .iter()
-            .filter_map(|name| segment_number(name))
-            .collect();
+        let there: Vec<u64> = names.iter().filter_map(|name| segment_number(name)).collect();
         let tail = self.tail.position.segment(meta.segment_data_length);
-        let first = self
-            .rewrites
-            .first()
-            .map_or(tail, |r| r.position.segment(meta.segment_data_length));
+        let first = self.rewrites.first().map_or(tail, |r| r.position.segment(meta.segment_data_length));
         for number in (first..=tail).filter(|number| !there.contains(number)) {
             prepare_now(storage, meta, number)?;
         }
@@ -116,15 +102,9 @@ impl Recovery {
         };
         let ring = Ring { image };
         for rewrite in &self.rewrites {
-            for_each_segment(
-                storage,
-                meta,
-                rewrite.position,
-                rewrite.length,
-                |file, piece| {
-                    file.write_at(piece.offset, &ring.bytes(piece.position, piece.length))
-                },
-            )?;
+            for_each_segment(storage, meta, rewrite.position, rewrite.length, |file, piece| {
+                file.write_at(piece.offset, &ring.bytes(piece.position, piece.length))
+            })?;
         }
         Ok(())
     }
@@ -176,14 +156,7 @@ pub(super) fn for_each_segment<S: Storage>(
                 while at < segment_end {
                     let length = COPY_LENGTH.min(segment_end.0 - at.0);
                     let offset = BLOCK_LENGTH + at.offset_in_segment(data_length);
-                    work(
-                        &file,
-                        Piece {
-                            position: at,
-                            offset,
-                            length,
-                        },
-                    )?;
+                    work(&file, Piece { position: at, offset, length })?;
                     at = at.plus(length);
                 }
                 file.sync()?;

@@ -27,10 +27,7 @@ pub fn cut_at<S: Storage>(
 ) -> Result<Option<String>, CutError> {
     let tail = tail_at(storage, meta, from, position)?;
     if tail.index < witness_index {
-        return Err(CutError::Proven {
-            index: tail.index,
-            witness_index,
-        });
+        return Err(CutError::Proven { index: tail.index, witness_index });
     }
     let mut source = SegmentSource::new(storage.clone(), meta.segment_data_length);
     let numbers = source.numbers()?;
@@ -57,17 +54,8 @@ pub fn cut_at<S: Storage>(
         let length = end.0 - begin.0;
         for_each_segment(storage, meta, begin, length, zero)?;
     }
-    let stopped_index = if state.stopped_index <= tail.index {
-        state.stopped_index
-    } else {
-        0
-    };
-    hard_state.store(&HardState {
-        commit_index,
-        log_buffer_id: LogBufferId::ZERO,
-        stopped_index,
-        ..state
-    })?;
+    let stopped_index = if state.stopped_index <= tail.index { state.stopped_index } else { 0 };
+    hard_state.store(&HardState { commit_index, log_buffer_id: LogBufferId::ZERO, stopped_index, ..state })?;
     storage.sync_directory()?;
     Ok(name)
 }
@@ -76,9 +64,7 @@ pub fn cut_at<S: Storage>(
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum CutError {
     /// The position is not the end of a readable batch.
-    #[error(
-        "no batch that can be read ends at position {position}; the nearest before ends at {nearest}"
-    )]
+    #[error("no batch that can be read ends at position {position}; the nearest before ends at {nearest}")]
     NotABoundary {
         /// The requested position.
         position: LogPosition,
@@ -118,8 +104,5 @@ fn tail_at<S: Storage>(
     if tail.position == position {
         return Ok(tail);
     }
-    Err(CutError::NotABoundary {
-        position,
-        nearest: tail.position,
-    })
+    Err(CutError::NotABoundary { position, nearest: tail.position })
 }

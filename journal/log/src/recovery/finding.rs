@@ -50,9 +50,7 @@ pub enum Finding {
     )]
     TailCut(Cut),
     /// A damaged batch was rewritten from the log buffer (R5).
-    #[error(
-        "segment {segment} offset {offset}, sequence {sequence}: {reason}; repaired from the log buffer"
-    )]
+    #[error("segment {segment} offset {offset}, sequence {sequence}: {reason}; repaired from the log buffer")]
     Repaired {
         /// Number of the segment.
         segment: u64,
@@ -90,9 +88,7 @@ pub enum Finding {
         batches: u64,
     },
     /// A valid batch after the tail does not continue the log, and is ignored (R8).
-    #[error(
-        "old bytes at position {position}: a valid batch that does not continue the log: {order}"
-    )]
+    #[error("old bytes at position {position}: a valid batch that does not continue the log: {order}")]
     StaleRemains {
         /// Where the stale batch begins.
         position: LogPosition,
@@ -203,9 +199,7 @@ pub enum Witness {
         position: LogPosition,
     },
     /// The commit index in a later batch covers the batch.
-    #[error(
-        "the later batch {index}, at position {position}, records that index {commit_index} is committed"
-    )]
+    #[error("the later batch {index}, at position {position}, records that index {commit_index} is committed")]
     LaterBatch {
         /// Where the later batch begins.
         position: LogPosition,
@@ -306,58 +300,31 @@ impl Damage {
             | Witness::LaterBatch { commit_index, .. } => (commit_index, LogPosition(0)),
             Witness::Stopped { index } | Witness::Given { index } => (index, LogPosition(0)),
         };
-        LogEnd::Stopped {
-            index,
-            position,
-            is_final: self.is_end_known,
-        }
+        LogEnd::Stopped { index, position, is_final: self.is_end_known }
     }
 
     /// Names only what recovery and `journal repair` accept.
     fn remedy(&self) -> String {
         let (directory, name) = (&self.directory, segment_name(self.segment));
-        let repair = format!(
-            "`lockstep journal repair {directory} --cut-at {}`",
-            self.sequence
-        );
+        let repair = format!("`lockstep journal repair {directory} --cut-at {}`", self.sequence);
         let was_stopped = matches!(self.witness, Witness::Stopped { .. });
         let may_cut = !self.is_in_snapshot && (self.has_peers || !was_stopped);
         let remedies = if self.has_peers {
             [
-                (
-                    self.is_segment_full,
-                    format!("put an intact {name} of any node into {directory}"),
-                ),
-                (
-                    may_cut,
-                    format!(
-                        "run {repair} and start the node, which then catches up from its peers"
-                    ),
-                ),
-                (
-                    true,
-                    "replace the node (`lockstep cluster replace`)".to_owned(),
-                ),
+                (self.is_segment_full, format!("put an intact {name} of any node into {directory}")),
+                (may_cut, format!("run {repair} and start the node, which then catches up from its peers")),
+                (true, "replace the node (`lockstep cluster replace`)".to_owned()),
             ]
             .to_vec()
         } else {
             [
-                (
-                    true,
-                    "restore the segment or the data directory from a copy".to_owned(),
-                ),
-                (
-                    may_cut,
-                    format!("give up the rest of the log with {repair}"),
-                ),
+                (true, "restore the segment or the data directory from a copy".to_owned()),
+                (may_cut, format!("give up the rest of the log with {repair}")),
             ]
             .to_vec()
         };
         let remedies = remedies.into_iter().filter(|(works, _)| *works);
-        remedies
-            .map(|(_, text)| text)
-            .collect::<Vec<_>>()
-            .join("; or ")
+        remedies.map(|(_, text)| text).collect::<Vec<_>>().join("; or ")
     }
 }
 

@@ -138,9 +138,7 @@ pub(crate) fn recover_with_progress<S: Storage>(
     // If one slot is damaged, the other may describe an earlier run and name its log buffer.
     let whole = load.as_ref().filter(|load| load.slot_damaged.is_none());
     let ring = Ring::usable(options, meta, whole.map(named), &mut findings);
-    let had_log_buffer = load
-        .as_ref()
-        .is_some_and(|load| named(load) != LogBufferId::ZERO);
+    let had_log_buffer = load.as_ref().is_some_and(|load| named(load) != LogBufferId::ZERO);
     let hard_state = load.map(|load| load.state);
     if let Some(hard_state) = &hard_state {
         check_log_buffer_exists(hard_state, options, &mut findings);
@@ -148,10 +146,7 @@ pub(crate) fn recover_with_progress<S: Storage>(
     let mut source = SegmentSource::new(storage.clone(), meta.segment_data_length);
     let numbers = source.numbers()?;
     let first = options.from.position.segment(meta.segment_data_length);
-    let numbers: Vec<u64> = numbers
-        .into_iter()
-        .filter(|number| *number >= first)
-        .collect();
+    let numbers: Vec<u64> = numbers.into_iter().filter(|number| *number >= first).collect();
     let segments_to_repair = check_headers(&mut source, meta, &numbers, &mut findings)?;
     let stored = hard_state.as_ref().map_or(0, |state| state.commit_index);
     let buffered = ring.as_ref().map_or(0, |ring| ring.image.commit_index);
@@ -215,14 +210,11 @@ fn witness(
 ) -> Option<Witness> {
     // The only node of a `durable` cluster commits a batch when it is on this disk, and no peer can send it again.
     let (stored, membership) = (&recovery.hard_state, &recovery.hard_state.membership);
-    let commits_locally =
-        membership.is_cluster() && !membership.is_replicated && stored.is_only_copy();
+    let commits_locally = membership.is_cluster() && !membership.is_replicated && stored.is_only_copy();
     let (later, owed_index) = match (options.commit_mode, remains.witness) {
         // On a replica this proves nothing: a quorum may have committed the batch before this node
         // had stored it, and the last write was torn.
-        (CommitMode::Cluster, Some(_))
-            if !commits_locally && !remains.is_beyond_last_write(&recovery.tail) =>
-        {
+        (CommitMode::Cluster, Some(_)) if !commits_locally && !remains.is_beyond_last_write(&recovery.tail) => {
             (None, remains.last_index)
         }
         (_, later) => (later, 0),
@@ -242,11 +234,7 @@ fn decide(
 ) -> Result<(), RecoveryError> {
     let (segment, offset) = locate(stop.position, meta);
     if let EndReason::Invalid(BatchError::OtherFormat { version }) = stop.reason {
-        return Err(RecoveryError::OtherFormat {
-            segment,
-            offset,
-            version,
-        });
+        return Err(RecoveryError::OtherFormat { segment, offset, version });
     }
     if let Some(damage) = damage {
         return Err(RecoveryError::Damaged(Box::new(damage)));
@@ -256,10 +244,7 @@ fn decide(
         recovery.findings.push(Finding::CleanStop);
     }
     if let EndReason::DoesNotFollow(order) = stop.reason {
-        recovery.findings.push(Finding::StaleRemains {
-            position: stop.position,
-            order,
-        });
+        recovery.findings.push(Finding::StaleRemains { position: stop.position, order });
     }
     if let Some(range) = remains.range {
         recovery.cut_tail(range, remains.valid_batches, stop.reason, meta);
@@ -292,16 +277,13 @@ impl Recovery {
 }
 
 /// Row R10. The segment of the tail itself may be missing if the log buffer has its batches.
-fn refuse_missing_segment(
-    recovery: &Recovery,
-    meta: &JournalMeta,
-    numbers: &[u64],
-) -> Result<(), RecoveryError> {
+fn refuse_missing_segment(recovery: &Recovery, meta: &JournalMeta, numbers: &[u64]) -> Result<(), RecoveryError> {
     let data_length = meta.segment_data_length;
     let tail = recovery.tail.position.segment(data_length);
-    let rewritten = recovery.rewrites.last().is_some_and(|rewrite| {
-        LogPosition(rewrite.position.0 + rewrite.length - 1).segment(data_length) == tail
-    });
+    let rewritten = recovery
+        .rewrites
+        .last()
+        .is_some_and(|rewrite| LogPosition(rewrite.position.0 + rewrite.length - 1).segment(data_length) == tail);
     let first = if rewritten { tail + 1 } else { tail };
     let last = numbers.last().copied().unwrap_or(0);
     match (first..last).find(|number| !numbers.contains(number)) {
@@ -313,10 +295,7 @@ fn refuse_missing_segment(
 /// Returns the segment that holds a log position, and the offset in its file.
 fn locate(position: LogPosition, meta: &JournalMeta) -> (u64, u64) {
     let data_length = meta.segment_data_length;
-    (
-        position.segment(data_length),
-        BLOCK_LENGTH + position.offset_in_segment(data_length),
-    )
+    (position.segment(data_length), BLOCK_LENGTH + position.offset_in_segment(data_length))
 }
 
 /// Returns `None` if the file does not exist, which is valid only for a journal without batches.
@@ -360,11 +339,7 @@ fn hard_state_or_default(
     }
 }
 
-fn check_log_buffer_exists(
-    hard_state: &HardState,
-    options: &RecoveryOptions<'_>,
-    findings: &mut Vec<Finding>,
-) {
+fn check_log_buffer_exists(hard_state: &HardState, options: &RecoveryOptions<'_>, findings: &mut Vec<Finding>) {
     let wanted = hard_state.log_buffer_id;
     let this_boot = hard_state.boot_id == options.boot_id;
     if wanted == LogBufferId::ZERO || !this_boot {
@@ -372,9 +347,7 @@ fn check_log_buffer_exists(
     }
     let found = options.log_buffer;
     if found.is_none_or(|image| image.identity.log_buffer_id != wanted) {
-        findings.push(Finding::LogBufferMissing {
-            log_buffer_id: wanted,
-        });
+        findings.push(Finding::LogBufferMissing { log_buffer_id: wanted });
     }
 }
 
@@ -396,21 +369,14 @@ fn check_headers<S: Storage>(
             // The newest segments of a peer may lack batches that this node has acknowledged. Earlier ones are chained to them.
             Ok(header)
                 if is_full(segment, last)
-                    && SegmentHeader {
-                        journal_id: meta.journal_id,
-                        ..header
-                    } == meta.segment_header(segment) =>
+                    && SegmentHeader { journal_id: meta.journal_id, ..header } == meta.segment_header(segment) =>
             {
                 findings.push(Finding::SegmentOfPeer { segment });
                 segments_to_repair.push(segment);
             }
             Ok(_) => return Err(RecoveryError::ForeignSegment { segment }),
             Err(HeaderBlockError::OtherFormat { version }) => {
-                return Err(RecoveryError::OtherFormat {
-                    segment,
-                    offset: 0,
-                    version,
-                });
+                return Err(RecoveryError::OtherFormat { segment, offset: 0, version });
             }
             Err(error) => {
                 findings.push(Finding::SegmentHeaderDamaged { segment, error });
@@ -418,11 +384,7 @@ fn check_headers<S: Storage>(
             }
         }
         if length != expected_length {
-            findings.push(Finding::SegmentLength {
-                segment,
-                length,
-                expected: expected_length,
-            });
+            findings.push(Finding::SegmentLength { segment, length, expected: expected_length });
             segments_to_repair.push(segment);
         }
     }

@@ -37,13 +37,10 @@ impl Remains {
         let mut proven_index = tail.index;
         let first = tail.position.segment(meta.segment_data_length);
         for &number in numbers.iter().filter(|number| **number >= first) {
-            let begin = tail
-                .position
-                .max(LogPosition(number * meta.segment_data_length));
+            let begin = tail.position.max(LogPosition(number * meta.segment_data_length));
             let bytes = source.log(begin)?;
             let batch = BatchView::verified(bytes, begin);
-            remains.has_later_segment |=
-                begin > tail.position && batch.is_ok_and(|b| b.header.index > tail.index + 1);
+            remains.has_later_segment |= begin > tail.position && batch.is_ok_and(|b| b.header.index > tail.index + 1);
             remains.scan_segment(bytes, begin, meta, &mut proven_index);
         }
         Ok(remains)
@@ -57,13 +54,7 @@ impl Remains {
         is_far || self.has_later_segment
     }
 
-    fn scan_segment(
-        &mut self,
-        bytes: &[u8],
-        begin: LogPosition,
-        meta: &JournalMeta,
-        proven_index: &mut u64,
-    ) {
+    fn scan_segment(&mut self, bytes: &[u8], begin: LogPosition, meta: &JournalMeta, proven_index: &mut u64) {
         for (at, line) in bytes.chunks(BATCH_ALIGNMENT as usize).enumerate() {
             if line.iter().fold(0, |sum, byte| sum | byte) == 0 {
                 continue;
@@ -81,11 +72,7 @@ impl Remains {
                 self.last_index = self.last_index.max(index);
                 if commit_index > *proven_index {
                     *proven_index = commit_index;
-                    self.witness = Some(Witness::LaterBatch {
-                        position,
-                        index,
-                        commit_index,
-                    });
+                    self.witness = Some(Witness::LaterBatch { position, index, commit_index });
                 }
             }
         }

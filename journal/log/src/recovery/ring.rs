@@ -23,18 +23,17 @@ impl<'a> Ring<'a> {
     ) -> Option<Self> {
         let image = options.log_buffer?;
         let identity = &image.identity;
-        let why =
-            if (identity.cluster_id, identity.journal_id) != (meta.cluster_id, meta.journal_id) {
-                "it belongs to another journal"
-            } else if named.is_some_and(|named| named != identity.log_buffer_id) {
-                "the hard state does not name it"
-            } else if identity.boot_id != options.boot_id {
-                "it was created before the last reboot"
-            } else if !is_consistent(&image, meta) {
-                "its header contradicts itself or the journal"
-            } else {
-                return Some(Self { image });
-            };
+        let why = if (identity.cluster_id, identity.journal_id) != (meta.cluster_id, meta.journal_id) {
+            "it belongs to another journal"
+        } else if named.is_some_and(|named| named != identity.log_buffer_id) {
+            "the hard state does not name it"
+        } else if identity.boot_id != options.boot_id {
+            "it was created before the last reboot"
+        } else if !is_consistent(&image, meta) {
+            "its header contradicts itself or the journal"
+        } else {
+            return Some(Self { image });
+        };
         findings.push(Finding::LogBufferIgnored { why });
         None
     }
@@ -56,13 +55,7 @@ impl<'a> Ring<'a> {
     fn check_holds(&self, position: LogPosition) -> Result<(), EndReason> {
         let published = self.image.published_position;
         let retained = published.0.saturating_sub(self.image.ring.len() as u64);
-        let first = self
-            .image
-            .identity
-            .base_position
-            .block_floor()
-            .0
-            .max(retained);
+        let first = self.image.identity.base_position.block_floor().0.max(retained);
         if position.0 < first || position.0 + BATCH_HEADER_LENGTH as u64 > published.0 {
             return Err(EndReason::NoSegment);
         }

@@ -32,8 +32,7 @@ impl Crashed {
     /// Writes `count` batches, the last `undrained` of them only to the log buffer. Batch *i* has
     /// commit index *i − lag*. A clean stop is recorded only in the hard state.
     pub fn new(count: u64, undrained: u64, lag: u64, clean_stop: bool) -> Self {
-        let mut harness =
-            Harness::with_length(MemoryStorage::new(), AcknowledgementPolicy::Durable, DATA);
+        let mut harness = Harness::with_length(MemoryStorage::new(), AcknowledgementPolicy::Durable, DATA);
         for index in 1..=count {
             let lengths: &[usize] = match index % 5 {
                 0 => &[],
@@ -54,11 +53,8 @@ impl Crashed {
             appended: std::mem::take(&mut harness.appended),
             boot_id: harness.buffer.identity().boot_id,
         };
-        let (log_buffer_id, stopped_index) = if clean_stop {
-            (LogBufferId::ZERO, count)
-        } else {
-            (harness.buffer.identity().log_buffer_id, 0)
-        };
+        let (log_buffer_id, stopped_index) =
+            if clean_stop { (LogBufferId::ZERO, count) } else { (harness.buffer.identity().log_buffer_id, 0) };
         crashed.store_hard_state(&HardState {
             term: 1,
             log_buffer_id,
@@ -70,20 +66,12 @@ impl Crashed {
     }
 
     pub fn store_hard_state(&self, state: &HardState) {
-        HardStateFile::open(&self.storage, &self.meta)
-            .unwrap()
-            .store(state)
-            .unwrap();
+        HardStateFile::open(&self.storage, &self.meta).unwrap().store(state).unwrap();
     }
 
     pub fn set_commit(&self, commit_index: u64) {
-        let state = *HardStateFile::open(&self.storage, &self.meta)
-            .unwrap()
-            .state();
-        self.store_hard_state(&HardState {
-            commit_index,
-            ..state
-        });
+        let state = *HardStateFile::open(&self.storage, &self.meta).unwrap().state();
+        self.store_hard_state(&HardState { commit_index, ..state });
     }
 
     pub fn options<'a>(&self, ring: Option<&'a [u8]>) -> RecoveryOptions<'a> {
@@ -113,10 +101,7 @@ impl Crashed {
 
     fn assert_recovered(&self, recovery: &Recovery) {
         let kept = recovery.tail.index as usize;
-        let options = ReadOptions {
-            until: Some(recovery.tail.position),
-            ..ReadOptions::ALL
-        };
+        let options = ReadOptions { until: Some(recovery.tail.position), ..ReadOptions::ALL };
         let mut reader = JournalReader::new(self.storage.clone(), &self.meta, options);
         for (published, body) in &self.appended[..kept] {
             let batch = reader.next_batch().unwrap().unwrap();
@@ -150,10 +135,7 @@ impl Crashed {
 
     pub fn zero_from(&self, position: LogPosition) {
         let last = self.storage.list().unwrap();
-        for number in last
-            .iter()
-            .filter_map(|name| crate::segment::segment_number(name))
-        {
+        for number in last.iter().filter_map(|name| crate::segment::segment_number(name)) {
             let mut bytes = self.storage.get(&segment_name(number)).unwrap();
             let begin = position.0.max(number * DATA).min((number + 1) * DATA) - number * DATA;
             bytes[(BLOCK_LENGTH + begin) as usize..].fill(0);
@@ -190,19 +172,11 @@ pub(super) fn findings(recovery: &Recovery) -> Vec<String> {
 
 /// Removes the log buffer's id from the hard state. Otherwise the missing file is reported (R15).
 pub(super) fn release_log_buffer(crashed: &Crashed) {
-    let state = *HardStateFile::open(&crashed.storage, &crashed.meta)
-        .unwrap()
-        .state();
-    crashed.store_hard_state(&HardState {
-        log_buffer_id: LogBufferId::ZERO,
-        ..state
-    });
+    let state = *HardStateFile::open(&crashed.storage, &crashed.meta).unwrap().state();
+    crashed.store_hard_state(&HardState { log_buffer_id: LogBufferId::ZERO, ..state });
 }
 
 pub(super) fn contents(storage: &MemoryStorage) -> Vec<(String, Vec<u8>)> {
     let names = storage.list().unwrap();
-    names
-        .into_iter()
-        .map(|name| (name.clone(), storage.get(&name).unwrap()))
-        .collect()
+    names.into_iter().map(|name| (name.clone(), storage.get(&name).unwrap())).collect()
 }

@@ -73,10 +73,7 @@ impl<'a, S: Storage> Walk<'a, S> {
             rewrites: Vec::new(),
             repairs: Vec::new(),
             gaps: Vec::new(),
-            stopped: Stop {
-                position: from.position,
-                reason: EndReason::Zeros,
-            },
+            stopped: Stop { position: from.position, reason: EndReason::Zeros },
         }
     }
 
@@ -141,10 +138,7 @@ impl<'a, S: Storage> Walk<'a, S> {
         let bytes = self.source.log(begin)?;
         if !crate::bytes::all_zero(bytes) {
             let length = bytes.len() as u64;
-            self.gaps.push(Rewrite {
-                position: begin,
-                length,
-            });
+            self.gaps.push(Rewrite { position: begin, length });
         }
         Ok(())
     }
@@ -186,10 +180,7 @@ impl<'a, S: Storage> Walk<'a, S> {
     pub(super) fn finish(self, mut findings: Vec<Finding>) -> (Stop, Recovery) {
         findings.extend(self.repairs);
         if let Some(first_index) = self.first_taken {
-            findings.push(Finding::TakenFromLogBuffer {
-                first_index,
-                batches: self.taken,
-            });
+            findings.push(Finding::TakenFromLogBuffer { first_index, batches: self.taken });
         }
         let recovery = Recovery {
             tail: self.tail,
@@ -211,10 +202,7 @@ impl<'a, S: Storage> Walk<'a, S> {
         (self.stopped, recovery)
     }
 
-    fn on_disk(
-        &mut self,
-        position: LogPosition,
-    ) -> Result<Result<BatchHeader, EndReason>, StorageError> {
+    fn on_disk(&mut self, position: LogPosition) -> Result<Result<BatchHeader, EndReason>, StorageError> {
         let found = check(self.source.log(position)?, position, true);
         Ok(found.and_then(|header| {
             let follows = header.follows(&self.tail, self.meta.cluster_id);
@@ -246,12 +234,7 @@ impl<'a, S: Storage> Walk<'a, S> {
         }
     }
 
-    fn take_from_ring(
-        &mut self,
-        header: &BatchHeader,
-        position: LogPosition,
-        on_disk: Result<BatchHeader, EndReason>,
-    ) {
+    fn take_from_ring(&mut self, header: &BatchHeader, position: LogPosition, on_disk: Result<BatchHeader, EndReason>) {
         let data_length = self.meta.segment_data_length;
         let (segment, index) = (position.segment(data_length), header.index);
         let finding = match on_disk {
@@ -263,12 +246,7 @@ impl<'a, S: Storage> Walk<'a, S> {
                 sequence: header.first_sequence,
                 reason,
             }),
-            Ok(old) => Some(Finding::Replaced {
-                segment,
-                index,
-                old_term: old.term,
-                term: header.term,
-            }),
+            Ok(old) => Some(Finding::Replaced { segment, index, old_term: old.term, term: header.term }),
         };
         if self.repairs.len() < REPAIRS_REPORTED_MAX {
             self.repairs.extend(finding);

@@ -59,10 +59,7 @@ impl FileName {
             Self::Segment(number) => (SEGMENT << KIND_SHIFT, number),
             Self::Snapshot(index) => (SNAPSHOT << KIND_SHIFT, index),
             Self::Stream { day, session } => {
-                let digits = day
-                    .session_name
-                    .iter()
-                    .map(|byte| byte.wrapping_sub(b' ') & 63);
+                let digits = day.session_name.iter().map(|byte| byte.wrapping_sub(b' ') & 63);
                 let list = digits.fold(STREAM, |list, digit| list << 6 | u64::from(digit));
                 (list, u64::from(day.roll_date) << 32 | u64::from(session))
             }
@@ -77,8 +74,7 @@ impl FileName {
             SEGMENT => Self::Segment(at.file),
             SNAPSHOT => Self::Snapshot(at.file),
             STREAM => Self::Stream {
-                day: StreamDay::first(&std::array::from_fn(character))
-                    .rolled((at.file >> 32) as u32),
+                day: StreamDay::first(&std::array::from_fn(character)).rolled((at.file >> 32) as u32),
                 session: at.file as u32,
             },
             _ => return None,
@@ -119,9 +115,7 @@ pub(crate) const NO_COPY: &str = "has no intact copy";
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum RepairError {
     /// Only the journal's writer may write where the damage is.
-    #[error(
-        "the journal is still writing there; it is repaired when the log has grown, or at the next start"
-    )]
+    #[error("the journal is still writing there; it is repaired when the log has grown, or at the next start")]
     InUse,
     /// Possible data loss could not be recorded.
     #[error(transparent)]
@@ -134,11 +128,7 @@ pub enum RepairError {
 /// Verifies one file, and repairs it if necessary.
 pub trait Check<S: Storage>: Send + fmt::Debug {
     /// Reads from the disk about once. All steps of one check get the same `window` and `remote`.
-    fn step(
-        &mut self,
-        window: &mut Window<S::File>,
-        remote: &mut Remote,
-    ) -> Result<Step, RepairError>;
+    fn step(&mut self, window: &mut Window<S::File>, remote: &mut Remote) -> Result<Step, RepairError>;
 
     /// The offset in the file up to which the content is known. If it has grown, a source that failed earlier may help again.
     fn progress(&self) -> u64;

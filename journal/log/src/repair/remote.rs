@@ -18,19 +18,10 @@ pub struct Remote {
 
 impl Remote {
     /// Returns the bytes of `file` from `offset` on: at least `length`, unless the source has fewer. The error is the chunk to fetch first.
-    pub(crate) fn get(
-        &mut self,
-        file: FileName,
-        offset: u64,
-        length: usize,
-    ) -> Result<&[u8], ChunkPosition> {
+    pub(crate) fn get(&mut self, file: FileName, offset: u64, length: usize) -> Result<&[u8], ChunkPosition> {
         let block = offset - offset % BLOCK_LENGTH;
         if self.file != Some(file) || !(self.begin..=self.end()).contains(&block) {
-            *self = Self {
-                file: Some(file),
-                begin: block,
-                ..Self::default()
-            };
+            *self = Self { file: Some(file), begin: block, ..Self::default() };
         }
         if self.is_at_end || offset + length as u64 <= self.end() {
             let from = (offset - self.begin) as usize;

@@ -39,22 +39,14 @@ pub enum LogEnd {
 
 impl LogEnd {
     fn is_open(self) -> bool {
-        matches!(
-            self,
-            Self::Stopped {
-                is_final: false,
-                ..
-            }
-        )
+        matches!(self, Self::Stopped { is_final: false, .. })
     }
 
     /// Whether a log that ends with batch `last` at `end` is long enough.
     fn is_reached(self, last: u64, end: LogPosition) -> bool {
         match self {
             Self::Running(position) => end >= position,
-            Self::Stopped {
-                index, position, ..
-            } => last >= index && end >= position,
+            Self::Stopped { index, position, .. } => last >= index && end >= position,
         }
     }
 }
@@ -105,10 +97,7 @@ impl<S: Storage> SegmentCheck<S> {
         if !window.get(0, header.len())?.starts_with(&header) {
             patches.push(0, header.to_vec());
         }
-        let start = Cursor {
-            tail: None,
-            patches: patches.len(),
-        };
+        let start = Cursor { tail: None, patches: patches.len() };
         Ok(Self {
             journal: journal.clone(),
             meta: *meta,
@@ -168,10 +157,7 @@ impl<S: Storage> SegmentCheck<S> {
     }
 
     /// Returns the intact batch of this file at the cursor, and whether its padding is zero.
-    fn local_batch(
-        &self,
-        window: &mut Window<S::File>,
-    ) -> Result<Option<(BatchHeader, bool)>, StorageError> {
+    fn local_batch(&self, window: &mut Window<S::File>) -> Result<Option<(BatchHeader, bool)>, StorageError> {
         let offset = self.offset(self.position());
         let Some(header) = self.header_in(window.get(offset, BATCH_HEADER_LENGTH)?) else {
             return Ok(None);
@@ -182,10 +168,7 @@ impl<S: Storage> SegmentCheck<S> {
     }
 
     /// Returns the source's batch at the cursor, if it is intact and continues the log.
-    fn remote_batch(
-        &self,
-        remote: &mut Remote,
-    ) -> Result<Option<(BatchHeader, Vec<u8>)>, ChunkPosition> {
+    fn remote_batch(&self, remote: &mut Remote) -> Result<Option<(BatchHeader, Vec<u8>)>, ChunkPosition> {
         let (name, offset) = (FileName::Segment(self.number), self.offset(self.position()));
         let header = self.header_in(remote.get(name, offset, BATCH_HEADER_LENGTH)?);
         let Some(header) = header.filter(|header| self.follows(header)) else {
@@ -198,18 +181,14 @@ impl<S: Storage> SegmentCheck<S> {
     }
 
     fn cursor(&self) -> Cursor {
-        Cursor {
-            tail: self.tail,
-            patches: self.patches.len(),
-        }
+        Cursor { tail: self.tail, patches: self.patches.len() }
     }
 
     fn take_local(&mut self, header: &BatchHeader, is_padded: bool) {
         if !is_padded {
             let content = BATCH_HEADER_LENGTH as u64 + u64::from(header.body_length);
             let zeros = vec![0; (header.length() - content) as usize];
-            self.patches
-                .push(self.offset(header.position) + content, zeros);
+            self.patches.push(self.offset(header.position) + content, zeros);
         }
         self.tail = Some(LogTail::after(header, header.position));
         (self.local, self.proven) = (self.cursor(), self.cursor());
@@ -247,9 +226,7 @@ impl<S: Storage> SegmentCheck<S> {
             match self.remote_batch(remote) {
                 Err(chunk) => return Ok(Some(Step::Fetch(chunk))),
                 Ok(None) => self.is_source_at_gap = true,
-                Ok(Some((header, _)))
-                    if self.would_overwrite(&header, header.length(), window)? =>
-                {
+                Ok(Some((header, _))) if self.would_overwrite(&header, header.length(), window)? => {
                     return Ok(Some(self.fail(self.local, OTHER_LOG)));
                 }
                 Ok(Some((header, bytes))) => {
@@ -319,10 +296,7 @@ impl<S: Storage> SegmentCheck<S> {
             self.patches.push(self.offset(self.position()), zeros);
         }
         let (journal, meta) = (&self.journal, &self.meta);
-        if self
-            .patches
-            .breaks_seal(journal, meta, self.number, window)?
-        {
+        if self.patches.breaks_seal(journal, meta, self.number, window)? {
             return Ok(self.fail(self.local, "does not match the segment's seal"));
         }
         self.write(window)
@@ -345,9 +319,7 @@ impl<S: Storage> SegmentCheck<S> {
             Some(found) if found == length || writable == length => {
                 (self.patches).apply(&self.journal, &name, (writable, length), window)?
             }
-            None if writable == length => {
-                (self.patches).create(&self.journal, &name, length, window)?
-            }
+            None if writable == length => (self.patches).create(&self.journal, &name, length, window)?,
             // The writer would continue in the deleted file. After a power failure, the new one would look like a complete log.
             _ => return Err(RepairError::InUse),
         }
@@ -363,11 +335,7 @@ impl<S: Storage> SegmentCheck<S> {
     /// treated as after a truncation by an operator.
     fn record_possible_loss(&self) -> Result<(), RepairError> {
         let (journal, meta) = (&self.journal, &self.meta);
-        for number in journal
-            .list()?
-            .iter()
-            .filter_map(|name| segment_number(name))
-        {
+        for number in journal.list()?.iter().filter_map(|name| segment_number(name)) {
             if number > self.number && first_header(journal, meta, number)?.is_some() {
                 return Ok(());
             }
@@ -383,11 +351,7 @@ impl<S: Storage> SegmentCheck<S> {
 }
 
 impl<S: Storage> Check<S> for SegmentCheck<S> {
-    fn step(
-        &mut self,
-        window: &mut Window<S::File>,
-        remote: &mut Remote,
-    ) -> Result<Step, RepairError> {
+    fn step(&mut self, window: &mut Window<S::File>, remote: &mut Remote) -> Result<Step, RepairError> {
         loop {
             // If it is unknown where the log ended, everything that the source has is taken.
             if self.has_reached_end() && !self.may_be_short() {
@@ -397,9 +361,7 @@ impl<S: Storage> Check<S> for SegmentCheck<S> {
                 return Ok(Step::Continue);
             }
             match self.local_batch(window)? {
-                Some((header, is_padded)) if self.follows(&header) => {
-                    self.take_local(&header, is_padded)
-                }
+                Some((header, is_padded)) if self.follows(&header) => self.take_local(&header, is_padded),
                 Some((header, _)) if self.contradicts(&header) => {
                     return Ok(self.fail(self.local, OTHER_LOG));
                 }
@@ -418,9 +380,7 @@ impl<S: Storage> Check<S> for SegmentCheck<S> {
     }
 
     fn progress(&self) -> u64 {
-        self.proven
-            .tail
-            .map_or(0, |tail| self.offset(tail.position))
+        self.proven.tail.map_or(0, |tail| self.offset(tail.position))
     }
 
     fn missing(&mut self, window: &mut Window<S::File>) -> String {

@@ -20,29 +20,13 @@ pub struct FileServer<S: Storage> {
 
 impl<S: Storage> FileServer<S> {
     /// Creates a server for the directories that are given. `streams` is the parent of the trading days' directories.
-    pub fn new(
-        journal: Option<S>,
-        streams: Option<S>,
-        archive: Option<S>,
-        segment_data_length: u64,
-    ) -> Self {
-        Self {
-            journal,
-            streams,
-            archive,
-            segment_data_length,
-            unpacked: None,
-        }
+    pub fn new(journal: Option<S>, streams: Option<S>, archive: Option<S>, segment_data_length: u64) -> Self {
+        Self { journal, streams, archive, segment_data_length, unpacked: None }
     }
 
     /// Returns the chunk at `at`, which is short or empty if there is no more. Of the log, only the bytes before `end` are served, and
     /// [`Chunk::length`] is `commit_index`, which the caller must have read before `end`.
-    pub fn read(
-        &mut self,
-        at: ChunkPosition,
-        commit_index: u64,
-        end: LogPosition,
-    ) -> Result<Chunk, ArchiveError> {
+    pub fn read(&mut self, at: ChunkPosition, commit_index: u64, end: LogPosition) -> Result<Chunk, ArchiveError> {
         let name = FileName::of(at);
         let is_possible = at.offset.is_multiple_of(BLOCK_LENGTH) && at.offset <= u64::MAX >> 2;
         let mut bytes = match name.filter(|_| is_possible) {
@@ -58,11 +42,7 @@ impl<S: Storage> FileServer<S> {
             let length = file_end.saturating_sub(at.offset).min(bytes.len() as u64);
             bytes.truncate(length as usize);
         }
-        Ok(Chunk {
-            at,
-            length: commit_index,
-            bytes,
-        })
+        Ok(Chunk { at, length: commit_index, bytes })
     }
 
     /// Frees the memory of a decompressed file.
@@ -75,9 +55,7 @@ impl<S: Storage> FileServer<S> {
             (FileName::Stream { day, session }, _, Some(streams)) => streams
                 .open_directory(&day.directory())
                 .and_then(|day| day.open_to_read(&crate::stream::stream_name(session))),
-            (FileName::Segment(_) | FileName::Snapshot(_), Some(journal), _) => {
-                journal.open_to_read(&name.to_string())
-            }
+            (FileName::Segment(_) | FileName::Snapshot(_), Some(journal), _) => journal.open_to_read(&name.to_string()),
             _ => return Ok(None),
         })
     }

@@ -53,8 +53,7 @@ impl Verifier {
         let left = section.offset + section.length - self.offset;
         let (content, padding) = block.split_at(left.min(BLOCK_LENGTH) as usize);
         self.crc = crc32c::crc32c_append(self.crc, content);
-        let is_intact = left > BLOCK_LENGTH
-            || Checksum::of_crc(std::mem::take(&mut self.crc)) == section.checksum;
+        let is_intact = left > BLOCK_LENGTH || Checksum::of_crc(std::mem::take(&mut self.crc)) == section.checksum;
         (is_intact && crate::bytes::all_zero(padding)).then_some(())
     }
 }
@@ -141,8 +140,7 @@ impl<S: Storage> SnapshotCheck<S> {
         }
         incoming.file.sync()?;
         drop(incoming.file);
-        self.journal
-            .rename(&preparing, &snapshot_name(self.index))?;
+        self.journal.rename(&preparing, &snapshot_name(self.index))?;
         self.journal.sync_directory()?;
         Ok(Step::Repaired)
     }
@@ -154,10 +152,7 @@ impl<S: Storage> SnapshotCheck<S> {
         if seals.any(|seal| seal.number == self.index && seal.content != hash) {
             return Some("does not match the snapshot's seal");
         }
-        let options = ReadOptions {
-            from: tail,
-            ..ReadOptions::ALL
-        };
+        let options = ReadOptions { from: tail, ..ReadOptions::ALL };
         let mut reader = JournalReader::concurrent(self.journal.clone(), &self.meta, options);
         let is_at_end = matches!(reader.peek(), Ok(None));
         let is_other = matches!(reader.end_reason(), Some(EndReason::DoesNotFollow(_)));
@@ -171,11 +166,7 @@ impl<S: Storage> SnapshotCheck<S> {
 }
 
 impl<S: Storage> Check<S> for SnapshotCheck<S> {
-    fn step(
-        &mut self,
-        window: &mut Window<S::File>,
-        remote: &mut Remote,
-    ) -> Result<Step, RepairError> {
+    fn step(&mut self, window: &mut Window<S::File>, remote: &mut Remote) -> Result<Step, RepairError> {
         if self.is_damaged {
             // A partial copy may hold the last free space of the disk.
             let fetched = self.fetch(remote);

@@ -32,11 +32,7 @@ impl Log {
             harness.append(1, &[length], index - 1);
             harness.drain().unwrap();
         }
-        Self {
-            storage: harness.storage.copy(),
-            meta: harness.meta,
-            tail: *harness.appender.tail(),
-        }
+        Self { storage: harness.storage.copy(), meta: harness.meta, tail: *harness.appender.tail() }
     }
 
     fn end(&self) -> LogEnd {
@@ -103,20 +99,14 @@ const ALL: u64 = u64::MAX;
 fn a_flipped_bit_anywhere_in_a_segment_is_repaired() {
     let (log, name) = (Log::new(ALL), segment_name(1));
     let intact = log.storage.get(&name).unwrap();
-    assert_eq!(
-        log.repair(&log.storage, (1, log.end()), &[]),
-        Ok(Step::Intact)
-    );
+    assert_eq!(log.repair(&log.storage, (1, log.end()), &[]), Ok(Step::Intact));
     // The header block, batch headers, records, padding and the gap.
     for offset in (0..intact.len()).step_by(37) {
         let own = flipped(&log.storage, &name, offset);
         // The chain proves the batch, so the source need not have committed it.
         let step = log.repair(&own, (1, log.end()), &[(&log.storage, 0)]);
         assert_eq!(step, Ok(Step::Repaired), "offset {offset}");
-        assert!(
-            own.power_cut(|| false).get(&name).unwrap() == intact,
-            "offset {offset}"
-        );
+        assert!(own.power_cut(|| false).get(&name).unwrap() == intact, "offset {offset}");
     }
 }
 
@@ -142,47 +132,29 @@ fn without_an_intact_copy_nothing_is_written_and_the_range_is_named() {
     let missing = log.repair(&own, (1, log.end()), &[(&own.copy(), ALL)]);
     // A batch has 1,728 bytes, and nine fit into a segment.
     let range = "from batch 11 (record 11) to batch 11 (record 11), at offsets 5824 to 7552";
-    assert_eq!(
-        missing,
-        Err(format!("{NO_COPY}: the log is missing {range}"))
-    );
+    assert_eq!(missing, Err(format!("{NO_COPY}: the log is missing {range}")));
     assert!(own.get(&name) == before);
-    let missing = log
-        .repair(&without(&own, 1), (1, log.end()), &[])
-        .unwrap_err();
-    assert!(
-        missing.contains("from batch 10 (record 10) to batch 18 (record 18)"),
-        "{missing}"
-    );
+    let missing = log.repair(&without(&own, 1), (1, log.end()), &[]).unwrap_err();
+    assert!(missing.contains("from batch 10 (record 10) to batch 18 (record 18)"), "{missing}");
 }
 
 /// The other log's batches verify and continue ours, and their node claims that they are committed.
 #[test]
 fn batches_of_a_diverged_log_are_refused() {
     let (log, other, name) = (Log::new(ALL), Log::new(11), segment_name(1));
-    for own in [
-        flipped(&log.storage, &name, 6_100),
-        without(&log.storage, 1),
-    ] {
+    for own in [flipped(&log.storage, &name, 6_100), without(&log.storage, 1)] {
         let before = own.get(&name);
         let refused = log.repair(&own, (1, log.end()), &[(&other.storage, ALL)]);
         assert!(refused.unwrap_err().starts_with("has other batches"));
         assert!(own.get(&name) == before);
         let sources = [(&other.storage, ALL), (&log.storage, 0)];
-        assert_eq!(
-            log.repair(&own, (1, log.end()), &sources),
-            Ok(Step::Repaired)
-        );
+        assert_eq!(log.repair(&own, (1, log.end()), &sources), Ok(Step::Repaired));
         assert!(own.get(&name) == log.storage.get(&name));
     }
 }
 
 fn stopped_at(index: u64) -> LogEnd {
-    LogEnd::Stopped {
-        index,
-        position: LogPosition(0),
-        is_final: true,
-    }
+    LogEnd::Stopped { index, position: LogPosition(0), is_final: true }
 }
 
 /// Regression: a deposed leader's uncommitted batch had not fitted into the segment. Its gap was copied over the damaged batch, and over
@@ -227,15 +199,8 @@ fn a_segment_that_does_not_match_its_seal_is_refused() {
     while sealer.do_work(log.tail.position).unwrap() != 0 {}
     let own = without(&without(&log.storage, 1), 2);
     let refused = log.repair(&own, (1, log.end()), &[(&other.storage, ALL)]);
-    assert!(
-        refused
-            .unwrap_err()
-            .starts_with("does not match the segment's seal")
-    );
-    assert_eq!(
-        log.repair(&own, (1, log.end()), &[(&log.storage, ALL)]),
-        Ok(Step::Repaired)
-    );
+    assert!(refused.unwrap_err().starts_with("does not match the segment's seal"));
+    assert_eq!(log.repair(&own, (1, log.end()), &[(&log.storage, ALL)]), Ok(Step::Repaired));
 }
 
 /// Nothing is chained to the last batch.
@@ -243,38 +208,18 @@ fn a_segment_that_does_not_match_its_seal_is_refused() {
 fn the_last_batch_needs_a_source_that_has_committed_it_and_a_stopped_writer() {
     let (log, name) = (Log::new(ALL), segment_name(4));
     let offset = 4_096 + log.tail.position.offset_in_segment(DATA_LENGTH) as usize - 100;
-    let stopped = |is_final| LogEnd::Stopped {
-        index: 40,
-        position: LogPosition(0),
-        is_final,
-    };
+    let stopped = |is_final| LogEnd::Stopped { index: 40, position: LogPosition(0), is_final };
     let loss_term = |own| HardStateLoad::read(own, &log.meta).unwrap().state.loss_term;
     let own = flipped(&log.storage, &name, offset);
     let in_use = Err(RepairError::InUse.to_string());
-    assert_eq!(
-        log.repair(&own, (4, log.end()), &[(&log.storage, 40)]),
-        in_use
-    );
-    assert_eq!(
-        log.repair(&without(&own, 4), (4, log.end()), &[(&log.storage, 40)]),
-        in_use
-    );
-    assert!(
-        log.repair(&own, (4, stopped(true)), &[(&log.storage, 39)])
-            .is_err()
-    );
+    assert_eq!(log.repair(&own, (4, log.end()), &[(&log.storage, 40)]), in_use);
+    assert_eq!(log.repair(&without(&own, 4), (4, log.end()), &[(&log.storage, 40)]), in_use);
+    assert!(log.repair(&own, (4, stopped(true)), &[(&log.storage, 39)]).is_err());
     let after_power_loss = own.copy();
-    assert_eq!(
-        log.repair(&own, (4, stopped(true)), &[(&log.storage, 40)]),
-        Ok(Step::Repaired)
-    );
+    assert_eq!(log.repair(&own, (4, stopped(true)), &[(&log.storage, 40)]), Ok(Step::Repaired));
     assert_eq!(loss_term(&own), 0);
     // Later batches may have been acknowledged, and lost with the same damage.
-    let step = log.repair(
-        &after_power_loss,
-        (4, stopped(false)),
-        &[(&log.storage, 40)],
-    );
+    let step = log.repair(&after_power_loss, (4, stopped(false)), &[(&log.storage, 40)]);
     assert_eq!(step, Ok(Step::Repaired));
     assert_ne!(loss_term(&after_power_loss), 0);
 }
@@ -296,11 +241,7 @@ fn a_replica_does_not_truncate_at_damage_before_its_last_segment() {
     let Err(RecoveryError::Damaged(damage)) = recover(&own, &log.meta, &options) else {
         panic!("the log was truncated");
     };
-    let step = log.repair(
-        &own,
-        (damage.tail_segment, damage.end()),
-        &[(&log.storage, 0)],
-    );
+    let step = log.repair(&own, (damage.tail_segment, damage.end()), &[(&log.storage, 0)]);
     assert_eq!(step, Ok(Step::Repaired));
     assert_eq!(recover(&own, &log.meta, &options).unwrap().tail, log.tail);
     let torn = flipped(&log.storage, &segment_name(4), 4_200);
@@ -335,29 +276,17 @@ fn a_stream_and_its_index_are_repaired_in_place() {
     }
     writer.flush_all().unwrap();
     let (_, end) = writer.written().next().unwrap();
-    for (name, offset) in [
-        ("7.stream", Some(0)),
-        ("7.stream", Some(133_999)),
-        ("7.index", Some(9)),
-        ("7.stream", None),
-    ] {
+    for (name, offset) in [("7.stream", Some(0)), ("7.stream", Some(133_999)), ("7.index", Some(9)), ("7.stream", None)]
+    {
         let own = root.copy().open_directory("20261217").unwrap();
         match offset {
-            Some(offset) => own
-                .open(name, WriteMode::Buffered)
-                .unwrap()
-                .write_at(offset, b"?")
-                .unwrap(),
+            Some(offset) => own.open(name, WriteMode::Buffered).unwrap().write_at(offset, b"?").unwrap(),
             None => own.delete(name).unwrap(),
         }
         for expected in [Step::Repaired, Step::Intact] {
             let mut window = Window::default();
             let check = StreamCheck::new(own.clone(), (day, session), end, false, &mut window);
-            assert_eq!(
-                run(check.unwrap(), window, &[(&root, 0)]),
-                Ok(expected),
-                "{name}"
-            );
+            assert_eq!(run(check.unwrap(), window, &[(&root, 0)]), Ok(expected), "{name}");
         }
         assert!(own.get(name) == directory.get(name), "{name}");
     }
@@ -365,19 +294,13 @@ fn a_stream_and_its_index_are_repaired_in_place() {
 
 #[test]
 fn a_position_names_one_file_and_none_outside_the_directories() {
-    let stream = |day: &[u8; 10]| FileName::Stream {
-        day: StreamDay::first(day),
-        session: 70_000,
-    };
+    let stream = |day: &[u8; 10]| FileName::Stream { day: StreamDay::first(day), session: 70_000 };
     for name in [
         FileName::Segment(3),
         FileName::Snapshot(u64::MAX),
         stream(b" 20261217Z"),
         stream(b"ZZZZZZZZZZ"),
-        FileName::Stream {
-            day: StreamDay::first(b"  20261217").rolled(20_270_101),
-            session: 3,
-        },
+        FileName::Stream { day: StreamDay::first(b"  20261217").rolled(20_270_101), session: 3 },
     ] {
         assert_eq!(FileName::of(name.at(8_192)), Some(name));
     }
@@ -388,10 +311,7 @@ fn a_position_names_one_file_and_none_outside_the_directories() {
 /// Nodes of different releases must agree on these numbers (docs/reference/compatibility.md).
 #[test]
 fn golden_positions() {
-    let stream = FileName::Stream {
-        day: StreamDay::first(b" 20261217Z").rolled(4),
-        session: 3,
-    };
+    let stream = FileName::Stream { day: StreamDay::first(b" 20261217Z").rolled(4), session: 3 };
     for (name, list, file) in [
         (FileName::Segment(1), 8 << 60, 1),
         (FileName::Snapshot(2), 9 << 60, 2),
@@ -400,9 +320,6 @@ fn golden_positions() {
         let offset = 5;
         assert_eq!(name.at(offset), ChunkPosition { list, file, offset });
     }
-    let later = ChunkPosition {
-        list: 11 << 60,
-        ..ChunkPosition::default()
-    };
+    let later = ChunkPosition { list: 11 << 60, ..ChunkPosition::default() };
     assert_eq!(FileName::of(later), None);
 }

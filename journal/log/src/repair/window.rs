@@ -63,8 +63,8 @@ impl<F: StorageFile> Window<F> {
 
     /// Returns the bytes from `offset` on: at least `length` (at most [`BATCH_LENGTH_MAX`]), unless the file ends before.
     pub(crate) fn get(&mut self, offset: u64, length: usize) -> Result<&[u8], StorageError> {
-        let is_held = offset >= self.begin
-            && (self.is_at_end || offset + length as u64 <= self.begin + self.held as u64);
+        let is_held =
+            offset >= self.begin && (self.is_at_end || offset + length as u64 <= self.begin + self.held as u64);
         if !is_held {
             self.read(offset, length)?;
         }
@@ -80,9 +80,7 @@ impl<F: StorageFile> Window<F> {
         let held = match &self.file {
             None => 0,
             Some(file) => match file.read_at(begin, target) {
-                Err(error) if is_media_error(&error) => {
-                    read_blocks(file, begin, target, &mut self.unreadable)?
-                }
+                Err(error) if is_media_error(&error) => read_blocks(file, begin, target, &mut self.unreadable)?,
                 read => read?,
             },
         };

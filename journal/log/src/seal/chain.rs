@@ -48,11 +48,7 @@ fn scan<S: Storage>(
         match Seal::decode(entry, kind) {
             Some(Ok(seal)) if torn.is_none() && seal.ordinal == ordinal => visit(seal),
             Some(Err(version)) if torn.is_none() => {
-                return Err(SealError::OtherFormat {
-                    file,
-                    ordinal,
-                    version,
-                });
+                return Err(SealError::OtherFormat { file, ordinal, version });
             }
             // Zeros after a torn entry are not an entry; the file was only extended.
             None if crate::bytes::all_zero(entry) || torn.is_none() => {
@@ -79,12 +75,7 @@ pub struct SealChain<S: Storage> {
 
 impl<S: Storage> SealChain<S> {
     /// Opens the chain, or creates it. There may be only one writer.
-    pub fn open(
-        storage: &S,
-        meta: &JournalMeta,
-        kind: SealKind,
-        key: Option<SealKey>,
-    ) -> Result<Self, SealError> {
+    pub fn open(storage: &S, meta: &JournalMeta, kind: SealKind, key: Option<SealKey>) -> Result<Self, SealError> {
         let last = read_last_seal(storage, kind)?;
         if last.is_some_and(|last| last.cluster_id != meta.cluster_id) {
             let file = kind.file_name();
@@ -95,18 +86,10 @@ impl<S: Storage> SealChain<S> {
                 storage.sync_directory()?;
                 file
             }
-            Err(StorageError::Exists { .. }) => {
-                storage.open(kind.file_name(), WriteMode::Buffered)?
-            }
+            Err(StorageError::Exists { .. }) => storage.open(kind.file_name(), WriteMode::Buffered)?,
             Err(error) => return Err(error.into()),
         };
-        Ok(Self {
-            kind,
-            cluster_id: meta.cluster_id,
-            key,
-            file,
-            last,
-        })
+        Ok(Self { kind, cluster_id: meta.cluster_id, key, file, last })
     }
 
     /// The newest seal, if there is one.

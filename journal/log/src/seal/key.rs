@@ -43,12 +43,7 @@ impl SealKey {
 
     /// HMAC-SHA-256. Never compare the result with `==`; use [`SealKey::verify`].
     pub fn mac(&self, message: &[u8]) -> Hash {
-        self.hmac
-            .clone()
-            .chain_update(message)
-            .finalize()
-            .into_bytes()
-            .into()
+        self.hmac.clone().chain_update(message).finalize().into_bytes().into()
     }
 
     /// Returns whether `mac` is the MAC of `message`, in constant time.
@@ -70,25 +65,16 @@ mod tests {
         // RFC 4231, cases 1, 2 and 6.
         let mac = |key: &[u8], message: &[u8]| {
             // The key of case 2 is shorter than `new` allows.
-            let key = SealKey {
-                hmac: keyed(key),
-                id: 1,
-            };
+            let key = SealKey { hmac: keyed(key), id: 1 };
             hex::encode(key.mac(message))
         };
-        assert_eq!(
-            mac(&[0x0b; 20], b"Hi There"),
-            "b0344c61d8db38535ca8afceaf0bf12b881dc200c9833da726e9376c2e32cff7"
-        );
+        assert_eq!(mac(&[0x0b; 20], b"Hi There"), "b0344c61d8db38535ca8afceaf0bf12b881dc200c9833da726e9376c2e32cff7");
         assert_eq!(
             mac(b"Jefe", b"what do ya want for nothing?"),
             "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843"
         );
         let long = b"Test Using Larger Than Block-Size Key - Hash Key First";
-        assert_eq!(
-            mac(&[0xaa; 131], long),
-            "60e431591ee0b67f0d8a26aacbf5b77f8e0bc6213728c5140546040f0ee37f54"
-        );
+        assert_eq!(mac(&[0xaa; 131], long), "60e431591ee0b67f0d8a26aacbf5b77f8e0bc6213728c5140546040f0ee37f54");
     }
 
     #[test]

@@ -223,10 +223,7 @@ impl Seal {
         let ordinal = words.next()?.parse().ok()?;
         let number = words.next()?.parse().ok()?;
         let (chain, mac) = (parse_hash(words.next()?)?, parse_hash(words.next()?)?);
-        words
-            .next()
-            .is_none()
-            .then_some((kind, ordinal, number, chain, mac))
+        words.next().is_none().then_some((kind, ordinal, number, chain, mac))
     }
 }
 

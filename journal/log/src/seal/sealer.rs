@@ -105,13 +105,7 @@ impl<S: Storage> Sealer<S> {
         };
         let name = snapshot_name(index);
         let end = self.storage.open(&name, WriteMode::Buffered)?.length()?;
-        Ok(Some(self.begin(
-            SealKind::Snapshot,
-            index,
-            &name,
-            0,
-            end,
-        )?))
+        Ok(Some(self.begin(SealKind::Snapshot, index, &name, 0, end)?))
     }
 
     fn begin(

@@ -33,11 +33,7 @@ fn seal_all<S: Storage>(
 
 fn faults(storage: &MemoryStorage, meta: &JournalMeta, key: Option<&SealKey>) -> Vec<SealFault> {
     let report = verify_seals(storage, meta, SealKind::Segment, key, None).unwrap();
-    report
-        .findings
-        .into_iter()
-        .map(|found| found.fault)
-        .collect()
+    report.findings.into_iter().map(|found| found.fault).collect()
 }
 
 #[test]
@@ -78,16 +74,10 @@ fn alteration_is_found_and_recomputing_the_chain_does_not_hide_it() {
     let other = SealKey::new(b"the forger's own key").unwrap();
     seal_all(storage, meta, 3 * DATA_LENGTH, Some(other)).unwrap();
     let found = faults(storage, meta, Some(&key()));
-    assert!(
-        matches!(found[..], [SealFault::OtherKey { .. }, ..]),
-        "{found:?}"
-    );
+    assert!(matches!(found[..], [SealFault::OtherKey { .. }, ..]), "{found:?}");
     storage.delete(SealKind::Segment.file_name()).unwrap();
     seal_all(storage, meta, 3 * DATA_LENGTH, None).unwrap();
-    assert_eq!(
-        faults(storage, meta, Some(&key())),
-        vec![SealFault::NotKeyed; 3]
-    );
+    assert_eq!(faults(storage, meta, Some(&key())), vec![SealFault::NotKeyed; 3]);
     assert_eq!(faults(storage, meta, None), []);
 }
 
@@ -107,11 +97,7 @@ fn detects_removal_and_reordering() {
     forged.extend(last.encode());
     storage.put(name, &forged);
     let found = faults(storage, meta, Some(&key()));
-    for wanted in [
-        SealFault::Entry,
-        SealFault::Chain,
-        SealFault::Gap { before: 0 },
-    ] {
+    for wanted in [SealFault::Entry, SealFault::Chain, SealFault::Gap { before: 0 }] {
         assert!(found.contains(&wanted), "{wanted:?} in {found:?}");
     }
 }
@@ -130,10 +116,7 @@ fn every_damaged_byte_of_the_chain_is_found() {
         storage.put(name, &bad);
         let result = read_seals(storage, SealKind::Segment);
         if at < SEAL_LENGTH {
-            let error = SealError::Damaged {
-                file: name,
-                ordinal: 0,
-            };
+            let error = SealError::Damaged { file: name, ordinal: 0 };
             assert_eq!(result, Err(error), "byte {at}");
         } else {
             assert_eq!(result.unwrap().len(), 1, "byte {at}: treated as torn");
@@ -172,13 +155,7 @@ fn a_chain_is_opened_by_its_last_two_entries() {
 fn faults_while_sealing_leave_a_chain_that_can_be_continued() {
     let harness = journal();
     let meta = &harness.meta;
-    let all = [
-        Fault::Fail,
-        Fault::PowerCut,
-        Fault::Torn,
-        Fault::ShortWrite,
-        Fault::Lost,
-    ];
+    let all = [Fault::Fail, Fault::PowerCut, Fault::Torn, Fault::ShortWrite, Fault::Lost];
     let counting = FaultyStorage::new(harness.storage.copy(), Fault::Fail, 0);
     seal_all(&counting, meta, 3 * DATA_LENGTH, Some(key())).unwrap();
     let mut errors = 0;
@@ -189,11 +166,7 @@ fn faults_while_sealing_leave_a_chain_that_can_be_continued() {
             errors += u32::from(result.is_err());
             let disk = storage.inner().power_cut(|| true);
             if seal_all(&disk, meta, 3 * DATA_LENGTH, Some(key())).is_ok() {
-                assert_eq!(
-                    faults(&disk, meta, Some(&key())),
-                    [],
-                    "{fault:?} {operation}"
-                );
+                assert_eq!(faults(&disk, meta, Some(&key())), [], "{fault:?} {operation}");
             }
         }
     }

@@ -87,10 +87,7 @@ pub struct SealReport {
 impl SealReport {
     /// Whether no finding is damage ([`SealFault::is_damage`]).
     pub fn is_sound(&self) -> bool {
-        !self
-            .findings
-            .iter()
-            .any(|finding| finding.fault.is_damage())
+        !self.findings.iter().any(|finding| finding.fault.is_damage())
     }
 }
 
@@ -127,11 +124,7 @@ pub fn verify_seals<S: Storage>(
         let found = seals.get(ordinal as usize);
         if found.is_none_or(|seal| seal.chain != chain) {
             let (number, fault) = (found.map_or(0, |seal| seal.number), SealFault::Anchor);
-            report.findings.push(SealFinding {
-                ordinal,
-                number,
-                fault,
-            });
+            report.findings.push(SealFinding { ordinal, number, fault });
         }
     }
     Ok(report)
@@ -140,20 +133,11 @@ pub fn verify_seals<S: Storage>(
 impl SealReport {
     fn find(&mut self, seal: &Seal, fault: SealFault) {
         let (ordinal, number) = (seal.ordinal, seal.number);
-        self.findings.push(SealFinding {
-            ordinal,
-            number,
-            fault,
-        });
+        self.findings.push(SealFinding { ordinal, number, fault });
     }
 }
 
-fn entry_faults(
-    seal: &Seal,
-    before: Option<&Seal>,
-    meta: &JournalMeta,
-    key: Option<&SealKey>,
-) -> Vec<SealFault> {
+fn entry_faults(seal: &Seal, before: Option<&Seal>, meta: &JournalMeta, key: Option<&SealKey>) -> Vec<SealFault> {
     let mut faults = Vec::new();
     if seal.computed_chain() != seal.chain {
         faults.push(SealFault::Entry);
@@ -181,11 +165,7 @@ fn entry_faults(
 }
 
 /// Hashes the file that a seal covers; `None` if it does not exist.
-fn content<S: Storage>(
-    storage: &S,
-    meta: &JournalMeta,
-    seal: &Seal,
-) -> Result<Option<Hash>, StorageError> {
+fn content<S: Storage>(storage: &S, meta: &JournalMeta, seal: &Seal) -> Result<Option<Hash>, StorageError> {
     let (name, begin, length) = match seal.kind {
         SealKind::Segment => {
             let name = segment_name(seal.number);

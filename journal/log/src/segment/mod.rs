@@ -45,11 +45,7 @@ pub fn segment_number(name: &str) -> Option<u64> {
 }
 
 /// Maps the file of segment `number`. `last` is the highest existing number.
-pub fn map_segment<S: Storage>(
-    storage: &S,
-    number: u64,
-    last: u64,
-) -> Result<StorageBytes, StorageError> {
+pub fn map_segment<S: Storage>(storage: &S, number: u64, last: u64) -> Result<StorageBytes, StorageError> {
     let mut bytes = storage.map(&segment_name(number))?;
     if is_full(number, last) {
         bytes.prefer_huge_pages();
@@ -92,8 +88,7 @@ pub(crate) fn is_damaged_copy(copy: &[u8], intact: &[u8]) -> bool {
                 position = position.plus(own.length());
             }
             None => {
-                return position != header.first_position()
-                    && crate::bytes::all_zero(&intact[offset..]);
+                return position != header.first_position() && crate::bytes::all_zero(&intact[offset..]);
             }
         }
     }
@@ -154,9 +149,7 @@ impl SegmentHeader {
     /// Decodes and verifies the header block at the start of `bytes`. Less than a block is
     /// [`HeaderBlockError::Empty`].
     pub fn decode(bytes: &[u8]) -> Result<Self, HeaderBlockError> {
-        let block = bytes
-            .get(..BLOCK_LENGTH as usize)
-            .ok_or(HeaderBlockError::Empty)?;
+        let block = bytes.get(..BLOCK_LENGTH as usize).ok_or(HeaderBlockError::Empty)?;
         let raw: &RawHeader = header_block::decode(block, MAGIC)?;
         let header = Self {
             cluster_id: raw.prefix.cluster_id,
@@ -166,11 +159,7 @@ impl SegmentHeader {
             data_length: raw.data_length.get(),
         };
         let first_position = header.number.checked_mul(header.data_length);
-        if first_position == Some(raw.first_position.get()) {
-            Ok(header)
-        } else {
-            Err(HeaderBlockError::Malformed)
-        }
+        if first_position == Some(raw.first_position.get()) { Ok(header) } else { Err(HeaderBlockError::Malformed) }
     }
 }
 
@@ -182,11 +171,7 @@ mod tests {
     fn names_carry_numbers_and_sort() {
         assert_eq!(segment_name(7), "0000000000000007.segment");
         assert_eq!(segment_number("0000000000000007.segment"), Some(7));
-        for name in [
-            "7.segment",
-            "000000000000000x.segment",
-            "0000000000000007.segment.preparing",
-        ] {
+        for name in ["7.segment", "000000000000000x.segment", "0000000000000007.segment.preparing"] {
             assert_eq!(segment_number(name), None);
         }
         assert!(is_preparing_name(&preparing_name(7)));
@@ -209,9 +194,6 @@ mod tests {
             bad[at] ^= 0x80;
             assert!(SegmentHeader::decode(&bad).is_err(), "byte {at}");
         }
-        assert_eq!(
-            SegmentHeader::decode(&bytes[..4095]),
-            Err(HeaderBlockError::Empty)
-        );
+        assert_eq!(SegmentHeader::decode(&bytes[..4095]), Err(HeaderBlockError::Empty));
     }
 }

@@ -156,9 +156,7 @@ impl<S: Storage> SegmentPreparer<S> {
             None => self.preparing = Some(start(&self.storage, number, length)?),
             Some(mut preparing) if preparing.done < length => {
                 let chunk = PREPARE_CHUNK_LENGTH.min(length - preparing.done);
-                preparing
-                    .file
-                    .write_at(preparing.done, self.zeros.get(chunk as usize))?;
+                preparing.file.write_at(preparing.done, self.zeros.get(chunk as usize))?;
                 preparing.done += chunk;
                 self.preparing = Some(preparing);
             }
@@ -173,11 +171,7 @@ impl<S: Storage> SegmentPreparer<S> {
 }
 
 /// Creates segment `number` while the caller waits: when a journal is formatted, and in recovery.
-pub fn prepare_now<S: Storage>(
-    storage: &S,
-    meta: &JournalMeta,
-    number: u64,
-) -> Result<(), StorageError> {
+pub fn prepare_now<S: Storage>(storage: &S, meta: &JournalMeta, number: u64) -> Result<(), StorageError> {
     let supply = SegmentSupply::new(number);
     supply.want(number + 1);
     supply.advance(LogPosition(number * meta.segment_data_length));
@@ -190,28 +184,16 @@ fn is_full(error: &StorageError) -> bool {
     matches!(error, StorageError::NoSpace { .. })
 }
 
-fn start<S: Storage>(
-    storage: &S,
-    number: u64,
-    length: u64,
-) -> Result<Preparing<S::File>, StorageError> {
+fn start<S: Storage>(storage: &S, number: u64, length: u64) -> Result<Preparing<S::File>, StorageError> {
     let name = preparing_name(number);
     remove_file(storage, &name)?;
     let file = storage.create(&name, WriteMode::Direct)?;
     // This gives contiguous space, and a full disk is noticed before the segment is needed.
     file.reserve(length)?;
-    Ok(Preparing {
-        number,
-        file,
-        done: 0,
-    })
+    Ok(Preparing { number, file, done: 0 })
 }
 
-fn finish<S: Storage>(
-    storage: &S,
-    meta: &JournalMeta,
-    preparing: Preparing<S::File>,
-) -> Result<(), StorageError> {
+fn finish<S: Storage>(storage: &S, meta: &JournalMeta, preparing: Preparing<S::File>) -> Result<(), StorageError> {
     let number = preparing.number;
     // The data is synced first, so a segment with its final name is complete.
     preparing.file.sync()?;
@@ -285,15 +267,8 @@ mod tests {
         let mut preparer = SegmentPreparer::new(storage.clone(), meta, Arc::clone(&supply));
         supply.want(1);
         while preparer.do_work() > 0 {}
-        assert!(matches!(
-            supply.failure(),
-            Some(StorageError::NoSpace { .. })
-        ));
-        assert_eq!(
-            storage.inner().list().unwrap(),
-            [""; 0],
-            "the partial file is removed"
-        );
+        assert!(matches!(supply.failure(), Some(StorageError::NoSpace { .. })));
+        assert_eq!(storage.inner().list().unwrap(), [""; 0], "the partial file is removed");
         assert_eq!(preparer.do_work(), 0, "no retry before try_again");
         preparer.try_again();
         assert!(supply.failure().is_some(), "not yet");
@@ -332,14 +307,8 @@ mod tests {
     fn assert_whole(storage: &MemoryStorage, meta: &JournalMeta, name: &str) {
         if let Some(number) = super::super::segment_number(name) {
             let bytes = storage.get(name).unwrap();
-            assert_eq!(
-                bytes.len() as u64,
-                segment_file_length(meta.segment_data_length)
-            );
-            assert_eq!(
-                SegmentHeader::decode(&bytes),
-                Ok(meta.segment_header(number))
-            );
+            assert_eq!(bytes.len() as u64, segment_file_length(meta.segment_data_length));
+            assert_eq!(SegmentHeader::decode(&bytes), Ok(meta.segment_header(number)));
             assert!(crate::bytes::all_zero(&bytes[4096..]));
         }
     }
@@ -351,12 +320,7 @@ mod tests {
         prepare_now(&count, &meta, 0).unwrap();
         assert!(count.operation_count() > 8);
         for operation in 1..=count.operation_count() {
-            for fault in [
-                Fault::Fail,
-                Fault::NoSpace,
-                Fault::ShortWrite,
-                Fault::PowerCut,
-            ] {
+            for fault in [Fault::Fail, Fault::NoSpace, Fault::ShortWrite, Fault::PowerCut] {
                 let storage = FaultyStorage::new(MemoryStorage::new(), fault, operation);
                 prepare_now(&storage, &meta, 0).unwrap_err();
                 for name in storage.inner().list().unwrap() {

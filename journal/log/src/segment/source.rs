@@ -20,20 +20,12 @@ pub struct SegmentSource<S: Storage> {
 impl<S: Storage> SegmentSource<S> {
     /// Creates a source that maps every segment. `data_length` is the bytes of log per segment.
     pub fn new(storage: S, data_length: u64) -> Self {
-        Self {
-            storage,
-            data_length,
-            mapped: None,
-            open_end: None,
-        }
+        Self { storage, data_length, mapped: None, open_end: None }
     }
 
     /// Reads a journal while another thread or process writes to it, without delaying the writer.
     pub fn concurrent(storage: S, data_length: u64) -> Self {
-        Self {
-            open_end: Some(OpenEnd::new()),
-            ..Self::new(storage, data_length)
-        }
+        Self { open_end: Some(OpenEnd::new()), ..Self::new(storage, data_length) }
     }
 
     /// The journal directory.
@@ -48,12 +40,7 @@ impl<S: Storage> SegmentSource<S> {
 
     /// Numbers of all existing segments, ascending.
     pub fn numbers(&self) -> Result<Vec<u64>, StorageError> {
-        let mut numbers: Vec<u64> = self
-            .storage
-            .list()?
-            .iter()
-            .filter_map(|name| segment_number(name))
-            .collect();
+        let mut numbers: Vec<u64> = self.storage.list()?.iter().filter_map(|name| segment_number(name)).collect();
         numbers.sort_unstable();
         Ok(numbers)
     }

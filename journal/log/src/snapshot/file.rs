@@ -83,54 +83,28 @@ pub struct SnapshotFile {
 impl SnapshotFile {
     /// Maps the snapshot after batch `index`. Checks header, length and cluster, but not the sections: see
     /// [`Self::verify`].
-    pub fn open<S: Storage>(
-        storage: &S,
-        index: u64,
-        cluster_id: ClusterId,
-    ) -> Result<Self, SnapshotError> {
+    pub fn open<S: Storage>(storage: &S, index: u64, cluster_id: ClusterId) -> Result<Self, SnapshotError> {
         let name = snapshot_name(index);
         let bytes = storage.map(&name)?;
         bytes.prefer_huge_pages();
         let header = Self::check(&name, &bytes, index, cluster_id)?;
-        Ok(Self {
-            name,
-            header,
-            bytes,
-        })
+        Ok(Self { name, header, bytes })
     }
 
-    fn check(
-        name: &str,
-        bytes: &[u8],
-        index: u64,
-        cluster_id: ClusterId,
-    ) -> Result<SnapshotHeader, SnapshotError> {
+    fn check(name: &str, bytes: &[u8], index: u64, cluster_id: ClusterId) -> Result<SnapshotHeader, SnapshotError> {
         let name = || name.to_owned();
-        let header = SnapshotHeader::decode(bytes).map_err(|source| SnapshotError::Header {
-            name: name(),
-            source,
-        })?;
+        let header = SnapshotHeader::decode(bytes).map_err(|source| SnapshotError::Header { name: name(), source })?;
         let (expected, found) = (header.file_length, bytes.len() as u64);
         if header.info.cluster_id != cluster_id {
             let found = header.info.cluster_id;
-            return Err(SnapshotError::OtherCluster {
-                name: name(),
-                found,
-            });
+            return Err(SnapshotError::OtherCluster { name: name(), found });
         }
         if header.info.tail.index != index {
             let found = header.info.tail.index;
-            return Err(SnapshotError::OtherIndex {
-                name: name(),
-                found,
-            });
+            return Err(SnapshotError::OtherIndex { name: name(), found });
         }
         if expected != found {
-            return Err(SnapshotError::Length {
-                name: name(),
-                expected,
-                found,
-            });
+            return Err(SnapshotError::Length { name: name(), expected, found });
         }
         Ok(header)
     }
@@ -191,10 +165,7 @@ impl SnapshotFile {
             let next = section.end().map_or(end, |next| next as usize);
             let padding = self.bytes.get(end..next);
             if !padding.is_some_and(crate::bytes::all_zero) {
-                return Err(SnapshotError::Padding {
-                    name: self.name.clone(),
-                    offset: end as u64,
-                });
+                return Err(SnapshotError::Padding { name: self.name.clone(), offset: end as u64 });
             }
         }
         Ok(())

@@ -49,10 +49,7 @@ pub fn snapshot_index(name: &str) -> Option<u64> {
 /// Indices of all snapshots in a directory, ascending.
 pub fn list<S: Storage>(storage: &S) -> Result<Vec<u64>, StorageError> {
     let names = storage.list()?;
-    let mut indices: Vec<u64> = names
-        .iter()
-        .filter_map(|name| snapshot_index(name))
-        .collect();
+    let mut indices: Vec<u64> = names.iter().filter_map(|name| snapshot_index(name)).collect();
     indices.sort_unstable();
     Ok(indices)
 }
@@ -188,9 +185,7 @@ impl SnapshotHeader {
     /// Decodes and verifies the header block at the start of `bytes`. Less than a block is
     /// [`HeaderBlockError::Empty`].
     pub fn decode(bytes: &[u8]) -> Result<Self, HeaderBlockError> {
-        let block = bytes
-            .get(..BLOCK_LENGTH as usize)
-            .ok_or(HeaderBlockError::Empty)?;
+        let block = bytes.get(..BLOCK_LENGTH as usize).ok_or(HeaderBlockError::Empty)?;
         let raw: &RawHeader = header_block::decode(block, MAGIC)?;
         let header = Self {
             info: SnapshotInfo {
@@ -213,11 +208,7 @@ impl SnapshotHeader {
             file_length: raw.file_length.get(),
             sections: sections(raw)?,
         };
-        if header.is_consistent() {
-            Ok(header)
-        } else {
-            Err(HeaderBlockError::Malformed)
-        }
+        if header.is_consistent() { Ok(header) } else { Err(HeaderBlockError::Malformed) }
     }
 
     /// Whether the sections follow the header and each other without gaps up to the end of the file, in ascending order

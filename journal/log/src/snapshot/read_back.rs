@@ -15,10 +15,7 @@ pub fn read_back<S: Storage>(storage: &S, written: &SnapshotHeader) -> Result<()
     let block = &mut buffer.get_mut()[..BLOCK_LENGTH as usize];
     let held = file.read_at(0, block)?;
     let header = SnapshotHeader::decode(&block[..held]);
-    let header = header.map_err(|source| SnapshotError::Header {
-        name: name(),
-        source,
-    })?;
+    let header = header.map_err(|source| SnapshotError::Header { name: name(), source })?;
     if header != *written || file.length()? != written.file_length {
         return Err(SnapshotError::ReadBackMismatch { name: name() });
     }

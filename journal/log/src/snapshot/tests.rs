@@ -64,10 +64,7 @@ fn a_snapshot_reads_back_from_memory_and_from_a_disk() {
     let disk = DirectStorage::open(directory.path()).unwrap();
     write(&disk, 42).unwrap();
     assert_whole(&disk, 42);
-    let (one, other) = (
-        memory.get(&snapshot_name(42)).unwrap(),
-        disk.map(&snapshot_name(42)),
-    );
+    let (one, other) = (memory.get(&snapshot_name(42)).unwrap(), disk.map(&snapshot_name(42)));
     assert_eq!(one, other.unwrap().to_vec(), "the same bytes everywhere");
 }
 
@@ -97,10 +94,7 @@ fn every_damaged_byte_is_found() {
     write(&storage, 7).unwrap();
     let name = snapshot_name(7);
     let good = storage.get(&name).unwrap();
-    let header = SnapshotFile::open(&storage, 7, CLUSTER)
-        .unwrap()
-        .header()
-        .clone();
+    let header = SnapshotFile::open(&storage, 7, CLUSTER).unwrap().header().clone();
     read_back(&storage, &header).unwrap();
     for at in 0..good.len() {
         let mut bad = good.clone();
@@ -117,10 +111,7 @@ fn every_damaged_byte_is_found() {
         let damaged = MemoryStorage::new();
         damaged.put(&name, &bad);
         assert!(read_back(&damaged, &header).is_err(), "length {length}");
-        assert!(
-            SnapshotFile::open(&damaged, 7, CLUSTER).is_err(),
-            "length {length}"
-        );
+        assert!(SnapshotFile::open(&damaged, 7, CLUSTER).is_err(), "length {length}");
     }
     storage.rename(&name, &snapshot_name(8)).unwrap();
     let other = SnapshotFile::open(&storage, 8, CLUSTER).unwrap_err();
@@ -187,9 +178,7 @@ fn locks_out_second_writer_and_removes_leftovers() {
     assert_eq!(list(&storage).unwrap(), []);
     write(&storage, 2).unwrap();
     assert!(!storage.list().unwrap().contains(&preparing_name(1)));
-    let file = storage
-        .open(&snapshot_name(2), WriteMode::Buffered)
-        .unwrap();
+    let file = storage.open(&snapshot_name(2), WriteMode::Buffered).unwrap();
     assert!(file.length().unwrap() > 0);
 }
 
@@ -198,21 +187,13 @@ fn reports_newer_format() {
     let mut header = SnapshotHeader {
         info: info(3),
         file_length: 4096 + 4096,
-        sections: vec![SnapshotSection {
-            tag: 1,
-            offset: 4096,
-            length: 1,
-            checksum: Checksum::of(b"x"),
-        }],
+        sections: vec![SnapshotSection { tag: 1, offset: 4096, length: 1, checksum: Checksum::of(b"x") }],
     }
     .encode();
     header[8..10].copy_from_slice(&7u16.to_le_bytes());
     header_block::finish(header_without_checksum(&mut header));
     let error = SnapshotHeader::decode(&header).unwrap_err();
-    assert!(matches!(
-        error,
-        HeaderBlockError::OtherFormat { version: 7, .. }
-    ));
+    assert!(matches!(error, HeaderBlockError::OtherFormat { version: 7, .. }));
 }
 
 fn header_without_checksum(header: &mut [u8; 4096]) -> &mut [u8; 4096] {

@@ -55,12 +55,7 @@ impl<S: Storage> SnapshotWriter<S> {
         let last = self.sections.last().map_or(0, |last| last.tag);
         assert!(tag > last, "section tags must ascend");
         self.end_section()?;
-        self.sections.push(SnapshotSection {
-            tag,
-            offset: self.written,
-            length: 0,
-            checksum: Checksum::ZERO,
-        });
+        self.sections.push(SnapshotSection { tag, offset: self.written, length: 0, checksum: Checksum::ZERO });
         Ok(())
     }
 
@@ -109,11 +104,7 @@ impl<S: Storage> SnapshotWriter<S> {
     pub fn finish(mut self, info: &SnapshotInfo) -> Result<SnapshotHeader, StorageError> {
         assert_eq!(info.tail.index, self.index, "snapshot index changed");
         self.end_section()?;
-        let header = SnapshotHeader {
-            info: info.clone(),
-            file_length: self.written,
-            sections: self.sections,
-        };
+        let header = SnapshotHeader { info: info.clone(), file_length: self.written, sections: self.sections };
         // The content is synced first, so that a header never describes missing bytes.
         self.file.sync()?;
         drop(self.file);
@@ -122,8 +113,7 @@ impl<S: Storage> SnapshotWriter<S> {
         file.write_at(0, &header.encode())?;
         file.sync()?;
         drop(file);
-        self.storage
-            .rename(&preparing, &snapshot_name(self.index))?;
+        self.storage.rename(&preparing, &snapshot_name(self.index))?;
         self.storage.sync_directory()?;
         Ok(header)
     }

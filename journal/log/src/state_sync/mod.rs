@@ -45,12 +45,7 @@ const _: () = assert!(size_of::<ListHead>() == HEAD_LENGTH);
 impl ListHead {
     fn new(membership: &StoredMembership) -> Self {
         let (node_sets, flags, history) = membership.encode();
-        Self {
-            node_sets,
-            flags,
-            _reserved: [0; 5],
-            history,
-        }
+        Self { node_sets, flags, _reserved: [0; 5], history }
     }
 
     fn membership(&self) -> StoredMembership {
@@ -126,12 +121,7 @@ impl FileEntry {
             None if name == "ended" => (Kind::DayEnd, 0),
             _ => return None,
         };
-        Some(Self {
-            kind,
-            number,
-            length,
-            day: Some(day),
-        })
+        Some(Self { kind, number, length, day: Some(day) })
     }
 
     /// Offset of the first chunk. Each node writes the header blocks of its own segments.
@@ -164,33 +154,17 @@ impl FileEntry {
     /// and stream directories.
     fn decode(bytes: &[u8]) -> Option<Self> {
         let raw = RawEntry::ref_from_bytes(bytes).ok()?;
-        let kinds = [
-            Kind::Snapshot,
-            Kind::Segment,
-            Kind::Stream,
-            Kind::StreamIndex,
-            Kind::DayEnd,
-            Kind::Skipped,
-        ];
-        let kind = kinds
-            .into_iter()
-            .find(|kind| *kind as u64 == raw.kind.get())?;
+        let kinds = [Kind::Snapshot, Kind::Segment, Kind::Stream, Kind::StreamIndex, Kind::DayEnd, Kind::Skipped];
+        let kind = kinds.into_iter().find(|kind| *kind as u64 == raw.kind.get())?;
         let day = match kind {
             Kind::Snapshot | Kind::Segment | Kind::Skipped => None,
             Kind::Stream | Kind::StreamIndex | Kind::DayEnd => {
                 let name = str::from_utf8(&raw.session_name).ok()?;
                 let first = StreamDay::parse(name.trim_end_matches('\0'))?;
-                Some(StreamDay::parse(
-                    &first.rolled(raw.roll_date.get()).directory(),
-                )?)
+                Some(StreamDay::parse(&first.rolled(raw.roll_date.get()).directory())?)
             }
         };
-        let listed = Self {
-            kind,
-            number: raw.number.get(),
-            length: raw.length.get(),
-            day,
-        };
+        let listed = Self { kind, number: raw.number.get(), length: raw.length.get(), day };
         (listed.encode()[..] == *bytes && listed.length > 0).then_some(listed)
     }
 }
@@ -201,14 +175,8 @@ fn decode_entries(list: &[u8]) -> Option<Vec<FileEntry>> {
         let kind = entry.first_chunk().copied().map(u64::from_le_bytes);
         kind >= Some(FIRST_IGNORABLE_KIND)
     };
-    let entries = list
-        .get(HEAD_LENGTH..)
-        .unwrap_or_default()
-        .chunks(ENTRY_LENGTH);
-    entries
-        .take_while(|entry| !is_optional(entry))
-        .map(FileEntry::decode)
-        .collect()
+    let entries = list.get(HEAD_LENGTH..).unwrap_or_default().chunks(ENTRY_LENGTH);
+    entries.take_while(|entry| !is_optional(entry)).map(FileEntry::decode).collect()
 }
 
 #[cfg(test)]

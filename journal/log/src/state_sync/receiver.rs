@@ -8,9 +8,7 @@
 
 use super::{CHUNK_LENGTH, Chunk, ChunkPosition, FileEntry, Kind, ListHead};
 use crate::LogBufferId;
-use crate::directory::{
-    HardState, HardStateError, HardStateFile, HardStateLoad, JournalMeta, SKIPPED_NAME,
-};
+use crate::directory::{HardState, HardStateError, HardStateFile, HardStateLoad, JournalMeta, SKIPPED_NAME};
 use crate::position::BLOCK_LENGTH;
 use crate::reader::{ReadError, oldest_index};
 use crate::segment::{is_preparing_name, prepare_now, segment_file_length, segment_number};
@@ -85,11 +83,7 @@ impl<S: Storage> StateSyncReceiver<S> {
     /// Starts or resumes a state sync. Returns `None` if the journal already has state: a batch, a
     /// snapshot, a vote or a membership. `streams` is the parent of the trading days' directories.
     /// The caller must hold the journal's lock.
-    pub fn begin(
-        journal: &S,
-        streams: &S,
-        meta: &JournalMeta,
-    ) -> Result<Option<Self>, StateSyncError> {
+    pub fn begin(journal: &S, streams: &S, meta: &JournalMeta) -> Result<Option<Self>, StateSyncError> {
         let names = journal.list()?;
         let is_resumed = is_unfinished(journal)?;
         let state = HardStateLoad::read(journal, meta)?.state;
@@ -148,19 +142,12 @@ impl<S: Storage> StateSyncReceiver<S> {
         };
         let offset = requested.offset + CHUNK_LENGTH as u64;
         if offset < length {
-            return Some(ChunkPosition {
-                offset,
-                ..requested
-            });
+            return Some(ChunkPosition { offset, ..requested });
         }
         // `files` is empty until the list is complete.
         let is_missing = |at: &usize| self.held[*at] < self.files[*at].length;
         let at = (index..self.files.len()).find(is_missing)?;
-        Some(ChunkPosition {
-            file: at as u64 + 1,
-            offset: self.held[at],
-            ..requested
-        })
+        Some(ChunkPosition { file: at as u64 + 1, offset: self.held[at], ..requested })
     }
 
     /// The number of listed files; 0 until the list is complete.
@@ -216,10 +203,8 @@ impl<S: Storage> StateSyncReceiver<S> {
         self.remove_unneeded()?;
         let held = self.files.iter().map(|file| self.held(file));
         self.held = held.collect::<Result<_, _>>()?;
-        self.copied = TransferProgress {
-            done: self.held.iter().sum(),
-            all: self.files.iter().map(|file| file.length).sum(),
-        };
+        self.copied =
+            TransferProgress { done: self.held.iter().sum(), all: self.files.iter().map(|file| file.length).sum() };
         Ok(())
     }
 
@@ -400,12 +385,7 @@ impl<S: Storage> StateSyncReceiver<S> {
         let mut hard_state = HardStateFile::open(&self.journal, &self.meta)?;
         let state = *hard_state.state();
         // The log buffer of an earlier run has nothing that this log is missing.
-        hard_state.store(&HardState {
-            membership,
-            log_buffer_id: LogBufferId::ZERO,
-            stopped_index: 0,
-            ..state
-        })?;
+        hard_state.store(&HardState { membership, log_buffer_id: LogBufferId::ZERO, stopped_index: 0, ..state })?;
         self.journal.sync_directory()?;
         remove_file(&self.journal, MARKER_NAME)?;
         self.journal.sync_directory()?;
@@ -419,9 +399,7 @@ pub fn is_unfinished<S: Storage>(journal: &S) -> Result<bool, StorageError> {
 }
 
 fn is_log_file(name: &str) -> bool {
-    let is_part = [PART_SUFFIX, KEPT_SUFFIX]
-        .iter()
-        .any(|end| name.ends_with(end));
+    let is_part = [PART_SUFFIX, KEPT_SUFFIX].iter().any(|end| name.ends_with(end));
     let is_whole = segment_number(name).is_some() || snapshot_index(name).is_some();
     is_part || is_whole || is_preparing_name(name) || name == SKIPPED_NAME
 }

@@ -63,15 +63,7 @@ impl<S: Storage> StateSyncSender<S> {
     /// Creates a sender. `streams` is the parent of the trading days' directories; without it, no
     /// stream files are sent.
     pub fn new(journal: S, streams: Option<S>, meta: JournalMeta, buffer: Arc<LogBuffer>) -> Self {
-        Self {
-            journal,
-            streams,
-            meta,
-            buffer,
-            lists: Vec::new(),
-            last_id: 0,
-            bytes: AlignedBuffer::new(CHUNK_LENGTH),
-        }
+        Self { journal, streams, meta, buffer, lists: Vec::new(), last_id: 0, bytes: AlignedBuffer::new(CHUNK_LENGTH) }
     }
 
     /// Returns the chunk at `wanted`, or `None` if it is no longer available and the receiver must
@@ -104,10 +96,7 @@ impl<S: Storage> StateSyncSender<S> {
             let rest = usize::try_from(wanted.offset).ok();
             let rest = rest.and_then(|from| list.bytes.get(from..));
             return Ok(rest.map(|rest| Chunk {
-                at: ChunkPosition {
-                    list: list.id,
-                    ..wanted
-                },
+                at: ChunkPosition { list: list.id, ..wanted },
                 length,
                 bytes: rest[..rest.len().min(CHUNK_LENGTH)].to_vec(),
             }));
@@ -137,11 +126,7 @@ impl<S: Storage> StateSyncSender<S> {
         if end == listed.length {
             list.open.retain(|(file, _)| *file != wanted.file);
         }
-        Ok((read >= needed).then(|| Chunk {
-            at: wanted,
-            length,
-            bytes: target[..needed].to_vec(),
-        }))
+        Ok((read >= needed).then(|| Chunk { at: wanted, length, bytes: target[..needed].to_vec() }))
     }
 
     /// Drops the lists of idle receivers. Returns whether files are still open and may be holding
@@ -157,9 +142,7 @@ impl<S: Storage> StateSyncSender<S> {
     fn make_list(&mut self, receiver: usize) -> Result<List<S::File>, HardStateError> {
         // The membership is stored before any later batch is published as committed. So the
         // transferred log may end before the membership change, which is then replicated again.
-        let membership = HardStateLoad::read(&self.journal, &self.meta)?
-            .state
-            .membership;
+        let membership = HardStateLoad::read(&self.journal, &self.meta)?.state.membership;
         let end = self.buffer.commit_position();
         let end = end.min(self.buffer.durable_position());
         let files = self.needed(end)?;
@@ -176,25 +159,13 @@ impl<S: Storage> StateSyncSender<S> {
             }
         }
         self.last_id += 1;
-        Ok(List {
-            receiver,
-            id: self.last_id,
-            bytes,
-            files,
-            open: snapshots,
-            last_request_ns: 0,
-        })
+        Ok(List { receiver, id: self.last_id, bytes, files, open: snapshots, last_request_ns: 0 })
     }
 
     /// Returns no files if the log is short enough to be replicated from its beginning.
     fn needed(&self, end: LogPosition) -> Result<Vec<FileEntry>, StorageError> {
         let data_length = self.meta.segment_data_length;
-        let listed = |kind, number, length| FileEntry {
-            kind,
-            number,
-            length,
-            day: None,
-        };
+        let listed = |kind, number, length| FileEntry { kind, number, length, day: None };
         let (mut snapshots, mut files) = (Vec::new(), Vec::new());
         for index in snapshot::list(&self.journal)? {
             // The receiver detects a damaged snapshot when it reads it, as after a restart.
@@ -205,10 +176,7 @@ impl<S: Storage> StateSyncSender<S> {
                 snapshots.push(file.header().info.clone());
             }
         }
-        let least = Retention {
-            keep: 1,
-            keep_ns: 0,
-        };
+        let least = Retention { keep: 1, keep_ns: 0 };
         let plan = plan(&snapshots, least, 0, data_length);
         if plan.segments_before == 0 {
             return Ok(Vec::new());
@@ -239,10 +207,7 @@ impl<S: Storage> StateSyncSender<S> {
             return Ok(());
         };
         let names = streams.list()?;
-        let mut days: Vec<_> = names
-            .iter()
-            .filter_map(|name| StreamDay::parse(name))
-            .collect();
+        let mut days: Vec<_> = names.iter().filter_map(|name| StreamDay::parse(name)).collect();
         days.pop();
         for day in days {
             // Retention may be removing an old day concurrently.
@@ -262,11 +227,7 @@ impl<S: Storage> StateSyncSender<S> {
 }
 
 /// Returns `None` if the file has been removed.
-fn open<S: Storage>(
-    journal: &S,
-    streams: Option<&S>,
-    listed: &FileEntry,
-) -> Result<Option<S::File>, StorageError> {
+fn open<S: Storage>(journal: &S, streams: Option<&S>, listed: &FileEntry) -> Result<Option<S::File>, StorageError> {
     let directory = match (listed.directory(), streams) {
         (None, _) => Ok(journal.clone()),
         (Some(day), Some(streams)) => streams.open_directory(&day),

@@ -1,7 +1,6 @@
 use super::*;
 use crate::directory::{
-    AcknowledgementPolicy, HardState, HardStateFile, HardStateLoad, JournalMeta, StoredMembership,
-    format, read_meta,
+    AcknowledgementPolicy, HardState, HardStateFile, HardStateLoad, JournalMeta, StoredMembership, format, read_meta,
 };
 use crate::recovery::{CommitMode, RecoveryOptions, recover};
 use crate::segment::{SegmentHeader, map_segment, prepare_now};
@@ -83,27 +82,14 @@ fn sender() -> Sender {
     harness.storage.put(SKIPPED_NAME, b"record 7");
     let mut file = HardStateFile::open(&harness.storage, &harness.meta).unwrap();
     let state = *file.state();
-    file.store(&HardState {
-        membership: CLUSTER,
-        ..state
-    })
-    .unwrap();
-    Sender {
-        harness,
-        streams,
-        before_day,
-    }
+    file.store(&HardState { membership: CLUSTER, ..state }).unwrap();
+    Sender { harness, streams, before_day }
 }
 
 impl Sender {
     fn server(&self) -> StateSyncSender<MemoryStorage> {
         let (journal, buffer) = (self.harness.storage.clone(), self.harness.buffer.clone());
-        StateSyncSender::new(
-            journal,
-            Some(self.streams.clone()),
-            self.harness.meta,
-            buffer,
-        )
+        StateSyncSender::new(journal, Some(self.streams.clone()), self.harness.meta, buffer)
     }
 }
 
@@ -117,16 +103,9 @@ struct Receiver {
 impl Receiver {
     fn new() -> Self {
         let journal = MemoryStorage::new();
-        let options = crate::directory::FormatOptions {
-            journal_id: JournalId([9; 16]),
-            ..format_options(DATA_LENGTH)
-        };
+        let options = crate::directory::FormatOptions { journal_id: JournalId([9; 16]), ..format_options(DATA_LENGTH) };
         let meta = format(&journal, &options).unwrap();
-        Self {
-            journal,
-            streams: MemoryStorage::new(),
-            meta,
-        }
+        Self { journal, streams: MemoryStorage::new(), meta }
     }
 
     fn begin(&self) -> Option<StateSyncReceiver<MemoryStorage>> {
@@ -173,9 +152,7 @@ impl Receiver {
             let theirs = map_segment(&log.storage, number, 9).unwrap();
             assert_eq!(ours[4096..], theirs[4096..], "{number}");
         }
-        let state = HardStateLoad::read(&self.journal, &self.meta)
-            .unwrap()
-            .state;
+        let state = HardStateLoad::read(&self.journal, &self.meta).unwrap().state;
         assert_eq!(state.membership, CLUSTER);
         let skipped = self.journal.get(SKIPPED_NAME);
         assert_eq!(skipped.unwrap(), b"record 7", "its replay needs it");
@@ -200,9 +177,7 @@ impl Receiver {
 #[test]
 fn transfers_minimum_retained_files() {
     let (sender, receiver) = (sender(), Receiver::new());
-    let result = receiver
-        .transfer(&mut sender.server(), 999, |_, _| ())
-        .unwrap();
+    let result = receiver.transfer(&mut sender.server(), 999, |_, _| ()).unwrap();
     assert!(result.unwrap());
     receiver.check(&sender);
 }
@@ -217,9 +192,7 @@ fn resume_skips_complete_files() {
     let count = |receiver: &Receiver| {
         let chunks = Cell::new(0);
         let counting = |number, _: &mut Chunk| chunks.set(number + 1);
-        let result = receiver
-            .transfer(&mut sender.server(), 999, counting)
-            .unwrap();
+        let result = receiver.transfer(&mut sender.server(), 999, counting).unwrap();
         assert!(result.unwrap());
         receiver.check(&sender);
         chunks.get()
@@ -244,9 +217,7 @@ fn serves_concurrent_receivers() {
     let sender = sender();
     let mut server = sender.server();
     let receivers = [Receiver::new(), Receiver::new()];
-    let mut syncs = receivers
-        .each_ref()
-        .map(|receiver| receiver.begin().unwrap());
+    let mut syncs = receivers.each_ref().map(|receiver| receiver.begin().unwrap());
     while syncs.iter().any(|sync| sync.wanted().is_some()) {
         for (node, sync) in syncs.iter_mut().enumerate() {
             if let Some(at) = sync.wanted() {
@@ -261,23 +232,12 @@ fn serves_concurrent_receivers() {
     }
     // A repeated request replaces that node's list, and the number of lists is limited.
     for node in [1, 1].into_iter().chain(2..40) {
-        server
-            .read(node, ChunkPosition::default(), 0)
-            .unwrap()
-            .unwrap();
+        server.read(node, ChunkPosition::default(), 0).unwrap().unwrap();
     }
-    let first = server
-        .read(1, ChunkPosition::default(), 0)
-        .unwrap()
-        .unwrap()
-        .at;
+    let first = server.read(1, ChunkPosition::default(), 0).unwrap().unwrap().at;
     let file = ChunkPosition { file: 1, ..first };
     assert!(server.read(1, file, 0).unwrap().is_some());
-    assert_eq!(
-        server.read(2, file, 0).unwrap(),
-        None,
-        "the list of another node"
-    );
+    assert_eq!(server.read(2, file, 0).unwrap(), None, "the list of another node");
 }
 
 /// Regression: over a long-distance link, each chunk cost a round trip, which limited the transfer
@@ -361,9 +321,7 @@ fn resume_removes_unlisted_files() {
     receiver.journal.put(&snapshot_name(1), &[1; 99]);
     receiver.journal.put(&segment_name(1), &[1; 99]);
     receiver.journal.put(&segment_name(9), &[1; 99]);
-    let result = receiver
-        .transfer(&mut sender.server(), 999, |_, _| ())
-        .unwrap();
+    let result = receiver.transfer(&mut sender.server(), 999, |_, _| ()).unwrap();
     assert!(result.unwrap());
     receiver.check(&sender);
     let names = receiver.journal.list().unwrap();
@@ -388,16 +346,12 @@ fn rejects_corrupt_chunks() {
                 change(chunk);
             }
         };
-        let result = receiver
-            .transfer(&mut sender.server(), 999, corrupt)
-            .unwrap();
+        let result = receiver.transfer(&mut sender.server(), 999, corrupt).unwrap();
         if at > 0 {
             assert!(result.is_err(), "{at}");
         }
         if result.is_err() {
-            let result = receiver
-                .transfer(&mut sender.server(), 999, |_, _| ())
-                .unwrap();
+            let result = receiver.transfer(&mut sender.server(), 999, |_, _| ()).unwrap();
             assert!(result.unwrap());
             receiver.check(&sender);
         }
@@ -408,15 +362,8 @@ fn rejects_corrupt_chunks() {
 fn removed_files_are_unavailable() {
     let sender = sender();
     let mut server = sender.server();
-    let first = server
-        .read(NODE, ChunkPosition::default(), 0)
-        .unwrap()
-        .unwrap();
-    let at = |list, file| ChunkPosition {
-        list,
-        file,
-        offset: 0,
-    };
+    let first = server.read(NODE, ChunkPosition::default(), 0).unwrap().unwrap();
+    let at = |list, file| ChunkPosition { list, file, offset: 0 };
     let list = first.at.list;
     assert!(server.read(NODE, at(list, 1), 0).unwrap().is_some());
     assert!(server.read(NODE, at(list + 1, 1), 0).unwrap().is_none());
@@ -433,16 +380,9 @@ fn open_snapshot_survives_unlink() {
     const HOUR_NS: u64 = 3_600_000_000_000;
     let (sender, receiver) = (sender(), Receiver::new());
     let mut server = sender.server();
-    let list = server
-        .read(NODE, ChunkPosition::default(), 0)
-        .unwrap()
-        .unwrap();
+    let list = server.read(NODE, ChunkPosition::default(), 0).unwrap().unwrap();
     for index in snapshot::list(&sender.harness.storage).unwrap() {
-        sender
-            .harness
-            .storage
-            .delete(&snapshot_name(index))
-            .unwrap();
+        sender.harness.storage.delete(&snapshot_name(index)).unwrap();
     }
     assert!(server.close_idle(1), "it still holds disk space");
     let mut sync = receiver.begin().unwrap();
@@ -468,12 +408,7 @@ fn a_short_log_is_not_offered() {
     let mut harness = Harness::new(MemoryStorage::new(), AcknowledgementPolicy::Durable);
     harness.append(1, &[800], 0);
     harness.drain().unwrap();
-    let mut server = StateSyncSender::new(
-        harness.storage.clone(),
-        None,
-        harness.meta,
-        harness.buffer.clone(),
-    );
+    let mut server = StateSyncSender::new(harness.storage.clone(), None, harness.meta, harness.buffer.clone());
     let receiver = Receiver::new();
     let result = receiver.transfer(&mut server, 9, |_, _| ()).unwrap();
     assert!(!result.unwrap());
@@ -490,21 +425,13 @@ fn empty_first_start_allows_state_sync() {
         let mut file = HardStateFile::open(&receiver.journal, &receiver.meta).unwrap();
         let state = *file.state();
         let log_buffer_id = crate::LogBufferId([7; 16]);
-        file.store(&HardState {
-            term: 9,
-            vote,
-            log_buffer_id,
-            ..state
-        })
-        .unwrap();
+        file.store(&HardState { term: 9, vote, log_buffer_id, ..state }).unwrap();
     };
     (0..2).for_each(|number| prepare_now(&receiver.journal, &receiver.meta, number).unwrap());
     store(3);
     assert!(receiver.begin().is_none(), "a peer relies on its vote");
     store(0);
-    let result = receiver
-        .transfer(&mut sender.server(), 999, |_, _| ())
-        .unwrap();
+    let result = receiver.transfer(&mut sender.server(), 999, |_, _| ()).unwrap();
     assert!(result.unwrap());
     receiver.check(&sender);
 }
@@ -512,25 +439,15 @@ fn empty_first_start_allows_state_sync() {
 /// Nodes of different releases must agree on these bytes (docs/reference/compatibility.md).
 #[test]
 fn golden_file_list() {
-    let words = |words: &[u64]| {
-        words
-            .iter()
-            .flat_map(|word| word.to_le_bytes())
-            .collect::<Vec<_>>()
-    };
+    let words = |words: &[u64]| words.iter().flat_map(|word| word.to_le_bytes()).collect::<Vec<_>>();
     let head = [
-        words(&[
-            7, 1, 2, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 4, 0, 0, 0, 0, 0, 0,
-        ]),
+        words(&[7, 1, 2, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 4, 0, 0, 0, 0, 0, 0]),
         vec![1, 1, 1, 0, 0, 0, 0, 0],
         words(&[9, 0x0102_0304_0506_0708]),
     ];
     let mut list = head.concat();
     assert_eq!(ListHead::new(&CLUSTER).as_bytes(), list);
-    assert_eq!(
-        ListHead::ref_from_bytes(&list).unwrap().membership(),
-        CLUSTER
-    );
+    assert_eq!(ListHead::ref_from_bytes(&list).unwrap().membership(), CLUSTER);
     let (none, day) = ([0; 16], *b"20260102B\0\0\0\x07\x25\x35\x01");
     let day_of = |kind| if (3..=5).contains(&kind) { day } else { none };
     for kind in 1..=6 {
@@ -541,17 +458,7 @@ fn golden_file_list() {
     assert_eq!(encoded, list[HEAD_LENGTH..]);
     let names: Vec<_> = files.iter().map(FileEntry::name).collect();
     let (snapshot, segment) = ("0000000000000007.snapshot", "0000000000000007.segment");
-    assert_eq!(
-        names,
-        [
-            snapshot,
-            segment,
-            "7.stream",
-            "7.index",
-            "ended",
-            "skipped.records"
-        ]
-    );
+    assert_eq!(names, [snapshot, segment, "7.stream", "7.index", "ended", "skipped.records"]);
     assert_eq!(files[2].day.unwrap().roll_date, 0x0135_2507);
     // A later release may append anything, after an ignorable kind.
     let extended = |kind| [&list[..], &words(&[kind; 5]), b"more"].concat();

@@ -15,11 +15,7 @@ impl AlignedBuffer {
         let block = BLOCK_LENGTH as usize;
         let bytes = vec![0; length + block];
         let skip = bytes.as_ptr().align_offset(block);
-        Self {
-            bytes,
-            skip,
-            length,
-        }
+        Self { bytes, skip, length }
     }
 
     pub fn get(&self, length: usize) -> &[u8] {

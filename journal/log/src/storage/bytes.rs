@@ -89,9 +89,7 @@ impl Deref for StorageBytes {
             Source::Mapped(map, _) => map,
             // SAFETY: `length` is at most eight times the words (`copy_of`); u8 has no alignment and no
             // invalid value; the words live as long as `self`.
-            Source::Memory(words, length) => unsafe {
-                std::slice::from_raw_parts(words.as_ptr().cast(), *length)
-            },
+            Source::Memory(words, length) => unsafe { std::slice::from_raw_parts(words.as_ptr().cast(), *length) },
         }
     }
 }

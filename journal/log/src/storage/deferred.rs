@@ -42,8 +42,7 @@ pub struct DeferredLane<F> {
 /// If the process is killed, pending operations never take effect.
 impl<F> Drop for DeferredLane<F> {
     fn drop(&mut self) {
-        self.all_pending
-            .fetch_sub(self.pending.len(), Ordering::Relaxed);
+        self.all_pending.fetch_sub(self.pending.len(), Ordering::Relaxed);
     }
 }
 
@@ -57,12 +56,7 @@ impl<F: SharedFile> DeferredLane<F> {
     /// Creates a lane. `all_pending` counts the pending operations of all lanes of the disk;
     /// `now_ns` is its simulated time.
     pub fn new(seed: u64, all_pending: &Arc<AtomicUsize>, now_ns: &Arc<AtomicU64>) -> Self {
-        Self {
-            pending: Vec::new(),
-            random: seed,
-            all_pending: Arc::clone(all_pending),
-            now_ns: Arc::clone(now_ns),
-        }
+        Self { pending: Vec::new(), random: seed, all_pending: Arc::clone(all_pending), now_ns: Arc::clone(now_ns) }
     }
 
     /// A xorshift generator, which is good enough to choose an operation.
@@ -97,8 +91,7 @@ impl<F: SharedFile> DeferredLane<F> {
 impl<F: SharedFile> DeferredLane<F> {
     fn poll(&mut self) -> Option<Completion> {
         let now_ns = self.now_ns.load(Ordering::Relaxed);
-        let is_due =
-            |pending: &Pending<F>| now_ns.saturating_sub(pending.submitted_ns) >= LATENCY_NS_MAX;
+        let is_due = |pending: &Pending<F>| now_ns.saturating_sub(pending.submitted_ns) >= LATENCY_NS_MAX;
         if self.pending.is_empty() || self.below(4) != 0 && !self.pending.iter().any(is_due) {
             return None;
         }
@@ -133,13 +126,7 @@ impl<F: SharedFile> WriteLane for MemoryLane<F> {
         }
     }
 
-    fn submit_write(
-        &mut self,
-        file: &F,
-        offset: u64,
-        bytes: LogBytes<'_>,
-        token: u64,
-    ) -> Result<(), StorageError> {
+    fn submit_write(&mut self, file: &F, offset: u64, bytes: LogBytes<'_>, token: u64) -> Result<(), StorageError> {
         match self {
             Self::Blocking(lane) => lane.submit_write(file, offset, bytes, token),
             Self::Deferred(lane) => {

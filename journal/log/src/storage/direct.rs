@@ -3,8 +3,8 @@
 use super::lane::{BlockingLane, Completion, LogBytes, WriteLane};
 use super::uring::UringLane;
 use super::{
-    DiskSpace, DiskSpaceProbe, FileId, FileInfo, Storage, StorageBytes, StorageError, StorageFile,
-    Volatility, WriteMode,
+    DiskSpace, DiskSpaceProbe, FileId, FileInfo, Storage, StorageBytes, StorageError, StorageFile, Volatility,
+    WriteMode,
 };
 use crate::LogBuffer;
 use std::fs::{self, File, OpenOptions};
@@ -30,21 +30,14 @@ pub struct DirectStorage {
 impl DirectStorage {
     /// Refers to a directory without checking it. Errors surface on first use.
     pub fn at(directory: &Path) -> Self {
-        Self {
-            directory: directory.to_owned(),
-            gauge: Arc::default(),
-        }
+        Self { directory: directory.to_owned(), gauge: Arc::default() }
     }
 
     /// Opens an existing directory.
     pub fn open(directory: &Path) -> Result<Self, StorageError> {
         let failed = |error| StorageError::from_io("open directory", directory, &error);
         if !fs::metadata(directory).map_err(failed)?.is_dir() {
-            return Err(StorageError::from_code(
-                "open directory",
-                directory,
-                libc::ENOTDIR,
-            ));
+            return Err(StorageError::from_code("open directory", directory, libc::ENOTDIR));
         }
         Ok(Self::at(directory))
     }
@@ -55,9 +48,7 @@ impl DirectStorage {
         fs::create_dir_all(directory).map_err(failed)?;
         // The name of the directory itself must survive a power failure too.
         if let Some(parent) = directory.canonicalize().map_err(failed)?.parent() {
-            File::open(parent)
-                .and_then(|parent| parent.sync_all())
-                .map_err(failed)?;
+            File::open(parent).and_then(|parent| parent.sync_all()).map_err(failed)?;
         }
         Self::open(directory)
     }
@@ -79,23 +70,9 @@ impl DirectStorage {
         options: &mut OpenOptions,
     ) -> Result<DirectFile, StorageError> {
         let path = self.path(name);
-        let sync = if mode == WriteMode::DirectSync {
-            libc::O_DSYNC
-        } else {
-            0
-        };
-        let direct = if mode == WriteMode::Buffered {
-            0
-        } else {
-            libc::O_DIRECT
-        };
-        let mut open = |flags| {
-            options
-                .read(true)
-                .mode(0o640)
-                .custom_flags(flags)
-                .open(&path)
-        };
+        let sync = if mode == WriteMode::DirectSync { libc::O_DSYNC } else { 0 };
+        let direct = if mode == WriteMode::Buffered { 0 } else { libc::O_DIRECT };
+        let mut open = |flags| options.read(true).mode(0o640).custom_flags(flags).open(&path);
         let opened = match open(direct | sync) {
             // This file system does not support `O_DIRECT`. Buffered writes are as durable, but
             // slower. The failed call has still created the file.
@@ -108,10 +85,7 @@ impl DirectStorage {
             other => other,
         };
         let file = opened.map_err(|error| StorageError::from_io(operation, &path, &error))?;
-        Ok(DirectFile {
-            file,
-            path: path.into(),
-        })
+        Ok(DirectFile { file, path: path.into() })
     }
 }
 
@@ -142,8 +116,7 @@ impl Storage for DirectStorage {
     }
 
     fn volatility(&self) -> Result<Volatility, StorageError> {
-        Volatility::of(&self.directory)
-            .map_err(|error| StorageError::from_io("examine", &self.directory, &error))
+        Volatility::of(&self.directory).map_err(|error| StorageError::from_io("examine", &self.directory, &error))
     }
 
     fn space(&self) -> Result<DiskSpace, StorageError> {
@@ -168,28 +141,20 @@ impl Storage for DirectStorage {
 
     fn create_directory_unsynced(&self, name: &str) -> Result<Self, StorageError> {
         let path = self.path(name);
-        fs::create_dir_all(&path)
-            .map_err(|error| StorageError::from_io("create directory", &path, &error))?;
+        fs::create_dir_all(&path).map_err(|error| StorageError::from_io("create directory", &path, &error))?;
         Self::open(&path)
     }
 
     fn remove_directory(&self, name: &str) -> Result<(), StorageError> {
         let path = self.path(name);
-        fs::remove_dir_all(&path)
-            .map_err(|error| StorageError::from_io("remove directory", &path, &error))
+        fs::remove_dir_all(&path).map_err(|error| StorageError::from_io("remove directory", &path, &error))
     }
 
     fn list(&self) -> Result<Vec<String>, StorageError> {
         let failed = |error| StorageError::from_io("list", &self.directory, &error);
         let mut names = Vec::new();
         for entry in fs::read_dir(&self.directory).map_err(failed)? {
-            names.push(
-                entry
-                    .map_err(failed)?
-                    .file_name()
-                    .to_string_lossy()
-                    .into_owned(),
-            );
+            names.push(entry.map_err(failed)?.file_name().to_string_lossy().into_owned());
         }
         names.sort_unstable();
         Ok(names)
@@ -199,10 +164,7 @@ impl Storage for DirectStorage {
         let path = self.path(name);
         let info = fs::metadata(&path).and_then(|metadata| {
             let modified = metadata.modified()?.duration_since(UNIX_EPOCH);
-            Ok(FileInfo {
-                length: metadata.len(),
-                modified_ns: modified.map_or(0, |since| since.as_nanos() as u64),
-            })
+            Ok(FileInfo { length: metadata.len(), modified_ns: modified.map_or(0, |since| since.as_nanos() as u64) })
         });
         info.map_err(|error| StorageError::from_io("examine", &path, &error))
     }
@@ -226,15 +188,12 @@ impl Storage for DirectStorage {
 
     fn map(&self, name: &str) -> Result<StorageBytes, StorageError> {
         let path = self.path(name);
-        File::open(&path)
-            .and_then(StorageBytes::map)
-            .map_err(|error| StorageError::from_io("map", &path, &error))
+        File::open(&path).and_then(StorageBytes::map).map_err(|error| StorageError::from_io("map", &path, &error))
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), StorageError> {
         let path = self.path(from);
-        fs::rename(&path, self.path(to))
-            .map_err(|error| StorageError::from_io("rename", &path, &error))
+        fs::rename(&path, self.path(to)).map_err(|error| StorageError::from_io("rename", &path, &error))
     }
 
     fn delete(&self, name: &str) -> Result<(), StorageError> {
@@ -257,24 +216,15 @@ impl Storage for DirectStorage {
         let path = self.path(name);
         let failed = |error| StorageError::from_io("lock", &path, &error);
         let mut options = OpenOptions::new();
-        options
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .mode(0o640);
+        options.read(true).write(true).create(true).truncate(false).mode(0o640);
         let file = options.open(&path).map_err(failed)?;
         if !crate::os::try_lock(&file).map_err(failed)? {
             let text = fs::read_to_string(&path).unwrap_or_default();
             let process = text.trim().parse().ok();
-            return Err(StorageError::Locked {
-                path: path.display().to_string(),
-                process,
-            });
+            return Err(StorageError::Locked { path: path.display().to_string(), process });
         }
         file.set_len(0).map_err(failed)?;
-        file.write_all_at(format!("{}\n", std::process::id()).as_bytes(), 0)
-            .map_err(failed)?;
+        file.write_all_at(format!("{}\n", std::process::id()).as_bytes(), 0).map_err(failed)?;
         Ok(DirectLock { file })
     }
 
@@ -336,10 +286,7 @@ impl DirectFile {
         if self.check("lock", crate::os::try_lock(&self.file))? {
             return Ok(());
         }
-        Err(StorageError::Locked {
-            path: self.path.display().to_string(),
-            process: None,
-        })
+        Err(StorageError::Locked { path: self.path.display().to_string(), process: None })
     }
 }
 
@@ -351,10 +298,7 @@ impl StorageFile for DirectFile {
     fn read_at(&self, offset: u64, target: &mut [u8]) -> Result<usize, StorageError> {
         let mut count = 0;
         while count < target.len() {
-            match self
-                .file
-                .read_at(&mut target[count..], offset + count as u64)
-            {
+            match self.file.read_at(&mut target[count..], offset + count as u64) {
                 Ok(0) => break,
                 Ok(read) => count += read,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -383,10 +327,7 @@ impl StorageFile for DirectFile {
     }
 
     fn reserve(&self, length: u64) -> Result<(), StorageError> {
-        self.check(
-            "reserve space for",
-            crate::os::reserve(&self.file, 0, length),
-        )
+        self.check("reserve space for", crate::os::reserve(&self.file, 0, length))
     }
 
     fn sync(&self) -> Result<(), StorageError> {
@@ -412,12 +353,7 @@ impl DirectFile {
         }
         let path = self.path.display().to_string();
         let (expected, written) = (expected as u64, written as u64);
-        Err(StorageError::ShortWrite {
-            path,
-            offset,
-            expected,
-            written,
-        })
+        Err(StorageError::ShortWrite { path, offset, expected, written })
     }
 }
 

@@ -16,9 +16,7 @@ pub enum StorageError {
         path: String,
     },
     /// The file system is read-only or access is denied (`EROFS`, `EACCES`, `EPERM`).
-    #[error(
-        "cannot {operation} {path}: read-only or not permitted; mount it writable, or run as its owner"
-    )]
+    #[error("cannot {operation} {path}: read-only or not permitted; mount it writable, or run as its owner")]
     ReadOnly {
         /// The operation, as a verb.
         operation: &'static str,
@@ -112,11 +110,7 @@ impl StorageError {
             libc::EROFS | libc::EACCES | libc::EPERM => Self::ReadOnly { operation, path },
             libc::ENOENT => Self::NotFound { path },
             libc::EEXIST => Self::Exists { path },
-            code => Self::Io {
-                operation,
-                path,
-                code,
-            },
+            code => Self::Io { operation, path, code },
         }
     }
 }

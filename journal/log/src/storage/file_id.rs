@@ -62,19 +62,11 @@ const _: () = assert!(size_of::<RawFileId>() == 24);
 
 impl RawFileId {
     pub(crate) fn new(id: FileId) -> Self {
-        Self {
-            device: id.device.into(),
-            inode: id.inode.into(),
-            created: id.created.into(),
-        }
+        Self { device: id.device.into(), inode: id.inode.into(), created: id.created.into() }
     }
 
     pub(crate) fn get(&self) -> FileId {
-        FileId {
-            device: self.device.get(),
-            inode: self.inode.get(),
-            created: self.created.get(),
-        }
+        FileId { device: self.device.get(), inode: self.inode.get(), created: self.created.get() }
     }
 }
 

@@ -20,11 +20,7 @@ pub fn remove_file<S: Storage>(directory: &S, name: &str) -> Result<(), StorageE
 
 /// Replaces a file atomically and durably, through the temporary file `NAME.preparing`. A crash
 /// leaves either the old file or the new one.
-pub fn replace_file<S: Storage>(
-    directory: &S,
-    name: &str,
-    bytes: &[u8],
-) -> Result<(), StorageError> {
+pub fn replace_file<S: Storage>(directory: &S, name: &str, bytes: &[u8]) -> Result<(), StorageError> {
     let preparing = format!("{name}.preparing");
     remove_file(directory, &preparing)?;
     let file = directory.create(&preparing, WriteMode::Buffered)?;

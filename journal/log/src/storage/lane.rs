@@ -17,11 +17,7 @@ pub struct LogBytes<'a> {
 impl<'a> LogBytes<'a> {
     /// `length` bytes from `position`. The caller must make sure that the ring still holds them.
     pub fn new(buffer: &'a LogBuffer, position: LogPosition, length: u64) -> Self {
-        Self {
-            buffer,
-            position,
-            length,
-        }
+        Self { buffer, position, length }
     }
 
     /// The number of bytes.
@@ -48,10 +44,7 @@ impl<'a> LogBytes<'a> {
             // volatile, because the appender may store after the published position meanwhile.
             *word = unsafe { self.pointer().cast::<u64>().add(at).read_volatile() };
         }
-        copy.iter()
-            .flat_map(|word| word.to_ne_bytes())
-            .take(length)
-            .collect()
+        copy.iter().flat_map(|word| word.to_ne_bytes()).take(length).collect()
     }
 }
 
@@ -104,11 +97,7 @@ impl<F> BlockingLane<F> {
     /// Creates a lane that reports `driver` as its write method.
     pub fn new(driver: &'static str) -> Self {
         let done = VecDeque::with_capacity(super::LANE_DEPTH_MAX + 1);
-        Self {
-            driver,
-            done,
-            _file: std::marker::PhantomData,
-        }
+        Self { driver, done, _file: std::marker::PhantomData }
     }
 }
 
@@ -119,13 +108,7 @@ impl<F: StorageFile> WriteLane for BlockingLane<F> {
         self.driver
     }
 
-    fn submit_write(
-        &mut self,
-        file: &F,
-        offset: u64,
-        bytes: LogBytes<'_>,
-        token: u64,
-    ) -> Result<(), StorageError> {
+    fn submit_write(&mut self, file: &F, offset: u64, bytes: LogBytes<'_>, token: u64) -> Result<(), StorageError> {
         let result = file.write_log(offset, bytes);
         self.done.push_back(Completion { token, result });
         Ok(())

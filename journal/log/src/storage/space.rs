@@ -37,14 +37,8 @@ mod tests {
     #[test]
     fn reads_space_in_bytes() {
         let directory = tempfile::tempdir().unwrap();
-        let space = DiskSpaceProbe::open(directory.path())
-            .unwrap()
-            .read()
-            .unwrap();
-        assert!(
-            space.free <= space.size && space.size > 1 << 20,
-            "{space:?}"
-        );
+        let space = DiskSpaceProbe::open(directory.path()).unwrap().read().unwrap();
+        assert!(space.free <= space.size && space.size > 1 << 20, "{space:?}");
         assert!(DiskSpaceProbe::open(&directory.path().join("not there")).is_err());
     }
 }

@@ -5,18 +5,9 @@ use crate::{LogPosition, LogTail};
 /// Checks what every kind of storage must do.
 fn check_directory<S: Storage>(storage: &S) {
     let file = storage.create("a", WriteMode::Buffered).unwrap();
-    assert!(matches!(
-        storage.create("a", WriteMode::Buffered),
-        Err(StorageError::Exists { .. })
-    ));
-    assert!(matches!(
-        storage.open("b", WriteMode::Buffered),
-        Err(StorageError::NotFound { .. })
-    ));
-    assert!(matches!(
-        storage.map("b"),
-        Err(StorageError::NotFound { .. })
-    ));
+    assert!(matches!(storage.create("a", WriteMode::Buffered), Err(StorageError::Exists { .. })));
+    assert!(matches!(storage.open("b", WriteMode::Buffered), Err(StorageError::NotFound { .. })));
+    assert!(matches!(storage.map("b"), Err(StorageError::NotFound { .. })));
     file.write_at(3, b"xyz").unwrap();
     file.sync().unwrap();
     assert_eq!(file.length().unwrap(), 6);
@@ -30,20 +21,14 @@ fn check_directory<S: Storage>(storage: &S) {
     assert_eq!(storage.list().unwrap(), ["c"]);
     storage.delete("c").unwrap();
     let lock = storage.lock("lock").unwrap();
-    assert!(matches!(
-        storage.lock("lock"),
-        Err(StorageError::Locked { .. })
-    ));
+    assert!(matches!(storage.lock("lock"), Err(StorageError::Locked { .. })));
     drop(lock);
     drop(storage.lock("lock").unwrap());
 }
 
 /// Checks what every kind of storage must do with directories in directories.
 fn check_directories<S: Storage>(storage: &S) {
-    assert!(matches!(
-        storage.open_directory("days"),
-        Err(StorageError::NotFound { .. })
-    ));
+    assert!(matches!(storage.open_directory("days"), Err(StorageError::NotFound { .. })));
     let days = storage.create_directory("days").unwrap();
     assert!(days.describe().ends_with("/days"), "{}", days.describe());
     let first = days.create_directory("1").unwrap();
@@ -60,10 +45,7 @@ fn check_directories<S: Storage>(storage: &S) {
     assert!(storage.list().unwrap().contains(&"days".to_owned()));
     days.remove_directory("1").unwrap();
     assert_eq!(days.list().unwrap(), ["2"]);
-    assert!(matches!(
-        days.remove_directory("1"),
-        Err(StorageError::NotFound { .. })
-    ));
+    assert!(matches!(days.remove_directory("1"), Err(StorageError::NotFound { .. })));
     let space = days.space().unwrap();
     assert!(space.free <= space.size && space.size > 0, "{space:?}");
 }
@@ -98,21 +80,9 @@ fn check_lane<S: Storage>(storage: &S, mode: WriteMode) -> &'static str {
             std::thread::yield_now();
         }
     };
-    assert_eq!(
-        wait(&mut lane),
-        Completion {
-            token: 7,
-            result: Ok(())
-        }
-    );
+    assert_eq!(wait(&mut lane), Completion { token: 7, result: Ok(()) });
     lane.submit_sync(&file, 8).unwrap();
-    assert_eq!(
-        wait(&mut lane),
-        Completion {
-            token: 8,
-            result: Ok(())
-        }
-    );
+    assert_eq!(wait(&mut lane), Completion { token: 8, result: Ok(()) });
     assert_eq!(lane.poll().unwrap(), None);
     let data = storage.map("data").unwrap();
     let body: Vec<u8> = (0..1250u64).flat_map(u64::to_le_bytes).collect();
@@ -139,11 +109,7 @@ fn memory_and_direct_directories_behave_alike() {
 
 #[test]
 fn every_lane_and_mode_writes_the_same_bytes() {
-    for mode in [
-        WriteMode::Buffered,
-        WriteMode::Direct,
-        WriteMode::DirectSync,
-    ] {
+    for mode in [WriteMode::Buffered, WriteMode::Direct, WriteMode::DirectSync] {
         assert_eq!(check_lane(&MemoryStorage::new(), mode), "memory");
         let directory = disk_directory();
         let driver = check_lane(&DirectStorage::open(directory.path()).unwrap(), mode);
@@ -151,10 +117,7 @@ fn every_lane_and_mode_writes_the_same_bytes() {
     }
     if std::path::Path::new("/dev/shm").is_dir() {
         let directory = tempfile::tempdir_in("/dev/shm").unwrap();
-        check_lane(
-            &DirectStorage::open(directory.path()).unwrap(),
-            WriteMode::DirectSync,
-        );
+        check_lane(&DirectStorage::open(directory.path()).unwrap(), WriteMode::DirectSync);
     }
 }
 
@@ -168,15 +131,8 @@ fn the_blocking_lane_writes_ring_memory_without_a_copy_too() {
     appender.push(&[5; 8]).unwrap();
     let file = storage.create("data", WriteMode::DirectSync).unwrap();
     let mut lane = BlockingLane::new("pwrite");
-    lane.submit_write(&file, 0, LogBytes::new(&buffer, LogPosition(0), 4096), 1)
-        .unwrap();
-    assert_eq!(
-        lane.poll().unwrap(),
-        Some(Completion {
-            token: 1,
-            result: Ok(())
-        })
-    );
+    lane.submit_write(&file, 0, LogBytes::new(&buffer, LogPosition(0), 4096), 1).unwrap();
+    assert_eq!(lane.poll().unwrap(), Some(Completion { token: 1, result: Ok(()) }));
     assert_eq!(storage.map("data").unwrap()[192..200], [5; 8]);
 }
 
@@ -187,23 +143,9 @@ fn reports_read_only_directory() {
         println!("SKIP: no /sys");
         return;
     };
-    let refused = storage
-        .create("journal.meta", WriteMode::Buffered)
-        .unwrap_err();
-    assert!(
-        matches!(
-            refused,
-            StorageError::ReadOnly {
-                operation: "create",
-                ..
-            }
-        ),
-        "{refused}"
-    );
-    assert!(matches!(
-        storage.lock("journal.lock"),
-        Err(StorageError::ReadOnly { .. })
-    ));
+    let refused = storage.create("journal.meta", WriteMode::Buffered).unwrap_err();
+    assert!(matches!(refused, StorageError::ReadOnly { operation: "create", .. }), "{refused}");
+    assert!(matches!(storage.lock("journal.lock"), Err(StorageError::ReadOnly { .. })));
 }
 
 #[test]
@@ -213,8 +155,7 @@ fn an_abandoned_write_is_waited_for() {
     let buffer = log_buffer(&directory);
     let mut lane = storage.lane(Arc::clone(&buffer)).unwrap();
     let file = storage.create("data", WriteMode::DirectSync).unwrap();
-    lane.submit_write(&file, 0, LogBytes::new(&buffer, LogPosition(0), 1 << 20), 1)
-        .unwrap();
+    lane.submit_write(&file, 0, LogBytes::new(&buffer, LogPosition(0), 1 << 20), 1).unwrap();
     drop((lane, file));
     storage.settle("data").unwrap();
     assert_eq!(storage.map("data").unwrap().len(), 1 << 20);
@@ -363,33 +304,13 @@ fn faults_hit_the_operation_they_are_planned_for() {
     let run = |fault, operation| {
         let storage = FaultyStorage::new(MemoryStorage::new(), fault, operation);
         let result = script(&storage);
-        (
-            result,
-            storage.inner().get("f").unwrap_or_default(),
-            storage,
-        )
+        (result, storage.inner().get("f").unwrap_or_default(), storage)
     };
     assert_eq!(run(Fault::Fail, 0).2.operation_count(), 3);
-    assert!(matches!(
-        run(Fault::Fail, 1).0,
-        Err(StorageError::Io {
-            operation: "create",
-            ..
-        })
-    ));
-    assert!(matches!(
-        run(Fault::NoSpace, 2).0,
-        Err(StorageError::NoSpace { .. })
-    ));
+    assert!(matches!(run(Fault::Fail, 1).0, Err(StorageError::Io { operation: "create", .. })));
+    assert!(matches!(run(Fault::NoSpace, 2).0, Err(StorageError::NoSpace { .. })));
     let (short, bytes, _) = run(Fault::ShortWrite, 2);
-    assert!(matches!(
-        short,
-        Err(StorageError::ShortWrite {
-            written: 8192,
-            expected: 16384,
-            ..
-        })
-    ));
+    assert!(matches!(short, Err(StorageError::ShortWrite { written: 8192, expected: 16384, .. })));
     assert_eq!(bytes, [7; 8192]);
     let (torn, bytes, storage) = run(Fault::Torn, 2);
     assert!(torn.is_err() && bytes[..512] == [0; 512] && bytes[512..1024] == [7; 512]);
@@ -418,11 +339,7 @@ fn seeded_faults_are_reproducible() {
         }
         storage
     };
-    let chance = |fault, per_million, path: &str| FaultChance {
-        fault,
-        per_million,
-        path: path.to_owned(),
-    };
+    let chance = |fault, per_million, path: &str| FaultChance { fault, per_million, path: path.to_owned() };
     let plan = |seed| FaultPlan {
         seed,
         chances: vec![
@@ -449,11 +366,7 @@ fn seeded_faults_are_reproducible() {
 #[test]
 fn plan_continues_across_power_cuts() {
     let at = [(5, Fault::PowerCut), (9, Fault::PowerCut)].into();
-    let plan = FaultPlan {
-        at,
-        seed: 3,
-        ..FaultPlan::default()
-    };
+    let plan = FaultPlan { at, seed: 3, ..FaultPlan::default() };
     let mut storage = FaultyStorage::with_plan(MemoryStorage::new(), plan);
     let script = |storage: &FaultyStorage, name: &str| {
         let file = storage.create(name, WriteMode::Buffered)?;
@@ -481,15 +394,10 @@ fn stalled_and_hung_writes_complete_late() {
     let mut appender = buffer.appender(crate::TimelineId::ZERO).unwrap();
     appender.begin(8).unwrap();
     appender.push(&[5; 8]).unwrap();
-    for (fault, deferred) in [Fault::Stall(100), Fault::Hang]
-        .into_iter()
-        .flat_map(|fault| [(fault, false), (fault, true)])
+    for (fault, deferred) in
+        [Fault::Stall(100), Fault::Hang].into_iter().flat_map(|fault| [(fault, false), (fault, true)])
     {
-        let memory = if deferred {
-            MemoryStorage::new().deferring(4)
-        } else {
-            MemoryStorage::new()
-        };
+        let memory = if deferred { MemoryStorage::new().deferring(4) } else { MemoryStorage::new() };
         memory.put("data", &[0; 4096]);
         // Opening the file is the first operation.
         let storage = FaultyStorage::new(memory, fault, 2);
@@ -499,8 +407,7 @@ fn stalled_and_hung_writes_complete_late() {
         lane.submit_write(&file, 0, bytes, 1).unwrap();
         let mut poll = || (0..200).find_map(|_| lane.poll().unwrap());
         assert_eq!(poll(), None);
-        let is_safe =
-            || storage.inner().power_cut(|| false).get("data").unwrap()[192..200] == [5; 8];
+        let is_safe = || storage.inner().power_cut(|| false).get("data").unwrap()[192..200] == [5; 8];
         assert!(!is_safe(), "{fault:?}");
         storage.inner().set_now_ns(99);
         assert_eq!(poll(), None);

@@ -48,9 +48,7 @@ pub struct UringLane {
 impl fmt::Debug for UringLane {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let count = self.in_flight.iter().flatten().count();
-        f.debug_struct("UringLane")
-            .field("in_flight", &count)
-            .finish_non_exhaustive()
+        f.debug_struct("UringLane").field("in_flight", &count).finish_non_exhaustive()
     }
 }
 
@@ -58,29 +56,17 @@ impl UringLane {
     /// Fails if io_uring is forbidden or missing.
     pub fn new(source: Arc<LogBuffer>) -> io::Result<Self> {
         let mut builder = IoUring::builder();
-        builder
-            .setup_single_issuer()
-            .setup_defer_taskrun()
-            .setup_taskrun_flag();
+        builder.setup_single_issuer().setup_defer_taskrun().setup_taskrun_flag();
         // Kernels before 6.1 do not support these flags.
         let ring = builder.build(ENTRIES).or_else(|_| IoUring::new(ENTRIES))?;
         let registered = Self::register(&ring, &source);
-        Ok(Self {
-            ring,
-            in_flight: Default::default(),
-            registered,
-            signals: false,
-            source,
-        })
+        Ok(Self { ring, in_flight: Default::default(), registered, signals: false, source })
     }
 
     /// Registers the log buffer. Whether this works depends on the limit `memlock` and on the file system.
     fn register(ring: &IoUring, source: &LogBuffer) -> bool {
         let (begin, length) = source.doubled();
-        let buffer = libc::iovec {
-            iov_base: begin.cast_mut().cast(),
-            iov_len: length,
-        };
+        let buffer = libc::iovec { iov_base: begin.cast_mut().cast(), iov_len: length };
         // SAFETY: the range is `source`'s mapping, which outlives the ring (`drop` waits for operations, and
         // the ring is a field before `source`); the kernel only reads it, for writes.
         unsafe { ring.submitter().register_buffers(&[buffer]) }.is_ok()
@@ -112,19 +98,11 @@ impl UringLane {
             Ok(written) if written == expected => Ok(()),
             Ok(written) => {
                 let path = path.display().to_string();
-                Err(StorageError::ShortWrite {
-                    path,
-                    offset,
-                    expected,
-                    written,
-                })
+                Err(StorageError::ShortWrite { path, offset, expected, written })
             }
             Err(_) => Err(StorageError::from_code(operation.operation, path, -result)),
         };
-        Completion {
-            token: operation.token,
-            result,
-        }
+        Completion { token: operation.token, result }
     }
 }
 
@@ -132,11 +110,7 @@ impl WriteLane for UringLane {
     type File = DirectFile;
 
     fn driver(&self) -> &'static str {
-        if self.registered {
-            "io_uring, registered buffers"
-        } else {
-            "io_uring"
-        }
+        if self.registered { "io_uring, registered buffers" } else { "io_uring" }
     }
 
     fn submit_write(
@@ -146,49 +120,22 @@ impl WriteLane for UringLane {
         bytes: LogBytes<'_>,
         token: u64,
     ) -> Result<(), StorageError> {
-        assert!(
-            bytes.is_of(&self.source),
-            "the bytes belong to another log buffer"
-        );
+        assert!(bytes.is_of(&self.source), "the bytes belong to another log buffer");
         let (descriptor, length) = (types::Fd(file.descriptor()), bytes.length() as u32);
         let entry = if self.registered {
-            opcode::WriteFixed::new(descriptor, bytes.pointer(), length, LOG_BUFFER)
-                .offset(offset)
-                .build()
+            opcode::WriteFixed::new(descriptor, bytes.pointer(), length, LOG_BUFFER).offset(offset).build()
         } else {
-            opcode::Write::new(descriptor, bytes.pointer(), length)
-                .offset(offset)
-                .build()
+            opcode::Write::new(descriptor, bytes.pointer(), length).offset(offset).build()
         };
         let (path, expected) = (Arc::clone(file.path()), bytes.length());
-        self.submit(
-            entry,
-            InFlight {
-                token,
-                operation: "write",
-                path,
-                offset,
-                expected,
-            },
-        )
+        self.submit(entry, InFlight { token, operation: "write", path, offset, expected })
     }
 
     fn submit_sync(&mut self, file: &DirectFile, token: u64) -> Result<(), StorageError> {
         // The file's timestamps need not be durable.
-        let entry = opcode::Fsync::new(types::Fd(file.descriptor()))
-            .flags(types::FsyncFlags::DATASYNC)
-            .build();
+        let entry = opcode::Fsync::new(types::Fd(file.descriptor())).flags(types::FsyncFlags::DATASYNC).build();
         let path = Arc::clone(file.path());
-        self.submit(
-            entry,
-            InFlight {
-                token,
-                operation: "sync",
-                path,
-                offset: 0,
-                expected: 0,
-            },
-        )
+        self.submit(entry, InFlight { token, operation: "sync", path, offset: 0, expected: 0 })
     }
 
     fn poll(&mut self) -> Result<Option<Completion>, StorageError> {

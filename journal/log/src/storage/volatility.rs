@@ -53,12 +53,8 @@ fn upper_layer_in(mounts: &str, directory: &Path) -> Option<PathBuf> {
             let (mount, kind) = line.split_once(" - ")?;
             let point = mount.split(' ').nth(4)?;
             let options = kind.strip_prefix("overlay ")?.split(' ').nth(1)?;
-            let upper = options
-                .split(',')
-                .find_map(|option| option.strip_prefix("upperdir="))?;
-            directory
-                .starts_with(point)
-                .then(|| (point.len(), PathBuf::from(upper)))
+            let upper = options.split(',').find_map(|option| option.strip_prefix("upperdir="))?;
+            directory.starts_with(point).then(|| (point.len(), PathBuf::from(upper)))
         })
         .max_by_key(|(length, _)| *length)
         .map(|(_, upper)| upper)
@@ -71,18 +67,12 @@ mod tests {
     #[test]
     fn detects_tmpfs_as_volatile() {
         if Path::new("/dev/shm").is_dir() {
-            assert_eq!(
-                Volatility::of(Path::new("/dev/shm")).unwrap(),
-                Volatility::Volatile("tmpfs")
-            );
+            assert_eq!(Volatility::of(Path::new("/dev/shm")).unwrap(), Volatility::Volatile("tmpfs"));
         } else {
             println!("SKIP: no /dev/shm");
         }
         assert!(Volatility::of(Path::new("/nonexistent")).is_err());
-        assert_eq!(
-            Volatility::of(Path::new("/proc")).unwrap(),
-            Volatility::Durable
-        );
+        assert_eq!(Volatility::of(Path::new("/proc")).unwrap(), Volatility::Durable);
     }
 
     #[test]

@@ -5,8 +5,8 @@
 use super::prefix::Prefix;
 use super::writer::create_files;
 use super::{
-    STREAM_INDEX_INTERVAL, STREAM_PACKET_LENGTH_MAX, StreamDay, Written, checksum, index_name,
-    stored_length, stream_name,
+    STREAM_INDEX_INTERVAL, STREAM_PACKET_LENGTH_MAX, StreamDay, Written, checksum, index_name, stored_length,
+    stream_name,
 };
 use crate::repair::{Check, FileName, Remote, RepairError, Step, Window, if_exists};
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode};
@@ -57,8 +57,7 @@ impl<S: Storage> StreamCheck<S> {
     fn take(&mut self, bytes: &[u8]) -> usize {
         let mut taken = 0;
         while self.verified.count < self.end.count
-            && let Ok(Some(length)) =
-                stored_length(self.session, self.verified.count + 1, &bytes[taken..])
+            && let Ok(Some(length)) = stored_length(self.session, self.verified.count + 1, &bytes[taken..])
             && self.verified.bytes + length as u64 <= self.end.bytes
         {
             if self.verified.count.is_multiple_of(STREAM_INDEX_INTERVAL) {
@@ -82,9 +81,7 @@ impl<S: Storage> StreamCheck<S> {
     }
 
     fn finish(&self) -> Result<Step, StorageError> {
-        let index = self
-            .directory
-            .open(&index_name(self.session), WriteMode::Buffered);
+        let index = self.directory.open(&index_name(self.session), WriteMode::Buffered);
         let mut found = vec![0; self.index.len()];
         let length = if_exists(index)?.map_or(Ok(0), |file| file.read_at(0, &mut found))?;
         if !self.has_written && found[..length] == self.index {
@@ -100,11 +97,7 @@ impl<S: Storage> StreamCheck<S> {
 }
 
 impl<S: Storage> Check<S> for StreamCheck<S> {
-    fn step(
-        &mut self,
-        window: &mut Window<S::File>,
-        remote: &mut Remote,
-    ) -> Result<Step, RepairError> {
+    fn step(&mut self, window: &mut Window<S::File>, remote: &mut Remote) -> Result<Step, RepairError> {
         self.flush()?;
         let taken = self.take(window.get(self.verified.bytes, STREAM_PACKET_LENGTH_MAX)?);
         if self.verified.count == self.end.count {
@@ -133,11 +126,7 @@ impl<S: Storage> Check<S> for StreamCheck<S> {
 
     fn missing(&mut self, _: &mut Window<S::File>) -> String {
         let (first, last) = (self.verified.count + 1, self.end.count);
-        let of_day = if self.day.is_rolled() {
-            " of that day"
-        } else {
-            ""
-        };
+        let of_day = if self.day.is_rolled() { " of that day" } else { "" };
         format!("messages {first} to {last}{of_day} cannot be replayed to the session")
     }
 

@@ -15,18 +15,12 @@ pub struct StreamDay {
 impl StreamDay {
     /// The day on which a trading session opens. Its streams begin at number 1.
     pub const fn first(session_name: &[u8; 10]) -> Self {
-        Self {
-            session_name: *session_name,
-            roll_date: 0,
-        }
+        Self { session_name: *session_name, roll_date: 0 }
     }
 
     /// The day of this trading session that a roll to `date` begins.
     pub const fn rolled(self, date: u32) -> Self {
-        Self {
-            roll_date: date,
-            ..self
-        }
+        Self { roll_date: date, ..self }
     }
 
     /// Whether the day continues the streams of an earlier one.
@@ -62,10 +56,7 @@ impl StreamDay {
         };
         let name = name.as_bytes();
         let has_form = match name.len() {
-            8 | 9 => {
-                name[..8].iter().all(u8::is_ascii_digit)
-                    && name[8..].iter().all(u8::is_ascii_uppercase)
-            }
+            8 | 9 => name[..8].iter().all(u8::is_ascii_digit) && name[8..].iter().all(u8::is_ascii_uppercase),
             10 => {
                 let is_base36 = |b: &u8| b.is_ascii_uppercase() || b.is_ascii_digit();
                 name[0].is_ascii_uppercase() && name.iter().all(is_base36)

@@ -6,9 +6,7 @@
 //! layout is in docs/reference/journal-format.md, "Stream files".
 
 use super::prefix::Prefix;
-use super::{
-    StreamError, StreamMark, StreamMarks, index_name, stream_name, truncate_to_mark, whole_packets,
-};
+use super::{StreamError, StreamMark, StreamMarks, index_name, stream_name, truncate_to_mark, whole_packets};
 use crate::BootId;
 use crate::header_block::FORMAT_VERSION;
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode, remove_file};
@@ -101,8 +99,7 @@ impl DayEnd {
     pub fn has_same_counts(&self, other: &Self) -> bool {
         let counts = |end: &Self| -> Vec<_> {
             let all = end.marks.all();
-            all.map(|(id, mark)| (id, mark.before, mark.packets, mark.bytes))
-                .collect()
+            all.map(|(id, mark)| (id, mark.before, mark.packets, mark.bytes)).collect()
         };
         counts(self) == counts(other)
     }
@@ -124,10 +121,8 @@ impl DayEnd {
         }
         let mut bytes = vec![0; length as usize];
         let read = file.read_at(0, &mut bytes)?;
-        Self::decode(&bytes[..read]).map_err(|version| StorageError::OtherFormat {
-            path: format!("{}/{name}", directory.describe()),
-            version,
-        })
+        Self::decode(&bytes[..read])
+            .map_err(|version| StorageError::OtherFormat { path: format!("{}/{name}", directory.describe()), version })
     }
 
     /// The error is the version of another format.
@@ -154,12 +149,7 @@ impl DayEnd {
     pub fn write_to<S: Storage>(&self, directory: &S, name: &str) -> Result<(), StorageError> {
         let preparing = format!("{name}.preparing");
         let (boot_id, marks) = (self.boot_id.unwrap_or_default(), self.marks.encode());
-        let mut head = RawHead {
-            magic: *MAGIC,
-            version: u32::from(FORMAT_VERSION).into(),
-            crc: U32::ZERO,
-            boot_id,
-        };
+        let mut head = RawHead { magic: *MAGIC, version: u32::from(FORMAT_VERSION).into(), crc: U32::ZERO, boot_id };
         head.crc = head.computed_crc(&marks).into();
         let bytes = [head.as_bytes(), &marks].concat();
         remove_file(directory, &preparing)?;
@@ -237,25 +227,13 @@ pub struct StreamScan {
 impl StreamScan {
     /// `has_checksum`: whether the checksum of the mark is set.
     pub fn new(session: u32, expected: StreamMark, has_checksum: bool) -> Self {
-        Self {
-            session,
-            expected,
-            has_checksum,
-            done: Prefix::default(),
-        }
+        Self { session, expected, has_checksum, done: Prefix::default() }
     }
 
     /// Reads as much as `buffer` holds, at least one packet. Returns true at the end. Damage is an error.
-    pub fn advance<S: Storage>(
-        &mut self,
-        directory: &S,
-        buffer: &mut [u8],
-    ) -> Result<bool, StreamError> {
+    pub fn advance<S: Storage>(&mut self, directory: &S, buffer: &mut [u8]) -> Result<bool, StreamError> {
         let (session, offset) = (self.session, self.done.bytes);
-        let (damaged, end) = (
-            StreamError::Damaged { session, offset },
-            self.expected.stored_length(),
-        );
+        let (damaged, end) = (StreamError::Damaged { session, offset }, self.expected.stored_length());
         if offset < end {
             let file = directory.open(&stream_name(session), WriteMode::Buffered)?;
             let limit = (buffer.len() as u64).min(end - offset) as usize;
@@ -362,10 +340,7 @@ mod tests {
             let mut reader = StreamReader::ended(&directory, 7, &end.of(7)).unwrap();
             let read = reader.read(number, &mut target).unwrap();
             let rest: Vec<u8> = (number..=200).flat_map(packet).collect();
-            assert_eq!(
-                (&target[..read.length], read.count),
-                (&rest[..], 201 - number)
-            );
+            assert_eq!((&target[..read.length], read.count), (&rest[..], 201 - number));
         }
     }
 

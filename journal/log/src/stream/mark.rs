@@ -4,10 +4,7 @@
 
 use super::prefix::summand;
 use super::writer::{create_files, repair};
-use super::{
-    CHECKSUM_LENGTH, STREAM_SESSIONS_MAX, StreamDay, StreamError, StreamScan, Written, checksum,
-    stream_name,
-};
+use super::{CHECKSUM_LENGTH, STREAM_SESSIONS_MAX, StreamDay, StreamError, StreamScan, Written, checksum, stream_name};
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode};
 use std::collections::BTreeMap;
 use zerocopy::little_endian::{U32, U64};
@@ -148,11 +145,8 @@ impl StreamMarks {
 
     /// Encodes the section.
     pub fn encode(&self) -> Vec<u8> {
-        let head = RawHead {
-            session_name: self.day.session_name,
-            reserved: [0; 2],
-            roll_date: self.day.roll_date.into(),
-        };
+        let head =
+            RawHead { session_name: self.day.session_name, reserved: [0; 2], roll_date: self.day.roll_date.into() };
         let mut bytes = head.as_bytes().to_vec();
         for (session, mark) in self.all() {
             let entry = RawMark {
@@ -186,9 +180,8 @@ impl StreamMarks {
                 bytes: entry.bytes.get(),
             };
             // The limit keeps all sums of lengths and numbers from overflowing.
-            let is_possible = mark.before.max(mark.bytes) < 1 << 62
-                && mark.packets <= mark.bytes / 3
-                && mark.last() != 0;
+            let is_possible =
+                mark.before.max(mark.bytes) < 1 << 62 && mark.packets <= mark.bytes / 3 && mark.last() != 0;
             if session < least || !is_possible {
                 return None;
             }
@@ -231,11 +224,7 @@ pub fn matches_mark<S: Storage>(
 
 /// Truncates the stream of a session to what the mark describes, and rebuilds its index from it. After a power loss, later bytes and
 /// any index entry may have any value. Returns whether all packets of the mark are there and intact. Call it before there is any reader.
-pub fn truncate_to_mark<S: Storage>(
-    directory: &S,
-    session: u32,
-    mark: &StreamMark,
-) -> Result<bool, StreamError> {
+pub fn truncate_to_mark<S: Storage>(directory: &S, session: u32, mark: &StreamMark) -> Result<bool, StreamError> {
     let files = create_files(directory, session)?;
     if files.stream.length()? > mark.stored_length() {
         files.stream.set_length(mark.stored_length())?;
@@ -283,8 +272,7 @@ mod tests {
         assert_eq!(read.day().session_name, *b"20261121  ");
         assert!(read.iter().eq(marks.iter()));
         for length in 0..bytes.len() {
-            let whole =
-                length >= HEAD_LENGTH && (length - HEAD_LENGTH).is_multiple_of(ENTRY_LENGTH);
+            let whole = length >= HEAD_LENGTH && (length - HEAD_LENGTH).is_multiple_of(ENTRY_LENGTH);
             assert_eq!(StreamMarks::decode(&bytes[..length]).is_some(), whole);
         }
         let (head, entries) = bytes.split_at(HEAD_LENGTH);

@@ -128,11 +128,7 @@ fn stored_length(session: u32, number: u64, bytes: &[u8]) -> Result<Option<usize
     let Some(stored) = bytes[length..].first_chunk::<CHECKSUM_LENGTH>() else {
         return Ok(None);
     };
-    if *stored == checksum(session, number, &bytes[..length]) {
-        Ok(Some(length + CHECKSUM_LENGTH))
-    } else {
-        Err(())
-    }
+    if *stored == checksum(session, number, &bytes[..length]) { Ok(Some(length + CHECKSUM_LENGTH)) } else { Err(()) }
 }
 
 /// Removes the checksums from whole packets, which [`whole_packets`] has checked. Returns the length of the rest.
@@ -164,30 +160,18 @@ impl<F: StorageFile> StreamFiles<F> {
     /// Reads an entry of the index. `None` if it is missing or damaged.
     fn index_entry(&self, session: u32, number: u64) -> Result<Option<Prefix>, StorageError> {
         let mut entry = IndexEntry::default();
-        let found = self
-            .index
-            .read_at(number.saturating_mul(INDEX_ENTRY_LENGTH), &mut entry)?;
+        let found = self.index.read_at(number.saturating_mul(INDEX_ENTRY_LENGTH), &mut entry)?;
         Ok(Prefix::of_index_entry(session, number, &entry).filter(|_| found == entry.len()))
     }
 
     /// Finds what lies before packet `number`, which begins before `end`, with the index and at most 63 further
     /// steps. `scratch` must be large enough for a packet.
-    fn locate(
-        &self,
-        session: u32,
-        number: u64,
-        end: u64,
-        scratch: &mut [u8],
-    ) -> Result<Prefix, StreamError> {
+    fn locate(&self, session: u32, number: u64, end: u64, scratch: &mut [u8]) -> Result<Prefix, StreamError> {
         let damaged = |offset| StreamError::Damaged { session, offset };
         let indexed = self.index_entry(session, (number - 1) / STREAM_INDEX_INTERVAL)?;
         let indexed = indexed.filter(|it| it.bytes <= end).ok_or(damaged(end))?;
         let before = self.pass(session, indexed, end, number - 1, scratch)?;
-        if before.count == number - 1 {
-            Ok(before)
-        } else {
-            Err(damaged(before.bytes))
-        }
+        if before.count == number - 1 { Ok(before) } else { Err(damaged(before.bytes)) }
     }
 
     /// Extends `prefix` over verified, whole packets before the offset `end`, until it has `count`.
@@ -230,10 +214,7 @@ fn whole_packets(
             }
             Ok(None) => break,
             Err(()) => {
-                return Err(StreamError::Damaged {
-                    session,
-                    offset: offset + length as u64,
-                });
+                return Err(StreamError::Damaged { session, offset: offset + length as u64 });
             }
         }
     }

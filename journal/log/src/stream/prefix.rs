@@ -3,9 +3,7 @@
 //! The checksum of a stream is a sum over the checksums that its packets have in the file. It therefore costs no second
 //! pass over the bytes, and the checksums of several streams can be added.
 
-use super::{
-    CHECKSUM_LENGTH, INDEX_ENTRY_LENGTH, STREAM_INDEX_INTERVAL, Written, checksum, packet_length,
-};
+use super::{CHECKSUM_LENGTH, INDEX_ENTRY_LENGTH, STREAM_INDEX_INTERVAL, Written, checksum, packet_length};
 use crate::bytes::{get_array, get_u64};
 
 pub(super) type IndexEntry = [u8; INDEX_ENTRY_LENGTH as usize];

@@ -37,11 +37,7 @@ pub struct StreamProgress {
 impl StreamProgress {
     pub(super) fn new() -> Arc<Self> {
         let pages = (0..STREAM_SESSIONS_MAX / PAGE_SLOTS).map(|_| OnceLock::new());
-        Arc::new(Self {
-            day: AtomicU64::new(0),
-            files_version: AtomicU64::new(0),
-            pages: pages.collect(),
-        })
+        Arc::new(Self { day: AtomicU64::new(0), files_version: AtomicU64::new(0), pages: pages.collect() })
     }
 
     pub(super) fn begin_day(&self, marks: &StreamMarks) {
@@ -78,8 +74,7 @@ impl StreamProgress {
     /// The number of a session's messages before the day that is being written. To know which day that is, check
     /// [`Self::day`] before and after.
     pub fn before(&self, session: u32) -> u64 {
-        self.slot(session)
-            .map_or(0, |slot| slot.before.load(Ordering::SeqCst))
+        self.slot(session).map_or(0, |slot| slot.before.load(Ordering::SeqCst))
     }
 
     /// Makes the writer and the readers open their files again, because one was repaired. It may have been deleted before.

@@ -1,8 +1,8 @@
 //! Reads whole packets of one stream from any packet of its file, for retransmission to a client.
 
 use super::{
-    STREAM_PACKET_LENGTH_MAX, StreamError, StreamFiles, StreamMark, StreamProgress, Written,
-    remove_checksums, whole_packets,
+    STREAM_PACKET_LENGTH_MAX, StreamError, StreamFiles, StreamMark, StreamProgress, Written, remove_checksums,
+    whole_packets,
 };
 use crate::storage::{Storage, StorageFile};
 use std::sync::Arc;
@@ -21,10 +21,7 @@ pub struct StreamRead {
 #[derive(Debug)]
 enum Extent {
     /// The writer in this process publishes the extent.
-    Live {
-        progress: Arc<StreamProgress>,
-        day: u64,
-    },
+    Live { progress: Arc<StreamProgress>, day: u64 },
     /// The day is over, and this much was written.
     Ended(Written),
     /// There is no writer: all complete packets in the files count.
@@ -44,52 +41,30 @@ pub struct StreamReader<S: Storage> {
 
 impl<S: Storage> StreamReader<S> {
     /// Reads what the writer has written so far.
-    pub fn live(
-        directory: &S,
-        session: u32,
-        progress: Arc<StreamProgress>,
-    ) -> Result<Self, StreamError> {
+    pub fn live(directory: &S, session: u32, progress: Arc<StreamProgress>) -> Result<Self, StreamError> {
         let day = progress.day();
         let extent = Extent::Live { progress, day };
-        Ok(Self {
-            session,
-            files: StreamFiles::open(directory, session)?,
-            extent,
-            next: (1, 0),
-        })
+        Ok(Self { session, files: StreamFiles::open(directory, session)?, extent, next: (1, 0) })
     }
 
     /// Reads the file of a day that is over.
     pub fn ended(directory: &S, session: u32, mark: &StreamMark) -> Result<Self, StreamError> {
         let (count, bytes) = (mark.packets, mark.stored_length());
-        Ok(Self {
-            extent: Extent::Ended(Written { count, bytes }),
-            ..Self::of_files(directory, session)?
-        })
+        Ok(Self { extent: Extent::Ended(Written { count, bytes }), ..Self::of_files(directory, session)? })
     }
 
     /// Reads files without a writer.
     pub fn of_files(directory: &S, session: u32) -> Result<Self, StreamError> {
         let files = StreamFiles::open(directory, session)?;
-        Ok(Self {
-            session,
-            files,
-            extent: Extent::Files,
-            next: (1, 0),
-        })
+        Ok(Self { session, files, extent: Extent::Files, next: (1, 0) })
     }
 
     /// What can be read. Without a writer the count is unknown, and the highest value is returned.
     pub fn written(&self) -> Result<Written, StreamError> {
         match &self.extent {
-            Extent::Live { progress, day } => progress
-                .written(self.session, *day)
-                .ok_or(StreamError::DayOver),
+            Extent::Live { progress, day } => progress.written(self.session, *day).ok_or(StreamError::DayOver),
             Extent::Ended(written) => Ok(*written),
-            Extent::Files => Ok(Written {
-                count: u64::MAX,
-                bytes: self.files.stream.length()?,
-            }),
+            Extent::Files => Ok(Written { count: u64::MAX, bytes: self.files.stream.length()? }),
         }
     }
 
@@ -103,30 +78,20 @@ impl<S: Storage> StreamReader<S> {
         }
         let written = self.written()?;
         let number = number.max(1);
-        let nothing = StreamRead {
-            first: number,
-            count: 0,
-            length: 0,
-        };
+        let nothing = StreamRead { first: number, count: 0, length: 0 };
         if number > written.count || written.bytes == 0 {
             return Ok(nothing);
         }
         let offset = if number == self.next.0 {
             self.next.1
         } else {
-            match (
-                self.files
-                    .locate(self.session, number, written.bytes, target),
-                &self.extent,
-            ) {
+            match (self.files.locate(self.session, number, written.bytes, target), &self.extent) {
                 // Without a writer, the number of packets in the file is unknown.
                 (Err(StreamError::Damaged { .. }), Extent::Files) => return Ok(nothing),
                 (located, _) => located?.bytes,
             }
         };
-        let limit = target
-            .len()
-            .min(written.bytes.saturating_sub(offset) as usize);
+        let limit = target.len().min(written.bytes.saturating_sub(offset) as usize);
         let read = self.files.stream.read_at(offset, &mut target[..limit])?;
         let most = written.count - number + 1;
         let first = (self.session, number);
@@ -137,10 +102,6 @@ impl<S: Storage> StreamReader<S> {
             return Err(StreamError::Damaged { session, offset });
         }
         self.next = (number + count, offset + length as u64);
-        Ok(StreamRead {
-            first: number,
-            count,
-            length: remove_checksums(&mut target[..length]),
-        })
+        Ok(StreamRead { first: number, count, length: remove_checksums(&mut target[..length]) })
     }
 }

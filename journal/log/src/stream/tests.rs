@@ -13,10 +13,7 @@ fn packet(session: u32, number: u64) -> Vec<u8> {
 }
 
 fn small() -> StreamOptions {
-    StreamOptions {
-        chunk_length: 4096,
-        open_sessions_max: 2,
-    }
+    StreamOptions { chunk_length: 4096, open_sessions_max: 2 }
 }
 
 fn writer<S: Storage>(directory: &S, begin: Begin) -> StreamWriter<S> {
@@ -29,9 +26,7 @@ fn append<S: Storage>(writer: &mut StreamWriter<S>, session: u32, count: u64) {
     let slot = writer.add_session(session).unwrap();
     for _ in 0..count {
         let number = writer.next_number(slot);
-        let appended = writer
-            .append(slot, number, &packet(session, number))
-            .unwrap();
+        let appended = writer.append(slot, number, &packet(session, number)).unwrap();
         assert_eq!(appended, Appended::New);
     }
 }
@@ -81,11 +76,7 @@ fn any_number_of_the_day_reads_back() {
             assert_eq!(target[..bytes.len()], bytes);
         }
         assert_eq!(read_all(&mut reader, session, 1), count);
-        assert_eq!(
-            read_all(&mut reader, session, count + 5),
-            count + 4,
-            "not there yet"
-        );
+        assert_eq!(read_all(&mut reader, session, count + 5), count + 4, "not there yet");
         let mut files = StreamReader::of_files(&directory, session).unwrap();
         assert_eq!(read_all(&mut files, session, 1), count);
         assert_eq!(read_all(&mut files, session, 100), count.max(99));
@@ -170,11 +161,7 @@ fn wrong_numbers_and_packets_are_refused() {
     append(&mut writer, 1, 3);
     let slot = writer.slot(1).unwrap();
     let good = packet(1, 9);
-    let gap = StreamError::Gap {
-        session: 1,
-        last: 3,
-        number: 5,
-    };
+    let gap = StreamError::Gap { session: 1, last: 3, number: 5 };
     assert_eq!(writer.append(slot, 5, &good), Err(gap));
     assert_eq!(writer.append(slot, 2, &good), Ok(Appended::Known));
     let refused = Err(StreamError::Packet { session: 1 });
@@ -184,10 +171,7 @@ fn wrong_numbers_and_packets_are_refused() {
     let long = [&(5000u16).to_be_bytes()[..], b"S", &[0; 4999]].concat();
     assert_eq!(writer.append(slot, 4, &long), refused);
     let session = STREAM_SESSIONS_MAX as u32;
-    assert_eq!(
-        writer.add_session(session),
-        Err(StreamError::UnknownSession { session })
-    );
+    assert_eq!(writer.add_session(session), Err(StreamError::UnknownSession { session }));
     let none = StreamWriter::<MemoryStorage>::new(small()).add_session(1);
     assert_eq!(none, Err(StreamError::NoDay));
 }
@@ -201,20 +185,14 @@ fn a_new_day_begins_at_number_one_and_ends_old_readers() {
     writer.begin_day(tuesday.clone(), Begin::Fresh).unwrap();
     let mut target = vec![0; STREAM_PACKET_LENGTH_MAX];
     assert_eq!(reader.read(1, &mut target), Err(StreamError::DayOver));
-    assert_eq!(
-        reader.read(1, &mut target[..100]),
-        Err(StreamError::TargetTooSmall)
-    );
+    assert_eq!(reader.read(1, &mut target[..100]), Err(StreamError::TargetTooSmall));
     let slot = writer.add_session(4).unwrap();
     assert_eq!(writer.next_number(slot), 1);
     append(&mut writer, 4, 10);
     writer.flush_all().unwrap();
     assert_eq!(read_all(&mut live(&writer, &tuesday, 4), 4, 1), 10);
     // Monday's messages were flushed before the day ended, and can be read as long as its files exist.
-    assert_eq!(
-        read_all(&mut StreamReader::of_files(&monday, 4).unwrap(), 4, 1),
-        100
-    );
+    assert_eq!(read_all(&mut StreamReader::of_files(&monday, 4).unwrap(), 4, 1), 100);
 }
 
 /// A crash may truncate either file at any length. The writer continues after the last complete
@@ -225,14 +203,8 @@ fn every_length_of_the_files_resumes() {
     let mut first = writer(&directory, Begin::Fresh);
     append(&mut first, 2, 300);
     first.flush_all().unwrap();
-    let (stream, index) = (
-        directory.get("2.stream").unwrap(),
-        directory.get("2.index").unwrap(),
-    );
-    assert_eq!(
-        index.len() as u64,
-        300u64.div_ceil(STREAM_INDEX_INTERVAL) * INDEX_ENTRY_LENGTH
-    );
+    let (stream, index) = (directory.get("2.stream").unwrap(), directory.get("2.index").unwrap());
+    assert_eq!(index.len() as u64, 300u64.div_ceil(STREAM_INDEX_INTERVAL) * INDEX_ENTRY_LENGTH);
     let mut random = Random(5);
     for round in 0..400 {
         let bytes = random.below(stream.len() as u64 + 1) as usize;
@@ -248,27 +220,15 @@ fn every_length_of_the_files_resumes() {
         let mut writer = writer(&directory, Begin::Resume);
         let slot = writer.add_session(2).unwrap();
         if bytes == stream.len() {
-            assert_eq!(
-                writer.next_number(slot),
-                301,
-                "a short index costs no packet"
-            );
+            assert_eq!(writer.next_number(slot), 301, "a short index costs no packet");
         }
         for number in 1..=300 {
             writer.append(slot, number, &packet(2, number)).unwrap();
         }
         writer.flush_all().unwrap();
         assert_eq!(writer.checksum(), checksum_of(2, 300), "{bytes} {entries}");
-        assert_eq!(
-            directory.get("2.stream").unwrap(),
-            stream,
-            "{bytes} {entries}"
-        );
-        assert_eq!(
-            directory.get("2.index").unwrap(),
-            index,
-            "{bytes} {entries}"
-        );
+        assert_eq!(directory.get("2.stream").unwrap(), stream, "{bytes} {entries}");
+        assert_eq!(directory.get("2.index").unwrap(), index, "{bytes} {entries}");
     }
 }
 
@@ -388,10 +348,7 @@ fn damaged_framing_is_reported_not_served() {
     directory.put("2.stream", &bad);
     let mut reader = live(&writer, &directory, 2);
     let mut target = vec![0; STREAM_PACKET_LENGTH_MAX];
-    let damaged = StreamError::Damaged {
-        session: 2,
-        offset: at as u64,
-    };
+    let damaged = StreamError::Damaged { session: 2, offset: at as u64 };
     assert_eq!(reader.read(1, &mut target), Err(damaged));
     // When a writer continues a file, it checks only what follows the last index entry, and discards that part if it
     // is damaged. Other damage is reported by the reader, and repaired by writing the file again.
@@ -419,11 +376,8 @@ fn failures_are_reported_and_nothing_unwritten_is_published() {
         writer.begin_day(storage.clone(), Begin::Fresh)?;
         for session in [1, 2, 3] {
             let slot = writer.add_session(session)?;
-            let result = (1..=150).try_for_each(|number| {
-                writer
-                    .append(slot, number, &packet(session, number))
-                    .map(|_| ())
-            });
+            let result =
+                (1..=150).try_for_each(|number| writer.append(slot, number, &packet(session, number)).map(|_| ()));
             let day = writer.progress().day();
             let written = writer.progress().written(session, day).unwrap();
             let mut reader = StreamReader::of_files(storage.inner(), session)?;
@@ -435,12 +389,7 @@ fn failures_are_reported_and_nothing_unwritten_is_published() {
     let count = FaultyStorage::new(MemoryStorage::new(), Fault::Fail, 0);
     run(&count).unwrap();
     for operation in 1..=count.operation_count() {
-        for fault in [
-            Fault::Fail,
-            Fault::NoSpace,
-            Fault::ShortWrite,
-            Fault::PowerCut,
-        ] {
+        for fault in [Fault::Fail, Fault::NoSpace, Fault::ShortWrite, Fault::PowerCut] {
             let storage = FaultyStorage::new(MemoryStorage::new(), fault, operation);
             assert!(run(&storage).is_err(), "{fault:?} at {operation}");
         }
@@ -451,10 +400,7 @@ fn failures_are_reported_and_nothing_unwritten_is_published() {
 fn a_thousand_sessions_with_few_open_files() {
     let directory = tempfile::tempdir().unwrap();
     let storage = DirectStorage::open(directory.path()).unwrap();
-    let options = StreamOptions {
-        chunk_length: 4096,
-        open_sessions_max: 16,
-    };
+    let options = StreamOptions { chunk_length: 4096, open_sessions_max: 16 };
     let mut writer = StreamWriter::new(options);
     writer.begin_day(storage.clone(), Begin::Fresh).unwrap();
     for session in 1..=1000 {
@@ -462,9 +408,6 @@ fn a_thousand_sessions_with_few_open_files() {
     }
     writer.flush_all().unwrap();
     for session in (1..=1000).step_by(37) {
-        assert_eq!(
-            read_all(&mut live(&writer, &storage, session), session, 60),
-            70
-        );
+        assert_eq!(read_all(&mut live(&writer, &storage, session), session, 60), 70);
     }
 }

@@ -3,9 +3,9 @@
 
 use super::prefix::{Prefix, summand};
 use super::{
-    CHECKSUM_LENGTH, INDEX_ENTRY_LENGTH, STREAM_INDEX_INTERVAL, STREAM_PACKET_LENGTH_MAX,
-    STREAM_SESSIONS_MAX, StreamError, StreamFiles, StreamMark, StreamMarks, StreamProgress,
-    Written, checksum, index_name, packet_length, stream_name,
+    CHECKSUM_LENGTH, INDEX_ENTRY_LENGTH, STREAM_INDEX_INTERVAL, STREAM_PACKET_LENGTH_MAX, STREAM_SESSIONS_MAX,
+    StreamError, StreamFiles, StreamMark, StreamMarks, StreamProgress, Written, checksum, index_name, packet_length,
+    stream_name,
 };
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode};
 use std::collections::{BTreeMap, VecDeque};
@@ -22,10 +22,7 @@ pub struct StreamOptions {
 
 impl Default for StreamOptions {
     fn default() -> Self {
-        Self {
-            chunk_length: 16 << 10,
-            open_sessions_max: 128,
-        }
+        Self { chunk_length: 16 << 10, open_sessions_max: 128 }
     }
 }
 
@@ -135,12 +132,7 @@ impl<S: Storage> StreamWriter<S> {
 
     /// Begins a trading day in its own directory, with the first numbers of `marks`. The streams of the previous day are
     /// flushed and closed.
-    pub fn begin_day_at(
-        &mut self,
-        directory: S,
-        begin: Begin,
-        marks: &StreamMarks,
-    ) -> Result<(), StreamError> {
+    pub fn begin_day_at(&mut self, directory: S, begin: Begin, marks: &StreamMarks) -> Result<(), StreamError> {
         if self.day.is_some() {
             self.flush_all()?;
         }
@@ -190,8 +182,7 @@ impl<S: Storage> StreamWriter<S> {
             files: None,
             is_queued: false,
         });
-        self.unwritten
-            .reserve(self.streams.len() - self.unwritten.len());
+        self.unwritten.reserve(self.streams.len() - self.unwritten.len());
         self.progress.publish(session, written);
         self.slots.insert(session, slot);
         Ok(slot)
@@ -204,9 +195,7 @@ impl<S: Storage> StreamWriter<S> {
 
     /// Number of the next packet of a stream.
     pub fn next_number(&self, slot: StreamSlot) -> u64 {
-        self.streams
-            .get(slot.0)
-            .map_or(1, |stream| stream.before + stream.count + 1)
+        self.streams.get(slot.0).map_or(1, |stream| stream.before + stream.count + 1)
     }
 
     /// What is in each session's file, in any order.
@@ -252,20 +241,13 @@ impl<S: Storage> StreamWriter<S> {
             return Err(StreamError::NoDay);
         };
         let mut scratch = vec![0; 4 * STREAM_PACKET_LENGTH_MAX];
-        files
-            .locate(session, count + 1, written.bytes, &mut scratch)
-            .map(|before| Some(before.bytes))
+        files.locate(session, count + 1, written.bytes, &mut scratch).map(|before| Some(before.bytes))
     }
 
     /// Appends message `number` in the form in which it is sent: length, `S`, payload. It writes to the file only if the
     /// chunk is full.
     #[inline]
-    pub fn append(
-        &mut self,
-        slot: StreamSlot,
-        number: u64,
-        packet: &[u8],
-    ) -> Result<Appended, StreamError> {
+    pub fn append(&mut self, slot: StreamSlot, number: u64, packet: &[u8]) -> Result<Appended, StreamError> {
         let stream = self.streams.get_mut(slot.0).ok_or(StreamError::NoDay)?;
         let session = stream.session;
         if packet_length(packet) != Ok(Some(packet.len())) {
@@ -326,15 +308,10 @@ impl<S: Storage> StreamWriter<S> {
         files.stream.write_at(stream.written.bytes, &stream.chunk)?;
         if !stream.entries.is_empty() {
             let entry = stream.written.count.div_ceil(STREAM_INDEX_INTERVAL);
-            files
-                .index
-                .write_at(entry * INDEX_ENTRY_LENGTH, &stream.entries)?;
+            files.index.write_at(entry * INDEX_ENTRY_LENGTH, &stream.entries)?;
         }
         let bytes = stream.written.bytes + stream.chunk.len() as u64;
-        stream.written = Written {
-            count: stream.count,
-            bytes,
-        };
+        stream.written = Written { count: stream.count, bytes };
         stream.chunk.clear();
         stream.entries.clear();
         self.progress.publish(stream.session, stream.written);
@@ -380,16 +357,9 @@ impl<S: Storage> StreamWriter<S> {
             return Err(StreamError::NoDay);
         };
         let mut scratch = vec![0; 4 * STREAM_PACKET_LENGTH_MAX];
-        let kept = files.locate(
-            stream.session,
-            count + 1,
-            stream.written.bytes,
-            &mut scratch,
-        )?;
+        let kept = files.locate(stream.session, count + 1, stream.written.bytes, &mut scratch)?;
         files.stream.set_length(kept.bytes)?;
-        files
-            .index
-            .set_length(count.div_ceil(STREAM_INDEX_INTERVAL) * INDEX_ENTRY_LENGTH)?;
+        files.index.set_length(count.div_ceil(STREAM_INDEX_INTERVAL) * INDEX_ENTRY_LENGTH)?;
         self.sum = self.sum.wrapping_sub(stream.sum).wrapping_add(kept.sum);
         (stream.written, stream.count, stream.sum) = (kept.written(), count, kept.sum);
         self.progress.publish(stream.session, stream.written);
@@ -405,9 +375,7 @@ impl<S: Storage> StreamWriter<S> {
     fn open_files(&mut self, slot: usize) -> Result<(), StreamError> {
         let version = self.progress.files_version();
         if std::mem::replace(&mut self.files_version, version) != version {
-            self.streams
-                .iter_mut()
-                .for_each(|stream| stream.files = None);
+            self.streams.iter_mut().for_each(|stream| stream.files = None);
             self.open_count = 0;
         }
         if self.streams[slot].files.is_some() {
@@ -448,10 +416,7 @@ impl<S: Storage> StreamWriter<S> {
 }
 
 /// Opens the files of a session, and creates those that are missing.
-pub(super) fn create_files<S: Storage>(
-    directory: &S,
-    session: u32,
-) -> Result<StreamFiles<S::File>, StorageError> {
+pub(super) fn create_files<S: Storage>(directory: &S, session: u32) -> Result<StreamFiles<S::File>, StorageError> {
     for name in [stream_name(session), index_name(session)] {
         match directory.create(&name, WriteMode::Buffered) {
             Ok(_) | Err(StorageError::Exists { .. }) => {}
@@ -464,10 +429,7 @@ pub(super) fn create_files<S: Storage>(
 /// Repairs the files after a crash, and returns what they hold. It verifies the packets after the
 /// last index entry, truncates the stream where they end, and makes the index match. The stream is
 /// written first, so the index may be missing any number of entries.
-pub(super) fn repair<F: StorageFile>(
-    files: &StreamFiles<F>,
-    session: u32,
-) -> Result<Prefix, StreamError> {
+pub(super) fn repair<F: StorageFile>(files: &StreamFiles<F>, session: u32) -> Result<Prefix, StreamError> {
     let end = files.stream.length()?;
     let mut start = last_indexed(files, session, end)?;
     let (mut verified, mut entries) = (start, Vec::new());
@@ -497,11 +459,7 @@ pub(super) fn repair<F: StorageFile>(
 }
 
 /// What lies before the last intact index entry that points into the first `end` bytes of the stream.
-fn last_indexed<F: StorageFile>(
-    files: &StreamFiles<F>,
-    session: u32,
-    end: u64,
-) -> Result<Prefix, StorageError> {
+fn last_indexed<F: StorageFile>(files: &StreamFiles<F>, session: u32, end: u64) -> Result<Prefix, StorageError> {
     for number in (1..files.index.length()? / INDEX_ENTRY_LENGTH).rev() {
         let entry = files.index_entry(session, number)?;
         if let Some(prefix) = entry.filter(|prefix| prefix.bytes <= end) {

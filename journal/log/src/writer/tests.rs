@@ -3,11 +3,8 @@ use crate::reader::{JournalReader, ReadOptions};
 use crate::storage::{DirectStorage, Fault, FaultyStorage, MemoryStorage};
 use crate::testing::{DATA_LENGTH, Harness, Random, disk_directory};
 
-const POLICIES: [AcknowledgementPolicy; 3] = [
-    AcknowledgementPolicy::Durable,
-    AcknowledgementPolicy::Replicated,
-    AcknowledgementPolicy::Local,
-];
+const POLICIES: [AcknowledgementPolicy; 3] =
+    [AcknowledgementPolicy::Durable, AcknowledgementPolicy::Replicated, AcknowledgementPolicy::Local];
 
 fn assert_reads_back<S: Storage>(storage: &S, harness: &Harness<S>) {
     let mut reader = JournalReader::new(storage.clone(), &harness.meta, ReadOptions::ALL);
@@ -25,9 +22,7 @@ fn assert_reads_back<S: Storage>(storage: &S, harness: &Harness<S>) {
 fn run<S: Storage>(harness: &mut Harness<S>, seed: u64, batches: u64) -> Result<(), JournalError> {
     let mut random = Random(seed);
     for _ in 0..batches {
-        let lengths: Vec<usize> = (0..random.below(4))
-            .map(|_| 8 * (1 + random.below(120)) as usize)
-            .collect();
+        let lengths: Vec<usize> = (0..random.below(4)).map(|_| 8 * (1 + random.below(120)) as usize).collect();
         let commit = harness.buffer.published_index();
         harness.append(1, &lengths, commit);
         for _ in 0..random.below(3) {
@@ -46,10 +41,7 @@ fn everything_published_reads_back_under_every_policy() {
     for policy in POLICIES {
         let mut harness = Harness::new(MemoryStorage::new(), policy);
         run(&mut harness, 1, 300).unwrap();
-        assert!(
-            harness.buffer.durable_position().segment(DATA_LENGTH) > 5,
-            "several segments"
-        );
+        assert!(harness.buffer.durable_position().segment(DATA_LENGTH) > 5, "several segments");
         assert_reads_back(&harness.storage, &harness);
         harness.writer.sync().unwrap();
         let after = harness.storage.power_cut(|| false);
@@ -67,11 +59,7 @@ fn everything_published_reads_back_from_a_disk() {
         harness.drain().unwrap();
         harness.writer.sync().unwrap();
         assert_reads_back(&harness.storage, &harness);
-        println!(
-            "driver: {:?}, {:?}",
-            harness.writer.driver(),
-            harness.writer.counts()
-        );
+        println!("driver: {:?}, {:?}", harness.writer.driver(), harness.writer.counts());
     }
 }
 
@@ -88,10 +76,7 @@ fn durable_batches_survive_power_cut() {
         let mut reader = JournalReader::new(after, &harness.meta, ReadOptions::ALL);
         for (published, body) in harness.appended.iter().filter(|(p, _)| p.end() <= durable) {
             let batch = reader.next_batch().unwrap().expect("acknowledged");
-            assert_eq!(
-                (batch.position, batch.body()),
-                (published.position, &body[..])
-            );
+            assert_eq!((batch.position, batch.body()), (published.position, &body[..]));
         }
     }
     assert!(harness.buffer.durable_position().0 > 3 * DATA_LENGTH);
@@ -111,13 +96,7 @@ fn a_failure_is_final_and_the_durable_position_stays() {
     assert!(after - before > 60);
     let mut failures = 0;
     for operation in before + 1..=after {
-        for fault in [
-            Fault::Fail,
-            Fault::NoSpace,
-            Fault::ShortWrite,
-            Fault::PowerCut,
-            Fault::Torn,
-        ] {
+        for fault in [Fault::Fail, Fault::NoSpace, Fault::ShortWrite, Fault::PowerCut, Fault::Torn] {
             let storage = FaultyStorage::new(MemoryStorage::new(), fault, operation);
             let mut harness = Harness::new(storage, AcknowledgementPolicy::Durable);
             let Err(error) = run(&mut harness, 4, 60) else {
@@ -126,11 +105,7 @@ fn a_failure_is_final_and_the_durable_position_stays() {
             failures += 1;
             let durable = harness.buffer.durable_position();
             for _ in 0..3 {
-                assert_eq!(
-                    harness.writer.do_work(),
-                    Err(error.clone()),
-                    "never a retry"
-                );
+                assert_eq!(harness.writer.do_work(), Err(error.clone()), "never a retry");
             }
             assert_eq!(harness.buffer.durable_position(), durable);
             // Everything that was reported as durable must be there.
@@ -143,11 +118,7 @@ fn a_failure_is_final_and_the_durable_position_stays() {
         }
     }
     // A fault may go unnoticed only if it hits the preallocated segment, which is never needed.
-    assert!(
-        failures > 4 * (after - before),
-        "{failures} of {}",
-        5 * (after - before)
-    );
+    assert!(failures > 4 * (after - before), "{failures} of {}", 5 * (after - before));
 }
 
 #[test]
@@ -159,28 +130,17 @@ fn a_missing_next_segment_stalls_and_a_failed_one_is_fatal() {
     for _ in 0..20 {
         harness.writer.do_work().unwrap();
     }
-    assert_eq!(
-        harness.buffer.durable_position().0,
-        DATA_LENGTH,
-        "no further without the segment"
-    );
+    assert_eq!(harness.buffer.durable_position().0, DATA_LENGTH, "no further without the segment");
     assert!(harness.writer.counts().stalls > 0);
     harness.drain().unwrap();
-    assert_eq!(
-        harness.buffer.durable_position(),
-        harness.buffer.published_position()
-    );
+    assert_eq!(harness.buffer.durable_position(), harness.buffer.published_position());
 }
 
 /// Regression: at 20,000 orders a second, each response waited some 20 µs for the submission of the
 /// next write.
 #[test]
 fn delays_only_short_writes_for_responses() {
-    let mut harness = Harness::with_length(
-        MemoryStorage::new(),
-        AcknowledgementPolicy::Durable,
-        4 << 20,
-    );
+    let mut harness = Harness::with_length(MemoryStorage::new(), AcknowledgementPolicy::Durable, 4 << 20);
     let long = GATHERED_LENGTH_MAX as usize / 2;
     for (length, batches, cycles) in [(64, 1, HELD_CYCLES), (long, 2, 0)] {
         harness.append(1, &[64], 0);
@@ -190,20 +150,13 @@ fn delays_only_short_writes_for_responses() {
         }
         harness.append(1, &[64], 0);
         harness.writer.do_work().unwrap();
-        let (before, first) = (
-            harness.writer.counts().writes,
-            harness.buffer.published_position(),
-        );
+        let (before, first) = (harness.writer.counts().writes, harness.buffer.published_position());
         for _ in 0..batches {
             harness.append(1, &[length], 0);
         }
         for _ in 0..cycles {
             harness.writer.do_work().unwrap();
-            assert_eq!(
-                harness.buffer.durable_position(),
-                first,
-                "published at once"
-            );
+            assert_eq!(harness.buffer.durable_position(), first, "published at once");
             assert_eq!(harness.writer.counts().writes, before, "held back");
         }
         harness.writer.do_work().unwrap();
@@ -215,11 +168,7 @@ fn delays_only_short_writes_for_responses() {
 /// Regression: under load, 5,000 small writes a second took a quarter of the core's time.
 #[test]
 fn batches_writes_under_load() {
-    let mut harness = Harness::with_length(
-        MemoryStorage::new(),
-        AcknowledgementPolicy::Durable,
-        4 << 20,
-    );
+    let mut harness = Harness::with_length(MemoryStorage::new(), AcknowledgementPolicy::Durable, 4 << 20);
     let much = GATHERING_LENGTH_MIN as usize;
     // The write waits as long as each cycle adds much, up to the limit.
     harness.append(1, &[2 * much], 0);
@@ -250,11 +199,7 @@ fn batches_writes_under_load() {
 
 #[test]
 fn writes_respect_segment_and_length_limit() {
-    let mut harness = Harness::with_length(
-        MemoryStorage::new(),
-        AcknowledgementPolicy::Durable,
-        4 << 20,
-    );
+    let mut harness = Harness::with_length(MemoryStorage::new(), AcknowledgementPolicy::Durable, 4 << 20);
     for _ in 0..3 {
         harness.append(1, &[240 << 10], 0);
     }
@@ -360,11 +305,7 @@ fn with_depth_a_failure_is_final_and_nothing_after_it_counts() {
             failures += 1;
             let durable = harness.buffer.durable_position();
             for _ in 0..8 {
-                assert_eq!(
-                    harness.writer.do_work(),
-                    Err(error.clone()),
-                    "never a retry"
-                );
+                assert_eq!(harness.writer.do_work(), Err(error.clone()), "never a retry");
             }
             assert_eq!(harness.buffer.durable_position(), durable);
             let disk = harness.storage.inner().power_cut(|| false);

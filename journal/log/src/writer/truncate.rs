@@ -82,14 +82,12 @@ impl<S: Storage> JournalWriter<S> {
                 let begin = first_dropped.block_floor();
                 let offset = BLOCK_LENGTH + begin.offset_in_segment(self.data_length);
                 let bytes = LogBytes::new(&self.buffer, begin, BLOCK_LENGTH);
-                lane.submit_write(&file, offset, bytes, ZEROS_TOKEN)
-                    .map_err(JournalError::Write)?;
+                lane.submit_write(&file, offset, bytes, ZEROS_TOKEN).map_err(JournalError::Write)?;
                 self.dropped = Some(Dropped::Zeroing(file));
                 Ok(1)
             }
             Some(Dropped::Zeroed(file)) if self.mode != WriteMode::DirectSync => {
-                lane.submit_sync(&file, ZEROS_SYNC_TOKEN)
-                    .map_err(JournalError::Write)?;
+                lane.submit_sync(&file, ZEROS_SYNC_TOKEN).map_err(JournalError::Write)?;
                 self.dropped = Some(Dropped::Syncing(file));
                 Ok(1)
             }

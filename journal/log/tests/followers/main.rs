@@ -41,10 +41,7 @@ fn rejects_and_zeroes_damaged_batch() {
     assert_eq!(replica.log, leader.log);
     let length = leader.tail().position.0 as usize;
     let segment = replica.storage.get("0000000000000000.segment").unwrap();
-    assert!(
-        segment[4096 + length..].iter().all(|byte| *byte == 0),
-        "rejected bytes are zeroed"
-    );
+    assert!(segment[4096 + length..].iter().all(|byte| *byte == 0), "rejected bytes are zeroed");
 }
 
 #[test]
@@ -59,10 +56,7 @@ fn accepts_fragments_and_discards_partial_batch() {
             follower.push(&rest[..half]).unwrap();
             let expected = entry.bytes.len() as u64;
             let found = (BATCH_HEADER_LENGTH + half) as u64;
-            assert_eq!(
-                follower.finish(),
-                Err(FollowError::Length { expected, found })
-            );
+            assert_eq!(follower.finish(), Err(FollowError::Length { expected, found }));
             follower.begin(header).unwrap();
         }
         let mut rest = rest;
@@ -82,20 +76,14 @@ fn rejects_misordered_or_misplaced_batch() {
     let (leader, mut replica, _) = pair(3);
     let follower = &mut replica.process().follower;
     let second = &leader.log[1].bytes;
-    assert!(matches!(
-        follower.append(second),
-        Err(FollowError::Order(_))
-    ));
+    assert!(matches!(follower.append(second), Err(FollowError::Order(_))));
     // The right batch with another position in its header, and a correct checksum.
     let mut moved = leader.log[0].bytes.clone();
     let mut header = BatchHeader::decode(&moved).unwrap();
     header.position = header.position.plus(64);
     moved[..BATCH_HEADER_LENGTH].copy_from_slice(&header.encode());
     let refused = follower.append(&moved);
-    assert!(
-        matches!(refused, Err(FollowError::Position { .. })),
-        "{refused:?}"
-    );
+    assert!(matches!(refused, Err(FollowError::Position { .. })), "{refused:?}");
     assert!(follower.deactivate());
     let refused = follower.append(&leader.log[0].bytes);
     assert_eq!(refused, Err(FollowError::NotActive));
@@ -108,10 +96,7 @@ fn never_truncates_committed_batches() {
     replica.commit(3);
     let (second, mut third) = (replica.end_of(2), replica.end_of(3));
     let follower = &mut replica.process().follower;
-    let refused = TruncateError::Committed {
-        index: 2,
-        commit_index: 3,
-    };
+    let refused = TruncateError::Committed { index: 2, commit_index: 3 };
     assert_eq!(follower.truncate(&second), Err(refused));
     assert_eq!(follower.truncate(&LogTail::EMPTY).map_err(drop), Err(()));
     third.header_checksum = second.header_checksum;
@@ -138,8 +123,7 @@ fn a_restart_after_a_truncation_leaves_the_leaders_bytes_on_disk() {
                 leader.append(2, &mut random);
             }
             leader.drain();
-            let segment =
-                |index: usize| leader.end_of(index as u64).position.0 / replica::DATA_LENGTH;
+            let segment = |index: usize| leader.end_of(index as u64).position.0 / replica::DATA_LENGTH;
             gaps += u32::from(segment(common) != segment(common + 1));
 
             follower.receive(&old.log);
@@ -160,11 +144,7 @@ fn a_restart_after_a_truncation_leaves_the_leaders_bytes_on_disk() {
             let case = format!("{common} common batches, clean stop: {stops_cleanly}");
             assert!(follower.log == leader.log, "{case}");
             assert!(follower.log_on_disk() == leader.log_on_disk(), "{case}");
-            assert_eq!(
-                follower.segment_headers(),
-                leader.segment_headers(),
-                "{case}"
-            );
+            assert_eq!(follower.segment_headers(), leader.segment_headers(), "{case}");
         }
     }
     assert!(gaps > 0, "no new leader began with a gap");
@@ -215,10 +195,7 @@ fn read_ahead_never_returns_truncated_batches() {
     replica.process().follower.truncate(&end).unwrap();
     replica.drain();
     assert!(replica.process().follower.poll_truncated());
-    assert!(
-        shadow.next_committed(8).unwrap().is_none(),
-        "not on disk yet"
-    );
+    assert!(shadow.next_committed(8).unwrap().is_none(), "not on disk yet");
     for entry in &new.log[5..] {
         replica.process().follower.append(&entry.bytes).unwrap();
     }
@@ -269,18 +246,12 @@ fn lost_log_buffer_restricts_replica() {
 fn policy_change_does_not_hide_data_loss() {
     use AcknowledgementPolicy::{Durable, Replicated};
     let mut random = Random(4);
-    for (before, after, is_restricted) in
-        [(Replicated, Durable, true), (Durable, Replicated, false)]
-    {
+    for (before, after, is_restricted) in [(Replicated, Durable, true), (Durable, Replicated, false)] {
         let mut replica = Replica::new(1, 5, before);
         replica.lead();
         replica.append(1, &mut random);
         replica.policy = after;
         replica.cut_power(&mut random);
-        assert_eq!(
-            replica.owed_index != 0,
-            is_restricted,
-            "{before:?}, then {after:?}"
-        );
+        assert_eq!(replica.owed_index != 0, is_restricted, "{before:?}, then {after:?}");
     }
 }

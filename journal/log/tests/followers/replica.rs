@@ -7,8 +7,8 @@ use lockstep_journal::segment::{SegmentHeader, SegmentPreparer, segment_name};
 use lockstep_journal::storage::MemoryStorage;
 use lockstep_journal::writer::JournalWriter;
 use lockstep_journal::{
-    Appender, BootId, ClusterId, Follower, JournalId, LogBufferId, LogBufferReader, LogTail,
-    RING_LENGTH_MIN, SealFields, TimelineId,
+    Appender, BootId, ClusterId, Follower, JournalId, LogBufferId, LogBufferReader, LogTail, RING_LENGTH_MIN,
+    SealFields, TimelineId,
 };
 pub use lockstep_random::Random;
 use tempfile::TempDir;
@@ -74,10 +74,7 @@ impl Replica {
     pub fn start(&mut self) {
         self.starts += 1;
         let options = StartOptions {
-            open: OpenOptions {
-                policy: self.policy,
-                allow_volatile: true,
-            },
+            open: OpenOptions { policy: self.policy, allow_volatile: true },
             host: Some(Host {
                 boot_id: BootId::current().unwrap(),
                 log_buffer_id: LogBufferId([self.starts; 16]),
@@ -97,9 +94,7 @@ impl Replica {
         let consensus = buffer.reader().unwrap();
         let engine = buffer.committed_reader().unwrap();
         let mut follower = buffer.follower().unwrap();
-        let mut appender = buffer
-            .appender(journal.directory.meta().timeline_id)
-            .unwrap();
+        let mut appender = buffer.appender(journal.directory.meta().timeline_id).unwrap();
         appender.deactivate();
         follower.resume().unwrap();
         self.process = Some(Process {
@@ -158,10 +153,7 @@ impl Replica {
     pub fn cut_power(&mut self, random: &mut Random) {
         self.process = None;
         self.storage = self.storage.power_cut(|| random.below(2) == 0);
-        let buffer = self
-            .directory
-            .path()
-            .join(format!("lockstep-{}.log", LogBufferId([self.starts; 16])));
+        let buffer = self.directory.path().join(format!("lockstep-{}.log", LogBufferId([self.starts; 16])));
         std::fs::remove_file(buffer).unwrap();
         self.start();
         self.read();
@@ -218,9 +210,7 @@ impl Replica {
             process.preparer.do_work();
             process.writer.do_work().unwrap();
             process.follower.poll_truncated();
-            process
-                .consensus
-                .next_until(lockstep_journal::LogPosition(0));
+            process.consensus.next_until(lockstep_journal::LogPosition(0));
         }
     }
 
@@ -298,9 +288,8 @@ impl Replica {
     pub fn log_on_disk(&self) -> Vec<u8> {
         let end = self.tail().position.0;
         let segments = 0..end.div_ceil(DATA_LENGTH);
-        let mut log: Vec<u8> = segments
-            .flat_map(|number| self.storage.get(&segment_name(number)).unwrap()[4096..].to_vec())
-            .collect();
+        let mut log: Vec<u8> =
+            segments.flat_map(|number| self.storage.get(&segment_name(number)).unwrap()[4096..].to_vec()).collect();
         log.truncate(end as usize);
         log
     }

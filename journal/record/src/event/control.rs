@@ -2,8 +2,7 @@
 
 use super::Refusal;
 use crate::{
-    ConnectionEpoch, Gateway, InstrumentId, Price, ResumeRefusal, Sequence, SessionId,
-    StreamNumber, Timestamp,
+    ConnectionEpoch, Gateway, InstrumentId, Price, ResumeRefusal, Sequence, SessionId, StreamNumber, Timestamp,
 };
 
 /// Why a login was rejected. Only `A` and `S` exist in SoupBinTCP; see [`Self::letter`].
@@ -32,10 +31,7 @@ impl LoginRejectReason {
     pub const fn letter(self) -> u8 {
         match self {
             Self::NotAuthorized => b'A',
-            Self::SessionNotAvailable
-            | Self::EarlierSession
-            | Self::EarlierTimeline
-            | Self::LostSession => b'S',
+            Self::SessionNotAvailable | Self::EarlierSession | Self::EarlierTimeline | Self::LostSession => b'S',
         }
     }
 }

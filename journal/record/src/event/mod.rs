@@ -13,8 +13,8 @@ pub use control::{ConnectionEnd, Control, FeatureChange, LoginRejectReason};
 pub use refusal::Refusal;
 
 use crate::{
-    FirmId, InstrumentId, Locate, MatchNumber, OrderReference, Parts, Price, Record, Scale,
-    Sequence, SessionId, Side, StreamNumber,
+    FirmId, InstrumentId, Locate, MatchNumber, OrderReference, Parts, Price, Record, Scale, Sequence, SessionId, Side,
+    StreamNumber,
 };
 
 /// The destination, sequence number and time of an event.

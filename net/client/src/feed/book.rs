@@ -5,9 +5,7 @@
 use super::event::FeedEvent;
 use super::instrument::{InstrumentBook, Level, Position, RestingOrder};
 use lockstep_record::{MatchNumber, OrderReference, Price, Side};
-use lockstep_wire::itch::{
-    Header, InstrumentReference, ItchError, Message, StockDirectory, parse_scale_field,
-};
+use lockstep_wire::itch::{Header, InstrumentReference, ItchError, Message, StockDirectory, parse_scale_field};
 use std::collections::{BTreeMap, HashMap};
 use thiserror::Error;
 
@@ -154,11 +152,7 @@ impl Book {
     /// Applies one ITCH message.
     pub fn apply(&mut self, bytes: &[u8]) -> Result<Update, BookError> {
         let message = Message::parse(bytes)?;
-        let mut update = Update {
-            message_type: bytes[0],
-            header: message.header(),
-            ..Update::default()
-        };
+        let mut update = Update { message_type: bytes[0], header: message.header(), ..Update::default() };
         match message {
             Message::StockDirectory(it) => self.list(&it.values())?,
             Message::TradingAction(it) => {
@@ -177,11 +171,7 @@ impl Book {
         Ok(update)
     }
 
-    fn change_orders(
-        &mut self,
-        message: &Message<'_>,
-        update: &mut Update,
-    ) -> Result<(), BookError> {
+    fn change_orders(&mut self, message: &Message<'_>, update: &mut Update) -> Result<(), BookError> {
         let locate = update.header.locate;
         let change = match message {
             Message::AddOrder(it) => {
@@ -196,12 +186,7 @@ impl Book {
             }
             Message::OrderExecuted(it) => {
                 let order = self.resting(locate, it.order_reference())?;
-                update.trade = Some(execution(
-                    &order,
-                    order.price,
-                    it.shares(),
-                    it.match_number(),
-                ));
+                update.trade = Some(execution(&order, order.price, it.shares(), it.match_number()));
                 self.reduce(&order, it.shares())?
             }
             Message::OrderExecutedWithPrice(it) => {
@@ -211,9 +196,7 @@ impl Book {
                 update.trade = (it.printable() != b'N').then_some(trade);
                 self.reduce(&order, it.shares())?
             }
-            Message::OrderCancel(it) => {
-                self.reduce(&self.resting(locate, it.order_reference())?, it.shares())?
-            }
+            Message::OrderCancel(it) => self.reduce(&self.resting(locate, it.order_reference())?, it.shares())?,
             Message::OrderDelete(it) => {
                 let order = self.resting(locate, it.order_reference())?;
                 self.reduce(&order, order.quantity)?
@@ -235,31 +218,20 @@ impl Book {
     /// The trade of a hidden order or of an auction. An auction without volume has none.
     fn unattributed_trade(&mut self, message: &Message<'_>) -> Result<Option<Trade>, BookError> {
         let (stock, price, quantity, match_number) = match message {
-            Message::Trade(it) => (
-                it.stock(),
-                it.price(),
-                it.shares().into(),
-                it.match_number(),
-            ),
+            Message::Trade(it) => (it.stock(), it.price(), it.shares().into(), it.match_number()),
             Message::CrossTrade(it) => (it.stock(), it.price(), it.shares(), it.match_number()),
             _ => return Ok(None),
         };
         let locate = message.header().locate;
         self.listed(locate, stock)?;
-        let trade = Trade {
-            match_number,
-            price: self.price(locate, price)?,
-            quantity,
-            maker: None,
-        };
+        let trade = Trade { match_number, price: self.price(locate, price)?, quantity, maker: None };
         Ok((quantity > 0).then_some(trade))
     }
 
     /// Adds an instrument or updates it. A previous holder of the locate or of the symbol is removed.
     fn list(&mut self, entry: &StockDirectory) -> Result<(), BookError> {
         let (locate, symbol) = (entry.header.locate, entry.stock);
-        let (scale, is_signed) =
-            parse_scale_field(entry.etp_leverage).ok_or(invalid("scale", entry.etp_leverage))?;
+        let (scale, is_signed) = parse_scale_field(entry.etp_leverage).ok_or(invalid("scale", entry.etp_leverage))?;
         let holders = [Some(locate), self.locates.get(&symbol).copied()];
         let replaced = holders.map(|holder| {
             let holder = self.instruments.get(&holder?)?;
@@ -277,10 +249,8 @@ impl Book {
             }
         }
         self.locates.insert(symbol, locate);
-        let listed =
-            (self.instruments.entry(locate)).or_insert_with(|| InstrumentBook::new(locate, symbol));
-        (listed.scale, listed.is_signed, listed.lot_size) =
-            (scale, is_signed, entry.round_lot_size);
+        let listed = (self.instruments.entry(locate)).or_insert_with(|| InstrumentBook::new(locate, symbol));
+        (listed.scale, listed.is_signed, listed.lot_size) = (scale, is_signed, entry.round_lot_size);
         Ok(())
     }
 
@@ -321,28 +291,14 @@ impl Book {
         if self.orders.contains_key(&reference) {
             return Err(BookError::DuplicateOrder(reference));
         }
-        Ok(RestingOrder {
-            reference,
-            locate,
-            side,
-            price: self.price(locate, price)?,
-            quantity,
-        })
+        Ok(RestingOrder { reference, locate, side, price: self.price(locate, price)?, quantity })
     }
 
     fn add(&mut self, order: RestingOrder) -> LevelChange {
         self.arrival_count += 1;
-        let at = Position {
-            locate: order.locate,
-            side: order.side,
-            price: order.price,
-            arrival: self.arrival_count,
-        };
+        let at = Position { locate: order.locate, side: order.side, price: order.price, arrival: self.arrival_count };
         self.orders.insert(order.reference, at);
-        LevelChange {
-            side: order.side,
-            level: self.instrument_of(&order).push(order, at.arrival),
-        }
+        LevelChange { side: order.side, level: self.instrument_of(&order).push(order, at.arrival) }
     }
 
     fn reduce(&mut self, order: &RestingOrder, by: u32) -> Result<LevelChange, BookError> {
@@ -350,20 +306,13 @@ impl Book {
             return Err(invalid("quantity", 0));
         }
         if by > order.quantity {
-            return Err(BookError::Overdrawn {
-                order: order.reference,
-                by,
-                displayed: order.quantity,
-            });
+            return Err(BookError::Overdrawn { order: order.reference, by, displayed: order.quantity });
         }
         let at = self.orders[&order.reference];
         if by == order.quantity {
             self.orders.remove(&order.reference);
         }
-        Ok(LevelChange {
-            side: order.side,
-            level: self.instrument_of(order).reduce(at, by),
-        })
+        Ok(LevelChange { side: order.side, level: self.instrument_of(order).reduce(at, by) })
     }
 
     fn instrument_of(&mut self, order: &RestingOrder) -> &mut InstrumentBook {
@@ -380,12 +329,7 @@ fn side(letter: u8) -> Result<Side, BookError> {
 }
 
 fn execution(order: &RestingOrder, price: Price, quantity: u32, number: MatchNumber) -> Trade {
-    Trade {
-        match_number: number,
-        price,
-        quantity: quantity.into(),
-        maker: Some((order.reference, order.side)),
-    }
+    Trade { match_number: number, price, quantity: quantity.into(), maker: Some((order.reference, order.side)) }
 }
 
 fn invalid(field: &'static str, value: impl Into<i64>) -> BookError {

@@ -38,11 +38,7 @@ struct Queue {
 
 impl Queue {
     fn level(&self, price: Price) -> Level {
-        Level {
-            price,
-            quantity: self.quantity,
-            order_count: self.orders.len(),
-        }
+        Level { price, quantity: self.quantity, order_count: self.orders.len() }
     }
 }
 

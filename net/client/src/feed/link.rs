@@ -4,8 +4,8 @@
 use super::event::{Action, LinkId};
 use lockstep_wire::itch::EndOfSnapshot;
 use lockstep_wire::soup::{
-    CLIENT_HEARTBEAT, ClientSession, ClientState, ClientTimerAction, ClientTiming,
-    LOGIN_REQUEST_FRAME_LENGTH, Login, ServerInput,
+    CLIENT_HEARTBEAT, ClientSession, ClientState, ClientTimerAction, ClientTiming, LOGIN_REQUEST_FRAME_LENGTH, Login,
+    ServerInput,
 };
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -69,11 +69,7 @@ pub(super) struct Snapshot {
 
 impl Snapshot {
     pub fn empty(session: [u8; 10], next_number: u64) -> Self {
-        Self {
-            session,
-            next_number,
-            blocks: Vec::new(),
-        }
+        Self { session, next_number, blocks: Vec::new() }
     }
 
     pub fn messages(&self) -> impl Iterator<Item = &[u8]> {
@@ -152,10 +148,8 @@ impl Link {
             Job::Snapshot => self.timeout_factor,
             Job::Probe | Job::Stream => 1,
         };
-        let timing = ClientTiming {
-            idle_timeout_ns: self.silence_ns.saturating_mul(factor),
-            ..ClientTiming::default()
-        };
+        let timing =
+            ClientTiming { idle_timeout_ns: self.silence_ns.saturating_mul(factor), ..ClientTiming::default() };
         self.connection = Some(Connection {
             job,
             login: login(),
@@ -163,8 +157,7 @@ impl Link {
             debug: String::new(),
             snapshot: Snapshot::default(),
         });
-        self.actions
-            .push_back(Action::Connect(self.id, self.node()));
+        self.actions.push_back(Action::Connect(self.id, self.node()));
     }
 
     pub fn close(&mut self) {
@@ -199,8 +192,7 @@ impl Link {
         if let Some(Connection { soup, login, .. }) = &mut self.connection
             && soup.log_in(login, now_ns, &mut request).is_some()
         {
-            self.actions
-                .push_back(Action::Send(self.id, request.into()));
+            self.actions.push_back(Action::Send(self.id, request.into()));
         }
     }
 
@@ -233,10 +225,7 @@ impl Link {
         };
         match connection.soup.handle_bytes(bytes, now_ns) {
             Ok(decoded) if decoded.consumed == 0 => (0, None),
-            Ok(decoded) => (
-                decoded.consumed,
-                connection.interpret(decoded.input, self.snapshot_bytes_max),
-            ),
+            Ok(decoded) => (decoded.consumed, connection.interpret(decoded.input, self.snapshot_bytes_max)),
             Err(violation) => (bytes.len(), Some(Input::Failed(violation.to_string()))),
         }
     }
@@ -244,11 +233,7 @@ impl Link {
 
 impl Connection {
     /// `packet` is `None` for a heartbeat.
-    fn interpret<'a>(
-        &mut self,
-        packet: Option<ServerInput<'a>>,
-        snapshot_bytes_max: usize,
-    ) -> Option<Input<'a>> {
+    fn interpret<'a>(&mut self, packet: Option<ServerInput<'a>>, snapshot_bytes_max: usize) -> Option<Input<'a>> {
         let is_stream = self.job == Job::Stream;
         let next_number = self.soup.next_number().0;
         Some(match packet {
@@ -258,29 +243,19 @@ impl Connection {
                 self.debug = text.escape_ascii().to_string();
                 return None;
             }
-            Some(ServerInput::LoginRejected(code)) => Input::Rejected {
-                code,
-                debug: std::mem::take(&mut self.debug),
-            },
+            Some(ServerInput::LoginRejected(code)) => Input::Rejected { code, debug: std::mem::take(&mut self.debug) },
             Some(ServerInput::LoginAccepted { session, .. }) => match self.job {
-                Job::Probe => Input::Probed {
-                    session,
-                    next_number: next_number.max(1),
-                },
-                Job::Stream => Input::Accepted {
-                    session,
-                    next_number,
-                },
+                Job::Probe => Input::Probed { session, next_number: next_number.max(1) },
+                Job::Stream => Input::Accepted { session, next_number },
                 Job::Snapshot if next_number == 1 => {
                     self.snapshot.session = session;
                     return None;
                 }
                 Job::Snapshot => Input::Failed(format!("snapshot begins at {next_number}, not 1")),
             },
-            Some(ServerInput::Sequenced { number, payload }) if is_stream => Input::Message {
-                number: number.0,
-                payload,
-            },
+            Some(ServerInput::Sequenced { number, payload }) if is_stream => {
+                Input::Message { number: number.0, payload }
+            }
             Some(ServerInput::Sequenced { payload, .. }) => {
                 return self.collect(payload, snapshot_bytes_max);
             }
@@ -296,13 +271,10 @@ impl Connection {
     fn collect(&mut self, message: &[u8], bytes_max: usize) -> Option<Input<'static>> {
         if message.first() == Some(&EndOfSnapshot::TYPE) {
             return Some(match EndOfSnapshot::parse(message) {
-                Ok(EndOfSnapshot { next_number: 0 }) => {
-                    Input::Failed("End of Snapshot has number 0".to_owned())
+                Ok(EndOfSnapshot { next_number: 0 }) => Input::Failed("End of Snapshot has number 0".to_owned()),
+                Ok(EndOfSnapshot { next_number }) => {
+                    Input::Snapshot(Snapshot { next_number, ..std::mem::take(&mut self.snapshot) })
                 }
-                Ok(EndOfSnapshot { next_number }) => Input::Snapshot(Snapshot {
-                    next_number,
-                    ..std::mem::take(&mut self.snapshot)
-                }),
                 Err(error) => Input::Failed(error.to_string()),
             });
         }
@@ -310,10 +282,7 @@ impl Connection {
         // A SoupBinTCP packet has a 16-bit length too.
         blocks.extend_from_slice(&(message.len() as u16).to_ne_bytes());
         blocks.extend_from_slice(message);
-        (blocks.len() > bytes_max).then(|| {
-            Input::Failed(format!(
-                "snapshot exceeds {bytes_max} bytes; raise snapshot_bytes_max"
-            ))
-        })
+        (blocks.len() > bytes_max)
+            .then(|| Input::Failed(format!("snapshot exceeds {bytes_max} bytes; raise snapshot_bytes_max")))
     }
 }

@@ -82,20 +82,12 @@ impl Reorder {
     }
 
     pub fn request_ns(&self) -> Option<u64> {
-        self.gaps
-            .values()
-            .take(REQUESTS_MAX)
-            .map(|gap| gap.request_ns)
-            .min()
+        self.gaps.values().take(REQUESTS_MAX).map(|gap| gap.request_ns).min()
     }
 
     /// A gap that was revealed at `revealed_ns`. It first waits for the other feed.
     fn gap(&self, revealed_ns: u64) -> Gap {
-        Gap {
-            request_ns: revealed_ns.saturating_add(self.limits.arbitration_ns),
-            request_count: 0,
-            node: None,
-        }
+        Gap { request_ns: revealed_ns.saturating_add(self.limits.arbitration_ns), request_count: 0, node: None }
     }
 
     /// Stores `packet`, which was parsed from `datagram`.
@@ -108,10 +100,7 @@ impl Reorder {
         self.gaps.extract_if(numbers, |_, _| true).for_each(drop);
         let held = self.held.entry(packet.number()).or_insert_with(|| {
             self.bytes += OVERHEAD_BYTES;
-            Held {
-                datagram: Vec::new(),
-                arrived_ns: now_ns,
-            }
+            Held { datagram: Vec::new(), arrived_ns: now_ns }
         });
         // Nodes divide the same messages into different packets, so the longer one has all of both.
         if (datagram.len(), packet.is_end_of_session()) > (held.datagram.len(), false) {
@@ -143,15 +132,12 @@ impl Reorder {
         if was_silent || self.stalled.0 != next_number {
             self.stalled = (next_number, now_ns);
             let is_obsolete = |number: &u64, _: &mut Gap| was_silent || *number < next_number;
-            self.gaps
-                .extract_if(..=next_number, is_obsolete)
-                .for_each(drop);
+            self.gaps.extract_if(..=next_number, is_obsolete).for_each(drop);
         }
         // Counted from the arrival, so that the waits of consecutive gaps do not add up.
         let gap = self.gap(first.arrived_ns);
         self.gaps.entry(next_number).or_insert(gap);
-        end - next_number <= self.limits.gap_messages_max
-            && now_ns - self.stalled.1 < self.limits.gap_timeout_ns
+        end - next_number <= self.limits.gap_messages_max && now_ns - self.stalled.1 < self.limits.gap_timeout_ns
     }
 
     /// Passes the requests that are due to `send`.
@@ -165,24 +151,16 @@ impl Reorder {
             self.node += usize::from(gap.node == Some(self.node));
             let timeout_ns = first_ns.saturating_mul(1 << gap.request_count.min(16));
             *gap = Gap {
-                request_ns: now_ns
-                    .saturating_add(timeout_ns.min(REQUEST_TIMEOUT_NS_MAX.max(first_ns))),
+                request_ns: now_ns.saturating_add(timeout_ns.min(REQUEST_TIMEOUT_NS_MAX.max(first_ns))),
                 request_count: gap.request_count.saturating_add(1),
                 node: Some(self.node),
             };
-            send(Due {
-                number,
-                count: (end - number).min(REQUEST_COUNT_MAX.into()) as u16,
-                node: self.node,
-            });
+            send(Due { number, count: (end - number).min(REQUEST_COUNT_MAX.into()) as u16, node: self.node });
         }
     }
 
     pub fn clear(&mut self) {
-        *self = Self {
-            node: self.node,
-            ..Self::new(self.limits)
-        };
+        *self = Self { node: self.node, ..Self::new(self.limits) };
     }
 }
 

@@ -6,8 +6,8 @@ use super::handler::FeedHandler;
 use super::subscription::Subscription;
 use crate::clock::{Clock, TimeSource};
 use lockstep_net::{
-    Close, CloseReason, ConnectionId, Connections, DatagramSocket, Driver, Endpoint, EpollDriver,
-    Handler, Limits, ListenerId, NetError, WaitSet, Waker,
+    Close, CloseReason, ConnectionId, Connections, DatagramSocket, Driver, Endpoint, EpollDriver, Handler, Limits,
+    ListenerId, NetError, WaitSet, Waker,
 };
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
@@ -264,9 +264,7 @@ struct Adapter<'a, E> {
 
 impl<E> Adapter<'_, E> {
     fn find(&self, connection: ConnectionId) -> Option<LinkId> {
-        [LinkId::Main, LinkId::Reference]
-            .into_iter()
-            .find(|link| self.connections[*link as usize] == Some(connection))
+        [LinkId::Main, LinkId::Reference].into_iter().find(|link| self.connections[*link as usize] == Some(connection))
     }
 
     fn end(&mut self, connection: ConnectionId, reason: String) {
@@ -282,12 +280,7 @@ impl<E: FnMut(FeedEvent<'_>)> Handler for Adapter<'_, E> {
         all.close(id, Close::Now);
     }
 
-    fn connected(
-        &mut self,
-        all: &mut Connections,
-        connection: ConnectionId,
-        result: Result<(), io::ErrorKind>,
-    ) {
+    fn connected(&mut self, all: &mut Connections, connection: ConnectionId, result: Result<(), io::ErrorKind>) {
         match (result, self.find(connection)) {
             (Ok(()), Some(link)) => self.handler.handle_connected(link, self.now_ns),
             (Ok(()), None) => all.close(connection, Close::Now),

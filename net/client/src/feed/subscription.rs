@@ -64,31 +64,18 @@ impl Subscription {
 
     /// ITCH over MoldUDP64 from a snapshot on, with reference data.
     pub fn multicast(nodes: &[SocketAddr]) -> Self {
-        Self {
-            service: Service::Multicast,
-            ..Self::tcp(nodes)
-        }
+        Self { service: Service::Multicast, ..Self::tcp(nodes) }
     }
 
     /// Drop copy, from the session and the number in `login` on.
     pub fn drop_copy(nodes: &[SocketAddr], login: Login) -> Self {
-        let Login {
-            user,
-            password,
-            session,
-            number,
-        } = login;
+        let Login { user, password, session, number } = login;
         let start = if session == crate::CURRENT_SESSION || number == 0 {
             Start::Number(number)
         } else {
             Start::Resume { session, number }
         };
-        Self {
-            service: Service::DropCopy { user, password },
-            start,
-            wants_reference_data: false,
-            ..Self::tcp(nodes)
-        }
+        Self { service: Service::DropCopy { user, password }, start, wants_reference_data: false, ..Self::tcp(nodes) }
     }
 
     pub(super) fn is_multicast(&self) -> bool {

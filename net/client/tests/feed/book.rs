@@ -29,11 +29,7 @@ fn add((locate, symbol): Instrument, order: u64, side: u8, quantity: u32, price:
 
 /// `rest` has the fields after the quantity.
 fn reduce(message_type: u8, order: u64, quantity: u32, rest: &[&[u8]]) -> Vec<u8> {
-    let fields: &[&[u8]] = &[
-        &order.to_be_bytes(),
-        &quantity.to_be_bytes(),
-        &rest.concat(),
-    ];
+    let fields: &[&[u8]] = &[&order.to_be_bytes(), &quantity.to_be_bytes(), &rest.concat()];
     message(message_type, 1, fields)
 }
 
@@ -93,10 +89,7 @@ fn each_trade_is_counted_once() {
     let cross = |volume: u64| [&volume.to_be_bytes()[..], AAPL.1, &price, &number, b"O"].concat();
     for (message, expected) in [
         (reduce(b'E', 2, 3, &[&number]), Some((101, 3, maker))),
-        (
-            reduce(b'C', 2, 2, &[&number, b"Y", &price]),
-            Some((99, 2, maker)),
-        ),
+        (reduce(b'C', 2, 2, &[&number, b"Y", &price]), Some((99, 2, maker))),
         (reduce(b'C', 2, 5, &[&number, b"N", &price]), None),
         (message(b'Q', 1, &[&cross(5)]), Some((99, 5, None))),
         (message(b'Q', 1, &[&cross(0)]), None),
@@ -136,23 +129,14 @@ fn locates_and_symbols_are_reused() {
     assert_eq!(book.find("RAIN").unwrap().scale, Scale::DEFAULT);
     book.apply(&directory((3, b"RAIN    "), 1)).unwrap();
     let locates: Vec<_> = book.instruments().map(|it| it.locate).collect();
-    assert_eq!(
-        (locates, book.find("RAIN").unwrap().locate),
-        (vec![1, 3], 3)
-    );
+    assert_eq!((locates, book.find("RAIN").unwrap().locate), (vec![1, 3], 3));
 }
 
 #[test]
 fn inconsistent_message_is_an_error_and_changes_nothing() {
-    use BookError::{
-        DuplicateOrder, InUse, Malformed, UnknownLocate, UnknownOrder, WrongInstrument,
-    };
+    use BookError::{DuplicateOrder, InUse, Malformed, UnknownLocate, UnknownOrder, WrongInstrument};
     let field = |field, value| BookError::Field { field, value };
-    let overdrawn = BookError::Overdrawn {
-        order: OrderReference(1),
-        by: 11,
-        displayed: 10,
-    };
+    let overdrawn = BookError::Overdrawn { order: OrderReference(1), by: 11, displayed: 10 };
     let mut book = book();
     let before = format!("{book:?}");
     for (message, error) in [
@@ -181,10 +165,7 @@ fn inconsistent_message_is_an_error_and_changes_nothing() {
 #[test]
 fn nothing_survives_a_reset() {
     let mut book = book();
-    let reset = FeedEvent::Reset {
-        session: *b"  20261217",
-        next_number: 1,
-    };
+    let reset = FeedEvent::Reset { session: *b"  20261217", next_number: 1 };
     assert_eq!(book.handle_event(&reset), Ok(None));
     assert_eq!((book.order_count(), book.instruments().count()), (0, 0));
 }

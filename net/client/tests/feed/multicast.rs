@@ -112,30 +112,21 @@ fn datagrams_of_another_session_are_not_applied() {
 #[test]
 fn join_under_load_leaves_no_hole_after_the_snapshot() {
     let mut world = World::new(1, Subscription::multicast);
-    let slow = Link {
-        delay: Duration::from_millis(50),
-        ..Link::default()
-    };
+    let slow = Link { delay: Duration::from_millis(50), ..Link::default() };
     // The snapshot comes from node 1, so node 2's datagrams are far ahead of it.
     (world.network).set_link(world.nodes[0].address.ip(), HOST, slow);
     world.run_loaded(400, 7);
     world.run(100);
     world.assert_current();
     let seen = world.seen();
-    assert!(
-        matches!(seen[..], [Reset(FIRST, 100..), InSync]),
-        "{seen:?}"
-    );
+    assert!(matches!(seen[..], [Reset(FIRST, 100..), InSync]), "{seen:?}");
     assert_eq!(world.stats().requests, 0, "the backlog covers the join");
 }
 
 /// Like [`scripted`], with a round trip of at least 4 ms.
 fn distant() -> World {
     let world = scripted();
-    world.network.set_default_link(Link {
-        delay: Duration::from_millis(2),
-        ..Link::default()
-    });
+    world.network.set_default_link(Link { delay: Duration::from_millis(2), ..Link::default() });
     world
 }
 
@@ -150,10 +141,7 @@ fn steady_loss_of_more_than_one_datagram_per_round_trip_is_recovered() {
             world.publish(2);
             send(&mut world, 1, number + 1..number + 2);
             world.run(1);
-            assert!(
-                number < world.application.next_number + 60,
-                "it falls behind"
-            );
+            assert!(number < world.application.next_number + 60, "it falls behind");
         }
         world.run(30);
         world.assert_current();
@@ -266,10 +254,8 @@ fn next_session_is_read_from_its_first_message_and_the_old_one_never_again() {
 #[test]
 fn every_message_arrives_once_despite_loss_duplication_and_reordering() {
     for seed in 0..24 {
-        let mut world = World::new(seed, |nodes| Subscription {
-            start: Start::Number(1),
-            ..Subscription::multicast(nodes)
-        });
+        let mut world =
+            World::new(seed, |nodes| Subscription { start: Start::Number(1), ..Subscription::multicast(nodes) });
         let faulty = Link {
             jitter: Duration::from_micros(500 * (seed % 4)),
             datagram_losses_per_million: 100_000 + 50_000 * (seed % 3) as u32,

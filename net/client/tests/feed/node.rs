@@ -21,12 +21,7 @@ pub struct Session {
 
 impl Session {
     pub fn new(name: [u8; 10]) -> Self {
-        Self {
-            name,
-            next_number: 1,
-            has_ended: false,
-            listings: Vec::new(),
-        }
+        Self { name, next_number: 1, has_ended: false, listings: Vec::new() }
     }
 
     /// No two messages of a venue are equal.
@@ -89,11 +84,7 @@ fn frame(packet_type: u8, payload: &[u8]) -> Vec<u8> {
 }
 
 fn refusal(reason: impl std::fmt::Display) -> Vec<u8> {
-    [
-        frame(b'+', reason.to_string().as_bytes()),
-        frame(b'J', b"S"),
-    ]
-    .concat()
+    [frame(b'+', reason.to_string().as_bytes()), frame(b'J', b"S")].concat()
 }
 
 fn accepted(session: &Session, number: u64) -> Vec<u8> {
@@ -140,12 +131,7 @@ impl Node {
         let lagging = self.lagging.clone();
         let sessions = lagging.as_deref().unwrap_or(sessions);
         while let Ok(stream) = self.listener.accept() {
-            self.peers.push(Peer {
-                stream,
-                input: Vec::new(),
-                cursor: None,
-                sent_ms: now_ms,
-            });
+            self.peers.push(Peer { stream, input: Vec::new(), cursor: None, sent_ms: now_ms });
         }
         let mut peers = std::mem::take(&mut self.peers);
         peers.retain_mut(|peer| self.serve(peer, sessions, now_ms));
@@ -181,10 +167,7 @@ impl Node {
             }
             if session.has_ended || *index + 1 < sessions.len() {
                 if let Some(next) = sessions.get(*index + 1) {
-                    output.extend(frame(
-                        b'+',
-                        &[&b"next session "[..], next.name.trim_ascii()].concat(),
-                    ));
+                    output.extend(frame(b'+', &[&b"next session "[..], next.name.trim_ascii()].concat()));
                 }
                 output.extend(frame(b'Z', b""));
                 stays_open = false;
@@ -199,11 +182,7 @@ impl Node {
         stays_open
     }
 
-    fn log_in(
-        &mut self,
-        login: &LoginRequest<'_>,
-        sessions: &[Session],
-    ) -> (Vec<u8>, Option<(usize, u64)>) {
+    fn log_in(&mut self, login: &LoginRequest<'_>, sessions: &[Session]) -> (Vec<u8>, Option<(usize, u64)>) {
         let user = String::from_utf8(login.user().as_bytes().to_vec()).unwrap();
         let number = login.number().unwrap();
         self.logins.push((user.clone(), number));
@@ -216,10 +195,7 @@ impl Node {
         let is_named = |it: &Session| [it.name, [b' '; 10]].contains(&login.session());
         let index = sessions.iter().rposition(is_named);
         let Some(index) = index.filter(|index| *index >= self.first_session) else {
-            return (
-                refusal(PermanentRefusal::UnknownSession(login.session())),
-                None,
-            );
+            return (refusal(PermanentRefusal::UnknownSession(login.session())), None);
         };
         let session = &sessions[index];
         let head = session.next_number;
@@ -231,18 +207,11 @@ impl Node {
                 (self.snapshot(session, &message), None)
             }
             (_, 1..) if number < self.first_available => {
-                let reason = PermanentRefusal::Trimmed {
-                    session: session.name,
-                    first_available: self.first_available,
-                };
+                let reason = PermanentRefusal::Trimmed { session: session.name, first_available: self.first_available };
                 (refusal(reason), None)
             }
             _ if number > head && session.has_ended => {
-                let reason = PermanentRefusal::BeyondEnd {
-                    session: session.name,
-                    number,
-                    end: head,
-                };
+                let reason = PermanentRefusal::BeyondEnd { session: session.name, number, end: head };
                 (refusal(reason), None)
             }
             _ => {

@@ -25,11 +25,7 @@ fn miss(world: &mut World, count: u64) {
 #[test]
 fn join_under_load_leaves_no_hole_after_the_snapshot() {
     let mut world = World::new(1, Subscription::tcp);
-    world.network.set_default_link(Link {
-        delay: Duration::from_millis(5),
-        segment_bytes_max: 40,
-        ..Link::default()
-    });
+    world.network.set_default_link(Link { delay: Duration::from_millis(5), segment_bytes_max: 40, ..Link::default() });
     world.run_loaded(200, 7);
     world.run(50);
     world.assert_current();
@@ -80,17 +76,9 @@ fn cluster_without_a_leader_is_stale_and_is_retried_with_backoff() {
     assert_eq!(world.seen(), [Stale]);
     assert!((5..20).contains(&world.nodes[1].logins.len()));
     let failure = world.subscriber.handler().last_failure().unwrap();
-    assert!(
-        failure
-            .to_string()
-            .ends_with(":9100: login rejected (S) this node is not live")
-    );
+    assert!(failure.to_string().ends_with(":9100: login rejected (S) this node is not live"));
     // Slowly enough that the subscriber is seen catching up.
-    world.network.set_default_link(Link {
-        bytes_per_second: 100_000,
-        segment_bytes_max: 200,
-        ..Link::default()
-    });
+    world.network.set_default_link(Link { bytes_per_second: 100_000, segment_bytes_max: 200, ..Link::default() });
     world.publish(1000);
     (world.nodes.iter_mut()).for_each(|node| node.is_live = true);
     for _ in 0..2000 {
@@ -105,10 +93,7 @@ fn cluster_without_a_leader_is_stale_and_is_retried_with_backoff() {
 fn snapshot_replaces_only_messages_that_no_node_retains() {
     for (retained_from, expected) in [(1, &[][..]), (50, &[Stale, Reset(FIRST, 111), InSync])] {
         let mut world = World::joined(Subscription::tcp);
-        (
-            world.nodes[0].first_available,
-            world.nodes[1].first_available,
-        ) = (retained_from, 50);
+        (world.nodes[0].first_available, world.nodes[1].first_available) = (retained_from, 50);
         miss(&mut world, 100);
         world.run(200);
         world.assert_current();
@@ -212,9 +197,7 @@ fn subscriber_returns_from_an_abandoned_timeline_once() {
     let (abandoned, promoted) = (*b"BZX01K7Q2X", *b"BZX0212345");
     let mut world = World::new(1, Subscription::tcp);
     world.nodes[1].lagging = Some(vec![Session::new(abandoned)]);
-    world
-        .sessions
-        .extend([abandoned, promoted].map(Session::new));
+    world.sessions.extend([abandoned, promoted].map(Session::new));
     world.run(100);
     assert_eq!(world.seen(), [Reset(promoted, 1), InSync]);
     for (live, expected) in [(1, abandoned), (0, promoted), (1, promoted)] {
@@ -231,9 +214,7 @@ fn probe_of_an_abandoned_timeline_is_forgotten() {
     let mut world = World::new(1, Subscription::tcp);
     world.nodes[1].lagging = Some(vec![Session::new(abandoned)]);
     world.nodes[1].is_live = false;
-    world
-        .sessions
-        .extend([abandoned, promoted].map(Session::new));
+    world.sessions.extend([abandoned, promoted].map(Session::new));
     world.run(100);
     world.nodes[0].is_live = false;
     world.run(6000);
@@ -254,15 +235,10 @@ fn probe_of_an_abandoned_timeline_is_forgotten() {
 #[test]
 fn subscription_begins_at_a_number() {
     let (session, number) = (FIRST, 4);
-    for (start, first, is_reset) in [
-        (Start::Number(4), 4, true),
-        (Start::Number(0), 11, true),
-        (Start::Resume { session, number }, 4, false),
-    ] {
-        let mut world = World::new(1, |nodes| Subscription {
-            start,
-            ..Subscription::tcp(nodes)
-        });
+    for (start, first, is_reset) in
+        [(Start::Number(4), 4, true), (Start::Number(0), 11, true), (Start::Resume { session, number }, 4, false)]
+    {
+        let mut world = World::new(1, |nodes| Subscription { start, ..Subscription::tcp(nodes) });
         if !is_reset {
             (world.application.session, world.application.next_number) = (session, number);
         }
@@ -295,10 +271,7 @@ fn drop_copy_fails_over_and_reports_what_is_lost() {
     world.run(100);
     assert_eq!(world.seen(), []);
 
-    (
-        world.nodes[0].first_available,
-        world.nodes[1].first_available,
-    ) = (60, 50);
+    (world.nodes[0].first_available, world.nodes[1].first_available) = (60, 50);
     miss(&mut world, 100);
     world.run(200);
     world.assert_current();
@@ -330,11 +303,7 @@ fn wrong_password_is_reported_and_retried_slowly() {
 fn no_session_is_skipped_after_an_outage() {
     const THIRD: [u8; 10] = *b"  20261219";
     for (is_itch, has_seen_end) in [(false, false), (false, true), (true, false), (true, true)] {
-        let mut world = if is_itch {
-            World::joined(Subscription::tcp)
-        } else {
-            World::joined(drop_copy("secret"))
-        };
+        let mut world = if is_itch { World::joined(Subscription::tcp) } else { World::joined(drop_copy("secret")) };
         if has_seen_end {
             world.session().has_ended = true;
             world.run(100);

@@ -2,9 +2,7 @@
 
 use crate::node::{Node, Session};
 use lockstep_client::TimeSource;
-use lockstep_client::feed::{
-    FeedEvent, FeedStats, MulticastSockets, Service, Subscriber, Subscription,
-};
+use lockstep_client::feed::{FeedEvent, FeedStats, MulticastSockets, Service, Subscriber, Subscription};
 use lockstep_net::{MemoryDriver, MemoryNetwork};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -57,29 +55,19 @@ impl Application {
             }
             FeedEvent::Snapshot(payload) => assert_eq!(payload, message(self.next_number)),
             FeedEvent::SnapshotEnd => self.is_in_snapshot = false,
-            FeedEvent::Reset {
-                session,
-                next_number,
-            } => {
+            FeedEvent::Reset { session, next_number } => {
                 assert!(session != self.session || next_number >= self.next_number);
-                (self.session, self.next_number, self.is_in_snapshot) =
-                    (session, next_number, true);
+                (self.session, self.next_number, self.is_in_snapshot) = (session, next_number, true);
                 self.seen.push(Seen::Reset(session, next_number));
             }
-            FeedEvent::ReferenceData {
-                next_number,
-                instruments,
-            } => {
+            FeedEvent::ReferenceData { next_number, instruments } => {
                 assert_eq!(instruments.len(), 1);
                 self.reference_numbers.push(next_number);
             }
             FeedEvent::InSync => self.seen.push(Seen::InSync),
             FeedEvent::Stale => self.seen.push(Seen::Stale),
             FeedEvent::SessionEnd { next_number } => self.seen.push(Seen::End(next_number)),
-            FeedEvent::Lost {
-                first_number,
-                next_number,
-            } => {
+            FeedEvent::Lost { first_number, next_number } => {
                 assert_eq!(first_number, self.next_number);
                 self.next_number = next_number;
                 self.seen.push(Seen::Lost(first_number, next_number));

@@ -9,11 +9,7 @@ use crate::slot::{Due, Phase};
 
 impl Connections {
     /// Takes a slot for a connection that was accepted outside of a poll. The next delivery announces it.
-    pub(crate) fn admit_unannounced(
-        &mut self,
-        listener: ListenerId,
-        peer: SocketAddr,
-    ) -> Option<u32> {
+    pub(crate) fn admit_unannounced(&mut self, listener: ListenerId, peer: SocketAddr) -> Option<u32> {
         let index = self.admit(Phase::Open)?;
         self.defer_accept(index, listener, peer);
         Some(index)
@@ -68,8 +64,7 @@ impl Connections {
             self.occupy(connection);
         }
         let slots = &self.slots;
-        self.free
-            .retain(|&index| slots[index as usize].phase == Phase::Free);
+        self.free.retain(|&index| slots[index as usize].phase == Phase::Free);
     }
 
     fn occupy<S>(&mut self, connection: &Released<S>) {

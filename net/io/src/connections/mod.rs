@@ -98,8 +98,7 @@ impl Connections {
     /// Returns whether the connection is open and not closing.
     #[must_use]
     pub fn is_open(&self, connection: ConnectionId) -> bool {
-        self.find(connection)
-            .is_some_and(|index| self.slot(index).phase == Phase::Open)
+        self.find(connection).is_some_and(|index| self.slot(index).phase == Phase::Open)
     }
 
     /// Copies `bytes` into the connection's send buffer. Returns how many fit; 0 if the connection is not open. The next
@@ -130,17 +129,14 @@ impl Connections {
     /// Number of bytes that `send` accepted and the kernel has not taken yet.
     #[must_use]
     pub fn send_pending(&self, connection: ConnectionId) -> usize {
-        self.find(connection)
-            .map_or(0, |index| self.slot(index).out.length())
+        self.find(connection).map_or(0, |index| self.slot(index).out.length())
     }
 
     /// Number of bytes that `send` would accept now.
     #[must_use]
     pub fn send_capacity(&self, connection: ConnectionId) -> usize {
         let open = self.find_open(connection);
-        open.map_or(0, |index| {
-            self.out.piece_bytes() - self.slot(index).out.length()
-        })
+        open.map_or(0, |index| self.out.piece_bytes() - self.slot(index).out.length())
     }
 
     /// Requests a call of `sendable` when half of the send buffer is free, as after a short send.
@@ -217,11 +213,7 @@ impl Connections {
             return;
         };
         let slot = self.slot_mut(index);
-        let reason = if slot.peer_finished {
-            CloseReason::PeerClosed
-        } else {
-            CloseReason::Local
-        };
+        let reason = if slot.peer_finished { CloseReason::PeerClosed } else { CloseReason::Local };
         match (slot.phase, how) {
             (Phase::Free | Phase::Aborting, _) => {}
             (Phase::Draining | Phase::Lingering, Close::AfterFlush) => {}
@@ -263,8 +255,7 @@ impl Connections {
     }
 
     fn find_open(&self, connection: ConnectionId) -> Option<u32> {
-        self.find(connection)
-            .filter(|&index| self.slot(index).phase == Phase::Open)
+        self.find(connection).filter(|&index| self.slot(index).phase == Phase::Open)
     }
 
     /// Takes a slot for a new connection. `None` if all are in use.
@@ -297,11 +288,7 @@ impl Connections {
         let slot = &mut self.slots[index as usize];
         if !slot.is_dirty {
             slot.is_dirty = true;
-            let list = if slot.lent {
-                &mut self.lent.dirty
-            } else {
-                &mut self.dirty
-            };
+            let list = if slot.lent { &mut self.lent.dirty } else { &mut self.dirty };
             debug_assert!(list.len() < list.capacity());
             list.push(index);
         }
@@ -500,10 +487,7 @@ impl Connections {
 
     /// Queued bytes from `offset` on, in two parts.
     pub fn out_bytes(&self, index: u32, offset: usize, length: usize) -> [&[u8]; 2] {
-        let (first, second) = self
-            .slot(index)
-            .out
-            .part(self.out.piece_bytes(), offset, length);
+        let (first, second) = self.slot(index).out.part(self.out.piece_bytes(), offset, length);
         [self.out.bytes(index, first), self.out.bytes(index, second)]
     }
 }

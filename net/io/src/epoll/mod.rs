@@ -37,8 +37,7 @@ impl EpollDriver {
     /// [`NetError::Limit`], [`NetError::Memory`] or [`NetError::Epoll`].
     pub fn new(limits: &Limits) -> Result<Self, NetError> {
         limits.check()?;
-        let selector =
-            Selector::new(limits.events_per_poll_max as usize).map_err(NetError::Epoll)?;
+        let selector = Selector::new(limits.events_per_poll_max as usize).map_err(NetError::Epoll)?;
         Self::over(Epoll { selector }, Clock::system(), limits)
     }
 }
@@ -48,12 +47,7 @@ impl Transport for Epoll {
     type Listener = OwnedFd;
     const NAME: &'static str = "epoll";
 
-    fn listen(
-        &mut self,
-        address: SocketAddr,
-        backlog: u32,
-        token: u64,
-    ) -> io::Result<(OwnedFd, SocketAddr)> {
+    fn listen(&mut self, address: SocketAddr, backlog: u32, token: u64) -> io::Result<(OwnedFd, SocketAddr)> {
         let (listener, bound) = socket::listen(address, backlog, Mode::NonBlocking)?;
         self.selector.add_listener(&listener, token)?;
         Ok((listener, bound))

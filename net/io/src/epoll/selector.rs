@@ -25,26 +25,16 @@ pub(crate) struct Selector {
 
 impl std::fmt::Debug for Selector {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Selector")
-            .field("epoll", &self.epoll)
-            .finish_non_exhaustive()
+        f.debug_struct("Selector").field("epoll", &self.epoll).finish_non_exhaustive()
     }
 }
 
 impl Selector {
     pub(crate) fn new(events_max: usize) -> io::Result<Self> {
         let epoll = epoll::create(CreateFlags::CLOEXEC)?;
-        let none = epoll::Event {
-            flags: EventFlags::empty(),
-            data: EventData::new_u64(0),
-        };
+        let none = epoll::Event { flags: EventFlags::empty(), data: EventData::new_u64(0) };
         let events = vec![none; events_max].into_boxed_slice();
-        Ok(Self {
-            epoll,
-            events,
-            count: 0,
-            next: 0,
-        })
+        Ok(Self { epoll, events, count: 0, next: 0 })
     }
 
     /// A descriptor that is readable when there are events.

@@ -48,11 +48,7 @@ impl World {
         self.schedule(time_out, id, Arrival::ConnectTimeout);
     }
 
-    pub(super) fn listen(
-        &mut self,
-        mut address: SocketAddr,
-        backlog: u32,
-    ) -> io::Result<(SocketAddr, u64)> {
+    pub(super) fn listen(&mut self, mut address: SocketAddr, backlog: u32) -> io::Result<(SocketAddr, u64)> {
         if address.ip().is_unspecified() {
             return failed(libc::EADDRNOTAVAIL);
         }
@@ -65,12 +61,7 @@ impl World {
         }
         let number = self.next_listener;
         self.next_listener += 1;
-        let listener = Listener {
-            number,
-            backlog: backlog.max(1) as usize,
-            waiting: Default::default(),
-            watch: None,
-        };
+        let listener = Listener { number, backlog: backlog.max(1) as usize, waiting: Default::default(), watch: None };
         self.listeners.insert(address, listener);
         Ok((address, number))
     }
@@ -115,9 +106,7 @@ impl World {
 /// Calls that transfer bytes.
 impl World {
     pub(super) fn address(&self, id: EndId) -> SocketAddr {
-        self.ends
-            .get(&id)
-            .map_or_else(|| SocketAddr::from(([0; 4], 0)), |end| end.address)
+        self.ends.get(&id).map_or_else(|| SocketAddr::from(([0; 4], 0)), |end| end.address)
     }
 
     /// Takes the end's pending error, like `SO_ERROR`.
@@ -128,10 +117,7 @@ impl World {
 
     pub(super) fn is_connected(&mut self, id: EndId) -> io::Result<bool> {
         self.take_error(id)?;
-        Ok(self
-            .ends
-            .get(&id)
-            .is_some_and(|end| end.state == State::Open))
+        Ok(self.ends.get(&id).is_some_and(|end| end.state == State::Open))
     }
 
     /// The result of `connect`. Later errors are reported by the next read or write.

@@ -91,8 +91,9 @@ impl Datagrams {
     fn bound_address(&self, host: IpAddr, endpoint: Endpoint) -> io::Result<SocketAddr> {
         let (local, port) = match endpoint {
             Endpoint::Unicast(address) => (address.ip(), address.port()),
-            Endpoint::MulticastSender { interface, .. }
-            | Endpoint::MulticastReceiver { interface, .. } => (interface.into(), 0),
+            Endpoint::MulticastSender { interface, .. } | Endpoint::MulticastReceiver { interface, .. } => {
+                (interface.into(), 0)
+            }
         };
         if !local.is_unspecified() && local != host {
             return Err(io::Error::from_raw_os_error(libc::EADDRNOTAVAIL));
@@ -100,11 +101,7 @@ impl Datagrams {
         if let Endpoint::MulticastReceiver { group, .. } = endpoint {
             return Ok(group.into());
         }
-        let ports = if port == 0 {
-            EPHEMERAL_PORTS
-        } else {
-            port..=port
-        };
+        let ports = if port == 0 { EPHEMERAL_PORTS } else { port..=port };
         ports
             .map(|port| SocketAddr::new(host, port))
             .find(|address| self.sockets.values().all(|s| s.address != *address))
@@ -138,11 +135,7 @@ impl World {
                     at += Duration::from_nanos(1 + state.random.below(REORDER_DELAY_NS_MAX));
                 }
                 state.serial += 1;
-                let datagram = InFlight {
-                    source,
-                    socket,
-                    bytes: bytes.to_vec(),
-                };
+                let datagram = InFlight { source, socket, bytes: bytes.to_vec() };
                 state.in_flight.insert((at, state.serial), datagram);
             }
         }
@@ -188,25 +181,15 @@ impl MemoryNetwork {
     ///
     /// # Errors
     /// `AddrInUse`, or `AddrNotAvailable` if the address or interface is neither `host` nor unspecified.
-    pub fn bind_datagram(
-        &self,
-        host: IpAddr,
-        endpoint: Endpoint,
-        buffer_bytes: u32,
-    ) -> io::Result<DatagramSocket> {
+    pub fn bind_datagram(&self, host: IpAddr, endpoint: Endpoint, buffer_bytes: u32) -> io::Result<DatagramSocket> {
         let mut world = self.world();
         world.power_on(host);
         let state = &mut world.datagrams;
         let address = state.bound_address(host, endpoint)?;
         state.serial += 1;
         let id = state.serial;
-        let bound = Bound {
-            host,
-            address,
-            queue: VecDeque::new(),
-            free_bytes: buffer_bytes as usize,
-            newest: BTreeMap::new(),
-        };
+        let bound =
+            Bound { host, address, queue: VecDeque::new(), free_bytes: buffer_bytes as usize, newest: BTreeMap::new() };
         state.sockets.insert(id, bound);
         let network = self.clone();
         let socket = MemoryDatagramSocket { network, id };

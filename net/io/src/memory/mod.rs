@@ -62,9 +62,7 @@ impl MemoryNetwork {
     /// A network at time 0, without hosts, cuts or faults. Every link is [`Link::default`].
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        Self {
-            world: Arc::new(Mutex::new(World::new(seed))),
-        }
+        Self { world: Arc::new(Mutex::new(World::new(seed))) }
     }
 
     /// The state, after everything that is due by now has happened.
@@ -162,10 +160,7 @@ impl MemoryNetwork {
 
     /// Puts an attacker on every path, in place of the previous one. It gets the sender, the receiver and the bytes of each write, and
     /// may change the bytes. It must not use the network.
-    pub fn intercept(
-        &self,
-        attacker: impl FnMut(SocketAddr, SocketAddr, &mut Vec<u8>) + Send + 'static,
-    ) {
+    pub fn intercept(&self, attacker: impl FnMut(SocketAddr, SocketAddr, &mut Vec<u8>) + Send + 'static) {
         self.world().interceptor = Some(Interceptor(Box::new(attacker)));
     }
 

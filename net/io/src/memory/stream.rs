@@ -88,11 +88,7 @@ pub struct MemoryListener {
 
 impl MemoryListener {
     pub(super) fn new(network: MemoryNetwork, address: SocketAddr, number: u64) -> Self {
-        Self {
-            network,
-            address,
-            number,
-        }
+        Self { network, address, number }
     }
 
     /// The bound address.

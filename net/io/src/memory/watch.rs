@@ -43,12 +43,8 @@ impl World {
         };
         let queue = watch.queue;
         let is_queued = watch.pending.is_some();
-        let event = watch.pending.get_or_insert(Event {
-            token: watch.token,
-            readable: false,
-            writable: false,
-            ended: false,
-        });
+        let event =
+            watch.pending.get_or_insert(Event { token: watch.token, readable: false, writable: false, ended: false });
         event.readable |= readable;
         event.writable |= writable;
         event.ended |= ended;
@@ -69,11 +65,7 @@ impl World {
     }
 
     pub(super) fn watch(&mut self, source: Source, queue: usize, token: u64) {
-        let watch = Some(Watch {
-            queue,
-            pending: None,
-            token,
-        });
+        let watch = Some(Watch { queue, pending: None, token });
         match source {
             Source::Listener(address) => {
                 if let Some(listener) = self.listeners.get_mut(&address) {

@@ -261,14 +261,8 @@ impl World {
         self.hosts.remove(&host);
         self.datagrams.power_off(host);
         self.listeners.retain(|address, _| address.ip() != host);
-        let is_lost =
-            |(_, end): &(&EndId, &End)| end.address.ip() == host && end.state != State::Gone;
-        let lost: Vec<EndId> = self
-            .ends
-            .iter()
-            .filter(is_lost)
-            .map(|(id, _)| *id)
-            .collect();
+        let is_lost = |(_, end): &(&EndId, &End)| end.address.ip() == host && end.state != State::Gone;
+        let lost: Vec<EndId> = self.ends.iter().filter(is_lost).map(|(id, _)| *id).collect();
         for id in lost {
             if let Some(peer) = self.ends.get_mut(&id.other()) {
                 peer.inbound.drop_in_flight();
@@ -279,10 +273,7 @@ impl World {
 
     pub(super) fn black_hole(&mut self, one: IpAddr, other: IpAddr) {
         let between = |id: &EndId| {
-            let hosts = (
-                self.ends[id].address.ip(),
-                self.ends[&id.other()].address.ip(),
-            );
+            let hosts = (self.ends[id].address.ip(), self.ends[&id.other()].address.ip());
             id.is_client() && (hosts == (one, other) || hosts == (other, one))
         };
         let found: Vec<EndId> = self.ends.keys().copied().filter(between).collect();
@@ -362,8 +353,7 @@ impl World {
         let held = self.held.entry(id).or_default();
         for earlier in held.iter_mut() {
             match (earlier, arrival) {
-                (Arrival::Segments(sum), Arrival::Segments(count))
-                | (Arrival::Ack(sum), Arrival::Ack(count)) => {
+                (Arrival::Segments(sum), Arrival::Segments(count)) | (Arrival::Ack(sum), Arrival::Ack(count)) => {
                     *sum += count;
                     return;
                 }

@@ -98,12 +98,8 @@ impl UringDriver {
     pub fn new(limits: &Limits) -> Result<Self, NetError> {
         limits.check()?;
         let operations = operations_max(limits.connections_max, limits.listeners_max);
-        let ring = Ring::new(
-            operations.next_power_of_two(),
-            operations.next_power_of_two(),
-            limits.shares_wait,
-        )
-        .map_err(|error| NetError::IoUring(probe::explain(&error)))?;
+        let ring = Ring::new(operations.next_power_of_two(), operations.next_power_of_two(), limits.shares_wait)
+            .map_err(|error| NetError::IoUring(probe::explain(&error)))?;
         let count = limits.connections_max as usize;
         let memory = Memory {
             connections: Connections::new(limits, Clock::system())?,
@@ -133,8 +129,7 @@ impl UringDriver {
         let listener = &mut self.listeners[index as usize];
         listener.accepting = true;
         listener.stalled = false;
-        self.ring
-            .push_accept(listener.socket.as_raw_fd(), Kind::Accept.tag(index));
+        self.ring.push_accept(listener.socket.as_raw_fd(), Kind::Accept.tag(index));
     }
 
     fn socket_of(&self, index: u32) -> RawFd {
@@ -168,10 +163,7 @@ impl UringDriver {
         let (pointer, length) = (address.as_ptr().cast(), address.addr_len());
         // SAFETY: the table of addresses never moves, and this entry is written only when the slot is
         // taken, which cannot be before `connecting` is cleared by the completion.
-        unsafe {
-            self.ring
-                .push_connect(socket, pointer, length, Kind::Connect.tag(index))
-        };
+        unsafe { self.ring.push_connect(socket, pointer, length, Kind::Connect.tag(index)) };
     }
 
     fn drive_send(&mut self, index: u32) {
@@ -185,10 +177,7 @@ impl UringDriver {
         self.outstanding[index as usize].sending = true;
         // SAFETY: `OutPosition` gives no queued byte out for writing until `sent` consumed it, and the
         // slot is not finished before `sending` is cleared; both happen at the completion.
-        unsafe {
-            self.ring
-                .push_send(socket, pointer, length, Kind::Send.tag(index))
-        };
+        unsafe { self.ring.push_send(socket, pointer, length, Kind::Send.tag(index)) };
     }
 
     fn drive_receive(&mut self, index: u32) {
@@ -213,10 +202,7 @@ impl UringDriver {
         let (wait_first, tag) = (outstanding.drained, Kind::Receive.tag(index));
         // SAFETY: `Inboxes` shows nothing beyond the kept bytes and moves nothing outside `arm`, which
         // is not called again, nor the slot finished, before the completion clears `receiving`.
-        unsafe {
-            self.ring
-                .push_receive(socket, pointer, length, wait_first, tag)
-        };
+        unsafe { self.ring.push_receive(socket, pointer, length, wait_first, tag) };
     }
 
     fn drive_close(&mut self, index: u32) {
@@ -242,11 +228,7 @@ impl UringDriver {
     fn drive_abort(&mut self, index: u32) {
         let outstanding = self.outstanding[index as usize];
         if !outstanding.uses_slot() {
-            finish_aborted(
-                &mut self.memory.connections,
-                &mut self.sockets[index as usize],
-                index,
-            );
+            finish_aborted(&mut self.memory.connections, &mut self.sockets[index as usize], index);
         } else if !outstanding.cancelling {
             let socket = self.socket_of(index);
             self.outstanding[index as usize].cancelling = true;
@@ -263,16 +245,8 @@ impl UringDriver {
             }
             return;
         }
-        let Memory {
-            connections,
-            inboxes,
-            ..
-        } = &mut *self.memory;
-        let mut delivery = Delivery {
-            connections,
-            inboxes,
-            handler,
-        };
+        let Memory { connections, inboxes, .. } = &mut *self.memory;
+        let mut delivery = Delivery { connections, inboxes, handler };
         if kind == Kind::Accept {
             let listener = &mut self.listeners[index as usize];
             let sockets = &mut self.sockets;
@@ -280,10 +254,7 @@ impl UringDriver {
         }
         // This also shows that the rule in `Outstanding` holds: memory was not released too early.
         let phase = delivery.connections.phase(index);
-        assert!(
-            phase != Phase::Free,
-            "a slot was freed with an operation in flight"
-        );
+        assert!(phase != Phase::Free, "a slot was freed with an operation in flight");
         let outstanding = &mut self.outstanding[index as usize];
         outstanding.ended(kind);
         match kind {
@@ -411,31 +382,22 @@ fn complete_send<H: Handler>(delivery: &mut Delivery<'_, H>, index: u32, result:
 }
 
 impl Driver for UringDriver {
-    fn listen(
-        &mut self,
-        address: SocketAddr,
-        backlog: u32,
-    ) -> Result<(ListenerId, SocketAddr), NetError> {
+    fn listen(&mut self, address: SocketAddr, backlog: u32) -> Result<(ListenerId, SocketAddr), NetError> {
         let limits = *self.memory.connections.limits();
         let max = limits.listeners_max;
         if self.listeners.len() >= max as usize {
             return Err(NetError::ListenersFull { max });
         }
-        let (socket, bound) = socket::listen(address, backlog, Mode::Blocking)
-            .map_err(|source| NetError::Listen { address, source })?;
+        let (socket, bound) =
+            socket::listen(address, backlog, Mode::Blocking).map_err(|source| NetError::Listen { address, source })?;
         let id = ListenerId(self.listeners.len() as u32);
-        self.listeners.push(Listener {
-            socket,
-            accepting: false,
-            stalled: false,
-        });
+        self.listeners.push(Listener { socket, accepting: false, stalled: false });
         self.arm_listener(id.0);
         Ok((id, bound))
     }
 
     fn connect(&mut self, address: SocketAddr) -> Result<ConnectionId, NetError> {
-        let stream = socket::stream(address, Mode::Blocking)
-            .map_err(|source| NetError::Socket { address, source })?;
+        let stream = socket::stream(address, Mode::Blocking).map_err(|source| NetError::Socket { address, source })?;
         let memory = &mut *self.memory;
         let max = memory.connections.limits().connections_max;
         let admitted = memory.connections.admit(Phase::Connecting);
@@ -460,17 +422,8 @@ impl Driver for UringDriver {
         if work > 0 {
             self.rearm_listeners();
         }
-        let Memory {
-            connections,
-            inboxes,
-            ..
-        } = &mut *self.memory;
-        work += Delivery {
-            connections,
-            inboxes,
-            handler,
-        }
-        .run_due(&mut self.due);
+        let Memory { connections, inboxes, .. } = &mut *self.memory;
+        work += Delivery { connections, inboxes, handler }.run_due(&mut self.due);
         self.polls_to_housekeeping -= 1;
         if self.polls_to_housekeeping == 0 {
             self.housekeeping();
@@ -487,8 +440,7 @@ impl Driver for UringDriver {
         if self.ring.busy_polls() && may_wait {
             for (index, descriptor) in wait.descriptors().enumerate() {
                 if !std::mem::replace(&mut self.armed[index], true) {
-                    self.ring
-                        .push_poll(descriptor, Kind::Wake.tag(index as u32));
+                    self.ring.push_poll(descriptor, Kind::Wake.tag(index as u32));
                 }
             }
             self.wait(wait.timeout());
@@ -568,9 +520,7 @@ impl Lender for UringDriver {
 
 impl UringDriver {
     fn outstanding_any(&self) -> bool {
-        self.outstanding
-            .iter()
-            .any(|outstanding| outstanding.uses_slot())
+        self.outstanding.iter().any(|outstanding| outstanding.uses_slot())
     }
 
     /// Cancels all operations and waits until the kernel uses none of our memory. Returns false if this takes too long.

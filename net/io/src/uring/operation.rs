@@ -88,15 +88,9 @@ mod tests {
 
     #[test]
     fn a_tag_names_its_operation() {
-        for kind in [
-            Kind::Accept,
-            Kind::Connect,
-            Kind::Receive,
-            Kind::Send,
-            Kind::Cancel,
-            Kind::Wake,
-            Kind::CancelAccept,
-        ] {
+        for kind in
+            [Kind::Accept, Kind::Connect, Kind::Receive, Kind::Send, Kind::Cancel, Kind::Wake, Kind::CancelAccept]
+        {
             for index in [0, 7, u32::MAX] {
                 let tag = kind.tag(index);
                 assert_eq!((Kind::of(tag), tag as u32), (kind, index));

@@ -26,17 +26,12 @@ impl Handover for UringDriver {
         self.cancel_operations()?;
         self.outstanding.fill(Outstanding::default());
         let memory = &mut *self.memory;
-        let connections = handover::release_all(
-            &mut memory.connections,
-            &mut memory.inboxes,
-            &mut self.sockets,
-            |socket| socket::reset_on_close(&socket),
-        );
+        let connections =
+            handover::release_all(&mut memory.connections, &mut memory.inboxes, &mut self.sockets, |socket| {
+                socket::reset_on_close(&socket)
+            });
         let listeners = self.listeners.drain(..).map(|it| it.socket).collect();
-        Ok(Sockets {
-            listeners,
-            connections,
-        })
+        Ok(Sockets { listeners, connections })
     }
 
     fn adopt(&mut self, sockets: Sockets<TcpStream, OwnedFd>) -> Result<(), NetError> {
@@ -47,18 +42,9 @@ impl Handover for UringDriver {
         }
         for socket in sockets.listeners {
             Mode::Blocking.set(&socket)?;
-            self.listeners.push(Listener {
-                socket,
-                accepting: false,
-                stalled: false,
-            });
+            self.listeners.push(Listener { socket, accepting: false, stalled: false });
         }
-        handover::adopt_all(
-            &mut memory.connections,
-            &mut memory.inboxes,
-            &mut self.sockets,
-            sockets.connections,
-        );
+        handover::adopt_all(&mut memory.connections, &mut memory.inboxes, &mut self.sockets, sockets.connections);
         // The next poll queues the accepts. Dropping the driver would submit any that were queued now.
         self.polls_to_housekeeping = 1;
         Ok(())
@@ -85,8 +71,7 @@ impl UringDriver {
             }
         }
         for listener in self.listeners.iter().filter(|it| it.accepting) {
-            self.ring
-                .push_cancel(listener.socket.as_raw_fd(), Kind::CancelAccept.tag(0));
+            self.ring.push_cancel(listener.socket.as_raw_fd(), Kind::CancelAccept.tag(0));
         }
         let started = Instant::now();
         while self.outstanding_any() || self.listeners.iter().any(|it| it.accepting) {
@@ -124,10 +109,7 @@ impl UringDriver {
             memory.connections.stats.accept_errors += 1;
             return;
         };
-        match memory
-            .connections
-            .admit_unannounced(ListenerId(listener), peer)
-        {
+        match memory.connections.admit_unannounced(ListenerId(listener), peer) {
             Some(index) => {
                 memory.inboxes.clear(index);
                 self.sockets[index as usize] = Some(socket);

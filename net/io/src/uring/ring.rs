@@ -35,9 +35,7 @@ pub(crate) struct Ring {
 
 impl std::fmt::Debug for Ring {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Ring")
-            .field("enters", &self.enters)
-            .finish_non_exhaustive()
+        f.debug_struct("Ring").field("enters", &self.enters).finish_non_exhaustive()
     }
 }
 
@@ -55,11 +53,7 @@ impl Ring {
     ///
     /// With deferred task work, an event wakes only a thread that waits in this ring. With `is_pollable`, it interrupts any
     /// sleep of the thread, and so makes [`Ring::descriptor`] readable.
-    pub(crate) fn new(
-        submissions: u32,
-        completions: u32,
-        is_pollable: bool,
-    ) -> Result<Self, SetupError> {
+    pub(crate) fn new(submissions: u32, completions: u32, is_pollable: bool) -> Result<Self, SetupError> {
         let mut builder = IoUring::builder();
         if is_pollable {
             builder.setup_coop_taskrun();
@@ -82,20 +76,13 @@ impl Ring {
             return Err(SetupError::Missing("the feature NODROP (Linux 5.5)"));
         }
         let mut probe = Probe::new();
-        io.submitter()
-            .register_probe(&mut probe)
-            .map_err(SetupError::Setup)?;
+        io.submitter().register_probe(&mut probe).map_err(SetupError::Setup)?;
         for (code, name) in OPERATIONS {
             if !probe.is_supported(code) {
                 return Err(SetupError::Missing(name));
             }
         }
-        Ok(Self {
-            io,
-            urgent: false,
-            busy_polls: false,
-            enters: 0,
-        })
+        Ok(Self { io, urgent: false, busy_polls: false, enters: 0 })
     }
 
     /// From now on, [`Ring::enter_and_wait`] busy-polls the sockets' NICs for `time` before it sleeps.
@@ -148,11 +135,7 @@ impl Ring {
         let queued = self.io.submission().len() as u32;
         let flags = EnterFlags::GETEVENTS.bits();
         // SAFETY: no argument is passed; what queued entries point to is kept by `push`'s callers.
-        let result = unsafe {
-            self.io
-                .submitter()
-                .enter::<libc::sigset_t>(queued, 0, flags, None)
-        };
+        let result = unsafe { self.io.submitter().enter::<libc::sigset_t>(queued, 0, flags, None) };
         self.entered(&result);
     }
 
@@ -189,10 +172,7 @@ impl Ring {
     unsafe fn push(&mut self, entry: &squeue::Entry) {
         // SAFETY: the caller's promise.
         let pushed = unsafe { self.io.submission().push(entry) };
-        assert!(
-            pushed.is_ok(),
-            "the submission queue holds every operation that may be outstanding"
-        );
+        assert!(pushed.is_ok(), "the submission queue holds every operation that may be outstanding");
     }
 
     /// Accepts one connection of a listener.
@@ -216,9 +196,7 @@ impl Ring {
         length: libc::socklen_t,
         user_data: u64,
     ) {
-        let entry = opcode::Connect::new(Fd(socket), address, length)
-            .build()
-            .user_data(user_data);
+        let entry = opcode::Connect::new(Fd(socket), address, length).build().user_data(user_data);
         // SAFETY: the caller's promise.
         unsafe { self.push(&entry) };
         self.urgent = true;
@@ -228,17 +206,9 @@ impl Ring {
     ///
     /// # Safety
     /// `length` bytes at `bytes` must stay readable and unchanged until the completion was read.
-    pub(crate) unsafe fn push_send(
-        &mut self,
-        socket: RawFd,
-        bytes: *const u8,
-        length: usize,
-        user_data: u64,
-    ) {
-        let entry = opcode::Send::new(Fd(socket), bytes, length as u32)
-            .flags(libc::MSG_NOSIGNAL)
-            .build()
-            .user_data(user_data);
+    pub(crate) unsafe fn push_send(&mut self, socket: RawFd, bytes: *const u8, length: usize, user_data: u64) {
+        let entry =
+            opcode::Send::new(Fd(socket), bytes, length as u32).flags(libc::MSG_NOSIGNAL).build().user_data(user_data);
         // SAFETY: the caller's promise.
         unsafe { self.push(&entry) };
         self.urgent = true;
@@ -266,9 +236,7 @@ impl Ring {
 
     /// Completes once, when the descriptor is readable.
     pub(crate) fn push_poll(&mut self, descriptor: RawFd, user_data: u64) {
-        let entry = opcode::PollAdd::new(Fd(descriptor), libc::POLLIN as u32)
-            .build()
-            .user_data(user_data);
+        let entry = opcode::PollAdd::new(Fd(descriptor), libc::POLLIN as u32).build().user_data(user_data);
         // SAFETY: points to nothing.
         unsafe { self.push(&entry) };
     }
@@ -276,9 +244,7 @@ impl Ring {
     /// Cancels every operation on a socket. Each of them still completes.
     pub(crate) fn push_cancel(&mut self, socket: RawFd, user_data: u64) {
         let which = CancelBuilder::fd(Fd(socket)).all();
-        let entry = opcode::AsyncCancel2::new(which)
-            .build()
-            .user_data(user_data);
+        let entry = opcode::AsyncCancel2::new(which).build().user_data(user_data);
         // SAFETY: points to nothing.
         unsafe { self.push(&entry) };
         self.urgent = true;

@@ -10,9 +10,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use lockstep_net::{
-    Close, CloseReason, ConnectionId, Connections, Driver, Handler, Limits, ListenerId,
-};
+use lockstep_net::{Close, CloseReason, ConnectionId, Connections, Driver, Handler, Limits, ListenerId};
 pub use topology::{Kind, Peer, TestDriver, Topology};
 
 /// The calls that a handler got, without bytes.
@@ -66,10 +64,7 @@ impl Recorder {
 
     fn open(&mut self, connections: &mut Connections, connection: ConnectionId) {
         assert!(connections.is_open(connection));
-        assert!(
-            !self.received.iter().any(|(id, _)| *id == connection),
-            "an id was reused"
-        );
+        assert!(!self.received.iter().any(|(id, _)| *id == connection), "an id was reused");
         self.live.push(connection);
         self.received.push((connection, Vec::new()));
         (self.on_open)(connections, connection);
@@ -84,17 +79,11 @@ impl Handler for Recorder {
         connection: ConnectionId,
         peer: SocketAddr,
     ) {
-        self.callbacks
-            .push(Callback::Accepted(listener, connection, peer));
+        self.callbacks.push(Callback::Accepted(listener, connection, peer));
         self.open(connections, connection);
     }
 
-    fn connected(
-        &mut self,
-        connections: &mut Connections,
-        connection: ConnectionId,
-        result: Result<(), ErrorKind>,
-    ) {
+    fn connected(&mut self, connections: &mut Connections, connection: ConnectionId, result: Result<(), ErrorKind>) {
         self.callbacks.push(Callback::Connected(connection, result));
         match result {
             Ok(()) => self.open(connections, connection),
@@ -102,20 +91,13 @@ impl Handler for Recorder {
         }
     }
 
-    fn received(
-        &mut self,
-        connections: &mut Connections,
-        connection: ConnectionId,
-        bytes: &[u8],
-    ) -> usize {
+    fn received(&mut self, connections: &mut Connections, connection: ConnectionId, bytes: &[u8]) -> usize {
         assert!(connections.is_open(connection), "offered though closing");
         assert!(!bytes.is_empty());
         self.offers.push((connection, bytes.len()));
         let consumed = (self.consume)(connections, connection, bytes);
         let kept = self.received.iter_mut().find(|(id, _)| *id == connection);
-        kept.expect("opened before")
-            .1
-            .extend_from_slice(&bytes[..consumed]);
+        kept.expect("opened before").1.extend_from_slice(&bytes[..consumed]);
         consumed
     }
 
@@ -137,15 +119,9 @@ impl Handler for Recorder {
         (self.on_sendable)(connections, connection);
     }
 
-    fn closed(
-        &mut self,
-        connections: &mut Connections,
-        connection: ConnectionId,
-        why: CloseReason,
-    ) {
+    fn closed(&mut self, connections: &mut Connections, connection: ConnectionId, why: CloseReason) {
         let position = self.live.iter().position(|id| *id == connection);
-        self.live
-            .swap_remove(position.expect("closed once, and only what was opened"));
+        self.live.swap_remove(position.expect("closed once, and only what was opened"));
         assert_eq!(connections.send(connection, b"x"), 0, "the id is dead");
         self.callbacks.push(Callback::Closed(connection, why));
     }
@@ -194,12 +170,7 @@ impl World {
     pub fn with(topology: Topology, mut driver: TestDriver) -> Self {
         let any = SocketAddr::new(topology.host(), 0);
         let (_, address) = driver.listen(any, 1024).unwrap();
-        Self {
-            topology,
-            driver,
-            recorder: Recorder::new(),
-            address,
-        }
+        Self { topology, driver, recorder: Recorder::new(), address }
     }
 
     pub fn poll_once(&mut self) -> usize {
@@ -248,14 +219,10 @@ impl World {
         let plain = |address: SocketAddr| (address.ip().to_canonical(), address.port());
         let mut found = None;
         self.until("accept", |world| {
-            found = world
-                .recorder
-                .callbacks
-                .iter()
-                .find_map(|callback| match callback {
-                    Callback::Accepted(_, id, from) if plain(*from) == plain(peer) => Some(*id),
-                    _ => None,
-                });
+            found = world.recorder.callbacks.iter().find_map(|callback| match callback {
+                Callback::Accepted(_, id, from) if plain(*from) == plain(peer) => Some(*id),
+                _ => None,
+            });
             found.is_some()
         });
         found.unwrap()
@@ -292,11 +259,7 @@ impl World {
         let mut bytes = Vec::new();
         while bytes.len() < count {
             let some = self.read_some(peer, count - bytes.len()).unwrap();
-            assert!(
-                !some.is_empty(),
-                "ended after {} of {count} bytes",
-                bytes.len()
-            );
+            assert!(!some.is_empty(), "ended after {} of {count} bytes", bytes.len());
             bytes.extend(some);
         }
         bytes
@@ -332,14 +295,10 @@ impl World {
     pub fn until_closed(&mut self, connection: ConnectionId) -> CloseReason {
         let mut why = None;
         self.until("close", |world| {
-            why = world
-                .recorder
-                .callbacks
-                .iter()
-                .find_map(|callback| match callback {
-                    Callback::Closed(id, why) if *id == connection => Some(*why),
-                    _ => None,
-                });
+            why = world.recorder.callbacks.iter().find_map(|callback| match callback {
+                Callback::Closed(id, why) if *id == connection => Some(*why),
+                _ => None,
+            });
             why.is_some()
         });
         why.unwrap()
@@ -360,9 +319,7 @@ impl World {
 
 /// A pattern of bytes whose period (251 is prime) shows any lost, repeated or moved byte.
 pub fn pattern(start: usize, length: usize) -> Vec<u8> {
-    (start..start + length)
-        .map(|index| (index % 251) as u8)
-        .collect()
+    (start..start + length).map(|index| (index % 251) as u8).collect()
 }
 
 /// The only source of random numbers in these tests.

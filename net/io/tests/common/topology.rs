@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use lockstep_net::{
-    ConnectionId, Connections, Driver, DriverKind, DriverStats, Handler, Limits, ListenerId,
-    MemoryDriver, MemoryNetwork, MemoryStream, NetError, WaitSet, probe,
+    ConnectionId, Connections, Driver, DriverKind, DriverStats, Handler, Limits, ListenerId, MemoryDriver,
+    MemoryNetwork, MemoryStream, NetError, WaitSet, probe,
 };
 use lockstep_xdp::{BypassRequests, BypassSetup, HostDriver};
 
@@ -108,11 +108,7 @@ macro_rules! either {
 }
 
 impl Driver for TestDriver {
-    fn listen(
-        &mut self,
-        address: SocketAddr,
-        backlog: u32,
-    ) -> Result<(ListenerId, SocketAddr), NetError> {
+    fn listen(&mut self, address: SocketAddr, backlog: u32) -> Result<(ListenerId, SocketAddr), NetError> {
         either!(self, driver => driver.listen(address, backlog))
     }
 
@@ -150,15 +146,8 @@ impl Driver for TestDriver {
 }
 
 /// A driver with kernel bypass on the venue's virtual NIC.
-pub fn bypass_driver(
-    kind: DriverKind,
-    limits: &Limits,
-    requests: &BypassRequests,
-) -> Result<TestDriver, NetError> {
-    let setup = BypassSetup {
-        requests: requests.clone(),
-        ..bypass_setup()
-    };
+pub fn bypass_driver(kind: DriverKind, limits: &Limits, requests: &BypassRequests) -> Result<TestDriver, NetError> {
+    let setup = BypassSetup { requests: requests.clone(), ..bypass_setup() };
     let driver = HostDriver::with_bypass(kind, limits, &setup)?;
     Ok(TestDriver::Kernel(driver))
 }
@@ -248,11 +237,7 @@ impl Topology {
     /// The idle time after which no more progress is expected. On a veth pair, the kernel probes a
     /// zero window after a while, and may be able to send a little.
     pub fn quiet_period(&self) -> Duration {
-        Duration::from_millis(if let Self::Wire(..) = self {
-            1_000
-        } else {
-            200
-        })
+        Duration::from_millis(if let Self::Wire(..) = self { 1_000 } else { 200 })
     }
 
     /// Time since this value was created.

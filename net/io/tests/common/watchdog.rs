@@ -15,10 +15,7 @@ pub fn start() -> Sender<()> {
     std::thread::spawn(move || {
         if dropped.recv_timeout(DEADLINE) == Err(RecvTimeoutError::Timeout) {
             // The test harness would capture `eprintln!`, and never print it.
-            let _ = writeln!(
-                std::io::stderr(),
-                "test {test} did not end within {DEADLINE:?}"
-            );
+            let _ = writeln!(std::io::stderr(), "test {test} did not end within {DEADLINE:?}");
             std::process::exit(101);
         }
     });

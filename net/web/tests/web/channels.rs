@@ -22,14 +22,8 @@ fn messages_have_coinbases_shapes() {
         {"name": "matches", "product_ids": [BTC]},
         {"name": "ticker", "product_ids": [BTC, "ETH-USD"]},
     ]);
-    assert_eq!(
-        first[0],
-        json!({"type": "subscriptions", "channels": channels})
-    );
-    assert_eq!(
-        (&first[1]["type"], &first[1]["price"]),
-        (&json!("ticker"), &Value::Null)
-    );
+    assert_eq!(first[0], json!({"type": "subscriptions", "channels": channels}));
+    assert_eq!((&first[1]["type"], &first[1]["price"]), (&json!("ticker"), &Value::Null));
     let start = "2026-01-02T10:00:00.000000Z";
     let snapshot = json!({"type": "snapshot", "product_id": BTC, "sequence": 1, "itch_sequence": 101, "time": start,
         "bids": [["-0.25", "0.001"]], "asks": [["100.50", "2.000"]]});
@@ -59,36 +53,16 @@ fn a_bad_request_gets_an_error_and_changes_nothing() {
     let many = json!({"type": "subscribe", "channels": ["ticker"], "product_ids": vec![BTC; SUBSCRIPTIONS_MAX + 1]});
     for (request, reason) in [
         ("{".to_owned(), "EOF while parsing"),
-        (
-            r#"{"type":"order","channels":["ticker"]}"#.to_owned(),
-            "unknown variant `order`",
-        ),
-        (
-            r#"{"type":"subscribe","channels":[]}"#.to_owned(),
-            "`channels` is empty",
-        ),
-        (
-            r#"{"type":"subscribe","channels":[7]}"#.to_owned(),
-            "a channel must be a name",
-        ),
-        (
-            r#"{"type":"subscribe","channels":["ticker"]}"#.to_owned(),
-            "`product_ids` is empty",
-        ),
-        (
-            subscribe(BTC, &["ticker", "full"]),
-            "full is not a valid channel",
-        ),
-        (
-            subscribe(BTC, &["ticker"]).replace(BTC, "BTC-USD\",\"NO-PE"),
-            "NO-PE is not a valid product",
-        ),
+        (r#"{"type":"order","channels":["ticker"]}"#.to_owned(), "unknown variant `order`"),
+        (r#"{"type":"subscribe","channels":[]}"#.to_owned(), "`channels` is empty"),
+        (r#"{"type":"subscribe","channels":[7]}"#.to_owned(), "a channel must be a name"),
+        (r#"{"type":"subscribe","channels":["ticker"]}"#.to_owned(), "`product_ids` is empty"),
+        (subscribe(BTC, &["ticker", "full"]), "full is not a valid channel"),
+        (subscribe(BTC, &["ticker"]).replace(BTC, "BTC-USD\",\"NO-PE"), "NO-PE is not a valid product"),
         (many.to_string(), "at most 1024"),
     ] {
         venue.request(&client, &request);
-        let [error] = &client.read()[..] else {
-            panic!("{request}")
-        };
+        let [error] = &client.read()[..] else { panic!("{request}") };
         assert_eq!(error["type"], "error");
         assert!(text(&error["reason"]).contains(reason), "{error}");
     }
@@ -101,11 +75,11 @@ fn a_bad_request_gets_an_error_and_changes_nothing() {
 fn unsubscribing_ends_only_the_named_channels() {
     let mut venue = Venue::live();
     let mut client = venue.subscriber(&["level2", "matches", "ticker"]);
-    venue.request(&client, r#"{"type":"unsubscribe","channels":["level2",{"name":"ticker","product_ids":["BTC-USD"]}]}"#);
-    assert_eq!(
-        client.read()[0]["channels"],
-        json!([{"name": "matches", "product_ids": [BTC]}])
+    venue.request(
+        &client,
+        r#"{"type":"unsubscribe","channels":["level2",{"name":"ticker","product_ids":["BTC-USD"]}]}"#,
     );
+    assert_eq!(client.read()[0]["channels"], json!([{"name": "matches", "product_ids": [BTC]}]));
     let order = venue.add(b'B', 100, 2);
     venue.execute(order, 1);
     venue.tick();
@@ -121,16 +95,12 @@ fn hidden_trades_and_auctions_count_once_and_a_bust_is_reported() {
     let mut client = venue.subscriber(&["level2", "matches", "ticker"]);
     venue.trade_hidden(9_900, 1_000);
     venue.send(&venue.action(b'Q'));
-    let orders = [
-        venue.add(b'B', 10_100, 3_000),
-        venue.add(b'S', 9_900, 3_000),
-    ];
+    let orders = [venue.add(b'B', 10_100, 3_000), venue.add(b'S', 9_900, 3_000)];
     venue.tick();
     assert_eq!(client.read()[0]["side"], Value::Null);
     assert_eq!(client.view.book(), ["buy 101.00 3.000", "sell 99.00 3.000"]);
 
-    let (header, stock, match_number, price) =
-        (venue.header(), venue.stock(), venue.match_number(), 10_000);
+    let (header, stock, match_number, price) = (venue.header(), venue.stock(), venue.match_number(), 10_000);
     for order_reference in orders {
         let (shares, printable) = (3_000, b'N');
         venue.send(&encode!(itch::OrderExecutedWithPrice {
@@ -142,34 +112,16 @@ fn hidden_trades_and_auctions_count_once_and_a_bust_is_reported() {
             price
         }));
     }
-    venue.send(&encode!(itch::CrossTrade {
-        header,
-        shares: 3_000,
-        stock,
-        price,
-        match_number,
-        cross_type: b'O'
-    }));
+    venue.send(&encode!(itch::CrossTrade { header, shares: 3_000, stock, price, match_number, cross_type: b'O' }));
     venue.tick();
-    let [trade, _, ticker] = &client.read()[..] else {
-        panic!("one match, an update and a ticker")
-    };
-    assert_eq!(
-        (&trade["price"], &trade["size"]),
-        (&json!("100.00"), &json!("3.000"))
-    );
+    let [trade, _, ticker] = &client.read()[..] else { panic!("one match, an update and a ticker") };
+    assert_eq!((&trade["price"], &trade["size"]), (&json!("100.00"), &json!("3.000")));
     assert_eq!(ticker["volume_24h"], "4.000");
     assert!(client.view.levels.is_empty());
 
-    venue.send(&encode!(itch::BrokenTrade {
-        header,
-        match_number
-    }));
+    venue.send(&encode!(itch::BrokenTrade { header, match_number }));
     let bust = &client.read()[0];
-    assert_eq!(
-        (&bust["type"], &bust["trade_id"]),
-        (&json!("broken_match"), &json!(2))
-    );
+    assert_eq!((&bust["type"], &bust["trade_id"]), (&json!("broken_match"), &json!(2)));
     let mut late = venue.connect();
     venue.request(&late, &subscribe(BTC, &["matches"]));
     let last = &late.read()[1];
@@ -180,10 +132,7 @@ fn hidden_trades_and_auctions_count_once_and_a_bust_is_reported() {
     );
     venue.trade_hidden(1, 1);
     let match_number = lockstep_record::MatchNumber(3);
-    venue.send(&encode!(itch::BrokenTrade {
-        header,
-        match_number
-    }));
+    venue.send(&encode!(itch::BrokenTrade { header, match_number }));
     assert_eq!(late.read_types(), ["match", "broken_match"]);
     let mut later = venue.connect();
     venue.request(&later, &subscribe(BTC, &["matches"]));
@@ -200,31 +149,13 @@ fn the_ticker_covers_24_hours() {
     }
     venue.tick();
     let ticker = &client.read()[0];
-    let fields = [
-        "open_24h",
-        "low_24h",
-        "high_24h",
-        "volume_24h",
-        "window_start",
-    ]
-    .map(|name| text(&ticker[name]));
-    assert_eq!(
-        fields,
-        [
-            "3.00",
-            "1.00",
-            "3.00",
-            "3.000",
-            "2026-01-02T12:00:00.000000Z"
-        ]
-    );
+    let fields = ["open_24h", "low_24h", "high_24h", "volume_24h", "window_start"].map(|name| text(&ticker[name]));
+    assert_eq!(fields, ["3.00", "1.00", "3.00", "3.000", "2026-01-02T12:00:00.000000Z"]);
 }
 
 #[test]
 fn product_ids_have_a_dash_and_are_unique() {
-    let mut instruments = ["AAPL", "MSFT", "C1", "MSFT-USD"]
-        .map(|symbol| instrument(0, symbol))
-        .to_vec();
+    let mut instruments = ["AAPL", "MSFT", "C1", "MSFT-USD"].map(|symbol| instrument(0, symbol)).to_vec();
     for (id, it) in (1u16..).zip(&mut instruments) {
         (it.instrument, it.header.locate) = (id.into(), id);
     }
@@ -245,18 +176,13 @@ fn a_message_is_serialised_once_for_all_subscribers() {
     assert_eq!(venue.hub.lock().unsent_bytes(), 0);
     venue.trade_hidden(100, 1);
     assert!((100..1000).contains(&venue.hub.lock().unsent_bytes()));
-    clients
-        .iter_mut()
-        .for_each(|client| assert_eq!(client.read().len(), 1));
+    clients.iter_mut().for_each(|client| assert_eq!(client.read().len(), 1));
     assert_eq!(venue.hub.lock().unsent_bytes(), 0);
 }
 
 #[test]
 fn snapshots_held_by_stalled_subscribers_are_limited_in_total() {
-    let limits = Limits {
-        memory_bytes_max: 200 << 10,
-        ..Limits::default()
-    };
+    let limits = Limits { memory_bytes_max: 200 << 10, ..Limits::default() };
     let mut venue = Venue::live_with(limits, vec![instrument(1, BTC)]);
     for price in 1..2_000 {
         venue.add(b'B', price, 1);
@@ -290,11 +216,7 @@ fn repeated_subscriptions_cannot_keep_the_hub_building_snapshots() {
         venue.request(&greedy, r#"{"type":"unsubscribe","channels":["level2"]}"#);
         venue.request(&greedy, &subscribe(BTC, &["level2"]));
         venue.tick();
-        snapshot_count += greedy
-            .read_types()
-            .iter()
-            .filter(|it| *it == "snapshot")
-            .count();
+        snapshot_count += greedy.read_types().iter().filter(|it| *it == "snapshot").count();
     }
     assert!((3..=7).contains(&snapshot_count), "{snapshot_count}");
     assert_eq!(other.read_types(), ["subscriptions", "snapshot"]);

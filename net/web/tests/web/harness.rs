@@ -32,10 +32,7 @@ pub fn padded<const N: usize>(text: &str) -> [u8; N] {
 /// An instrument with two price decimals, three quantity decimals and negative prices. Its locate is its id.
 pub fn instrument(id: u16, symbol: &str) -> InstrumentReference {
     InstrumentReference {
-        header: Header {
-            locate: id,
-            ..Header::default()
-        },
+        header: Header { locate: id, ..Header::default() },
         instrument: id.into(),
         stock: padded(symbol),
         name: padded(""),
@@ -93,18 +90,12 @@ impl Venue {
     }
 
     pub fn live() -> Self {
-        Self::live_with(
-            Limits::default(),
-            vec![instrument(1, BTC), instrument(2, "ETH-USD")],
-        )
+        Self::live_with(Limits::default(), vec![instrument(1, BTC), instrument(2, "ETH-USD")])
     }
 
     pub fn now(&self) -> Now {
         self.monotonic_ns
-            .map_or_else(Now::read, |monotonic_ns| Now {
-                monotonic_ns,
-                unix_ns: self.midnight + self.time_ns,
-            })
+            .map_or_else(Now::read, |monotonic_ns| Now { monotonic_ns, unix_ns: self.midnight + self.time_ns })
     }
 
     pub fn event(&self, event: FeedEvent<'_>) {
@@ -120,10 +111,7 @@ impl Venue {
 
     pub fn reset(&mut self, session: [u8; 10], next_number: u64, orders: &[(u8, i32, u32)]) {
         self.next_number = next_number;
-        self.event(FeedEvent::Reset {
-            session,
-            next_number,
-        });
+        self.event(FeedEvent::Reset { session, next_number });
         for at in 0..self.instruments.len() {
             self.event(FeedEvent::Snapshot(&self.directory(at)));
         }
@@ -139,10 +127,7 @@ impl Venue {
         for instrument in &mut self.instruments {
             (instrument.midnight, instrument.header.time_ns) = (self.midnight, self.time_ns);
         }
-        self.event(FeedEvent::ReferenceData {
-            next_number: self.next_number,
-            instruments: &self.instruments,
-        });
+        self.event(FeedEvent::ReferenceData { next_number: self.next_number, instruments: &self.instruments });
     }
 
     pub fn send(&mut self, payload: &[u8]) {
@@ -157,11 +142,7 @@ impl Venue {
     }
 
     pub fn header(&self) -> Header {
-        Header {
-            locate: self.instruments[0].header.locate,
-            tracking: 0,
-            time_ns: self.time_ns,
-        }
+        Header { locate: self.instruments[0].header.locate, tracking: 0, time_ns: self.time_ns }
     }
 
     pub fn stock(&self) -> [u8; 8] {
@@ -172,10 +153,7 @@ impl Venue {
         let instrument = &self.instruments[at];
         let scale = Scale::new(instrument.price_decimals, instrument.quantity_exponent).unwrap();
         encode!(itch::StockDirectory {
-            header: Header {
-                locate: instrument.header.locate,
-                ..self.header()
-            },
+            header: Header { locate: instrument.header.locate, ..self.header() },
             stock: instrument.stock,
             market_category: b' ',
             financial_status: b' ',
@@ -195,27 +173,14 @@ impl Venue {
 
     pub fn action(&self, state: u8) -> Vec<u8> {
         let (header, stock) = (self.header(), self.stock());
-        encode!(itch::TradingAction {
-            header,
-            stock,
-            state,
-            reserved: b' ',
-            reason: *b"    "
-        })
+        encode!(itch::TradingAction { header, stock, state, reserved: b' ', reason: *b"    " })
     }
 
     fn add_order(&mut self, side: u8, price: i32, shares: u32) -> Vec<u8> {
         let order_reference = OrderReference(self.next_order);
         self.next_order += 1;
         let (header, stock) = (self.header(), self.stock());
-        encode!(itch::AddOrder {
-            header,
-            order_reference,
-            side,
-            shares,
-            stock,
-            price
-        })
+        encode!(itch::AddOrder { header, order_reference, side, shares, stock, price })
     }
 
     pub fn add(&mut self, side: u8, price: i32, shares: u32) -> OrderReference {
@@ -225,10 +190,7 @@ impl Venue {
     }
 
     pub fn delete(&mut self, order_reference: OrderReference) {
-        self.send(&encode!(itch::OrderDelete {
-            header: self.header(),
-            order_reference
-        }));
+        self.send(&encode!(itch::OrderDelete { header: self.header(), order_reference }));
     }
 
     pub fn match_number(&mut self) -> MatchNumber {
@@ -238,26 +200,13 @@ impl Venue {
 
     pub fn execute(&mut self, order_reference: OrderReference, shares: u32) {
         let (header, match_number) = (self.header(), self.match_number());
-        self.send(&encode!(itch::OrderExecuted {
-            header,
-            order_reference,
-            shares,
-            match_number
-        }));
+        self.send(&encode!(itch::OrderExecuted { header, order_reference, shares, match_number }));
     }
 
     pub fn trade_hidden(&mut self, price: i32, shares: u32) {
         let (header, stock, match_number) = (self.header(), self.stock(), self.match_number());
         let order_reference = OrderReference(0);
-        self.send(&encode!(itch::Trade {
-            header,
-            order_reference,
-            side: b'B',
-            shares,
-            stock,
-            price,
-            match_number
-        }));
+        self.send(&encode!(itch::Trade { header, order_reference, side: b'B', shares, stock, price, match_number }));
     }
 
     pub fn advance(&mut self, ns: u64) {
@@ -272,19 +221,11 @@ impl Venue {
 
     pub fn connect(&self) -> Client {
         let (id, outbox) = self.hub.lock().connect();
-        Client {
-            id,
-            outbox,
-            partial: Vec::new(),
-            close: None,
-            view: View::default(),
-        }
+        Client { id, outbox, partial: Vec::new(), close: None, view: View::default() }
     }
 
     pub fn request(&self, client: &Client, text: &str) {
-        self.hub
-            .lock()
-            .handle_request(client.id, Request::parse(text.as_bytes()), self.now());
+        self.hub.lock().handle_request(client.id, Request::parse(text.as_bytes()), self.now());
     }
 
     /// A subscriber of the first instrument that has read its first messages.
@@ -322,16 +263,11 @@ impl Client {
             for frame in frames.drain(..) {
                 assert_eq!(self.close, None, "a frame follows Close");
                 match frame {
-                    Frame::Text {
-                        bytes,
-                        is_first,
-                        is_last,
-                    } => {
+                    Frame::Text { bytes, is_first, is_last } => {
                         assert_eq!(is_first, self.partial.is_empty());
                         self.partial.extend(&bytes);
                         if is_last {
-                            let message =
-                                serde_json::from_slice(&std::mem::take(&mut self.partial)).unwrap();
+                            let message = serde_json::from_slice(&std::mem::take(&mut self.partial)).unwrap();
                             self.view.apply(&message);
                             messages.push(message);
                         }
@@ -344,10 +280,7 @@ impl Client {
     }
 
     pub fn read_types(&mut self) -> Vec<String> {
-        self.read()
-            .iter()
-            .map(|message| text(&message["type"]))
-            .collect()
+        self.read().iter().map(|message| text(&message["type"])).collect()
     }
 }
 
@@ -377,9 +310,7 @@ impl View {
             "error" => text(&message["channel"]),
             other => other.to_owned(),
         };
-        let previous = self
-            .sequences
-            .insert((channel, text(&message["product_id"])), sequence);
+        let previous = self.sequences.insert((channel, text(&message["product_id"])), sequence);
         match previous {
             Some(previous) if kind != "snapshot" => assert_eq!(sequence, previous + 1, "{message}"),
             _ => assert_ne!(kind, "l2update", "an update before the snapshot"),
@@ -389,8 +320,7 @@ impl View {
             self.levels.clear();
             for (side, name) in [("buy", "bids"), ("sell", "asks")] {
                 for level in message[name].as_array().unwrap() {
-                    self.levels
-                        .insert((side.to_owned(), text(&level[0])), text(&level[1]));
+                    self.levels.insert((side.to_owned(), text(&level[0])), text(&level[1]));
                 }
             }
         }
@@ -406,9 +336,6 @@ impl View {
 
     /// As "side price size".
     pub fn book(&self) -> Vec<String> {
-        self.levels
-            .iter()
-            .map(|((side, price), size)| format!("{side} {price} {size}"))
-            .collect()
+        self.levels.iter().map(|((side, price), size)| format!("{side} {price} {size}")).collect()
     }
 }

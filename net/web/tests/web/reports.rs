@@ -15,32 +15,20 @@ fn an_aggressor_never_shows_as_a_crossed_book() {
     let ask = venue.add(b'S', 99, 3);
     venue.tick();
     let changes = client.read()[0]["changes"].to_string();
-    assert_eq!(
-        changes,
-        r#"[["buy","1.00","0.000"],["sell","0.99","0.003"]]"#
-    );
+    assert_eq!(changes, r#"[["buy","1.00","0.000"],["sell","0.99","0.003"]]"#);
     venue.execute(ask, 3);
     venue.add(b'B', 101, 1);
     venue.tick();
     let changes = client.read()[0]["changes"].to_string();
-    assert_eq!(
-        changes,
-        r#"[["sell","0.99","0.000"],["buy","1.01","0.001"]]"#
-    );
+    assert_eq!(changes, r#"[["sell","0.99","0.000"],["buy","1.01","0.001"]]"#);
 }
 
 /// <https://github.com/Kucoin/kucoin-api-docs/issues/44>: the server dropped messages for a slow reader, and continued.
 #[test]
 fn a_slow_reader_never_gets_a_silent_gap() {
-    let limits = Limits {
-        backlog_bytes_max: 10_000,
-        ..Limits::default()
-    };
+    let limits = Limits { backlog_bytes_max: 10_000, ..Limits::default() };
     let mut venue = Venue::live_with(limits, vec![instrument(1, BTC)]);
-    let (mut slow, mut fast) = (
-        venue.subscriber(&["matches"]),
-        venue.subscriber(&["matches"]),
-    );
+    let (mut slow, mut fast) = (venue.subscriber(&["matches"]), venue.subscriber(&["matches"]));
     for count in 1..=300 {
         venue.trade_hidden(100, 1);
         fast.read();
@@ -51,10 +39,7 @@ fn a_slow_reader_never_gets_a_silent_gap() {
     assert_eq!((fast.view.match_count, fast.close), (300, None));
     assert_eq!(slow.view.match_count, 20);
     let (code, reason) = slow.close.unwrap();
-    assert!(
-        code == 1008 && reason.starts_with("slow consumer"),
-        "{reason}"
-    );
+    assert!(code == 1008 && reason.starts_with("slow consumer"), "{reason}");
 }
 
 /// <https://github.com/bmoscon/cryptofeed/issues/1016>: updates between the snapshot and the stream were lost.
@@ -81,10 +66,7 @@ fn joining_under_load_leaves_no_hole() {
     }
     venue.tick();
     sizes.retain(|_, size| *size > 0);
-    let expected: Vec<_> = sizes
-        .iter()
-        .map(|(price, size)| format!("buy {price}.00 {size}.000"))
-        .collect();
+    let expected: Vec<_> = sizes.iter().map(|(price, size)| format!("buy {price}.00 {size}.000")).collect();
     for client in &mut clients {
         client.read();
         assert_eq!(client.view.book(), expected);
@@ -111,15 +93,7 @@ fn snapshot_and_update_spell_a_price_alike() {
     let mut venue = Venue::live();
     let orders = [10_000, 10_050, 0, -10].map(|price| venue.add(b'B', price, 1_000));
     let mut client = venue.subscriber(&["level2"]);
-    assert_eq!(
-        client.view.book(),
-        [
-            "buy -0.10 1.000",
-            "buy 0.00 1.000",
-            "buy 100.00 1.000",
-            "buy 100.50 1.000"
-        ]
-    );
+    assert_eq!(client.view.book(), ["buy -0.10 1.000", "buy 0.00 1.000", "buy 100.00 1.000", "buy 100.50 1.000"]);
     orders.into_iter().for_each(|order| venue.delete(order));
     venue.tick();
     assert_eq!(client.read_types(), ["l2update"]);
@@ -136,9 +110,7 @@ fn a_small_price_never_gets_an_exponent() {
     let order = venue.add(b'B', 17, 2_000_000_000);
     venue.execute(order, 1);
     venue.tick();
-    let [trade, _, ticker] = &client.read()[..] else {
-        panic!("a match, an update and a ticker")
-    };
+    let [trade, _, ticker] = &client.read()[..] else { panic!("a match, an update and a ticker") };
     assert_eq!([&trade["price"], &ticker["low_24h"]], ["0.00000017"; 2]);
     assert_eq!(client.view.book(), ["buy 0.00000017 1999999999000"]);
 }

@@ -1,8 +1,6 @@
 //! What subscribers see when the day, the upstream or the products change.
 
-use crate::harness::{
-    BTC, HOUR, SECOND, SESSION, Venue, encode, instrument, padded, subscribe, text,
-};
+use crate::harness::{BTC, HOUR, SECOND, SESSION, Venue, encode, instrument, padded, subscribe, text};
 use lockstep_client::feed::FeedEvent;
 use lockstep_record::{OrderReference, SessionName};
 use lockstep_web::{HubError, Limits};
@@ -12,9 +10,7 @@ use serde_json::json;
 const NEXT_SESSION: [u8; 10] = *b"  20260103";
 
 fn end_session(venue: &Venue) {
-    venue.event(FeedEvent::SessionEnd {
-        next_number: venue.next_number,
-    });
+    venue.event(FeedEvent::SessionEnd { next_number: venue.next_number });
 }
 
 fn is_live(venue: &Venue) -> bool {
@@ -30,30 +26,19 @@ fn times_are_right_across_a_roll() {
     venue.execute(order, 1);
     // The next day's midnight is not 24 hours later, as at a change to summer time.
     (venue.midnight, venue.time_ns) = (venue.midnight + 23 * HOUR, HOUR);
-    venue.send(&encode!(itch::SystemEvent {
-        header: venue.header(),
-        code: b'S'
-    }));
+    venue.send(&encode!(itch::SystemEvent { header: venue.header(), code: b'S' }));
     venue.list(0);
     venue.execute(order, 1);
     venue.tick();
     assert_eq!(client.read()[0]["time"], "2026-01-02T23:59:59.000000Z");
-    assert_eq!(
-        client.view.match_count, 1,
-        "the second trade waits for its date"
-    );
+    assert_eq!(client.view.match_count, 1, "the second trade waits for its date");
     venue.advance(3 * SECOND);
     assert!(!is_live(&venue));
 
     venue.reference_data();
     venue.tick();
-    let [trade, update] = &client.read()[..] else {
-        panic!("no snapshot or error at a roll")
-    };
-    assert_eq!(
-        (&trade["time"], &update["type"]),
-        (&json!("2026-01-03T00:00:00.000000Z"), &json!("l2update"))
-    );
+    let [trade, update] = &client.read()[..] else { panic!("no snapshot or error at a roll") };
+    assert_eq!((&trade["time"], &update["type"]), (&json!("2026-01-03T00:00:00.000000Z"), &json!("l2update")));
     assert_eq!(client.view.book(), ["buy 1.00 0.003"]);
     assert!(is_live(&venue));
 }
@@ -66,10 +51,7 @@ fn a_join_just_before_a_roll_dates_nothing_a_day_ahead() {
     venue.reset(SESSION, venue.next_number, &[]);
     venue.trade_hidden(100, 1);
     (venue.midnight, venue.time_ns) = (venue.midnight + 24 * HOUR, 0);
-    venue.send(&encode!(itch::SystemEvent {
-        header: venue.header(),
-        code: b'S'
-    }));
+    venue.send(&encode!(itch::SystemEvent { header: venue.header(), code: b'S' }));
     venue.reference_data();
     assert_eq!(client.read()[0]["time"], "2026-01-03T00:00:00.000000Z");
 }
@@ -78,15 +60,9 @@ fn a_join_just_before_a_roll_dates_nothing_a_day_ahead() {
 fn reference_data_from_before_the_snapshot_is_not_used() {
     let mut venue = Venue::live();
     let mut client = venue.subscriber(&["matches"]);
-    let yesterday = [itch::InstrumentReference {
-        midnight: venue.midnight - 24 * HOUR,
-        ..venue.instruments[1]
-    }];
+    let yesterday = [itch::InstrumentReference { midnight: venue.midnight - 24 * HOUR, ..venue.instruments[1] }];
     venue.reset(SESSION, venue.next_number, &[]);
-    venue.event(FeedEvent::ReferenceData {
-        next_number: venue.next_number - 1,
-        instruments: &yesterday,
-    });
+    venue.event(FeedEvent::ReferenceData { next_number: venue.next_number - 1, instruments: &yesterday });
     venue.trade_hidden(100, 1);
     venue.reference_data();
     let trade = &client.read()[0];
@@ -121,10 +97,7 @@ fn the_end_of_a_session_empties_the_book() {
         let mut venue = Venue::live();
         let mut client = venue.subscriber(&["level2", "matches"]);
         if is_held {
-            venue.send(&encode!(itch::SystemEvent {
-                header: venue.header(),
-                code: b'S'
-            }));
+            venue.send(&encode!(itch::SystemEvent { header: venue.header(), code: b'S' }));
         }
         let order = venue.add(b'B', 100, 5);
         venue.execute(order, 1);
@@ -141,9 +114,7 @@ fn matches_that_may_have_been_missed_are_an_error() {
     type Interruption = fn(&mut Venue);
     let interruptions: [(&str, Interruption); 4] = [
         ("trimmed", |venue| venue.join(SESSION, 5_000, &[])),
-        ("no end of session", |venue| {
-            venue.join(NEXT_SESSION, 1, &[])
-        }),
+        ("no end of session", |venue| venue.join(NEXT_SESSION, 1, &[])),
         ("lossy recovery", |venue| {
             end_session(venue);
             venue.join(SessionName::following(&SESSION, 20260102, 1), 1, &[]);
@@ -164,15 +135,10 @@ fn matches_that_may_have_been_missed_are_an_error() {
         interrupt(&mut venue);
         venue.trade_hidden(100, 2_000);
         venue.tick();
-        let [error, _, ticker] = &client.read()[..] else {
-            panic!("{name}")
-        };
+        let [error, _, ticker] = &client.read()[..] else { panic!("{name}") };
         assert_eq!(error["message"], "Matches may have been missed", "{name}");
         assert_eq!(ticker["volume_24h"], "2.000", "{name}");
-        assert_eq!(
-            ticker["window_start"], "2026-01-02T11:00:00.000000Z",
-            "{name}"
-        );
+        assert_eq!(ticker["window_start"], "2026-01-02T11:00:00.000000Z", "{name}");
     }
 }
 
@@ -196,14 +162,8 @@ fn heartbeats_and_snapshots_stop_while_the_upstream_is_stale() {
 fn a_contradictory_message_makes_the_data_stale_until_a_reset() {
     let mut venue = Venue::live();
     let mut client = venue.subscriber(&["level2", "matches"]);
-    let payload = &encode!(itch::OrderDelete {
-        header: venue.header(),
-        order_reference: OrderReference(77)
-    });
-    let event = FeedEvent::Message {
-        number: venue.next_number,
-        payload,
-    };
+    let payload = &encode!(itch::OrderDelete { header: venue.header(), order_reference: OrderReference(77) });
+    let event = FeedEvent::Message { number: venue.next_number, payload };
     let result = venue.hub.lock().handle_event(&event, venue.now());
     assert!(matches!(result, Err(HubError::Book(_))));
     venue.trade_hidden(100, 1);
@@ -231,10 +191,7 @@ fn products_are_listed_and_renamed() {
     assert_eq!(old.read_types(), ["snapshot", "error", "error"]);
     assert!(old.view.levels.is_empty());
     venue.request(&old, &subscribe("SOL-USD", &["matches"]));
-    assert_eq!(
-        old.read()[0]["channels"],
-        json!([{"name": "matches", "product_ids": ["SOL-USD"]}])
-    );
+    assert_eq!(old.read()[0]["channels"], json!([{"name": "matches", "product_ids": ["SOL-USD"]}]));
     venue.request(&client, &subscribe("XBT-USD", &["level2"]));
     venue.tick();
     client.read();

@@ -37,10 +37,7 @@ fn response(mut stream: TcpStream) -> (u16, Value) {
     let mut text = String::new();
     stream.read_to_string(&mut text).unwrap();
     let (_, body) = text.split_once("\r\n\r\n").unwrap();
-    (
-        text[9..12].parse().unwrap(),
-        serde_json::from_str(body).unwrap(),
-    )
+    (text[9..12].parse().unwrap(), serde_json::from_str(body).unwrap())
 }
 
 /// Runs the hub's timers, as the upstream thread would, while `test` runs.
@@ -67,10 +64,7 @@ struct Socket {
 impl Socket {
     fn open(server: &Server) -> Self {
         let (socket, _) = tungstenite::client("ws://test/", connect(server)).unwrap();
-        Self {
-            socket,
-            view: View::default(),
-        }
+        Self { socket, view: View::default() }
     }
 
     fn subscribed(server: &Server, channels: &[&str]) -> Self {
@@ -106,15 +100,8 @@ impl Socket {
 fn rest_serves_the_market_and_reports_staleness() {
     let (mut venue, server) = start(Limits::default());
     let status = |path: &str| get(&server, path).0;
-    assert_eq!(
-        ["/ready", "/products", "/time"].map(status),
-        [503, 503, 200]
-    );
-    venue.join(
-        SESSION,
-        100,
-        &[(b'B', 100, 1), (b'B', 100, 2), (b'B', 99, 4)],
-    );
+    assert_eq!(["/ready", "/products", "/time"].map(status), [503, 503, 200]);
+    venue.join(SESSION, 100, &[(b'B', 100, 1), (b'B', 100, 2), (b'B', 99, 4)]);
     let ask = venue.add(b'S', 101, 9);
     (1..=3).for_each(|size| venue.execute(ask, size));
 
@@ -124,80 +111,31 @@ fn rest_serves_the_market_and_reports_staleness() {
         body
     };
     let products = body("/products");
-    assert_eq!(
-        (&products[0], &products[1]["id"]),
-        (&body("/products/BTC-USD"), &json!("AAPL-XXX"))
-    );
-    let fields = [
-        "base_currency",
-        "quote_currency",
-        "base_increment",
-        "quote_increment",
-        "status",
-    ];
-    assert_eq!(
-        fields.map(|name| text(&products[0][name])),
-        ["BTC", "USD", "0.001", "0.01", "online"]
-    );
+    assert_eq!((&products[0], &products[1]["id"]), (&body("/products/BTC-USD"), &json!("AAPL-XXX")));
+    let fields = ["base_currency", "quote_currency", "base_increment", "quote_increment", "status"];
+    assert_eq!(fields.map(|name| text(&products[0][name])), ["BTC", "USD", "0.001", "0.01", "online"]);
     assert_eq!(products[0]["trading_disabled"], false);
     assert_eq!(body("/currencies").as_array().unwrap().len(), 4);
-    assert_eq!(
-        body("/products/BTC-USD/book")["bids"],
-        json!([["1.00", "0.003", 2]])
-    );
-    assert_eq!(
-        body("/products/BTC-USD/book?level=2")["bids"][1],
-        json!(["0.99", "0.004", 1])
-    );
+    assert_eq!(body("/products/BTC-USD/book")["bids"], json!([["1.00", "0.003", 2]]));
+    assert_eq!(body("/products/BTC-USD/book?level=2")["bids"][1], json!(["0.99", "0.004", 1]));
     venue.send(&venue.action(b'Q'));
-    assert_eq!(
-        body("/products/BTC-USD/book?level=2")["auction_mode"],
-        true,
-        "not an earlier response"
-    );
+    assert_eq!(body("/products/BTC-USD/book?level=2")["auction_mode"], true, "not an earlier response");
     let ticker = body("/products/BTC-USD/ticker");
-    assert_eq!(
-        ["price", "size", "bid", "volume"].map(|name| text(&ticker[name])),
-        ["1.01", "0.003", "1.00", "0.006"]
-    );
-    for (query, ids) in [
-        ("", &[3, 2, 1][..]),
-        ("limit=1&after=3", &[2]),
-        ("limit=1&before=1", &[2]),
-    ] {
+    assert_eq!(["price", "size", "bid", "volume"].map(|name| text(&ticker[name])), ["1.01", "0.003", "1.00", "0.006"]);
+    for (query, ids) in [("", &[3, 2, 1][..]), ("limit=1&after=3", &[2]), ("limit=1&before=1", &[2])] {
         let trades = body(&format!("/products/BTC-USD/trades?{query}"));
         let trades = trades.as_array().unwrap().iter();
-        assert_eq!(
-            trades
-                .map(|it| it["trade_id"].as_u64().unwrap())
-                .collect::<Vec<_>>(),
-            ids
-        );
+        assert_eq!(trades.map(|it| it["trade_id"].as_u64().unwrap()).collect::<Vec<_>>(), ids);
     }
 
-    let bad = [
-        "/",
-        "/products/BTC-USD/book?level=3",
-        "/products/BTC-USD/book?level=x",
-        "/products/BTC-USD/trades?limit=0",
-    ];
+    let bad =
+        ["/", "/products/BTC-USD/book?level=3", "/products/BTC-USD/book?level=x", "/products/BTC-USD/trades?limit=0"];
     assert_eq!(bad.map(status), [400; 4]);
-    assert_eq!(
-        ["/products/NO-PE", "/products/NO-PE/book?level=2", "/orders"].map(status),
-        [404; 3]
-    );
+    assert_eq!(["/products/NO-PE", "/products/NO-PE/book?level=2", "/orders"].map(status), [404; 3]);
     venue.event(FeedEvent::Stale);
-    for path in [
-        "/ready",
-        "/products/BTC-USD/book",
-        "/products/BTC-USD/ticker",
-        "/products/BTC-USD/trades",
-    ] {
+    for path in ["/ready", "/products/BTC-USD/book", "/products/BTC-USD/ticker", "/products/BTC-USD/trades"] {
         let (status, body) = get(&server, path);
-        assert!(
-            status == 503 && text(&body["message"]).contains("stale"),
-            "{path}: {body}"
-        );
+        assert!(status == 503 && text(&body["message"]).contains("stale"), "{path}: {body}");
     }
     assert_eq!(status("/products"), 200);
 }
@@ -215,9 +153,7 @@ fn a_connection_survives_bad_requests_and_gets_a_large_snapshot_and_a_clean_clos
     client.socket.send(Message::Ping("x".into())).unwrap();
     assert_eq!(client.socket.read().unwrap(), Message::Pong("x".into()));
     client.send(&subscribe(BTC, &["level2"]));
-    with_timers(&mut venue, |_| {
-        (0..2).for_each(|_| drop(client.read().unwrap()))
-    });
+    with_timers(&mut venue, |_| (0..2).for_each(|_| drop(client.read().unwrap())));
     assert_eq!(client.view.levels.len(), 5_000);
 
     let mut verbose = Socket::open(&server);
@@ -229,17 +165,11 @@ fn a_connection_survives_bad_requests_and_gets_a_large_snapshot_and_a_clean_clos
 
 #[test]
 fn a_websocket_counts_towards_the_connection_limit_until_it_ends() {
-    let (_venue, server) = start(Limits {
-        connections_max: 1,
-        ..Limits::default()
-    });
+    let (_venue, server) = start(Limits { connections_max: 1, ..Limits::default() });
     let mut client = Socket::open(&server);
     client.send("{}");
     client.read().unwrap();
-    assert_eq!(
-        response(connect(&server)),
-        (503, json!({ "message": "too many connections" }))
-    );
+    assert_eq!(response(connect(&server)), (503, json!({ "message": "too many connections" })));
     drop(client);
     let until = Instant::now() + TIMEOUT;
     while tungstenite::client("ws://test/", connect(&server)).is_err() {
@@ -253,16 +183,10 @@ fn stalled_subscribers_are_closed_and_the_others_miss_nothing() {
     const BACKLOG_BYTES: usize = 64 << 10;
     // About 1.7 MB: several times what the kernel buffers for a connection.
     const TRADES: usize = 8_000;
-    let (mut venue, server) = start(Limits {
-        backlog_bytes_max: BACKLOG_BYTES,
-        ..Limits::default()
-    });
+    let (mut venue, server) = start(Limits { backlog_bytes_max: BACKLOG_BYTES, ..Limits::default() });
     venue.join(SESSION, 100, &[]);
     let subscriber = |_| Socket::subscribed(&server, &["matches"]);
-    let (mut healthy, stalled): ([_; 3], [_; 2]) = (
-        std::array::from_fn(subscriber),
-        std::array::from_fn(subscriber),
-    );
+    let (mut healthy, stalled): ([_; 3], [_; 2]) = (std::array::from_fn(subscriber), std::array::from_fn(subscriber));
     while healthy[0].view.match_count < TRADES {
         (0..100).for_each(|_| venue.trade_hidden(100, 1));
         assert!(venue.hub.lock().unsent_bytes() < 8 * BACKLOG_BYTES);
@@ -271,27 +195,16 @@ fn stalled_subscribers_are_closed_and_the_others_miss_nothing() {
         }
     }
     for mut client in stalled {
-        let (code, reason) = std::iter::repeat_with(|| client.read())
-            .find_map(Result::err)
-            .unwrap();
-        assert!(
-            code == 1008 && reason.starts_with("slow consumer"),
-            "{reason}"
-        );
-        assert!(
-            (100..TRADES).contains(&client.view.match_count),
-            "it stalled, with full buffers"
-        );
+        let (code, reason) = std::iter::repeat_with(|| client.read()).find_map(Result::err).unwrap();
+        assert!(code == 1008 && reason.starts_with("slow consumer"), "{reason}");
+        assert!((100..TRADES).contains(&client.view.match_count), "it stalled, with full buffers");
     }
 }
 
 /// The kept copy of a large response once counted as unsent, so that `/trades` was refused from then on.
 #[test]
 fn a_book_larger_than_the_memory_limit_does_not_block_later_requests() {
-    let (mut venue, server) = start(Limits {
-        memory_bytes_max: 64 << 10,
-        ..Limits::default()
-    });
+    let (mut venue, server) = start(Limits { memory_bytes_max: 64 << 10, ..Limits::default() });
     let orders: Vec<_> = (1..=2_000).map(|price| (b'B', price, 1)).collect();
     venue.join(SESSION, 100, &orders);
     assert_eq!(get(&server, "/products/BTC-USD/book?level=2").0, 200);

@@ -23,11 +23,7 @@ impl Field for Header {
     fn read(bytes: &[u8]) -> Self {
         let mut time = [0; 8];
         time[8 - TIME_WIDTH..].copy_from_slice(&bytes[4..Self::WIDTH]);
-        Self {
-            locate: u16::read(&bytes[..2]),
-            tracking: u16::read(&bytes[2..4]),
-            time_ns: u64::from_be_bytes(time),
-        }
+        Self { locate: u16::read(&bytes[..2]), tracking: u16::read(&bytes[2..4]), time_ns: u64::from_be_bytes(time) }
     }
 
     #[inline(always)]

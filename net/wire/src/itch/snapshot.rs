@@ -48,11 +48,7 @@ fn check_type(bytes: &[u8], message: u8, expected: usize) -> Result<ItchError, I
     match bytes.first() {
         None => Err(ItchError::Empty),
         Some(&other) if other != message => Err(ItchError::UnknownType(other)),
-        Some(_) => Ok(ItchError::Length {
-            message,
-            length: bytes.len(),
-            expected,
-        }),
+        Some(_) => Ok(ItchError::Length { message, length: bytes.len(), expected }),
     }
 }
 

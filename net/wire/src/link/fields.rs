@@ -11,10 +11,7 @@ pub(super) struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     pub fn new(frame: &Frame<'a>) -> Self {
-        Self {
-            packet_type: frame.packet_type,
-            rest: frame.payload,
-        }
+        Self { packet_type: frame.packet_type, rest: frame.payload }
     }
 
     pub fn malformed(&self) -> LinkError {

@@ -132,10 +132,7 @@ impl Transcript {
         let (node_mac, mut fields) = verify(key, &sent[FRAME_HEADER_LENGTH..length], frame)?;
         match fields.u16()? {
             version @ VERSION_MIN..=VERSION_MAX => Ok(Self { version, node_mac }),
-            other => Err(LinkError::Version {
-                min: other,
-                max: other,
-            }),
+            other => Err(LinkError::Version { min: other, max: other }),
         }
     }
 
@@ -144,24 +141,12 @@ impl Transcript {
         let begin = |packet_type, out| Writer::new(packet_type, out).bytes(&Mac::default());
         let packet = match *request {
             Request::Watch => begin(kind::WATCH, out),
-            Request::Open {
-                token,
-                grace_ns,
-                client,
-            } => begin(kind::OPEN, out)
-                .u64(token)
-                .u64(grace_ns)
-                .address(client),
-            Request::Resume {
-                token,
-                session,
-                next_number,
-                client,
-            } => begin(kind::RESUME, out)
-                .u64(token)
-                .u32(session)
-                .u64(next_number)
-                .address(client),
+            Request::Open { token, grace_ns, client } => {
+                begin(kind::OPEN, out).u64(token).u64(grace_ns).address(client)
+            }
+            Request::Resume { token, session, next_number, client } => {
+                begin(kind::RESUME, out).u64(token).u32(session).u64(next_number).address(client)
+            }
         };
         let length = packet.finish();
         sign(key, &self.node_mac, &mut out[..length]);
@@ -175,11 +160,7 @@ impl Transcript {
             kind::WATCH => fields().map(|_| Request::Watch),
             kind::OPEN => {
                 let mut fields = fields()?;
-                Ok(Request::Open {
-                    token: fields.positive()?,
-                    grace_ns: fields.positive()?,
-                    client: fields.address()?,
-                })
+                Ok(Request::Open { token: fields.positive()?, grace_ns: fields.positive()?, client: fields.address()? })
             }
             kind::RESUME => {
                 let mut fields = fields()?;
@@ -215,17 +196,9 @@ fn sign(key: &impl Key, context: &[u8], packet: &mut [u8]) -> Mac {
 }
 
 /// Returns the packet's MAC and its other fields, if the MAC is right.
-fn verify<'a>(
-    key: &impl Key,
-    context: &[u8],
-    frame: &Frame<'a>,
-) -> Result<(Mac, Reader<'a>), LinkError> {
+fn verify<'a>(key: &impl Key, context: &[u8], frame: &Frame<'a>) -> Result<(Mac, Reader<'a>), LinkError> {
     let mut fields = Reader::new(frame);
     let mac = fields.array()?;
     let is_right = |all: &[u8]| key.verify(all, &mac);
-    if message(frame.packet_type, context, fields.rest(), is_right) {
-        Ok((mac, fields))
-    } else {
-        Err(LinkError::Mac)
-    }
+    if message(frame.packet_type, context, fields.rest(), is_right) { Ok((mac, fields)) } else { Err(LinkError::Mac) }
 }

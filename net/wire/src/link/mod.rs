@@ -126,8 +126,5 @@ pub fn split(bytes: &[u8]) -> Result<Option<Frame<'_>>, LinkError> {
         let length_max = FRAME_LENGTH_MAX;
         return Err(FrameError::TooLong { length, length_max }.into());
     }
-    Ok(bytes.get(..length).map(|packet| Frame {
-        packet_type: packet[2],
-        payload: &packet[FRAME_HEADER_LENGTH..],
-    }))
+    Ok(bytes.get(..length).map(|packet| Frame { packet_type: packet[2], payload: &packet[FRAME_HEADER_LENGTH..] }))
 }

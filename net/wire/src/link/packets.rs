@@ -105,27 +105,15 @@ impl<'a> NodePacket<'a> {
                 },
                 text: fields.text()?,
             },
-            kind::OPENED => Self::Opened {
-                session: fields.u32()?,
-            },
-            kind::RESUMED => Self::Resumed {
-                applied: fields.u64()?,
-            },
-            kind::STATUS => Self::Status(Status {
-                node: fields.u64()?,
-                promotions: fields.u16()?,
-                term: fields.u64()?,
-            }),
-            kind::ADDRESS => Self::Address {
-                index: fields.u8()?,
-                count: fields.u8()?,
-                node: fields.u64()?,
-                address: fields.text()?,
-            },
-            kind::CONFIRMED => Self::Confirmed {
-                token: fields.u64()?,
-                applied: fields.u64()?,
-            },
+            kind::OPENED => Self::Opened { session: fields.u32()? },
+            kind::RESUMED => Self::Resumed { applied: fields.u64()? },
+            kind::STATUS => {
+                Self::Status(Status { node: fields.u64()?, promotions: fields.u16()?, term: fields.u64()? })
+            }
+            kind::ADDRESS => {
+                Self::Address { index: fields.u8()?, count: fields.u8()?, node: fields.u64()?, address: fields.text()? }
+            }
+            kind::CONFIRMED => Self::Confirmed { token: fields.u64()?, applied: fields.u64()? },
             IGNORABLE_MIN.. => Self::Ignored,
             other => return Err(LinkError::Unexpected(other)),
         })
@@ -147,23 +135,13 @@ impl<'a> NodePacket<'a> {
             }
             Self::Opened { session } => Writer::new(kind::OPENED, out).u32(session),
             Self::Resumed { applied } => Writer::new(kind::RESUMED, out).u64(applied),
-            Self::Status(status) => Writer::new(kind::STATUS, out)
-                .u64(status.node)
-                .u16(status.promotions)
-                .u64(status.term),
-            Self::Address {
-                index,
-                count,
-                node,
-                address,
-            } => Writer::new(kind::ADDRESS, out)
-                .u8(index)
-                .u8(count)
-                .u64(node)
-                .text(address),
-            Self::Confirmed { token, applied } => {
-                Writer::new(kind::CONFIRMED, out).u64(token).u64(applied)
+            Self::Status(status) => {
+                Writer::new(kind::STATUS, out).u64(status.node).u16(status.promotions).u64(status.term)
             }
+            Self::Address { index, count, node, address } => {
+                Writer::new(kind::ADDRESS, out).u8(index).u8(count).u64(node).text(address)
+            }
+            Self::Confirmed { token, applied } => Writer::new(kind::CONFIRMED, out).u64(token).u64(applied),
             Self::Ignored => Writer::new(u8::MAX, out),
         };
         packet.finish()

@@ -24,12 +24,7 @@ impl Key for Checksum {
 }
 
 const KEY: Checksum = Checksum(1);
-const HELLO: Hello = Hello {
-    fingerprint: 1,
-    nonce: [2; 16],
-    instance: 3,
-    stale_after_ns: 4,
-};
+const HELLO: Hello = Hello { fingerprint: 1, nonce: [2; 16], instance: 3, stale_after_ns: 4 };
 
 fn encoded(encode: impl FnOnce(&mut [u8]) -> usize) -> Vec<u8> {
     let mut bytes = [0; PACKET_LENGTH_MAX];
@@ -63,31 +58,16 @@ fn challenge(hello: &[u8]) -> (Transcript, Vec<u8>) {
 #[test]
 fn packets_have_the_bytes_of_version_1_and_tolerate_more_fields() {
     let refused = |reason| NodePacket::Refused { reason, text: "no" };
-    let status = NodePacket::Status(Status {
-        node: 1,
-        promotions: 2,
-        term: 3,
-    });
-    let address = NodePacket::Address {
-        index: 1,
-        count: 2,
-        node: 3,
-        address: "a:1",
-    };
-    let confirmed = NodePacket::Confirmed {
-        token: 1,
-        applied: 2,
-    };
+    let status = NodePacket::Status(Status { node: 1, promotions: 2, term: 3 });
+    let address = NodePacket::Address { index: 1, count: 2, node: 3, address: "a:1" };
+    let confirmed = NodePacket::Confirmed { token: 1, applied: 2 };
     for (packet, bytes) in [
         (refused(Refusal::Session(7)), "0007 87 0107 0002 6e6f"),
         (refused(Refusal::NotLeader), "0007 87 0200 0002 6e6f"),
         (refused(Refusal::Key), "0007 87 0300 0002 6e6f"),
         (refused(Refusal::Other), "0007 87 0400 0002 6e6f"),
         (NodePacket::Opened { session: 1 }, "0005 88 00000001"),
-        (
-            NodePacket::Resumed { applied: 1 },
-            "0009 89 0000000000000001",
-        ),
+        (NodePacket::Resumed { applied: 1 }, "0009 89 0000000000000001"),
         (status, "0013 8a 0000000000000001 0002 0000000000000003"),
         (address, "0010 8b 01 02 0000000000000003 0003 613a31"),
         (confirmed, "0011 8c 0000000000000001 0000000000000002"),
@@ -101,14 +81,8 @@ fn packets_have_the_bytes_of_version_1_and_tolerate_more_fields() {
         (GatewayPacket::StaleRequest(b"Q"), "0002 85 51"),
         (GatewayPacket::ClientGone(Departure::Lost), "0002 86 01"),
         (GatewayPacket::ClientGone(Departure::TimedOut), "0002 86 02"),
-        (
-            GatewayPacket::ClientGone(Departure::Violation),
-            "0002 86 03",
-        ),
-        (
-            GatewayPacket::ClientGone(Departure::GatewayStop),
-            "0002 86 04",
-        ),
+        (GatewayPacket::ClientGone(Departure::Violation), "0002 86 03"),
+        (GatewayPacket::ClientGone(Departure::GatewayStop), "0002 86 04"),
     ] {
         let bytes = hex(bytes);
         assert_eq!(encoded(|out| packet.encode(out)), bytes);
@@ -128,15 +102,9 @@ fn unknown_types_are_relayed_refused_or_ignored_by_their_range() {
     assert_eq!(GatewayPacket::parse(&ignorable), Ok(GatewayPacket::Ignored));
     let (reason, text) = (Refusal::Other, "");
     let refused = NodePacket::Refused { reason, text };
-    assert_eq!(
-        NodePacket::parse(&frame(&hex("0005 87 0900 0000"))),
-        Ok(refused)
-    );
+    assert_eq!(NodePacket::parse(&frame(&hex("0005 87 0900 0000"))), Ok(refused));
     let gone = GatewayPacket::ClientGone(Departure::Lost);
-    assert_eq!(
-        GatewayPacket::parse(&frame(&hex("0003 86 09 ee"))),
-        Ok(gone)
-    );
+    assert_eq!(GatewayPacket::parse(&frame(&hex("0003 86 09 ee"))), Ok(gone));
 }
 
 #[test]
@@ -156,12 +124,7 @@ fn every_changed_byte_of_a_handshake_is_refused() {
     assert_eq!(Transcript::verify(&KEY, &HELLO, &frame(&sent)), Ok(node));
     let other = Transcript::verify(&Checksum(2), &HELLO, &frame(&sent));
     assert_eq!(other, Err(LinkError::Mac));
-    let request = Request::Resume {
-        token: 6,
-        session: 7,
-        next_number: 8,
-        client: "[2001:db8::1]:9".parse().unwrap(),
-    };
+    let request = Request::Resume { token: 6, session: 7, next_number: 8, client: "[2001:db8::1]:9".parse().unwrap() };
     let bytes = encoded(|out| node.encode_request(&KEY, &request, out));
     assert_eq!(node.parse_request(&KEY, &frame(&bytes)), Ok(request));
     let changed = |bytes: &[u8], at: usize| {
@@ -177,10 +140,7 @@ fn every_changed_byte_of_a_handshake_is_refused() {
         assert!(Transcript::verify(&KEY, &HELLO, &frame(&changed(&sent, at))).is_err());
     }
     for at in 2..bytes.len() {
-        assert!(
-            node.parse_request(&KEY, &frame(&changed(&bytes, at)))
-                .is_err()
-        );
+        assert!(node.parse_request(&KEY, &frame(&changed(&bytes, at))).is_err());
     }
 }
 

@@ -47,24 +47,13 @@ pub struct Appendage<'a> {
 
 impl<'a> Appendage<'a> {
     /// No appendage. The length field is omitted if the message permits it; otherwise it is 0.
-    pub const ABSENT: Self = Self {
-        bytes: &[],
-        present: false,
-    };
+    pub const ABSENT: Self = Self { bytes: &[], present: false };
     /// An appendage with a length field of 0.
-    pub const EMPTY: Self = Self {
-        bytes: &[],
-        present: true,
-    };
+    pub const EMPTY: Self = Self { bytes: &[], present: true };
 
     /// Checks the bytes after a message's fields.
     #[inline(always)]
-    pub(super) fn parse(
-        message: u8,
-        block: Block,
-        fields_length: usize,
-        rest: &'a [u8],
-    ) -> Result<Self, OuchError> {
+    pub(super) fn parse(message: u8, block: Block, fields_length: usize, rest: &'a [u8]) -> Result<Self, OuchError> {
         match (block, rest) {
             // The usual case: an order without options.
             (Block::Always, [0, 0]) => Ok(Self::EMPTY),
@@ -73,22 +62,11 @@ impl<'a> Appendage<'a> {
         }
     }
 
-    fn parse_block(
-        message: u8,
-        block: Block,
-        fields_length: usize,
-        rest: &'a [u8],
-    ) -> Result<Self, OuchError> {
+    fn parse_block(message: u8, block: Block, fields_length: usize, rest: &'a [u8]) -> Result<Self, OuchError> {
         let (announced, bytes) = match rest.split_first_chunk::<LENGTH_FIELD>() {
-            Some((field, bytes)) if block != Block::Never => {
-                (usize::from(u16::from_be_bytes(*field)), bytes)
-            }
+            Some((field, bytes)) if block != Block::Never => (usize::from(u16::from_be_bytes(*field)), bytes),
             _ => {
-                let in_fixed = if block == Block::Always {
-                    LENGTH_FIELD
-                } else {
-                    0
-                };
+                let in_fixed = if block == Block::Always { LENGTH_FIELD } else { 0 };
                 return Err(OuchError::Length {
                     message,
                     length: fields_length + rest.len(),
@@ -97,24 +75,13 @@ impl<'a> Appendage<'a> {
             }
         };
         if announced != bytes.len() {
-            return Err(OuchError::AppendageLength {
-                message,
-                announced,
-                present: bytes.len(),
-            });
+            return Err(OuchError::AppendageLength { message, announced, present: bytes.len() });
         }
         if announced > APPENDAGE_LENGTH_MAX {
-            return Err(OuchError::AppendageTooLong {
-                message,
-                length: announced,
-                length_max: APPENDAGE_LENGTH_MAX,
-            });
+            return Err(OuchError::AppendageTooLong { message, length: announced, length_max: APPENDAGE_LENGTH_MAX });
         }
         check_elements(message, bytes)?;
-        Ok(Self {
-            bytes,
-            present: true,
-        })
+        Ok(Self { bytes, present: true })
     }
 
     /// The elements' bytes, without the length field.
@@ -183,11 +150,7 @@ fn check_elements(message: u8, bytes: &[u8]) -> Result<(), OuchError> {
         let end = offset + 1 + usize::from(length);
         // The length includes the tag, so it cannot be 0.
         if length == 0 || end > bytes.len() {
-            return Err(OuchError::Element {
-                message,
-                offset,
-                length,
-            });
+            return Err(OuchError::Element { message, offset, length });
         }
         offset = end;
     }
@@ -196,11 +159,7 @@ fn check_elements(message: u8, bytes: &[u8]) -> Result<(), OuchError> {
 
 impl fmt::Debug for Appendage<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.present {
-            f.debug_list().entries(self.elements()).finish()
-        } else {
-            f.write_str("absent")
-        }
+        if self.present { f.debug_list().entries(self.elements()).finish() } else { f.write_str("absent") }
     }
 }
 
@@ -246,19 +205,14 @@ impl<'a> Iterator for Elements<'a> {
         let (element, rest) = after.split_at_checked(usize::from(length))?;
         let (&tag, bytes) = element.split_first()?;
         self.rest = rest;
-        Some(Element {
-            tag: OptionTag(tag),
-            bytes,
-        })
+        Some(Element { tag: OptionTag(tag), bytes })
     }
 }
 
 /// An option does not fit: the appendage would exceed [`APPENDAGE_LENGTH_MAX`], or the value 254
 /// bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-#[error(
-    "option {tag} of {width} bytes does not fit: an appendage has at most {APPENDAGE_LENGTH_MAX} bytes"
-)]
+#[error("option {tag} of {width} bytes does not fit: an appendage has at most {APPENDAGE_LENGTH_MAX} bytes")]
 pub struct AppendageFull {
     /// The tag of the option that was not added.
     pub tag: u8,
@@ -276,10 +230,7 @@ pub struct AppendageBuffer {
 impl AppendageBuffer {
     /// Creates an empty buffer with inline capacity for [`APPENDAGE_LENGTH_MAX`] bytes.
     pub const fn new() -> Self {
-        Self {
-            bytes: [0; APPENDAGE_LENGTH_MAX],
-            length: 0,
-        }
+        Self { bytes: [0; APPENDAGE_LENGTH_MAX], length: 0 }
     }
 
     /// Removes all options.
@@ -303,10 +254,7 @@ impl AppendageBuffer {
     fn claim(&mut self, tag: OptionTag, width: usize) -> Result<&mut [u8], AppendageFull> {
         let full = AppendageFull { tag: tag.0, width };
         let length = u8::try_from(1 + width).map_err(|_| full)?;
-        let element = self
-            .bytes
-            .get_mut(self.length..self.length + ELEMENT_HEADER + width)
-            .ok_or(full)?;
+        let element = self.bytes.get_mut(self.length..self.length + ELEMENT_HEADER + width).ok_or(full)?;
         self.length += element.len();
         element[0] = length;
         element[1] = tag.0;
@@ -316,10 +264,7 @@ impl AppendageBuffer {
     /// The appendage with its length field, even if it is empty. For a message without the length field use
     /// [`Appendage::ABSENT`].
     pub fn appendage(&self) -> Appendage<'_> {
-        Appendage {
-            bytes: &self.bytes[..self.length],
-            present: true,
-        }
+        Appendage { bytes: &self.bytes[..self.length], present: true }
     }
 }
 

@@ -8,8 +8,7 @@ use super::appendage::{APPENDAGE_LENGTH_MAX, Appendage, ELEMENT_HEADER};
 use super::error::OuchError;
 use super::inbound::Inbound;
 use lockstep_record::{
-    Body, PART_HEADER_LENGTH, RECORD_HEADER_LENGTH, RECORD_LENGTH_MAX, RecordWriter, Source,
-    command,
+    Body, PART_HEADER_LENGTH, RECORD_HEADER_LENGTH, RECORD_LENGTH_MAX, RecordWriter, Source, command,
 };
 
 /// Length of the longest record that a client's message can become.
@@ -68,11 +67,7 @@ impl Inbound<'_> {
             Self::EnableEntry(_) => <command::EnableEntry as Body>::LENGTH,
             Self::AccountQuery(_) => <command::AccountQuery as Body>::LENGTH,
         };
-        let parts: usize = self
-            .appendage()
-            .elements()
-            .map(|element| part_length(element.bytes.len()))
-            .sum();
+        let parts: usize = self.appendage().elements().map(|element| part_length(element.bytes.len())).sum();
         RECORD_HEADER_LENGTH + body + parts
     }
 
@@ -115,10 +110,7 @@ impl Inbound<'_> {
                 write(source, &body, options, out)
             }
             Self::CancelOrder(message) => {
-                let body = command::CancelOrder {
-                    user_ref_num: message.user_ref_num(),
-                    quantity: message.quantity(),
-                };
+                let body = command::CancelOrder { user_ref_num: message.user_ref_num(), quantity: message.quantity() };
                 write(source, &body, options, out)
             }
             Self::ModifyOrder(message) => {
@@ -147,29 +139,17 @@ impl Inbound<'_> {
                 write(source, &body, options, out)
             }
             Self::DisableEntry(message) => {
-                let body = command::DisableEntry {
-                    user_ref_num: message.user_ref_num(),
-                    firm: message.firm(),
-                };
+                let body = command::DisableEntry { user_ref_num: message.user_ref_num(), firm: message.firm() };
                 write(source, &body, options, out)
             }
             Self::EnableEntry(message) => {
-                let body = command::EnableEntry {
-                    user_ref_num: message.user_ref_num(),
-                    firm: message.firm(),
-                };
+                let body = command::EnableEntry { user_ref_num: message.user_ref_num(), firm: message.firm() };
                 write(source, &body, options, out)
             }
-            Self::AccountQuery(_) => write(
-                source,
-                &command::AccountQuery { _reserved: 0 },
-                options,
-                out,
-            ),
-            Self::EnterOrder(_)
-            | Self::ReplaceOrder(_)
-            | Self::CancelOrder(_)
-            | Self::ModifyOrder(_) => unreachable!("written by write_record"),
+            Self::AccountQuery(_) => write(source, &command::AccountQuery { _reserved: 0 }, options, out),
+            Self::EnterOrder(_) | Self::ReplaceOrder(_) | Self::CancelOrder(_) | Self::ModifyOrder(_) => {
+                unreachable!("written by write_record")
+            }
         }
     }
 }

@@ -75,9 +75,7 @@ pub fn encode_event(to: &Delivery, event: &Event<'_>, out: &mut [u8]) -> usize {
             .write_fields(out);
             finish(length, outbound::Canceled::BLOCK, canceled.user_ref, out)
         }
-        Event::Replaced(replaced) => {
-            encode_replaced(timestamp, replaced.original, &replaced.terms, out)
-        }
+        Event::Replaced(replaced) => encode_replaced(timestamp, replaced.original, &replaced.terms, out),
         Event::Rejected(rejected) => {
             let length = outbound::Rejected {
                 timestamp,
@@ -176,19 +174,13 @@ fn encode_rare(timestamp: u64, event: &Event<'_>, out: &mut [u8]) -> usize {
         }
         Event::CancelPending(user_ref) => {
             let user_ref_num = user_ref.number;
-            let message = outbound::CancelPending {
-                timestamp,
-                user_ref_num,
-            };
+            let message = outbound::CancelPending { timestamp, user_ref_num };
             let length = message.write_fields(out);
             finish(length, outbound::CancelPending::BLOCK, user_ref, out)
         }
         Event::CancelReject(user_ref) => {
             let user_ref_num = user_ref.number;
-            let message = outbound::CancelReject {
-                timestamp,
-                user_ref_num,
-            };
+            let message = outbound::CancelReject { timestamp, user_ref_num };
             let length = message.write_fields(out);
             finish(length, outbound::CancelReject::BLOCK, user_ref, out)
         }
@@ -201,12 +193,7 @@ fn encode_rare(timestamp: u64, event: &Event<'_>, out: &mut [u8]) -> usize {
                 order_reference: update.order_reference,
             }
             .write_fields(out);
-            finish(
-                length,
-                outbound::PriorityUpdate::BLOCK,
-                update.user_ref,
-                out,
-            )
+            finish(length, outbound::PriorityUpdate::BLOCK, update.user_ref, out)
         }
         Event::Modified(modified) => {
             let length = outbound::Modified {
@@ -227,47 +214,23 @@ fn encode_rare(timestamp: u64, event: &Event<'_>, out: &mut [u8]) -> usize {
                 symbol: response.symbol,
             }
             .write_fields(out);
-            finish(
-                length,
-                outbound::MassCancelResponse::BLOCK,
-                response.user_ref,
-                out,
-            )
+            finish(length, outbound::MassCancelResponse::BLOCK, response.user_ref, out)
         }
         Event::DisableResponse(response) => {
-            let length = outbound::DisableResponse {
-                timestamp,
-                user_ref_num: response.user_ref.number,
-                firm: response.firm,
-            }
-            .write_fields(out);
-            finish(
-                length,
-                outbound::DisableResponse::BLOCK,
-                response.user_ref,
-                out,
-            )
+            let length =
+                outbound::DisableResponse { timestamp, user_ref_num: response.user_ref.number, firm: response.firm }
+                    .write_fields(out);
+            finish(length, outbound::DisableResponse::BLOCK, response.user_ref, out)
         }
         Event::EnableResponse(response) => {
-            let length = outbound::EnableResponse {
-                timestamp,
-                user_ref_num: response.user_ref.number,
-                firm: response.firm,
-            }
-            .write_fields(out);
-            finish(
-                length,
-                outbound::EnableResponse::BLOCK,
-                response.user_ref,
-                out,
-            )
+            let length =
+                outbound::EnableResponse { timestamp, user_ref_num: response.user_ref.number, firm: response.firm }
+                    .write_fields(out);
+            finish(length, outbound::EnableResponse::BLOCK, response.user_ref, out)
         }
         Event::AccountQueryResponse(response) => {
             let next_user_ref_num = response.next.number;
-            let message = outbound::AccountQueryResponse {
-                timestamp,
-                next_user_ref_num,
-            };
+            let message = outbound::AccountQueryResponse { timestamp, next_user_ref_num };
             let length = message.write_fields(out);
             if response.restatement.is_none() && response.cancel_only_until.is_none() {
                 let block = outbound::AccountQueryResponse::BLOCK;
@@ -293,20 +256,14 @@ fn encode_rare(timestamp: u64, event: &Event<'_>, out: &mut [u8]) -> usize {
                 price_min: terms.price_min,
                 price_max: terms.price_max,
                 quantity_max: terms.quantity_max,
-                cancel_on_disconnect: if terms.cancel_on_disconnect {
-                    b'Y'
-                } else {
-                    b'N'
-                },
+                cancel_on_disconnect: if terms.cancel_on_disconnect { b'Y' } else { b'N' },
             };
             Options::after(message.write_fields(out), out).finish()
         }
         Event::OpenOrder(open) => encode_open_order(timestamp, open, out),
-        Event::Accepted(_)
-        | Event::Executed(_)
-        | Event::Canceled(_)
-        | Event::Replaced(_)
-        | Event::Rejected(_) => unreachable!("written by encode_event"),
+        Event::Accepted(_) | Event::Executed(_) | Event::Canceled(_) | Event::Replaced(_) | Event::Rejected(_) => {
+            unreachable!("written by encode_event")
+        }
     }
 }
 
@@ -343,21 +300,12 @@ fn encode_self_match(timestamp: u64, canceled: &event::SelfMatchCanceled, out: &
         strategy: canceled.strategy,
     }
     .write_fields(out);
-    finish(
-        length,
-        outbound::SelfMatchCanceled::BLOCK,
-        canceled.user_ref,
-        out,
-    )
+    finish(length, outbound::SelfMatchCanceled::BLOCK, canceled.user_ref, out)
 }
 
 fn encode_restated(timestamp: u64, restated: &event::Restated, out: &mut [u8]) -> usize {
-    let fields = outbound::Restated {
-        timestamp,
-        user_ref_num: restated.user_ref.number,
-        reason: restated.reason,
-    }
-    .write_fields(out);
+    let fields = outbound::Restated { timestamp, user_ref_num: restated.user_ref.number, reason: restated.reason }
+        .write_fields(out);
     let mut options = Options::after(fields, out);
     if let Some(quantity) = restated.display_quantity {
         options.push(OptionTag::DISPLAY_QUANTITY, quantity);
@@ -392,12 +340,7 @@ fn finish(fields_length: usize, block: Block, user_ref: UserRef, out: &mut [u8])
 
 /// Completes Accepted and Replaced: adds the options as accepted, then the channel.
 #[inline(always)]
-fn finish_terms(
-    fields_length: usize,
-    block: Block,
-    terms: &OrderTerms<'_>,
-    out: &mut [u8],
-) -> usize {
+fn finish_terms(fields_length: usize, block: Block, terms: &OrderTerms<'_>, out: &mut [u8]) -> usize {
     if terms.options.is_empty() {
         return finish(fields_length, block, terms.user_ref, out);
     }
@@ -416,11 +359,7 @@ struct Options<'a> {
 
 impl<'a> Options<'a> {
     fn after(fields_length: usize, out: &'a mut [u8]) -> Self {
-        Self {
-            out,
-            fields_length,
-            length: fields_length + LENGTH_FIELD,
-        }
+        Self { out, fields_length, length: fields_length + LENGTH_FIELD }
     }
 
     fn claim(&mut self, tag: OptionTag, width: usize) -> &mut [u8] {
@@ -479,8 +418,6 @@ fn echoed_tag(part: &Part<'_>) -> Option<(usize, OptionTag)> {
     let tag = OptionTag(u8::try_from(part.tag.0).ok()?);
     let row = tag.row()?;
     let spec = &OPTIONS[row];
-    let echoed = !spec.venue_only
-        && tag != OptionTag::USER_REF_IDX
-        && part.value.len() == usize::from(spec.width);
+    let echoed = !spec.venue_only && tag != OptionTag::USER_REF_IDX && part.value.len() == usize::from(spec.width);
     echoed.then_some((row, tag))
 }

@@ -40,9 +40,7 @@ mod option;
 pub mod inbound;
 pub mod outbound;
 
-pub use appendage::{
-    APPENDAGE_LENGTH_MAX, Appendage, AppendageBuffer, AppendageFull, Element, Elements,
-};
+pub use appendage::{APPENDAGE_LENGTH_MAX, Appendage, AppendageBuffer, AppendageFull, Element, Elements};
 pub use command::{COMMAND_RECORD_LENGTH_MAX, write_command};
 pub use error::OuchError;
 pub use event::{OUTBOUND_LENGTH_MAX, SEQUENCED_LENGTH_MAX, encode_event, encode_sequenced};

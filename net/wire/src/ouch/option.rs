@@ -134,19 +134,13 @@ impl OptionTag {
     #[inline]
     pub fn policy(self) -> Policy {
         let assigned = self.spec().is_some();
-        if assigned || self.0 == 0 || self.0 >= VENUE_TAG_MIN {
-            Policy::Reject
-        } else {
-            Policy::Ignore
-        }
+        if assigned || self.0 == 0 || self.0 >= VENUE_TAG_MIN { Policy::Reject } else { Policy::Ignore }
     }
 
     /// Returns whether a value of this width is an integer. Its byte order then differs between wire and record.
     #[inline]
     pub(super) fn is_integer(self, width: usize) -> bool {
-        self.spec().is_some_and(|spec| {
-            spec.encoding == Encoding::Integer && usize::from(spec.width) == width
-        })
+        self.spec().is_some_and(|spec| spec.encoding == Encoding::Integer && usize::from(spec.width) == width)
     }
 }
 
@@ -171,14 +165,8 @@ mod tests {
             (OptionTag::PRICE_TYPE, PartTag::PRICE_TYPE),
             (OptionTag::PEG_OFFSET, PartTag::PEG_OFFSET),
             (OptionTag::DISCRETION_PRICE, PartTag::DISCRETION_PRICE),
-            (
-                OptionTag::DISCRETION_PRICE_TYPE,
-                PartTag::DISCRETION_PRICE_TYPE,
-            ),
-            (
-                OptionTag::DISCRETION_PEG_OFFSET,
-                PartTag::DISCRETION_PEG_OFFSET,
-            ),
+            (OptionTag::DISCRETION_PRICE_TYPE, PartTag::DISCRETION_PRICE_TYPE),
+            (OptionTag::DISCRETION_PEG_OFFSET, PartTag::DISCRETION_PEG_OFFSET),
             (OptionTag::POST_ONLY, PartTag::POST_ONLY),
             (OptionTag::RANDOM_RESERVES, PartTag::RANDOM_RESERVES),
             (OptionTag::ROUTE, PartTag::ROUTE),
@@ -193,10 +181,7 @@ mod tests {
             (OptionTag::STOP_PRICE, PartTag::STOP_PRICE),
             (OptionTag::STOP_KIND, PartTag::STOP_KIND),
             (OptionTag::TRAIL_OFFSET, PartTag::TRAIL_OFFSET),
-            (
-                OptionTag::SELF_TRADE_PREVENTION,
-                PartTag::SELF_TRADE_PREVENTION,
-            ),
+            (OptionTag::SELF_TRADE_PREVENTION, PartTag::SELF_TRADE_PREVENTION),
             (OptionTag::EXPIRE_DATE_TIME, PartTag::EXPIRE_DATE_TIME),
             (OptionTag::ATTRIBUTED, PartTag::ATTRIBUTED),
         ];
@@ -211,11 +196,7 @@ mod tests {
     fn policy_is_reject_for_known_tags_and_from_200_up() {
         for tag in 0..=255u8 {
             let known = OPTIONS.iter().any(|spec| spec.tag.0 == tag);
-            let expected = if known || tag == 0 || tag >= 200 {
-                Policy::Reject
-            } else {
-                Policy::Ignore
-            };
+            let expected = if known || tag == 0 || tag >= 200 { Policy::Reject } else { Policy::Ignore };
             assert_eq!(OptionTag(tag).policy(), expected, "tag {tag}");
         }
         for unassigned in [8, 19, 20, 21, 29, 199] {

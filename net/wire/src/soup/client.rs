@@ -21,10 +21,7 @@ pub struct ClientTiming {
 
 impl Default for ClientTiming {
     fn default() -> Self {
-        Self {
-            heartbeat_interval_ns: 1_000_000_000,
-            idle_timeout_ns: 15_000_000_000,
-        }
+        Self { heartbeat_interval_ns: 1_000_000_000, idle_timeout_ns: 15_000_000_000 }
     }
 }
 
@@ -158,16 +155,9 @@ impl ClientSession {
     /// Consumes at most one packet from the front of `bytes`. Call it until it consumes nothing. An
     /// error ends the session.
     #[inline]
-    pub fn handle_bytes<'a>(
-        &mut self,
-        bytes: &'a [u8],
-        now_ns: u64,
-    ) -> Result<ClientDecoded<'a>, ClientViolation> {
+    pub fn handle_bytes<'a>(&mut self, bytes: &'a [u8], now_ns: u64) -> Result<ClientDecoded<'a>, ClientViolation> {
         if self.state == ClientState::Ended {
-            return Ok(ClientDecoded {
-                consumed: bytes.len(),
-                input: None,
-            });
+            return Ok(ClientDecoded { consumed: bytes.len(), input: None });
         }
         if !bytes.is_empty() {
             self.received_ns = now_ns;
@@ -182,10 +172,7 @@ impl ClientSession {
     #[inline(always)]
     fn decode<'a>(&mut self, bytes: &'a [u8]) -> Result<ClientDecoded<'a>, ClientViolation> {
         let Some(frame) = split_server(bytes)? else {
-            return Ok(ClientDecoded {
-                consumed: 0,
-                input: None,
-            });
+            return Ok(ClientDecoded { consumed: 0, input: None });
         };
         let packet = ServerPacket::from_frame(&frame)?;
         let input = match (packet, self.state) {
@@ -197,16 +184,11 @@ impl ClientSession {
             }
             (ServerPacket::Heartbeat, _) => None,
             (ServerPacket::Debug(text), _) => Some(ServerInput::Debug(text)),
-            (ServerPacket::Unsequenced(payload), ClientState::LoggedIn) => {
-                Some(ServerInput::Unsequenced(payload))
-            }
+            (ServerPacket::Unsequenced(payload), ClientState::LoggedIn) => Some(ServerInput::Unsequenced(payload)),
             (ServerPacket::LoginAccepted(accepted), ClientState::LoginSent) => {
                 self.next_number = StreamNumber(accepted.number()?);
                 self.state = ClientState::LoggedIn;
-                Some(ServerInput::LoginAccepted {
-                    session: accepted.session(),
-                    number: self.next_number,
-                })
+                Some(ServerInput::LoginAccepted { session: accepted.session(), number: self.next_number })
             }
             (ServerPacket::LoginRejected(reason), ClientState::LoginSent) => {
                 self.state = ClientState::Ended;
@@ -217,16 +199,10 @@ impl ClientSession {
                 Some(ServerInput::EndOfSession)
             }
             (_, state) => {
-                return Err(ClientViolation::UnexpectedPacket {
-                    packet_type: frame.packet_type,
-                    state,
-                });
+                return Err(ClientViolation::UnexpectedPacket { packet_type: frame.packet_type, state });
             }
         };
-        Ok(ClientDecoded {
-            consumed: frame.length(),
-            input,
-        })
+        Ok(ClientDecoded { consumed: frame.length(), input })
     }
 
     /// Call this when something was sent to the server.

@@ -3,9 +3,8 @@
 //! A buffer that is too short is a bug of the caller and panics. All lengths are constants or have a constant limit.
 
 use super::frame::{
-    CLIENT_FRAME_LENGTH_MAX, FRAME_HEADER_LENGTH, LOGIN_ACCEPTED_FRAME_LENGTH,
-    LOGIN_ACCEPTED_PAYLOAD, LOGIN_REJECTED_FRAME_LENGTH, LOGIN_REQUEST_FRAME_LENGTH,
-    SERVER_FRAME_LENGTH_MAX,
+    CLIENT_FRAME_LENGTH_MAX, FRAME_HEADER_LENGTH, LOGIN_ACCEPTED_FRAME_LENGTH, LOGIN_ACCEPTED_PAYLOAD,
+    LOGIN_REJECTED_FRAME_LENGTH, LOGIN_REQUEST_FRAME_LENGTH, SERVER_FRAME_LENGTH_MAX,
 };
 use super::login::{LOGIN_REQUEST_PAYLOAD, Login, pad_left};
 use super::number::{NUMBER_WIDTH, write_number};
@@ -85,10 +84,7 @@ pub fn encode_unsequenced(payload: &[u8], out: &mut [u8]) -> usize {
 /// the packet's length. `out` must hold [`DEBUG_PACKET_LENGTH_MAX`] bytes. It formats text, so it
 /// must not run on the hot path.
 pub fn encode_debug(reason: &dyn fmt::Display, out: &mut [u8]) -> usize {
-    let mut text = Text {
-        out: &mut out[FRAME_HEADER_LENGTH..DEBUG_PACKET_LENGTH_MAX],
-        length: 0,
-    };
+    let mut text = Text { out: &mut out[FRAME_HEADER_LENGTH..DEBUG_PACKET_LENGTH_MAX], length: 0 };
     // The only possible error is a full buffer, which truncates the text.
     let _ = fmt::write(&mut text, format_args!("{reason}"));
     let length = text.length;
@@ -141,15 +137,9 @@ mod tests {
     #[test]
     fn client_packets_match_specification() {
         let mut out = [0xEE; 64];
-        let login = Login {
-            session: *b"     SESS1",
-            ..Login::new("alice", "secret", 42).unwrap()
-        };
+        let login = Login { session: *b"     SESS1", ..Login::new("alice", "secret", 42).unwrap() };
         let length = encode_login(&login, &mut out);
-        assert_eq!(
-            &out[..length],
-            b"\x00\x2FLALICE SECRET         SESS1                  42"
-        );
+        assert_eq!(&out[..length], b"\x00\x2FLALICE SECRET         SESS1                  42");
         let length = encode_unsequenced(b"Q", &mut out);
         assert_eq!(&out[..length], b"\x00\x02UQ");
         assert_eq!(&CLIENT_HEARTBEAT, b"\x00\x01R");

@@ -122,11 +122,7 @@ pub fn split_server(bytes: &[u8]) -> Result<Option<Frame<'_>>, FrameError> {
 }
 
 #[inline(always)]
-fn split(
-    bytes: &[u8],
-    length_max: usize,
-    rule: impl Fn(u8) -> Rule,
-) -> Result<Option<Frame<'_>>, FrameError> {
+fn split(bytes: &[u8], length_max: usize, rule: impl Fn(u8) -> Rule) -> Result<Option<Frame<'_>>, FrameError> {
     let Some(&field) = bytes.first_chunk::<2>() else {
         return Ok(None);
     };
@@ -135,10 +131,7 @@ fn split(
         return Err(FrameError::ZeroLength);
     }
     if 2 + length > length_max {
-        return Err(FrameError::TooLong {
-            length: 2 + length,
-            length_max,
-        });
+        return Err(FrameError::TooLong { length: 2 + length, length_max });
     }
     let Some(&packet_type) = bytes.get(2) else {
         return Ok(None);
@@ -147,21 +140,12 @@ fn split(
         Rule::AtLeastOne => {}
         Rule::Exactly(expected) if expected == length => {}
         Rule::Exactly(expected) => {
-            return Err(FrameError::Length {
-                packet_type,
-                length,
-                expected,
-            });
+            return Err(FrameError::Length { packet_type, length, expected });
         }
         Rule::OtherEnd => return Err(FrameError::WrongDirection(packet_type)),
         Rule::Unknown => return Err(FrameError::UnknownType(packet_type)),
     }
-    Ok(bytes
-        .get(FRAME_HEADER_LENGTH..2 + length)
-        .map(|payload| Frame {
-            packet_type,
-            payload,
-        }))
+    Ok(bytes.get(FRAME_HEADER_LENGTH..2 + length).map(|payload| Frame { packet_type, payload }))
 }
 
 /// The packets that a client may send.
@@ -187,9 +171,7 @@ impl<'a> ClientPacket<'a> {
         Ok(match frame.packet_type {
             b'U' => Self::Unsequenced(payload),
             b'R' => Self::Heartbeat,
-            b'L' => Self::Login(
-                LoginRequest::new(payload).ok_or(wrong_length(frame, LOGIN_REQUEST_PAYLOAD))?,
-            ),
+            b'L' => Self::Login(LoginRequest::new(payload).ok_or(wrong_length(frame, LOGIN_REQUEST_PAYLOAD))?),
             b'O' => Self::Logout,
             b'+' => Self::Debug(payload),
             other => return Err(FrameError::UnknownType(other)),
@@ -198,11 +180,7 @@ impl<'a> ClientPacket<'a> {
 }
 
 fn wrong_length(frame: &Frame<'_>, payload: usize) -> FrameError {
-    FrameError::Length {
-        packet_type: frame.packet_type,
-        length: 1 + frame.payload.len(),
-        expected: 1 + payload,
-    }
+    FrameError::Length { packet_type: frame.packet_type, length: 1 + frame.payload.len(), expected: 1 + payload }
 }
 
 /// The payload of a login accepted packet.
@@ -256,9 +234,7 @@ impl<'a> ServerPacket<'a> {
             b'Z' => Self::EndOfSession,
             b'+' => Self::Debug(payload),
             b'A' => Self::LoginAccepted(LoginAccepted(
-                payload
-                    .try_into()
-                    .map_err(|_| wrong_length(frame, LOGIN_ACCEPTED_PAYLOAD))?,
+                payload.try_into().map_err(|_| wrong_length(frame, LOGIN_ACCEPTED_PAYLOAD))?,
             )),
             b'J' => match payload {
                 &[reason] => Self::LoginRejected(reason),

@@ -58,10 +58,7 @@ impl<const N: usize> Credential<N> {
             return Err(CredentialError::Empty(N));
         }
         if bytes.len() > N {
-            return Err(CredentialError::TooLong {
-                length: bytes.len(),
-                length_max: N,
-            });
+            return Err(CredentialError::TooLong { length: bytes.len(), length_max: N });
         }
         if let Some(&byte) = bytes.iter().find(|byte| !byte.is_ascii_graphic()) {
             return Err(CredentialError::NotPrintable(byte));
@@ -79,10 +76,7 @@ impl<const N: usize> Credential<N> {
         let mut text = [b' '; N];
         text[..bytes.len()].copy_from_slice(bytes);
         text.make_ascii_uppercase();
-        Self {
-            text,
-            length: bytes.len() as u8,
-        }
+        Self { text, length: bytes.len() as u8 }
     }
 
     /// The text without padding; empty if the field was blank.
@@ -224,12 +218,7 @@ pub struct Login {
 impl Login {
     /// A login to the current trading session, from message `number` on.
     pub fn new(user: &str, password: &str, number: u64) -> Result<Self, CredentialError> {
-        Ok(Self {
-            user: User::new(user)?,
-            password: Password::new(password)?,
-            session: [b' '; 10],
-            number,
-        })
+        Ok(Self { user: User::new(user)?, password: Password::new(password)?, session: [b' '; 10], number })
     }
 
     pub(super) fn write_payload(&self, out: &mut [u8; LOGIN_REQUEST_PAYLOAD]) {
@@ -265,10 +254,7 @@ mod tests {
         let command = login.to_command(77, "10.1.2.3:4001".parse().unwrap());
         assert_eq!(command.connection, 77);
         assert_eq!(command.requested_number, 7);
-        assert_eq!(
-            command.peer_address,
-            [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xFF, 0xFF, 10, 1, 2, 3]
-        );
+        assert_eq!(command.peer_address, [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xFF, 0xFF, 10, 1, 2, 3]);
         assert_eq!(command.peer_port, 4001);
         assert_eq!(&command.user, b"ALICE ");
         assert_eq!(&command.requested_session, b"     SESS1");
@@ -279,12 +265,7 @@ mod tests {
         let mut payload = *PAYLOAD;
         payload[NUMBER_AT] = b'x';
         let login = LoginRequest::new(&payload).unwrap();
-        assert_eq!(
-            login
-                .to_command(1, "[::1]:1".parse().unwrap())
-                .requested_number,
-            u64::MAX
-        );
+        assert_eq!(login.to_command(1, "[::1]:1".parse().unwrap()).requested_number, u64::MAX);
     }
 
     #[test]
@@ -300,24 +281,9 @@ mod tests {
     #[test]
     fn configured_credentials_are_checked() {
         assert_eq!(User::new("").unwrap_err(), CredentialError::Empty(6));
-        assert_eq!(
-            User::new("SEVENLY").unwrap_err(),
-            CredentialError::TooLong {
-                length: 7,
-                length_max: 6
-            }
-        );
-        assert_eq!(
-            User::new("A B").unwrap_err(),
-            CredentialError::NotPrintable(b' ')
-        );
-        assert_eq!(
-            Password::new("pässword").unwrap_err(),
-            CredentialError::NotPrintable(0xC3)
-        );
-        assert_eq!(
-            Password::new("tencharsok").unwrap().as_bytes(),
-            b"TENCHARSOK"
-        );
+        assert_eq!(User::new("SEVENLY").unwrap_err(), CredentialError::TooLong { length: 7, length_max: 6 });
+        assert_eq!(User::new("A B").unwrap_err(), CredentialError::NotPrintable(b' '));
+        assert_eq!(Password::new("pässword").unwrap_err(), CredentialError::NotPrintable(0xC3));
+        assert_eq!(Password::new("tencharsok").unwrap().as_bytes(), b"TENCHARSOK");
     }
 }

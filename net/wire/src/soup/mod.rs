@@ -23,22 +23,18 @@ mod refusal;
 mod server;
 
 pub use client::{
-    ClientDecoded, ClientSession, ClientState, ClientTimerAction, ClientTiming, ClientViolation,
-    ServerInput,
+    ClientDecoded, ClientSession, ClientState, ClientTimerAction, ClientTiming, ClientViolation, ServerInput,
 };
 pub use encode::{
-    CLIENT_HEARTBEAT, DEBUG_PACKET_LENGTH_MAX, DEBUG_TEXT_LENGTH_MAX, END_OF_SESSION,
-    LOGOUT_REQUEST, SERVER_HEARTBEAT, encode_debug, encode_login_accepted, encode_login_rejected,
-    encode_sequenced_header, encode_unsequenced,
+    CLIENT_HEARTBEAT, DEBUG_PACKET_LENGTH_MAX, DEBUG_TEXT_LENGTH_MAX, END_OF_SESSION, LOGOUT_REQUEST, SERVER_HEARTBEAT,
+    encode_debug, encode_login_accepted, encode_login_rejected, encode_sequenced_header, encode_unsequenced,
 };
 pub use frame::{
-    CLIENT_FRAME_LENGTH_MAX, ClientPacket, FRAME_HEADER_LENGTH, Frame, FrameError,
-    LOGIN_ACCEPTED_FRAME_LENGTH, LOGIN_REJECTED_FRAME_LENGTH, LOGIN_REQUEST_FRAME_LENGTH,
-    LoginAccepted, SERVER_FRAME_LENGTH_MAX, ServerPacket, split_client, split_server,
+    CLIENT_FRAME_LENGTH_MAX, ClientPacket, FRAME_HEADER_LENGTH, Frame, FrameError, LOGIN_ACCEPTED_FRAME_LENGTH,
+    LOGIN_REJECTED_FRAME_LENGTH, LOGIN_REQUEST_FRAME_LENGTH, LoginAccepted, SERVER_FRAME_LENGTH_MAX, ServerPacket,
+    split_client, split_server,
 };
 pub use login::{Credential, CredentialError, Login, LoginRequest, Password, User};
 pub use number::{NUMBER_WIDTH, NumberError, parse_number, write_number};
 pub use refusal::PermanentRefusal;
-pub use server::{
-    Decoded, Input, ServerSession, State, TimerAction, Timing, Violation, ViolationResponse,
-};
+pub use server::{Decoded, Input, ServerSession, State, TimerAction, Timing, Violation, ViolationResponse};

@@ -28,10 +28,7 @@ pub(super) fn trim(text: &[u8]) -> &[u8] {
     let Some(first) = text.iter().position(|&byte| !is_padding(byte)) else {
         return &[];
     };
-    let last = text
-        .iter()
-        .rposition(|&byte| !is_padding(byte))
-        .unwrap_or(first);
+    let last = text.iter().rposition(|&byte| !is_padding(byte)).unwrap_or(first);
     &text[first..=last]
 }
 
@@ -45,10 +42,7 @@ pub fn parse_number(text: &[u8; NUMBER_WIDTH]) -> Result<u64, NumberError> {
         if !byte.is_ascii_digit() {
             return Err(NumberError::NotADigit(byte));
         }
-        number
-            .checked_mul(10)
-            .and_then(|n| n.checked_add(u64::from(byte - b'0')))
-            .ok_or(NumberError::TooLarge)
+        number.checked_mul(10).and_then(|n| n.checked_add(u64::from(byte - b'0'))).ok_or(NumberError::TooLarge)
     })
 }
 
@@ -77,10 +71,7 @@ mod tests {
     fn padding_on_either_side_is_accepted() {
         assert_eq!(parse_number(&field("                  42")), Ok(42));
         assert_eq!(parse_number(&field("42                  ")), Ok(42));
-        assert_eq!(
-            parse_number(&field("42\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0")),
-            Ok(42)
-        );
+        assert_eq!(parse_number(&field("42\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0")), Ok(42));
         assert_eq!(parse_number(&field(" \0 \0  \0    42  \0  \0 ")), Ok(42));
         assert_eq!(parse_number(&field("00000000000000000042")), Ok(42));
         assert_eq!(parse_number(&field("18446744073709551615")), Ok(u64::MAX));
@@ -90,22 +81,10 @@ mod tests {
     fn invalid_numbers_are_reported() {
         assert_eq!(parse_number(&[b' '; 20]), Err(NumberError::Blank));
         assert_eq!(parse_number(&[0; 20]), Err(NumberError::Blank));
-        assert_eq!(
-            parse_number(&field("                4 2 ")),
-            Err(NumberError::NotADigit(b' '))
-        );
-        assert_eq!(
-            parse_number(&field("                  -1")),
-            Err(NumberError::NotADigit(b'-'))
-        );
-        assert_eq!(
-            parse_number(&field("18446744073709551616")),
-            Err(NumberError::TooLarge)
-        );
-        assert_eq!(
-            parse_number(&field("99999999999999999999")),
-            Err(NumberError::TooLarge)
-        );
+        assert_eq!(parse_number(&field("                4 2 ")), Err(NumberError::NotADigit(b' ')));
+        assert_eq!(parse_number(&field("                  -1")), Err(NumberError::NotADigit(b'-')));
+        assert_eq!(parse_number(&field("18446744073709551616")), Err(NumberError::TooLarge));
+        assert_eq!(parse_number(&field("99999999999999999999")), Err(NumberError::TooLarge));
     }
 
     proptest! {

@@ -39,21 +39,14 @@ impl PermanentRefusal {
     pub fn parse(debug: &str) -> Option<Self> {
         if let Some(rest) = debug.strip_prefix(FIRST_AVAILABLE) {
             let (number, name) = rest.split_once(OF_SESSION)?;
-            return Some(Self::Trimmed {
-                session: padded(name),
-                first_available: number.parse().ok()?,
-            });
+            return Some(Self::Trimmed { session: padded(name), first_available: number.parse().ok()? });
         }
         let rest = debug.strip_prefix(UNKNOWN_SESSION)?;
         let Some((name, numbers)) = rest.split_once(AT_NUMBER) else {
             return Some(Self::UnknownSession(padded(rest)));
         };
         let (number, end) = numbers.split_once(ENDED_BEFORE)?;
-        Some(Self::BeyondEnd {
-            session: padded(name),
-            number: number.parse().ok()?,
-            end: end.parse().ok()?,
-        })
+        Some(Self::BeyondEnd { session: padded(name), number: number.parse().ok()?, end: end.parse().ok()? })
     }
 }
 
@@ -67,19 +60,14 @@ fn padded(name: &str) -> [u8; 10] {
 
 impl fmt::Display for PermanentRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self::Trimmed { session, .. }
-        | Self::UnknownSession(session)
-        | Self::BeyondEnd { session, .. }) = self;
+        let (Self::Trimmed { session, .. } | Self::UnknownSession(session) | Self::BeyondEnd { session, .. }) = self;
         let name = session.trim_ascii().escape_ascii();
         match self {
-            Self::Trimmed {
-                first_available, ..
-            } => write!(f, "{FIRST_AVAILABLE}{first_available}{OF_SESSION}{name}"),
+            Self::Trimmed { first_available, .. } => write!(f, "{FIRST_AVAILABLE}{first_available}{OF_SESSION}{name}"),
             Self::UnknownSession(_) => write!(f, "{UNKNOWN_SESSION}{name}"),
-            Self::BeyondEnd { number, end, .. } => write!(
-                f,
-                "{UNKNOWN_SESSION}{name}{AT_NUMBER}{number}{ENDED_BEFORE}{end}"
-            ),
+            Self::BeyondEnd { number, end, .. } => {
+                write!(f, "{UNKNOWN_SESSION}{name}{AT_NUMBER}{number}{ENDED_BEFORE}{end}")
+            }
         }
     }
 }

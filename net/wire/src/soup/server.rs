@@ -32,11 +32,7 @@ pub struct Timing {
 impl Default for Timing {
     /// The values of SoupBinTCP: 30 s, 1 s, 15 s.
     fn default() -> Self {
-        Self {
-            login_timeout_ns: 30_000_000_000,
-            heartbeat_interval_ns: 1_000_000_000,
-            idle_timeout_ns: 15_000_000_000,
-        }
+        Self { login_timeout_ns: 30_000_000_000, heartbeat_interval_ns: 1_000_000_000, idle_timeout_ns: 15_000_000_000 }
     }
 }
 
@@ -74,10 +70,7 @@ pub struct Decoded<'a> {
 }
 
 impl Decoded<'_> {
-    const NOTHING: Self = Self {
-        consumed: 0,
-        input: None,
-    };
+    const NOTHING: Self = Self { consumed: 0, input: None };
 }
 
 /// A protocol violation by the client. [`Violation::response`] determines how the connection ends.
@@ -150,22 +143,13 @@ impl ServerSession {
     /// Creates the state of a newly accepted connection. The login timeout runs from `now_ns`, a
     /// monotonic time.
     pub fn new(now_ns: u64, timing: Timing) -> Self {
-        Self {
-            timing,
-            received_ns: now_ns,
-            sent_ns: now_ns,
-            state: State::AwaitingLogin,
-            reading: true,
-        }
+        Self { timing, received_ns: now_ns, sent_ns: now_ns, state: State::AwaitingLogin, reading: true }
     }
 
     /// Creates the state of a connection whose login was accepted elsewhere: by the node behind a gateway, or by the
     /// gateway's predecessor. Its timers run from `now_ns`.
     pub fn logged_in(now_ns: u64, timing: Timing) -> Self {
-        Self {
-            state: State::LoggedIn,
-            ..Self::new(now_ns, timing)
-        }
+        Self { state: State::LoggedIn, ..Self::new(now_ns, timing) }
     }
 
     /// The current state; [`State::Ended`] is final.
@@ -182,20 +166,13 @@ impl ServerSession {
     ///
     /// After a violation the session has ended: send [`Violation::encode_response`] and close.
     #[inline]
-    pub fn handle_bytes<'a>(
-        &mut self,
-        bytes: &'a [u8],
-        now_ns: u64,
-    ) -> Result<Decoded<'a>, Violation> {
+    pub fn handle_bytes<'a>(&mut self, bytes: &'a [u8], now_ns: u64) -> Result<Decoded<'a>, Violation> {
         match self.state {
             State::LoggedIn => {}
             State::AwaitingLogin => return self.handle_first(bytes),
             State::LoginPending => return Ok(Decoded::NOTHING),
             State::Ended => {
-                return Ok(Decoded {
-                    consumed: bytes.len(),
-                    input: None,
-                });
+                return Ok(Decoded { consumed: bytes.len(), input: None });
             }
         }
         if !bytes.is_empty() {
@@ -232,10 +209,7 @@ impl ServerSession {
     }
 
     #[inline(always)]
-    fn decode<'a>(
-        &mut self,
-        bytes: &'a [u8],
-    ) -> Result<Option<(ClientPacket<'a>, usize)>, Violation> {
+    fn decode<'a>(&mut self, bytes: &'a [u8]) -> Result<Option<(ClientPacket<'a>, usize)>, Violation> {
         let frame = match split_client(bytes) {
             Ok(Some(frame)) => frame,
             Ok(None) => return Ok(None),
@@ -295,8 +269,7 @@ impl ServerSession {
     /// Returns whether a login is pending and nothing was sent for the heartbeat interval. SoupBinTCP has no heartbeat then,
     /// but a gateway needs one.
     pub fn is_pending_in_silence(&self, now_ns: u64) -> bool {
-        self.state == State::LoginPending
-            && now_ns.saturating_sub(self.sent_ns) >= self.timing.heartbeat_interval_ns
+        self.state == State::LoginPending && now_ns.saturating_sub(self.sent_ns) >= self.timing.heartbeat_interval_ns
     }
 
     /// Call this when order entry stops reading. It suspends the idle timeout.
@@ -319,8 +292,7 @@ impl ServerSession {
         now_ns: u64,
         out: &mut [u8],
     ) -> Option<usize> {
-        self.begin(now_ns)
-            .then(|| encode_login_accepted(session_name, first_number.0, out))
+        self.begin(now_ns).then(|| encode_login_accepted(session_name, first_number.0, out))
     }
 
     /// Writes `J`, because the login was refused. Send it and close. `None` if no login is pending.
@@ -366,9 +338,7 @@ impl ServerSession {
                 self.state = State::Ended;
                 Some(TimerAction::PeerTimedOut)
             }
-            State::LoggedIn
-                if now_ns.saturating_sub(self.sent_ns) >= self.timing.heartbeat_interval_ns =>
-            {
+            State::LoggedIn if now_ns.saturating_sub(self.sent_ns) >= self.timing.heartbeat_interval_ns => {
                 Some(TimerAction::SendHeartbeat)
             }
             _ => None,
@@ -378,20 +348,11 @@ impl ServerSession {
     /// The earliest time at which `poll_timer` may return an action; `None` if no timer is running.
     pub fn deadline_ns(&self) -> Option<u64> {
         match self.state {
-            State::AwaitingLogin => Some(
-                self.received_ns
-                    .saturating_add(self.timing.login_timeout_ns),
-            ),
+            State::AwaitingLogin => Some(self.received_ns.saturating_add(self.timing.login_timeout_ns)),
             State::LoggedIn => {
-                let heartbeat = self
-                    .sent_ns
-                    .saturating_add(self.timing.heartbeat_interval_ns);
+                let heartbeat = self.sent_ns.saturating_add(self.timing.heartbeat_interval_ns);
                 let idle = self.received_ns.saturating_add(self.timing.idle_timeout_ns);
-                Some(if self.reading {
-                    heartbeat.min(idle)
-                } else {
-                    heartbeat
-                })
+                Some(if self.reading { heartbeat.min(idle) } else { heartbeat })
             }
             State::LoginPending | State::Ended => None,
         }

@@ -62,10 +62,7 @@ fn every_named_test_exists() {
     let named: Vec<_> = named.iter().filter(|(file, _)| file != "file").collect();
     assert!(named.len() >= 45, "only {} names found", named.len());
     for (file, test) in named {
-        assert!(
-            tests_in(file).contains(test),
-            "wire: {file}::{test} does not exist"
-        );
+        assert!(tests_in(file).contains(test), "wire: {file}::{test} does not exist");
     }
 }
 
@@ -76,10 +73,7 @@ fn every_invalid_input_has_a_row() {
         for test in tests_in(file) {
             // Only the venue sends this message, so a client cannot make this mistake.
             let about_venue = test == "a_system_event_has_no_options";
-            assert!(
-                about_venue || named.contains(&(file.to_string(), test.clone())),
-                "{file}::{test} has no row"
-            );
+            assert!(about_venue || named.contains(&(file.to_string(), test.clone())), "{file}::{test} has no row");
         }
     }
 }
@@ -90,10 +84,7 @@ fn rows_are_numbered_once_and_in_order() {
     let mut last = (String::new(), 0);
     let mut count = 0;
     for line in document.lines() {
-        let Some(row) = line
-            .strip_prefix("| ")
-            .and_then(|rest| rest.split(' ').next())
-        else {
+        let Some(row) = line.strip_prefix("| ").and_then(|rest| rest.split(' ').next()) else {
             continue;
         };
         let split = row.find(|c: char| c.is_ascii_digit()).unwrap_or(0);

@@ -28,10 +28,9 @@ fn values(bytes: &[u8]) -> String {
 
 #[test]
 fn each_byte_belongs_to_the_documented_field() {
-    for (heading, letter, length) in [
-        ("Report", Report::TYPE, Report::LENGTH),
-        ("System Event", SystemEvent::TYPE, SystemEvent::LENGTH),
-    ] {
+    for (heading, letter, length) in
+        [("Report", Report::TYPE, Report::LENGTH), ("System Event", SystemEvent::TYPE, SystemEvent::LENGTH)]
+    {
         let zeros = [vec![letter], vec![0; length - 1]].concat();
         let mut end = 1;
         for (offset, width, name) in fields(heading) {
@@ -41,10 +40,7 @@ fn each_byte_belongs_to_the_documented_field() {
                 let mut bytes = zeros.clone();
                 bytes[at] = 1;
                 let (before, after) = (values(&zeros), values(&bytes));
-                let same = before
-                    .bytes()
-                    .zip(after.bytes())
-                    .take_while(|(a, b)| a == b);
+                let same = before.bytes().zip(after.bytes()).take_while(|(a, b)| a == b);
                 let (start, _) = after[..same.count()].rsplit_once(':').unwrap();
                 assert!(start.ends_with(&format!(" {name}")), "byte {at}: {after}");
             }
@@ -60,8 +56,5 @@ fn longer_and_unknown_messages_are_accepted_and_shorter_ones_are_not() {
     assert!(matches!(Message::parse(b"?"), Ok(Message::Unknown(b'?'))));
     assert_eq!(Message::parse(b"").unwrap_err(), DropCopyError::Empty);
     let short = Message::parse(&bytes[..Report::LENGTH - 1]).unwrap_err();
-    assert_eq!(
-        short.to_string(),
-        "drop copy message 'X' of 120 bytes; it must have at least 121"
-    );
+    assert_eq!(short.to_string(), "drop copy message 'X' of 120 bytes; it must have at least 121");
 }

@@ -3,20 +3,15 @@
 use crate::{RecordBuffer, concat, source};
 use lockstep_record::event::*;
 use lockstep_record::{
-    InstrumentId, MatchNumber, OrderReference, PartTag, Parts, Policy, Price, RecordWriter,
-    SessionId, StreamNumber, command,
+    InstrumentId, MatchNumber, OrderReference, PartTag, Parts, Policy, Price, RecordWriter, SessionId, StreamNumber,
+    command,
 };
 use lockstep_wire::ouch::{
-    OPTIONS, OUTBOUND_LENGTH_MAX, OptionTag, Outbound, SEQUENCED_LENGTH_MAX, encode_event,
-    encode_sequenced,
+    OPTIONS, OUTBOUND_LENGTH_MAX, OptionTag, Outbound, SEQUENCED_LENGTH_MAX, encode_event, encode_sequenced,
 };
 use lockstep_wire::soup::{ServerPacket, split_server};
 
-const TO: Delivery = Delivery {
-    session: SessionId(3),
-    number: StreamNumber(42),
-    time_ns: 0x0102_0304_0506_0708,
-};
+const TO: Delivery = Delivery { session: SessionId(3), number: StreamNumber(42), time_ns: 0x0102_0304_0506_0708 };
 const TIME: [u8; 8] = [1, 2, 3, 4, 5, 6, 7, 8];
 const NUMBER: [u8; 4] = [0, 0, 0, 7];
 const INDEX: u8 = 9;
@@ -36,14 +31,9 @@ fn encoded(event: &Event<'_>) -> Vec<u8> {
 
     let mut packet = [0xEE; SEQUENCED_LENGTH_MAX];
     let length = encode_sequenced(&TO, event, &mut packet);
-    let frame = split_server(&packet[..length])
-        .unwrap()
-        .expect("a whole packet");
+    let frame = split_server(&packet[..length]).unwrap().expect("a whole packet");
     assert_eq!(frame.length(), length);
-    assert_eq!(
-        ServerPacket::from_frame(&frame),
-        Ok(ServerPacket::Sequenced(&bytes))
-    );
+    assert_eq!(ServerPacket::from_frame(&frame), Ok(ServerPacket::Sequenced(&bytes)));
     bytes
 }
 
@@ -53,22 +43,13 @@ fn check(fields: &[&[u8]], optional: bool, event: impl Fn(UserRef) -> Vec<u8>) {
     let fields = concat(fields);
     let empty: &[u8] = if optional { &[] } else { &[0, 0] };
     assert_eq!(event(user_ref(0)), concat(&[&fields, empty]));
-    assert_eq!(
-        event(user_ref(INDEX)),
-        concat(&[&fields, &[0, 3, 2, 28, INDEX]])
-    );
+    assert_eq!(event(user_ref(INDEX)), concat(&[&fields, &[0, 3, 2, 28, INDEX]]));
 }
 
 #[test]
 fn system_event() {
-    assert_eq!(
-        encoded(&Event::System(SystemEventCode::StartOfDay)),
-        concat(&[b"S", &TIME, b"S"])
-    );
-    assert_eq!(
-        encoded(&Event::System(SystemEventCode::EndOfDay)),
-        concat(&[b"S", &TIME, b"E"])
-    );
+    assert_eq!(encoded(&Event::System(SystemEventCode::StartOfDay)), concat(&[b"S", &TIME, b"S"]));
+    assert_eq!(encoded(&Event::System(SystemEventCode::EndOfDay)), concat(&[b"S", &TIME, b"E"]));
 }
 
 fn terms(user_ref: UserRef, options: Parts<'_>) -> OrderTerms<'_> {
@@ -91,10 +72,7 @@ fn terms(user_ref: UserRef, options: Parts<'_>) -> OrderTerms<'_> {
 }
 
 fn accepted(user_ref: UserRef, options: Parts<'_>) -> Vec<u8> {
-    encoded(&Event::Accepted(&Accepted {
-        instrument: InstrumentId(5),
-        terms: terms(user_ref, options),
-    }))
+    encoded(&Event::Accepted(&Accepted { instrument: InstrumentId(5), terms: terms(user_ref, options) }))
 }
 
 fn accepted_fields() -> Vec<u8> {
@@ -115,9 +93,7 @@ fn accepted_fields() -> Vec<u8> {
 
 #[test]
 fn accepted_and_replaced() {
-    check(&[&accepted_fields()], false, |user_ref| {
-        accepted(user_ref, Parts::NONE)
-    });
+    check(&[&accepted_fields()], false, |user_ref| accepted(user_ref, Parts::NONE));
     let fields: [&[u8]; 11] = [
         b"U",
         &TIME,
@@ -142,27 +118,11 @@ fn accepted_and_replaced() {
 
 #[test]
 fn canceled_by_user_and_by_self_match() {
-    check(
-        &[b"C", &TIME, &NUMBER, &[0, 0, 0, 50], b"I"],
-        true,
-        |user_ref| {
-            encoded(&Event::Canceled(&Canceled {
-                user_ref,
-                quantity: 50,
-                reason: CancelReason::ImmediateOrCancel,
-            }))
-        },
-    );
-    let fields: [&[u8]; 8] = [
-        b"D",
-        &TIME,
-        &NUMBER,
-        &[0, 0, 0, 50],
-        b"Q",
-        &[0, 0, 0, 60],
-        &[0, 0, 0, 0, 0, 0, 0x27, 0x10],
-        b"RN",
-    ];
+    check(&[b"C", &TIME, &NUMBER, &[0, 0, 0, 50], b"I"], true, |user_ref| {
+        encoded(&Event::Canceled(&Canceled { user_ref, quantity: 50, reason: CancelReason::ImmediateOrCancel }))
+    });
+    let fields: [&[u8]; 8] =
+        [b"D", &TIME, &NUMBER, &[0, 0, 0, 50], b"Q", &[0, 0, 0, 60], &[0, 0, 0, 0, 0, 0, 0x27, 0x10], b"RN"];
     check(&fields, true, |user_ref| {
         encoded(&Event::SelfMatchCanceled(&SelfMatchCanceled {
             user_ref,
@@ -177,15 +137,8 @@ fn canceled_by_user_and_by_self_match() {
 
 #[test]
 fn executed_and_broken() {
-    let fields: [&[u8]; 7] = [
-        b"E",
-        &TIME,
-        &NUMBER,
-        &[0, 0, 0, 50],
-        &[0, 0, 0, 0, 0, 0, 0x27, 0x10],
-        b"A",
-        &[0, 0, 0, 0, 0, 0, 1, 2],
-    ];
+    let fields: [&[u8]; 7] =
+        [b"E", &TIME, &NUMBER, &[0, 0, 0, 50], &[0, 0, 0, 0, 0, 0, 0x27, 0x10], b"A", &[0, 0, 0, 0, 0, 0, 1, 2]];
     check(&fields, false, |user_ref| {
         encoded(&Event::Executed(&Executed {
             user_ref,
@@ -198,10 +151,7 @@ fn executed_and_broken() {
     // Protocol level 1: the same, then the other side's firm.
     let with = ExecutedWith {
         executed: Executed {
-            user_ref: UserRef {
-                number: 5,
-                index: 9,
-            },
+            user_ref: UserRef { number: 5, index: 9 },
             quantity: 50,
             price: Price(10_000),
             liquidity: b'A',
@@ -212,17 +162,8 @@ fn executed_and_broken() {
     let plain = encoded(&Event::ExecutedWith(&with).plain());
     let attributed = encoded(&Event::ExecutedWith(&with));
     assert_eq!(attributed[..34], plain[..34]);
-    assert_eq!(
-        attributed[34..],
-        concat(&[&[0, 9], &[5, 206], b"ACME", &[2, 28, 9]])
-    );
-    let fields: [&[u8]; 5] = [
-        b"B",
-        &TIME,
-        &NUMBER,
-        &[0, 0, 0, 0, 0, 0, 1, 2],
-        b"ECLIENT-ORDER-1",
-    ];
+    assert_eq!(attributed[34..], concat(&[&[0, 9], &[5, 206], b"ACME", &[2, 28, 9]]));
+    let fields: [&[u8]; 5] = [b"B", &TIME, &NUMBER, &[0, 0, 0, 0, 0, 0, 1, 2], b"ECLIENT-ORDER-1"];
     check(&fields, true, |user_ref| {
         encoded(&Event::Broken(&Broken {
             user_ref,
@@ -247,24 +188,13 @@ fn rejected_cancel_pending_and_cancel_reject() {
             client_order_id: *b"CLIENT-ORDER-1",
         }))
     });
-    check(&[b"P", &TIME, &NUMBER], true, |user_ref| {
-        encoded(&Event::CancelPending(user_ref))
-    });
-    check(&[b"I", &TIME, &NUMBER], true, |user_ref| {
-        encoded(&Event::CancelReject(user_ref))
-    });
+    check(&[b"P", &TIME, &NUMBER], true, |user_ref| encoded(&Event::CancelPending(user_ref)));
+    check(&[b"I", &TIME, &NUMBER], true, |user_ref| encoded(&Event::CancelReject(user_ref)));
 }
 
 #[test]
 fn priority_update_and_modified() {
-    let fields: [&[u8]; 6] = [
-        b"T",
-        &TIME,
-        &NUMBER,
-        &[0, 0, 0, 0, 0, 0, 0x27, 0x10],
-        b"Y",
-        &[0, 0, 0, 0, 0, 0, 1, 2],
-    ];
+    let fields: [&[u8]; 6] = [b"T", &TIME, &NUMBER, &[0, 0, 0, 0, 0, 0, 0x27, 0x10], b"Y", &[0, 0, 0, 0, 0, 0, 1, 2]];
     check(&fields, true, |user_ref| {
         encoded(&Event::PriorityUpdate(&PriorityUpdate {
             user_ref,
@@ -274,13 +204,7 @@ fn priority_update_and_modified() {
         }))
     });
     let fields: [&[u8]; 5] = [b"M", &TIME, &NUMBER, b"E", &[0, 0, 0, 50]];
-    check(&fields, true, |user_ref| {
-        encoded(&Event::Modified(&Modified {
-            user_ref,
-            side: b'E',
-            quantity: 50,
-        }))
-    });
+    check(&fields, true, |user_ref| encoded(&Event::Modified(&Modified { user_ref, side: b'E', quantity: 50 })));
 }
 
 #[test]
@@ -296,9 +220,7 @@ fn restated_carries_what_changed() {
         }))
     };
     let fields: [&[u8]; 4] = [b"R", &TIME, &NUMBER, b"R"];
-    check(&fields, false, |user_ref| {
-        restated(user_ref, None, None, None)
-    });
+    check(&fields, false, |user_ref| restated(user_ref, None, None, None));
     let all = concat(&[
         &concat(&fields),
         &[0, 29],
@@ -307,37 +229,18 @@ fn restated_carries_what_changed() {
         &[9, 1, 0, 0, 0, 0, 0, 0, 1, 2],
         &[2, 28, INDEX],
     ]);
-    assert_eq!(
-        restated(
-            user_ref(INDEX),
-            Some(50),
-            Some(Price(10_000)),
-            Some(OrderReference(258))
-        ),
-        all
-    );
+    assert_eq!(restated(user_ref(INDEX), Some(50), Some(Price(10_000)), Some(OrderReference(258))), all);
 }
 
 #[test]
 fn mass_cancel_entry_and_query_responses() {
     let fields: [&[u8]; 5] = [b"X", &TIME, &NUMBER, b"ACME", b"AMZN    "];
     check(&fields, false, |user_ref| {
-        encoded(&Event::MassCancelResponse(&MassCancelResponse {
-            user_ref,
-            firm: *b"ACME",
-            symbol: *b"AMZN    ",
-        }))
+        encoded(&Event::MassCancelResponse(&MassCancelResponse { user_ref, firm: *b"ACME", symbol: *b"AMZN    " }))
     });
-    let response = |user_ref| EntryResponse {
-        user_ref,
-        firm: *b"ACME",
-    };
-    check(&[b"G", &TIME, &NUMBER, b"ACME"], false, |user_ref| {
-        encoded(&Event::DisableResponse(&response(user_ref)))
-    });
-    check(&[b"K", &TIME, &NUMBER, b"ACME"], false, |user_ref| {
-        encoded(&Event::EnableResponse(&response(user_ref)))
-    });
+    let response = |user_ref| EntryResponse { user_ref, firm: *b"ACME" };
+    check(&[b"G", &TIME, &NUMBER, b"ACME"], false, |user_ref| encoded(&Event::DisableResponse(&response(user_ref))));
+    check(&[b"K", &TIME, &NUMBER, b"ACME"], false, |user_ref| encoded(&Event::EnableResponse(&response(user_ref))));
     check(&[b"Q", &TIME, &NUMBER], true, |next| {
         encoded(&Event::AccountQueryResponse(&AccountQueryResponse {
             next,
@@ -350,10 +253,7 @@ fn mass_cancel_entry_and_query_responses() {
 #[test]
 fn the_end_of_the_window_is_between_the_mark_and_the_channel() {
     let response = encoded(&Event::AccountQueryResponse(&AccountQueryResponse {
-        next: UserRef {
-            number: 7,
-            index: 3,
-        },
+        next: UserRef { number: 7, index: 3 },
         restatement: Some(RestatementMark::Begin),
         cancel_only_until: Some(0x0102),
     }));
@@ -363,16 +263,10 @@ fn the_end_of_the_window_is_between_the_mark_and_the_channel() {
 
 #[test]
 fn open_orders_and_their_marks() {
-    let next = UserRef {
-        number: 7,
-        index: 0,
-    };
+    let next = UserRef { number: 7, index: 0 };
     let restatement = Some(RestatementMark::End);
-    let response = encoded(&Event::AccountQueryResponse(&AccountQueryResponse {
-        next,
-        restatement,
-        cancel_only_until: None,
-    }));
+    let response =
+        encoded(&Event::AccountQueryResponse(&AccountQueryResponse { next, restatement, cancel_only_until: None }));
     assert_eq!(response[9..], *b"\0\0\0\x07\0\x03\x02\xD0E");
     let terms = OrderTerms {
         user_ref: next,
@@ -400,11 +294,7 @@ fn open_orders_and_their_marks() {
         b"\0\0\0\x03client-order-1",
         b"\0\0",
     ];
-    let open = OpenOrder {
-        instrument,
-        terms,
-        executed,
-    };
+    let open = OpenOrder { instrument, terms, executed };
     assert_eq!(encoded(&Event::OpenOrder(&open)), expected.concat());
 }
 
@@ -460,10 +350,7 @@ fn only_a_clients_options_are_echoed_and_each_once() {
             (28, Policy::Reject, &[0]),
         ],
     );
-    assert_eq!(
-        bytes,
-        concat(&[&accepted_fields(), &[0, 3], &[2, 12], b"P"])
-    );
+    assert_eq!(bytes, concat(&[&accepted_fields(), &[0, 3], &[2, 12], b"P"]));
 }
 
 /// Repeats every option that a client can send. The longest message is exactly
@@ -475,28 +362,16 @@ fn longest_message_equals_outbound_limit() {
     let mut writer = RecordWriter::new(&mut buffer.0, source(), &body);
     for _ in 0..4 {
         for spec in OPTIONS {
-            writer.part(
-                spec.tag.into(),
-                Policy::Reject,
-                &[1; 32][..usize::from(spec.width)],
-            );
+            writer.part(spec.tag.into(), Policy::Reject, &[1; 32][..usize::from(spec.width)]);
         }
     }
     let length = writer.finish();
     let options = buffer.record(length).parts();
-    let replaced = Replaced {
-        instrument: InstrumentId(5),
-        original: 6,
-        terms: terms(user_ref(INDEX), options),
-    };
+    let replaced = Replaced { instrument: InstrumentId(5), original: 6, terms: terms(user_ref(INDEX), options) };
     let bytes = encoded(&Event::Replaced(&replaced));
     assert_eq!(bytes.len(), OUTBOUND_LENGTH_MAX);
     let message = Outbound::parse(&bytes).unwrap();
-    let echoed: Vec<_> = message
-        .appendage()
-        .elements()
-        .map(|element| element.tag)
-        .collect();
+    let echoed: Vec<_> = message.appendage().elements().map(|element| element.tag).collect();
     let client: Vec<_> = OPTIONS
         .iter()
         .filter(|spec| !spec.venue_only && spec.tag != OptionTag::USER_REF_IDX)

@@ -56,9 +56,7 @@ fn enter_order_without_options_is_47_bytes() {
     let bytes = concat(&[&order_fields(), &[0, 0]]);
     assert_eq!(bytes.len(), 47);
     let message = check(&bytes, 47, |out| order().encode(Appendage::EMPTY, out));
-    let Inbound::EnterOrder(view) = message else {
-        panic!("{message:?}")
-    };
+    let Inbound::EnterOrder(view) = message else { panic!("{message:?}") };
     assert_eq!(view.values(), order());
     assert!(view.appendage().is_empty() && view.appendage().is_present());
 }
@@ -75,10 +73,7 @@ fn enter_order_with_firm_is_the_53_bytes_of_the_captures() {
     assert_eq!(message.appendage().as_bytes(), firm);
     assert_eq!(message.appendage().value(OptionTag::FIRM), Some(*b"LIME"));
     assert_eq!(message.appendage().value::<u16>(OptionTag::FIRM), None);
-    assert_eq!(
-        message.appendage().value::<u32>(OptionTag::MIN_QUANTITY),
-        None
-    );
+    assert_eq!(message.appendage().value::<u32>(OptionTag::MIN_QUANTITY), None);
 }
 
 #[test]
@@ -137,9 +132,7 @@ fn replace_order_is_40_bytes() {
     };
     // The length field is always present: without options there is an empty appendage.
     let message = check(&bytes, 40, |out| replace.encode(Appendage::ABSENT, out));
-    let Inbound::ReplaceOrder(view) = message else {
-        panic!("{message:?}")
-    };
+    let Inbound::ReplaceOrder(view) = message else { panic!("{message:?}") };
     assert_eq!(view.values(), replace);
 }
 
@@ -147,10 +140,7 @@ fn replace_order_is_40_bytes() {
 #[test]
 fn cancel_order_is_9_bytes_or_11_or_14() {
     let fields = concat(&[b"X", &[0, 0, 0, 7], &[0, 0, 0, 50]]);
-    let cancel = CancelOrder {
-        user_ref_num: 7,
-        quantity: 50,
-    };
+    let cancel = CancelOrder { user_ref_num: 7, quantity: 50 };
     let message = check(&fields, 9, |out| cancel.encode(Appendage::ABSENT, out));
     assert_eq!(message.appendage(), Appendage::ABSENT);
 
@@ -163,26 +153,18 @@ fn cancel_order_is_9_bytes_or_11_or_14() {
     options.push(OptionTag::USER_REF_IDX, 4u8).unwrap();
     let message = check(&bytes, 9, |out| cancel.encode(options.appendage(), out));
     assert_eq!(message.appendage().user_ref_idx(), 4);
-    let Inbound::CancelOrder(view) = message else {
-        panic!("{message:?}")
-    };
+    let Inbound::CancelOrder(view) = message else { panic!("{message:?}") };
     assert_eq!(view.values(), cancel);
 }
 
 #[test]
 fn modify_order_is_10_bytes_or_12() {
     let fields = concat(&[b"M", &[0, 0, 0, 7], b"T", &[0, 0, 0, 50]]);
-    let modify = ModifyOrder {
-        user_ref_num: 7,
-        side: b'T',
-        quantity: 50,
-    };
+    let modify = ModifyOrder { user_ref_num: 7, side: b'T', quantity: 50 };
     check(&fields, 10, |out| modify.encode(Appendage::ABSENT, out));
     let bytes = concat(&[&fields, &[0, 0]]);
     let message = check(&bytes, 10, |out| modify.encode(Appendage::EMPTY, out));
-    let Inbound::ModifyOrder(view) = message else {
-        panic!("{message:?}")
-    };
+    let Inbound::ModifyOrder(view) = message else { panic!("{message:?}") };
     assert_eq!(view.values(), modify);
 }
 
@@ -190,15 +172,9 @@ fn modify_order_is_10_bytes_or_12() {
 fn mass_cancel_is_19_bytes() {
     let bytes = concat(&[b"C", &[0, 0, 0, 7], b"ACME", b"AMZN    ", &[0, 0]]);
     assert_eq!(bytes.len(), 19);
-    let cancel = MassCancel {
-        user_ref_num: 7,
-        firm: *b"ACME",
-        symbol: *b"AMZN    ",
-    };
+    let cancel = MassCancel { user_ref_num: 7, firm: *b"ACME", symbol: *b"AMZN    " };
     let message = check(&bytes, 19, |out| cancel.encode(Appendage::EMPTY, out));
-    let Inbound::MassCancel(view) = message else {
-        panic!("{message:?}")
-    };
+    let Inbound::MassCancel(view) = message else { panic!("{message:?}") };
     assert_eq!(view.values(), cancel);
 }
 
@@ -206,35 +182,23 @@ fn mass_cancel_is_19_bytes() {
 fn disable_and_enable_entry_are_11_bytes() {
     let bytes = concat(&[b"D", &[0, 0, 0, 7], b"ACME", &[0, 0]]);
     assert_eq!(bytes.len(), 11);
-    let disable = DisableEntry {
-        user_ref_num: 7,
-        firm: *b"ACME",
-    };
+    let disable = DisableEntry { user_ref_num: 7, firm: *b"ACME" };
     let message = check(&bytes, 11, |out| disable.encode(Appendage::EMPTY, out));
     assert!(matches!(message, Inbound::DisableEntry(view) if view.values() == disable));
 
     let bytes = concat(&[b"E", &[0, 0, 0, 8], b"    ", &[0, 0]]);
-    let enable = EnableEntry {
-        user_ref_num: 8,
-        firm: *b"    ",
-    };
+    let enable = EnableEntry { user_ref_num: 8, firm: *b"    " };
     let message = check(&bytes, 11, |out| enable.encode(Appendage::EMPTY, out));
     assert!(matches!(message, Inbound::EnableEntry(view) if view.values() == enable));
 }
 
 #[test]
 fn account_query_is_1_byte_or_3_or_6() {
-    check(b"Q", 1, |out| {
-        AccountQuery {}.encode(Appendage::ABSENT, out)
-    });
-    check(b"Q\0\0", 1, |out| {
-        AccountQuery {}.encode(Appendage::EMPTY, out)
-    });
+    check(b"Q", 1, |out| AccountQuery {}.encode(Appendage::ABSENT, out));
+    check(b"Q\0\0", 1, |out| AccountQuery {}.encode(Appendage::EMPTY, out));
     let mut options = AppendageBuffer::new();
     options.push(OptionTag::USER_REF_IDX, 9u8).unwrap();
-    let message = check(b"Q\x00\x03\x02\x1C\x09", 1, |out| {
-        AccountQuery {}.encode(options.appendage(), out)
-    });
+    let message = check(b"Q\x00\x03\x02\x1C\x09", 1, |out| AccountQuery {}.encode(options.appendage(), out));
     assert_eq!(message.appendage().user_ref_idx(), 9);
 }
 

@@ -39,10 +39,7 @@ fn example_timestamp_is_correct() {
 #[test]
 fn system_event_is_10_bytes() {
     let bytes = concat(&[b"S", &TIME_BYTES, b"E"]);
-    let event = SystemEvent {
-        timestamp: TIME,
-        code: b'E',
-    };
+    let event = SystemEvent { timestamp: TIME, code: b'E' };
     let message = check(&bytes, 10, |out| event.encode(Appendage::ABSENT, out));
     assert_values!(message, SystemEvent, event);
 }
@@ -101,10 +98,7 @@ fn accepted_with_firm_and_weight_is_the_73_bytes_of_the_captures() {
     let bytes = concat(&[&accepted_fields(), &[0x00, 0x09], &options]);
     assert_eq!(bytes.len(), 73);
     let mut buffer = AppendageBuffer::new();
-    buffer
-        .push(OptionTag::FIRM, *b"LIME")
-        .and_then(|buffer| buffer.push(OptionTag::BBO_WEIGHT, b'0'))
-        .unwrap();
+    buffer.push(OptionTag::FIRM, *b"LIME").and_then(|buffer| buffer.push(OptionTag::BBO_WEIGHT, b'0')).unwrap();
     let message = check(&bytes, 64, |out| accepted().encode(buffer.appendage(), out));
     assert_eq!(message.appendage().value(OptionTag::BBO_WEIGHT), Some(b'0'));
 }
@@ -157,12 +151,7 @@ fn replaced_is_68_bytes() {
 fn canceled_is_18_bytes_or_20_or_23() {
     let fields = concat(&[b"C", &TIME_BYTES, &NUMBER, &[0, 0, 0, 50], b"U"]);
     assert_eq!(fields.len(), 18);
-    let canceled = Canceled {
-        timestamp: TIME,
-        user_ref_num: 7,
-        quantity: 50,
-        reason: b'U',
-    };
+    let canceled = Canceled { timestamp: TIME, user_ref_num: 7, quantity: 50, reason: b'U' };
     let message = check(&fields, 18, |out| canceled.encode(Appendage::ABSENT, out));
     assert_values!(message, Canceled, canceled);
     let bytes = concat(&[&fields, &[0, 0]]);
@@ -231,14 +220,7 @@ fn executed_is_36_bytes() {
 
 #[test]
 fn broken_trade_is_36_bytes() {
-    let bytes = concat(&[
-        b"B",
-        &TIME_BYTES,
-        &NUMBER,
-        &[0, 0, 0, 0, 0, 0, 1, 2],
-        b"S",
-        b"CLIENT-ORDER-1",
-    ]);
+    let bytes = concat(&[b"B", &TIME_BYTES, &NUMBER, &[0, 0, 0, 0, 0, 0, 1, 2], b"S", b"CLIENT-ORDER-1"]);
     assert_eq!(bytes.len(), 36);
     let broken = BrokenTrade {
         timestamp: TIME,
@@ -257,12 +239,7 @@ fn broken_trade_is_36_bytes() {
 fn rejected_is_29_bytes() {
     let bytes = concat(&[b"J", &TIME_BYTES, &NUMBER, &[0x00, 0x17], b"CLIENT-ORDER-1"]);
     assert_eq!(bytes.len(), 29);
-    let rejected = Rejected {
-        timestamp: TIME,
-        user_ref_num: 7,
-        reason: 0x17,
-        client_order_id: *b"CLIENT-ORDER-1",
-    };
+    let rejected = Rejected { timestamp: TIME, user_ref_num: 7, reason: 0x17, client_order_id: *b"CLIENT-ORDER-1" };
     let message = check(&bytes, 29, |out| rejected.encode(Appendage::ABSENT, out));
     assert_values!(message, Rejected, rejected);
     let bytes = concat(&[&bytes, &[0, 0]]);
@@ -272,32 +249,19 @@ fn rejected_is_29_bytes() {
 #[test]
 fn cancel_pending_and_cancel_reject_are_13_bytes() {
     let bytes = concat(&[b"P", &TIME_BYTES, &NUMBER]);
-    let pending = CancelPending {
-        timestamp: TIME,
-        user_ref_num: 7,
-    };
+    let pending = CancelPending { timestamp: TIME, user_ref_num: 7 };
     let message = check(&bytes, 13, |out| pending.encode(Appendage::ABSENT, out));
     assert_values!(message, CancelPending, pending);
 
     let bytes = concat(&[b"I", &TIME_BYTES, &NUMBER, &[0, 0]]);
-    let reject = CancelReject {
-        timestamp: TIME,
-        user_ref_num: 7,
-    };
+    let reject = CancelReject { timestamp: TIME, user_ref_num: 7 };
     let message = check(&bytes, 13, |out| reject.encode(Appendage::EMPTY, out));
     assert_values!(message, CancelReject, reject);
 }
 
 #[test]
 fn priority_update_is_30_bytes() {
-    let bytes = concat(&[
-        b"T",
-        &TIME_BYTES,
-        &NUMBER,
-        &[0, 0, 0, 0, 0, 0, 0x27, 0x10],
-        b"Y",
-        &[0, 0, 0, 0, 0, 0, 1, 2],
-    ]);
+    let bytes = concat(&[b"T", &TIME_BYTES, &NUMBER, &[0, 0, 0, 0, 0, 0, 0x27, 0x10], b"Y", &[0, 0, 0, 0, 0, 0, 1, 2]]);
     assert_eq!(bytes.len(), 30);
     let update = PriorityUpdate {
         timestamp: TIME,
@@ -316,12 +280,7 @@ fn priority_update_is_30_bytes() {
 fn modified_is_18_bytes() {
     let bytes = concat(&[b"M", &TIME_BYTES, &NUMBER, b"E", &[0, 0, 0, 50]]);
     assert_eq!(bytes.len(), 18);
-    let modified = Modified {
-        timestamp: TIME,
-        user_ref_num: 7,
-        side: b'E',
-        quantity: 50,
-    };
+    let modified = Modified { timestamp: TIME, user_ref_num: 7, side: b'E', quantity: 50 };
     let message = check(&bytes, 18, |out| modified.encode(Appendage::ABSENT, out));
     assert_values!(message, Modified, modified);
     let bytes = concat(&[&bytes, &[0, 0]]);
@@ -331,11 +290,7 @@ fn modified_is_18_bytes() {
 #[test]
 fn restated_is_16_bytes_and_its_options() {
     let fields = concat(&[b"R", &TIME_BYTES, &NUMBER, b"R"]);
-    let restated = Restated {
-        timestamp: TIME,
-        user_ref_num: 7,
-        reason: b'R',
-    };
+    let restated = Restated { timestamp: TIME, user_ref_num: 7, reason: b'R' };
     let bytes = concat(&[&fields, &[0, 0]]);
     assert_eq!(bytes.len(), 16);
     let message = check(&bytes, 16, |out| restated.encode(Appendage::EMPTY, out));
@@ -346,12 +301,7 @@ fn restated_is_16_bytes_and_its_options() {
 fn mass_cancel_response_is_27_bytes() {
     let bytes = concat(&[b"X", &TIME_BYTES, &NUMBER, b"ACME", b"AMZN    ", &[0, 0]]);
     assert_eq!(bytes.len(), 27);
-    let response = MassCancelResponse {
-        timestamp: TIME,
-        user_ref_num: 7,
-        firm: *b"ACME",
-        symbol: *b"AMZN    ",
-    };
+    let response = MassCancelResponse { timestamp: TIME, user_ref_num: 7, firm: *b"ACME", symbol: *b"AMZN    " };
     let message = check(&bytes, 27, |out| response.encode(Appendage::EMPTY, out));
     assert_values!(message, MassCancelResponse, response);
 }
@@ -360,20 +310,12 @@ fn mass_cancel_response_is_27_bytes() {
 fn disable_and_enable_responses_are_19_bytes() {
     let bytes = concat(&[b"G", &TIME_BYTES, &NUMBER, b"ACME", &[0, 0]]);
     assert_eq!(bytes.len(), 19);
-    let disabled = DisableResponse {
-        timestamp: TIME,
-        user_ref_num: 7,
-        firm: *b"ACME",
-    };
+    let disabled = DisableResponse { timestamp: TIME, user_ref_num: 7, firm: *b"ACME" };
     let message = check(&bytes, 19, |out| disabled.encode(Appendage::EMPTY, out));
     assert_values!(message, DisableResponse, disabled);
 
     let bytes = concat(&[b"K", &TIME_BYTES, &NUMBER, b"ACME", &[0, 0]]);
-    let enabled = EnableResponse {
-        timestamp: TIME,
-        user_ref_num: 7,
-        firm: *b"ACME",
-    };
+    let enabled = EnableResponse { timestamp: TIME, user_ref_num: 7, firm: *b"ACME" };
     let message = check(&bytes, 19, |out| enabled.encode(Appendage::EMPTY, out));
     assert_values!(message, EnableResponse, enabled);
 }
@@ -382,10 +324,7 @@ fn disable_and_enable_responses_are_19_bytes() {
 fn account_query_response_is_13_bytes() {
     let bytes = concat(&[b"Q", &TIME_BYTES, &[0xFF, 0xFF, 0xFF, 0xFE]]);
     assert_eq!(bytes.len(), 13);
-    let response = AccountQueryResponse {
-        timestamp: TIME,
-        next_user_ref_num: 0xFFFF_FFFE,
-    };
+    let response = AccountQueryResponse { timestamp: TIME, next_user_ref_num: 0xFFFF_FFFE };
     let message = check(&bytes, 13, |out| response.encode(Appendage::ABSENT, out));
     assert_values!(message, AccountQueryResponse, response);
     let bytes = concat(&[&bytes, &[0, 0]]);

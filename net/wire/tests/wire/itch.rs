@@ -3,8 +3,8 @@
 use crate::{concat, many_cases};
 use lockstep_record::OrderReference;
 use lockstep_wire::itch::{
-    AddOrder, EndOfSnapshot, Header, InstrumentReference, ItchError, MESSAGE_LENGTH_MAX, Message,
-    OrderReplace, OrderReplaceView,
+    AddOrder, EndOfSnapshot, Header, InstrumentReference, ItchError, MESSAGE_LENGTH_MAX, Message, OrderReplace,
+    OrderReplaceView,
 };
 use proptest::prelude::*;
 
@@ -22,11 +22,7 @@ fn an_added_order_is_36_bytes() {
         &[0x00, 0x22, 0x2C, 0x3C],
     ]);
     let order = AddOrder {
-        header: Header {
-            locate: 0x0102,
-            tracking: 0,
-            time_ns: (9 * 3600 + 30 * 60) * 1_000_000_000 + 1,
-        },
+        header: Header { locate: 0x0102, tracking: 0, time_ns: (9 * 3600 + 30 * 60) * 1_000_000_000 + 1 },
         order_reference: OrderReference(9),
         side: b'S',
         shares: 100,
@@ -49,16 +45,9 @@ fn rejects_wrong_length_or_type() {
     let replace = [b'U'; OrderReplace::LENGTH];
     let view: fn(OrderReplaceView<'_>) -> u32 = |view| view.shares();
     assert!(matches!(Message::parse(&replace), Ok(Message::OrderReplace(m)) if view(m) != 0));
-    let short = ItchError::Length {
-        message: b'U',
-        length: 34,
-        expected: 35,
-    };
+    let short = ItchError::Length { message: b'U', length: 34, expected: 35 };
     assert_eq!(Message::parse(&replace[1..]).err(), Some(short));
-    assert_eq!(
-        Message::parse(b"?").err(),
-        Some(ItchError::UnknownType(b'?'))
-    );
+    assert_eq!(Message::parse(b"?").err(), Some(ItchError::UnknownType(b'?')));
     assert_eq!(Message::parse(b"").err(), Some(ItchError::Empty));
 }
 

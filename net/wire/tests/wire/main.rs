@@ -22,10 +22,7 @@ use proptest::prelude::ProptestConfig;
 /// the number.
 fn many_cases() -> ProptestConfig {
     let default = ProptestConfig::default();
-    ProptestConfig {
-        cases: default.cases.max(4096),
-        ..default
-    }
+    ProptestConfig { cases: default.cases.max(4096), ..default }
 }
 
 /// Bytes written by hand, field by field.
@@ -34,11 +31,7 @@ fn concat(fields: &[&[u8]]) -> Vec<u8> {
 }
 
 fn source() -> Source {
-    Source {
-        session: SessionId(3),
-        epoch: ConnectionEpoch(9),
-        gateway: Gateway(1),
-    }
+    Source { session: SessionId(3), epoch: ConnectionEpoch(9), gateway: Gateway(1) }
 }
 
 /// Memory for a record, aligned as in the journal.

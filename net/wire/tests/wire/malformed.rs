@@ -6,9 +6,7 @@ use lockstep_wire::soup::{DEBUG_PACKET_LENGTH_MAX, encode_debug};
 use proptest::prelude::*;
 
 fn error(bytes: &[u8]) -> OuchError {
-    Inbound::parse(bytes)
-        .map(|message| format!("{message:?}"))
-        .expect_err("invalid")
+    Inbound::parse(bytes).map(|message| format!("{message:?}")).expect_err("invalid")
 }
 
 /// The text of the debug packet.
@@ -61,14 +59,7 @@ fn invalid_lengths() {
         for length in 1..fixed {
             let mut bytes = vec![0; length];
             bytes[0] = message;
-            assert_eq!(
-                error(&bytes),
-                OuchError::Length {
-                    message,
-                    length,
-                    fixed
-                }
-            );
+            assert_eq!(error(&bytes), OuchError::Length { message, length, fixed });
         }
         let mut bytes = vec![0; fixed];
         bytes[0] = message;
@@ -79,14 +70,7 @@ fn invalid_lengths() {
         let mut bytes = vec![0; fixed + 1];
         bytes[0] = message;
         let length = fixed + 1;
-        assert_eq!(
-            error(&bytes),
-            OuchError::Length {
-                message,
-                length,
-                fixed
-            }
-        );
+        assert_eq!(error(&bytes), OuchError::Length { message, length, fixed });
     }
     assert!(debug_text(&error(b"X123")).contains("'X' of 4 bytes; its fixed part has 9"));
 }
@@ -100,11 +84,7 @@ fn appendage_length_mismatch() {
         bytes.extend_from_slice(&[2, 12, b'P', 0][..present]);
         assert_eq!(
             error(&bytes),
-            OuchError::AppendageLength {
-                message: b'O',
-                announced: usize::from(announced),
-                present,
-            }
+            OuchError::AppendageLength { message: b'O', announced: usize::from(announced), present }
         );
         assert!(debug_text(&error(&bytes)).contains(&format!("announces {announced} bytes")));
     }
@@ -119,14 +99,7 @@ fn appendage_above_limit() {
     let over = concat(&[&[2, 12, b'P'].repeat(169), &[2, 12, b'P', 2, 12, b'P']]);
     assert_eq!(over.len(), APPENDAGE_LENGTH_MAX + 1);
     let error = error(&enter_order(&over));
-    assert_eq!(
-        error,
-        OuchError::AppendageTooLong {
-            message: b'O',
-            length: 513,
-            length_max: 512,
-        }
-    );
+    assert_eq!(error, OuchError::AppendageTooLong { message: b'O', length: 513, length_max: 512 });
     assert!(debug_text(&error).contains("513 bytes of options"));
 }
 
@@ -141,14 +114,7 @@ fn invalid_element_length() {
     ];
     for (options, offset, length) in cases {
         let error = error(&enter_order(options));
-        assert_eq!(
-            error,
-            OuchError::Element {
-                message: b'O',
-                offset,
-                length,
-            }
-        );
+        assert_eq!(error, OuchError::Element { message: b'O', offset, length });
         assert!(debug_text(&error).contains(&format!("option at byte {offset}")));
     }
 }
@@ -158,14 +124,7 @@ fn a_system_event_has_no_options() {
     assert!(Outbound::parse(&[b'S'; 10]).is_ok());
     for length in [9, 11, 12] {
         let bytes = vec![b'S'; length];
-        assert_eq!(
-            Outbound::parse(&bytes).map(|_| ()),
-            Err(OuchError::Length {
-                message: b'S',
-                length,
-                fixed: 10
-            })
-        );
+        assert_eq!(Outbound::parse(&bytes).map(|_| ()), Err(OuchError::Length { message: b'S', length, fixed: 10 }));
     }
 }
 

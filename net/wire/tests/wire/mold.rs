@@ -37,11 +37,7 @@ fn heartbeat_and_end_of_session_take_no_numbers() {
 
 #[test]
 fn request_has_the_bytes_of_the_specification() {
-    let request = Request {
-        session: *SESSION,
-        number: 258,
-        count: 772,
-    };
+    let request = Request { session: *SESSION, number: 258, count: 772 };
     let bytes = concat(&[SESSION, NUMBER, &[3, 4]]);
     assert_eq!(request.encode()[..], bytes);
     assert_eq!(Request::parse(&bytes), Ok(request));

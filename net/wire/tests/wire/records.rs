@@ -5,8 +5,8 @@ use lockstep_record::command;
 use lockstep_record::{Body, PartTag, Policy, RECORD_HEADER_LENGTH};
 use lockstep_wire::ouch::inbound::*;
 use lockstep_wire::ouch::{
-    APPENDAGE_LENGTH_MAX, Appendage, AppendageBuffer, COMMAND_RECORD_LENGTH_MAX,
-    INBOUND_LENGTH_MAX, OPTIONS, OptionTag, OuchError, write_command,
+    APPENDAGE_LENGTH_MAX, Appendage, AppendageBuffer, COMMAND_RECORD_LENGTH_MAX, INBOUND_LENGTH_MAX, OPTIONS,
+    OptionTag, OuchError, write_command,
 };
 
 fn bytes_of(encode: impl Fn(&mut [u8]) -> usize) -> Vec<u8> {
@@ -130,64 +130,32 @@ fn every_message_becomes_its_body_with_raw_values() {
             _reserved: [0; 3],
         }
     );
-    let modify = ModifyOrder {
-        user_ref_num: 7,
-        side: b'T',
-        quantity: u32::MAX,
-    };
+    let modify = ModifyOrder { user_ref_num: 7, side: b'T', quantity: u32::MAX };
     assert_eq!(
         body_of::<command::ModifyOrder>(&bytes_of(|out| modify.encode(Appendage::ABSENT, out))),
-        command::ModifyOrder {
-            user_ref_num: 7,
-            quantity: u32::MAX,
-            side: b'T',
-            _reserved: [0; 7],
-        }
+        command::ModifyOrder { user_ref_num: 7, quantity: u32::MAX, side: b'T', _reserved: [0; 7] }
     );
-    let cancel = MassCancel {
-        user_ref_num: 7,
-        firm: *b"ACME",
-        symbol: *b"AMZN    ",
-    };
+    let cancel = MassCancel { user_ref_num: 7, firm: *b"ACME", symbol: *b"AMZN    " };
     assert_eq!(
         body_of::<command::MassCancel>(&bytes_of(|out| cancel.encode(Appendage::EMPTY, out))),
-        command::MassCancel {
-            user_ref_num: 7,
-            firm: *b"ACME",
-            symbol: *b"AMZN    ",
-        }
+        command::MassCancel { user_ref_num: 7, firm: *b"ACME", symbol: *b"AMZN    " }
     );
     assert_eq!(
         body_of::<command::DisableEntry>(b"D\0\0\0\x07ACME\0\0"),
-        command::DisableEntry {
-            user_ref_num: 7,
-            firm: *b"ACME",
-        }
+        command::DisableEntry { user_ref_num: 7, firm: *b"ACME" }
     );
     assert_eq!(
         body_of::<command::EnableEntry>(b"E\0\0\0\x08    \0\0"),
-        command::EnableEntry {
-            user_ref_num: 8,
-            firm: *b"    ",
-        }
+        command::EnableEntry { user_ref_num: 8, firm: *b"    " }
     );
 }
 
 /// The record does not distinguish an absent appendage from an empty one, because they mean the same.
 #[test]
 fn absent_and_empty_options_are_one_record() {
-    let expected = command::CancelOrder {
-        user_ref_num: 7,
-        quantity: 50,
-    };
-    assert_eq!(
-        body_of::<command::CancelOrder>(b"X\0\0\0\x07\0\0\0\x32"),
-        expected
-    );
-    assert_eq!(
-        body_of::<command::CancelOrder>(b"X\0\0\0\x07\0\0\0\x32\0\0"),
-        expected
-    );
+    let expected = command::CancelOrder { user_ref_num: 7, quantity: 50 };
+    assert_eq!(body_of::<command::CancelOrder>(b"X\0\0\0\x07\0\0\0\x32"), expected);
+    assert_eq!(body_of::<command::CancelOrder>(b"X\0\0\0\x07\0\0\0\x32\0\0"), expected);
     let expected = command::AccountQuery { _reserved: 0 };
     assert_eq!(body_of::<command::AccountQuery>(b"Q"), expected);
     assert_eq!(body_of::<command::AccountQuery>(b"Q\0\0"), expected);
@@ -198,11 +166,7 @@ fn parts_of(options: &AppendageBuffer) -> Vec<(PartTag, Policy, Vec<u8>)> {
     let bytes = enter_order(options.appendage());
     let message = Inbound::parse(&bytes).expect("a valid message");
     let (buffer, length) = RecordBuffer::written(&message);
-    buffer
-        .record(length)
-        .parts()
-        .map(|part| (part.tag, part.policy, part.value.to_vec()))
-        .collect()
+    buffer.record(length).parts().map(|part| (part.tag, part.policy, part.value.to_vec())).collect()
 }
 
 #[test]
@@ -216,10 +180,7 @@ fn integer_options_are_stored_little_endian_in_their_width() {
         .and_then(|options| options.push(OptionTag::USER_REF_IDX, 9u8))
         .unwrap();
     let parts = parts_of(&options);
-    let values: Vec<_> = parts
-        .iter()
-        .map(|(tag, _, value)| (*tag, value.as_slice()))
-        .collect();
+    let values: Vec<_> = parts.iter().map(|(tag, _, value)| (*tag, value.as_slice())).collect();
     assert_eq!(
         values,
         [
@@ -241,12 +202,7 @@ fn known_tag_of_wrong_width_is_copied_unchanged() {
             let value: Vec<u8> = (1..=width as u8).collect();
             let mut options = AppendageBuffer::new();
             options.push_bytes(spec.tag, &value).unwrap();
-            assert_eq!(
-                parts_of(&options),
-                [(PartTag::from(spec.tag), Policy::Reject, value)],
-                "{}",
-                spec.name
-            );
+            assert_eq!(parts_of(&options), [(PartTag::from(spec.tag), Policy::Reject, value)], "{}", spec.name);
         }
     }
 }
@@ -284,10 +240,7 @@ fn repeated_options_stay_in_order() {
     for value in [1u32, 2, 1] {
         options.push(OptionTag::MAX_FLOOR, value).unwrap();
     }
-    let values: Vec<_> = parts_of(&options)
-        .into_iter()
-        .map(|(_, _, value)| value[0])
-        .collect();
+    let values: Vec<_> = parts_of(&options).into_iter().map(|(_, _, value)| value[0]).collect();
     assert_eq!(values, [1, 2, 1]);
 }
 
@@ -313,14 +266,6 @@ fn densest_appendage_equals_record_limit() {
 fn write_command_is_parse_and_write() {
     let mut buffer = RecordBuffer([0; lockstep_record::RECORD_LENGTH_MAX]);
     let length = write_command(b"Q", source(), &mut buffer.0).unwrap();
-    assert!(
-        buffer
-            .record(length)
-            .body::<command::AccountQuery>()
-            .is_some()
-    );
-    assert_eq!(
-        write_command(b"!", source(), &mut buffer.0),
-        Err(OuchError::UnknownType(b'!'))
-    );
+    assert!(buffer.record(length).body::<command::AccountQuery>().is_some());
+    assert_eq!(write_command(b"!", source(), &mut buffer.0), Err(OuchError::UnknownType(b'!')));
 }

@@ -2,12 +2,10 @@
 
 use crate::RecordBuffer;
 use lockstep_record::event::{Accepted, Delivery, Event, OrderState, OrderTerms, UserRef};
-use lockstep_record::{
-    InstrumentId, OrderReference, Record, RecordHeader, SessionId, StreamNumber,
-};
+use lockstep_record::{InstrumentId, OrderReference, Record, RecordHeader, SessionId, StreamNumber};
 use lockstep_wire::ouch::{
-    APPENDAGE_LENGTH_MAX, Appendage, AppendageBuffer, COMMAND_RECORD_LENGTH_MAX, Encoding,
-    INBOUND_LENGTH_MAX, Inbound, OPTIONS, OUTBOUND_LENGTH_MAX, OptionTag, Outbound, encode_event,
+    APPENDAGE_LENGTH_MAX, Appendage, AppendageBuffer, COMMAND_RECORD_LENGTH_MAX, Encoding, INBOUND_LENGTH_MAX, Inbound,
+    OPTIONS, OUTBOUND_LENGTH_MAX, OptionTag, Outbound, encode_event,
 };
 use proptest::prelude::*;
 
@@ -15,16 +13,8 @@ use proptest::prelude::*;
 const INBOUND_SHORT: &[u8] = b"XMQ";
 const OUTBOUND_SHORT: &[u8] = b"CDBJPITMQ";
 /// Lengths of the fixed parts. They are copied from the specification's size tables, not from the code.
-const INBOUND_SIZES: &[(u8, usize)] = &[
-    (b'O', 47),
-    (b'U', 40),
-    (b'X', 9),
-    (b'M', 10),
-    (b'C', 19),
-    (b'D', 11),
-    (b'E', 11),
-    (b'Q', 1),
-];
+const INBOUND_SIZES: &[(u8, usize)] =
+    &[(b'O', 47), (b'U', 40), (b'X', 9), (b'M', 10), (b'C', 19), (b'D', 11), (b'E', 11), (b'Q', 1)];
 const OUTBOUND_SIZES: &[(u8, usize)] = &[
     (b'S', 10),
     (b'A', 64),
@@ -51,11 +41,10 @@ const OUTBOUND_SIZES: &[(u8, usize)] = &[
 /// Elements with any tag and value that fit into an appendage.
 fn elements() -> impl Strategy<Value = AppendageBuffer> {
     let element = (any::<u8>(), prop::collection::vec(any::<u8>(), 0..24));
-    let known =
-        (0..OPTIONS.len(), prop::collection::vec(any::<u8>(), 32)).prop_map(|(row, value)| {
-            let spec = &OPTIONS[row];
-            (spec.tag.0, value[..usize::from(spec.width)].to_vec())
-        });
+    let known = (0..OPTIONS.len(), prop::collection::vec(any::<u8>(), 32)).prop_map(|(row, value)| {
+        let spec = &OPTIONS[row];
+        (spec.tag.0, value[..usize::from(spec.width)].to_vec())
+    });
     prop::collection::vec(prop_oneof![element, known], 0..40).prop_map(|elements| {
         let mut buffer = AppendageBuffer::new();
         for (tag, value) in elements {
@@ -70,22 +59,20 @@ fn elements() -> impl Strategy<Value = AppendageBuffer> {
 /// A message according to its size table: type, random fields, and options in one of the valid forms.
 fn message(sizes: &'static [(u8, usize)], short: &'static [u8]) -> impl Strategy<Value = Vec<u8>> {
     let fields = prop::collection::vec(any::<u8>(), 68);
-    (0..sizes.len(), fields, elements(), any::<bool>()).prop_map(
-        move |(row, fields, options, absent)| {
-            let (message, fixed) = sizes[row];
-            let optional = short.contains(&message);
-            let never = sizes.len() == OUTBOUND_SIZES.len() && message == b'S';
-            let length = if optional || never { fixed } else { fixed - 2 };
-            let mut bytes = vec![message];
-            bytes.extend_from_slice(&fields[..length - 1]);
-            if !(never || optional && absent) {
-                let options = options.appendage().as_bytes();
-                bytes.extend_from_slice(&(options.len() as u16).to_be_bytes());
-                bytes.extend_from_slice(options);
-            }
-            bytes
-        },
-    )
+    (0..sizes.len(), fields, elements(), any::<bool>()).prop_map(move |(row, fields, options, absent)| {
+        let (message, fixed) = sizes[row];
+        let optional = short.contains(&message);
+        let never = sizes.len() == OUTBOUND_SIZES.len() && message == b'S';
+        let length = if optional || never { fixed } else { fixed - 2 };
+        let mut bytes = vec![message];
+        bytes.extend_from_slice(&fields[..length - 1]);
+        if !(never || optional && absent) {
+            let options = options.appendage().as_bytes();
+            bytes.extend_from_slice(&(options.len() as u16).to_be_bytes());
+            bytes.extend_from_slice(options);
+        }
+        bytes
+    })
 }
 
 #[test]
@@ -96,16 +83,10 @@ fn sizes_match_specification() {
 
 /// The stored form of an option, computed independently of the code under test.
 fn stored(tag: OptionTag, bytes: &[u8]) -> Vec<u8> {
-    let swapped = OPTIONS.iter().any(|spec| {
-        spec.tag == tag
-            && spec.encoding == Encoding::Integer
-            && usize::from(spec.width) == bytes.len()
-    });
-    if swapped {
-        bytes.iter().rev().copied().collect()
-    } else {
-        bytes.to_vec()
-    }
+    let swapped = OPTIONS
+        .iter()
+        .any(|spec| spec.tag == tag && spec.encoding == Encoding::Integer && usize::from(spec.width) == bytes.len());
+    if swapped { bytes.iter().rev().copied().collect() } else { bytes.to_vec() }
 }
 
 fn check_record(message: &Inbound<'_>) {
@@ -114,10 +95,7 @@ fn check_record(message: &Inbound<'_>) {
     let record: Record<'_> = buffer.record(length);
     let RecordHeader { kind, version, .. } = *record.header();
     assert!(kind.name().is_some() && version == 1);
-    let parts: Vec<_> = record
-        .parts()
-        .map(|part| (part.tag, part.policy, part.value.to_vec()))
-        .collect();
+    let parts: Vec<_> = record.parts().map(|part| (part.tag, part.policy, part.value.to_vec())).collect();
     let expected: Vec<_> = message
         .appendage()
         .elements()
@@ -139,10 +117,7 @@ fn check_echo(message: &Inbound<'_>) {
     let accepted = Accepted {
         instrument: InstrumentId(1),
         terms: OrderTerms {
-            user_ref: UserRef {
-                number: order.user_ref_num(),
-                index,
-            },
+            user_ref: UserRef { number: order.user_ref_num(), index },
             side: order.side(),
             quantity: order.quantity(),
             symbol: order.symbol(),
@@ -158,11 +133,7 @@ fn check_echo(message: &Inbound<'_>) {
             options: buffer.record(length).parts(),
         },
     };
-    let to = Delivery {
-        session: SessionId(1),
-        number: StreamNumber(1),
-        time_ns: 5,
-    };
+    let to = Delivery { session: SessionId(1), number: StreamNumber(1), time_ns: 5 };
     let mut out = [0; OUTBOUND_LENGTH_MAX];
     let length = encode_event(&to, &Event::Accepted(&accepted), &mut out);
     let Ok(Outbound::Accepted(response)) = Outbound::parse(&out[..length]) else {

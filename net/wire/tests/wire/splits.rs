@@ -25,12 +25,7 @@ struct Receiver {
 
 impl Receiver {
     fn new() -> Self {
-        Self {
-            session: ServerSession::new(0, Timing::default()),
-            tail: Vec::new(),
-            events: Vec::new(),
-            tail_max: 0,
-        }
+        Self { session: ServerSession::new(0, Timing::default()), tail: Vec::new(), events: Vec::new(), tail_max: 0 }
     }
 
     fn receive(&mut self, bytes: &[u8]) {
@@ -50,9 +45,7 @@ impl Receiver {
                         Some(Input::Login(login)) => {
                             let user = format!("{:?}", login.user());
                             self.events.push(Output::Login(user, login.number()));
-                            self.session
-                                .login_accepted(&[b' '; 10], StreamNumber(1), 0, &mut [0; 64])
-                                .unwrap();
+                            self.session.login_accepted(&[b' '; 10], StreamNumber(1), 0, &mut [0; 64]).unwrap();
                         }
                     }
                 }
@@ -108,25 +101,9 @@ fn endings() -> Vec<(&'static [u8], Output)> {
         (b"\x00\x00U", violation(FrameError::ZeroLength)),
         (b"\x00\x01?", violation(FrameError::UnknownType(b'?'))),
         (b"\x00\x04Sabc", violation(FrameError::WrongDirection(b'S'))),
-        (
-            b"\xFF\xFFUxxxx",
-            violation(FrameError::TooLong {
-                length: 65537,
-                length_max: CLIENT_FRAME_LENGTH_MAX,
-            }),
-        ),
-        (
-            b"\x00\x02Rx",
-            violation(FrameError::Length {
-                packet_type: b'R',
-                length: 2,
-                expected: 1,
-            }),
-        ),
-        (
-            b"\x00\x2FLALICE SECRET                                 1",
-            Output::Violation(Violation::SecondLogin),
-        ),
+        (b"\xFF\xFFUxxxx", violation(FrameError::TooLong { length: 65537, length_max: CLIENT_FRAME_LENGTH_MAX })),
+        (b"\x00\x02Rx", violation(FrameError::Length { packet_type: b'R', length: 2, expected: 1 })),
+        (b"\x00\x2FLALICE SECRET                                 1", Output::Violation(Violation::SecondLogin)),
     ]
 }
 
@@ -137,11 +114,7 @@ fn split_at_every_byte() {
         let expected = expected(&[ending]);
         assert_eq!(events(&[&stream]), expected);
         for cut in 0..=stream.len() {
-            assert_eq!(
-                events(&[&stream[..cut], &stream[cut..]]),
-                expected,
-                "cut at {cut}"
-            );
+            assert_eq!(events(&[&stream[..cut], &stream[cut..]]), expected, "cut at {cut}");
         }
         let bytes: Vec<&[u8]> = stream.chunks(1).collect();
         assert_eq!(events(&bytes), expected);
@@ -174,11 +147,7 @@ fn server_events(pieces: &[&[u8]]) -> Vec<Output> {
                 Ok(ClientDecoded { consumed: 0, .. }) => break,
                 Ok(decoded) => {
                     at += decoded.consumed;
-                    events.extend(
-                        decoded
-                            .input
-                            .map(|input| Output::Server(format!("{input:?}"))),
-                    );
+                    events.extend(decoded.input.map(|input| Output::Server(format!("{input:?}"))));
                 }
                 Err(violation) => {
                     events.push(Output::ClientViolation(violation));

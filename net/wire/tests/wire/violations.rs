@@ -22,18 +22,13 @@ fn login_pending() -> ServerSession {
 
 fn logged_in() -> ServerSession {
     let mut session = login_pending();
-    session
-        .login_accepted(b"     SESS1", StreamNumber(1), 0, &mut [0; 64])
-        .expect("a login was pending");
+    session.login_accepted(b"     SESS1", StreamNumber(1), 0, &mut [0; 64]).expect("a login was pending");
     session
 }
 
 /// Returns the violation that `bytes` cause. Afterwards the session must be over.
 fn violation(mut session: ServerSession, bytes: &[u8]) -> Violation {
-    let violation = session
-        .handle_bytes(bytes, 0)
-        .map(|decoded| format!("{decoded:?}"))
-        .unwrap_err();
+    let violation = session.handle_bytes(bytes, 0).map(|decoded| format!("{decoded:?}")).unwrap_err();
     assert_eq!(session.state(), State::Ended);
     let after = session.handle_bytes(LOGIN, 0).unwrap();
     assert!(after.consumed == LOGIN.len() && after.input.is_none());
@@ -50,9 +45,7 @@ fn debug_text(violation: &Violation) -> String {
         return String::new();
     }
     assert_eq!(violation.response(), ViolationResponse::DebugThenClose);
-    let frame = split_server(&out[..length])
-        .unwrap()
-        .expect("a whole packet");
+    let frame = split_server(&out[..length]).unwrap().expect("a whole packet");
     assert_eq!(frame.length(), length);
     match ServerPacket::from_frame(&frame) {
         Ok(ServerPacket::Debug(text)) => String::from_utf8(text.to_vec()).unwrap(),
@@ -125,12 +118,8 @@ fn unknown_and_server_types() {
             assert_eq!(violation, Violation::Frame(expected));
         }
     }
-    assert!(
-        debug_text(&violation(logged_in(), b"\x00\x01S")).contains("'S' is not for this direction")
-    );
-    assert!(
-        debug_text(&violation(logged_in(), b"\x00\x01\xFF")).contains("unknown packet type 0xff")
-    );
+    assert!(debug_text(&violation(logged_in(), b"\x00\x01S")).contains("'S' is not for this direction"));
+    assert!(debug_text(&violation(logged_in(), b"\x00\x01\xFF")).contains("unknown packet type 0xff"));
 }
 
 #[test]
@@ -141,11 +130,7 @@ fn wrong_length_for_its_type() {
             let violation = violation(logged_in(), &bytes);
             assert_eq!(
                 violation,
-                Violation::Frame(FrameError::Length {
-                    packet_type,
-                    length: usize::from(length),
-                    expected,
-                })
+                Violation::Frame(FrameError::Length { packet_type, length: usize::from(length), expected })
             );
             assert!(debug_text(&violation).contains(&format!("it must be {expected}")));
         }

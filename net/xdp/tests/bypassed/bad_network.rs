@@ -47,28 +47,16 @@ impl BadNetwork {
         run(&format!("ip address flush dev {CLIENT_NIC}"));
         let far = VirtualWire::new_namespace().unwrap();
         let netns = format!("/proc/{}/fd/{}", std::process::id(), near.as_raw_fd());
-        run(&format!(
-            "ip link add {FAR} type veth peer name {NEAR} netns {netns}"
-        ));
-        run(&format!(
-            "ip address add {}/24 dev {FAR}",
-            VirtualWire::CLIENT
-        ));
+        run(&format!("ip link add {FAR} type veth peer name {NEAR} netns {netns}"));
+        run(&format!("ip address add {}/24 dev {FAR}", VirtualWire::CLIENT));
         run(&format!("ip link set {FAR} up"));
         finish_checksums(FAR);
         enter(&near);
         run(&format!("ip link set {NEAR} up"));
-        let (stop, nics) = (
-            Arc::new(AtomicBool::new(false)),
-            [nic(CLIENT_NIC), nic(NEAR)],
-        );
+        let (stop, nics) = (Arc::new(AtomicBool::new(false)), [nic(CLIENT_NIC), nic(NEAR)]);
         let its_stop = Arc::clone(&stop);
         let forwarder = thread::spawn(move || forward(nics, seed, &its_stop));
-        Self {
-            far,
-            stop,
-            forwarder: Some(forwarder),
-        }
+        Self { far, stop, forwarder: Some(forwarder) }
     }
 
     /// Connects a client that is behind this network.
@@ -95,20 +83,12 @@ fn nic(name: &str) -> File {
     const ALL: u16 = 3;
     const IGNORE_OUTGOING: libc::c_int = 23;
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-    let socket = rustix::net::socket_with(
-        AddressFamily::PACKET,
-        SocketType::RAW,
-        flags,
-        Some(eth::ALL),
-    )
-    .unwrap();
+    let socket = rustix::net::socket_with(AddressFamily::PACKET, SocketType::RAW, flags, Some(eth::ALL)).unwrap();
     // SAFETY: all-zero bytes are a valid address.
     let mut address: libc::sockaddr_ll = unsafe { std::mem::zeroed() };
     address.sll_family = libc::AF_PACKET as u16;
     address.sll_protocol = ALL.to_be();
-    address.sll_ifindex = netdevice::name_to_index(&socket, name)
-        .unwrap()
-        .cast_signed();
+    address.sll_ifindex = netdevice::name_to_index(&socket, name).unwrap().cast_signed();
     let length = size_of::<libc::sockaddr_ll>() as libc::socklen_t;
     // SAFETY: address and length describe `address`, which the kernel only reads.
     let bound = unsafe { libc::bind(socket.as_raw_fd(), (&raw const address).cast(), length) };

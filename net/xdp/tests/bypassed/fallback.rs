@@ -33,9 +33,7 @@ fn kernel_mss() -> u32 {
     let mut ss = std::process::Command::new("ss");
     let output = ss.args(["-tin", "state", "established"]).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
-    let mss = text
-        .split_whitespace()
-        .find_map(|word| word.strip_prefix("mss:"));
+    let mss = text.split_whitespace().find_map(|word| word.strip_prefix("mss:"));
     mss.expect("an established connection").parse().unwrap()
 }
 
@@ -95,15 +93,11 @@ fn a_fallback_that_succeeds_after_the_fin_closes_in_order(kind: Kind) {
     let (mut world, mut peer, id) = without_fallback(kind);
     world.recorder.on_peer_finished = |_, _| {};
     peer.finish_sending();
-    world.until("the FIN", |world| {
-        world.has_callback(Callback::PeerFinished(id))
-    });
+    world.until("the FIN", |world| world.has_callback(Callback::PeerFinished(id)));
     assert_fallback_failed(&mut world);
     let own = format!("dev {} src {}", wire::NIC, wire::VENUE);
     wire::run(&format!("ip route add 10.77.0.0/24 {own}"));
-    until(&mut world, "the fallback", |world, _| {
-        !is_bypassed(world, id)
-    });
+    until(&mut world, "the fallback", |world, _| !is_bypassed(world, id));
     world.driver.send(id, b"fill");
     world.driver.close(id, Close::AfterFlush);
     assert_eq!(world.read_to_end(&mut peer).unwrap(), b"fill");
@@ -126,16 +120,12 @@ fn zero_window_segments_are_processed_while_the_fallback_fails(kind: Kind) {
     peer.write_all(b"last").unwrap();
     world.until("the data", |world| bytes_of(world, id) == before + 4);
     peer.finish_sending();
-    world.until("the FIN", |world| {
-        world.has_callback(Callback::PeerFinished(id))
-    });
+    world.until("the FIN", |world| world.has_callback(Callback::PeerFinished(id)));
     assert_fallback_failed(&mut world);
     // The kernel continues with the zero window.
     let own = format!("dev {} src {}", wire::NIC, wire::VENUE);
     wire::run(&format!("ip route add 10.77.0.0/24 {own}"));
-    until(&mut world, "the fallback", |world, _| {
-        !is_bypassed(world, id)
-    });
+    until(&mut world, "the fallback", |world, _| !is_bypassed(world, id));
     world.driver.close(id, Close::AfterFlush);
     assert!(world.read_to_end(&mut peer).unwrap() == vec![7; sent]);
 }
@@ -159,33 +149,18 @@ fn forged_segments_end_nothing_while_the_fallback_fails(kind: Kind) {
         panic!("the wire has IPv4 addresses");
     };
     let forge = |world: &World, peer: &Peer, ahead: u32, acknowledged: i32, flags| {
-        let Peer::Kernel(stream) = peer else {
-            unreachable!()
-        };
+        let Peer::Kernel(stream) = peer else { unreachable!() };
         let (next, expected) = wire::sequence_numbers(stream);
-        let numbers = (
-            next.wrapping_add(ahead),
-            expected.wrapping_add_signed(acknowledged),
-        );
-        world
-            .topology
-            .as_client(|| wire::forge_at(from, to, numbers, flags, false));
+        let numbers = (next.wrapping_add(ahead), expected.wrapping_add_signed(acknowledged));
+        world.topology.as_client(|| wire::forge_at(from, to, numbers, flags, false));
         world.topology.await_arrival();
     };
-    for (ahead, acknowledged, flags) in [
-        (100, 0, RST),
-        (0, 0, SYN),
-        (100, 0, FIN_ACK),
-        (0, 0, 1),
-        (0, 100, FIN_ACK),
-        (0, -(1 << 30), FIN_ACK),
-    ] {
+    for (ahead, acknowledged, flags) in
+        [(100, 0, RST), (0, 0, SYN), (100, 0, FIN_ACK), (0, 0, 1), (0, 100, FIN_ACK), (0, -(1 << 30), FIN_ACK)]
+    {
         forge(&world, &peer, ahead, acknowledged, flags);
         exchange(&mut world, &mut peer);
-        assert!(
-            !world.has_callback(Callback::PeerFinished(id)),
-            "{flags:#x}"
-        );
+        assert!(!world.has_callback(Callback::PeerFinished(id)), "{flags:#x}");
     }
     assert_fallback_failed(&mut world);
     forge(&world, &peer, 0, 0, RST);
@@ -243,21 +218,11 @@ fn responses_stay_prompt_when_the_path_mtu_shrinks(kind: Kind) {
     world.topology.as_client(|| wire::run(&narrow));
     // Without a fallback, a stall of this machine cannot leave the bytes to the kernel.
     wire::run(&format!("ip route delete 10.77.0.0/24 dev {}", wire::NIC));
-    let before = world
-        .topology
-        .as_client(|| wire::received_packets(wire::CLIENT_NIC));
+    let before = world.topology.as_client(|| wire::received_packets(wire::CLIENT_NIC));
     world.driver.send(id, &pattern(0, RESPONSE_BYTES));
-    assert_eq!(
-        world.read(&mut peer, RESPONSE_BYTES),
-        pattern(0, RESPONSE_BYTES)
-    );
-    let after = world
-        .topology
-        .as_client(|| wire::received_packets(wire::CLIENT_NIC));
-    assert!(
-        after - before > (RESPONSE_BYTES / 1_000) as u64,
-        "long segments passed"
-    );
+    assert_eq!(world.read(&mut peer, RESPONSE_BYTES), pattern(0, RESPONSE_BYTES));
+    let after = world.topology.as_client(|| wire::received_packets(wire::CLIENT_NIC));
+    assert!(after - before > (RESPONSE_BYTES / 1_000) as u64, "long segments passed");
 }
 
 /// Exchanges messages until the driver gives a reason why the kernel keeps the connection.
@@ -311,16 +276,10 @@ fn a_redirected_port_is_reported_as_nat(kind: Kind) {
     );
     let mut words = rules.split_whitespace();
     let mut nft = std::process::Command::new(words.next().unwrap());
-    if !nft
-        .args(words)
-        .status()
-        .is_ok_and(|status| status.success())
-    {
+    if !nft.args(words).status().is_ok_and(|status| status.success()) {
         return eprintln!("SKIP: a port redirect needs `nft` and NAT in the kernel");
     }
-    let mut peer = world
-        .topology
-        .connect(SocketAddr::new(world.address.ip(), 9));
+    let mut peer = world.topology.connect(SocketAddr::new(world.address.ip(), 9));
     let id = world.accepted(peer.address());
     assert_eq!(reason(&mut world, &mut peer, id), FallbackReason::Nat);
     let (mut direct, id) = world.peer();

@@ -53,10 +53,7 @@ fn echoing_at(topology: Topology) -> World {
 }
 
 fn limits() -> Limits {
-    Limits {
-        send_buffer_bytes: 256 * 1024,
-        ..small_limits()
-    }
+    Limits { send_buffer_bytes: 256 * 1024, ..small_limits() }
 }
 
 fn echoing_with(topology: Topology, driver: TestDriver) -> World {
@@ -113,10 +110,7 @@ fn until(world: &mut World, what: &str, mut holds: impl FnMut(&mut World, usize)
             world.driver.wait(Duration::from_millis(1));
         }
         let stats = driver(world).bypass_stats();
-        assert!(
-            start.elapsed() < Duration::from_secs(60),
-            "{what}: {stats:?}"
-        );
+        assert!(start.elapsed() < Duration::from_secs(60), "{what}: {stats:?}");
     }
 }
 
@@ -127,13 +121,7 @@ fn change_data_path(world: &mut World, ids: &[ConnectionId], count: usize) {
 }
 
 /// The same with up to `events_max` events between two changes.
-fn change_data_path_after(
-    world: &mut World,
-    ids: &[ConnectionId],
-    count: usize,
-    events_max: usize,
-    seed: u64,
-) {
+fn change_data_path_after(world: &mut World, ids: &[ConnectionId], count: usize, events_max: usize, seed: u64) {
     let (mut random, mut changes) = (Random::new(seed), 0);
     let (mut id, mut events) = (ids[0], 100);
     until(world, "handovers", |world, work| {
@@ -157,10 +145,7 @@ fn bytes_stay_intact_while_the_data_path_changes(kind: Kind) {
     let peers: Vec<_> = (0..3).map(|_| world.peer()).collect();
     let ids: Vec<_> = peers.iter().map(|(_, id)| *id).collect();
     let stop = Arc::default();
-    let clients: Vec<_> = (1..)
-        .zip(peers)
-        .map(|(seed, (stream, _))| spawn_client(stream, seed, &stop))
-        .collect();
+    let clients: Vec<_> = (1..).zip(peers).map(|(seed, (stream, _))| spawn_client(stream, seed, &stop)).collect();
     // For a longer run, set LOCKSTEP_BYPASS_ROUNDS.
     let rounds = std::env::var("LOCKSTEP_BYPASS_ROUNDS").ok();
     let rounds = rounds.map_or(1, |text| text.parse().expect("a number of rounds"));
@@ -174,9 +159,7 @@ fn bytes_stay_intact_while_the_data_path_changes(kind: Kind) {
         }
     }
     stop.store(true, Ordering::Relaxed);
-    until(&mut world, "the last responses", |_, _| {
-        clients.iter().all(JoinHandle::is_finished)
-    });
+    until(&mut world, "the last responses", |_, _| clients.iter().all(JoinHandle::is_finished));
     let messages: Vec<_> = clients.into_iter().map(|it| it.join().unwrap()).collect();
     let sum: usize = messages.iter().sum();
     println!("{sum} messages while the data path changed 300 × {rounds} times");
@@ -190,8 +173,7 @@ fn bytes_stay_intact_while_the_data_path_changes(kind: Kind) {
 /// Wireshark checks every packet on the client's NIC during handovers.
 fn wireshark_finds_no_wrong_packet(kind: Kind) {
     /// The kernel sometimes writes 0xffff instead of 0, which is right, but not for Wireshark.
-    const WRONG_CHECKSUM: &str =
-        "ip.checksum.status == 0 || (tcp.checksum.status == 0 && tcp.checksum != 0xffff)";
+    const WRONG_CHECKSUM: &str = "ip.checksum.status == 0 || (tcp.checksum.status == 0 && tcp.checksum != 0xffff)";
     let topology = Topology::new(kind);
     wire::finish_checksums(wire::NIC);
     topology.as_client(|| wire::finish_checksums(wire::CLIENT_NIC));
@@ -221,12 +203,7 @@ fn wireshark_finds_no_wrong_packet(kind: Kind) {
     wire::run(&format!("kill -INT {}", capture.id()));
     capture.wait().unwrap();
     let matching_packets = |filter: &str| {
-        let checks = [
-            "-o",
-            "tcp.check_checksum:TRUE",
-            "-o",
-            "ip.check_checksum:TRUE",
-        ];
+        let checks = ["-o", "tcp.check_checksum:TRUE", "-o", "ip.check_checksum:TRUE"];
         let mut tool = std::process::Command::new("tshark");
         let output = tool.args(["-r", path, "-Y", filter]).args(checks).output();
         String::from_utf8_lossy(&output.unwrap().stdout).into_owned()
@@ -293,9 +270,7 @@ fn spawning_a_process_resets_no_connection(kind: Kind) {
 fn connections_survive_lost_packets(kind: Kind) {
     let mut world = echoing(kind);
     let (peer, id) = world.peer();
-    let loss = world
-        .topology
-        .as_client(|| PacketLoss::new(wire::CLIENT_NIC, 20_000));
+    let loss = world.topology.as_client(|| PacketLoss::new(wire::CLIENT_NIC, 20_000));
     let loss = match loss {
         Ok(loss) => loss,
         Err(error) => return eprintln!("SKIP: packets can be lost from Linux 6.6 on: {error}"),
@@ -397,11 +372,7 @@ fn nic_attachment_is_exclusive(kind: Kind) {
     change_data_path(&mut world, &[id], 5);
     let removed = wire::try_run(&format!("ip link set dev {} xdp off", wire::NIC));
     assert!(removed.is_err(), "the program was removed");
-    let second = world
-        .topology
-        .driver(&small_limits())
-        .unwrap_err()
-        .to_string();
+    let second = world.topology.driver(&small_limits()).unwrap_err().to_string();
     assert!(second.contains("only one process can"), "{second}");
     change_data_path(&mut world, &[id], 5);
     stop.store(true, Ordering::Relaxed);
@@ -424,18 +395,14 @@ fn every_receive_queue_is_covered(kind: Kind) {
         peers.push(peer);
     }
     let clients = peers.into_iter().zip(1..);
-    let clients: Vec<_> = clients
-        .map(|(peer, seed)| spawn_client(peer, seed, &stop))
-        .collect();
+    let clients: Vec<_> = clients.map(|(peer, seed)| spawn_client(peer, seed, &stop)).collect();
     let mut total = 0;
     until(&mut world, "traffic on all queues at once", |_, work| {
         total += work;
         total > 2_000
     });
     stop.store(true, Ordering::Relaxed);
-    until(&mut world, "the last responses", |_, _| {
-        clients.iter().all(JoinHandle::is_finished)
-    });
+    until(&mut world, "the last responses", |_, _| clients.iter().all(JoinHandle::is_finished));
     for client in clients {
         client.join().unwrap();
     }

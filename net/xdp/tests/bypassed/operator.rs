@@ -11,9 +11,7 @@ use lockstep_xdp::{BypassSetup, FallbackReason, HostDriver};
 use super::common::topology::bypass_setup;
 use super::common::{Callback, Kind, Peer, Random, TestDriver, Topology, World, pattern};
 use super::wire;
-use super::{
-    driver, echoing, echoing_at, echoing_with, exchange, is_bypassed, limits, until, until_bypassed,
-};
+use super::{driver, echoing, echoing_at, echoing_with, exchange, is_bypassed, limits, until, until_bypassed};
 
 crate::on_bypass!(
     clients_over_ipv6_stay_with_the_kernel,
@@ -42,9 +40,7 @@ fn clients_over_ipv6_stay_with_the_kernel(kind: Kind) {
         wire::run(&format!("ip address add {address}/64 dev {nic} nodad"));
     };
     add("fd77::1", wire::NIC);
-    world
-        .topology
-        .as_client(|| add("fd77::2", wire::CLIENT_NIC));
+    world.topology.as_client(|| add("fd77::2", wire::CLIENT_NIC));
     let any = "[::]:0".parse().unwrap();
     let (_, listening) = world.driver.listen(any, 16).unwrap();
     let at = |host: &str| SocketAddr::new(host.parse().unwrap(), listening.port());
@@ -65,10 +61,7 @@ fn clients_over_ipv6_stay_with_the_kernel(kind: Kind) {
 
 fn sessions_beyond_the_limit_stay_with_the_kernel(kind: Kind) {
     let topology = Topology::new(kind);
-    let setup = BypassSetup {
-        bypassed_max: 1,
-        ..bypass_setup()
-    };
+    let setup = BypassSetup { bypassed_max: 1, ..bypass_setup() };
     let of_one = HostDriver::with_bypass(kind.of_kernel(), &limits(), &setup).unwrap();
     let mut world = echoing_with(topology, TestDriver::Kernel(of_one));
     let (mut first, first_id) = world.peer();
@@ -235,9 +228,7 @@ fn two_thousand_clients_come_and_go_while_the_data_path_changes(kind: Kind) {
     for client in clients {
         client.join().unwrap();
     }
-    world.until("all are gone", |world| {
-        world.driver.connections().live() == 0
-    });
+    world.until("all are gone", |world| world.driver.connections().live() == 0);
     world.assert_all_gone();
     let stats = *driver(&mut world).bypass_stats().unwrap();
     assert!(stats.taken > 100, "{stats:?}");

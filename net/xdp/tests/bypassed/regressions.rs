@@ -6,17 +6,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use lockstep_net::{ConnectionId, Driver};
-use lockstep_xdp::{
-    BypassCommand, BypassRequests, BypassSetup, FallbackReason, HostDriver, VirtualWire,
-};
+use lockstep_xdp::{BypassCommand, BypassRequests, BypassSetup, FallbackReason, HostDriver, VirtualWire};
 
 use super::common::topology::{bypass_driver, bypass_setup};
 use super::common::wire::Wire;
 use super::common::{Callback, Kind, Peer, TestDriver, Topology, World, pattern};
 use super::wire;
-use super::{
-    driver, echoing, echoing_at, echoing_with, exchange, is_bypassed, limits, until, until_bypassed,
-};
+use super::{driver, echoing, echoing_at, echoing_with, exchange, is_bypassed, limits, until, until_bypassed};
 
 crate::on_bypass!(
     packet_burst_delays_no_other_client,
@@ -81,9 +77,7 @@ fn sessions_live_on_without_a_route(kind: Kind) {
     exchange(&mut world, &mut peer);
     let own = format!("dev {} src {}", wire::NIC, wire::VENUE);
     wire::run(&format!("ip route add 10.77.0.0/24 {own}"));
-    until(&mut world, "the kernel has it", |world, _| {
-        !is_bypassed(world, id)
-    });
+    until(&mut world, "the kernel has it", |world, _| !is_bypassed(world, id));
     exchange(&mut world, &mut peer);
     assert_eq!(wire::counter("Tcp", "OutRsts"), 0);
 }
@@ -98,15 +92,11 @@ fn responses_follow_the_kernel_route(kind: Kind) {
     let mut world = echoing(kind);
     world.topology.as_client(|| {
         let nic = wire::CLIENT_NIC;
-        wire::run(&format!(
-            "ip link add link {nic} name {ROUTER} address {ADDRESS} type macvlan mode bridge"
-        ));
+        wire::run(&format!("ip link add link {nic} name {ROUTER} address {ADDRESS} type macvlan mode bridge"));
         wire::run(&format!("ip link set {ROUTER} up"));
     });
     let (client, nic) = (VirtualWire::CLIENT, wire::NIC);
-    wire::run(&format!(
-        "ip neighbour replace {client} dev {nic} lladdr {ADDRESS} nud permanent"
-    ));
+    wire::run(&format!("ip neighbour replace {client} dev {nic} lladdr {ADDRESS} nud permanent"));
     let (mut peer, id) = world.peer();
     until_bypassed(&mut world, &mut peer, id);
     let received = |world: &World| world.topology.as_client(|| wire::received_packets(ROUTER));
@@ -155,10 +145,7 @@ fn responses_follow_a_new_next_hop(kind: Kind) {
     assert_eq!(world.read(&mut peer, 4), b"fill");
     // A late acknowledgement with the new address returns the connection at once, which is right, too.
     let reason = driver(&mut world).path_status(id).unwrap().reason;
-    assert!(
-        matches!(reason, None | Some(FallbackReason::NextHop)),
-        "{reason:?}"
-    );
+    assert!(matches!(reason, None | Some(FallbackReason::NextHop)), "{reason:?}");
 }
 
 /// Regression: an operator gave a NIC more queues. Orders that arrived in a new one waited for ten seconds.
@@ -172,21 +159,14 @@ fn sessions_survive_more_queues(kind: Kind) {
         until_bypassed(&mut world, peer, *id);
     }
     wire::use_queues(wire::NIC, 4);
-    world
-        .topology
-        .as_client(|| wire::use_queues(wire::CLIENT_NIC, 4));
+    world.topology.as_client(|| wire::use_queues(wire::CLIENT_NIC, 4));
     for (peer, _) in &mut peers {
         exchange(&mut world, peer);
     }
-    let reasons = peers
-        .iter()
-        .map(|(_, id)| driver(&mut world).path_status(*id).unwrap().reason);
+    let reasons = peers.iter().map(|(_, id)| driver(&mut world).path_status(*id).unwrap().reason);
     let reasons: Vec<_> = reasons.collect();
     assert!(reasons.contains(&Some(FallbackReason::Ring)), "{reasons:?}");
-    assert!(
-        !reasons.contains(&Some(FallbackReason::Idle)),
-        "{reasons:?}"
-    );
+    assert!(!reasons.contains(&Some(FallbackReason::Idle)), "{reasons:?}");
 }
 
 /// Regression: the NIC under a VLAN was named. Packets reached it without their tag, and responses left without one, too.
@@ -195,10 +175,7 @@ fn route_through_another_nic_prevents_bypass(kind: Kind) {
     let topology = Topology::new(kind);
     wire::run(&format!("ip link add {OTHER} type veth peer name other1"));
     wire::run(&format!("ip link set {OTHER} up"));
-    let setup = BypassSetup {
-        nic: OTHER.to_owned(),
-        ..bypass_setup()
-    };
+    let setup = BypassSetup { nic: OTHER.to_owned(), ..bypass_setup() };
     let other = HostDriver::with_bypass(kind.of_kernel(), &limits(), &setup).unwrap();
     let mut world = echoing_with(topology, TestDriver::Kernel(other));
     let (mut peer, id) = world.peer();
@@ -213,10 +190,7 @@ fn route_through_another_nic_prevents_bypass(kind: Kind) {
 fn requests_that_come_through_another_nic_are_noticed(kind: Kind) {
     let topology = Topology::new(kind);
     // A process that is on the venue's side, so that a NIC can be moved there.
-    let mut venue = std::process::Command::new("sleep")
-        .arg("60")
-        .spawn()
-        .unwrap();
+    let mut venue = std::process::Command::new("sleep").arg("60").spawn().unwrap();
     topology.as_client(|| {
         let other = "ip link add other1 type veth peer name other0 netns";
         wire::run(&format!("{other} {}", venue.id()));
@@ -267,14 +241,10 @@ fn connect_from_one_port(world: &mut World) -> (TcpStream, ConnectionId) {
     let client = world.topology.as_client(connect);
     let mut accepted = None;
     world.until("accept", |world| {
-        accepted = world
-            .recorder
-            .callbacks
-            .iter()
-            .find_map(|callback| match callback {
-                Callback::Accepted(_, id, _) => Some(*id),
-                _ => None,
-            });
+        accepted = world.recorder.callbacks.iter().find_map(|callback| match callback {
+            Callback::Accepted(_, id, _) => Some(*id),
+            _ => None,
+        });
         accepted.is_some()
     });
     (client.join().unwrap(), accepted.unwrap())
@@ -290,9 +260,7 @@ fn kernel_retransmits_nothing_of_a_bypassed_connection(kind: Kind) {
         driver(&mut world).fall_back(Some(id));
         driver(&mut world).enable_bypass(Some(id));
         world.settle();
-        let Peer::Kernel(stream) = &peer else {
-            unreachable!()
-        };
+        let Peer::Kernel(stream) = &peer else { unreachable!() };
         wire::delay_acks(stream);
         world.driver.send(id, b"fill");
         assert_eq!(world.read(&mut peer, 4), b"fill");
@@ -346,10 +314,7 @@ fn connections_return_a_few_at_a_time(kind: Kind) {
             exchange(&mut world, peer);
         }
         world.settle();
-        assert!(
-            start.elapsed() < Duration::from_secs(60),
-            "not all are bypassed"
-        );
+        assert!(start.elapsed() < Duration::from_secs(60), "not all are bypassed");
     }
     let operator = thread::spawn(move || {
         let all = BypassCommand::FallBack(None);
@@ -384,18 +349,9 @@ fn long_responses_fit_the_path_mtu(kind: Kind) {
     world.topology.as_client(|| wire::run(&narrow));
     until_bypassed(&mut world, &mut peer, id);
     world.driver.send(id, &pattern(0, RESPONSE_BYTES));
-    assert_eq!(
-        world.read(&mut peer, RESPONSE_BYTES),
-        pattern(0, RESPONSE_BYTES)
-    );
+    assert_eq!(world.read(&mut peer, RESPONSE_BYTES), pattern(0, RESPONSE_BYTES));
     let reason = driver(&mut world).path_status(id).unwrap().reason;
-    assert!(
-        !matches!(
-            reason,
-            Some(FallbackReason::Unreachable | FallbackReason::RetransmissionTimeout)
-        ),
-        "{reason:?}"
-    );
+    assert!(!matches!(reason, Some(FallbackReason::Unreachable | FallbackReason::RetransmissionTimeout)), "{reason:?}");
 }
 
 /// Regressions: a NIC's driver refused native XDP. The reason was not reported, and the venue was slower than promised. Then a client
@@ -406,11 +362,7 @@ fn a_nic_that_refuses_native_xdp_is_named(kind: Kind) {
     let long = format!("ip link set {} mtu 9000", wire::CLIENT_NIC);
     topology.as_client(|| wire::run(&long));
     wire::set_gro(wire::NIC, true);
-    let error = topology
-        .driver(&limits())
-        .map(drop)
-        .unwrap_err()
-        .to_string();
+    let error = topology.driver(&limits()).map(drop).unwrap_err().to_string();
     assert!(error.contains("ethtool -K venue0 gro off"), "{error}");
     wire::set_gro(wire::NIC, false);
     let mut world = echoing_at(topology);

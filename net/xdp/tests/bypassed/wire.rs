@@ -21,12 +21,7 @@ fn socket(kind: SocketType, protocol: Option<Protocol>) -> OwnedFd {
 
 /// Sends an IP packet on a raw socket.
 fn send_raw(socket: &OwnedFd, packet: &[u8], to: SocketAddrV4) -> Result<usize, Errno> {
-    rustix::net::sendto(
-        socket,
-        packet,
-        SendFlags::empty(),
-        &SocketAddrV4::new(*to.ip(), 0),
-    )
+    rustix::net::sendto(socket, packet, SendFlags::empty(), &SocketAddrV4::new(*to.ip(), 0))
 }
 
 /// Runs a command that prepares the test.
@@ -43,11 +38,7 @@ pub fn try_run(line: &str) -> Result<(), String> {
         .args(words)
         .output()
         .unwrap_or_else(|error| panic!("{line}: {error}"));
-    if output.status.success() {
-        Ok(())
-    } else {
-        Err(String::from_utf8_lossy(&output.stderr).into_owned())
-    }
+    if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
 }
 
 /// Sends up to 10,000 SYNs a second, until `stop` is set. Returns their number.
@@ -108,9 +99,7 @@ fn open_connection(port: u16) -> Vec<String> {
     const OPEN: &str = "01";
     let text = std::fs::read_to_string("/proc/thread-self/net/tcp").unwrap();
     let own = format!(":{port:04X}");
-    let mut lines = text
-        .lines()
-        .map(|line| line.split_whitespace().skip(1).map(str::to_owned).collect());
+    let mut lines = text.lines().map(|line| line.split_whitespace().skip(1).map(str::to_owned).collect());
     let found = lines.find(|words: &Vec<_>| words[0].ends_with(&own) && words[2] == OPEN);
     found.expect("an open connection")
 }
@@ -206,9 +195,7 @@ pub fn forge_at(
     packet[33] = flags;
     packet[36..38].fill(0);
     let words = packet[12..].chunks(2);
-    let sum: u32 = words
-        .map(|w| u32::from(u16::from_be_bytes([w[0], w[1]])))
-        .sum();
+    let sum: u32 = words.map(|w| u32::from(u16::from_be_bytes([w[0], w[1]]))).sum();
     let sum = sum + 6 + 20 + u32::from(is_damaged);
     let sum = (sum & 0xffff) + (sum >> 16);
     let sum = (sum & 0xffff) + (sum >> 16);
@@ -219,9 +206,7 @@ pub fn forge_at(
 /// Number of packets that a NIC of this side has received.
 pub fn received_packets(nic: &str) -> u64 {
     let text = std::fs::read_to_string("/proc/thread-self/net/dev").unwrap();
-    let found = text
-        .lines()
-        .find_map(|line| line.trim().strip_prefix(nic)?.strip_prefix(':'));
+    let found = text.lines().find_map(|line| line.trim().strip_prefix(nic)?.strip_prefix(':'));
     let packets = found.expect("the NIC").split_whitespace().nth(1);
     packets.unwrap().parse().unwrap()
 }

@@ -27,9 +27,7 @@ fn main() {
             }
         }
         _ => {
-            eprintln!(
-                "steady list | seeds TARGET DIRECTORY | run TARGET SECONDS [SEED] | repeat TARGET FILE…"
-            );
+            eprintln!("steady list | seeds TARGET DIRECTORY | run TARGET SECONDS [SEED] | repeat TARGET FILE…");
             std::process::exit(2);
         }
     }
@@ -79,10 +77,7 @@ fn drive(target: &Target, seconds: u64, seed: u64) {
             count += 1;
         }
     }
-    println!(
-        "{}: {count} inputs in {seconds} s, seed {seed}",
-        target.name
-    );
+    println!("{}: {count} inputs in {seconds} s, seed {seed}", target.name);
 }
 
 fn attempt(target: &Target, input: Vec<u8>) {

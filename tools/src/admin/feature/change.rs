@@ -6,19 +6,14 @@ use crate::admin::connection::NodeConnection;
 use crate::admin::{ClientOptions, print, table, with_verification_hint};
 use crate::output::print_error;
 use lockstep_api::admin::protocol::{
-    Command, CommandResult, ConfirmFeature, FeatureChecked, FeatureOperators, FeatureOrders,
-    FeatureValue, PendingAction, PendingChange, RecordOutcome, Reply, RevertFeature,
-    ShowFeatureOrders, UnexpectedReply,
+    Command, CommandResult, ConfirmFeature, FeatureChecked, FeatureOperators, FeatureOrders, FeatureValue,
+    PendingAction, PendingChange, RecordOutcome, Reply, RevertFeature, ShowFeatureOrders, UnexpectedReply,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::escaped;
 
 /// Sends a command, and prints the resulting setting or the reason for the refusal.
-pub fn change(
-    options: &ClientOptions,
-    command: Command,
-    node: &mut NodeConnection<'_>,
-) -> Result<(), Fatal> {
+pub fn change(options: &ClientOptions, command: Command, node: &mut NodeConnection<'_>) -> Result<(), Fatal> {
     let hint = with_verification_hint(&command);
     let command_result: CommandResult = node.view(command).map_err(&hint)?;
     let mut records = command_result.records.iter();
@@ -54,11 +49,7 @@ fn query_first<T: TryFrom<Reply, Error = UnexpectedReply>>(
 
 /// Previews an activation's effect on live orders, and fails if one cannot be migrated. `--yes`
 /// skips this.
-pub fn show_orders(
-    options: &ClientOptions,
-    wanted: &FeatureValue,
-    node: &mut NodeConnection<'_>,
-) -> Result<(), Fatal> {
+pub fn show_orders(options: &ClientOptions, wanted: &FeatureValue, node: &mut NodeConnection<'_>) -> Result<(), Fatal> {
     if options.yes {
         return Ok(());
     }
@@ -80,15 +71,10 @@ pub fn show_orders(
 }
 
 /// Reverts a feature. Prompts first if that cancels orders.
-pub fn revert(
-    options: &ClientOptions,
-    wanted: RevertFeature,
-    node: &mut NodeConnection<'_>,
-) -> Result<(), Fatal> {
+pub fn revert(options: &ClientOptions, wanted: RevertFeature, node: &mut NodeConnection<'_>) -> Result<(), Fatal> {
     if !options.yes && wanted.symbol.is_none() && !wanted.planned {
         let name = wanted.name.clone();
-        let request =
-            node.view::<FeatureOrders>(Command::ShowFeatureOrders(ShowFeatureOrders { name }));
+        let request = node.view::<FeatureOrders>(Command::ShowFeatureOrders(ShowFeatureOrders { name }));
         // A revert must remain possible when the node is too busy for the preview.
         if let Ok(orders) = request
             && orders.cancelled_by_revert != 0
@@ -115,16 +101,11 @@ pub fn confirm(
 ) -> Result<(), Fatal> {
     let name = name.filter(|name| name != "operators");
     let waiting: FeatureOperators = query_first(node, Command::ShowFeatureOperators)?;
-    let is_this = |request: &&PendingChange| {
-        request.feature.as_ref().map(|feature| &feature.name) == name.as_ref()
-    };
+    let is_this = |request: &&PendingChange| request.feature.as_ref().map(|feature| &feature.name) == name.as_ref();
     // If no matching request is pending, the node's refusal reports that.
     let request = waiting.pending.as_ref().filter(is_this);
     if let Some(request) = request {
-        print_error(format_args!(
-            "requested: {}",
-            table::feature::pending_change(request)
-        ));
+        print_error(format_args!("requested: {}", table::feature::pending_change(request)));
         if let (PendingAction::Finalise, Some(name), false) = (request.action, &name, options.yes) {
             let preview = describe_finalise(name, node)?;
             node.disconnect();

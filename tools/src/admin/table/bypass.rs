@@ -9,13 +9,8 @@ pub fn status(view: &BypassStatus) -> String {
         (None, true) => "native XDP".to_owned(),
         (None, false) => "generic XDP".to_owned(),
     };
-    let copies = if view.zero_copy {
-        "zero copy"
-    } else {
-        "copy mode"
-    };
-    let mut table =
-        Table::new(["session", "user", "data path", "last fallback reason"]).align_numbers();
+    let copies = if view.zero_copy { "zero copy" } else { "copy mode" };
+    let mut table = Table::new(["session", "user", "data path", "last fallback reason"]).align_numbers();
     table.extend(view.sessions.iter().map(|it| {
         vec![
             it.session.to_string(),
@@ -24,12 +19,10 @@ pub fn status(view: &BypassStatus) -> String {
             it.reason.clone().unwrap_or_default(),
         ]
     }));
-    let failures = view.last_fallback_error.as_ref().map(|error| {
-        format!(
-            "failed fallbacks: {}; the last: {error}\n",
-            view.fallbacks_failed
-        )
-    });
+    let failures = view
+        .last_fallback_error
+        .as_ref()
+        .map(|error| format!("failed fallbacks: {}; the last: {error}\n", view.fallbacks_failed));
     format!(
         "{} ({mode}, {copies}): {} connections have kernel bypass\n\
          since the start: {} takeovers, {} fallbacks; packets: {} received, {} sent, {} passed to the kernel, {} lost\n{}\n{}",

@@ -1,25 +1,13 @@
 //! Formats the cluster status.
 
 use super::site;
-use lockstep_api::admin::protocol::{
-    ClusterPolicy, ClusterView, DigestView, MemberView, NodeRole, SyncProgress,
-};
+use lockstep_api::admin::protocol::{ClusterPolicy, ClusterView, DigestView, MemberView, NodeRole, SyncProgress};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::Table;
 use lockstep_runtime::notation::utc::Utc;
 
 pub fn status(view: &ClusterView) -> String {
-    let names = [
-        "node",
-        "role",
-        "version",
-        "last",
-        "stored",
-        "lag",
-        "contact",
-        "state",
-        "if it fails",
-    ];
+    let names = ["node", "role", "version", "last", "stored", "lag", "contact", "state", "if it fails"];
     let mut table = Table::new(names).align_numbers();
     table.extend(view.members.iter().map(|member| row(view, member)));
     format!(
@@ -35,10 +23,7 @@ pub fn status(view: &ClusterView) -> String {
 
 /// The files that nodes have repaired, and those that the responding node has yet to repair.
 fn repairs(view: &ClusterView) -> String {
-    let repaired = view
-        .members
-        .iter()
-        .filter(|member| member.repaired_files != 0);
+    let repaired = view.members.iter().filter(|member| member.repaired_files != 0);
     let repaired = repaired.map(|member| {
         let (node, count) = (member.node, member.repaired_files);
         format!("files repaired on node {node} since its start: {count}. Check its disk\n")
@@ -49,13 +34,8 @@ fn repairs(view: &ClusterView) -> String {
 }
 
 fn headline(view: &ClusterView) -> String {
-    let ClusterView {
-        node, role, term, ..
-    } = view;
-    let is_standby = view
-        .members
-        .iter()
-        .any(|member| member.node == *node && member.standby);
+    let ClusterView { node, role, term, .. } = view;
+    let is_standby = view.members.iter().any(|member| member.node == *node && member.standby);
     let role = match role {
         NodeRole::Learner if is_standby => "standby".to_owned(),
         _ => role.to_string(),
@@ -76,11 +56,7 @@ fn headline(view: &ClusterView) -> String {
         ClusterPolicy::Replicated => "in memory",
     };
     let majority = voters / 2 + 1;
-    let drill = if view.drill {
-        "DRILL, isolated from production: "
-    } else {
-        ""
-    };
+    let drill = if view.drill { "DRILL, isolated from production: " } else { "" };
     format!(
         "{drill}{leads}\npolicy {}: an order is acknowledged when it is {medium} on {majority} of {voters} nodes\n\
          committed up to batch {}, applied up to {}\n",
@@ -94,19 +70,12 @@ fn keys(view: &ClusterView) -> String {
     let Some(first) = known().next().map(|member| &member.accepted_keys) else {
         return String::new();
     };
-    let is_settled = |member: &MemberView| {
-        member.accepted_keys == *first && member.key.iter().all(|key| *key == first[0])
-    };
+    let is_settled =
+        |member: &MemberView| member.accepted_keys == *first && member.key.iter().all(|key| *key == first[0]);
     let line = |member: &MemberView| {
-        let used = member
-            .key
-            .as_ref()
-            .map(|key| format!("; its connection uses {key}"));
+        let used = member.key.as_ref().map(|key| format!("; its connection uses {key}"));
         let (node, accepted) = (member.node, member.accepted_keys.join(" and "));
-        format!(
-            "node {node} accepts key {accepted}{}\n",
-            used.unwrap_or_default()
-        )
+        format!("node {node} accepts key {accepted}{}\n", used.unwrap_or_default())
     };
     let mut text = match &first[..] {
         [key] if known().all(is_settled) => format!("cluster key {key}\n"),
@@ -127,9 +96,7 @@ fn gateway_keys(view: &ClusterView) -> String {
         let mut problems = member.problems.iter();
         let problem = problems.find(|it| it.starts_with(MemberView::LACKS_GATEWAY_KEY))?;
         let (node, remedy) = (member.node, site::remedy(problem));
-        Some(format!(
-            "NODE {node} {problem}: if it leads, that gateway disconnects its clients. {remedy}.\n"
-        ))
+        Some(format!("NODE {node} {problem}: if it leads, that gateway disconnects its clients. {remedy}.\n"))
     });
     lines.collect()
 }
@@ -158,9 +125,7 @@ fn row(view: &ClusterView, member: &MemberView) -> Vec<String> {
         (false, false) if member.standby => "standby",
         (false, false) => "learner",
     };
-    let last_contact = member
-        .last_contact_ms
-        .map_or_else(|| "-".to_owned(), |ms| format!("{ms} ms"));
+    let last_contact = member.last_contact_ms.map_or_else(|| "-".to_owned(), |ms| format!("{ms} ms"));
     vec![
         member.node.to_string(),
         role.to_owned(),
@@ -199,17 +164,10 @@ fn state(member: &MemberView) -> String {
 pub fn digests(view: &ClusterView) -> String {
     let mut table = Table::new(["node", "of", "batch", "digest", "state"]).align_numbers();
     for member in &view.members {
-        for (of, digest) in [
-            ("events", &member.digest),
-            ("streams", &member.stream_checksum),
-        ] {
+        for (of, digest) in [("events", &member.digest), ("streams", &member.stream_checksum)] {
             let unknown = ["-", "-", "unknown"].map(str::to_owned);
             let cells = digest.as_ref().map_or(unknown, digest_cells);
-            table.row(
-                [member.node.to_string(), of.to_owned()]
-                    .into_iter()
-                    .chain(cells),
-            );
+            table.row([member.node.to_string(), of.to_owned()].into_iter().chain(cells));
         }
     }
     table.to_string()
@@ -227,11 +185,9 @@ fn digest_cells(digest: &DigestView) -> [String; 3] {
 /// Fails if a node has diverged.
 pub fn check_digests(view: &ClusterView) -> Result<(), Fatal> {
     let members = view.members.iter();
-    let mut digests =
-        members.flat_map(|member| member.digest.iter().chain(&member.stream_checksum));
+    let mut digests = members.flat_map(|member| member.digest.iter().chain(&member.stream_checksum));
     if digests.any(|digest| digest.diverged_index.is_some()) {
-        let what =
-            "cluster: the nodes' states or streams have diverged; see docs/how-to/cluster.md";
+        let what = "cluster: the nodes' states or streams have diverged; see docs/how-to/cluster.md";
         return Err(Fatal::new(ExitCode::CheckFailed, what));
     }
     Ok(())
@@ -241,16 +197,9 @@ pub fn check_digests(view: &ClusterView) -> Result<(), Fatal> {
 pub fn log_ends(view: &ClusterView) -> String {
     let end = |member: &MemberView| match (member.connected, member.sequence, member.timestamp) {
         (true, Some(sequence), Some(at)) => {
-            format!(
-                "node {} ends at record {sequence} ({})",
-                member.node,
-                Utc(at)
-            )
+            format!("node {} ends at record {sequence} ({})", member.node, Utc(at))
         }
-        _ => format!(
-            "node {} is not connected, and records that only it has are lost",
-            member.node
-        ),
+        _ => format!("node {} is not connected, and records that only it has are lost", member.node),
     };
     let ends: Vec<_> = view.members.iter().map(end).collect();
     ends.join("; ")
@@ -258,8 +207,7 @@ pub fn log_ends(view: &ClusterView) -> String {
 
 /// What makes the correction of these members' handshake errors take effect.
 fn after_fix(members: &[&MemberView]) -> &'static str {
-    let has_other_key =
-        |member: &&MemberView| member.error.as_deref().is_some_and(site::is_other_key);
+    let has_other_key = |member: &&MemberView| member.error.as_deref().is_some_and(site::is_other_key);
     if members.iter().all(has_other_key) {
         " by copying the cluster key; no restart is needed"
     } else {
@@ -312,8 +260,7 @@ fn restriction_hints(view: &ClusterView) -> Vec<String> {
         // `recover` would be refused.
         return hints;
     }
-    let recovery =
-        "run `lockstep cluster recover --accept-loss unknown` on the node with the longest log";
+    let recovery = "run `lockstep cluster recover --accept-loss unknown` on the node with the longest log";
     let is_absent = |member: &MemberView| member.standby && !member.connected;
     hints.push(if !voters().all(|member| member.connected) {
         format!(
@@ -457,10 +404,7 @@ mod tests {
         assert!(lines[4].ends_with("QUORUM LOST"), "{text}");
         let third = "NOT CONNECTED: it has another cluster key  quorum holds";
         assert!(lines[6].ends_with(third), "{text}");
-        assert!(
-            lines[7].starts_with("Node 3: fix the error above"),
-            "{text}"
-        );
+        assert!(lines[7].starts_with("Node 3: fix the error above"), "{text}");
         assert!(check_leader(&view).is_ok());
 
         // Regression: after an interrupted `replace`, the only advice was to restart the old node.
@@ -486,11 +430,7 @@ mod tests {
         for is_standby in [false, true] {
             lacking.members[1].standby = is_standby;
             let text = status(&lacking);
-            assert_eq!(
-                text.matches(MemberView::GATEWAY_KEY_REMEDY).count(),
-                1,
-                "{text}"
-            );
+            assert_eq!(text.matches(MemberView::GATEWAY_KEY_REMEDY).count(), 1, "{text}");
         }
 
         // Regression: a standby existed, but failover had been disabled for five years (Tokyo, 1
@@ -503,10 +443,7 @@ mod tests {
         (on_standby.node, on_standby.role) = (2, NodeRole::Learner);
         assert!(headline(&on_standby).contains("this is node 2, standby\n"));
         let text = status(&with_standby);
-        assert!(
-            text.contains("7 records of the last 4 ms would be lost"),
-            "{text}"
-        );
+        assert!(text.contains("7 records of the last 4 ms would be lost"), "{text}");
         let standby = &mut with_standby.members[1];
         standby.lag_ms = Some(60_000);
         standby.version = Some("0.0.9".to_owned());
@@ -534,11 +471,8 @@ mod tests {
             error: None,
         };
         let address = Some("10.0.0.1:9100");
-        promoted.fenced = vec![
-            fenced_node(7, address, false),
-            fenced_node(8, None, false),
-            fenced_node(9, address, true),
-        ];
+        promoted.fenced =
+            vec![fenced_node(7, address, false), fenced_node(8, None, false), fenced_node(9, address, true)];
         let text = status(&promoted);
         for line in [
             "NODE 7 IS FENCED BUT NOT YET NOTIFIED: 10.0.0.1:9100 does not respond",
@@ -552,10 +486,7 @@ mod tests {
         let mut partitioned = view.clone();
         (partitioned.node, partitioned.leader) = (2, Some(3));
         let text = status(&partitioned);
-        assert!(
-            text.starts_with("node 3 is the leader according to peers; NODE 2 CANNOT REACH IT"),
-            "{text}"
-        );
+        assert!(text.starts_with("node 3 is the leader according to peers; NODE 2 CANNOT REACH IT"), "{text}");
 
         // Regression: without a leader, the command exited with 0 and gave no hint.
         partitioned.leader = None;

@@ -2,8 +2,7 @@
 
 use super::{optional, pairs, yes};
 use lockstep_api::admin::protocol::{
-    FirmDetail, InstrumentDetail, LimitsView, PositionView, ProtectionView, SessionDetail,
-    StatisticsView,
+    FirmDetail, InstrumentDetail, LimitsView, PositionView, ProtectionView, SessionDetail, StatisticsView,
 };
 use lockstep_api::config::definition::Expiry;
 use lockstep_api::config::definition::{ScheduleTimes, entries};
@@ -21,38 +20,20 @@ pub fn period(ns: u64) -> String {
 
 /// A limit, or "-" for none.
 fn limit<T: Default + PartialEq + ToString>(value: &T) -> String {
-    if *value == T::default() {
-        "-".to_owned()
-    } else {
-        value.to_string()
-    }
+    if *value == T::default() { "-".to_owned() } else { value.to_string() }
 }
 
 fn limits(limits: &LimitsView) -> String {
     let used = limits.used.as_ref();
     let orders = used.map_or(String::new(), |used| used.open_orders.to_string());
-    let notional = used
-        .and_then(|used| used.open_notional.clone())
-        .unwrap_or_default();
+    let notional = used.and_then(|used| used.open_notional.clone()).unwrap_or_default();
     let row = |name: &str, value: String, used: String| [name.to_owned(), value, used];
     let mut table = Table::new(["limit", "max", "used"]).align_numbers();
     table.extend([
-        row(
-            "order_quantity_max",
-            limit(&limits.order_quantity_max),
-            String::new(),
-        ),
-        row(
-            "order_notional_max",
-            limit(&limits.order_notional_max),
-            String::new(),
-        ),
+        row("order_quantity_max", limit(&limits.order_quantity_max), String::new()),
+        row("order_notional_max", limit(&limits.order_notional_max), String::new()),
         row("open_orders_max", limit(&limits.open_orders_max), orders),
-        row(
-            "open_notional_max",
-            limit(&limits.open_notional_max),
-            notional,
-        ),
+        row("open_notional_max", limit(&limits.open_notional_max), notional),
         row("long_max", limit(&limits.long_max), String::new()),
         row("short_max", limit(&limits.short_max), String::new()),
         row("gross_max", limit(&limits.gross_max), String::new()),
@@ -62,11 +43,8 @@ fn limits(limits: &LimitsView) -> String {
 
 pub fn firm(detail: &FirmDetail) -> String {
     let firm = &detail.firm;
-    let head = pairs(&[
-        ("firm", firm.id.to_string()),
-        ("code", firm.code.clone()),
-        ("order entry", firm.entry.clone()),
-    ]);
+    let head =
+        pairs(&[("firm", firm.id.to_string()), ("code", firm.code.clone()), ("order entry", firm.entry.clone())]);
     head + &limits(&detail.limits)
 }
 
@@ -74,12 +52,7 @@ pub fn session(detail: &SessionDetail) -> String {
     let session = &detail.session;
     let permitted: Vec<_> = session.permitted_firms.iter().map(u32::to_string).collect();
     let throttle = detail.throttle.map_or("-".to_owned(), |throttle| {
-        format!(
-            "{} messages in {}, {} used",
-            throttle.messages_max,
-            period(throttle.window_ns),
-            throttle.messages
-        )
+        format!("{} messages in {}, {} used", throttle.messages_max, period(throttle.window_ns), throttle.messages)
     });
     let drop_copy = session.drop_copy.as_deref().unwrap_or("-");
     let head = pairs(&[
@@ -110,20 +83,11 @@ pub fn session(detail: &SessionDetail) -> String {
 }
 
 fn protections(protections: &[ProtectionView]) -> String {
-    let names = [
-        "protection",
-        "window",
-        "executions",
-        "max",
-        "quantity",
-        "max",
-        "tripped",
-    ];
+    let names = ["protection", "window", "executions", "max", "quantity", "max", "tripped"];
     let mut table = Table::new(names).align_numbers();
     table.extend(protections.iter().map(|p| {
         vec![
-            p.group_id
-                .map_or("all orders".to_owned(), |g| format!("group {g}")),
+            p.group_id.map_or("all orders".to_owned(), |g| format!("group {g}")),
             period(p.window_ns),
             p.executions.to_string(),
             limit(&p.executions_max),
@@ -143,14 +107,8 @@ fn labelled(fields: &impl Serialize) -> Vec<(String, String)> {
 
 fn schedule(schedule: &ScheduleTimes) -> String {
     let times = labelled(schedule).into_iter();
-    let times: Vec<_> = times
-        .map(|(label, time)| format!("{label} {time}"))
-        .collect();
-    if times.is_empty() {
-        "-".to_owned()
-    } else {
-        times.join(", ")
-    }
+    let times: Vec<_> = times.map(|(label, time)| format!("{label} {time}")).collect();
+    if times.is_empty() { "-".to_owned() } else { times.join(", ") }
 }
 
 /// The trading state, and how far an instrument is on its way from listing to settlement.
@@ -172,31 +130,19 @@ pub fn life_cycle(
 pub fn instrument(detail: &InstrumentDetail) -> String {
     let definition = &detail.definition;
     let expires_at = definition.fields.expires_at.unwrap_or(Expiry(None));
-    let state = life_cycle(
-        &detail.state,
-        detail.retired,
-        expires_at,
-        detail.settlement_price.as_ref(),
-    );
+    let state = life_cycle(&detail.state, detail.retired, expires_at, detail.settlement_price.as_ref());
     let mut rows = vec![
         ("instrument", definition.id.unwrap_or(0).to_string()),
         ("symbol", definition.symbol.clone().unwrap_or_default()),
         ("state", state),
     ];
     let fields = labelled(&definition.fields);
-    rows.extend(
-        fields
-            .iter()
-            .map(|(label, value)| (label.as_str(), value.clone())),
-    );
+    rows.extend(fields.iter().map(|(label, value)| (label.as_str(), value.clone())));
     rows.push(("schedule", schedule(&detail.schedule)));
     rows.push(("highest price", detail.price_max.to_string()));
     rows.push(("largest quantity", detail.quantity_max.to_string()));
     let reference_price = detail.reference_price.map(|price| price.to_string());
-    rows.push((
-        "reference price",
-        reference_price.unwrap_or("none".to_owned()),
-    ));
+    rows.push(("reference price", reference_price.unwrap_or("none".to_owned())));
     if detail.call_ends != 0 {
         rows.push(("call ends", Utc(detail.call_ends).to_string()));
     }
@@ -211,15 +157,7 @@ pub fn instrument(detail: &InstrumentDetail) -> String {
 }
 
 pub fn positions(positions: &[PositionView]) -> String {
-    let names = [
-        "firm",
-        "symbol",
-        "net",
-        "bought",
-        "sold",
-        "open buy",
-        "open sell",
-    ];
+    let names = ["firm", "symbol", "net", "bought", "sold", "open buy", "open sell"];
     let mut table = Table::new(names).align_numbers();
     table.extend(positions.iter().map(|p| {
         vec![
@@ -236,9 +174,7 @@ pub fn positions(positions: &[PositionView]) -> String {
 }
 
 pub fn statistics(days: &[StatisticsView]) -> String {
-    let names = [
-        "symbol", "open", "high", "low", "last", "closing", "previous", "trades", "volume",
-    ];
+    let names = ["symbol", "open", "high", "low", "last", "closing", "previous", "trades", "volume"];
     let mut table = Table::new(names).align_numbers();
     table.extend(days.iter().map(|day| {
         vec![

@@ -2,8 +2,8 @@
 
 use super::pairs;
 use lockstep_api::admin::protocol::{
-    FeatureChecked, FeatureGuard, FeatureOperators, FeatureOrders, FeatureTime, FeatureValue,
-    FeatureView, NodeCapabilities, PendingAction, PendingChange,
+    FeatureChecked, FeatureGuard, FeatureOperators, FeatureOrders, FeatureTime, FeatureValue, FeatureView,
+    NodeCapabilities, PendingAction, PendingChange,
 };
 use lockstep_runtime::notation::Table;
 use lockstep_runtime::notation::utc::Utc;
@@ -26,12 +26,7 @@ pub fn list(features: &[FeatureView]) -> String {
         if !f.instruments.is_empty() {
             active += &format!(", overridden for {} instruments", f.instruments.len());
         }
-        vec![
-            f.name.clone(),
-            f.value.clone(),
-            active,
-            f.description.clone(),
-        ]
+        vec![f.name.clone(), f.value.clone(), active, f.description.clone()]
     }));
     table.to_string()
 }
@@ -39,16 +34,8 @@ pub fn list(features: &[FeatureView]) -> String {
 fn guard(guard: &FeatureGuard) -> String {
     let reason = guard.reason.map(|code| format!(" 0x{code:02X}"));
     let what = format!("{:?}{}", guard.counts, reason.unwrap_or_default());
-    let mut text = format!(
-        "{what} > {} in {}",
-        guard.threshold,
-        duration(guard.window_ns)
-    );
-    text.extend(
-        guard
-            .firms
-            .map(|firms| format!(" from {firms} or more firms")),
-    );
+    let mut text = format!("{what} > {} in {}", guard.threshold, duration(guard.window_ns));
+    text.extend(guard.firms.map(|firms| format!(" from {firms} or more firms")));
     text.extend(guard.lifetime_ns.map(|ns| format!(" for {}", duration(ns))));
     if guard.warn_only {
         text += " (warn only)";
@@ -61,24 +48,12 @@ pub fn one(f: &FeatureView) -> String {
         let at = Utc(since.timestamp);
         format!("since {at}, after record {}", since.sequence)
     });
-    let since = if f.is_final {
-        format!("{since}, final")
-    } else {
-        since
-    };
+    let since = if f.is_final { format!("{since}, final") } else { since };
     let own = f.instruments.iter();
     let own: Vec<String> = own
         .map(|own| {
-            let before = own
-                .previous
-                .as_ref()
-                .map(|value| format!(" (before: {value})"));
-            format!(
-                "{} {}{}",
-                escaped(&own.symbol),
-                own.value,
-                before.unwrap_or_default()
-            )
+            let before = own.previous.as_ref().map(|value| format!(" (before: {value})"));
+            format!("{} {}{}", escaped(&own.symbol), own.value, before.unwrap_or_default())
         })
         .collect();
     let mut guards: Vec<String> = f.guards.iter().map(guard).collect();
@@ -89,9 +64,7 @@ pub fn one(f: &FeatureView) -> String {
             FeatureTime::Time(at) => format!("at {}", Utc(at)),
         };
         let guards = planned.guards.iter();
-        let guards: String = guards
-            .map(|one| format!(", then reverted by {}", guard(one)))
-            .collect();
+        let guards: String = guards.map(|one| format!(", then reverted by {}", guard(one))).collect();
         format!("{} {at}{guards}", planned.value)
     });
     let pending = f.pending.as_ref().map(pending_change);
@@ -100,23 +73,9 @@ pub fn one(f: &FeatureView) -> String {
         ("feature", f.name.clone()),
         ("description", f.description.clone()),
         ("value", f.value.clone()),
-        (
-            "overrides",
-            if own.is_empty() {
-                none()
-            } else {
-                own.join(", ")
-            },
-        ),
+        ("overrides", if own.is_empty() { none() } else { own.join(", ") }),
         ("active", since),
-        (
-            "guards",
-            if guards.is_empty() {
-                none()
-            } else {
-                guards.join(", ")
-            },
-        ),
+        ("guards", if guards.is_empty() { none() } else { guards.join(", ") }),
         ("previous value", f.previous.clone().unwrap_or_else(none)),
         ("scheduled", planned.unwrap_or_else(none)),
         ("awaiting confirmation", pending.unwrap_or_else(none)),
@@ -135,14 +94,10 @@ pub fn members(members: &[NodeCapabilities]) -> String {
         [] => none.to_owned(),
         names => names.join(", "),
     };
-    let mut table =
-        Table::new(["node", "release", "binary", "unsupported", "excepted"]).align_numbers();
+    let mut table = Table::new(["node", "release", "binary", "unsupported", "excepted"]).align_numbers();
     table.extend(members.iter().map(|m| {
         let unknown = || "not reported".to_owned();
-        let binary = m
-            .binary_hash
-            .as_ref()
-            .map(|digits| digits.chars().take(12).collect());
+        let binary = m.binary_hash.as_ref().map(|digits| digits.chars().take(12).collect());
         vec![
             m.node.to_string(),
             m.release.clone().unwrap_or_else(unknown),
@@ -199,19 +154,11 @@ pub fn operators(o: &FeatureOperators) -> String {
             None => pending_change(pending),
         },
     );
-    pairs(&[
-        ("operators required", o.operators.to_string()),
-        ("awaiting confirmation", pending),
-    ])
+    pairs(&[("operators required", o.operators.to_string()), ("awaiting confirmation", pending)])
 }
 
 pub fn checked(c: &FeatureChecked) -> String {
-    let mut text = format!(
-        "{}: {} -> {}\n",
-        escaped(&c.name),
-        escaped(&c.before),
-        escaped(&c.after)
-    );
+    let mut text = format!("{}: {} -> {}\n", escaped(&c.name), escaped(&c.before), escaped(&c.after));
     for warning in &c.warnings {
         text += &format!("{}\n", escaped(warning));
     }
@@ -230,10 +177,7 @@ pub fn not_checked(why: &str) -> String {
 
 /// Formats the effect of a feature on the live orders.
 pub fn orders(o: &FeatureOrders) -> String {
-    let mut text = format!(
-        "{} live orders checked, as of record {}",
-        o.checked, o.sequence
-    );
+    let mut text = format!("{} live orders checked, as of record {}", o.checked, o.sequence);
     if o.unmigratable != 0 {
         text += &format!("; {} CANNOT be migrated", o.unmigratable);
     }
@@ -255,12 +199,7 @@ fn order_rows(o: &FeatureOrders) -> String {
         if (first.len() as u64) < row.orders {
             first.push("…".to_owned());
         }
-        vec![
-            row.symbol.clone(),
-            row.firm.clone(),
-            row.orders.to_string(),
-            first.join(" "),
-        ]
+        vec![row.symbol.clone(), row.firm.clone(), row.orders.to_string(), first.join(" ")]
     }));
     table.to_string()
 }

@@ -8,9 +8,9 @@ pub mod site;
 
 use crate::journal::{fields, readable};
 use lockstep_api::admin::protocol::{
-    Applied, BookView, CapacityView, CommandResult, CounterView, DayView, FeedState, FeedView,
-    FirmView, InstrumentView, LevelView, OrderView, RecordOutcome, Reply, RestartState,
-    RestartView, SessionView, StatusView, TransferView,
+    Applied, BookView, CapacityView, CommandResult, CounterView, DayView, FeedState, FeedView, FirmView,
+    InstrumentView, LevelView, OrderView, RecordOutcome, Reply, RestartState, RestartView, SessionView, StatusView,
+    TransferView,
 };
 use lockstep_record::command::SetInstrumentState;
 use lockstep_record::{Record, Scale};
@@ -49,19 +49,14 @@ pub fn render(reply: &Reply) -> String {
         Reply::Trade(view) => super::confirm::trade_text(view) + "\n",
         Reply::RestartStatus(status) => pairs(&[
             ("ready", yes(status.ready)),
-            (
-                "last restart",
-                status.last.as_ref().map_or("none".to_owned(), restart),
-            ),
+            ("last restart", status.last.as_ref().map_or("none".to_owned(), restart)),
         ]),
         Reply::Bypass(view) => bypass::status(view),
         Reply::Transfer(TransferView { from, to, .. }) if from == to => {
             format!("node {to} is already the leader; nothing was changed\n")
         }
         Reply::Transfer(TransferView { from, to, after_ms }) => {
-            format!(
-                "node {to} is the leader, {after_ms} ms after the transfer request to node {from}\n"
-            )
+            format!("node {to} is the leader, {after_ms} ms after the transfer request to node {from}\n")
         }
         _ => serde_json::to_string_pretty(reply).unwrap_or_default() + "\n",
     }
@@ -127,13 +122,7 @@ fn status(s: &StatusView) -> String {
         ("disk", disk_line(s)),
         ("grace", detail::period(s.grace_ns)),
         ("clock", clock_line(s.clock_ahead_ns)),
-        (
-            "without effect",
-            format!(
-                "{} stale, {} refused, {} silent",
-                s.stale, s.refused, s.silent
-            ),
-        ),
+        ("without effect", format!("{} stale, {} refused, {} silent", s.stale, s.refused, s.silent)),
         ("log lines lost", s.log_lines_lost.to_string()),
     ])
 }
@@ -148,10 +137,7 @@ fn feed_line(feed: &FeedView) -> String {
         FeedState::Suppressed => "NOT LIVE (suppressed, see the event log)",
     };
     let mut line = format!("{state} on {}", feed.listen);
-    for (name, address) in [
-        ("multicast", &feed.multicast),
-        ("drop copy", &feed.drop_copy_listen),
-    ] {
+    for (name, address) in [("multicast", &feed.multicast), ("drop copy", &feed.drop_copy_listen)] {
         line.extend(address.iter().map(|address| format!(", {name} {address}")));
     }
     format!(
@@ -248,10 +234,7 @@ fn capacity(b: &CapacityView) -> String {
         ("positions_max", b.positions_max.to_string()),
         ("trades_max", b.trades_max.to_string()),
         ("protections_max", b.protections_max.to_string()),
-        (
-            "memory needed",
-            format!("{} MiB", b.state_bytes.div_ceil(1 << 20)),
-        ),
+        ("memory needed", format!("{} MiB", b.state_bytes.div_ceil(1 << 20))),
     ]);
     let smallest = b.nodes.iter().map(|node| node.state_bytes_max).min();
     let is_uneven = b.nodes.iter().any(|n| Some(n.state_bytes_max) != smallest);
@@ -271,11 +254,7 @@ fn capacity(b: &CapacityView) -> String {
 }
 
 fn counters(values: &[CounterView]) -> String {
-    super::counters::table(
-        values
-            .iter()
-            .map(|c| (c.name.as_str(), c.value, c.decimals)),
-    )
+    super::counters::table(values.iter().map(|c| (c.name.as_str(), c.value, c.decimals)))
 }
 
 fn firms(firms: &[FirmView]) -> String {
@@ -343,20 +322,14 @@ fn instruments(instruments: &[InstrumentView]) -> String {
             i.name.clone().unwrap_or_default(),
             i.tick_size.to_string(),
             i.lot_size.to_string(),
-            detail::life_cycle(
-                &i.state,
-                i.retired,
-                i.expires_at,
-                i.settlement_price.as_ref(),
-            ),
+            detail::life_cycle(&i.state, i.retired, i.expires_at, i.settlement_price.as_ref()),
         ]
     }));
     table.to_string()
 }
 
 fn book(book: &BookView) -> String {
-    let mut table =
-        Table::new(["orders", "bid size", "bid", "ask", "ask size", "orders"]).align_numbers();
+    let mut table = Table::new(["orders", "bid size", "bid", "ask", "ask size", "orders"]).align_numbers();
     let side = |level: Option<&LevelView>| match level {
         Some(l) => {
             let orders = l.orders.map_or("many".to_owned(), |n| n.to_string());
@@ -369,12 +342,7 @@ fn book(book: &BookView) -> String {
         let [ask_orders, ask_size, ask] = side(book.asks.get(i));
         table.row([bid_orders, bid_size, bid, ask, ask_size, ask_orders]);
     }
-    let title = format!(
-        "{} {} at sequence {}\n",
-        escaped(&book.symbol),
-        book.state,
-        book.sequence
-    );
+    let title = format!("{} {} at sequence {}\n", escaped(&book.symbol), book.state, book.sequence);
     title + &table.to_string()
 }
 
@@ -403,8 +371,7 @@ fn orders(orders: &[OrderView]) -> String {
             o.user_ref_index.to_string(),
             o.symbol.clone(),
             o.side.clone(),
-            o.price
-                .map_or("market".to_owned(), |price| price.to_string()),
+            o.price.map_or("market".to_owned(), |price| price.to_string()),
             o.open.to_string(),
             o.shown.to_string(),
             o.executed.to_string(),
@@ -450,10 +417,7 @@ fn record_fields(applied: &Applied) -> String {
         .collect();
     words.extend(record.parts().map(|part| {
         let value = fields::part_value(&part);
-        format!(
-            "+{}",
-            readable::field(&fields::part_name(part.tag), &value, scale)
-        )
+        format!("+{}", readable::field(&fields::part_name(part.tag), &value, scale))
     }));
     words.join(" ")
 }
@@ -510,8 +474,7 @@ pub fn verdict(command_result: &CommandResult) -> Result<(), Fatal> {
         0 => ExitCode::CheckFailed,
         _ => ExitCode::Unconfirmed,
     };
-    let count =
-        command_result.records.len() as u64 + command_result.more_records.values().sum::<u64>();
+    let count = command_result.records.len() as u64 + command_result.more_records.values().sum::<u64>();
     let what = match (refused, unknown) {
         (_, 0) => format!("admin: refused: {refused} of {count} records"),
         (0, _) => format!("admin: result unknown for {unknown} of {count} records"),
@@ -529,9 +492,7 @@ mod tests {
     #[test]
     fn reverted_change_has_its_own_outcome() {
         let command_result = |outcome: &str| -> CommandResult {
-            let record = format!(
-                r#"{{"kind":"activate_feature","sequence":7,"outcome":"{outcome}","record":""}}"#
-            );
+            let record = format!(r#"{{"kind":"activate_feature","sequence":7,"outcome":"{outcome}","record":""}}"#);
             serde_json::from_str(&format!(r#"{{"records":[{record}]}}"#)).unwrap()
         };
         assert!(verdict(&command_result("applied")).is_ok());

@@ -22,9 +22,7 @@ pub fn lines(view: &ClusterView) -> String {
     for member in standbys {
         match (is_leader, &view.promotion) {
             (true, _) => text += &standby_lines(view, member),
-            (false, Some(promotion)) if member.node == view.node => {
-                text += &promotion_preview(promotion, view.leader)
-            }
+            (false, Some(promotion)) if member.node == view.node => text += &promotion_preview(promotion, view.leader),
             _ => {}
         }
     }
@@ -32,16 +30,10 @@ pub fn lines(view: &ClusterView) -> String {
         text += &format!("`lockstep cluster switch-site` WOULD BE REFUSED NOW: {why}.\n");
     }
     if !is_leader && view.leader.is_none() && text.is_empty() && !reaches_quorum(view) {
-        text = view
-            .promotion
-            .as_ref()
-            .map(|promotion| promotion_preview(promotion, None))
-            .unwrap_or_default();
+        text = view.promotion.as_ref().map(|promotion| promotion_preview(promotion, None)).unwrap_or_default();
     }
     let is_rejoining = view.members.iter().any(is_awaited);
-    view.fenced
-        .iter()
-        .for_each(|node| text += &fenced_node(node, is_rejoining));
+    view.fenced.iter().for_each(|node| text += &fenced_node(node, is_rejoining));
     text
 }
 
@@ -83,14 +75,9 @@ fn fenced_node(view: &FencedView, is_rejoining: bool) -> String {
         );
     }
     let when = match (&view.address, &view.error) {
-        (None, _) => {
-            "its address is unknown, so it cannot be notified; make sure that it does not start"
-                .to_owned()
-        }
+        (None, _) => "its address is unknown, so it cannot be notified; make sure that it does not start".to_owned(),
         (Some(address), None) => {
-            format!(
-                "{address} does not respond; it will be notified as soon as it does, if this node has its key"
-            )
+            format!("{address} does not respond; it will be notified as soon as it does, if this node has its key")
         }
         (Some(address), Some(why)) => format!("{address} responds, but {why}"),
     };
@@ -105,10 +92,7 @@ fn standby_lines(view: &ClusterView, member: &MemberView) -> String {
     let node = member.node;
     let all = failover_blockers(view, member);
     if all.is_empty() {
-        return format!(
-            "If this site were lost now and standby {node} were promoted: {}.\n",
-            loss(member)
-        );
+        return format!("If this site were lost now and standby {node} were promoted: {}.\n", loss(member));
     }
     let lines = all.into_iter().map(|FailoverBlocker { what, remedy }| {
         format!("STANDBY {node} IS NOT READY FOR FAILOVER: {what}. {remedy}.\n")
@@ -149,10 +133,7 @@ pub fn failover_blockers(view: &ClusterView, standby: &MemberView) -> Vec<Failov
         && theirs != ours
     {
         let what = format!("it runs release {theirs}, and this node runs {ours}");
-        add(
-            what,
-            "Install the same release on both (docs/how-to/upgrade.md)",
-        );
+        add(what, "Install the same release on both (docs/how-to/upgrade.md)");
     }
     if let Some(ms) = standby.lag_ms.filter(|ms| *ms > LAG_MS_MAX) {
         let what = format!("its replication lag is {ms} ms");
@@ -165,28 +146,18 @@ pub fn failover_blockers(view: &ClusterView, standby: &MemberView) -> Vec<Failov
 pub fn remedy(problem: &str) -> &'static str {
     match problem {
         MemberView::ENGINE_LAGGING => "Its CPU is too slow or too busy: check its load",
-        MemberView::DISK_STALLED => {
-            "Its writes hang: check the device (`iostat -x` there), or replace it"
-        }
+        MemberView::DISK_STALLED => "Its writes hang: check the device (`iostat -x` there), or replace it",
         MemberView::DISK_FULL => "Free up space on its disk",
         MemberView::CLIENT_INTERFACE_DOWN => {
             "Restore the address and the link of its interface for clients (`ip address` there)"
         }
-        MemberView::NO_PROGRESS => {
-            "Its log does not advance: check its disk, its event log and the leader's"
-        }
+        MemberView::NO_PROGRESS => "Its log does not advance: check its disk, its event log and the leader's",
         MemberView::CLOCK_SKEW | MemberView::NO_CLUSTER_TIME => {
             "Correct its time synchronisation (`chronyc tracking` there)"
         }
-        MemberView::CATCHING_UP => {
-            "It is still receiving the log and the streams: wait until it has caught up"
-        }
-        MemberView::BOOTSTRAPPING => {
-            "Start the peers that it has not connected to yet, or repair the network to them"
-        }
-        MemberView::DATA_LOSS | MemberView::TRUNCATED_TAIL => {
-            "Leave it connected until it has caught up"
-        }
+        MemberView::CATCHING_UP => "It is still receiving the log and the streams: wait until it has caught up",
+        MemberView::BOOTSTRAPPING => "Start the peers that it has not connected to yet, or repair the network to them",
+        MemberView::DATA_LOSS | MemberView::TRUNCATED_TAIL => "Leave it connected until it has caught up",
         MemberView::UNRESOLVED => "Correct DNS, or /etc/hosts on this host",
         MemberView::BEHIND_RETENTION => "See \"A node cannot catch up\" in docs/how-to/cluster.md",
         _ if problem.starts_with(MemberView::LACKS_GATEWAY_KEY) => MemberView::GATEWAY_KEY_REMEDY,
@@ -226,8 +197,7 @@ pub fn time_step(promotion: &PromotionView) -> String {
 /// The promotion preview of the responding node.
 fn promotion_preview(promotion: &PromotionView, leader: Option<u64>) -> String {
     if !promotion.synced {
-        return "This node CANNOT be promoted: it does not have the cluster's log yet.\n"
-            .to_owned();
+        return "This node CANNOT be promoted: it does not have the cluster's log yet.\n".to_owned();
     }
     let split_brain_warning = match leader {
         // The voters that are away cannot trade without the leader that this node follows.
@@ -246,9 +216,7 @@ fn promotion_preview(promotion: &PromotionView, leader: Option<u64>) -> String {
         0 => "its state is ready, so clients could log in within milliseconds".to_owned(),
         batches => format!("it would have to apply {batches} batches first"),
     };
-    format!(
-        "{split_brain_warning}If this node were promoted now: {lost} ({last_contact}); {ready}.\n"
-    )
+    format!("{split_brain_warning}If this node were promoted now: {lost} ({last_contact}); {ready}.\n")
 }
 
 #[cfg(test)]
@@ -267,10 +235,7 @@ mod tests {
             },
             false,
         );
-        assert!(
-            text.contains("CANNOT BE FENCED") && text.contains("cluster.key.new"),
-            "{text}"
-        );
+        assert!(text.contains("CANNOT BE FENCED") && text.contains("cluster.key.new"), "{text}");
         assert!(!text.contains("cluster remove"), "{text}");
     }
 

@@ -77,14 +77,7 @@ impl LogSink for Breaks {
     }
 }
 
-pub fn broken_trades(
-    opened: &OpenedJournal,
-    extent: &Extent,
-    selection: Selection,
-) -> Result<Broken, Failure> {
-    let breaks = Breaks {
-        selection,
-        ..Breaks::default()
-    };
+pub fn broken_trades(opened: &OpenedJournal, extent: &Extent, selection: Selection) -> Result<Broken, Failure> {
+    let breaks = Breaks { selection, ..Breaks::default() };
     Ok(replay(opened, extent, breaks)?.1.broken)
 }

@@ -20,12 +20,7 @@ impl CsvWriter {
         let mut csv = csv::Writer::from_writer(file);
         let written = csv.write_record(table.columns().iter().map(|column| column.name));
         written.map_err(|error| failure(&csv, error))?;
-        Ok(Self {
-            csv,
-            table,
-            count: 0,
-            text: Vec::new(),
-        })
+        Ok(Self { csv, table, count: 0, text: Vec::new() })
     }
 
     fn write(&mut self, cells: &[Cell<'_>]) -> csv::Result<()> {
@@ -66,12 +61,7 @@ impl TableWriter for CsvWriter {
             unflushed.into_inner().get_ref().failed(&error)
         })?;
         let (path, bytes) = file.finish()?;
-        Ok(Written {
-            name: self.table.name(),
-            path,
-            bytes,
-            count: self.count,
-        })
+        Ok(Written { name: self.table.name(), path, bytes, count: self.count })
     }
 }
 
@@ -85,16 +75,11 @@ mod tests {
         let file = NewFile::create(directory.path(), "trades.csv").unwrap();
         let mut writer = Box::new(CsvWriter::new(file, Table::Trades).unwrap());
         let count = Table::Trades.columns().len();
-        let texts = ["AAPL", "a,b", "say \"x\""]
-            .into_iter()
-            .chain(std::iter::repeat(""));
+        let texts = ["AAPL", "a,b", "say \"x\""].into_iter().chain(std::iter::repeat(""));
         let cells: Vec<_> = texts.take(count).map(Cell::Text).collect();
         writer.row(&cells).unwrap();
         let written = std::fs::read_to_string(writer.finish().unwrap().path).unwrap();
-        let expected = format!(
-            "\nAAPL,\"a,b\",\"say \"\"x\"\"\"{}\n",
-            ",".repeat(count - 3)
-        );
+        let expected = format!("\nAAPL,\"a,b\",\"say \"\"x\"\"\"{}\n", ",".repeat(count - 3));
         assert!(written.ends_with(&expected), "{written}");
     }
 }

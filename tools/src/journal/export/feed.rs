@@ -27,17 +27,12 @@ struct ItchFile {
 
 impl ItchFile {
     fn create(directory: &Path, stem: &str, kind: &'static str) -> Result<Self, Failure> {
-        Ok(Self {
-            kind,
-            file: NewFile::create(directory, &format!("{stem}.{kind}"))?,
-            messages: 0,
-        })
+        Ok(Self { kind, file: NewFile::create(directory, &format!("{stem}.{kind}"))?, messages: 0 })
     }
 
     fn message(&mut self, message: &[u8]) -> Result<(), Failure> {
         self.messages += 1;
-        self.frame(message)
-            .map_err(|error| self.file.failed(&error))
+        self.frame(message).map_err(|error| self.file.failed(&error))
     }
 
     fn frame(&mut self, message: &[u8]) -> io::Result<()> {
@@ -53,12 +48,7 @@ impl ItchFile {
 
     fn finish(self) -> Result<Written, Failure> {
         let (path, bytes) = self.file.finish()?;
-        Ok(Written {
-            name: self.kind,
-            path,
-            bytes,
-            count: self.messages,
-        })
+        Ok(Written { name: self.kind, path, bytes, count: self.messages })
     }
 }
 
@@ -121,8 +111,7 @@ impl Files {
             let book = self.book.as_ref();
             let book = book.expect("a snapshot is taken before each batch that joins or rolls");
             let mut snapshot = ItchFile::create(&self.directory, &stem, "glimpse")?;
-            book.iter()
-                .try_for_each(|message| snapshot.message(message))?;
+            book.iter().try_for_each(|message| snapshot.message(message))?;
             let mut end = [0; EndOfSnapshot::LENGTH];
             EndOfSnapshot { next_number }.encode(&mut end);
             snapshot.message(&end)?;
@@ -156,11 +145,7 @@ impl Files {
 impl Output for Files {
     fn begin_day(&mut self, day: &FeedDay) {
         self.attempt(Self::end_file);
-        self.day = Day {
-            date: day.date,
-            session_name: day.session_name,
-            is_open: true,
-        };
+        self.day = Day { date: day.date, session_name: day.session_name, is_open: true };
         if !day.is_rolled {
             self.itch = Mark::default();
             self.book.iter_mut().for_each(Vec::clear);
@@ -178,15 +163,13 @@ impl Output for Files {
         if let Some(book) = &mut self.book {
             book.push(message.into());
         }
-        self.attempt(
-            |files| match (&mut files.current, files.slices.last_mut()) {
-                (Some(file), Some(slice)) => {
-                    slice.checksum = files.itch.checksum;
-                    file.message(message)
-                }
-                _ => Ok(()),
-            },
-        );
+        self.attempt(|files| match (&mut files.current, files.slices.last_mut()) {
+            (Some(file), Some(slice)) => {
+                slice.checksum = files.itch.checksum;
+                file.message(message)
+            }
+            _ => Ok(()),
+        });
     }
 
     fn end_session(&mut self) {
@@ -197,11 +180,7 @@ impl Output for Files {
 
 /// Creates the sink of a replay that writes the selected days to `directory`.
 pub fn new(selection: Selection, directory: &Path) -> Feed<Files> {
-    let files = Files {
-        selection,
-        directory: directory.to_owned(),
-        ..Files::default()
-    };
+    let files = Files { selection, directory: directory.to_owned(), ..Files::default() };
     let machine = StateMachine::new(Capacity::default());
     Feed::resume(&machine, Checkpoint::default(), files)
 }

@@ -97,22 +97,14 @@ impl NewFile {
     fn create(directory: &Path, name: &str) -> Result<Self, Failure> {
         let path = directory.join(name);
         if path.exists() {
-            let message = format!(
-                "{} already exists and is not overwritten: remove it or change --out",
-                path.display()
-            );
+            let message =
+                format!("{} already exists and is not overwritten: remove it or change --out", path.display());
             return Err(Failure::new(ExitCode::Usage, message));
         }
         let partial = directory.join(format!("{name}.partial"));
         // A leftover of an earlier run is incomplete and can be truncated.
-        let options = OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .clone();
-        let file = options
-            .open(&partial)
-            .map_err(|e| io_failure(&partial, &e))?;
+        let options = OpenOptions::new().write(true).create(true).truncate(true).clone();
+        let file = options.open(&partial).map_err(|e| io_failure(&partial, &e))?;
         let partial = Partial(partial);
         let out = BufWriter::with_capacity(1 << 20, file);
         Ok(Self { path, partial, out })
@@ -146,10 +138,7 @@ pub fn run(arguments: &ExportArguments, out: &mut impl Write) -> Result<(), Fail
     let opened = arguments.journal.open_with_archive(&arguments.archive)?;
     let is_itch = arguments.format == Format::Itch;
     if is_itch && !arguments.table.is_empty() {
-        return Err(Failure::new(
-            ExitCode::Usage,
-            "--table applies only to CSV and Parquet",
-        ));
+        return Err(Failure::new(ExitCode::Usage, "--table applies only to CSV and Parquet"));
     }
     let mut selection = arguments.selection;
     if let Some((from, until)) = selection.from_time.zip(arguments.extent.until_time)
@@ -183,9 +172,7 @@ pub fn run(arguments: &ExportArguments, out: &mut impl Write) -> Result<(), Fail
     }
     replayed.result(&extent)?;
     match available_from {
-        Some(sequence) => Err(opened
-            .incomplete("the result is valid only", sequence)
-            .into()),
+        Some(sequence) => Err(opened.incomplete("the result is valid only", sequence).into()),
         None if written.is_empty() => Err(selection.not_found()),
         None => Ok(()),
     }
@@ -240,12 +227,7 @@ fn print(
         writeln!(out, "{object}")?;
     } else {
         for file in written {
-            let text = format!(
-                "{} ({} in {} bytes)",
-                file.path.display(),
-                file.count,
-                file.bytes
-            );
+            let text = format!("{} ({} in {} bytes)", file.path.display(), file.count, file.bytes);
             row(out, file.name, text)?;
         }
         if let Value::Object(more) = more {

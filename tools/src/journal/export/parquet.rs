@@ -62,8 +62,7 @@ impl BufferedColumn {
     }
 
     fn push(&mut self, cell: &Cell<'_>, column: &Column) -> Result<(), ParquetError> {
-        let out_of_range =
-            || ParquetError::General(format!("{cell:?} does not fit column {}", column.name));
+        let out_of_range = || ParquetError::General(format!("{cell:?} does not fit column {}", column.name));
         self.present.push(i16::from(!matches!(cell, Cell::Empty)));
         match (&mut self.cells, cell, places(column.holds)) {
             (_, Cell::Empty, _) => {}
@@ -84,11 +83,7 @@ impl BufferedColumn {
         Ok(())
     }
 
-    fn write(
-        &mut self,
-        writer: &mut ColumnWriter<'_>,
-        column: &Column,
-    ) -> Result<(), ParquetError> {
+    fn write(&mut self, writer: &mut ColumnWriter<'_>, column: &Column) -> Result<(), ParquetError> {
         let levels = column.optional.then_some(&self.present[..]);
         match (writer, &mut self.cells) {
             (ColumnWriter::Int64ColumnWriter(writer), Cells::Numbers(numbers)) => {
@@ -138,11 +133,7 @@ pub struct ParquetWriter {
 fn schema(table: Table) -> String {
     let mut text = format!("message {} {{ ", table.name());
     for column in table.columns() {
-        let repetition = if column.optional {
-            "optional"
-        } else {
-            "required"
-        };
+        let repetition = if column.optional { "optional" } else { "required" };
         let places = places(column.holds).unwrap_or(0);
         let decimal = format!("DECIMAL({DECIMAL_DIGITS},{places})");
         let (physical, logical) = match column.holds {
@@ -206,12 +197,7 @@ fn failure(path: &Path, error: &ParquetError) -> Failure {
 impl TableWriter for ParquetWriter {
     fn row(&mut self, cells: &[Cell<'_>]) -> Result<(), Failure> {
         debug_assert_eq!(cells.len(), self.buffered.len());
-        for ((buffered, cell), column) in self
-            .buffered
-            .iter_mut()
-            .zip(cells)
-            .zip(self.table.columns())
-        {
+        for ((buffered, cell), column) in self.buffered.iter_mut().zip(cells).zip(self.table.columns()) {
             let pushed = buffered.push(cell, column);
             pushed.map_err(|e| failure(&self.partial.0, &e))?;
         }
@@ -220,28 +206,14 @@ impl TableWriter for ParquetWriter {
         if self.rows < ROW_GROUP_ROWS {
             return Ok(());
         }
-        self.flush_row_group()
-            .map_err(|e| failure(&self.partial.0, &e))
+        self.flush_row_group().map_err(|e| failure(&self.partial.0, &e))
     }
 
     fn finish(mut self: Box<Self>) -> Result<Written, Failure> {
-        self.flush_row_group()
-            .map_err(|e| failure(&self.partial.0, &e))?;
-        let Self {
-            writer,
-            path,
-            partial,
-            table,
-            count,
-            ..
-        } = *self;
+        self.flush_row_group().map_err(|e| failure(&self.partial.0, &e))?;
+        let Self { writer, path, partial, table, count, .. } = *self;
         let out = writer.into_inner().map_err(|e| failure(&partial.0, &e))?;
         let (path, bytes) = NewFile { path, partial, out }.finish()?;
-        Ok(Written {
-            name: table.name(),
-            path,
-            bytes,
-            count,
-        })
+        Ok(Written { name: table.name(), path, bytes, count })
     }
 }

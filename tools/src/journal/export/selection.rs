@@ -45,26 +45,13 @@ pub struct Day {
 impl Day {
     pub fn of(machine: &StateMachine) -> Self {
         let day = machine.day();
-        Self {
-            date: day.date,
-            session_name: day.session_name,
-            is_open: day.open,
-        }
+        Self { date: day.date, session_name: day.session_name, is_open: day.open }
     }
 
     pub fn follow(&mut self, control: &Control) {
         match *control {
-            Control::DayOpened {
-                date, session_name, ..
-            }
-            | Control::DayRolled {
-                date, session_name, ..
-            } => {
-                *self = Self {
-                    date,
-                    session_name,
-                    is_open: true,
-                };
+            Control::DayOpened { date, session_name, .. } | Control::DayRolled { date, session_name, .. } => {
+                *self = Self { date, session_name, is_open: true };
             }
             Control::DayClosed { .. } => self.is_open = false,
             _ => {}
@@ -75,20 +62,14 @@ impl Day {
 impl Selection {
     /// Selects the day that is open, or was open last, at the end of `extent`.
     pub fn last_day(opened: &OpenedJournal, extent: &Extent) -> Result<Self, Failure> {
-        let extent = Extent {
-            from_snapshot: newest_snapshot(opened, extent, |_| true),
-            ..*extent
-        };
+        let extent = Extent { from_snapshot: newest_snapshot(opened, extent, |_| true), ..*extent };
         let date = replay(opened, &extent, NullSink)?.0.machine.day().date;
         if date == 0 {
             let message = "no trading day is in the log";
             return Err(Failure::new(ExitCode::CheckFailed, message));
         }
         let (first, last) = (date, date);
-        Ok(Self {
-            days: Some(Days::Dates { first, last }),
-            from_time: None,
-        })
+        Ok(Self { days: Some(Days::Dates { first, last }), from_time: None })
     }
 
     pub fn is_set(&self) -> bool {
@@ -117,14 +98,8 @@ impl Selection {
 
     /// Begins `extent` at the newest snapshot before the selection. Also returns the first sequence number that can be
     /// replayed, if selected records may precede it.
-    pub fn start(
-        &self,
-        opened: &OpenedJournal,
-        extent: &Extent,
-    ) -> Result<(Extent, Option<u64>), Failure> {
-        let precedes = |machine: &StateMachine| {
-            self.begins_after(&Day::of(machine), machine.last_timestamp().0)
-        };
+    pub fn start(&self, opened: &OpenedJournal, extent: &Extent) -> Result<(Extent, Option<u64>), Failure> {
+        let precedes = |machine: &StateMachine| self.begins_after(&Day::of(machine), machine.last_timestamp().0);
         if let Some(index) = extent.from_snapshot {
             let begin = from_snapshot(opened, index);
             if self.is_set() && begin.is_ok_and(|begin| !precedes(&begin.replayer.machine)) {
@@ -135,19 +110,13 @@ impl Selection {
             }
             return Ok((*extent, None));
         }
-        let from_snapshot = self
-            .is_set()
-            .then(|| newest_snapshot(opened, extent, precedes))
-            .flatten();
+        let from_snapshot = self.is_set().then(|| newest_snapshot(opened, extent, precedes)).flatten();
         let mut available_from = None;
         if from_snapshot.is_none() && opened.trimmed_to().is_some() {
             let begin = super::super::start::begin(opened, extent)?;
             available_from = Some(begin.tail.next_sequence);
         }
-        let extent = Extent {
-            from_snapshot,
-            ..*extent
-        };
+        let extent = Extent { from_snapshot, ..*extent };
         Ok((extent, available_from))
     }
 
@@ -155,11 +124,8 @@ impl Selection {
     pub fn not_found(&self) -> Failure {
         let days = self.days.map(|days| format!(" {days}"));
         let from = self.from_time.map(|time| format!(" from {time} on"));
-        let message = format!(
-            "no trading day or session{} is in the log{}",
-            days.unwrap_or_default(),
-            from.unwrap_or_default()
-        );
+        let message =
+            format!("no trading day or session{} is in the log{}", days.unwrap_or_default(), from.unwrap_or_default());
         Failure::new(ExitCode::CheckFailed, message)
     }
 }
@@ -191,11 +157,7 @@ fn parse_days(text: &str) -> Result<Days, String> {
         ((1..=12).contains(&month) && (1..=31).contains(&day)).then_some(date)
     };
     let end = |digits: &str, open| {
-        if digits.is_empty() {
-            Some(open)
-        } else {
-            date(digits)
-        }
+        if digits.is_empty() { Some(open) } else { date(digits) }
     };
     let dates = match text.split_once("..") {
         Some((first, last)) => end(first, 0).zip(end(last, u32::MAX)),
@@ -209,9 +171,7 @@ fn parse_days(text: &str) -> Result<Days, String> {
     // A date names all sessions of its day, not only the first.
     let name = format!("{:>10}", text.to_ascii_uppercase());
     match <[u8; 10]>::try_from(name.as_bytes()) {
-        Ok(name) if text.len() > 8 && SessionName::parse(&name).is_some() => {
-            Ok(Days::Session(name))
-        }
+        Ok(name) if text.len() > 8 && SessionName::parse(&name).is_some() => Ok(Days::Session(name)),
         _ => Err(format!(
             "`{text}` is not a date (20261217), a range (20261201..20261231) or a session name (20261217B)"
         )),
@@ -224,25 +184,10 @@ mod tests {
 
     #[test]
     fn days_are_dates_ranges_or_session_names() {
-        for text in [
-            "20261217",
-            "20261201..20261231",
-            "..20261231",
-            "20261201..",
-            "20261217B",
-            "C0100ZZZZZ",
-        ] {
+        for text in ["20261217", "20261201..20261231", "..20261231", "20261201..", "20261217B", "C0100ZZZZZ"] {
             assert_eq!(parse_days(text).unwrap().to_string(), text);
         }
-        for text in [
-            "",
-            "2026-12-17",
-            "20261317",
-            "261217",
-            "20261231..20261201",
-            "20261217B..20261218",
-            "yesterday",
-        ] {
+        for text in ["", "2026-12-17", "20261317", "261217", "20261231..20261201", "20261217B..20261218", "yesterday"] {
             assert!(parse_days(text).is_err(), "{text}");
         }
     }

@@ -128,19 +128,11 @@ impl<'a, T: Into<Self>> From<Option<T>> for Cell<'a> {
 }
 
 const fn column(name: &'static str, holds: ColumnType) -> Column {
-    Column {
-        name,
-        holds,
-        optional: false,
-    }
+    Column { name, holds, optional: false }
 }
 
 const fn optional(name: &'static str, holds: ColumnType) -> Column {
-    Column {
-        name,
-        holds,
-        optional: true,
-    }
+    Column { name, holds, optional: true }
 }
 
 use ColumnType::{Price, Quantity, Text, Time, Unsigned};
@@ -282,11 +274,8 @@ const INSTRUMENTS: &[Column] = columns![
     column("retired", Text),
 ];
 
-const SETTLEMENTS: &[Column] = columns![
-    column("instrument", Unsigned),
-    column("symbol", Text),
-    column("settlement_price", Price),
-];
+const SETTLEMENTS: &[Column] =
+    columns![column("instrument", Unsigned), column("symbol", Text), column("settlement_price", Price),];
 
 const POSITIONS: &[Column] = columns![
     column("instrument", Unsigned),

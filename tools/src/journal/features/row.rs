@@ -149,12 +149,7 @@ impl Row {
 }
 
 impl Change {
-    pub fn before_the_log(
-        feature: &'static Feature,
-        after: u64,
-        event: &'static str,
-        since: Since,
-    ) -> Self {
+    pub fn before_the_log(feature: &'static Feature, after: u64, event: &'static str, since: Since) -> Self {
         Self {
             sequence: since.sequence.0,
             timestamp: since.timestamp.0,
@@ -211,10 +206,7 @@ impl Change {
         let (at, name) = (Utc(self.timestamp), self.feature.name);
         let (planned, guards) = (planned(self.planned_for), guarded(&self.guards));
         let scope = scope(self.instrument, self.symbol.as_deref());
-        let line = format!(
-            "{at}  record {}  {name}{scope} {}: {change}{planned}{guards}",
-            self.sequence, self.event
-        );
+        let line = format!("{at}  record {}  {name}{scope} {}: {change}{planned}{guards}", self.sequence, self.event);
         by(line, &self.operator)
     }
 }

@@ -72,12 +72,7 @@ impl Machine {
             }],
             settings: vec!["journal.segment_bytes=8MiB".to_owned()],
         };
-        Self {
-            directory,
-            path,
-            old,
-            view,
-        }
+        Self { directory, path, old, view }
     }
 
     fn arguments(&self, previous: Option<u64>) -> JoinArguments {
@@ -124,18 +119,9 @@ fn interrupted_join_resumes() {
         machine.join(Some(3)).unwrap();
         let new = machine.start().unwrap();
         assert_ne!(new.journal_id, old.journal_id);
-        assert_eq!(
-            (new.cluster_id, new.timeline_id),
-            (old.cluster_id, old.timeline_id)
-        );
+        assert_eq!((new.cluster_id, new.timeline_id), (old.cluster_id, old.timeline_id));
         assert_eq!(new.segment_data_length, 8 << 20);
-        for kept in [
-            "data/journal",
-            "data/streams",
-            "data/feed",
-            "buffer",
-            "venue.toml",
-        ] {
+        for kept in ["data/journal", "data/streams", "data/feed", "buffer", "venue.toml"] {
             let kept = machine.directory.path().join(format!("{kept}.aside-3"));
             assert!(kept.exists(), "{kept:?} after crash {crashes_at}");
         }

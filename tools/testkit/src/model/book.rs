@@ -63,27 +63,15 @@ impl ModelBook {
 
     /// Total quantity of the first `orders` orders at the best price.
     pub fn oldest_quantity(&self, side: Side, orders: usize) -> u32 {
-        let queue = self
-            .best(side)
-            .and_then(|price| self.levels(side).get(&price));
+        let queue = self.best(side).and_then(|price| self.levels(side).get(&price));
         let oldest = queue.into_iter().flatten().take(orders);
-        oldest
-            .filter_map(|slot| self.get(*slot))
-            .fold(0, |sum: u32, order| sum.saturating_add(order.open))
+        oldest.filter_map(|slot| self.get(*slot)).fold(0, |sum: u32, order| sum.saturating_add(order.open))
     }
 
     /// Total quantity at the best price.
     pub fn best_quantity(&self, side: Side) -> u32 {
-        let queue = self
-            .best(side)
-            .and_then(|price| self.levels(side).get(&price));
-        queue.map_or(0, |queue| {
-            queue
-                .iter()
-                .filter_map(|slot| self.get(*slot))
-                .map(|order| order.open)
-                .sum()
-        })
+        let queue = self.best(side).and_then(|price| self.levels(side).get(&price));
+        queue.map_or(0, |queue| queue.iter().filter_map(|slot| self.get(*slot)).map(|order| order.open).sum())
     }
 
     pub fn get(&self, slot: u32) -> Option<&ModelOrder> {
@@ -96,10 +84,7 @@ impl ModelBook {
         let at = self.live.len().saturating_sub(back + 1);
         let older = self.live.get(..=at)?.iter().rev();
         let younger = self.live[at..].iter();
-        older
-            .chain(younger)
-            .find(|slot| **slot != HOLE)
-            .and_then(|slot| self.get(*slot))
+        older.chain(younger).find(|slot| **slot != HOLE).and_then(|slot| self.get(*slot))
     }
 
     /// Number of entries in `live`, including holes. `nth_youngest` accepts any number below it.
@@ -114,27 +99,10 @@ impl ModelBook {
     }
 
     /// Adds a resting order. `None` if there is no free slot.
-    pub fn add(
-        &mut self,
-        trader: u16,
-        side: Side,
-        price: u64,
-        open: u32,
-        executed: u32,
-    ) -> Option<u32> {
+    pub fn add(&mut self, trader: u16, side: Side, price: u64, open: u32, executed: u32) -> Option<u32> {
         let slot = self.free.pop()?;
-        self.orders[slot as usize] = Some(ModelOrder {
-            slot,
-            trader,
-            side,
-            price,
-            open,
-            executed,
-        });
-        self.levels_mut(side)
-            .entry(price)
-            .or_default()
-            .push_back(slot);
+        self.orders[slot as usize] = Some(ModelOrder { slot, trader, side, price, open, executed });
+        self.levels_mut(side).entry(price).or_default().push_back(slot);
         self.indices[slot as usize] = self.live.len() as u32;
         self.live.push(slot);
         self.live_count += 1;

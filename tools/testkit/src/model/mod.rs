@@ -10,9 +10,7 @@ pub mod options;
 use crate::random::Random;
 use book::{ModelBook, ModelOrder};
 use lockstep_record::Side;
-use options::{
-    BEHIND_TICKS_MAX, Behaviour, FlowError, FlowOptions, QUANTITY_MAX, SymbolOptions, check,
-};
+use options::{BEHIND_TICKS_MAX, Behaviour, FlowError, FlowOptions, QUANTITY_MAX, SymbolOptions, check};
 
 /// Maximum number of ticks that the reference price moves at once.
 const WALK_TICKS_MAX: u64 = 20;
@@ -28,12 +26,7 @@ pub struct OrderSlot(pub u32);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FlowAction {
     /// A day order that rests, in a free slot.
-    Enter {
-        slot: OrderSlot,
-        side: Side,
-        price: u64,
-        quantity: u32,
-    },
+    Enter { slot: OrderSlot, side: Side, price: u64, quantity: u32 },
     /// An IOC order.
     Aggress {
         side: Side,
@@ -97,11 +90,7 @@ pub struct Flow {
 impl Flow {
     pub fn new(options: &FlowOptions) -> Result<Self, FlowError> {
         check(options)?;
-        let weights: u64 = options
-            .symbols
-            .iter()
-            .map(|symbol| u64::from(symbol.weight))
-            .sum();
+        let weights: u64 = options.symbols.iter().map(|symbol| u64::from(symbol.weight)).sum();
         let mut slot_count = 0;
         let mut symbols = Vec::new();
         for symbol in &options.symbols {
@@ -136,10 +125,7 @@ impl Flow {
 
     /// Number of orders that should be resting, over all symbols.
     pub fn live_count(&self) -> usize {
-        self.symbols
-            .iter()
-            .map(|symbol| symbol.book.live_count())
-            .sum()
+        self.symbols.iter().map(|symbol| symbol.book.live_count()).sum()
     }
 
     /// The quantity of each execution that the last event should cause. Empty unless it was an
@@ -155,17 +141,12 @@ impl Flow {
 
     /// The next event. A flow never ends.
     pub fn next_event(&mut self) -> FlowEvent {
-        let due = self
-            .symbols
-            .iter()
-            .enumerate()
-            .min_by_key(|(_, symbol)| symbol.next_ns);
+        let due = self.symbols.iter().enumerate().min_by_key(|(_, symbol)| symbol.next_ns);
         let index = due.map_or(0, |(index, _)| index);
         let gap_ppm = self.random.from_quantiles(self.behaviour.gaps_ppm);
         let symbol = &mut self.symbols[index];
         let at_ns = symbol.next_ns;
-        let gap_ns =
-            u128::from(gap_ppm) * u128::from(symbol.mean_gap_ns) / u128::from(self.gap_mean_ppm);
+        let gap_ns = u128::from(gap_ppm) * u128::from(symbol.mean_gap_ns) / u128::from(self.gap_mean_ppm);
         symbol.next_ns = at_ns.saturating_add(u64::try_from(gap_ns).unwrap_or(u64::MAX));
         self.fills.clear();
         let mut draw = Draw {
@@ -176,12 +157,7 @@ impl Flow {
             symbol,
         };
         let (trader, action) = draw.next();
-        FlowEvent {
-            at_ns,
-            symbol: index as u16,
-            trader,
-            action,
-        }
+        FlowEvent { at_ns, symbol: index as u16, trader, action }
     }
 }
 
@@ -197,46 +173,25 @@ struct Draw<'a> {
 impl Draw<'_> {
     fn next(&mut self) -> (u16, FlowAction) {
         self.walk();
-        let Behaviour {
-            new,
-            cancel,
-            replace,
-            aggress,
-            ..
-        } = *self.behaviour;
+        let Behaviour { new, cancel, replace, aggress, .. } = *self.behaviour;
         // With too few orders in the book, new orders become more frequent; with too many, cancels.
         let live = self.symbol.book.live_count() as u64;
         let target = u64::from(self.symbol.options.live_orders.max(1));
-        let tilt = |weight: u32, pull: u64| {
-            (u64::from(weight) * pull / target).min(u64::from(u32::MAX)) as u32
-        };
+        let tilt = |weight: u32, pull: u64| (u64::from(weight) * pull / target).min(u64::from(u32::MAX)) as u32;
         let fewer = (2 * target).saturating_sub(live);
-        let weights = [
-            tilt(new, fewer),
-            tilt(cancel, live),
-            tilt(replace, target),
-            tilt(aggress, live.min(target)),
-        ];
+        let weights = [tilt(new, fewer), tilt(cancel, live), tilt(replace, target), tilt(aggress, live.min(target))];
         let drawn = match self.random.weighted(&weights) {
             1 => self.cancel(),
             2 => self.replace(),
             3 => self.aggress(),
             _ => None,
         };
-        drawn
-            .or_else(|| self.enter())
-            .or_else(|| self.cancel())
-            .unwrap_or_else(|| self.nothing())
+        drawn.or_else(|| self.enter()).or_else(|| self.cancel()).unwrap_or_else(|| self.nothing())
     }
 
     /// Moves the reference price from time to time. Near the end of its range, it tends to move back.
     fn walk(&mut self) {
-        let SymbolOptions {
-            price,
-            tick,
-            range_ticks,
-            ..
-        } = self.symbol.options;
+        let SymbolOptions { price, tick, range_ticks, .. } = self.symbol.options;
         if !self.random.chance(self.behaviour.walk_per_mille) {
             return;
         }
@@ -271,12 +226,7 @@ impl Draw<'_> {
     /// A price of `side` at which an order rests: better than the best, equal to it, or worse, but never one that
     /// trades.
     fn resting_price(&mut self, side: Side) -> u64 {
-        let Behaviour {
-            improve_per_mille,
-            join_per_mille,
-            behind_per_mille,
-            ..
-        } = *self.behaviour;
+        let Behaviour { improve_per_mille, join_per_mille, behind_per_mille, .. } = *self.behaviour;
         let tick = self.symbol.options.tick;
         let limit = self.limit(side);
         let best = self.symbol.book.best(side).unwrap_or(limit);
@@ -287,31 +237,17 @@ impl Draw<'_> {
             let half_spread = 2 * self.symbol.options.half_spread_ticks;
             let behind = (limit.abs_diff(best) / tick).saturating_sub(half_spread);
             let step = (1 + self.random.geometric(300, 5)).max(behind) * tick;
-            let price = if side == Side::Buy {
-                best + step
-            } else {
-                best.saturating_sub(step)
-            };
-            let price = if is_better(side, price, limit) {
-                limit
-            } else {
-                price
-            };
+            let price = if side == Side::Buy { best + step } else { best.saturating_sub(step) };
+            let price = if is_better(side, price, limit) { limit } else { price };
             return self.keep_apart(side, price);
         }
         let is_join = draw < improve_per_mille + join_per_mille && draw >= improve_per_mille;
-        let steps = if is_join {
-            0
-        } else {
-            1 + self.random.geometric(behind_per_mille, BEHIND_TICKS_MAX)
-        };
+        let steps = if is_join { 0 } else { 1 + self.random.geometric(behind_per_mille, BEHIND_TICKS_MAX) };
         // Limits the distance of a quote, however far the best price has fallen.
         let farthest = tick * (2 * self.symbol.options.half_spread_ticks + 2 * BEHIND_TICKS_MAX);
         let reference = self.symbol.reference;
         let price = match side {
-            Side::Buy => best
-                .saturating_sub(steps * tick)
-                .max(reference.saturating_sub(farthest)),
+            Side::Buy => best.saturating_sub(steps * tick).max(reference.saturating_sub(farthest)),
             Side::Sell => (best + steps * tick).min(reference + farthest),
         };
         self.keep_apart(side, price)
@@ -319,11 +255,7 @@ impl Draw<'_> {
 
     /// The best price that a trader of `side` would quote now, at some distance from the reference.
     fn limit(&mut self, side: Side) -> u64 {
-        let SymbolOptions {
-            tick,
-            half_spread_ticks,
-            ..
-        } = self.symbol.options;
+        let SymbolOptions { tick, half_spread_ticks, .. } = self.symbol.options;
         let away = tick * (self.random.below(2 * half_spread_ticks) + 1);
         match side {
             Side::Buy => self.symbol.reference.saturating_sub(away),
@@ -346,11 +278,7 @@ impl Draw<'_> {
         if !self.symbol.book.has_free_slot() {
             return None;
         }
-        let side = if self.random.chance(500) {
-            Side::Buy
-        } else {
-            Side::Sell
-        };
+        let side = if self.random.chance(500) { Side::Buy } else { Side::Sell };
         let price = self.resting_price(side);
         if price == 0 {
             return None;
@@ -359,24 +287,11 @@ impl Draw<'_> {
         let trader = self.trader();
         let slot = self.symbol.book.add(trader, side, price, quantity, 0)?;
         let slot = self.slot(slot);
-        Some((
-            trader,
-            FlowAction::Enter {
-                slot,
-                side,
-                price,
-                quantity,
-            },
-        ))
+        Some((trader, FlowAction::Enter { slot, side, price, quantity }))
     }
 
     fn pick(&mut self) -> Option<ModelOrder> {
-        let Behaviour {
-            best_per_mille,
-            young_per_mille,
-            stale_per_mille,
-            ..
-        } = *self.behaviour;
+        let Behaviour { best_per_mille, young_per_mille, stale_per_mille, .. } = *self.behaviour;
         if let Some(side) = self.stale_side()
             && self.random.chance(stale_per_mille)
         {
@@ -385,63 +300,34 @@ impl Draw<'_> {
         let book = &self.symbol.book;
         let draw = self.random.below(1000);
         if draw < best_per_mille {
-            let side = if self.random.chance(500) {
-                Side::Buy
-            } else {
-                Side::Sell
-            };
-            return book
-                .youngest_at_best(side)
-                .or_else(|| book.nth_youngest(0))
-                .copied();
+            let side = if self.random.chance(500) { Side::Buy } else { Side::Sell };
+            return book.youngest_at_best(side).or_else(|| book.nth_youngest(0)).copied();
         }
         let is_young = draw < best_per_mille + young_per_mille;
-        let span = if is_young {
-            book.span().min(8)
-        } else {
-            book.span()
-        };
+        let span = if is_young { book.span().min(8) } else { book.span() };
         let back = self.random.below(span.max(1) as u64) as usize;
         book.nth_youngest(back).copied()
     }
 
     /// The side whose best price the market has passed. Its traders cancel their orders.
     fn stale_side(&self) -> Option<Side> {
-        let SymbolOptions {
-            tick,
-            half_spread_ticks,
-            ..
-        } = self.symbol.options;
+        let SymbolOptions { tick, half_spread_ticks, .. } = self.symbol.options;
         // A quote within half of the usual distance counts as stale.
         let near = tick * half_spread_ticks / 2;
         let (reference, book) = (self.symbol.reference, &self.symbol.book);
-        if book
-            .best(Side::Buy)
-            .is_some_and(|bid| bid + near > reference)
-        {
+        if book.best(Side::Buy).is_some_and(|bid| bid + near > reference) {
             return Some(Side::Buy);
         }
-        let is_low = book
-            .best(Side::Sell)
-            .is_some_and(|ask| ask < reference + near);
+        let is_low = book.best(Side::Sell).is_some_and(|ask| ask < reference + near);
         is_low.then_some(Side::Sell)
     }
 
     fn cancel(&mut self) -> Option<(u16, FlowAction)> {
         let order = self.pick()?;
-        let is_partial =
-            order.open > 1 && self.random.chance(self.behaviour.partial_cancel_per_mille);
-        let keeps = if is_partial {
-            1 + self.random.below(u64::from(order.open) - 1) as u32
-        } else {
-            0
-        };
+        let is_partial = order.open > 1 && self.random.chance(self.behaviour.partial_cancel_per_mille);
+        let keeps = if is_partial { 1 + self.random.below(u64::from(order.open) - 1) as u32 } else { 0 };
         self.symbol.book.reduce(order.slot, order.open - keeps);
-        let new_total = if keeps == 0 {
-            0
-        } else {
-            order.executed + keeps
-        };
+        let new_total = if keeps == 0 { 0 } else { order.executed + keeps };
         let slot = self.slot(order.slot);
         Some((order.trader, FlowAction::Cancel { slot, new_total }))
     }
@@ -449,10 +335,7 @@ impl Draw<'_> {
     fn replace(&mut self) -> Option<(u16, FlowAction)> {
         let order = self.pick()?;
         let quantity = self.size(self.behaviour.sizes);
-        let total = order
-            .executed
-            .checked_add(quantity)
-            .filter(|total| u64::from(*total) <= QUANTITY_MAX)?;
+        let total = order.executed.checked_add(quantity).filter(|total| u64::from(*total) <= QUANTITY_MAX)?;
         let price = self.resting_price(order.side);
         if price == 0 {
             return None;
@@ -463,13 +346,7 @@ impl Draw<'_> {
         let slot = book.add(order.trader, order.side, price, quantity, order.executed)?;
         debug_assert!(slot == order.slot);
         let slot = self.slot(slot);
-        let action = FlowAction::Replace {
-            slot,
-            side: order.side,
-            price,
-            total,
-            open: quantity,
-        };
+        let action = FlowAction::Replace { slot, side: order.side, price, total, open: quantity };
         Some((order.trader, action))
     }
 
@@ -479,11 +356,7 @@ impl Draw<'_> {
         let quantity = self.aggressor_size(side);
         let shown = self.symbol.book.best_quantity(side.opposite());
         // Most aggressors take at most what is displayed at the best price; some take more.
-        let through = if quantity > shown {
-            self.random.geometric(300, 3) * self.symbol.options.tick
-        } else {
-            0
-        };
+        let through = if quantity > shown { self.random.geometric(300, 3) * self.symbol.options.tick } else { 0 };
         let limit = match side {
             Side::Buy => price + through,
             Side::Sell => price.saturating_sub(through).max(self.symbol.options.tick),
@@ -492,31 +365,18 @@ impl Draw<'_> {
         let fills = self.fills.len() as u32;
         self.symbol.last_aggressor = side;
         let trader = self.trader();
-        let action = FlowAction::Aggress {
-            side,
-            price: limit,
-            quantity,
-            fills,
-        };
+        let action = FlowAction::Aggress { side, price: limit, quantity, fills };
         Some((trader, action))
     }
 
     /// Quantity of an aggressor: whole orders at the best price, or a random size.
     fn aggressor_size(&mut self, side: Side) -> u32 {
-        let Behaviour {
-            whole_per_mille,
-            whole_on_per_mille,
-            aggressor_sizes,
-            ..
-        } = *self.behaviour;
+        let Behaviour { whole_per_mille, whole_on_per_mille, aggressor_sizes, .. } = *self.behaviour;
         if !self.random.chance(whole_per_mille) {
             return self.size(aggressor_sizes);
         }
         let orders = 1 + self.random.geometric(whole_on_per_mille, WHOLE_ORDERS_MAX);
-        let whole = self
-            .symbol
-            .book
-            .oldest_quantity(side.opposite(), orders as usize);
+        let whole = self.symbol.book.oldest_quantity(side.opposite(), orders as usize);
         whole.clamp(1, QUANTITY_MAX as u32)
     }
 
@@ -530,11 +390,7 @@ impl Draw<'_> {
         if book.best(Side::Sell).is_some_and(|ask| ask <= reference) {
             return Side::Buy;
         }
-        if self.random.chance(self.behaviour.persist_per_mille) {
-            last
-        } else {
-            last.opposite()
-        }
+        if self.random.chance(self.behaviour.persist_per_mille) { last } else { last.opposite() }
     }
 
     /// Unreachable, because `check` ensures that a book cannot be both full and empty.
@@ -546,10 +402,7 @@ impl Draw<'_> {
 /// Mean of a distribution that is given by equally spaced quantiles.
 pub fn quantile_mean(quantiles: &[u64]) -> u64 {
     let segments = quantiles.len().saturating_sub(1).max(1) as u128;
-    let sum: u128 = quantiles
-        .windows(2)
-        .map(|pair| u128::from(pair[0]) + u128::from(pair[1]))
-        .sum();
+    let sum: u128 = quantiles.windows(2).map(|pair| u128::from(pair[0]) + u128::from(pair[1])).sum();
     u64::try_from(sum / (2 * segments)).unwrap_or(u64::MAX)
 }
 

@@ -53,21 +53,20 @@ pub struct Behaviour {
 }
 
 const GAPS_PPM: &[u64] = &[
-    83, 104, 129, 151, 162, 171, 179, 188, 196, 204, 213, 223, 236, 255, 280, 318, 366, 413, 454,
-    488, 531, 586, 660, 753, 854, 1_001, 1_161, 1_332, 1_522, 1_786, 2_048, 2_360, 2_731, 3_156,
-    3_534, 4_113, 4_827, 5_766, 6_937, 8_407, 10_296, 12_710, 15_118, 18_356, 21_125, 24_751,
-    31_068, 39_901, 49_330, 56_883, 69_674, 85_393, 107_248, 136_964, 176_514, 221_550, 279_618,
-    351_225, 429_788, 519_433, 622_574, 726_563, 838_160, 960_072, 1_065_423, 1_138_342, 1_202_605,
-    1_393_358, 1_591_632, 1_821_626, 2_093_280, 2_351_473, 2_752_701, 3_182_056, 3_778_388,
-    4_527_141, 5_444_728, 6_818_451, 8_777_588, 12_730_497, 27_993_858,
+    83, 104, 129, 151, 162, 171, 179, 188, 196, 204, 213, 223, 236, 255, 280, 318, 366, 413, 454, 488, 531, 586, 660,
+    753, 854, 1_001, 1_161, 1_332, 1_522, 1_786, 2_048, 2_360, 2_731, 3_156, 3_534, 4_113, 4_827, 5_766, 6_937, 8_407,
+    10_296, 12_710, 15_118, 18_356, 21_125, 24_751, 31_068, 39_901, 49_330, 56_883, 69_674, 85_393, 107_248, 136_964,
+    176_514, 221_550, 279_618, 351_225, 429_788, 519_433, 622_574, 726_563, 838_160, 960_072, 1_065_423, 1_138_342,
+    1_202_605, 1_393_358, 1_591_632, 1_821_626, 2_093_280, 2_351_473, 2_752_701, 3_182_056, 3_778_388, 4_527_141,
+    5_444_728, 6_818_451, 8_777_588, 12_730_497, 27_993_858,
 ];
 const SIZES: &[u64] = &[
-    1, 3, 5, 6, 8, 10, 10, 10, 14, 16, 18, 19, 20, 21, 27, 87, 100, 100, 100, 100, 100, 100, 100,
-    100, 100, 100, 100, 100, 100, 100, 100, 100, 100, 100, 100, 100, 200, 200, 297, 376, 2_550,
+    1, 3, 5, 6, 8, 10, 10, 10, 14, 16, 18, 19, 20, 21, 27, 87, 100, 100, 100, 100, 100, 100, 100, 100, 100, 100, 100,
+    100, 100, 100, 100, 100, 100, 100, 100, 100, 200, 200, 297, 376, 2_550,
 ];
 const AGGRESSOR_SIZES: &[u64] = &[
-    1, 2, 2, 4, 5, 6, 7, 8, 10, 12, 14, 15, 17, 19, 20, 21, 27, 35, 40, 50, 60, 70, 80, 90, 98,
-    100, 100, 100, 100, 100, 100, 100, 100, 100, 100, 100, 100, 100, 183, 200, 1_000,
+    1, 2, 2, 4, 5, 6, 7, 8, 10, 12, 14, 15, 17, 19, 20, 21, 27, 35, 40, 50, 60, 70, 80, 90, 98, 100, 100, 100, 100,
+    100, 100, 100, 100, 100, 100, 100, 100, 100, 183, 200, 1_000,
 ];
 
 impl Default for Behaviour {
@@ -115,15 +114,7 @@ pub struct SymbolOptions {
 
 impl SymbolOptions {
     pub const fn new(symbol: [u8; 8], price: u64) -> Self {
-        Self {
-            symbol,
-            price,
-            tick: 100,
-            half_spread_ticks: 8,
-            range_ticks: 500,
-            weight: 1,
-            live_orders: 200,
-        }
+        Self { symbol, price, tick: 100, half_spread_ticks: 8, range_ticks: 500, weight: 1, live_orders: 200 }
     }
 }
 
@@ -141,13 +132,7 @@ pub struct FlowOptions {
 impl FlowOptions {
     /// Five traders, ten thousand events a second, the default behaviour.
     pub fn new(seed: u64, symbols: Vec<SymbolOptions>) -> Self {
-        Self {
-            seed,
-            events_per_s: 10_000,
-            traders: 5,
-            symbols,
-            behaviour: Behaviour::default(),
-        }
+        Self { seed, events_per_s: 10_000, traders: 5, symbols, behaviour: Behaviour::default() }
     }
 }
 
@@ -167,77 +152,29 @@ pub(super) fn check(options: &FlowOptions) -> Result<(), FlowError> {
     let symbols = options.symbols.len() as u64;
     let traders = u64::from(options.traders);
     let mut checks: Vec<Check> = vec![
-        (
-            "number of symbols",
-            symbols,
-            1..=SYMBOLS_MAX as u64,
-            "1 to 1024",
-        ),
-        (
-            "rate",
-            options.events_per_s,
-            1..=EVENTS_PER_S_MAX,
-            "1 to 100,000,000 a second",
-        ),
+        ("number of symbols", symbols, 1..=SYMBOLS_MAX as u64, "1 to 1024"),
+        ("rate", options.events_per_s, 1..=EVENTS_PER_S_MAX, "1 to 100,000,000 a second"),
         ("number of traders", traders, 1..=65_535, "1 to 65,535"),
     ];
-    options
-        .symbols
-        .iter()
-        .for_each(|symbol| checks.extend(symbol_checks(symbol)));
-    match checks
-        .into_iter()
-        .find(|(_, given, legal, _)| !legal.contains(given))
-    {
+    options.symbols.iter().for_each(|symbol| checks.extend(symbol_checks(symbol)));
+    match checks.into_iter().find(|(_, given, legal, _)| !legal.contains(given)) {
         Some((what, given, _, legal)) => Err(FlowError { what, given, legal }),
         None => Ok(()),
     }
 }
 
 fn symbol_checks(symbol: &SymbolOptions) -> [Check; 6] {
-    let SymbolOptions {
-        tick,
-        range_ticks,
-        half_spread_ticks,
-        ..
-    } = *symbol;
+    let SymbolOptions { tick, range_ticks, half_spread_ticks, .. } = *symbol;
     let live = u64::from(symbol.live_orders);
     // The lowest price that can occur must be above 0. The highest is far below OUCH's limit.
-    let reach_ticks = half_spread_ticks
-        .saturating_mul(2)
-        .saturating_add(range_ticks + 2 * BEHIND_TICKS_MAX);
+    let reach_ticks = half_spread_ticks.saturating_mul(2).saturating_add(range_ticks + 2 * BEHIND_TICKS_MAX);
     let low = reach_ticks.saturating_mul(tick);
     [
-        (
-            "live orders of a symbol",
-            live,
-            1..=u64::from(LIVE_ORDERS_MAX),
-            "1 to 1,000,000",
-        ),
-        (
-            "weight of a symbol",
-            u64::from(symbol.weight),
-            1..=1_000_000,
-            "1 to 1,000,000",
-        ),
-        (
-            "half spread",
-            half_spread_ticks,
-            1..=1_000,
-            "1 to 1000 ticks",
-        ),
+        ("live orders of a symbol", live, 1..=u64::from(LIVE_ORDERS_MAX), "1 to 1,000,000"),
+        ("weight of a symbol", u64::from(symbol.weight), 1..=1_000_000, "1 to 1,000,000"),
+        ("half spread", half_spread_ticks, 1..=1_000, "1 to 1000 ticks"),
         ("tick", tick, 1..=1_000_000, "1 to 1,000,000"),
-        (
-            "price of a symbol",
-            symbol.price,
-            low..=1_000_000_000,
-            "above its range, at most 1,000,000,000",
-        ),
-        (
-            "price off its tick",
-            symbol.price % tick.max(1),
-            0..=0,
-            "a multiple of the tick",
-        ),
+        ("price of a symbol", symbol.price, low..=1_000_000_000, "above its range, at most 1,000,000,000"),
+        ("price off its tick", symbol.price % tick.max(1), 0..=0, "a multiple of the tick"),
     ]
 }

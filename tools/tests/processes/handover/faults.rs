@@ -44,13 +44,7 @@ fn stop_at(rig: &Rig, side: Side, step: &str, sessions: [u32; 2], has_load: bool
         new = rig.processes().into_iter().find(|&pid| pid != old.id());
         new.is_some_and(|new| is_stopped(if side == Old { old.id() } else { new }))
     });
-    Stopped {
-        old,
-        new: new.expect("it was found"),
-        command,
-        load,
-        clients,
-    }
+    Stopped { old, new: new.expect("it was found"), command, load, clients }
 }
 
 /// Kills `victim` at each step. With `survives`, the other process serves all clients. Otherwise it exits, and they are
@@ -60,11 +54,7 @@ fn check_kills(victim: Side, steps: &[(Side, &str)], survives: bool) {
     for (round, &(side, step)) in (0..).zip(steps) {
         let mut stopped = stop_at(&rig, side, step, [2 * round + 1, 2 * round + 2], survives);
         let (old, new) = (stopped.old.id(), stopped.new);
-        let (dead, other) = if victim == Old {
-            (old, new)
-        } else {
-            (new, old)
-        };
+        let (dead, other) = if victim == Old { (old, new) } else { (new, old) };
         signals::kill(dead).expect("SIGKILL");
         let _ = signals::thaw(other);
         let output = stopped.command.finish().expect("an exit");
@@ -75,10 +65,7 @@ fn check_kills(victim: Side, steps: &[(Side, &str)], survives: bool) {
             assert_eq!(rig.await_one_process(), other);
         } else {
             wait_until("both have ended", || rig.processes().is_empty());
-            stopped
-                .clients
-                .iter_mut()
-                .for_each(|it| drop(it.receive_until_closed()));
+            stopped.clients.iter_mut().for_each(|it| drop(it.receive_until_closed()));
             let status = stopped.old.finish().expect("an exit").status;
             assert!(!status.success(), "a service manager must restart it");
         }
@@ -86,22 +73,13 @@ fn check_kills(victim: Side, steps: &[(Side, &str)], survives: bool) {
     }
 }
 
-const BEFORE_THE_STATE: [(Side, &str); 5] = [
-    (Old, "spawned"),
-    (New, "started"),
-    (New, "prepared"),
-    (Old, "released"),
-    (Old, "sent-connections"),
-];
+const BEFORE_THE_STATE: [(Side, &str); 5] =
+    [(Old, "spawned"), (New, "started"), (New, "prepared"), (Old, "released"), (Old, "sent-connections")];
 const BEFORE_THE_COMMIT: [(Side, &str); 2] = [(New, "received"), (New, "adopted")];
 
 #[test]
 fn the_old_process_continues_if_the_new_one_dies_before_its_commit() {
-    check_kills(
-        New,
-        &[&BEFORE_THE_STATE[..], &BEFORE_THE_COMMIT].concat(),
-        true,
-    );
+    check_kills(New, &[&BEFORE_THE_STATE[..], &BEFORE_THE_COMMIT].concat(), true);
 }
 
 #[test]
@@ -123,10 +101,7 @@ fn a_new_process_that_hangs_during_the_pause_is_killed() {
     let mut stopped = stop_at(&rig, New, "adopted", [1, 2], true);
     let output = stopped.command.finish().expect("an exit");
     let error = String::from_utf8_lossy(&output.stderr);
-    assert!(
-        error.contains("did not take over: no response within"),
-        "{error}"
-    );
+    assert!(error.contains("did not take over: no response within"), "{error}");
     assert_eq!(rig.processes(), [stopped.old.id()]);
     stopped.load.expect("a load").finish();
 }
@@ -158,9 +133,7 @@ fn the_control_socket_cannot_be_squatted_and_survives_a_crash() {
 
     rig.kill_all();
     // A killed process loses its command line before its descriptors.
-    wait_until("the socket is closed", || {
-        UnixStream::connect(&socket).is_err()
-    });
+    wait_until("the socket is closed", || UnixStream::connect(&socket).is_err());
     assert!(socket.exists());
     let output = rig.upgrade_command().output_in_time().expect("an exit");
     assert_eq!(output.status.code(), Some(24), "{output:?}");

@@ -26,12 +26,7 @@ fn clients_trade_through_upgrades_between_all_drivers() {
     let load = Load::start((1..=clients).map(|session| rig.log_in(session)).collect());
     // Half a login, and later half an order.
     let mut slow = Raw::connect(rig.gateway.address);
-    let login = login_packet(
-        &rig.fixture
-            .directory
-            .login(clients + 1, 0)
-            .expect("a login"),
-    );
+    let login = login_packet(&rig.fixture.directory.login(clients + 1, 0).expect("a login"));
     let order = packet(&bid(1));
     let mut pieces = [&login[..9], &login[9..], &order[..9], &order[9..]].into_iter();
     let best = lockstep_net::probe().chosen().name();
@@ -42,24 +37,15 @@ fn clients_trade_through_upgrades_between_all_drivers() {
         }
         rig.configure(&format!("driver = \"{driver}\""));
         let pid = rig.upgrade();
-        let descriptors = fs::read_dir(format!("/proc/{pid}/fd"))
-            .expect("descriptors")
-            .flatten();
+        let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).expect("descriptors").flatten();
         let mut targets = descriptors.flat_map(|it| fs::read_link(it.path()));
-        assert_eq!(
-            targets.any(|it| it.ends_with("anon_inode:[io_uring]")),
-            driver == "io_uring"
-        );
+        assert_eq!(targets.any(|it| it.ends_with("anon_inode:[io_uring]")), driver == "io_uring");
         load.await_progress();
     }
     slow.receive_for(b'A', 1);
     assert!(first.finish().expect("an exit").status.success());
     let mut clients = load.finish();
-    assert_eq!(
-        rig.gateway.counter(CounterId::GatewayResumes),
-        0,
-        "the links have moved, too"
-    );
+    assert_eq!(rig.gateway.counter(CounterId::GatewayResumes), 0, "the links have moved, too");
     signals::terminate(rig.await_one_process()).expect("SIGTERM");
     clients[0].receive_until_closed();
     wait_until("a clean stop", || rig.log().contains("stopped cleanly"));
@@ -79,43 +65,24 @@ fn a_binary_that_cannot_take_over_is_refused_with_the_reason() {
         }
         load.await_progress();
     };
-    let check_script =
-        |body: &str, expected: &[&str]| check(&["--binary", &rig.script("new", body)], expected);
+    let check_script = |body: &str, expected: &[&str]| check(&["--binary", &rig.script("new", body)], expected);
     check(&["--binary", "/missing"], &["cannot start \"/missing\""]);
-    check_script(
-        "exit 7",
-        &["did not start as a Lockstep gateway", "exit status: 7"],
-    );
+    check_script("exit 7", &["did not start as a Lockstep gateway", "exit status: 7"]);
     check_script("echo usage: something >&0", &["invalid handover message"]);
     let hangs = rig.script("hangs", "read line");
-    check(
-        &["--binary", &hangs, "--timeout", "100ms"],
-        &["no response within 100ms"],
-    );
-    check_script(
-        &format!("{:?} \"$@\"; exit", binary()),
-        &["a wrapper must use `exec`"],
-    );
-    let hello = Message::Hello {
-        versions: Versions { min: 7, max: 9 },
-        release: "9.1.0".to_owned(),
-        pid: 0,
-    };
+    check(&["--binary", &hangs, "--timeout", "100ms"], &["no response within 100ms"]);
+    check_script(&format!("{:?} \"$@\"; exit", binary()), &["a wrapper must use `exec`"]);
+    let hello = Message::Hello { versions: Versions { min: 7, max: 9 }, release: "9.1.0".to_owned(), pid: 0 };
     let file = rig.gateway.path.join("hello");
     fs::write(&file, hello.encode(0).expect("a frame")).expect("write");
     let running = concat!("release \"", env!("CARGO_PKG_VERSION"), "\" has version");
-    check_script(
-        &format!("cat {file:?} >&0"),
-        &["release \"9.1.0\" has handover versions 7 to 9", running],
-    );
+    check_script(&format!("cat {file:?} >&0"), &["release \"9.1.0\" has handover versions 7 to 9", running]);
     rig.configure("speed = 1");
     check(&[], &["unknown field `speed`"]);
     // Only the state shows that this limit is too low, so the old process has already released its sockets.
     rig.configure("");
     let mut crowd = Vec::from_iter((0..300).map(|_| Raw::connect(rig.gateway.address)));
-    wait_until("they are accepted", || {
-        rig.gateway.counter(CounterId::GatewayAccepted) == 302
-    });
+    wait_until("they are accepted", || rig.gateway.counter(CounterId::GatewayAccepted) == 302);
     rig.configure("connections_max = 2");
     check(&[], &["did not take over", "connections_max"]);
     crowd.clear();
@@ -151,19 +118,13 @@ fn an_upgrade_is_refused_unless_the_nodes_accept_the_new_settings() {
     let _first = rig.start(Command::new(binary()));
     let load = Load::start(vec![rig.log_in(1)]);
     let (key_file, config) = (rig.gateway.path.join("gateway.key"), rig.gateway.config());
-    let (key, text) = (
-        fs::read(&key_file).expect("read"),
-        fs::read_to_string(&config).expect("read"),
-    );
+    let (key, text) = (fs::read(&key_file).expect("read"), fs::read_to_string(&config).expect("read"));
     let node = rig.fixture.directory.plan.listen.clone();
     let wrong_key = Vec::from_iter(key.iter().map(|byte| !byte));
     let wrong_address = text.replace(&format!("\"{node}\""), "\"127.0.0.1:1\"");
     fs::write(&key_file, &wrong_key).expect("write");
     let error = rig.failed_upgrade(&[]);
-    assert!(
-        error.contains(&format!("is refused by {node}; copy it")),
-        "{error}"
-    );
+    assert!(error.contains(&format!("is refused by {node}; copy it")), "{error}");
     fs::write(&key_file, &key).expect("write");
     fs::write(&config, &wrong_address).expect("write");
     let error = rig.failed_upgrade(&[]);
@@ -190,15 +151,8 @@ fn another_user_may_not_name_a_binary() {
     let first = rig.start(Command::new(binary()));
     let mut command = Command::new("setpriv");
     // The capability only lets it read the binary, wherever that is.
-    command.args([
-        "--reuid=65534",
-        "--inh-caps=+dac_override",
-        "--ambient-caps=+dac_override",
-    ]);
-    let output = command
-        .arg(binary())
-        .args(rig.upgrade_command().get_args())
-        .output_in_time();
+    command.args(["--reuid=65534", "--inh-caps=+dac_override", "--ambient-caps=+dac_override"]);
+    let output = command.arg(binary()).args(rig.upgrade_command().get_args()).output_in_time();
     let output = output.expect("an exit");
     assert_eq!(output.status.code(), Some(25), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stderr).contains("uid 65534 may not upgrade"));
@@ -209,15 +163,8 @@ fn another_user_may_not_name_a_binary() {
 fn the_service_manager_follows_the_new_process() {
     let (rig, manager) = (Rig::new(1), Manager::new());
     let mut command = Command::new("sh");
-    command.envs(
-        manager
-            .command()
-            .get_envs()
-            .filter_map(|(name, value)| Some((name, value?))),
-    );
-    command
-        .args(["-c", "WATCHDOG_PID=$$ exec \"$0\" \"$@\""])
-        .arg(binary());
+    command.envs(manager.command().get_envs().filter_map(|(name, value)| Some((name, value?))));
+    command.args(["-c", "WATCHDOG_PID=$$ exec \"$0\" \"$@\""]).arg(binary());
     let _first = rig.start(command);
     manager.expect("READY=1");
     let pid = rig.upgrade();
@@ -231,17 +178,13 @@ fn the_service_manager_follows_the_new_process() {
 fn bypassed_clients_survive_and_are_bypassed_again() {
     let Some(wire) = wire() else { return };
     let mut rig = Rig::new(1);
-    rig.gateway
-        .address
-        .set_ip(VirtualWire::VENUE.parse().expect("an address"));
+    rig.gateway.address.set_ip(VirtualWire::VENUE.parse().expect("an address"));
     rig.configure("bypass = \"required\"");
     // As under the packaged unit, a capability that a thread has dropped does not come back with `exec`.
     let mut command = Command::new("setpriv");
     command.arg("--no-new-privs").arg(binary());
     let _first = rig.start(command);
-    let mut clients = [wire
-        .as_client(|| rig.log_in(1))
-        .expect("the client namespace")];
+    let mut clients = [wire.as_client(|| rig.log_in(1)).expect("the client namespace")];
     let mut user_ref = 0;
     let mut trade_until_bypassed = |sessions| {
         wait_until("the number of bypassed sessions", || {

@@ -31,26 +31,15 @@ impl Rig {
         });
         // No order becomes stale, however loaded the host is.
         let limits = "stale_after = \"60s\"\ngrace = \"120s\"";
-        let gateway = GatewayDir::for_venue(
-            &fixture.directory.path.join("gateway"),
-            &fixture.directory,
-            limits,
-        );
-        Self {
-            gateway: gateway.expect("a directory"),
-            venue: Some(venue),
-            fixture,
-        }
+        let gateway = GatewayDir::for_venue(&fixture.directory.path.join("gateway"), &fixture.directory, limits);
+        Self { gateway: gateway.expect("a directory"), venue: Some(venue), fixture }
     }
 
     /// Replaces the lines of `[network]` after `listen`.
     pub fn configure(&self, network: &str) {
         let text = fs::read_to_string(self.gateway.config()).expect("read");
         let (_, rest) = text.split_once("[gateway]").expect("the section");
-        let text = format!(
-            "[network]\nlisten = \"{}\"\n{network}\n[gateway]{rest}",
-            self.gateway.address
-        );
+        let text = format!("[network]\nlisten = \"{}\"\n{network}\n[gateway]{rest}", self.gateway.address);
         fs::write(self.gateway.config(), text).expect("write");
     }
 
@@ -58,15 +47,10 @@ impl Rig {
     pub fn start(&self, mut command: Command) -> Running {
         let before = self.log().len();
         let log = || {
-            let file = fs::File::options()
-                .create(true)
-                .append(true)
-                .open(self.gateway.log());
+            let file = fs::File::options().create(true).append(true).open(self.gateway.log());
             file.expect("the log")
         };
-        command
-            .args(["gateway", "--config"])
-            .arg(self.gateway.config());
+        command.args(["gateway", "--config"]).arg(self.gateway.config());
         let first = Running::spawn(command.stdin(Stdio::null()).stdout(log()).stderr(log()));
         let mut first = first.expect("a process");
         wait_until("the gateway listens", || {
@@ -83,9 +67,7 @@ impl Rig {
 
     pub fn upgrade_command(&self) -> Command {
         let mut command = Command::new(binary());
-        command
-            .args(["gateway", "upgrade", "--config"])
-            .arg(self.gateway.config());
+        command.args(["gateway", "upgrade", "--config"]).arg(self.gateway.config());
         command
     }
 
@@ -95,10 +77,7 @@ impl Rig {
         let printed = crate::common::succeed(&mut self.upgrade_command());
         print!("{printed}");
         let pid = self.await_one_process();
-        assert!(
-            printed.contains(&format!("process {pid} took over")),
-            "{printed}"
-        );
+        assert!(printed.contains(&format!("process {pid} took over")), "{printed}");
         pid
     }
 
@@ -106,11 +85,7 @@ impl Rig {
     #[track_caller]
     pub fn failed_upgrade(&self, arguments: &[&str]) -> String {
         let before = self.processes();
-        let output = self
-            .upgrade_command()
-            .args(arguments)
-            .output_in_time()
-            .expect("an exit");
+        let output = self.upgrade_command().args(arguments).output_in_time().expect("an exit");
         assert_eq!(output.status.code(), Some(1), "{output:?}");
         assert_eq!(vec![self.await_one_process()], before);
         String::from_utf8_lossy(&output.stderr).into_owned()
@@ -118,10 +93,7 @@ impl Rig {
 
     /// An executable shell script.
     pub fn script(&self, name: &str, body: &str) -> String {
-        let (source, path) = (
-            self.gateway.path.join("script"),
-            self.gateway.path.join(name),
-        );
+        let (source, path) = (self.gateway.path.join("script"), self.gateway.path.join(name));
         fs::write(&source, format!("#!/bin/sh\n{body}\n")).expect("write");
         // A file that this process has written may still be open in a child of another test, and then cannot be executed.
         crate::common::succeed(Command::new("cp").arg(source).arg(&path));
@@ -135,15 +107,10 @@ impl Rig {
         let is_gateway = |pid: &u32| {
             let read = |file| fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
             let line = read("cmdline");
-            line.contains(&config)
-                && !line.contains("\0upgrade\0")
-                && read("comm") != "reset-watcher\n"
+            line.contains(&config) && !line.contains("\0upgrade\0") && read("comm") != "reset-watcher\n"
         };
         let entries = fs::read_dir("/proc").expect("/proc").flatten();
-        entries
-            .filter_map(|it| it.file_name().to_str()?.parse().ok())
-            .filter(is_gateway)
-            .collect()
+        entries.filter_map(|it| it.file_name().to_str()?.parse().ok()).filter(is_gateway).collect()
     }
 
     #[track_caller]
@@ -189,10 +156,7 @@ pub fn trade(clients: &mut [Raw], user_ref: u32) {
     for client in clients {
         for letter in [b'A', b'C'] {
             let (_, response) = client.receive();
-            assert_eq!(
-                (response[0], user_ref_of(&response)),
-                (letter, Some(user_ref))
-            );
+            assert_eq!((response[0], user_ref_of(&response)), (letter, Some(user_ref)));
         }
     }
 }
@@ -215,11 +179,7 @@ impl Load {
             }
             clients
         });
-        let load = Self {
-            rounds,
-            stop,
-            thread,
-        };
+        let load = Self { rounds, stop, thread };
         load.await_progress();
         load
     }

@@ -61,11 +61,7 @@ impl ApplyDefinition {
         let (mut uploads, mut offset) = (Vec::new(), 0);
         while let Some(sha256) = request.upload.clone().filter(|_| offset < text.len()) {
             let end = text.floor_char_boundary(offset + TEXT_LENGTH_MAX);
-            uploads.push(UploadDefinition {
-                sha256,
-                offset: offset as u32,
-                text: text[offset..end].to_owned().into(),
-            });
+            uploads.push(UploadDefinition { sha256, offset: offset as u32, text: text[offset..end].to_owned().into() });
             offset = end;
         }
         (request, uploads)
@@ -142,9 +138,7 @@ impl Change {
 }
 
 /// What a change does.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
-)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ChangeKind {
     /// An instrument is retired, or a session loses its password and is disconnected.

@@ -89,12 +89,7 @@ pub struct SwitchSite {
 pub struct PromoteNode {
     /// How the other nodes were fenced, so that they acknowledge no more orders. Required, and recorded in the log;
     /// the command line prompts for it.
-    #[arg(
-        long,
-        value_name = "TEXT",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     #[serde(default)]
     pub fenced_by: String,
     /// The maximum number of records that may be lost. A loss whose size cannot be determined requires `unknown`.
@@ -115,11 +110,7 @@ pub struct PromoteNode {
 #[serde(deny_unknown_fields)]
 pub struct AcceptLoss {
     /// The maximum number of records that may be lost. A loss whose size cannot be determined requires `unknown`.
-    #[arg(
-        long = "accept-loss",
-        value_name = "RECORDS|unknown",
-        default_value = "0"
-    )]
+    #[arg(long = "accept-loss", value_name = "RECORDS|unknown", default_value = "0")]
     #[serde(default)]
     pub records: AcceptedLoss,
 }
@@ -321,14 +312,8 @@ impl ClusterView {
 
     /// Whether the responding node has no leader, and is connected to none of its peers.
     pub fn is_isolated(&self) -> bool {
-        let mut peers = self
-            .members
-            .iter()
-            .filter(|member| member.node != self.node);
-        self.leader.is_none()
-            && !self.drill
-            && peers.clone().count() > 0
-            && peers.all(|member| !member.connected)
+        let mut peers = self.members.iter().filter(|member| member.node != self.node);
+        self.leader.is_none() && !self.drill && peers.clone().count() > 0 && peers.all(|member| !member.connected)
     }
 }
 

@@ -409,10 +409,7 @@ impl Command {
     /// Returns whether the request may be repeated, with the same idempotency key, after an unknown outcome. Membership commands name
     /// their target state. A transfer without a successor would move the leadership again.
     pub fn is_safe_to_retry(&self) -> bool {
-        let has_no_target = matches!(
-            self,
-            Self::TransferLeadership(TransferLeadership { to: None, .. })
-        );
+        let has_no_target = matches!(self, Self::TransferLeadership(TransferLeadership { to: None, .. }));
         self.attributes().is_forwarded && !has_no_target
     }
 
@@ -646,10 +643,7 @@ pub struct Disable {
 impl Scope {
     /// The scope of one session.
     pub fn session(id: u32) -> Self {
-        Self {
-            session: Some(id.into()),
-            ..Self::default()
-        }
+        Self { session: Some(id.into()), ..Self::default() }
     }
 }
 

@@ -22,18 +22,11 @@ pub struct Attributes {
 }
 
 /// A read-only query, which every node serves.
-pub(super) const VIEW: Attributes = Attributes {
-    role: Role::View,
-    ..OPERATE.on_this_node()
-};
+pub(super) const VIEW: Attributes = Attributes { role: Role::View, ..OPERATE.on_this_node() };
 
 /// A change of the venue or its membership, which any node forwards to the leader.
-pub(super) const OPERATE: Attributes = Attributes {
-    role: Role::Operate,
-    is_forwarded: true,
-    confirmation: None,
-    verification: "admin show status",
-};
+pub(super) const OPERATE: Attributes =
+    Attributes { role: Role::Operate, is_forwarded: true, confirmation: None, verification: "admin show status" };
 
 impl Attributes {
     /// For a command about the node that receives it, which is never forwarded.

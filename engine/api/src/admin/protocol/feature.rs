@@ -79,10 +79,7 @@ pub struct FinaliseFeature {
 #[serde(deny_unknown_fields)]
 pub struct ConfirmFeature {
     /// The feature. Omit it to confirm the return to a single operator.
-    #[arg(
-        required = true,
-        help = "The feature, or `operators` to confirm the return to a single operator"
-    )]
+    #[arg(required = true, help = "The feature, or `operators` to confirm the return to a single operator")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
     /// Confirm only the request with this sequence, so that an unseen request cannot be confirmed by accident.
@@ -166,9 +163,7 @@ impl FromStr for FeatureGuard {
                 let code = event.strip_prefix("reject-0x").ok_or_else(invalid)?;
                 let code = u16::from_str_radix(code, 16).map_err(|_| invalid())?;
                 if !RejectReason::ALL.iter().any(|known| *known as u16 == code) {
-                    return Err(format!(
-                        "`{event}`: unknown reject code; see docs/reference/wire-protocol.md"
-                    ));
+                    return Err(format!("`{event}`: unknown reject code; see docs/reference/wire-protocol.md"));
                 }
                 (FeatureEvent::Rejects, Some(code))
             }
@@ -183,8 +178,7 @@ impl FromStr for FeatureGuard {
             warn_only: false,
         };
         for option in options {
-            let unknown =
-                || format!("`{option}`: the options of a guard are firms=3, for=24h and warn");
+            let unknown = || format!("`{option}`: the options of a guard are firms=3, for=24h and warn");
             match option.split_once('=') {
                 Some(("firms", firms)) => guard.firms = Some(firms.parse().map_err(|_| unknown())?),
                 Some(("for", lifetime)) => guard.lifetime_ns = Some(duration(lifetime)?),
@@ -399,24 +393,11 @@ mod tests {
     fn parses_guards() {
         let guard = FeatureGuard::from_str;
         let read = guard("reject-0x13=5/1m").unwrap();
-        assert_eq!(
-            (read.counts, read.reason),
-            (FeatureEvent::Rejects, Some(0x13))
-        );
+        assert_eq!((read.counts, read.reason), (FeatureEvent::Rejects, Some(0x13)));
         assert_eq!((read.threshold, read.window_ns), (5, 60_000_000_000));
         let read = guard("rejects=5/1m,firms=2,for=1h,warn").unwrap();
-        assert_eq!(
-            (read.firms, read.lifetime_ns, read.warn_only),
-            (Some(2), Some(3_600_000_000_000), true)
-        );
-        for wrong in [
-            "rejects=5/1m,firm=2",
-            "rejects",
-            "rejects=5",
-            "rejects=5/",
-            "fills=1/1s",
-            "rejects=-1/1s",
-        ] {
+        assert_eq!((read.firms, read.lifetime_ns, read.warn_only), (Some(2), Some(3_600_000_000_000), true));
+        for wrong in ["rejects=5/1m,firm=2", "rejects", "rejects=5", "rejects=5/", "fills=1/1s", "rejects=-1/1s"] {
             assert!(guard(wrong).is_err(), "{wrong}");
         }
     }

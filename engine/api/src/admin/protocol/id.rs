@@ -58,9 +58,7 @@ impl RawId {
     fn id<E: Error>(self) -> Result<u64, E> {
         match self {
             Self::Integer(id) => Ok(id),
-            Self::Text(text) => text
-                .parse()
-                .map_err(|_| E::custom(format_args!("{text:?} is not a 64-bit number"))),
+            Self::Text(text) => text.parse().map_err(|_| E::custom(format_args!("{text:?} is not a 64-bit number"))),
         }
     }
 }

@@ -92,14 +92,7 @@ fn is_object(content: &[u8]) -> bool {
 impl Request {
     /// A request for the first page, without a note or an idempotency key.
     pub fn new(command: Command) -> Self {
-        Self {
-            version: VERSION,
-            id: 0,
-            note: None,
-            idempotency_key: None,
-            command,
-            after: None,
-        }
+        Self { version: VERSION, id: 0, note: None, idempotency_key: None, command, after: None }
     }
 
     /// Parses a frame's payload. The error carries the request id, if it could be parsed.
@@ -107,16 +100,11 @@ impl Request {
         let malformed = |why: String| {
             let value = serde_json::from_slice::<Value>(content).ok();
             let id = value.and_then(|value| value.get("id")?.as_u64());
-            let problem = Problem::new(
-                ProblemCode::Malformed,
-                without_hashes(&format!("request: {why}")),
-            );
+            let problem = Problem::new(ProblemCode::Malformed, without_hashes(&format!("request: {why}")));
             (id.unwrap_or(0), problem)
         };
         if !is_object(content) {
-            return Err(malformed(
-                "expected a JSON object with `version` and `command`".to_owned(),
-            ));
+            return Err(malformed("expected a JSON object with `version` and `command`".to_owned()));
         }
         // The version comes first, because it determines how the rest is read.
         if let Some(Envelope { version, id, .. }) = Envelope::parse(content)
@@ -128,8 +116,7 @@ impl Request {
             );
             return Err((id, Problem::new(ProblemCode::Version, what)));
         }
-        let request: Self =
-            serde_json::from_slice(content).map_err(|e| malformed(e.to_string()))?;
+        let request: Self = serde_json::from_slice(content).map_err(|e| malformed(e.to_string()))?;
         if serde_json::from_slice(content).is_ok_and(|value| has_float(&value)) {
             let why = "a number with a fraction or an exponent may have been rounded; write it in quotes, as \"0.25\"";
             return Err(malformed(why.to_owned()));
@@ -229,10 +216,7 @@ pub struct Problem {
 
 impl Problem {
     pub fn new(code: ProblemCode, message: impl Into<String>) -> Self {
-        Self {
-            code,
-            message: message.into(),
-        }
+        Self { code, message: message.into() }
     }
 }
 

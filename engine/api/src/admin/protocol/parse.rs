@@ -36,17 +36,8 @@ mod tests {
     fn parses_dates_with_and_without_dashes() {
         assert_eq!(date("2026-12-18"), Ok(20_261_218));
         assert_eq!(date("20261218"), Ok(20_261_218));
-        for wrong in [
-            "2026-02-30",
-            "2026-1218",
-            "202612-1-8",
-            "tomorrow",
-            "+2026121",
-        ] {
-            assert!(
-                date(wrong).is_err_and(|e| e.contains("2026-12-18")),
-                "{wrong}"
-            );
+        for wrong in ["2026-02-30", "2026-1218", "202612-1-8", "tomorrow", "+2026121"] {
+            assert!(date(wrong).is_err_and(|e| e.contains("2026-12-18")), "{wrong}");
         }
     }
 }

@@ -130,10 +130,7 @@ pub struct CommandResult {
 
 impl From<Vec<Applied>> for CommandResult {
     fn from(records: Vec<Applied>) -> Self {
-        Self {
-            records,
-            ..Self::default()
-        }
+        Self { records, ..Self::default() }
     }
 }
 
@@ -152,10 +149,7 @@ impl CommandResult {
 }
 
 /// Truncates a list, and counts what it drops. Failures are dropped last, because the operator must act on them.
-fn keep_first<T>(
-    entries: &mut Vec<T>,
-    outcome: impl Fn(&T) -> RecordOutcome,
-) -> BTreeMap<RecordOutcome, u64> {
+fn keep_first<T>(entries: &mut Vec<T>, outcome: impl Fn(&T) -> RecordOutcome) -> BTreeMap<RecordOutcome, u64> {
     let mut dropped = BTreeMap::new();
     if entries.len() > ENTRIES_MAX {
         entries.sort_by_key(|entry| outcome(entry) == RecordOutcome::Applied);
@@ -189,9 +183,7 @@ pub struct Applied {
 }
 
 /// The outcome of a record.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
-)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RecordOutcome {
     /// Committed under the acknowledgement policy, and applied.

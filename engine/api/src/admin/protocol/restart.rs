@@ -39,9 +39,7 @@ impl RestartNode {
     pub fn lease_ms(&self) -> u32 {
         const STOP_MS: u32 = 60_000;
         let starts_ms = self.start_timeout_ms.saturating_mul(2);
-        starts_ms
-            .saturating_add(self.probation_ms)
-            .saturating_add(STOP_MS)
+        starts_ms.saturating_add(self.probation_ms).saturating_add(STOP_MS)
     }
 }
 

@@ -8,20 +8,14 @@ fn parse(text: &str) -> Result<Request, (u64, Problem)> {
 #[test]
 fn parses_documented_requests() {
     let request = parse(r#"{"version":0,"command":"show_status"}"#).unwrap();
-    assert_eq!(
-        (request.version, request.id, request.command),
-        (0, 0, Command::ShowStatus)
-    );
+    assert_eq!((request.version, request.id, request.command), (0, 0, Command::ShowStatus));
     let text = r#"{"version":0,"id":3,"note":"news","command":{"set_state":{"state":"halted","symbol":"AAPL"}}}"#;
     let request = parse(text).unwrap();
     assert_eq!(request.content(), text.as_bytes());
     let Command::SetState(set) = request.command else {
         panic!("another command");
     };
-    assert_eq!(
-        (set.symbol.as_deref(), set.state.letter()),
-        (Some("AAPL"), b'H')
-    );
+    assert_eq!((set.symbol.as_deref(), set.state.letter()), (Some("AAPL"), b'H'));
 }
 
 #[test]
@@ -73,23 +67,13 @@ fn an_error_echoes_a_numeric_id() {
 
 #[test]
 fn decodes_a_response_by_the_type_of_its_command() {
-    let firm = FirmView {
-        id: 1,
-        code: "ACME".into(),
-        entry: "enabled".into(),
-    };
+    let firm = FirmView { id: 1, code: "ACME".into(), entry: "enabled".into() };
     let firms = Outcome::Ok(vec![firm].into());
     let problem = Outcome::Error(Problem::new(ProblemCode::NotFound, "no such symbol"));
     let accept_loss = Command::AcceptLoss(AcceptLoss::default());
     let round_trip = |command: &Command, outcome: &Outcome| {
-        let response = Response {
-            version: VERSION,
-            id: 9,
-            outcome: outcome.clone(),
-            next: Some(7),
-        };
-        let decoded =
-            (command.declaration().decode_response)(&serde_json::to_vec(&response).unwrap());
+        let response = Response { version: VERSION, id: 9, outcome: outcome.clone(), next: Some(7) };
+        let decoded = (command.declaration().decode_response)(&serde_json::to_vec(&response).unwrap());
         decoded.is_ok_and(|decoded| decoded == response)
     };
     assert!(round_trip(&Command::ShowFirms, &firms));
@@ -112,21 +96,13 @@ fn decodes_the_response_of_a_later_release() {
         let response = (command.declaration().decode_response)(content.as_bytes());
         response.unwrap().outcome
     };
-    let error = decode(
-        Command::CloseDay,
-        r#""error":{"code":"new","message":"why","new":1}"#,
-    );
-    assert_eq!(
-        error,
-        Outcome::Error(Problem::new(ProblemCode::Unknown, "why"))
-    );
+    let error = decode(Command::CloseDay, r#""error":{"code":"new","message":"why","new":1}"#);
+    assert_eq!(error, Outcome::Error(Problem::new(ProblemCode::Unknown, "why")));
     // The change and its guard are also parts of requests.
     let operators = |new: &str| {
         let guard = format!(r#"{{{new}"counts":"rejects","threshold":1,"window_ns":2}}"#);
         let feature = format!(r#"{{{new}"name":"f","value":"1","guards":[{guard}]}}"#);
-        let pending = format!(
-            r#"{{{new}"action":"activate","by":"anna","record":3,"until":4,"feature":{feature}}}"#
-        );
+        let pending = format!(r#"{{{new}"action":"activate","by":"anna","record":3,"until":4,"feature":{feature}}}"#);
         let reply = format!(r#""ok":{{{new}"operators":2,"pending":{pending}}}"#);
         decode(Command::ShowFeatureOperators, &reply)
     };
@@ -134,18 +110,14 @@ fn decodes_the_response_of_a_later_release() {
     let new = || serde_json::json!("new");
     assert_eq!(NodeRole::deserialize(new()).unwrap(), NodeRole::Unknown);
     assert_eq!(FeedState::deserialize(new()).unwrap(), FeedState::Unknown);
-    assert_eq!(
-        ChangeState::deserialize(new()).unwrap(),
-        ChangeState::Unknown
-    );
+    assert_eq!(ChangeState::deserialize(new()).unwrap(), ChangeState::Unknown);
 }
 
 /// Parses a command line with the subcommands `G`, and returns the command as JSON.
 fn command_line<G: clap::Subcommand + Into<Command>>(line: &str) -> Result<String, clap::Error> {
     let parser = G::augment_subcommands(clap::Command::new("lockstep").no_binary_name(true));
     parser.clone().debug_assert();
-    let command: Command =
-        G::from_arg_matches(&parser.try_get_matches_from(line.split(' '))?)?.into();
+    let command: Command = G::from_arg_matches(&parser.try_get_matches_from(line.split(' '))?)?.into();
     Ok(serde_json::to_string(&command).unwrap())
 }
 
@@ -155,46 +127,19 @@ fn command_lines_become_requests() {
     for (parsed, json) in [
         (admin("halt --all"), r#"{"halt":{"all":true}}"#),
         (admin("kill --firm acme"), r#"{"kill":{"firm":"acme"}}"#),
-        (
-            admin("close-day-in 1m"),
-            r#"{"close_day_in":{"delay_ms":60000}}"#,
-        ),
-        (
-            admin("bypass off 7"),
-            r#"{"set_bypass":{"permitted":false,"session":7}}"#,
-        ),
-        (
-            admin("break-trade 5"),
-            r#"{"break_trade":{"match_number":"5","reason":"S"}}"#,
-        ),
-        (
-            admin("mass-cancel --side B"),
-            r#"{"mass_cancel":{"side":"B","all":false}}"#,
-        ),
-        (
-            admin("set-position 1 A -5"),
-            r#"{"set_position":{"firm":1,"symbol":"A","position":"-5"}}"#,
-        ),
-        (
-            admin("set-reference-price A 101.25"),
-            r#"{"set_reference_price":{"symbol":"A","price":"101.25"}}"#,
-        ),
-        (
-            admin("set-schedule A --none"),
-            r#"{"set_schedule":{"symbol":"A","schedule":{},"none":true}}"#,
-        ),
-        (
-            command_line::<ShowCommand>("orders T1 --limit 3"),
-            r#"{"show_orders":{"session":"T1","limit":3}}"#,
-        ),
+        (admin("close-day-in 1m"), r#"{"close_day_in":{"delay_ms":60000}}"#),
+        (admin("bypass off 7"), r#"{"set_bypass":{"permitted":false,"session":7}}"#),
+        (admin("break-trade 5"), r#"{"break_trade":{"match_number":"5","reason":"S"}}"#),
+        (admin("mass-cancel --side B"), r#"{"mass_cancel":{"side":"B","all":false}}"#),
+        (admin("set-position 1 A -5"), r#"{"set_position":{"firm":1,"symbol":"A","position":"-5"}}"#),
+        (admin("set-reference-price A 101.25"), r#"{"set_reference_price":{"symbol":"A","price":"101.25"}}"#),
+        (admin("set-schedule A --none"), r#"{"set_schedule":{"symbol":"A","schedule":{},"none":true}}"#),
+        (command_line::<ShowCommand>("orders T1 --limit 3"), r#"{"show_orders":{"session":"T1","limit":3}}"#),
         (
             command_line::<ClusterCommand>("promote --force --accept-loss 9"),
             r#"{"promote_node":{"fenced_by":"","accept_loss":9}}"#,
         ),
-        (
-            command_line::<FeatureCommand>("revert f --planned"),
-            r#"{"revert_feature":{"name":"f","planned":true}}"#,
-        ),
+        (command_line::<FeatureCommand>("revert f --planned"), r#"{"revert_feature":{"name":"f","planned":true}}"#),
     ] {
         assert_eq!(parsed.unwrap(), json);
     }
@@ -219,10 +164,7 @@ fn classifies_queries_and_commands() {
     assert!(Command::ExportDefinition.is_view());
     assert!(!Command::CloseDay.is_view());
     let symbol = || "A".to_owned();
-    let reference = SetReferencePrice {
-        symbol: symbol(),
-        price: crate::config::real::OrNone(None),
-    };
+    let reference = SetReferencePrice { symbol: symbol(), price: crate::config::real::OrNone(None) };
     assert!(!Command::SetReferencePrice(reference).is_view());
     assert!(Command::ShowInstrument(ShowInstrument { symbol: symbol() }).is_view());
     assert!(Command::ShowPositions(ShowPositions::default()).is_view());
@@ -246,16 +188,10 @@ fn a_long_response_lists_its_failures_and_counts_every_record() {
         scale: None,
         record: String::new(),
     };
-    let whole = CommandResult {
-        records: (1..=3_000).map(record).collect(),
-        ..CommandResult::default()
-    };
+    let whole = CommandResult { records: (1..=3_000).map(record).collect(), ..CommandResult::default() };
     let sent = serde_json::to_value(whole.bounded()).unwrap();
     let read: CommandResult = serde_json::from_value(sent).unwrap();
-    assert_eq!(
-        (read.records.len(), read.records[0].sequence),
-        (ENTRIES_MAX, 2_500)
-    );
+    assert_eq!((read.records.len(), read.records[0].sequence), (ENTRIES_MAX, 2_500));
     let counts = [RecordOutcome::Applied, RecordOutcome::Refused].map(|it| read.count(it));
     assert_eq!(counts, [2_999, 1]);
 }

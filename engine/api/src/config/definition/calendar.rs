@@ -21,16 +21,7 @@ const WEEKDAYS: [Weekday; 7] = [
 impl DayConfig {
     /// The record that sets this calendar, which must have been checked.
     pub fn record(&self, operator: &str) -> Vec<u8> {
-        let Self {
-            opening,
-            time_zone,
-            open_at,
-            close_at,
-            closed_weekdays,
-            holidays,
-            half_days,
-            after_outage,
-        } = self;
+        let Self { opening, time_zone, open_at, close_at, closed_weekdays, holidays, half_days, after_outage } = self;
         let closed = WEEKDAYS.iter().zip(0..7u8);
         let closed = closed.filter(|(day, _)| closed_weekdays.contains(day));
         let body = SetCalendar {
@@ -55,18 +46,9 @@ impl DayConfig {
         let half_days = half_days.iter();
         let half_days = half_days.flat_map(|(date, at)| [number_of(*date), at.ms()]);
         let mut parts = vec![
-            (
-                PartTag::TIME_ZONE,
-                String::from(time_zone.clone()).into_bytes(),
-            ),
-            (
-                PartTag::HOLIDAYS,
-                holidays.flat_map(u32::to_le_bytes).collect(),
-            ),
-            (
-                PartTag::HALF_DAYS,
-                half_days.flat_map(u32::to_le_bytes).collect(),
-            ),
+            (PartTag::TIME_ZONE, String::from(time_zone.clone()).into_bytes()),
+            (PartTag::HOLIDAYS, holidays.flat_map(u32::to_le_bytes).collect()),
+            (PartTag::HALF_DAYS, half_days.flat_map(u32::to_le_bytes).collect()),
         ];
         parts.retain(|(_, value)| !value.is_empty());
         record(&body, &parts, operator)

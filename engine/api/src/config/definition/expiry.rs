@@ -8,8 +8,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 
-const EXPECTED: &str =
-    "a quoted time with its UTC offset, such as \"2027-03-19T16:00:00Z\", or \"never\"";
+const EXPECTED: &str = "a quoted time with its UTC offset, such as \"2027-03-19T16:00:00Z\", or \"never\"";
 
 /// An instant in RFC 3339, or `never` for `None`. The offset is required, so that no time zone is guessed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,14 +22,9 @@ impl FromStr for Expiry {
             return Ok(Self(None));
         }
         // A leap second would be read as the second before it.
-        let instant = text
-            .parse::<jiff::Timestamp>()
-            .ok()
-            .filter(|_| !text.contains(":60"));
+        let instant = text.parse::<jiff::Timestamp>().ok().filter(|_| !text.contains(":60"));
         let ns = instant.and_then(|instant| u64::try_from(instant.as_nanosecond()).ok());
-        let ns = ns.ok_or_else(|| {
-            format!("{text:?} is not a time from 1970 to 2554: expected {EXPECTED}")
-        })?;
+        let ns = ns.ok_or_else(|| format!("{text:?} is not a time from 1970 to 2554: expected {EXPECTED}"))?;
         Ok(Self(Some(Timestamp(ns))))
     }
 }
@@ -95,13 +89,8 @@ mod tests {
         let utc = Some("2027-03-19T16:00:00Z".to_owned());
         assert_eq!(read("2027-03-19T17:00:00+01:00"), utc);
         assert_eq!(read("never").as_deref(), Some("never"));
-        for wrong in [
-            "2027-03-19T16:00:00",
-            "2027-03-19",
-            "1805472000",
-            "1969-01-01T00:00:00Z",
-            "2600-01-01T00:00:00Z",
-        ] {
+        for wrong in ["2027-03-19T16:00:00", "2027-03-19", "1805472000", "1969-01-01T00:00:00Z", "2600-01-01T00:00:00Z"]
+        {
             assert_eq!(read(wrong), None, "{wrong}");
         }
     }

@@ -6,9 +6,7 @@ use super::record::record;
 use super::text::trimmed;
 use crate::config::real::{OrNone, units};
 use lockstep_core::inspect::{Allocation, AuctionRules};
-use lockstep_core::{
-    DirectoryEntry, FeatureLimits, PRICE_CEILING, QUANTITY_CEILING, StateMachine, TICK_BANDS_MAX,
-};
+use lockstep_core::{DirectoryEntry, FeatureLimits, PRICE_CEILING, QUANTITY_CEILING, StateMachine, TICK_BANDS_MAX};
 use lockstep_record::Scale;
 use lockstep_record::command::DefineInstrument;
 use lockstep_record::{InstrumentId, PartTag, Timestamp};
@@ -106,14 +104,8 @@ impl InstrumentDefinition {
             None => default_tick_size(scale),
         };
         let price_min = fields.price_min.or(kept.price_min).and_then(|it| it.0);
-        self.price_min = price_min
-            .map(|it| price_units("price_min", it, exponent))
-            .transpose()?;
-        let bands = fields
-            .tick_bands
-            .clone()
-            .or(kept.tick_bands)
-            .unwrap_or_default();
+        self.price_min = price_min.map(|it| price_units("price_min", it, exponent)).transpose()?;
+        let bands = fields.tick_bands.clone().or(kept.tick_bands).unwrap_or_default();
         let is_empty = |band: &TickBand| band.from_price.is_zero() && band.tick_size.is_zero();
         if bands.len() > TICK_BANDS_MAX || bands.iter().any(is_empty) {
             return Err(format!(
@@ -137,27 +129,18 @@ impl InstrumentDefinition {
             let converted = value.map_or(Ok(default), |value| units(key, value, exponent));
             converted.map_err(|why| format!("{why}; see quantity_decimals and quantity_unit"))
         };
-        let lot_size = fields
-            .lot_size
-            .or(kept.lot_size.filter(|_| before.lot_size != 1));
+        let lot_size = fields.lot_size.or(kept.lot_size.filter(|_| before.lot_size != 1));
         let is_chosen = before.entry != DirectoryEntry::new(before.entry.data);
-        let most = fields
-            .order_quantity_max
-            .or(kept.order_quantity_max.filter(|_| is_chosen));
+        let most = fields.order_quantity_max.or(kept.order_quantity_max.filter(|_| is_chosen));
         let default = DirectoryEntry::new(self.entry.data).quantity_max;
         self.lot_size = convert("lot_size", lot_size, 1)?;
         self.entry.quantity_max = convert("order_quantity_max", most, default)?;
-        let source = if fields.allocation.is_some() {
-            fields
-        } else {
-            &kept
-        };
+        let source = if fields.allocation.is_some() { fields } else { &kept };
         let minimum = convert("allocation_minimum", source.allocation_minimum, 0)?;
-        let is_orphaned = fields.allocation.is_none()
-            && (fields.allocation_minimum.is_some() || fields.top_share.is_some());
+        let is_orphaned =
+            fields.allocation.is_none() && (fields.allocation_minimum.is_some() || fields.top_share.is_some());
         let method = source.allocation.filter(|_| !is_orphaned);
-        let allocation =
-            method.and_then(|it| Allocation::of(it as u8, minimum, source.top_share.unwrap_or(0)));
+        let allocation = method.and_then(|it| Allocation::of(it as u8, minimum, source.top_share.unwrap_or(0)));
         self.allocation = allocation.ok_or(
             "allocation_minimum requires allocation \"pro-rata\"; top_share (1 to 100) and allocation \
              \"top-share\" require each other",
@@ -168,9 +151,7 @@ impl InstrumentDefinition {
     /// The highest price and the largest quantity of an order under these limits, on the instrument's grid.
     pub fn range(&self, limits: FeatureLimits) -> (Decimal, Decimal) {
         let tick_size = i64::from(self.tick_size.max(1));
-        let origin = self
-            .price_min
-            .map_or(0, |price| i64::from(price) - tick_size);
+        let origin = self.price_min.map_or(0, |price| i64::from(price) - tick_size);
         let ceiling = origin + PRICE_CEILING.cast_signed();
         let mut price = ceiling.min(limits.price_max(self.scale()).cast_signed());
         let mut step = tick_size;
@@ -183,19 +164,14 @@ impl InstrumentDefinition {
             price = price.min(from_price - 1);
         }
         let quantity = limits.quantity_max(&self.entry);
-        (
-            self.price(price - price % step),
-            self.quantity(quantity - quantity % self.lot_size.max(1)),
-        )
+        (self.price(price - price % step), self.quantity(quantity - quantity % self.lot_size.max(1)))
     }
 
     /// Checks a settlement price, in units. It may be 0, between two ticks, or above a `price_max` feature, which limits
     /// only orders: a prediction contract trades from 0.01 to 0.99 and pays 0 or 1.
     pub fn check_settlement_price(&self, price: i64) -> Result<(), String> {
         let min = self.price_min.map_or(0, i64::from);
-        let origin = self
-            .price_min
-            .map_or(0, |_| min - i64::from(self.tick_size));
+        let origin = self.price_min.map_or(0, |_| min - i64::from(self.tick_size));
         let max = origin + PRICE_CEILING.cast_signed();
         if (min..=max).contains(&price) {
             return Ok(());
@@ -210,9 +186,7 @@ impl InstrumentDefinition {
             return Ok(());
         }
         let (price, tick_size) = (self.price(price), self.price(self.tick_size));
-        Err(format!(
-            "price = {price}: must be a multiple of the tick size, {tick_size}"
-        ))
+        Err(format!("price = {price}: must be a multiple of the tick size, {tick_size}"))
     }
 
     /// One line about [`Self::range`], for the operator who defines the instrument.
@@ -220,12 +194,7 @@ impl InstrumentDefinition {
         let (price_max, quantity_max) = self.range(limits);
         let price_min = self.price(self.price_min.map_or(i64::from(self.tick_size), i64::from));
         let (symbol, lot_size) = (trimmed(&self.symbol), self.quantity(self.lot_size));
-        let name = self
-            .entry
-            .data
-            .name
-            .get()
-            .map_or_else(String::new, |name| format!(" ({name})"));
+        let name = self.entry.data.name.get().map_or_else(String::new, |name| format!(" ({name})"));
         format!(
             "{}{name} can carry prices from {price_min} to {price_max} and quantities from {lot_size} to {quantity_max}",
             escaped(&symbol)
@@ -236,11 +205,7 @@ impl InstrumentDefinition {
     pub fn fields(&self) -> InstrumentFields {
         let (method, allocation_minimum, top_share) = match self.allocation {
             Allocation::PriceTime => (AllocationMethod::PriceTime, None, None),
-            Allocation::ProRata { minimum } => (
-                AllocationMethod::ProRata,
-                Some(self.quantity(minimum)),
-                None,
-            ),
+            Allocation::ProRata { minimum } => (AllocationMethod::ProRata, Some(self.quantity(minimum)), None),
             Allocation::TopShare { percent } => (AllocationMethod::TopShare, None, Some(percent)),
         };
         InstrumentFields {
@@ -253,8 +218,7 @@ impl InstrumentDefinition {
             allocation_minimum,
             top_share,
             expires_at: Some(Expiry(self.expires_at)),
-            ..InstrumentFields::from_parts(|tag| self.rules.get(tag))
-                .with_reference_data(&self.entry.data)
+            ..InstrumentFields::from_parts(|tag| self.rules.get(tag)).with_reference_data(&self.entry.data)
         }
     }
 
@@ -267,12 +231,7 @@ impl InstrumentDefinition {
             return Err(format!("tick_size = {value}: must be {unit} to {max}"));
         }
         for (key, value, max, limit) in [
-            (
-                "order_quantity_max",
-                self.entry.quantity_max,
-                QUANTITY_CEILING,
-                "fewer quantity_decimals allow more",
-            ),
+            ("order_quantity_max", self.entry.quantity_max, QUANTITY_CEILING, "fewer quantity_decimals allow more"),
             (
                 "lot_size",
                 self.lot_size,
@@ -290,17 +249,18 @@ impl InstrumentDefinition {
             let lowest = (step - PRICE_CEILING.cast_signed()) / step * step;
             if !(lowest..=0).contains(&price_min) || price_min % step != 0 {
                 let [value, lowest, step, width] =
-                    [price_min, lowest, step, PRICE_CEILING.cast_signed()]
-                        .map(|units| self.price(units));
+                    [price_min, lowest, step, PRICE_CEILING.cast_signed()].map(|units| self.price(units));
                 return Err(format!(
                     "price_min = {value}: must be {lowest} to 0, in multiples of {step}. The price range is {width} wide, \
                      starts one tick below price_min and must reach 0; fewer price_decimals widen it"
                 ));
             }
             if self.rules.has_percent_collar() {
-                return Err("price_min: collars in percent need positive prices. Set static_collar and dynamic_collar \
+                return Err(
+                    "price_min: collars in percent need positive prices. Set static_collar and dynamic_collar \
                             to \"0%\", and use static_collar_ticks and dynamic_collar_ticks"
-                    .to_owned());
+                        .to_owned(),
+                );
             }
         }
         let bands = self.tick_bands.iter().flatten();
@@ -342,10 +302,10 @@ impl InstrumentDefinition {
 
     /// The tick bands in ascending order of price.
     pub fn used_bands(&self) -> impl Iterator<Item = TickBand> + '_ {
-        self.tick_bands.iter().flatten().map(|band| TickBand {
-            from_price: self.price(band.from_price),
-            tick_size: self.price(band.tick_size),
-        })
+        self.tick_bands
+            .iter()
+            .flatten()
+            .map(|band| TickBand { from_price: self.price(band.from_price), tick_size: self.price(band.tick_size) })
     }
 
     /// The record that creates this definition. Parts with default values are omitted.
@@ -371,18 +331,10 @@ impl InstrumentDefinition {
             parts.push((PartTag::TICK_BAND, value.concat()));
         }
         parts.extend(self.rules.parts());
-        parts.extend(
-            self.price_min
-                .map(|price| (PartTag::PRICE_MIN, price.to_le_bytes().to_vec())),
-        );
-        self.entry
-            .data
-            .write(|tag, value| parts.push((tag, value.to_vec())));
+        parts.extend(self.price_min.map(|price| (PartTag::PRICE_MIN, price.to_le_bytes().to_vec())));
+        self.entry.data.write(|tag, value| parts.push((tag, value.to_vec())));
         if self.entry != DirectoryEntry::new(self.entry.data) {
-            parts.push((
-                PartTag::ORDER_QUANTITY_MAX,
-                self.entry.quantity_max.to_le_bytes().to_vec(),
-            ));
+            parts.push((PartTag::ORDER_QUANTITY_MAX, self.entry.quantity_max.to_le_bytes().to_vec()));
         }
         let expiry = |at: Timestamp| (PartTag::EXPIRES_AT, at.0.to_le_bytes().to_vec());
         parts.extend(self.expires_at.map(expiry));
@@ -392,11 +344,7 @@ impl InstrumentDefinition {
 
 /// 0.01 with the four decimals of OUCH, and otherwise one unit.
 const fn default_tick_size(scale: Scale) -> u32 {
-    if scale.price_decimals() == Scale::DEFAULT.price_decimals() {
-        100
-    } else {
-        1
-    }
+    if scale.price_decimals() == Scale::DEFAULT.price_decimals() { 100 } else { 1 }
 }
 
 fn price_units<T: TryFrom<i128>>(key: &str, price: Decimal, exponent: i8) -> Result<T, String> {
@@ -423,13 +371,8 @@ mod tests {
         "#;
         let new = InstrumentDefinition::new(1, *b"A       ");
         let definition = new.with(&toml::from_str(text).unwrap()).unwrap();
-        let body = DefineInstrument {
-            symbol: new.symbol,
-            instrument: 1,
-            tick_size: 100,
-            lot_size: 1,
-            _reserved: [0; 12],
-        };
+        let body =
+            DefineInstrument { symbol: new.symbol, instrument: 1, tick_size: 100, lot_size: 1, _reserved: [0; 12] };
         let parts = [
             (260, vec![b'P']),
             (261, vec![9, 0, 0, 0]),
@@ -459,10 +402,7 @@ mod tests {
     #[test]
     fn the_range_follows_from_the_scale() {
         for (text, range) in [
-            (
-                "",
-                "A can carry prices from 0.01 to 199999.99 and quantities from 1 to 999999",
-            ),
+            ("", "A can carry prices from 0.01 to 199999.99 and quantities from 1 to 999999"),
             (
                 "name = 'BTC-USD'\nprice_decimals = 2\nquantity_decimals = 5",
                 "A (BTC-USD) can carry prices from 0.01 to 19999999.00 and quantities from 0.00001 to 21474.83647",
@@ -489,35 +429,14 @@ mod tests {
         let after = defined(before, "price_decimals = 3\nquantity_decimals = 2").unwrap();
         assert_eq!((after.tick_size, after.lot_size), (5, 1_000));
         for (text, why) in [
-            (
-                "price_decimals = 2",
-                "tick_size: 0.005 has more than 2 decimal places",
-            ),
-            (
-                "quantity_unit = 100",
-                "lot_size: 10 is not a multiple of 100",
-            ),
-            (
-                "quantity_unit = 50",
-                "quantity_unit = 50: must be a power of ten",
-            ),
-            (
-                "price_decimals = 13",
-                "price_decimals = 13: must be 0 to 12",
-            ),
+            ("price_decimals = 2", "tick_size: 0.005 has more than 2 decimal places"),
+            ("quantity_unit = 100", "lot_size: 10 is not a multiple of 100"),
+            ("quantity_unit = 50", "quantity_unit = 50: must be a power of ten"),
+            ("price_decimals = 13", "price_decimals = 13: must be 0 to 12"),
             ("order_quantity_max = 2147483648", "must be 1 to 2147483647"),
-            (
-                "price_min = -0.001",
-                "price_min = -0.001: must be -199999.985 to 0",
-            ),
-            (
-                "tick_size = 100000.0\nprice_min = -100000.0",
-                "starts one tick below price_min and must reach 0",
-            ),
-            (
-                "price_min = 0.0\ndynamic_collar = '5%'",
-                "use static_collar_ticks",
-            ),
+            ("price_min = -0.001", "price_min = -0.001: must be -199999.985 to 0"),
+            ("tick_size = 100000.0\nprice_min = -100000.0", "starts one tick below price_min and must reach 0"),
+            ("price_min = 0.0\ndynamic_collar = '5%'", "use static_collar_ticks"),
             ("isin = 'US0378331006'", "check digit"),
             ("name = 'shib'", "upper-case"),
         ] {

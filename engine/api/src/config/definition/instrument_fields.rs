@@ -51,11 +51,7 @@ pub struct InstrumentFields {
     #[arg(long, value_name = "QUANTITY", conflicts_with = "quantity_decimals")]
     pub quantity_unit: Option<Decimal>,
     /// Minimum price increment. With other `price_decimals` than 4, the default is one unit of a price.
-    #[serde(
-        default,
-        deserialize_with = "real::price",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(default, deserialize_with = "real::price", skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "PRICE")]
     pub tick_size: Option<Decimal>,
     /// The lowest valid price: 0, or a negative multiple of the tick size. `none` allows only positive prices. A
@@ -136,10 +132,7 @@ impl InstrumentFields {
             (PartTag::STATIC_COLLAR, &mut self.static_collar),
             (PartTag::DYNAMIC_COLLAR, &mut self.dynamic_collar),
             (PartTag::STATIC_COLLAR_TICKS, &mut self.static_collar_ticks),
-            (
-                PartTag::DYNAMIC_COLLAR_TICKS,
-                &mut self.dynamic_collar_ticks,
-            ),
+            (PartTag::DYNAMIC_COLLAR_TICKS, &mut self.dynamic_collar_ticks),
             (PartTag::COLLAR_ACTION, &mut self.collar_action),
             (PartTag::AUCTION_DURATION, &mut self.auction_duration),
             (PartTag::AUCTION_RANDOM_END, &mut self.auction_random_end),
@@ -223,14 +216,10 @@ impl FromStr for TickBand {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (from_price, tick_size) = text
-            .split_once(':')
-            .ok_or("write a tick band as FROM_PRICE:TICK_SIZE, such as 10.00:0.05")?;
+        let (from_price, tick_size) =
+            text.split_once(':').ok_or("write a tick band as FROM_PRICE:TICK_SIZE, such as 10.00:0.05")?;
         let price = |text: &str| text.parse().map_err(|why: NotationError| why.to_string());
-        Ok(Self {
-            from_price: price(from_price)?,
-            tick_size: price(tick_size)?,
-        })
+        Ok(Self { from_price: price(from_price)?, tick_size: price(tick_size)? })
     }
 }
 
@@ -291,10 +280,7 @@ mod tests {
         assert_eq!(InstrumentFields::part_key(PartTag::OPERATOR), None);
         let format = InstrumentFields::format_part;
         assert_eq!(format("static_collar", 500).as_deref(), Some("5%"));
-        assert_eq!(
-            format("auction_duration", 1_500).as_deref(),
-            Some("1s500ms")
-        );
+        assert_eq!(format("auction_duration", 1_500).as_deref(), Some("1s500ms"));
         assert_eq!(format("quantity", 500), None);
     }
 
@@ -307,9 +293,7 @@ mod tests {
         }
         let options = |line: &str| {
             let words = line.split(' ');
-            <Line as clap::Parser>::try_parse_from(words)
-                .unwrap()
-                .fields
+            <Line as clap::Parser>::try_parse_from(words).unwrap().fields
         };
         let fields = options("define --static-collar 2.5% --tick-bands 10.00:0.05,50.00:0.10");
         let json = r#"{"tick_bands":[{"from_price":"10.00","tick_size":"0.05"},{"from_price":"50.00","tick_size":"0.10"}],"static_collar":"2.5%"}"#;
@@ -318,10 +302,7 @@ mod tests {
         let toml = "static_collar = \"2.5%\"\n\
             tick_bands = [{ from_price = 10.0, tick_size = 0.05 }, { from_price = 50.0, tick_size = 0.1 }]";
         assert_eq!(toml::from_str(toml).ok(), Some(fields));
-        assert_eq!(
-            options("define --tick-bands none").tick_bands,
-            Some(Vec::new())
-        );
+        assert_eq!(options("define --tick-bands none").tick_bands, Some(Vec::new()));
         assert_eq!(options("define"), InstrumentFields::default());
     }
 }

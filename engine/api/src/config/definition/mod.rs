@@ -18,7 +18,5 @@ pub use instrument::InstrumentDefinition;
 pub use instrument_fields::{AllocationMethod, CollarAction, InstrumentFields, TickBand};
 pub use record::{record, redacted, signed, staged};
 pub use schedule::ScheduleTimes;
-pub use session::{
-    DropCopyScope, PermittedFirms, SelfTradeMode, SessionDefinition, SessionFields, permitted_firms,
-};
+pub use session::{DropCopyScope, PermittedFirms, SelfTradeMode, SessionDefinition, SessionFields, permitted_firms};
 pub use text::{Entries, List, changes, entries, padded, parse_list, trimmed};

@@ -1,8 +1,7 @@
 //! Builds the records that operators, the configuration and the calendar propose. Each carries its proposer's identity.
 
 use lockstep_record::{
-    Body, PartTag, Parts, Policy, RECORD_HEADER_LENGTH, RECORD_LENGTH_MAX, RecordWriter, Source,
-    write_part,
+    Body, PartTag, Parts, Policy, RECORD_HEADER_LENGTH, RECORD_LENGTH_MAX, RecordWriter, Source, write_part,
 };
 
 /// Encodes an operator's command with the operator's identity.
@@ -20,12 +19,7 @@ pub fn record<B: Body>(body: &B, parts: &[(PartTag, Vec<u8>)], operator: &str) -
 /// Copies a record as a staged one, which takes effect only with the next `CommitDefinition`.
 pub fn staged(record: &[u8], position: u32) -> Vec<u8> {
     let mut part = [0; 16];
-    write_part(
-        &mut part,
-        PartTag::STAGED,
-        Policy::Halt,
-        &position.to_le_bytes(),
-    );
+    write_part(&mut part, PartTag::STAGED, Policy::Halt, &position.to_le_bytes());
     let mut out = [record, &part].concat();
     let length = out.len() as u32;
     out[0..4].copy_from_slice(&length.to_le_bytes());

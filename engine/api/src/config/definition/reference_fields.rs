@@ -10,23 +10,15 @@ const NONE: &str = "none";
 impl InstrumentFields {
     /// `current` with the fields that are set. The error begins with the key.
     pub(super) fn reference_data(&self, current: ReferenceData) -> Result<ReferenceData, String> {
-        let name =
-            "1 to 32 upper-case letters, digits and -./_:+, beginning with a letter or digit";
+        let name = "1 to 32 upper-case letters, digits and -./_:+, beginning with a letter or digit";
         let currency = "1 to 8 upper-case letters or digits";
-        let isin =
-            "2 upper-case letters, 9 letters or digits, and the correct check digit (ISO 6166)";
-        let (base, quote) = (
-            self.base_currency.as_deref(),
-            self.quote_currency.as_deref(),
-        );
+        let isin = "2 upper-case letters, 9 letters or digits, and the correct check digit (ISO 6166)";
+        let (base, quote) = (self.base_currency.as_deref(), self.quote_currency.as_deref());
         Ok(ReferenceData {
             scale: self.scale(current.scale)?,
-            name: code("name", self.name.as_deref(), InstrumentName::new, name)?
-                .unwrap_or(current.name),
-            base_currency: code("base_currency", base, Currency::new, currency)?
-                .unwrap_or(current.base_currency),
-            quote_currency: code("quote_currency", quote, Currency::new, currency)?
-                .unwrap_or(current.quote_currency),
+            name: code("name", self.name.as_deref(), InstrumentName::new, name)?.unwrap_or(current.name),
+            base_currency: code("base_currency", base, Currency::new, currency)?.unwrap_or(current.base_currency),
+            quote_currency: code("quote_currency", quote, Currency::new, currency)?.unwrap_or(current.quote_currency),
             isin: code("isin", self.isin.as_deref(), Isin::new, isin)?.unwrap_or(current.isin),
         })
     }
@@ -37,9 +29,7 @@ impl InstrumentFields {
             (None, None) => current.quantity_exponent(),
             (Some(decimals), None) if decimals <= max => -(decimals as i8),
             (Some(decimals), None) => {
-                return Err(format!(
-                    "quantity_decimals = {decimals}: must be 0 to {max}"
-                ));
+                return Err(format!("quantity_decimals = {decimals}: must be 0 to {max}"));
             }
             (None, Some(unit)) => {
                 let found = (0..=max as i8).find(|exponent| Decimal::new(1, *exponent) == unit);
@@ -53,8 +43,7 @@ impl InstrumentFields {
         };
         let decimals = self.price_decimals.unwrap_or(current.price_decimals());
         let max = Scale::PRICE_DECIMALS_MAX;
-        Scale::new(decimals, exponent)
-            .ok_or_else(|| format!("price_decimals = {decimals}: must be 0 to {max}"))
+        Scale::new(decimals, exponent).ok_or_else(|| format!("price_decimals = {decimals}: must be 0 to {max}"))
     }
 
     /// Sets the fields of the reference data.
@@ -83,8 +72,7 @@ fn code<T: Default>(
 ) -> Result<Option<T>, String> {
     let read = |text: &str| match text {
         NONE => Ok(T::default()),
-        _ => parse(text.as_bytes())
-            .ok_or_else(|| format!("{key} = {text:?}: must be {allowed}, or \"{NONE}\"")),
+        _ => parse(text.as_bytes()).ok_or_else(|| format!("{key} = {text:?}: must be {allowed}, or \"{NONE}\"")),
     };
     text.map(read).transpose()
 }

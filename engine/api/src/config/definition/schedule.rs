@@ -39,13 +39,7 @@ pub struct ScheduleTimes {
 impl ScheduleTimes {
     /// The schedule as the log stores it.
     pub fn schedule(&self) -> Schedule {
-        let times = [
-            self.pre_open,
-            self.opening_auction,
-            self.trading,
-            self.closing_auction,
-            self.closed,
-        ];
+        let times = [self.pre_open, self.opening_auction, self.trading, self.closing_auction, self.closed];
         let random_end_ms = self.random_end.map_or(0, |duration| duration.get());
         Schedule::new(times.map(|time| Some(time?.get())), random_end_ms)
     }

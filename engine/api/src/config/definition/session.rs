@@ -147,13 +147,7 @@ impl SessionDefinition {
 
     /// Overrides the fields that are set.
     pub fn with(self, fields: &SessionFields) -> Self {
-        let SessionFields {
-            cancel_on_disconnect,
-            order_entry,
-            self_trade_group,
-            self_trade_mode,
-            drop_copy,
-        } = *fields;
+        let SessionFields { cancel_on_disconnect, order_entry, self_trade_group, self_trade_mode, drop_copy } = *fields;
         Self {
             cancel_on_disconnect: cancel_on_disconnect.unwrap_or(self.cancel_on_disconnect),
             order_entry: order_entry.unwrap_or(self.order_entry),
@@ -177,10 +171,7 @@ impl SessionDefinition {
 
     /// The firms for which the session may enter orders in addition to its own.
     pub fn used_firms(&self) -> impl Iterator<Item = u32> + '_ {
-        self.permitted_firms
-            .iter()
-            .copied()
-            .filter(|firm| *firm != 0)
+        self.permitted_firms.iter().copied().filter(|firm| *firm != 0)
     }
 
     /// The record that creates this definition. Parts with default values are omitted.
@@ -202,10 +193,7 @@ impl SessionDefinition {
         if self.self_trade_mode != 0 {
             parts.push((PartTag::SELF_TRADE_MODE, vec![self.self_trade_mode]));
         }
-        parts.extend(
-            self.drop_copy
-                .map(|scope| (PartTag::DROP_COPY, vec![scope as u8])),
-        );
+        parts.extend(self.drop_copy.map(|scope| (PartTag::DROP_COPY, vec![scope as u8])));
         if self.password.is_set() {
             parts.push((PartTag::PASSWORD_HASH, self.password.expose().to_vec()));
         }

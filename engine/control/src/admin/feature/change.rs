@@ -6,8 +6,8 @@ use super::{check, feature_of};
 use crate::admin::context::{CommandContext, FeatureChanged};
 use crate::admin::views;
 use lockstep_api::admin::protocol::{
-    Command, CommandResult, FeatureChecked, PendingAction, PendingChange, Problem, ProblemCode,
-    RecordOutcome, RevertFeature,
+    Command, CommandResult, FeatureChecked, PendingAction, PendingChange, Problem, ProblemCode, RecordOutcome,
+    RevertFeature,
 };
 use lockstep_core::{Feature, StateMachine};
 use lockstep_pipeline::queries::EngineQueries;
@@ -19,10 +19,7 @@ const RECENT_CHANGES_MAX: usize = 32;
 
 impl CommandContext {
     pub(super) fn explainer(&self) -> Explainer<'_> {
-        Explainer {
-            day: self.schedule.calendar(),
-            by: &self.feature_changes,
-        }
+        Explainer { day: self.schedule.calendar(), by: &self.feature_changes }
     }
 
     pub(in crate::admin) async fn change_feature(
@@ -39,9 +36,7 @@ impl CommandContext {
         let command = &with_known_symbol(&self.queries, command).await?;
         let before = FeatureSnapshot::now(&self.queries).await?;
         let checked = match command {
-            Command::ActivateFeature(wanted) => {
-                Some(check(&self.queries, &self.explainer(), wanted).await?)
-            }
+            Command::ActivateFeature(wanted) => Some(check(&self.queries, &self.explainer(), wanted).await?),
             _ => None,
         };
         self.check_request(command, &before, checked.as_ref())?;
@@ -53,9 +48,7 @@ impl CommandContext {
             explain(&explainer, command, &after, &mut applied);
             if let Some(why) = reverted_at_once(command, &after) {
                 // A script must not conclude that the new value is in force.
-                let done = applied
-                    .iter_mut()
-                    .filter(|record| record.outcome == RecordOutcome::Applied);
+                let done = applied.iter_mut().filter(|record| record.outcome == RecordOutcome::Applied);
                 for record in done {
                     (record.outcome, record.reason) = (RecordOutcome::Reverted, Some(why.clone()));
                 }
@@ -67,27 +60,13 @@ impl CommandContext {
                 waits = after.pending_of(&applied).is_some();
             }
         }
-        let done = applied
-            .iter()
-            .filter(|record| record.outcome == RecordOutcome::Applied);
+        let done = applied.iter().filter(|record| record.outcome == RecordOutcome::Applied);
         let feature = target(command).map_or(0, |(feature, _)| feature.number);
-        let done = done.map(|record| FeatureChanged {
-            record: record.sequence,
-            feature,
-            by: identity.to_owned(),
-        });
+        let done = done.map(|record| FeatureChanged { record: record.sequence, feature, by: identity.to_owned() });
         self.feature_changes.extend(done);
-        let excess = self
-            .feature_changes
-            .len()
-            .saturating_sub(RECENT_CHANGES_MAX);
+        let excess = self.feature_changes.len().saturating_sub(RECENT_CHANGES_MAX);
         self.feature_changes.drain(..excess);
-        Ok(CommandResult {
-            records: applied,
-            notes,
-            pending: waits,
-            ..CommandResult::default()
-        })
+        Ok(CommandResult { records: applied, notes, pending: waits, ..CommandResult::default() })
     }
 
     /// Refuses to revert an override without which an instrument cannot trade. If two operators are
@@ -110,32 +89,22 @@ impl CommandContext {
                 let why = why.map(|why| self.explainer().refusal(why, command, current));
                 why.map_or(Ok(()), refused)
             }
-            Command::RevertFeature(RevertFeature {
-                name,
-                symbol: Some(symbol),
-                planned: false,
-                default,
-                ..
-            }) => match current.needs_override(feature_of(name)?, symbol, *default) {
-                None => Ok(()),
-                Some(why) => refused(format!(
-                    "{}: {symbol} could not trade with the venue-wide value {}. Set another value (`feature activate {name}=VALUE --symbol \
+            Command::RevertFeature(RevertFeature { name, symbol: Some(symbol), planned: false, default, .. }) => {
+                match current.needs_override(feature_of(name)?, symbol, *default) {
+                    None => Ok(()),
+                    Some(why) => refused(format!(
+                        "{}: {symbol} could not trade with the venue-wide value {}. Set another value (`feature activate {name}=VALUE --symbol \
                      {symbol}`), or raise the venue-wide value first",
-                    why.text(),
-                    current.value(feature_of(name)?, None)
-                )),
-            },
-            Command::ConfirmFeature(confirmed) => match &current.pending {
-                Some(pending)
-                    if confirmed
-                        .record
-                        .is_some_and(|record| record != pending.record) =>
-                {
-                    refused(format!(
-                        "a different change is now pending: {}; nothing was confirmed",
-                        self.explainer().describe_pending(pending)
-                    ))
+                        why.text(),
+                        current.value(feature_of(name)?, None)
+                    )),
                 }
+            }
+            Command::ConfirmFeature(confirmed) => match &current.pending {
+                Some(pending) if confirmed.record.is_some_and(|record| record != pending.record) => refused(format!(
+                    "a different change is now pending: {}; nothing was confirmed",
+                    self.explainer().describe_pending(pending)
+                )),
                 Some(pending) if pending.action == PendingAction::Finalise => {
                     changed_since(current, pending).map_or(Ok(()), refused)
                 }

@@ -5,15 +5,10 @@ use super::feature_of;
 use super::state::{FeatureSnapshot, earlier_value};
 use crate::admin::context::FeatureChanged;
 use crate::admin::members;
-use lockstep_api::admin::protocol::{
-    Applied, Command, FeatureTime, PendingAction, PendingChange, RecordOutcome,
-};
+use lockstep_api::admin::protocol::{Applied, Command, FeatureTime, PendingAction, PendingChange, RecordOutcome};
 use lockstep_api::config::DayConfig;
 use lockstep_api::day::clock_text;
-use lockstep_core::{
-    CONFIRMATION_TIME, Feature, FeatureState, GUARD_FIRMS_MAX, Guards, Planned, PreviousValue,
-    Since,
-};
+use lockstep_core::{CONFIRMATION_TIME, Feature, FeatureState, GUARD_FIRMS_MAX, Guards, Planned, PreviousValue, Since};
 use lockstep_record::event::Refusal;
 use lockstep_runtime::notation::feature_value;
 
@@ -52,8 +47,7 @@ impl Explainer<'_> {
     fn since(&self, feature: &Feature, since: Since) -> String {
         let (record, at) = (since.sequence, clock_text(self.day, since.timestamp.0));
         // A planned change takes effect after any record, also after one that changed another feature.
-        let is_this =
-            |known: &&FeatureChanged| (known.record, known.feature) == (record.0, feature.number);
+        let is_this = |known: &&FeatureChanged| (known.record, known.feature) == (record.0, feature.number);
         let who = self.by.iter().find(is_this);
         let who = who.map_or_else(
             || "; `lockstep feature history` shows who set it".to_owned(),
@@ -116,23 +110,14 @@ impl Explainer<'_> {
         let needed = Feature::of_number(feature.needs).map_or("", |needed| needed.name);
         match (why, command) {
             (Refusal::Value, _) => {
-                format!(
-                    "{name} can be {} to {}",
-                    text(feature.lowest),
-                    text(feature.highest)
-                )
+                format!("{name} can be {} to {}", text(feature.lowest), text(feature.highest))
             }
             (Refusal::FeatureUnchanged, _) => match (symbol, active) {
-                (Some(symbol), _) => format!(
-                    "{name} is {} for {symbol} already",
-                    current.value(feature, Some(symbol))
-                ),
+                (Some(symbol), _) => format!("{name} is {} for {symbol} already", current.value(feature, Some(symbol))),
                 (None, Some(active)) => {
                     let plan = current.state(feature).planned.map_or_else(String::new, |planned| {
                         let plan = self.plan(feature, &planned);
-                        format!(
-                            "; it will be {plan}, unless you run `lockstep feature revert {name} --planned`"
-                        )
+                        format!("; it will be {plan}, unless you run `lockstep feature revert {name} --planned`")
                     });
                     format!("{general} {}{plan}", self.since(feature, active.since))
                 }
@@ -153,9 +138,9 @@ impl Explainer<'_> {
                      venue's {venue}"
                 )
             }
-            (Refusal::FeatureGuard, _) => format!(
-                "{general}: window and lifetime must be above 0, and firms 1 to {GUARD_FIRMS_MAX}"
-            ),
+            (Refusal::FeatureGuard, _) => {
+                format!("{general}: window and lifetime must be above 0, and firms 1 to {GUARD_FIRMS_MAX}")
+            }
             (Refusal::FeatureNode, Command::ActivateFeature(wanted)) => {
                 let node = super::unknown_node(&current.members, &wanted.without).unwrap_or(0);
                 format!(
@@ -163,8 +148,7 @@ impl Explainer<'_> {
                 )
             }
             (Refusal::FeatureRestored, _) => {
-                let since =
-                    active.map_or_else(String::new, |active| self.since(feature, active.since));
+                let since = active.map_or_else(String::new, |active| self.since(feature, active.since));
                 format!(
                     "{general}: {name} is {} {since}; `lockstep feature revert {name} --default` deactivates it, which makes it {}",
                     current.value(feature, None),
@@ -192,19 +176,14 @@ impl Explainer<'_> {
                 format!("{name} needs {needed}: finalise that feature first")
             }
             (Refusal::FeatureNeeds, _) => {
-                format!(
-                    "{name} needs {needed}: activate that first, or schedule it for the same time"
-                )
+                format!("{name} needs {needed}: activate that first, or schedule it for the same time")
             }
             (Refusal::FeatureScope, _) if symbol.is_some() && !feature.per_instrument => {
                 format!("{name} applies to the whole venue: omit `--symbol`")
             }
             (Refusal::FeatureMember, Command::ActivateFeature(wanted)) => {
                 let blocker = super::blocking_node(&current.members, feature, &wanted.without);
-                blocker.map_or_else(
-                    || general.to_owned(),
-                    |member| members::explained(member, feature),
-                )
+                blocker.map_or_else(|| general.to_owned(), |member| members::explained(member, feature))
             }
             _ => general.to_owned(),
         }
@@ -237,18 +216,11 @@ impl Explainer<'_> {
             return lines;
         }
         let Some((feature, symbol)) = target(command) else {
-            let count = if after.needs_confirmation {
-                "two operators"
-            } else {
-                "one operator"
-            };
+            let count = if after.needs_confirmation { "two operators" } else { "one operator" };
             return vec![format!("an activation needs {count} from now on")];
         };
         // A confirmation does not name the instrument.
-        let confirmed = before
-            .pending
-            .as_ref()
-            .and_then(|pending| pending.feature.as_ref());
+        let confirmed = before.pending.as_ref().and_then(|pending| pending.feature.as_ref());
         let symbol = match command {
             Command::ConfirmFeature(_) => confirmed.and_then(|change| change.symbol.as_deref()),
             _ => symbol,
@@ -269,26 +241,16 @@ impl Explainer<'_> {
             }
             _ if old == new => lines.push(format!("{name} is {new}, as before")),
             _ if is_revert && symbol.is_none() && is.active.is_none() => {
-                lines.push(format!(
-                    "{name} is {new}, as without the feature; it was {old}"
-                ));
+                lines.push(format!("{name} is {new}, as without the feature; it was {old}"));
             }
             _ => lines.push(format!("{name} is {new}; it was {old}")),
         }
         let own = after.overrides(feature);
         if symbol.is_none() && !own.is_empty() {
-            let own = own
-                .iter()
-                .map(|own| format!("{} {}", own.symbol, own.value));
+            let own = own.iter().map(|own| format!("{} {}", own.symbol, own.value));
             let own = own.collect::<Vec<_>>().join(", ");
-            let until = if after.is_final(feature) {
-                "until they are retired"
-            } else {
-                "`--symbol` changes it"
-            };
-            lines.push(format!(
-                "instruments with another value keep it: {own}; {until}"
-            ));
+            let until = if after.is_final(feature) { "until they are retired" } else { "`--symbol` changes it" };
+            lines.push(format!("instruments with another value keep it: {own}; {until}"));
         }
         if is_revert && before.pending.is_some() && after.pending.is_none() {
             lines.push("the pending change is withdrawn".to_owned());
@@ -297,10 +259,7 @@ impl Explainer<'_> {
         if symbol.is_none() && is_activation {
             // A concurrent change by another operator must not be overwritten unnoticed.
             if let Some(active) = was.active {
-                lines.push(format!(
-                    "it was {old} {}",
-                    self.since(feature, active.since)
-                ));
+                lines.push(format!("it was {old} {}", self.since(feature, active.since)));
                 let had_guards = active.guards.iter().next().is_some();
                 let has_none = is.active.is_some_and(|active| active.guards.is_empty());
                 if had_guards && has_none && old == new {
@@ -316,10 +275,7 @@ impl Explainer<'_> {
         // Changing only the guards of the current value keeps a planned change.
         let planned = was.planned.filter(|_| was.planned != is.planned);
         if let Some(planned) = planned.filter(|_| symbol.is_none()) {
-            let (plan, since) = (
-                self.plan(feature, &planned),
-                self.since(feature, planned.since),
-            );
+            let (plan, since) = (self.plan(feature, &planned), self.since(feature, planned.since));
             lines.push(match is.planned {
                 Some(_) => format!("it replaces a change to {plan}, scheduled {since}"),
                 None => {
@@ -337,24 +293,16 @@ impl Explainer<'_> {
 /// The value that a guard would restore, unless the rest of the reply makes it clear.
 fn revert_note(feature: &Feature, is: &FeatureState) -> Option<String> {
     let has_guards = |guards: &Guards| guards.iter().any(|guard| !guard.warn_only);
-    if is
-        .planned
-        .is_some_and(|planned| has_guards(&planned.guards))
-    {
+    if is.planned.is_some_and(|planned| has_guards(&planned.guards)) {
         return Some("its guards will restore the value in force before it".to_owned());
     }
-    let active = is
-        .active
-        .as_ref()
-        .filter(|active| has_guards(&active.guards))?;
+    let active = is.active.as_ref().filter(|active| has_guards(&active.guards))?;
     let value = feature_value(feature, earlier_value(feature, active)?);
     let without = match active.earlier {
         PreviousValue::Value(_) => "",
         PreviousValue::Inactive | PreviousValue::Restored => ", as without the feature",
     };
-    Some(format!(
-        "if a guard is exceeded, it reverts to {value}{without}"
-    ))
+    Some(format!("if a guard is exceeded, it reverts to {value}{without}"))
 }
 
 /// Explains an activation that was applied but is not in force, because it has already been
@@ -365,8 +313,7 @@ pub(super) fn reverted_at_once(command: &Command, after: &FeatureSnapshot) -> Op
     };
     let (feature, value) = super::parse_value(wanted).ok()?;
     let state = after.state(feature);
-    let is_deferred_or_scoped =
-        wanted.symbol.is_some() || after.pending.is_some() || wanted.at.is_some();
+    let is_deferred_or_scoped = wanted.symbol.is_some() || after.pending.is_some() || wanted.at.is_some();
     let is_reverted = after.features.value(feature) != value && state.planned.is_none();
     (is_reverted && !is_deferred_or_scoped).then(|| {
         format!(
@@ -383,9 +330,7 @@ pub(in crate::admin) fn explain(
     current: &FeatureSnapshot,
     applied: &mut [Applied],
 ) {
-    let refused = applied
-        .iter_mut()
-        .filter(|record| record.outcome == RecordOutcome::Refused);
+    let refused = applied.iter_mut().filter(|record| record.outcome == RecordOutcome::Refused);
     for reason in refused.filter_map(|record| record.reason.as_mut()) {
         let why = Refusal::ALL.iter().find(|why| why.text() == reason);
         if let Some(why) = why {

@@ -28,10 +28,7 @@ impl CommandContext {
         let current = FeatureSnapshot::now(&self.queries).await?;
         let user = |identity: &str| identity.split([' ', ':']).nth(1).map(str::to_owned);
         let by_other = |change: &PendingChange| user(&change.by) != user(identity);
-        if checked.refusal.is_none()
-            && current.needs_confirmation
-            && current.pending.as_ref().is_some_and(by_other)
-        {
+        if checked.refusal.is_none() && current.needs_confirmation && current.pending.as_ref().is_some_and(by_other) {
             let command = Command::ActivateFeature(wanted.clone());
             let why = Refusal::FeaturePending;
             checked.refusal = Some(self.explainer().refusal(why, &command, &current));
@@ -47,10 +44,7 @@ impl CommandContext {
     }
 
     /// The live orders that a feature affects.
-    pub(in crate::admin) async fn feature_orders(
-        &mut self,
-        name: &str,
-    ) -> Result<FeatureOrders, Problem> {
+    pub(in crate::admin) async fn feature_orders(&mut self, name: &str) -> Result<FeatureOrders, Problem> {
         let feature = feature_of(name)?;
         if !feature.concerns_live_orders() {
             return Ok(FeatureOrders::default());
@@ -58,10 +52,7 @@ impl CommandContext {
         self.try_orders(feature).await.map_err(views::not_found)
     }
 
-    async fn try_orders(
-        &mut self,
-        feature: &'static Feature,
-    ) -> Result<FeatureOrders, &'static str> {
+    async fn try_orders(&mut self, feature: &'static Feature) -> Result<FeatureOrders, &'static str> {
         let Some(request) = &self.snapshots else {
             return Err(
                 "the `snapshot` agent, which checks them, is not running on this node; use `--dir DIR` with its data directory",
@@ -81,11 +72,7 @@ impl CommandContext {
 /// The live orders that a feature affects, in a state that a tool has replayed from the log.
 pub fn orders_in(machine: &StateMachine, name: &str) -> Result<FeatureOrders, Problem> {
     let feature = feature_of(name)?;
-    Ok(if feature.concerns_live_orders() {
-        view(try_feature(machine, feature))
-    } else {
-        FeatureOrders::default()
-    })
+    Ok(if feature.concerns_live_orders() { view(try_feature(machine, feature)) } else { FeatureOrders::default() })
 }
 
 fn view(tried: TriedOrders) -> FeatureOrders {

@@ -3,12 +3,12 @@
 use super::{guard_view, time_of};
 use crate::admin::views;
 use lockstep_api::admin::protocol::{
-    Applied, FeatureGuard, FeatureOperators, FeatureValue, FeatureView, OverrideView,
-    PendingAction, PendingChange, PlannedView, Problem, SinceView,
+    Applied, FeatureGuard, FeatureOperators, FeatureValue, FeatureView, OverrideView, PendingAction, PendingChange,
+    PlannedView, Problem, SinceView,
 };
 use lockstep_core::{
-    Active, CONFIRMATION_TIME, Feature, FeatureState, Features, Guard, Member, PreviousValue,
-    REGISTRY, StateMachine, UnconfirmedChange,
+    Active, CONFIRMATION_TIME, Feature, FeatureState, Features, Guard, Member, PreviousValue, REGISTRY, StateMachine,
+    UnconfirmedChange,
 };
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::command as body;
@@ -58,9 +58,7 @@ impl FeatureSnapshot {
             own: own.collect(),
             members: machine.members().to_vec(),
             needs_confirmation: machine.needs_confirmation(),
-            pending: machine
-                .pending_change()
-                .and_then(|pending| view_of(machine, pending)),
+            pending: machine.pending_change().and_then(|pending| view_of(machine, pending)),
         }
     }
 
@@ -100,8 +98,7 @@ impl FeatureSnapshot {
     /// revert undoes all changes.
     pub fn needs_override(&self, feature: &Feature, symbol: &str, ends: bool) -> Option<Refusal> {
         let own = self.own(feature, symbol)?;
-        own.needed
-            .filter(|_| ends || own.earlier == PreviousValue::Inactive)
+        own.needed.filter(|_| ends || own.earlier == PreviousValue::Inactive)
     }
 
     /// The value of a feature for an instrument, or for the venue.
@@ -145,10 +142,7 @@ impl FeatureSnapshot {
     }
 
     fn operators(self) -> FeatureOperators {
-        FeatureOperators {
-            operators: if self.needs_confirmation { 2 } else { 1 },
-            pending: self.pending,
-        }
+        FeatureOperators { operators: if self.needs_confirmation { 2 } else { 1 }, pending: self.pending }
     }
 }
 
@@ -161,9 +155,7 @@ pub fn features_in(machine: &StateMachine) -> Vec<FeatureView> {
     FeatureSnapshot::of(machine).views()
 }
 
-pub(in crate::admin) async fn operators(
-    queries: &EngineQueries,
-) -> Result<FeatureOperators, Problem> {
+pub(in crate::admin) async fn operators(queries: &EngineQueries) -> Result<FeatureOperators, Problem> {
     Ok(FeatureSnapshot::now(queries).await?.operators())
 }
 
@@ -182,10 +174,7 @@ pub fn symbol_of(machine: &StateMachine, instrument: InstrumentId) -> Option<Str
 fn view_of(machine: &StateMachine, pending: &UnconfirmedChange) -> Option<PendingChange> {
     let record = pending.record();
     let (action, feature) = if let Some(body) = record.body::<body::ActivateFeature>() {
-        (
-            PendingAction::Activate,
-            Some(wanted(machine, &record, body)?),
-        )
+        (PendingAction::Activate, Some(wanted(machine, &record, body)?))
     } else if let Some(body) = record.body::<body::FinaliseFeature>() {
         let feature = Feature::of_number(body.feature.to_native())?;
         let value = FeatureValue {
@@ -204,9 +193,7 @@ fn view_of(machine: &StateMachine, pending: &UnconfirmedChange) -> Option<Pendin
             name: feature.name.to_owned(),
             value: feature_value(feature, value),
             symbol: symbol_of(machine, instrument),
-            at: at
-                .and_then(|part| part.u64())
-                .map(|at| time_of(Timestamp(at))),
+            at: at.and_then(|part| part.u64()).map(|at| time_of(Timestamp(at))),
             ..FeatureValue::default()
         };
         (PendingAction::Revert, Some(value))
@@ -225,11 +212,7 @@ fn view_of(machine: &StateMachine, pending: &UnconfirmedChange) -> Option<Pendin
 }
 
 /// Decodes an activation record into the operator's notation.
-fn wanted(
-    machine: &StateMachine,
-    record: &Record<'_>,
-    body: &body::ArchivedActivateFeature,
-) -> Option<FeatureValue> {
+fn wanted(machine: &StateMachine, record: &Record<'_>, body: &body::ArchivedActivateFeature) -> Option<FeatureValue> {
     let feature = Feature::of_number(body.feature.to_native())?;
     let parts = |tag| record.parts().filter(move |part| part.tag == tag);
     let at = parts(PartTag::FEATURE_AT).find_map(|part| part.u64());
@@ -242,9 +225,7 @@ fn wanted(
         at: at.map(|at| time_of(Timestamp(at))),
         guards: guards.map(|guard| guard_view(&guard)).collect(),
         no_guards: parts(PartTag::FEATURE_NO_GUARDS).next().is_some(),
-        without: parts(PartTag::FEATURE_EXEMPT_NODE)
-            .filter_map(|part| part.u64())
-            .collect(),
+        without: parts(PartTag::FEATURE_EXEMPT_NODE).filter_map(|part| part.u64()).collect(),
     })
 }
 
@@ -269,13 +250,9 @@ fn view(feature: &Feature, value: u64, state: &FeatureState) -> FeatureView {
         min: text(feature.lowest),
         max: text(feature.highest),
         release: feature.release.to_owned(),
-        previous: active
-            .and_then(|active| earlier_value(feature, active))
-            .map(text),
-        since: active.map(|active| SinceView {
-            sequence: active.since.sequence.0,
-            timestamp: active.since.timestamp.0,
-        }),
+        previous: active.and_then(|active| earlier_value(feature, active)).map(text),
+        since: active
+            .map(|active| SinceView { sequence: active.since.sequence.0, timestamp: active.since.timestamp.0 }),
         is_final: active.is_some_and(|active| active.is_final),
         instruments: Vec::new(),
         guards,

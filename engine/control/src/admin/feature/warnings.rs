@@ -24,30 +24,22 @@ pub(super) fn of_value(
             let own = machine.overrides();
             let has_own = |instrument: &InstrumentView| {
                 let key = (feature.number, instrument.instrument);
-                let found =
-                    own.binary_search_by_key(&key, |own| (own.feature.number, own.instrument));
+                let found = own.binary_search_by_key(&key, |own| (own.feature.number, own.instrument));
                 found.is_ok()
             };
-            let mut affected = machine
-                .instruments()
-                .filter(|it| !it.retired && !has_own(it));
+            let mut affected = machine.instruments().filter(|it| !it.retired && !has_own(it));
             affected.find_map(|instrument| effect(&instrument))
         }
     };
     let effect = match (feature.name, value) {
         ("price_max", _) => first(&|it| {
-            let limits = FeatureLimits {
-                price: value,
-                ..FeatureLimits::NONE
-            };
+            let limits = FeatureLimits { price: value, ..FeatureLimits::NONE };
             let (most, tick) = (limits.price_max(it.scale), u64::from(it.tick_size));
             let price = |units: i128| Decimal::price(units, it.scale).short();
             match machine.market_price(it.instrument) {
-                Some(market) if market.0 > most.cast_signed() => Some(format!(
-                    "rejects orders at {}'s market price of {}",
-                    symbol(it),
-                    price(market.0.into())
-                )),
+                Some(market) if market.0 > most.cast_signed() => {
+                    Some(format!("rejects orders at {}'s market price of {}", symbol(it), price(market.0.into())))
+                }
                 _ => (most / tick < TICKS_MIN).then(|| {
                     format!(
                         "leaves {} only {} prices, at a tick size of {}",
@@ -64,27 +56,16 @@ pub(super) fn of_value(
                 .then(|| format!("rejects every order of more than one lot in {}", symbol(it)))
         })?,
         ("displays_max", 1) => "rejects every iceberg order that has a reserve".to_owned(),
-        ("looks_max", 1) => {
-            "cancels every order whose minimum quantity needs more than the best price".to_owned()
-        }
+        ("looks_max", 1) => "cancels every order whose minimum quantity needs more than the best price".to_owned(),
         ("reduced_percent_min", 100) => "cancels every order that is reduced".to_owned(),
         ("work_max", ..100) => format!("cancels the rest of every order after {value} executions"),
         _ => return None,
     };
-    Some(format!(
-        "warning: {}={} {effect}",
-        feature.name,
-        text(value)
-    ))
+    Some(format!("warning: {}={} {effect}", feature.name, text(value)))
 }
 
 /// Why a guard of this value can never be exceeded.
-pub(super) fn of_guard(
-    machine: &StateMachine,
-    feature: &Feature,
-    value: u64,
-    guard: &Guard,
-) -> Option<String> {
+pub(super) fn of_guard(machine: &StateMachine, feature: &Feature, value: u64, guard: &Guard) -> Option<String> {
     let in_force = machine.features().value(feature);
     let before = match machine.feature_state(feature).active {
         Some(active) if in_force == value => active.earlier.value(feature)?,
@@ -93,20 +74,13 @@ pub(super) fn of_guard(
     let firms = machine.firms().take(guard.firms.into()).count();
     let why = if !feature.can_cause(guard.counts, before, value) {
         let [before, value] = [before, value].map(|value| feature_value(feature, value));
-        format!(
-            "changing {} from {before} to {value} causes none",
-            feature.name
-        )
+        format!("changing {} from {before} to {value} causes none", feature.name)
     } else if firms < guard.firms.into() {
         let required = guard.firms;
-        format!(
-            "it requires {required} firms, and the venue has {firms}; lower the number with `,firms=N`"
-        )
+        format!("it requires {required} firms, and the venue has {firms}; lower the number with `,firms=N`")
     } else {
         return None;
     };
     let what = views::lower(guard.counts).replace('_', "-");
-    Some(format!(
-        "warning: the guard on {what} is never exceeded: {why}"
-    ))
+    Some(format!("warning: the guard on {what} is never exceeded: {why}"))
 }

@@ -1,9 +1,7 @@
 //! Shows the price levels of a book, as deep as requested, in pages.
 
 use super::{definition, find_instrument, lower, not_found, timed_out};
-use lockstep_api::admin::protocol::{
-    BookView, LEVELS_MAX, LevelView, Problem, ProblemCode, ShowBook,
-};
+use lockstep_api::admin::protocol::{BookView, LEVELS_MAX, LevelView, Problem, ProblemCode, ShowBook};
 use lockstep_core::StateMachine;
 use lockstep_core::inspect::{DepthView, TradingState};
 use lockstep_pipeline::queries::EngineQueries;
@@ -45,17 +43,8 @@ struct Page {
     state: Option<TradingState>,
 }
 
-async fn page_of(
-    queries: &EngineQueries,
-    id: InstrumentId,
-    bids: Want,
-    asks: Want,
-) -> Result<Page, Problem> {
-    let page = Page {
-        bids: Vec::with_capacity(bids.page()),
-        asks: Vec::with_capacity(asks.page()),
-        ..Page::default()
-    };
+async fn page_of(queries: &EngineQueries, id: InstrumentId, bids: Want, asks: Want) -> Result<Page, Problem> {
+    let page = Page { bids: Vec::with_capacity(bids.page()), asks: Vec::with_capacity(asks.page()), ..Page::default() };
     let result = queries
         .ask(page, move |machine: &StateMachine, page| {
             let side = |side, want: &Want| {
@@ -78,18 +67,11 @@ pub async fn book(queries: &EngineQueries, request: &ShowBook) -> Result<BookVie
     }
     let id = find_instrument(queries, &request.symbol).await?;
     let unknown = || not_found(format!("no instrument {:?}", request.symbol));
-    let scale = definition(queries, id.0)
-        .await
-        .ok_or_else(unknown)?
-        .0
-        .scale();
+    let scale = definition(queries, id.0).await.ok_or_else(unknown)?.0.scale();
     let want = |behind: Option<Decimal>| -> Result<Want, Problem> {
         let behind = behind.map(|price| price.to_price(scale)).transpose();
         let behind = behind.map_err(|why| Problem::new(ProblemCode::Malformed, why.to_string()))?;
-        Ok(Want {
-            behind: behind.map(Price),
-            levels: request.levels as usize,
-        })
+        Ok(Want { behind: behind.map(Price), levels: request.levels as usize })
     };
     let (mut bids, mut asks) = (want(request.bids_below)?, want(request.asks_above)?);
     let mut whole = Page::default();

@@ -1,12 +1,10 @@
 //! Shows instruments: a list by locate, one with its rules and trading state, and statistics.
 
 use super::{
-    Page, by_id, capacity, find_instrument, instrument_at, letter, lower, names, not_found, scan,
-    text, timed_out,
+    Page, by_id, capacity, find_instrument, instrument_at, letter, lower, names, not_found, scan, text, timed_out,
 };
 use lockstep_api::admin::protocol::{
-    DefineInstrument, InstrumentDetail, InstrumentView, OutcomeView, Problem, ShowStatistics,
-    StatisticsView,
+    DefineInstrument, InstrumentDetail, InstrumentView, OutcomeView, Problem, ShowStatistics, StatisticsView,
 };
 use lockstep_api::config::definition::{Expiry, InstrumentDefinition};
 use lockstep_core::inspect::{self, Schedule, Statistics};
@@ -18,10 +16,7 @@ use lockstep_runtime::event_log;
 use lockstep_runtime::notation::Decimal;
 use std::collections::BTreeMap;
 
-pub async fn instruments(
-    queries: &EngineQueries,
-    after: u32,
-) -> Result<Page<InstrumentView>, Problem> {
+pub async fn instruments(queries: &EngineQueries, after: u32) -> Result<Page<InstrumentView>, Problem> {
     let last = capacity(queries).await?.instruments_max;
     let instruments = by_id(queries, (after, last), instrument_at).await?;
     let view = |instrument: &inspect::InstrumentView| InstrumentView {
@@ -40,10 +35,7 @@ pub async fn instruments(
 }
 
 fn settlement_price(instrument: &inspect::InstrumentView) -> Option<Decimal> {
-    Some(Decimal::price(
-        instrument.settlement_price?.0,
-        instrument.scale,
-    ))
+    Some(Decimal::price(instrument.settlement_price?.0, instrument.scale))
 }
 
 /// Registers the symbols of these instruments in the event log. If the engine does not answer, lines show their ids.
@@ -52,20 +44,12 @@ pub async fn name_in_event_log(queries: &EngineQueries, ids: &[u32]) {
         let instrument = machine.instrument(InstrumentId(id));
         found.extend(instrument.map(|it| (it.instrument, it.locate, it.symbol)));
     };
-    let found = scan(
-        queries,
-        ids.iter().copied(),
-        Vec::with_capacity(ids.len()),
-        add,
-    );
+    let found = scan(queries, ids.iter().copied(), Vec::with_capacity(ids.len()), add);
     event_log::name_instruments(found.await.unwrap_or_default());
 }
 
 /// An instrument's definition, and the features that limit its orders. `None` also if the engine does not answer.
-pub async fn definition(
-    queries: &EngineQueries,
-    id: u32,
-) -> Option<(InstrumentDefinition, FeatureLimits)> {
+pub async fn definition(queries: &EngineQueries, id: u32) -> Option<(InstrumentDefinition, FeatureLimits)> {
     let result = queries.ask(None, move |machine: &StateMachine, result| {
         let limits = machine.feature_limits(InstrumentId(id));
         *result = InstrumentDefinition::of(machine, id).map(|it| (it, limits));
@@ -74,10 +58,7 @@ pub async fn definition(
 }
 
 /// The symbols of these instruments.
-pub async fn symbols(
-    queries: &EngineQueries,
-    ids: &[u32],
-) -> Result<BTreeMap<u32, String>, Problem> {
+pub async fn symbols(queries: &EngineQueries, ids: &[u32]) -> Result<BTreeMap<u32, String>, Problem> {
     let symbol_of = |machine: &StateMachine, id| Some(machine.instrument(InstrumentId(id))?.symbol);
     names(queries, ids, symbol_of).await
 }
@@ -107,21 +88,14 @@ fn details(machine: &StateMachine, id: InstrumentId) -> Option<Details> {
 pub async fn collar_warning(queries: &EngineQueries, ids: Vec<u32>) -> Option<String> {
     let visit = |machine: &StateMachine, id, (count, first): &mut (u32, Option<[u8; 8]>)| {
         let id = InstrumentId(id);
-        let has_collar = machine
-            .auction_rules(id)
-            .is_some_and(|it| it.static_collar != 0 || it.static_collar_ticks != 0);
-        if has_collar
-            && machine
-                .auction(id)
-                .is_some_and(|it| it.reference_price.is_none())
-        {
+        let has_collar =
+            machine.auction_rules(id).is_some_and(|it| it.static_collar != 0 || it.static_collar_ticks != 0);
+        if has_collar && machine.auction(id).is_some_and(|it| it.reference_price.is_none()) {
             *count += 1;
             *first = first.or(machine.instrument(id).map(|it| it.symbol));
         }
     };
-    let (count, first) = scan(queries, ids.into_iter(), (0, None), visit)
-        .await
-        .ok()?;
+    let (count, first) = scan(queries, ids.into_iter(), (0, None), visit).await.ok()?;
     let symbol = text(&first?);
     let others = match count - 1 {
         0 => String::new(),
@@ -133,20 +107,12 @@ pub async fn collar_warning(queries: &EngineQueries, ids: Vec<u32>) -> Option<St
     ))
 }
 
-pub async fn instrument(
-    queries: &EngineQueries,
-    symbol: &str,
-) -> Result<InstrumentDetail, Problem> {
+pub async fn instrument(queries: &EngineQueries, symbol: &str) -> Result<InstrumentDetail, Problem> {
     let id = find_instrument(queries, symbol).await?;
-    let result = queries
-        .ask(None, move |machine, result| *result = details(machine, id))
-        .await;
+    let result = queries.ask(None, move |machine, result| *result = details(machine, id)).await;
     let result = result.ok_or_else(timed_out)?;
     let details = result.ok_or_else(|| not_found(format!("no instrument {symbol:?}")))?;
-    let (scale, (price_max, quantity_max)) = (
-        details.definition.scale(),
-        details.definition.range(details.limits),
-    );
+    let (scale, (price_max, quantity_max)) = (details.definition.scale(), details.definition.range(details.limits));
     Ok(InstrumentDetail {
         price_max,
         quantity_max,
@@ -160,10 +126,7 @@ pub async fn instrument(
         retired: details.listing.retired,
         settlement_price: settlement_price(&details.listing),
         state: lower(details.auction.state),
-        reference_price: details
-            .auction
-            .reference_price
-            .map(|price| Decimal::price(price.0, scale)),
+        reference_price: details.auction.reference_price.map(|price| Decimal::price(price.0, scale)),
         call_ends: details.auction.call_ends.0,
         outcome: details.auction.outcome.map(|outcome| OutcomeView {
             price: Decimal::price(outcome.price.0, scale),
@@ -191,12 +154,8 @@ pub async fn statistics(
         Some(symbol) => (Some(find_instrument(queries, symbol).await?), (0, 1)),
         None => (None, (after, capacity(queries).await?.instruments_max)),
     };
-    let read = move |machine: &StateMachine, locate| {
-        day_of(
-            machine,
-            only.or_else(|| machine.instrument_at(Locate(locate)))?,
-        )
-    };
+    let read =
+        move |machine: &StateMachine, locate| day_of(machine, only.or_else(|| machine.instrument_at(Locate(locate)))?);
     Ok(by_id(queries, locates, read).await?.map(statistics_view))
 }
 

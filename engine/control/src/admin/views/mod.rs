@@ -8,9 +8,7 @@ mod session;
 
 use crate::schedule::Schedule;
 pub use book::book;
-pub use instrument::{
-    collar_warning, definition, instrument, instruments, name_in_event_log, statistics, symbols,
-};
+pub use instrument::{collar_warning, definition, instrument, instruments, name_in_event_log, statistics, symbols};
 use lockstep_api::admin::protocol::{DayView, ENTRIES_MAX, FirmView, Problem, ProblemCode};
 use lockstep_api::config::definition::padded;
 pub use lockstep_api::proposals::instrument_named;
@@ -61,10 +59,7 @@ pub struct Page<T> {
 
 impl<T> Page<T> {
     pub fn map<V>(self, view: impl Fn(&T) -> V) -> Page<V> {
-        Page {
-            entries: self.entries.iter().map(view).collect(),
-            next: self.next,
-        }
+        Page { entries: self.entries.iter().map(view).collect(), next: self.next }
     }
 }
 
@@ -83,24 +78,18 @@ pub async fn by_id<R: Send + Copy + 'static>(
         let most = PAGE_ENTRIES.min(ENTRIES_MAX - found.len());
         let end = done.saturating_add(PAGE_SCAN).min(page_end);
         let (entries, examined) = queries
-            .ask(
-                (Vec::with_capacity(most), done),
-                move |machine, (entries, id)| {
-                    while *id < end && entries.len() < most {
-                        *id += 1;
-                        entries.extend(read(machine, *id));
-                    }
-                },
-            )
+            .ask((Vec::with_capacity(most), done), move |machine, (entries, id)| {
+                while *id < end && entries.len() < most {
+                    *id += 1;
+                    entries.extend(read(machine, *id));
+                }
+            })
             .await
             .ok_or_else(timed_out)?;
         found.extend(entries);
         done = examined;
     }
-    Ok(Page {
-        entries: found,
-        next: (done < last).then_some(done),
-    })
+    Ok(Page { entries: found, next: (done < last).then_some(done) })
 }
 
 /// Visits these ids in the engine, [`PAGE_SCAN`] in each query. For counts and searches, which copy next to nothing. `visit` must
@@ -150,10 +139,7 @@ pub struct Counts {
 
 pub async fn counts(queries: &EngineQueries) -> Result<Counts, Problem> {
     let bounds = capacity(queries).await?;
-    let last = bounds
-        .firms_max
-        .max(bounds.sessions_max)
-        .max(bounds.instruments_max);
+    let last = bounds.firms_max.max(bounds.sessions_max).max(bounds.instruments_max);
     let count = |machine: &StateMachine, id, counts: &mut Counts| {
         let session = machine.session(SessionId(id));
         counts.firms += u32::from(machine.firm_of(id).is_some());
@@ -163,8 +149,7 @@ pub async fn counts(queries: &EngineQueries) -> Result<Counts, Problem> {
             u32::from(session.is_some_and(|it| it.connected && it.gateway_requests.is_some()));
         let instrument = instrument_at(machine, id);
         counts.instruments += u32::from(instrument.is_some());
-        counts.contracts_unsettled +=
-            u32::from(instrument.is_some_and(|it| it.awaits_settlement()));
+        counts.contracts_unsettled += u32::from(instrument.is_some_and(|it| it.awaits_settlement()));
     };
     scan(queries, 1..=last, Counts::default(), count).await
 }
@@ -279,18 +264,13 @@ pub async fn refusal_text(queries: &EngineQueries, why: Refusal) -> String {
         _ => "Raise it",
     };
     let value = all_bounds(queries).await.map(value);
-    let value = value.map_or_else(
-        |_| "see `show capacity`".to_owned(),
-        |value| value.to_string(),
-    );
+    let value = value.map_or_else(|_| "see `show capacity`".to_owned(), |value| value.to_string());
     format!("{text} ({value}). {remedy} with `lockstep admin set-capacity`")
 }
 
 /// The open day, or the last one.
 pub async fn last_day(queries: &EngineQueries) -> Result<inspect::DayView, Problem> {
-    let day = queries
-        .ask(None, |machine, result| *result = Some(machine.day()))
-        .await;
+    let day = queries.ask(None, |machine, result| *result = Some(machine.day())).await;
     day.flatten().ok_or_else(timed_out)
 }
 
@@ -301,11 +281,7 @@ pub async fn firms(queries: &EngineQueries, after: u32) -> Result<Page<FirmView>
 }
 
 fn firm_view(firm: &inspect::FirmView) -> FirmView {
-    FirmView {
-        id: firm.firm.0,
-        code: text(&firm.code),
-        entry: lower(firm.entry),
-    }
+    FirmView { id: firm.firm.0, code: text(&firm.code), entry: lower(firm.entry) }
 }
 
 /// A state's name in the notation of the protocol.

@@ -1,9 +1,7 @@
 //! Shows a session's live orders, in pages.
 
 use super::{letter, not_found, session_id, text, timed_out};
-use lockstep_api::admin::protocol::{
-    ORDERS_MAX, OrderCursor, OrderView, OrdersView, Problem, ShowOrders,
-};
+use lockstep_api::admin::protocol::{ORDERS_MAX, OrderCursor, OrderView, OrdersView, Problem, ShowOrders};
 use lockstep_core::inspect;
 use lockstep_pipeline::queries::{EngineQueries, PAGE_ENTRIES};
 use lockstep_record::event::UserRef;
@@ -34,12 +32,7 @@ async fn orders_page(
     at: Option<UserRef>,
     above: OrderReference,
 ) -> Result<OrdersPage, Problem> {
-    let page = OrdersPage {
-        defined: false,
-        orders: Vec::with_capacity(PAGE_ENTRIES),
-        at: None,
-        end: false,
-    };
+    let page = OrdersPage { defined: false, orders: Vec::with_capacity(PAGE_ENTRIES), at: None, end: false };
     let result = queries
         .ask(page, move |machine, page| {
             page.defined = machine.session(session).is_some();
@@ -70,10 +63,7 @@ pub async fn orders(queries: &EngineQueries, request: &ShowOrders) -> Result<Ord
     let session = SessionId(session_id(queries, &request.session).await?);
     let start = request.after.unwrap_or_default();
     let mut above = OrderReference(start.reference);
-    let mut at = request.after.map(|after| UserRef {
-        number: after.user_ref,
-        index: after.user_ref_index,
-    });
+    let mut at = request.after.map(|after| UserRef { number: after.user_ref, index: after.user_ref_index });
     let mut orders: Vec<OrderEntry> = Vec::new();
     let mut end = false;
     for _ in 0..ORDER_PAGES_MAX {
@@ -95,18 +85,12 @@ pub async fn orders(queries: &EngineQueries, request: &ShowOrders) -> Result<Ord
     }
     let more = !end || orders.len() > count;
     orders.truncate(count);
-    let next = orders
-        .last()
-        .filter(|_| more)
-        .map(|(last, ..)| OrderCursor {
-            user_ref: last.user_ref.number,
-            user_ref_index: last.user_ref.index,
-            reference: last.reference.0,
-        });
-    Ok(OrdersView {
-        orders: orders.iter().map(order_view).collect(),
-        next,
-    })
+    let next = orders.last().filter(|_| more).map(|(last, ..)| OrderCursor {
+        user_ref: last.user_ref.number,
+        user_ref_index: last.user_ref.index,
+        reference: last.reference.0,
+    });
+    Ok(OrdersView { orders: orders.iter().map(order_view).collect(), next })
 }
 
 fn order_view((order, symbol, scale): &OrderEntry) -> OrderView {

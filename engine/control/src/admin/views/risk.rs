@@ -1,12 +1,12 @@
 //! Shows the limits of firms, how much of them is used, and positions.
 
 use super::{
-    Page, by_id, capacity, find_instrument, firm_view, id_named, not_found, refusal_text, scan,
-    text, timed_out, unknown_firm,
+    Page, by_id, capacity, find_instrument, firm_view, id_named, not_found, refusal_text, scan, text, timed_out,
+    unknown_firm,
 };
 use lockstep_api::admin::protocol::{
-    ExposureView, FirmDetail, IdOrName, LimitsView, PositionView, Problem, ProblemCode, ShowFirm,
-    ShowPositions, TradeSideView, TradeView,
+    ExposureView, FirmDetail, IdOrName, LimitsView, PositionView, Problem, ProblemCode, ShowFirm, ShowPositions,
+    TradeSideView, TradeView,
 };
 use lockstep_api::config::LimitsConfig;
 use lockstep_core::{Exposure, Limits, Notional, Scope, StateMachine, inspect};
@@ -50,9 +50,7 @@ pub async fn find_firm(queries: &EngineQueries, code: &str) -> Result<Option<u32
 async fn firm_id(queries: &EngineQueries, firm: &IdOrName) -> Result<u32, Problem> {
     match firm {
         IdOrName::Id(id) => Ok(*id),
-        IdOrName::Name(code) => find_firm(queries, code)
-            .await?
-            .ok_or_else(|| unknown_firm(code)),
+        IdOrName::Name(code) => find_firm(queries, code).await?.ok_or_else(|| unknown_firm(code)),
     }
 }
 
@@ -73,21 +71,13 @@ pub async fn firm(queries: &EngineQueries, request: &ShowFirm) -> Result<FirmDet
     let count = move |machine: &StateMachine, session, (sessions, orders): &mut (u32, u64)| {
         let session = SessionId(session);
         if let Some(details) = machine.session(session)
-            && (details.firm.0 == id
-                || machine
-                    .session_permitted_firms(session)
-                    .contains(&FirmId(id)))
+            && (details.firm.0 == id || machine.session_permitted_firms(session).contains(&FirmId(id)))
         {
             (*sessions, *orders) = (*sessions + 1, *orders + u64::from(details.open_orders));
         }
     };
     let (sessions, open_orders) = scan(queries, 1..=bounds.sessions_max, (0, 0), count).await?;
-    Ok(FirmDetail {
-        sessions,
-        open_orders,
-        firm: firm_view(&firm),
-        limits: limits_view(&account),
-    })
+    Ok(FirmDetail { sessions, open_orders, firm: firm_view(&firm), limits: limits_view(&account) })
 }
 
 /// A trade that can be broken, with names instead of ids.
@@ -99,30 +89,19 @@ pub async fn trade(queries: &EngineQueries, match_number: u64) -> Result<TradeVi
         names: [([u8; 6], [u8; 4]); 2],
     }
     let details = queries
-        .ask(
-            Err(Refusal::UnknownTrade),
-            move |machine: &StateMachine, details| {
-                let names = |side: inspect::TradeSideView| {
-                    let user = machine.session(side.session).map(|session| session.user);
-                    let code = machine.firm_of(side.firm.0).map(|firm| firm.code);
-                    (user.unwrap_or_default(), code.unwrap_or_default())
-                };
-                *details = machine
-                    .breakable_trade(MatchNumber(match_number))
-                    .map(|trade| Details {
-                        trade,
-                        symbol: machine
-                            .instrument(trade.instrument)
-                            .map(|instrument| instrument.symbol)
-                            .unwrap_or_default(),
-                        scale: machine
-                            .reference_data(trade.instrument)
-                            .unwrap_or_default()
-                            .scale,
-                        names: [names(trade.buyer), names(trade.seller)],
-                    });
-            },
-        )
+        .ask(Err(Refusal::UnknownTrade), move |machine: &StateMachine, details| {
+            let names = |side: inspect::TradeSideView| {
+                let user = machine.session(side.session).map(|session| session.user);
+                let code = machine.firm_of(side.firm.0).map(|firm| firm.code);
+                (user.unwrap_or_default(), code.unwrap_or_default())
+            };
+            *details = machine.breakable_trade(MatchNumber(match_number)).map(|trade| Details {
+                trade,
+                symbol: machine.instrument(trade.instrument).map(|instrument| instrument.symbol).unwrap_or_default(),
+                scale: machine.reference_data(trade.instrument).unwrap_or_default().scale,
+                names: [names(trade.buyer), names(trade.seller)],
+            });
+        })
         .await;
     let details = match details.ok_or_else(timed_out)? {
         Ok(details) => details,
@@ -187,9 +166,7 @@ pub async fn positions(
         None => None,
     };
     if let Some(id) = firm {
-        let exists = queries.ask(false, move |machine, exists| {
-            *exists = machine.firm_of(id).is_some()
-        });
+        let exists = queries.ask(false, move |machine, exists| *exists = machine.firm_of(id).is_some());
         if !exists.await.ok_or_else(timed_out)? {
             return Err(not_found(format!("no firm {id}")));
         }
@@ -209,9 +186,7 @@ pub async fn positions(
         }
     };
     let read = move |machine: &StateMachine, id| position_at(machine, pairs, id);
-    Ok(by_id(queries, (after, last), read)
-        .await?
-        .map(position_view))
+    Ok(by_id(queries, (after, last), read).await?.map(position_view))
 }
 
 fn position_view((position, instrument, code): &Details) -> PositionView {

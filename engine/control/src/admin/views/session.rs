@@ -1,9 +1,7 @@
 //! Shows sessions: a list by id, and one with its limits and their use.
 
 use super::risk::{Account, limits_view};
-use super::{
-    Page, by_id, capacity, id_named, lower, names, not_found, text, timed_out, unknown_user,
-};
+use super::{Page, by_id, capacity, id_named, lower, names, not_found, text, timed_out, unknown_user};
 use lockstep_api::admin::protocol::{
     IdOrName, Problem, ProtectionView, SessionDetail, SessionView, ShowSession, ThrottleView,
 };
@@ -28,10 +26,7 @@ fn session_entry(machine: &StateMachine, id: u32) -> Option<SessionEntry> {
     let session = machine.session(SessionId(id))?;
     let mut permitted = [0; PERMITTED_FIRMS_MAX];
     let mut count = 0;
-    for (to, firm) in permitted
-        .iter_mut()
-        .zip(machine.session_permitted_firms(SessionId(id)))
-    {
+    for (to, firm) in permitted.iter_mut().zip(machine.session_permitted_firms(SessionId(id))) {
         *to = firm.0;
         count += 1;
     }
@@ -84,21 +79,13 @@ pub async fn users(queries: &EngineQueries, ids: &[u32]) -> Result<BTreeMap<u32,
 }
 
 pub async fn find_session(queries: &EngineQueries, user: &str) -> Result<Option<u32>, Problem> {
-    id_named(
-        queries,
-        capacity(queries).await?.sessions_max,
-        user,
-        user_of,
-    )
-    .await
+    id_named(queries, capacity(queries).await?.sessions_max, user, user_of).await
 }
 
 pub async fn session_id(queries: &EngineQueries, session: &IdOrName) -> Result<u32, Problem> {
     match session {
         IdOrName::Id(id) => Ok(*id),
-        IdOrName::Name(user) => find_session(queries, user)
-            .await?
-            .ok_or_else(|| unknown_user(user)),
+        IdOrName::Name(user) => find_session(queries, user).await?.ok_or_else(|| unknown_user(user)),
     }
 }
 
@@ -110,10 +97,7 @@ struct Details {
     more: bool,
 }
 
-pub async fn session(
-    queries: &EngineQueries,
-    request: &ShowSession,
-) -> Result<SessionDetail, Problem> {
+pub async fn session(queries: &EngineQueries, request: &ShowSession) -> Result<SessionDetail, Problem> {
     let id = session_id(queries, &request.session).await?;
     let most = PAGE_SCAN as usize;
     let details = Details {
@@ -137,9 +121,7 @@ pub async fn session(
         })
         .await;
     let details = details.ok_or_else(timed_out)?;
-    let session = details
-        .session
-        .ok_or_else(|| not_found(format!("no session {id}")))?;
+    let session = details.session.ok_or_else(|| not_found(format!("no session {id}")))?;
     Ok(SessionDetail {
         session: session_view(&session),
         limits: limits_view(&details.account),

@@ -24,10 +24,7 @@ impl LevelPool {
             occupied += self.check_leaf(leaf)?;
         }
         let in_trie = self.first_in_trie_from(ladder, 0);
-        let trie_min_base = self
-            .leaves
-            .get(in_trie as usize)
-            .map_or(NONE, |leaf| leaf.base);
+        let trie_min_base = self.leaves.get(in_trie as usize).map_or(NONE, |leaf| leaf.base);
         if trie_min_base != ladder.trie_min_base {
             return Err("a ladder's stored minimum is not the lowest base of its trie");
         }
@@ -82,9 +79,7 @@ impl LevelPool {
         for slot in 0..LEAF_LEVELS {
             let level = self.level(level_id(leaf, slot));
             let occupied = entry.bits >> slot & 1 != 0;
-            if occupied != (level.head != NONE)
-                || occupied != (level.tail != NONE)
-                || occupied != (level.quantity != 0)
+            if occupied != (level.head != NONE) || occupied != (level.tail != NONE) || occupied != (level.quantity != 0)
             {
                 return Err("a level and its bit disagree");
             }

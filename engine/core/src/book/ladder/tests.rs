@@ -9,11 +9,7 @@ const EMPTY: Lane = (Best::NONE, Ladder::EMPTY);
 
 fn occupy(pool: &mut LevelPool, (best, ladder): &mut Lane, key: u32) {
     let id = pool.occupy(best, ladder, Key(key));
-    *pool.level_mut(id) = Level {
-        head: 0,
-        tail: 0,
-        quantity: 1,
-    };
+    *pool.level_mut(id) = Level { head: 0, tail: 0, quantity: 1 };
 }
 
 fn vacate(pool: &mut LevelPool, (best, ladder): &mut Lane, key: u32) {
@@ -118,12 +114,7 @@ fn isolated_price_moves_no_other_leaf() {
             assert_eq!(lane.0.key, Key(100_000 - ahead));
             vacate(&mut pool, &mut lane, 100_000 - ahead);
             assert_eq!(lane.0.key, Key(100_000));
-            leaves.push((
-                lane.1.bases,
-                lane.1.root,
-                lane.1.trie_min_base,
-                pool.free_node,
-            ));
+            leaves.push((lane.1.bases, lane.1.root, lane.1.trie_min_base, pool.free_node));
         }
         // The first insertion may evict one leaf from its cache slot.
         assert_eq!(leaves[1], leaves[0], "{ahead} ticks in front");

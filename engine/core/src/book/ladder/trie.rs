@@ -20,12 +20,7 @@ pub(super) struct Node {
 }
 const _: () = assert!(size_of::<Node>() == 272);
 
-pub(super) const FREE_NODE: Node = Node {
-    bits: 0,
-    prefix: NONE,
-    shift: 0,
-    slots: [NONE; NODE_SLOTS],
-};
+pub(super) const FREE_NODE: Node = Node { bits: 0, prefix: NONE, shift: 0, slots: [NONE; NODE_SLOTS] };
 
 impl Node {
     #[inline(always)]
@@ -187,10 +182,7 @@ impl LevelPool {
         }
         if base == ladder.trie_min_base {
             let first = self.first_below(ladder.root);
-            ladder.trie_min_base = self
-                .leaves
-                .get(first as usize)
-                .map_or(NONE, |leaf| leaf.base);
+            ladder.trie_min_base = self.leaves.get(first as usize).map_or(NONE, |leaf| leaf.base);
         }
     }
 }

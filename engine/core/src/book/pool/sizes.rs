@@ -17,10 +17,7 @@ struct Sides {
     roots: [u32; 2],
 }
 
-const UNRANKED: Sides = Sides {
-    ranked: false,
-    roots: [NONE; 2],
-};
+const UNRANKED: Sides = Sides { ranked: false, roots: [NONE; 2] };
 
 #[derive(Debug)]
 pub(crate) struct Sizes {
@@ -35,13 +32,7 @@ pub(crate) struct Sizes {
 
 impl Sizes {
     pub fn new() -> Self {
-        Self {
-            any: false,
-            orders_max: 0,
-            seed: 0,
-            rankings: Rankings::new(),
-            books: Vec::new(),
-        }
+        Self { any: false, orders_max: 0, seed: 0, rankings: Rankings::new(), books: Vec::new() }
     }
 
     pub fn grow(&mut self, orders_max: u32, seed: u64, progress: Progress<'_>) {
@@ -107,22 +98,14 @@ impl Sizes {
         let roots = &self.books[order.book() as usize].roots;
         let best = self.rankings.first(roots[order.lane()], i32::MIN);
         let first = self.rankings.first(roots[order.lane()], open_min);
-        if first != NONE && self.rankings.rank(first) == self.rankings.rank(best) {
-            first
-        } else {
-            NONE
-        }
+        if first != NONE && self.rankings.rank(first) == self.rankings.rank(best) { first } else { NONE }
     }
 
     /// The next order after `slot` at the same price with an open quantity of at least `open_min`,
     /// or `NONE`.
     pub fn next(&self, slot: u32, open_min: i32) -> u32 {
         let next = self.rankings.next(slot, open_min);
-        if next != NONE && self.rankings.rank(next) == self.rankings.rank(slot) {
-            next
-        } else {
-            NONE
-        }
+        if next != NONE && self.rankings.rank(next) == self.rankings.rank(slot) { next } else { NONE }
     }
 
     /// Checks one side of a book against `orders`, its displayed orders in priority order.
@@ -143,10 +126,6 @@ impl Sizes {
             ranked = self.rankings.next(ranked, i32::MIN);
         }
         self.rankings.check(sides.roots[lane])?;
-        if ranked == NONE {
-            Ok(())
-        } else {
-            Err("a ranked order is not in the book")
-        }
+        if ranked == NONE { Ok(()) } else { Err("a ranked order is not in the book") }
     }
 }

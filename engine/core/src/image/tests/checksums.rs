@@ -36,10 +36,7 @@ fn page_checksums_detect_bit_flips_and_ignore_layout() {
         flip(&mut loaded);
         let found = pages(&loaded);
         let differing = found.iter().zip(&expected).filter(|(a, b)| a != b);
-        assert!(
-            differing.count() >= 1 && found.len() == expected.len(),
-            "flip {at}"
-        );
+        assert!(differing.count() >= 1 && found.len() == expected.len(), "flip {at}");
         flip(&mut loaded);
         assert_eq!(pages(&loaded), expected, "flip {at} is undone");
     }

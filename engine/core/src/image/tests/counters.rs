@@ -27,20 +27,11 @@ fn ids_continue_and_daily_statistics_saturate() {
     let statistics = &mut machine.instruments.get_mut(Locate(1)).statistics;
     (statistics.trade_count, statistics.volume) = (u32::MAX, u64::MAX - 1);
     trade(&mut machine, 3);
-    assert_eq!(
-        (machine.last.reference, machine.last.match_number),
-        (last + 4, last + 2)
-    );
+    assert_eq!((machine.last.reference, machine.last.match_number), (last + 4, last + 2));
     assert!(machine.risk.trades.get(last + 1).is_some());
-    assert_eq!(
-        machine.sessions.get(SessionId(1)).next_outbound,
-        u64::from(u32::MAX) + 8
-    );
+    assert_eq!(machine.sessions.get(SessionId(1)).next_outbound, u64::from(u32::MAX) + 8);
     let statistics = machine.instruments.get(Locate(1)).statistics;
-    assert_eq!(
-        (statistics.trade_count, statistics.volume),
-        (u32::MAX, u64::MAX)
-    );
+    assert_eq!((statistics.trade_count, statistics.volume), (u32::MAX, u64::MAX));
 }
 
 /// Regression: an image with more than 2^62 units traded in a position did not load, and 2^64 units were lost from the
@@ -58,10 +49,7 @@ fn daily_quantities_of_a_position_wrap_and_its_net_stays_exact() {
     assert_eq!(loaded.risk.positions.sorted()[0].bought, u64::MAX);
     for (side, net) in [(Side::Buy, 3), (Side::Sell, -3)] {
         position.traded(side, 3);
-        assert_eq!(
-            (position.net(), position.bought.min(position.sold)),
-            (net, 2)
-        );
+        assert_eq!((position.net(), position.bought.min(position.sold)), (net, 2));
         position.broken(side, 3);
         assert_eq!((position.net(), position.carried), (0, 0));
     }

@@ -70,18 +70,10 @@ fn every_field_changes_the_hash() {
         |m| m.directory.set_used(Locate(1), false),
         |m| with_entry(m, |entry| entry.quantity_max += 1),
         |m| with_entry(m, |entry| entry.data.scale = Scale::new(4, 1).unwrap()),
-        |m| {
-            with_entry(m, |entry| {
-                entry.data.name = InstrumentName::new(b"A").unwrap()
-            })
-        },
+        |m| with_entry(m, |entry| entry.data.name = InstrumentName::new(b"A").unwrap()),
         |m| with_entry(m, |entry| entry.data.base_currency = usd()),
         |m| with_entry(m, |entry| entry.data.quote_currency = usd()),
-        |m| {
-            with_entry(m, |entry| {
-                entry.data.isin = Isin::new(b"US0378331005").unwrap()
-            })
-        },
+        |m| with_entry(m, |entry| entry.data.isin = Isin::new(b"US0378331005").unwrap()),
         |m| m.store_rates(Rates::new(usd(), []).unwrap()),
         |m| m.store_rates(Rates::new(usd(), [(Currency::new(b"EUR").unwrap(), 1)]).unwrap()),
         |m| m.risk.session_mut(SessionId(1)).limits.quantity_exponent += 1,
@@ -313,10 +305,7 @@ fn every_field_changes_the_hash() {
         let mut machine = busy();
         mutate(&mut machine);
         let hash = machine.state_hash();
-        assert!(
-            !hashes.contains(&hash),
-            "mutation {at} does not produce a distinct hash"
-        );
+        assert!(!hashes.contains(&hash), "mutation {at} does not produce a distinct hash");
         hashes.push(hash);
     }
 }
@@ -351,12 +340,7 @@ fn image_does_not_depend_on_memory_layout() {
     for machine in [&mut straight, &mut crooked] {
         // Both use the same numbers. Only `crooked` shuffles slots and levels.
         for number in 1..=6u32 {
-            apply(
-                machine,
-                1,
-                &order(number, b'B', 1, 9_000 + i64::from(number) * 100),
-                &[],
-            );
+            apply(machine, 1, &order(number, b'B', 1, 9_000 + i64::from(number) * 100), &[]);
             if machine.pool.live() == 6 {
                 break;
             }
@@ -385,11 +369,7 @@ fn image_does_not_depend_on_memory_layout() {
 fn content_does_not_depend_on_batching() {
     let records = |machine: &StateMachine| {
         let epoch = machine.sessions.get(SessionId(1)).epoch;
-        let source = Source {
-            session: SessionId(1),
-            epoch,
-            gateway: Gateway(7),
-        };
+        let source = Source { session: SessionId(1), epoch, gateway: Gateway(7) };
         let mut all = Vec::new();
         for number in 1..=12u32 {
             let side = if number.is_multiple_of(3) { b'S' } else { b'B' };
@@ -408,8 +388,7 @@ fn content_does_not_depend_on_batching() {
             let mut bytes = Aligned([0; RECORD_LENGTH_MAX]);
             let mut length = 0;
             for (record, record_length) in &all[at..at + size] {
-                bytes.0[length..length + record_length]
-                    .copy_from_slice(&record.0[..*record_length]);
+                bytes.0[length..length + record_length].copy_from_slice(&record.0[..*record_length]);
                 length += record_length;
             }
             at += size;
@@ -422,9 +401,7 @@ fn content_does_not_depend_on_batching() {
                 timestamp: Timestamp(machine.position.timestamp.0 + 1),
                 feature_set_version: 0,
             };
-            machine
-                .apply(&batch, &bytes.0[..length], &mut NullSink)
-                .unwrap();
+            machine.apply(&batch, &bytes.0[..length], &mut NullSink).unwrap();
         }
         (machine.position.sequence, content(&machine))
     };
@@ -435,10 +412,7 @@ fn content_does_not_depend_on_batching() {
 }
 
 fn through_gateway(machine: &mut StateMachine) -> &mut crate::state::gateway::GatewayConnection {
-    let login = GatewayLogin {
-        token: 1,
-        grace_ns: 1,
-    };
+    let login = GatewayLogin { token: 1, grace_ns: 1 };
     let connection = crate::state::gateway::GatewayConnection::new(login);
     session(machine).through_gateway.insert(connection)
 }

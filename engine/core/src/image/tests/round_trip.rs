@@ -6,22 +6,13 @@ use super::*;
 /// stops.
 fn varied() -> StateMachine {
     let mut machine = busy();
-    let timed = EnterOrder {
-        time_in_force: b'6',
-        ..order(15, b'B', 3, 9_000)
-    };
+    let timed = EnterOrder { time_in_force: b'6', ..order(15, b'B', 3, 9_000) };
     let till: &[(PartTag, &[u8])] = &[(PartTag::EXPIRE_TIME, &9u32.to_le_bytes())];
     apply(&mut machine, 1, &timed, till);
-    let hidden = EnterOrder {
-        display: b'N',
-        ..order(16, b'S', 3, 10_300)
-    };
+    let hidden = EnterOrder { display: b'N', ..order(16, b'S', 3, 10_300) };
     apply(&mut machine, 1, &hidden, &[]);
     // A pegged order without a current price: its offset would make the price negative.
-    let market = EnterOrder {
-        display: b'N',
-        ..order(17, b'B', 3, 10_100)
-    };
+    let market = EnterOrder { display: b'N', ..order(17, b'B', 3, 10_100) };
     let follows: &[(PartTag, &[u8])] = &[
         (PartTag::PRICE_TYPE, b"P"),
         (PartTag::PEG_OFFSET, &(-20_000i32).to_le_bytes()),
@@ -58,13 +49,8 @@ fn called() -> StateMachine {
         _reserved: 0,
     };
     apply(&mut machine, 0, &schedule, &[]);
-    let instrument = DefineInstrument {
-        symbol: *b"AAAA    ",
-        instrument: 1,
-        tick_size: 100,
-        lot_size: 1,
-        _reserved: [0; 12],
-    };
+    let instrument =
+        DefineInstrument { symbol: *b"AAAA    ", instrument: 1, tick_size: 100, lot_size: 1, _reserved: [0; 12] };
     let rules: &[(PartTag, &[u8])] = &[
         (PartTag::STATIC_COLLAR, &1_000u32.to_le_bytes()),
         (PartTag::DYNAMIC_COLLAR, &500u32.to_le_bytes()),
@@ -73,10 +59,7 @@ fn called() -> StateMachine {
         (PartTag::INDICATION_INTERVAL, &10u32.to_le_bytes()),
     ];
     apply(&mut machine, 0, &instrument, rules);
-    let close = |number, side, price| EnterOrder {
-        cross_type: b'C',
-        ..order(number, side, 6, price)
-    };
+    let close = |number, side, price| EnterOrder { cross_type: b'C', ..order(number, side, 6, price) };
     apply(&mut machine, 1, &close(17, b'B', 10_500), &[]);
     apply(&mut machine, 1, &close(18, b'S', 2_000_000_000), &[]);
     let auction = StartAuction {
@@ -94,24 +77,13 @@ fn called() -> StateMachine {
 }
 
 fn set_state(machine: &mut StateMachine, state: u8) {
-    let body = SetInstrumentState {
-        instrument: 1,
-        state,
-        _reserved: [0; 3],
-    };
+    let body = SetInstrumentState { instrument: 1, state, _reserved: [0; 3] };
     apply(machine, 0, &body, &[]);
 }
 
 #[test]
 fn loaded_image_round_trips_and_behaves_identically() {
-    for mut machine in [
-        StateMachine::new(Capacity::default()),
-        empty(),
-        busy(),
-        varied(),
-        triggered(),
-        called(),
-    ] {
+    for mut machine in [StateMachine::new(Capacity::default()), empty(), busy(), varied(), triggered(), called()] {
         let image = Captured::of(&machine);
         let mut loaded = image.load().unwrap();
         loaded.check_invariants().unwrap();
@@ -158,19 +130,13 @@ fn optional_fields_are_validated() {
         image_version: 8,
     };
     apply(&mut machine, 0, &report, &[]);
-    let operators = |operators| SetFeatureOperators {
-        operators,
-        _reserved: [0; 7],
-    };
+    let operators = |operators| SetFeatureOperators { operators, _reserved: [0; 7] };
     apply(&mut machine, 0, &operators(2), &[]);
     // This change awaits a second operator.
     apply(&mut machine, 0, &operators(1), &[]);
     let absent = session(&mut machine);
     (absent.connected, absent.reconnect_by) = (false, Some(Timestamp(9)));
-    let login = GatewayLogin {
-        token: 1,
-        grace_ns: 4,
-    };
+    let login = GatewayLogin { token: 1, grace_ns: 4 };
     absent.through_gateway = Some(crate::state::gateway::GatewayConnection::new(login));
     machine.risk.grace.deadline = Timestamp(5);
     let image = Captured::of(&machine);
@@ -193,11 +159,7 @@ fn damage(image: &Captured) {
                 match damaged.load() {
                     Err(_) => refused += 1,
                     Ok(machine) => {
-                        assert_eq!(
-                            Captured::of(&machine),
-                            damaged,
-                            "section {section} byte {at}"
-                        );
+                        assert_eq!(Captured::of(&machine), damaged, "section {section} byte {at}");
                         other += 1;
                     }
                 }
@@ -226,10 +188,7 @@ fn rejects_excess_capacity_and_misordered_sections() {
     huge.sections[1][..4].copy_from_slice(&(1u32 << 26).to_le_bytes());
     let sections = huge.tags.iter().zip(&huge.sections);
     let sections: Vec<_> = sections.map(|(tag, bytes)| (*tag, &bytes[..])).collect();
-    let capacity = Capacity {
-        state_bytes_max: 1 << 30,
-        ..Capacity::default()
-    };
+    let capacity = Capacity { state_bytes_max: 1 << 30, ..Capacity::default() };
     let refused = StateMachine::load_image(capacity, &sections).unwrap_err();
     assert!(matches!(refused, LoadError::Capacity(_)), "{refused}");
     let mut newer = image.clone();
@@ -242,10 +201,7 @@ fn rejects_excess_capacity_and_misordered_sections() {
     let mut short = image.clone();
     short.tags.pop();
     let last = *Section::ALL.last().unwrap();
-    let missing = LoadError::Section {
-        wanted: last,
-        found: None,
-    };
+    let missing = LoadError::Section { wanted: last, found: None };
     assert_eq!(short.load().unwrap_err(), missing);
     let mut double = image;
     double.tags.push(last);

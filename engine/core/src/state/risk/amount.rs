@@ -36,10 +36,7 @@ impl Amount {
         let factor = u128::from(factor);
         let lower = u128::from(self.low as u64) * factor;
         let upper = (self.low >> 64) * factor + (lower >> 64);
-        Self {
-            high: self.high * factor + (upper >> 64),
-            low: upper << 64 | u128::from(lower as u64),
-        }
+        Self { high: self.high * factor + (upper >> 64), low: upper << 64 | u128::from(lower as u64) }
     }
 
     /// The quotient, rounded down, and the remainder.
@@ -47,10 +44,7 @@ impl Amount {
         let divisor = u128::from(divisor);
         let upper = (self.high % divisor) << 64 | self.low >> 64;
         let lower = (upper % divisor) << 64 | u128::from(self.low as u64);
-        let quotient = Self {
-            high: self.high / divisor,
-            low: ((upper / divisor) << 64) | (lower / divisor),
-        };
+        let quotient = Self { high: self.high / divisor, low: ((upper / divisor) << 64) | (lower / divisor) };
         (quotient, (lower % divisor) as u64)
     }
 
@@ -70,12 +64,7 @@ impl Amount {
     }
 
     /// Writes the amount times 10^-`places` exactly, with at least `places_min` decimal places.
-    pub fn write_decimal(
-        mut self,
-        places: usize,
-        places_min: usize,
-        f: &mut fmt::Formatter<'_>,
-    ) -> fmt::Result {
+    pub fn write_decimal(mut self, places: usize, places_min: usize, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // 2^256 has 78 digits.
         let mut digits = [0; 78];
         for digit in &mut digits {

@@ -72,10 +72,7 @@ pub(crate) struct Units {
 
 impl Units {
     pub fn of(data: &ReferenceData, rates: &Rates) -> Self {
-        Self {
-            scale: data.scale,
-            currency: rates.index_of(data.quote_currency).unwrap_or(0) as u8,
-        }
+        Self { scale: data.scale, currency: rates.index_of(data.quote_currency).unwrap_or(0) as u8 }
     }
 
     pub fn is_plain(self) -> bool {
@@ -113,13 +110,7 @@ pub(crate) struct Conversion {
 
 impl Conversion {
     /// Each length is the highest id plus one.
-    pub fn grow(
-        &mut self,
-        instruments: usize,
-        sessions: usize,
-        firms: usize,
-        progress: Progress<'_>,
-    ) {
+    pub fn grow(&mut self, instruments: usize, sessions: usize, firms: usize, progress: Progress<'_>) {
         grow_in_steps(&mut self.units, instruments, Units::default(), progress);
         grow_in_steps(&mut self.sessions, sessions, NO_TOTALS, progress);
         grow_in_steps(&mut self.firms, firms, NO_TOTALS, progress);
@@ -138,10 +129,7 @@ impl Conversion {
     }
 
     pub fn totals_mut(&mut self, session: SessionId, firm: FirmId) -> [&mut Totals; 2] {
-        [
-            &mut self.sessions[session.0 as usize],
-            &mut self.firms[firm.0 as usize],
-        ]
+        [&mut self.sessions[session.0 as usize], &mut self.firms[firm.0 as usize]]
     }
 
     pub fn reset_totals(&mut self) {
@@ -169,9 +157,7 @@ impl Conversion {
         // Rounding down after each division equals rounding down once.
         let units = self.units(instrument);
         let (quoted, _) = budget.0.divided(self.rates.at(units.currency.into()));
-        let (price, _) = quoted
-            .shifted_right(units.digits())
-            .divided(quantity.into());
+        let (price, _) = quoted.shifted_right(units.digits()).divided(quantity.into());
         price.saturating_u64()
     }
 }

@@ -189,10 +189,7 @@ impl Risk {
             conversion: Conversion::default(),
             is_restricted: false,
             restriction: RejectReason::Other,
-            grace: Grace {
-                period: 0,
-                deadline: NEVER,
-            },
+            grace: Grace { period: 0, deadline: NEVER },
             sessions: Vec::new(),
             firms: Vec::new(),
             positions: Positions::new(),
@@ -201,22 +198,11 @@ impl Risk {
         }
     }
 
-    pub fn grow(
-        &mut self,
-        instruments_max: u32,
-        sessions_max: u32,
-        firms_max: u32,
-        progress: Progress<'_>,
-    ) {
+    pub fn grow(&mut self, instruments_max: u32, sessions_max: u32, firms_max: u32, progress: Progress<'_>) {
         let ids_max = [instruments_max, sessions_max, firms_max];
         let [instruments, sessions, firms] = ids_max.map(|id_max| id_max as usize + 1);
         self.conversion.grow(instruments, sessions, firms, progress);
-        grow_in_steps(
-            &mut self.sessions,
-            sessions,
-            SessionAccount::default(),
-            progress,
-        );
+        grow_in_steps(&mut self.sessions, sessions, SessionAccount::default(), progress);
         grow_in_steps(&mut self.firms, firms, Firm::default(), progress);
     }
 
@@ -316,20 +302,9 @@ impl Risk {
     /// Returns the notional by which the exposures change. If the instrument is not plain, that is 0, and `change` is
     /// applied to the totals of its currency instead.
     #[inline(always)]
-    fn count(
-        &mut self,
-        order: &Counted,
-        quantity: u32,
-        change: fn(Amount, Amount) -> Amount,
-    ) -> u128 {
+    fn count(&mut self, order: &Counted, quantity: u32, change: fn(Amount, Amount) -> Amount) -> u128 {
         let notional = notional(order.price, quantity);
-        if self.converts
-            && self.count_converted(
-                (order.session, order.firm, order.instrument),
-                notional,
-                change,
-            )
-        {
+        if self.converts && self.count_converted((order.session, order.firm, order.instrument), notional, change) {
             return 0;
         }
         notional
@@ -432,10 +407,7 @@ impl Risk {
     #[inline(always)]
     pub fn traded(&mut self, trade: &Trade) {
         if self.positions.are_kept() {
-            let sides = [
-                (trade.resting.firm, trade.side.opposite()),
-                (trade.aggressor.firm, trade.side),
-            ];
+            let sides = [(trade.resting.firm, trade.side.opposite()), (trade.aggressor.firm, trade.side)];
             for (firm, side) in sides {
                 if let Some(position) = self.positions.claim_today(firm, trade.instrument) {
                     position.traded(side, trade.quantity);
@@ -443,10 +415,7 @@ impl Risk {
             }
         }
         if self.trades.are_kept() {
-            self.trades.keep(&Trade {
-                counted: self.positions.are_kept(),
-                ..*trade
-            });
+            self.trades.keep(&Trade { counted: self.positions.are_kept(), ..*trade });
         }
     }
 

@@ -36,16 +36,8 @@ const _: () = assert!(size_of::<Position>() == 64);
 /// `bought` and `sold` wrap around here, which 2^33 trades of the largest quantity reach.
 const DAILY_RANGE: i128 = 1 << u64::BITS;
 
-pub(crate) const FREE_POSITION: Position = Position {
-    carried: 0,
-    bought: 0,
-    sold: 0,
-    open_buy: 0,
-    open_sell: 0,
-    firm: 0,
-    instrument: 0,
-    day: 0,
-};
+pub(crate) const FREE_POSITION: Position =
+    Position { carried: 0, bought: 0, sold: 0, open_buy: 0, open_sell: 0, firm: 0, instrument: 0, day: 0 };
 
 impl Position {
     /// Quantity bought minus quantity sold, over all days.
@@ -87,21 +79,13 @@ impl Position {
     #[inline(always)]
     pub fn traded(&mut self, side: Side, quantity: u32) {
         let [buy, sell] = by_side(side, quantity);
-        self.update_daily(
-            self.bought.overflowing_add(buy),
-            self.sold.overflowing_add(sell),
-            DAILY_RANGE,
-        );
+        self.update_daily(self.bought.overflowing_add(buy), self.sold.overflowing_add(sell), DAILY_RANGE);
     }
 
     /// Subtracts the quantity of a broken trade of today.
     pub fn broken(&mut self, side: Side, quantity: u32) {
         let [buy, sell] = by_side(side, quantity);
-        self.update_daily(
-            self.bought.overflowing_sub(buy),
-            self.sold.overflowing_sub(sell),
-            -DAILY_RANGE,
-        );
+        self.update_daily(self.bought.overflowing_sub(buy), self.sold.overflowing_sub(sell), -DAILY_RANGE);
     }
 
     /// Stores the daily quantities, each given with whether it has wrapped around. What it has then `lost` moves into
@@ -150,13 +134,7 @@ pub(crate) struct Positions {
 
 impl Positions {
     pub fn new() -> Self {
-        Self {
-            table: Vec::new(),
-            live: 0,
-            positions_max: 0,
-            day: 0,
-            purge_from: None,
-        }
+        Self { table: Vec::new(), live: 0, positions_max: 0, day: 0, purge_from: None }
     }
 
     #[inline(always)]
@@ -308,12 +286,7 @@ impl Positions {
             return None;
         }
         let at = self.free_from(self.home(firm, instrument));
-        self.table[at] = Position {
-            firm,
-            instrument,
-            day: self.day,
-            ..FREE_POSITION
-        };
+        self.table[at] = Position { firm, instrument, day: self.day, ..FREE_POSITION };
         self.live += 1;
         Some(at)
     }

@@ -94,21 +94,12 @@ pub(crate) struct Protections {
 
 impl Protections {
     pub fn new() -> Self {
-        Self {
-            table: Vec::new(),
-            free: NONE,
-            pending: Vec::new(),
-        }
+        Self { table: Vec::new(), free: NONE, pending: Vec::new() }
     }
 
     pub fn grow(&mut self, protections_max: u32, progress: Progress<'_>) {
         let from = self.table.len() as u32;
-        grow_in_steps(
-            &mut self.table,
-            protections_max as usize,
-            FREE_PROTECTION,
-            progress,
-        );
+        grow_in_steps(&mut self.table, protections_max as usize, FREE_PROTECTION, progress);
         for index in in_steps((from..protections_max).rev(), progress) {
             self.table[index as usize].next = self.free;
             self.free = index;
@@ -150,8 +141,7 @@ impl Protections {
 
     /// Returns whether new orders of this group are refused.
     pub fn refuses(&self, first: u32, group_id: u16) -> bool {
-        self.list(first)
-            .any(|protection| protection.tripped && protection.covers(group_id))
+        self.list(first).any(|protection| protection.tripped && protection.covers(group_id))
     }
 
     /// Sets a session's protection, replacing one for the same orders. `first` is the head of the
@@ -178,8 +168,7 @@ impl Protections {
 
     /// Returns whether a session has a protection for exactly these orders.
     pub fn has(&self, first: u32, group_key: u32) -> bool {
-        self.list(first)
-            .any(|protection| protection.group_key == group_key)
+        self.list(first).any(|protection| protection.group_key == group_key)
     }
 
     pub fn is_full(&self) -> bool {
@@ -201,10 +190,7 @@ impl Protections {
         } else {
             self.table[before as usize].next = next;
         }
-        self.table[at as usize] = Protection {
-            next: self.free,
-            ..FREE_PROTECTION
-        };
+        self.table[at as usize] = Protection { next: self.free, ..FREE_PROTECTION };
         self.free = at;
     }
 

@@ -22,14 +22,8 @@ pub struct Rates {
 impl Rates {
     /// `rates` are in 10^-[`RATE_DECIMALS`]. `None` unless they are at most [`RATES_MAX`], in ascending order of
     /// currency, each from 1 to [`RATE_MAX`] and for another currency than `currency`, which they require.
-    pub fn new(
-        currency: Currency,
-        rates: impl IntoIterator<Item = (Currency, u64)>,
-    ) -> Option<Self> {
-        let mut all = Self {
-            currency,
-            ..Self::default()
-        };
+    pub fn new(currency: Currency, rates: impl IntoIterator<Item = (Currency, u64)>) -> Option<Self> {
+        let mut all = Self { currency, ..Self::default() };
         let mut last = Currency::NONE;
         for (at, (other, rate)) in rates.into_iter().enumerate() {
             let is_other = currency != Currency::NONE && other != currency;

@@ -32,12 +32,7 @@ pub(crate) struct Trade {
     pub aggressor: TradeSide,
 }
 
-const NO_SIDE: TradeSide = TradeSide {
-    owner: 0,
-    number: 0,
-    firm: FirmId(0),
-    client_order_id: [b' '; 14],
-};
+const NO_SIDE: TradeSide = TradeSide { owner: 0, number: 0, firm: FirmId(0), client_order_id: [b' '; 14] };
 
 pub(crate) const NO_TRADE: Trade = Trade {
     match_number: 0,
@@ -65,12 +60,7 @@ const LOCATE_WORDS: usize = (u16::MAX as usize + 1) / 64;
 
 impl Trades {
     pub fn new() -> Self {
-        Self {
-            ring: Vec::new(),
-            today: 0,
-            first_breakable: 0,
-            freed: Vec::new(),
-        }
+        Self { ring: Vec::new(), today: 0, first_breakable: 0, freed: Vec::new() }
     }
 
     #[inline(always)]
@@ -89,8 +79,7 @@ impl Trades {
         // Match numbers jump when a timeline starts, so two trades may map to the same slot. The
         // later one wins. Only known trades compete, because an image has no others.
         for trade in in_steps(before.iter(), progress) {
-            if self.is_known(trade) && self.overwritten_by(trade.match_number) < trade.match_number
-            {
+            if self.is_known(trade) && self.overwritten_by(trade.match_number) < trade.match_number {
                 self.keep(trade);
             }
         }
@@ -122,12 +111,7 @@ impl Trades {
 
     /// Begins a day after the trade `last_match`. After a roll, the trades of the previous day can still be broken,
     /// unless their locate is `free`.
-    pub fn begin_day(
-        &mut self,
-        last_match: u64,
-        is_roll: bool,
-        free: impl Iterator<Item = Locate>,
-    ) {
+    pub fn begin_day(&mut self, last_match: u64, is_roll: bool, free: impl Iterator<Item = Locate>) {
         let previous = core::mem::replace(&mut self.today, last_match.saturating_add(1));
         self.first_breakable = if is_roll { previous } else { self.today };
         if !self.are_kept() {
@@ -142,11 +126,7 @@ impl Trades {
     fn is_known(&self, trade: &Trade) -> bool {
         let locate = trade.instrument.0 as usize;
         let is_freed = self.freed[locate / 64] >> (locate % 64) & 1 != 0;
-        let first = if is_freed {
-            self.today
-        } else {
-            self.first_breakable
-        };
+        let first = if is_freed { self.today } else { self.first_breakable };
         trade.match_number >= first.max(1)
     }
 

@@ -34,11 +34,7 @@ impl Plain {
 /// Removes the stops that a trade triggers and returns them: buys first, the nearest trigger first, then by reference.
 fn trade(list: &mut Vec<Plain>, traded: i64) -> Vec<u32> {
     list.iter_mut().for_each(|stop| stop.follow(traded));
-    let mut reached: Vec<Plain> = list
-        .iter()
-        .copied()
-        .filter(|s| s.is_reached(traded))
-        .collect();
+    let mut reached: Vec<Plain> = list.iter().copied().filter(|s| s.is_reached(traded)).collect();
     list.retain(|stop| !stop.is_reached(traded));
     reached.sort_by_key(|stop| match stop.side {
         Side::Buy => (0, stop.price, stop.reference),
@@ -64,11 +60,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 fn trigger_of(side: Side, price: u32, offset: u32, last: u32) -> Trigger {
-    if offset == 0 {
-        Trigger::fixed(side, price)
-    } else {
-        Trigger::trailing(side, offset, price, last)
-    }
+    if offset == 0 { Trigger::fixed(side, price) } else { Trigger::trailing(side, offset, price, last) }
 }
 
 proptest! {
@@ -132,12 +124,7 @@ fn a_trade_does_not_visit_every_stop() {
         let side = Side::Sell;
         let trigger = Trigger::trailing(side, 500_000 + index % 1_000, 0, 1_000_000);
         let reference = u64::from(index) + 1;
-        let waiting = Waiting {
-            slot: index,
-            reference,
-            side,
-            price: 0,
-        };
+        let waiting = Waiting { slot: index, reference, side, price: 0 };
         stops.add(index, 1, trigger, waiting);
     }
     for price in 0..100_000 {

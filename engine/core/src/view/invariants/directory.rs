@@ -15,23 +15,15 @@ impl StateMachine {
             let symbol = InstrumentName::new(self.instruments.get(id).symbol.trim_ascii_end());
             let name = Some(data.name).filter(|name| *name != InstrumentName::NONE);
             names += usize::from(name.is_some());
-            if name
-                .iter()
-                .chain(&symbol)
-                .any(|it| self.holder_of(it) != Some(id))
-            {
+            if name.iter().chain(&symbol).any(|it| self.holder_of(it) != Some(id)) {
                 return Err(state("a name is not unique among names and symbols"));
             }
             if !self.directory.is_used(id) && !self.instruments.is_empty(id) {
-                return Err(state(
-                    "an instrument has orders, but its scale is not fixed",
-                ));
+                return Err(state("an instrument has orders, but its scale is not fixed"));
             }
             let units = Units::of(data, &conversion.rates);
             if conversion.units(id) != units || (units != Units::default() && !self.risk.converts) {
-                return Err(state(
-                    "an instrument's units do not match its reference data",
-                ));
+                return Err(state("an instrument's units do not match its reference data"));
             }
             if conversion.notional_limits != 0 && !conversion.rates.covers(data.quote_currency) {
                 return Err(state("a notional limit covers a currency without a rate"));

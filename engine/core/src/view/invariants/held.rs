@@ -16,13 +16,7 @@ impl StateMachine {
         }
         let peg = self.pegs.get(index);
         let limit = !Price(peg.price).is_market();
-        if limit
-            && !self
-                .instruments
-                .get(order.instrument())
-                .grid()
-                .contains(peg.price)
-        {
+        if limit && !self.instruments.get(order.instrument()).grid().contains(peg.price) {
             return Err("a pegged order has an invalid limit");
         }
         let extension = self.extensions.get(index);
@@ -44,10 +38,7 @@ impl StateMachine {
     /// Checks a live order if it is held or pegged.
     pub(crate) fn check_waiting(&self, slot: u32) -> Result<(), InvariantError> {
         let order = self.pool.order(slot);
-        let wrong = |what| InvariantError::Book {
-            instrument: self.instruments.id(Locate(order.book())),
-            what,
-        };
+        let wrong = |what| InvariantError::Book { instrument: self.instruments.id(Locate(order.book())), what };
         let detail = &self.details[slot as usize];
         let index = detail.extension;
         if index != NONE && self.pegs.holds(index) {
@@ -77,9 +68,7 @@ impl StateMachine {
             return Err(wrong("a waiting order's display flags disagree"));
         }
         if extension.has_reserve_state() || !extension.has_valid_display() {
-            return Err(wrong(
-                "a waiting order has a reserve or an invalid display size",
-            ));
+            return Err(wrong("a waiting order has a reserve or an invalid display size"));
         }
         Ok(())
     }

@@ -34,11 +34,7 @@ impl StateMachine {
     /// must not run on the hot path.
     pub fn check_invariants(&self) -> Result<(), InvariantError> {
         self.check_counts(self.check_books()?, self.check_sessions()?)?;
-        if self
-            .sessions
-            .order_counts
-            .agrees(&self.order_counts(&mut || ()))
-        {
+        if self.sessions.order_counts.agrees(&self.order_counts(&mut || ())) {
             Ok(())
         } else {
             Err(state("the order counts do not match the live orders"))
@@ -69,28 +65,18 @@ impl StateMachine {
         Ok((orders, levels))
     }
 
-    fn check_counts(
-        &self,
-        (mut orders, levels): (u32, u32),
-        (listed, extended): (u32, u32),
-    ) -> Check {
+    fn check_counts(&self, (mut orders, levels): (u32, u32), (listed, extended): (u32, u32)) -> Check {
         orders += self.stops.check().map_err(state)?;
         self.pegs.check().map_err(state)?;
         orders += self.pegs.live();
         if self.touched.any() && self.has_work_left() {
-            return Err(state(
-                "an instrument is unsettled although the work limit was not reached",
-            ));
+            return Err(state("an instrument is unsettled although the work limit was not reached"));
         }
         if orders != self.pool.live() {
-            return Err(state(
-                "the books and the pool disagree on the number of live orders",
-            ));
+            return Err(state("the books and the pool disagree on the number of live orders"));
         }
         if levels != self.pool.levels.occupied() {
-            return Err(state(
-                "the books and the pool disagree on the number of price levels",
-            ));
+            return Err(state("the books and the pool disagree on the number of price levels"));
         }
         self.check_expiry().map_err(state)?;
         self.timers.check().map_err(state)?;
@@ -98,9 +84,7 @@ impl StateMachine {
             return Err(state("orders and extensions disagree on their number"));
         }
         if listed != orders {
-            return Err(state(
-                "the sessions and the books disagree on the number of live orders",
-            ));
+            return Err(state("the sessions and the books disagree on the number of live orders"));
         }
         if !self.day.open && !self.sessions.sweeps.restatements.is_empty() {
             return Err(state("a restatement outlived the day"));
@@ -114,10 +98,7 @@ impl StateMachine {
 
     fn check_book(&self, id: Locate) -> Result<(u32, u32), InvariantError> {
         let instrument = self.instruments.get(id);
-        let wrong = |what| InvariantError::Book {
-            instrument: self.instruments.id(id),
-            what,
-        };
+        let wrong = |what| InvariantError::Book { instrument: self.instruments.id(id), what };
         let mut counts = (0, 0);
         for book_kind in BookKind::ALL {
             let book = self.instruments.book(id, book_kind);
@@ -185,12 +166,7 @@ impl StateMachine {
         Ok(())
     }
 
-    fn check_orders(
-        &self,
-        instrument: &Instrument,
-        book: &Book,
-        lane: usize,
-    ) -> Result<(), &'static str> {
+    fn check_orders(&self, instrument: &Instrument, book: &Book, lane: usize) -> Result<(), &'static str> {
         let mut at = None;
         let folded = !instrument.state.accumulates();
         while let Some((level, tick)) = self.pool.next_level(book, lane, at) {
@@ -207,9 +183,7 @@ impl StateMachine {
                 let extension = self.extensions.of(detail.extension);
                 // A reserve order draws a reference when it moves to the back of its level.
                 let reference = self.display_reference(slot).0;
-                if reference <= last_reference
-                    || !(detail.reference..=self.last.reference).contains(&reference)
-                {
+                if reference <= last_reference || !(detail.reference..=self.last.reference).contains(&reference) {
                     return Err("time priority is not by order reference");
                 }
                 last_reference = reference;
@@ -338,29 +312,20 @@ impl StateMachine {
         if session.connected && !self.day.open {
             return Err(state("a session is connected outside the day"));
         }
-        if session
-            .reconnect_by
-            .is_some_and(|by| session.connected || by < self.risk.grace.deadline)
-        {
-            return Err(state(
-                "a session has a deadline while it is connected, or before the earliest one",
-            ));
+        if session.reconnect_by.is_some_and(|by| session.connected || by < self.risk.grace.deadline) {
+            return Err(state("a session has a deadline while it is connected, or before the earliest one"));
         }
         let is_awaited = session.reconnect_by.is_some() && self.day.open;
         if session.resumable().is_some() && !session.connected && !is_awaited {
             return Err(state("a connection that has ended can be resumed"));
         }
-        let stored = session
-            .is_screened
-            .then_some(self.risk.throttle(id).unscreened_max);
+        let stored = session.is_screened.then_some(self.risk.throttle(id).unscreened_max);
         if session.connected && stored != self.screening(id) {
             return Err(state("a session's screening flag is wrong"));
         }
         let is_used = session.connected || session.open_orders != 0 || session.next_outbound != 1;
         if session.drop_copy.is_some() && is_used {
-            return Err(state(
-                "a drop copy session has a connection, an order or an outbound message",
-            ));
+            return Err(state("a drop copy session has a connection, an order or an outbound message"));
         }
         if session.next_outbound == 0 {
             return Err(state("an outbound number is 0"));

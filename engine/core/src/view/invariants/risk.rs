@@ -19,8 +19,7 @@ impl StateMachine {
         if !self.risk.tracking {
             return Ok(());
         }
-        let mut firms =
-            alloc::vec![(Exposure::default(), NO_TOTALS); self.bounds.firms_max as usize + 1];
+        let mut firms = alloc::vec![(Exposure::default(), NO_TOTALS); self.bounds.firms_max as usize + 1];
         let conversion = &self.risk.conversion;
         let mut open: BTreeMap<(u32, u32), [u64; 2]> = BTreeMap::new();
         for id in self.sessions.defined() {
@@ -28,10 +27,7 @@ impl StateMachine {
             let mut slot = self.sessions.get(id).first_order;
             while slot != NONE {
                 let (order, quantity) = (self.counted(slot), self.open_of(slot));
-                let (units, notional) = (
-                    conversion.units(order.instrument),
-                    notional(order.price, quantity),
-                );
+                let (units, notional) = (conversion.units(order.instrument), notional(order.price, quantity));
                 for (sum, totals) in [&mut own, &mut firms[order.firm.0 as usize]] {
                     sum.open_orders += 1;
                     if units.is_plain() {
@@ -49,9 +45,7 @@ impl StateMachine {
             }
         }
         for (id, _) in self.firms.defined() {
-            if (self.risk.firm(id).account.exposure, *conversion.of_firm(id))
-                != firms[id.0 as usize]
-            {
+            if (self.risk.firm(id).account.exposure, *conversion.of_firm(id)) != firms[id.0 as usize] {
                 return Err(state("a firm's exposure does not match its live orders"));
             }
         }
@@ -63,9 +57,7 @@ impl StateMachine {
 
     fn check_positions(&self, open: &BTreeMap<(u32, u32), [u64; 2]>) -> Check {
         let positions = &self.risk.positions;
-        if positions.iter().count() != positions.live() as usize
-            || positions.live() > self.risk.bounds.positions_max
-        {
+        if positions.iter().count() != positions.live() as usize || positions.live() > self.risk.bounds.positions_max {
             return Err(state("the position count is wrong or above positions_max"));
         }
         for position in positions.iter() {
@@ -75,9 +67,7 @@ impl StateMachine {
             }
             let counted = [position.open_buy, position.open_sell];
             if open.get(&pair).copied().unwrap_or_default() != counted {
-                return Err(state(
-                    "a position's open quantity does not match its orders",
-                ));
+                return Err(state("a position's open quantity does not match its orders"));
             }
         }
         let there = |pair: &(u32, u32)| {

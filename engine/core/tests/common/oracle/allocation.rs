@@ -5,12 +5,7 @@ use super::*;
 /// Returns the rule's letter, the minimum allocation and the top order's percentage; `None` if the
 /// definition is invalid.
 pub(super) fn allocation(parts: &[(u16, Policy, Vec<u8>)]) -> Option<(u8, u32, u32)> {
-    let value = |tag: u16| {
-        parts
-            .iter()
-            .find(|part| part.0 == tag)
-            .map(|part| &part.2[..])
-    };
+    let value = |tag: u16| parts.iter().find(|part| part.0 == tag).map(|part| &part.2[..]);
     let integer = |tag: u16| match value(tag) {
         None => Some(0),
         Some(bytes) => Some(u32::from_le_bytes(bytes.try_into().ok()?)),
@@ -60,10 +55,7 @@ impl Oracle {
     pub(super) fn take_round(&mut self, order: &mut Order, at: usize, mode: u8) {
         let party = order.session;
         let level = self.at_price_of(at);
-        let shown: Vec<u32> = level
-            .iter()
-            .map(|reference| self.orders[self.at(*reference)].shown())
-            .collect();
+        let shown: Vec<u32> = level.iter().map(|reference| self.orders[self.at(*reference)].shown()).collect();
         let total = shown.iter().copied().fold(0, u32::saturating_add);
         let allocated = if order.open >= total {
             shown
@@ -108,17 +100,11 @@ impl Oracle {
             }
         } else if self.fault != Fault::NoTopShare {
             let exact = wanted * u64::from(percent);
-            let lots = if self.fault == Fault::TopShareRoundedDown {
-                exact / (100 * lot)
-            } else {
-                exact.div_ceil(100 * lot)
-            };
+            let lots =
+                if self.fault == Fault::TopShareRoundedDown { exact / (100 * lot) } else { exact.div_ceil(100 * lot) };
             allocated[0] = (lots * lot).min(wanted).min(u64::from(shown[0])) as u32;
         }
-        let sharing = allocated
-            .iter()
-            .filter(|allocated| **allocated != 0)
-            .count();
+        let sharing = allocated.iter().filter(|allocated| **allocated != 0).count();
         if sharing as u64 > self.executions_left {
             return allocated;
         }

@@ -68,12 +68,8 @@ impl Oracle {
         if (high - low) / tick < 200 {
             return (low..=high).step_by(tick as usize).collect();
         }
-        let around = limits
-            .iter()
-            .flat_map(|price| [price - tick, *price, price + tick]);
-        let mut prices: Vec<i64> = around
-            .filter(|price| (low..=high).contains(price))
-            .collect();
+        let around = limits.iter().flat_map(|price| [price - tick, *price, price + tick]);
+        let mut prices: Vec<i64> = around.filter(|price| (low..=high).contains(price)).collect();
         prices.sort_unstable();
         prices.dedup();
         prices
@@ -110,11 +106,7 @@ impl Oracle {
             let tick = instrument.tick_size;
             let middle = (low.0 / tick + (high.0 / tick - low.0 / tick) / 2) * tick;
             let wanted = instrument.auction_reference().unwrap_or(middle);
-            at(if self.fault == Fault::AuctionIgnoresReference {
-                middle
-            } else {
-                wanted.clamp(low.0, high.0)
-            })
+            at(if self.fault == Fault::AuctionIgnoresReference { middle } else { wanted.clamp(low.0, high.0) })
         };
         let side = match bids.cmp(&asks) {
             std::cmp::Ordering::Less => b'S',
@@ -151,12 +143,7 @@ impl Oracle {
         let mut left = quantity;
         while left > 0 {
             let mut pair = [true, false].map(|buy| self.first_called(id, state, buy));
-            let shares = pair
-                .iter()
-                .map(|at| u64::from(self.orders[*at].open))
-                .min()
-                .unwrap()
-                .min(left);
+            let shares = pair.iter().map(|at| u64::from(self.orders[*at].open)).min().unwrap().min(left);
             left -= shares;
             self.matches += 1;
             let [bid, ask] = pair;
@@ -229,8 +216,7 @@ impl Oracle {
 
     /// Each reserve order keeps what is left of its display, or is refreshed.
     pub(super) fn fold(&mut self, id: u32) {
-        let own =
-            |order: &&Order| order.terms.instrument == id && order.floor != 0 && !order.waits();
+        let own = |order: &&Order| order.terms.instrument == id && order.floor != 0 && !order.waits();
         let orders = self.orders.iter().filter(own);
         let mut references: Vec<_> = orders.map(|order| order.terms.order_reference).collect();
         references.sort_unstable();
@@ -276,13 +262,10 @@ impl Oracle {
         let (rules, reference) = (instrument.rules, instrument.reference);
         let last = instrument.prices.last_price.get().or(reference);
         let mut bounds = Vec::new();
-        for (around, width, ticks) in [
-            (reference, rules.static_collar, rules.static_ticks),
-            (last, rules.dynamic_collar, rules.dynamic_ticks),
-        ] {
-            let Some(price) =
-                around.filter(|price| *price > instrument.lowest() - instrument.tick_size)
-            else {
+        for (around, width, ticks) in
+            [(reference, rules.static_collar, rules.static_ticks), (last, rules.dynamic_collar, rules.dynamic_ticks)]
+        {
+            let Some(price) = around.filter(|price| *price > instrument.lowest() - instrument.tick_size) else {
                 continue;
             };
             let sign = if buy { 1 } else { -1 };

@@ -11,10 +11,7 @@ impl Oracle {
         let wanted = trimmed(&body.requested_session);
         let named = !wanted.is_empty() && wanted == trimmed(&name);
         let available = named || wanted.is_empty() && self.day_open;
-        let reason = match self
-            .sessions
-            .get(&id)
-            .filter(|session| session.user == user && session.drop_copy.is_none())
+        let reason = match self.sessions.get(&id).filter(|session| session.user == user && session.drop_copy.is_none())
         {
             None => Some(LoginRejectReason::NotAuthorized),
             Some(_) if self.is_earlier(&wanted) => Some(LoginRejectReason::EarlierSession),
@@ -27,11 +24,7 @@ impl Oracle {
             Some(_) => None,
         };
         if let Some(reason) = reason {
-            self.output.push(Output::Control(Control::LoginRejected {
-                gateway,
-                connection,
-                reason,
-            }));
+            self.output.push(Output::Control(Control::LoginRejected { gateway, connection, reason }));
             return;
         }
         if self.day_open {
@@ -48,11 +41,7 @@ impl Oracle {
         }
         let session = &self.sessions[&id];
         let next = session.next_outbound;
-        let first = if body.requested_number == 0 {
-            next
-        } else {
-            body.requested_number.max(session.first_readable)
-        };
+        let first = if body.requested_number == 0 { next } else { body.requested_number.max(session.first_readable) };
         let control = Control::LoginAccepted {
             gateway,
             connection,
@@ -80,11 +69,7 @@ impl Oracle {
         }
         let current = trimmed(&self.session_name);
         let date: u32 = wanted[..8].parse().unwrap();
-        if is_name(&current) {
-            *wanted < *current
-        } else {
-            date < self.date
-        }
+        if is_name(&current) { *wanted < *current } else { date < self.date }
     }
 
     pub(super) fn end(&mut self, id: u32, why: ConnectionEnd) {

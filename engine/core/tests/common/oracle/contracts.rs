@@ -56,8 +56,7 @@ impl Oracle {
     pub(super) fn expire_contract(&mut self, id: u32) {
         self.end_instrument(id);
         let instrument = InstrumentId(id);
-        self.output
-            .push(Output::Control(Control::InstrumentExpired { instrument }));
+        self.output.push(Output::Control(Control::InstrumentExpired { instrument }));
     }
 
     pub(super) fn expire_overdue_contracts(&mut self) {
@@ -79,11 +78,10 @@ impl Oracle {
 
     pub(super) fn report_settlement(&mut self, id: u32) {
         if let Some(price) = self.instruments[&id].settlement {
-            self.output
-                .push(Output::Control(Control::InstrumentSettled {
-                    instrument: InstrumentId(id),
-                    price: Price(price),
-                }));
+            self.output.push(Output::Control(Control::InstrumentSettled {
+                instrument: InstrumentId(id),
+                price: Price(price),
+            }));
         }
     }
 

@@ -4,21 +4,13 @@ use super::*;
 
 impl Oracle {
     pub(super) fn enter(&mut self, session: u32, body: &EnterOrder, options: &Read) {
-        let user_ref = UserRef {
-            number: body.user_ref_num,
-            index: options.channel(),
-        };
+        let user_ref = UserRef { number: body.user_ref_num, index: options.channel() };
         let before = self.last(session, user_ref.index);
         if !self.consume_number(session, user_ref.index, user_ref.number) {
             return;
         }
         if self.is_in_use(session, user_ref) {
-            return self.reject(
-                session,
-                user_ref,
-                RejectReason::UserRefInUse,
-                body.client_order_id,
-            );
+            return self.reject(session, user_ref, RejectReason::UserRefInUse, body.client_order_id);
         }
         let terms = Terms {
             instrument: self.instrument_of(&body.symbol).unwrap_or(0),
@@ -70,8 +62,7 @@ impl Oracle {
             }
             Err(reason) => {
                 if self.fault == Fault::RejectConsumesNothing {
-                    self.numbers
-                        .insert(self.key(session, user_ref.index), before);
+                    self.numbers.insert(self.key(session, user_ref.index), before);
                 }
                 self.reject(session, user_ref, reason, body.client_order_id);
                 self.count_reject(session, &terms, options, reason);
@@ -79,12 +70,7 @@ impl Oracle {
         }
     }
 
-    pub(super) fn may_enter(
-        &self,
-        session: u32,
-        terms: &Terms,
-        options: &Read,
-    ) -> Result<u32, RejectReason> {
+    pub(super) fn may_enter(&self, session: u32, terms: &Terms, options: &Read) -> Result<u32, RejectReason> {
         if let Some(reason) = self.restriction(session, options) {
             return Err(reason);
         }
@@ -104,9 +90,7 @@ impl Oracle {
             return Err(RejectReason::Other);
         }
         let code = options.values.get(&2).map_or(&b"    "[..], |code| code);
-        let firm = self
-            .firm_named(session, code)
-            .ok_or(RejectReason::FirmNotAuthorized)?;
+        let firm = self.firm_named(session, code).ok_or(RejectReason::FirmNotAuthorized)?;
         if who.disabled.contains(&firm) && self.fault != Fault::DisableIgnored {
             return Err(RejectReason::Other);
         }
@@ -145,19 +129,12 @@ impl Oracle {
 
     /// Returns an order's expiry time, or 0 if it does not expire. `None`: time in force and
     /// options conflict.
-    pub(super) fn deadline(
-        &self,
-        terms: &Terms,
-        options: &Read,
-        inherited: Option<u64>,
-    ) -> Option<u64> {
+    pub(super) fn deadline(&self, terms: &Terms, options: &Read, inherited: Option<u64>) -> Option<u64> {
         let (seconds, date) = (options.integer(15), options.integer(204));
         match terms.time_in_force {
             b'0' | b'1' | b'3' if seconds == 0 && date == 0 => Some(0),
             b'6' if inherited.is_some() => inherited,
-            b'6' if (1..86_400).contains(&seconds) && date == 0 => {
-                Some(self.now + seconds * 1_000_000_000)
-            }
+            b'6' if (1..86_400).contains(&seconds) && date == 0 => Some(self.now + seconds * 1_000_000_000),
             b'6' if seconds == 0 && date > self.now => Some(date),
             _ => None,
         }
@@ -179,29 +156,13 @@ impl Oracle {
     /// removed.
     pub(super) fn level_free(&self, terms: &Terms, without: Option<usize>) -> bool {
         let place = |terms: &Terms| {
-            (
-                terms.instrument,
-                is_buy(terms.side),
-                terms.price.min(MARKET),
-                terms.display == b'N',
-                self.only(terms),
-            )
+            (terms.instrument, is_buy(terms.side), terms.price.min(MARKET), terms.display == b'N', self.only(terms))
         };
-        let others = self
-            .orders
-            .iter()
-            .enumerate()
-            .filter(|(at, order)| Some(*at) != without && !order.waits());
+        let others = self.orders.iter().enumerate().filter(|(at, order)| Some(*at) != without && !order.waits());
         let levels: BTreeSet<_> = others
             .map(|(_, order)| {
                 let (instrument, buy, _, hidden, _) = place(&order.terms);
-                (
-                    instrument,
-                    buy,
-                    order.price().min(MARKET),
-                    hidden,
-                    order.only,
-                )
+                (instrument, buy, order.price().min(MARKET), hidden, order.only)
             })
             .collect();
         let slack = usize::from(self.fault == Fault::LevelBoundOffByOne);
@@ -242,10 +203,7 @@ impl Oracle {
         let waits = self.stop_of(terms, options).is_some();
         let may_cross = (may_cross || replaces) && terms.time_in_force == b'0' && !waits;
         fail(cross && !may_cross, RejectReason::InvalidCrossOrder)?;
-        fail(
-            !b"YAN".contains(&terms.display),
-            RejectReason::InvalidDisplay,
-        )?;
+        fail(!b"YAN".contains(&terms.display), RejectReason::InvalidDisplay)?;
         let is_market = [instrument.market(), 0x7FFF_FFFF].contains(&terms.price);
         let (floor, random) = (options.integer(5), options.integer(13));
         let bad = terms.time_in_force == b'3'
@@ -254,22 +212,15 @@ impl Oracle {
             || is_market
             || !floor.is_multiple_of(u64::from(lot))
             || floor.saturating_sub(random)
-                * (self.feature_for("displays_max", terms.instrument)
-                    + slack(Fault::DisplaysOffByOne))
+                * (self.feature_for("displays_max", terms.instrument) + slack(Fault::DisplaysOffByOne))
                 < u64::from(quantity);
         let odd = random != 0 && (random >= floor || !random.is_multiple_of(u64::from(lot)));
         fail((floor != 0 && bad) || odd, RejectReason::InvalidMaxFloor)?;
         self.check_peg(terms, options)?;
-        fail(
-            options.values.contains_key(&14),
-            RejectReason::RoutingNotAllowed,
-        )?;
+        fail(options.values.contains_key(&14), RejectReason::RoutingNotAllowed)?;
         fail(terms.intermarket_sweep != b'N', RejectReason::IsoNotAllowed)?;
         let post_only = options.letter(12, b'N') == b'P';
-        fail(
-            post_only && (terms.time_in_force == b'3' || cross),
-            RejectReason::Other,
-        )?;
+        fail(post_only && (terms.time_in_force == b'3' || cross), RejectReason::Other)?;
         let min = options.integer(3) as u32;
         let odd = !min.is_multiple_of(lot) && self.fault != Fault::MinimumNotInLots;
         let bad = terms.time_in_force != b'3' || min > quantity || odd;
@@ -277,15 +228,10 @@ impl Oracle {
         let price = terms.price;
         let bad = !instrument.has_price(price)
             || price + slack(Fault::PriceMaxOffByOne).cast_signed()
-                > self
-                    .feature_for("price_max", terms.instrument)
-                    .cast_signed()
+                > self.feature_for("price_max", terms.instrument).cast_signed()
             || !self.on_tick(instrument, price);
         fail((!is_market || post_only) && bad, RejectReason::InvalidPrice)?;
-        fail(
-            !self.stop_is_right(terms, options),
-            RejectReason::InvalidPrice,
-        )?;
+        fail(!self.stop_is_right(terms, options), RejectReason::InvalidPrice)?;
         let takes = state == b'T' && !cross && price < MARKET && !instrument.rules.calls;
         let stop = self.stop_of(terms, options).is_some();
         let beyond = takes && self.beyond_collar(terms.instrument, is_buy(terms.side), price);
@@ -310,17 +256,12 @@ impl Oracle {
             }
             if let Some((_, value)) = kept {
                 // The firm is that of the original order, with its current code.
-                let value = if tag == 2 {
-                    self.firms[&original.firm].to_vec()
-                } else {
-                    value.clone()
-                };
+                let value = if tag == 2 { self.firms[&original.firm].to_vec() } else { value.clone() };
                 merged.entry(tag).or_insert(value);
             }
         }
         let shows = original.terms.options.contains(&(205, b"Y".to_vec()));
-        if shows && self.feature("attribution") == 1 && self.fault != Fault::ReplaceDropsAttribution
-        {
+        if shows && self.feature("attribution") == 1 && self.fault != Fault::ReplaceDropsAttribution {
             merged.entry(205).or_insert(b"Y".to_vec());
         }
         let displayed = time_in_force != b'3' && display != b'N';
@@ -360,10 +301,7 @@ impl Oracle {
     }
 
     pub(super) fn replace(&mut self, session: u32, body: &ReplaceOrder, options: &Read) {
-        let user_ref = UserRef {
-            number: body.user_ref_num,
-            index: options.channel(),
-        };
+        let user_ref = UserRef { number: body.user_ref_num, index: options.channel() };
         let Some(at) = self.find(session, user_ref.index, body.original_user_ref_num) else {
             return;
         };
@@ -375,12 +313,7 @@ impl Oracle {
         }
         if self.is_in_use(session, user_ref) {
             self.consume_number(session, user_ref.index, user_ref.number);
-            return self.reject(
-                session,
-                user_ref,
-                RejectReason::UserRefInUse,
-                body.client_order_id,
-            );
+            return self.reject(session, user_ref, RejectReason::UserRefInUse, body.client_order_id);
         }
         if self.is_stale(session, options) {
             return self.cancel_at(at, CancelReason::User);
@@ -396,9 +329,7 @@ impl Oracle {
                 Some(RejectReason::FirmNotAuthorized)
             }
             _ if !self.sessions[&session].order_entry => Some(RejectReason::Other),
-            _ if self.sessions[&session].disabled.contains(&original.firm) => {
-                Some(RejectReason::Other)
-            }
+            _ if self.sessions[&session].disabled.contains(&original.firm) => Some(RejectReason::Other),
             _ if self.shut(session, original.firm) => Some(RejectReason::Other),
             _ if self.has_tripped(session, &original.terms) => Some(RejectReason::Other),
             b'H' => Some(RejectReason::Halted),
@@ -409,12 +340,8 @@ impl Oracle {
             self.reject(session, user_ref, reason, body.client_order_id);
             return;
         }
-        let (merged, inherited) =
-            self.inherit(&original, &options.values, body.time_in_force, body.display);
-        let merged = Read {
-            values: merged,
-            ..*options
-        };
+        let (merged, inherited) = self.inherit(&original, &options.values, body.time_in_force, body.display);
+        let merged = Read { values: merged, ..*options };
         let mut terms = original.terms.clone();
         terms.user_ref = user_ref;
         terms.side = merged.letter(27, original.terms.side);
@@ -440,8 +367,7 @@ impl Oracle {
         let peg = pegs::peg_of(&merged);
         let waits = stop.is_some() || peg.is_some();
         let extends = merged.integer(5) != 0 || waits;
-        let full =
-            extends && !is_extended(&original) && self.extended() >= self.bounds[0].div_ceil(4);
+        let full = extends && !is_extended(&original) && self.extended() >= self.bounds[0].div_ceil(4);
         let no_level = !waits && !self.level_free(&terms, Some(at));
         if (rests(&terms, state) || waits) && (full || no_level) {
             self.reject(session, user_ref, RejectReason::Other, body.client_order_id);
@@ -453,22 +379,12 @@ impl Oracle {
             return;
         }
         self.orders.remove(at);
-        let executed = if self.fault == Fault::ReplaceIgnoresExecuted {
-            0
-        } else {
-            original.executed
-        };
+        let executed = if self.fault == Fault::ReplaceIgnoresExecuted { 0 } else { original.executed };
         let open = body.quantity - executed;
         self.references += 1;
         terms.order_reference = self.references;
-        let output = Terms {
-            quantity: open,
-            ..terms.clone()
-        };
-        self.emit(
-            session,
-            Message::Replaced(original.terms.user_ref.number, output),
-        );
+        let output = Terms { quantity: open, ..terms.clone() };
+        self.emit(session, Message::Replaced(original.terms.user_ref.number, output));
         let deadline = self.deadline(&terms, &merged, inherited).unwrap();
         let order = Order {
             valuation: self.valuation(&terms, &merged),

@@ -41,12 +41,7 @@ impl Order {
     /// Sorts resting orders: by book; displayed bids, displayed asks, hidden bids, hidden asks; best price first.
     fn ladder_position(&self) -> (Only, bool, bool, i128) {
         let is_sell = !is_buy(self.terms.side);
-        (
-            self.only,
-            hidden(&self.terms),
-            is_sell,
-            -self.aggressiveness(),
-        )
+        (self.only, hidden(&self.terms), is_sell, -self.aggressiveness())
     }
 }
 
@@ -104,12 +99,7 @@ impl Oracle {
         self.expiry.overlaps += usize::from(self.expiry.search.is_some());
         let all = self.fault == Fault::RollEndsGtc;
         let ends = |order: &&Order| !order.outlives_day() || (all && !order.by_date);
-        self.expiry.ended = self
-            .orders
-            .iter()
-            .filter(ends)
-            .map(Order::reference)
-            .collect();
+        self.expiry.ended = self.orders.iter().filter(ends).map(Order::reference).collect();
         self.expiry.search = Some((1, 0, self.references));
     }
 
@@ -154,11 +144,9 @@ impl Oracle {
     fn remove_timed_out(&mut self, budget: &mut u64) {
         let by_reference = self.fault == Fault::ExpiredByReference;
         while *budget != 0 {
-            let is_due =
-                |order: &&Order| order.deadline != 0 && order.deadline <= self.expiry.horizon;
+            let is_due = |order: &&Order| order.deadline != 0 && order.deadline <= self.expiry.horizon;
             let due = self.orders.iter().filter(is_due);
-            let first =
-                due.map(|order| (order.deadline * u64::from(!by_reference), order.reference()));
+            let first = due.map(|order| (order.deadline * u64::from(!by_reference), order.reference()));
             let Some((_, reference)) = first.min() else {
                 return;
             };
@@ -178,10 +166,7 @@ impl Oracle {
         let mut visits = budget * 10;
         while let Some((session, visited, last)) = self.expiry.search {
             let own = self.orders.iter().filter(|order| order.session == session);
-            let next = own
-                .map(Order::reference)
-                .filter(|it| (visited + 1..=last).contains(it))
-                .min();
+            let next = own.map(Order::reference).filter(|it| (visited + 1..=last).contains(it)).min();
             match next {
                 None if session == self.bounds[2] => self.expiry.search = None,
                 _ if visits == 0 => return,
@@ -201,17 +186,12 @@ impl Oracle {
     /// Of the first retired instrument with orders: the first order in its books, else a stop, else a pegged order.
     fn first_of_retired(&self) -> Option<usize> {
         let ids = self.orders.iter().map(|order| order.terms.instrument);
-        let id = ids
-            .filter(|id| self.has_lost_orders(*id))
-            .min_by_key(|id| self.instruments[id].locate)?;
+        let id = ids.filter(|id| self.has_lost_orders(*id)).min_by_key(|id| self.instruments[id].locate)?;
         let own = (0..self.orders.len()).filter(|at| self.orders[*at].terms.instrument == id);
         own.min_by_key(|at| {
             let order = &self.orders[*at];
             let buy = is_buy(order.terms.side);
-            let queued = self
-                .triggered
-                .iter()
-                .position(|it| *it == order.reference());
+            let queued = self.triggered.iter().position(|it| *it == order.reference());
             let held = match (queued, order.stop, order.peg) {
                 (Some(position), ..) => (1, false, position as i64, 0),
                 (_, Some(stop), _) => (2, !buy, stop.distance(buy), 0),
@@ -287,11 +267,7 @@ impl Oracle {
             order.peg = Some(peg);
         }
         let post_only = order.terms.options.contains(&(12, b"P".to_vec()));
-        let visits_max = if post_only {
-            1
-        } else {
-            self.feature("work_max") + 1
-        };
+        let visits_max = if post_only { 1 } else { self.feature("work_max") + 1 };
         let (mut found, mut visits) = (0, 0);
         for bucket in self.buckets(&order, None) {
             for (position, contra) in bucket.orders.iter().enumerate() {
@@ -324,19 +300,14 @@ impl Oracle {
 
     /// Removes the expired orders that cross in an auction. Returns false if there are more than `budget`.
     pub(super) fn clear_auction(&mut self, id: u32, state: u8, mut budget: u64) -> bool {
-        let own = || {
-            self.orders
-                .iter()
-                .filter(|order| self.participates(id, state, order))
-        };
+        let own = || self.orders.iter().filter(|order| self.participates(id, state, order));
         let crosses = |order: &&Order| {
             own().any(|other| {
                 is_buy(other.terms.side) != is_buy(order.terms.side)
                     && order.aggressiveness() + other.aggressiveness() >= 0
             })
         };
-        let expired =
-            own().filter(|order| self.is_expired(order) && self.fault != Fault::ExpiredInAuction);
+        let expired = own().filter(|order| self.is_expired(order) && self.fault != Fault::ExpiredInAuction);
         let mut expired: Vec<Order> = expired.filter(crosses).cloned().collect();
         expired.sort_by_key(Order::ladder_position);
         let mut references = expired.iter().map(Order::reference);

@@ -93,8 +93,7 @@ impl Oracle {
     pub(super) fn real_feature_for(&self, name: &str, instrument: u32) -> u64 {
         let number = Feature::of_name(name).unwrap().number;
         let own = self.features.own.get(&(number, instrument)).copied();
-        own.filter(|_| self.fault != Fault::OverridesIgnored)
-            .unwrap_or_else(|| self.feature(name))
+        own.filter(|_| self.fault != Fault::OverridesIgnored).unwrap_or_else(|| self.feature(name))
     }
 
     fn has_needed(&self, feature: &Feature, instrument: u32) -> bool {
@@ -105,7 +104,8 @@ impl Oracle {
 
     fn is_needed(&self, number: u32, at: Option<u64>) -> bool {
         let own = self.features.own.keys().map(|(number, _)| number);
-        let stays = |other: &&u32| !matches!(self.features.plans.get(other), Some((None, end, _)) if is_no_later(*end, at));
+        let stays =
+            |other: &&u32| !matches!(self.features.plans.get(other), Some((None, end, _)) if is_no_later(*end, at));
         let mut active = self.features.values.keys().filter(stays).chain(own);
         active.any(|other| named(*other).needs == number)
     }
@@ -157,13 +157,8 @@ impl Oracle {
                 return;
             };
             let is_plain = !parts.iter().any(|part| [293, 294].contains(&part.0));
-            let of_venue = [
-                "live_allocation",
-                "reduced_percent_min",
-                "professional_customers",
-                "attribution",
-                "work_max",
-            ];
+            let of_venue =
+                ["live_allocation", "reduced_percent_min", "professional_customers", "attribution", "work_max"];
             let is_venues = of_venue.contains(&feature.name);
             let in_range = (feature.lowest..=feature.highest).contains(&value);
             let is_ready = self.has_needed(feature, instrument);
@@ -175,14 +170,11 @@ impl Oracle {
                 self.features.previous_overrides.insert(key, None);
                 FeatureChange::Reverted
             } else {
-                self.features
-                    .previous_overrides
-                    .extend(own.map(|own| (key, Some(own))));
+                self.features.previous_overrides.extend(own.map(|own| (key, Some(own))));
                 FeatureChange::Activated
             }
         } else {
-            let needs =
-                |(other, of): &(u32, u32)| *of == instrument && named(*other).needs == number;
+            let needs = |(other, of): &(u32, u32)| *of == instrument && named(*other).needs == number;
             let is_alone = !self.features.values.contains_key(&number);
             if own.is_none() || (is_alone && self.features.own.keys().any(needs)) {
                 return;
@@ -200,21 +192,13 @@ impl Oracle {
         for (number, instrument) in all {
             if !self.instruments.contains_key(&instrument) {
                 let before = self.features.own.remove(&(number, instrument)).unwrap();
-                self.features
-                    .previous_overrides
-                    .remove(&(number, instrument));
+                self.features.previous_overrides.remove(&(number, instrument));
                 self.emit_override_change(number, instrument, before, FeatureChange::Retired);
             }
         }
     }
 
-    fn emit_override_change(
-        &mut self,
-        number: u32,
-        instrument: u32,
-        before: u64,
-        why: FeatureChange,
-    ) {
+    fn emit_override_change(&mut self, number: u32, instrument: u32, before: u64, why: FeatureChange) {
         self.output.push(Output::Control(Control::FeatureChanged {
             feature: number,
             instrument: InstrumentId(instrument),
@@ -237,12 +221,7 @@ impl Oracle {
     }
 
     /// A `value` of `None` reverts the feature.
-    pub(super) fn command_feature(
-        &mut self,
-        number: u32,
-        value: Option<u64>,
-        parts: &[(u16, Policy, Vec<u8>)],
-    ) {
+    pub(super) fn command_feature(&mut self, number: u32, value: Option<u64>, parts: &[(u16, Policy, Vec<u8>)]) {
         let feature = named(number);
         let at = parts.iter().find(|part| part.0 == 293);
         let at = at.map(|part| u64::from_le_bytes(part.2[..].try_into().unwrap()));
@@ -265,19 +244,7 @@ impl Oracle {
         if is_same && at.is_none() && is_stated && !self.is_final(number) {
             let bounds = |guards: &[Guard]| -> Vec<_> {
                 let in_force = guards.iter().filter(|g| self.now < g.since + g.lifetime);
-                in_force
-                    .map(|g| {
-                        (
-                            g.kind,
-                            g.reason,
-                            g.most,
-                            g.window,
-                            g.firms,
-                            g.lifetime,
-                            g.warn_only,
-                        )
-                    })
-                    .collect()
+                in_force.map(|g| (g.kind, g.reason, g.most, g.window, g.firms, g.lifetime, g.warn_only)).collect()
             };
             let is_restored = self.features.earlier.get(&number) == Some(&None);
             if bounds(&guards) != bounds(&self.features.guards[&number]) && !is_restored {
@@ -312,12 +279,7 @@ impl Oracle {
             None if self.is_final(number) || self.is_needed(number, at) => return,
             None if !is_active => {
                 if at.is_none() && self.features.plans.remove(&number).is_some() {
-                    self.emit_feature_change(
-                        feature,
-                        self.feature(feature.name),
-                        0,
-                        FeatureChange::Dropped,
-                    );
+                    self.emit_feature_change(feature, self.feature(feature.name), 0, FeatureChange::Dropped);
                 }
                 return;
             }
@@ -377,12 +339,7 @@ impl Oracle {
         self.report_unchanged_value(feature, FeatureChange::Dropped, Some(refusal));
     }
 
-    fn report_unchanged_value(
-        &mut self,
-        feature: &Feature,
-        why: FeatureChange,
-        refusal: Option<Refusal>,
-    ) {
+    fn report_unchanged_value(&mut self, feature: &Feature, why: FeatureChange, refusal: Option<Refusal>) {
         let value = self.feature(feature.name);
         self.output.push(Output::Control(Control::FeatureChanged {
             feature: feature.number,
@@ -395,13 +352,7 @@ impl Oracle {
         }));
     }
 
-    fn change_feature(
-        &mut self,
-        number: u32,
-        value: Option<u64>,
-        mut guards: Vec<Guard>,
-        why: FeatureChange,
-    ) {
+    fn change_feature(&mut self, number: u32, value: Option<u64>, mut guards: Vec<Guard>, why: FeatureChange) {
         guards.iter_mut().for_each(|guard| guard.since = self.now);
         let feature = named(number);
         let why = match (value, why) {
@@ -411,9 +362,7 @@ impl Oracle {
         self.drop_plan(feature);
         let before = self.features.values.get(&number).copied();
         match (value, before) {
-            (Some(_), _) if why != FeatureChange::Activated => {
-                self.features.earlier.insert(number, None)
-            }
+            (Some(_), _) if why != FeatureChange::Activated => self.features.earlier.insert(number, None),
             (Some(_), Some(before)) => self.features.earlier.insert(number, Some(before)),
             _ => self.features.earlier.remove(&number),
         };
@@ -433,9 +382,7 @@ impl Oracle {
             self.features.guards.insert(number, guards);
         }
         if self.feature("attribution") == 0 {
-            self.sessions
-                .values_mut()
-                .for_each(|session| session.level = 0);
+            self.sessions.values_mut().for_each(|session| session.level = 0);
         }
     }
 
@@ -447,12 +394,7 @@ impl Oracle {
 
     /// Applies the changes that are due, at the day's opening or by time.
     pub(super) fn change_due_features(&mut self, with_the_day: bool) {
-        let time = |feature: &&Feature| {
-            self.features
-                .plans
-                .get(&feature.number)
-                .map(|(_, at, _)| *at)
-        };
+        let time = |feature: &&Feature| self.features.plans.get(&feature.number).map(|(_, at, _)| *at);
         let mut planned: Vec<&Feature> = REGISTRY.iter().filter(|f| time(f).is_some()).collect();
         let ends = |feature: &&Feature| self.features.plans[&feature.number].0.is_none();
         let (mut first, later): (Vec<_>, Vec<_>) = planned.into_iter().partition(ends);
@@ -461,11 +403,7 @@ impl Oracle {
         planned.sort_by_key(time);
         for feature in planned {
             let (value, at, guards) = self.features.plans[&feature.number].clone();
-            let is_due = if with_the_day {
-                at == 0
-            } else {
-                at != 0 && at <= self.now
-            };
+            let is_due = if with_the_day { at == 0 } else { at != 0 && at <= self.now };
             let is_possible = match value {
                 Some(value) => self.may_get(feature, value, None),
                 None => {
@@ -493,9 +431,7 @@ impl Oracle {
         }
         let is_one = |order: &&Order| order.terms.options.contains(&(4, b"P".to_vec()));
         let orders = self.orders.iter().filter(is_one);
-        let mut selected: Vec<_> = orders
-            .map(|order| (order.session, order.terms.order_reference))
-            .collect();
+        let mut selected: Vec<_> = orders.map(|order| (order.session, order.terms.order_reference)).collect();
         selected.sort_unstable();
         for (_, reference) in selected {
             let of = |order: &Order| order.terms.order_reference == reference;
@@ -506,28 +442,16 @@ impl Oracle {
 
     /// The features that have guards, each with its value before the last change.
     fn guarded(&self) -> Vec<(u32, u64)> {
-        let guarded = self
-            .features
-            .guards
-            .iter()
-            .filter(|(_, guards)| !guards.is_empty());
+        let guarded = self.features.guards.iter().filter(|(_, guards)| !guards.is_empty());
         let previous = |number: u32| match self.features.earlier.get(&number) {
             Some(earlier) => earlier.unwrap(),
             None => named(number).default,
         };
-        guarded
-            .map(|(number, _)| (*number, previous(*number)))
-            .collect()
+        guarded.map(|(number, _)| (*number, previous(*number))).collect()
     }
 
     /// A reject counts against a feature whose previous value would have accepted the order.
-    pub(super) fn count_reject(
-        &mut self,
-        session: u32,
-        terms: &Terms,
-        options: &Read,
-        reason: RejectReason,
-    ) {
+    pub(super) fn count_reject(&mut self, session: u32, terms: &Terms, options: &Read, reason: RejectReason) {
         for (number, previous) in self.guarded() {
             let in_force = self.features.values.clone();
             self.features.values.insert(number, previous);
@@ -549,10 +473,7 @@ impl Oracle {
                 "price_max" => u64::try_from(*self.prices.iter().max().unwrap()).unwrap_or(0),
                 _ => continue,
             };
-            let has_override = self
-                .features
-                .own
-                .contains_key(&(number, order.terms.instrument));
+            let has_override = self.features.own.contains_key(&(number, order.terms.instrument));
             let limit = self.instruments[&order.terms.instrument].feature(name, previous);
             if amount > limit && self.feature(name) > previous && !has_override {
                 self.count_for_guards(number, b'T', 0, order.session);

@@ -15,12 +15,7 @@ impl Through {
     pub fn of(command: &Command) -> Option<Self> {
         let (_, _, value) = command.parts.iter().find(|part| part.0 == 400)?;
         let word = |at: usize| u64::from_le_bytes(value[at..at + 8].try_into().unwrap());
-        Some(Self {
-            token: word(0),
-            grace: word(8),
-            requests: 0,
-            void: None,
-        })
+        Some(Self { token: word(0), grace: word(8), requests: 0, void: None })
     }
 }
 
@@ -47,16 +42,10 @@ impl Oracle {
         let refusal = match through {
             None if self.day_open => Some(ResumeRefusal::NewerLogin),
             None => Some(ResumeRefusal::DayClosed),
-            Some(through) => {
-                (through.void).or((!is_readable).then_some(ResumeRefusal::SequenceNumber))
-            }
+            Some(through) => (through.void).or((!is_readable).then_some(ResumeRefusal::SequenceNumber)),
         };
         if let Some(reason) = refusal {
-            return self.output.push(Output::Control(Control::ResumeRefused {
-                gateway,
-                connection,
-                reason,
-            }));
+            return self.output.push(Output::Control(Control::ResumeRefused { gateway, connection, reason }));
         }
         if session.connected {
             self.end(id, ConnectionEnd::Resumed);
@@ -84,13 +73,12 @@ impl Oracle {
         };
         through.requests += 1;
         if through.requests % 32 == 0 {
-            self.output
-                .push(Output::Control(Control::RequestsConfirmed {
-                    gateway: Gateway(GATEWAY),
-                    connection: session.connection,
-                    token: through.token,
-                    requests: through.requests,
-                }));
+            self.output.push(Output::Control(Control::RequestsConfirmed {
+                gateway: Gateway(GATEWAY),
+                connection: session.connection,
+                token: through.token,
+                requests: through.requests,
+            }));
         }
     }
 
@@ -103,14 +91,9 @@ impl Oracle {
         let reasons = [
             (self.is_stale(id, options), RejectReason::Stale),
             (self.window.is_some(), RejectReason::CancelOnly),
-            (
-                self.protection.risk.over_rate,
-                RejectReason::RiskPortMessageRate,
-            ),
+            (self.protection.risk.over_rate, RejectReason::RiskPortMessageRate),
         ];
-        reasons
-            .into_iter()
-            .find_map(|(applies, reason)| applies.then_some(reason))
+        reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
     }
 
     pub(super) fn start_window(&mut self, duration: u64) {
@@ -133,8 +116,7 @@ impl Oracle {
             (Some(_), Some(_)) => None,
         };
         let until = Timestamp(until.unwrap_or(0));
-        self.output
-            .push(Output::Control(Control::CancelOnly { until }));
+        self.output.push(Output::Control(Control::CancelOnly { until }));
         if let Some(code) = code.filter(|_| self.day_open) {
             self.broadcast(code);
         }

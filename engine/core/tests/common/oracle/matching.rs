@@ -63,12 +63,7 @@ impl Oracle {
             Fault::ThroughOwnLimit => self.instruments[&order.terms.instrument].tick_size,
             _ => 0,
         };
-        limit >= MARKET
-            || if is_buy(order.terms.side) {
-                price <= limit + slack
-            } else {
-                price + slack >= limit
-            }
+        limit >= MARKET || if is_buy(order.terms.side) { price <= limit + slack } else { price + slack >= limit }
     }
 
     /// Returns the quantity that `order` would trade now, by executing it on a copy.
@@ -84,11 +79,7 @@ impl Oracle {
         let mut order = order.clone();
         let before = order.executed;
         let collar = collar.into_iter().chain(self.before_own_party(&order));
-        let collar = if is_buy(order.terms.side) {
-            collar.min()
-        } else {
-            collar.max()
-        };
+        let collar = if is_buy(order.terms.side) { collar.min() } else { collar.max() };
         copy.take(&mut order, collar);
         order.executed - before
     }
@@ -110,11 +101,7 @@ impl Oracle {
         });
         let prices = own.map(|own| own.terms.price);
         let tick = self.instruments[&order.terms.instrument].tick_size;
-        if buy {
-            prices.min().map(|price| price - tick)
-        } else {
-            prices.max().map(|price| price + tick)
-        }
+        if buy { prices.min().map(|price| price - tick) } else { prices.max().map(|price| price + tick) }
     }
 
     pub(super) fn best_against(&self, order: &Order) -> Option<usize> {
@@ -138,13 +125,7 @@ impl Oracle {
         let buy = is_buy(order.terms.side);
         self.best_against(order).filter(|at| {
             let price = self.orders[*at].price();
-            collar.is_none_or(|collar| {
-                if buy {
-                    price <= collar
-                } else {
-                    price >= collar
-                }
-            })
+            collar.is_none_or(|collar| if buy { price <= collar } else { price >= collar })
         })
     }
 
@@ -164,8 +145,7 @@ impl Oracle {
     pub(super) fn take(&mut self, order: &mut Order, collar: Option<i64>) {
         self.price_pegs(order.terms.instrument);
         self.prices.clear();
-        self.executions_left =
-            self.feature("work_max") + u64::from(self.fault == Fault::WorkLimitOffByOne);
+        self.executions_left = self.feature("work_max") + u64::from(self.fault == Fault::WorkLimitOffByOne);
         let quantity = order.open + order.executed;
         self.take_at(order, collar);
         if self.prices.first() != self.prices.last() {
@@ -180,9 +160,7 @@ impl Oracle {
             && let Some(at) = self.best_within(order, collar)
         {
             let price = self.orders[at].price();
-            if self.orders[at].peg.is_some()
-                && price.unsigned_abs() > self.cap(&self.orders[at], &[])
-            {
+            if self.orders[at].peg.is_some() && price.unsigned_abs() > self.cap(&self.orders[at], &[]) {
                 self.count_execution();
                 self.cancel_at(at, CancelReason::NotionalLimit);
                 continue;
@@ -219,10 +197,7 @@ impl Oracle {
         let collar = collar.filter(|_| self.fault != Fault::CollarIgnored);
         let post_only = order.terms.options.contains(&(12, b"P".to_vec()));
         if post_only && self.would_take(&order) && self.fault != Fault::PostOnlyTakes {
-            return match self
-                .quiet_price(&order)
-                .filter(|price| price.unsigned_abs() <= self.cap(&order, &[]))
-            {
+            return match self.quiet_price(&order).filter(|price| price.unsigned_abs() <= self.cap(&order, &[])) {
                 Some(price) => self.reprice(order, price),
                 None => self.cancel_entering(&order, CancelReason::PostOnlyContra),
             };
@@ -271,11 +246,7 @@ impl Oracle {
         let tick = self.instruments[&id].tick_size;
         let (mut other, mut price) = (order.terms.clone(), contra?);
         loop {
-            price += if is_buy(order.terms.side) {
-                -tick
-            } else {
-                tick
-            };
+            price += if is_buy(order.terms.side) { -tick } else { tick };
             if !self.instruments[&id].has_price(price) {
                 return None;
             }
@@ -319,22 +290,12 @@ impl Oracle {
 
     pub(super) fn cancel_entering(&mut self, order: &Order, reason: CancelReason) {
         let (user_ref, quantity) = (order.terms.user_ref, order.open);
-        self.emit(
-            order.session,
-            Message::Canceled(Canceled {
-                user_ref,
-                quantity,
-                reason,
-            }),
-        );
+        self.emit(order.session, Message::Canceled(Canceled { user_ref, quantity, reason }));
     }
 
     pub(super) fn self_trade_mode(&self, order: &Order) -> u8 {
         let own = order.terms.options.iter().find(|(tag, _)| *tag == 203);
-        own.map_or(
-            self.sessions[&order.session].self_trade_mode,
-            |(_, mode)| mode[0],
-        )
+        own.map_or(self.sessions[&order.session].self_trade_mode, |(_, mode)| mode[0])
     }
 
     pub(super) fn same_party(&self, one: u32, other: u32) -> bool {
@@ -348,13 +309,7 @@ impl Oracle {
         self.prevent_quantity(order, at, quantity, strategy);
     }
 
-    pub(super) fn prevent_quantity(
-        &mut self,
-        order: &mut Order,
-        at: usize,
-        quantity_prevented: u32,
-        strategy: u8,
-    ) {
+    pub(super) fn prevent_quantity(&mut self, order: &mut Order, at: usize, quantity_prevented: u32, strategy: u8) {
         let resting = &mut self.orders[at];
         let (resting_loss, own_loss) = match strategy {
             b'N' => (0, order.open),
@@ -370,20 +325,11 @@ impl Oracle {
         order.first = order.first.saturating_sub(own_loss);
         let price = Price(resting.price());
         let (session, resting_ref, left) = (resting.session, resting.terms.user_ref, resting.open);
-        let sides = [
-            (session, resting_ref, resting_loss, b'A'),
-            (order.session, order.terms.user_ref, own_loss, b'R'),
-        ];
+        let sides = [(session, resting_ref, resting_loss, b'A'), (order.session, order.terms.user_ref, own_loss, b'R')];
         for (session, user_ref, decrement, liquidity) in sides {
             if decrement != 0 {
-                let canceled = SelfMatchCanceled {
-                    user_ref,
-                    decrement,
-                    quantity_prevented,
-                    price,
-                    liquidity,
-                    strategy,
-                };
+                let canceled =
+                    SelfMatchCanceled { user_ref, decrement, quantity_prevented, price, liquidity, strategy };
                 self.emit(session, Message::SelfMatchCanceled(canceled));
             }
         }
@@ -487,9 +433,7 @@ impl Oracle {
 
 /// Returns 64 random bits derived from the day's seed, the order and its refresh count.
 fn drawn(seed: u64, reference: u64, number: u64) -> u64 {
-    let mut x = seed
-        ^ reference.wrapping_mul(0x9E37_79B9_7F4A_7C15)
-        ^ number.wrapping_mul(0xD1B5_4A32_D192_ED03);
+    let mut x = seed ^ reference.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ number.wrapping_mul(0xD1B5_4A32_D192_ED03);
     x = (x ^ (x >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     x = (x ^ (x >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
     x ^ (x >> 31)

@@ -20,10 +20,7 @@ impl Oracle {
         let budget = self.feature_for("looks_max", id) as usize;
         let buckets = self.buckets(order, collar);
         let mode = self.self_trade_mode(order);
-        let shown = buckets
-            .iter()
-            .take(budget)
-            .flat_map(|bucket| &bucket.orders);
+        let shown = buckets.iter().take(budget).flat_map(|bucket| &bucket.orders);
         if mode == 0 && shown.map(Order::shown).fold(0, u32::saturating_add) >= minimum {
             return true;
         }
@@ -61,18 +58,14 @@ impl Oracle {
             if collar.is_some_and(|collar| if buy { price > collar } else { price < collar }) {
                 break;
             }
-            let is_own =
-                self.self_trade_mode(order) != 0 && self.same_party(order.session, contra.session);
+            let is_own = self.self_trade_mode(order) != 0 && self.same_party(order.session, contra.session);
             if contra.peg.is_some() && !is_own && price.unsigned_abs() > self.cap(&contra, &[]) {
                 contra.open = 0;
             }
             let pegged = contra.peg.map(|_| contra.terms.order_reference);
             let bucket = Some((price, hidden(&contra.terms), pegged));
             if bucket != last {
-                buckets.push(Bucket {
-                    orders: Vec::new(),
-                    is_shared: self.is_shared(order) && !hidden(&contra.terms),
-                });
+                buckets.push(Bucket { orders: Vec::new(), is_shared: self.is_shared(order) && !hidden(&contra.terms) });
                 last = bucket;
             }
             buckets.last_mut().unwrap().orders.push(contra);
@@ -103,11 +96,7 @@ impl Oracle {
                 if own || seen < bucket.orders.len() {
                     return false;
                 }
-                let all = bucket
-                    .orders
-                    .iter()
-                    .map(|other| other.open)
-                    .fold(0, u32::saturating_add);
+                let all = bucket.orders.iter().map(|other| other.open).fold(0, u32::saturating_add);
                 found += all.min(open);
                 open -= all.min(open);
             } else {
@@ -124,11 +113,7 @@ impl Oracle {
     }
 
     /// Counts the rounds for which the scan budget covers all orders of the bucket.
-    fn scan_rounds(
-        &self,
-        bucket: &Bucket,
-        (open, found, budget): (&mut u32, &mut u32, &mut usize),
-    ) {
+    fn scan_rounds(&self, bucket: &Bucket, (open, found, budget): (&mut u32, &mut u32, &mut usize)) {
         let mut rest: Vec<u32> = bucket.orders.iter().map(|other| other.open).collect();
         for round in 0.. {
             if *budget < rest.len() {

@@ -150,11 +150,7 @@ impl Order {
     }
 
     fn shown(&self) -> u32 {
-        if self.floor == 0 {
-            self.open
-        } else {
-            self.shown
-        }
+        if self.floor == 0 { self.open } else { self.shown }
     }
 }
 
@@ -394,11 +390,7 @@ impl Oracle {
         let timer = self.next_timer().map(|(time, ..)| time);
         let deadlines = self.orders.iter().map(|order| order.deadline);
         let deadlines = deadlines.filter(|deadline| *deadline != 0 && self.day_open);
-        deadlines
-            .chain(timer)
-            .chain(self.next_change())
-            .chain(self.window)
-            .min()
+        deadlines.chain(timer).chain(self.next_change()).chain(self.window).min()
     }
 
     pub fn prices(&self, instrument: u32) -> Option<Prices> {
@@ -430,12 +422,7 @@ impl Oracle {
         let number = *stream;
         *stream += 1;
         let time_ns = self.now - self.midnight;
-        self.output.push(Output::Event {
-            session,
-            number,
-            time_ns,
-            message,
-        });
+        self.output.push(Output::Event { session, number, time_ns, message });
     }
 
     fn broadcast(&mut self, code: SystemEventCode) {
@@ -449,9 +436,7 @@ impl Oracle {
     /// Returns the live orders of one side: displayed orders by priority, then hidden,
     /// auction-only, and currently priced pegged orders.
     pub fn side(&self, instrument: u32, buy: bool) -> Vec<Resting> {
-        let own = |order: &&Order| {
-            order.terms.instrument == instrument && is_buy(order.terms.side) == buy
-        };
+        let own = |order: &&Order| order.terms.instrument == instrument && is_buy(order.terms.side) == buy;
         let priced = self.orders.iter().filter(own).cloned().map(|mut order| {
             let price = order.peg.as_ref().and_then(|_| self.peg_price(&order));
             if let Some(peg) = &mut order.peg {
@@ -507,9 +492,7 @@ impl Oracle {
     }
 
     pub fn epoch(&self, session: u32) -> u32 {
-        self.sessions
-            .get(&session)
-            .map_or(0, |session| session.epoch)
+        self.sessions.get(&session).map_or(0, |session| session.epoch)
     }
 
     /// Whether there are untriggered stops, an open call phase and partly filled orders.
@@ -530,15 +513,9 @@ impl Oracle {
             return self.emit(session, Message::Executed(executed));
         }
         let shows = other.terms.options.contains(&(205, b"Y".to_vec()));
-        let counterparty = if shows || self.fault == Fault::FirmAlwaysShown {
-            self.firms[&other.firm]
-        } else {
-            *b"    "
-        };
-        let with = ExecutedWith {
-            executed,
-            counterparty,
-        };
+        let counterparty =
+            if shows || self.fault == Fault::FirmAlwaysShown { self.firms[&other.firm] } else { *b"    " };
+        let with = ExecutedWith { executed, counterparty };
         self.emit(session, Message::ExecutedWith(with));
     }
 

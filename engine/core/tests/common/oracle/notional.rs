@@ -5,20 +5,12 @@ use super::*;
 impl Order {
     /// The absolute value of the limit.
     fn limit_price(&self) -> u64 {
-        if self.terms.price < MARKET {
-            self.terms.price.unsigned_abs()
-        } else {
-            0
-        }
+        if self.terms.price < MARKET { self.terms.price.unsigned_abs() } else { 0 }
     }
 
     /// The price at which a live order counts towards the open notional.
     pub(super) fn counted_price(&self) -> u64 {
-        if self.stop.is_some() || self.peg.is_some() {
-            self.valuation
-        } else {
-            self.limit_price()
-        }
+        if self.stop.is_some() || self.peg.is_some() { self.valuation } else { self.limit_price() }
     }
 }
 
@@ -30,19 +22,12 @@ impl Oracle {
         if continuous {
             prices.extend(self.quote(terms.instrument, !buy));
         }
-        if !continuous || self.stop_of(terms, options).is_some() || pegs::peg_of(options).is_some()
-        {
+        if !continuous || self.stop_of(terms, options).is_some() || pegs::peg_of(options).is_some() {
             prices.extend(instrument.last.or(instrument.reference));
         }
         if terms.price < MARKET {
             // A limit order cannot trade at a price that is worse than its limit.
-            prices.retain(|price| {
-                if buy {
-                    *price < terms.price
-                } else {
-                    *price > terms.price
-                }
-            });
+            prices.retain(|price| if buy { *price < terms.price } else { *price > terms.price });
             prices.push(terms.price);
         }
         prices.into_iter().map(i64::unsigned_abs).max().unwrap()
@@ -53,11 +38,7 @@ impl Oracle {
         let risk = &self.protection.risk;
         let mut cap = u64::MAX;
         for of_session in [true, false] {
-            let limits = if of_session {
-                risk.sessions.get(&order.session)
-            } else {
-                risk.firms.get(&order.firm)
-            };
+            let limits = if of_session { risk.sessions.get(&order.session) } else { risk.firms.get(&order.firm) };
             let Some(limits) = limits else { continue };
             let within = |limit: u64, others: i128, quantity: u32| {
                 let budget = (i128::from(limit) * scale::LIMIT_UNIT - others).max(0);
@@ -65,24 +46,14 @@ impl Oracle {
                 u64::try_from(price).unwrap_or(u64::MAX)
             };
             if limits.order_notional_max != 0 {
-                cap = cap.min(within(
-                    limits.order_notional_max,
-                    0,
-                    order.open + order.executed,
-                ));
+                cap = cap.min(within(limits.order_notional_max, 0, order.open + order.executed));
             }
             let is_other = |other: &&Order| {
-                let own = if of_session {
-                    other.session == order.session
-                } else {
-                    other.firm == order.firm
-                };
+                let own = if of_session { other.session == order.session } else { other.firm == order.firm };
                 own && other.terms.order_reference != order.terms.order_reference
             };
             let worth = |other: &Order| {
-                let found = revalued
-                    .iter()
-                    .find(|(reference, _)| *reference == other.terms.order_reference);
+                let found = revalued.iter().find(|(reference, _)| *reference == other.terms.order_reference);
                 let price = found.map_or(other.counted_price(), |(_, price)| *price);
                 i128::from(price) * i128::from(other.open) * self.weight(other.terms.instrument)
             };
@@ -96,20 +67,11 @@ impl Oracle {
 
     /// Executes an order and cancels it where it would trade above its cap. Returns whether its
     /// minimum was available.
-    pub(super) fn take_within_cap(
-        &mut self,
-        order: &mut Order,
-        collar: Option<i64>,
-        minimum: u32,
-    ) -> bool {
+    pub(super) fn take_within_cap(&mut self, order: &mut Order, collar: Option<i64>, minimum: u32) -> bool {
         self.limited = false;
         let (cap, buy) = (self.cap(order, &[]), is_buy(order.terms.side));
         let highest = cap.min(1 << 40).cast_signed();
-        let lowest = if self.fault == Fault::NegativeNotionalIgnored {
-            -(1 << 40)
-        } else {
-            -highest
-        };
+        let lowest = if self.fault == Fault::NegativeNotionalIgnored { -(1 << 40) } else { -highest };
         let is_too_good = |price| if buy { price < lowest } else { price > highest };
         let fits = |price| (lowest..=highest).contains(&price);
         if !self.next_price(order, collar).is_some_and(is_too_good) {
@@ -118,8 +80,7 @@ impl Oracle {
             } else {
                 collar.map_or(lowest, |collar| collar.max(lowest))
             });
-            let enough = minimum == 0
-                || (self.available(order, bound) >= minimum && self.finds(order, bound, minimum));
+            let enough = minimum == 0 || (self.available(order, bound) >= minimum && self.finds(order, bound, minimum));
             if enough && !self.fits_work_limit(order, bound, minimum) {
                 self.limited = true;
                 return true;
@@ -148,15 +109,7 @@ impl Oracle {
         let price = self.best_against(order).map(|at| self.orders[at].price());
         self.unprice_pegs(order.terms.instrument);
         let buy = is_buy(order.terms.side);
-        price.filter(|price| {
-            collar.is_none_or(|collar| {
-                if buy {
-                    *price <= collar
-                } else {
-                    *price >= collar
-                }
-            })
-        })
+        price.filter(|price| collar.is_none_or(|collar| if buy { *price <= collar } else { *price >= collar }))
     }
 
     /// Cancels the orders whose cap is below the auction's price, until the price stays within those checked.
@@ -166,8 +119,7 @@ impl Oracle {
             let Some((price, ..)) = self.outcome(id, state) else {
                 return;
             };
-            if checked.iter().any(|low| *low <= price) && checked.iter().any(|high| *high >= price)
-            {
+            if checked.iter().any(|low| *low <= price) && checked.iter().any(|high| *high >= price) {
                 return;
             }
             let price = if round < 8 { price } else { 2 * price };
@@ -180,20 +132,12 @@ impl Oracle {
             };
             let mut undervalued = self.orders.clone();
             undervalued.retain(|order| {
-                let is_bounded =
-                    order.terms.price < MARKET && is_buy(order.terms.side) == (price > 0);
+                let is_bounded = order.terms.price < MARKET && is_buy(order.terms.side) == (price > 0);
                 self.participates(id, state, order)
                     && !is_bounded
                     && rank(order, order.terms.price) < rank(order, price)
             });
-            undervalued.sort_by_key(|o| {
-                (
-                    o.only,
-                    hidden(&o.terms),
-                    !is_buy(o.terms.side),
-                    rank(o, o.terms.price),
-                )
-            });
+            undervalued.sort_by_key(|o| (o.only, hidden(&o.terms), !is_buy(o.terms.side), rank(o, o.terms.price)));
             let mut revalued = Vec::new();
             for order in undervalued {
                 if price.unsigned_abs() <= self.cap(&order, &revalued) {

@@ -66,37 +66,20 @@ impl Oracle {
     }
 
     pub(super) fn set_bounds(&mut self, b: &SetBounds) {
-        let new = [
-            b.open_orders_max,
-            b.instruments_max,
-            b.sessions_max,
-            b.firms_max,
-            b.price_levels_max,
-        ];
-        if new
-            .iter()
-            .zip(&self.bounds)
-            .all(|(new, old)| *new > 0 && new >= old)
-        {
+        let new = [b.open_orders_max, b.instruments_max, b.sessions_max, b.firms_max, b.price_levels_max];
+        if new.iter().zip(&self.bounds).all(|(new, old)| *new > 0 && new >= old) {
             self.bounds = new;
         }
     }
 
     pub(super) fn define_firm(&mut self, body: &DefineFirm) {
-        let taken = self
-            .firms
-            .iter()
-            .any(|(id, code)| *id != body.firm && *code == body.code);
+        let taken = self.firms.iter().any(|(id, code)| *id != body.firm && *code == body.code);
         if (1..=self.bounds[3]).contains(&body.firm) && body.code != *b"    " && !taken {
             self.firms.insert(body.firm, body.code);
         }
     }
 
-    pub(super) fn define_session(
-        &mut self,
-        body: &DefineSession,
-        parts: &[(u16, Policy, Vec<u8>)],
-    ) {
+    pub(super) fn define_session(&mut self, body: &DefineSession, parts: &[(u16, Policy, Vec<u8>)]) {
         let user = body.user.map(|letter| letter.to_ascii_uppercase());
         let others = self.sessions.iter().filter(|(id, _)| **id != body.session);
         if !(1..=self.bounds[2]).contains(&body.session)
@@ -118,12 +101,7 @@ impl Oracle {
             }
             permitted.push(firm);
         }
-        let part = |tag: u16| {
-            parts
-                .iter()
-                .find(|part| part.0 == tag)
-                .map(|part| &part.2[..])
-        };
+        let part = |tag: u16| parts.iter().find(|part| part.0 == tag).map(|part| &part.2[..]);
         let (group, mode) = (part(258), part(259));
         if group.is_some_and(|group| group.len() != 4)
             || mode.is_some_and(|mode| mode.len() != 1 || !b"NOBD".contains(&mode[0]))
@@ -175,9 +153,7 @@ impl Oracle {
             session.level = 0;
         }
         session.user = user;
-        session
-            .disabled
-            .retain(|firm| *firm == body.firm || permitted.contains(firm));
+        session.disabled.retain(|firm| *firm == body.firm || permitted.contains(firm));
         session.permitted = permitted;
         session.order_entry = body.order_entry == 1;
         session.self_trade_group = group;
@@ -197,21 +173,15 @@ impl Oracle {
             None => letter.is_none(),
             Some(_) => letter.is_some() && (before.user, before.firm) == (user, body.firm),
         };
-        self.sessions.get(&body.session).is_none_or(is_kept)
-            && (!has_stream(letter) || streams.count() < 256)
+        self.sessions.get(&body.session).is_none_or(is_kept) && (!has_stream(letter) || streams.count() < 256)
     }
 
-    pub(super) fn define_instrument(
-        &mut self,
-        body: &DefineInstrument,
-        parts: &[(u16, Policy, Vec<u8>)],
-    ) {
+    pub(super) fn define_instrument(&mut self, body: &DefineInstrument, parts: &[(u16, Policy, Vec<u8>)]) {
         let Some(rules) = Rules::of(parts) else {
             return;
         };
         let id = body.instrument;
-        let Some((units, quantity_max)) =
-            scale::Units::of(parts).filter(|(units, _)| self.may_get_units(id, units))
+        let Some((units, quantity_max)) = scale::Units::of(parts).filter(|(units, _)| self.may_get_units(id, units))
         else {
             return;
         };
@@ -236,8 +206,7 @@ impl Oracle {
                 return;
             };
             let (from, tick) = value.split_at(4);
-            let [from, tick] =
-                [from, tick].map(|half| u32::from_le_bytes(half.try_into().unwrap()));
+            let [from, tick] = [from, tick].map(|half| u32::from_le_bytes(half.try_into().unwrap()));
             let last = bands.last().map_or(0, |band| band.0);
             let wrong = from <= last || from > 1_999_999_900 || tick == 0;
             if wrong || !tick.is_multiple_of(body.tick_size) || bands.len() == 20 {
@@ -251,26 +220,16 @@ impl Oracle {
         let tick_size = i64::from(body.tick_size);
         let mut price_min = None;
         if let Some((_, _, value)) = parts.iter().find(|part| part.0 == 330) {
-            let Ok(price) = value
-                .as_slice()
-                .try_into()
-                .map(i32::from_le_bytes)
-                .map(i64::from)
-            else {
+            let Ok(price) = value.as_slice().try_into().map(i32::from_le_bytes).map(i64::from) else {
                 return;
             };
             let has_percent = rules.static_collar != 0 || rules.dynamic_collar != 0;
-            if price > 0
-                || price % tick_size != 0
-                || tick_size - price > 1_999_999_900
-                || has_percent
-            {
+            if price > 0 || price % tick_size != 0 || tick_size - price > 1_999_999_900 || has_percent {
                 return;
             }
             price_min = Some(price);
         }
-        let is_same_grid =
-            |now: &Instrument| (now.tick_size, now.price_min) == (tick_size, price_min);
+        let is_same_grid = |now: &Instrument| (now.tick_size, now.price_min) == (tick_size, price_min);
         if let Some(now) = self.instruments.get(&id) {
             let live = self.orders.iter().any(|order| order.terms.instrument == id);
             if live && (!is_same_grid(now) || now.symbol != body.symbol) {
@@ -282,8 +241,7 @@ impl Oracle {
         };
         if let Some(now) = self.instruments.get(&id) {
             let live = self.orders.iter().any(|order| order.terms.instrument == id);
-            let free = self.fault == Fault::AllocationChangesAnyTime
-                || self.feature("live_allocation") == 1;
+            let free = self.fault == Fault::AllocationChangesAnyTime || self.feature("live_allocation") == 1;
             if live && self.day_open && now.allocation != allocation && !free {
                 return;
             }
@@ -444,10 +402,7 @@ impl Oracle {
         carried.sort_by_key(|order| (order.session, order.terms.order_reference));
         for order in carried {
             let UserRef { number, index } = order.terms.user_ref;
-            let last = self
-                .numbers
-                .entry(self.key(order.session, index))
-                .or_default();
+            let last = self.numbers.entry(self.key(order.session, index)).or_default();
             *last = u64::from(number).max(*last);
             let displayed = match order.displayed_in_call {
                 _ if hidden(&order.terms) || order.waits() => 0,
@@ -501,7 +456,6 @@ impl Oracle {
         }
         self.begin_grace();
         let session_name = self.session_name;
-        self.output
-            .push(Output::Control(Control::DayClosed { session_name }));
+        self.output.push(Output::Control(Control::DayClosed { session_name }));
     }
 }

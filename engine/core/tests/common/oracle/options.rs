@@ -67,10 +67,7 @@ impl Read {
             || self.letter(10, b'L') != b'L'
             || self.integer(11) != 0
             || ![b'P', b'N'].contains(&self.letter(12, b'N'))
-            || self
-                .values
-                .get(&203)
-                .is_some_and(|mode| !b"NOBD".contains(&mode[0]))
+            || self.values.get(&203).is_some_and(|mode| !b"NOBD".contains(&mode[0]))
             || self.letter(17, b' ') != b' '
             || !(professional || [b'R', b'N', b' '].contains(&self.letter(4, b' ')))
             || ![b'Y', b'N', b' '].contains(&self.letter(16, b' '))

@@ -35,12 +35,7 @@ pub(super) fn peg_of(options: &Read) -> Option<Peg> {
         other => other,
     };
     let offset = i64::from(options.integer(7) as u32 as i32);
-    Some(Peg {
-        kind,
-        offset,
-        at: None,
-        wants: 0,
-    })
+    Some(Peg { kind, offset, at: None, wants: 0 })
 }
 
 impl Oracle {
@@ -116,30 +111,16 @@ impl Oracle {
         let mut wanted = follows + peg.offset;
         if order.terms.price < MARKET && self.fault != Fault::PegThroughItsLimit {
             let limit = order.terms.price;
-            wanted = if buy {
-                wanted.min(limit)
-            } else {
-                wanted.max(limit)
-            };
+            wanted = if buy { wanted.min(limit) } else { wanted.max(limit) };
         }
         let listing = &self.instruments[&instrument];
         let (lowest, highest) = (listing.lowest(), listing.highest());
-        let mut price = if buy {
-            wanted.min(highest)
-        } else {
-            wanted.max(lowest)
-        };
+        let mut price = if buy { wanted.min(highest) } else { wanted.max(lowest) };
         if let Some(other) = other.filter(|_| self.fault != Fault::PegLocksQuote) {
-            price = if buy {
-                price.min(other - tick)
-            } else {
-                price.max(other + tick)
-            };
+            price = if buy { price.min(other - tick) } else { price.max(other + tick) };
         }
         let wants = if buy { wanted } else { -wanted };
-        (lowest..=highest)
-            .contains(&price)
-            .then_some((wants, price))
+        (lowest..=highest).contains(&price).then_some((wants, price))
     }
 
     /// Prices all pegged orders of an instrument from the current quote.
@@ -175,26 +156,17 @@ impl Oracle {
                 order.terms.instrument == instrument && side && order.peg.is_some()
             });
             // The order that trades first; the oldest on a tie.
-            let best = own
-                .filter(|order| !order.waits())
-                .min_by_key(|order| -order.peg.unwrap().wants);
+            let best = own.filter(|order| !order.waits()).min_by_key(|order| -order.peg.unwrap().wants);
             if let Some(best) = best.filter(|best| self.best_against(best).is_some()) {
                 crossing.push(best.terms.order_reference);
             }
         }
-        if self.fault == Fault::OldestPegTakes {
-            crossing.into_iter().min()
-        } else {
-            crossing.into_iter().max()
-        }
+        if self.fault == Fault::OldestPegTakes { crossing.into_iter().min() } else { crossing.into_iter().max() }
     }
 
     pub(super) fn pegs_cross(&self, instrument: u32) -> bool {
-        let mut copy = Self {
-            orders: self.orders.clone(),
-            instruments: self.instruments.clone(),
-            ..Self::new(self.fault)
-        };
+        let mut copy =
+            Self { orders: self.orders.clone(), instruments: self.instruments.clone(), ..Self::new(self.fault) };
         copy.price_pegs(instrument);
         copy.crossing_peg(instrument).is_some()
     }

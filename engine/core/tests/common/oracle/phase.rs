@@ -69,9 +69,7 @@ impl Oracle {
     fn may_enter_state(&self, id: u32, to: u8) -> bool {
         let there = self.instruments.get(&id).filter(|there| !there.retired);
         let from = there.map(|instrument| instrument.state);
-        b"CPOTHVL".contains(&to)
-            && from.is_some_and(|from| may_follow(from, to))
-            && (self.day_open || !is_call(to))
+        b"CPOTHVL".contains(&to) && from.is_some_and(|from| may_follow(from, to)) && (self.day_open || !is_call(to))
     }
 
     pub(super) fn start_auction(&mut self, body: &StartAuction) {
@@ -132,10 +130,7 @@ impl Oracle {
             (body.closing_auction_ms, b'L'),
             (body.closed_ms, b'C'),
         ];
-        let times: Vec<_> = times
-            .into_iter()
-            .filter(|(time, _)| *time != u32::MAX)
-            .collect();
+        let times: Vec<_> = times.into_iter().filter(|(time, _)| *time != u32::MAX).collect();
         // The times must ascend, beginning with any of them and continuing after midnight.
         let ascends = times.is_empty()
             || (0..times.len()).any(|first| {
@@ -159,8 +154,7 @@ impl Oracle {
         let price_max = self.feature_for("price_max", body.instrument);
         if let Some(instrument) = self.instruments.get_mut(&body.instrument)
             && !instrument.retired
-            && (body.price == i64::MIN
-                || instrument.has_price(body.price) && body.price <= price_max.cast_signed())
+            && (body.price == i64::MIN || instrument.has_price(body.price) && body.price <= price_max.cast_signed())
         {
             instrument.reference = (body.price != i64::MIN).then_some(body.price);
         }
@@ -171,8 +165,7 @@ impl Oracle {
         if from == to {
             return;
         }
-        let ends_call =
-            (to == b'T' || (to == b'C' && is_call(from))) && !self.instruments[&id].retired;
+        let ends_call = (to == b'T' || (to == b'C' && is_call(from))) && !self.instruments[&id].retired;
         if ends_call {
             self.clear_auction(id, from, u64::MAX);
         }
@@ -190,11 +183,7 @@ impl Oracle {
             self.uncross(id, from);
         }
         let reason = |traded: bool| {
-            if traded {
-                CancelReason::ImmediateOrCancel
-            } else {
-                CancelReason::Closed
-            }
+            if traded { CancelReason::ImmediateOrCancel } else { CancelReason::Closed }
         };
         if (to == b'T' || to == b'C') && self.fault != Fault::AuctionOrdersStay {
             self.cancel_only(id, Only::Call, reason(to == b'T' || is_call(from)));
@@ -211,10 +200,7 @@ impl Oracle {
         instrument.call_ms = None;
         instrument.interrupted = None;
         instrument.indicates = None;
-        self.output.push(Output::Control(Control::InstrumentState {
-            instrument: InstrumentId(id),
-            state: to,
-        }));
+        self.output.push(Output::Control(Control::InstrumentState { instrument: InstrumentId(id), state: to }));
         if is_call(to) {
             self.plan_indication(id, self.now);
             self.indicate(id);
@@ -272,21 +258,14 @@ impl Oracle {
         if !self.day_open {
             return None;
         }
-        let instruments =
-            self.instruments
-                .values()
-                .filter(|it| !it.retired)
-                .flat_map(|instrument| {
-                    let id = u64::from(instrument.locate);
-                    let call = instrument.call_ends.map(|(time, _)| (time, 1, id, 0));
-                    let planned = instrument
-                        .planned
-                        .first()
-                        .map(|(time, _)| (*time, 1, id, 1));
-                    let indicates = instrument.indicates.map(|time| (time, 1, id, 3));
-                    let expires = instrument.expires_at.map(|time| (time, 1, id, 2));
-                    [call, planned, expires, indicates].into_iter().flatten()
-                });
+        let instruments = self.instruments.values().filter(|it| !it.retired).flat_map(|instrument| {
+            let id = u64::from(instrument.locate);
+            let call = instrument.call_ends.map(|(time, _)| (time, 1, id, 0));
+            let planned = instrument.planned.first().map(|(time, _)| (*time, 1, id, 1));
+            let indicates = instrument.indicates.map(|time| (time, 1, id, 3));
+            let expires = instrument.expires_at.map(|time| (time, 1, id, 2));
+            [call, planned, expires, indicates].into_iter().flatten()
+        });
         let grace = self.protection.risk.deadline;
         let grace = (grace != 0).then_some((grace, 2, 0, 0));
         instruments.chain(grace).min()
@@ -332,10 +311,7 @@ impl Oracle {
             let instrument = self.instruments.get_mut(&id).unwrap();
             let close = instrument.prices.previous_close_price;
             if self.fault != Fault::DailyPricesNotReset {
-                instrument.prices = Prices {
-                    previous_close_price: close,
-                    ..Prices::default()
-                };
+                instrument.prices = Prices { previous_close_price: close, ..Prices::default() };
             }
             instrument.reference = close.get().or(instrument.reference);
             let passed = instrument.plan(&self.times, self.now);
@@ -424,11 +400,7 @@ impl Instrument {
     fn plan(&mut self, times: &SetDayTimes, now: u64) -> u8 {
         let plan = |(time, state): &(u32, u8)| {
             let is_evening = *time >= times.evening_ms;
-            let from = if is_evening {
-                times.evening_times_from
-            } else {
-                times.times_from
-            };
+            let from = if is_evening { times.evening_times_from } else { times.times_from };
             let early_ms = match state {
                 b'L' | b'C' => times.early_ms,
                 _ => 0,

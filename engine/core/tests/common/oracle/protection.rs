@@ -54,12 +54,7 @@ impl Oracle {
 
     fn states(&self, session: u32, firm: u32) -> [u8; 4] {
         let of_firm = self.protection.firms.get(&firm).copied();
-        [
-            self.protection.venue,
-            self.protection.node,
-            self.sessions[&session].entry,
-            of_firm.unwrap_or(b'E'),
-        ]
+        [self.protection.venue, self.protection.node, self.sessions[&session].entry, of_firm.unwrap_or(b'E')]
     }
 
     /// Returns whether the operator has disabled entry for this firm on this session.
@@ -88,10 +83,7 @@ impl Oracle {
         if !self.day_open
             || !known(body.session, self.sessions.contains_key(&body.session))
             || !known(body.firm, self.firms.contains_key(&body.firm))
-            || !known(
-                body.instrument,
-                self.instruments.contains_key(&body.instrument),
-            )
+            || !known(body.instrument, self.instruments.contains_key(&body.instrument))
             || ![0, b'B', b'S', b'T', b'E'].contains(&body.side)
             || body.by_group > 1
             || (body.by_group == 0 && body.group_id != 0)
@@ -102,9 +94,7 @@ impl Oracle {
             let group = order.terms.options.iter().find(|(tag, _)| *tag == 24);
             let group = group.map_or(0, |(_, value)| u16::from_le_bytes([value[0], value[1]]));
             (body.session == 0 || body.session == order.session)
-                && (body.firm == 0
-                    || body.firm == order.firm
-                    || self.fault == Fault::FirmNotCompared)
+                && (body.firm == 0 || body.firm == order.firm || self.fault == Fault::FirmNotCompared)
                 && (body.instrument == 0 || body.instrument == order.terms.instrument)
                 && (body.side == 0 || body.side == order.terms.side)
                 && (body.by_group == 0 || body.group_id == group)

@@ -41,10 +41,7 @@ impl Oracle {
     }
 
     pub(super) fn mass_cancel(&mut self, session: u32, body: &MassCancel, options: &Read) {
-        let user_ref = UserRef {
-            number: body.user_ref_num,
-            index: options.channel(),
-        };
+        let user_ref = UserRef { number: body.user_ref_num, index: options.channel() };
         if !self.consume_number(session, user_ref.index, user_ref.number) {
             return;
         }
@@ -68,31 +65,19 @@ impl Oracle {
             return self.reject(session, user_ref, reason, [b' '; 14]);
         }
         let (firm_code, symbol) = (body.firm, body.symbol);
-        let response = MassCancelResponse {
-            user_ref,
-            firm: firm_code,
-            symbol,
-        };
+        let response = MassCancelResponse { user_ref, firm: firm_code, symbol };
         self.emit(session, Message::MassCancelResponse(response));
         let group_of = |order: &Order| {
             let option = order.terms.options.iter().find(|(tag, _)| *tag == 24);
-            option.map_or(0, |(_, value)| {
-                u64::from(u16::from_le_bytes([value[0], value[1]]))
-            })
+            option.map_or(0, |(_, value)| u64::from(u16::from_le_bytes([value[0], value[1]])))
         };
         let mut selected: Vec<u64> = self
             .orders
             .iter()
             .filter(|order| order.session == session && Some(order.firm) == firm)
             .filter(|order| blank || Some(order.terms.instrument) == instrument)
-            .filter(|order| {
-                side.is_none_or(|side| side == order.terms.side)
-                    || self.fault == Fault::SideNotCompared
-            })
-            .filter(|order| {
-                group.is_none_or(|group| group == group_of(order))
-                    || self.fault == Fault::GroupNotCompared
-            })
+            .filter(|order| side.is_none_or(|side| side == order.terms.side) || self.fault == Fault::SideNotCompared)
+            .filter(|order| group.is_none_or(|group| group == group_of(order)) || self.fault == Fault::GroupNotCompared)
             .map(|order| order.terms.order_reference)
             .collect();
         selected.sort_unstable();
@@ -100,26 +85,13 @@ impl Oracle {
             selected.reverse();
         }
         for reference in selected {
-            let at = self
-                .orders
-                .iter()
-                .position(|o| o.terms.order_reference == reference);
+            let at = self.orders.iter().position(|o| o.terms.order_reference == reference);
             self.cancel_at(at.unwrap(), CancelReason::User);
         }
     }
 
-    pub(super) fn switch_entry(
-        &mut self,
-        session: u32,
-        number: u32,
-        code: [u8; 4],
-        off: bool,
-        options: &Read,
-    ) {
-        let user_ref = UserRef {
-            number,
-            index: options.channel(),
-        };
+    pub(super) fn switch_entry(&mut self, session: u32, number: u32, code: [u8; 4], off: bool, options: &Read) {
+        let user_ref = UserRef { number, index: options.channel() };
         if !self.consume_number(session, user_ref.index, number) {
             return;
         }
@@ -129,19 +101,12 @@ impl Oracle {
         let firm = self.firm_named(session, &code);
         let Some(firm) = firm.filter(|_| !options.faulty) else {
             let other = options.faulty;
-            let reason = if other {
-                RejectReason::Other
-            } else {
-                RejectReason::FirmNotAuthorized
-            };
+            let reason = if other { RejectReason::Other } else { RejectReason::FirmNotAuthorized };
             return self.reject(session, user_ref, reason, [b' '; 14]);
         };
         let disabled = &mut self.sessions.get_mut(&session).unwrap().disabled;
         disabled.retain(|other| *other != firm);
-        let response = EntryResponse {
-            user_ref,
-            firm: code,
-        };
+        let response = EntryResponse { user_ref, firm: code };
         if off {
             disabled.push(firm);
             self.emit(session, Message::DisableResponse(response));
@@ -161,38 +126,17 @@ impl Oracle {
         firms.copied().find(|firm| self.firms[firm][..] == *code)
     }
 
-    pub(super) fn reject(
-        &mut self,
-        session: u32,
-        user_ref: UserRef,
-        reason: RejectReason,
-        id: [u8; 14],
-    ) {
-        self.emit(
-            session,
-            Message::Rejected(Rejected {
-                user_ref,
-                reason,
-                client_order_id: id,
-            }),
-        );
+    pub(super) fn reject(&mut self, session: u32, user_ref: UserRef, reason: RejectReason, id: [u8; 14]) {
+        self.emit(session, Message::Rejected(Rejected { user_ref, reason, client_order_id: id }));
     }
 
     pub(super) fn instrument_of(&self, symbol: &[u8; 8]) -> Option<u32> {
-        self.instruments
-            .iter()
-            .find(|(_, i)| i.symbol == *symbol)
-            .map(|(id, _)| *id)
+        self.instruments.iter().find(|(_, i)| i.symbol == *symbol).map(|(id, _)| *id)
     }
 
     pub(super) fn find(&self, session: u32, channel: u8, number: u32) -> Option<usize> {
-        let wanted = UserRef {
-            number,
-            index: channel,
-        };
-        self.orders
-            .iter()
-            .position(|o| o.session == session && o.terms.user_ref == wanted)
+        let wanted = UserRef { number, index: channel };
+        self.orders.iter().position(|o| o.session == session && o.terms.user_ref == wanted)
     }
 
     /// Returns the open quantity after the order's total becomes `total`; `None` if the request has
@@ -208,10 +152,7 @@ impl Oracle {
         let least = u64::from(order.first) * self.feature("reduced_percent_min");
         let slack = u64::from(self.fault == Fault::ReducedTooFarByOne && least != 0);
         let too_far = u64::from(total) * 100 < least + slack;
-        if open == 0
-            || self.is_expired(order)
-            || (too_far && open < order.open && total.is_multiple_of(lot))
-        {
+        if open == 0 || self.is_expired(order) || (too_far && open < order.open && total.is_multiple_of(lot)) {
             Some(0)
         } else if (open < order.open || increases) && total.is_multiple_of(lot) {
             Some(open)
@@ -236,14 +177,7 @@ impl Oracle {
                 order.shown = order.shown.min(open);
                 let user_ref = order.terms.user_ref;
                 let reason = CancelReason::User;
-                self.emit(
-                    session,
-                    Message::Canceled(Canceled {
-                        user_ref,
-                        quantity,
-                        reason,
-                    }),
-                );
+                self.emit(session, Message::Canceled(Canceled { user_ref, quantity, reason }));
             }
             None => {}
         }
@@ -271,27 +205,13 @@ impl Oracle {
         let order = &mut self.orders[at];
         order.terms.side = body.side;
         let (user_ref, quantity) = (order.terms.user_ref, order.open);
-        self.emit(
-            session,
-            Message::Modified(Modified {
-                user_ref,
-                side: body.side,
-                quantity,
-            }),
-        );
+        self.emit(session, Message::Modified(Modified { user_ref, side: body.side, quantity }));
     }
 
     pub(super) fn cancel_at(&mut self, at: usize, reason: CancelReason) {
         let order = self.orders.remove(at);
         let reason = self.expiry_reason(&order).unwrap_or(reason);
         let (user_ref, quantity) = (order.terms.user_ref, order.open);
-        self.emit(
-            order.session,
-            Message::Canceled(Canceled {
-                user_ref,
-                quantity,
-                reason,
-            }),
-        );
+        self.emit(order.session, Message::Canceled(Canceled { user_ref, quantity, reason }));
     }
 }

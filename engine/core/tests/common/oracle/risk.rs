@@ -112,8 +112,7 @@ impl Oracle {
             Request::SetThrottle(body) => self.set_throttle(body),
             Request::ResetProtection(body) => {
                 let by_group = body.by_group == 1;
-                if self.sessions.contains_key(&body.session)
-                    && (by_group || (body.by_group == 0 && body.group_id == 0))
+                if self.sessions.contains_key(&body.session) && (by_group || (body.by_group == 0 && body.group_id == 0))
                 {
                     let group_key = by_group.then(|| u32::from(body.group_id) + 1);
                     self.reset_protections(body.session, group_key);
@@ -140,11 +139,8 @@ impl Oracle {
     }
 
     fn set_risk_bounds(&mut self, body: &SetRiskBounds) {
-        let pairs: BTreeSet<(u32, u32)> = self
-            .orders
-            .iter()
-            .map(|order| (order.firm, order.terms.instrument))
-            .collect();
+        let pairs: BTreeSet<(u32, u32)> =
+            self.orders.iter().map(|order| (order.firm, order.terms.instrument)).collect();
         let risk = &mut self.protection.risk;
         if body.positions_max < risk.positions_max
             || body.trades_max < risk.trades_max
@@ -156,10 +152,7 @@ impl Oracle {
             if pairs.len() > body.positions_max as usize {
                 return;
             }
-            risk.positions = pairs
-                .into_iter()
-                .map(|pair| (pair, Position::default()))
-                .collect();
+            risk.positions = pairs.into_iter().map(|pair| (pair, Position::default())).collect();
         }
         let (newest, kept) = (self.matches, u64::from(risk.trades_max));
         risk.trades.retain(|trade| trade.number + kept > newest);
@@ -224,14 +217,11 @@ impl Oracle {
             .into_iter()
             .chain(risk.firms.get(&firm).map(|limits| (false, limits)))
             .collect();
-        let over_real =
-            |limit: u64, unit: i128, value: i128| limit != 0 && value > i128::from(limit) * unit;
+        let over_real = |limit: u64, unit: i128, value: i128| limit != 0 && value > i128::from(limit) * unit;
         let over = |limit, value| over_real(limit, 1, value);
         let unit = self.instruments[&terms.instrument].units.quantity_unit();
         let any = |exceeded: &dyn Fn(bool, &Limits) -> bool| {
-            limits
-                .iter()
-                .any(|(session, limits)| exceeded(*session, limits))
+            limits.iter().any(|(session, limits)| exceeded(*session, limits))
         };
         let price = i128::from(self.valuation(terms, options)) * self.weight(terms.instrument);
         let total = i128::from(terms.quantity);
@@ -246,11 +236,7 @@ impl Oracle {
         let others = |of_session: bool| {
             let orders = self.orders.iter().enumerate();
             orders.filter(move |(at, order)| {
-                let own = if of_session {
-                    order.session == session
-                } else {
-                    order.firm == firm
-                };
+                let own = if of_session { order.session == session } else { order.firm == firm };
                 own && (Some(*at) != without || self.fault == Fault::ReplaceCountsTwice)
             })
         };
@@ -261,9 +247,7 @@ impl Oracle {
         }
         let open_notional = |of_session| {
             let worth = |order: &Order| {
-                i128::from(order.counted_price())
-                    * i128::from(order.open)
-                    * self.weight(order.terms.instrument)
+                i128::from(order.counted_price()) * i128::from(order.open) * self.weight(order.terms.instrument)
             };
             let sum: i128 = others(of_session).map(|(_, order)| worth(order)).sum();
             sum + (total - executed) * price
@@ -274,13 +258,7 @@ impl Oracle {
         self.check_position(firm, terms, total - executed, without)
     }
 
-    fn check_position(
-        &self,
-        firm: u32,
-        terms: &Terms,
-        open: i128,
-        without: Option<usize>,
-    ) -> Result<(), RejectReason> {
+    fn check_position(&self, firm: u32, terms: &Terms, open: i128, without: Option<usize>) -> Result<(), RejectReason> {
         let risk = &self.protection.risk;
         let pair = (firm, terms.instrument);
         if risk.positions_max != 0 && !self.has_level_for(pair) {
@@ -293,35 +271,21 @@ impl Oracle {
         let net = position.carried + position.bought - position.sold;
         let open_on = |buy: bool| {
             let own = |(at, order): &(usize, &Order)| {
-                Some(*at) != without
-                    && (order.firm, order.terms.instrument) == pair
-                    && is_buy(order.terms.side) == buy
+                Some(*at) != without && (order.firm, order.terms.instrument) == pair && is_buy(order.terms.side) == buy
             };
             let orders = self.orders.iter().enumerate().filter(own);
-            orders
-                .map(|(_, order)| i128::from(order.open))
-                .sum::<i128>()
+            orders.map(|(_, order)| i128::from(order.open)).sum::<i128>()
         };
         let buy = is_buy(terms.side);
         let (bids, asks) = (open_on(true), open_on(false));
-        let (bids, asks) = if buy {
-            (bids + open, asks)
-        } else {
-            (bids, asks + open)
-        };
+        let (bids, asks) = if buy { (bids + open, asks) } else { (bids, asks + open) };
         let unit = self.instruments[&terms.instrument].units.quantity_unit();
-        let over = |limit: u64, value: i128| {
-            limit != 0 && value.saturating_mul(unit) > i128::from(limit) * limits.1
-        };
+        let over = |limit: u64, value: i128| limit != 0 && value.saturating_mul(unit) > i128::from(limit) * limits.1;
         let asks_too = match self.fault {
             Fault::LongNetsSells => asks,
             _ => 0,
         };
-        let far = if buy {
-            over(limits.long_max, net + bids - asks_too)
-        } else {
-            over(limits.short_max, asks - net)
-        };
+        let far = if buy { over(limits.long_max, net + bids - asks_too) } else { over(limits.short_max, asks - net) };
         let gross = position.bought + position.sold + bids + asks;
         if far || over(limits.gross_max, gross) {
             return Err(RejectReason::SharesExceedThreshold);
@@ -332,15 +296,8 @@ impl Oracle {
     fn set_throttle(&mut self, body: &SetThrottle) {
         let fits = (body.window == 0) == (body.messages_max == 0);
         if self.sessions.contains_key(&body.session) && fits {
-            let throttle = Throttle {
-                window: body.window,
-                most: body.messages_max,
-                ..Throttle::default()
-            };
-            self.protection
-                .risk
-                .throttles
-                .insert(body.session, throttle);
+            let throttle = Throttle { window: body.window, most: body.messages_max, ..Throttle::default() };
+            self.protection.risk.throttles.insert(body.session, throttle);
         }
     }
 
@@ -366,11 +323,7 @@ impl Oracle {
         risk.over_rate = throttle.count > u64::from(throttle.most) + slack;
     }
 
-    pub(super) fn set_protection(
-        &mut self,
-        body: &SetProtection,
-        parts: &[(u16, Policy, Vec<u8>)],
-    ) {
+    pub(super) fn set_protection(&mut self, body: &SetProtection, parts: &[(u16, Policy, Vec<u8>)]) {
         let Some(unit) = scale::quantity_unit(parts) else {
             return;
         };
@@ -379,27 +332,14 @@ impl Oracle {
         if !self.sessions.contains_key(&body.session) || !grouped || (body.window == 0) != ends {
             return;
         }
-        let group_key = if body.by_group == 1 {
-            u32::from(body.group_id) + 1
-        } else {
-            0
-        };
+        let group_key = if body.by_group == 1 { u32::from(body.group_id) + 1 } else { 0 };
         let key = (body.session, group_key);
         let risk = &mut self.protection.risk;
         if ends {
             risk.guards.remove(&key);
-        } else if risk.guards.contains_key(&key)
-            || risk.guards.len() < risk.protections_max as usize
-        {
-            let guard = Guard {
-                body: *body,
-                unit,
-                start: 0,
-                executions: 0,
-                quantity: 0,
-                tripped: false,
-                pending: false,
-            };
+        } else if risk.guards.contains_key(&key) || risk.guards.len() < risk.protections_max as usize {
+            let guard =
+                Guard { body: *body, unit, start: 0, executions: 0, quantity: 0, tripped: false, pending: false };
             risk.guards.insert(key, guard);
         }
     }
@@ -416,9 +356,8 @@ impl Oracle {
     pub(super) fn has_tripped(&self, session: u32, terms: &Terms) -> bool {
         let group = group_of(terms);
         let guards = self.protection.risk.guards.iter();
-        let mut own = guards.filter(|((of, key_group), _)| {
-            *of == session && (*key_group == 0 || *key_group == u32::from(group) + 1)
-        });
+        let mut own = guards
+            .filter(|((of, key_group), _)| *of == session && (*key_group == 0 || *key_group == u32::from(group) + 1));
         own.any(|(_, guard)| guard.tripped) && self.fault != Fault::TrippedEnters
     }
 
@@ -433,10 +372,7 @@ impl Oracle {
             buy: is_buy(order.terms.side),
             id: order.terms.client_order_id,
         });
-        let (now, unit) = (
-            self.now,
-            self.instruments[&instrument].units.quantity_unit(),
-        );
+        let (now, unit) = (self.now, self.instruments[&instrument].units.quantity_unit());
         let risk = &mut self.protection.risk;
         let counted = risk.positions_max != 0;
         for side in sides.iter().filter(|_| counted) {
@@ -448,13 +384,7 @@ impl Oracle {
             }
         }
         if risk.trades_max != 0 {
-            risk.trades.push(Trade {
-                number,
-                instrument,
-                quantity,
-                sides,
-                counted,
-            });
+            risk.trades.push(Trade { number, instrument, quantity, sides, counted });
         }
         for order in [&resting, aggressor] {
             let group = group_of(&order.terms);
@@ -491,9 +421,7 @@ impl Oracle {
                 .orders
                 .iter()
                 .filter(|order| order.session == session)
-                .filter(|order| {
-                    group_key == 0 || group_key == u32::from(group_of(&order.terms)) + 1
-                })
+                .filter(|order| group_key == 0 || group_key == u32::from(group_of(&order.terms)) + 1)
                 .cloned()
                 .collect();
             selected.sort_by_key(|order| order.terms.order_reference);
@@ -511,20 +439,14 @@ impl Oracle {
         let fault = self.fault;
         let risk = &mut self.protection.risk;
         let kept = u64::from(risk.trades_max);
-        let known =
-            |trade: &Trade| trade.number == body.match_number && trade.number + kept > newest;
+        let known = |trade: &Trade| trade.number == body.match_number && trade.number + kept > newest;
         let Some(at) = risk.trades.iter().position(known) else {
             return;
         };
         if !self.day_open || !b"ECSX".contains(&body.reason) {
             return;
         }
-        let Trade {
-            sides,
-            instrument,
-            counted,
-            ..
-        } = &risk.trades[at];
+        let Trade { sides, instrument, counted, .. } = &risk.trades[at];
         let mut pairs: BTreeSet<_> = risk.positions.keys().copied().collect();
         pairs.extend(sides.iter().map(|side| (side.firm, *instrument)));
         if *counted && pairs.len() > risk.positions_max as usize {
@@ -535,10 +457,7 @@ impl Oracle {
         let counted = trade.counted && fault != Fault::BustKeepsPosition;
         for side in trade.sides {
             if counted {
-                let position = risk
-                    .positions
-                    .entry((side.firm, trade.instrument))
-                    .or_default();
+                let position = risk.positions.entry((side.firm, trade.instrument)).or_default();
                 if is_earlier {
                     position.carried -= i128::from(trade.quantity) * if side.buy { 1 } else { -1 };
                 } else if side.buy {
@@ -554,23 +473,14 @@ impl Oracle {
                 client_order_id: side.id,
                 instrument: InstrumentId(trade.instrument),
                 firm: FirmId(side.firm),
-                side: if side.buy {
-                    lockstep_record::Side::Buy
-                } else {
-                    lockstep_record::Side::Sell
-                },
+                side: if side.buy { lockstep_record::Side::Buy } else { lockstep_record::Side::Sell },
                 quantity: trade.quantity,
             };
             let stream = side.session;
             let message = Message::Broken(broken);
             let number = self.sessions[&stream].next_outbound;
             self.sessions.get_mut(&stream).unwrap().next_outbound += 1;
-            self.output.push(Output::Event {
-                session: stream,
-                number,
-                time_ns: self.now - self.midnight,
-                message,
-            });
+            self.output.push(Output::Event { session: stream, number, time_ns: self.now - self.midnight, message });
         }
         self.report_settlement(trade.instrument);
     }
@@ -608,23 +518,17 @@ impl Oracle {
         let there = &self.instruments;
         let positions = &mut self.protection.risk.positions;
         positions.retain(|pair, _| there.contains_key(&pair.1));
-        let with_orders: BTreeSet<(u32, u32)> = self
-            .orders
-            .iter()
-            .map(|order| (order.firm, order.terms.instrument))
-            .collect();
+        let with_orders: BTreeSet<(u32, u32)> =
+            self.orders.iter().map(|order| (order.firm, order.terms.instrument)).collect();
         let risk = &mut self.protection.risk;
         let previous = std::mem::replace(&mut risk.last_of_previous_day, self.matches);
         let keeps = self.has_rolled && self.fault != Fault::RollEndsBreaks;
-        risk.trades.retain(|trade| {
-            keeps && trade.number > previous && there.contains_key(&trade.instrument)
-        });
+        risk.trades.retain(|trade| keeps && trade.number > previous && there.contains_key(&trade.instrument));
         for position in risk.positions.values_mut() {
             position.carried += position.bought - position.sold;
             (position.bought, position.sold) = (0, 0);
         }
-        risk.positions
-            .retain(|pair, position| position.carried != 0 || with_orders.contains(pair));
+        risk.positions.retain(|pair, position| position.carried != 0 || with_orders.contains(pair));
         for guard in risk.guards.values_mut().filter(|_| !self.has_rolled) {
             (guard.start, guard.executions, guard.quantity) = (0, 0, 0);
             guard.tripped = false;
@@ -633,16 +537,11 @@ impl Oracle {
 
     /// Starts a new leader's term, which disconnects all sessions.
     pub(super) fn begin_grace(&mut self) {
-        let connected: Vec<u32> = self
-            .sessions
-            .iter()
-            .filter(|(_, session)| session.connected)
-            .map(|(id, _)| *id)
-            .collect();
+        let connected: Vec<u32> =
+            self.sessions.iter().filter(|(_, session)| session.connected).map(|(id, _)| *id).collect();
         self.disconnect_all();
         let risk = &mut self.protection.risk;
-        risk.disconnected
-            .extend(connected.into_iter().map(|id| (id, NEVER)));
+        risk.disconnected.extend(connected.into_iter().map(|id| (id, NEVER)));
         for (id, at) in &mut risk.disconnected {
             let grace = match (risk.grace, self.sessions[id].through) {
                 (0, None) => continue,
@@ -672,10 +571,7 @@ impl Oracle {
         if risk.deadline == 0 || risk.deadline > self.now || !self.day_open {
             return;
         }
-        let due = risk
-            .disconnected
-            .iter()
-            .filter(|(_, at)| **at <= risk.deadline);
+        let due = risk.disconnected.iter().filter(|(_, at)| **at <= risk.deadline);
         let due: Vec<u32> = due.map(|(id, _)| *id).collect();
         risk.disconnected.retain(|id, _| !due.contains(id));
         risk.find_deadline();
@@ -691,9 +587,7 @@ impl Oracle {
     /// the open quantity on each side.
     pub fn positions(&self) -> Vec<((u32, u32), [i128; 5])> {
         let open = |pair: (u32, u32), buy: bool| {
-            let own = |order: &&Order| {
-                (order.firm, order.terms.instrument) == pair && is_buy(order.terms.side) == buy
-            };
+            let own = |order: &&Order| (order.firm, order.terms.instrument) == pair && is_buy(order.terms.side) == buy;
             let orders = self.orders.iter().filter(own);
             orders.map(|order| i128::from(order.open)).sum::<i128>()
         };

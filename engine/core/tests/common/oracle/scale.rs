@@ -46,17 +46,9 @@ impl Units {
             quantity_exponent: (scale[1] as i8).into(),
             quote_currency: part(parts, 338).unwrap_or_default().to_vec(),
         };
-        let default = if scale == [4, 0] {
-            999_999
-        } else {
-            (1 << 31) - 1
-        };
-        let most = part(parts, 340).map_or(default, |value| {
-            u32::from_le_bytes(value.try_into().unwrap())
-        });
-        let is_valid = units.price_decimals <= 12
-            && units.quantity_exponent.abs() <= 9
-            && (1..1 << 31).contains(&most);
+        let default = if scale == [4, 0] { 999_999 } else { (1 << 31) - 1 };
+        let most = part(parts, 340).map_or(default, |value| u32::from_le_bytes(value.try_into().unwrap()));
+        let is_valid = units.price_decimals <= 12 && units.quantity_exponent.abs() <= 9 && (1..1 << 31).contains(&most);
         is_valid.then_some((units, most.into()))
     }
 
@@ -73,9 +65,7 @@ impl Units {
         let (real, unit, most) = match (name, value) {
             ("quantity_max", 999_999) => return quantity_max,
             ("quantity_max", _) => (power(QUANTITY_DECIMALS), self.quantity_unit(), quantity_max),
-            ("price_max", ..1_999_999_900) => {
-                (power(8), power(12 - self.price_decimals), 1_999_999_900)
-            }
+            ("price_max", ..1_999_999_900) => (power(8), power(12 - self.price_decimals), 1_999_999_900),
             _ => return value,
         };
         (i128::from(value) * real / unit).min(most.into()) as u64
@@ -107,8 +97,7 @@ impl Oracle {
         let units = &self.instruments[&instrument].units;
         let rate = self.protection.risk.rates.of(units);
         // Without a rate there is no limit to compare it with.
-        rate.unwrap_or(0)
-            * power(NOTIONAL_DECIMALS + units.quantity_exponent - units.price_decimals)
+        rate.unwrap_or(0) * power(NOTIONAL_DECIMALS + units.quantity_exponent - units.price_decimals)
     }
 
     fn has_notional_limit(&self) -> bool {
@@ -136,11 +125,7 @@ impl Oracle {
             let currency = value[..8].trim_ascii_end().to_vec();
             let rate = i128::from(u64::from_le_bytes(value[8..].try_into().unwrap()));
             let ascends = rates.1.keys().all(|other| *other < currency);
-            if !ascends
-                || rates.0.is_empty()
-                || rates.0 == currency
-                || !(1..=RATE_ONE * RATE_ONE).contains(&rate)
-            {
+            if !ascends || rates.0.is_empty() || rates.0 == currency || !(1..=RATE_ONE * RATE_ONE).contains(&rate) {
                 return;
             }
             rates.1.insert(currency, rate);

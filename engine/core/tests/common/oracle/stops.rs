@@ -19,29 +19,17 @@ impl Stop {
     }
 
     fn is_reached(&self, buy: bool, traded: i64) -> bool {
-        if buy {
-            traded >= self.price
-        } else {
-            traded <= self.price
-        }
+        if buy { traded >= self.price } else { traded <= self.price }
     }
 
     fn follow(&mut self, buy: bool, traded: i64) {
         if self.offset != 0 {
-            self.price = if buy {
-                self.price.min(traded + self.offset)
-            } else {
-                self.price.max(traded - self.offset)
-            };
+            self.price = if buy { self.price.min(traded + self.offset) } else { self.price.max(traded - self.offset) };
         }
     }
 
     /// A replacement without stop options inherits the original's current trigger.
-    pub(super) fn replacement_options(
-        &self,
-        instrument: &Instrument,
-        values: &mut BTreeMap<u16, Vec<u8>>,
-    ) {
+    pub(super) fn replacement_options(&self, instrument: &Instrument, values: &mut BTreeMap<u16, Vec<u8>>) {
         if instrument.has_price(self.price) {
             values.insert(200, self.price.to_le_bytes().to_vec());
         }
@@ -58,20 +46,13 @@ fn offset(options: &Read) -> i64 {
 
 /// The trigger price. Zero is one only if the instrument can trade at zero.
 fn trigger(instrument: &Instrument, options: &Read) -> Option<i64> {
-    let price = options
-        .values
-        .contains_key(&200)
-        .then(|| options.integer(200).cast_signed());
+    let price = options.values.contains_key(&200).then(|| options.integer(200).cast_signed());
     price.filter(|price| *price != 0 || instrument.price_min.is_some())
 }
 
 /// Returns the kind of stop. A trigger price without a kind means `S`.
 pub(super) fn kind(options: &Read) -> u8 {
-    let without = if options.integer(200) == 0 {
-        b'N'
-    } else {
-        b'S'
-    };
+    let without = if options.integer(200) == 0 { b'N' } else { b'S' };
     options.letter(201, without)
 }
 
@@ -80,15 +61,10 @@ impl Oracle {
         let instrument = &self.instruments[&terms.instrument];
         let (price, offset) = (trigger(instrument, options), offset(options));
         let tick = instrument.tick_size;
-        let price_max = self
-            .feature_for("price_max", terms.instrument)
-            .cast_signed();
+        let price_max = self.feature_for("price_max", terms.instrument).cast_signed();
         let legal = price.is_some_and(|price| instrument.has_price(price) && price <= price_max);
         match kind(options) {
-            b'N' => {
-                offset == 0
-                    && price.is_none_or(|price| price == 0 && options.values.contains_key(&201))
-            }
+            b'N' => offset == 0 && price.is_none_or(|price| price == 0 && options.values.contains_key(&201)),
             _ if terms.time_in_force == b'3' => false,
             b'S' => legal && offset == 0,
             _ => {
@@ -104,11 +80,7 @@ impl Oracle {
         let last = self.instruments[&terms.instrument].last;
         let far = if buy { i64::MAX } else { i64::MIN };
         let given = trigger(&self.instruments[&terms.instrument], options);
-        let mut stop = Stop {
-            price: given.unwrap_or(far),
-            offset: 0,
-            triggered: false,
-        };
+        let mut stop = Stop { price: given.unwrap_or(far), offset: 0, triggered: false };
         match kind(options) {
             b'N' => return None,
             b'S' => {}
@@ -169,9 +141,7 @@ impl Oracle {
         let last = self.instruments[&order.terms.instrument].last;
         order.stop.is_some_and(|stop| {
             let late = self.fault == Fault::StopBeyondItsPrice && last == Some(stop.price);
-            !stop.triggered
-                && last.is_some_and(|last| stop.is_reached(is_buy(order.terms.side), last))
-                && !late
+            !stop.triggered && last.is_some_and(|last| stop.is_reached(is_buy(order.terms.side), last)) && !late
         })
     }
 
@@ -234,9 +204,7 @@ impl Oracle {
             let instrument = order.terms.instrument;
             let is_triggered = order.stop.is_some_and(|stop| stop.triggered);
             self.is_trading(instrument)
-                && (is_triggered
-                    || self.is_due(order)
-                    || (order.peg.is_some() && self.pegs_cross(instrument)))
+                && (is_triggered || self.is_due(order) || (order.peg.is_some() && self.pegs_cross(instrument)))
         };
         !self.has_work_left() && self.orders.iter().any(waits)
     }
@@ -244,11 +212,7 @@ impl Oracle {
     /// Activates triggered stops in trigger order. Returns whether any remain.
     fn act_on_triggered(&mut self, instrument: u32) -> bool {
         let late = self.fault == Fault::ChainedStopsLate;
-        let mut left = if late {
-            self.triggered.len()
-        } else {
-            usize::MAX
-        };
+        let mut left = if late { self.triggered.len() } else { usize::MAX };
         while left > 0 && self.has_work_left() {
             if self.is_trading(instrument) && self.trigger_reached(instrument) {
                 continue;
@@ -308,12 +272,8 @@ impl Oracle {
     /// At the end of the day, cancels held orders, by session and oldest reference first.
     pub(super) fn close_waiting(&mut self) {
         let waits = |order: &&Order| order.waits() && !order.outlives_day();
-        let mut waiting: Vec<(u32, u64)> = self
-            .orders
-            .iter()
-            .filter(waits)
-            .map(|order| (order.session, order.terms.order_reference))
-            .collect();
+        let mut waiting: Vec<(u32, u64)> =
+            self.orders.iter().filter(waits).map(|order| (order.session, order.terms.order_reference)).collect();
         waiting.sort_unstable();
         for (_, reference) in waiting {
             let of = |order: &Order| order.terms.order_reference == reference;

@@ -38,14 +38,12 @@ impl Oracle {
 
     pub(super) fn consume_number(&mut self, session: u32, channel: u8, number: u32) -> bool {
         let new = self.unwrapped(session, channel, number);
-        self.numbers
-            .extend(new.map(|new| (self.key(session, channel), new)));
+        self.numbers.extend(new.map(|new| (self.key(session, channel), new)));
         new.is_some()
     }
 
     pub(super) fn is_in_use(&self, session: u32, user_ref: UserRef) -> bool {
-        self.find(session, user_ref.index, user_ref.number)
-            .is_some()
+        self.find(session, user_ref.index, user_ref.number).is_some()
     }
 
     pub(super) fn query(&mut self, session: u32, options: &Read) {
@@ -61,11 +59,7 @@ impl Oracle {
         };
         let next = UserRef { number, index };
         let response = |restatement| {
-            Message::AccountQueryResponse(AccountQueryResponse {
-                next,
-                restatement,
-                cancel_only_until: None,
-            })
+            Message::AccountQueryResponse(AccountQueryResponse { next, restatement, cancel_only_until: None })
         };
         if !options.asks_for_open_orders {
             return self.emit(session, response(None));
@@ -76,13 +70,11 @@ impl Oracle {
         let mut open = self.orders.clone();
         open.retain(|order| order.session == session);
         open.sort_by_key(|order| order.terms.order_reference);
-        self.restate_from
-            .insert(session, self.now + 100_000 * open.len() as u64);
+        self.restate_from.insert(session, self.now + 100_000 * open.len() as u64);
         self.emit(session, response(Some(RestatementMark::Begin)));
         for order in open {
             let mut terms = order.terms.clone();
-            let (options, _) =
-                self.inherit(&order, &BTreeMap::new(), terms.time_in_force, terms.display);
+            let (options, _) = self.inherit(&order, &BTreeMap::new(), terms.time_in_force, terms.display);
             (terms.quantity, terms.options) = (order.open, options.into_iter().collect());
             // A market order that waits for an auction does not keep the value that it was entered with.
             if order.stop.is_none() && order.peg.is_none() {

@@ -5,8 +5,8 @@ use lockstep_runtime::signals;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::net::{
-    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, ReturnFlags, SendAncillaryBuffer,
-    SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, ReturnFlags, SendAncillaryBuffer, SendAncillaryMessage,
+    SendFlags, recvmsg, sendmsg,
 };
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -18,10 +18,7 @@ const CONTROL_BYTES: usize = rustix::cmsg_space!(ScmRights(DESCRIPTORS_MAX));
 /// A buffer grows by this much at a time, so that a wrong length allocates nothing.
 const READ_BYTES_MAX: usize = 1 << 20;
 /// How often a wait checks its deadline and for a stop signal.
-const CHECK_INTERVAL: Timespec = Timespec {
-    tv_sec: 0,
-    tv_nsec: 20_000_000,
-};
+const CHECK_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 20_000_000 };
 
 #[derive(Debug)]
 pub(super) struct Channel {
@@ -39,10 +36,7 @@ pub(super) struct Frame {
 impl Channel {
     /// It has no deadline yet.
     pub fn new(stream: UnixStream) -> Self {
-        Self {
-            stream,
-            deadline: None,
-        }
+        Self { stream, deadline: None }
     }
 
     /// All following calls together may wait for `timeout`.
@@ -55,12 +49,7 @@ impl Channel {
         self.send_with(message, &[], &[])
     }
 
-    pub fn send_with(
-        &self,
-        message: &Message,
-        payload: &[u8],
-        descriptors: &[BorrowedFd<'_>],
-    ) -> io::Result<()> {
+    pub fn send_with(&self, message: &Message, payload: &[u8], descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
         let head = message.encode(payload.len()).map_err(io::Error::other)?;
         self.write(&head, descriptors)?;
         self.write(payload, &[])
@@ -96,8 +85,7 @@ impl Channel {
         while !bytes.is_empty() {
             let mut space = [MaybeUninit::uninit(); CONTROL_BYTES];
             let mut control = SendAncillaryBuffer::new(&mut space);
-            let fits = descriptors.is_empty()
-                || control.push(SendAncillaryMessage::ScmRights(descriptors));
+            let fits = descriptors.is_empty() || control.push(SendAncillaryMessage::ScmRights(descriptors));
             assert!(fits, "a frame has at most DESCRIPTORS_MAX descriptors");
             let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
             match sendmsg(&self.stream, &[IoSlice::new(bytes)], &mut control, flags) {
@@ -121,9 +109,7 @@ impl Channel {
             let buffer = &mut [IoSliceMut::new(&mut bytes[filled..])];
             match recvmsg(&self.stream, buffer, &mut control, flags) {
                 Ok(received) if received.flags.contains(ReturnFlags::CTRUNC) => {
-                    return Err(io::Error::other(
-                        "descriptors were dropped; raise the open files limit (ulimit -n)",
-                    ));
+                    return Err(io::Error::other("descriptors were dropped; raise the open files limit (ulimit -n)"));
                 }
                 Ok(received) if received.bytes == 0 => {
                     return Err(io::ErrorKind::UnexpectedEof.into());
@@ -144,20 +130,16 @@ impl Channel {
     fn wait(&self, events: PollFlags) -> io::Result<()> {
         self.check_deadline()?;
         // The caller tries again, whatever has ended the wait.
-        let _ = poll(
-            &mut [PollFd::new(&self.stream, events)],
-            Some(&CHECK_INTERVAL),
-        );
+        let _ = poll(&mut [PollFd::new(&self.stream, events)], Some(&CHECK_INTERVAL));
         Ok(())
     }
 
     fn check_deadline(&self) -> io::Result<()> {
         match self.deadline {
             _ if signals::stop_requested() => Err(io::Error::other("a signal requests a stop")),
-            Some((start, timeout)) if start.elapsed() >= timeout => Err(io::Error::new(
-                io::ErrorKind::TimedOut,
-                format!("no response within {timeout:?}"),
-            )),
+            Some((start, timeout)) if start.elapsed() >= timeout => {
+                Err(io::Error::new(io::ErrorKind::TimedOut, format!("no response within {timeout:?}")))
+            }
             _ => Ok(()),
         }
     }
@@ -193,8 +175,7 @@ mod tests {
                 old.send(&Message::Unknown).unwrap();
                 for count in [1, DESCRIPTORS_MAX, 0] {
                     let descriptors = vec![old.stream.as_fd(); count];
-                    old.send_with(&Message::Ready, &payload, &descriptors)
-                        .unwrap();
+                    old.send_with(&Message::Ready, &payload, &descriptors).unwrap();
                 }
             });
             for count in [1, DESCRIPTORS_MAX, 0] {

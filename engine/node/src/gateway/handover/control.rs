@@ -54,27 +54,16 @@ impl Control {
     pub fn start(host: &Host) -> Result<Self, Fatal> {
         let ((start, started), (submit, jobs)) = (channel(), channel());
         let has_job = Arc::<AtomicBool>::default();
-        let server = Server {
-            config: host.config.file.clone(),
-            submit,
-            has_job: Arc::clone(&has_job),
-            waker: host.waker(),
-        };
+        let server =
+            Server { config: host.config.file.clone(), submit, has_job: Arc::clone(&has_job), waker: host.waker() };
         let serve = move || {
             if let Ok((listener, listen)) = started.recv() {
                 server.run(&listener, listen);
             }
         };
-        let thread = std::thread::Builder::new()
-            .name("control".to_owned())
-            .spawn(serve);
+        let thread = std::thread::Builder::new().name("control".to_owned()).spawn(serve);
         let thread = thread.map_err(|error| thread_fatal("control", &error))?;
-        Ok(Self {
-            start,
-            jobs,
-            has_job,
-            thread,
-        })
+        Ok(Self { start, jobs, has_job, thread })
     }
 
     /// Binds the control socket of a gateway that listens on `listen`. The socket is not a condition of service.
@@ -158,9 +147,9 @@ impl Server {
             let _ = command.send(&match result {
                 Ok(upgraded) => Message::Upgraded(upgraded),
                 Err(Failure::Lost(reason)) => Message::Failed { reason },
-                Err(Failure::Aborted(why)) => Message::Failed {
-                    reason: format!("{why}; the running gateway continues"),
-                },
+                Err(Failure::Aborted(why)) => {
+                    Message::Failed { reason: format!("{why}; the running gateway continues") }
+                }
             });
             if !continues {
                 return;
@@ -189,18 +178,12 @@ impl Server {
             if has_detached {
                 why.push_str("; kernel bypass is off until an upgrade succeeds");
             }
-            tracing::warn!(
-                ?binary,
-                "the upgrade failed, and this process continues: {why}"
-            );
+            tracing::warn!(?binary, "the upgrade failed, and this process continues: {why}");
         }
         result
     }
 
-    fn on_relay_thread<T>(
-        &self,
-        job: impl FnOnce(Sender<Result<T, Failure>>) -> Job,
-    ) -> Result<T, Failure> {
+    fn on_relay_thread<T>(&self, job: impl FnOnce(Sender<Result<T, Failure>>) -> Job) -> Result<T, Failure> {
         let (reply, result) = channel();
         if self.submit.send(job(reply)).is_ok() {
             self.has_job.store(true, Ordering::Release);
@@ -222,18 +205,13 @@ fn read_request(command: &Channel) -> io::Result<(PathBuf, Duration)> {
     }
     let frame = command.receive()?;
     let Message::Upgrade { binary, timeout_ms } = frame.message else {
-        return Err(io::Error::other(format!(
-            "release {} does not know this command",
-            super::RELEASE
-        )));
+        return Err(io::Error::other(format!("release {} does not know this command", super::RELEASE)));
     };
     if has_hung_up(&command.stream) {
         return Err(io::Error::other("the command has ended"));
     }
     if !binary.is_absolute() {
-        return Err(io::Error::other(format!(
-            "{binary:?} is not an absolute path"
-        )));
+        return Err(io::Error::other(format!("{binary:?} is not an absolute path")));
     }
     tracing::info!(?binary, uid = peer.uid, pid = peer.pid, "upgrade requested");
     Ok((binary, Duration::from_millis(timeout_ms.into())))
@@ -254,8 +232,7 @@ pub fn request_upgrade(config: &Path, binary: PathBuf, timeout_ms: u32) -> Resul
             let what = format!("{error}; run the command as root or as the gateway's user");
             return Fatal::new(ExitCode::NotPermitted, what);
         }
-        let what =
-            format!("no gateway with {config:?} runs, or it has no control socket ({error})");
+        let what = format!("no gateway with {config:?} runs, or it has no control socket ({error})");
         Fatal::new(ExitCode::NotRunning, what)
     })?);
     gateway.allow(Duration::from_millis(timeout_ms.into()) + RESULT_MARGIN);
@@ -270,17 +247,12 @@ pub fn request_upgrade(config: &Path, binary: PathBuf, timeout_ms: u32) -> Resul
                 return Err(Fatal::new(ExitCode::NotPermitted, reason));
             }
             Message::Failed { reason } => {
-                return Err(Fatal::new(
-                    ExitCode::CheckFailed,
-                    format!("the upgrade failed: {reason}"),
-                ));
+                return Err(Fatal::new(ExitCode::CheckFailed, format!("the upgrade failed: {reason}")));
             }
             _ => frame.unexpected(),
         },
         Err(error) => sent.err().unwrap_or(error),
     };
-    let what = format!(
-        "the gateway did not report a result ({error}); its log shows which process serves"
-    );
+    let what = format!("the gateway did not report a result ({error}); its log shows which process serves");
     Err(Fatal::new(ExitCode::Unconfirmed, what))
 }

@@ -34,16 +34,10 @@ impl Predecessor {
     /// # Errors
     /// If standard input is not a Unix socket.
     pub fn from_standard_input() -> Result<Self, Fatal> {
-        let stream = io::stdin()
-            .as_fd()
-            .try_clone_to_owned()
-            .map(UnixStream::from);
+        let stream = io::stdin().as_fd().try_clone_to_owned().map(UnixStream::from);
         let stream = stream.and_then(|stream| stream.peer_addr().map(|_| stream));
         let what = "only a running gateway passes --successor; use `lockstep gateway upgrade`";
-        Ok(Self {
-            channel: Channel::new(stream.map_err(|_| Fatal::new(ExitCode::Usage, what))?),
-            pid: parent_id(),
-        })
+        Ok(Self { channel: Channel::new(stream.map_err(|_| Fatal::new(ExitCode::Usage, what))?), pid: parent_id() })
     }
 
     /// Sends the reason for which this process cannot take over, which the operator's command prints.
@@ -76,13 +70,7 @@ impl Predecessor {
         host.run_cycle();
         let pause_us = heartbeat_clock_ns().saturating_sub(paused_at_ns) / 1_000;
         let _ = self.channel.send(&Message::Running { pause_us });
-        tracing::info!(
-            old_release,
-            old_pid = self.pid,
-            connections,
-            pause_us,
-            "took over"
-        );
+        tracing::info!(old_release, old_pid = self.pid, connections, pause_us, "took over");
         control.serve(control_socket, listen);
         Ok((host, control, listen))
     }
@@ -96,20 +84,10 @@ impl Predecessor {
         })?;
         let mut frame = self.channel.receive_known()?;
         match (frame.message.clone(), frame.descriptors.pop()) {
-            (
-                Message::Prepare {
-                    version,
-                    release,
-                    listen,
-                    key_fingerprint,
-                    nodes,
-                },
-                Some(control),
-            ) if (VERSIONS.min..=VERSIONS.max).contains(&version) => {
-                let upstream = Upstream {
-                    key_fingerprint,
-                    nodes,
-                };
+            (Message::Prepare { version, release, listen, key_fingerprint, nodes }, Some(control))
+                if (VERSIONS.min..=VERSIONS.max).contains(&version) =>
+            {
+                let upstream = Upstream { key_fingerprint, nodes };
                 Ok((control.into(), listen, release, upstream))
             }
             _ => Err(frame.unexpected()),
@@ -142,9 +120,7 @@ impl Predecessor {
         let (frame, paused_at_ns) = loop {
             let frame = self.channel.receive_known()?;
             match frame.message {
-                Message::Connections {
-                    connections: records,
-                } => {
+                Message::Connections { connections: records } => {
                     let sockets = frame.descriptors.into_iter().map(TcpStream::from);
                     let batch = decode_connections(&records, &frame.payload, sockets);
                     connections.extend(batch.map_err(io::Error::other)?);
@@ -160,12 +136,7 @@ impl Predecessor {
         let relay = Relay::import(host.settings.clone(), seed, now_ns, &state, elapsed);
         host.relay = relay.map_err(io::Error::other)?;
         let listeners = frame.descriptors;
-        host.driver
-            .adopt(Sockets {
-                listeners,
-                connections,
-            })
-            .map_err(io::Error::other)?;
+        host.driver.adopt(Sockets { listeners, connections }).map_err(io::Error::other)?;
         Ok(paused_at_ns)
     }
 

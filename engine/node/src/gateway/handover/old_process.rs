@@ -4,9 +4,7 @@ use super::channel::Channel;
 use super::preflight::Upstream;
 use super::{RELEASE, reach};
 use crate::gateway::Host;
-use lockstep_gateway::handover::{
-    DESCRIPTORS_MAX, Message, Upgraded, VERSIONS, encode_connections,
-};
+use lockstep_gateway::handover::{DESCRIPTORS_MAX, Message, Upgraded, VERSIONS, encode_connections};
 use lockstep_net::{Handover, Sockets};
 use lockstep_runtime::health::heartbeat_clock_ns;
 use lockstep_runtime::signals;
@@ -50,9 +48,7 @@ pub(super) struct Successor {
 /// Frees the NIC for the new process. Returns whether this one has kernel bypass.
 pub(super) fn detach_bypass(host: &mut Host) -> Result<bool, Failure> {
     let started = Instant::now();
-    host.driver
-        .detach_bypass()
-        .map_err(|error| Failure::Aborted(error.to_string()))?;
+    host.driver.detach_bypass().map_err(|error| Failure::Aborted(error.to_string()))?;
     let has_bypass = host.driver.bypass_stats().is_some();
     if has_bypass {
         let pause_us = started.elapsed().as_micros() as u64;
@@ -96,12 +92,7 @@ impl Successor {
 
     fn read_hello(&mut self) -> io::Result<()> {
         let frame = self.channel.receive_known()?;
-        let Message::Hello {
-            versions,
-            release,
-            pid,
-        } = frame.message
-        else {
+        let Message::Hello { versions, release, pid } = frame.message else {
             return Err(frame.unexpected());
         };
         self.version = VERSIONS.common(versions).ok_or_else(|| {
@@ -113,20 +104,13 @@ impl Successor {
         self.release = release;
         // Otherwise a kill would miss it.
         if pid != self.child.id() {
-            return Err(io::Error::other(
-                "the gateway is a child of it; a wrapper must use `exec`",
-            ));
+            return Err(io::Error::other("the gateway is a child of it; a wrapper must use `exec`"));
         }
         Ok(())
     }
 
     /// Waits until the new process has made the checks that need no NIC.
-    pub fn check(
-        &mut self,
-        control: &UnixListener,
-        listen: SocketAddr,
-        upstream: Upstream,
-    ) -> Result<(), Failure> {
+    pub fn check(&mut self, control: &UnixListener, listen: SocketAddr, upstream: Upstream) -> Result<(), Failure> {
         let prepare = Message::Prepare {
             version: self.version,
             release: RELEASE.to_owned(),
@@ -135,15 +119,13 @@ impl Successor {
             nodes: upstream.nodes,
         };
         let sent = self.channel.send_with(&prepare, &[], &[control.as_fd()]);
-        sent.and_then(|()| self.expect(&Message::Checked))
-            .map_err(|error| self.abort("did not become ready", &error))
+        sent.and_then(|()| self.expect(&Message::Checked)).map_err(|error| self.abort("did not become ready", &error))
     }
 
     /// Waits until the new process is initialised. Call [`detach_bypass`] first.
     pub fn prepare(&mut self) -> Result<(), Failure> {
         let sent = self.channel.send(&Message::Detached);
-        sent.and_then(|()| self.expect(&Message::Ready))
-            .map_err(|error| self.abort("did not become ready", &error))
+        sent.and_then(|()| self.expect(&Message::Ready)).map_err(|error| self.abort("did not become ready", &error))
     }
 
     /// Pauses the relay, and passes its sockets and state.
@@ -171,42 +153,28 @@ impl Successor {
         self.finish(connections)
     }
 
-    fn send_state(
-        &self,
-        host: &Host,
-        sockets: &Sockets<TcpStream, OwnedFd>,
-        paused_at_ns: u64,
-    ) -> io::Result<()> {
+    fn send_state(&self, host: &Host, sockets: &Sockets<TcpStream, OwnedFd>, paused_at_ns: u64) -> io::Result<()> {
         for batch in sockets.connections.chunks(DESCRIPTORS_MAX) {
             let (message, payload) = encode_connections(batch);
-            let descriptors =
-                Vec::from_iter(batch.iter().flat_map(|it| &it.socket).map(AsFd::as_fd));
+            let descriptors = Vec::from_iter(batch.iter().flat_map(|it| &it.socket).map(AsFd::as_fd));
             self.channel.send_with(&message, &payload, &descriptors)?;
         }
         reach("sent-connections");
         let state = host.relay.export().encode();
         let listeners = Vec::from_iter(sockets.listeners.iter().map(AsFd::as_fd));
-        self.channel
-            .send_with(&Message::State { paused_at_ns }, &state, &listeners)?;
+        self.channel.send_with(&Message::State { paused_at_ns }, &state, &listeners)?;
         reach("sent-state");
         Ok(())
     }
 
     fn expect(&self, expected: &Message) -> io::Result<()> {
         let frame = self.channel.receive_known()?;
-        if frame.message == *expected {
-            Ok(())
-        } else {
-            Err(frame.unexpected())
-        }
+        if frame.message == *expected { Ok(()) } else { Err(frame.unexpected()) }
     }
 
     /// Makes a commit impossible from now on. Returns `None` if one has arrived before, otherwise the best explanation.
     fn revoke(&self, mut error: io::Error) -> Option<io::Error> {
-        self.channel
-            .stream
-            .shutdown(Shutdown::Read)
-            .expect("a Unix socket can be shut down");
+        self.channel.stream.shutdown(Shutdown::Read).expect("a Unix socket can be shut down");
         while let Ok(frame) = self.channel.receive() {
             match frame.message {
                 Message::Commit => return None,
@@ -224,13 +192,10 @@ impl Successor {
             tracing::warn!(%error, "cannot report the new process to the service manager");
         }
         self.channel.allow(RUNNING_TIMEOUT);
-        let report = self
-            .channel
-            .receive_known()
-            .and_then(|frame| match frame.message {
-                Message::Running { pause_us } => Ok(pause_us),
-                _ => Err(frame.unexpected()),
-            });
+        let report = self.channel.receive_known().and_then(|frame| match frame.message {
+            Message::Running { pause_us } => Ok(pause_us),
+            _ => Err(frame.unexpected()),
+        });
         if signals::stop_requested() {
             // The signal was meant for the gateway.
             let _ = signals::terminate(pid);
@@ -240,21 +205,13 @@ impl Successor {
                 "process {pid} took over, but did not report that it runs ({error}); if it has ended, start the gateway again"
             ))
         })?;
-        Ok(Upgraded {
-            old_release: RELEASE.to_owned(),
-            new_release: self.release.clone(),
-            pid,
-            connections,
-            pause_us,
-        })
+        Ok(Upgraded { old_release: RELEASE.to_owned(), new_release: self.release.clone(), pid, connections, pause_us })
     }
 
     /// Kills the new process, and explains its failure.
     fn abort(&mut self, what: &str, error: &io::Error) -> Failure {
-        let has_closed = matches!(
-            error.kind(),
-            ErrorKind::UnexpectedEof | ErrorKind::BrokenPipe | ErrorKind::ConnectionReset
-        );
+        let has_closed =
+            matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::BrokenPipe | ErrorKind::ConnectionReset);
         let cause = match self.kill() {
             Some(status) if has_closed => format!("it ended ({status})"),
             _ => error.to_string(),

@@ -10,8 +10,7 @@ use lockstep_pipeline::gateway_keys::GatewayKey;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::platform::ThisMachine;
 use lockstep_wire::link::{
-    self, FRAME_LENGTH_MAX, Hello, Key, LinkError, NodePacket, PACKET_LENGTH_MAX, Refusal,
-    Transcript, kind,
+    self, FRAME_LENGTH_MAX, Hello, Key, LinkError, NodePacket, PACKET_LENGTH_MAX, Refusal, Transcript, kind,
 };
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
@@ -60,21 +59,12 @@ impl Upstream {
         let responses = std::thread::scope(|scope| {
             let spawn = |node| scope.spawn(move || (node, probe(node, key)));
             let threads = Vec::from_iter(nodes.into_iter().map(spawn));
-            Vec::from_iter(
-                threads
-                    .into_iter()
-                    .map(|it| it.join().expect("a probe does not panic")),
-            )
+            Vec::from_iter(threads.into_iter().map(|it| it.join().expect("a probe does not panic")))
         });
-        self.judge(settings, &responses)
-            .map_err(|why| Fatal::new(ExitCode::Configuration, why))
+        self.judge(settings, &responses).map_err(|why| Fatal::new(ExitCode::Configuration, why))
     }
 
-    fn judge(
-        &self,
-        settings: &Settings,
-        responses: &[(&HostPort, Response)],
-    ) -> Result<(), String> {
+    fn judge(&self, settings: &Settings, responses: &[(&HostPort, Response)]) -> Result<(), String> {
         let key = settings.key.name();
         let is_new_key = settings.key.fingerprint() != self.key_fingerprint;
         let (mut refusing, mut accepting, mut failures) = (Vec::new(), Vec::new(), String::new());
@@ -181,10 +171,7 @@ mod tests {
     fn only_a_change_that_would_cost_a_node_is_refused() {
         let name = |host: char| format!("{host}:1").parse::<HostPort>().unwrap();
         let names = ['a', 'b', 'c'].map(name);
-        let old = Upstream {
-            key_fingerprint: GatewayKey::new(&[1; 32]).fingerprint(),
-            nodes: names[..2].to_vec(),
-        };
+        let old = Upstream { key_fingerprint: GatewayKey::new(&[1; 32]).fingerprint(), nodes: names[..2].to_vec() };
         for (key, configured, signs, expected) in [
             (2, "a", "++", "ready"),
             (2, "a", "+?", "ready"),
@@ -196,24 +183,15 @@ mod tests {
             (1, "c", "++?", "c:1: down"),
             (1, "c", "???", "ready"),
         ] {
-            let settings = Settings::new(
-                configured.chars().map(name).collect(),
-                GatewayKey::new(&[key; 32]),
-            );
+            let settings = Settings::new(configured.chars().map(name).collect(), GatewayKey::new(&[key; 32]));
             let response = |sign| match sign {
                 '+' => Response::Accepted,
                 '-' => Response::Refused,
                 _ => Response::Unreachable("down".to_owned()),
             };
             let responses = Vec::from_iter(names.iter().zip(signs.chars().map(response)));
-            let found = old
-                .judge(&settings, &responses)
-                .err()
-                .unwrap_or("ready".to_owned());
-            assert!(
-                found.contains(expected),
-                "{key} {configured} {signs}: {found}"
-            );
+            let found = old.judge(&settings, &responses).err().unwrap_or("ready".to_owned());
+            assert!(found.contains(expected), "{key} {configured} {signs}: {found}");
         }
     }
 }

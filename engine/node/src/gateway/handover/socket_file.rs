@@ -35,10 +35,7 @@ pub(super) fn remove(config: &Path) {
 fn paths_of(config: &Path) -> [PathBuf; 2] {
     let resolved = config.canonicalize().unwrap_or_else(|_| config.to_owned());
     let name = GatewayConfig::metrics_file_of(config).with_extension("sock");
-    [
-        resolved.with_added_extension("sock"),
-        Path::new(RUNTIME_DIRECTORY).join(name.file_name().unwrap_or_default()),
-    ]
+    [resolved.with_added_extension("sock"), Path::new(RUNTIME_DIRECTORY).join(name.file_name().unwrap_or_default())]
 }
 
 /// The first success of `action`. The error names all paths, and is a denial if one of them was.

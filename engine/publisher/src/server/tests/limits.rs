@@ -13,10 +13,7 @@ fn a_stalled_reader_loses_nothing_and_delays_no_other() {
     for round in 0..20 {
         node.publish(ITCH, 1_000);
         node.step(Duration::from_micros(50));
-        assert_eq!(
-            fast.take(),
-            [itch(round * 1_000 + 1..round * 1_000 + 1_001)]
-        );
+        assert_eq!(fast.take(), [itch(round * 1_000 + 1..round * 1_000 + 1_001)]);
     }
     assert_eq!(node.drain(&mut slow), [accepted(FIRST, 1), itch(1..20_001)]);
     for _ in 0..7 {
@@ -112,33 +109,23 @@ fn silent_clients_time_out() {
 fn bad_input_closes_only_its_connection() {
     let mut node = Harness::new();
     let mut honest = node.login("ANY", "", 1);
-    let before_login: [&[u8]; 4] = [
-        b"GET / HTTP/1.1\r\n\r\n",
-        b"\0\0",
-        b"\xFF\xFF+",
-        b"\0\x02Ux",
-    ];
+    let before_login: [&[u8]; 4] = [b"GET / HTTP/1.1\r\n\r\n", b"\0\0", b"\xFF\xFF+", b"\0\x02Ux"];
     for bytes in before_login {
         let mut client = node.connect(3, PUBLIC);
         client.send(bytes);
         assert_disconnected(&node.drain(&mut client), "");
     }
     for (session, number, text) in [
-        (
-            "",
-            "99999999999999999999",
-            "the requested sequence number is not",
-        ),
+        ("", "99999999999999999999", "the requested sequence number is not"),
         ("\x01\n\x01", "1", "unknown session \\x01\\n\\x01"),
     ] {
         let mut client = node.connect(3, PUBLIC);
         client.send(&login_packet("ANY", session, number));
         assert_refused(&node.drain(&mut client), text);
     }
-    for (bytes, text) in [
-        (&b"\0\x02Ux"[..], "the feed accepts no Unsequenced Data"),
-        (&login_packet("GLIMPS", "", "1"), "second login"),
-    ] {
+    for (bytes, text) in
+        [(&b"\0\x02Ux"[..], "the feed accepts no Unsequenced Data"), (&login_packet("GLIMPS", "", "1"), "second login")]
+    {
         let mut client = node.connect(3, PUBLIC);
         client.send(&[&login_packet("ANY", "", "1"), bytes].concat());
         assert_disconnected(&node.drain(&mut client), text);
@@ -161,10 +148,7 @@ fn a_connection_flood_on_the_public_port_does_not_delay_drop_copy() {
         node.agent.prepare_wait(&mut wait);
     };
     (0..1_500).for_each(|_| step(&mut node));
-    assert!(
-        node.count(CounterId::FeedConnectionsRefused) < 1_400,
-        "no token was missing"
-    );
+    assert!(node.count(CounterId::FeedConnectionsRefused) < 1_400, "no token was missing");
     let mut client = node.network.connect(host(2), DROP_COPY);
     (0..10).for_each(|_| step(&mut node));
     client.write_all(&login_packet("CLEAR", "", "1")).unwrap();

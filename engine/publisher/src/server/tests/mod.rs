@@ -111,10 +111,7 @@ impl Harness {
         shared.set_live_until(u64::MAX);
         let setup = FeedServerSetup {
             config,
-            network: MemoryHost {
-                network: network.clone(),
-                address: host(1),
-            },
+            network: MemoryHost { network: network.clone(), address: host(1) },
             store: store.reader(),
             shared: Arc::clone(&shared),
             authenticator: Some(Box::new(Arc::clone(&logins))),
@@ -134,12 +131,7 @@ impl Harness {
     }
 
     fn begin_day(&mut self, session: &str, date: u32, is_rolled: bool) {
-        let day = FeedDay {
-            session_name: padded(session),
-            date,
-            midnight: 0,
-            is_rolled,
-        };
+        let day = FeedDay { session_name: padded(session), date, midnight: 0, is_rolled };
         self.checkpoint.begin_day(&day);
         self.writer.begin_day(&day);
     }
@@ -154,9 +146,7 @@ impl Harness {
     }
 
     fn now(&self) -> Now {
-        Now {
-            monotonic_ns: self.network.now().as_nanos() as u64,
-        }
+        Now { monotonic_ns: self.network.now().as_nanos() as u64 }
     }
 
     /// Runs one duty cycle, and lets `elapsed` pass. Returns the work count.
@@ -189,11 +179,7 @@ impl Harness {
     fn connect(&mut self, from: u8, to: SocketAddr) -> Client {
         let stream = self.network.connect(host(from), to);
         self.settle();
-        Client {
-            stream,
-            bytes: Vec::new(),
-            is_closed: false,
-        }
+        Client { stream, bytes: Vec::new(), is_closed: false }
     }
 
     fn login_at(&mut self, to: SocketAddr, user: &str, session: &str, number: u64) -> Client {
@@ -249,14 +235,14 @@ fn itch(numbers: Range<u64>) -> Seen {
 
 #[track_caller]
 fn assert_refused(seen: &[Seen], prefix: &str) {
-    let is_refused = matches!(seen, [Seen::Debug(text), Seen::Rejected(b'S'), Seen::Closed] if text.starts_with(prefix));
+    let is_refused =
+        matches!(seen, [Seen::Debug(text), Seen::Rejected(b'S'), Seen::Closed] if text.starts_with(prefix));
     assert!(is_refused, "{seen:?}");
 }
 
 #[track_caller]
 fn assert_disconnected(seen: &[Seen], prefix: &str) {
-    let is_closed =
-        matches!(seen, [.., Seen::Debug(text), Seen::Closed] if text.starts_with(prefix));
+    let is_closed = matches!(seen, [.., Seen::Debug(text), Seen::Closed] if text.starts_with(prefix));
     assert!(is_closed && !seen.contains(&Seen::EndOfSession), "{seen:?}");
 }
 

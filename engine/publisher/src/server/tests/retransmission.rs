@@ -18,13 +18,7 @@ impl Harness {
 }
 
 fn request(session: &str, number: u64, count: u16) -> Vec<u8> {
-    Request {
-        session: padded(session),
-        number,
-        count,
-    }
-    .encode()
-    .to_vec()
+    Request { session: padded(session), number, count }.encode().to_vec()
 }
 
 fn responses(socket: &DatagramSocket) -> Vec<Vec<u8>> {
@@ -38,12 +32,7 @@ fn numbers(response: &[u8]) -> Range<u64> {
     let packet = Packet::parse(response).unwrap();
     let numbers = packet.number()..packet.next_number();
     assert_eq!(packet.session(), padded(FIRST));
-    assert!(
-        numbers
-            .clone()
-            .map(|n| message(ITCH, n))
-            .eq(packet.messages())
-    );
+    assert!(numbers.clone().map(|n| message(ITCH, n)).eq(packet.messages()));
     numbers
 }
 
@@ -106,10 +95,7 @@ fn a_flood_is_rate_limited_and_others_are_still_answered() {
 #[test]
 fn the_default_limits_cover_one_percent_loss_at_a_high_rate() {
     let mut node = Harness::new();
-    node.network.set_default_link(Link {
-        datagram_losses_per_million: 10_000,
-        ..Link::default()
-    });
+    node.network.set_default_link(Link { datagram_losses_per_million: 10_000, ..Link::default() });
     node.publish(ITCH, 2_000);
     let socket = node.bind(2, 0);
     for number in 1..=2_000 {
@@ -117,8 +103,7 @@ fn the_default_limits_cover_one_percent_loss_at_a_high_rate() {
         let response = loop {
             assert!(attempts.next().is_some(), "no response for {number}");
             socket.send_to(&request(FIRST, number, 1), PUBLIC).unwrap();
-            node.network
-                .advance(node.network.now() + Duration::from_micros(250));
+            node.network.advance(node.network.now() + Duration::from_micros(250));
             node.step(Duration::from_micros(250));
             if let Some(response) = responses(&socket).pop() {
                 break response;

@@ -24,12 +24,7 @@ impl Harness {
 }
 
 fn complete(numbers: Range<u64>) -> [Seen; 4] {
-    [
-        accepted(FIRST, 1),
-        Seen::Messages(BOOK, numbers),
-        EndOfSession,
-        Closed,
-    ]
+    [accepted(FIRST, 1), Seen::Messages(BOOK, numbers), EndOfSession, Closed]
 }
 
 #[test]
@@ -46,10 +41,7 @@ fn one_build_serves_the_earlier_requests_of_its_kind() {
 
     node.deliver(node.ticket(SnapshotKind::ReferenceData), FIRST, 7..9);
     assert_eq!(reference.take(), complete(7..9));
-    assert_eq!(
-        node.shared.requested_snapshot(SnapshotKind::ReferenceData),
-        None
-    );
+    assert_eq!(node.shared.requested_snapshot(SnapshotKind::ReferenceData), None);
 
     node.run_ms(1_100);
     assert_eq!(during_build.take(), [Heartbeat]);
@@ -63,10 +55,7 @@ fn one_build_serves_the_earlier_requests_of_its_kind() {
 fn a_snapshot_cannot_be_resumed() {
     let mut node = Harness::new();
     for (session, number) in [("", 2), ("20261216", 1)] {
-        assert_refused(
-            &node.login("GLIMPS", session, number).take(),
-            "a snapshot cannot be",
-        );
+        assert_refused(&node.login("GLIMPS", session, number).take(), "a snapshot cannot be");
     }
     assert_eq!(node.shared.requested_snapshot(SnapshotKind::Glimpse), None);
 }
@@ -87,10 +76,7 @@ fn joining_under_load_leaves_no_gap_between_snapshot_and_stream() {
         node.publish(ITCH, 500);
         node.step(Duration::from_micros(50));
     }
-    assert_eq!(
-        node.drain(&mut stream),
-        [accepted(FIRST, 151), itch(151..20_101)]
-    );
+    assert_eq!(node.drain(&mut stream), [accepted(FIRST, 151), itch(151..20_101)]);
 }
 
 #[test]

@@ -19,15 +19,8 @@ fn a_stream_begins_at_the_requested_number_and_continues_over_a_roll() {
     assert_eq!(node.drain(&mut new), [itch(11..13)]);
     assert_eq!(node.replay("", 1), [accepted(FIRST, 1), itch(1..13)]);
 
-    node.data
-        .open_directory("feed")
-        .unwrap()
-        .remove_directory(FIRST)
-        .unwrap();
-    assert_refused(
-        &node.replay("", 10),
-        "first available sequence number 11 of session 20261217",
-    );
+    node.data.open_directory("feed").unwrap().remove_directory(FIRST).unwrap();
+    assert_refused(&node.replay("", 10), "first available sequence number 11 of session 20261217");
     assert_eq!(node.replay("", 11), [accepted(FIRST, 11), itch(11..13)]);
 }
 
@@ -42,27 +35,15 @@ fn end_of_session_follows_the_last_message_of_a_session() {
     let whole = [accepted(FIRST, 1), itch(1..6), EndOfSession, Closed];
     assert_eq!(node.drain(&mut client), whole);
     assert_eq!(node.replay("", 1), whole);
-    assert_eq!(
-        node.replay("", 0),
-        [accepted(FIRST, 6), EndOfSession, Closed]
-    );
-    assert_refused(
-        &node.replay("", 7),
-        "unknown session 20261217 at sequence number 7",
-    );
+    assert_eq!(node.replay("", 0), [accepted(FIRST, 6), EndOfSession, Closed]);
+    assert_refused(&node.replay("", 7), "unknown session 20261217 at sequence number 7");
 
     node.begin_day(SECOND, 20_261_218, false);
     node.publish(ITCH, 9);
     let next = Seen::Debug(format!("next session {SECOND}"));
-    assert_eq!(
-        node.replay(FIRST, 1),
-        [accepted(FIRST, 1), itch(1..6), next, EndOfSession, Closed]
-    );
+    assert_eq!(node.replay(FIRST, 1), [accepted(FIRST, 1), itch(1..6), next, EndOfSession, Closed]);
     assert_eq!(node.replay("", 1), [accepted(SECOND, 1), itch(1..10)]);
-    assert_refused(
-        &node.replay(FIRST, 7),
-        "unknown session 20261217 at sequence number 7",
-    );
+    assert_refused(&node.replay(FIRST, 7), "unknown session 20261217 at sequence number 7");
     assert_refused(&node.replay("20261216", 1), "unknown session 20261216");
 }
 
@@ -75,18 +56,12 @@ fn a_login_ahead_of_the_node_waits_for_its_position() {
     let mut unknown = node.login("ANY", "20991231", 1);
     near.send(&soup::CLIENT_HEARTBEAT);
     node.run_ms(1_100);
-    assert_eq!(
-        (near.take(), far.take(), unknown.take()),
-        (vec![], vec![], vec![])
-    );
+    assert_eq!((near.take(), far.take(), unknown.take()), (vec![], vec![], vec![]));
     node.publish(ITCH, 5);
     assert_eq!(node.drain(&mut near), [accepted(FIRST, 8), itch(8..11)]);
     // Regression: the refusal came after 3 s, when the client had already timed out, so it asked for a lost session for ever.
     node.run_ms(900);
-    assert_refused(
-        &far.take(),
-        "sequence number 18446744073709551615 is ahead of this node",
-    );
+    assert_refused(&far.take(), "sequence number 18446744073709551615 is ahead of this node");
     assert_refused(&unknown.take(), "unknown session 20991231");
 
     let mut next_session = node.login("ANY", SECOND, 2);
@@ -94,10 +69,7 @@ fn a_login_ahead_of_the_node_waits_for_its_position() {
     node.settle();
     node.begin_day(SECOND, 20_261_218, false);
     node.publish(ITCH, 3);
-    assert_eq!(
-        node.drain(&mut next_session),
-        [accepted(SECOND, 2), itch(2..4)]
-    );
+    assert_eq!(node.drain(&mut next_session), [accepted(SECOND, 2), itch(2..4)]);
 }
 
 #[test]
@@ -143,12 +115,7 @@ fn a_shutdown_sends_the_last_messages_and_no_end_of_session() {
 fn damage_ends_the_connection_before_the_damaged_message() {
     let mut node = Harness::new();
     node.publish(ITCH, 100);
-    let day = node
-        .data
-        .open_directory("feed")
-        .unwrap()
-        .open_directory(FIRST)
-        .unwrap();
+    let day = node.data.open_directory("feed").unwrap().open_directory(FIRST).unwrap();
     let mut bytes = day.get(&stream_name(ITCH.0)).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
     day.put(&stream_name(ITCH.0), &bytes);
@@ -162,27 +129,17 @@ fn drop_copy_sends_only_the_granted_stream_until_it_is_revoked() {
     for stream in [ITCH, own, StreamId(8)] {
         node.publish(stream, 3);
     }
-    let [mut granted, mut denied, left] =
-        ["GLIMPS", "B", "C"].map(|user| node.login_at(DROP_COPY, user, "", 2));
+    let [mut granted, mut denied, left] = ["GLIMPS", "B", "C"].map(|user| node.login_at(DROP_COPY, user, "", 2));
     drop(left);
     assert_eq!(node.drain(&mut granted), []);
     let logins = Arc::clone(&node.logins);
     let ids = logins.lock().unwrap().begun.clone();
     assert_eq!(logins.lock().unwrap().closed, [ids[2]]);
-    let give = |at: usize, verdict| {
-        logins
-            .lock()
-            .unwrap()
-            .verdicts
-            .push_back((ids[at], verdict))
-    };
+    let give = |at: usize, verdict| logins.lock().unwrap().verdicts.push_back((ids[at], verdict));
     give(0, Verdict::Granted(own));
     give(1, Verdict::Denied);
     give(2, Verdict::Granted(own));
-    assert_eq!(
-        node.drain(&mut granted),
-        [accepted(FIRST, 2), Seen::Messages(own, 2..4)]
-    );
+    assert_eq!(node.drain(&mut granted), [accepted(FIRST, 2), Seen::Messages(own, 2..4)]);
     assert_eq!(denied.take(), [Seen::Rejected(b'A'), Closed]);
 
     give(0, Verdict::Revoked("changed"));
@@ -206,8 +163,5 @@ fn drop_copy_names_the_session_after_a_past_one() {
     let granted = (id, Verdict::Granted(own));
     node.logins.lock().unwrap().verdicts.push_back(granted);
     let next = Seen::Debug(format!("next session {SECOND}"));
-    assert_eq!(
-        node.drain(&mut client),
-        [accepted(FIRST, 2), next, EndOfSession, Closed]
-    );
+    assert_eq!(node.drain(&mut client), [accepted(FIRST, 2), next, EndOfSession, Closed]);
 }

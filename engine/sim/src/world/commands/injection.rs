@@ -47,19 +47,11 @@ impl Injection {
 }
 
 impl World {
-    pub(super) fn plan_injection(
-        &self,
-        operator: &mut ClusterOperator,
-        operation: &Operation,
-    ) -> Option<Injection> {
+    pub(super) fn plan_injection(&self, operator: &mut ClusterOperator, operation: &Operation) -> Option<Injection> {
         let (random, faults) = (&mut operator.random, &operator.faults);
         let (command, steps) = (operation.kind, operation.kind.steps());
         // Half of the faults hit the end of the command, where the quorums change.
-        let first = if random.happens(50) {
-            steps.len().saturating_sub(3)
-        } else {
-            0
-        };
+        let first = if random.happens(50) { steps.len().saturating_sub(3) } else { 0 };
         let at = first + random.below((steps.len() - first) as u64) as usize;
         let (step, fault) = (steps[at], *random.pick(&AIMED_FAULTS));
         let onset = Some(command.onset()).filter(|onset| steps[..=at].contains(onset));
@@ -81,19 +73,12 @@ impl World {
         };
         let leader = &self.machines[operation.leader];
         let injection = Injection {
-            aim: Aim {
-                command,
-                step,
-                fault,
-            },
+            aim: Aim { command, step, fault },
             side,
-            stall: (random.happens(70) && faults.contains(&FaultKind::SlowHardState))
-                .then_some(onset),
+            stall: (random.happens(70) && faults.contains(&FaultKind::SlowHardState)).then_some(onset),
             partition: partition.filter(|_| faults.contains(&FaultKind::AimedPartition)),
             crash: (fault != FaultKind::AimedPartition).then_some(step),
-            crashes_other_side: fault != FaultKind::AimedPartition
-                && is_durable
-                && random.happens(30),
+            crashes_other_side: fault != FaultKind::AimedPartition && is_durable && random.happens(30),
             crash_ns: u64::MAX,
             heal_ns: None,
             term: leader.node.as_ref()?.status.leading()?.0,
@@ -122,23 +107,14 @@ impl World {
             4..=5 => voters.clone(),
             6 => vec![leader],
             7 => joining.map_or_else(|| operation.standbys.clone(), |at| vec![at]),
-            _ => nodes
-                .iter()
-                .copied()
-                .filter(|_| random.happens(50))
-                .collect(),
+            _ => nodes.iter().copied().filter(|_| random.happens(50)).collect(),
         };
-        if side.is_empty() {
-            vec![*random.pick(&nodes)]
-        } else {
-            side
-        }
+        if side.is_empty() { vec![*random.pick(&nodes)] } else { side }
     }
 
     /// Injects what is due at the step that the command has reached, and heals it later.
     pub(super) fn inject(&mut self, operator: &mut ClusterOperator) -> Result<(), Violation> {
-        let (Some(operation), Some(injection)) = (&operator.operation, &mut operator.injection)
-        else {
+        let (Some(operation), Some(injection)) = (&operator.operation, &mut operator.injection) else {
             return Ok(());
         };
         let random = &mut operator.random;
@@ -152,8 +128,7 @@ impl World {
         let (aim, side) = (injection.aim, &injection.side);
         if stalls {
             injection.stall = None;
-            self.trace
-                .note(format_args!("hard-state writes of hosts {side:?} stall"));
+            self.trace.note(format_args!("hard-state writes of hosts {side:?} stall"));
             for at in side {
                 self.machines[*at].stall_hard_state(random.around(STALL_DURATION));
             }
@@ -162,8 +137,7 @@ impl World {
             injection.partition = None;
             injection.crash_ns = self.now_ns + random.around(CRASH_DELAY);
             injection.heal_ns = Some(self.now_ns + random.around(FAULT_DURATION));
-            self.trace
-                .note(format_args!("hosts {side:?} are partitioned, for {aim}"));
+            self.trace.note(format_args!("hosts {side:?} are partitioned, for {aim}"));
             self.network.heal_all();
             self.partition(side);
             self.trace.count_fault(FaultKind::AimedPartition);
@@ -203,13 +177,9 @@ impl World {
             CommandStep::Committed(number) => {
                 batch(number).is_some_and(|index| statuses.any(|s| s.commit_index().0 >= index))
             }
-            CommandStep::CatchUp => {
-                (operation.joining).is_some_and(|(at, _)| self.machines[at].node.is_some())
-            }
+            CommandStep::CatchUp => (operation.joining).is_some_and(|(at, _)| self.machines[at].node.is_some()),
             CommandStep::Leaderless => statuses.all(|status| status.leading().is_none()),
-            CommandStep::Elected => {
-                statuses.any(|status| status.leading().is_some_and(|t| t.0 > injection.term))
-            }
+            CommandStep::Elected => statuses.any(|status| status.leading().is_some_and(|t| t.0 > injection.term)),
         }
     }
 

@@ -103,8 +103,7 @@ impl World {
 
     /// Flips a bit in a file of a node's feed store, or deletes the file.
     pub(in crate::world) fn damage_feed(&mut self, at: usize, random: &mut Random) -> Option<()> {
-        let mut pick =
-            |names: Vec<String>| (!names.is_empty()).then(|| random.pick(&names).clone());
+        let mut pick = |names: Vec<String>| (!names.is_empty()).then(|| random.pick(&names).clone());
         let disk = self.machines[at].disk.inner();
         let store = disk.open_directory(FEED_DIRECTORY).ok()?;
         let day = pick(store.list().ok()?)?;
@@ -154,10 +153,7 @@ impl World {
         let work = isolation.subscriber.poll(&mut feed.facts, &self.trace)?;
         let (at, host) = (isolation.at, self.machines[isolation.at].host);
         if isolation.subscriber.is_in_sync() {
-            isolation.check_heartbeat(
-                at,
-                isolation.since_ns.max(self.now_ns.saturating_sub(STALE_NS)),
-            )?;
+            isolation.check_heartbeat(at, isolation.since_ns.max(self.now_ns.saturating_sub(STALE_NS)))?;
         }
         let peers = self.machines.iter().map(|it| it.host);
         let peers: Vec<_> = peers.filter(|peer| *peer != host).collect();

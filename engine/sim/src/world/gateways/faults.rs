@@ -48,12 +48,7 @@ impl World {
                 let has_power = random.happens(50);
                 host.crash(now_ns, has_power);
                 host.settings.nodes = all_nodes();
-                if has_power {
-                    "is killed"
-                } else {
-                    "loses power"
-                }
-                .to_owned()
+                if has_power { "is killed" } else { "loses power" }.to_owned()
             }
             FaultKind::Handover => {
                 let end = match random.below(100) {
@@ -163,9 +158,7 @@ impl World {
         let session = 1 + random.below(venue::GATEWAY_CLIENTS.into()) as u32;
         match (random.below(10), self.leader(), &mut self.gateways) {
             (0, Some(leader), _) => {
-                let command = Command::DisconnectSession(DisconnectSession {
-                    session: session.into(),
-                });
+                let command = Command::DisconnectSession(DisconnectSession { session: session.into() });
                 command_node(self, leader, command, None);
             }
             (1..=3, ..) | (.., None) => self.depart(session, random),
@@ -202,11 +195,7 @@ impl World {
     fn start_cancel_only(&mut self, random: &mut Random) {
         if let Some(leader) = self.leader() {
             let duration_ms = Some(some_time_ns(random) / 1_000_000);
-            let command = Command::Disable(Disable {
-                venue: true,
-                duration_ms,
-                ..Disable::default()
-            });
+            let command = Command::Disable(Disable { venue: true, duration_ms, ..Disable::default() });
             command_node(self, leader, command, Some(FaultKind::CancelOnly));
         }
     }

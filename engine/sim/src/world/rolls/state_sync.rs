@@ -36,14 +36,8 @@ impl World {
         logs.all(|log| log.last().position.0 < SEGMENT_BYTES * 3 / 2)
     }
 
-    pub(super) fn begin_state_sync(
-        &self,
-        from: usize,
-        seed: u64,
-    ) -> Result<Box<StateSync>, Violation> {
-        self.connect_spare(&self.machines[from], seed)
-            .map(Box::new)
-            .map_err(failed)
+    pub(super) fn begin_state_sync(&self, from: usize, seed: u64) -> Result<Box<StateSync>, Violation> {
+        self.connect_spare(&self.machines[from], seed).map(Box::new).map_err(failed)
     }
 
     fn connect_spare(&self, source: &Machine, seed: u64) -> Result<StateSync, Box<dyn Error>> {
@@ -66,11 +60,7 @@ impl World {
         let streams = disk.create_directory(STREAM_DIRECTORY)?;
         let receiver = StateSyncReceiver::begin(&journal, &streams, &read_meta(&journal)?)?;
         let receiver = receiver.ok_or("the new journal is not empty")?;
-        Ok(StateSync {
-            spare,
-            sender,
-            receiver,
-        })
+        Ok(StateSync { spare, sender, receiver })
     }
 
     /// Copies one chunk. After the last one, compares the recovered state with the log. Returns the transfer if it continues.
@@ -80,16 +70,14 @@ impl World {
     ) -> Result<Option<Box<StateSync>>, Violation> {
         if let Some(wanted) = sync.receiver.wanted() {
             let Some(chunk) = sync.sender.read(0, wanted, self.now_ns).map_err(failed)? else {
-                self.trace
-                    .note("a file of the state sync was trimmed meanwhile");
+                self.trace.note("a file of the state sync was trimmed meanwhile");
                 return Ok(None);
             };
             sync.receiver.take(&chunk).map_err(failed)?;
             return Ok(Some(sync));
         }
         if !sync.receiver.finish().map_err(failed)? {
-            self.trace
-                .note("the leader has nothing for a state sync yet");
+            self.trace.note("the leader has nothing for a state sync yet");
             return Ok(None);
         }
         self.read_log()?;
@@ -97,22 +85,15 @@ impl World {
         spare.set_wall_ns(self.true_ns());
         let recovery = spare.start().map_err(failed)?;
         let recovery = recovery.ok_or_else(|| failed("the copy needs a repair"))?;
-        self.trace.note(format_args!(
-            "the spare host recovers batch {}",
-            recovery.index
-        ));
+        self.trace.note(format_args!("the spare host recovers batch {}", recovery.index));
         if recovery.index == 0 {
             return Err(failed("the copy has no batch"));
         }
-        self.auditor
-            .compare_cluster_node(spare.disk.inner(), &recovery)?;
+        self.auditor.compare_cluster_node(spare.disk.inner(), &recovery)?;
         spare.run_publisher().map_err(failed)?;
         if let Some(position) = spare.feed_position() {
             if position.0 != recovery.index {
-                return Err(failed(format!(
-                    "the publisher stops at batch {}",
-                    position.0
-                )));
+                return Err(failed(format!("the publisher stops at batch {}", position.0)));
             }
             compare_checksum(position, &self.auditor, "the spare host")?;
         }

@@ -16,11 +16,7 @@ pub(super) struct Usage {
 }
 
 fn count_files(directory: &MemoryStorage) -> u64 {
-    let count = |name: &String| {
-        directory
-            .open_directory(name)
-            .map_or(1, |it| count_files(&it))
-    };
+    let count = |name: &String| directory.open_directory(name).map_or(1, |it| count_files(&it));
     let names = directory.list().expect("the disk has no faults");
     names.iter().map(count).sum()
 }
@@ -49,10 +45,7 @@ pub(super) fn check_flat(days: &[Usage]) -> Result<(), Violation> {
             return Ok(());
         }
         let all: Vec<_> = days.iter().map(measure).collect();
-        Err(Violation::new(
-            Invariant::Bounded,
-            format!("{name} by day: {all:?}"),
-        ))
+        Err(Violation::new(Invariant::Bounded, format!("{name} by day: {all:?}")))
     };
     check("bytes on the disk", |day| day.disk_bytes)?;
     check("files", |day| day.files)?;

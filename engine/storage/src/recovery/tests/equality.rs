@@ -57,16 +57,8 @@ fn leaders() -> (MemoryStorage, Vec<Entry>) {
     node.trade(60);
     node.stop();
     let leader = journal(&machine.disk);
-    let same = log_of(&leader)
-        .iter()
-        .zip(&dropped)
-        .filter(|(a, b)| a == b)
-        .count();
-    assert!(
-        same > 10 && same + 10 < dropped.len(),
-        "{same} of {}",
-        dropped.len()
-    );
+    let same = log_of(&leader).iter().zip(&dropped).filter(|(a, b)| a == b).count();
+    assert!(same > 10 && same + 10 < dropped.len(), "{same} of {}", dropped.len());
     (leader, dropped)
 }
 
@@ -83,10 +75,7 @@ struct Process {
 impl Process {
     fn start(storage: &FaultyStorage, host: Host) -> Result<Self, String> {
         let options = StartOptions {
-            open: OpenOptions {
-                policy: AcknowledgementPolicy::Durable,
-                allow_volatile: true,
-            },
+            open: OpenOptions { policy: AcknowledgementPolicy::Durable, allow_volatile: true },
             host: Some(host),
             log_buffer_path: None,
             ring_length: RING_LENGTH_MIN,
@@ -110,14 +99,7 @@ impl Process {
             let tail = LogTail::after(&batch.header, batch.position);
             log.push((batch.bytes().to_vec(), tail));
         }
-        Ok(Self {
-            reader,
-            follower,
-            writer: journal.writer(),
-            preparer: journal.preparer(),
-            journal,
-            log,
-        })
+        Ok(Self { reader, follower, writer: journal.writer(), preparer: journal.preparer(), journal, log })
     }
 
     fn write(&mut self) -> Result<(), String> {
@@ -132,9 +114,7 @@ impl Process {
         let both = self.log.iter().zip(leader);
         let same = both.take_while(|(ours, theirs)| ours == theirs).count();
         if same < self.log.len() {
-            let end = same
-                .checked_sub(1)
-                .map_or(LogTail::EMPTY, |last| self.log[last].1);
+            let end = same.checked_sub(1).map_or(LogTail::EMPTY, |last| self.log[last].1);
             self.follower.truncate(&end).unwrap();
             while !self.follower.poll_truncated() {
                 self.write()?;
@@ -158,14 +138,10 @@ impl Process {
     /// Commits everything, takes two snapshots, seals, and stops cleanly.
     fn finish(mut self) -> Result<(), String> {
         let tail = self.log.last().unwrap().1;
-        self.journal
-            .buffer
-            .publish_commit(tail.index, tail.position);
+        self.journal.buffer.publish_commit(tail.index, tail.position);
         tidy(self.journal.directory.storage(), &tail)?;
         self.writer.sync().map_err(|e| e.to_string())?;
-        self.journal
-            .stopped(tail.index)
-            .map_err(|e| e.to_string())?;
+        self.journal.stopped(tail.index).map_err(|e| e.to_string())?;
         self.journal.remove_log_buffer();
         Ok(())
     }
@@ -191,12 +167,7 @@ fn tidy<S: Storage>(storage: &S, tail: &LogTail) -> Result<(), String> {
 
 /// Runs a follower, which crashes at storage call `fault` and restarts. Returns its disk and the
 /// number of calls.
-fn run_follower(
-    disk: MemoryStorage,
-    fault: u64,
-    loses_power: bool,
-    leaders: &[&[Entry]],
-) -> (MemoryStorage, u64) {
+fn run_follower(disk: MemoryStorage, fault: u64, loses_power: bool, leaders: &[&[Entry]]) -> (MemoryStorage, u64) {
     let directory = tempfile::tempdir().unwrap();
     let host = |node: u8, directory: &TempDir| Host {
         boot_id: BootId([1 + u8::from(loses_power) * node; 16]),
@@ -235,12 +206,7 @@ fn run_follower(
 }
 
 /// Compares everything that belongs to the log and not to one node.
-fn assert_same_files(
-    leader: &MemoryStorage,
-    follower: &MemoryStorage,
-    end: LogPosition,
-    run: &str,
-) {
+fn assert_same_files(leader: &MemoryStorage, follower: &MemoryStorage, end: LogPosition, run: &str) {
     let journal_id = |storage| read_meta(storage).unwrap().journal_id;
     let names = leader.list().unwrap().into_iter();
     let of_log = |name: &String| name.ends_with(".snapshot") || name.ends_with(".seals");
@@ -254,10 +220,7 @@ fn assert_same_files(
         let (ours, theirs) = (leader.get(&name).unwrap(), follower.get(&name).unwrap());
         let header = SegmentHeader::decode(&theirs).unwrap();
         assert_eq!(header.journal_id, journal_id(follower));
-        let renamed = SegmentHeader {
-            journal_id: journal_id(leader),
-            ..header
-        };
+        let renamed = SegmentHeader { journal_id: journal_id(leader), ..header };
         let (head, data) = ours.split_at(BLOCK_LENGTH as usize);
         assert!(renamed.encode() == head, "{run}: header of {name}");
         // Bytes after the end of the log may be left over from truncated batches.
@@ -272,18 +235,11 @@ fn follower_files_match_leader_after_crash_at_any_call() {
     let (leader, dropped) = leaders();
     let log = log_of(&leader);
     let end = log.last().unwrap().1;
-    assert!(
-        end.position.segment(SEGMENT_LENGTH) >= 3,
-        "several segments"
-    );
+    assert!(end.position.segment(SEGMENT_LENGTH) >= 3, "several segments");
     tidy(&leader, &end).unwrap();
     let disk = MemoryStorage::new();
-    let options = FormatOptions {
-        journal_id: JournalId([9; 16]),
-        segment_data_length: SEGMENT_LENGTH,
-        created: 77,
-        ..FORMAT
-    };
+    let options =
+        FormatOptions { journal_id: JournalId([9; 16]), segment_data_length: SEGMENT_LENGTH, created: 77, ..FORMAT };
     format(&disk, &options).unwrap();
     let leaders = [&dropped[..], &log[..]];
     let (follower, calls) = run_follower(disk.copy(), 0, false, &leaders);

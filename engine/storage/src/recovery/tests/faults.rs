@@ -22,12 +22,8 @@ const REPORTED_FAULTS: &[(Fault, u32)] = &[
 ];
 
 /// Silent faults: the disk reports success for bytes that it has not written.
-const SILENT_FAULTS: &[(Fault, u32)] = &[
-    (Fault::PowerCut, 1_000),
-    (Fault::Flip, 12_000),
-    (Fault::Misdirect, 6_000),
-    (Fault::Lost, 6_000),
-];
+const SILENT_FAULTS: &[(Fault, u32)] =
+    &[(Fault::PowerCut, 1_000), (Fault::Flip, 12_000), (Fault::Misdirect, 6_000), (Fault::Lost, 6_000)];
 
 fn plan(seed: u64, faults: &[(Fault, u32)]) -> FaultPlan {
     let chances = faults.iter().map(|(fault, per_million)| FaultChance {
@@ -35,11 +31,7 @@ fn plan(seed: u64, faults: &[(Fault, u32)]) -> FaultPlan {
         per_million: *per_million,
         path: String::new(),
     });
-    FaultPlan {
-        seed,
-        chances: chances.collect(),
-        ..FaultPlan::default()
-    }
+    FaultPlan { seed, chances: chances.collect(), ..FaultPlan::default() }
 }
 
 /// The expected log, as recorded by the crashed runs.
@@ -54,8 +46,7 @@ struct Known {
 impl Known {
     fn note<S: Storage>(&mut self, node: &NodeRun<S>) {
         let machine = &node.recovered.machine;
-        self.digests
-            .insert(machine.last_index().0, machine.digest());
+        self.digests.insert(machine.last_index().0, machine.digest());
     }
 
     /// Checks that nothing acknowledged is lost.
@@ -71,11 +62,7 @@ impl Known {
     fn check_state<S: Storage>(&self, node: &NodeRun<S>, run: &str) {
         let machine = &node.recovered.machine;
         let index = machine.last_index().0;
-        assert_eq!(
-            machine.digest(),
-            self.digests[&index],
-            "{run}: the state differs"
-        );
+        assert_eq!(machine.digest(), self.digests[&index], "{run}: the state differs");
         machine.check_invariants().unwrap();
     }
 }
@@ -99,12 +86,7 @@ fn next_records(node: &mut NodeRun<FaultyStorage>, random: &mut Random) -> Vec<V
 }
 
 /// Trades until something fails, or for a number of batches.
-fn trade(
-    node: &mut NodeRun<FaultyStorage>,
-    known: &mut Known,
-    disk: &FaultyStorage,
-    random: &mut Random,
-) {
+fn trade(node: &mut NodeRun<FaultyStorage>, known: &mut Known, disk: &FaultyStorage, random: &mut Random) {
     for _ in 0..random.below(40) {
         let records = next_records(node, random);
         let published = node.publish(BatchKind::Commands, &records);
@@ -141,10 +123,7 @@ fn tidy(node: &NodeRun<FaultyStorage>, known: &Known, disk: &FaultyStorage) {
     if let Err(fatal) = snapshot() {
         assert_ne!(fatal.code, ExitCode::Diverged, "{fatal}");
     }
-    let retention = Retention {
-        keep: 2,
-        keep_ns: 0,
-    };
+    let retention = Retention { keep: 2, keep_ns: 0 };
     let archive = disk.create_directory("archive").map(Archive::open);
     let Ok(Ok(archive)) = archive else { return };
     let mut archiver = Archiver::new(storage, meta, Some(archive), retention);

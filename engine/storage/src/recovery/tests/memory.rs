@@ -26,10 +26,7 @@ pub(super) fn formatted() -> MemoryStorage {
 
 pub(super) fn formatted_with(segment_data_length: u64) -> MemoryStorage {
     let disk = MemoryStorage::new();
-    let options = FormatOptions {
-        segment_data_length,
-        ..FORMAT
-    };
+    let options = FormatOptions { segment_data_length, ..FORMAT };
     format(&disk.create_directory(JOURNAL_DIRECTORY).unwrap(), &options).unwrap();
     disk
 }
@@ -178,11 +175,7 @@ fn a_reader_reports_a_damaged_stream_file_and_waits_for_its_repair() {
     let reported = repairs.take_reports().unwrap().suspects.pop_first();
     assert_eq!(reported.unwrap().to_string(), "DAY0000001/1.stream");
     day.put("1.stream", &whole);
-    assert_eq!(
-        read(),
-        0,
-        "the file is read again before its repair has ended"
-    );
+    assert_eq!(read(), 0, "the file is read again before its repair has ended");
     streams.live().reopen_files();
     assert!(read() > 50);
     node.kill();

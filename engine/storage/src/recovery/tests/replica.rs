@@ -21,12 +21,7 @@ fn killed_with_an_uncommitted_end<S: Storage>(disk: S, is_on_disk: bool) -> (Mac
     let (term, tail) = (node.recovered.log.term, *node.recovered.log.appender.tail());
     node.kill();
     machine.commit_mode = CommitMode::Cluster;
-    let end = End {
-        committed,
-        hash,
-        tail,
-        term,
-    };
+    let end = End { committed, hash, tail, term };
     (machine, end)
 }
 
@@ -77,11 +72,7 @@ fn truncated_tail_stays_truncated_after_restart() {
     let mut node = machine.start();
     let log = &mut node.recovered.log;
     let member = log.member.as_mut().unwrap();
-    let voted = HardState {
-        term: end.term + 5,
-        vote: 3,
-        ..*member.hard_state.state()
-    };
+    let voted = HardState { term: end.term + 5, vote: 3, ..*member.hard_state.state() };
     member.hard_state.store(&voted).unwrap();
     member.follower.truncate(&end.committed).unwrap();
     while !member.follower.poll_truncated() {
@@ -99,11 +90,7 @@ fn truncated_tail_stays_truncated_after_restart() {
     let member = log.member.as_ref().unwrap();
     let state = member.hard_state.state();
     assert_eq!((state.term, state.vote), (voted.term, voted.vote));
-    assert!(
-        reported()
-            .iter()
-            .any(|line| line.contains("stopped cleanly"))
-    );
+    assert!(reported().iter().any(|line| line.contains("stopped cleanly")));
 }
 
 /// Regression: a frozen leader resumed and had to truncate its last batches. The journal writer

@@ -11,13 +11,7 @@ use lockstep_record::command::DayRoll;
 const DIRECTORIES: [&str; 3] = ["20261121", "20261121.20261122", "20261121.20261123"];
 
 fn day_roll(date: u32) -> Vec<u8> {
-    let body = DayRoll {
-        midnight: 0,
-        times_from: 0,
-        evening_times_from: 0,
-        date,
-        evening_ms: 0,
-    };
+    let body = DayRoll { midnight: 0, times_from: 0, evening_times_from: 0, date, evening_ms: 0 };
     definition::record(&body, &[], "test")
 }
 
@@ -25,11 +19,7 @@ fn trade(run: &mut Run, node: &mut NodeRun<FaultyStorage>) -> Result<(), Fatal> 
     for record in definitions(&node.config, &node.recovered.machine) {
         run.batch(node, &[record])?;
     }
-    for begin in [
-        day_open(20_261_121),
-        day_roll(20_261_122),
-        day_roll(20_261_123),
-    ] {
+    for begin in [day_open(20_261_121), day_roll(20_261_122), day_roll(20_261_123)] {
         run.batch(node, &[begin])?;
         run.snapshot(node);
         run.batch(node, &[login()])?;
@@ -124,9 +114,6 @@ fn the_open_day_is_rebuilt_without_any_stream_files() {
     assert!(files(&disk) == [None, None, open_day]);
     let session = node.recovered.machine.session(SessionId(1)).unwrap();
     let (reader, last) = (&mut node.recovered.reader, session.next_outbound.0 - 1);
-    assert_eq!(
-        reader.read(SessionId(1), last, &mut [0; 4096]).unwrap().1,
-        1
-    );
+    assert_eq!(reader.read(SessionId(1), last, &mut [0; 4096]).unwrap().1, 1);
     assert!(reader.rolled_past(SessionId(1), 1).is_some());
 }

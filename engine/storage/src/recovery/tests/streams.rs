@@ -23,11 +23,7 @@ pub(super) struct Run {
 
 impl Run {
     /// Commits one batch, and writes its messages to the stream files.
-    pub fn batch(
-        &mut self,
-        node: &mut NodeRun<FaultyStorage>,
-        records: &[Vec<u8>],
-    ) -> Result<(), Fatal> {
+    pub fn batch(&mut self, node: &mut NodeRun<FaultyStorage>, records: &[Vec<u8>]) -> Result<(), Fatal> {
         let published = node.publish(BatchKind::Commands, records);
         node.drain();
         let before = node.recovered.log.storage.operation_count();
@@ -80,8 +76,7 @@ fn files(disk: &MemoryStorage) -> impl PartialEq + use<> {
     let root = disk.open_directory(STREAM_DIRECTORY).unwrap();
     let days = DAYS.map(|date| root.open_directory(&date.to_string()).ok());
     let end = days[0].as_ref().and_then(|day| DayEnd::read(day).unwrap());
-    let get =
-        |day: &Option<MemoryStorage>| ["1.stream", "1.index"].map(|name| day.as_ref()?.get(name));
+    let get = |day: &Option<MemoryStorage>| ["1.stream", "1.index"].map(|name| day.as_ref()?.get(name));
     (days.each_ref().map(get), end.map(|end| end.of(1).packets))
 }
 
@@ -119,10 +114,7 @@ fn kill_at_any_stream_operation_keeps_newest_snapshot_usable() {
                 continue;
             }
             let lines = assert_complete(&mut machine, &format!("{fault:?} at {operation}"));
-            assert_reported(
-                &lines,
-                &format!("snapshot after batch {},", run.newest_snapshot),
-            );
+            assert_reported(&lines, &format!("snapshot after batch {},", run.newest_snapshot));
         }
     }
 }
@@ -161,52 +153,34 @@ fn unsynced_past_day_is_verified_or_rebuilt_after_reboot() {
             let disk = machine.disk.after_power_cut();
             machine.boot(disk);
         }
-        Some(assert_complete(
-            &mut machine,
-            &format!("operation {operation}"),
-        ))
+        Some(assert_complete(&mut machine, &format!("operation {operation}")))
     };
     let lines = reboot(&|day| day.delete("1.index").unwrap(), Fault::Fail, 0).unwrap();
-    assert_reported(
-        &lines,
-        &format!("snapshot after batch {},", run.newest_snapshot),
-    );
+    assert_reported(&lines, &format!("snapshot after batch {},", run.newest_snapshot));
     let shorten = |day: &MemoryStorage| {
         let stream = day.get("1.stream").unwrap();
         day.put("1.stream", &stream[..stream.len() - 10]);
     };
     let lose_end = |day: &MemoryStorage| day.delete("ended").unwrap();
-    let zero =
-        |day: &MemoryStorage| day.put("1.stream", &vec![0; day.get("1.stream").unwrap().len()]);
+    let zero = |day: &MemoryStorage| day.put("1.stream", &vec![0; day.get("1.stream").unwrap().len()]);
     for change in [&shorten as &dyn Fn(&MemoryStorage), &lose_end, &zero] {
         let lines = reboot(change, Fault::Fail, 0).unwrap();
         assert_reported(&lines, "earlier day 20261121 are incomplete; rebuilding");
     }
-    let interrupted =
-        (1..).take_while(|operation| reboot(&shorten, Fault::PowerCut, *operation).is_some());
+    let interrupted = (1..).take_while(|operation| reboot(&shorten, Fault::PowerCut, *operation).is_some());
     assert!(interrupted.count() > 50);
 }
 
 /// The archiver of a node after two days, with the default retention except that it keeps only one snapshot.
-fn archiver(
-    node: &NodeRun<FaultyStorage>,
-    journal: &FaultyStorage,
-) -> ArchiverWorker<FaultyStorage> {
+fn archiver(node: &NodeRun<FaultyStorage>, journal: &FaultyStorage) -> ArchiverWorker<FaultyStorage> {
     let mut config = node.config.clone();
     (config.snapshot.keep, config.snapshot.keep_seconds) = (1, 0);
     config.seal.enabled = true;
     let (log, root) = (&node.recovered.log, node.recovered.streams.root());
-    let parts = ArchiverParts {
-        key: None,
-        archive: None,
-        default_parent: None,
-    };
+    let parts = ArchiverParts { key: None, archive: None, default_parent: None };
     let (buffer, platform) = (Arc::clone(&log.buffer), ThisMachine::shared());
     let streams = (root.clone(), FIRST_BOOT);
-    ArchiverWorker::new(
-        &config, parts, journal, &log.meta, buffer, platform, streams,
-    )
-    .unwrap()
+    ArchiverWorker::new(&config, parts, journal, &log.meta, buffer, platform, streams).unwrap()
 }
 
 fn work(worker: &mut impl Worker, seconds: std::ops::Range<u64>) {
@@ -239,18 +213,8 @@ fn sealing_and_trimming_resume_after_a_transient_error() {
     let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     let (mut machine, _) = crashed(Fault::Fail, 0);
     let node = machine.start();
-    node.recovered
-        .streams
-        .root()
-        .remove_directory("20261121")
-        .unwrap();
-    let journal = |operation| {
-        FaultyStorage::new(
-            node.recovered.log.storage.inner().copy(),
-            Fault::Fail,
-            operation,
-        )
-    };
+    node.recovered.streams.root().remove_directory("20261121").unwrap();
+    let journal = |operation| FaultyStorage::new(node.recovered.log.storage.inner().copy(), Fault::Fail, operation);
     let healthy = journal(0);
     let mut counted = archiver(&node, &healthy);
     let first = healthy.operation_count() + 1;
@@ -260,11 +224,7 @@ fn sealing_and_trimming_resume_after_a_transient_error() {
         let journal = journal(operation);
         work(&mut archiver(&node, &journal), 0..30);
         assert_eq!(journal.hits().len(), 1);
-        assert_eq!(
-            snapshot::list(journal.inner()).unwrap().len(),
-            2,
-            "{operation}"
-        );
+        assert_eq!(snapshot::list(journal.inner()).unwrap().len(), 2, "{operation}");
     }
 }
 
@@ -274,12 +234,7 @@ fn sealing_and_trimming_resume_after_a_transient_error() {
 fn messages_of_a_skipped_record_leave_the_stream_files() {
     let fixture = Fixture::new();
     let (venue, sequence) = (&fixture.venue, fixture.sequence);
-    let poison = Poison {
-        sequence,
-        binary_hash: [0; 16],
-        boot: FIRST_BOOT,
-        why: "a panic".to_owned(),
-    };
+    let poison = Poison { sequence, binary_hash: [0; 16], boot: FIRST_BOOT, why: "a panic".to_owned() };
     write_poison(&venue.storage(), &poison).unwrap();
     skip_while_stopped(&venue.storage(), sequence, "anna").unwrap();
     venue.start().kill();

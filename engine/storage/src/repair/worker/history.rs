@@ -39,15 +39,8 @@ impl History {
         let parts = &files.parts;
         if !exists(&parts.journal, &segment_name(self.segment))? {
             let first_index = || {
-                let content = parts
-                    .open_archive()?
-                    .content(ArchiveKind::Segment, self.segment)
-                    .ok()?;
-                Some(
-                    BatchHeader::decode(content.get(BLOCK_LENGTH as usize..)?)
-                        .ok()?
-                        .index,
-                )
+                let content = parts.open_archive()?.content(ArchiveKind::Segment, self.segment).ok()?;
+                Some(BatchHeader::decode(content.get(BLOCK_LENGTH as usize..)?).ok()?.index)
             };
             if let Some(index) = first_index() {
                 return Ok(Next::Archived(index));
@@ -57,18 +50,13 @@ impl History {
                 return Ok(Next::NoSpace);
             }
         }
-        Ok(Next::Check(Box::new(
-            files.begin_segment(self.segment, window)?,
-        )))
+        Ok(Next::Check(Box::new(files.begin_segment(self.segment, window)?)))
     }
 
     /// The first batch of the current segment; `u64::MAX` if retention has just removed it.
     pub fn first_index<S: Storage>(&self, files: &Inventory<S>) -> u64 {
         let header = first_header(&files.parts.journal, &files.parts.meta, self.segment);
-        header
-            .ok()
-            .flatten()
-            .map_or(u64::MAX, |header| header.index)
+        header.ok().flatten().map_or(u64::MAX, |header| header.index)
     }
 
     /// Moves on from the current segment, which is intact and begins with batch `first_index`. Returns false at the end.

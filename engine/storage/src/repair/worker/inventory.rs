@@ -4,9 +4,7 @@ use crate::repair::RepairParts;
 use crate::repair::job::Job;
 use crate::streams::{LiveStreams, day_directories};
 use lockstep_journal::archive::{ArchiveKind, archive_location};
-use lockstep_journal::repair::{
-    FileName, LogEnd, SegmentCheck, SnapshotCheck, StreamCheck, Window,
-};
+use lockstep_journal::repair::{FileName, LogEnd, SegmentCheck, SnapshotCheck, StreamCheck, Window};
 use lockstep_journal::segment::segment_name;
 use lockstep_journal::snapshot::{self, snapshot_name};
 use lockstep_journal::storage::{Storage, StorageError, exists};
@@ -92,11 +90,7 @@ impl<S: Storage> Inventory<S> {
         self.first_segment = self.first_segment.min(first.unwrap_or(u64::MAX));
         let mut indices = snapshot::list(&self.parts.journal)?;
         let retained = indices.iter().find_map(|i| self.parts.segment_after(*i));
-        let unknown = if indices.is_empty() {
-            0
-        } else {
-            self.first_segment
-        };
+        let unknown = if indices.is_empty() { 0 } else { self.first_segment };
         self.first_retained = self.first_retained.max(retained.unwrap_or(unknown));
         if indices.last().copied().unwrap_or(0) < self.newest_snapshot {
             indices.push(self.newest_snapshot);
@@ -198,11 +192,7 @@ impl<S: Storage> Inventory<S> {
     }
 
     /// Begins the check of a segment up to [`Self::last_segment`], whether or not this node has ever had it.
-    pub fn begin_segment(
-        &self,
-        number: u64,
-        window: &mut Window<S::File>,
-    ) -> Result<Job<S>, StorageError> {
+    pub fn begin_segment(&self, number: u64, window: &mut Window<S::File>) -> Result<Job<S>, StorageError> {
         let (parts, end) = (&self.parts, LogEnd::Running(self.end));
         let check = SegmentCheck::new(&parts.journal, &parts.meta, number, end, window)?;
         Ok(Job::new(parts, FileName::Segment(number), check, 0))
@@ -222,13 +212,9 @@ impl<S: Storage> Inventory<S> {
         }
         Ok(match self.parts.open_archive() {
             Some(archive) if archive.entry(ArchiveKind::Segment, number).is_some() => is_needed,
-            Some(archive) => {
-                number >= self.first_segment && !self.parts.has_expired(&archive, number)
-            }
+            Some(archive) => number >= self.first_segment && !self.parts.has_expired(&archive, number),
             // `journal archive` may have moved it to an archive that the node does not know.
-            None => {
-                number >= self.first_segment && archive_location(&self.parts.journal)?.is_none()
-            }
+            None => number >= self.first_segment && archive_location(&self.parts.journal)?.is_none(),
         })
     }
 

@@ -96,8 +96,7 @@ impl<S: Storage> RepairWorker<S> {
             damaged: BTreeMap::new(),
             history: None,
             scrub: Scrub {
-                pause_ns: (READ_LENGTH as u64 * SECOND_NS)
-                    .checked_div(config.scrub_bytes_per_second),
+                pause_ns: (READ_LENGTH as u64 * SECOND_NS).checked_div(config.scrub_bytes_per_second),
                 period_ns: config.scrub_every_seconds.saturating_mul(SECOND_NS),
                 files: None,
                 due_ns: 0,
@@ -139,18 +138,13 @@ impl<S: Storage> RepairWorker<S> {
     fn handle_reports(&mut self, reports: Reports) {
         // A reader repeats its report for as long as the damage lasts.
         let is_new = |file: &FileName| !self.damaged.contains_key(file);
-        self.suspects
-            .extend(reports.suspects.into_iter().filter(is_new));
+        self.suspects.extend(reports.suspects.into_iter().filter(is_new));
         if reports.has_new_peer {
             self.suspects.extend(self.damaged.keys());
         }
         if let (Some(index), Some(last)) = (reports.needed_index, self.files.last_segment()) {
-            let history = self.history.get_or_insert(History {
-                index,
-                segment: last,
-                has_repaired: false,
-                has_failed: false,
-            });
+            let history =
+                self.history.get_or_insert(History { index, segment: last, has_repaired: false, has_failed: false });
             (history.index, history.has_failed) = (index, false);
         }
     }
@@ -276,8 +270,7 @@ impl<S: Storage> RepairWorker<S> {
                 let parts = &self.files.parts;
                 parts.repairs.advance_log_version();
                 // Only this segment's first batch shows whether the previous one has lost its last.
-                let is_there =
-                    |number: &u64| exists(&parts.journal, &segment_name(*number)) == Ok(true);
+                let is_there = |number: &u64| exists(&parts.journal, &segment_name(*number)) == Ok(true);
                 let previous = number.checked_sub(1).filter(is_there);
                 self.suspects.extend(previous.map(FileName::Segment));
             }
@@ -387,10 +380,7 @@ impl<S: Storage> Worker for RepairWorker<S> {
             self.handle_reports(reports);
         }
         let is_urgent = self.has_urgent_work(now_ns);
-        if let Some((job, _)) = self
-            .job
-            .take_if(|(_, why)| is_urgent && *why == Reason::Scrub)
-        {
+        if let Some((job, _)) = self.job.take_if(|(_, why)| is_urgent && *why == Reason::Scrub) {
             self.scrub.files.get_or_insert_default().push(job.file);
         }
         if self.job.is_none() {
@@ -405,10 +395,7 @@ impl<S: Storage> Worker for RepairWorker<S> {
             }
         }
         let is_scrub_due = now_ns >= self.scrub.due_ns;
-        match self
-            .job
-            .take_if(|(_, why)| is_scrub_due || *why != Reason::Scrub)
-        {
+        match self.job.take_if(|(_, why)| is_scrub_due || *why != Reason::Scrub) {
             Some((job, reason)) => self.step(job, reason, now_ns),
             None => self.sleep_until_due(now_ns),
         }

@@ -14,10 +14,7 @@ fn r01_zeros_after_the_last_batch_are_a_clean_end() {
     assert_eq!(recovery.batch_count, 12);
     assert_eq!(recovery.record_count + 1, recovery.tail.next_sequence);
     assert_eq!(findings(&recovery), [""; 0]);
-    assert!(
-        recovery.tail.position.segment(DATA) >= 1,
-        "the test spans segments"
-    );
+    assert!(recovery.tail.position.segment(DATA) >= 1, "the test spans segments");
 }
 
 #[test]
@@ -39,10 +36,7 @@ fn r02_an_older_slot_does_not_witness_a_stop() {
     let refused = crashed.assert_damaged(None, 8);
     assert_eq!(refused, Witness::Stopped { index: 9 });
     let newer = HardStateFile::open(&crashed.storage, &crashed.meta).unwrap();
-    let cleared = HardState {
-        stopped_index: 0,
-        ..*newer.state()
-    };
+    let cleared = HardState { stopped_index: 0, ..*newer.state() };
     let stopped = crashed.storage.get(HARD_STATE_NAME).unwrap();
     crashed.store_hard_state(&cleared);
     assert_eq!(crashed.recover_and_apply(None).tail.index, 7);
@@ -64,10 +58,7 @@ fn r03_an_empty_journal_begins_at_zero() {
     let recovery = crashed.recover_and_apply(None);
     assert_eq!(recovery.tail, LogTail::EMPTY);
     assert!(crashed.storage.get(&segment_name(0)).is_some(), "recreated");
-    assert_eq!(
-        crashed.recover(Some(&crashed.ring)).unwrap().tail,
-        LogTail::EMPTY
-    );
+    assert_eq!(crashed.recover(Some(&crashed.ring)).unwrap().tail, LogTail::EMPTY);
 }
 
 #[test]
@@ -81,16 +72,10 @@ fn r04_truncates_and_saves_torn_tail() {
     assert_eq!(recovery.tail.index, 8);
     let cut = *recovery.cut().unwrap();
     let offset = BLOCK_LENGTH + victim.offset_in_segment(DATA);
-    assert_eq!(
-        (cut.segment, cut.offset, cut.last_index),
-        (victim.segment(DATA), offset, 8)
-    );
+    assert_eq!((cut.segment, cut.offset, cut.last_index), (victim.segment(DATA), offset, 8));
     assert_eq!(cut.last_sequence, recovery.tail.next_sequence - 1);
     assert!(recovery.findings.contains(&Finding::TailCut(cut)));
-    let kept = crashed
-        .storage
-        .get(&format!("{:020}.0.cut", victim.0))
-        .unwrap();
+    let kept = crashed.storage.get(&format!("{:020}.0.cut", victim.0)).unwrap();
     assert_eq!(kept, before[offset as usize..][..cut.length as usize]);
     let after = crashed.storage.get(&name).unwrap();
     assert!(crate::bytes::all_zero(&after[offset as usize..]));
@@ -132,10 +117,7 @@ fn r06_batches_that_only_the_log_buffer_has_are_taken() {
     let crashed = Crashed::new(12, 7, 3, false);
     let recovery = crashed.recover_and_apply(Some(&crashed.ring));
     assert_eq!((recovery.tail.index, recovery.pending_batches), (12, 7));
-    let taken = Finding::TakenFromLogBuffer {
-        first_index: 6,
-        batches: 7,
-    };
+    let taken = Finding::TakenFromLogBuffer { first_index: 6, batches: 7 };
     assert_eq!(recovery.findings, [taken]);
 }
 
@@ -146,17 +128,11 @@ fn r07_damage_that_a_later_commit_index_proves_is_refused() {
         let victim = crashed.position(index).plus(30);
         crashed.damage(victim, |byte| byte ^ 2);
         let witness = crashed.assert_damaged(None, index);
-        assert!(
-            matches!(witness, Witness::LaterBatch { commit_index, .. } if commit_index >= index)
-        );
+        assert!(matches!(witness, Witness::LaterBatch { commit_index, .. } if commit_index >= index));
         crashed.damage(victim, |byte| byte ^ 2);
     }
     crashed.damage(crashed.position(10).plus(30), |byte| byte ^ 2);
-    assert_eq!(
-        crashed.recover_and_apply(None).tail.index,
-        9,
-        "no witness covers batch 10"
-    );
+    assert_eq!(crashed.recover_and_apply(None).tail.index, 9, "no witness covers batch 10");
 }
 
 #[test]
@@ -166,10 +142,7 @@ fn r07_every_other_witness_refuses_too() {
     let crashed = Crashed::new(8, 0, 4, false);
     crashed.set_commit(8);
     crashed.zero_from(crashed.position(8));
-    assert_eq!(
-        crashed.assert_damaged(None, 8),
-        Witness::HardState { commit_index: 8 }
-    );
+    assert_eq!(crashed.assert_damaged(None, 8), Witness::HardState { commit_index: 8 });
     // The log buffer's durable position proves it, even if the log buffer has lost the bytes.
     let crashed = Crashed::new(8, 0, 4, false);
     torn(&crashed, 8);
@@ -180,24 +153,15 @@ fn r07_every_other_witness_refuses_too() {
     // The log buffer's commit index proves it.
     ring[384..392].fill(0);
     ring[520..528].copy_from_slice(&8u64.to_le_bytes());
-    assert_eq!(
-        crashed.assert_damaged(Some(&ring), 8),
-        Witness::LogBufferCommit { commit_index: 8 }
-    );
+    assert_eq!(crashed.assert_damaged(Some(&ring), 8), Witness::LogBufferCommit { commit_index: 8 });
     // A clean stop proves it, even if no commit index does.
     let crashed = Crashed::new(8, 0, 20, true);
     torn(&crashed, 8);
-    assert_eq!(
-        crashed.assert_damaged(None, 8),
-        Witness::Stopped { index: 8 }
-    );
+    assert_eq!(crashed.assert_damaged(None, 8), Witness::Stopped { index: 8 });
     // A snapshot or a peer proves it.
     let crashed = Crashed::new(8, 0, 4, false);
     torn(&crashed, 8);
-    let options = RecoveryOptions {
-        witness_index: 8,
-        ..crashed.options(None)
-    };
+    let options = RecoveryOptions { witness_index: 8, ..crashed.options(None) };
     let refused = recover(&crashed.storage, &crashed.meta, &options);
     assert!(matches!(refused, Err(RecoveryError::Damaged(damage))
         if damage.witness == Witness::Given { index: 8 }));
@@ -216,8 +180,7 @@ fn r07_a_refusal_changes_nothing() {
 fn r08_stale_remains_of_a_truncated_suffix_are_ignored() {
     // Batches 7 to 9 of term 1 were removed. Then a shorter batch 7 of term 2 was written over the first one.
     let old = Crashed::new(9, 0, 5, false);
-    let mut harness =
-        Harness::with_length(MemoryStorage::new(), AcknowledgementPolicy::Durable, DATA);
+    let mut harness = Harness::with_length(MemoryStorage::new(), AcknowledgementPolicy::Durable, DATA);
     for index in 1..=7u64 {
         harness.term = if index == 7 { 2 } else { 1 };
         let lengths: &[usize] = match index {
@@ -274,14 +237,8 @@ fn r08_reports_stale_batch() {
     }
     let recovery = crashed.recover_and_apply(None);
     assert_eq!(recovery.tail.index, 6);
-    let order = OrderError::Index {
-        expected: 7,
-        found: 8,
-    };
-    assert!(recovery.findings.contains(&Finding::StaleRemains {
-        position: seven,
-        order
-    }));
+    let order = OrderError::Index { expected: 7, found: 8 };
+    assert!(recovery.findings.contains(&Finding::StaleRemains { position: seven, order }));
 }
 
 #[test]
@@ -289,58 +246,28 @@ fn damage_can_be_truncated_explicitly() {
     let crashed = Crashed::new(12, 0, 1, false);
     crashed.set_commit(12);
     crashed.damage(crashed.position(7).plus(70), |byte| !byte);
-    let Err(RecoveryError::Damaged(damage)) = crashed.recover(None) else {
-        panic!()
-    };
-    let cut = |position, witness| {
-        cut_at(
-            &crashed.storage,
-            &crashed.meta,
-            &LogTail::EMPTY,
-            position,
-            witness,
-        )
-    };
+    let Err(RecoveryError::Damaged(damage)) = crashed.recover(None) else { panic!() };
+    let cut = |position, witness| cut_at(&crashed.storage, &crashed.meta, &LogTail::EMPTY, position, witness);
     let before = contents(&crashed.storage);
     let end = crashed.appended[5].0.end();
-    let nearest = CutError::NotABoundary {
-        position: end.plus(64),
-        nearest: end,
-    };
+    let nearest = CutError::NotABoundary { position: end.plus(64), nearest: end };
     assert_eq!(cut(end.plus(64), 0), Err(nearest));
-    assert_eq!(
-        cut(end, 9),
-        Err(CutError::Proven {
-            index: 6,
-            witness_index: 9
-        })
-    );
-    assert_eq!(
-        contents(&crashed.storage),
-        before,
-        "a refused cut changes nothing"
-    );
+    assert_eq!(cut(end, 9), Err(CutError::Proven { index: 6, witness_index: 9 }));
+    assert_eq!(contents(&crashed.storage), before, "a refused cut changes nothing");
     assert_eq!(damage.position, end);
     let name = cut(end, 6).unwrap().unwrap();
     let kept = crashed.storage.get(&name).unwrap();
     let last = crashed.position(12);
-    assert!(
-        kept.len() as u64 >= last.0 - end.0,
-        "all truncated bytes are saved"
-    );
+    assert!(kept.len() as u64 >= last.0 - end.0, "all truncated bytes are saved");
     let recovery = crashed.recover_and_apply(None);
-    assert_eq!(
-        (recovery.tail.index, recovery.hard_state.commit_index),
-        (6, 6)
-    );
+    assert_eq!((recovery.tail.index, recovery.hard_state.commit_index), (6, 6));
 }
 
 /// A run with the policy `local` dies. The next run may be `durable`, and what the first one left unsynced counts as
 /// committed there.
 #[test]
 fn recovered_tail_survives_power_cut() {
-    let mut harness =
-        Harness::with_length(MemoryStorage::new(), AcknowledgementPolicy::Local, DATA);
+    let mut harness = Harness::with_length(MemoryStorage::new(), AcknowledgementPolicy::Local, DATA);
     for index in 1..=20 {
         harness.append(COMMANDS, &[1800], index - 1);
         harness.drain().unwrap();
@@ -356,10 +283,7 @@ fn recovered_tail_survives_power_cut() {
         boot_id,
         log_buffer: None,
     };
-    assert!(
-        recover(&lost, &meta, &options).unwrap().tail.index < 20,
-        "there was something to lose"
-    );
+    assert!(recover(&lost, &meta, &options).unwrap().tail.index < 20, "there was something to lose");
     let recovery = recover(&harness.storage, &meta, &options).unwrap();
     recovery.apply(&harness.storage, &meta, None).unwrap();
     let after = harness.storage.power_cut(|| false);
@@ -422,10 +346,7 @@ fn r07_the_only_node_of_a_cluster_refuses_to_truncate_committed_batches() {
     for (voters, index, is_refused) in [(1, 11, true), (3, 11, false), (3, 6, true)] {
         let crashed = crashed_with_voters(voters);
         crashed.damage(crashed.position(index), |byte| !byte);
-        let options = RecoveryOptions {
-            commit_mode: CommitMode::Cluster,
-            ..crashed.options(None)
-        };
+        let options = RecoveryOptions { commit_mode: CommitMode::Cluster, ..crashed.options(None) };
         match recover(&crashed.storage, &crashed.meta, &options) {
             Err(RecoveryError::Damaged(damage)) => assert!(is_refused && damage.index == index),
             recovery => assert!(!is_refused && recovery.unwrap().tail.index == index - 1),

@@ -49,11 +49,8 @@ fn owner(crashed: &Crashed, position: LogPosition) -> Option<u64> {
 /// The highest index that is proven without the damaged batch.
 fn proven(crashed: &Crashed, left: Left, lag: u64, damaged: u64) -> u64 {
     let count = crashed.appended.len() as u64;
-    let by_commit = (1..=count)
-        .filter(|index| *index != damaged)
-        .map(|index| index.saturating_sub(lag))
-        .max()
-        .unwrap_or(0);
+    let by_commit =
+        (1..=count).filter(|index| *index != damaged).map(|index| index.saturating_sub(lag)).max().unwrap_or(0);
     match left {
         Left::Nothing => by_commit,
         Left::LogBuffer => count,
@@ -66,32 +63,19 @@ fn check(crashed: &Crashed, left: Left, lag: u64, position: LogPosition) -> &'st
     let count = crashed.appended.len() as u64;
     let Some(damaged) = owner(crashed, position) else {
         let recovery = crashed.recover(ring).unwrap();
-        assert_eq!(
-            recovery.tail.index, count,
-            "padding and gaps are not part of the log"
-        );
+        assert_eq!(recovery.tail.index, count, "padding and gaps are not part of the log");
         return "padding";
     };
     let proven = proven(crashed, left, lag, damaged);
     match crashed.recover(ring) {
         Ok(recovery) => {
-            assert!(
-                recovery.tail.index >= proven,
-                "lost {damaged}, {proven} is proven"
-            );
+            assert!(recovery.tail.index >= proven, "lost {damaged}, {proven} is proven");
             assert!([damaged - 1, count].contains(&recovery.tail.index));
             assert_eq!(recovery.cut().is_some(), recovery.tail.index < count);
-            if recovery.tail.index == count {
-                "repaired"
-            } else {
-                "cut"
-            }
+            if recovery.tail.index == count { "repaired" } else { "cut" }
         }
         Err(RecoveryError::Damaged(damage)) => {
-            assert!(
-                damaged <= proven,
-                "refused {damaged}, only {proven} is proven"
-            );
+            assert!(damaged <= proven, "refused {damaged}, only {proven} is proven");
             assert_eq!((damage.index, left == Left::LogBuffer), (damaged, false));
             "refused"
         }
@@ -166,11 +150,7 @@ fn every_damaged_byte_of_the_other_files_too() {
     let crashed = crashed(Left::Nothing, 1);
     for name in crashed.storage.list().unwrap() {
         let good = crashed.storage.get(&name).unwrap();
-        let length = if name.ends_with(".segment") {
-            4096
-        } else {
-            good.len()
-        };
+        let length = if name.ends_with(".segment") { 4096 } else { good.len() };
         for at in 0..length {
             crashed.damage_file(&name, at, |byte| byte ^ 0x04);
             match (read_meta(&crashed.storage), name.as_str()) {

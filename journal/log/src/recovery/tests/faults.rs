@@ -22,11 +22,7 @@ fn script(harness: &mut Harness<FaultyStorage>) -> Result<(), JournalError> {
     for _ in 0..30u64 {
         let records = vec![8 * (1 + random.below(60)) as usize; random.below(4) as usize];
         let durable = harness.buffer.durable_position();
-        let committed = harness
-            .appended
-            .iter()
-            .filter(|(p, _)| p.end() <= durable)
-            .count();
+        let committed = harness.appended.iter().filter(|(p, _)| p.end() <= durable).count();
         harness.append(COMMANDS, &records, committed as u64);
         // The writer delays a short write for some duty cycles.
         for _ in 0..random.below(9) {
@@ -77,10 +73,7 @@ fn run(script_of: Script, fault: Fault, operation: u64) -> (Harness<FaultyStorag
         Script::Deep => {
             harness.writer = harness.writer.with_options(WriterOptions { depth: 4 });
             let most = deep_script(&mut harness);
-            assert!(
-                operation != 0 || most == Ok(4),
-                "the depth is used: {most:?}"
-            );
+            assert!(operation != 0 || most == Ok(4), "the depth is used: {most:?}");
         }
     }
     (harness, before)
@@ -116,10 +109,7 @@ fn pipelined_faults_never_lose_witnessed_batches() {
     assert!(outcomes["kept"] > 60, "{outcomes:?}");
 }
 
-fn fail_each_operation(
-    script_of: Script,
-    operations_min: u64,
-) -> std::collections::BTreeMap<&'static str, u64> {
+fn fail_each_operation(script_of: Script, operations_min: u64) -> std::collections::BTreeMap<&'static str, u64> {
     let (harness, before) = run(script_of, Fault::Fail, 0);
     let after = harness.storage.operation_count();
     assert!(after - before > operations_min, "{before} {after}");
@@ -129,11 +119,7 @@ fn fail_each_operation(
             let (mut harness, _) = run(script_of, fault, operation);
             let durable = harness.buffer.durable_position();
             let lies = matches!(fault, Fault::Flip | Fault::Misdirect | Fault::Lost);
-            let acknowledged = harness
-                .appended
-                .iter()
-                .filter(|(p, _)| p.end() <= durable)
-                .count() as u64;
+            let acknowledged = harness.appended.iter().filter(|(p, _)| p.end() <= durable).count() as u64;
             // First only the process dies: the log buffer has everything.
             let disk = harness.storage.inner().copy();
             let crashed = crash(&mut harness, disk);
@@ -143,23 +129,13 @@ fn fail_each_operation(
             // Then the machine dies: only the disk is left.
             let mut random = Random(operation * 8 + round as u64);
             let disk = harness.storage.inner().power_cut(|| random.below(2) == 0);
-            let crashed = Crashed {
-                storage: disk,
-                ..crashed
-            };
+            let crashed = Crashed { storage: disk, ..crashed };
             let outcome = match crashed.recover(None) {
                 Ok(recovery) => {
                     crashed.recover_and_apply(None);
                     let kept = recovery.tail.index >= acknowledged;
-                    assert!(
-                        kept || lies,
-                        "{fault:?} at {operation}: acknowledged batch lost"
-                    );
-                    if kept {
-                        "kept"
-                    } else {
-                        "lost by a lying disk, no witness"
-                    }
+                    assert!(kept || lies, "{fault:?} at {operation}: acknowledged batch lost");
+                    if kept { "kept" } else { "lost by a lying disk, no witness" }
                 }
                 Err(RecoveryError::Damaged(_)) if lies => "refused",
                 Err(error) => panic!("{fault:?} at {operation}: {error}"),
@@ -195,9 +171,7 @@ fn an_interrupted_recovery_is_repeated() {
         let count = FaultyStorage::new(crashed.storage.copy(), Fault::Fail, 0);
         let work = |storage: &FaultyStorage| {
             let recovery = recover(storage, &crashed.meta, &options)?;
-            recovery
-                .apply(storage, &crashed.meta, image)
-                .map_err(RecoveryError::from)
+            recovery.apply(storage, &crashed.meta, image).map_err(RecoveryError::from)
         };
         work(&count).unwrap();
         for operation in 1..=count.operation_count() {
@@ -233,10 +207,7 @@ fn truncates_torn_tail_on_full_disk() {
             && applied.cut_file.is_none()
         {
             seen += 1;
-            let after = Crashed {
-                storage: storage.inner().clone(),
-                ..Crashed::new(4, 0, 6, false)
-            };
+            let after = Crashed { storage: storage.inner().clone(), ..Crashed::new(4, 0, 6, false) };
             assert_eq!(after.recover_and_apply(None).tail.index, 3);
         }
     }

@@ -17,11 +17,7 @@ fn r09_rejects_newer_batch_format() {
     bytes[at + 164..at + 176].fill(7);
     crashed.storage.put(&name, &bytes);
     let (segment, offset) = (victim.segment(DATA), at as u64);
-    let refused = RecoveryError::OtherFormat {
-        segment,
-        offset,
-        version: 7,
-    };
+    let refused = RecoveryError::OtherFormat { segment, offset, version: 7 };
     assert_eq!(crashed.recover(None), Err(refused));
 }
 
@@ -33,11 +29,7 @@ fn r09_a_segment_header_of_a_newer_format_is_refused() {
     bytes[112..128].fill(0);
     crate::header_block::finish(&mut bytes[..4096]);
     crashed.storage.put(&segment_name(1), &bytes);
-    let refused = RecoveryError::OtherFormat {
-        segment: 1,
-        offset: 0,
-        version: 7,
-    };
+    let refused = RecoveryError::OtherFormat { segment: 1, offset: 0, version: 7 };
     assert_eq!(crashed.recover(None), Err(refused));
 }
 
@@ -54,9 +46,7 @@ fn r10_a_missing_segment_is_refused_or_made_from_the_log_buffer() {
     // If a witness covers a batch, the error names the missing batch.
     let crashed = Crashed::new(12, 0, 1, false);
     crashed.storage.delete(&segment_name(0)).unwrap();
-    let Err(RecoveryError::Damaged(damage)) = crashed.recover(None) else {
-        panic!()
-    };
+    let Err(RecoveryError::Damaged(damage)) = crashed.recover(None) else { panic!() };
     assert_eq!((damage.segment, damage.index), (0, 1));
     assert_eq!(damage.reason, EndReason::NoSegment);
 }
@@ -71,10 +61,7 @@ fn r11_a_damaged_segment_header_is_rewritten() {
         assert_eq!(recovery.tail.index, 4);
         assert!(matches!(
             recovery.findings[..],
-            [
-                Finding::LogBufferMissing { .. },
-                Finding::SegmentHeaderDamaged { segment: 0, .. }
-            ]
+            [Finding::LogBufferMissing { .. }, Finding::SegmentHeaderDamaged { segment: 0, .. }]
         ));
         if at % 64 == 0 {
             crashed.recover_and_apply(None);
@@ -99,16 +86,8 @@ fn r12_corrects_segment_length() {
         crashed.storage.put(&segment_name(last), &whole[..length]);
         let recovery = crashed.recover_and_apply(None);
         assert_eq!(recovery.tail.index < 12, length != whole.len());
-        assert!(
-            recovery
-                .findings
-                .iter()
-                .any(|f| matches!(f, Finding::SegmentLength { .. }))
-        );
-        assert_eq!(
-            crashed.storage.get(&segment_name(last)).unwrap().len(),
-            whole.len()
-        );
+        assert!(recovery.findings.iter().any(|f| matches!(f, Finding::SegmentLength { .. })));
+        assert_eq!(crashed.storage.get(&segment_name(last)).unwrap().len(), whole.len());
     }
 }
 
@@ -157,10 +136,7 @@ fn r14_ignores_foreign_log_buffer() {
 fn r15_reports_missing_log_buffer() {
     let crashed = Crashed::new(5, 0, 1, false);
     let recovery = crashed.recover_and_apply(None);
-    assert!(matches!(
-        recovery.findings[..],
-        [Finding::LogBufferMissing { .. }]
-    ));
+    assert!(matches!(recovery.findings[..], [Finding::LogBufferMissing { .. }]));
 }
 
 #[test]
@@ -168,10 +144,7 @@ fn r16_one_damaged_hard_state_slot_is_reported() {
     let crashed = Crashed::new(5, 0, 1, false);
     crashed.damage_file(HARD_STATE_NAME, 20, |byte| !byte);
     let recovery = crashed.recover_and_apply(Some(&crashed.ring));
-    assert!(matches!(
-        recovery.findings[0],
-        Finding::HardStateSlotDamaged { .. }
-    ));
+    assert!(matches!(recovery.findings[0], Finding::HardStateSlotDamaged { .. }));
 }
 
 /// Regression: if the newer slot was damaged, the older one named no log buffer or that of an earlier run. So the batches
@@ -193,26 +166,14 @@ fn r17_a_lost_hard_state_is_refused_unless_the_journal_is_empty() {
     crashed.damage_file(HARD_STATE_NAME, 20, |byte| !byte);
     crashed.damage_file(HARD_STATE_NAME, 4196, |byte| !byte);
     let refused = crashed.recover(Some(&crashed.ring));
-    assert!(matches!(
-        refused,
-        Err(RecoveryError::HardState(HardStateError::Damaged { .. }))
-    ));
+    assert!(matches!(refused, Err(RecoveryError::HardState(HardStateError::Damaged { .. }))));
     crashed.storage.put(HARD_STATE_NAME, &good[..100]);
-    assert!(matches!(
-        crashed.recover(None),
-        Err(RecoveryError::HardState(_))
-    ));
+    assert!(matches!(crashed.recover(None), Err(RecoveryError::HardState(_))));
     crashed.storage.delete(HARD_STATE_NAME).unwrap();
-    assert!(matches!(
-        crashed.recover(None),
-        Err(RecoveryError::HardState(_))
-    ));
+    assert!(matches!(crashed.recover(None), Err(RecoveryError::HardState(_))));
     let empty = Crashed::new(0, 0, 1, false);
     empty.storage.delete(HARD_STATE_NAME).unwrap();
-    assert_eq!(
-        empty.recover_and_apply(None).hard_state,
-        HardState::default()
-    );
+    assert_eq!(empty.recover_and_apply(None).hard_state, HardState::default());
 }
 
 #[test]
@@ -220,10 +181,7 @@ fn r18_a_hard_state_older_than_the_log_is_reported() {
     let crashed = Crashed::new(5, 0, 1, false);
     crashed.store_hard_state(&HardState::default());
     let recovery = crashed.recover_and_apply(None);
-    assert_eq!(
-        recovery.findings,
-        [Finding::HardStateBehind { stored: 0, log: 1 }]
-    );
+    assert_eq!(recovery.findings, [Finding::HardStateBehind { stored: 0, log: 1 }]);
 }
 
 #[test]
@@ -245,19 +203,13 @@ fn r19_bytes_in_a_gap_are_not_part_of_the_log() {
 #[test]
 fn r20_a_segment_of_another_journal_is_refused() {
     let crashed = Crashed::new(5, 0, 1, false);
-    let other = JournalMeta {
-        journal_id: crate::JournalId([8; 16]),
-        ..crashed.meta
-    };
+    let other = JournalMeta { journal_id: crate::JournalId([8; 16]), ..crashed.meta };
     let good = crashed.storage.get(&segment_name(1)).unwrap();
     for header in [other.segment_header(1), crashed.meta.segment_header(2)] {
         let mut bytes = good.clone();
         bytes[..4096].copy_from_slice(&header.encode());
         crashed.storage.put(&segment_name(1), &bytes);
-        assert_eq!(
-            crashed.recover(None),
-            Err(RecoveryError::ForeignSegment { segment: 1 })
-        );
+        assert_eq!(crashed.recover(None), Err(RecoveryError::ForeignSegment { segment: 1 }));
     }
 }
 
@@ -270,10 +222,7 @@ fn recovery_may_begin_after_a_snapshot() {
     let first = from.position.segment(DATA);
     assert!(first > 0);
     crashed.storage.delete(&segment_name(0)).unwrap();
-    let options = RecoveryOptions {
-        from,
-        ..crashed.options(None)
-    };
+    let options = RecoveryOptions { from, ..crashed.options(None) };
     let recovery = recover(&crashed.storage, &crashed.meta, &options).unwrap();
     assert_eq!((recovery.tail.index, recovery.batch_count), (12, 2));
 }

@@ -16,22 +16,10 @@ fn piece() -> impl Strategy<Value = Piece> {
 
 #[derive(Clone, Debug)]
 enum Piece {
-    Copy {
-        from: usize,
-        to: usize,
-        length: usize,
-    },
-    Noise {
-        at: usize,
-        bytes: Vec<u8>,
-    },
-    Zeros {
-        at: usize,
-        length: usize,
-    },
-    Magic {
-        at: usize,
-    },
+    Copy { from: usize, to: usize, length: usize },
+    Noise { at: usize, bytes: Vec<u8> },
+    Zeros { at: usize, length: usize },
+    Magic { at: usize },
 }
 
 impl Piece {
@@ -39,9 +27,7 @@ impl Piece {
         let end = file.len();
         match self {
             Self::Copy { from, to, length } => {
-                let length = (*length)
-                    .min(end.saturating_sub(*from))
-                    .min(end.saturating_sub(*to));
+                let length = (*length).min(end.saturating_sub(*from)).min(end.saturating_sub(*to));
                 if length > 0 {
                     file.copy_within(*from..*from + length, *to);
                 }

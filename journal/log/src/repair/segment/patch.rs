@@ -155,9 +155,7 @@ impl Patches {
             let offsets = (begin..).step_by(BLOCK_LENGTH as usize);
             for (offset, block) in offsets.zip(chunk.chunks_exact_mut(BLOCK_LENGTH as usize)) {
                 // The rest of the block may hold intact batches that only this read has failed to return.
-                if self.overlay(offset, block) < BLOCK_LENGTH
-                    && window.is_unreadable(offset, offset + 1)
-                {
+                if self.overlay(offset, block) < BLOCK_LENGTH && window.is_unreadable(offset, offset + 1) {
                     return Err(StorageError::from_code("read", name.as_ref(), libc::EIO).into());
                 }
             }
@@ -178,11 +176,7 @@ fn end_of((offset, bytes): &(u64, Vec<u8>)) -> u64 {
 }
 
 /// Fills `target` from the file. Bytes after its end are zeros.
-fn read<F: StorageFile>(
-    window: &mut Window<F>,
-    offset: u64,
-    target: &mut [u8],
-) -> Result<(), StorageError> {
+fn read<F: StorageFile>(window: &mut Window<F>, offset: u64, target: &mut [u8]) -> Result<(), StorageError> {
     let bytes = window.get(offset, target.len())?;
     let (held, rest) = target.split_at_mut(bytes.len().min(target.len()));
     held.copy_from_slice(&bytes[..held.len()]);

@@ -23,8 +23,7 @@ impl<S: Storage> SegmentCheck<S> {
             if let Ok(header) = BatchHeader::decode(window.get(offset, BATCH_HEADER_LENGTH)?)
                 && header.cluster_id == self.meta.cluster_id
                 && is_wanted(&header)
-                && BatchView::verified(window.get(offset, header.length() as usize)?, position)
-                    .is_ok()
+                && BatchView::verified(window.get(offset, header.length() as usize)?, position).is_ok()
             {
                 return Ok(Some(header));
             }
@@ -40,9 +39,7 @@ impl<S: Storage> SegmentCheck<S> {
         length: u64,
         window: &mut Window<S::File>,
     ) -> Result<bool, StorageError> {
-        let is_kept = |local: &BatchHeader| {
-            local.timeline_id != fetched.timeline_id || local.term >= fetched.term
-        };
+        let is_kept = |local: &BatchHeader| local.timeline_id != fetched.timeline_id || local.term >= fetched.term;
         Ok(self.find_local(length, window, is_kept)?.is_some())
     }
 

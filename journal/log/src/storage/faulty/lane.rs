@@ -34,21 +34,13 @@ impl Stalls {
     pub fn note(&self, ns: u64) -> bool {
         let until_ns = self.disk.now_ns().saturating_add(ns);
         let is_lane = self.is_lane.load(Ordering::Relaxed);
-        let until = if is_lane {
-            &self.lane_until_ns
-        } else {
-            &self.busy_until_ns
-        };
+        let until = if is_lane { &self.lane_until_ns } else { &self.busy_until_ns };
         until.fetch_max(until_ns, Ordering::Relaxed);
         is_lane
     }
 
     pub fn busy_until_ns(&self) -> u64 {
-        if self.over.load(Ordering::Relaxed) {
-            0
-        } else {
-            self.busy_until_ns.load(Ordering::Relaxed)
-        }
+        if self.over.load(Ordering::Relaxed) { 0 } else { self.busy_until_ns.load(Ordering::Relaxed) }
     }
 
     pub fn end(&self) {
@@ -90,18 +82,13 @@ pub struct FaultyLane {
 
 impl FaultyLane {
     pub(super) fn new(inner: MemoryLane<FaultyFile>, stalls: Arc<Stalls>) -> Self {
-        Self {
-            inner,
-            stalls,
-            operations: Vec::new(),
-        }
+        Self { inner, stalls, operations: Vec::new() }
     }
 
     /// Removes and returns an operation whose result is known and due.
     fn take_ended(&mut self) -> Option<Completion> {
-        let has_ended = |operation: &Operation| {
-            operation.completion.is_some() && self.stalls.has_ended(operation.until_ns)
-        };
+        let has_ended =
+            |operation: &Operation| operation.completion.is_some() && self.stalls.has_ended(operation.until_ns);
         let at = self.operations.iter().position(has_ended)?;
         let operation = self.operations.remove(at);
         let completion = operation.completion?;
@@ -144,13 +131,7 @@ impl WriteLane for FaultyLane {
         let inner = &mut self.inner;
         let submit = || inner.submit_sync(file, token);
         let (submitted, until_ns) = self.stalls.of_lane(submit);
-        self.operations.push(Operation {
-            token,
-            file: file.clone(),
-            write: None,
-            until_ns,
-            completion: None,
-        });
+        self.operations.push(Operation { token, file: file.clone(), write: None, until_ns, completion: None });
         submitted
     }
 
@@ -158,8 +139,7 @@ impl WriteLane for FaultyLane {
         let inner = &mut self.inner;
         let (completion, until_ns) = self.stalls.of_lane(|| inner.poll());
         if let Some(completion) = completion? {
-            let is_match =
-                |o: &&mut Operation| o.token == completion.token && o.completion.is_none();
+            let is_match = |o: &&mut Operation| o.token == completion.token && o.completion.is_none();
             let Some(operation) = self.operations.iter_mut().find(is_match) else {
                 unreachable!("the lane was given this operation");
             };

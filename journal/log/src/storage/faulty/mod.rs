@@ -12,8 +12,8 @@ pub use plan::{Fault, FaultChance, FaultHit, FaultPlan};
 
 use super::deferred::SharedFile;
 use super::{
-    DiskSpace, FileId, FileInfo, MemoryFile, MemoryStorage, Storage, StorageBytes, StorageError,
-    StorageFile, Volatility, WriteMode,
+    DiskSpace, FileId, FileInfo, MemoryFile, MemoryStorage, Storage, StorageBytes, StorageError, StorageFile,
+    Volatility, WriteMode,
 };
 use crate::LogBuffer;
 use lane::Stalls;
@@ -61,13 +61,7 @@ impl FaultyStorage {
     /// test.
     pub fn new(inner: MemoryStorage, fault: Fault, operation: u64) -> Self {
         let at = [(operation, fault)].into();
-        Self::with_plan(
-            inner,
-            FaultPlan {
-                at,
-                ..FaultPlan::default()
-            },
-        )
+        Self::with_plan(inner, FaultPlan { at, ..FaultPlan::default() })
     }
 
     /// Injects the faults of `plan`. `inner` is the disk's root directory.
@@ -76,15 +70,8 @@ impl FaultyStorage {
     }
 
     fn with_faults(inner: MemoryStorage, faults: Faults) -> Self {
-        let disk = Disk {
-            faults: Arc::new(faults),
-            stalls: Arc::new(Stalls::new(inner.clone())),
-        };
-        Self {
-            inner,
-            path: "".into(),
-            disk,
-        }
+        let disk = Disk { faults: Arc::new(faults), stalls: Arc::new(Stalls::new(inner.clone())) };
+        Self { inner, path: "".into(), disk }
     }
 
     /// Returns the disk after power is restored: everything that was synced, and a part of the rest
@@ -134,19 +121,11 @@ impl FaultyStorage {
 
     /// Wraps a subdirectory, which shares the fault plan.
     fn below(&self, name: &str, inner: MemoryStorage) -> Self {
-        Self {
-            inner,
-            path: format!("{}{name}/", self.path).into(),
-            disk: self.disk.clone(),
-        }
+        Self { inner, path: format!("{}{name}/", self.path).into(), disk: self.disk.clone() }
     }
 
     fn wrap(&self, name: &str, file: MemoryFile) -> FaultyFile {
-        FaultyFile {
-            inner: file,
-            path: format!("{}{name}", self.path),
-            disk: self.disk.clone(),
-        }
+        FaultyFile { inner: file, path: format!("{}{name}", self.path), disk: self.disk.clone() }
     }
 }
 
@@ -314,12 +293,7 @@ impl FaultyFile {
         let half = bytes.len() / 2 / 4096 * 4096;
         self.inner.write_at(offset, &bytes[..half])?;
         let (expected, written) = (bytes.len() as u64, half as u64);
-        Err(StorageError::ShortWrite {
-            path: self.path.clone(),
-            offset,
-            expected,
-            written,
-        })
+        Err(StorageError::ShortWrite { path: self.path.clone(), offset, expected, written })
     }
 
     fn write_every_other_sector(&self, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {
@@ -366,10 +340,6 @@ impl StorageFile for FaultyFile {
     }
 
     fn sync(&self) -> Result<(), StorageError> {
-        if self.disk.pass("sync", &self.path)? {
-            Ok(())
-        } else {
-            self.inner.sync()
-        }
+        if self.disk.pass("sync", &self.path)? { Ok(()) } else { self.inner.sync() }
     }
 }

@@ -67,10 +67,7 @@ pub struct FaultPlan {
 impl FaultPlan {
     /// Plans exactly these faults: those of an earlier run, or a part of them.
     pub fn exactly(hits: &[FaultHit]) -> Self {
-        Self {
-            at: hits.iter().map(|hit| (hit.operation, hit.fault)).collect(),
-            ..Self::default()
-        }
+        Self { at: hits.iter().map(|hit| (hit.operation, hit.fault)).collect(), ..Self::default() }
     }
 
     fn fault(&self, number: u64, is_write: bool, path: &str) -> Option<Fault> {
@@ -78,9 +75,10 @@ impl FaultPlan {
             return Some(*fault);
         }
         let mut draw = (mixed(self.seed, number) % 1_000_000) as u32;
-        let possible = self.chances.iter().filter(|chance| {
-            (is_write || !chance.fault.needs_write()) && path.contains(&chance.path)
-        });
+        let possible = self
+            .chances
+            .iter()
+            .filter(|chance| (is_write || !chance.fault.needs_write()) && path.contains(&chance.path));
         for chance in possible {
             match draw.checked_sub(chance.per_million) {
                 None => return Some(chance.fault),
@@ -171,12 +169,7 @@ impl Faults {
     }
 
     /// Counts one operation. Returns its fault, if there is one.
-    pub fn next(
-        &self,
-        operation: &'static str,
-        is_write: bool,
-        path: &str,
-    ) -> Result<Option<Fault>, StorageError> {
+    pub fn next(&self, operation: &'static str, is_write: bool, path: &str) -> Result<Option<Fault>, StorageError> {
         let number = self.count.fetch_add(1, Ordering::AcqRel) + 1;
         if !self.has_power() {
             return Err(failed(operation, path, libc::EIO));
@@ -186,12 +179,7 @@ impl Faults {
         }
         let fault = self.plan.fault(number, is_write, path);
         if let Some(fault) = fault {
-            self.hits().push(FaultHit {
-                operation: number,
-                fault,
-                what: operation,
-                path: path.to_owned(),
-            });
+            self.hits().push(FaultHit { operation: number, fault, what: operation, path: path.to_owned() });
         }
         Ok(fault)
     }

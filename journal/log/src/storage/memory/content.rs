@@ -44,10 +44,7 @@ impl SyncedFile {
     /// Whether `found` contains everything that was certainly on disk.
     pub fn is_in(&self, found: &[u8]) -> bool {
         let mut at = 0;
-        let end = Range {
-            start: self.bytes.len(),
-            end: self.bytes.len(),
-        };
+        let end = Range { start: self.bytes.len(), end: self.bytes.len() };
         let same = self.doubtful.iter().chain([&end]).all(|doubtful| {
             let certain = at..doubtful.start.min(self.bytes.len());
             at = doubtful.end;
@@ -154,20 +151,15 @@ impl Content {
         SyncedFile {
             bytes: self.after_power_cut(&mut || false),
             is_length_doubtful: self.bytes.len() != self.synced_length,
-            doubtful: doubtful
-                .map(|sector| sector * SECTOR..(sector + 1) * SECTOR)
-                .collect(),
+            doubtful: doubtful.map(|sector| sector * SECTOR..(sector + 1) * SECTOR).collect(),
         }
     }
 
     /// Returns the content after a power cut. `keep` decides for a new length, and for each changed sector, whether it
     /// had reached the disk.
     pub fn after_power_cut(&self, keep: &mut dyn FnMut() -> bool) -> Vec<u8> {
-        let length = if self.bytes.len() == self.synced_length || keep() {
-            self.bytes.len()
-        } else {
-            self.synced_length
-        };
+        let length =
+            if self.bytes.len() == self.synced_length || keep() { self.bytes.len() } else { self.synced_length };
         let mut bytes = self.bytes.clone();
         bytes.resize(length.next_multiple_of(SECTOR), 0);
         for (sector, old) in &self.unsynced {
@@ -194,9 +186,5 @@ impl Drop for Content {
 
 /// Numbers of the sectors that a range touches.
 fn sectors(range: &Range<usize>) -> Range<usize> {
-    if range.is_empty() {
-        0..0
-    } else {
-        range.start / SECTOR..range.end.div_ceil(SECTOR)
-    }
+    if range.is_empty() { 0..0 } else { range.start / SECTOR..range.end.div_ceil(SECTOR) }
 }

@@ -174,9 +174,7 @@ impl Directory {
                     let bytes = content.after_power_cut(keep);
                     Entry::file(Content::synced(disk, bytes, content.modified_ns))
                 }
-                Entry::Directory(directory) => {
-                    Entry::directory(guard(directory).after_power_cut(disk, keep))
-                }
+                Entry::Directory(directory) => Entry::directory(guard(directory).after_power_cut(disk, keep)),
             };
             after.put(name, entry);
         }

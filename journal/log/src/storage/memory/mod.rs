@@ -12,10 +12,7 @@ pub use content::SyncedFile;
 
 use super::deferred::{DeferredLane, MemoryLane, SharedFile};
 use super::lane::BlockingLane;
-use super::{
-    DiskSpace, FileId, FileInfo, Storage, StorageBytes, StorageError, StorageFile, Volatility,
-    WriteMode,
-};
+use super::{DiskSpace, FileId, FileInfo, Storage, StorageBytes, StorageError, StorageFile, Volatility, WriteMode};
 use crate::LogBuffer;
 use content::{Content, Full};
 use directory::{Directory, Entry, guard};
@@ -48,11 +45,7 @@ impl MemoryStorage {
 
     fn on(disk: Disk, directory: impl FnOnce(&Arc<Disk>) -> Directory) -> Self {
         let disk = Arc::new(disk);
-        Self {
-            path: "memory".into(),
-            directory: Arc::new(Mutex::new(directory(&disk))),
-            disk,
-        }
+        Self { path: "memory".into(), directory: Arc::new(Mutex::new(directory(&disk))), disk }
     }
 
     /// From now on, operations in lanes of this disk complete late, in an order determined by the
@@ -90,11 +83,7 @@ impl MemoryStorage {
 
     pub(super) fn new_lane<F: SharedFile>(&self, driver: &'static str) -> MemoryLane<F> {
         match self.disk.defer_seed() {
-            Some(seed) => MemoryLane::Deferred(DeferredLane::new(
-                seed,
-                &self.disk.deferred,
-                &self.disk.now_ns,
-            )),
+            Some(seed) => MemoryLane::Deferred(DeferredLane::new(seed, &self.disk.deferred, &self.disk.now_ns)),
             None => MemoryLane::Blocking(BlockingLane::new(driver)),
         }
     }
@@ -102,9 +91,7 @@ impl MemoryStorage {
     /// The same files and directories on another disk, all synced. They keep their [`FileId`]s, so
     /// a journal treats them as the originals.
     pub fn copy(&self) -> Self {
-        Self::on(self.disk.another(), |disk| {
-            guard(&self.directory).copy(disk)
-        })
+        Self::on(self.disk.another(), |disk| guard(&self.directory).copy(disk))
     }
 
     /// Like [`Self::copy`], but with other [`FileId`]s, as after `cp -a` or a restore from a backup.
@@ -135,9 +122,7 @@ impl MemoryStorage {
     /// Returns the directory after a power cut. `keep` decides for each unsynced change whether it had reached the disk:
     /// changes of a directory's entries, of a file's length, and of each sector.
     pub fn power_cut(&self, mut keep: impl FnMut() -> bool) -> Self {
-        Self::on(self.disk.another(), |disk| {
-            guard(&self.directory).after_power_cut(disk, &mut keep)
-        })
+        Self::on(self.disk.another(), |disk| guard(&self.directory).after_power_cut(disk, &mut keep))
     }
 
     /// The files that survive a power cut at this moment, by their paths below this directory.
@@ -239,10 +224,7 @@ impl Storage for MemoryStorage {
     fn stat(&self, name: &str) -> Result<FileInfo, StorageError> {
         let content = self.content(name)?;
         let content = guard(&content);
-        Ok(FileInfo {
-            length: content.bytes().len() as u64,
-            modified_ns: content.modified_ns,
-        })
+        Ok(FileInfo { length: content.bytes().len() as u64, modified_ns: content.modified_ns })
     }
 
     fn create(&self, name: &str, mode: WriteMode) -> Result<MemoryFile, StorageError> {
@@ -252,19 +234,11 @@ impl Storage for MemoryStorage {
         }
         let content = Arc::new(Mutex::new(Content::new(&self.disk)));
         directory.create(name, Entry::File(Arc::clone(&content)));
-        Ok(MemoryFile {
-            name: name.to_owned(),
-            content,
-            mode,
-        })
+        Ok(MemoryFile { name: name.to_owned(), content, mode })
     }
 
     fn open(&self, name: &str, mode: WriteMode) -> Result<MemoryFile, StorageError> {
-        Ok(MemoryFile {
-            name: name.to_owned(),
-            content: self.content(name)?,
-            mode,
-        })
+        Ok(MemoryFile { name: name.to_owned(), content: self.content(name)?, mode })
     }
 
     fn open_to_read(&self, name: &str) -> Result<MemoryFile, StorageError> {
@@ -276,11 +250,7 @@ impl Storage for MemoryStorage {
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), StorageError> {
-        if guard(&self.directory).rename(from, to) {
-            Ok(())
-        } else {
-            Err(refused("rename", from, libc::ENOENT))
-        }
+        if guard(&self.directory).rename(from, to) { Ok(()) } else { Err(refused("rename", from, libc::ENOENT)) }
     }
 
     fn delete(&self, name: &str) -> Result<(), StorageError> {
@@ -291,11 +261,7 @@ impl Storage for MemoryStorage {
 
     /// A copied `MemoryStorage` represents the same directory at another time, so its files are the same.
     fn file_id(&self, name: &str) -> Result<FileId, StorageError> {
-        let id = FileId {
-            device: self.disk.device(),
-            inode: self.disk.inode(),
-            ..FileId::default()
-        };
+        let id = FileId { device: self.disk.device(), inode: self.disk.inode(), ..FileId::default() };
         self.content(name).map(|_| id)
     }
 
@@ -306,15 +272,9 @@ impl Storage for MemoryStorage {
 
     fn lock(&self, name: &str) -> Result<MemoryLock, StorageError> {
         if !guard(&self.directory).locks.insert(name.to_owned()) {
-            return Err(StorageError::Locked {
-                path: name.to_owned(),
-                process: None,
-            });
+            return Err(StorageError::Locked { path: name.to_owned(), process: None });
         }
-        Ok(MemoryLock {
-            directory: Arc::clone(&self.directory),
-            name: name.to_owned(),
-        })
+        Ok(MemoryLock { directory: Arc::clone(&self.directory), name: name.to_owned() })
     }
 
     fn settle(&self, _name: &str) -> Result<(), StorageError> {
@@ -353,11 +313,7 @@ impl MemoryFile {
         guard(&self.content).sync();
     }
 
-    fn unless_full(
-        &self,
-        operation: &'static str,
-        done: Result<(), Full>,
-    ) -> Result<(), StorageError> {
+    fn unless_full(&self, operation: &'static str, done: Result<(), Full>) -> Result<(), StorageError> {
         done.map_err(|Full| refused(operation, &self.name, libc::ENOSPC))
     }
 }
@@ -389,9 +345,7 @@ impl StorageFile for MemoryFile {
         let mut content = guard(&self.content);
         let written = match self.mode {
             WriteMode::DirectSync => content.write_synced(offset as usize, bytes),
-            WriteMode::Buffered | WriteMode::Direct | WriteMode::DirectShared => {
-                content.write(offset as usize, bytes)
-            }
+            WriteMode::Buffered | WriteMode::Direct | WriteMode::DirectShared => content.write(offset as usize, bytes),
         };
         self.unless_full("write", written)
     }

@@ -80,10 +80,7 @@ impl FeedHandler {
     ///
     /// Panics if the subscription has no nodes.
     pub fn new(subscription: Subscription, now_ns: u64) -> Self {
-        assert!(
-            !subscription.nodes.is_empty(),
-            "a subscription needs a node"
-        );
+        assert!(!subscription.nodes.is_empty(), "a subscription needs a node");
         let (phase, session, next_number) = match subscription.start {
             Start::Snapshot if subscription.is_itch() => (Phase::Joining, CURRENT_SESSION, 0),
             Start::Snapshot => (Phase::Locating, CURRENT_SESSION, 1),
@@ -169,8 +166,7 @@ impl FeedHandler {
         self.update_status(now_ns, emit);
         if let Some(job) = self.main_job() {
             let (service, position) = (self.subscription.service, (self.session, self.next_number));
-            self.main
-                .open(job, || login(service, job, position), now_ns);
+            self.main.open(job, || login(service, job, position), now_ns);
         }
         if self.needs_reference_data() {
             let login = || public_login("REFDAT");
@@ -237,13 +233,8 @@ impl FeedHandler {
     /// Whether `session` began before the current one, as on a node that lags.
     fn is_past(&self, session: &[u8; 10]) -> bool {
         let was_left = *session != self.session && self.past_sessions.contains(session);
-        match (
-            SessionName::parse(session),
-            SessionName::parse(&self.session),
-        ) {
-            (Some(it), Some(ours)) if it.timeline == ours.timeline => {
-                was_left || it.order() < ours.order()
-            }
+        match (SessionName::parse(session), SessionName::parse(&self.session)) {
+            (Some(it), Some(ours)) if it.timeline == ours.timeline => was_left || it.order() < ours.order(),
             (Some(it), Some(_)) if it.timeline == 0 => true,
             // Across timelines the order is only a hint, because a recovery can lose whole sessions. So the handler may
             // have left the newer session for a lost site that was still running, and must be able to return.
@@ -270,10 +261,7 @@ impl FeedHandler {
         (self.status, self.fresh_ns, self.is_confirmed) = (Status::Syncing, now_ns, false);
         (self.reference_number, self.reference_number_min) = (0, next_number);
         self.has_reread_end = false;
-        emit(FeedEvent::Reset {
-            session,
-            next_number,
-        });
+        emit(FeedEvent::Reset { session, next_number });
         (snapshot.messages()).for_each(|message| emit(FeedEvent::Snapshot(message)));
         emit(FeedEvent::SnapshotEnd);
         for datagram in std::mem::take(&mut self.backlog).datagrams {
@@ -283,13 +271,7 @@ impl FeedHandler {
 
     /// Delivers a message if it is the next one.
     #[inline]
-    fn deliver(
-        &mut self,
-        number: u64,
-        payload: &[u8],
-        now_ns: u64,
-        emit: &mut impl FnMut(FeedEvent<'_>),
-    ) {
+    fn deliver(&mut self, number: u64, payload: &[u8], now_ns: u64, emit: &mut impl FnMut(FeedEvent<'_>)) {
         if number != self.next_number || number == u64::MAX {
             return;
         }
@@ -316,9 +298,7 @@ impl FeedHandler {
 
     fn update_status(&mut self, now_ns: u64, emit: &mut impl FnMut(FeedEvent<'_>)) {
         // Retransmissions advance the stream, but may do so more slowly than the venue.
-        let current_ns = self
-            .fresh_ns
-            .min(self.reorder.held_since_ns().unwrap_or(u64::MAX));
+        let current_ns = self.fresh_ns.min(self.reorder.held_since_ns().unwrap_or(u64::MAX));
         let is_silent = now_ns - current_ns >= self.subscription.limits.stale_ns;
         let is_following = self.phase == Phase::Following;
         let is_current = is_following
@@ -329,9 +309,7 @@ impl FeedHandler {
         let (status, event) = match self.status {
             Status::Syncing | Status::InSync if is_silent => (Status::Stale, FeedEvent::Stale),
             Status::InSync if !is_following => (Status::Stale, FeedEvent::Stale),
-            Status::Syncing | Status::Stale if is_current && !is_silent => {
-                (Status::InSync, FeedEvent::InSync)
-            }
+            Status::Syncing | Status::Stale if is_current && !is_silent => (Status::InSync, FeedEvent::InSync),
             _ => return,
         };
         (self.status, self.is_confirmed) = (status, status == Status::InSync);
@@ -347,17 +325,8 @@ fn login(service: Service, job: Job, position: ([u8; 10], u64)) -> Login {
         Job::Stream => position,
     };
     match service {
-        Service::DropCopy { user, password } => Login {
-            user,
-            password,
-            session,
-            number,
-        },
-        Service::Tcp | Service::Multicast => Login {
-            session,
-            number,
-            ..public_login("ITCH")
-        },
+        Service::DropCopy { user, password } => Login { user, password, session, number },
+        Service::Tcp | Service::Multicast => Login { session, number, ..public_login("ITCH") },
     }
 }
 

@@ -6,24 +6,14 @@ use lockstep_wire::mold::{Packet, Request};
 
 impl FeedHandler {
     /// Takes one datagram from a multicast group or a retransmission server.
-    pub fn handle_datagram(
-        &mut self,
-        datagram: &[u8],
-        now_ns: u64,
-        emit: &mut impl FnMut(FeedEvent<'_>),
-    ) {
+    pub fn handle_datagram(&mut self, datagram: &[u8], now_ns: u64, emit: &mut impl FnMut(FeedEvent<'_>)) {
         if self.subscription.is_multicast() {
             self.apply_datagram(datagram, now_ns, emit);
             self.update_status(now_ns, emit);
         }
     }
 
-    pub(super) fn apply_datagram(
-        &mut self,
-        datagram: &[u8],
-        now_ns: u64,
-        emit: &mut impl FnMut(FeedEvent<'_>),
-    ) {
+    pub(super) fn apply_datagram(&mut self, datagram: &[u8], now_ns: u64, emit: &mut impl FnMut(FeedEvent<'_>)) {
         let Ok(packet) = Packet::parse(datagram) else {
             self.stats.ignored += 1;
             return;
@@ -45,13 +35,7 @@ impl FeedHandler {
         }
     }
 
-    fn follow(
-        &mut self,
-        packet: &Packet<'_>,
-        datagram: &[u8],
-        now_ns: u64,
-        emit: &mut impl FnMut(FeedEvent<'_>),
-    ) {
+    fn follow(&mut self, packet: &Packet<'_>, datagram: &[u8], now_ns: u64, emit: &mut impl FnMut(FeedEvent<'_>)) {
         if packet.number() > self.next_number {
             self.reorder.hold(packet, datagram, now_ns);
         } else {
@@ -67,12 +51,7 @@ impl FeedHandler {
     }
 
     /// Applies a packet that does not begin after the next message.
-    fn apply_packet(
-        &mut self,
-        packet: &Packet<'_>,
-        now_ns: u64,
-        emit: &mut impl FnMut(FeedEvent<'_>),
-    ) {
+    fn apply_packet(&mut self, packet: &Packet<'_>, now_ns: u64, emit: &mut impl FnMut(FeedEvent<'_>)) {
         if packet.is_end_of_session() {
             self.end_session(packet.number(), emit);
         } else if packet.next_number() > self.next_number {
@@ -89,13 +68,8 @@ impl FeedHandler {
     pub(super) fn request_retransmissions(&mut self, now_ns: u64) {
         let nodes = &self.subscription.nodes;
         self.reorder.poll_requests(now_ns, |due| {
-            let request = Request {
-                session: self.session,
-                number: due.number,
-                count: due.count,
-            };
-            self.requests
-                .push_back(Action::Request(nodes[due.node % nodes.len()], request));
+            let request = Request { session: self.session, number: due.number, count: due.count };
+            self.requests.push_back(Action::Request(nodes[due.node % nodes.len()], request));
             self.stats.requests += 1;
         });
     }

@@ -81,10 +81,7 @@ impl FeedHandler {
                 self.main.handle_success();
                 self.confirm(now_ns);
             }
-            Input::SessionEnd {
-                next_number,
-                next_session,
-            } => {
+            Input::SessionEnd { next_number, next_session } => {
                 self.end_session(next_number, emit);
                 if let Some(session) = next_session
                     && session != self.session
@@ -96,32 +93,19 @@ impl FeedHandler {
                     self.wants_probe = true;
                 }
             }
-            Input::Accepted {
-                session,
-                next_number,
-            } => self.handle_accepted(session, next_number, now_ns)?,
-            Input::Probed {
-                session,
-                next_number,
-            } => self.handle_probed(session, next_number, now_ns, emit)?,
+            Input::Accepted { session, next_number } => self.handle_accepted(session, next_number, now_ns)?,
+            Input::Probed { session, next_number } => self.handle_probed(session, next_number, now_ns, emit)?,
             Input::Snapshot(snapshot) => match link {
                 LinkId::Main => self.handle_snapshot(&snapshot, now_ns, emit)?,
                 LinkId::Reference => self.handle_reference_data(&snapshot, now_ns, emit)?,
             },
-            Input::Rejected { code, debug } => {
-                self.handle_rejected(link, code, &debug, now_ns, emit)
-            }
+            Input::Rejected { code, debug } => self.handle_rejected(link, code, &debug, now_ns, emit),
             Input::Failed(reason) => return Err(reason),
         }
         Ok(())
     }
 
-    fn handle_accepted(
-        &mut self,
-        session: [u8; 10],
-        given: u64,
-        now_ns: u64,
-    ) -> Result<(), String> {
+    fn handle_accepted(&mut self, session: [u8; 10], given: u64, now_ns: u64) -> Result<(), String> {
         let requested = self.next_number;
         if session != self.session {
             self.note_gone(None);
@@ -221,10 +205,7 @@ impl FeedHandler {
         self.reference.close();
         self.reference.handle_success();
         self.reference.pause(now_ns + REFERENCE_INTERVAL_NS);
-        emit(FeedEvent::ReferenceData {
-            next_number,
-            instruments: &instruments,
-        });
+        emit(FeedEvent::ReferenceData { next_number, instruments: &instruments });
         Ok(())
     }
 
@@ -247,9 +228,7 @@ impl FeedHandler {
         let is_stream = link == LinkId::Main && self.phase == Phase::Following;
         match PermanentRefusal::parse(debug).filter(|_| is_stream) {
             Some(PermanentRefusal::BeyondEnd { end, .. }) => return self.end_session(end, emit),
-            Some(PermanentRefusal::Trimmed {
-                first_available, ..
-            }) => self.note_gone(Some(first_available)),
+            Some(PermanentRefusal::Trimmed { first_available, .. }) => self.note_gone(Some(first_available)),
             Some(PermanentRefusal::UnknownSession(_)) => self.note_gone(None),
             None => {}
         }
@@ -264,21 +243,14 @@ impl FeedHandler {
     }
 
     fn note_gone(&mut self, offered: Option<u64>) {
-        let gone = self.gone.get_or_insert(Gone {
-            first_available: None,
-            nodes_tried: 0,
-        });
+        let gone = self.gone.get_or_insert(Gone { first_available: None, nodes_tried: 0 });
         gone.first_available = gone.first_available.into_iter().chain(offered).min();
     }
 
     /// Gives up the connection and moves to the next node.
     pub(super) fn fail(&mut self, link: LinkId, reason: String, now_ns: u64) {
         self.stats.failures += 1;
-        self.last_failure = Some(Failure {
-            node: self.link(link).node(),
-            rejection: None,
-            reason,
-        });
+        self.last_failure = Some(Failure { node: self.link(link).node(), rejection: None, reason });
         self.link(link).rotate(now_ns);
         if link == LinkId::Main {
             // To report `InSync` at the right moment, the handler needs the number of the newest message.

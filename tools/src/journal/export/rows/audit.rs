@@ -8,30 +8,16 @@ use super::definitions::Definitions;
 use super::{Location, Out};
 use lockstep_core::StateMachine;
 use lockstep_record::command::{Disconnect, EnterOrder, Login, ReplaceOrder, Resume};
-use lockstep_record::event::{
-    ConnectionEnd, Control, Delivery, LoginRejectReason, Refusal, Rejected,
-};
+use lockstep_record::event::{ConnectionEnd, Control, Delivery, LoginRejectReason, Refusal, Rejected};
 use lockstep_record::{Kind, PartTag, Price, Record, Scale};
 use lockstep_runtime::notation::Decimal;
 
 /// The current record's request, with the fields that a reject or login row needs.
 #[derive(Clone, Copy, Debug)]
 enum Request {
-    Order {
-        symbol: Option<[u8; 8]>,
-        side: Option<u8>,
-        price: i64,
-        quantity: u32,
-    },
-    Login {
-        user: [u8; 6],
-        address: [u8; 16],
-        port: u16,
-    },
-    Resume {
-        address: [u8; 16],
-        port: u16,
-    },
+    Order { symbol: Option<[u8; 8]>, side: Option<u8>, price: i64, quantity: u32 },
+    Login { user: [u8; 6], address: [u8; 16], port: u16 },
+    Resume { address: [u8; 16], port: u16 },
 }
 
 /// An operator command whose outcome is pending.
@@ -80,11 +66,7 @@ impl AuditTrail {
                 arguments: fields_text(
                     record,
                     scale,
-                    &[
-                        PartTag::OPERATOR,
-                        PartTag::OPERATOR_REQUEST,
-                        PartTag::IDEMPOTENCY_KEY,
-                    ],
+                    &[PartTag::OPERATOR, PartTag::OPERATOR_REQUEST, PartTag::IDEMPOTENCY_KEY],
                 ),
                 outcome: None,
                 is_staged: record.parts().find(PartTag::STAGED).is_some(),
@@ -102,76 +84,36 @@ impl AuditTrail {
                 _ => "other",
             };
             let connection = gone.connection.to_native();
-            login_row(
-                out,
-                location,
-                definitions,
-                "disconnected",
-                source,
-                connection,
-                reason,
-            );
+            login_row(out, location, definitions, "disconnected", source, connection, reason);
         }
     }
 
-    pub fn control(
-        &mut self,
-        control: &Control,
-        location: &Location,
-        definitions: &Definitions,
-        out: &mut Out,
-    ) {
+    pub fn control(&mut self, control: &Control, location: &Location, definitions: &Definitions, out: &mut Out) {
         match control {
             Control::OperatorResult { refusal, .. } => {
                 if let Some(command) = self.commands.last_mut() {
                     command.outcome = Some(*refusal);
                 }
             }
-            Control::LoginAccepted {
-                connection,
-                session,
-                ..
-            } => self.login(*connection, session.0, None, location, definitions, out),
-            Control::LoginRejected {
-                connection, reason, ..
-            } => {
+            Control::LoginAccepted { connection, session, .. } => {
+                self.login(*connection, session.0, None, location, definitions, out)
+            }
+            Control::LoginRejected { connection, reason, .. } => {
                 let session = location.session.unwrap_or(0);
-                self.login(
-                    *connection,
-                    session,
-                    Some(*reason),
-                    location,
-                    definitions,
-                    out,
-                );
+                self.login(*connection, session, Some(*reason), location, definitions, out);
             }
-            Control::Resumed { connection, .. } => {
-                self.resume(*connection, None, location, definitions, out)
+            Control::Resumed { connection, .. } => self.resume(*connection, None, location, definitions, out),
+            Control::ResumeRefused { connection, reason, .. } => {
+                self.resume(*connection, Some(reason.text()), location, definitions, out)
             }
-            Control::ResumeRefused {
-                connection, reason, ..
-            } => self.resume(*connection, Some(reason.text()), location, definitions, out),
-            Control::ConnectionEnded {
-                connection,
-                session,
-                why,
-                ..
-            } => {
+            Control::ConnectionEnded { connection, session, why, .. } => {
                 let (event, reason) = match why {
                     ConnectionEnd::Superseded => ("disconnected", "superseded by a newer login"),
                     ConnectionEnd::Logout => ("logged_out", "logout request"),
                     ConnectionEnd::Operator => ("disconnected", "operator command"),
                     ConnectionEnd::Resumed => ("disconnected", "gateway link replaced by a resume"),
                 };
-                login_row(
-                    out,
-                    location,
-                    definitions,
-                    event,
-                    session.0,
-                    *connection,
-                    reason,
-                );
+                login_row(out, location, definitions, event, session.0, *connection, reason);
             }
             _ => {}
         }
@@ -186,28 +128,19 @@ impl AuditTrail {
         definitions: &Definitions,
         out: &mut Out,
     ) {
-        let Some(Request::Login {
-            user,
-            address: peer,
-            port,
-        }) = self.request
-        else {
+        let Some(Request::Login { user, address: peer, port }) = self.request else {
             return;
         };
         let (event, reason) = match refused {
             None => ("logged_in", None),
             Some(LoginRejectReason::NotAuthorized) => ("refused", Some("not authorized")),
-            Some(LoginRejectReason::SessionNotAvailable) => {
-                ("refused", Some("session not available"))
+            Some(LoginRejectReason::SessionNotAvailable) => ("refused", Some("session not available")),
+            Some(LoginRejectReason::LostSession) => {
+                ("reads_earlier_day", Some("a trading session that was lost in a recovery"))
             }
-            Some(LoginRejectReason::LostSession) => (
-                "reads_earlier_day",
-                Some("a trading session that was lost in a recovery"),
-            ),
-            Some(LoginRejectReason::EarlierSession | LoginRejectReason::EarlierTimeline) => (
-                "reads_earlier_day",
-                Some("the stream of an earlier trading day"),
-            ),
+            Some(LoginRejectReason::EarlierSession | LoginRejectReason::EarlierTimeline) => {
+                ("reads_earlier_day", Some("the stream of an earlier trading day"))
+            }
         };
         let (firm, peer) = (definitions.owner(session).firm, address(peer));
         let cells = [
@@ -231,11 +164,7 @@ impl AuditTrail {
         definitions: &Definitions,
         out: &mut Out,
     ) {
-        let Some(Request::Resume {
-            address: peer,
-            port,
-        }) = self.request
-        else {
+        let Some(Request::Resume { address: peer, port }) = self.request else {
             return;
         };
         let session = location.session.unwrap_or(0);
@@ -267,12 +196,7 @@ impl AuditTrail {
             None => unscaled(units.into()),
         };
         let (symbol, side, price, quantity) = match &self.request {
-            Some(Request::Order {
-                symbol,
-                side,
-                price,
-                quantity,
-            }) => (
+            Some(Request::Order { symbol, side, price, quantity }) => (
                 symbol.as_ref(),
                 side.as_ref(),
                 (!is_market(Price(*price), self.scale)).then(|| text(*price, Decimal::price)),
@@ -305,20 +229,14 @@ impl AuditTrail {
     /// result succeeded.
     pub fn end_batch(&mut self, machine: &StateMachine, out: &mut Out) {
         let refused = machine.counters().refused;
-        let waits = machine
-            .pending_change()
-            .map(|request| request.since.sequence.0);
+        let waits = machine.pending_change().map(|request| request.since.sequence.0);
         let none_refused = refused == self.refused;
         self.refused = refused;
         for command in self.commands.drain(..) {
             let outcome = match command.outcome {
                 Some(Some(refusal)) => Some(format!("refused: {}", refusal.text())),
-                _ if waits == Some(command.location.sequence) => {
-                    Some("awaiting confirmation".to_owned())
-                }
-                _ if Kind::CLUSTER_COMMAND.name() == Some(&*command.name) => {
-                    Some("requested".to_owned())
-                }
+                _ if waits == Some(command.location.sequence) => Some("awaiting confirmation".to_owned()),
+                _ if Kind::CLUSTER_COMMAND.name() == Some(&*command.name) => Some("requested".to_owned()),
                 _ if command.is_staged => Some("staged".to_owned()),
                 Some(None) => Some("done".to_owned()),
                 None => none_refused.then(|| "done".to_owned()),
@@ -352,17 +270,10 @@ fn request(record: &Record<'_>) -> Option<Request> {
         });
     }
     if let Some(resume) = record.body::<Resume>() {
-        return Some(Request::Resume {
-            address: resume.peer_address,
-            port: resume.peer_port.to_native(),
-        });
+        return Some(Request::Resume { address: resume.peer_address, port: resume.peer_port.to_native() });
     }
     let login = record.body::<Login>()?;
-    Some(Request::Login {
-        user: login.user,
-        address: login.peer_address,
-        port: login.peer_port.to_native(),
-    })
+    Some(Request::Login { user: login.user, address: login.peer_address, port: login.peer_port.to_native() })
 }
 
 fn login_row(

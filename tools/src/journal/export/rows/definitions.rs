@@ -15,10 +15,7 @@ pub struct Owner {
     pub user: [u8; 6],
 }
 
-const UNKNOWN_OWNER: Owner = Owner {
-    firm: [b' '; 4],
-    user: [b' '; 6],
-};
+const UNKNOWN_OWNER: Owner = Owner { firm: [b' '; 4], user: [b' '; 6] };
 
 /// A definition in the current batch.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -55,11 +52,7 @@ impl Definitions {
 
     /// The firm of an order: the one that it names, otherwise its session's.
     pub fn firm(&self, session: u32, named: [u8; 4]) -> [u8; 4] {
-        if named == UNKNOWN_OWNER.firm {
-            self.owner(session).firm
-        } else {
-            named
-        }
+        if named == UNKNOWN_OWNER.firm { self.owner(session).firm } else { named }
     }
 
     /// Gives every session and instrument a row at the end of the batch, so that the tables describe all that is in
@@ -79,8 +72,7 @@ impl Definitions {
             let firm = self.firms.get(&session.firm.to_native());
             let (firm, user) = (firm.copied().unwrap_or(UNKNOWN_OWNER.firm), session.user);
             self.owners.insert(id, Owner { firm, user });
-            self.defined
-                .push((*location, Defined::Session(SessionId(id))));
+            self.defined.push((*location, Defined::Session(SessionId(id))));
         } else if let Some(instrument) = record.body::<DefineInstrument>() {
             let id = InstrumentId(instrument.instrument.to_native());
             self.defined.push((*location, Defined::Instrument(id)));
@@ -113,18 +105,10 @@ impl Definitions {
     /// Loads the firms and users from a state.
     pub fn take(&mut self, machine: &StateMachine) {
         self.firms = machine.firms().map(|f| (f.firm.0, f.code)).collect();
-        let owner = |firm: FirmId, user| Owner {
-            firm: self
-                .firms
-                .get(&firm.0)
-                .copied()
-                .unwrap_or(UNKNOWN_OWNER.firm),
-            user,
-        };
+        let owner =
+            |firm: FirmId, user| Owner { firm: self.firms.get(&firm.0).copied().unwrap_or(UNKNOWN_OWNER.firm), user };
         let sessions = machine.sessions();
-        self.owners = sessions
-            .map(|s| (s.session.0, owner(s.firm, s.user)))
-            .collect();
+        self.owners = sessions.map(|s| (s.session.0, owner(s.firm, s.user))).collect();
     }
 }
 
@@ -167,10 +151,7 @@ fn row(machine: &StateMachine, location: &Location, defined: Defined, out: &mut 
                 Decimal::quantity(1, data.scale).into(),
                 Decimal::price(instrument.tick_size, data.scale).into(),
                 Decimal::quantity(instrument.lot_size, data.scale).into(),
-                instrument
-                    .price_min
-                    .map(|price| Decimal::price(price, data.scale))
-                    .into(),
+                instrument.price_min.map(|price| Decimal::price(price, data.scale)).into(),
                 instrument.expires_at.map(|time| time.0).into(),
                 yes_or_no(instrument.retired),
             ];

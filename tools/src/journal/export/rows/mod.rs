@@ -104,11 +104,7 @@ pub struct Rows {
 
 impl Rows {
     pub fn new(writers: Writers, broken: Broken, selection: Selection) -> Self {
-        let mut out = Out {
-            selection,
-            writers: [const { None }; Table::ALL.len()],
-            failure: None,
-        };
+        let mut out = Out { selection, writers: [const { None }; Table::ALL.len()], failure: None };
         for (table, writer) in writers {
             out.writers[table as usize] = Some(writer);
         }
@@ -176,9 +172,7 @@ impl Rows {
             Event::Rejected(e) => Some(format!("0x{:02X}", e.reason as u16)),
             _ => None,
         };
-        let reason = code
-            .as_deref()
-            .map_or_else(|| letter.as_ref().into(), Cell::Text);
+        let reason = code.as_deref().map_or_else(|| letter.as_ref().into(), Cell::Text);
         let match_number = match event {
             Event::Executed(e) => Some(e.match_number.0),
             Event::Broken(e) => Some(e.match_number.0),
@@ -249,16 +243,11 @@ impl Rows {
     /// Writes the last settlement, or a firm's final position in it.
     fn settlement_row(&mut self, id: InstrumentId, position: Option<(FirmId, i128)>) {
         let scales = self.ledger.scales();
-        let (symbol, scale) = (
-            scales.symbol(id).unwrap_or([b' '; 8]),
-            scales.of(id).unwrap_or_default(),
-        );
+        let (symbol, scale) = (scales.symbol(id).unwrap_or([b' '; 8]), scales.of(id).unwrap_or_default());
         let price = Decimal::price(self.settlement_price.0, scale);
         let settlement: [Cell<'_>; 3] = [id.0.into(), (&symbol).into(), price.into()];
         let Some((firm, net)) = position else {
-            return self
-                .out
-                .row(Table::Settlements, &self.location, &settlement);
+            return self.out.row(Table::Settlements, &self.location, &settlement);
         };
         let firm = self.definitions.firm_code(firm);
         let position: [Cell<'_>; 2] = [(&firm).into(), Decimal::quantity(net, scale).into()];
@@ -268,30 +257,16 @@ impl Rows {
 
     /// Writes a trade when its second side arrives.
     fn trade(&mut self, to: &Delivery, executed: &Executed, order: &LiveOrder) {
-        let this_side = MatchSide {
-            session: to.session.0,
-            order: *order,
-            executed: *executed,
-        };
+        let this_side = MatchSide { session: to.session.0, order: *order, executed: *executed };
         let Some(other) = self.pending_sides.remove(&executed.match_number.0) else {
-            self.pending_sides
-                .insert(executed.match_number.0, this_side);
+            self.pending_sides.insert(executed.match_number.0, this_side);
             return;
         };
         let bought = this_side.order.side == b'B';
-        let aggressor = [&this_side, &other]
-            .into_iter()
-            .find(|h| h.executed.liquidity == b'R');
+        let aggressor = [&this_side, &other].into_iter().find(|h| h.executed.liquidity == b'R');
         let aggressor = aggressor.map(|h| if h.order.side == b'B' { "B" } else { "S" });
-        let (buy, sell) = if bought {
-            (&this_side, &other)
-        } else {
-            (&other, &this_side)
-        };
-        let firm = |this_side: &MatchSide| {
-            self.definitions
-                .firm(this_side.session, this_side.order.firm)
-        };
+        let (buy, sell) = if bought { (&this_side, &other) } else { (&other, &this_side) };
+        let firm = |this_side: &MatchSide| self.definitions.firm(this_side.session, this_side.order.firm);
         let user = |this_side: &MatchSide| self.definitions.owner(this_side.session).user;
         let (buyer, seller) = ((firm(buy), user(buy)), (firm(sell), user(sell)));
         let cells = [
@@ -333,13 +308,7 @@ impl EventSink for Rows {
         self.location.cause = header.kind.name().unwrap_or("unknown");
         self.location.session = Some(header.source.session.0);
         let scale = scale_of_record(record, &self.ledger);
-        self.audit.record(
-            record,
-            scale,
-            &self.location,
-            &self.definitions,
-            &mut self.out,
-        );
+        self.audit.record(record, scale, &self.location, &self.definitions, &mut self.out);
     }
 
     fn listed(&mut self, instrument: InstrumentId, locate: Locate) {
@@ -371,13 +340,7 @@ impl EventSink for Rows {
                 }
             }
             (Event::Rejected(rejected), _) if self.out.wants(Table::Rejects) => {
-                self.audit.rejected(
-                    to,
-                    rejected,
-                    &self.location,
-                    &self.definitions,
-                    &mut self.out,
-                );
+                self.audit.rejected(to, rejected, &self.location, &self.definitions, &mut self.out);
             }
             _ => {}
         }
@@ -389,9 +352,7 @@ impl EventSink for Rows {
 
     fn control(&mut self, control: &Control) {
         match *control {
-            Control::InstrumentExpired { instrument } => {
-                self.definitions.expired(instrument, &self.location)
-            }
+            Control::InstrumentExpired { instrument } => self.definitions.expired(instrument, &self.location),
             Control::InstrumentSettled { instrument, price } => {
                 self.settlement_price = price;
                 self.settlement_row(instrument, None);
@@ -400,8 +361,7 @@ impl EventSink for Rows {
         }
         self.location.day.follow(control);
         self.begin_if_selected();
-        self.audit
-            .control(control, &self.location, &self.definitions, &mut self.out);
+        self.audit.control(control, &self.location, &self.definitions, &mut self.out);
     }
 }
 

@@ -5,6 +5,7 @@
 //! replicated batches have none and cost no clock read. A slot is never overwritten before it is taken: while the ring is
 //! full, batches are not timed. Nothing here influences trading.
 
+use crossbeam_utils::CachePadded;
 use lockstep_record::LogIndex;
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::platform::SharedPlatform;
@@ -30,9 +31,8 @@ pub struct TimedBatch {
     pub applied_ns: u64,
 }
 
-/// One cache line, so that a stage on another core fetches it once.
+/// Fits one cache line, so that a stage on another core fetches it once.
 #[derive(Debug, Default)]
-#[repr(align(64))]
 struct Slot {
     /// [`sequenced_turn`] or [`committed_turn`]. Storing it passes the slot to the next stage.
     turn: AtomicU64,
@@ -55,16 +55,14 @@ const fn committed_turn(number: u64) -> u64 {
 }
 
 /// A word with one writer, such as the number of a stage's next slot.
-#[derive(Debug, Default)]
-#[repr(align(128))]
-struct Cursor(AtomicU64);
+type Cursor = CachePadded<AtomicU64>;
 
 /// The side ring. Invariant: `taken_seen <= taken <= applied <= committed <= sequenced <= taken_seen + TIMED_BATCHES_MAX`.
 #[derive(Debug)]
 pub struct BatchTimes {
     /// Without a clock, the times have no meaning.
     clock: Option<SharedPlatform>,
-    slots: Box<[Slot]>,
+    slots: Box<[CachePadded<Slot>]>,
     sequenced: Cursor,
     /// The sequencer's copy of `taken`, which it reads again only when the ring looks full.
     taken_seen: Cursor,
@@ -79,7 +77,7 @@ impl BatchTimes {
     pub fn new(clock: Option<SharedPlatform>) -> Self {
         Self {
             clock,
-            slots: (0..TIMED_BATCHES_MAX).map(|_| Slot::default()).collect(),
+            slots: (0..TIMED_BATCHES_MAX).map(|_| CachePadded::default()).collect(),
             sequenced: Cursor::default(),
             taken_seen: Cursor::default(),
             wall_offset_ns: Cursor::default(),
@@ -104,16 +102,16 @@ impl BatchTimes {
     /// read `wall_ns` for the batch's timestamp, in the duty cycle that began at `now`.
     #[inline]
     pub fn handle_sequenced(&self, index: LogIndex, ingress_frames: Range<u64>, wall_ns: u64, now: Now) {
-        let number = self.sequenced.0.load(Relaxed);
-        let is_full = || number - self.taken_seen.0.load(Relaxed) == TIMED_BATCHES_MAX as u64;
+        let number = self.sequenced.load(Relaxed);
+        let is_full = || number - self.taken_seen.load(Relaxed) == TIMED_BATCHES_MAX as u64;
         if is_full() {
-            self.taken_seen.0.store(self.taken.0.load(Acquire), Relaxed);
+            self.taken_seen.store(self.taken.load(Acquire), Relaxed);
         }
         if ingress_frames.is_empty() || is_full() {
             return;
         }
         // Only a step changes the offset between the two clocks, so the wall time saves a clock read.
-        let offset_ns = &self.wall_offset_ns.0;
+        let offset_ns = &self.wall_offset_ns;
         let mut at_ns = wall_ns.wrapping_sub(offset_ns.load(Relaxed));
         if at_ns.wrapping_sub(now.monotonic_ns) > DERIVED_NS_MAX || number.is_multiple_of(OFFSET_BATCHES) {
             at_ns = self.clock_ns();
@@ -125,13 +123,13 @@ impl BatchTimes {
         slot.ingress_start.store(ingress_frames.start, Relaxed);
         slot.ingress_end.store(ingress_frames.end, Relaxed);
         slot.turn.store(sequenced_turn(number), Release);
-        self.sequenced.0.store(number + 1, Relaxed);
+        self.sequenced.store(number + 1, Relaxed);
     }
 
     /// Only the sequencer calls this, when it stops leading. Another leader may replace the open batches, so their slots
     /// are emptied. They pass with the next batch, and delay no slot of a later term.
     pub fn abandon(&self) {
-        for number in self.taken.0.load(Acquire)..self.sequenced.0.load(Relaxed) {
+        for number in self.taken.load(Acquire)..self.sequenced.load(Relaxed) {
             self.slot(number).index.store(0, Relaxed);
             self.slot(number).ingress_end.store(0, Relaxed);
         }
@@ -140,7 +138,7 @@ impl BatchTimes {
     /// Only consensus calls this, before it publishes the commit index.
     #[inline]
     pub fn handle_committed(&self, index: LogIndex, now: Now) {
-        let (mut number, mut read_ns) = (self.committed.0.load(Relaxed), None);
+        let (mut number, mut read_ns) = (self.committed.load(Relaxed), None);
         while let Some(slot) = self.due(number, sequenced_turn(number), index) {
             let mut at_ns = slot.sequenced_ns.load(Relaxed);
             // A batch that is sequenced and committed within one duty cycle has not waited, which saves a clock read.
@@ -150,20 +148,20 @@ impl BatchTimes {
             slot.committed_ns.store(at_ns, Relaxed);
             slot.turn.store(committed_turn(number), Release);
             number += 1;
-            self.committed.0.store(number, Relaxed);
+            self.committed.store(number, Relaxed);
         }
     }
 
     /// Only the engine calls this, after each batch. It has emitted `egress_frames` frames so far.
     #[inline]
     pub fn handle_applied(&self, index: LogIndex, egress_frames: u64) {
-        let (mut number, mut read_ns) = (self.applied.0.load(Relaxed), None);
+        let (mut number, mut read_ns) = (self.applied.load(Relaxed), None);
         while let Some(slot) = self.due(number, committed_turn(number), index) {
             let at_ns = *read_ns.get_or_insert_with(|| self.clock_ns());
             slot.applied_ns.store(at_ns, Relaxed);
             slot.egress_end.store(egress_frames, Relaxed);
             number += 1;
-            self.applied.0.store(number, Release);
+            self.applied.store(number, Release);
         }
     }
 
@@ -177,8 +175,8 @@ impl BatchTimes {
     /// Only order entry calls this. Takes the oldest batch, if all its messages are among the first `egress_frames` frames.
     #[inline]
     pub fn poll_delivered(&self, egress_frames: u64) -> Option<TimedBatch> {
-        let number = self.taken.0.load(Relaxed);
-        if number == self.applied.0.load(Acquire) {
+        let number = self.taken.load(Relaxed);
+        if number == self.applied.load(Acquire) {
             return None;
         }
         let slot = self.slot(number);
@@ -191,7 +189,7 @@ impl BatchTimes {
             committed_ns: slot.committed_ns.load(Relaxed),
             applied_ns: slot.applied_ns.load(Relaxed),
         };
-        self.taken.0.store(number + 1, Release);
+        self.taken.store(number + 1, Release);
         Some(batch)
     }
 }

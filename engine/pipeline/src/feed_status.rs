@@ -21,10 +21,8 @@ pub struct FeedReport {
     pub checksum: u64,
 }
 
-/// Each value has one writer. Consensus takes no lock. The publisher writes in every duty cycle, so this shares no cache
-/// line with the values of the order path.
+/// Each value has one writer. Consensus takes no lock.
 #[derive(Debug, Default)]
-#[repr(align(128))]
 pub struct FeedStatus {
     /// The feed's checksum after recent batches.
     pub checksums: ChecksumHistory,

@@ -9,6 +9,7 @@ use crate::leader_history::LeaderHistory;
 use crate::repairs::Repairs;
 use crate::stream_status::StreamStatus;
 use crate::wakers::Wakers;
+use crossbeam_utils::CachePadded;
 use lockstep_api::config::AgentName;
 use lockstep_record::{LogIndex, Sequence, Term, Timestamp};
 use lockstep_runtime::clock;
@@ -106,8 +107,8 @@ pub struct Status {
     /// The engine's digest after recent batches.
     pub digests: ChecksumHistory,
     pub streams: StreamStatus,
-    /// Only with `[feed]`.
-    pub feed: FeedStatus,
+    /// Only with `[feed]`. Padded, because the publisher writes it in every duty cycle.
+    pub feed: CachePadded<FeedStatus>,
     /// For the latency histograms.
     pub batch_times: BatchTimes,
     /// Wake the threads that park.
@@ -154,7 +155,7 @@ impl Status {
             may_apply_held: AtomicBool::new(false),
             digests: ChecksumHistory::default(),
             streams: StreamStatus::default(),
-            feed: FeedStatus::default(),
+            feed: CachePadded::default(),
             batch_times: BatchTimes::new(None),
             wakers: Wakers::default(),
         }

@@ -3,6 +3,7 @@
 //! The stream agent calculates it, so that the order path does not. The egress ring has no batch boundaries, so they
 //! travel in a side ring.
 
+use crossbeam_utils::CachePadded;
 use lockstep_runtime::counters::ChecksumHistory;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,14 +16,10 @@ pub struct StreamStatus {
     /// The checksum of the trading day's streams after recent batches.
     pub checksums: ChecksumHistory,
     term_start: AtomicU64,
-    index: Padded,
+    /// Padded, because the engine reads the other fields for each batch.
+    index: CachePadded<AtomicU64>,
     discard: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
-
-/// The engine reads the other fields for each batch.
-#[derive(Default)]
-#[repr(align(128))]
-struct Padded(AtomicU64);
 
 impl std::fmt::Debug for StreamStatus {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -35,13 +32,13 @@ impl StreamStatus {
     #[inline]
     pub fn record(&self, index: u64, checksum: u32) {
         self.checksums.record(index, checksum.into());
-        self.index.0.store(index, Ordering::Release);
+        self.index.store(index, Ordering::Release);
     }
 
     /// The last batch that has a checksum.
     #[inline]
     pub fn index(&self) -> u64 {
-        self.index.0.load(Ordering::Acquire)
+        self.index.load(Ordering::Acquire)
     }
 
     /// That batch and its checksum.

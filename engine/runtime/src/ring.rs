@@ -25,8 +25,8 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The processor prefetches pairs of 64-byte lines. So data with different writers is 128 bytes apart.
-const LINE: usize = 128;
+/// The distance between words with different writers: 128 bytes on x86-64, which prefetches pairs of cache lines.
+const LINE: usize = size_of::<crossbeam_utils::CachePadded<u64>>();
 const HEADER: usize = 3 * LINE;
 const FRAME_HEADER: usize = 8;
 const PADDING: u32 = u32::MAX;

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use xshell::{Shell, cmd};
 
-/// Not below `CARGO_TARGET_DIR`, because the assets in tools/Cargo.toml name these paths.
+/// Not below `CARGO_TARGET_DIR`, because the assets in tools/cli/Cargo.toml name these paths.
 const OUTPUT: &str = "target/dist";
 const STAGE: &str = "target/dist/stage";
 const UNITS: [&str; 5] =
@@ -124,7 +124,7 @@ fn third_party_licenses(sh: &Shell) -> Result<String> {
             texts.entry(sh.read_file(file)?).or_default().push(name.clone());
         }
     }
-    for file in license_files(sh, Path::new("net/monitor/assets"))? {
+    for file in license_files(sh, Path::new("tools/monitor/assets"))? {
         texts.entry(sh.read_file(file)?).or_default().push("the web console".to_owned());
     }
     for (text, users) in texts {

@@ -1,4 +1,4 @@
-//! Builds other versions of the binary, and upgrades a cluster between each of them and this one (tools/tests/processes/releases.rs).
+//! Builds other versions of the binary, and upgrades a cluster between each of them and this one (tools/cli/tests/processes/releases.rs).
 
 use crate::cargo::{host, target_dir};
 use crate::ci::expected_skips;

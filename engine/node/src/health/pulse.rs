@@ -1,13 +1,13 @@
 //! The sign of life of one thread of agents.
 
+use crossbeam_utils::CachePadded;
 use lockstep_runtime::agent::Now;
 use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
 
 /// Written by its thread in each duty cycle, and read about once a second. It has its cache lines to itself.
 #[derive(Debug, Default)]
-#[repr(align(128))]
 pub struct Pulse {
-    cycle_ns: AtomicU64,
+    cycle_ns: CachePadded<AtomicU64>,
     thread_id: AtomicI32,
 }
 

@@ -1,0 +1,250 @@
+use super::order::signal_venue;
+use super::*;
+use crate::load::baseline::Subject;
+use crate::load::run::Pace;
+use crate::market::lobster::LobsterError;
+use crate::measure::thread::Idle;
+use clap::Parser;
+use lockstep_net::DriverKind;
+use lockstep_wire::soup::Login;
+use std::time::Duration;
+
+#[derive(Debug, Parser)]
+struct Cli {
+    #[command(flatten)]
+    args: BenchArgs,
+}
+
+fn parse(line: &str) -> Result<BenchArgs, String> {
+    let words = std::iter::once("bench").chain(line.split_whitespace());
+    Cli::try_parse_from(words).map(|cli| cli.args).map_err(|error| error.to_string())
+}
+
+#[test]
+fn clap_definition_is_valid() {
+    use clap::CommandFactory;
+    Cli::command().debug_assert();
+}
+
+/// Hidden benches are only discoverable through the documentation.
+#[test]
+fn every_bench_is_documented() {
+    use clap::CommandFactory;
+    let document = include_str!("../../../../docs/how-to/bench.md");
+    for bench in Cli::command().get_subcommands() {
+        let row = format!("\n| `{}` |", bench.get_name());
+        assert!(document.contains(&row), "docs/how-to/bench.md is missing {row}");
+    }
+}
+
+#[test]
+fn parses_order_options() {
+    let line = "order --address 127.0.0.1:9000 --login a:pw --login b:pw --idle-login c:pw --rate 5000 \
+                --mix 1:2:3:4 --warm-up 250ms --duration 1500ms --core 1 --idle park --symbol A --symbol B --driver epoll \
+                --price 101.25";
+    let Ok(BenchCommand::Order(args)) = parse(line).map(|args| args.command) else {
+        panic!("{:?}", parse(line));
+    };
+    let options = args.load.options(args.addresses[0], args.logins.clone(), args.idle_logins.clone());
+    assert_eq!((options.logins.len(), options.idle_logins.len(), options.markets.len()), (2, 1, 2));
+    assert_eq!(options.pace, Pace::Rate { per_s: 5000 });
+    assert_eq!((options.mix.enter, options.mix.cross), (1, 4));
+    assert_eq!(options.warm_up, Duration::from_millis(250));
+    assert_eq!(options.duration, Duration::from_millis(1500));
+    assert_eq!((options.core, options.idle, options.driver), (Some(1), Idle::Park, DriverKind::Epoll));
+    assert_eq!((options.markets[0].price, options.markets[0].tick), (1_012_500, 100));
+    assert_eq!(options.markets[1].symbol, *b"B       ");
+}
+
+#[test]
+fn invalid_options_report_expected_form() {
+    let cases = [
+        ("order --address 127.0.0.1:9000", "--login"),
+        ("order --address 127.0.0.1:9000 --login a", "USER:PASSWORD"),
+        ("order --address 127.0.0.1:9000 --login toolong:pw", "toolong:pw"),
+        ("order --address nowhere --login a:b", "nowhere"),
+        ("echo --mix 1:2:3", "four weights"),
+        ("echo --mix 0:0:0:0", "not all 0"),
+        ("echo --mix 1:2:3:x", "four weights"),
+        ("echo --duration 2", "not a duration"),
+        ("echo --duration 25h", "from 1ms to 24h"),
+        ("echo --price 1.23456", "decimal places"),
+        ("journal --size 1KiB", "from 1MiB to 512MiB"),
+        ("compare a b --tolerance 5", "5%"),
+        ("echo --driver kqueue", "choose auto, io_uring or epoll"),
+        ("echo --symbol TOOLONGSYMBOL", "1 to 8"),
+        ("echo --rate 1 --in-flight 1", "cannot be used with"),
+        ("echo --rate 0", "1..=50000000"),
+        ("echo --in-flight 0", "1..=1048576"),
+        ("echo --in-flight-max 0", "1..=1048576"),
+        ("echo --tick-size 0", "at least 0.0001"),
+        ("echo --profile bursts:0", "bursts:N"),
+        ("echo --sweep 5:4", "FROM:TO"),
+        ("echo --sweep 1:2 --rate 5", "cannot be used with"),
+        ("order --address 127.0.0.1:9000 --sessions 2", "--login-pattern"),
+        ("order --address 127.0.0.1:9000 --login-pattern A%:b", "--sessions"),
+        ("order --address 127.0.0.1:9000 --login a:b --neighbour-rounds 1 --baseline-rounds 1", "cannot be used with"),
+        ("order --address 127.0.0.1:9000 --login a:b --flooders 1001", "0..=1000"),
+        ("jitter --duration 0s", "from 1ms to 24h"),
+        ("compare a.json", "<AFTER>"),
+        ("replay-market", "<FILES>"),
+        ("replay-market --address 127.0.0.1:1 f", "--maker"),
+        ("replay-market --in-flight 0 f", "1..=1024"),
+    ];
+    for (line, expected) in cases {
+        let error = parse(line).expect_err(line);
+        assert!(error.contains(expected), "{line}: {error}");
+    }
+}
+
+#[test]
+fn a_login_pattern_names_every_session() {
+    let senders = |line: &str| match parse(line).map(|args| args.command) {
+        Ok(BenchCommand::Order(args)) => args.senders(),
+        other => panic!("{other:?}"),
+    };
+    let line = "order --address 127.0.0.1:9000 --sessions 3 --login-pattern T%:secret%";
+    let users: Vec<_> = senders(line)
+        .expect("valid")
+        .iter()
+        .map(|login| String::from_utf8_lossy(login.user.as_bytes()).trim().to_owned())
+        .collect();
+    assert_eq!(users, ["T1", "T2", "T3"]);
+    let line = "order --address 127.0.0.1:9000 --sessions 2 --login-pattern T:secret";
+    assert!(senders(line).is_err_and(|error| error.contains('%')));
+}
+
+/// Users are numbered in this order: senders, idle sessions, flooders, sessions that never read.
+#[test]
+fn neighbours_use_the_login_pattern() {
+    let line = "order --address 127.0.0.1:9000 --sessions 2 --login-pattern T%:pw --idle-sessions 3 \
+                --flooders 1 --stalled-readers 2 --login-floods 4";
+    let Ok(BenchCommand::Order(args)) = parse(line).map(|args| args.command) else {
+        panic!("{:?}", parse(line));
+    };
+    let names = |logins: &[Login]| -> Vec<String> {
+        let name = |login: &Login| String::from_utf8_lossy(login.user.as_bytes()).trim().to_owned();
+        logins.iter().map(name).collect()
+    };
+    let neighbours = args.neighbours().expect("valid");
+    assert_eq!(names(&args.idle().expect("valid")), ["T3", "T4", "T5"]);
+    assert_eq!(names(&neighbours.flooders), ["T6"]);
+    assert_eq!(names(&neighbours.stalled_readers), ["T7", "T8"]);
+    assert_eq!((neighbours.connections(), neighbours.login_floods), (7, 4));
+    let line = "order --address 127.0.0.1:9000 --login a:b --flooders 1";
+    let Ok(BenchCommand::Order(args)) = parse(line).map(|args| args.command) else {
+        panic!("{:?}", parse(line));
+    };
+    let error = args.neighbours().expect_err("no pattern");
+    assert!(error.contains("--login-pattern"), "{error}");
+}
+
+/// Checks only the content of the files, not whether the run was valid.
+#[test]
+fn run_writes_html_report_and_interval_log() {
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let path = |name: &str| directory.path().join(name);
+    let line = format!(
+        "echo --sessions 3 --rate 2000 --profile bursts:10 --warm-up 20ms --duration 200ms --idle park \
+         --server-idle park --html {} --hlog {}",
+        path("run.html").display(),
+        path("run.hlog").display()
+    );
+    run_to(&parse(&line).expect("valid"), &mut Vec::new()).expect("run");
+    let log = std::fs::read_to_string(path("run.hlog")).expect("written");
+    let lines = log.lines().filter(|line| line.contains("HISTFAAA"));
+    assert_eq!(lines.count(), 20, "{log}");
+    let page = std::fs::read_to_string(path("run.html")).expect("written");
+    assert_page(&page);
+    assert!(page.contains("in bursts of 10"), "{page}");
+}
+
+/// Checks that the page is complete, has four charts with content, and needs no other files or scripts.
+fn assert_page(page: &str) {
+    assert!(page.starts_with("<!DOCTYPE html>") && page.ends_with("</html>\n"));
+    assert_eq!(page.matches("<svg ").count(), 4);
+    for chart in page.split("<svg ").skip(1) {
+        // The legend has one mark in the first series' colour. Any other is data.
+        assert!(chart.matches("#1F5FA8").count() > 1, "an empty chart: {chart}");
+    }
+    let foreign = page.replace("http://www.w3.org/2000/svg", "");
+    for word in ["http", "<script", "<link", "<img", "src=", "url(", "@import"] {
+        assert!(!foreign.contains(word), "the page refers to {word}");
+    }
+}
+
+/// Regression: on a busy machine, a sweep over one echo server ended in a connection reset. The
+/// server allowed one connection, and had not yet detected that the previous step's was closed.
+#[test]
+fn a_sweep_and_a_comparison_from_the_command_line() {
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let path = |name: &str| directory.path().join(name);
+    let line = format!(
+        "echo --sweep 200:450 --warm-up 20ms --duration 100ms --idle park --server-idle park --json --html {}",
+        path("sweep.html").display()
+    );
+    let mut out = Vec::new();
+    let verdict = run_to(&parse(&line).expect("valid"), &mut out).expect("run");
+    let report: serde_json::Value = serde_json::from_slice(&out).expect("one JSON object");
+    let offered = |at: usize| report["steps"][at]["offered_per_s"].as_u64();
+    assert_eq!((offered(0), offered(1)), (Some(200), Some(300)));
+    let knee = report["knee_per_s"].as_u64().expect("a number");
+    assert_eq!(verdict == Verdict::Ok, knee > 0);
+    assert_page(&std::fs::read_to_string(path("sweep.html")).expect("written"));
+    std::fs::write(path("a.json"), &out).expect("written");
+    let line = format!("compare {0} {0} --json", path("a.json").display());
+    let mut out = Vec::new();
+    let verdict = run_to(&parse(&line).expect("valid"), &mut out).expect("run");
+    let report: serde_json::Value = serde_json::from_slice(&out).expect("one JSON object");
+    assert_eq!(verdict, Verdict::Ok);
+    assert!(report["figures"].as_array().is_some_and(|f| f.len() > 10));
+}
+
+#[test]
+fn an_echo_run_from_the_command_line_is_complete() {
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let prefix = directory.path().join("baseline");
+    let line = format!(
+        "echo --sessions 2 --idle-sessions 1 --rate 1000 --warm-up 20ms --duration 100ms --idle park \
+         --server-idle park --json --hgrm {}",
+        prefix.display()
+    );
+    // Whether the run is valid depends on the machine's other load. It must run and write its files.
+    let mut out = Vec::new();
+    run_to(&parse(&line).expect("valid"), &mut out).expect("run");
+    let report: serde_json::Value = serde_json::from_slice(&out).expect("one JSON object");
+    assert_eq!(report["counts"]["sent"], 120);
+    assert_eq!(report["idle_sessions"], 1);
+    assert!(directory.path().join("baseline-all.hgrm").exists());
+}
+
+#[test]
+fn replay_market_reports_verdict() {
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let write = |name: &str, text: &str| std::fs::write(directory.path().join(name), text).expect("write");
+    write("X_message_1.csv", "1.0,7,0,0,-1,1\n2.0,1,5,10,10000,1\n");
+    write("X_orderbook_1.csv", "10500,5,10000,1\n10500,5,10000,11\n");
+    let verdict = |options: &str| {
+        let line = format!("replay-market {options} {}", directory.path().join("X_message_1.csv").display());
+        let mut out = Vec::new();
+        let verdict = run_to(&parse(&line).expect("valid"), &mut out).expect("run");
+        (verdict, String::from_utf8(out).expect("text"))
+    };
+    let (good, table) = verdict("");
+    assert!(good == Verdict::Ok && table.contains("\nX_message_1.csv (X, "), "{table}");
+    let (good, json) = verdict("--json --rows-min 1");
+    let json: serde_json::Value = serde_json::from_str(&json).expect("one JSON object");
+    assert!(good == Verdict::Ok && json["files"][0]["report"]["compared"]["rows"] == 1, "{json}");
+    assert_eq!(verdict("--rows-min 2").0, Verdict::Invalid);
+    assert_eq!(verdict("--limit 1").0, Verdict::Invalid);
+    let missing = parse("replay-market absent_message.csv").expect("valid");
+    let error = run_to(&missing, &mut Vec::new()).expect_err("no such file");
+    assert!(matches!(error.downcast_ref(), Some(LobsterError::Read { .. })), "{error}");
+}
+
+#[test]
+fn a_venue_that_cannot_be_stopped_is_an_error() {
+    assert!(signal_venue(None, Subject::Baseline).is_ok());
+    // Process ids are always far below this one.
+    assert!(signal_venue(Some(1 << 30), Subject::Baseline).is_err());
+}

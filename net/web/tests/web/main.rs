@@ -1,7 +1,0 @@
-//! Tests of the hub without I/O, and of the server over loopback. `tools/tests/processes/json_feed.rs` adds real nodes.
-
-mod channels;
-mod harness;
-mod reports;
-mod sessions;
-mod sockets;

@@ -1,0 +1,259 @@
+//! `lockstep init`: writes a complete first configuration with new passwords, for a single node or a cluster.
+
+use crate::config_file::{ConfigFile, DEFAULT_PATHS};
+use crate::setup::bootstrap::{self, ClusterArguments};
+use crate::setup::node_file::NodeFile;
+use crate::setup::{gateways, system, tuned};
+use crate::tuning::host::Host;
+use clap::{Args, ValueEnum};
+use lockstep_api::config::{Config, HashCost, hash_password};
+use lockstep_journal::random_id;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_wire::soup::Password;
+use std::fmt::Write as _;
+use std::fs::OpenOptions;
+use std::io::{ErrorKind, Write as _};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use toml_edit::DocumentMut;
+
+/// Replaces the example's comment on its passwords.
+const PASSWORD_COMMENT: &str =
+    "\n# Only password hashes are stored here. `lockstep admin hash-password` reads a password and prints its hash.\n";
+/// Replaces the example's comment on its calendar, which is disabled so that the venue can be tried at any hour.
+const CALENDAR_COMMENT: &str =
+    "\n# Trading hours. Without these keys, the venue trades every day from midnight to midnight UTC.\n";
+/// Replaces the example's introduction.
+const CLUSTER_COMMENT: &str = "# A node of a cluster, written by `lockstep init`. Start it with `lockstep serve` in this directory.\n\
+    # docs/reference/configuration.md lists all settings.\n\n";
+/// Characters that are hard to confuse. Passwords are case-insensitive.
+const LETTERS: &[u8; 32] = b"abcdefghjkmnpqrstuvwxyz23456789x";
+const PASSWORD_LENGTH: usize = 10;
+
+#[derive(Args)]
+pub struct InitArguments {
+    #[command(flatten)]
+    config: ConfigFile,
+    #[command(flatten)]
+    cluster: ClusterArguments,
+    /// Configure the packaged systemd service; without --hosts, write /etc/lockstep/venue.toml
+    #[arg(long)]
+    system: bool,
+    /// Pin spinning threads to this host's best cores, and print the kernel parameters and IRQ affinities to set
+    ///
+    /// If the configuration exists, only its thread entries are replaced. For a cluster, run this on each node's host,
+    /// after `init --hosts` or `join --no-start`.
+    #[arg(long)]
+    tuned: bool,
+    /// The clients' NIC, stored as network.interface [default: the one with the listen address]
+    #[arg(long, value_name = "NAME", requires = "tuned")]
+    interface: Option<String>,
+    /// The kind of venue [default: equities]
+    #[arg(long, value_name = "KIND", value_enum, conflicts_with = "template")]
+    preset: Option<Preset>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
+enum Preset {
+    /// Trading days that open and close, with two stocks
+    #[default]
+    Equities,
+    /// A 24/7 venue whose day rolls, with three currency pairs
+    Continuous,
+}
+
+impl Preset {
+    /// The documented example. All its users have the password `test-only`.
+    fn example(self) -> &'static str {
+        match self {
+            Self::Equities => include_str!("../../../docs/reference/venue.toml"),
+            Self::Continuous => include_str!("../../../docs/reference/venue-continuous.toml"),
+        }
+    }
+}
+
+pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
+    if !arguments.cluster.hosts.is_empty() {
+        return run_for_cluster(arguments);
+    }
+    let default_path = if arguments.system { system::CONFIG } else { DEFAULT_PATHS[0] };
+    let path = arguments.config.named().unwrap_or(default_path.into());
+    if !arguments.cluster.gateways.is_empty() {
+        return add_gateways(arguments, &path);
+    }
+    let (host, interface) = (Host::new("/"), arguments.interface.as_deref());
+    // A preset asks for a new file.
+    if arguments.tuned && arguments.preset.is_none() && path.exists() {
+        let summary = tuned::tune_file(&host, &path, interface)?;
+        let next = format!("next:\n  lockstep doctor --config {}", path.display());
+        return crate::output::print(&format!("{summary}\n{next}\n"));
+    }
+    let (mut text, passwords) = configuration(arguments.preset.unwrap_or_default())?;
+    if arguments.system {
+        let mut file = NodeFile::parse(&text).map_err(|why| Fatal::new(ExitCode::Setup, why))?;
+        system::configure(&mut file);
+        text = file.to_string();
+    }
+    let mut report = String::new();
+    if arguments.tuned {
+        let tuned = tuned::tune(&host, &text, interface)?;
+        text = tuned.text;
+        report = tuned.report + "\nThen check the host with `lockstep doctor`.\n\n";
+    }
+    create(&path, &text, arguments.system)?;
+    let file = path.display();
+    let mut next = if arguments.system {
+        system::share(&path)?;
+        system::NEXT.to_owned()
+    } else {
+        format!(
+            "  lockstep format --config {file}    # creates the journal, once\n  lockstep serve --config {file}     # runs the venue\n"
+        )
+    };
+    let mut written = file.to_string();
+    if let Some(gateway) = gateways::write_first(&path)? {
+        let gateway = gateway.display();
+        let _ = write!(written, ", and {gateway} with its key");
+        next += "and for clients that stay connected through a restart, on port 9002:\n";
+        if arguments.system {
+            next += system::START_GATEWAY;
+        } else {
+            let _ = writeln!(next, "  lockstep gateway --config {gateway}");
+        }
+    }
+    let passwords = password_list(&passwords);
+    crate::output::print(&format!("wrote {written}\n\n{report}{passwords}\nnext:\n{next}"))
+}
+
+/// `--gateways` without `--hosts`.
+fn add_gateways(arguments: &InitArguments, path: &Path) -> Result<(), Fatal> {
+    if arguments.tuned || arguments.preset.is_some() || !path.exists() {
+        let what = format!(
+            "--gateways without --hosts only adds gateways to an existing venue: run it without --tuned and --preset, and \
+             name a node's configuration with --config if it is not {}",
+            path.display()
+        );
+        return Err(Fatal::new(ExitCode::Usage, what));
+    }
+    let (config, hosts) = (Config::load(path)?, &arguments.cluster.gateways);
+    crate::output::print(&gateways::add(&config, hosts, Path::new("."))?)
+}
+
+fn create(path: &Path, text: &str, is_system: bool) -> Result<(), Fatal> {
+    // Only the owner may read the hashes.
+    let mut options = OpenOptions::new();
+    let file = options.write(true).create_new(true).mode(0o600).open(path);
+    let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
+    written.map_err(|e| {
+        let advice = match e.kind() {
+            ErrorKind::AlreadyExists => "name a file that does not exist yet with --config FILE",
+            _ if is_system => "install the package, and run this with `sudo -u lockstep`",
+            ErrorKind::NotFound => "create its directory first",
+            _ => "name a writable path",
+        };
+        let message = format!("{}: {e}; {advice}", path.display());
+        Fatal::new(ExitCode::Usage, message)
+    })
+}
+
+fn run_for_cluster(arguments: &InitArguments) -> Result<(), Fatal> {
+    if arguments.tuned {
+        let what = "--tuned reads this host's topology, so it cannot be combined with --hosts: write the cluster without it, \
+                    then run `lockstep init --tuned` in each node's directory, on its host";
+        return Err(Fatal::new(ExitCode::Usage, what));
+    }
+    if let Some(path) = arguments.config.named() {
+        let what = format!(
+            "`init --hosts` writes its directories into the current one, so --config or LOCKSTEP_CONFIG must not be set. To start \
+             from that file, use --template {}",
+            path.display()
+        );
+        return Err(Fatal::new(ExitCode::Usage, what));
+    }
+    let (mut template, passwords) = match &arguments.cluster.template {
+        Some(path) => (NodeFile::read(path)?, String::new()),
+        None => {
+            let (text, passwords) = configuration(arguments.preset.unwrap_or_default())?;
+            let sample = text.find("[data]").map_or(&*text, |at| &text[at..]);
+            let file = NodeFile::parse(&format!("{CLUSTER_COMMENT}{sample}"));
+            let file = file.map_err(|why| Fatal::new(ExitCode::Setup, why))?;
+            (file, password_list(&passwords) + "\n")
+        }
+    };
+    if arguments.system {
+        system::configure(&mut template);
+    }
+    let next = bootstrap::write(&arguments.cluster, &template, Path::new("."))?;
+    crate::output::print(&(passwords + &next))
+}
+
+fn password_list(passwords: &[(String, String)]) -> String {
+    let mut list = "users and passwords (shown only once):\n".to_owned();
+    for (user, password) in passwords {
+        let _ = writeln!(list, "  {user}  {password}");
+    }
+    list
+}
+
+/// Returns the example with a new password for each user, and those passwords.
+fn configuration(preset: Preset) -> Result<(String, Vec<(String, String)>), Fatal> {
+    let failed = |message: String| Fatal::new(ExitCode::Setup, message);
+    let malformed = || failed("the built-in example configuration is malformed".to_owned());
+    let mut document: DocumentMut = preset.example().parse().map_err(|_| malformed())?;
+    if preset == Preset::Equities {
+        let day = document["day"].as_table_mut().ok_or_else(malformed)?;
+        day.decor_mut().set_prefix(CALENDAR_COMMENT);
+        for (mut key, _) in day.iter_mut() {
+            // The prefix is written verbatim, so this comments out the line.
+            key.leaf_decor_mut().set_prefix("#");
+        }
+    }
+    let sessions = document["session"].as_array_of_tables_mut().ok_or_else(malformed)?;
+    let mut passwords = Vec::new();
+    for session in sessions.iter_mut() {
+        if passwords.is_empty() {
+            session.decor_mut().set_prefix(PASSWORD_COMMENT);
+        }
+        let random = random_id().map_err(|e| failed(format!("random numbers: {e}")))?;
+        let letter = |byte: &u8| char::from(LETTERS[usize::from(byte % 32)]);
+        let chosen: String = random.iter().take(PASSWORD_LENGTH).map(letter).collect();
+        let password = Password::new(&chosen).map_err(|e| failed(e.to_string()))?;
+        let hash = hash_password(&password, HashCost::DEFAULT).map_err(failed)?;
+        session["password_argon2id"] = toml_edit::value(hash);
+        let user = session["user"].as_str().ok_or_else(malformed)?;
+        passwords.push((user.to_owned(), chosen));
+    }
+    Ok((document.to_string(), passwords))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MINIMAL: &str = "[data]\ndirectory = \"d\"\n[network]\nlisten = \"127.0.0.1:0\"";
+
+    #[test]
+    fn the_continuous_preset_never_closes_and_deletes_no_archive() {
+        let (text, passwords) = configuration(Preset::Continuous).unwrap();
+        let config = Config::parse(&text).unwrap();
+        assert!(config.day.never_closes() && !text.contains("test-only"), "{text}");
+        assert_eq!((config.instruments.len(), passwords.len()), (3, 2));
+        assert_eq!(config.archive.keep_days, 0);
+    }
+
+    #[test]
+    fn generates_valid_configuration_with_unique_passwords() {
+        let (text, passwords) = configuration(Preset::Equities).unwrap();
+        let config = Config::parse(&text).unwrap();
+        assert_eq!(config.sessions.len(), passwords.len());
+        assert!(!text.contains("test-only"), "{text}");
+        assert!(text.contains(CALENDAR_COMMENT) && text.contains(PASSWORD_COMMENT));
+        assert_eq!(config.day, Config::parse(MINIMAL).unwrap().day, "open at any hour");
+        let mut all: Vec<_> = passwords.into_iter().map(|(_, password)| password).collect();
+        all.extend(configuration(Preset::Equities).unwrap().1.into_iter().map(|(_, p)| p));
+        let count = all.len();
+        all.sort_unstable();
+        all.dedup();
+        assert_eq!(all.len(), count, "duplicate password");
+    }
+}

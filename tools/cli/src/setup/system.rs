@@ -1,0 +1,68 @@
+//! The settings of a node that runs as the packaged systemd service (`--system`; decision 0098).
+//!
+//! The paths and groups are those that `tools/dist/systemd` creates.
+
+use super::io_fatal;
+use super::node_file::NodeFile;
+use crate::config_file::{DEFAULT_PATHS, GATEWAY_PATHS};
+use lockstep_api::config::Config;
+use lockstep_runtime::fatal::Fatal;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use toml_edit::Array;
+
+/// The file that the service reads.
+pub const CONFIG: &str = DEFAULT_PATHS[1];
+/// The file that the gateway's service reads. The gateway's user may not enter the node's directory.
+pub const GATEWAY_CONFIG: &str = GATEWAY_PATHS[1];
+/// Outside the data directory, which only the node's user may enter.
+const SOCKET: &str = "/run/lockstep/admin.sock";
+
+/// The commands that follow `init --system`.
+pub const NEXT: &str = "  sudo -u lockstep lockstep format    # creates the journal, once\n  \
+    sudo systemctl enable --now lockstep lockstep-monitor\n";
+/// The commands that precede [`NEXT`] on a node of a new cluster. `./venue.toml` would hide the installed file.
+pub const INSTALL: &str = "  sudo install -o lockstep -g lockstep -m 640 venue.toml /etc/lockstep/\n  \
+    sudo install -o lockstep -g lockstep -m 600 cluster.key /etc/lockstep/\n  \
+    sudo install -o lockstep -g lockstep -m 600 gateway-keys/* /etc/lockstep/gateway-keys/\n  \
+    rm -r venue.toml cluster.key gateway-keys\n";
+/// The command that starts an installed gateway.
+pub const START_GATEWAY: &str = "  sudo systemctl enable --now lockstep-gateway lockstep-gateway-monitor\n";
+/// The commands that install a gateway from its directory, and start it.
+pub const INSTALL_GATEWAY: &str = "  sudo install -g lockstep-gateway -m 640 gateway.toml gateway.key /etc/lockstep-gateway/\n  \
+    rm gateway.toml gateway.key\n  sudo systemctl enable --now lockstep-gateway lockstep-gateway-monitor\n";
+
+pub fn configure(file: &mut NodeFile) {
+    file.set("data", "directory", "/var/lib/lockstep");
+    file.set("admin", "socket", SOCKET);
+    file.set("admin", "view_groups", Array::from_iter(["lockstep"]));
+    let operators = Array::from_iter(["lockstep-admin"]);
+    file.set("admin", "operate_groups", operators);
+}
+
+/// Whether this is the configuration of the service.
+pub fn is_service(config: &Config) -> bool {
+    config.admin.socket.as_deref() == Some(Path::new(SOCKET))
+}
+
+/// Lets a file's group read it. The monitor and the operators find the node through its configuration.
+pub fn share(path: &Path) -> Result<(), Fatal> {
+    fs::set_permissions(path, Permissions::from_mode(0o640)).map_err(io_fatal("chmod", path))
+}
+
+#[cfg(test)]
+mod tests {
+    use lockstep_runtime::fatal::ExitCode;
+
+    #[test]
+    fn the_unit_restarts_after_every_exit_code_that_needs_no_operator() {
+        let codes = ExitCode::ALL.iter().filter(|code| code.needs_operator());
+        let codes: Vec<_> = codes.map(|code| (*code as u8).to_string()).collect();
+        let line = format!("\nRestartPreventExitStatus={}\n", codes.join(" "));
+        let unit = include_str!("../../../dist/systemd/lockstep.service");
+        assert!(unit.contains(&line), "lockstep.service needs {line}");
+        // Regression: a node stopped at a forward clock step, and the restart accepted that clock.
+        assert!(ExitCode::Clock.needs_operator());
+    }
+}

@@ -1,0 +1,26 @@
+//! Runs `lockstep journal …` as an operator does, on complete, live and damaged journals.
+
+mod auditor;
+mod busy;
+#[path = "../../../../engine/core/tests/common/mod.rs"]
+mod common;
+mod damage;
+mod decimals;
+mod diff;
+mod export;
+mod feed_book;
+mod feed_store;
+mod fixture;
+#[path = "../golden.rs"]
+mod golden;
+mod golden_files;
+mod golden_metrics;
+mod inspect;
+mod itch_reader;
+mod pipes;
+mod repair;
+mod replay;
+mod selection;
+mod snapshots;
+mod trace;
+mod verify;

@@ -1,0 +1,158 @@
+//! `lockstep order` on the venue that `lockstep init --preset continuous` writes, and the guide that uses both.
+
+use crate::cluster::free_addresses;
+use crate::common::{shell, succeed};
+use crate::tutorial::{blocks, free_port, run_as_written};
+use parquet::file::reader::{FileReader, SerializedFileReader};
+use parquet::record::Field;
+use std::fs::File;
+use std::path::Path;
+
+const GUIDE: &str = include_str!("../../../../docs/how-to/continuous-trading.md");
+
+#[test]
+fn every_command_of_the_guide_works_as_written() {
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let (commands, outputs) = (blocks(GUIDE, "sh"), blocks(GUIDE, "text"));
+    assert!(commands.len() >= 6 && outputs.len() >= 2);
+    let printed = run_as_written(&commands, directory.path(), &free_port());
+    for output in outputs {
+        assert!(printed.contains(output), "no\n{output}in\n{printed}");
+    }
+    let day_order = printed.matches("249000").count();
+    assert_eq!(day_order, 1, "the day order is listed after the roll:\n{printed}");
+}
+
+/// `exits CODE COMMAND…` checks an exit code, and prints standard error too.
+const TRADING: &str = r#"
+lockstep init --preset continuous
+lockstep format
+lockstep serve > serve.log 2>&1 &
+alfa() { LOCKSTEP_PASSWORD=PASSWORD_OF_ALFA01 lockstep order --user ALFA01 "$@"; }
+beta() { echo PASSWORD_OF_BETA01 | lockstep order --user BETA01 "$@"; }
+exits() { code=0; "${@:2}" 2>&1 || code=$?; [ $code = $1 ] || { echo "exit code $code: $*"; exit 1; }; }
+trade() { alfa buy "$@"; beta sell "$@"; }
+
+trade 0.00001 BTC-USD 250000.01
+trade 500 BTC-USD 250000.01
+trade 1.5 ETH-BTC 0.03125
+trade 5000000000 SHIB-USDT 0.00001234
+
+lockstep admin define instrument --symbol POWER --price-decimals 2 --quantity-decimals 1 --tick-size 0.01 --price-min -500
+trade 0.1 POWER -5.25
+trade 0.2 POWER -0.01
+trade 0.3 POWER 0
+for price in -5.25 -0.01 0; do
+    lockstep admin --yes set-state volatility-auction POWER
+    trade 7 POWER $price
+    lockstep admin --yes set-state trading POWER
+done
+
+lockstep admin define instrument --symbol RAIN --price-decimals 2 --tick-size 0.01 --expires-at 2099-01-01T00:00:00Z
+trade 40 RAIN 0.62
+alfa buy 5 RAIN 0.10 --time-in-force gtc
+# A loaded machine may take so long that the time has passed, which is refused.
+for i in $(seq 30); do lockstep admin define instrument --symbol RAIN --expires-at $(date -u -d "$i seconds" +%FT%TZ) && break; done
+for i in $(seq 600); do lockstep admin show orders ALFA01 | grep -q RAIN || break; sleep 0.1; done
+exits 1 alfa buy 1 RAIN 0.62
+lockstep admin --yes settle RAIN 1
+
+exits 2 alfa buy 1 BTC-USD 250000.001
+exits 2 alfa buy 1500 SHIB-USDT 0.00001234
+exits 2 alfa buy 1 BTC-USD 21474836.47
+exits 2 alfa buy 1 NONE 1
+lockstep admin define instrument --symbol brk.b
+alfa buy 1 brk.b 1.00
+exits 1 alfa cancel 999
+exits 25 env LOCKSTEP_PASSWORD=wrong lockstep order --user ALFA01 cancel 1
+alfa --json buy 1 ETH-BTC 0.03 --good-till 2099-01-01
+kill %1 && wait %1
+exits 24 alfa cancel 1
+lockstep journal export --format parquet --out export
+"#;
+
+/// Some columns of a Parquet file, a line for each row. Decimals have no trailing zeros.
+fn rows(path: &Path, columns: &[&str]) -> Vec<String> {
+    let text = |field: &Field| match field {
+        Field::Str(text) => text.clone(),
+        Field::Decimal(decimal) => {
+            let value = i128::from_be_bytes(decimal.data().try_into().expect("16 bytes"));
+            let (sign, places) = (if value < 0 { "-" } else { "" }, decimal.scale() as usize);
+            let one = 10i128.pow(places as u32);
+            let text = format!("{sign}{}.{:0places$}", value.abs() / one, value.abs() % one);
+            text.trim_end_matches('0').trim_end_matches('.').to_owned()
+        }
+        other => panic!("neither text nor a decimal: {other:?}"),
+    };
+    let reader = SerializedFileReader::new(File::open(path).expect("the table")).expect("Parquet");
+    let rows = reader.get_row_iter(None).expect("rows").map(|row| {
+        let row = row.expect("a row");
+        let cell = |column: &&str| {
+            let found = row.get_column_iter().find(|(name, _)| name == column);
+            text(found.unwrap_or_else(|| panic!("no column {column}")).1)
+        };
+        columns.iter().map(cell).collect::<Vec<_>>().join(" ")
+    });
+    rows.collect()
+}
+
+#[test]
+fn every_scale_and_sign_trades_with_exact_decimals() {
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let printed = run_as_written(&[TRADING], directory.path(), &free_port());
+    for expected in [
+        "executed: 5000000000 SHIBUSDT at 0.00001234,",
+        "executed: 0.1 POWER at -5.25,",
+        "1 brk.b at 1.00,",
+        "rejected: the instrument is closed or has expired",
+        "price 250000.001 is not valid for BTC-USD: use a multiple of 0.01 from 0.01 to ",
+        "quantity 1500 is not valid for SHIBUSDT: use a multiple of 1000 from 1000 to ",
+        r#""time_in_force":"gtd""#,
+    ] {
+        assert!(printed.contains(expected), "no {expected:?} in\n{printed}");
+    }
+    let table = |name: &str| directory.path().join(format!("export/{name}.parquet"));
+    let trades = [
+        "BTC-USD 250000.01 0.00001",
+        "BTC-USD 250000.01 500",
+        "ETH-BTC 0.03125 1.5",
+        "SHIBUSDT 0.00001234 5000000000",
+        "POWER -5.25 0.1",
+        "POWER -0.01 0.2",
+        "POWER 0 0.3",
+        "POWER -5.25 7",
+        "POWER -0.01 7",
+        "POWER 0 7",
+        "RAIN 0.62 40",
+    ];
+    assert_eq!(rows(&table("trades"), &["symbol", "price", "quantity"]), trades);
+    let executions = rows(&table("executions"), &["symbol", "quantity", "liquidity"]);
+    let in_auction = |row: &&String| row.starts_with("POWER 7 ") && !row.ends_with(['A', 'R']);
+    assert_eq!(executions.iter().filter(in_auction).count(), 6, "{executions:?}");
+    let positions = rows(&table("positions"), &["symbol", "settlement_price", "firm", "quantity"]);
+    assert_eq!(positions, ["RAIN 1 ALFA 40", "RAIN 1 BETA -40"]);
+}
+
+/// Two of the three directories are those of followers.
+#[test]
+fn orders_reach_the_leader_from_the_files_of_any_node() {
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let addresses = free_addresses(6).expect("addresses");
+    let hosts: Vec<_> = addresses.chunks(2).map(|it| format!("{}/{}", it[0], it[1])).collect();
+    let script = format!(
+        r#"lockstep init --preset continuous --hosts {} --set acknowledge.allow_volatile=true \
+            --set capacity.open_orders_max=4096 > init.txt
+        export LOCKSTEP_PASSWORD=$(awk '/ALFA01/ {{print $2}}' init.txt)
+        trap 'kill -9 $(jobs -p)' EXIT
+        for node in 1 2 3; do (cd node-$node; exec lockstep serve > serve.log 2>&1) & done
+        for i in $(seq 600); do lockstep admin --config node-1/venue.toml show instruments | grep -q trading && break; sleep 0.1; done
+        for node in 1 2 3; do lockstep order --config node-$node/venue.toml --user ALFA01 buy 1 BTC-USD 1; done
+        kill $(jobs -p); wait; trap - EXIT"#,
+        hosts.join(",")
+    );
+    let printed = succeed(&mut shell(&script, directory.path()));
+    for number in 1..=3 {
+        let expected = format!("order {number} accepted: buy 1 BTC-USD at 1.00");
+        assert!(printed.contains(&expected), "{printed}");
+    }
+}

@@ -17,9 +17,12 @@ env:
 jobs:
   ci:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
+        with:
+          # The step `lines` compares with earlier commits.
+          fetch-depth: 0
       - name: Install the compiler with which the instruction counts were recorded
         run: rustup default "$(awk '$1 == "compiler" { print $3 }' bench/ratchet.txt)"
       - uses: mamba-org/setup-micromamba@v2
@@ -48,6 +51,7 @@ jobs:
       - uses: actions/checkout@v4
       - run: rustup default "$(awk -F'"' '/^rust-version/ { print $2 }' Cargo.toml)"
       - run: cargo build --workspace --all-targets --locked
+      - run: cargo check --manifest-path tools/fuzz/Cargo.toml --locked
 
   nightly-parts:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

@@ -1,7 +1,10 @@
 //! Builds, and where cargo puts them.
 
-use anyhow::Result;
-use std::path::PathBuf;
+use crate::transcript::Transcript;
+use anyhow::{Context, Result};
+use serde_json::Value;
+use std::fmt;
+use std::path::{Path, PathBuf};
 use xshell::{Shell, cmd};
 
 /// Cargo's target directory, as an absolute path. Tasks keep their own files there, too.
@@ -24,4 +27,50 @@ pub fn profile_dir(sh: &Shell, profile: &str) -> Result<PathBuf> {
 pub fn release_binary(sh: &Shell) -> Result<PathBuf> {
     cmd!(sh, "cargo build --release --locked").run()?;
     Ok(profile_dir(sh, "release")?.join("lockstep"))
+}
+
+/// Builds the tests of the README's test command. With fewer packages, cargo would compile the dependencies again with
+/// other features.
+pub fn dev_tests(sh: &Shell) -> Result<Vec<Executable>> {
+    build(sh, "test --workspace --no-run", |artifact| artifact["profile"]["test"] == true)
+}
+
+/// Runs cargo, and returns the executables whose artifact message is wanted.
+fn build(sh: &Shell, arguments: &str, is_wanted: impl Fn(&Value) -> bool) -> Result<Vec<Executable>> {
+    let arguments = arguments.split(' ');
+    let messages = cmd!(sh, "cargo {arguments...} --locked --message-format=json-render-diagnostics").read()?;
+    let mut executables = Vec::new();
+    for message in messages.lines() {
+        let message: Value = serde_json::from_str(message)?;
+        if let Some(path) = message["executable"].as_str().filter(|_| is_wanted(&message)) {
+            let name = message["target"]["name"].as_str().context("cargo named no target")?.to_owned();
+            let manifest = Path::new(message["manifest_path"].as_str().context("cargo named no manifest")?);
+            let package = manifest.parent().context("a manifest has a directory")?.to_owned();
+            executables.push(Executable { name, package, path: path.into() });
+        }
+    }
+    executables.sort_by(|a, b| a.path.cmp(&b.path));
+    Ok(executables)
+}
+
+pub struct Executable {
+    /// The name of its cargo target.
+    pub name: String,
+    /// The directory of its package.
+    pub package: PathBuf,
+    pub path: PathBuf,
+}
+
+impl Executable {
+    /// Runs tests as `cargo test` does. `--show-output` prints the output of passing tests, where they report a skip.
+    pub fn test(&self, sh: &Shell, arguments: &[&str]) -> Result<Transcript> {
+        let (path, _directory) = (&self.path, sh.push_dir(&self.package));
+        Transcript::of(cmd!(sh, "{path} --show-output {arguments...}").env("CARGO_MANIFEST_DIR", &self.package))
+    }
+}
+
+impl fmt::Display for Executable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.package.file_name().unwrap_or_default().display(), self.name)
+    }
 }

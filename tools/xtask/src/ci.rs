@@ -1,48 +1,46 @@
 //! `cargo xtask ci`: the checks that every change must pass. None of them asserts a timing.
+//!
+//! The workspace is compiled three times: for clippy, for the tests and for the release. A check that needs a fourth build
+//! belongs in the nightly task.
 
-use crate::cargo::{release_binary, target_dir};
-use crate::step::{Selection, Step, run_all};
+use crate::cargo::{dev_tests, release_binary, target_dir};
+use crate::step::{Outcome, Selection, Step, check_each, run_all, summarise};
 use crate::transcript::Transcript;
-use crate::{dist, fuzz, mutants, ratchet, sim, upgrade};
+use crate::{dist, lines, mutants, ratchet, sim, upgrade};
 use anyhow::{Result, ensure};
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::Command;
 use std::time::Instant;
 use xshell::{Shell, cmd};
 
-const FOREGROUND: &[Step] = &[
+/// The steps that fail fastest come first.
+const STATIC: &[Step] = &[
     Step { name: "format", about: "rustfmt, and actionlint on the workflow", run: format },
-    Step { name: "deny", about: "licences, bans and sources of the dependencies", run: deny },
-    Step { name: "test", about: "the README's test command", run: test },
-    Step { name: "bypass", about: "the network tests again, with kernel bypass", run: bypass },
-    Step { name: "clippy", about: "lints and banned methods, warnings denied", run: clippy },
-    Step { name: "doc", about: "rustdoc, warnings denied", run: doc },
-];
-
-/// These steps only compute. They run at a low priority beside [`FOREGROUND`], whose tests mostly wait.
-///
-/// There are two queues, because link-time optimisation keeps the first on one core for most of its time.
-const BACKGROUND: [&[Step]; 2] = [SHIPPED, INSTRUMENTED];
-
-const SHIPPED: &[Step] = &[
-    Step { name: "release", about: "the shipped binary, and the hash of the reference workload", run: release },
-    Step { name: "ratchet", about: "instructions per operation of the shipped binary", run: ratchet::ci },
+    Step { name: "deny", about: "licences, bans and sources of the dependencies; the lock files", run: deny },
     Step { name: "mutants", about: "the patch of every mutant applies", run: mutants::ci },
     Step {
         name: "upgrade",
         about: "the patch of the trial build applies, and the list of releases is valid",
         run: upgrade::ci,
     },
+    Step { name: "lines", about: "lines of Rust, and their change since $LOCKSTEP_BASE or HEAD~", run: lines::ci },
+    Step { name: "clippy", about: "lints and banned methods, warnings denied", run: clippy },
 ];
 
-const INSTRUMENTED: &[Step] = &[
-    Step { name: "fuzz", about: "every fuzz target, for some seconds", run: fuzz::ci },
-    Step { name: "sim", about: "simulations, with debug assertions and overflow checks", run: sim::ci },
+const TEST_BUILD: Step =
+    Step { name: "test-build", about: "compiles the README's test command", run: |sh| dev_tests(sh).map(drop) };
+
+const TESTS: &[Step] = &[
+    Step { name: "test", about: "the README's test command", run: test },
+    Step { name: "bypass", about: "the network tests again, with kernel bypass", run: bypass },
 ];
 
-/// These steps run the shipped binary, on a machine that does nothing else.
-const LAST: &[Step] = &[
+const RELEASE: Step =
+    Step { name: "release", about: "the shipped binary, and the hash of the reference workload", run: release };
+
+/// These steps run the shipped binary, and mostly wait.
+const FOREGROUND: &[Step] = &[
     Step { name: "demos", about: "every demo of the shipped binary", run: demos },
     Step { name: "interop", about: "third-party clients and decoders, and the Python package", run: interop },
     Step { name: "console", about: "the web console in headless Chromium, during a failover", run: console },
@@ -56,56 +54,51 @@ const LAST: &[Step] = &[
         about: "metrics, alert rules and dashboard, with promtool and Prometheus",
         run: monitoring,
     },
-    Step { name: "trials", about: "clusters of real processes under faults", run: trials },
+    Step { name: "trials", about: "the checker of the cluster trials, and one trial", run: trials },
+];
+
+/// These steps run the shipped binary, and only compute. They run at a low priority beside [`FOREGROUND`].
+const BACKGROUND: &[Step] = &[
+    Step { name: "ratchet", about: "instructions per operation of the shipped binary", run: ratchet::ci },
+    Step { name: "sim", about: "a few seeds of each scenario that the shipped binary can run", run: sim::ci },
 ];
 
 pub fn run(sh: &Shell, selection: &Selection) -> Result<()> {
     if selection.list || !selection.names.is_empty() {
-        return selection.run(sh, &[FOREGROUND, SHIPPED, INSTRUMENTED, LAST].concat());
+        return selection.run(sh, &[STATIC, &[TEST_BUILD], TESTS, &[RELEASE], FOREGROUND, BACKGROUND].concat());
     }
     let start = Instant::now();
-    let background = BACKGROUND.map(|steps| Background::start(sh, steps));
-    let foreground = run_all(sh, FOREGROUND);
-    let [shipped, instrumented] = background.map(|queue| queue?.finish(sh));
-    let last = run_all(sh, LAST);
-
-    println!("\neverything took {} s", start.elapsed().as_secs());
-    let errors = [foreground, shipped, instrumented, last].into_iter().filter_map(Result::err);
-    let errors: Vec<_> = errors.map(|error| error.to_string()).collect();
-    ensure!(errors.is_empty(), "{}", errors.join("; "));
-    Ok(())
+    let mut outcomes = run_all(sh, STATIC);
+    // After a failed build, each step that needs it would only repeat the error.
+    outcomes.extend(run_all(sh, &[TEST_BUILD]));
+    if outcomes.last().is_some_and(Outcome::passed) {
+        outcomes.extend(run_all(sh, TESTS));
+    } else {
+        outcomes.extend(TESTS.iter().map(Outcome::not_run));
+    }
+    outcomes.extend(run_all(sh, &[RELEASE]));
+    if outcomes.last().is_some_and(Outcome::passed) {
+        outcomes.extend(run_both_queues(sh)?);
+    } else {
+        outcomes.extend(FOREGROUND.iter().chain(BACKGROUND).map(Outcome::not_run));
+    }
+    summarise(&outcomes, start)
 }
 
-/// A child process that runs steps at a low priority, with its output in a file.
-struct Background {
-    child: Child,
-    log_path: PathBuf,
-}
-
-impl Background {
-    fn start(sh: &Shell, steps: &[Step]) -> Result<Self> {
-        let names: Vec<_> = steps.iter().map(|step| step.name).collect();
-        let directory = sh.create_dir(target_dir(sh))?;
-        let log_path = directory.join(format!("ci-{}.log", names[0]));
-        println!("{} write to {}", names.join(", "), log_path.display());
-        let log = File::create(&log_path)?;
-        let xtask = std::env::current_exe()?;
-        let child =
-            Command::from(cmd!(sh, "nice -n 15 {xtask} ci {names...}")).stdout(log.try_clone()?).stderr(log).spawn()?;
-        Ok(Self { child, log_path })
-    }
-
-    /// Waits for the steps, and prints their output.
-    fn finish(mut self, sh: &Shell) -> Result<()> {
-        let status = self.child.wait()?;
-        let log = sh.read_binary_file(&self.log_path)?;
-        let log = String::from_utf8_lossy(&log);
-        print!("{log}");
-        let summary = log.lines().rfind(|line| line.starts_with("Error: failed"));
-        let summary = summary.map_or("failed", |line| line.trim_start_matches("Error: "));
-        ensure!(status.success(), "{summary} (see {})", self.log_path.display());
-        Ok(())
-    }
+/// [`BACKGROUND`] runs in a child process, which has its own priority, output and processor time.
+fn run_both_queues(sh: &Shell) -> Result<Vec<Outcome>> {
+    let (xtask, names) = (std::env::current_exe()?, BACKGROUND.iter().map(|step| step.name));
+    let log_path = target_dir(sh).join("ci-background.log");
+    println!("\nthe background steps write to {}", log_path.display());
+    let log = File::create(&log_path)?;
+    let mut child =
+        Command::from(cmd!(sh, "nice -n 15 {xtask} ci {names...}")).stdout(log.try_clone()?).stderr(log).spawn()?;
+    let mut outcomes = run_all(sh, FOREGROUND);
+    child.wait()?;
+    let log = String::from_utf8_lossy(&sh.read_binary_file(&log_path)?).into_owned();
+    print!("{log}");
+    outcomes.extend(BACKGROUND.iter().map(|step| Outcome::parse(step, &log).unwrap_or(Outcome::not_run(step))));
+    Ok(outcomes)
 }
 
 fn format(sh: &Shell) -> Result<()> {
@@ -116,16 +109,13 @@ fn format(sh: &Shell) -> Result<()> {
 
 /// Advisories need the internet, so only the hosted workflow checks them.
 fn deny(sh: &Shell) -> Result<()> {
+    // Only the nightly task compiles the fuzz targets. This finds their stale lock file at no cost.
+    cmd!(sh, "cargo tree --locked --depth 0 --manifest-path tools/fuzz/Cargo.toml").run()?;
     Ok(cmd!(sh, "cargo deny --locked check bans licenses sources").run()?)
 }
 
 fn clippy(sh: &Shell) -> Result<()> {
     Ok(cmd!(sh, "cargo clippy --workspace --all-targets --locked -- -D warnings").run()?)
-}
-
-fn doc(sh: &Shell) -> Result<()> {
-    let command = cmd!(sh, "cargo doc --workspace --no-deps --document-private-items --locked");
-    Ok(command.env("RUSTDOCFLAGS", "-D warnings").run()?)
 }
 
 fn test(sh: &Shell) -> Result<()> {
@@ -138,8 +128,16 @@ fn test(sh: &Shell) -> Result<()> {
 }
 
 fn bypass(sh: &Shell) -> Result<()> {
-    let command = cmd!(sh, "cargo test --workspace --locked --no-fail-fast -- bypass --show-output");
-    Transcript::of(command.env("LOCKSTEP_BYPASS", "1"))?.check_tests(&expected_skips(sh)?)
+    let (_variable, expected) = (sh.push_env("LOCKSTEP_BYPASS", "1"), expected_skips(sh)?);
+    let mut has_tests = false;
+    // The bypass tests of `processes` do not depend on the variable, so the step `test` has run them.
+    check_each(dev_tests(sh)?.into_iter().filter(|tests| tests.name != "processes"), |tests| {
+        let transcript = tests.test(sh, &["bypass"])?;
+        has_tests |= transcript.has_tests();
+        transcript.check_skips(&expected)
+    })?;
+    ensure!(has_tests, "no test ran");
+    Ok(())
 }
 
 /// The skips that this host explains: an older kernel, or no recorded market data.
@@ -223,15 +221,7 @@ fn monitoring(sh: &Shell) -> Result<()> {
 
 fn trials(sh: &Shell) -> Result<()> {
     cmd!(sh, "python3 tools/trials/checker_test.py").run()?;
-    let names = [
-        "parallel_events",
-        "changing_variables",
-        "links_in_one_direction",
-        "halves_leader_in_minority",
-        "stop_and_start",
-        "full_disk",
-    ];
-    run_trials(sh, &names, 0)
+    run_trials(sh, &["stop_and_start"], 0)
 }
 
 /// Runs the named trials with the shipped binary; all of them if there is no name.

@@ -19,10 +19,6 @@ pub struct Arguments {
     seconds: u32,
 }
 
-pub fn ci(sh: &Shell) -> Result<()> {
-    run(sh, &Arguments { targets: Vec::new(), seconds: 3 })
-}
-
 pub fn nightly(sh: &Shell) -> Result<()> {
     run(sh, &Arguments { targets: Vec::new(), seconds: 60 })
 }

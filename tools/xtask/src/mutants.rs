@@ -5,10 +5,11 @@
 
 use crate::cargo::{host, target_dir};
 use crate::sim::simulator;
-use crate::step::Step;
+use crate::step::{Step, check_each};
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use std::collections::BTreeSet;
+use std::fmt;
 use std::fs::File;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -46,7 +47,7 @@ pub struct Arguments {
 pub fn ci(sh: &Shell) -> Result<()> {
     let mutants = Mutant::all(sh)?;
     ensure!(!mutants.is_empty(), "{DIRECTORY} has no patch");
-    for_each(mutants.iter(), |mutant| mutant.apply(sh, Some("--check")))?;
+    check_each(&mutants, |mutant| mutant.apply(sh, Some("--check")))?;
     println!("all {} patches apply", mutants.len());
     Ok(())
 }
@@ -73,7 +74,7 @@ fn kill_all(sh: &Shell, mutants: &[&Mutant]) -> Result<()> {
         mutant.build(sh)?;
     }
     let sandbox = Sandbox::new(sh)?;
-    for_each(mutants.iter().copied(), |mutant| {
+    check_each(mutants, |mutant| {
         let (original, mutated) = (mutant.build(sh)?, sandbox.build(sh, mutant)?);
         let mut first = 1;
         for _ in 0..SEARCHES {
@@ -88,19 +89,6 @@ fn kill_all(sh: &Shell, mutants: &[&Mutant]) -> Result<()> {
         }
         Ok(())
     })
-}
-
-/// Continues after a failure, so that one run reports all of them.
-fn for_each<'a>(mutants: impl Iterator<Item = &'a Mutant>, check: impl Fn(&Mutant) -> Result<()>) -> Result<()> {
-    let mut failed = Vec::new();
-    for mutant in mutants {
-        if let Err(error) = check(mutant) {
-            println!("FAIL {}: {error:#}", mutant.name);
-            failed.push(mutant.name.as_str());
-        }
-    }
-    ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
-    Ok(())
 }
 
 /// A patch and the fields of its header.
@@ -216,6 +204,12 @@ impl Mutant {
             self.scenario,
             self.invariants
         )
+    }
+}
+
+impl fmt::Display for Mutant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.name.fmt(f)
     }
 }
 

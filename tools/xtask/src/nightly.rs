@@ -9,6 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use xshell::{Shell, cmd};
 
 const PARTS: &[Step] = &[
+    Step { name: "doc", about: "rustdoc, warnings denied", run: doc },
     Step { name: "fuzz", about: "every fuzz target, for a minute each", run: fuzz::nightly },
     Step { name: "trials", about: "all trials of real clusters", run: |sh| run_trials(sh, &[], fresh_seed()?) },
     Step {
@@ -51,6 +52,11 @@ pub fn parts() -> Vec<Step> {
 /// A seed that no earlier run had: the time in milliseconds.
 pub fn fresh_seed() -> Result<u64> {
     Ok(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as u64)
+}
+
+fn doc(sh: &Shell) -> Result<()> {
+    let command = cmd!(sh, "cargo doc --workspace --no-deps --document-private-items --locked");
+    Ok(command.env("RUSTDOCFLAGS", "-D warnings").run()?)
 }
 
 fn operations(sh: &Shell) -> Result<()> {

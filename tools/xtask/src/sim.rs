@@ -1,4 +1,5 @@
-//! Simulations of every scenario, with debug assertions and overflow checks (docs/design/simulator.md).
+//! Simulations of every scenario (docs/design/simulator.md). CI uses the shipped binary, and the nightly task a build with
+//! debug assertions and overflow checks.
 
 use crate::cargo::{profile_dir, release_binary};
 use crate::nightly::fresh_seed;
@@ -7,9 +8,6 @@ use anyhow::{Context, Result, ensure};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use xshell::{Shell, cmd};
-
-/// CI runs these seeds for every commit, beside those that follow from the commit's id.
-const FIXED_SEED: u64 = 17_000;
 
 /// The nightly part that runs a scenario.
 #[derive(Clone, Copy, PartialEq)]
@@ -21,39 +19,39 @@ enum Part {
     Gateways,
 }
 
-/// Scenario, seeds in each of CI's two batches, nightly part, seeds in each of its two batches.
+/// Scenario, seeds in CI, nightly part, seeds in each of its two batches.
 ///
 /// A seed costs 0.1 to 0.2 s of processor time with one node, and 0.8 to 2 s with a cluster; with gateways two to five times as
-/// much. A nightly part has about 1,000 s for each of two cores.
+/// much. CI has about 90 s for all. A nightly part has about 1,000 s for each of two cores.
 const SCENARIOS: &[(&str, u64, Part, u64)] = &[
-    ("mixed", 15, Part::Node, 2_000),
-    ("crashes", 15, Part::Node, 1_000),
-    ("absences", 15, Part::Node, 500),
-    ("lying-disk", 15, Part::Node, 1_000),
-    ("local", 15, Part::Node, 500),
-    ("local-power", 8, Part::Node, 500),
-    ("steady", 4, Part::Node, 100),
-    ("poison-alone", 15, Part::Node, 500),
-    ("journals", 15, Part::Node, 1_000),
-    ("thirty-days", 2, Part::Node, 50),
-    ("rolls", 3, Part::Cluster, 100),
-    ("cluster", 8, Part::Cluster, 500),
-    ("cluster-five", 2, Part::Cluster, 120),
+    ("mixed", 8, Part::Node, 2_000),
+    ("crashes", 5, Part::Node, 1_000),
+    ("absences", 5, Part::Node, 500),
+    ("lying-disk", 5, Part::Node, 1_000),
+    ("local", 5, Part::Node, 500),
+    ("local-power", 5, Part::Node, 500),
+    ("steady", 2, Part::Node, 100),
+    ("poison-alone", 5, Part::Node, 500),
+    ("journals", 8, Part::Node, 1_000),
+    ("thirty-days", 1, Part::Node, 50),
+    ("rolls", 2, Part::Cluster, 100),
+    ("cluster", 4, Part::Cluster, 500),
+    ("cluster-five", 1, Part::Cluster, 120),
     ("poison", 2, Part::Cluster, 200),
-    ("upgrades", 4, Part::Cluster, 200),
+    ("upgrades", 2, Part::Cluster, 200),
     ("addresses", 2, Part::Cluster, 120),
     ("bit-rot", 2, Part::Cluster, 120),
-    ("feed", 4, Part::Cluster, 150),
-    ("sites", 8, Part::Sites, 400),
+    ("feed", 2, Part::Cluster, 150),
+    ("sites", 3, Part::Sites, 400),
     ("poison-sites", 2, Part::Sites, 200),
-    ("feed-sites", 2, Part::Sites, 100),
-    ("gateways", 4, Part::Gateways, 100),
+    ("feed-sites", 1, Part::Sites, 100),
+    ("gateways", 1, Part::Gateways, 100),
     ("gateways-alone", 8, Part::Gateways, 400),
     ("gateways-sites", 1, Part::Gateways, 20),
     ("gateways-poison", 1, Part::Gateways, 15),
     ("gateways-rolls", 1, Part::Gateways, 20),
     // From 400 seeds on, the simulator requires every aimed fault at every step.
-    ("membership", 8, Part::Membership, 400),
+    ("membership", 3, Part::Membership, 400),
 ];
 
 pub const NIGHTLY: &[Step] = &[
@@ -81,10 +79,24 @@ pub const NIGHTLY: &[Step] = &[
 ];
 
 pub fn ci(sh: &Shell) -> Result<()> {
-    let first_seeds = [FIXED_SEED, commit_number(sh)?];
-    let batches = SCENARIOS.iter().map(|&(scenario, seeds, ..)| (scenario, first_seeds, seeds));
-    run_scenarios(sh, batches)?;
-    check_shipped_binary(sh)
+    let (lockstep, first) = (release_binary(sh)?, commit_number(sh)?.to_string());
+    check_table(sh, &lockstep)?;
+    let mut failed = Vec::new();
+    for (scenario, seeds, ..) in SCENARIOS {
+        let seeds = seeds.to_string();
+        let command =
+            cmd!(sh, "timeout 10m {lockstep} sim --scenario {scenario} --seed {first} --seeds {seeds} --report");
+        // The shipped binary cannot inject poison records, and must fail instead of passing without them.
+        let passed = if scenario.contains("poison") {
+            let output = command.ignore_status().output()?;
+            !output.status.success() && String::from_utf8_lossy(&output.stderr).contains("cannot inject")
+        } else {
+            command.run().is_ok()
+        };
+        failed.extend((!passed).then_some(*scenario));
+    }
+    ensure!(failed.is_empty(), "failed, or with poison records and not refused: {}", failed.join(", "));
+    Ok(())
 }
 
 fn nightly(sh: &Shell, part: Part) -> Result<()> {
@@ -113,7 +125,6 @@ fn commit_number(sh: &Shell) -> Result<u64> {
 /// For each scenario, runs two batches at the same time, each from its own first seed.
 fn run_scenarios(sh: &Shell, batches: impl Iterator<Item = (&'static str, [u64; 2], u64)>) -> Result<()> {
     let simulator = &simulator(sh)?;
-    check_table(sh, simulator)?;
     let mut failed = Vec::new();
     for (scenario, first_seeds, seeds) in batches {
         let passed = std::thread::scope(|scope| {
@@ -143,8 +154,8 @@ fn run_batch(simulator: &Path, scenario: &str, first: u64, seeds: u64) -> Result
 
 /// Fails if a scenario of the simulator is missing from [`SCENARIOS`], because nothing would run
 /// it.
-fn check_table(sh: &Shell, simulator: &Path) -> Result<()> {
-    let command = cmd!(sh, "{simulator} --scenario ?").ignore_status();
+fn check_table(sh: &Shell, lockstep: &Path) -> Result<()> {
+    let command = cmd!(sh, "{lockstep} sim --scenario ?").ignore_status();
     let refusal = command.read_stderr()?;
     let names = refusal.split_once("possible values:").and_then(|(_, rest)| rest.split_once(']'));
     let (names, _) = names.with_context(|| format!("no list of scenarios in: {refusal}"))?;
@@ -155,20 +166,5 @@ fn check_table(sh: &Shell, simulator: &Path) -> Result<()> {
             file!()
         );
     }
-    Ok(())
-}
-
-/// The shipped binary includes the simulator. It cannot inject poison records, and must fail
-/// instead of passing without them.
-fn check_shipped_binary(sh: &Shell) -> Result<()> {
-    let lockstep = release_binary(sh)?;
-    cmd!(sh, "{lockstep} sim --seeds 15 --report").run()?;
-    let command = cmd!(sh, "{lockstep} sim --scenario poison-alone");
-    let output = command.ignore_status().output()?;
-    let refusal = String::from_utf8_lossy(&output.stderr);
-    ensure!(
-        !output.status.success() && refusal.contains("cannot inject"),
-        "the shipped binary did not refuse the scenario poison-alone: {output:?}"
-    );
     Ok(())
 }

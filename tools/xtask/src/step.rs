@@ -2,16 +2,17 @@
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
+use std::fmt;
 use std::time::Instant;
 use xshell::Shell;
 
 /// A step of `cargo xtask ci`, or a part of `cargo xtask nightly`. It builds what it needs.
 #[derive(Clone, Copy)]
-pub struct Step {
+pub struct Step<Run = fn(&Shell) -> Result<()>> {
     pub name: &'static str,
     /// One line for `--list`.
     pub about: &'static str,
-    pub run: fn(&Shell) -> Result<()>,
+    pub run: Run,
 }
 
 #[derive(Args)]
@@ -31,38 +32,108 @@ impl Selection {
             }
             return Ok(());
         }
+        let start = Instant::now();
+        summarise(&run_all(sh, &self.choose(steps)?), start)
+    }
+
+    pub fn choose<Run: Copy>(&self, steps: &[Step<Run>]) -> Result<Vec<Step<Run>>> {
         if self.names.is_empty() {
-            return run_all(sh, steps);
+            return Ok(steps.to_vec());
         }
         let find = |name: &String| {
             let step = steps.iter().find(|step| step.name == name).copied();
             step.with_context(|| format!("there is no step `{name}`; --list prints the names"))
         };
-        run_all(sh, &self.names.iter().map(find).collect::<Result<Vec<_>>>()?)
+        self.names.iter().map(find).collect()
     }
 }
 
 /// Runs every step, also after a failure, so that one run reports all failures.
-///
-/// # Errors
-/// Names the steps that failed.
-pub fn run_all(sh: &Shell, steps: &[Step]) -> Result<()> {
+pub fn run_all(sh: &Shell, steps: &[Step]) -> Vec<Outcome> {
+    steps.iter().map(|step| Outcome::of(step, || (step.run)(sh))).collect()
+}
+
+/// Checks every item, also after a failure. The error names those that failed.
+pub fn check_each<T: fmt::Display>(
+    items: impl IntoIterator<Item = T>,
+    mut check: impl FnMut(&T) -> Result<()>,
+) -> Result<()> {
     let mut failed = Vec::new();
-    for step in steps {
-        println!("\n==> {}: {}", step.name, step.about);
-        let start = Instant::now();
-        let result = (step.run)(sh);
-        let seconds = start.elapsed().as_secs();
-        match result {
-            Ok(()) => println!("==> {} passed in {seconds} s", step.name),
-            Err(error) => {
-                println!("==> {} FAILED in {seconds} s: {error:#}", step.name);
-                failed.push(step.name);
-            }
+    for item in items {
+        if let Err(error) = check(&item) {
+            println!("FAIL {item}: {error:#}");
+            failed.push(item.to_string());
         }
     }
+    ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
+    Ok(())
+}
+
+/// Prints the table of all steps.
+///
+/// # Errors
+/// Names the steps that did not pass.
+pub fn summarise(outcomes: &[Outcome], start: Instant) -> Result<()> {
+    println!("\nstep               wall s  processor s  result");
+    outcomes.iter().for_each(|outcome| println!("{outcome}"));
+    let processor_seconds: u64 = outcomes.iter().map(|outcome| outcome.processor_seconds).sum();
+    println!("{:<18} {:>6} {processor_seconds:>12}", "total", start.elapsed().as_secs());
+    let failed = Vec::from_iter(outcomes.iter().filter(|outcome| !outcome.passed()).map(|outcome| outcome.name));
     ensure!(failed.is_empty(), "failed: {}", failed.join(" "));
     Ok(())
+}
+
+/// A row of the final table.
+#[derive(Debug, PartialEq)]
+pub struct Outcome {
+    pub name: &'static str,
+    pub seconds: u64,
+    processor_seconds: u64,
+    pub result: String,
+}
+
+impl Outcome {
+    pub fn of<Run>(step: &Step<Run>, run: impl FnOnce() -> Result<()>) -> Self {
+        let name = step.name;
+        println!("\n==> {name}: {}", step.about);
+        let (start, used) = (Instant::now(), children_processor_seconds());
+        let result = run();
+        let (seconds, processor_seconds) = (start.elapsed().as_secs(), children_processor_seconds() - used);
+        match &result {
+            Ok(()) => println!("==> {name} passed in {seconds} s"),
+            Err(error) => println!("==> {name} FAILED in {seconds} s: {error:#}"),
+        }
+        Self { name, seconds, processor_seconds, result: result.map_or("FAILED", |()| "passed").to_owned() }
+    }
+
+    pub fn not_run(step: &Step) -> Self {
+        Self { name: step.name, seconds: 0, processor_seconds: 0, result: "NOT RUN".to_owned() }
+    }
+
+    /// Finds the step's row in the output of another process.
+    pub fn parse(step: &Step, output: &str) -> Option<Self> {
+        let row = output.lines().rev().find_map(|line| line.strip_prefix(step.name)?.strip_prefix(' '))?;
+        let mut cells = row.split_whitespace();
+        let (seconds, processor_seconds) = (cells.next()?.parse().ok()?, cells.next()?.parse().ok()?);
+        Some(Self { name: step.name, seconds, processor_seconds, result: cells.next()?.to_owned() })
+    }
+
+    pub fn passed(&self) -> bool {
+        self.result == "passed"
+    }
+}
+
+impl fmt::Display for Outcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:<18} {:>6} {:>12}  {}", self.name, self.seconds, self.processor_seconds, self.result)
+    }
+}
+
+/// `cutime` and `cstime` of proc_pid_stat(5), which count the descendants that were waited for, in 1/100 s.
+fn children_processor_seconds() -> u64 {
+    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    let fields = stat.rsplit(") ").next().unwrap_or_default().split(' ');
+    fields.skip(13).take(2).filter_map(|ticks| ticks.parse::<u64>().ok()).sum::<u64>() / 100
 }
 
 #[cfg(test)]
@@ -86,5 +157,13 @@ mod tests {
         assert_eq!(run(&[]).unwrap_err(), "failed: dummy-1 dummy-3");
         assert_eq!(run(&["dummy-2"]), Ok(()));
         assert!(run(&["dummy-2", "fourth"]).unwrap_err().contains("`fourth`"));
+    }
+
+    #[test]
+    fn the_outcome_of_a_background_step_is_read_from_its_row() {
+        let outcome = Outcome { name: "dummy-1", seconds: 7, processor_seconds: 5, result: "FAILED".to_owned() };
+        let output = format!("dummy-1 1 1 passed\n{outcome}\ntotal 7 5\n");
+        assert_eq!(Outcome::parse(&STEPS[0], &output), Some(outcome));
+        assert_eq!(Outcome::parse(&STEPS[1], &output), None);
     }
 }

@@ -62,10 +62,13 @@ impl Transcript {
 
     /// As [`Self::check_skips`], for `cargo test`: also fails if no test ran, as after a filter has become stale.
     pub fn check_tests(&self, expected_skips: &[&str]) -> Result<()> {
-        let results = self.0.lines();
-        let mut passed = results.filter_map(|line| line.strip_prefix("test result: ok. "));
-        ensure!(passed.any(|counts| !counts.starts_with("0 ")), "no test ran");
+        ensure!(self.has_tests(), "no test ran");
         self.check_skips(expected_skips)
+    }
+
+    pub fn has_tests(&self) -> bool {
+        let mut passed = self.0.lines().filter_map(|line| line.strip_prefix("test result: ok. "));
+        passed.any(|counts| !counts.starts_with("0 "))
     }
 }
 

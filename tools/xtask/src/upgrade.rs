@@ -32,6 +32,11 @@ pub fn nightly(sh: &Shell) -> Result<()> {
     Ok(())
 }
 
+/// Its version and its commit.
+pub fn last_release() -> Result<Option<(&'static str, &'static str)>> {
+    Ok(releases(RELEASES, env!("CARGO_PKG_VERSION"))?.pop())
+}
+
 /// The version and the commit of each release. The list is empty until the commit after the first release.
 fn releases<'a>(text: &'a str, this_version: &str) -> Result<Vec<(&'a str, &'a str)>> {
     let is_id = |id: &str| id.len() == 40 && id.bytes().all(|byte| byte.is_ascii_hexdigit());

@@ -1,4 +1,4 @@
-//! End-to-end tests of the shipped binary as child processes. docs/design/testing.md lists them.
+//! End-to-end tests of the shipped binary as child processes.
 //!
 //! Each test has its own directory, ephemeral ports, and child processes that are killed by process
 //! id even if the test fails. A test that cannot run on this host prints SKIP and the reason.
@@ -17,7 +17,6 @@ mod command_line;
 mod common;
 mod continuous;
 mod copies;
-mod crash;
 mod damage;
 mod days;
 mod definition_files;
@@ -35,6 +34,7 @@ mod gateway;
 mod handover;
 mod json_feed;
 mod key_rotation;
+mod kill_loop;
 mod login_storm;
 mod logins;
 mod market_maker;

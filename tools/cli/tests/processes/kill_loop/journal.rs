@@ -1,12 +1,12 @@
 //! Checks the journal of a killed venue with the shipped tools.
 
 use crate::common::run;
-use crate::flow::Flow;
 use crate::venue::VenueDir;
+use lockstep_client::Trader;
 use serde_json::Value;
 
 /// What the journal tools report about a journal.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct JournalReport {
     pub hash: String,
     pub sequence: u64,
@@ -52,9 +52,9 @@ pub fn check_journal(directory: &VenueDir) -> Result<JournalReport, String> {
 }
 
 /// Compares what the clients received with the journal. Returns a description of the first message that a client
-/// received and the journal does not contain, or `None`.
-pub fn missing(flow: &Flow, report: &JournalReport) -> Option<String> {
-    let traders = (1..).zip(flow.traders().traders());
+/// received and the journal does not contain, or `None`. The first trader has session 1.
+pub fn missing<'a>(traders: impl Iterator<Item = &'a Trader>, report: &JournalReport) -> Option<String> {
+    let traders = (1..).zip(traders);
     traders.filter(|(_, trader)| trader.history().count() > 0).find_map(|(session, trader)| {
         let received = trader.history().next_number();
         let known = report.next_numbers.iter().find(|(id, _)| *id == session);

@@ -29,7 +29,7 @@ pub struct SlowReaders {
 impl SlowReaders {
     /// Creates clients for `count` sessions, beginning with session `first`.
     pub fn new(directory: &VenueDir, first: u32, count: u32) -> Self {
-        let limits = Limits { connections_max: count * 4, ..Limits::default() };
+        let limits = Limits { connections_max: count.max(1) * 4, ..Limits::default() };
         let driver = AnyDriver::new(DriverKind::Epoll, &limits).expect("driver");
         let mut traders = Traders::new(driver, TraderLimits::default(), true);
         for session in first..first + count {

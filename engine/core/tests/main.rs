@@ -5,7 +5,6 @@
 //! `work.rs` are separate binaries, because they measure their whole process.
 
 mod capacity;
-mod common;
 
 mod access;
 mod attribution;
@@ -46,3 +45,5 @@ mod timeline;
 mod units;
 mod views;
 mod wrap_around;
+
+use lockstep_testkit_core as common;

@@ -2,7 +2,6 @@
 //!
 //! Instruments are added, changed and removed meanwhile. The test prints how much memory this needs.
 
-mod common;
 mod roll_time;
 
 use common::*;
@@ -11,6 +10,7 @@ use lockstep_core::image::{ImageSink, Section};
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::*;
 use lockstep_record::*;
+use lockstep_testkit_core as common;
 
 const INSTRUMENTS: u32 = 10_000;
 const SESSIONS: u32 = 1_000;

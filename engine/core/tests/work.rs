@@ -10,13 +10,12 @@
 //! The feature `work_max` also limits the number of executions of a request.
 #![cfg(debug_assertions)]
 
-mod common;
-
 use common::*;
 use lockstep_prefetch::work;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::*;
 use lockstep_record::*;
+use lockstep_testkit_core as common;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// More than `looks_max` and a slice of a mass cancel together, but far fewer than the resting orders.

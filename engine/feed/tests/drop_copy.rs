@@ -2,13 +2,10 @@
 //! `LOCKSTEP_OPERATIONS` sets the number of random commands (default 24,000).
 #![expect(clippy::disallowed_methods, reason = "tests may use the host")]
 
-#[path = "../../core/tests/common/mod.rs"]
-mod common;
-
-use common::flow::{Mix, step};
-use common::oracle::fault::Fault;
-use common::pair::{BOUNDS, Pair};
-use common::*;
+use crate::common::flow::{Mix, step};
+use crate::common::oracle::fault::Fault;
+use crate::common::pair::{BOUNDS, Pair};
+use crate::common::*;
 use lockstep_core::{Capacity, DropCopy, StateMachine};
 use lockstep_feed::{Checkpoint, Feed, FeedDay, StreamId};
 use lockstep_record::command::BreakTrade;

@@ -132,7 +132,7 @@ impl Fixture {
     /// Runs a child until it has acknowledged `count` batches, and kills it. Returns the last acknowledged index.
     fn run_and_kill(&self, policy: &str, count: u64) -> u64 {
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "--ignored", "--nocapture", "journaling_child"])
+            .args(["--exact", "--ignored", "--nocapture", "restart::journaling_child"])
             .env(DIRECTORY, self.directory.path())
             .env(RING, self.ring())
             .env(POLICY, policy)

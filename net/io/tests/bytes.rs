@@ -1,13 +1,11 @@
 //! Tests that bytes arrive in order, complete and within limits: echo, split frames, kept bytes, full buffers in both
 //! directions.
 
-mod common;
-
 use std::collections::HashMap;
 use std::io::{Read, Write};
 use std::time::Duration;
 
-use common::{Callback, Kind, Random, World, pattern, small_limits};
+use crate::common::{Callback, Kind, Random, World, pattern, small_limits};
 use lockstep_net::{CloseReason, Connections, Driver, Limits};
 
 on_every_driver!(

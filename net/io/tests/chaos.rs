@@ -1,14 +1,12 @@
 //! Connects random peers with a random handler and compares with a model: bytes arrive in order and unchanged, none
 //! while the connection is paused, all of them before a graceful close, and everything is freed at the end.
 
-mod common;
-
 use std::collections::HashMap;
 use std::io::{ErrorKind, Read, Write};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use common::{Kind, Random, TestDriver, Topology, pattern};
+use crate::common::{Kind, Random, TestDriver, Topology, pattern};
 use lockstep_net::{Close, CloseReason, ConnectionId, Connections, Driver, Handler, Limits, Link, ListenerId};
 
 on_every_driver!(random_run);
@@ -117,7 +115,7 @@ impl Handler for Model {
 
 /// The other end of a connection.
 struct Peer {
-    stream: common::Peer,
+    stream: crate::common::Peer,
     address: SocketAddr,
     sent: usize,
     received: usize,
@@ -127,7 +125,7 @@ struct Peer {
 }
 
 impl Peer {
-    fn new(stream: common::Peer) -> Self {
+    fn new(stream: crate::common::Peer) -> Self {
         let address = stream.address();
         Self { stream, address, sent: 0, received: 0, ended: false, over: None }
     }

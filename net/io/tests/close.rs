@@ -1,12 +1,10 @@
 //! Tests how connections end: half-close, reset, graceful and abortive close, from every callback. At the end of each test no
 //! slot is in use.
 
-mod common;
-
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use common::{Callback, Kind, World, pattern, small_limits};
+use crate::common::{Callback, Kind, World, pattern, small_limits};
 use lockstep_net::{Close, CloseReason, Driver, Limits};
 
 on_every_driver!(

@@ -1,12 +1,10 @@
 //! Tests the cost of a duty cycle: counted system calls, and limited waiting.
 
-mod common;
-
 use std::io::{Read, Write};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::{Kind, World, small_limits};
+use crate::common::{Kind, World, small_limits};
 use lockstep_net::{Close, Driver, Limits};
 
 on_every_driver!(idle_polls_cost_at_most_one_call, one_enter_sends_for_all, wait_does_not_sleep_on_work, wait_flushes,);

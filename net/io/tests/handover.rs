@@ -1,10 +1,8 @@
 //! Tests that a driver's sockets continue in another driver, or in the same one, without a lost or repeated byte or callback.
 
-mod common;
-
 use std::io::{ErrorKind, Read, Write};
 
-use common::{Callback, Kind, Random, TestDriver, Topology, World, pattern, small_limits};
+use crate::common::{Callback, Kind, Random, TestDriver, Topology, World, pattern, small_limits};
 use lockstep_net::{Close, CloseReason, Connections, Driver, DriverKind, Handover, Limits, NetError, Stage, probe};
 use lockstep_xdp::HostDriver;
 

@@ -1,12 +1,10 @@
 //! Tests how connections begin: accept, connect, limits, ids, addresses; and how a driver ends.
 
-mod common;
-
 use std::io::{ErrorKind, Read};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
-use common::{Callback, Kind, Recorder, Topology, World, small_limits};
+use crate::common::{Callback, Kind, Recorder, Topology, World, small_limits};
 use lockstep_net::{Close, CloseReason, ConnectionId, Driver, Limits, NetError};
 
 on_every_driver!(

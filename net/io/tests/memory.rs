@@ -1,13 +1,11 @@
 //! Tests the in-memory network: its faults, that a run can be repeated, and that it never changes a byte.
 
-mod common;
-
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use common::{Callback, Random, Recorder, pattern, small_limits};
+use crate::common::{Callback, Random, Recorder, pattern, small_limits};
 use lockstep_net::{Close, CloseReason, Driver, Link, MemoryDriver, MemoryListener, MemoryNetwork, MemoryStream};
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -1,8 +1,6 @@
 //! Tests that another thread wakes a waiting driver at once, and not only the timeout.
 
-mod common;
-
-use common::*;
+use crate::common::*;
 use lockstep_net::{Driver, Limits, WaitSet, Waker};
 use lockstep_xdp::HostDriver;
 use std::sync::Arc;

@@ -4,9 +4,6 @@
 //! Until the feature is activated, both must be identical. Afterwards, the current build must stop
 //! with an error that names the feature.
 
-#[path = "../../tests/common/mod.rs"]
-mod common;
-
 use common::flow::{Mix, step};
 use common::oracle::fault::Fault;
 use common::pair::{BOUNDS, Pair};
@@ -18,6 +15,7 @@ use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{ConfirmFeature, FinaliseFeature, RevertFeature};
 use lockstep_record::event::NullSink;
 use lockstep_record::{BatchInfo, PartTag, Policy};
+use lockstep_testkit_core as common;
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 

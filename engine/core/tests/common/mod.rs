@@ -1,6 +1,8 @@
 //! Shared test support: commands as values, a driver that applies them to the state machine, and
 //! its events as comparable values.
-#![allow(dead_code)] // each test binary uses only a part
+//!
+//! It is a crate so that it is compiled once for all test binaries, which import it as `common`.
+#![allow(missing_debug_implementations)]
 
 mod builders;
 mod driver;
@@ -24,9 +26,7 @@ pub mod signed;
 pub use builders::*;
 pub use driver::*;
 pub use events::*;
-#[allow(unused_imports)]
 pub use flow_drop_copy::*;
-#[allow(unused_imports)]
 pub use flow_gateway::*;
 pub use notation::*;
 pub use records::*;

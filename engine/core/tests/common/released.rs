@@ -12,9 +12,7 @@ pub struct Stream {
 }
 
 pub fn directory() -> PathBuf {
-    // Also used by the tests of `engine/core/future`.
-    let core = env!("CARGO_MANIFEST_DIR").trim_end_matches("/future");
-    PathBuf::from(core).join("tests/released")
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).with_file_name("released")
 }
 
 /// Each file with its name.

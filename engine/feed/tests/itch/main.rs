@@ -1,10 +1,11 @@
-//! The ITCH stream against the engine's displayed book.
+//! The ITCH stream against the engine's displayed book, and the drop copy streams against the private ones.
 #![expect(clippy::disallowed_methods, reason = "tests may use the host")]
 
-#[path = "../../../core/tests/common/mod.rs"]
-mod common;
-
+#[path = "../drop_copy.rs"]
+mod drop_copy;
 mod property;
 mod reader;
 mod replay;
 mod scripts;
+
+use lockstep_testkit_core as common;

@@ -4,6 +4,8 @@
 mod elections;
 mod failover;
 mod faults;
+#[path = "../invalid_messages.rs"]
+mod invalid_messages;
 mod invariants;
 mod mutants;
 mod node;

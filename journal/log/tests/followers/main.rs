@@ -2,6 +2,8 @@
 //! combines these at random in a cluster of three.
 
 mod replica;
+#[path = "../restart.rs"]
+mod restart;
 
 use lockstep_journal::directory::AcknowledgementPolicy;
 use lockstep_journal::reader::{JournalReader, ReadOptions};

@@ -2,6 +2,7 @@
 
 #![allow(dead_code, reason = "each test binary uses its part")]
 
+#[macro_use]
 pub mod topology;
 pub mod watchdog;
 pub mod wire;

@@ -30,8 +30,9 @@ const CRATES: &[Crate] = &[
     ("net/client",            "lockstep-client",        "record wire net"),
     ("engine/prefetch",       "lockstep-prefetch",      ""),
     ("engine/core",           "lockstep-core",          "prefetch random record testkit-alloc"),
+    ("engine/core/tests/common", "lockstep-testkit-core", "record core"),
     ("engine/raft",           "lockstep-raft",          "random record testkit-alloc"),
-    ("engine/feed",           "lockstep-feed",          "record core wire"),
+    ("engine/feed",           "lockstep-feed",          "record core testkit-core wire"),
     ("engine/runtime",        "lockstep-runtime",       "random record core journal net xdp"),
     ("engine/api",            "lockstep-api",           "record core raft journal wire runtime"),
     ("engine/pipeline",       "lockstep-pipeline",      "record core raft journal wire net runtime api"),
@@ -50,8 +51,15 @@ const CRATES: &[Crate] = &[
     ("tools/cli",             "lockstep",               "*"),
     ("tools/xtask",           "xtask",                  ""),
     // Last, so that nothing may depend on it.
-    ("engine/core/future",    "lockstep-core-future",   "prefetch random record core"),
+    ("engine/core/future",    "lockstep-core-future",   "prefetch random record core testkit-core"),
 ];
+
+/// The tests of the `Driver` interface also run on the drivers with kernel bypass, and the core's tests use their support crate.
+const UPWARD_IN_TESTS: [(&str, &str); 2] =
+    [("lockstep-net", "lockstep-xdp"), ("lockstep-core", "lockstep-testkit-core")];
+
+/// They have no `src`: one is the core's source again, the other its test support.
+const TEST_ONLY: [&str; 2] = ["engine/core/future", "engine/core/tests/common"];
 
 fn manifest(directory: &str) -> toml::Table {
     let path = root().join(directory).join("Cargo.toml");
@@ -84,8 +92,7 @@ fn crate_dependencies_follow_the_architecture() {
         assert_eq!(manifest["package"]["name"].as_str(), Some(*name), "{directory}");
         for kind in ["dependencies", "dev-dependencies", "build-dependencies"] {
             for dependency in dependencies(&manifest, kind) {
-                // The only upward edge: the tests of the `Driver` interface also run on the drivers with kernel bypass.
-                if (*name, kind, &*dependency) == ("lockstep-net", "dev-dependencies", "lockstep-xdp") {
+                if kind == "dev-dependencies" && UPWARD_IN_TESTS.contains(&(*name, &*dependency)) {
                     continue;
                 }
                 if let Some(to) = row(&dependency) {
@@ -154,7 +161,7 @@ fn core_modules_import_only_lower_layers() {
 fn engine_crates_have_no_import_cycles() {
     let (mut cycles, mut files) = (Vec::new(), 0);
     for (directory, ..) in members() {
-        if !directory.starts_with("engine/") || *directory == "engine/core/future" {
+        if !directory.starts_with("engine/") || TEST_ONLY.contains(directory) {
             continue;
         }
         let source = format!("{directory}/src");
@@ -222,6 +229,60 @@ fn every_test_file_belongs_to_a_test_binary() {
         }
     }
     assert!(files > 20, "only {files} test files were found");
+}
+
+/// `test = false` and `doctest = false` save a compilation each, but would silently hide a test that is added later.
+#[test]
+fn no_manifest_hides_a_test() {
+    let mut checked = 0;
+    // The tests in the source of `future` run in `lockstep-core`.
+    for (directory, ..) in members().into_iter().filter(|row| row.0 != "engine/core/future") {
+        let manifest = manifest(directory);
+        let is_off = |key: &str| manifest.get("lib").and_then(|lib| lib.get(key)?.as_bool()) == Some(false);
+        let source = if TEST_ONLY.contains(directory) { directory.to_string() } else { format!("{directory}/src") };
+        for (path, text) in sources(&source) {
+            for (key, has_test) in [("test", text.contains("#[test]")), ("doctest", has_doctest(&text))] {
+                assert!(
+                    !(is_off(key) && has_test),
+                    "{}: remove `{key} = false` from {directory}/Cargo.toml",
+                    path.display()
+                );
+                checked += usize::from(is_off(key));
+            }
+        }
+    }
+    assert!(checked > 100, "only {checked} files were checked");
+}
+
+/// Whether a doc comment has a code block that is not marked as `text`, or the documentation comes from another file.
+fn has_doctest(text: &str) -> bool {
+    let (mut is_in_block, mut follows_blank) = (false, false);
+    for line in text.lines().map(str::trim_start) {
+        let comment = line.strip_prefix("///").or_else(|| line.strip_prefix("//!"));
+        let Some(comment) = comment else {
+            follows_blank = true;
+            continue;
+        };
+        match comment.trim_start().strip_prefix("```") {
+            Some(_) if is_in_block => is_in_block = false,
+            Some("text") => is_in_block = true,
+            Some(_) => return true,
+            // Markdown takes an indented paragraph for a code block.
+            None if !is_in_block && follows_blank && comment.starts_with("     ") => return true,
+            None => {}
+        }
+        follows_blank = comment.is_empty();
+    }
+    text.contains("doc = include_str!")
+}
+
+#[test]
+fn doctests_are_recognised() {
+    assert!(!has_doctest("/// ```text\n///\n///     table\n/// ```\nfn f() {}"));
+    for text in ["//! ```\n//! f();\n//! ```", "/// ```text\n/// ```\n    /// ```no_run", "/// Use:\n///\n///     f();"]
+    {
+        assert!(has_doctest(text), "{text}");
+    }
 }
 
 /// Files and dot-directories (tool configuration, `.github`) may be added at the top level; other directories may not.
@@ -325,7 +386,7 @@ fn the_core_is_pure() {
 fn no_crate_is_built_differently_for_the_simulator() {
     let mut read = 0;
     for (directory, ..) in members() {
-        if *directory == "engine/core/future" {
+        if TEST_ONLY.contains(directory) {
             continue;
         }
         let manifest = manifest(directory);

@@ -2,8 +2,6 @@
 
 mod auditor;
 mod busy;
-#[path = "../../../../engine/core/tests/common/mod.rs"]
-mod common;
 mod damage;
 mod decimals;
 mod diff;
@@ -24,3 +22,5 @@ mod selection;
 mod snapshots;
 mod trace;
 mod verify;
+
+use lockstep_testkit_core as common;

@@ -38,6 +38,8 @@ mod kill_loop;
 mod login_storm;
 mod logins;
 mod market_maker;
+#[path = "../market_replay.rs"]
+mod market_replay;
 mod memory;
 mod metrics;
 mod monitor;

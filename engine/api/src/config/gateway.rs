@@ -148,7 +148,7 @@ impl GatewayConfig {
 
     /// The effective configuration as TOML, with all defaults filled in.
     pub fn effective(&self) -> String {
-        let text = toml::to_string(self).unwrap_or_else(|e| format!("# cannot be printed: {e}\n"));
+        let text = super::to_toml(self);
         let applies = |line: &&str| !NODE_ONLY_KEYS.iter().any(|key| line.starts_with(key));
         text.split_inclusive('\n').filter(applies).collect()
     }

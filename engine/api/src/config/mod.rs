@@ -173,8 +173,7 @@ impl Config {
 
     /// The effective configuration as TOML, with all defaults filled in and without password hashes.
     pub fn effective(&self) -> String {
-        let text = toml::to_string(self);
-        without_hashes(&text.unwrap_or_else(|e| format!("# cannot be printed: {e}\n")))
+        without_hashes(&to_toml(self))
     }
 
     /// Whether the file defines anything: a firm, a session, an instrument or a calendar other than the default.
@@ -182,6 +181,11 @@ impl Config {
         let has_entries = !(self.firms.is_empty() && self.sessions.is_empty() && self.instruments.is_empty());
         has_entries || self.day != DayConfig::default()
     }
+}
+
+/// Goes through a table, because `toml::to_string` would compile two more serialisers for each section.
+fn to_toml(config: &impl Serialize) -> String {
+    toml::Table::try_from(config).map_or_else(|e| format!("# cannot be printed: {e}\n"), |table| table.to_string())
 }
 
 /// Adds advice to the error of an unknown key: after a rollback, the key is valid for the release that ran before.

@@ -3,7 +3,7 @@
 //! Parsers, help and schemas are derived by serde, clap and schemars. The macro only repeats the list, because the
 //! protocol has one flat enum and the command line has a tree of them (decision 0065).
 
-use super::{Reply, Response};
+use super::{Reply, Response, decode_reply};
 use crate::config::Role;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::de::DeserializeOwned;
@@ -67,7 +67,7 @@ impl Declaration {
             variant,
             attributes,
             reply_schema: SchemaGenerator::subschema_for::<R>,
-            decode_response: Response::decode::<R>,
+            decode_response: |content| Response::decode(content, decode_reply::<R>),
         }
     }
 }

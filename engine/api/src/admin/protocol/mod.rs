@@ -152,31 +152,25 @@ pub struct Response<R = Reply> {
 }
 
 impl Response {
-    /// Decodes the response to a command whose reply is an `R`.
-    fn decode<R>(content: &[u8]) -> serde_json::Result<Self>
-    where
-        R: JsonSchema + DeserializeOwned + Into<Reply>,
-    {
-        let response: Response<R> = serde_json::from_slice(content).or_else(|_| {
-            // The types that a reply shares with requests refuse the fields of a later release.
-            let mut response: Value = serde_json::from_slice(content)?;
-            if let Some(reply) = response.get_mut("ok") {
-                let settings = SchemaSettings::default().with(|it| it.inline_subschemas = true);
-                let schema = settings.into_generator().into_root_schema_for::<R>();
-                drop_unknown_fields(reply, schema.as_value());
-            }
-            serde_json::from_value(response)
-        })?;
-        Ok(Self {
-            version: response.version,
-            id: response.id,
-            outcome: match response.outcome {
-                Outcome::Ok(reply) => Outcome::Ok(reply.into()),
-                Outcome::Error(problem) => Outcome::Error(problem),
-            },
-            next: response.next,
-        })
+    /// Decodes a response. It is not generic over the reply, so that the envelope's parser is compiled once.
+    fn decode(content: &[u8], decode_reply: fn(Value) -> serde_json::Result<Reply>) -> serde_json::Result<Self> {
+        let Response::<Value> { version, id, outcome, next } = serde_json::from_slice(content)?;
+        let outcome = match outcome {
+            Outcome::Ok(reply) => Outcome::Ok(decode_reply(reply)?),
+            Outcome::Error(problem) => Outcome::Error(problem),
+        };
+        Ok(Self { version, id, outcome, next })
     }
+}
+
+fn decode_reply<R: JsonSchema + DeserializeOwned + Into<Reply>>(mut reply: Value) -> serde_json::Result<Reply> {
+    let decoded = R::deserialize(&reply).or_else(|_| {
+        // The types that a reply shares with requests refuse the fields of a later release.
+        let settings = SchemaSettings::default().with(|it| it.inline_subschemas = true);
+        drop_unknown_fields(&mut reply, R::json_schema(&mut settings.into_generator()).as_value());
+        R::deserialize(&reply)
+    });
+    decoded.map(R::into)
 }
 
 fn drop_unknown_fields(value: &mut Value, schema: &Value) {

@@ -1,5 +1,5 @@
 //! A test harness with a node's agents between the ingress and egress rings, without order entry or
-//! sockets. Several benches use it.
+//! sockets.
 
 pub(crate) mod load;
 
@@ -8,36 +8,26 @@ use crate::engine::stream::{Stream, make};
 use crate::measure::thread::pin;
 use crate::measure::thread_time::thread_time_ns;
 use anyhow::{Result, anyhow};
-use lockstep_api::config::{Config, SnapshotConfig};
+use lockstep_api::config::Config;
 use lockstep_core::{ApplyError, StateMachine};
 use lockstep_journal::LogBuffer;
-use lockstep_journal::storage::DirectStorage;
 use lockstep_node::format_journal;
 use lockstep_node::path::{LogAccess, OrderPath, PathEnds};
 use lockstep_pipeline::engine::EngineAgent;
 use lockstep_pipeline::segments::SegmentWorker;
 use lockstep_pipeline::status::Status;
 use lockstep_runtime::agent::{Agent, Now};
-use lockstep_runtime::counters::{Counter, CounterId, Counters};
+use lockstep_runtime::counters::Counters;
 use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::platform::ThisMachine;
 use lockstep_runtime::ring::{Consumer, Producer};
 use lockstep_runtime::worker::start_worker;
 use lockstep_storage::recovery::{Finish, Recovered, recover};
-use lockstep_storage::snapshot::SnapshotAgent;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Instant;
-
-/// A harness's snapshot agent and its storage.
-pub(crate) struct SnapshotParts {
-    pub agent: SnapshotAgent<DirectStorage>,
-    pub storage: DirectStorage,
-    /// Index of the newest snapshot.
-    pub newest: Counter,
-}
 
 const RING_BYTES: usize = 1 << 20;
 
@@ -99,34 +89,20 @@ pub(crate) fn commands(count: u32, live_orders: u32, seed: u64) -> Result<Stream
 }
 
 impl Harness {
-    /// Creates a harness without snapshots. Pins the calling thread to `core` and the segment
-    /// worker to `worker_core`.
+    /// Creates a harness in `directory`. Pins the calling thread to `core` and the segment worker to `worker_core`.
     pub fn pinned(directory: &Path, core: Option<usize>, worker_core: Option<usize>) -> Result<Self> {
         // The worker inherits the affinity of the thread that spawns it.
         worker_core.map(pin).transpose()?;
-        let (harness, _) = Self::create(directory, u64::MAX)?;
-        core.map(pin).transpose()?;
-        Ok(harness)
-    }
-
-    /// Creates a harness in `directory`. Also returns its snapshot agent, which need not be run. A
-    /// snapshot is due every `every_records` records.
-    pub fn create(directory: &Path, every_records: u64) -> Result<(Self, SnapshotParts)> {
         let config = config(directory)?;
         format_journal(&config)?;
         let Recovered { machine, log, finish, .. } = recover(&config, |_| ())?;
         let counters = Counters::create(&directory.join("counters"))?;
         let platform = ThisMachine::shared();
         let path = OrderPath::new(&config, machine, log, 1, Default::default(), &platform, &counters)?;
-        let LogAccess { buffer, storage, meta, preparer, .. } = path.log;
+        let LogAccess { buffer, preparer, .. } = path.log;
         let done = Arc::new(AtomicBool::new(false));
         let thread = start_worker(SegmentWorker::new(preparer, None), &platform, &done)?;
         let preparer = Preparer { thread: Some(thread), done };
-        // Snapshots are triggered by record count and not by request: an agent that follows
-        // single-record batches may never reach the end of the log, which a request would wait for.
-        let config = SnapshotConfig { every_records, ..SnapshotConfig::default() };
-        let agent = SnapshotAgent::new(storage.clone(), meta, config, Arc::clone(&buffer), Arc::default(), &counters);
-        let snapshot_parts = SnapshotParts { agent, storage, newest: counters.counter(CounterId::SnapshotIndex) };
         let upstream: Vec<Box<dyn Agent>> =
             vec![Box::new(path.sequencer), Box::new(path.consensus.into_agent(path.solo)), Box::new(path.journal)];
         let ends = Ends::new(path.ends);
@@ -136,7 +112,8 @@ impl Harness {
         while harness.ends.status.leading().is_none() {
             harness.agents.cycle()?;
         }
-        Ok((harness, snapshot_parts))
+        core.map(pin).transpose()?;
+        Ok(harness)
     }
 
     /// Moves one record from ring to ring, with everything on this thread.
@@ -181,28 +158,17 @@ impl Ends {
         self.ingress.push(self.status.term_tag(), record)
     }
 
-    /// Returns whether the egress ring has an unread message.
-    #[inline(always)]
-    pub fn has_response(&mut self) -> bool {
-        self.egress.peek().is_some()
-    }
-
     /// Number of records that have been applied.
     pub fn applied(&self) -> u64 {
         self.status.applied_sequence().0
     }
 
-    /// Drains the egress ring, which would stall the pipeline when full. Returns the message and
-    /// byte counts.
-    pub fn drain(&mut self) -> (u64, u64) {
-        let (mut messages, mut bytes) = (0, 0);
-        while let Some(frame) = self.egress.peek() {
-            messages += 1;
-            bytes += frame.payload.len() as u64;
+    /// Drains the egress ring, which would stall the pipeline when full.
+    pub fn drain(&mut self) {
+        while self.egress.peek().is_some() {
             self.egress.advance();
         }
         self.egress.publish();
-        (messages, bytes)
     }
 }
 

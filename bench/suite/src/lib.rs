@@ -4,32 +4,28 @@
 //! venue's responses. Their figures and comparisons must never depend on the engine's memory or
 //! files.
 
-pub mod activation;
 pub mod book;
 pub mod bypass;
 pub mod catch_up;
 pub mod cli;
 pub mod cluster;
+pub mod codec;
 pub mod compare;
 pub mod echo;
 pub mod engine;
 pub mod failover;
 pub mod feed;
-pub mod flow;
 mod harness;
 pub mod html;
 pub mod itch;
 pub mod jitter;
 pub mod journal;
-pub mod layout;
 pub mod load;
 pub mod local;
 pub mod market;
 pub mod measure;
-pub mod micro;
 pub mod migration;
 pub mod replay;
 pub mod runner;
-pub mod snapshots;
 pub mod start;
 pub mod workload;

@@ -151,7 +151,6 @@ fn migrate(
 ) -> Result<Migration> {
     let harness = Harness::pinned(directory, arguments.core, arguments.worker_core)?;
     let mut load = Load::new(harness, stream)?;
-    load.is_timed = true;
     load.set_rate(rate);
     let begun_ns = load.now_ns();
     let mut requested_ns = u64::MAX;

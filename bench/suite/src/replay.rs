@@ -6,8 +6,7 @@
 //! *replay* does everything, like recovery and `journal replay`.
 
 pub mod builder;
-
-pub use crate::flow::records as flow;
+pub mod flow;
 
 use crate::measure::setting::Setting;
 use crate::measure::stats::per_second;

@@ -13,7 +13,7 @@
 //! `table` finds a connection by the addresses in a frame. These modules each wrap one kernel interface: `queue`
 //! (AF_XDP), `bpf` and `program` (the XDP program), `repair` (`TCP_REPAIR`), `injector` (passes frames to the kernel),
 //! `nic` and `netlink` (properties of a NIC), `capabilities`. `preflight` checks the host before start-up, partly by
-//! running the data path once (`self_test`). `capture` copies frames for tcpdump. `bare`, `loss` and `wire` are for
+//! running the data path once (`self_test`). `capture` copies frames for tcpdump. `loss` and `wire` are for
 //! benchmarks and tests.
 //!
 //! # Unsafe
@@ -21,7 +21,6 @@
 
 mod arrivals;
 mod backoff;
-mod bare;
 mod bpf;
 mod capabilities;
 mod capture;
@@ -46,12 +45,10 @@ mod queue;
 mod repair;
 mod requests;
 mod self_test;
-mod syn_flood;
 mod table;
 mod watcher;
 mod wire;
 
-pub use bare::BareNic;
 pub use bpf::XdpMode;
 pub use capabilities::{Retain, drop_bypass_capabilities};
 pub use capture::pcap_header;
@@ -65,5 +62,4 @@ pub use nic::{Interface, Nic, NicSettings, interfaces, nic_of};
 pub use preflight::{PreflightFinding, PreflightStatus, require_bypass, run_preflight};
 pub use repair::FallbackError;
 pub use requests::{BypassCommand, BypassRequests, BypassView};
-pub use syn_flood::SynFlood;
 pub use wire::VirtualWire;

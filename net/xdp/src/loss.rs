@@ -10,7 +10,7 @@ use crate::program;
 /// While this value exists, a NIC loses packets at random, received and sent ones.
 #[derive(Debug)]
 pub struct PacketLoss {
-    attached: Vec<OwnedFd>,
+    _attached: [OwnedFd; 2],
 }
 
 impl PacketLoss {
@@ -21,16 +21,6 @@ impl PacketLoss {
     pub fn new(nic: &str, lost: u32) -> io::Result<Self> {
         let nic = Nic::named(nic)?;
         let program = Program::load(ProgramKind::Scheduler, &program::random_drop(lost))?;
-        Ok(Self { attached: program.attach_both_ways(nic.index)?.into() })
-    }
-
-    /// Like [`PacketLoss::new`], for received packets only.
-    ///
-    /// # Errors
-    /// As [`PacketLoss::new`].
-    pub fn of_received(nic: &str, lost: u32) -> io::Result<Self> {
-        let mut both = Self::new(nic, lost)?;
-        both.attached.truncate(1);
-        Ok(both)
+        Ok(Self { _attached: program.attach_both_ways(nic.index)? })
     }
 }

@@ -1,10 +1,10 @@
 //! The measuring side: sends a message and spins until the response arrives.
 
-use super::server::{driver, few_connections};
+use super::server::driver;
 use super::{BYPASS, KERNEL, MESSAGE_BYTES, TIMEOUT};
 use anyhow::{Result, anyhow, bail};
 use lockstep_net::{CloseReason, ConnectionId, Connections, Driver, Handler, ListenerId};
-use lockstep_xdp::{BypassRequests, HostDriver};
+use lockstep_xdp::HostDriver;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
@@ -63,7 +63,7 @@ impl Client {
                 Ok(stream)
             })?),
             Some(interface) => {
-                let mut driver = Box::new(driver(interface, &few_connections(), BypassRequests::default())?);
+                let mut driver = Box::new(driver(interface)?);
                 let (id, responses) = retry_connect(address, || open(&mut driver, address))?;
                 Transport::Bypass(driver, id, responses)
             }
@@ -77,11 +77,6 @@ impl Client {
             Transport::Socket(_) => "none",
             Transport::Bypass(driver, ..) => driver.name(),
         }
-    }
-
-    /// Whether this side of the connection bypasses the kernel now.
-    pub fn is_bypassed(&self) -> bool {
-        matches!(&self.transport, Transport::Bypass(driver, ..) if driver.bypass_stats().is_some_and(|stats| stats.bypassed > 0))
     }
 
     /// Selects the connection's data path, kernel or bypass, on both sides.

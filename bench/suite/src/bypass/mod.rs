@@ -12,7 +12,6 @@
 
 mod client;
 mod server;
-pub mod targets;
 
 use crate::measure::latency::{Latency, Summary};
 use crate::measure::setting::Setting;

@@ -8,13 +8,10 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// A driver with kernel bypass for all its connections.
-pub fn driver(nic: &str, limits: &Limits, requests: BypassRequests) -> Result<HostDriver, NetError> {
+pub fn driver(nic: &str) -> Result<HostDriver, NetError> {
+    let requests = BypassRequests::default();
     let setup = BypassSetup { nic: nic.to_owned(), listen: None, bypasses_all: true, bypassed_max: u32::MAX, requests };
-    HostDriver::with_bypass(DriverKind::Auto, limits, &setup)
-}
-
-pub fn few_connections() -> Limits {
-    Limits { connections_max: 16, ..Limits::default() }
+    HostDriver::with_bypass(DriverKind::Auto, &Limits { connections_max: 16, ..Limits::default() }, &setup)
 }
 
 #[derive(Debug)]
@@ -52,7 +49,7 @@ impl Handler for Requests {
 
 impl Server {
     pub fn new(nic: &str, address: SocketAddr) -> Result<Self, NetError> {
-        let mut driver = driver(nic, &few_connections(), BypassRequests::default())?;
+        let mut driver = driver(nic)?;
         driver.listen(address, 16)?;
         Ok(Self { driver })
     }

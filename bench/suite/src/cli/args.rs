@@ -184,15 +184,6 @@ pub struct EchoArgs {
 }
 
 #[derive(Clone, Debug, Args)]
-pub struct FlowArgs {
-    /// LOBSTER message files or ITCH 5.0 files to compare with the model
-    pub files: Vec<PathBuf>,
-    /// Seed of the model's run.
-    #[arg(long, default_value_t = 1)]
-    pub seed: u64,
-}
-
-#[derive(Clone, Debug, Args)]
 pub struct ReplayMarketArgs {
     /// LOBSTER message files, plain or .xz (the order-book file next to each is found by its name), or ITCH 5.0 files,
     /// plain or .gz, recognised by `itch` in their names.

@@ -4,19 +4,16 @@ mod args;
 mod market;
 mod order;
 
-use crate::micro::{codec, ring};
 use crate::runner::{Output, OutputArgs, Verdict, exit_status, progress};
 use crate::start::restore;
 use crate::{
-    activation, book, bypass, catch_up, cluster, compare, engine, failover, feed, flow, jitter, journal, layout,
-    migration, replay, snapshots, start,
+    book, bypass, catch_up, cluster, codec, compare, engine, failover, feed, jitter, journal, migration, replay, start,
 };
 use anyhow::Result;
-use args::{EchoArgs, FlowArgs, OrderArgs, ReplayMarketArgs};
+use args::{EchoArgs, OrderArgs, ReplayMarketArgs};
 use clap::{Args, Subcommand};
 use lockstep_runtime::fatal::Fatal;
 use std::io::{self, Write};
-use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 
 /// The arguments of `lockstep bench`.
@@ -65,33 +62,15 @@ enum BenchCommand {
     /// Check the market data feed against its design targets
     #[command(hide = true)]
     Feed(feed::FeedArgs),
-    /// Check kernel bypass against its design targets, on virtual NICs
-    #[command(hide = true)]
-    BypassTargets(bypass::targets::TargetsArgs),
-    /// Measure the latency impact of activating a feature
-    #[command(hide = true)]
-    Activation(activation::ActivationArgs),
     /// Measure the migration that adds a field to every live order
     #[command(hide = true)]
     Migration(migration::MigrationArgs),
     /// Compare the start-up time from a snapshot of the previous release and of this one
     #[command(hide = true)]
     Start(start::StartArgs),
-    /// Measure the latency impact of snapshots that are taken on another core
-    #[command(hide = true)]
-    Snapshots(snapshots::SnapshotsArgs),
-    /// Compare all agents on one core with order entry on a separate core
-    #[command(hide = true)]
-    Layout(layout::LayoutArgs),
-    /// Measure a hand-off between two threads
-    #[command(hide = true)]
-    Ring(ring::RingArgs),
     /// Measure the encoding and decoding of one message
     #[command(hide = true)]
     Codec(codec::CodecArgs),
-    /// Compare the statistics of the order flow model with recorded market data
-    #[command(hide = true)]
-    Flow(FlowArgs),
 }
 
 /// Runs a bench and prints its report. The error has the exit code.
@@ -121,18 +100,9 @@ fn run_to(args: &BenchArgs, stdout: &mut dyn Write) -> Result<Verdict> {
         BenchCommand::Engine(args) => out.report("engine", &engine::run(args)?),
         BenchCommand::Compare(args) => out.report("compare", &compare::run(args)?),
         BenchCommand::Cluster(args) => out.report("cluster", &cluster::run(args)?),
-        BenchCommand::Activation(args) => out.report("activation", &activation::run(args)?),
         BenchCommand::Migration(args) => out.report("migration", &migration::run(args)?),
         BenchCommand::Start(args) => out.report("start", &start::run(args)?),
-        BenchCommand::Snapshots(args) => out.report("snapshots", &snapshots::run(args)?),
-        BenchCommand::Layout(args) => out.report("layout", &layout::run(args)?),
-        BenchCommand::Ring(args) => out.report("ring", &ring::run(args)?),
         BenchCommand::Codec(args) => out.report("codec", &codec::run(args)?),
-        BenchCommand::BypassTargets(args) => out.report("bypass-targets", &bypass::targets::run(args)?),
-        BenchCommand::Flow(args) => {
-            let files: Vec<_> = args.files.iter().map(PathBuf::as_path).collect();
-            out.report("flow", &flow::compare::compare(&files, args.seed)?)
-        }
         // The echo side runs until Ctrl-C ends the process. The kernel then detaches the XDP program.
         BenchCommand::Bypass(args) => match bypass::run(args, out.stdout, &AtomicBool::new(false))? {
             Some(report) => out.report("bypass", &report),

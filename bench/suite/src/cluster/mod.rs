@@ -14,15 +14,15 @@
 
 mod echo;
 mod node;
+mod placement;
 mod work;
 
 use crate::engine::stream::Stream;
-use crate::harness::{self};
+use crate::harness;
 use crate::journal::Raw;
 use crate::measure::latency::{Latency, Summary};
 use crate::measure::setting::Setting;
 use crate::measure::thread::{in_own_thread, join};
-use crate::micro::ring::Placement;
 use crate::runner::options::DirArgs;
 use crate::runner::table::latency_table;
 use crate::runner::{Report, Target, file_error, progress};
@@ -36,6 +36,7 @@ use lockstep_order_entry::{Network, Sockets};
 use lockstep_runtime::platform::ThisMachine;
 use lockstep_testkit::cluster::free_addresses;
 use node::{Node, config};
+use placement::Placement;
 use serde::Serialize;
 use std::fmt;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! An open-loop load on a harness, during which features can be activated and reverted.
+//! An open-loop load on a harness, during which features can be activated.
 //!
 //! Latency runs from a record's due time until its responses are in the egress ring. A stall
 //! therefore shows in every record that was due during it (no coordinated omission).
@@ -8,7 +8,6 @@ use crate::engine::stream::Stream;
 use crate::measure::clock::Clock;
 use lockstep_api::config::definition::record;
 use lockstep_core::{Feature, StateMachine};
-use lockstep_record::command::RevertFeature;
 use lockstep_runtime::fatal::Fatal;
 use std::collections::VecDeque;
 
@@ -31,8 +30,6 @@ pub(crate) struct Load<'a> {
     applied: u64,
     /// Operator records that are waiting for space in the ring.
     commands: VecDeque<Vec<u8>>,
-    /// Whether to measure the CPU time of each batch, which costs two system calls.
-    pub is_timed: bool,
 }
 
 impl<'a> Load<'a> {
@@ -52,7 +49,6 @@ impl<'a> Load<'a> {
             due_ns: 0,
             sent: VecDeque::with_capacity(1 << 16),
             commands: VecDeque::new(),
-            is_timed: false,
         })
     }
 
@@ -78,19 +74,13 @@ impl<'a> Load<'a> {
         self.commands.push_back(activation);
     }
 
-    pub fn revert(&mut self, feature: &Feature) {
-        let body = RevertFeature { feature: feature.number, instrument: 0 };
-        self.commands.push_back(record(&body, &[], "bench"));
-    }
-
     /// Sends the records that are due and runs each agent once. Calls `on_applied` with the due
     /// time and latency of each applied record, in ns. If the engine applied a batch, returns its
-    /// CPU time (0 unless `is_timed`).
+    /// CPU time.
     #[inline]
     pub fn cycle(&mut self, on_applied: &mut impl FnMut(u64, u64)) -> Result<Option<u64>, Fatal> {
         self.send();
-        let agents = &mut self.harness.agents;
-        let took = if self.is_timed { agents.timed_cycle()? } else { agents.cycle()?.then_some(0) };
+        let took = self.harness.agents.timed_cycle()?;
         let applied = self.harness.ends.applied();
         if applied != self.applied {
             let now_ns = self.now_ns();

@@ -151,17 +151,16 @@ impl ModelBook {
         }
     }
 
-    /// Matches an aggressor of `side` up to the price `limit`. Appends the quantity of each fill to
-    /// `fills`.
-    pub fn trade(&mut self, side: Side, limit: u64, quantity: u32, fills: &mut Vec<u32>) {
-        let mut traded = 0;
+    /// Matches an aggressor of `side` up to the price `limit`. Returns the number of fills.
+    pub fn trade(&mut self, side: Side, limit: u64, quantity: u32) -> u32 {
+        let (mut traded, mut fills) = (0, 0);
         while traded < quantity
             && let Some(slot) = self.front(side.opposite(), limit)
         {
             let open = self.get(slot).map_or(0, |order| order.open);
             let fill = open.min(quantity - traded);
             traded += fill;
-            fills.push(fill);
+            fills += 1;
             if fill == open {
                 self.remove(slot);
             } else if let Some(order) = self.orders[slot as usize].as_mut() {
@@ -169,6 +168,7 @@ impl ModelBook {
                 order.executed += fill;
             }
         }
+        fills
     }
 
     /// The oldest order at the best price of `side`, if the price is within the limit of an opposite order.

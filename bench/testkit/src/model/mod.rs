@@ -2,7 +2,7 @@
 //!
 //! All arithmetic is on integers, so a seed gives the same flow on every machine. The model assumes that its events are
 //! applied in order. Across sessions some overtake others, and a few cancels then name orders that are gone, as in a
-//! real market. `lockstep bench flow` compares its statistics with recorded market data.
+//! real market. docs/design/flow-model.md compares its statistics with recorded market data.
 
 mod book;
 pub mod options;
@@ -83,8 +83,6 @@ pub struct Flow {
     slot_count: u32,
     /// Mean of the table of gaps in ppm, which scales it to the rate.
     gap_mean_ppm: u64,
-    /// The quantity of each execution that the last event should cause.
-    fills: Vec<u32>,
 }
 
 impl Flow {
@@ -114,7 +112,6 @@ impl Flow {
             traders: options.traders,
             slot_count,
             gap_mean_ppm: quantile_mean(options.behaviour.gaps_ppm).max(1),
-            fills: Vec::new(),
         })
     }
 
@@ -126,12 +123,6 @@ impl Flow {
     /// Number of orders that should be resting, over all symbols.
     pub fn live_count(&self) -> usize {
         self.symbols.iter().map(|symbol| symbol.book.live_count()).sum()
-    }
-
-    /// The quantity of each execution that the last event should cause. Empty unless it was an
-    /// aggressor.
-    pub fn last_fills(&self) -> &[u32] {
-        &self.fills
     }
 
     /// Assumed best price on a side of a symbol.
@@ -148,14 +139,7 @@ impl Flow {
         let at_ns = symbol.next_ns;
         let gap_ns = u128::from(gap_ppm) * u128::from(symbol.mean_gap_ns) / u128::from(self.gap_mean_ppm);
         symbol.next_ns = at_ns.saturating_add(u64::try_from(gap_ns).unwrap_or(u64::MAX));
-        self.fills.clear();
-        let mut draw = Draw {
-            fills: &mut self.fills,
-            random: &mut self.random,
-            behaviour: &self.behaviour,
-            traders: self.traders,
-            symbol,
-        };
+        let mut draw = Draw { random: &mut self.random, behaviour: &self.behaviour, traders: self.traders, symbol };
         let (trader, action) = draw.next();
         FlowEvent { at_ns, symbol: index as u16, trader, action }
     }
@@ -163,7 +147,6 @@ impl Flow {
 
 /// Draws one event in one symbol.
 struct Draw<'a> {
-    fills: &'a mut Vec<u32>,
     random: &'a mut Random,
     behaviour: &'a Behaviour,
     traders: u16,
@@ -361,8 +344,7 @@ impl Draw<'_> {
             Side::Buy => price + through,
             Side::Sell => price.saturating_sub(through).max(self.symbol.options.tick),
         };
-        self.symbol.book.trade(side, limit, quantity, self.fills);
-        let fills = self.fills.len() as u32;
+        let fills = self.symbol.book.trade(side, limit, quantity);
         self.symbol.last_aggressor = side;
         let trader = self.trader();
         let action = FlowAction::Aggress { side, price: limit, quantity, fills };

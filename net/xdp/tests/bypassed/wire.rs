@@ -4,7 +4,7 @@
 
 pub use crate::common::wire::*;
 use lockstep_net::sockopt;
-use lockstep_xdp::{SynFlood, VirtualWire};
+use lockstep_xdp::VirtualWire;
 use rustix::io::Errno;
 use rustix::net::sockopt::{set_socket_linger, set_socket_reuseaddr, set_tcp_quickack};
 use rustix::net::{AddressFamily, Protocol, SendFlags, SocketFlags, SocketType, ipproto};
@@ -43,14 +43,38 @@ pub fn try_run(line: &str) -> Result<(), String> {
 
 /// Sends up to 10,000 SYNs a second, until `stop` is set. Returns their number.
 pub fn flood(to: SocketAddrV4, stop: &AtomicBool) -> u64 {
-    let mut flood = SynFlood::new(to).unwrap();
+    let (socket, mut sent) = (socket(SocketType::RAW, Some(ipproto::RAW)), 0);
     while !stop.load(Ordering::Relaxed) {
         for _ in 0..10 {
-            flood.send();
+            // A flood may lose packets.
+            let _ = send_raw(&socket, &syn(to, sent), to);
+            sent += 1;
         }
         thread::sleep(Duration::from_millis(1));
     }
-    flood.sent()
+    sent
+}
+
+/// The IP packet of SYN `number`, from an address that never responds. The kernel fills in the IP checksum.
+fn syn(to: SocketAddrV4, number: u64) -> [u8; 40] {
+    let mut packet = [0; 40];
+    let source = [10, 77, 0, 3 + (number % 250) as u8];
+    packet[0] = 0x45;
+    packet[2..4].copy_from_slice(&40u16.to_be_bytes());
+    packet[8..10].copy_from_slice(&[64, 6]);
+    packet[12..16].copy_from_slice(&source);
+    packet[16..20].copy_from_slice(&to.ip().octets());
+    packet[20..22].copy_from_slice(&(1_024 + (number / 250 % 60_000) as u16).to_be_bytes());
+    packet[22..24].copy_from_slice(&to.port().to_be_bytes());
+    packet[32..36].copy_from_slice(&[0x50, 2, 0xff, 0xff]);
+    // The checksum of TCP covers the addresses, the protocol (6) and the length (20), too.
+    let words = packet[12..].chunks(2);
+    let mut sum: u32 = words.map(|w| u32::from(u16::from_be_bytes([w[0], w[1]]))).sum();
+    sum += 6 + 20;
+    sum = (sum & 0xffff) + (sum >> 16);
+    sum = (sum & 0xffff) + (sum >> 16);
+    packet[36..38].copy_from_slice(&(!sum as u16).to_be_bytes());
+    packet
 }
 
 /// A counter of this side's network stack, with the names of `nstat`.
@@ -187,7 +211,7 @@ pub fn forge_at(
     flags: u8,
     is_damaged: bool,
 ) {
-    let mut packet = SynFlood::packet(to, 0);
+    let mut packet = syn(to, 0);
     packet[12..16].copy_from_slice(&from.ip().octets());
     packet[20..22].copy_from_slice(&from.port().to_be_bytes());
     packet[24..28].copy_from_slice(&sequence.to_be_bytes());

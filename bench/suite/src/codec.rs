@@ -1,7 +1,10 @@
 //! `bench codec`: measures the decoding of one request in order entry and the encoding of one
 //! response in the engine, without sockets.
+//!
+//! Each is compared with an empty loop, and a hash of the results shows that the work was done.
 
-use super::{MicroReport, Row};
+mod report;
+
 use crate::measure::clock::Clock;
 use crate::measure::hash::ResultHash;
 use crate::measure::setting::Setting;
@@ -14,6 +17,7 @@ use lockstep_record::event::{CancelReason, Canceled, Delivery, Event, Executed, 
 use lockstep_record::{ConnectionEpoch, MatchNumber, Price, Record, SessionId, Side, Source, StreamNumber};
 use lockstep_wire::ouch::{encode_sequenced, write_command};
 use lockstep_wire::soup::{encode_unsequenced, split_client};
+use report::{CodecReport, Row};
 use std::hint::black_box;
 
 /// Number of distinct messages. They stay in the L1 cache, like freshly received ones.
@@ -34,7 +38,7 @@ pub struct CodecArgs {
 }
 
 /// Measures all rows, interleaved round by round.
-pub fn run(arguments: &CodecArgs) -> Result<MicroReport> {
+pub fn run(arguments: &CodecArgs) -> Result<CodecReport> {
     if let Some(core) = arguments.core {
         pin(core)?;
     }
@@ -59,7 +63,7 @@ pub fn run(arguments: &CodecArgs) -> Result<MicroReport> {
         time(&mut rows[3], |at, out| encode_sequenced(&delivery(at), &Event::Executed(&executed[at]), out));
         time(&mut rows[4], |at, out| encode_sequenced(&delivery(at), &Event::Canceled(&canceled[at]), out));
     }
-    Ok(MicroReport { setting, rows })
+    Ok(CodecReport { setting, rows })
 }
 
 /// Measures one round. `operation(number of the message, output)` returns the length of its output.

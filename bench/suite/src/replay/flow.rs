@@ -3,7 +3,7 @@
 //!
 //! The output depends only on the seed. The number of live orders is bounded.
 
-use crate::replay::builder::{BuildError, JournalBuilder, Records};
+use super::builder::{BuildError, JournalBuilder, Records};
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{
     CancelOrder, DayOpen, DefineFirm, DefineInstrument, DefineSession, EnterOrder, Login, ReplaceOrder, SetBounds,

@@ -1,10 +1,4 @@
-//! `bench ring` and `bench codec`: measure one hand-off between threads, and the encoding and
-//! decoding of one message.
-//!
-//! Each is compared with an empty loop, and a hash of the results shows that the work was done.
-
-pub mod codec;
-pub mod ring;
+//! The results of `bench codec`.
 
 use crate::measure::hash::ResultHash;
 use crate::measure::setting::Setting;
@@ -30,7 +24,7 @@ pub struct Row {
 }
 
 impl Row {
-    fn new(name: &'static str, operations: u64) -> Self {
+    pub(super) fn new(name: &'static str, operations: u64) -> Self {
         Self {
             name,
             operations,
@@ -44,7 +38,7 @@ impl Row {
 
     /// Adds a round. Panics if its result hash differs from that of earlier rounds, which means
     /// that it did different work.
-    fn round(&mut self, elapsed_ns: u64, hash: ResultHash) {
+    pub(super) fn round(&mut self, elapsed_ns: u64, hash: ResultHash) {
         assert!(
             self.rounds_ps.is_empty() || self.result_hash == hash,
             "{}: two rounds with different results",
@@ -59,18 +53,18 @@ impl Row {
 }
 
 #[derive(Clone, Debug, Serialize)]
-pub struct MicroReport {
+pub struct CodecReport {
     pub setting: Setting,
     pub rows: Vec<Row>,
 }
 
-impl Report for MicroReport {
+impl Report for CodecReport {
     fn setting(&self) -> Option<&Setting> {
         Some(&self.setting)
     }
 }
 
-impl fmt::Display for MicroReport {
+impl fmt::Display for CodecReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut table = report_table(["operation", "count", "median ns", "best", "worst", "result hash"]);
         let ns = |ps: u64| decimal(ps as f64 / 1e3);

@@ -1,8 +1,10 @@
 //! Holds the admin protocol and the configuration files to what each release has published (docs/reference/compatibility.md).
 //!
-//! `golden/RELEASE` has sample files, sample commands, and `facts.txt`: one line for each field, value and key of that release, and
-//! for what it made of each sample. Every later build must produce all of these lines. The directory of a `-dev` version
-//! begins as a copy of the last release's. Extend its samples, and run this test with `LOCKSTEP_BLESS=1`, which writes only that directory.
+//! `golden/RELEASE` has what that release added, if anything: sample files, sample commands, and `facts.txt`. That file has one line
+//! for each field, value and key, and for what the release made of each sample. Every later build must produce all of these lines.
+//! The only line that a release may withdraw is that an input is required; it repeats the line after a `-`.
+//!
+//! Put new samples into the directory of the `-dev` version, and run this test with `LOCKSTEP_BLESS=1`, which writes only its `facts.txt`.
 //! The lines have the names of types, so a renamed type needs `#[schemars(rename)]`.
 #![allow(clippy::disallowed_methods)]
 
@@ -29,19 +31,23 @@ const THIS_RELEASE: &str = concat!(
 struct Facts(BTreeSet<String>);
 
 impl Facts {
-    fn of(release: &Path) -> Self {
+    /// The facts of this build, with the samples of all releases.
+    fn of_this_build() -> Self {
         let mut facts = Self::default();
         facts.add_type::<Command>("request");
         facts.add_type::<Config>("node");
         facts.add_type::<GatewayConfig>("gateway");
         facts.add_replies();
-        for (text, command) in commands(release) {
+        for (text, command) in commands() {
             // The checksum of these bytes identifies a retry, also at a leader of another release.
             let written = serde_json::to_string(&command).unwrap();
             facts.add(format!("written {text} as {written}"));
         }
-        for file in entries(release) {
+        let mut names = BTreeSet::new();
+        for file in releases().iter().flat_map(|release| entries(release)) {
             if file.extension().is_some_and(|it| it == "toml") {
+                let is_new = names.insert(file.file_name().unwrap().to_owned());
+                assert!(is_new, "{}: an earlier release has a sample of this name; choose another", file.display());
                 facts.add_configuration(&file);
             }
         }
@@ -137,23 +143,36 @@ impl Facts {
     }
 
     /// How these facts break with those of a release.
-    fn conflicts(&self, released: &str) -> Vec<String> {
-        let old: BTreeSet<_> = released.lines().collect();
+    fn conflicts(&self, released: &Self) -> Vec<String> {
+        let old = &released.0;
         // An input may become optional.
         let may_go = |fact: &str| fact.ends_with(" required") && !fact.starts_with("reply ");
-        let gone = old.iter().filter(|fact| !self.0.contains(**fact) && !may_go(fact));
+        let gone = old.difference(&self.0).filter(|fact| !may_go(fact));
         let is_in_old_type = |fact: &str| {
             let owner = fact.split_inclusive('.').next().unwrap();
             old.iter().any(|fact| fact.starts_with(owner))
         };
-        let new = self.0.iter().filter(|fact| !old.contains(fact.as_str()));
+        let new = self.0.difference(old);
         let required = new.filter(|fact| fact.ends_with(" required") && is_in_old_type(fact));
         let gone = gone.map(|fact| format!("changed or removed: {fact}"));
         gone.chain(required.map(|fact| format!("new: {fact}"))).collect()
     }
 
-    fn text(&self) -> String {
-        self.0.iter().flat_map(|fact| [fact, "\n"]).collect()
+    /// The `facts.txt` that leads from `earlier` to these facts.
+    fn changes_since(&self, earlier: &Self) -> String {
+        let withdrawn = earlier.0.difference(&self.0).flat_map(|fact| ["-", fact, "\n"]);
+        withdrawn.chain(self.0.difference(&earlier.0).flat_map(|fact| [fact, "\n"])).collect()
+    }
+
+    /// Applies the `facts.txt` of the next release.
+    fn apply(&mut self, changes: &str) {
+        for line in changes.lines() {
+            let has_changed = match line.strip_prefix('-') {
+                Some(fact) => self.0.remove(fact),
+                None => self.0.insert(line.to_owned()),
+            };
+            assert!(has_changed, "an earlier release says the same: {line}");
+        }
     }
 }
 
@@ -177,40 +196,57 @@ fn entries(directory: &Path) -> Vec<PathBuf> {
     entries.map(|entry| entry.unwrap().path()).collect()
 }
 
-fn commands(release: &Path) -> Vec<(String, Command)> {
+/// The directories of the releases, oldest first.
+fn releases() -> Vec<PathBuf> {
+    let mut releases = entries(Path::new(GOLDEN));
+    releases.sort_by_key(|release| {
+        let version = release.file_name().unwrap().to_str().unwrap();
+        Vec::from_iter(version.split('.').map(|number| number.parse::<u32>().expect(version)))
+    });
+    assert!(releases[0].ends_with("0.1.0"), "{releases:?}");
+    releases
+}
+
+/// A release that adds nothing to a file does not have it.
+fn additions(file: &Path) -> String {
+    if file.exists() { fs::read_to_string(file).unwrap() } else { String::new() }
+}
+
+/// The sample commands of all releases.
+fn commands() -> Vec<(String, Command)> {
     let parse = |line: &str| {
         let request = Request::parse(format!(r#"{{"version":0,"command":{line}}}"#).as_bytes());
         (line.to_owned(), request.expect(line).command)
     };
-    let text = fs::read_to_string(release.join("commands.jsonl")).unwrap();
-    text.lines().map(parse).collect()
+    let texts = Vec::from_iter(releases().iter().map(|release| additions(&release.join("commands.jsonl"))));
+    texts.iter().flat_map(|text| text.lines()).map(parse).collect()
 }
 
 #[test]
 fn every_release_is_still_understood() {
-    let releases = entries(Path::new(GOLDEN));
-    assert!(!releases.is_empty());
-    let is_unreleased = env!("CARGO_PKG_VERSION_PRE") == "dev";
-    for release in releases {
-        let (facts, file) = (Facts::of(&release), release.join("facts.txt"));
-        if !release.ends_with(THIS_RELEASE) {
-            let conflicts = facts.conflicts(&fs::read_to_string(file).unwrap());
-            assert!(conflicts.is_empty(), "{}: {conflicts:#?}", release.display());
-        } else if is_unreleased && std::env::var_os("LOCKSTEP_BLESS").is_some() {
-            fs::write(file, facts.text()).unwrap();
-        } else {
-            assert!(
-                fs::read_to_string(&file).unwrap() == facts.text(),
-                "{} is stale: unless {THIS_RELEASE} is released, run `LOCKSTEP_BLESS=1 cargo test -p lockstep-api`",
-                file.display()
-            );
-        }
+    let (facts, mut released) = (Facts::of_this_build(), Facts::default());
+    for release in releases().iter().filter(|release| !release.ends_with(THIS_RELEASE)) {
+        released.apply(&additions(&release.join("facts.txt")));
+        let conflicts = facts.conflicts(&released);
+        assert!(conflicts.is_empty(), "{}: {conflicts:#?}", release.display());
     }
+    let directory = Path::new(GOLDEN).join(THIS_RELEASE);
+    let (file, changes) = (directory.join("facts.txt"), facts.changes_since(&released));
+    if additions(&file) == changes {
+        return;
+    }
+    assert!(
+        env!("CARGO_PKG_VERSION_PRE") == "dev" && std::env::var_os("LOCKSTEP_BLESS").is_some(),
+        "{} is stale: unless {THIS_RELEASE} is released, run `LOCKSTEP_BLESS=1 cargo test -p lockstep-api`. Expected:\n{changes}",
+        file.display()
+    );
+    fs::create_dir_all(directory).unwrap();
+    if changes.is_empty() { fs::remove_file(file) } else { fs::write(file, changes) }.unwrap();
 }
 
 #[test]
-fn every_command_with_an_idempotency_key_has_a_sample_in_this_release() {
-    let samples = commands(&Path::new(GOLDEN).join(THIS_RELEASE));
+fn every_command_with_an_idempotency_key_has_a_sample() {
+    let samples = commands();
     for command in Command::ALL {
         let reply = (command.reply_schema)(&mut SchemaGenerator::default());
         let has_key = reply.as_value()["$ref"] == "#/$defs/CommandResult";
@@ -219,16 +255,30 @@ fn every_command_with_an_idempotency_key_has_a_sample_in_this_release() {
     }
 }
 
+fn facts_of(lines: &str) -> Facts {
+    Facts(lines.lines().map(str::to_owned).collect())
+}
+
 #[test]
 fn only_incompatible_changes_are_conflicts() {
-    let released = "reply A.x: string\nreply A.x required\nrequest B.y required\n";
-    let conflicts = |now: &str| Facts(now.lines().map(str::to_owned).collect()).conflicts(released);
+    let released = facts_of("reply A.x: string\nreply A.x required\nrequest B.y required\n");
+    let conflicts = |now: &str| facts_of(now).conflicts(&released);
     let extended = "reply A.x: string\nreply A.x required\nreply A.z: string\nreply C.z required";
     assert_eq!(conflicts(extended), [""; 0]);
     assert_eq!(
         conflicts("reply A.x: integer\nreply A.z required"),
         ["changed or removed: reply A.x required", "changed or removed: reply A.x: string", "new: reply A.z required"]
     );
+}
+
+#[test]
+fn an_input_that_became_optional_stays_optional() {
+    let mut released = facts_of("request B.y: string\nrequest B.y required");
+    let changes = facts_of("request B.y: string\nrequest B.z: string").changes_since(&released);
+    assert_eq!(changes, "-request B.y required\nrequest B.z: string\n");
+    released.apply(&changes);
+    let required_again = facts_of("request B.y: string\nrequest B.y required\nrequest B.z: string");
+    assert_eq!(required_again.conflicts(&released), ["new: request B.y required"]);
 }
 
 #[test]

@@ -1,11 +1,15 @@
 //! Snapshots and seals of a running node, as an operator requests them and an auditor checks them.
 
-use crate::common::{Fixture, LAYOUT, plan, run, stop_cleanly, wait_until};
+use crate::common::{Fixture, LAYOUT, binary, plan, run, stop_cleanly, wait_until};
 use crate::raw::{Raw, bid, cancel, packet};
 use crate::venue::{VenueDir, VenueOptions};
+use lockstep_runtime::counters::CounterId;
+use lockstep_runtime::signals;
+use lockstep_testkit::child::WithDeadline;
 use serde_json::Value;
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
 
 const SNAPSHOTS: &str = "[[thread]]\nidle = \"park\"\nagents = [\"snapshot\"]";
 
@@ -100,6 +104,44 @@ fn tool_takes_snapshot_if_node_has_no_agent() {
     assert_eq!(verified.status.code(), Some(0), "{verified:?}");
 }
 
+/// The batch and the record of the last snapshot that `lockstep snapshotter` has reported.
+fn newest_snapshot(printed: &str) -> Option<(u64, u64)> {
+    printed.lines().rev().find_map(|line| {
+        let (batch, rest) = line.strip_prefix("snapshot after batch ")?.split_once(", record ")?;
+        Some((batch.parse().ok()?, rest.split_once(':')?.0.parse().ok()?))
+    })
+}
+
+#[test]
+fn snapshotter_follows_a_running_node() {
+    let (fixture, venue) = Fixture::serving(plan());
+    let directory = &fixture.directory;
+    let mut command = Command::new(binary());
+    command.args(["snapshotter", &data(directory), "--every-records", "1", "--log-buffer"]).arg(directory.log_buffer());
+    let mut snapshotter = command.start().expect("a process");
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
+    // The second orders are entered after a snapshot, so only a process that follows the log has them.
+    for from in [1, 6] {
+        let before = fixture.counter(CounterId::AppliedSequence);
+        trade(&mut client, from, 5);
+        wait_until("a snapshot with these ten requests", || {
+            assert!(!snapshotter.has_ended().expect("a status"), "{:?}", snapshotter.finish());
+            newest_snapshot(&snapshotter.stdout()).is_some_and(|(_, record)| record >= before + 10)
+        });
+    }
+    signals::terminate(snapshotter.id()).expect("a signal");
+    let output = snapshotter.finish().expect("an exit");
+    let printed = snapshotter.stdout();
+    assert!(output.status.success() && !printed.contains("snapshot failed"), "{output:?}");
+    stop_cleanly(venue);
+    let verified = run(&["snapshot", "verify", &data(directory), "--replay"]);
+    assert_eq!(verified.status.code(), Some(0), "{verified:?}");
+    let (batch, record) = newest_snapshot(&printed).expect("a snapshot");
+    let expected = format!("from the snapshot after batch {batch}, record {record}");
+    let lines = stop_cleanly(fixture.start()).lines;
+    assert!(lines.iter().any(|line| line.ends_with(&expected)), "no {expected:?} in {lines:#?}");
+}
+
 struct Sealed {
     fixture: Fixture,
     key: PathBuf,
@@ -149,7 +191,7 @@ fn sealed() -> Sealed {
     let (key, wrong_key) = (directory.join("seal.key"), directory.join("wrong.key"));
     fs::write(&key, b"sixteen bytes and a few more").expect("key");
     fs::write(&wrong_key, b"another key of sixteen bytes").expect("key");
-    crate::venue::format(crate::common::binary(), &fixture.directory).expect("format");
+    crate::venue::format(binary(), &fixture.directory).expect("format");
     let sealed = Sealed { fixture, key, wrong_key, anchors: directory.join("anchors") };
     let venue = sealed.fixture.start();
     let mut client = Raw::logged_in(venue.address, &sealed.fixture.directory, 1, 1);

@@ -193,7 +193,8 @@ fn huge_bytes(memory: &[u8]) -> u64 {
 }
 
 /// A file filled with zeros, opened for direct, synchronous writes. It is removed at the end.
-pub(crate) struct Raw {
+#[derive(Debug)]
+pub struct Raw {
     file: File,
     path: PathBuf,
     buffer: Vec<u8>,
@@ -201,7 +202,7 @@ pub(crate) struct Raw {
 }
 
 impl Raw {
-    pub(crate) fn create(path: &Path, length: u64) -> Result<Self> {
+    pub fn create(path: &Path, length: u64) -> Result<Self> {
         Self::open(path, length).map_err(file_error(path))
     }
 
@@ -253,7 +254,7 @@ impl Raw {
         Ok(rate(bytes, begun))
     }
 
-    pub(crate) fn singles(&self, size: usize, count: u32, times_ns: &mut Vec<u64>) -> Result<()> {
+    pub fn singles(&self, size: usize, count: u32, times_ns: &mut Vec<u64>) -> Result<()> {
         for at in 0..u64::from(count) {
             let begun = Instant::now();
             self.write(size, at * size as u64)?;

@@ -4,6 +4,7 @@
 
 pub mod affinity;
 pub mod agent;
+pub mod allocation;
 pub mod capabilities;
 pub mod clock;
 pub mod counters;

@@ -6,7 +6,6 @@
 #![cfg_attr(not(test), warn(clippy::print_stdout))]
 
 mod admin;
-mod allocation;
 mod config_file;
 #[cfg(test)]
 mod convention;
@@ -27,6 +26,7 @@ mod snapshotter;
 mod tuning;
 
 use clap::{CommandFactory, Parser, Subcommand};
+use lockstep_runtime::allocation::{self, CountingAllocator};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -110,6 +110,9 @@ enum Command {
     #[command(hide = true)]
     Reference(reference::ReferenceArguments),
 }
+
+#[global_allocator]
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn main() -> std::process::ExitCode {
     let arguments = Arguments::parse();

@@ -175,7 +175,7 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
     crate::setup::first_start::create_journal(&config)?;
     let restarter = NodeRestarter::new(&path, &config);
     let options = NodeOptions {
-        allocation_count: Some(crate::allocation::count),
+        allocation_count: Some(lockstep_runtime::allocation::count),
         accept_clock: arguments.accept_clock,
         report: event_log::print,
         restarter: restarter.clone(),

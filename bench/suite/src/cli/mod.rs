@@ -1,19 +1,16 @@
-//! The subcommands of `lockstep bench`. Those that only developers need are hidden from the help.
+//! The subcommands of `lockstep bench`. Those that only developers need are in `bench/dev`.
 
 mod args;
 mod market;
 mod order;
 
-use crate::runner::{Output, OutputArgs, Verdict, exit_status, progress};
-use crate::start::restore;
-use crate::{
-    book, bypass, catch_up, cluster, codec, compare, engine, failover, feed, jitter, journal, migration, replay, start,
-};
+use crate::runner::{Output, OutputArgs, Verdict, execute};
+use crate::{book, bypass, catch_up, codec, compare, engine, failover, jitter, journal, replay, restore};
 use anyhow::Result;
 use args::{EchoArgs, OrderArgs, ReplayMarketArgs};
 use clap::{Args, Subcommand};
 use lockstep_runtime::fatal::Fatal;
-use std::io::{self, Write};
+use std::io::Write;
 use std::sync::atomic::AtomicBool;
 
 /// The arguments of `lockstep bench`.
@@ -56,31 +53,15 @@ enum BenchCommand {
     ReplayMarket(ReplayMarketArgs),
     /// Compare two files of JSON reports
     Compare(compare::CompareArgs),
-    /// Measure the commit latency of a cluster, and the leader's cost per record
-    #[command(hide = true)]
-    Cluster(cluster::ClusterArgs),
-    /// Check the market data feed against its design targets
-    #[command(hide = true)]
-    Feed(feed::FeedArgs),
-    /// Measure the migration that adds a field to every live order
-    #[command(hide = true)]
-    Migration(migration::MigrationArgs),
-    /// Compare the start-up time from a snapshot of the previous release and of this one
-    #[command(hide = true)]
-    Start(start::StartArgs),
     /// Measure the encoding and decoding of one message
+    // Only the instruction ratchet needs it, which counts in the shipped binary.
     #[command(hide = true)]
     Codec(codec::CodecArgs),
 }
 
 /// Runs a bench and prints its report. The error has the exit code.
 pub fn run(args: &BenchArgs) -> Result<(), Fatal> {
-    // `serve` does the same. If this fails, the page faults show up in the figures.
-    let _ = lockstep_runtime::mlock::prefault_binary();
-    progress::enable();
-    let outcome = run_to(args, &mut io::stdout());
-    progress::clear();
-    exit_status(outcome)
+    execute(|stdout| run_to(args, stdout))
 }
 
 fn run_to(args: &BenchArgs, stdout: &mut dyn Write) -> Result<Verdict> {
@@ -89,7 +70,6 @@ fn run_to(args: &BenchArgs, stdout: &mut dyn Write) -> Result<Verdict> {
         BenchCommand::Order(args) => order::order(args, out),
         BenchCommand::Echo(args) => order::echo(args, out),
         BenchCommand::ReplayMarket(args) => market::replay_market(args, out),
-        BenchCommand::Feed(args) => feed::run(args, out),
         BenchCommand::Jitter(args) => out.report("jitter", &jitter::run(args)?),
         BenchCommand::Journal(args) => out.report("journal", &journal::run(args)?),
         BenchCommand::Failover(args) => out.report("failover", &failover::run(args)?),
@@ -99,9 +79,6 @@ fn run_to(args: &BenchArgs, stdout: &mut dyn Write) -> Result<Verdict> {
         BenchCommand::Book(args) => out.report("book", &book::run(args)?),
         BenchCommand::Engine(args) => out.report("engine", &engine::run(args)?),
         BenchCommand::Compare(args) => out.report("compare", &compare::run(args)?),
-        BenchCommand::Cluster(args) => out.report("cluster", &cluster::run(args)?),
-        BenchCommand::Migration(args) => out.report("migration", &migration::run(args)?),
-        BenchCommand::Start(args) => out.report("start", &start::run(args)?),
         BenchCommand::Codec(args) => out.report("codec", &codec::run(args)?),
         // The echo side runs until Ctrl-C ends the process. The kernel then detaches the XDP program.
         BenchCommand::Bypass(args) => match bypass::run(args, out.stdout, &AtomicBool::new(false))? {

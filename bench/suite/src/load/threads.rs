@@ -77,7 +77,7 @@ struct ProcessSample {
 }
 
 /// The CPU time so far of the thread with this name, in ns.
-pub(crate) fn cpu_time_ns(process: u32, name: &str) -> io::Result<u64> {
+pub fn cpu_time_ns(process: u32, name: &str) -> io::Result<u64> {
     let thread = threads_of(process)?.into_iter().find(|it| it.name == name);
     let ran_ns = thread.map(|it| it.schedule.ran_ns).filter(|ns| *ns > 0);
     ran_ns.ok_or_else(|| io::Error::other(format!("process {process} has no schedstat for a thread {name}")))

@@ -9,5 +9,4 @@ pub mod latency;
 pub mod setting;
 pub mod stats;
 pub mod thread;
-pub mod thread_time;
 pub mod ticks;

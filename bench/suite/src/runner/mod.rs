@@ -96,7 +96,8 @@ pub struct OutputArgs {
 }
 
 /// Writes the output of one bench command.
-pub(crate) struct Output<'a> {
+#[expect(missing_debug_implementations, reason = "a writer has no debug form")]
+pub struct Output<'a> {
     pub args: &'a OutputArgs,
     pub stdout: &'a mut dyn Write,
 }
@@ -175,8 +176,18 @@ impl<R: Report> Display for Document<'_, R> {
     }
 }
 
+/// Runs a bench as the process's command, with a progress bar. The error has the exit code.
+pub fn execute(bench: impl FnOnce(&mut dyn Write) -> Result<Verdict>) -> Result<(), Fatal> {
+    // `serve` does the same. If this fails, the page faults show up in the figures.
+    let _ = lockstep_runtime::mlock::prefault_binary();
+    progress::enable();
+    let outcome = bench(&mut io::stdout());
+    progress::clear();
+    exit_status(outcome)
+}
+
 /// Maps the outcome of any bench to its exit code (docs/how-to/bench.md).
-pub(crate) fn exit_status(outcome: Result<Verdict>) -> Result<(), Fatal> {
+fn exit_status(outcome: Result<Verdict>) -> Result<(), Fatal> {
     let (code, message) = match outcome {
         Ok(Verdict::Ok) => return Ok(()),
         Ok(Verdict::TargetMissed) => (ExitCode::TargetMissed, "a target was missed; see the report".to_owned()),
@@ -187,7 +198,7 @@ pub(crate) fn exit_status(outcome: Result<Verdict>) -> Result<(), Fatal> {
 }
 
 /// Adds the path to an I/O error.
-pub(crate) fn file_error(path: &Path) -> impl Fn(io::Error) -> anyhow::Error {
+pub fn file_error(path: &Path) -> impl Fn(io::Error) -> anyhow::Error {
     move |error| anyhow!("{}: {error}", path.display())
 }
 

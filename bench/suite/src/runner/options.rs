@@ -26,7 +26,7 @@ pub struct DirArgs {
 
 impl DirArgs {
     /// Creates the directory and calls `bench` with it. After an error the directory stays, with the nodes' logs.
-    pub(crate) fn with<T>(&self, bench: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
+    pub fn with<T>(&self, bench: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
         let dir = create_run_dir(self.dir.as_deref(), "bench")?;
         let report = bench(&dir).map_err(|error| {
             // This succeeds only if the bench has written nothing.
@@ -51,7 +51,7 @@ impl DirArgs {
 }
 
 /// Parses a duration such as `2s` or `1m30s` that must be within `range`.
-pub(crate) fn duration_in(range: RangeInclusive<Duration>) -> impl Fn(&str) -> Result<Duration, String> + Clone {
+pub fn duration_in(range: RangeInclusive<Duration>) -> impl Fn(&str) -> Result<Duration, String> + Clone {
     move |text| {
         let ns = notation::parse_duration(text).map_err(|error| error.to_string())?;
         let [min, max] = [range.start(), range.end()].map(|limit| notation::duration(limit.as_nanos() as u64));
@@ -61,7 +61,7 @@ pub(crate) fn duration_in(range: RangeInclusive<Duration>) -> impl Fn(&str) -> R
 }
 
 /// Parses a size such as `64MiB` that must be within `range`, in bytes.
-pub(crate) fn size_in(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64, String> + Clone {
+pub fn size_in(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64, String> + Clone {
     move |text| {
         let bytes = Bytes::parse(text)?;
         let [min, max] = [*range.start(), *range.end()].map(Bytes::format);

@@ -34,7 +34,7 @@ pub(crate) fn enable() {
 }
 
 /// Yields `items`, and advances the bar before each one.
-pub(crate) fn track<I: ExactSizeIterator>(unit: &'static str, items: I) -> impl Iterator<Item = I::Item> {
+pub fn track<I: ExactSizeIterator>(unit: &'static str, items: I) -> impl Iterator<Item = I::Item> {
     let total = items.len();
     items.enumerate().map(move |(done, item)| {
         send(Update::Steps { unit, done, total });
@@ -43,7 +43,7 @@ pub(crate) fn track<I: ExactSizeIterator>(unit: &'static str, items: I) -> impl 
 }
 
 /// Shows a line of text, for work whose length is unknown or that cannot be interrupted.
-pub(crate) fn status(text: String) {
+pub fn status(text: String) {
     send(Update::Status(text));
 }
 

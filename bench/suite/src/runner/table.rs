@@ -5,18 +5,19 @@ use lockstep_runtime::notation::Table;
 use std::fmt::Display;
 
 /// Makes a table row from values of different types.
+#[macro_export]
 macro_rules! cells {
     ($($cell:expr),* $(,)?) => { [$($cell.to_string()),*] };
 }
-pub(crate) use cells;
+pub use crate::cells;
 
 /// A table whose columns of numbers are right-aligned.
-pub(crate) fn report_table<const N: usize>(header: [&str; N]) -> Table {
+pub fn report_table<const N: usize>(header: [&str; N]) -> Table {
     Table::new(header).align_numbers()
 }
 
 /// A table with the percentiles of each named histogram, in µs.
-pub(crate) fn latency_table<'a>(rows: impl IntoIterator<Item = (&'a str, &'a Summary)>) -> Table {
+pub fn latency_table<'a>(rows: impl IntoIterator<Item = (&'a str, &'a Summary)>) -> Table {
     let mut table = report_table(["µs", "count", "min", "p50", "p90", "p99", "p99.9", "p99.99", "max"]);
     for (name, it) in rows {
         let percentiles = [it.min, it.p50, it.p90, it.p99, it.p99_9, it.p99_99, it.max];
@@ -37,7 +38,7 @@ pub(crate) fn per_mille(value: u64) -> String {
 }
 
 /// Joins the values of all rounds into one cell.
-pub(crate) fn list(values: impl IntoIterator<Item = impl Display>) -> String {
+pub fn list(values: impl IntoIterator<Item = impl Display>) -> String {
     let values = values.into_iter().map(|value| value.to_string());
     values.collect::<Vec<_>>().join(" ")
 }

@@ -74,7 +74,7 @@ fn serve(arguments: &GatewayArguments, predecessor: Option<&Predecessor>) -> Res
         signals::end_with_parent().map_err(|e| Fatal::new(ExitCode::Setup, format!("--end-with-parent: {e}")))?;
     }
     let (mut host, control, address) = match predecessor {
-        Some(predecessor) => predecessor.take_over(&config, Some(crate::allocation::count))?,
+        Some(predecessor) => predecessor.take_over(&config, Some(lockstep_runtime::allocation::count))?,
         None => start(&config)?,
     };
     let driver = host.driver.name();
@@ -90,7 +90,7 @@ fn serve(arguments: &GatewayArguments, predecessor: Option<&Predecessor>) -> Res
 }
 
 fn start(config: &GatewayConfig) -> Result<(Host, Control, SocketAddr), Fatal> {
-    let mut host = Host::prepare(config, Some(crate::allocation::count), Start::Fresh)?;
+    let mut host = Host::prepare(config, Some(lockstep_runtime::allocation::count), Start::Fresh)?;
     let control = Control::start(&host)?;
     let address = host.listen()?;
     control.bind(config, address);

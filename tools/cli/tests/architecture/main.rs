@@ -46,6 +46,7 @@ const CRATES: &[Crate] = &[
     ("engine/sim",            "lockstep-sim",           "*"),
     ("bench/testkit",         "lockstep-testkit",       "*"),
     ("bench/suite",           "lockstep-bench",         "*"),
+    ("bench/dev",             "lockstep-dev-bench",     "*"),
     ("tools/web",             "lockstep-web",           "record wire net client runtime"),
     ("tools/monitor",         "lockstep-monitor",       "record wire net client runtime web api"),
     ("tools/cli",             "lockstep",               "*"),
@@ -409,6 +410,7 @@ fn no_crate_is_built_differently_for_the_simulator() {
 const UNSAFE_MODULES: &[&str] = &[
     "bench/suite/src/measure/ticks.rs",
     "engine/prefetch/src/lib.rs",
+    "engine/runtime/src/allocation/mod.rs",
     "engine/runtime/src/counters/mapping.rs",
     "engine/runtime/src/mlock.rs",
     "engine/runtime/src/quick_close.rs",
@@ -430,7 +432,6 @@ const UNSAFE_MODULES: &[&str] = &[
     "net/xdp/src/queue.rs",
     "net/xdp/src/watcher.rs",
     "net/xdp/src/wire.rs",
-    "tools/cli/src/allocation/mod.rs",
 ];
 
 /// The workspace's lints deny unsafe code and unsafe blocks without a `SAFETY` comment. A module that needs unsafe code

@@ -2,9 +2,13 @@
 //! results.
 
 use crate::common::binary;
+use clap::Parser;
+use lockstep_bench::runner::Verdict;
 use lockstep_testkit::child::WithDeadline;
 use serde_json::Value;
 use std::process::Command;
+use std::sync::mpsc;
+use std::time::Duration;
 
 const TARGET_MISSED: i32 = 3;
 
@@ -19,6 +23,27 @@ fn bench(arguments: &[&str]) -> Value {
     let report = report.unwrap_or_else(|error| panic!("{error}: {output:?}"));
     let code = if report["verdict"] == "target_missed" { TARGET_MISSED } else { 0 };
     assert_eq!(output.status.code(), Some(code), "{output:?}");
+    report
+}
+
+/// Like [`bench`], for `lockstep-dev-bench`. It runs in this process, because Cargo builds only this package's binaries for a test.
+fn dev_bench(arguments: &[&str]) -> Value {
+    const DEADLINE: Duration = Duration::from_secs(600);
+    let temporary = tempfile::tempdir().expect("temporary directory");
+    let dir = temporary.path().join("bench");
+    let more = ["--json", "--dir", dir.to_str().expect("UTF-8"), "--binary", binary().to_str().expect("UTF-8")];
+    let line = [&["lockstep-dev-bench"][..], arguments, &more].concat();
+    let arguments = lockstep_dev_bench::Arguments::try_parse_from(line).expect("valid arguments");
+    let (sender, outcome) = mpsc::channel();
+    std::thread::spawn(move || {
+        let mut stdout = Vec::new();
+        // The receiver is gone after the deadline.
+        let _ = sender.send((lockstep_dev_bench::run(&arguments, &mut stdout), stdout));
+    });
+    let (verdict, stdout) = outcome.recv_timeout(DEADLINE).expect("the bench ends");
+    let verdict = verdict.expect("the bench runs");
+    let report: Value = serde_json::from_slice(&stdout).expect("one JSON object");
+    assert_ne!(verdict, Verdict::Invalid, "{report}");
     report
 }
 
@@ -38,7 +63,7 @@ fn catch_up_bench_runs_and_exits_with_its_verdict() {
 
 #[test]
 fn start_bench_runs() {
-    let report = bench(&["start", "--live-orders", "100", "--rounds", "1"]);
+    let report = dev_bench(&["start", "--live-orders", "100", "--rounds", "1"]);
     assert!(report["ratio"].as_f64() > Some(0.0), "{report}");
 }
 
@@ -63,7 +88,7 @@ const SHORT: [&str; 4] = ["--duration", "200ms", "--rounds", "1"];
 #[test]
 #[ignore = "slow under valgrind; `cargo xtask nightly feed` runs it"]
 fn feed_bench_counts_instructions() {
-    let report = bench(&[&["feed", "instructions"][..], &SHORT].concat());
+    let report = dev_bench(&[&["feed", "instructions"][..], &SHORT].concat());
     for feed in ["feed_off", "feed_on"] {
         assert!(report["windows"][0][feed][0].as_u64() > Some(1_000), "{report}");
     }
@@ -71,13 +96,13 @@ fn feed_bench_counts_instructions() {
 
 #[test]
 fn feed_bench_measures_the_publisher() {
-    let report = bench(&[&["feed", "rate", "--in-flight", "64"][..], &SHORT].concat());
+    let report = dev_bench(&[&["feed", "rate", "--in-flight", "64"][..], &SHORT].concat());
     assert!(report["runs"][0]["publisher_per_cpu_s"].as_u64() > Some(0), "{report}");
 }
 
 #[test]
 fn feed_bench_pairs_datagrams_with_acknowledgements() {
-    let report = bench(&[&["feed", "datagrams", "--rate", "200"][..], &SHORT].concat());
+    let report = dev_bench(&[&["feed", "datagrams", "--rate", "200"][..], &SHORT].concat());
     for placement in 0..3 {
         assert_eq!(report["placements"][placement]["requests"], 40, "{report}");
     }
@@ -87,7 +112,7 @@ fn feed_bench_pairs_datagrams_with_acknowledgements() {
 #[test]
 fn feed_bench_stalls_a_subscriber_without_a_gap_for_the_others() {
     let few = ["--subscribers", "5", "--backlog-max", "64KiB"];
-    let report = bench(&[&["feed", "websocket", "--duration", "2s"][..], &few].concat());
+    let report = dev_bench(&[&["feed", "websocket", "--duration", "2s"][..], &few].concat());
     assert_eq!(report["verdict"], "ok", "{report}");
     assert_eq!(report["level2"]["count"], 4 * 100, "{report}");
     assert!(report["matches"]["count"].as_u64() > Some(0), "{report}");

@@ -1,4 +1,4 @@
-//! `bench feed`: checks the market data feed against its design targets, with nodes that run as processes of this binary.
+//! `lockstep-dev-bench feed`: checks the market data feed against its design targets, with nodes that run as `lockstep` processes.
 //!
 //! ```text
 //! venue         the nodes, and the load on them
@@ -18,10 +18,11 @@ mod trace;
 mod venue;
 mod websocket;
 
-use crate::runner::options::{DirArgs, duration_in, size_in};
-use crate::runner::{Output, Verdict};
+use crate::binary::BinaryArgs;
 use anyhow::Result;
 use clap::{Args, ValueEnum, value_parser};
+use lockstep_bench::runner::options::{DirArgs, duration_in, size_in};
+use lockstep_bench::runner::{Output, Verdict};
 use std::time::Duration;
 
 #[derive(Clone, Debug, Args)]
@@ -48,6 +49,8 @@ pub struct FeedArgs {
     /// websocket: the option of `lockstep feed`
     #[arg(long, value_name = "SIZE", default_value = "4MiB", value_parser = size_in(64 << 10..=64 << 20))]
     backlog_max: u64,
+    #[command(flatten)]
+    binary: BinaryArgs,
     #[command(flatten)]
     dir: DirArgs,
 }

@@ -1,14 +1,15 @@
 //! One node or three, of which at most the first publishes, and the load on them.
 
-use crate::load::report::LoadOutcome;
-use crate::load::run::{LoadOptions, Pace};
-use crate::load::schedule::Profile;
-use crate::load::stream::{Market, Mix};
-use crate::measure::thread::Idle;
-use crate::runner::file_error;
+use super::FeedArgs;
 use anyhow::{Result, ensure};
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{ClusterView, Command, TransferLeadership, TransferView};
+use lockstep_bench::load::report::LoadOutcome;
+use lockstep_bench::load::run::{LoadOptions, Pace};
+use lockstep_bench::load::schedule::Profile;
+use lockstep_bench::load::stream::{Market, Mix};
+use lockstep_bench::measure::thread::Idle;
+use lockstep_bench::runner::file_error;
 use lockstep_journal::storage::Volatility;
 use lockstep_net::DriverKind;
 use lockstep_runtime::counters::CounterId;
@@ -16,7 +17,7 @@ use lockstep_testkit::cluster::{Cluster, ClusterNode, free_addresses};
 use lockstep_testkit::venue::{self, ONE_THREAD, VenueDir, VenueOptions, VenueProcess};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::ops::RangeInclusive;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 pub const TIMEOUT: Duration = Duration::from_secs(60);
@@ -30,6 +31,7 @@ const CLUSTER: &str = "heartbeat = \"50ms\"\nelection_timeout = \"1s\"";
 
 /// The nodes are stopped when it is dropped.
 pub struct Venue {
+    pub binary: PathBuf,
     pub nodes: Vec<ClusterNode>,
     /// The first node's multicast group, if it publishes.
     pub group: Option<SocketAddrV4>,
@@ -37,9 +39,9 @@ pub struct Venue {
 
 impl Venue {
     /// Formats one node under `local`, or three under `replicated`, in the new directory `path`.
-    pub fn create(path: &Path, is_cluster: bool, has_feed: bool) -> Result<Self> {
+    pub fn create(args: &FeedArgs, path: &Path, is_cluster: bool, has_feed: bool) -> Result<Self> {
         std::fs::create_dir(path).map_err(file_error(path))?;
-        let binary = std::env::current_exe()?;
+        let binary = args.binary.path()?;
         let [clients, feed] = free_addresses(2)?[..] else {
             unreachable!("two addresses were requested");
         };
@@ -78,14 +80,13 @@ impl Venue {
             first.plan.more += "\n[[thread]]\nidle = \"park\"\nagents = [\"publisher\"]";
             first.write_config()?;
         }
-        Ok(Self { nodes, group: has_feed.then_some(group) })
+        Ok(Self { binary, nodes, group: has_feed.then_some(group) })
     }
 
     /// Starts the nodes. In a cluster, the node at index `leader` leads.
     pub fn start(mut self, leader: usize) -> Result<Self> {
-        let binary = std::env::current_exe()?;
         for node in &mut self.nodes {
-            node.process = Some(VenueProcess::start(&binary, &node.directory)?);
+            node.process = Some(VenueProcess::start(&self.binary, &node.directory)?);
         }
         if self.nodes.len() > 1 {
             wait_for("a leader", || self.poll_leader(leader).unwrap_or(false))?;

@@ -1,8 +1,8 @@
 //! WebSocket subscribers on one thread. Each checks its sequence numbers, and notes when the measured product's messages arrive.
 
 use super::venue::TIMEOUT;
-use crate::measure::clock::Clock;
 use anyhow::{Result, anyhow, bail};
+use lockstep_bench::measure::clock::Clock;
 use rustix::event::Timespec;
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use serde::Deserialize;

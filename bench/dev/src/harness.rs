@@ -2,13 +2,13 @@
 //! sockets.
 
 pub(crate) mod load;
+mod thread_time;
 
-use crate::engine::EngineArgs;
-use crate::engine::stream::{Stream, make};
-use crate::measure::thread::pin;
-use crate::measure::thread_time::thread_time_ns;
 use anyhow::{Result, anyhow};
 use lockstep_api::config::Config;
+use lockstep_bench::engine::EngineArgs;
+use lockstep_bench::engine::stream::{Stream, make};
+use lockstep_bench::measure::thread::pin;
 use lockstep_core::{ApplyError, StateMachine};
 use lockstep_journal::LogBuffer;
 use lockstep_node::format_journal;
@@ -28,6 +28,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Instant;
+use thread_time::thread_time_ns;
 
 const RING_BYTES: usize = 1 << 20;
 

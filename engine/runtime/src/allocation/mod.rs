@@ -1,4 +1,4 @@
-//! The global allocator. It counts heap allocations and places large tables in huge pages.
+//! The global allocator of the binaries. It counts heap allocations and places large tables in huge pages.
 //!
 //! The count covers all threads, and shows that a running node does not allocate per order. Random
 //! access to a large table in 4 KiB pages mostly misses the TLB. Large blocks that are written at
@@ -14,7 +14,9 @@ use std::ptr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-struct CountingAllocator;
+/// A binary installs this with `#[global_allocator]`.
+#[derive(Debug)]
+pub struct CountingAllocator;
 
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
 static ARENA: Mutex<Arena> = Mutex::new(Arena::new());
@@ -178,9 +180,6 @@ unsafe impl GlobalAlloc for CountingAllocator {
     }
 }
 
-#[global_allocator]
-static ALLOCATOR: CountingAllocator = CountingAllocator;
-
 /// Number of allocations, including reallocations, since the process started.
 pub fn count() -> u64 {
     ALLOCATIONS.load(Ordering::Relaxed)
@@ -189,6 +188,9 @@ pub fn count() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[global_allocator]
+    static ALLOCATOR: CountingAllocator = CountingAllocator;
 
     fn is_in_arena<T>(table: &[T]) -> bool {
         arena().contains(table.as_ptr().addr())

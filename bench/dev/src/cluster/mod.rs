@@ -1,4 +1,4 @@
-//! `bench cluster`: measures the cost of replication.
+//! `lockstep-dev-bench cluster`: measures the cost of replication.
 //!
 //! *Commit latency*: two nodes run on one core each, without clients. The leader's thread appends
 //! one batch at a time and measures the time until it is committed. Interleaved with that, the same
@@ -17,18 +17,18 @@ mod node;
 mod placement;
 mod work;
 
-use crate::engine::stream::Stream;
 use crate::harness;
-use crate::journal::Raw;
-use crate::measure::latency::{Latency, Summary};
-use crate::measure::setting::Setting;
-use crate::measure::thread::{in_own_thread, join};
-use crate::runner::options::DirArgs;
-use crate::runner::table::latency_table;
-use crate::runner::{Report, Target, file_error, progress};
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use echo::Echo;
+use lockstep_bench::engine::stream::Stream;
+use lockstep_bench::journal::Raw;
+use lockstep_bench::measure::latency::{Latency, Summary};
+use lockstep_bench::measure::setting::Setting;
+use lockstep_bench::measure::thread::{in_own_thread, join};
+use lockstep_bench::runner::options::DirArgs;
+use lockstep_bench::runner::table::latency_table;
+use lockstep_bench::runner::{Report, Target, file_error, progress};
 use lockstep_cluster::limits;
 use lockstep_cluster::protocol::frame::HEAD_LENGTH;
 use lockstep_journal::storage::DirectStorage;

@@ -3,12 +3,12 @@
 use super::FeedArgs;
 use super::trace::{self, Traced};
 use super::venue::Venue;
-use crate::measure::clock::Clock;
-use crate::measure::setting::Setting;
-use crate::measure::stats::{median, percentile};
-use crate::runner::table::{cells, report_table};
-use crate::runner::{Report, Target, progress};
 use anyhow::Result;
+use lockstep_bench::measure::clock::Clock;
+use lockstep_bench::measure::setting::Setting;
+use lockstep_bench::measure::stats::{median, percentile};
+use lockstep_bench::runner::table::{cells, report_table};
+use lockstep_bench::runner::{Report, Target, progress};
 use serde::Serialize;
 use std::fmt;
 use std::path::Path;
@@ -37,7 +37,7 @@ struct Placement {
 pub fn run(args: &FeedArgs, dir: &Path) -> Result<DatagramsReport> {
     let mut venues = Vec::new();
     for (name, is_cluster, leader) in PLACEMENTS {
-        let venue = Venue::create(&dir.join(name.replace(' ', "-")), is_cluster, true)?;
+        let venue = Venue::create(args, &dir.join(name.replace(' ', "-")), is_cluster, true)?;
         venues.push((name, venue.start(leader)?, Vec::new()));
     }
     for _ in progress::track("rounds", 0..args.rounds) {

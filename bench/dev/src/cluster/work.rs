@@ -4,10 +4,10 @@
 
 use super::node::{Node, config};
 use super::{LEADER_CHANGED, LIVE_ORDERS, NO_LEADER};
-use crate::engine::stream::Stream;
 use crate::harness;
-use crate::measure::stats::median;
 use anyhow::{Result, bail};
+use lockstep_bench::engine::stream::Stream;
+use lockstep_bench::measure::stats::median;
 use lockstep_journal::storage::MemoryStorage;
 use lockstep_net::MemoryNetwork;
 use lockstep_order_entry::MemoryHost;

@@ -5,13 +5,13 @@
 
 use super::FeedArgs;
 use super::venue::{PUBLISHER_THREAD, SESSIONS, Venue, check_complete};
-use crate::load::run::{Pace, run as run_load};
-use crate::load::threads::cpu_time_ns;
-use crate::measure::setting::Setting;
-use crate::measure::stats::{median, per_second};
-use crate::runner::table::{cells, report_table};
-use crate::runner::{Report, Target, progress};
 use anyhow::{Context, Result};
+use lockstep_bench::load::run::{Pace, run as run_load};
+use lockstep_bench::load::threads::cpu_time_ns;
+use lockstep_bench::measure::setting::Setting;
+use lockstep_bench::measure::stats::{median, per_second};
+use lockstep_bench::runner::table::{cells, report_table};
+use lockstep_bench::runner::{Report, Target, progress};
 use lockstep_client::feed::MulticastSockets;
 use lockstep_runtime::counters::CounterId;
 use serde::Serialize;
@@ -41,8 +41,8 @@ struct Run {
 }
 
 pub fn run(args: &FeedArgs, dir: &Path) -> Result<RateReport> {
-    let off = Venue::create(&dir.join("off"), true, false)?.start(0)?;
-    let on = Venue::create(&dir.join("on"), true, true)?.start(0)?;
+    let off = Venue::create(args, &dir.join("off"), true, false)?.start(0)?;
+    let on = Venue::create(args, &dir.join("on"), true, true)?.start(0)?;
     // On loopback, the sender pays for the delivery to a member of the group.
     let _member = MulticastSockets::join(on.group.as_slice(), Ipv4Addr::LOCALHOST)?;
     let mut runs = Vec::new();

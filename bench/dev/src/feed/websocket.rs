@@ -7,15 +7,15 @@ use super::FeedArgs;
 use super::subscribers::{PRODUCTS, Readers, Subscriber};
 use super::trace::{self, Traced};
 use super::venue::{SYMBOLS, TIMEOUT, Venue, wait_for};
-use crate::load::run::{Pace, run as run_load};
-use crate::load::stream::Mix;
-use crate::measure::clock::Clock;
-use crate::measure::latency::{Latency, Summary};
-use crate::measure::setting::Setting;
-use crate::measure::thread::join;
-use crate::runner::table::latency_table;
-use crate::runner::{Report, Target, progress};
 use anyhow::{Context, Result};
+use lockstep_bench::load::run::{Pace, run as run_load};
+use lockstep_bench::load::stream::Mix;
+use lockstep_bench::measure::clock::Clock;
+use lockstep_bench::measure::latency::{Latency, Summary};
+use lockstep_bench::measure::setting::Setting;
+use lockstep_bench::measure::thread::join;
+use lockstep_bench::runner::table::latency_table;
+use lockstep_bench::runner::{Report, Target, progress};
 use lockstep_testkit::child::WithDeadline;
 use serde::Serialize;
 use std::io::{self, Read, Write};
@@ -60,8 +60,8 @@ struct Stalled {
 
 pub fn run(args: &FeedArgs, dir: &Path) -> Result<WebsocketReport> {
     lockstep_node::descriptors::raise(u64::from(args.subscribers) + 256)?;
-    let venue = Venue::create(&dir.join("node"), false, true)?.start(0)?;
-    let mut process = Command::new(std::env::current_exe()?)
+    let venue = Venue::create(args, &dir.join("node"), false, true)?.start(0)?;
+    let mut process = Command::new(&venue.binary)
         .args(["feed", "--listen", "127.0.0.1:0", "--upstream", &venue.nodes[0].feed.to_string()])
         .args(["--backlog-max", &format!("{}KiB", args.backlog_max >> 10)])
         .start()?;

@@ -5,12 +5,12 @@
 
 use super::FeedArgs;
 use super::venue::{TIMEOUT, Venue, check_complete};
-use crate::load::recorder::Completion;
-use crate::load::run::{Pace, run_traced};
-use crate::load::stream::Class;
-use crate::measure::clock::Clock;
-use crate::measure::thread::join;
 use anyhow::{Context, Result, ensure};
+use lockstep_bench::load::recorder::Completion;
+use lockstep_bench::load::run::{Pace, run_traced};
+use lockstep_bench::load::stream::Class;
+use lockstep_bench::measure::clock::Clock;
+use lockstep_bench::measure::thread::join;
 use lockstep_client::feed::{FeedEvent, MulticastSockets, Subscriber, Subscription};
 use lockstep_wire::itch::Message;
 use std::net::Ipv4Addr;

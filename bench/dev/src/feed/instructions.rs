@@ -5,13 +5,13 @@
 
 use super::FeedArgs;
 use super::venue::{Venue, check_complete};
-use crate::load::run::{Pace, run_traced};
-use crate::measure::clock::Clock;
-use crate::measure::setting::Setting;
-use crate::measure::stats::median;
-use crate::runner::table::{cells, list, report_table};
-use crate::runner::{Report, Target, progress};
 use anyhow::{Context, Result, bail, ensure};
+use lockstep_bench::load::run::{Pace, run_traced};
+use lockstep_bench::measure::clock::Clock;
+use lockstep_bench::measure::setting::Setting;
+use lockstep_bench::measure::stats::median;
+use lockstep_bench::runner::table::{cells, list, report_table};
+use lockstep_bench::runner::{Report, Target, progress};
 use lockstep_testkit::child::WithDeadline;
 use lockstep_testkit::venue::VenueProcess;
 use serde::Serialize;
@@ -39,8 +39,8 @@ struct Window {
 }
 
 pub fn run(args: &FeedArgs, dir: &Path) -> Result<InstructionsReport> {
-    let off = Profiled::start(&dir.join("off"), false)?;
-    let on = Profiled::start(&dir.join("on"), true)?;
+    let off = Profiled::start(args, &dir.join("off"), false)?;
+    let on = Profiled::start(args, &dir.join("on"), true)?;
     // The first requests pay for one-time work.
     for node in [&off, &on] {
         node.measure(args, WINDOWS[1].into())?;
@@ -67,15 +67,15 @@ struct Profiled {
 }
 
 impl Profiled {
-    fn start(path: &Path, has_feed: bool) -> Result<Self> {
-        let mut venue = Venue::create(path, false, has_feed)?;
+    fn start(args: &FeedArgs, path: &Path, has_feed: bool) -> Result<Self> {
+        let mut venue = Venue::create(args, path, false, has_feed)?;
         let profiles = path.join("profiles");
         fs::create_dir(&profiles)?;
         let mut command = Command::new("valgrind");
         command
             .args(["--tool=callgrind", "--separate-threads=yes", "--compress-strings=no", "--fair-sched=yes"])
             .arg(format!("--callgrind-out-file={}/profile", profiles.display()))
-            .arg(std::env::current_exe()?);
+            .arg(&venue.binary);
         let mut process = VenueProcess::spawn_command(command, &venue.nodes[0].directory, &[])
             .map_err(|error| anyhow::anyhow!("cannot run valgrind: {error}; install it"))?;
         process.wait_listening()?;

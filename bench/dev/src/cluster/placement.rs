@@ -1,6 +1,6 @@
 //! Where the two threads of the bench run, and how they wait.
 
-use crate::measure::thread::{PinError, pin};
+use lockstep_bench::measure::thread::{PinError, pin};
 use std::hint::spin_loop;
 use std::thread::yield_now;
 

@@ -4,12 +4,14 @@
 //! A log is generated, and a venue backs it up with `archive.continuous`. The data directory is
 //! then deleted, and the steps in docs/how-to/disaster.md are timed: restore, verify, start.
 
-use super::{call, counter, venue};
+pub mod generated;
+
 use crate::measure::setting::Setting;
 use crate::runner::options::DirArgs;
 use crate::runner::{Report, file_error, progress};
 use anyhow::{Result, bail};
 use clap::Args;
+use generated::{call, counter, generate, venue};
 use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::venue::{VenueDir, VenueProcess};
 use serde::Serialize;
@@ -54,11 +56,8 @@ fn measure(arguments: &RestoreArgs, path: &Path) -> Result<RestoreReport> {
     let binary = std::env::current_exe()?;
     let (data, copy) = (path.join("data"), path.join("copy"));
     let [of_data, of_copy] = [&data, &copy].map(|directory| directory.display().to_string());
-    let (records, orders) = (arguments.records.to_string(), arguments.live_orders.to_string());
     progress::status("writing the journal and its backup".to_owned());
-    let make = ["bench", "replay", "--rounds", "1", "--keep", "--dir", &of_data];
-    let size = ["--records", &records, "--live-orders", &orders];
-    call(&binary, &[&make[..], &size].concat())?;
+    generate(&binary, &data, arguments.records, arguments.live_orders)?;
     let directory = venue(path)?;
     let config = directory.config();
     let text = fs::read_to_string(&config).map_err(file_error(&config))?;

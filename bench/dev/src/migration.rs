@@ -1,4 +1,4 @@
-//! `bench migration`: measures how long it takes to add a field to all live orders, and how long
+//! `lockstep-dev-bench migration`: measures how long it takes to add a field to all live orders, and how long
 //! each batch of that migration blocks the engine.
 //!
 //! A node's agents run on one thread, without sockets (`harness/load.rs`). The feature
@@ -9,19 +9,19 @@
 //! The host may steal the core in the middle of a batch, which counts as CPU time. An idle venue
 //! has the same batches in every round, so each batch's time is its median over all rounds.
 
-use crate::engine::stream::Stream;
 use crate::harness::load::Load;
 use crate::harness::{self, Harness};
-use crate::measure::latency::{Latency, Summary, us};
-use crate::measure::setting::Setting;
-use crate::measure::stats::median;
-use crate::measure::thread::describe_core;
-use crate::measure::thread::in_own_thread;
-use crate::runner::options::DirArgs;
-use crate::runner::table::{cells, latency_table, report_table};
-use crate::runner::{Report, Target, file_error, progress};
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
+use lockstep_bench::engine::stream::Stream;
+use lockstep_bench::measure::latency::{Latency, Summary, us};
+use lockstep_bench::measure::setting::Setting;
+use lockstep_bench::measure::stats::median;
+use lockstep_bench::measure::thread::describe_core;
+use lockstep_bench::measure::thread::in_own_thread;
+use lockstep_bench::runner::options::DirArgs;
+use lockstep_bench::runner::table::{cells, latency_table, report_table};
+use lockstep_bench::runner::{Report, Target, file_error, progress};
 use lockstep_core::{Feature, REGISTRY};
 use serde::Serialize;
 use std::fmt;
@@ -226,20 +226,17 @@ impl fmt::Display for MigrationReport {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Arguments, Command};
+    use clap::Parser;
+    use std::path::PathBuf;
 
     /// Smoke test: both venues migrate their orders, and no file remains.
     #[test]
     fn small_run_migrates_idle_and_loaded_venue() {
         let directory = tempfile::tempdir().unwrap();
-        let arguments = MigrationArgs {
-            dir: DirArgs::below(directory.path()),
-            live_orders: 5_000,
-            rate: 1_000,
-            rounds: 1,
-            seed: 3,
-            core: None,
-            worker_core: None,
-        };
+        let line = "lockstep-dev-bench migration --live-orders 5000 --rate 1000 --rounds 1 --seed 3 --dir";
+        let words = line.split(' ').map(PathBuf::from).chain([directory.path().join("bench")]);
+        let Command::Migration(arguments) = Arguments::parse_from(words).command else { unreachable!() };
         let report = run(&arguments).unwrap();
         for migration in [&report.idle, &report.loaded].into_iter().flatten() {
             // 10,000 orders are allowed, and a batch visits 4,096 of them.

@@ -1,25 +1,24 @@
-//! `bench start`: compares the start-up time from a snapshot of the previous release with that from
+//! `lockstep-dev-bench start`: compares the start-up time from a snapshot of the previous release with that from
 //! a snapshot of this release.
 //!
 //! A log with many live orders is generated and copied. The previous release's binary takes a
-//! snapshot of one copy, and this binary of the other. This binary then serves both directories,
+//! snapshot of one copy, and this release's of the other. That binary then serves both directories,
 //! interleaved. The time runs from the start of the process until it listens for clients.
 
-pub mod restore;
-
-use crate::measure::setting::Setting;
-use crate::measure::stats::median;
-use crate::runner::options::DirArgs;
-use crate::runner::table::{cells, list, report_table};
-use crate::runner::{Report, Target, file_error, progress};
+use crate::binary::BinaryArgs;
 use anyhow::{Result, bail, ensure};
 use clap::Args;
-use lockstep_runtime::counters::{CounterId, read_counter};
-use lockstep_testkit::venue::{VenueDir, VenueOptions, VenueProcess};
+use lockstep_bench::measure::setting::Setting;
+use lockstep_bench::measure::stats::median;
+use lockstep_bench::restore::generated::{call, counter, generate, venue};
+use lockstep_bench::runner::options::DirArgs;
+use lockstep_bench::runner::table::{cells, list, report_table};
+use lockstep_bench::runner::{Report, Target, file_error, progress};
+use lockstep_runtime::counters::CounterId;
+use lockstep_testkit::venue::{VenueDir, VenueProcess};
 use serde::Serialize;
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::time::Instant;
 
 /// Target for the start-up time from the previous release's snapshot, as a multiple of this
@@ -30,7 +29,7 @@ const RECORDS_PER_ORDER: u64 = 4;
 
 #[derive(Clone, Debug, Args)]
 pub struct StartArgs {
-    /// The binary of the previous release; without it, this binary writes both snapshots, which
+    /// The binary of the previous release; without it, this release's writes both snapshots, which
     /// shows only the host's noise
     #[arg(long, value_name = "BINARY")]
     previous: Option<PathBuf>,
@@ -40,6 +39,8 @@ pub struct StartArgs {
     /// Number of starts from each snapshot
     #[arg(long, value_name = "N", default_value_t = 7, value_parser = clap::value_parser!(u16).range(1..=100))]
     rounds: u16,
+    #[command(flatten)]
+    binary: BinaryArgs,
     #[command(flatten)]
     dir: DirArgs,
 }
@@ -62,18 +63,13 @@ pub fn run(arguments: &StartArgs) -> Result<StartReport> {
 }
 
 fn measure(arguments: &StartArgs, path: &Path) -> Result<StartReport> {
-    let binary = std::env::current_exe()?;
+    let binary = arguments.binary.path()?;
     let previous = arguments.previous.clone().unwrap_or_else(|| binary.clone());
     let [of_previous, same] = ["previous", "same"].map(|name| path.join(name));
     let log = of_previous.join("data");
-    let of_log = log.display().to_string();
-    let (records, orders) = (u64::from(arguments.live_orders) * RECORDS_PER_ORDER, arguments.live_orders);
     std::fs::create_dir(&of_previous).map_err(file_error(&of_previous))?;
-    let (records, orders) = (records.to_string(), orders.to_string());
-    let make = ["bench", "replay", "--rounds", "1", "--keep", "--dir", &of_log];
-    let size = ["--records", &records, "--live-orders", &orders];
     // The previous release writes the log, because it may be unable to read this release's.
-    call(&previous, &[&make[..], &size].concat())?;
+    generate(&previous, &log, u64::from(arguments.live_orders) * RECORDS_PER_ORDER, arguments.live_orders)?;
     copy(&log.join("journal"), &same.join("data/journal"))?;
     let directories = [venue(&of_previous)?, venue(&same)?];
     for (directory, binary) in directories.iter().zip([&previous, &binary]) {
@@ -105,26 +101,12 @@ fn measure(arguments: &StartArgs, path: &Path) -> Result<StartReport> {
         live_orders: same_orders,
         previous: match &arguments.previous {
             Some(binary) => binary.display().to_string(),
-            None => "this binary".to_owned(),
+            None => "this release".to_owned(),
         },
         from_previous_ms,
         from_same_ms,
         ratio,
     })
-}
-
-/// Runs a binary to completion.
-fn call(binary: &Path, arguments: &[&str]) -> Result<()> {
-    let output = Command::new(binary).args(arguments).stdin(Stdio::null()).output().map_err(file_error(binary))?;
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    ensure!(
-        output.status.success(),
-        "`{} {}` failed with {}: {stderr}",
-        binary.display(),
-        arguments.join(" "),
-        output.status
-    );
-    Ok(())
 }
 
 /// Copies the files of a directory.
@@ -139,21 +121,6 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// A configuration that defines nothing: the log has all definitions. The day of the log stays open.
-fn venue(path: &Path) -> Result<VenueDir> {
-    let options = VenueOptions { default_log_buffer: true, ..VenueOptions::default() };
-    let directory = VenueDir::create(path, options)?;
-    let text = format!(
-        "[data]\ndirectory = \"data\"\n\n[network]\nlisten = \"127.0.0.1:0\"\n\n\
-         [acknowledge]\npolicy = \"local\"\nallow_volatile = true\n\n\
-         [day]\nopening = \"operator\"\nafter_outage = \"trade\"\n\n{}\n",
-        lockstep_testkit::venue::ONE_THREAD
-    );
-    let config = directory.config();
-    std::fs::write(&config, text).map_err(file_error(&config))?;
-    Ok(directory)
-}
-
 /// Starts and stops a venue. Returns the start-up time in ms, the number of live orders, and the
 /// process's output.
 fn serve_once(binary: &Path, directory: &VenueDir) -> Result<(u64, u64, Vec<String>)> {
@@ -164,11 +131,6 @@ fn serve_once(binary: &Path, directory: &VenueDir) -> Result<(u64, u64, Vec<Stri
     let ms = begun.elapsed().as_millis() as u64;
     let orders = counter(directory, CounterId::OpenOrders)?;
     Ok((ms, orders, process.stop()?.lines))
-}
-
-fn counter(directory: &VenueDir, id: CounterId) -> Result<u64> {
-    let path = directory.counters();
-    read_counter(&path, id).map_err(file_error(&path))
 }
 
 /// Starts from the snapshot. Returns the start-up time in ms and the number of live orders.

@@ -1,0 +1,67 @@
+//! The benches that only developers need. They use the runner of `lockstep bench`, but are not in the shipped binary.
+//!
+//! This is a library so that the process tests, which have a `lockstep` binary, can run them.
+
+mod binary;
+mod cluster;
+mod feed;
+mod harness;
+mod migration;
+mod start;
+
+use anyhow::Result;
+use clap::{Parser, Subcommand};
+use lockstep_bench::runner::{Output, OutputArgs, Verdict};
+use std::io::Write;
+
+/// Benches for developers of Lockstep
+#[derive(Debug, Parser)]
+#[command(
+    name = "lockstep-dev-bench",
+    after_help = "Exit codes: 0 ok, 1 error or invalid run, 3 target missed.\ndocs/how-to/bench.md describes the methods."
+)]
+pub struct Arguments {
+    #[command(subcommand)]
+    command: Command,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Measure the commit latency of a cluster, and the leader's cost per record
+    Cluster(cluster::ClusterArgs),
+    /// Check the market data feed against its design targets
+    Feed(feed::FeedArgs),
+    /// Measure the migration that adds a field to every live order
+    Migration(migration::MigrationArgs),
+    /// Compare the start-up time from a snapshot of the previous release and of this one
+    Start(start::StartArgs),
+}
+
+/// Runs a bench and writes its report.
+pub fn run(arguments: &Arguments, stdout: &mut dyn Write) -> Result<Verdict> {
+    let out = &mut Output { args: &arguments.output, stdout };
+    match &arguments.command {
+        Command::Cluster(args) => out.report("cluster", &cluster::run(args)?),
+        Command::Feed(args) => feed::run(args, out),
+        Command::Migration(args) => out.report("migration", &migration::run(args)?),
+        Command::Start(args) => out.report("start", &start::run(args)?),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::CommandFactory;
+
+    #[test]
+    fn every_bench_is_valid_and_documented() {
+        Arguments::command().debug_assert();
+        let document = include_str!("../../../docs/how-to/bench.md");
+        for bench in Arguments::command().get_subcommands() {
+            let row = format!("\n| `{}` |", bench.get_name());
+            assert!(document.contains(&row), "docs/how-to/bench.md is missing {row}");
+        }
+    }
+}

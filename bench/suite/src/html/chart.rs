@@ -1,7 +1,8 @@
 //! Draws a chart as inline SVG with `plotters`. The browser renders the text, so no font is needed.
 
 use anyhow::Result;
-use plotters::coord::ranged1d::{AsRangedCoord, ValueFormatter};
+use plotters::coord::ranged1d::{DefaultFormatting, KeyPointHint};
+use plotters::coord::types::RangedCoordf64;
 use plotters::prelude::*;
 use std::ops::Range;
 
@@ -64,17 +65,14 @@ impl Chart {
         let x = self.x_scale.range(points().map(|point| point.0));
         // The axis begins below the lowest value, so that a bar of height 1 is visible.
         let y = Scale::Log.range(points().flat_map(|point| [point.1 * 0.9, point.1]));
-        match self.x_scale {
-            Scale::Linear => self.draw(x, y),
-            Scale::Log => self.draw(x.log_scale(), y),
-        }
+        let x = match self.x_scale {
+            Scale::Linear => XCoord::Linear(x.into()),
+            Scale::Log => XCoord::Log(x.log_scale().into()),
+        };
+        self.draw(x, y)
     }
 
-    fn draw<X>(&self, x: X, y: Range<f64>) -> Result<String>
-    where
-        X: AsRangedCoord<Value = f64>,
-        X::CoordDescType: ValueFormatter<f64>,
-    {
+    fn draw(&self, x: XCoord, y: Range<f64>) -> Result<String> {
         let mut svg = String::new();
         let bottom = y.start;
         {
@@ -114,6 +112,38 @@ impl Chart {
             area.present()?;
         }
         Ok(svg)
+    }
+}
+
+/// One type for both scales, because `plotters` compiles the whole chart for each type of axis.
+enum XCoord {
+    Linear(RangedCoordf64),
+    Log(LogCoord<f64>),
+}
+
+impl Ranged for XCoord {
+    type FormatOption = DefaultFormatting;
+    type ValueType = f64;
+
+    fn map(&self, value: &f64, limit: (i32, i32)) -> i32 {
+        match self {
+            Self::Linear(coord) => coord.map(value, limit),
+            Self::Log(coord) => coord.map(value, limit),
+        }
+    }
+
+    fn key_points<H: KeyPointHint>(&self, hint: H) -> Vec<f64> {
+        match self {
+            Self::Linear(coord) => coord.key_points(hint),
+            Self::Log(coord) => coord.key_points(hint),
+        }
+    }
+
+    fn range(&self) -> Range<f64> {
+        match self {
+            Self::Linear(coord) => coord.range(),
+            Self::Log(coord) => coord.range(),
+        }
     }
 }
 

@@ -4,7 +4,11 @@ use std::cmp::Ordering;
 
 /// The smallest value that is larger than `percent` % of all values, or else the largest. Zero if there are none.
 pub fn percentile<T: Copy + PartialOrd + Default>(values: impl IntoIterator<Item = T>, percent: usize) -> T {
-    let mut values = Vec::from_iter(values);
+    percentile_of(&mut Vec::from_iter(values), percent)
+}
+
+/// Does not depend on the iterator's type, which would compile the sort again for each caller.
+fn percentile_of<T: Copy + PartialOrd + Default>(values: &mut [T], percent: usize) -> T {
     values.sort_by(|a, b| a.partial_cmp(b).unwrap_or(Ordering::Equal));
     let value = values.get(values.len() * percent / 100).or(values.last());
     value.copied().unwrap_or_default()

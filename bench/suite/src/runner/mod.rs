@@ -108,7 +108,7 @@ impl Output<'_> {
         let document = Document::new(name, report);
         let text = if self.args.json { serde_json::to_string_pretty(&document)? + "\n" } else { document.to_string() };
         self.write(&text)?;
-        Ok(document.verdict)
+        Ok(document.envelope.verdict)
     }
 
     /// Writes the command's whole output. A closed pipe is not an error.
@@ -129,33 +129,41 @@ impl Output<'_> {
 /// A report with the header and the verdict that every bench prints.
 #[derive(Serialize)]
 pub(crate) struct Document<'a, R> {
-    bench: &'a str,
-    verdict: Verdict,
-    invalid_reasons: Vec<String>,
-    targets: Vec<Target>,
+    #[serde(flatten)]
+    envelope: Envelope<'a>,
     #[serde(flatten)]
     report: &'a R,
 }
 
+/// The part of a document that does not depend on the report's type, and so is compiled once.
+#[derive(Serialize)]
+struct Envelope<'a> {
+    bench: &'a str,
+    verdict: Verdict,
+    invalid_reasons: Vec<String>,
+    targets: Vec<Target>,
+}
+
 impl<'a, R: Report> Document<'a, R> {
     pub fn new(bench: &'a str, report: &'a R) -> Self {
-        Self {
-            bench,
-            verdict: report.verdict(),
-            invalid_reasons: report.invalid_reasons(),
-            targets: report.targets(),
-            report,
-        }
+        let (verdict, invalid_reasons, targets) = (report.verdict(), report.invalid_reasons(), report.targets());
+        Self { envelope: Envelope { bench, verdict, invalid_reasons, targets }, report }
     }
 }
 
 impl<R: Report> Display for Document<'_, R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.envelope.write(f, self.report.setting(), self.report)
+    }
+}
+
+impl Envelope<'_> {
+    fn write(&self, f: &mut fmt::Formatter<'_>, setting: Option<&Setting>, figures: &dyn Display) -> fmt::Result {
         writeln!(f, "bench {}", self.bench)?;
-        if let Some(setting) = self.report.setting() {
+        if let Some(setting) = setting {
             writeln!(f, "{setting}")?;
         }
-        writeln!(f, "\n{}\n", self.report.to_string().trim_end())?;
+        writeln!(f, "\n{}\n", figures.to_string().trim_end())?;
         if !self.targets.is_empty() {
             let number = |value: f64| (value * 100.0).round() / 100.0;
             let mut table = report_table(["target", "measured", "", "limit", ""]);

@@ -73,7 +73,8 @@ jobs:
     container:
       image: rust:bookworm
       options: --privileged --shm-size=4g
-    timeout-minutes: 60
+    # The part `mutants` is the longest.
+    timeout-minutes: 240
     strategy:
       fail-fast: false
       matrix:
@@ -84,5 +85,4 @@ jobs:
           # The part `upgrade` builds the commits of earlier releases.
           fetch-depth: 0
       - run: git config --global --add safe.directory "$PWD"
-      - run: .ci/install nightly
-      - run: cargo xtask nightly ${{ matrix.part }}
+      - run: .ci/run nightly ${{ matrix.part }}

@@ -33,8 +33,6 @@ pub enum Failure {
         faults: Vec<String>,
         runs: u64,
     },
-    /// Every invariant held, but no gateway resumed a connection or marked a request.
-    NeverResumed,
     /// This build cannot inject a fault of the scenario.
     Unavailable(FaultKind),
     Io(io::Error),
@@ -56,10 +54,6 @@ impl fmt::Display for Failure {
                  them out with --disable. If the runs had the default length, the fault injection is broken",
                 faults.join(", ")
             ),
-            Self::NeverResumed => write!(
-                f,
-                "no gateway resumed a connection and marked a request as stale, so nothing has tested that. Raise --duration or --seeds"
-            ),
             Self::Unavailable(fault) => write!(
                 f,
                 "this binary cannot inject the fault `{0}`, which needs a build with debug assertions. Run `cargo run --profile sim \
@@ -71,17 +65,20 @@ impl fmt::Display for Failure {
     }
 }
 
-fn names(faults: &[FaultKind], aims: &[Aim], rolls: &[&str]) -> Vec<String> {
+fn names(faults: &[FaultKind], aims: &[Aim], events: &[&str]) -> Vec<String> {
     let faults = faults.iter().map(|fault| fault.name());
-    let names = faults.chain(rolls.iter().copied()).map(str::to_owned);
+    let names = faults.chain(events.iter().copied()).map(str::to_owned);
     names.chain(aims.iter().map(Aim::to_string)).collect()
 }
 
-/// The kinds of day roll that a connection through a gateway must outlast, and none has.
-fn missing_rolls(run: &Run, total: &Summary) -> Vec<&'static str> {
+/// What must happen to the connections through gateways in a batch of `seeds` runs, and has not happened yet.
+fn missing_gateway_events(run: &Run, seeds: u64, total: &Summary) -> Vec<&'static str> {
+    let needs_resumes = run.scenario.has_gateways && seeds > 1;
     let has_rolls = run.scenario.has_gateways && run.scenario.days_min > 0;
     let has_outages = has_rolls && !run.without.contains(&FaultKind::RollCrash);
     let kinds = [
+        (needs_resumes && total.resumes == 0).then_some("a gateway's resume"),
+        (needs_resumes && total.stale_requests == 0).then_some("a stale request"),
         (has_rolls && total.rolls_with_link == 0).then_some("a roll while a gateway has a link"),
         (has_outages && total.rolls_in_outage == 0).then_some("a roll during a gateway's outage"),
     ];
@@ -159,7 +156,7 @@ pub fn run(arguments: &SimArguments, command_line: &[String], out: &mut dyn Writ
     missing_aims.retain(|_| arguments.seeds >= ALL_AIMS_SEEDS_MIN);
     let (mut total, mut runs) = (Summary::default(), 0_u64);
     loop {
-        let names = names(&missing, &missing_aims, &missing_rolls(&first, &total));
+        let names = names(&missing, &missing_aims, &missing_gateway_events(&first, arguments.seeds, &total));
         match runs.checked_sub(arguments.seeds) {
             Some(_) if names.is_empty() => break,
             Some(0) => writeln!(out, "not fired yet: {}; running more seeds", names.join(", "))?,
@@ -173,9 +170,6 @@ pub fn run(arguments: &SimArguments, command_line: &[String], out: &mut dyn Writ
         missing_aims.retain(|aim| !summary.aimed.contains_key(aim));
         total.add(&summary);
         runs += 1;
-    }
-    if first.scenario.has_gateways && arguments.seeds > 1 && total.resumes.min(total.stale_requests) == 0 {
-        return Err(Failure::NeverResumed);
     }
     if arguments.report {
         write!(out, "{}", report(&total, begun))?;

@@ -53,3 +53,15 @@ fn a_batch_continues_until_every_fault_has_fired() {
     assert!(out.contains("not fired yet: kill;"), "{out}");
     assert!(out.ends_with("faults fired: kill 1\n"), "{out}");
 }
+
+/// Regression: a short batch failed if by chance no gateway had resumed or marked a request, instead of running more seeds.
+#[test]
+fn a_batch_continues_until_a_gateway_has_resumed() {
+    let arguments = Arguments::parse_from("sim --scenario gateways-alone --duration 1ms --seeds 2".split(' '));
+    // The full buffer ends the command soon after the first two seeds.
+    let mut out = [0; 512];
+    let result = run(&arguments.sim, &[], &mut &mut out[..]);
+    let out = String::from_utf8_lossy(&out);
+    assert!(matches!(result, Err(Failure::Io(_))), "{result:?}");
+    assert!(out.contains("a gateway's resume, a stale request; running more seeds"), "{out}");
+}

@@ -35,6 +35,14 @@ pub fn dev_tests(sh: &Shell) -> Result<Vec<Executable>> {
     build(sh, "test --workspace --no-run", |artifact| artifact["profile"]["test"] == true)
 }
 
+/// Builds a target of the package in `directory`, such as `--test machine`, with the profile `sim`. The selected packages
+/// are always the same, so that all targets share one build of their dependencies.
+pub fn sim_executable(sh: &Shell, directory: &str, target: &str) -> Result<Executable> {
+    let arguments = format!("build --profile sim -p lockstep-sim -p lockstep-core -p lockstep-raft {target}");
+    let executable = build(sh, &arguments, |_| true)?.into_iter().find(|it| it.package.ends_with(directory));
+    executable.with_context(|| format!("`cargo {arguments}` built no executable in {directory}"))
+}
+
 /// Runs cargo, and returns the executables whose artifact message is wanted.
 fn build(sh: &Shell, arguments: &str, is_wanted: impl Fn(&Value) -> bool) -> Result<Vec<Executable>> {
     let arguments = arguments.split(' ');

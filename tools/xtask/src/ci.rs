@@ -221,14 +221,14 @@ fn monitoring(sh: &Shell) -> Result<()> {
 
 fn trials(sh: &Shell) -> Result<()> {
     cmd!(sh, "python3 tools/trials/checker_test.py").run()?;
-    run_trials(sh, &["stop_and_start"], 0)
+    run_trial(sh, "stop_and_start", 0)
 }
 
-/// Runs the named trials with the shipped binary; all of them if there is no name.
-pub fn run_trials(sh: &Shell, names: &[&str], seed: u64) -> Result<()> {
+/// The script empties its directory, so each trial has its own: the files of a failed one remain.
+pub fn run_trial(sh: &Shell, name: &str, seed: u64) -> Result<()> {
     let seed = seed.to_string();
     let lockstep = release_binary(sh)?;
-    let output = target_dir(sh).join("trials");
-    let command = cmd!(sh, "timeout 1800 python3 tools/trials/trial.py {lockstep} {output} {names...} --seed {seed}");
+    let output = target_dir(sh).join("trials").join(name);
+    let command = cmd!(sh, "timeout 1800 python3 tools/trials/trial.py {lockstep} {output} {name} --seed {seed}");
     Transcript::of(command)?.check_skips(&[])
 }

@@ -2,6 +2,7 @@
 //!
 //! Tasks install no system packages: `.ci/install` does.
 
+mod budget;
 mod cargo;
 mod ci;
 mod dist;
@@ -28,8 +29,8 @@ use xshell::Shell;
 enum Task {
     /// Run the checks that every change must pass
     Ci(Selection),
-    /// Run the long checks; each part takes at most about 30 minutes on two cores
-    Nightly(Selection),
+    /// Run the long checks
+    Nightly(nightly::Arguments),
     /// Build the Debian package and the tarball, in target/dist
     Dist(dist::Arguments),
     /// Count the instructions per operation of the release binary
@@ -52,7 +53,7 @@ fn main() -> Result<()> {
     sh.set_var("PATH", env::join_paths(env::split_paths(&path).chain([tools]))?);
     match task {
         Task::Ci(selection) => ci::run(&sh, &selection),
-        Task::Nightly(selection) => selection.run(&sh, &nightly::parts()),
+        Task::Nightly(arguments) => nightly::run(&sh, &arguments),
         Task::Dist(arguments) => dist::run(&sh, &arguments),
         Task::Ratchet(arguments) => ratchet::run(&sh, &arguments),
         Task::Fuzz(arguments) => fuzz::run(&sh, &arguments),

@@ -3,9 +3,10 @@
 //! A patch is only ever applied to a temporary copy of the sources, which has a target directory of its own. Cargo judges
 //! freshness by modification times, so in a shared directory a later normal build would reuse the mutated artifacts.
 
-use crate::cargo::{host, target_dir};
+use crate::budget::Budget;
+use crate::cargo::{host, sim_executable, target_dir};
 use crate::sim::simulator;
-use crate::step::{Step, check_each};
+use crate::step::check_each;
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use std::collections::BTreeSet;
@@ -13,6 +14,7 @@ use std::fmt;
 use std::fs::File;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use xshell::{Shell, TempDir, cmd};
 
 const DIRECTORY: &str = "engine/sim/mutants";
@@ -24,18 +26,6 @@ const NO_PANIC: &str = "no-panic";
 const SEEDS_MAX: u64 = 500;
 /// Searches for each mutant, each from where the last one ended.
 const SEARCHES: usize = 5;
-
-pub const NIGHTLY: &[Step] = &[
-    shard("mutants-1", |sh| nightly(sh, 0)),
-    shard("mutants-2", |sh| nightly(sh, 1)),
-    shard("mutants-3", |sh| nightly(sh, 2)),
-    shard("mutants-4", |sh| nightly(sh, 3)),
-];
-
-const fn shard(name: &'static str, run: fn(&Shell) -> Result<()>) -> Step {
-    let about = "the simulator kills a quarter of the mutants, five times each";
-    Step { name, about, run }
-}
 
 #[derive(Args)]
 pub struct Arguments {
@@ -52,10 +42,9 @@ pub fn ci(sh: &Shell) -> Result<()> {
     Ok(())
 }
 
-fn nightly(sh: &Shell, shard: usize) -> Result<()> {
-    let mutants = Mutant::all(sh)?;
-    let chosen: Vec<_> = mutants.iter().skip(shard).step_by(NIGHTLY.len()).collect();
-    kill_all(sh, &chosen)
+/// A mutant's own build is part of its unit, because it takes longer than most searches.
+pub fn nightly(sh: &Shell, budget: &mut Budget) -> Result<()> {
+    kill_all(sh, budget, &Vec::from_iter(&Mutant::all(sh)?))
 }
 
 pub fn run(sh: &Shell, arguments: &Arguments) -> Result<()> {
@@ -65,16 +54,16 @@ pub fn run(sh: &Shell, arguments: &Arguments) -> Result<()> {
         mutant.with_context(|| format!("there is no {name}.patch in {DIRECTORY}"))
     };
     let chosen: Result<Vec<_>> = arguments.names.iter().map(find).collect();
-    kill_all(sh, &chosen?)
+    kill_all(sh, &mut Budget::new(Duration::MAX, false), &chosen?)
 }
 
-fn kill_all(sh: &Shell, mutants: &[&Mutant]) -> Result<()> {
+fn kill_all(sh: &Shell, budget: &mut Budget, mutants: &[&Mutant]) -> Result<()> {
     // Built before the copy is made, so that a mutant recompiles only its own crate and those above it.
     for mutant in mutants {
         mutant.build(sh)?;
     }
     let sandbox = Sandbox::new(sh)?;
-    check_each(mutants, |mutant| {
+    budget.run_units("mutants", mutants, |mutant, _| {
         let (original, mutated) = (mutant.build(sh)?, sandbox.build(sh, mutant)?);
         let mut first = 1;
         for _ in 0..SEARCHES {
@@ -147,10 +136,7 @@ impl Mutant {
         if self.scenario != CONSENSUS {
             return simulator(sh);
         }
-        let command = cmd!(sh, "cargo test --profile sim --locked -p lockstep-raft --test simulator --no-run");
-        let messages = command.arg("--message-format=json-render-diagnostics").read()?;
-        let path = between(&messages, r#""executable":""#, |c| c == '"');
-        Ok(path.context("cargo named no test executable")?.into())
+        Ok(sim_executable(sh, "engine/raft", "--test simulator")?.path)
     }
 
     /// Runs the seeds until one violates an invariant.

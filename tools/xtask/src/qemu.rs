@@ -4,26 +4,12 @@
 //! The kernel package is only unpacked, never installed. The guest has no disk and no NIC: its initramfs holds the
 //! static test binaries and the few tools that they run. `LOCKSTEP_QEMU_FILTER` selects tests by name.
 
-use crate::cargo::{profile_dir, target_dir};
+use crate::cargo::{Executable, dev_tests, profile_dir, target_dir};
 use crate::ci::skips_of_kernel;
-use crate::step::Step;
 use crate::transcript::Transcript;
 use anyhow::{Context, Result, ensure};
 use std::path::{Path, PathBuf};
 use xshell::{Shell, cmd};
-
-pub const NIGHTLY: &[Step] = &[
-    Step {
-        name: "qemu-6.1",
-        about: "the kernel bypass tests on Debian's Linux 6.1",
-        run: |sh| run(sh, "linux-image-cloud-amd64", (6, 1)),
-    },
-    Step {
-        name: "qemu-6.12",
-        about: "the kernel bypass tests on Debian's Linux 6.12",
-        run: |sh| run(sh, "linux-image-6.12-cloud-amd64", (6, 12)),
-    },
-];
 
 /// The names of the tests of kernel bypass contain one of these words.
 const FILTER: &str = "bypass reset_watcher";
@@ -39,7 +25,7 @@ const CAPABILITY_TEST: &str = "the_documented_capabilities_suffice_and_are_dropp
 /// The guest's last line if all tests passed. QEMU's exit status is also 0 after a kernel panic.
 const PASSED: &str = "guest: all test binaries passed";
 
-fn run(sh: &Shell, metapackage: &str, version: (u32, u32)) -> Result<()> {
+pub fn run(sh: &Shell, metapackage: &str, version: (u32, u32)) -> Result<()> {
     let directory = target_dir(sh).join("qemu").join(metapackage);
     sh.remove_path(&directory)?;
     let root = sh.create_dir(directory.join("root"))?;
@@ -138,20 +124,12 @@ fn add_file(sh: &Shell, file: &Path, root: &Path) -> Result<()> {
 
 /// Builds the test binaries of the network drivers and of whole processes, and returns their paths.
 fn build_tests(sh: &Shell) -> Result<Vec<PathBuf>> {
-    let mut tests = Vec::new();
-    for targets in ["--workspace --test processes", "-p lockstep-net -p lockstep-xdp --tests"] {
-        let targets = targets.split(' ');
-        let build = cmd!(sh, "cargo test --locked --no-run --message-format json-render-diagnostics {targets...}");
-        for message in build.read()?.lines() {
-            let message: serde_json::Value = serde_json::from_str(message)?;
-            // It has no test harness, so it ignores the filter. It takes minutes, and does not depend on the kernel.
-            let is_excluded = message["target"]["name"] == "allocation";
-            if message["profile"]["test"] == true && !is_excluded {
-                tests.extend(message["executable"].as_str().map(PathBuf::from));
-            }
-        }
-    }
-    Ok(tests)
+    let is_wanted = |tests: &Executable| {
+        let is_driver = tests.package.ends_with("net/io") || tests.package.ends_with("net/xdp");
+        // `allocation` has no test harness, so it ignores the filter. It takes minutes, and does not depend on the kernel.
+        tests.name == "processes" || is_driver && tests.name != "allocation"
+    };
+    Ok(dev_tests(sh)?.into_iter().filter(is_wanted).map(|tests| tests.path).collect())
 }
 
 /// The guest's init. The kernel runs `/sbin/modprobe` when a test needs a module.

@@ -1,17 +1,24 @@
 //! Simulations of every scenario (docs/design/simulator.md). CI uses the shipped binary, and the nightly task a build with
 //! debug assertions and overflow checks.
 
-use crate::cargo::{profile_dir, release_binary};
+use crate::budget::Budget;
+use crate::cargo::{release_binary, sim_executable};
 use crate::nightly::fresh_seed;
-use crate::step::Step;
 use anyhow::{Context, Result, ensure};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::{Duration, Instant};
 use xshell::{Shell, cmd};
+
+/// From this many seeds in a batch on, the simulator requires every aimed fault at every step of every cluster command.
+const ALL_AIMS_SEEDS_MIN: u64 = 400;
+/// The planned length of a batch, well below its timeout.
+const BATCH_LENGTH_MAX: Duration = Duration::from_secs(25 * 60);
 
 /// The nightly part that runs a scenario.
 #[derive(Clone, Copy, PartialEq)]
-enum Part {
+pub enum Group {
     Node,
     Cluster,
     Sites,
@@ -19,70 +26,45 @@ enum Part {
     Gateways,
 }
 
-/// Scenario, seeds in CI, nightly part, seeds in each of its two batches.
+/// Scenario, seeds in CI and in the smallest nightly batch, nightly part.
 ///
 /// A seed costs 0.1 to 0.2 s of processor time with one node, and 0.8 to 2 s with a cluster; with gateways two to five times as
-/// much. CI has about 90 s for all. A nightly part has about 1,000 s for each of two cores.
-const SCENARIOS: &[(&str, u64, Part, u64)] = &[
-    ("mixed", 8, Part::Node, 2_000),
-    ("crashes", 5, Part::Node, 1_000),
-    ("absences", 5, Part::Node, 500),
-    ("lying-disk", 5, Part::Node, 1_000),
-    ("local", 5, Part::Node, 500),
-    ("local-power", 5, Part::Node, 500),
-    ("steady", 2, Part::Node, 100),
-    ("poison-alone", 5, Part::Node, 500),
-    ("journals", 8, Part::Node, 1_000),
-    ("thirty-days", 1, Part::Node, 50),
-    ("rolls", 2, Part::Cluster, 100),
-    ("cluster", 4, Part::Cluster, 500),
-    ("cluster-five", 1, Part::Cluster, 120),
-    ("poison", 2, Part::Cluster, 200),
-    ("upgrades", 2, Part::Cluster, 200),
-    ("addresses", 2, Part::Cluster, 120),
-    ("bit-rot", 2, Part::Cluster, 120),
-    ("feed", 2, Part::Cluster, 150),
-    ("sites", 3, Part::Sites, 400),
-    ("poison-sites", 2, Part::Sites, 200),
-    ("feed-sites", 1, Part::Sites, 100),
-    ("gateways", 1, Part::Gateways, 100),
-    ("gateways-alone", 8, Part::Gateways, 400),
-    ("gateways-sites", 1, Part::Gateways, 20),
-    ("gateways-poison", 1, Part::Gateways, 15),
-    ("gateways-rolls", 1, Part::Gateways, 20),
-    // From 400 seeds on, the simulator requires every aimed fault at every step.
-    ("membership", 3, Part::Membership, 400),
-];
-
-pub const NIGHTLY: &[Step] = &[
-    Step { name: "sim-node", about: "fresh seeds of the scenarios with one node", run: |sh| nightly(sh, Part::Node) },
-    Step {
-        name: "sim-cluster",
-        about: "fresh seeds of the scenarios with a cluster",
-        run: |sh| nightly(sh, Part::Cluster),
-    },
-    Step {
-        name: "sim-sites",
-        about: "fresh seeds of the scenarios with two sites",
-        run: |sh| nightly(sh, Part::Sites),
-    },
-    Step {
-        name: "sim-membership",
-        about: "fresh seeds with faults aimed at each step of each cluster command",
-        run: |sh| nightly(sh, Part::Membership),
-    },
-    Step {
-        name: "sim-gateways",
-        about: "fresh seeds of the scenarios with gateways",
-        run: |sh| nightly(sh, Part::Gateways),
-    },
+/// much. CI has about 90 s for all.
+const SCENARIOS: &[(&str, u64, Group)] = &[
+    ("mixed", 8, Group::Node),
+    ("crashes", 5, Group::Node),
+    ("absences", 5, Group::Node),
+    ("lying-disk", 5, Group::Node),
+    ("local", 5, Group::Node),
+    ("local-power", 5, Group::Node),
+    ("steady", 2, Group::Node),
+    ("poison-alone", 5, Group::Node),
+    ("journals", 8, Group::Node),
+    ("thirty-days", 1, Group::Node),
+    ("rolls", 2, Group::Cluster),
+    ("cluster", 4, Group::Cluster),
+    ("cluster-five", 1, Group::Cluster),
+    ("poison", 2, Group::Cluster),
+    ("upgrades", 2, Group::Cluster),
+    ("addresses", 2, Group::Cluster),
+    ("bit-rot", 2, Group::Cluster),
+    ("feed", 2, Group::Cluster),
+    ("sites", 3, Group::Sites),
+    ("poison-sites", 2, Group::Sites),
+    ("feed-sites", 1, Group::Sites),
+    ("gateways", 1, Group::Gateways),
+    ("gateways-alone", 8, Group::Gateways),
+    ("gateways-sites", 1, Group::Gateways),
+    ("gateways-poison", 1, Group::Gateways),
+    ("gateways-rolls", 1, Group::Gateways),
+    ("membership", 3, Group::Membership),
 ];
 
 pub fn ci(sh: &Shell) -> Result<()> {
     let (lockstep, first) = (release_binary(sh)?, commit_number(sh)?.to_string());
     check_table(sh, &lockstep)?;
     let mut failed = Vec::new();
-    for (scenario, seeds, ..) in SCENARIOS {
+    for (scenario, seeds, _) in SCENARIOS {
         let seeds = seeds.to_string();
         let command =
             cmd!(sh, "timeout 10m {lockstep} sim --scenario {scenario} --seed {first} --seeds {seeds} --report");
@@ -99,19 +81,35 @@ pub fn ci(sh: &Shell) -> Result<()> {
     Ok(())
 }
 
-fn nightly(sh: &Shell, part: Part) -> Result<()> {
-    let first = fresh_seed()?;
-    let batches = SCENARIOS
-        .iter()
-        .filter(|(_, _, of, _)| *of == part)
-        .map(|&(scenario, .., seeds)| (scenario, [first, first + seeds], seeds));
-    run_scenarios(sh, batches)
+/// Runs each scenario of the group on two cores, for its share of the time.
+pub fn nightly(sh: &Shell, budget: &mut Budget, group: Group) -> Result<()> {
+    let simulator = &simulator(sh)?;
+    let rows = SCENARIOS.iter().filter(|row| row.2 == group);
+    let seeds_min = BTreeMap::from_iter(rows.map(|&(scenario, seeds, _)| (scenario, seeds)));
+    let (mut seeds, mut batch_max) = (0, 0);
+    let result = budget.run_units("scenarios", &Vec::from_iter(seeds_min.keys().copied()), |&scenario, share| {
+        let (first, seeds_min) = (fresh_seed()?, seeds_min[scenario]);
+        let results = std::thread::scope(|scope| {
+            [first, first + (1 << 48)]
+                .map(|first| scope.spawn(move || run_batches(simulator, scenario, first, seeds_min, share)))
+                .map(|thread| thread.join().expect("a batch does not panic"))
+        });
+        for result in results {
+            let (done, largest) = result?;
+            (seeds, batch_max) = (seeds + done, batch_max.max(largest));
+        }
+        Ok(())
+    });
+    budget.coverage += &format!(", {seeds} seeds");
+    if group == Group::Membership && batch_max < ALL_AIMS_SEEDS_MIN {
+        budget.coverage += &format!("; NOT every aimed fault, which needs {ALL_AIMS_SEEDS_MIN} seeds in a batch");
+    }
+    result
 }
 
 /// Builds the simulator with debug assertions and overflow checks, and returns its path.
 pub fn simulator(sh: &Shell) -> Result<PathBuf> {
-    cmd!(sh, "cargo build --profile sim --locked -p lockstep-sim --example sim").run()?;
-    Ok(profile_dir(sh, "sim")?.join("examples/sim"))
+    Ok(sim_executable(sh, "engine/sim", "--example sim")?.path)
 }
 
 /// A number derived from the commit id, so that each commit tests new seeds and a rerun repeats
@@ -122,34 +120,29 @@ fn commit_number(sh: &Shell) -> Result<u64> {
     Ok(u64::from_str_radix(prefix, 16)?)
 }
 
-/// For each scenario, runs two batches at the same time, each from its own first seed.
-fn run_scenarios(sh: &Shell, batches: impl Iterator<Item = (&'static str, [u64; 2], u64)>) -> Result<()> {
-    let simulator = &simulator(sh)?;
-    let mut failed = Vec::new();
-    for (scenario, first_seeds, seeds) in batches {
-        let passed = std::thread::scope(|scope| {
-            first_seeds
-                .map(|first| scope.spawn(move || run_batch(simulator, scenario, first, seeds)))
-                .map(|thread| thread.join().expect("a batch does not panic"))
-        });
-        if passed.into_iter().collect::<Result<Vec<_>>>()? != [true; 2] {
-            failed.push(scenario);
-        }
+/// Runs consecutive seeds for about `length`. Returns their number, and the size of the largest batch.
+fn run_batches(simulator: &Path, scenario: &str, first: u64, seeds_min: u64, length: Duration) -> Result<(u64, u64)> {
+    let (start, mut done, mut batch_max, mut seeds) = (Instant::now(), 0, 0, seeds_min);
+    while seeds >= seeds_min {
+        done += run_batch(simulator, scenario, first + done, seeds)?;
+        batch_max = batch_max.max(seeds);
+        // Seeds differ in cost, so leave a margin, and do not extrapolate far from a few of them.
+        let planned = (length.saturating_sub(start.elapsed()) / 4 * 3).min(BATCH_LENGTH_MAX);
+        seeds = (done as f64 * planned.div_duration_f64(start.elapsed()).min(10.0)) as u64;
     }
-    ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
-    Ok(())
+    Ok((done, batch_max))
 }
 
-/// Prints the report of the batch, or its failure. Returns whether it passed.
-fn run_batch(simulator: &Path, scenario: &str, first: u64, seeds: u64) -> Result<bool> {
+/// Prints the report of the batch, or its failure. Returns the number of seeds, with those that the simulator added.
+fn run_batch(simulator: &Path, scenario: &str, first: u64, seeds: u64) -> Result<u64> {
     let arguments = format!("--scenario {scenario} --seed {first} --seeds {seeds} --report");
     let output = Command::new("timeout").arg("45m").arg(simulator).args(arguments.split(' ')).output()?;
     let text = [output.stdout, output.stderr].concat();
     let text = String::from_utf8_lossy(&text);
-    let lines = text.lines().filter(|l| !l.contains("all invariants hold"));
-    let text: String = lines.flat_map(|line| ["  ", line, "\n"]).collect();
-    print!("sim {arguments}: {}\n{text}", output.status);
-    Ok(output.status.success())
+    let (passed, lines): (Vec<_>, Vec<_>) = text.lines().partition(|line| line.contains("all invariants hold"));
+    println!("sim {arguments}: {}\n  {}", output.status, lines.join("\n  "));
+    ensure!(output.status.success() && !passed.is_empty(), "`sim {arguments}` failed; see above");
+    Ok(passed.len() as u64)
 }
 
 /// Fails if a scenario of the simulator is missing from [`SCENARIOS`], because nothing would run

@@ -78,7 +78,8 @@ fn build(sh: &Shell, commit: &str, patch: Option<&str>) -> Result<PathBuf> {
 }
 
 fn test(sh: &Shell, other: PathBuf, name: &str) -> Result<()> {
-    let command = cmd!(sh, "cargo test --locked --test processes -- --show-output --ignored releases::{name}");
+    let command =
+        cmd!(sh, "cargo test --workspace --locked --test processes -- --show-output --ignored releases::{name}");
     Transcript::of(command.env("LOCKSTEP_OTHER_BINARY", other))?.check_tests(&expected_skips(sh)?)
 }
 

@@ -1,0 +1,84 @@
+//! The running time of a nightly part, and what the part covered in it.
+
+use crate::nightly::fresh_seed;
+use crate::step::check_each;
+use anyhow::{Result, ensure};
+use std::cell::Cell;
+use std::fmt::Display;
+use std::time::{Duration, Instant};
+
+/// The time starts with [`Self::run_units`], so a part builds before it calls that.
+pub struct Budget {
+    length: Duration,
+    /// Whether the units run again until the time is over.
+    repeats: bool,
+    pub used: Duration,
+    /// For the part's row in docs/design/testing.md.
+    pub coverage: String,
+}
+
+impl Budget {
+    pub fn new(length: Duration, repeats: bool) -> Self {
+        Self { length, repeats, used: Duration::ZERO, coverage: String::new() }
+    }
+
+    /// Starts at least one unit, and no other after the deadline. It begins at a random one, so that repeated short runs
+    /// cover all. `run` also gets the unit's share of the remaining time. A pass with a failure is the last.
+    pub fn run_units<T: Display>(
+        &mut self,
+        noun: &str,
+        units: &[T],
+        mut run: impl FnMut(&T, Duration) -> Result<()>,
+    ) -> Result<()> {
+        ensure!(!units.is_empty(), "there are no {noun} to run");
+        let (count, mut units) = (units.len(), Vec::from_iter(units));
+        units.rotate_left(fresh_seed()? as usize % count);
+        let (start, runs) = (Instant::now(), Cell::new(0));
+        let left = || self.length.saturating_sub(start.elapsed());
+        let result = loop {
+            let in_time = units.iter().take_while(|_| runs.get() == 0 || !left().is_zero());
+            let result = check_each(in_time, |unit| {
+                let remaining = count - runs.replace(runs.get() + 1) % count;
+                run(unit, left() / remaining as u32)
+            });
+            if result.is_err() || !self.repeats || left().is_zero() {
+                break result;
+            }
+        };
+        self.used = start.elapsed();
+
+        let (covered, omitted) = units.split_at(runs.get().min(count));
+        for (title, units) in [("covered", covered), ("NOT covered", omitted)] {
+            println!("{title} ({}): {}", units.len(), Vec::from_iter(units.iter().map(ToString::to_string)).join(", "));
+        }
+        self.coverage = format!("{} of {count} {noun}", covered.len());
+        if runs.get() > count {
+            self.coverage += &format!(" in {} runs", runs.get());
+        }
+        result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the coverage, and whether it passed. The run with the number `failing` fails.
+    fn run(length: Duration, repeats: bool, units: &[u8], failing: u32) -> (String, bool) {
+        let (mut budget, mut runs) = (Budget::new(length, repeats), 0);
+        let result = budget.run_units("units", units, |_, _| {
+            runs += 1;
+            ensure!(runs != failing, "on purpose, in a unit test");
+            Ok(())
+        });
+        (budget.coverage, result.is_ok())
+    }
+
+    #[test]
+    fn a_run_covers_at_least_one_unit_and_ends_at_the_deadline_or_after_a_failed_pass() {
+        assert_eq!(run(Duration::ZERO, true, &[1, 2, 3], 0), ("1 of 3 units".to_owned(), true));
+        assert_eq!(run(Duration::MAX, false, &[1, 2, 3], 0), ("3 of 3 units".to_owned(), true));
+        assert_eq!(run(Duration::MAX, true, &[1, 2, 3], 4), ("3 of 3 units in 6 runs".to_owned(), false));
+        assert_eq!(run(Duration::MAX, true, &[], 0), (String::new(), false));
+    }
+}

@@ -1,7 +1,7 @@
 //! Compares the state machine with the oracle after each random command: events, stream numbers,
 //! visible book and invariants.
 //!
-//! `LOCKSTEP_OPERATIONS` sets the number of commands for each order mix (default 100,000). A
+//! `LOCKSTEP_OPERATIONS` sets the number of commands for each order mix (default 30,000 to 100,000). A
 //! failure shrinks to a short stream. `detects_each_injected_fault` shows that the comparison can
 //! fail: it injects one fault at a time into the oracle and expects a difference.
 
@@ -11,6 +11,7 @@ use crate::common::pair::{BOUNDS, Coverage, Pair};
 use crate::common::scaled::{SCALINGS, set_rates};
 use crate::common::signed::FLOORS;
 use crate::common::{Driver, activate, continuous_calendar};
+use lockstep_testkit_long::sized;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestError, TestRng, TestRunner};
@@ -20,9 +21,13 @@ const STREAM_LENGTH: usize = 400;
 const BATCH_MAX: usize = 80;
 
 fn operations() -> usize {
+    operations_or(sized(30_000, 100_000))
+}
+
+fn operations_or(default: usize) -> usize {
     let name = "LOCKSTEP_OPERATIONS";
     let set = std::env::var(name).ok();
-    set.map_or(100_000, |text| text.parse().unwrap_or_else(|_| panic!("{name} is not a number")))
+    set.map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{name} is not a number")))
 }
 
 /// Applies the steps in batches, cycling through these sizes. Rolls, expiring contracts and cancels keep the books thin,
@@ -224,7 +229,9 @@ fn matches_oracle_with_guards_and_reverts() {
 }
 
 fn compare(mix: Mix) {
-    let cases = operations().div_ceil(STREAM_LENGTH) as u32;
+    // `detects_each_injected_fault` shows that this many commands of the mix of all orders find every fault.
+    let operations = if mix == Mix::All { operations_or(100_000) } else { operations() };
+    let cases = operations.div_ceil(STREAM_LENGTH) as u32;
     let steps = proptest::collection::vec(step(), STREAM_LENGTH);
     let coverage = std::cell::RefCell::new(Coverage::default());
     let outcome = runner(cases, b"lockstep differential stream 001").run(&steps, |steps| {
@@ -255,7 +262,7 @@ fn compare(mix: Mix) {
         coverage.triggered >= triggered && coverage.chained >= triggered / 20 && coverage.rounds >= rounds,
         "too few triggered stops or allocations"
     );
-    assert!(coverage.commands >= operations());
+    assert!(coverage.commands >= operations);
     assert!(coverage.rolled * 1_000 > commands, "too few day rolls");
     assert!(coverage.reloads * 200 > coverage.commands, "{}", coverage.reloads);
     assert!(coverage.events * 2 > coverage.commands, "too few events");

@@ -1,5 +1,5 @@
 //! The drop copy streams against the private streams and the state, for random and for scripted logs.
-//! `LOCKSTEP_OPERATIONS` sets the number of random commands (default 24,000).
+//! `LOCKSTEP_OPERATIONS` sets the number of random commands (default 10,000).
 #![expect(clippy::disallowed_methods, reason = "tests may use the host")]
 
 use crate::common::flow::{Mix, step};
@@ -10,6 +10,7 @@ use lockstep_core::{Capacity, DropCopy, StateMachine};
 use lockstep_feed::{Checkpoint, Feed, FeedDay, StreamId};
 use lockstep_record::command::BreakTrade;
 use lockstep_record::{BatchInfo, MatchNumber, OrderReference, PartTag, Price, SessionId};
+use lockstep_testkit_long::sized;
 use lockstep_wire::drop_copy::{self, Report, event};
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
@@ -235,7 +236,7 @@ fn as_shown(machine: &StateMachine, report: &Report, firms: &[[u8; 4]]) -> Repor
 #[test]
 fn streams_equal_the_private_streams_of_the_entitled_firms_from_any_checkpoint() {
     let operations = std::env::var("LOCKSTEP_OPERATIONS");
-    let logs = operations.map_or(12, |text| text.parse::<usize>().unwrap() / 2_000);
+    let logs = operations.map_or(sized(5, 12), |text| text.parse::<usize>().unwrap() / 2_000);
     let (mut runner, mut counts) = (TestRunner::deterministic(), BTreeMap::new());
     for mix in [Mix::All, Mix::Stops, Mix::Auctions, Mix::Allocations, Mix::Pegs] {
         for at in 0..logs {

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Enough for the first capacities and for 2,000 orders, but not for 20,000.
-const SMALL: u64 = 22 << 20;
+const SMALL: u64 = 2 << 20;
 /// Longer than the interval at which the leader logs the reports of its peers.
 const REPORTED: Duration = Duration::from_millis(1_500);
 
@@ -110,7 +110,7 @@ fn a_small_standby_blocks_a_raise_even_while_it_is_down() {
             cluster.run_for(REPORTED);
         }
         let why = raise(cluster, orders(20_000)).unwrap_err();
-        for part in ["node 4:", "can hold 22 MiB", "memory.state_bytes_max"] {
+        for part in ["node 4:", "can hold 2 MiB", "memory.state_bytes_max"] {
             assert!(why.contains(part), "{why}");
         }
         let view = capacity(cluster, leader);
@@ -120,7 +120,7 @@ fn a_small_standby_blocks_a_raise_even_while_it_is_down() {
     raise(cluster, orders(2_000)).unwrap();
 
     cluster.nodes[STANDBY].start();
-    restart_with_memory(cluster, STANDBY, 2 * SMALL);
+    restart_with_memory(cluster, STANDBY, 10 * SMALL);
     raise(cluster, orders(20_000)).unwrap();
     let why = raise(cluster, orders(19_999)).unwrap_err();
     assert!(why.contains("capacity.open_orders_max = 19999: must be 20000 to"), "{why}");
@@ -137,7 +137,7 @@ fn two_raises_in_flight_cannot_exceed_the_memory_together() {
     cluster.await_leader();
     (0..3).for_each(|at| restart_with_memory(&mut cluster, at, SMALL));
     let leader = cluster.await_leader();
-    let trades = Command::SetCapacity(SetCapacity { trades_max: Some((1 << 18) + 12_000), ..SetCapacity::default() });
+    let trades = Command::SetCapacity(SetCapacity { trades_max: Some(1_024 + 12_000), ..SetCapacity::default() });
     let followers = [1, 2].map(|after| (leader + after) % 3);
     for at in followers {
         cluster.nodes[at].hanging = Some(AgentName::Journal);
@@ -155,7 +155,7 @@ fn two_raises_in_flight_cannot_exceed_the_memory_together() {
     cluster.run_for(REPORTED);
     cluster.await_convergence();
     let view = capacity(&mut cluster, leader);
-    assert_eq!((view.trades_max, view.open_orders_max), ((1 << 18) + 12_000, 1_000));
+    assert_eq!((view.trades_max, view.open_orders_max), (1_024 + 12_000, 1_000));
 }
 
 #[test]

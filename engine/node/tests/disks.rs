@@ -8,6 +8,7 @@ use lockstep_api::admin::protocol::{MemberView, NodeRole, Outcome};
 use lockstep_api::config::{AcknowledgementPolicy, AgentName, JOURNAL_DIRECTORY};
 use lockstep_journal::segment::segment_name;
 use lockstep_journal::storage::Storage;
+use lockstep_testkit_long::sized;
 use std::time::Duration;
 
 /// Longer than any election, and than the time until peers have stored an acknowledgement.
@@ -138,7 +139,8 @@ fn accepting_loss_recovers_without_lost_voter() {
 /// had to exit with its acknowledged orders.
 #[test]
 fn accepting_loss_continues_from_the_longest_log() {
-    for (longest, is_interrupted) in (0..3).flat_map(|at| [(at, false), (at, true)]) {
+    let all = (0..3).flat_map(|at| [(at, false), (at, true)]).collect();
+    for (longest, is_interrupted) in sized(vec![(0, true), (1, false), (2, true)], all) {
         let (mut cluster, mut clients, _) = trading(Cluster::new());
         cluster.run_for(LONG);
         let short = [1, 2].map(|after| (longest + after) % 3);

@@ -12,12 +12,15 @@ use lockstep_node::stepped::SteppedNode;
 use lockstep_order_entry::MemoryHost;
 use lockstep_pipeline::poison::{Poison, mark, write_poison};
 use lockstep_pipeline::status::{FinalState, Status};
-use lockstep_runtime::counters::{CounterId, read_counter};
+use lockstep_runtime::counters::{CounterId, CountersView, read_counter};
 use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::platform::{Platform, SimulatedMachine};
+use lockstep_testkit_long::sized;
 use serde_json::Value;
 use std::any::Any;
+use std::cell::RefCell;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::fs::MetadataExt;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,6 +54,8 @@ pub struct Node {
     pub aborts: u32,
     /// Stands for the node's key files.
     pub keys: ClusterKeys,
+    /// Opening the metrics file takes as long as many steps.
+    counters: RefCell<Option<CountersView>>,
 }
 
 /// Emulates the process's panic hook. A panic outside a record is a bug, and fails the test.
@@ -71,7 +76,10 @@ fn note_poison(disk: &MemoryStorage, machine: &SimulatedMachine, panic: Box<dyn 
 
 impl Node {
     pub fn counter(&self, id: CounterId) -> u64 {
-        read_counter(&self.memory.path().join("counters"), id).unwrap()
+        let (path, mut cached) = (self.memory.path().join("counters"), self.counters.borrow_mut());
+        cached.take_if(|view| view.run_id() != path.metadata().unwrap().ino());
+        let view = cached.get_or_insert_with(|| CountersView::open(&path).unwrap());
+        view.find(id).map_or_else(|| read_counter(&path, id).unwrap(), |offset| view.value(offset))
     }
 
     /// `members` is the node's `cluster.nodes`. `machine` is the last byte of its address.
@@ -103,6 +111,7 @@ impl Node {
             archive: None,
             aborts: 0,
             keys: ClusterKeys::new(SealKey::new(KEY).unwrap()),
+            counters: RefCell::default(),
         };
         node.edit_file(|_| text.clone());
         node.start();
@@ -259,10 +268,11 @@ impl Cluster {
         self.nodes.iter().for_each(|node| node.machine.advance(time));
     }
 
+    /// Takes longer steps after the first 200 ms, because most of a long wait is idle. They are still shorter than a heartbeat.
     pub fn run_for(&mut self, time: Duration) {
-        let until = self.now + time;
+        let (until, settled, long_step) = (self.now + time, self.now + 200 * STEP, sized(5, 1) * STEP);
         while self.now < until {
-            self.step();
+            self.step_by(if self.now >= settled && self.now + long_step <= until { long_step } else { STEP });
         }
     }
 

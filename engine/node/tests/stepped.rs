@@ -39,10 +39,11 @@ pub fn config_text(host: IpAddr, more: &str) -> String {
     };
     format!(
         "[data]\ndirectory = \"on no disk\"\n[acknowledge]\npolicy = \"durable\"\nallow_volatile = true\n\
-         [network]\nlisten = \"{host}:7000\"\n\
+         [network]\nlisten = \"{host}:7000\"\ningress_ring_bytes = 524288\negress_ring_bytes = 1048576\n\
          [journal]\nsegment_bytes = 1048576\nlog_buffer_bytes = 1048576\nbatch_bytes_max = 65536\n\
          [day]\nafter_outage = \"trade\"\n\
          [capacity]\nopen_orders_max = 1000\ninstruments_max = 4\nsessions_max = 8\nfirms_max = 4\nprice_levels_max = 100\n\
+         trades_max = 1024\n\
          [[firm]]\nid = 1\ncode = \"ACME\"\n[[firm]]\nid = 2\ncode = \"BETA\"\n{}{}\
          [[instrument]]\nid = 1\nsymbol = \"AAAA\"\n{more}",
         session(1, "alice", "ACME"),

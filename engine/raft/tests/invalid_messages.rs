@@ -7,6 +7,7 @@ use lockstep_raft::{
     AcknowledgePolicy, Config, HardState, Health, LogEnd, LogEntry, LogIndex, LogState, Membership, Message, NodeId,
     RaftNode, Restriction, Term,
 };
+use lockstep_testkit_long::sized;
 
 const MS: u64 = 1_000_000;
 
@@ -162,9 +163,10 @@ fn run_seed(seed: u64) -> usize {
 #[test]
 fn no_message_causes_a_panic() {
     let mut terms_led = 0;
-    for seed in 0..2_000 {
+    let seeds = sized(400, 2_000);
+    for seed in 0..seeds {
         let run = std::panic::catch_unwind(|| run_seed(seed));
         terms_led += run.unwrap_or_else(|_| panic!("seed {seed}"));
     }
-    assert!(terms_led > 2_000, "leaders must receive invalid messages too");
+    assert!(terms_led > seeds as usize, "leaders must receive invalid messages too");
 }

@@ -1,6 +1,7 @@
 //! Tests of whole runs.
 
 use lockstep_sim::{FaultKind, Run, Scenario, Summary, Trace, simulate};
+use lockstep_testkit_long::sized;
 
 #[track_caller]
 fn run(seed: u64, scenario: &str, ticks: u64) -> Summary {
@@ -21,10 +22,10 @@ fn run_without(seed: u64, scenario: &str, ticks: u64, without: &[FaultKind]) -> 
 #[test]
 fn the_same_seed_gives_the_same_run() {
     for scenario in ["crashes", "mixed"] {
-        let [first, second] = [(); 2].map(|()| run(3, scenario, 20_000));
+        let [first, second] = [(); 2].map(|()| run(3, scenario, sized(10_000, 20_000)));
         assert_eq!(first.digest, second.digest, "{scenario}");
         assert_eq!(first.steps, second.steps, "{scenario}");
-        assert_ne!(first.digest, run(4, scenario, 20_000).digest);
+        assert_ne!(first.digest, run(4, scenario, sized(10_000, 20_000)).digest);
         assert!(first.starts > 1 && first.messages > 100 && first.states > 10, "{first:?}");
     }
 }
@@ -93,7 +94,7 @@ fn subscribers_follow_a_cluster_through_datagram_faults_repeatably() {
 
 #[test]
 fn nodes_move_and_lose_names_and_interfaces() {
-    run(1, "addresses", 40_000);
+    run(1, "addresses", sized(12_000, 40_000));
 }
 
 /// The operator sends commands to any node, and retries them on any node. The auditor checks that none is executed twice.
@@ -106,7 +107,7 @@ fn retried_commands_take_effect_once() {
 /// Files of all three nodes are damaged while they run and while they are down. A run ends only when each is restored.
 #[test]
 fn rotten_files_are_restored() {
-    for seed in 1..=2 {
+    for seed in 1..=sized(1, 2) {
         let fired = run(seed, "bit-rot", 30_000).fired;
         assert!(fired[&FaultKind::BitRot] >= 5, "{fired:?}");
     }

@@ -1,5 +1,6 @@
 //! Tests the in-memory network: its faults, that a run can be repeated, and that it never changes a byte.
 
+use lockstep_testkit_long::sized;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr};
@@ -374,13 +375,14 @@ fn random_run(seed: u64) -> (Vec<(Duration, usize)>, usize) {
 fn bytes_arrive_in_order_whatever_happens_and_a_seed_repeats_it() {
     let mut complete = 0;
     let mut traces = Vec::new();
-    for seed in 1..=6 {
+    let seeds = sized(2, 6);
+    for seed in 1..=seeds {
         let (trace, alive) = random_run(seed);
         complete += alive;
         traces.push(trace);
     }
-    assert!(complete > 20, "only {complete} connections lived to the end");
-    assert!(random_run(3).0 == traces[2], "the same seed, another run");
+    assert!(complete as u64 * 3 > seeds * 10, "only {complete} connections lived to the end");
+    assert!(random_run(2).0 == traces[1], "the same seed, another run");
     assert!(traces[0] != traces[1]);
 }
 

@@ -13,6 +13,7 @@ use lockstep_runtime::signals;
 use lockstep_storage::replay::Replayer;
 use lockstep_testkit::child::{Running, WithDeadline};
 use lockstep_testkit::test_data;
+use lockstep_testkit_long::sized;
 use std::path::Path;
 use std::process::Command;
 
@@ -39,7 +40,7 @@ fn configuration(instruments: &str) -> String {
          [acknowledge]\npolicy = \"local\"\n\
          [network]\nlisten = \"127.0.0.1:0\"\n\
          [journal]\nsegment_bytes = 16777216\nlog_buffer_bytes = 16777216\n\
-         [capacity]\nopen_orders_max = 65536\n\
+         [capacity]\nopen_orders_max = 65536\nprice_levels_max = 65536\ntrades_max = 4096\n\
          [[thread]]\nidle = \"yield\"\n\
          agents = [\"order_entry\", \"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]\n\
          [[firm]]\nid = 1\ncode = \"ACME\"\n\
@@ -89,20 +90,21 @@ fn replayed_hash(journal: &Path) -> String {
     hex::encode(replayer.machine.state_hash())
 }
 
-fn replay_through_the_wire(name: &str, symbol: &str, rows_min: &str) {
+fn replay_through_the_wire(name: &str, symbol: &str, rows: &[&str]) {
     let Some(file) = test_data::file(name) else {
         return;
     };
     let instrument = format!("[[instrument]]\nid = 1\nsymbol = \"{symbol}\"\ntick_size = 0.01\n");
-    replay_and_compare(&file, &instrument, rows_min);
+    replay_and_compare(&file, &instrument, rows);
 }
 
-fn replay_and_compare(file: &Path, instruments: &str, rows_min: &str) {
+fn replay_and_compare(file: &Path, instruments: &str, rows: &[&str]) {
     let mut venue = Venue::start(instruments);
     let replay = Command::new(LOCKSTEP)
         .args(["bench", "replay-market", "--address", &venue.address])
         .args(["--maker", "maker:secret", "--taker", "taker:secret", "--reveal", "reveal:secret"])
-        .args(["--rows-min", rows_min, "--mismatches-max", "1"])
+        .args(["--mismatches-max", "1"])
+        .args(rows)
         .arg(file)
         .output_in_time()
         .unwrap();
@@ -114,14 +116,15 @@ fn replay_and_compare(file: &Path, instruments: &str, rows_min: &str) {
 }
 
 #[test]
-fn amazon_best_bid_and_ask_of_a_whole_day() {
-    replay_through_the_wire("data/AMZN_message_kv6003.csv.xz", "AMZN", "43500");
+fn amazon_best_bid_and_ask() {
+    let (morning, whole_day) = (["--limit", "5000", "--rows-min", "3000"], ["--rows-min", "43500"]);
+    replay_through_the_wire("data/AMZN_message_kv6003.csv.xz", "AMZN", sized(&morning[..], &whole_day[..]));
 }
 
 #[test]
 fn apple_ten_levels() {
     let name = "data/AAPL_2012-06-21_34200000_57600000_message_10_head.csv.xz";
-    replay_through_the_wire(name, "AAPL", "950");
+    replay_through_the_wire(name, "AAPL", &["--rows-min", "950"]);
 }
 
 /// Replays every stock of an ITCH file. The command lists the instruments that the venue needs.
@@ -138,5 +141,5 @@ fn every_stock_of_an_itch_file() {
     assert!(needed.status.success());
     let instruments = String::from_utf8(needed.stdout).unwrap();
     assert!(instruments.matches("[[instrument]]").count() >= 3);
-    replay_and_compare(&file, &instruments, "6883");
+    replay_and_compare(&file, &instruments, &["--rows-min", "6883"]);
 }

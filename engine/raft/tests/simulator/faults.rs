@@ -3,6 +3,7 @@
 use crate::node::{MS, US};
 use crate::world::{Mutant, Network, World};
 use lockstep_raft::{AcknowledgePolicy, Health, MembershipChange, NodeId};
+use lockstep_testkit_long::sized;
 
 /// After the last fault, the cluster must commit within this time, and all members must catch up
 /// within the same time again.
@@ -125,10 +126,10 @@ fn invariants_hold_under_random_faults() {
     try_seeds(300, run);
 }
 
-/// Runs `LOCKSTEP_RAFT_SEEDS` seeds, from `LOCKSTEP_RAFT_SEED` on.
+/// Runs `LOCKSTEP_RAFT_SEEDS` seeds, from `LOCKSTEP_RAFT_SEED` on. By default, a fifth of `seeds`.
 pub fn try_seeds(seeds: u64, run: fn(u64, Mutant) -> u64) {
     let number = |name| std::env::var(name).map(|n| n.parse::<u64>().unwrap());
-    let seeds = number("LOCKSTEP_RAFT_SEEDS").unwrap_or(seeds);
+    let seeds = number("LOCKSTEP_RAFT_SEEDS").unwrap_or(sized(seeds / 5, seeds));
     let first = number("LOCKSTEP_RAFT_SEED").unwrap_or(0);
     for seed in first..first + seeds {
         let run = std::panic::catch_unwind(|| run(seed, Mutant::None));

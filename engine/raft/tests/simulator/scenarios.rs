@@ -5,6 +5,7 @@ use crate::node::{Disk, MS};
 use crate::world::{Mutant, World};
 use lockstep_raft::message::{Body, HeartbeatReply, NodeState};
 use lockstep_raft::{AcknowledgePolicy, Health, LogIndex, MembershipChange, Message, NodeId, Role, Term};
+use lockstep_testkit_long::sized;
 
 const DURABLE: AcknowledgePolicy = AcknowledgePolicy::Durable;
 const REPLICATED: AcknowledgePolicy = AcknowledgePolicy::Replicated;
@@ -323,7 +324,7 @@ fn an_unhealthy_leader_without_a_successor_stays() {
 /// hours (Cloudflare, 2020).
 #[test]
 fn partial_partition_changes_leader_at_most_once() {
-    for (voters, seed) in clusters(30) {
+    for (voters, seed) in clusters(sized(6, 30)) {
         let (mut world, leader) = serving(voters, DURABLE, seed);
         let follower = others(&world, leader)[seed as usize % 2];
         world.cut_link(leader, follower);

@@ -81,7 +81,7 @@ fn config(data: &str) -> Config {
          [network]\nlisten = \"127.0.0.1:0\"\n\
          [journal]\nsegment_bytes = 1048576\nlog_buffer_bytes = 1048576\nbatch_bytes_max = 65536\n\
          [capacity]\nopen_orders_max = 1000\ninstruments_max = 4\nsessions_max = 8\nfirms_max = 4\n\
-         price_levels_max = 100\n\
+         price_levels_max = 100\ntrades_max = 1024\n\
          [[firm]]\nid = 1\ncode = \"ACME\"\n\
          [[session]]\nid = 1\nuser = \"alice\"\nfirm = \"ACME\"\npassword_argon2id = {:?}\n\
          [[instrument]]\nid = 1\nsymbol = \"AAAA\"\n",

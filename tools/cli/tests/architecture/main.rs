@@ -21,6 +21,7 @@ type Crate = (&'static str, &'static str, &'static str);
 #[rustfmt::skip]
 const CRATES: &[Crate] = &[
     ("journal/testkit-alloc", "lockstep-testkit-alloc", ""),
+    ("journal/testkit-long",  "lockstep-testkit-long",  ""),
     ("journal/random",        "lockstep-random",        ""),
     ("journal/record",        "lockstep-record",        ""),
     ("journal/log",           "lockstep-journal",       "random testkit-alloc"),
@@ -93,7 +94,8 @@ fn crate_dependencies_follow_the_architecture() {
         assert_eq!(manifest["package"]["name"].as_str(), Some(*name), "{directory}");
         for kind in ["dependencies", "dev-dependencies", "build-dependencies"] {
             for dependency in dependencies(&manifest, kind) {
-                if kind == "dev-dependencies" && UPWARD_IN_TESTS.contains(&(*name, &*dependency)) {
+                let is_for_any_test = dependency == "lockstep-testkit-long";
+                if kind == "dev-dependencies" && (is_for_any_test || UPWARD_IN_TESTS.contains(&(*name, &*dependency))) {
                     continue;
                 }
                 if let Some(to) = row(&dependency) {

@@ -3,6 +3,7 @@
 use crate::venue::{Ended, VenueDir, VenueOptions, VenueProcess, format};
 use lockstep_runtime::counters::{CounterId, read_counter};
 use lockstep_testkit::child::{Running, WithDeadline};
+use lockstep_testkit_long::sized;
 use lockstep_wire::soup::Login;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -37,6 +38,13 @@ pub fn plan() -> VenueOptions {
         more: LAYOUT.to_owned(),
         ..VenueOptions::default()
     }
+}
+
+/// Arguments for `lockstep init --hosts`, for the same reason. A long run keeps the defaults.
+pub fn small_sizes() -> &'static str {
+    let small = "--set capacity.open_orders_max=16384 --set capacity.price_levels_max=16384 --set capacity.trades_max=4096 \
+        --set journal.segment_bytes=8388608 --set journal.log_buffer_bytes=4194304";
+    sized(small, "")
 }
 
 /// A venue's directory, removed at the end of the test.

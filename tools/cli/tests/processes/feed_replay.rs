@@ -27,6 +27,7 @@ use lockstep_runtime::counters::CounterId;
 use lockstep_storage::replay::Replayer;
 use lockstep_testkit::random::Random;
 use lockstep_testkit::test_data;
+use lockstep_testkit_long::sized;
 use lockstep_wire::mold::PACKET_LENGTH_MAX;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::Duration;
@@ -235,7 +236,7 @@ fn every_receiver_ends_with_the_book_of_the_engine() {
     let Some(file) = test_data::file("data/AMZN_message_kv6003.csv.xz") else {
         return;
     };
-    let rows = from_environment("LOCKSTEP_FEED_ROWS", 2_000);
+    let rows = from_environment("LOCKSTEP_FEED_ROWS", sized(800, 2_000));
     let temporary = tempfile::tempdir().expect("temporary directory");
     let mut scenario = Scenario::start(temporary.path(), rows);
     let recording = LobsterRecording::new(LobsterFiles::open(&file).expect("the files"), *b"AMZN    ");

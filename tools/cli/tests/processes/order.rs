@@ -1,7 +1,7 @@
 //! `lockstep order` on the venue that `lockstep init --preset continuous` writes, and the guide that uses both.
 
 use crate::cluster::free_addresses;
-use crate::common::{shell, succeed};
+use crate::common::{shell, small_sizes, succeed};
 use crate::tutorial::{blocks, free_port, run_as_written};
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use parquet::record::Field;
@@ -139,9 +139,10 @@ fn orders_reach_the_leader_from_the_files_of_any_node() {
     let directory = tempfile::tempdir().expect("temporary directory");
     let addresses = free_addresses(6).expect("addresses");
     let hosts: Vec<_> = addresses.chunks(2).map(|it| format!("{}/{}", it[0], it[1])).collect();
+    let sizes = small_sizes();
     let script = format!(
         r#"lockstep init --preset continuous --hosts {} --set acknowledge.allow_volatile=true \
-            --set capacity.open_orders_max=4096 > init.txt
+            {sizes} > init.txt
         export LOCKSTEP_PASSWORD=$(awk '/ALFA01/ {{print $2}}' init.txt)
         trap 'kill -9 $(jobs -p)' EXIT
         for node in 1 2 3; do (cd node-$node; exec lockstep serve > serve.log 2>&1) & done

@@ -6,8 +6,8 @@ use crate::cluster::Cluster;
 use crate::common::{TIMEOUT, assert_succeeds, binary, plan, segments, wait_until};
 use crate::flow::Flow;
 use crate::raw::{Raw, bid};
-use crate::snapshots::{fill, take};
-use crate::venue::{VenueDir, VenueOptions};
+use crate::snapshots::{fill_a_segment, small_segments, take};
+use crate::venue::VenueDir;
 use lockstep_api::admin::protocol::ClusterView;
 use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::child::WithDeadline;
@@ -93,7 +93,7 @@ pub fn status(directory: &VenueDir) -> ClusterView {
 #[test]
 fn new_node_syncs_from_snapshot_before_current_day() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let plan = VenueOptions { segment_bytes: 2 << 20, ..plan() };
+    let plan = small_segments();
     let cluster = Cluster::create(binary(), temporary.path(), NODES, &plan, CLUSTER);
     let mut cluster = cluster.expect("three nodes");
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
@@ -106,7 +106,7 @@ fn new_node_syncs_from_snapshot_before_current_day() {
     };
     // The first day fills more than a segment.
     let mut client = Raw::logged_in(address, &directory, 1, 1);
-    fill(&mut client, 1);
+    fill_a_segment(&mut client);
     let snapshots = |cluster: &Cluster| {
         for node in &cluster.nodes {
             let (code, _, printed) = take(&node.directory, &["--in-process"]);

@@ -1,8 +1,8 @@
-//! Runs the pages on set-up, replacement and fail-back as they are written, with default settings and no edit of any file.
-//! Only the addresses differ: each test has loopback addresses of its own.
+//! Runs the pages on set-up, replacement and fail-back as they are written, with no edit of any file.
+//! Each test has loopback addresses of its own, and a bootstrapped cluster is small. All other settings are the defaults.
 
 use crate::cluster::free_addresses;
-use crate::common::{Page, TIMEOUT, assert_succeeds, shell, succeed, wait_until};
+use crate::common::{Page, TIMEOUT, assert_succeeds, shell, small_sizes, succeed, wait_until};
 use crate::gateway::Plain;
 use crate::raw::{Packet, Raw, bid, login_packet};
 use lockstep_api::admin::protocol::ClusterView;
@@ -69,6 +69,7 @@ impl Machines {
 
     fn page(&self, heading: &'static str) -> Page {
         Page::open(heading)
+            .replacing("init --hosts 10.0.0.1,", &format!("init {} --hosts 10.0.0.1,", small_sizes()))
             .replacing("10.0.0.", &format!("{}.", self.network))
             .replacing("10.0.1.", &format!("{}.1", self.network))
     }

@@ -6,6 +6,7 @@ use crate::venue::{VenueDir, VenueOptions};
 use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::signals;
 use lockstep_testkit::child::WithDeadline;
+use lockstep_testkit_long::sized;
 use serde_json::Value;
 use std::fs;
 use std::path::PathBuf;
@@ -43,8 +44,22 @@ const ORDERS: u32 = 22_000;
 
 /// Enters and cancels [`ORDERS`] orders, many at a time.
 pub fn fill(client: &mut Raw, from: u32) {
+    enter_and_cancel(client, from, ORDERS);
+}
+
+/// A venue whose segments are so small that [`fill_a_segment`] enters more than one holds.
+pub fn small_segments() -> VenueOptions {
+    let more = format!("batch_bytes_max = 131072\n{}", plan().more);
+    sized(VenueOptions { segment_bytes: 1 << 20, more, ..plan() }, VenueOptions { segment_bytes: 2 << 20, ..plan() })
+}
+
+pub fn fill_a_segment(client: &mut Raw) {
+    enter_and_cancel(client, 1, sized(ORDERS / 2, ORDERS));
+}
+
+fn enter_and_cancel(client: &mut Raw, from: u32, orders: u32) {
     const BURST: u32 = 200;
-    for first in (from..from + ORDERS).step_by(BURST as usize) {
+    for first in (from..from + orders).step_by(BURST as usize) {
         let mut bytes = Vec::new();
         for user_ref in first..first + BURST {
             bytes.extend(packet(&bid(user_ref)));

@@ -2,11 +2,11 @@
 
 use crate::admin::good;
 use crate::cluster::Cluster;
-use crate::common::{TIMEOUT, assert_exit, assert_succeeds, binary, plan, segments, wait_until};
+use crate::common::{TIMEOUT, assert_exit, assert_succeeds, binary, segments, wait_until};
 use crate::raw::Raw;
 use crate::replace::{CLUSTER, NODES, cluster_command, status};
-use crate::snapshots::{fill, take};
-use crate::venue::{VenueDir, VenueOptions, VenueProcess};
+use crate::snapshots::{fill_a_segment, small_segments, take};
+use crate::venue::{VenueDir, VenueProcess};
 use lockstep_api::config::ClusterIds;
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::storage::DirectStorage;
@@ -21,7 +21,7 @@ use std::time::Duration;
 /// Three nodes that have traded on two days, more than a segment on each, and have snapshots. Also
 /// returns the leader's index.
 fn venue(path: &std::path::Path) -> (Cluster, usize) {
-    let plan = VenueOptions { segment_bytes: 2 << 20, ..plan() };
+    let plan = small_segments();
     let cluster = Cluster::create(binary(), path, NODES, &plan, CLUSTER);
     let mut cluster = cluster.expect("three nodes");
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
@@ -37,7 +37,7 @@ fn venue(path: &std::path::Path) -> (Cluster, usize) {
     };
     let trade = || {
         let mut client = Raw::logged_in(node.clients, &node.directory, 1, 1);
-        fill(&mut client, 1);
+        fill_a_segment(&mut client);
     };
     // Without an earlier day, a new node gets the log from its beginning.
     trade();
@@ -196,7 +196,7 @@ fn state_sync_is_encrypted() {
     let copied = segments(&directory).into_iter().map(fs::read);
     let copied: usize = copied.map(|bytes| orders(&bytes.expect("a segment"))).sum();
     let recorded = recorded.lock().expect("no panic");
-    assert!(copied > 1_000 && recorded.len() > 2 << 20, "{copied}, {}", recorded.len());
+    assert!(copied > 1_000 && recorded.len() as u64 > small_segments().segment_bytes, "{copied}, {}", recorded.len());
     assert_eq!(orders(&recorded), 0);
 }
 

@@ -6,6 +6,7 @@ use crate::common::{Fixture, LAYOUT, from_environment, plan, stop_cleanly, wait_
 use crate::raw::{Packet, Raw, Witness, bid, cancel, login_packet, packet, user_ref_of};
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_runtime::counters::CounterId;
+use lockstep_testkit_long::sized;
 use lockstep_wire::soup::Login;
 use std::net::SocketAddr;
 
@@ -76,7 +77,7 @@ const SENT_AHEAD: u32 = 50;
 /// not grow with the length of the day.
 #[test]
 fn late_client_replays_whole_day_while_others_trade() {
-    let messages = from_environment("LOCKSTEP_OPERATIONS", 100_000);
+    let messages = from_environment("LOCKSTEP_OPERATIONS", sized(40_000, 100_000));
     // The witness sends nothing while the day is traded, which takes long on a busy machine.
     let network = "peer_timeout = \"1h\"".to_owned();
     let (fixture, venue) = Fixture::serving(VenueOptions { network, ..plan() });

@@ -94,7 +94,10 @@ impl Content {
                 self.disk.release(self.bytes.len() - length);
             }
         }
-        self.bytes.resize(length, 0);
+        // In a debug build, `resize` writes one byte at a time.
+        self.bytes.truncate(length);
+        let mut zeros = vec![0; length - self.bytes.len()];
+        self.bytes.append(&mut zeros);
         Ok(())
     }
 

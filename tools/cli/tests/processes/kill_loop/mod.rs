@@ -14,6 +14,7 @@ mod slow;
 use crate::common::{LAYOUT, TWO_THREADS, from_environment, plan};
 use crate::venue::VenueOptions;
 use lockstep_testkit::random::Random;
+use lockstep_testkit_long::sized;
 use runs::Termination::{BetweenDays, Load, LogOut, Login, Shutdown, StartUp, Stop, StopBetweenDays};
 use runs::{KillLoop, Termination};
 use std::sync::{Mutex, PoisonError};
@@ -67,7 +68,7 @@ fn days_with_disconnects_and_slow_consumers_are_exactly_once() {
 fn run(plan: &VenueOptions, terminations: &[Termination]) {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("a clock");
     let seed = from_environment("LOCKSTEP_SOAK_SEED", u64::from(now.subsec_nanos()));
-    let seconds = from_environment("LOCKSTEP_SOAK_SECONDS", 0);
+    let seconds = from_environment("LOCKSTEP_SOAK_SECONDS", sized(0, 100));
     println!("LOCKSTEP_SOAK_SEED={seed}");
     // One loop at a time, so that the total does not depend on the number of test threads.
     static SOAKING: Mutex<()> = Mutex::new(());

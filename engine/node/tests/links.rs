@@ -266,6 +266,29 @@ fn an_unauthenticated_hello_does_not_mark_a_fenced_node_as_notified() {
     assert_eq!(fenced_nodes(cluster, STANDBY), [1, 2, 3].map(|node| (node, false)));
 }
 
+/// Regression: a process without the key listened at a dead node's address. Its 12 bytes were shown as that node's refusal, with the
+/// advice to delete a data directory or to stop this node.
+#[test]
+fn an_unauthenticated_refusal_is_shown_as_such_and_without_destructive_advice() {
+    let mut venue = Venue::with_standby();
+    venue.lose_site();
+    let cluster = &mut venue.cluster;
+    let listener = cluster.network.listen(address(cluster, 0), 16).unwrap();
+    let mut open = Vec::new();
+    for reason in [3, 9, 13] {
+        // Long enough for several attempts.
+        for _ in 0..500 {
+            cluster.step();
+            if let Ok(mut stream) = listener.accept() {
+                stream.write_all(&with_byte(b"LKSGROUP\0\0\0\0".to_vec(), 10, reason)).unwrap();
+                open.push(stream);
+            }
+        }
+        let error = cluster.view(STANDBY).members.remove(0).error.unwrap();
+        assert!(error.contains("unauthenticated") && !error.contains("delete") && !error.contains("stop"), "{error}");
+    }
+}
+
 /// Regression: refused connections did not count towards the limit, and kept their slots while their sender kept them open. A flood of
 /// them left no slot for a peer that had restarted.
 #[test]

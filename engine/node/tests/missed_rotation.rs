@@ -110,13 +110,13 @@ fn fenced_node_with_another_key_is_reported_while_it_runs() {
         cluster.run_for(LONG);
         assert!(error(cluster).unwrap().contains("another cluster key"));
     }
-    assert_eq!(logged("node 1 is running and CANNOT BE FENCED"), 1);
+    assert_eq!(logged("node 1 CANNOT BE FENCED"), 1);
     cluster.nodes[0].running = None;
     cluster.run_for(2 * SECOND);
     assert_eq!(error(cluster), None);
     cluster.nodes[0].start();
     cluster.run_for(LONG);
-    assert_eq!(logged("node 1 is running and CANNOT BE FENCED"), 2);
+    assert_eq!(logged("node 1 CANNOT BE FENCED"), 2);
     cluster.nodes[STANDBY].set_keys(KEY, Some(NEW_KEY));
     await_fencing(cluster);
 }

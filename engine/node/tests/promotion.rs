@@ -39,7 +39,7 @@ fn standby_with_wrong_key_is_not_promoted() {
     standby.start();
     cluster.run_for(LONG);
     let reason = promote(cluster, STANDBY).expect("it was promoted");
-    assert!(reason.contains("does not accept this one"), "{reason}");
+    assert!(reason.contains("may be healthy") && reason.contains("unauthenticated"), "{reason}");
     assert!(reason.contains("another cluster key"), "{reason}");
     venue.trade();
 }

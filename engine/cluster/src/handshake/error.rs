@@ -11,7 +11,8 @@ pub enum HandshakeError {
     #[error("it does not use the cluster protocol")]
     NotANode,
     #[error(
-        "it supports cluster protocol versions {oldest} to {newest}, this node {LINK_VERSION_OLDEST} to {LINK_VERSION}"
+        "an unauthenticated message claims that it supports cluster protocol versions {oldest} to {newest}, this node \
+        {LINK_VERSION_OLDEST} to {LINK_VERSION}"
     )]
     Version { newest: u8, oldest: u8 },
     #[error(
@@ -19,6 +20,9 @@ pub enum HandshakeError {
         delete its data directory, which is still empty, and format it again (docs/how-to/cluster.md)"
     )]
     OtherCluster,
+    /// An opening has neither a known key nor this cluster's id. Anyone can send that.
+    #[error("it has another cluster id and another cluster key")]
+    ForeignOpening,
     #[error(
         "it belongs to partition {0} of the venue, and this node to partition {PARTITION}: `cluster.nodes` must list only nodes of one \
         partition"
@@ -73,6 +77,9 @@ pub enum HandshakeError {
     Duplicate,
     #[error("it refused this node: {}; see its log for details", reason(*.0))]
     ByPeer(u8),
+    /// A refusal in the preamble. Anyone at the peer's address can send it, so its text advises nothing that changes a node.
+    #[error("an unauthenticated response claims that {}", unauthenticated_reason(*.0))]
+    Unauthenticated(u8),
     /// An authenticated peer has refused this node as a non-member. The number is the index of that
     /// peer's membership.
     #[error("it refused this node: {}", reason(5))]
@@ -80,6 +87,11 @@ pub enum HandshakeError {
 }
 
 impl HandshakeError {
+    /// Whether the failure of an outgoing handshake may have been caused by a party without a key.
+    pub fn is_unauthenticated(&self) -> bool {
+        matches!(self, Self::NotANode | Self::Version { .. } | Self::Tampered | Self::Unauthenticated(_))
+    }
+
     /// Whether the two nodes share no key, whichever of them has found that.
     pub fn is_other_key(&self) -> bool {
         self.number() == Self::OtherKey.number()
@@ -89,7 +101,7 @@ impl HandshakeError {
         match self {
             Self::NotANode => 1,
             Self::Version { .. } => 2,
-            Self::OtherCluster => 3,
+            Self::OtherCluster | Self::ForeignOpening => 3,
             Self::SegmentLength { .. } => 4,
             Self::NotAMember(_) => 5,
             Self::SameNodeId(_) => 6,
@@ -105,9 +117,17 @@ impl HandshakeError {
             Self::NoRandomness => 16,
             Self::Duplicate => 17,
             Self::OtherPartition(_) => 18,
-            Self::ByPeer(number) => *number,
+            Self::ByPeer(number) | Self::Unauthenticated(number) => *number,
             Self::Removed(_) => 5,
         }
+    }
+}
+
+fn unauthenticated_reason(number: u8) -> &'static str {
+    match number {
+        2 | 8 | 15 => reason(number),
+        3 => "it belongs to another cluster: compare the addresses and the keys of both nodes",
+        _ => "it refuses this node, for a reason that a real node would have authenticated",
     }
 }
 

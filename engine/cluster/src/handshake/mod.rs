@@ -157,7 +157,7 @@ impl Initiator {
     /// used up. An error is not authenticated; see [`Session::refusal`] for one that is.
     pub fn read_response(&mut self, bytes: &[u8]) -> Result<Option<Session>, HandshakeError> {
         if let Some(preamble) = Preamble::read(bytes)?.filter(|p| p.refusal != 0) {
-            return Err(HandshakeError::ByPeer(preamble.refusal));
+            return Err(HandshakeError::Unauthenticated(preamble.refusal));
         }
         let Ok((Response { preamble, message }, _)) = Response::read_from_prefix(bytes) else {
             return Ok(None);
@@ -202,7 +202,7 @@ impl Responder {
         let (offer, key) = match known {
             Some(known) => known,
             None if prologue.cluster_id == cluster_id.0 => return Err(HandshakeError::OtherKey),
-            None => return Err(HandshakeError::OtherCluster),
+            None => return Err(HandshakeError::ForeignOpening),
         };
         let mut noise = noise::begin(Role::Responder, key, prologue.as_bytes(), platform);
         Ok(Some(Self {

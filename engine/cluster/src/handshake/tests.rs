@@ -72,7 +72,7 @@ fn the_first_common_key_is_used() {
     assert_eq!(read(&opening, &[3]).err(), Some(HandshakeError::OtherKey));
     opening[PREAMBLE_LENGTH] ^= 1;
     let foreign = read(&opening, &[3]).err();
-    assert_eq!(foreign, Some(HandshakeError::OtherCluster));
+    assert_eq!(foreign, Some(HandshakeError::ForeignOpening));
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn only_an_authenticated_refusal_reports_a_removal() {
     let why = HandshakeError::NotAMember(NodeId(2));
     let (mut initiator, opening) = open(&identity(2), &[1]);
     let forged = initiator.read_response(&refusal(&why)).err();
-    assert_eq!(forged, Some(HandshakeError::ByPeer(5)));
+    assert_eq!(forged, Some(HandshakeError::Unauthenticated(5)));
     let mut one = identity(1);
     one.membership.index = 77;
     let responder = read(&opening, &[1]).unwrap().unwrap();

@@ -438,7 +438,8 @@ impl HealthMonitor {
         let leader = self.peer_reports.leader(log.raft.term().0);
         if is_refused {
             tracing::warn!(
-                "cluster: peers refuse this node; earlier log lines have the reason. The cluster may be healthy without it"
+                "cluster: this node is refused at its peers' addresses; earlier log lines have the reason, and whether it is \
+                 authenticated. The cluster may be healthy without this node"
             );
         } else if let Some((reported_by, leader)) = leader {
             tracing::warn!(

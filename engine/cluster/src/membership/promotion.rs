@@ -95,9 +95,15 @@ pub enum PromotionRefused {
     )]
     Refused { node: NodeId, why: String },
     #[error(
-        "node {0} had another cluster key when this node last reached it, so it could not be fenced if it returns, and both sites would \
-         acknowledge orders. Copy its key to this node as `cluster.key.new` (no restart is needed), and repeat the command. Only if \
-         that key is lost: make sure that node {0} never starts again, and generate a new key in that file (docs/how-to/disaster.md)"
+        "the address of node {node} responds, so the cluster may be healthy: {why}. The response is unauthenticated, so check what \
+         listens there. If it is that node, correct the cause first; if not, block the address and repeat the command"
+    )]
+    Unauthenticated { node: NodeId, why: String },
+    #[error(
+        "the last response from the address of node {0}, which was unauthenticated, claimed another cluster key. That node may be \
+         impossible to fence if it returns, and both sites would acknowledge orders. Copy its key to this node as `cluster.key.new` \
+         (no restart is needed), and repeat the command. If that key is lost, or the response was not the node's, see \
+         docs/how-to/disaster.md, \"Fence and promote\""
     )]
     OtherKey(NodeId),
     #[error(
@@ -226,6 +232,9 @@ impl ClusterState {
             match (contact, leader) {
                 // A wrong key, or a stray copy of a node's data directory, must not be mistaken for
                 // the loss of all peers.
+                (Contact::Refused(why), _) if why.is_unauthenticated() => {
+                    return Err(PromotionRefused::Unauthenticated { node, why: why.to_string() });
+                }
                 (Contact::Refused(why), _) => {
                     let why = why.to_string();
                     return Err(PromotionRefused::Refused { node, why });

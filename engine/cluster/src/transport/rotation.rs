@@ -100,8 +100,9 @@ impl Peers {
         if peer.is_fenced && !is_known {
             let node = peer.node;
             tracing::error!(
-                "cluster: node {node} is running and CANNOT BE FENCED, because it has another cluster key: both sites may acknowledge \
-                 orders. Stop it, or copy its key to this node as `cluster.key.new`; no restart is needed (docs/how-to/disaster.md)"
+                "cluster: node {node} CANNOT BE FENCED: an unauthenticated response from its address claims another cluster key. If that \
+                 node runs, both sites may acknowledge orders. Copy its key to this node as `cluster.key.new`; no restart is needed \
+                 (docs/how-to/disaster.md)"
             );
         }
     }

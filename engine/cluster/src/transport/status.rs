@@ -105,8 +105,8 @@ impl Peers {
 
     /// Whether a peer refuses this node. If none does, this node may still be disconnected.
     pub fn is_refused(&self) -> bool {
-        let by_peer =
-            |why| matches!(why, HandshakeError::ByPeer(_) | HandshakeError::Removed(_) | HandshakeError::Duplicate);
+        use HandshakeError::{ByPeer, Duplicate, Removed, Unauthenticated};
+        let by_peer = |why| matches!(why, ByPeer(_) | Unauthenticated(_) | Removed(_) | Duplicate);
         let mut members = self.peers.iter().filter(|peer| !peer.is_fenced);
         members.any(|peer| self.last_error_of(peer).is_some_and(by_peer))
     }

@@ -70,8 +70,8 @@ fn fenced_node(view: &FencedView, is_rejoining: bool) -> String {
     }
     if view.error.as_deref().is_some_and(is_other_key) {
         return format!(
-            "NODE {node} IS RUNNING AND CANNOT BE FENCED, because it has another cluster key: BOTH SITES MAY ACKNOWLEDGE ORDERS. Stop \
-             it, or copy its key to this node as `cluster.key.new`; no restart is needed.\n"
+            "NODE {node} CANNOT BE FENCED: an unauthenticated response from its address claims another cluster key. If that node runs, \
+             BOTH SITES MAY ACKNOWLEDGE ORDERS. Copy its key to this node as `cluster.key.new`; no restart is needed.\n"
         );
     }
     let when = match (&view.address, &view.error) {
@@ -231,7 +231,7 @@ mod tests {
                 node: 1,
                 address: Some("10.0.0.1:9100".to_owned()),
                 notified: false,
-                error: Some(lockstep_cluster::handshake::HandshakeError::ByPeer(8).to_string()),
+                error: Some(lockstep_cluster::handshake::HandshakeError::Unauthenticated(8).to_string()),
             },
             false,
         );

@@ -89,7 +89,7 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
         let addresses = known.chain(configured.map(|peer| (peer.node, peer.address.clone())));
         let addresses = addresses.map(|(node, address)| (NodeId(node), address));
         let (names, resolver) = Names::new(Arc::clone(&platform));
-        let (keys, counters) = (LocalKeys::new(keys, None), LinkCounters::new(counters));
+        let (keys, counters) = (LocalKeys::new(keys, Arc::default(), None), LinkCounters::new(counters));
         let journals = PeerJournals::default();
         let (archive, length) = (parts.archive.clone(), meta.segment_data_length);
         let mut exchange = Self {

@@ -2,7 +2,7 @@
 //!
 //! `golden/version-0.txt` has one sample per line. `LOCKSTEP_BLESS=1` appends new samples, and never changes a line.
 
-use crate::handshake::tests::{golden_hello, keyring};
+use crate::handshake::tests::{golden_hello, handshake_keys, keyring};
 use crate::handshake::{HandshakeError, Initiator, Responder, Session, refusal};
 use crate::protocol::control::{self, ControlError, ControlMessage};
 use crate::protocol::frame::{self, Content, FRAME_LENGTH_MAX};
@@ -122,8 +122,8 @@ impl Platform for FixedRandom {
 fn handshake() -> Samples {
     let host = |byte| -> SharedPlatform { Arc::new(FixedRandom(byte)) };
     let hello = golden_hello();
-    let (mut initiator, opening) = Initiator::open(hello, &keyring(&[2, 1]), &host(3)).unwrap();
-    let responder = Responder::read_opening(&opening, ClusterId([7; 16]), &keyring(&[1]), &host(4));
+    let (mut initiator, opening) = Initiator::open(hello, &handshake_keys(&[2, 1]), &host(3)).unwrap();
+    let responder = Responder::read_opening(&opening, ClusterId([7; 16]), &handshake_keys(&[1]), &host(4));
     let (mut listening, response) = responder.unwrap().unwrap().respond(hello, Ok(())).unwrap();
     let mut connecting = initiator.read_response(&response).unwrap().unwrap();
     let confirmation = connecting.confirm(Ok(()));

@@ -16,7 +16,7 @@
 //! | `forwarding` | admin requests to the leader, and their responses, as fragments |
 //! | `replication` | the log, the hard state, what is sent to each peer, catch-up reads |
 //! | `address` | the address table on disk and in gossip; host names |
-//! | `handshake` | mutual authentication of two nodes, by Noise |
+//! | `handshake` | mutual authentication of two nodes, by Noise; retired keys |
 //! | `protocol` | frames and their encryption, control messages and memberships as bytes |
 //! | `fencing` | timelines, and the nodes that a forced promotion has fenced |
 //! | `mailbox` | one request at a time between two threads |

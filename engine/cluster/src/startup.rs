@@ -5,7 +5,7 @@ use crate::address::{self, AddressBook};
 use crate::admin::AdminRequester;
 use crate::fencing::fenced_nodes::FencedNodes;
 use crate::fencing::marker;
-use crate::handshake::Identity;
+use crate::handshake::{Identity, retired_keys};
 use crate::health::cluster_time::ClusterTime;
 use crate::keys::{ClusterKeys, KeyProblem};
 use crate::mailbox;
@@ -133,8 +133,10 @@ pub fn prepare<S: Storage>(
     let state = log_state((changed_at, membership), &recovered, ends, log)?;
     recovered.follower.set_timeline(timeline_id);
     let fenced = FencedNodes::read(&log.storage).map_err(|e| storage_fatal(&e))?;
+    let retired = retired_keys::read(&log.storage).map_err(|e| storage_fatal(&e))?;
+    let retired_keys_version = retired.version();
     let (writer, to_writer) =
-        HardStateWriter::new(recovered.hard_state, log.storage.clone(), fenced, Arc::clone(&status));
+        HardStateWriter::new(recovered.hard_state, log.storage.clone(), fenced, &retired, Arc::clone(&status));
     let (reader, to_catch_up) = CatchUpReader::new(
         (log.storage.clone(), log.archive.clone(), log.streams.clone()),
         log.meta,
@@ -173,7 +175,7 @@ pub fn prepare<S: Storage>(
         peers: peers(config, &membership),
         addresses,
         is_drill: drill.is_some(),
-        keys: LocalKeys::new(keys, drill),
+        keys: LocalKeys::new(keys, retired, drill),
         is_volatile: !config.acknowledge.allow_volatile
             && matches!(log.storage.volatility(), Ok(Volatility::Volatile(_))),
         superseded_by,
@@ -198,6 +200,7 @@ pub fn prepare<S: Storage>(
                 membership: stored.membership,
                 fenced,
                 address_revision: 0,
+                retired_keys_version,
             },
             clean_inputs: None,
         },

@@ -5,7 +5,7 @@
 /// fragmented. An attacker on the path changes bytes, and no changed hello or frame is accepted.
 pub mod peer_link {
     use lockstep_cluster::forwarding::{self, ChannelEvent};
-    use lockstep_cluster::handshake::{Identity, Initiator, Responder, Session};
+    use lockstep_cluster::handshake::{HandshakeKey, Identity, Initiator, Responder, Session};
     use lockstep_cluster::keys::Keyring;
     use lockstep_cluster::protocol::capabilities;
     use lockstep_cluster::protocol::channel::Channel;
@@ -45,7 +45,7 @@ pub mod peer_link {
     fn handshake(masks: [&[u8]; 2]) -> Option<[Channel; 2]> {
         let platform: SharedPlatform = Arc::new(SimulatedMachine::new(1, 0, Path::new("")));
         let current = SealKey::new(&[7; 32]).unwrap();
-        let (keys, cluster_id) = (Keyring { current, new: None }, ClusterId([1; 16]));
+        let (keys, cluster_id) = (HandshakeKey::all(&Keyring { current, new: None }), ClusterId([1; 16]));
         let identity = Identity {
             node: NodeId(1),
             cluster_id,

@@ -1,4 +1,4 @@
-//! Mutual authentication of two nodes by a Noise handshake with a pre-shared key. This module does no I/O.
+//! Mutual authentication of two nodes by a Noise handshake with a pre-shared key. The handshake does no I/O.
 //!
 //! ```text
 //! initiator ──opening:      psk, e, hello (once for each key)──▶ responder
@@ -11,13 +11,15 @@
 mod error;
 mod hello;
 mod noise;
+pub(crate) mod retired_keys;
 #[cfg(test)]
 pub(crate) mod tests;
 
 pub use error::HandshakeError;
 pub use hello::{Hello, Identity};
+pub use noise::HandshakeKey;
 
-use crate::keys::{Fingerprint, KEYS_MAX, Keyring};
+use crate::keys::{Fingerprint, KEYS_MAX};
 use crate::protocol::channel::{Channel, TAG_LENGTH};
 use lockstep_journal::ClusterId;
 use lockstep_runtime::platform::SharedPlatform;
@@ -134,21 +136,22 @@ impl Initiator {
     /// Returns the opening to send. It offers each of the keys.
     pub fn open(
         ours: Hello,
-        keys: &Keyring,
+        keys: &[HandshakeKey],
         platform: &SharedPlatform,
     ) -> Result<(Self, [u8; OPENING_LENGTH]), HandshakeError> {
+        assert!(keys.len() <= KEYS_MAX, "an opening has no space for {} keys", keys.len());
         let mut opening = Opening::new_zeroed();
         opening.prologue = Prologue {
             preamble: Preamble::new(ours.versions, 0, 0),
             cluster_id: ours.cluster_id,
-            fingerprints: keys.fingerprints().map(|f| Fingerprint::encode(f).into()),
+            fingerprints: std::array::from_fn(|at| Fingerprint::encode(keys.get(at).map(|key| key.fingerprint)).into()),
         };
         let mut offers = Vec::with_capacity(KEYS_MAX);
         for (key, offer) in keys.iter().zip(&mut opening.offers) {
             let prologue = opening.prologue.as_bytes();
             let mut noise = noise::begin(Role::Initiator, key, prologue, platform);
             *offer = write_hello(&mut noise, &ours)?;
-            offers.push((Fingerprint::of(key), noise));
+            offers.push((key.fingerprint, noise));
         }
         Ok((Self { ours, offers }, transmute!(opening)))
     }
@@ -174,7 +177,7 @@ impl Initiator {
 pub struct Responder {
     /// A node with the key has written it, but perhaps not on this connection.
     pub theirs: Hello,
-    key: Fingerprint,
+    pub key: Fingerprint,
     offer: u8,
     noise: HandshakeState,
 }
@@ -185,7 +188,7 @@ impl Responder {
     pub fn read_opening(
         bytes: &[u8],
         cluster_id: ClusterId,
-        keys: &Keyring,
+        keys: &[HandshakeKey],
         platform: &SharedPlatform,
     ) -> Result<Option<Self>, HandshakeError> {
         // No node begins a connection with a refusal.
@@ -197,7 +200,7 @@ impl Responder {
         };
         let known = (0..KEYS_MAX).find_map(|at| {
             let fingerprint = Fingerprint::decode(prologue.fingerprints[at].get())?;
-            Some((at, keys.find(fingerprint)?))
+            Some((at, keys.iter().find(|key| key.fingerprint == fingerprint)?))
         });
         let (offer, key) = match known {
             Some(known) => known,
@@ -207,7 +210,7 @@ impl Responder {
         let mut noise = noise::begin(Role::Responder, key, prologue.as_bytes(), platform);
         Ok(Some(Self {
             theirs: read_hello(&mut noise, &offers[offer], &prologue.preamble)?,
-            key: Fingerprint::of(key),
+            key: key.fingerprint,
             offer: offer as u8,
             noise,
         }))

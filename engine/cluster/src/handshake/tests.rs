@@ -1,5 +1,6 @@
 use super::hello::tests::{hello, identity};
 use super::*;
+use crate::keys::Keyring;
 use lockstep_journal::directory::{Acknowledged, NodeStart};
 use lockstep_journal::seal::SealKey;
 use lockstep_raft::NodeId;
@@ -23,13 +24,17 @@ pub(crate) fn keyring(keys: &[u8]) -> Keyring {
     Keyring { current: keys.next_back().unwrap(), new: keys.next() }
 }
 
+pub(crate) fn handshake_keys(keys: &[u8]) -> Vec<HandshakeKey> {
+    HandshakeKey::all(&keyring(keys))
+}
+
 fn open(from: &Identity, keys: &[u8]) -> (Initiator, [u8; OPENING_LENGTH]) {
-    Initiator::open(hello(from, 1), &keyring(keys), &ThisMachine::shared()).unwrap()
+    Initiator::open(hello(from, 1), &handshake_keys(keys), &ThisMachine::shared()).unwrap()
 }
 
 fn read(opening: &[u8], keys: &[u8]) -> Result<Option<Responder>, HandshakeError> {
     let cluster_id = identity(1).cluster_id;
-    Responder::read_opening(opening, cluster_id, &keyring(keys), &ThisMachine::shared())
+    Responder::read_opening(opening, cluster_id, &handshake_keys(keys), &ThisMachine::shared())
 }
 
 fn respond(opening: &[u8], keys: &[u8], node: &Identity) -> (Session, [u8; RESPONSE_LENGTH]) {
@@ -147,7 +152,7 @@ fn both_sides_keep_the_newest_common_version() {
         hello
     };
     for (initiator, responder, common) in [(0, 0, 0), (3, 0, 0), (0, 3, 0), (3, 2, 2)] {
-        let opened = Initiator::open(ours(2, initiator), &keyring(&[1]), &ThisMachine::shared());
+        let opened = Initiator::open(ours(2, initiator), &handshake_keys(&[1]), &ThisMachine::shared());
         let (mut initiator, opening) = opened.unwrap();
         let read = read(&opening, &[1]).unwrap().unwrap();
         assert_eq!(identity(1).check(&read.theirs), Ok(()));

@@ -95,8 +95,8 @@ impl<D: Driver> Replica<D> {
         nodes.into_iter().map(probe).collect()
     }
 
-    /// The fenced nodes that have not rejoined yet, for `cluster status`.
-    fn fenced_nodes(&self) -> Vec<FencedNode> {
+    /// The fenced nodes that have not rejoined yet, and were not removed.
+    pub(super) fn fenced_nodes(&self) -> Vec<FencedNode> {
         let timeline_id = self.log.raft.membership().timeline_id;
         let waiting = self.fencing.nodes.valid(timeline_id);
         let waiting = waiting.filter(|known| known.state != FenceState::Settled);

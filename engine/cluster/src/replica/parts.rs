@@ -83,6 +83,7 @@ pub(crate) struct Persistence {
 pub(crate) struct PersistInputs {
     pub peer_set_version: u64,
     pub address_revision: u64,
+    pub retired_keys_version: u64,
     pub membership_index: u64,
     /// The batch with the membership is on this node's disk.
     pub is_membership_synced: bool,

@@ -32,6 +32,7 @@ impl<D: Driver> Replica<D> {
         let inputs = PersistInputs {
             peer_set_version: self.peers.peer_set_version(),
             address_revision: self.addresses.revision(),
+            retired_keys_version: self.peers.retired_keys_version(),
             membership_index,
             is_membership_synced: raft.stored_index().0 >= membership_index,
             restriction: raft.restriction(),
@@ -115,6 +116,7 @@ impl<D: Driver> Replica<D> {
             journals,
             fenced: self.fencing.nodes,
             address_revision: inputs.address_revision,
+            retired_keys_version: inputs.retired_keys_version,
             membership,
         }
     }

@@ -2,6 +2,7 @@
 
 use crate::address;
 use crate::fencing::fenced_nodes::FencedNodes;
+use crate::handshake::retired_keys::{self, RetiredKeys};
 use crate::mailbox::{self, Requester, Responder};
 use lockstep_journal::directory::{self, AcknowledgementPolicy, HardStateFile, PeerJournals, StoredMembership};
 use lockstep_journal::storage::{Storage, StorageError};
@@ -29,6 +30,8 @@ pub struct PersistentState {
     pub fenced: FencedNodes,
     /// See [`address::AddressBook::revision`]. The table is written as it is at the time of the write.
     pub address_revision: u64,
+    /// Likewise, the version of the [`RetiredKeys`].
+    pub retired_keys_version: u64,
 }
 
 /// What was stored, or why it was not.
@@ -45,19 +48,23 @@ pub struct HardStateWriter<S: Storage> {
     status: Arc<Status>,
     /// The revision of that table on disk.
     address_revision: u64,
+    /// With their version on disk.
+    retired_keys: (RetiredKeys, u64),
     requests: Responder<PersistentState, WriteResult>,
 }
 
 impl<S: Storage> HardStateWriter<S> {
-    /// `fenced`: the list as it is in the journal directory.
+    /// `fenced` and `retired_keys`: the lists as they are in the journal directory.
     pub fn new(
         file: HardStateFile<S>,
         journal: S,
         fenced: FencedNodes,
+        retired_keys: &RetiredKeys,
         status: Arc<Status>,
     ) -> (Self, Requester<PersistentState, WriteResult>) {
         let (requester, requests) = mailbox::create();
-        let worker = Self { file, journal, fenced, status, address_revision: 0, requests };
+        let retired_keys = (Arc::clone(retired_keys), retired_keys.version());
+        let worker = Self { file, journal, fenced, status, address_revision: 0, retired_keys, requests };
         (worker, requester)
     }
 
@@ -69,6 +76,16 @@ impl<S: Storage> HardStateWriter<S> {
                 // The hard state itself needs no free space, and the next write tries again.
                 Err(error @ StorageError::NoSpace { .. }) if state.fenced == self.fenced => {
                     tracing::warn!(%error, "cluster: the addresses of the peers are not stored");
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        let (retired, version) = &mut self.retired_keys;
+        if state.retired_keys_version != *version {
+            match retired_keys::write(&self.journal, &retired.get()) {
+                Ok(()) => *version = state.retired_keys_version,
+                Err(error @ StorageError::NoSpace { .. }) => {
+                    tracing::warn!(%error, "cluster: the old cluster key is not stored: copy the new one to every node");
                 }
                 Err(error) => return Err(error),
             }

@@ -1,7 +1,7 @@
 //! A blocking connection to a running peer. To that peer, this node is a replica that only requests files and reports its progress.
 
 use crate::address::resolver::RESULTS_MAX;
-use crate::handshake::{HandshakeError, Identity, Initiator, RESPONSE_LENGTH};
+use crate::handshake::{HandshakeError, HandshakeKey, Identity, Initiator, RESPONSE_LENGTH};
 use crate::keys::ClusterKeys;
 use crate::protocol::channel::Channel;
 use crate::protocol::control::{ChunkHeader, ControlMessage};
@@ -123,7 +123,8 @@ fn authenticate(stream: &mut TcpStream, local: &LocalNode, to: NodeId) -> Result
     let _ = local.keys.reload();
     let identity = &local.identity;
     let ours = identity.hello(to, NodeStart::default(), Acknowledged::default());
-    let (mut initiator, opening) = Initiator::open(ours, &local.keys.keyring(), &local.platform)?;
+    let keys = HandshakeKey::all(&local.keys.keyring());
+    let (mut initiator, opening) = Initiator::open(ours, &keys, &local.platform)?;
     stream.write_all(&opening).map_err(text)?;
     let (mut response, mut length) = ([0; RESPONSE_LENGTH], 0);
     let until = Instant::now() + TIMEOUT;

@@ -6,6 +6,7 @@ use super::{Connection, FENCE_BACKOFF_NS, HANDSHAKE_NS_MAX, MaybeLog, PeerEvent,
 use crate::handshake::{
     self, CONFIRMATION_LENGTH, HandshakeError, Hello, Initiator, OPENING_LENGTH, RESPONSE_LENGTH, Responder, Session,
 };
+use crate::keys::Fingerprint;
 use crate::protocol::control::ControlMessage;
 use crate::protocol::members;
 use crate::replication::log::ReplicatedLog;
@@ -24,8 +25,8 @@ impl Peers {
         let Some((slot, at)) = slot.and_then(|slot| Some((slot, self.connections[slot].peer?))) else {
             return to.close(id, Close::Now);
         };
-        let ours = self.hello(self.node(at));
-        self.connections[slot].stage = match Initiator::open(ours, &self.keys.keyring, &self.platform) {
+        let (ours, keys) = (self.hello(self.node(at)), self.keys.offered_to(self.node(at)));
+        self.connections[slot].stage = match Initiator::open(ours, &keys, &self.platform) {
             Ok((initiator, opening)) => {
                 to.send(id, &opening);
                 Stage::AwaitingResponse(Box::new(initiator))
@@ -79,8 +80,12 @@ impl Peers {
 
     /// Returns the next stage and the number of bytes consumed.
     fn handle_opening(&mut self, slot: usize, bytes: &[u8], to: &mut Connections) -> (Stage, usize) {
-        let (cluster_id, keys) = (self.identity.cluster_id, &self.keys.keyring);
-        let responder = match Responder::read_opening(bytes, cluster_id, keys, &self.platform) {
+        let read = Responder::read_opening(bytes, self.identity.cluster_id, &self.keys_for_openings(), &self.platform);
+        let read = read.and_then(|read| match &read {
+            Some(responder) => self.check_key(responder.key, &responder.theirs).map(|()| read),
+            None => Ok(None),
+        });
+        let responder = match read {
             Ok(Some(responder)) => responder,
             Ok(None) => return (Stage::AwaitingOpening, 0),
             Err(why) => {
@@ -135,6 +140,11 @@ impl Peers {
         let at = peer.expect("this node connects only to its peers");
         self.peers[at].has_other_key = false;
         let theirs = session.theirs;
+        // This comes first, because under a retired key not even a removal is believed.
+        if let Err(why) = self.check_key(session.key, &theirs) {
+            to.send(id, &session.confirm(Err(why)));
+            return self.fail(slot, None, why, to);
+        }
         let mut verdict = match session.refusal() {
             Some(why) => Err(why),
             None => self
@@ -183,6 +193,7 @@ impl Peers {
             if !self.identity.has_timeline_of(&theirs) {
                 return Err(HandshakeError::OtherTimeline);
             }
+            self.check_key(session.key, &theirs)?;
             self.check_duplicate(&theirs)?;
             // Another process with the same id may have completed its handshake meanwhile.
             let at = self.index_of_authenticated(node);
@@ -195,6 +206,14 @@ impl Peers {
             Ok(at) => self.establish(slot, at, session, to, log),
             Err(why) => self.fail(slot, Some(node), why, to),
         }
+    }
+
+    /// A handshake under a retired key continues only between two timelines, where it ends with one of them fenced.
+    fn check_key(&self, key: Fingerprint, theirs: &Hello) -> Result<(), HandshakeError> {
+        if !self.keys.accepts(key) && self.identity.has_timeline_of(theirs) {
+            return Err(HandshakeError::OtherKey);
+        }
+        Ok(())
     }
 
     /// See [`Peers::is_duplicate`]. Another timeline can still fence this process.
@@ -236,7 +255,7 @@ impl Peers {
             return self.log_unauthenticated(address, format_args!("{claim}{why}"));
         };
         // This node chose the address. The response from there is the only evidence of a wrong key, which cannot be authenticated.
-        if why.is_other_key() {
+        if why.is_other_key() && why.is_unauthenticated() {
             self.handle_other_key(at, self.connections[slot].since_ns);
         }
         self.record_error(at, why);
@@ -293,6 +312,8 @@ impl Peers {
         log: &mut MaybeLog<'_>,
     ) -> Stage {
         assert!(!self.is_isolated, "a peer connected during a promotion");
+        assert!(self.keys.accepts(session.key), "a peer connected with a retired key");
+        assert!(self.identity.has_timeline_of(&session.theirs), "a peer of another timeline connected");
         self.connections[slot].peer = Some(at);
         let is_initiator = self.connections[slot].is_outgoing;
         let Connection { id, address, .. } = self.connections[slot];

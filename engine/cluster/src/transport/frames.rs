@@ -163,7 +163,9 @@ impl Peers {
                 if let Some(keys) = &mut peer.keys {
                     keys.theirs = Some(theirs);
                 }
-                None
+                peer.last_keys = theirs;
+                self.update_retired_keys();
+                return ControlFlow::Continue(());
             }
             Content::Control(ControlMessage::GatewayKeys(fragment)) => {
                 peer.gateway_keys.handle_fragment(&fragment);

@@ -8,7 +8,7 @@
 //! | `fetch` | requests chunks of files for a repair |
 //! | `frames` | sends and receives: Raft messages go to the log, and everything else to the replica as an event |
 //! | `gateway_keys` | exchanges the fingerprints of the accepted gateway keys |
-//! | `rotation` | moves connections to another cluster key |
+//! | `rotation` | moves connections to another cluster key, and retires the old one |
 //! | `probe` | checks that a peer is alive |
 //! | `status` | counters, errors and the view for `cluster status` |
 //!
@@ -16,7 +16,7 @@
 //! counter and a log of its own.
 
 use crate::fencing::timeline::TimelineRank;
-use crate::handshake::{HandshakeError, Hello, Identity, Initiator, Responder, Session};
+use crate::handshake::{HandshakeError, HandshakeKey, Hello, Identity, Initiator, Responder, Session};
 use crate::keys::{Fingerprint, Fingerprints};
 use crate::protocol::capabilities::BuildVersion;
 use crate::protocol::channel::Channel;
@@ -135,11 +135,15 @@ struct Peer {
     gateway_keys: LinkGatewayKeys,
     /// The keys that it has last reported, on any connection.
     last_keys: Fingerprints,
-    /// It has refused this node's keys when this node dialled it. That outlasts its death, because it could not be fenced when it
+    /// The last key that it is known to have had in common with this node. Before its first report, that is this node's key.
+    shared_key: Option<HandshakeKey>,
+    /// It has refused this node's keys when this node dialled it. That outlasts its death, because it may be impossible to fence when it
     /// returns. It ends when the peer authenticates itself, or this node's keys change.
     has_other_key: bool,
     /// The peer is a former member that must be notified that it is fenced.
     is_fenced: bool,
+    /// It is fenced, and no operator has rejoined or removed it.
+    is_unsettled: bool,
     /// When to connect again; 0 = not scheduled.
     retry_ns: u64,
     /// The membership index in its hello.
@@ -268,8 +272,10 @@ impl Peer {
             keys: None,
             gateway_keys: LinkGatewayKeys::default(),
             last_keys: Fingerprints::default(),
+            shared_key: None,
             has_other_key: false,
             is_fenced: false,
+            is_unsettled: false,
             retry_ns: 0,
             membership_index: 0,
             start: NodeStart::default(),

@@ -4,11 +4,13 @@
 //! opens a second connection, which replaces the first. So Raft never sees a peer fail.
 
 use super::{MS, Peers};
-use crate::handshake::HandshakeError;
-use crate::keys::{ClusterKeys, Fingerprint, Fingerprints, Keyring};
+use crate::handshake::retired_keys::RetiredKeys;
+use crate::handshake::{HandshakeError, HandshakeKey};
+use crate::keys::{ClusterKeys, Fingerprint, Fingerprints};
 use crate::protocol::control::ControlMessage;
 use crate::protocol::members;
 use lockstep_net::{Close, Driver};
+use lockstep_raft::NodeId;
 use lockstep_storage::drill::Drill;
 
 /// How long a connection outlives the removal of its key, so that it can be replaced first.
@@ -20,9 +22,12 @@ pub struct LocalKeys {
     source: ClusterKeys,
     /// A drill uses derived keys, which production does not accept.
     drill: Option<Drill>,
-    pub(super) keyring: Keyring,
+    /// Those in the key files: the preferred one first, and the one in `cluster.key_file` last.
+    accepted: Vec<HandshakeKey>,
     fingerprints: Fingerprints,
-    /// The [`ClusterKeys::version`] of `keyring`.
+    /// A key enters this list when a rotation begins, so that it is on disk before the key files lose it.
+    retired: RetiredKeys,
+    /// The [`ClusterKeys::version`] of `accepted`.
     version: Option<u64>,
     changed_ns: u64,
 }
@@ -40,9 +45,10 @@ pub(super) struct LinkKeys {
 }
 
 impl LocalKeys {
-    pub fn new(source: ClusterKeys, drill: Option<Drill>) -> Self {
+    pub fn new(source: ClusterKeys, retired: RetiredKeys, drill: Option<Drill>) -> Self {
         let mut keys = Self {
-            keyring: source.keyring(),
+            accepted: Vec::new(),
+            retired,
             source,
             drill,
             fingerprints: Fingerprints::default(),
@@ -58,12 +64,29 @@ impl LocalKeys {
         if version == self.version {
             return;
         }
-        self.keyring = match &self.drill {
+        let keyring = match &self.drill {
             Some(drill) => self.source.keyring().map(|key| drill.key(key)),
             None => self.source.keyring(),
         };
-        self.fingerprints = self.keyring.fingerprints();
+        (self.accepted, self.fingerprints) = (HandshakeKey::all(&keyring), keyring.fingerprints());
         (self.version, self.changed_ns) = (version, now_ns);
+    }
+
+    /// Whether `key` may establish a connection.
+    pub(super) fn accepts(&self, key: Fingerprint) -> bool {
+        self.fingerprints.contains(&Some(key))
+    }
+
+    fn retired_for(&self, node: NodeId) -> Option<HandshakeKey> {
+        self.retired.get().iter().find(|(other, _)| *other == node).map(|(_, key)| key.clone())
+    }
+
+    /// The keys of an opening for `node`.
+    pub(super) fn offered_to(&self, node: NodeId) -> Vec<HandshakeKey> {
+        match self.retired_for(node) {
+            Some(key) if !self.accepts(key.fingerprint) => vec![self.accepted[0].clone(), key],
+            _ => self.accepted.clone(),
+        }
     }
 }
 
@@ -88,7 +111,35 @@ impl Peers {
         self.keys.fingerprints
     }
 
-    /// Handles a peer's refusal of this node's keys, on a connection that this node made at `dialed_ns`.
+    pub fn retired_keys_version(&self) -> u64 {
+        self.keys.retired.version()
+    }
+
+    /// The keys under which an opening is read. The key of a fenced node is not among them: its machine may be in other hands, and
+    /// this node dials it anyway.
+    pub(super) fn keys_for_openings(&self) -> Vec<HandshakeKey> {
+        let retired = self.keys.retired.get();
+        let of_members = retired.iter().filter(|(node, _)| members::is_member(&self.identity.membership, *node));
+        self.keys.accepted.iter().chain(of_members.map(|(_, key)| key)).cloned().collect()
+    }
+
+    /// Keeps the shared key of each member and each unsettled fenced node, unless it is this node's preferred key.
+    #[cold]
+    pub(super) fn update_retired_keys(&mut self) {
+        let (keys, mut retired) = (&self.keys, Vec::new());
+        for peer in &mut self.peers {
+            let reported = keys.accepted.iter().find(|key| peer.last_keys.contains(&Some(key.fingerprint)));
+            let known = reported.cloned().or(peer.shared_key.take()).or_else(|| keys.retired_for(peer.node));
+            let key = peer.shared_key.insert(known.unwrap_or_else(|| keys.accepted[keys.accepted.len() - 1].clone()));
+            let is_needed = peer.is_unsettled || members::is_member(&self.identity.membership, peer.node);
+            if is_needed && *key != keys.accepted[0] {
+                retired.push((peer.node, key.clone()));
+            }
+        }
+        keys.retired.set(retired);
+    }
+
+    /// Handles an unauthenticated refusal of this node's keys, on a connection that this node made at `dialed_ns`.
     pub(super) fn handle_other_key(&mut self, at: usize, dialed_ns: u64) {
         if dialed_ns < self.keys.changed_ns {
             return;
@@ -107,7 +158,7 @@ impl Peers {
         }
     }
 
-    /// Takes over changed keys. If the old key is gone, logs each member that may have no other.
+    /// Takes over changed keys. If the old key is gone, logs each peer that may have no other.
     fn refresh_keys(&mut self) {
         let before = self.keys.fingerprints;
         self.keys.refresh(self.now_ns);
@@ -115,19 +166,13 @@ impl Peers {
         if ours == before {
             return;
         }
-        // The key in `cluster.key_file` is the last one.
-        let old = before.into_iter().flatten().last();
-        for peer in &mut self.peers {
-            peer.has_other_key = false;
-            let is_shared = |key: Option<Fingerprint>| key.is_some() && peer.last_keys.contains(&key);
-            if !ours.contains(&old)
-                && !ours.into_iter().any(is_shared)
-                && members::is_member(&self.identity.membership, peer.node)
-            {
-                let node = peer.node;
+        self.peers.iter_mut().for_each(|peer| peer.has_other_key = false);
+        self.update_retired_keys();
+        for (node, key) in self.keys.retired.get().iter() {
+            if before.contains(&Some(key.fingerprint)) && !self.keys.accepts(key.fingerprint) {
                 tracing::error!(
-                    "cluster: this node has dropped its old key, but node {node} has not reported the new one. Without it, that node \
-                     cannot connect, and neither can fence the other after a promotion: copy the key to node {node} (docs/how-to/cluster.md)"
+                    "cluster: this node has dropped its old key, but node {node} has not reported the new one. Until that node has it or \
+                     is removed, it cannot connect, and the old key can still fence this node (docs/how-to/cluster.md)"
                 );
             }
         }
@@ -142,7 +187,6 @@ impl Peers {
             let (Some(keys), Some(id)) = (peer.keys, peer.connection) else {
                 continue;
             };
-            peer.last_keys = keys.theirs.unwrap_or(peer.last_keys);
             if keys.reported != Some(ours)
                 && let Some((outbox, mut wire)) = peer.wire(driver.connections())
                 && outbox.send_control(&ControlMessage::Keys(ours), &mut wire)

@@ -74,10 +74,12 @@ impl Peers {
         }
     }
 
-    /// Sets the peers that must be notified that they are fenced.
-    pub fn set_fenced(&mut self, nodes: &[NodeId]) {
+    /// Sets the peers that must be notified that they are fenced, and those of them that may still return. Call it also after a
+    /// membership change.
+    pub fn set_fenced(&mut self, nodes: &[NodeId], unsettled: &[NodeId]) {
         for peer in &mut self.peers {
-            peer.is_fenced = nodes.contains(&peer.node);
+            (peer.is_fenced, peer.is_unsettled) = (nodes.contains(&peer.node), unsettled.contains(&peer.node));
         }
+        self.update_retired_keys();
     }
 }

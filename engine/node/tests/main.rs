@@ -19,6 +19,7 @@ mod feed;
 mod fencing;
 mod forwarding;
 mod gateway_keys;
+mod gateway_loss;
 mod harness;
 mod health;
 mod identity;

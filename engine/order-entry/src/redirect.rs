@@ -63,6 +63,10 @@ impl Redirector {
         (status, self.status.order_ports.version())
     }
 
+    pub(super) fn set_gateway(&self, fingerprint: u64) {
+        self.status.set_gateway(fingerprint);
+    }
+
     pub(super) fn order_ports(&self) -> Arc<[(u64, String)]> {
         self.status.order_ports.get()
     }

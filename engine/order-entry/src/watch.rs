@@ -157,6 +157,9 @@ impl<S: StreamSource> OrderEntry<S> {
             }
         }
         self.counters.gateways.set(self.gateways.watches.len() as u64);
+        if let Some(cluster) = &self.redirector {
+            cluster.set_gateway(self.gateways.watches.first().map_or(0, |watch| watch.hello.fingerprint));
+        }
     }
 
     fn status_for_gateways(&self) -> (Status, u64) {

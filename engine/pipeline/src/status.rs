@@ -68,6 +68,8 @@ pub struct Status {
     pub order_ports: crate::published::Published<(u64, String)>,
     /// The gateway keys that this node accepts.
     pub gateway_keys: GatewayKeys,
+    /// Cluster only: the key fingerprint of a connected gateway; 0 = none.
+    gateway: AtomicU64,
     /// Damaged files, and the requests of the worker that repairs them.
     pub repairs: Arc<Repairs>,
     /// Cluster only: the audit entry for an accepted data loss, until it is in the log.
@@ -135,6 +137,7 @@ impl Status {
             addresses: Addresses::default(),
             order_ports: Default::default(),
             gateway_keys: GatewayKeys::default(),
+            gateway: AtomicU64::new(0),
             repairs: Arc::default(),
             audit: PendingAudit::default(),
             disk_is_full: AtomicBool::new(false),
@@ -352,6 +355,18 @@ impl Status {
     #[inline]
     pub fn may_defer_writes(&self) -> bool {
         self.may_defer_writes.load(Ordering::Relaxed)
+    }
+
+    /// Only order entry calls this. It writes only a changed value, so that other threads keep their cached copy.
+    pub fn set_gateway(&self, fingerprint: u64) {
+        if fingerprint != self.gateway() {
+            self.gateway.store(fingerprint, Ordering::Relaxed);
+        }
+    }
+
+    /// Cluster only: the key fingerprint of a connected gateway; 0 = none.
+    pub fn gateway(&self) -> u64 {
+        self.gateway.load(Ordering::Relaxed)
     }
 
     /// Only order entry calls this, once.

@@ -79,6 +79,8 @@ pub enum ControlMessage {
     /// The cluster keys that the sender accepts.
     Keys(Fingerprints),
     GatewayKeys(GatewayKeysFragment),
+    /// The key of a gateway that is connected to the sender, if there is one.
+    Gateway(Option<Fingerprint>),
 }
 
 /// Part of the list of the gateway keys that the sender accepts. The first fragment that is not full ends the list.
@@ -238,6 +240,7 @@ enum Kind {
     Damage = 170,
     FeedChecksum = 180,
     StreamChecksum = 181,
+    Gateway = FIRST_IGNORABLE_KIND,
 }
 
 /// A control message on the wire. The meaning of `flags`, `extra` and `body` depends on the kind.
@@ -321,6 +324,7 @@ impl ControlMessage {
             Self::GatewayKeys(GatewayKeysFragment { index, keys }) => {
                 Layout::of_numbers(Kind::GatewayKeys, &keys.map(Fingerprint::encode)).with(index, 0)
             }
+            Self::Gateway(key) => Layout::of_numbers(Kind::Gateway, &[Fingerprint::encode(key)]),
             Self::Admin(it) => {
                 let numbers = [it.number, it.offset, it.length, it.term, it.committed];
                 Layout::of_numbers(Kind::Admin, &numbers).with(it.kind as u8, it.is_acknowledgement.into())
@@ -416,6 +420,7 @@ impl ControlMessage {
             Kind::GatewayKeys => {
                 Self::GatewayKeys(GatewayKeysFragment { index: flags, keys: words.map(Fingerprint::decode) })
             }
+            Kind::Gateway => Self::Gateway(Fingerprint::decode(words[0])),
             Kind::Admin => {
                 let [number, offset, length, term, committed, ..] = words;
                 let kind: Result<AdminKind, _> = try_transmute!(flags);
@@ -523,6 +528,7 @@ pub(crate) mod tests {
                 index: 2,
                 keys: [1, 2, 3, 4, 5, 6, 7].map(Fingerprint::decode),
             }),
+            ControlMessage::Gateway(Fingerprint::decode(1)),
         ]
     }
 

@@ -3,6 +3,7 @@
 mod addresses;
 mod commands;
 mod fence;
+mod gateways;
 mod gossip;
 mod metrics;
 pub mod parts;
@@ -53,6 +54,7 @@ pub struct Replica<D> {
     membership: MembershipState,
     fencing: Fencing,
     health: HealthMonitor,
+    gateway_loss: gateways::GatewayLoss,
     metrics: ReplicaMetrics,
     repairs: repairs::RepairState,
     admin: AdminLink,
@@ -105,6 +107,7 @@ impl<D: Driver> Replica<D> {
             ),
             committed: LogEnd { index: LogIndex(parts.committed.index), position: parts.committed.position.0 },
             has_appended: false,
+            gateway_loss: gateways::GatewayLoss::default(),
             repairs: repairs::RepairState::default(),
             metrics: ReplicaMetrics::new(parts.counters.role.clone()),
             peers: Peers::new(
@@ -166,6 +169,7 @@ impl<D: Driver> Replica<D> {
         self.peers.checkpoint_acknowledged_if_due();
         self.poll_addresses(now.monotonic_ns);
         self.exchange_gateway_keys();
+        self.check_gateways(now.monotonic_ns);
         let is_bootstrapping = self.is_bootstrapping();
         // A peer has a later membership, which this node has yet to replicate.
         let is_joining = is_bootstrapping && self.peers.peer_membership_index() > self.membership.current.index;

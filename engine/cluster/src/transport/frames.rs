@@ -171,6 +171,10 @@ impl Peers {
                 peer.gateway_keys.handle_fragment(&fragment);
                 None
             }
+            Content::Control(ControlMessage::Gateway(key)) => {
+                peer.gateway_keys.connected = key;
+                None
+            }
             Content::Control(ControlMessage::Admin(header)) => {
                 let bytes = frame.batches.to_vec();
                 self.events.push(PeerEvent::Admin(node, header, bytes));

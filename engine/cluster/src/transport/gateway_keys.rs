@@ -1,11 +1,12 @@
-//! Each node reports the gateway keys that it accepts, so that a node which lacks one is noticed before it leads.
+//! Each node reports the gateway keys that it accepts, so that a node which lacks one is noticed before it leads. It also
+//! reports whether a gateway is connected to it.
 
 use super::Peers;
 use crate::keys::Fingerprint;
 use crate::protocol::control::{ControlMessage, GatewayKeysFragment};
 use lockstep_net::Connections;
 use lockstep_pipeline::gateway_keys::{GatewayKey, GatewayKeys};
-use lockstep_raft::NodeSet;
+use lockstep_raft::{NodeId, NodeSet};
 
 /// What was sent and received on the current connection to a peer.
 #[derive(Debug, Default)]
@@ -16,6 +17,10 @@ pub(super) struct LinkGatewayKeys {
     partial: Vec<Fingerprint>,
     /// The peer's last complete list.
     pub theirs: Option<Vec<Fingerprint>>,
+    /// The key of a gateway that is connected to the peer. Release 0.1.0 reports none.
+    pub connected: Option<Fingerprint>,
+    /// The same, as this node has last reported it.
+    reported_connected: Option<Fingerprint>,
 }
 
 impl LinkGatewayKeys {
@@ -53,6 +58,24 @@ impl Peers {
                 peer.gateway_keys.reported = Some(*version);
             }
         }
+    }
+
+    /// Sends the key of a connected gateway to each peer that does not have it yet.
+    pub fn report_gateway(&mut self, key: Option<Fingerprint>, connections: &mut Connections) {
+        for peer in &mut self.peers {
+            if peer.gateway_keys.reported_connected != key
+                && let Some((outbox, mut wire)) = peer.wire(connections)
+                && outbox.send_control(&ControlMessage::Gateway(key), &mut wire)
+            {
+                peer.gateway_keys.reported_connected = key;
+            }
+        }
+    }
+
+    /// Whether `node` has a gateway that this node would accept too. A revoked gateway must not attract the leadership.
+    pub fn has_gateway(&self, node: NodeId) -> bool {
+        let key = self.index_of(node).and_then(|at| self.peers[at].gateway_keys.connected);
+        key.is_some_and(|key| self.gateway_keys().contains(&key))
     }
 
     /// The gateway keys that this node accepts.

@@ -7,7 +7,7 @@
 //! | `authenticate` | drives the handshake on a connection |
 //! | `fetch` | requests chunks of files for a repair |
 //! | `frames` | sends and receives: Raft messages go to the log, and everything else to the replica as an event |
-//! | `gateway_keys` | exchanges the fingerprints of the accepted gateway keys |
+//! | `gateway_keys` | exchanges the fingerprints of the accepted gateway keys, and of a connected gateway |
 //! | `rotation` | moves connections to another cluster key, and retires the old one |
 //! | `probe` | checks that a peer is alive |
 //! | `status` | counters, errors and the view for `cluster status` |

@@ -2,7 +2,8 @@
 
 use super::harness::Cluster;
 use super::stepped::TEN_O_CLOCK_NS;
-use lockstep_api::config::AfterOutage;
+use lockstep_api::admin::protocol::{Command, TransferLeadership};
+use lockstep_api::config::{AfterOutage, AgentName};
 use lockstep_journal::storage::Storage;
 use lockstep_runtime::platform::Platform;
 use std::time::Duration;
@@ -16,6 +17,34 @@ pub fn fail_over(cluster: &mut Cluster) -> usize {
     let dead = cluster.await_leader();
     cluster.nodes[dead].running = None;
     cluster.await_leader()
+}
+
+/// Regression: a transfer failed, and the leader began its term anew, which ends all connections in the log. Order entry was stalled
+/// meanwhile, and saw the same term before and after. Its clients got heartbeats, but never another response.
+#[test]
+fn failed_transfer_disconnects_clients_even_if_order_entry_was_stalled() {
+    let mut cluster = Cluster::new();
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
+    let leader = cluster.leader().unwrap();
+    let leading = |cluster: &Cluster| cluster.nodes[leader].status().unwrap().leading();
+    let (term, successor) = (leading(&cluster), (leader + 1) % 3);
+    cluster.nodes[leader].hanging = Some(AgentName::OrderEntry);
+    cluster.nodes[successor].hanging = Some(AgentName::Consensus);
+    let transfer = Command::TransferLeadership(TransferLeadership { to: Some(successor as u64 + 1), force: false });
+    let _reply = cluster.nodes[leader].running.as_ref().unwrap().commands.give(transfer, "a test");
+    cluster.run("the sequencer to stop", |cluster| leading(cluster).is_none());
+    cluster.run("the same term to resume", |cluster| leading(cluster) == term);
+    cluster.nodes[leader].hanging = None;
+    cluster.run_for(Duration::from_millis(100));
+    for client in &mut clients {
+        // A heartbeat may precede the end.
+        client.poll();
+        client.poll();
+        assert!(client.is_disconnected, "its requests are ignored, but its connection is open");
+    }
+    let mut clients = cluster.log_in(clients.map(|client| client.messages));
+    cluster.trade(&mut clients, 2);
 }
 
 /// Regression: the leader's disk was nearly full, so it rejected new orders until an operator freed

@@ -34,6 +34,8 @@ pub struct OrderEntryAgent<S, N: Network> {
     setup: OrderEntrySetup<N>,
     driver: N::Driver,
     listening: bool,
+    /// [`Status::sequencer_starts`] in the last duty cycle.
+    sequencer_starts: u64,
     stop_began_ns: Option<u64>,
 }
 
@@ -49,7 +51,7 @@ impl<S: StreamSource, N: Network> OrderEntryAgent<S, N> {
         let driver = (setup.network)
             .driver(&setup.limits)
             .map_err(|e| Fatal::new(ExitCode::Setup, format!("network driver: {e}")))?;
-        Ok(Self { order_entry, setup, driver, listening: false, stop_began_ns: None })
+        Ok(Self { order_entry, setup, driver, listening: false, sequencer_starts: 0, stop_began_ns: None })
     }
 
     #[cold]
@@ -84,6 +86,11 @@ impl<S: StreamSource, N: Network> Agent for OrderEntryAgent<S, N> {
         // clients' new requests.
         let connections = self.driver.connections();
         let term_tag = self.setup.status.client_tag();
+        let starts = self.setup.status.sequencer_starts();
+        if std::mem::replace(&mut self.sequencer_starts, starts) != starts {
+            // This thread may have missed the whole time in which the sequencer was stopped.
+            self.order_entry.set_term_tag(0, connections);
+        }
         self.order_entry.set_term_tag(term_tag, connections);
         self.order_entry.refresh_leader(&self.setup.status);
         let mut work = self.order_entry.do_work(now.monotonic_ns, connections)?;

@@ -54,6 +54,8 @@ pub struct Status {
     clock_agrees_at_ns: AtomicU64,
     /// The term in which this node leads; 0 = it does not lead.
     leading_term: AtomicU64,
+    /// How often the sequencer has begun to lead. After a failed leadership transfer, it does so again in the same term.
+    sequencer_starts: AtomicU64,
     /// [`StateMachine::access_sequence`](lockstep_core::StateMachine::access_sequence) of the applied state.
     access_sequence: AtomicU64,
     /// True once the records that the node writes at its start are applied, so that it may listen for clients.
@@ -130,6 +132,7 @@ impl Status {
             engine_progress: AtomicU64::new(0),
             clock_agrees_at_ns: AtomicU64::new(0),
             leading_term: AtomicU64::new(0),
+            sequencer_starts: AtomicU64::new(0),
             access_sequence: AtomicU64::new(0),
             is_started: AtomicBool::new(false),
             leader: AtomicU64::new(0),
@@ -434,6 +437,17 @@ impl Status {
     /// Sets the term whose records the sequencer accepts, or none. Only the sequencer calls this.
     pub fn set_leading(&self, term: Option<Term>) {
         self.leading_term.store(term.map_or(0, |term| term.0), Ordering::Release);
+    }
+
+    /// Only the sequencer calls this, before [`Self::set_leading`].
+    pub fn set_sequencer_starts(&self, count: u64) {
+        self.sequencer_starts.store(count, Ordering::Relaxed);
+    }
+
+    /// Read it after the term. Each start ends all connections in the log, even if the term is the same.
+    #[inline]
+    pub fn sequencer_starts(&self) -> u64 {
+        self.sequencer_starts.load(Ordering::Relaxed)
     }
 
     /// The term in which this node leads. `None` if it does not lead.

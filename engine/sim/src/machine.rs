@@ -95,8 +95,8 @@ pub struct Machine {
     pub fired: Vec<FaultKind>,
     /// The disk time before which no hard-state write begins.
     hard_state_stalled_until_ns: Option<u64>,
-    /// Order entry is suspended just after it has read this term, at most until this disk time.
-    preempted: Option<(Term, u64)>,
+    /// Order entry is suspended just after it has read this term and this count of sequencer starts, at most until this disk time.
+    preempted: Option<((Term, u64), u64)>,
     /// Order entry is suspended, and leadership has not yet been moved back to this node.
     pub awaits_leadership: bool,
     network: MemoryNetwork,
@@ -417,7 +417,7 @@ impl Machine {
     /// Suspends a leader's order entry in the middle of a duty cycle, until the node leads in
     /// another term or `ns_max` has passed.
     pub fn preempt_order_entry(&mut self, ns_max: u64) {
-        let term = self.node.as_ref().and_then(|node| node.status.leading());
+        let term = self.node.as_ref().and_then(|node| Some((node.status.leading()?, node.status.sequencer_starts())));
         if let Some(term) = term.filter(|_| self.preempted.is_none()) {
             self.preempted = Some((term, self.disk.inner().now_ns() + ns_max));
             self.awaits_leadership = true;
@@ -527,26 +527,28 @@ impl Machine {
             if without.contains(&at) {
                 continue;
             }
-            let leading = node.status.leading();
-            let mut stale_term = None;
-            if let Some((term, until_ns)) = self.preempted
+            let (leading, starts) = (node.status.leading(), node.status.sequencer_starts());
+            let mut stale = None;
+            if let Some((read @ (term, _), until_ns)) = self.preempted
                 && agent.name() == AgentName::OrderEntry
             {
-                stale_term = leading.filter(|leading| *leading != term).map(|_| term);
-                if stale_term.is_none() && disk_now_ns < until_ns {
+                stale = leading.filter(|leading| *leading != term).map(|_| read);
+                if stale.is_none() && disk_now_ns < until_ns {
                     self.idle_cycles[at] += 1;
                     continue;
                 }
                 (self.preempted, self.awaits_leadership) = (None, false);
             }
             // The simulator cannot interrupt a duty cycle, so it shows order entry the stale term.
-            if stale_term.is_some() {
-                node.status.set_leading(stale_term);
+            if let Some((term, starts)) = stale {
+                node.status.set_sequencer_starts(starts);
+                node.status.set_leading(Some(term));
                 self.fired.push(FaultKind::Preemption);
             }
             let before = disk.busy_until_ns();
             work += agent.do_work(now, &node.stop)?;
-            if stale_term.is_some() {
+            if stale.is_some() {
+                node.status.set_sequencer_starts(starts);
                 node.status.set_leading(leading);
             }
             self.idle_cycles[at] += 1;

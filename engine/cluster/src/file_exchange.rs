@@ -134,7 +134,7 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
         for event in events {
             if matches!(event, PeerEvent::Connection(node) if self.peers.is_up(node)) {
                 self.has_new_peer = true;
-                let report = ControlMessage::Damage(DamageReport { damaged_files: 1, repaired_files: 0 });
+                let report = ControlMessage::Damage(DamageReport { damaged_files: 1, ..DamageReport::default() });
                 self.peers.send_control(connections, |_| Some(report));
             }
         }

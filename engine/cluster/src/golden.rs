@@ -34,6 +34,7 @@ fn raft_messages() -> Vec<Message> {
     let state = |bit: u8| NodeState {
         health: Health {
             engine_lags: bit == 0,
+            control_is_stalled: false,
             disk_is_stalled: bit == 1,
             disk_is_full: bit == 2,
             client_interface_is_down: bit == 3,

@@ -13,6 +13,7 @@ use lockstep_record::{LogIndex, Term};
 use lockstep_runtime::agent::{Now, Stop};
 use lockstep_runtime::clock::ClockWatch;
 use lockstep_runtime::fatal::Fatal;
+use lockstep_runtime::pulse::Pulse;
 use lockstep_runtime::sleeper::{SharedInterests, Sleeper};
 use lockstep_runtime::task::{Steps, Task};
 use lockstep_runtime::worker::{Wake, Worker};
@@ -31,6 +32,8 @@ const PERIOD_MIN: Duration = Duration::from_millis(100);
 const TERM_PAUSE: Duration = Duration::from_millis(5);
 /// Poll interval for leadership at startup, and until a forwarded command is applied on this node.
 const LEAD_PAUSE: Duration = Duration::from_millis(1);
+/// The interval between warnings while a standalone node waits for its first records.
+const START_WARNING_PERIOD: Duration = Duration::from_secs(5);
 
 /// The control worker: follows the day's schedule and serves the admin socket.
 #[derive(Debug)]
@@ -38,6 +41,7 @@ pub struct OperatorWorker {
     task: Task,
     sleeper: Sleeper,
     interests: SharedInterests,
+    pulse: Arc<Pulse>,
 }
 
 /// The parts from which the worker is built.
@@ -67,6 +71,7 @@ impl OperatorWorker {
         let operator =
             Operator { server: parts.server, commands: parts.commands, stop: parts.stop, steps: parts.steps };
         Self {
+            pulse: Arc::clone(&context.status.control_pulse),
             task: Task::new(steps, operator.run(context, parts.skips, parts.begun)),
             sleeper: parts.sleeper,
             interests: interests.unwrap_or_default(),
@@ -77,6 +82,10 @@ impl OperatorWorker {
 impl Worker for OperatorWorker {
     fn name(&self) -> &'static str {
         "operator"
+    }
+
+    fn begin(&mut self) {
+        self.pulse.attach();
     }
 
     fn do_work(&mut self, now: Now) -> Wake {
@@ -159,6 +168,8 @@ impl Operator {
         let mut clock = ClockWatch::default();
         let mut next_check_ns = 0;
         while !self.stop.is_requested() {
+            self.steps.beat();
+            context.submitter.flush();
             context.poll_state().await;
             if is_cluster {
                 // While the engine holds at a poison record, the leader cannot serve clients. It
@@ -173,10 +184,11 @@ impl Operator {
             }
             let now = self.now();
             if !is_cluster || now.monotonic_ns >= next_check_ns {
-                let until_next = match is_cluster && term.is_none() {
-                    true => context.check_disks(now),
-                    false if !self.check(&mut context, &mut clock).await => return,
-                    false => pause(&context),
+                let until_next = if is_cluster && term.is_none() {
+                    context.check_disks(now)
+                } else {
+                    self.check(&mut context, &mut clock).await;
+                    pause(&context)
                 };
                 next_check_ns = now.monotonic_ns + until_next.as_nanos() as u64;
             }
@@ -232,34 +244,30 @@ impl Operator {
         Some(term)
     }
 
-    /// Submits the records that the calendar and the disk monitor require. Returns false if the
-    /// node stops first.
-    async fn check(&self, context: &mut CommandContext, clock: &mut ClockWatch) -> bool {
+    /// Submits the records that the calendar and the disk monitor require.
+    async fn check(&self, context: &mut CommandContext, clock: &mut ClockWatch) {
         context.confirm_roll().await;
         let due = context.schedule.due(context.venue_now_ns());
         clock.check(context.clock_ahead_ns());
-        let now = self.now();
-        if !context.push_due(&due).await {
-            return false;
-        }
-        match context.space.check(now, context.platform.wall_ns()) {
-            Some(record) => context.submitter.push(&[record]).await,
-            None => true,
-        }
+        context.push_due(&due);
+        let record = context.space.check(self.now(), context.platform.wall_ns());
+        context.submitter.push(record.as_slice());
     }
 
     /// Starts a standalone node: seeds a new venue, logs its release, and submits what fell due while the node was down.
     /// Returns false if the node stops first.
     async fn open(&self, context: &mut CommandContext, skips: Skips) -> bool {
         // Only a leader accepts records.
-        while context.status.leading().is_none() {
-            if self.stop.is_requested() {
-                return false;
+        let term = loop {
+            match context.status.leading() {
+                Some(term) => break term,
+                None if self.stop.is_requested() => return false,
+                None => self.steps.pause(LEAD_PAUSE).await,
             }
-            self.steps.pause(LEAD_PAUSE).await;
-        }
+        };
+        context.submitter.begin_term(term);
         skips.log(&mut context.submitter).await;
-        while !context.seed().await {
+        while !(self.await_start_records(context).await && context.seed().await) {
             if self.stop.is_requested() {
                 return false;
             }
@@ -269,6 +277,18 @@ impl Operator {
         // The first disk space check runs before any client is served.
         due.extend(context.space.check(self.now(), context.platform.wall_ns()));
         context.submitter.submit_at_start(&due, OPERATOR).await;
-        !self.stop.is_requested()
+        self.await_start_records(context).await
+    }
+
+    /// A standalone node has nothing else to do until its own disk and engine have taken its first records. Returns false if it
+    /// stops first.
+    async fn await_start_records(&self, context: &mut CommandContext) -> bool {
+        while !self.stop.is_requested() {
+            if context.submitter.await_start_records(START_WARNING_PERIOD).await {
+                return true;
+            }
+            tracing::warn!("still starting, waiting for the disk and the engine to take the first records");
+        }
+        false
     }
 }

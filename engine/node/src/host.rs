@@ -1,7 +1,6 @@
 //! Runs agents on threads: CPU pinning, the duty cycle, idle strategies and clean shutdown.
 #![expect(clippy::disallowed_methods, reason = "runs agents on threads; the simulator steps them instead")]
 
-use crate::health::Pulse;
 use crate::stage::MakeAgent;
 use crate::stage::{Stage, run_cycle};
 use lockstep_api::config::{AgentName, Idle, ThreadConfig};
@@ -11,6 +10,7 @@ use lockstep_runtime::agent::{Now, Stop};
 use lockstep_runtime::capabilities::{self, Retain};
 use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::platform::SharedPlatform;
+use lockstep_runtime::pulse::Pulse;
 use std::sync::Arc;
 use std::time::Duration;
 

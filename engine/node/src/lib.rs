@@ -14,7 +14,7 @@ pub mod replica;
 pub mod stage;
 pub mod stepped;
 
-use crate::health::{HealthReporter, Pulse, scheduler_state};
+use crate::health::{HealthReporter, STOP_TIMEOUT};
 use crate::host::run_thread;
 use crate::pipeline::{Parts, Pipeline, WorkerParts};
 use crate::repair::RepairingNode;
@@ -37,6 +37,7 @@ use lockstep_runtime::housekeeping::{AllocationCount, Housekeeping};
 use lockstep_runtime::notation::escaped;
 use lockstep_runtime::platform::system_time_ns;
 use lockstep_runtime::platform::{SharedPlatform, ThisMachine};
+use lockstep_runtime::pulse::{Pulse, scheduler_state};
 use lockstep_runtime::sleeper::Sleeper;
 use lockstep_runtime::worker::Worker;
 use lockstep_runtime::worker::start_worker;
@@ -109,6 +110,9 @@ pub fn format_journal(config: &Config) -> Result<PathBuf, Fatal> {
 const STALE_LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval between attempts to take the lock.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(2);
+
+/// The interval between checks whether a stopping thread has ended.
+const JOIN_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A child of a killed node releases the lock of the metrics file just after that of the journal.
 const METRICS_LOCK_ATTEMPTS: u32 = 500;
@@ -246,6 +250,7 @@ impl Node {
         });
         let wakers = &pipeline.status.wakers;
         let agents = start_threads(config, agents.collect(), wakers, &pipeline.stop, &platform, &health)?;
+        health.watch_control(Arc::clone(&pipeline.status.control_pulse));
         if config.cluster.is_enabled() {
             health.show_leader(Arc::clone(&pipeline.status));
         }
@@ -313,17 +318,19 @@ impl Node {
     }
 
     /// Shuts the node down cleanly and joins its threads. Returns the final state, or the first
-    /// fatal error of any thread.
+    /// fatal error of any thread. After an error the process must exit, because a thread may still run.
+    #[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
     pub fn stop(self) -> Result<Option<FinalState>, Fatal> {
         self.health.set_state(NodeState::Stopping);
         self.stop.request();
-        join(self.agents, &self.stop);
+        let until = Instant::now() + STOP_TIMEOUT;
+        join(self.agents, &self.stop, until);
         self.agents_done.store(true, Ordering::Release);
         let awaited = self.worker_threads.into_iter().filter_map(|(worker, is_awaited)| {
             worker.thread().unpark();
             is_awaited.then_some(worker)
         });
-        join(awaited.collect(), &self.stop);
+        join(awaited.collect(), &self.stop, until);
         match self.stop.take_fatal() {
             Some(fatal) => Err(fatal),
             None => {
@@ -408,10 +415,21 @@ fn recover_and_repair(
     }
 }
 
-/// Unparks each thread, which would otherwise sleep until it has work, and joins it.
-fn join(threads: Vec<JoinHandle<()>>, stop: &Stop) {
+/// Unparks each thread, which would otherwise sleep until it has work, and joins it. One that runs after `until` is a fatal error.
+#[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
+fn join(threads: Vec<JoinHandle<()>>, stop: &Stop, until: Instant) {
     threads.iter().for_each(|thread| thread.thread().unpark());
     for thread in threads {
+        while !thread.is_finished() {
+            if Instant::now() >= until {
+                let name = thread.thread().name().unwrap_or_default();
+                let what = format!(
+                    "thread {name} did not stop within {STOP_TIMEOUT:?}: check the disk; the next start recovers as after a crash"
+                );
+                return stop.fail(Fatal::new(ExitCode::Io, what));
+            }
+            std::thread::sleep(JOIN_INTERVAL);
+        }
         if thread.join().is_err() {
             let what = "a thread panicked; this is a bug, report it";
             stop.fail(Fatal::new(ExitCode::Setup, what));
@@ -519,5 +537,21 @@ fn bind_admin(config: &Config, options: &NodeOptions) -> Result<Option<AdminServ
             report(&reason);
             Ok(None)
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: without a service manager, a node with a stuck thread never ended, not even after a fatal error.
+    #[test]
+    fn a_stop_abandons_a_stuck_thread() {
+        let (stop, (_release, released)) = (Stop::default(), std::sync::mpsc::channel::<()>());
+        let stuck =
+            std::thread::Builder::new().name("stuck".to_owned()).spawn(move || while released.recv().is_ok() {});
+        join(vec![stuck.unwrap()], &stop, Instant::now());
+        let fatal = stop.take_fatal().unwrap();
+        assert!(fatal.message.starts_with("thread stuck did not stop") && !fatal.code.needs_operator(), "{fatal}");
     }
 }

@@ -190,3 +190,23 @@ fn backup_does_not_fail_while_the_node_waits_for_a_quorum() {
     cluster.nodes[1..].iter_mut().for_each(Node::start);
     cluster.run("the backup", |cluster| cluster.nodes[0].counter(CounterId::BackupSequence) >= copied);
 }
+
+/// Regression: a node whose control thread was stuck counted as healthy, although it could neither roll a day nor execute a command.
+#[test]
+fn leader_with_a_stuck_control_thread_hands_over() {
+    let mut cluster = Cluster::new();
+    let stuck = cluster.await_leader();
+    let run_seconds = |cluster: &mut Cluster, seconds| {
+        (0..200 * seconds).for_each(|_| cluster.step_by(Duration::from_millis(5)));
+    };
+    cluster.nodes[stuck].hanging_worker = Some("operator");
+    run_seconds(&mut cluster, 14);
+    assert_eq!(cluster.leader(), Some(stuck), "an overloaded host is no reason");
+    run_seconds(&mut cluster, 8);
+    let leader = cluster.await_leader();
+    assert_ne!(leader, stuck);
+    assert_eq!(cluster.view(leader).members[stuck].problems, ["control thread stalled"]);
+    cluster.nodes[stuck].hanging_worker = None;
+    run_seconds(&mut cluster, 11);
+    assert!(cluster.view(leader).members[stuck].problems.is_empty());
+}

@@ -1,10 +1,11 @@
 //! What carries over to a new leader: the trading day, the clock and announcements.
 
-use super::harness::Cluster;
+use super::harness::{Cluster, Node};
 use super::stepped::TEN_O_CLOCK_NS;
 use lockstep_api::admin::protocol::{Command, TransferLeadership};
 use lockstep_api::config::{AfterOutage, AgentName};
 use lockstep_journal::storage::Storage;
+use lockstep_pipeline::status::Status;
 use lockstep_runtime::platform::Platform;
 use std::time::Duration;
 
@@ -212,4 +213,44 @@ fn clock_step_transfers_leadership_without_exit() {
     let mut clients = cluster.log_in(clients.map(|client| client.messages));
     cluster.trade(&mut clients, 2);
     cluster.await_convergence();
+}
+
+/// Steps until a node leads that does not serve clients yet, and for which `has_begun` holds.
+fn await_takeover(cluster: &mut Cluster, has_begun: impl Fn(&Status) -> bool) -> usize {
+    let takes_over = |node: &Node| node.status().is_some_and(|it| it.leading().is_some() && has_begun(it));
+    cluster.run("a takeover", |cluster| cluster.nodes.iter().any(takes_over));
+    assert_eq!(cluster.leader(), None);
+    cluster.nodes.iter().position(takes_over).unwrap()
+}
+
+/// Regression: a leader was deposed during its takeover, with the opening of a day due. Its control thread then waited for records
+/// that the sequencer had dropped, and never served the admin socket again.
+#[test]
+fn leader_deposed_during_its_takeover_serves_commands() {
+    let mut cluster = Cluster::new();
+    let deposed = await_takeover(&mut cluster, |status| status.access_sequence().0 != 0);
+    let node = &mut cluster.nodes[deposed];
+    (node.hanging, node.hanging_worker) = (Some(AgentName::Consensus), Some("operator"));
+    let leader = cluster.await_leader();
+    cluster.nodes[deposed].hanging = None;
+    cluster.run("the step-down", |cluster| cluster.nodes[deposed].status().unwrap().leading().is_none());
+    cluster.nodes[deposed].hanging_worker = None;
+    assert_eq!(cluster.view(deposed).leader, Some(cluster.nodes[leader].id.into()));
+}
+
+/// Regression: a new leader that could not commit served no command, not even `cluster status`.
+#[test]
+fn takeover_that_cannot_commit_serves_commands_and_continues_later() {
+    // It waits for its first batch, or for the records that open the day.
+    for is_seeded in [false, true] {
+        let mut cluster = Cluster::new();
+        let leader = await_takeover(&mut cluster, |status| !is_seeded || status.access_sequence().0 != 0);
+        cluster.nodes.iter_mut().for_each(|node| node.hanging = Some(AgentName::Journal));
+        cluster.run_for(Duration::from_millis(500));
+        assert!(!cluster.view(leader).serving);
+        assert!(cluster.nodes[leader].status().unwrap().leading().is_some());
+        cluster.nodes.iter_mut().for_each(|node| node.hanging = None);
+        let mut clients = cluster.log_in(Default::default());
+        cluster.trade(&mut clients, 1);
+    }
 }

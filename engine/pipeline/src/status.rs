@@ -14,6 +14,7 @@ use lockstep_api::config::AgentName;
 use lockstep_record::{LogIndex, Sequence, Term, Timestamp};
 use lockstep_runtime::clock;
 use lockstep_runtime::counters::ChecksumHistory;
+use lockstep_runtime::pulse::Pulse;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -84,6 +85,8 @@ pub struct Status {
     client_ips: Mutex<Vec<IpAddr>>,
     /// Changes at least every 100 ms, unless the stream agent hangs.
     pub stream_progress: AtomicU64,
+    /// Changes at least once a second, unless the control thread is stuck.
+    pub control_pulse: Arc<Pulse>,
     /// Cluster only: the term in which this node has taken over as leader, and
     /// accepts logins.
     serving_term: AtomicU64,
@@ -147,6 +150,7 @@ impl Status {
             client_interface_is_down: AtomicBool::new(false),
             client_ips: Mutex::default(),
             stream_progress: AtomicU64::new(0),
+            control_pulse: Arc::default(),
             serving_term: AtomicU64::new(0),
             promotions: AtomicU64::new(0),
             is_silent: AtomicBool::new(false),

@@ -6,6 +6,9 @@
 pub struct Health {
     /// The state machine lags far behind the commit index, so its clients would have to wait.
     pub engine_lags: bool,
+    /// The control thread is stuck, so the node can neither take over nor execute commands. Release 0.1.0 refuses unknown bits, so
+    /// peers receive this as `engine_lags`.
+    pub control_is_stalled: bool,
     /// Writes to the journal or the stream files hang.
     pub disk_is_stalled: bool,
     /// The disk has too little free space for new orders.
@@ -35,7 +38,7 @@ impl Health {
     }
 
     pub(crate) fn to_bits(self) -> u16 {
-        u16::from(self.engine_lags)
+        u16::from(self.engine_lags || self.control_is_stalled)
             | u16::from(self.disk_is_stalled) << 1
             | u16::from(self.clock_is_wrong) << 2
             | u16::from(self.is_catching_up) << 3
@@ -48,6 +51,7 @@ impl Health {
     pub(crate) fn from_bits(bits: u16) -> Option<Self> {
         let health = Self {
             engine_lags: bits & 1 != 0,
+            control_is_stalled: false,
             disk_is_stalled: bits & 2 != 0,
             clock_is_wrong: bits & 4 != 0,
             is_catching_up: bits & 8 != 0,

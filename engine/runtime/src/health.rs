@@ -25,7 +25,7 @@ pub enum NodeState {
     Repairing = 3,
     /// Recovered and listening, in any role, with or without a quorum.
     Running = 4,
-    /// Was running, but a thread of the order path makes no progress.
+    /// Was running, but a thread of the order path or the control thread makes no progress.
     Stalled = 5,
     /// Shuts down.
     Stopping = 6,

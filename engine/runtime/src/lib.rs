@@ -19,6 +19,7 @@ pub mod keyed_hash;
 pub mod mlock;
 pub mod notation;
 pub mod platform;
+pub mod pulse;
 pub mod quick_close;
 pub mod ring;
 pub mod signals;

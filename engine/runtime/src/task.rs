@@ -5,6 +5,7 @@
 //! it. There are no wakers: the caller polls the future once in each step.
 
 use crate::agent::Now;
+use crate::pulse::Pulse;
 use crate::worker::Wake;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
@@ -17,6 +18,7 @@ use std::time::Duration;
 struct Shared {
     now_ns: AtomicU64,
     pause_ns: AtomicU64,
+    pulse: Arc<Pulse>,
 }
 
 /// Gives the function the time, and lets it wait. Cheap to clone.
@@ -24,12 +26,22 @@ struct Shared {
 pub struct Steps(Arc<Shared>);
 
 impl Steps {
+    pub fn new(pulse: Arc<Pulse>) -> Self {
+        Self(Arc::new(Shared { pulse, ..Shared::default() }))
+    }
+
+    /// Records that the function makes progress, or is in a wait that has a deadline.
+    pub fn beat(&self) {
+        self.0.pulse.beat(Now { monotonic_ns: self.now_ns() });
+    }
+
     /// Monotonic time at which this step began.
     pub fn now_ns(&self) -> u64 {
         self.0.now_ns.load(Ordering::Relaxed)
     }
 
-    /// Ends the step. The next one should come after `pause`, but may come sooner or later.
+    /// Ends the step. The next one should come after `pause`, but may come sooner or later. It is no beat, so a loop
+    /// of pauses without a deadline counts as stuck.
     pub async fn pause(&self, pause: Duration) {
         self.0.pause_ns.store(pause.as_nanos() as u64, Ordering::Relaxed);
         let mut has_paused = false;
@@ -48,6 +60,7 @@ impl Steps {
         mut check: impl FnMut() -> Option<T>,
     ) -> Option<T> {
         loop {
+            self.beat();
             let found = check();
             if found.is_some() || self.now_ns() >= until_ns {
                 return found;

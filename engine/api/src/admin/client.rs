@@ -13,6 +13,8 @@ use thiserror::Error;
 
 /// Default response timeout. Only a large definition takes the node this long.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// A connection takes longer only if the backlog of the listener is full.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Error)]
 pub enum ClientError {
@@ -71,6 +73,10 @@ impl AdminClient {
     pub(super) fn reconnect(&mut self) -> Result<(), ClientError> {
         *self = Self::connect_within(&self.path, self.timeout)?;
         Ok(())
+    }
+
+    pub fn socket(&self) -> &UnixStream {
+        &self.stream
     }
 
     pub(super) fn timeout(&self) -> Duration {
@@ -165,9 +171,14 @@ fn is_transient(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut | io::ErrorKind::Interrupted)
 }
 
+/// Whether a process listens on this socket, even if it is hung.
+pub fn has_listener(path: &Path) -> bool {
+    connect_within(path, PROBE_TIMEOUT).map_or_else(|error| error.kind() == io::ErrorKind::TimedOut, |_| true)
+}
+
 /// Connects on a separate thread, because `connect` blocks indefinitely if a hung node's listen
 /// backlog is full.
-fn connect_within(path: &Path, timeout: Duration) -> io::Result<UnixStream> {
+pub fn connect_within(path: &Path, timeout: Duration) -> io::Result<UnixStream> {
     let (done, connected) = sync_channel(1);
     let path = path.to_owned();
     std::thread::Builder::new().name("connect".into()).spawn(move || {

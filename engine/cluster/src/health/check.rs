@@ -1,6 +1,7 @@
-//! The health check of engine, disks, client interface and clock. An unhealthy leader transfers leadership to a healthy node.
+//! The health check of engine, control thread, disks, client interface and clock. An unhealthy leader transfers leadership to a healthy node.
 
 use lockstep_raft::Health;
+use lockstep_runtime::pulse::CONTROL_STALL_TIMEOUT;
 
 /// In election timeouts, for a follower and for a leader: an engine that has work and makes no
 /// progress for this long has stalled.
@@ -43,6 +44,8 @@ pub struct Sample {
     pub durable: u64,
     /// Changes periodically, unless a write to a stream file hangs.
     pub stream_progress: u64,
+    /// Changes periodically, unless the control thread is stuck; 0 until it has started.
+    pub control_pulse: u64,
     pub client_interface_is_down: bool,
     /// The disk has too little free space for new orders.
     pub disk_is_full: bool,
@@ -77,6 +80,8 @@ pub struct HealthCheck {
     journal: Outage,
     stream_progress: u64,
     streams: Outage,
+    control_pulse: u64,
+    control: Outage,
     client_interface: Outage,
 }
 
@@ -119,6 +124,8 @@ impl HealthCheck {
             journal: Outage::default(),
             stream_progress: 0,
             streams: Outage::default(),
+            control_pulse: 0,
+            control: Outage::default(),
             client_interface: Outage::default(),
         }
     }
@@ -146,6 +153,13 @@ impl HealthCheck {
             || self.trailing_periods >= ENGINE_TRAILING_TIMEOUTS[role]
     }
 
+    fn control_is_stalled(&mut self, sample: &Sample, passed_ns: u64) -> bool {
+        let pulse = sample.control_pulse;
+        let is_silent = std::mem::replace(&mut self.control_pulse, pulse) == pulse && pulse != 0;
+        let limit_ns = CONTROL_STALL_TIMEOUT.as_nanos() as u64;
+        self.control.update(is_silent, limit_ns + u64::from(sample.leads) * limit_ns / 3, passed_ns, sample)
+    }
+
     pub fn check(&mut self, sample: &Sample) -> Health {
         let passed_ns = sample.now_ns.saturating_sub(self.checked_ns);
         self.checked_ns = sample.now_ns;
@@ -163,6 +177,7 @@ impl HealthCheck {
         let is_down = sample.client_interface_is_down;
         Health {
             engine_lags: self.engine_lags(sample, passed_ns),
+            control_is_stalled: self.control_is_stalled(sample, passed_ns),
             disk_is_stalled: journal_hangs || streams_hang,
             disk_is_full: sample.disk_is_full,
             client_interface_is_down: self.client_interface.update(is_down, down_ns, passed_ns, sample),

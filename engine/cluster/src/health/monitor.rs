@@ -266,6 +266,7 @@ impl HealthMonitor {
             published,
             durable,
             stream_progress: self.status.stream_progress.load(Ordering::Relaxed),
+            control_pulse: self.status.control_pulse.get(),
             client_interface_is_down: self.status.is_client_interface_down(),
             disk_is_full: self.status.is_disk_full(),
             // Until its incarnation is stored, the node does not count towards a quorum anyway.
@@ -495,6 +496,7 @@ impl HealthMonitor {
 fn log_health(before: Health, now: Health) {
     let all = [
         (before.engine_lags, now.engine_lags, "the engine lags"),
+        (before.control_is_stalled, now.control_is_stalled, "the control thread is stalled"),
         (before.disk_is_stalled, now.disk_is_stalled, "writes to the disk are stalled"),
         (before.disk_is_full, now.disk_is_full, "the disk is nearly full"),
         (before.client_interface_is_down, now.client_interface_is_down, "the client interface is down"),

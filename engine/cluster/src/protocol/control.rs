@@ -95,13 +95,15 @@ impl GatewayKeysFragment {
     pub const KEYS: usize = WORDS;
 }
 
-/// The state of the sender's files.
+/// The state of the sender's files and of its control thread.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct DamageReport {
     /// Those that are damaged or missing now.
     pub damaged_files: u64,
     /// Those that it has repaired since its start.
     pub repaired_files: u64,
+    /// See [`lockstep_raft::Health::control_is_stalled`].
+    pub control_is_stalled: bool,
 }
 
 /// The header that precedes the bytes of a chunk.
@@ -332,7 +334,9 @@ impl ControlMessage {
             Self::Ping(number) => Layout::of_numbers(Kind::Ping, &[number]),
             Self::Pong(number) => Layout::of_numbers(Kind::Pong, &[number]),
             Self::Acknowledged(a) => Layout::of_numbers(Kind::Acknowledged, &[a.term, a.index]),
-            Self::Damage(d) => Layout::of_numbers(Kind::Damage, &[d.damaged_files, d.repaired_files]),
+            Self::Damage(d) => {
+                Layout::of_numbers(Kind::Damage, &[d.damaged_files, d.repaired_files, d.control_is_stalled.into()])
+            }
             Self::Unreached(nodes) => Layout::of_numbers(Kind::Unreached, &nodes),
             Self::SyncProgress(TransferProgress { done, all }) => Layout::of_numbers(Kind::SyncProgress, &[done, all]),
             Self::Address(fragment) => Layout::new(Kind::Address, fragment.bytes).with(fragment.index, 0),
@@ -437,7 +441,11 @@ impl ControlMessage {
             Kind::Ping => Self::Ping(words[0]),
             Kind::Pong => Self::Pong(words[0]),
             Kind::Acknowledged => Self::Acknowledged(Acknowledged { term: words[0], index: words[1] }),
-            Kind::Damage => Self::Damage(DamageReport { damaged_files: words[0], repaired_files: words[1] }),
+            Kind::Damage => Self::Damage(DamageReport {
+                damaged_files: words[0],
+                repaired_files: words[1],
+                control_is_stalled: words[2] != 0,
+            }),
             Kind::Unreached => Self::Unreached(words),
             Kind::SyncProgress => Self::SyncProgress(TransferProgress { done: words[0], all: words[1] }),
             Kind::Address => Self::Address(AddressFragment { index: flags, bytes: body }),
@@ -521,7 +529,7 @@ pub(crate) mod tests {
             ControlMessage::ChunkRequest(at),
             ControlMessage::Chunk(ChunkHeader { at, list_length: 4, checksum: 5, leads: true }),
             ControlMessage::FeedChecksum(StateDigest::of_numbers([1, 2, 3, 4, 0, 0, 0])),
-            ControlMessage::Damage(DamageReport { damaged_files: 1, repaired_files: 2 }),
+            ControlMessage::Damage(DamageReport { damaged_files: 1, repaired_files: 2, control_is_stalled: false }),
             ControlMessage::Keys([1, 2].map(Fingerprint::decode)),
             ControlMessage::StreamChecksum(StateDigest::of_numbers([1, 2, 3, 4, 0, 0, 0])),
             ControlMessage::GatewayKeys(GatewayKeysFragment {
@@ -540,6 +548,8 @@ pub(crate) mod tests {
             assert_eq!(decode(bytes), Ok(Some(control)));
             // The samples have no zero in a field, so what follows the last number is unused.
             let last = bytes.iter().rposition(|byte| *byte != 0).unwrap();
+            // The samples are those of release 0.1.0, and a number was added to this one since.
+            let last = last + 8 * usize::from(matches!(control, ControlMessage::Damage(_)));
             for at in 0..bytes.len() {
                 let mut changed = bytes;
                 changed[at] ^= 1;

@@ -70,7 +70,11 @@ impl<D: Driver> Replica<D> {
 
     pub(super) fn damage_report(&self) -> DamageReport {
         let repairs = &self.host.status.repairs;
-        DamageReport { damaged_files: repairs.damaged_files(), repaired_files: repairs.repaired_files() }
+        DamageReport {
+            damaged_files: repairs.damaged_files(),
+            repaired_files: repairs.repaired_files(),
+            control_is_stalled: self.log.raft.health().control_is_stalled,
+        }
     }
 
     /// Handles a connection that was established or lost.

@@ -437,6 +437,9 @@ fn member_view(
         if report.damaged_files != 0 {
             view.problems.push(MemberView::DAMAGED_FILES.to_owned());
         }
+        if report.control_is_stalled {
+            view.problems.push(MemberView::CONTROL_STALLED.to_owned());
+        }
     }
     view.problems.extend(gateway_keys::problem(status, node));
     if status.feed_suspects.contains(&node) {
@@ -512,7 +515,9 @@ fn add_peer_status(view: &mut MemberView, peer: &PeerStatus, status: &ClusterSta
     view.stored = Some(peer.stored.0);
     view.lag_batches = Some(status.consensus.last.0.saturating_sub(peer.buffered.0));
     view.last_contact_ms = Some(status.now_ns.saturating_sub(last_contact_ns) / 1_000_000);
-    for problem in problems(peer.health) {
+    // A stalled control thread is sent as a lagging engine.
+    let engine_lags = peer.health.engine_lags && !view.problems.iter().any(|it| it == MemberView::CONTROL_STALLED);
+    for problem in problems(Health { engine_lags, ..peer.health }) {
         if !view.problems.contains(&problem) {
             view.problems.push(problem);
         }

@@ -74,12 +74,12 @@ impl CommandContext {
         (records, takes_effect)
     }
 
-    /// Sends the records that the schedule requires, without waiting. Returns false if the node stops first.
-    pub async fn push_due(&mut self, due: &[Vec<u8>]) -> bool {
+    /// Sends the records that the schedule requires, without waiting.
+    pub fn push_due(&mut self, due: &[Vec<u8>]) {
         match due {
             // A roll is always due alone. `confirm_roll` needs its result.
-            [roll] if kind_of(roll) == Kind::DAY_ROLL => self.submitter.push_numbered(roll, schedule::IDENTITY).await,
-            _ => self.submitter.push(due).await,
+            [roll] if kind_of(roll) == Kind::DAY_ROLL => self.submitter.push_numbered(roll, schedule::IDENTITY),
+            _ => self.submitter.push(due),
         }
     }
 

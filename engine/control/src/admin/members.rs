@@ -18,8 +18,7 @@ use lockstep_record::command::ReportMember;
 
 impl CommandContext {
     /// Logs the capabilities that connected nodes have reported, and the membership if it is not
-    /// logged yet. Leader only. Returns false if the engine or consensus times out, or the node
-    /// stops.
+    /// logged yet. Leader only. Returns false if the engine or consensus times out.
     ///
     /// Never waits for the result: operators need this task while the cluster cannot commit. The
     /// records precede any later admin command.
@@ -43,7 +42,8 @@ impl CommandContext {
         }
         monitor.take_new_reports(&mut reports);
         records.extend(reports.iter().map(|report| record(report, &[], OPERATOR)));
-        self.submitter.push(&records).await
+        self.submitter.push(&records);
+        true
     }
 
     /// For an error about something that a later release may have: `node 2 runs release 0.1.0`.

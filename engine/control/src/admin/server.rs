@@ -10,6 +10,7 @@ use super::forwarder::{Call, Ticket};
 use super::identity::identity;
 use super::restart_state::Restarter;
 use super::{command_log, os, response};
+use lockstep_api::admin::client::has_listener;
 use lockstep_api::admin::frame::{FrameReader, REQUEST_LENGTH_MAX, write_frame};
 use lockstep_api::admin::protocol::{Command, Envelope, Problem, ProblemCode, Request, VERSION};
 use lockstep_api::config::{AdminConfig, Config, Peer, Role, SOCKET_PATH_MAX};
@@ -217,7 +218,7 @@ fn remove_stale(path: &Path) -> Result<(), Fatal> {
     if !found.file_type().is_socket() {
         return Err(setup(path, "the path exists and is not a socket"));
     }
-    if UnixStream::connect(path).is_ok() {
+    if has_listener(path) {
         return Err(setup(path, "another process is listening on it"));
     }
     fs::remove_file(path).map_err(|e| setup(path, e))

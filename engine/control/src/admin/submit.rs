@@ -1,14 +1,18 @@
 //! Sends the operator's records to the log, and waits for the result of each.
+//!
+//! **Invariant:** every wait has a deadline, and a record that the node proposes itself enters only the term whose state it was
+//! derived from.
 
 use lockstep_api::config::AgentName;
 use lockstep_api::config::definition::signed;
 use lockstep_pipeline::queries::{RecordResult, RecordResultReceiver};
 use lockstep_pipeline::status::Status;
 use lockstep_record::event::Refusal;
-use lockstep_record::{Idempotency, PartTag, Policy, write_part};
+use lockstep_record::{Idempotency, PartTag, Policy, Term, write_part};
 use lockstep_runtime::agent::Stop;
 use lockstep_runtime::ring::Producer;
 use lockstep_runtime::task::Steps;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,8 +24,8 @@ pub(super) const RESULT_TIMEOUT: Duration = Duration::from_secs(5);
 const DEPOSED_TIMEOUT: Duration = Duration::from_millis(500);
 /// Pause between two checks for a result.
 const RESULT_PAUSE: Duration = Duration::from_micros(50);
-/// Pause between two checks for space in the ring.
-const RING_FULL_PAUSE: Duration = Duration::from_millis(1);
+/// Pause between two checks for a result that is overdue.
+const OVERDUE_PAUSE: Duration = Duration::from_millis(1);
 
 /// Sends records of the operator to the log.
 #[derive(Debug)]
@@ -31,6 +35,12 @@ pub struct Submitter {
     stop: Arc<Stop>,
     steps: Steps,
     status: Arc<Status>,
+    /// The term of the last takeover, for the records that the node proposes itself.
+    own_tag: u32,
+    /// Such records that found the ring full. No later record overtakes them.
+    unsent: VecDeque<Vec<u8>>,
+    /// The highest request id that [`Self::submit_at_start`] has sent.
+    last_at_start: u64,
     last_request: u64,
     /// The highest request id whose result was awaited.
     last_awaited: u64,
@@ -56,7 +66,10 @@ impl Submitter {
             results,
             stop,
             steps,
+            own_tag: status.term_tag(),
             status,
+            unsent: VecDeque::new(),
+            last_at_start: 0,
             last_request: 0,
             last_awaited: 0,
             sent_count: 0,
@@ -77,42 +90,61 @@ impl Submitter {
         self.is_duplicate
     }
 
-    /// Sends records without waiting for their results. Returns false if the node stops first.
-    pub async fn push(&mut self, records: &[Vec<u8>]) -> bool {
-        for record in records {
-            while !self.ring.push(self.status.term_tag(), record) {
-                if self.stop.is_requested() {
-                    return false;
-                }
-                self.steps.pause(RING_FULL_PAUSE).await;
-            }
-            self.status.wakers.wake(AgentName::Sequencer);
+    /// Begins a takeover, or another attempt at it. From now on the node proposes records for this term only.
+    pub fn begin_term(&mut self, term: Term) {
+        if std::mem::replace(&mut self.own_tag, term.0 as u32) != self.own_tag {
+            self.unsent.clear();
+            self.last_at_start = 0;
         }
-        true
+    }
+
+    /// Sends records that the node proposes itself, without waiting. If the ring is full, [`Self::flush`] sends them later.
+    pub fn push(&mut self, records: &[Vec<u8>]) {
+        self.unsent.extend(records.iter().cloned());
+        self.flush();
     }
 
     /// Like [`Self::push`], but with a request id, so that [`Self::has_all_results`] covers the record.
-    pub(super) async fn push_numbered(&mut self, record: &[u8], identity: &str) -> bool {
-        self.last_request = self.last_request.max(self.term_start()) + 1;
-        let record = signed(record, identity, self.last_request);
-        self.push(&[record]).await
+    pub(super) fn push_numbered(&mut self, record: &[u8], identity: &str) {
+        self.last_request = self.last_request.max(u64::from(self.own_tag) << 32) + 1;
+        self.push(&[signed(record, identity, self.last_request)]);
+    }
+
+    /// Returns whether all pushed records have entered the ring.
+    pub fn flush(&mut self) -> bool {
+        while self.unsent.front().is_some_and(|record| self.ring.push(self.own_tag, record)) {
+            self.unsent.pop_front();
+            self.status.wakers.wake(AgentName::Sequencer);
+        }
+        self.unsent.is_empty()
+    }
+
+    /// Waits until the records of an earlier attempt at this takeover are applied. Otherwise the next attempt would read the state
+    /// without them, and send them again. Returns false after `timeout`.
+    pub async fn await_start_records(&mut self, timeout: Duration) -> bool {
+        let steps = self.steps.clone();
+        let applied = || {
+            self.report_late();
+            (self.flush() && self.last_result >= self.last_at_start).then_some(())
+        };
+        steps.wait_until(steps.now_ns() + timeout.as_nanos() as u64, OVERDUE_PAUSE, applied).await.is_some()
     }
 
     /// Sends a record, and waits until it is sequenced in this term. Returns false if the term ends
     /// or the timeout expires first.
     pub async fn sequence(&mut self, record: &[u8], timeout: Duration) -> bool {
-        let (tag, ring) = (self.status.term_tag(), &mut self.ring);
-        let until_ns = self.steps.now_ns() + timeout.as_nanos() as u64;
+        let (tag, steps) = (self.status.term_tag(), self.steps.clone());
+        let until_ns = steps.now_ns() + timeout.as_nanos() as u64;
         let mut is_sent = false;
         let taken = || {
-            is_sent = is_sent || ring.push(tag, record);
+            is_sent = is_sent || self.flush() && self.ring.push(tag, record);
             self.status.wakers.wake(AgentName::Sequencer);
-            let is_taken = is_sent && ring.depth_bytes() == 0;
+            let is_taken = is_sent && self.ring.depth_bytes() == 0;
             // The sequencer drops the records of a term that has ended, so the term is read second.
             let is_same_term = self.status.term_tag() == tag;
             (is_taken || !is_same_term).then_some(is_same_term)
         };
-        self.steps.wait_until(until_ns, RESULT_PAUSE, taken).await == Some(true)
+        steps.wait_until(until_ns, RESULT_PAUSE, taken).await == Some(true)
     }
 
     /// Logs refusals of records whose results were not awaited.
@@ -158,17 +190,21 @@ impl Submitter {
             let timeout = if is_deposed { DEPOSED_TIMEOUT } else { RESULT_TIMEOUT };
             Duration::from_nanos(waited_ns) >= timeout
         };
-        self.submit_until(records, identity, gives_up).await
+        self.submit_until(tag, records, identity, gives_up).await
     }
 
-    /// Sends the records that the node proposes at its start, and reports refusals. It waits as long as necessary; a
-    /// result is `None` only if the node stops first.
+    /// Sends the records of a takeover, and reports refusals. A result is `None` if the term of [`Self::begin_term`] ends, the node
+    /// stops or the wait times out.
     pub async fn submit_at_start(&mut self, records: &[Vec<u8>], identity: &str) -> Vec<Option<RecordResult>> {
-        let (stop, status) = (Arc::clone(&self.stop), Arc::clone(&self.status));
-        let tag = status.term_tag();
-        let is_over = |_| stop.is_requested() || status.term_tag() != tag;
-        let sent = self.submit_until(records, identity, is_over);
-        let sent = sent.await;
+        let (stop, status, tag) = (Arc::clone(&self.stop), Arc::clone(&self.status), self.own_tag);
+        let gives_up = |waited_ns| {
+            stop.is_requested() || status.term_tag() != tag || Duration::from_nanos(waited_ns) >= RESULT_TIMEOUT
+        };
+        let sent_before = self.sent_count;
+        let sent = self.submit_until(tag, records, identity, gives_up).await;
+        if self.sent_count != sent_before {
+            self.last_at_start = self.last_awaited;
+        }
         let results: Vec<_> = sent.into_iter().map(|(_, result)| result).collect();
         results.iter().flatten().for_each(report);
         results
@@ -176,15 +212,16 @@ impl Submitter {
 
     /// `gives_up` receives the time in ns since the last result, and returns whether to stop
     /// waiting.
+    ///
+    /// All records get the same `tag`, so only a prefix of them reaches the log. Otherwise a leader that is re-elected
+    /// meanwhile could lose some and apply the last one, which marks the command as complete.
     async fn submit_until(
         &mut self,
+        tag: u32,
         records: &[Vec<u8>],
         identity: &str,
         gives_up: impl Fn(u64) -> bool,
     ) -> Vec<(Vec<u8>, Option<RecordResult>)> {
-        // All records get the same tag, so only a prefix of them reaches the log. Otherwise a leader that is re-elected
-        // meanwhile could lose some and apply the last one, which marks the command as complete.
-        let tag = self.status.term_tag();
         // Request ids start with the term, so they differ from those of other nodes and of earlier
         // runs.
         self.last_request = self.last_request.max(u64::from(tag) << 32);
@@ -193,7 +230,7 @@ impl Submitter {
         let (mut known, key) = (0, self.key.take());
         let mut last_ns = self.steps.now_ns();
         while known < records.len() {
-            while sent.len() < records.len() && sent.len() - known < IN_FLIGHT_MAX {
+            while sent.len() < records.len() && sent.len() - known < IN_FLIGHT_MAX && self.flush() {
                 self.last_request += 1;
                 let mut record = signed(&records[sent.len()], identity, self.last_request);
                 if let Some((key, fingerprint)) = key {
@@ -219,6 +256,7 @@ impl Submitter {
                     sent[known - 1].1 = Some(result);
                     self.is_duplicate |= result.refusal == Some(Refusal::Duplicate);
                     last_ns = self.steps.now_ns();
+                    self.steps.beat();
                 }
                 None if gives_up(self.steps.now_ns() - last_ns) => break,
                 None => self.steps.pause(RESULT_PAUSE).await,
@@ -309,6 +347,29 @@ mod tests {
         assert_eq!(operator.do_work(Now { monotonic_ns }), Wake::Over);
     }
 
+    /// Regression: a full ring blocked the control thread. And a leader that was re-elected meanwhile sent into its new term what had
+    /// been due in the old one.
+    #[test]
+    fn a_pushed_record_waits_for_space_without_blocking_and_keeps_its_term() {
+        let (mut ring, mut out) = lockstep_runtime::ring::create(64 << 10, 1).unwrap();
+        let mut out = out.remove(0);
+        let record = lockstep_api::config::definition::record(&DayClose { _reserved: 0 }, &[], "");
+        while ring.push(0, &record) {}
+        let status = Arc::new(Status::new(AppliedDigest::default(), LogIndex(0)));
+        let results = queries::create().unwrap().1;
+        let mut submitter = Submitter::new(ring, results, Arc::default(), Steps::default(), Arc::clone(&status));
+        submitter.begin_term(Term(1));
+        status.set_leading(Some(Term(3)));
+        submitter.push(&[record]);
+        assert!(!submitter.flush());
+        while out.peek().is_some() {
+            out.advance();
+        }
+        out.publish();
+        assert!(submitter.flush());
+        assert_eq!(out.peek().unwrap().tag, 1);
+    }
+
     /// Regression: a scheduled roll had no request id, so the state was read before it committed, and it was sent again.
     #[test]
     fn a_numbered_record_is_pending_until_its_result_but_blocks_no_command() {
@@ -318,7 +379,7 @@ mod tests {
         let status = Arc::new(Status::new(AppliedDigest::default(), LogIndex(0)));
         status.set_leading(Some(Term(1)));
         let mut submitter = Submitter::new(ring, results, Arc::default(), Steps::default(), status);
-        assert!(lockstep_runtime::task::at_once(submitter.push_numbered(&record, "schedule")));
+        submitter.push_numbered(&record, "schedule");
         assert!(!submitter.has_all_results() && !submitter.has_records_in_flight());
         sender.send(&Control::OperatorResult { request: (1 << 32) + 1, sequence: Sequence(1), refusal: None });
         assert!(submitter.has_all_results());

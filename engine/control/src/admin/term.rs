@@ -16,6 +16,8 @@ use std::time::Duration;
 
 /// Poll interval while waiting for the engine to reach the term.
 const ENGINE_PAUSE: Duration = Duration::from_micros(200);
+/// After waiting this long for the log, an attempt ends, so that the admin socket is served while the leader cannot commit.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The grace period of a new cluster. `set-grace` changes it.
 const GRACE: Duration = Duration::from_secs(30);
 
@@ -32,9 +34,13 @@ struct TermStart {
 }
 
 impl CommandContext {
-    /// Takes over from the previous leader, then allows logins. Returns false if the term ended
-    /// meanwhile.
+    /// Takes over from the previous leader, then allows logins. Returns false if the term ended meanwhile, or a wait timed out. The
+    /// next attempt continues from the state, as a later leader would.
     pub async fn begin_term(&mut self, term: Term, steps: &Steps) -> bool {
+        self.submitter.begin_term(term);
+        if !self.submitter.await_start_records(ATTEMPT_TIMEOUT).await {
+            return false;
+        }
         let Some(start) = self.state_of(term, steps).await else {
             return false;
         };
@@ -42,10 +48,8 @@ impl CommandContext {
         if let Some(monitor) = &mut self.monitor {
             monitor.begin_term();
         }
-        if let Some(entry) = self.status.audit.due(start.handover.term)
-            && !self.submitter.push(&[audit_record(&entry)]).await
-        {
-            return false;
+        if let Some(entry) = self.status.audit.due(start.handover.term) {
+            self.submitter.push(&[audit_record(&entry)]);
         }
         if !start.is_reported && !self.report_members().await {
             return false;
@@ -66,15 +70,18 @@ impl CommandContext {
             due.insert(0, record(&SetGrace { grace }, &[], OPERATOR));
         }
         let has_handed_over = due.is_empty();
-        if has_handed_over && !self.hand_over().await {
-            return false;
+        if has_handed_over {
+            self.hand_over();
         }
-        self.await_agreement(start.index, steps).await;
+        self.await_agreement(term, start.index, steps).await;
         let results = self.submitter.submit_at_start(&due, OPERATOR).await;
         if results.iter().any(Option::is_none) {
             return false;
         }
-        if !has_handed_over && !self.hand_over().await {
+        if !has_handed_over {
+            self.hand_over();
+        }
+        if !self.submitter.flush() {
             return false;
         }
         self.status.set_serving(term);
@@ -83,17 +90,17 @@ impl CommandContext {
 
     /// Logs that this leader has taken over. If nothing else is due, the record is stored while the
     /// followers apply the term's first batch. It precedes the first login, which is written later.
-    /// Returns false if the node stops.
-    async fn hand_over(&mut self) -> bool {
+    fn hand_over(&mut self) {
         let handover = days::handover(self.schedule.announced_ns(), OPERATOR);
-        self.submitter.push(&[handover]).await
+        self.submitter.push(&[handover]);
     }
 
     /// Waits until the engine has applied all batches of earlier terms. `None` if the term has
-    /// ended.
+    /// ended, or the wait has timed out.
     async fn state_of(&mut self, term: Term, steps: &Steps) -> Option<TermStart> {
         let report = self.monitor.as_ref().map(|monitor| monitor.report);
-        while self.status.leading() == Some(term) {
+        let until_ns = steps.now_ns() + ATTEMPT_TIMEOUT.as_nanos() as u64;
+        while self.status.leading() == Some(term) && steps.now_ns() < until_ns {
             let query = self.queries.ask(None, move |machine: &StateMachine, result| {
                 let mut members = machine.members().iter();
                 let start = TermStart {
@@ -118,10 +125,10 @@ impl CommandContext {
     /// Waits until a majority confirms this node's state digest after batch `index`, so that a
     /// diverged node serves no client. If peers lag, the wait times out and their digests are
     /// compared while clients are served.
-    async fn await_agreement(&mut self, index: LogIndex, steps: &Steps) {
+    async fn await_agreement(&mut self, term: Term, index: LogIndex, steps: &Steps) {
         let timeout_ns = self.config.cluster.election_timeout_ms * 1_000_000;
         let until_ns = steps.now_ns() + timeout_ns;
-        let agreed = || (self.status.confirmed_index() >= index).then_some(());
+        let agreed = || (self.status.confirmed_index() >= index || self.status.leading() != Some(term)).then_some(());
         let agreed = steps.wait_until(until_ns, ENGINE_PAUSE, agreed).await;
         if agreed.is_none() {
             tracing::warn!(%index, "cluster: serving clients before a majority has confirmed the state digest");

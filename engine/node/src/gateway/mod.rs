@@ -8,7 +8,7 @@ mod handover;
 mod metrics;
 mod names;
 
-use crate::health::{HealthReporter, Pulse};
+use crate::health::HealthReporter;
 use crate::host::{Idler, STOP_PAUSE, take_core};
 use crate::pipeline::timing;
 use crate::{descriptors, keep_workers_off, setup_fatal, thread_fatal};
@@ -23,6 +23,7 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::health::NodeState;
 use lockstep_runtime::housekeeping::{AllocationCount, Housekeeping};
 use lockstep_runtime::platform::{SharedPlatform, ThisMachine};
+use lockstep_runtime::pulse::Pulse;
 use lockstep_runtime::worker::start_worker;
 use lockstep_runtime::{event_log, mlock, signals};
 use lockstep_xdp::HostDriver;

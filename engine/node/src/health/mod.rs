@@ -1,21 +1,20 @@
 //! Reports the node's state and heartbeat in the metrics file, and to systemd (sd_notify(3)); decision 0094.
 //!
 //! It has its own thread, which never touches the data directory, so it also reports during recovery and while a disk is stalled. It
-//! feeds the watchdog only while every thread of the order path makes progress.
+//! feeds the watchdog only while every thread of the order path, and the control thread, makes progress.
 
 mod notify;
-mod pulse;
 mod watch;
 
 pub use notify::Notifier;
-pub use pulse::Pulse;
-pub(crate) use pulse::scheduler_state;
+pub(crate) use watch::STOP_TIMEOUT;
 
 use lockstep_pipeline::status::Status;
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::counters::{Counter, Counters};
 use lockstep_runtime::health::{HEARTBEAT_PERIOD, NodeState, heartbeat_clock_ns};
 use lockstep_runtime::platform::SharedPlatform;
+use lockstep_runtime::pulse::Pulse;
 use lockstep_runtime::worker::{Wake, Worker, start_worker};
 use sd_notify::NotifyState;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -71,8 +70,14 @@ impl HealthReporter {
 
     /// Adds a thread of the order path.
     pub fn watch(&self, name: String, pulse: Arc<Pulse>) {
-        let thread = Watched { name, pulse, last: 0 };
+        let thread = Watched { name, pulse, last: 0, is_control: false };
         lock(&self.0).threads.push(thread);
+    }
+
+    /// Adds the control thread.
+    pub fn watch_control(&self, pulse: Arc<Pulse>) {
+        let name = "operator (admin commands, calendar)".to_owned();
+        lock(&self.0).threads.push(Watched { name, pulse, last: 0, is_control: true });
     }
 
     /// Adds the leader to the status line of a cluster node.
@@ -109,6 +114,7 @@ struct Watched {
     name: String,
     pulse: Arc<Pulse>,
     last: u64,
+    is_control: bool,
 }
 
 /// The content of the status line.
@@ -143,8 +149,9 @@ impl Reporter {
         let samples = self.threads.iter_mut().map(|thread| {
             let pulse = thread.pulse.get();
             let is_silent = std::mem::replace(&mut thread.last, pulse) == pulse;
-            let is_blocked = is_silent && thread.pulse.is_blocked();
-            Sample { pulse, is_blocked }
+            // An idle control thread may sleep through a sample, which must not cost a read of /proc.
+            let is_blocked = is_silent && (!thread.is_control || self.stall.is_some()) && thread.pulse.is_blocked();
+            Sample { pulse, is_blocked, is_control: thread.is_control }
         });
         let verdict = self.watch.handle_samples(samples);
         self.report(verdict);
@@ -163,7 +170,7 @@ impl Reporter {
                 tracing::warn!("this node is not ready, because it is {line}");
             }
             (Some(_), None) if state != NodeState::Stopping => {
-                tracing::info!("resolved: the order path makes progress again");
+                tracing::info!("resolved: every thread makes progress again");
             }
             _ => {}
         }

@@ -1,6 +1,7 @@
-//! Judges the progress of the order path's threads, and decides what to report. No I/O and no clock.
+//! Judges the progress of the order path's threads and of the control thread, and decides what to report. No I/O and no clock.
 
 use lockstep_runtime::health::NodeState;
+use lockstep_runtime::pulse::CONTROL_STALL_TIMEOUT;
 use std::time::Duration;
 
 /// A thread without a duty cycle for this long makes the node `stalled`. A parked thread runs one at least every 5 ms, and the engine
@@ -8,8 +9,8 @@ use std::time::Duration;
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// After this time in a state that may wait for peers, the start counts as complete. A bootstrap passes through it faster.
 const PEER_WAIT_MAX: Duration = Duration::from_secs(3);
-/// A longer shutdown starves the watchdog. It equals the unit's `TimeoutStopSec`, which does not apply to `admin restart`.
-const STOP_TIMEOUT: Duration = Duration::from_secs(300);
+/// A longer shutdown is abandoned, and starves the watchdog. It equals the unit's `TimeoutStopSec`, which does not apply to `admin restart`.
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// What was observed of one thread.
 #[derive(Clone, Copy, Debug)]
@@ -18,6 +19,8 @@ pub(super) struct Sample {
     pub pulse: u64,
     /// The thread is in uninterruptible sleep, which in practice means that it waits for a disk.
     pub is_blocked: bool,
+    /// No order waits for this thread, so it may be silent for [`CONTROL_STALL_TIMEOUT`].
+    pub is_control: bool,
 }
 
 /// A thread that makes no progress.
@@ -82,12 +85,15 @@ impl Watch {
         self.threads.resize(samples.len(), Thread::default());
         let (mut stall, mut feeds_watchdog) = (None, true);
         for (at, (thread, sample)) in self.threads.iter_mut().zip(samples).enumerate() {
-            let Sample { pulse, is_blocked } = sample;
+            let Sample { pulse, is_blocked, is_control } = sample;
             if std::mem::replace(&mut thread.pulse, pulse) != pulse || pulse == 0 {
                 thread.silent = Duration::ZERO;
                 continue;
             }
             thread.silent += self.period;
+            if is_control && thread.silent < CONTROL_STALL_TIMEOUT {
+                continue;
+            }
             // A signal cannot end a process that waits for a disk, and the next one would wait for the same disk.
             feeds_watchdog &= is_blocked;
             if thread.silent >= STALL_TIMEOUT {
@@ -121,7 +127,7 @@ mod tests {
     /// Samples a thread that always progresses, and one with these pulses. Returns the states, and whether the watchdog was fed.
     fn run(watch: &mut Watch, pulses: &[u64], is_blocked: bool) -> Vec<(NodeState, bool)> {
         let step = |(healthy, pulse): (u64, &u64)| {
-            let samples = [healthy, *pulse].map(|pulse| Sample { pulse, is_blocked });
+            let samples = [healthy, *pulse].map(|pulse| Sample { pulse, is_blocked, is_control: false });
             let verdict = watch.handle_samples(samples.into_iter());
             let stall = Stall { thread: 1, is_blocked };
             assert_eq!(verdict.stall, (verdict.state == Stalled).then_some(stall));
@@ -146,6 +152,18 @@ mod tests {
             run(&mut watch_in(Running), &[1, 1, 1, 1, 1, 2], true),
             [fed, fed, fed, (Stalled, true), (Stalled, true), fed]
         );
+    }
+
+    /// Regression: a node whose control thread was stuck stayed ready, and was never restarted.
+    #[test]
+    fn a_stuck_control_thread_stalls_the_node_after_a_longer_time() {
+        let mut watch = watch_in(Running);
+        let verdicts = [7; 16].map(|pulse| {
+            let verdict = watch.handle_samples([Sample { pulse, is_blocked: false, is_control: true }].into_iter());
+            (verdict.state, verdict.feeds_watchdog)
+        });
+        assert_eq!(verdicts[..15], [(Running, true); 15]);
+        assert_eq!(verdicts[15], (Stalled, false));
     }
 
     /// Regression: a node that hung while it stopped for `admin restart` fed the watchdog for ever.

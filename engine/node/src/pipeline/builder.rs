@@ -407,7 +407,7 @@ impl<'a> Builder<'a> {
 
     /// Adds the worker that serves the admin socket and follows the calendar. Returns its command queue.
     pub fn add_control(&mut self, ends: ControlEnds, state: Control) -> Commands {
-        let (steps, commands) = (Steps::default(), Commands::default());
+        let (steps, commands) = (Steps::new(Arc::clone(&self.status.control_pulse)), Commands::default());
         let (status, stop) = (&self.status, &self.stop);
         let report = || capabilities::of_this_binary(self.config.cluster.node, &*self.platform);
         let context = CommandContext {

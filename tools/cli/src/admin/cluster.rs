@@ -16,7 +16,7 @@ use lockstep_pipeline::journal::storage_code;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_storage::recovery::skip_while_stopped;
 use serde::Serialize;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 #[derive(Args)]
 pub struct ClusterArguments {
@@ -78,6 +78,7 @@ pub fn cluster(arguments: &ClusterArguments) -> Result<(), Fatal> {
 /// Returns when the removal is committed.
 fn remove(options: &ClientOptions, connection: &mut NodeConnection<'_>, node: u64) -> Result<(), Fatal> {
     let mut has_left = "is not a member of the cluster.";
+    let deadline = ChangeDeadline::new(options);
     loop {
         let change: MembershipChange = connection.view(Command::RemoveNode(RemoveNode { node }))?;
         if change.state == ChangeState::Done {
@@ -90,7 +91,7 @@ fn remove(options: &ClientOptions, connection: &mut NodeConnection<'_>, node: u6
             return print(options, &change, || format!("node {node} {has_left}\n{note}"));
         }
         has_left = "has been removed.";
-        std::thread::sleep(POLL_INTERVAL);
+        deadline.pause()?;
     }
 }
 
@@ -126,6 +127,33 @@ fn skip(options: &ClientOptions, connection: &mut NodeConnection<'_>, sequence: 
 
 /// Interval between polls of a change in progress.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a change may take to be committed, unless `--timeout` is longer.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The deadline of a change that needs only a commit, and no operator.
+pub(super) struct ChangeDeadline {
+    begun: Instant,
+    timeout: Duration,
+}
+
+impl ChangeDeadline {
+    pub fn new(options: &ClientOptions) -> Self {
+        Self { begun: Instant::now(), timeout: options.timeout.unwrap_or_default().max(CHANGE_TIMEOUT) }
+    }
+
+    /// Waits until the next poll is due.
+    pub fn pause(&self) -> Result<(), Fatal> {
+        if self.begun.elapsed() >= self.timeout {
+            let what = format!(
+                "cluster: a change was not committed within {:?}, and may still be; see `lockstep cluster status`, and repeat the command",
+                self.timeout
+            );
+            return Err(Fatal::new(ExitCode::Unconfirmed, what));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+        Ok(())
+    }
+}
 
 /// Returns when the change is committed.
 fn set_policy(
@@ -133,7 +161,7 @@ fn set_policy(
     connection: &mut NodeConnection<'_>,
     policy: ClusterPolicy,
 ) -> Result<(), Fatal> {
-    let mut dry_run = false;
+    let (mut dry_run, deadline) = (false, ChangeDeadline::new(options));
     loop {
         let view: PolicyView = connection.view(Command::SetPolicy(SetPolicy { policy, dry_run }))?;
         dry_run |= view.started;
@@ -144,6 +172,6 @@ fn set_policy(
             };
             return print(options, &view, || format!("orders are now acknowledged when {medium} on a quorum\n"));
         }
-        std::thread::sleep(POLL_INTERVAL);
+        deadline.pause()?;
     }
 }

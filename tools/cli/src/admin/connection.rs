@@ -3,6 +3,7 @@
 use super::{ClientOptions, DEFINITION_TIMEOUT, TIMEOUT, client_fatal, socket};
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{Command, IdempotencyKey, ProblemCode, Reply, Request, UnexpectedReply};
+use lockstep_control::admin::os::peer_of;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 
 use std::time::{Duration, Instant};
@@ -61,6 +62,11 @@ impl<'a> NodeConnection<'a> {
             }
             why
         })
+    }
+
+    /// The id of the connected process; 0 if it is in another PID namespace.
+    pub fn peer_pid(&self) -> Option<i32> {
+        Some(peer_of(self.client.as_ref()?.socket()).ok()?.pid)
     }
 
     /// Closes the connection. The next request reconnects.

@@ -1,6 +1,6 @@
 //! `lockstep cluster add`, `replace` and `rejoin`: add nodes, print the command for each new machine, and wait for it.
 
-use super::cluster::POLL_INTERVAL;
+use super::cluster::{ChangeDeadline, POLL_INTERVAL};
 use super::connection::NodeConnection;
 use super::{ClientOptions, print, site, table};
 use crate::setup::join::command_line;
@@ -73,8 +73,9 @@ impl Membership<'_, '_> {
         }
         // No quorum depends on a standby, so it can leave first.
         let remove = Command::RemoveNode(RemoveNode { node });
+        let deadline = ChangeDeadline::new(self.options);
         while self.request(&remove)?.state != ChangeState::Done {
-            std::thread::sleep(POLL_INTERVAL);
+            deadline.pause()?;
         }
         self.join_one(Role::Standby, by, Some(node))
     }
@@ -165,12 +166,13 @@ impl Membership<'_, '_> {
 
     /// A request without an id changes nothing. All later requests carry the proposed id, so at most one node is added.
     fn propose(&mut self, role: Role) -> Result<MembershipChange, Fatal> {
+        let deadline = ChangeDeadline::new(self.options);
         loop {
             let view = self.request(&role.command(None))?;
             if view.state != ChangeState::Reconfiguring {
                 return Ok(view);
             }
-            std::thread::sleep(POLL_INTERVAL);
+            deadline.pause()?;
         }
     }
 

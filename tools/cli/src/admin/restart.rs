@@ -2,6 +2,8 @@
 
 use super::connection::NodeConnection;
 use super::{ClientOptions, print, table};
+use crate::output::print_error;
+use crate::restart::MainProcess;
 use lockstep_api::admin::protocol::{Command, RestartNode, RestartState, RestartStatus, RestartView};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::time::{Duration, Instant};
@@ -9,6 +11,7 @@ use std::time::{Duration, Instant};
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The node's checks before its turn begins.
 const CHECKS_TIMEOUT: Duration = Duration::from_secs(150);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 pub fn restart(
     options: &ClientOptions,
@@ -21,7 +24,15 @@ pub fn restart(
     request.binary = binary.unwrap_or(request.binary);
     let until = Instant::now() + CHECKS_TIMEOUT + Duration::from_millis(request.lease_ms().into());
     let mut restart: RestartView = connection.view(Command::RestartNode(request))?;
-    while !restart.state.is_outcome() && Instant::now() < until {
+    let process = connection.peer_pid().and_then(MainProcess::of_node);
+    let has_exited = || process.as_ref().is_some_and(MainProcess::has_exited);
+    let mut reported = Instant::now();
+    while !restart.state.is_outcome() && Instant::now() < until && !has_exited() {
+        if reported.elapsed() >= PROGRESS_INTERVAL {
+            reported = Instant::now();
+            let seconds = until.saturating_duration_since(reported).as_secs();
+            print_error(format_args!("waiting for at most {seconds} s more; last seen: {}", table::restart(&restart)));
+        }
         std::thread::sleep(POLL_INTERVAL);
         match connection.view(Command::ShowRestart) {
             Ok(RestartStatus { last: Some(last), .. }) if last.id == restart.id => restart = last,
@@ -36,6 +47,13 @@ pub fn restart(
             return print(options, &restart, || text + "\n");
         }
         state if state.is_outcome() => Fatal::new(ExitCode::CheckFailed, format!("admin: {text}")),
+        _ if has_exited() => Fatal::new(
+            ExitCode::Unconfirmed,
+            format!(
+                "admin: the node's process has exited: it was stopped, or neither binary could start; last seen: {text}. Read its \
+                 event log and its standard error, and start it again unless its service manager does"
+            ),
+        ),
         _ => Fatal::new(
             ExitCode::Unconfirmed,
             format!(

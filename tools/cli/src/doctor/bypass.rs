@@ -2,10 +2,10 @@
 //! one fallback, but attach nothing to the NIC.
 
 use super::finding::Finding;
+use lockstep_api::admin::client::has_listener;
 use lockstep_api::config::{BypassChoice, Config};
 use lockstep_xdp::{PreflightFinding, PreflightStatus, nic_of, run_preflight};
 use std::net::{IpAddr, SocketAddr};
-use std::os::unix::net::UnixStream;
 
 /// What to check.
 #[derive(Debug, Default)]
@@ -35,7 +35,7 @@ impl BypassPlan {
             nics: vec![nic],
             address: Some(config.listen),
             is_required: config.bypass == BypassChoice::Required,
-            is_running: UnixStream::connect(admin_socket).is_ok(),
+            is_running: has_listener(&admin_socket),
         }
     }
 }

@@ -18,10 +18,12 @@ use lockstep_storage::snapshot::{LoadedSnapshot, Unusable, load, take};
 use serde_json::{Value, json};
 use std::io::Write;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Interval for polling the status of a requested snapshot.
 const POLL: Duration = Duration::from_millis(20);
+/// The snapshot agent may first have to apply a day of the log.
+const TAKE_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 #[derive(Subcommand)]
 pub enum SnapshotCommand {
@@ -311,13 +313,17 @@ fn take_on_node(opened: &OpenedJournal, arguments: &TakeArguments) -> Result<Opt
         Err(ClientError::Problem(_)) if !named => return Ok(None),
         Err(error) => return Err(refused(error)),
     };
-    let ticket = view.ticket;
+    let (ticket, begun) = (view.ticket, Instant::now());
     loop {
         match view.state {
             SnapshotState::Taken => return Ok(Some(view.index)),
             SnapshotState::Failed => {
                 let message = "the node's snapshot failed: see its event log";
                 return Err(Failure::new(ExitCode::CheckFailed, message));
+            }
+            SnapshotState::Waiting if begun.elapsed() >= TAKE_TIMEOUT => {
+                let message = format!("the node took no snapshot within {TAKE_TIMEOUT:?}: see its event log");
+                return Err(Failure::new(ExitCode::Unconfirmed, message));
             }
             SnapshotState::Waiting => std::thread::sleep(POLL),
         }

@@ -13,6 +13,7 @@ mod request;
 mod supervisor;
 
 pub use request::NodeRestarter;
+pub use supervisor::MainProcess;
 
 use crate::config_file::ConfigFile;
 use binary::Binary;

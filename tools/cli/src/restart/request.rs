@@ -21,6 +21,8 @@ use std::time::{Duration, Instant};
 
 /// The limit of one admin request, and of the attempts to take or return the turn.
 const TURN_TIMEOUT: Duration = Duration::from_secs(10);
+/// The previous binary has at least this time to rejoin, however short the start timeout of the new one was.
+const REJOIN_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Executes `restart_node` for the control worker.
@@ -198,7 +200,9 @@ impl NodeRestarter {
                 restart = record::read(&self.data).unwrap_or(restart);
             }
         } else {
-            while !is_ready(&self.socket) {
+            // Without a quorum it never is, and a restart without an outcome would prevent the next one.
+            let until = Instant::now() + Duration::from_millis(restart.start_timeout_ms.into()).max(REJOIN_TIMEOUT_MIN);
+            while !is_ready(&self.socket) && Instant::now() < until {
                 std::thread::sleep(POLL_INTERVAL);
             }
             restart.state = match restart.state {

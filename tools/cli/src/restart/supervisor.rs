@@ -20,6 +20,7 @@ use lockstep_runtime::{affinity, signals};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{self, Pid, PidfdFlags, Signal, WaitOptions};
 use sd_notify::NotifyState;
+use std::ffi::CStr;
 use std::fs;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -36,6 +37,25 @@ use std::time::{Duration, Instant};
 const IDLE_POLL: Duration = Duration::from_millis(250);
 /// The limit of notifications between two checks of the deadline.
 const NOTIFICATIONS_MAX: usize = 1024;
+const PROCESS_NAME: &CStr = c"supervisor";
+
+/// The process that lasts through a node's restart: its supervisor, or the node itself if it has none.
+pub struct MainProcess(OwnedFd);
+
+impl MainProcess {
+    /// `None` if this process cannot see the node's.
+    pub fn of_node(node: i32) -> Option<Self> {
+        let status = fs::read_to_string(format!("/proc/{node}/status")).ok()?;
+        let parent: i32 = status.lines().find_map(|line| line.strip_prefix("PPid:"))?.trim().parse().ok()?;
+        let name = if parent == 0 { Vec::new() } else { fs::read(format!("/proc/{parent}/comm")).ok()? };
+        let main = if name.trim_ascii_end() == PROCESS_NAME.to_bytes() { parent } else { node };
+        process::pidfd_open(Pid::from_raw(main)?, PidfdFlags::empty()).ok().map(Self)
+    }
+
+    pub fn has_exited(&self) -> bool {
+        poll(&mut [PollFd::new(&self.0, PollFlags::IN)], Some(&Timespec::default())) == Ok(1)
+    }
+}
 
 /// Supervises this binary, until it exits or requests a restart.
 pub fn start(launch: &Launch, admin_socket: &Path) -> Result<(), Fatal> {
@@ -133,7 +153,7 @@ struct Child {
 
 impl Child {
     fn spawn(launch: &Launch, binary: Binary, admin_socket: &Path, is_candidate: bool) -> io::Result<Self> {
-        let _ = rustix::thread::set_name(c"supervisor");
+        let _ = rustix::thread::set_name(PROCESS_NAME);
         let notifications = NotifySocket::bind(admin_socket)?;
         let mut command = launch.serve(&binary, true)?;
         command

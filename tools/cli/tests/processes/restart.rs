@@ -219,6 +219,16 @@ fn the_previous_binary_runs_again_although_its_file_was_replaced() {
     stop_cleanly(venue);
 }
 
+/// Regression: neither binary could start, and the command waited for 13 minutes without a word.
+#[test]
+fn the_command_ends_when_neither_binary_starts() {
+    let (binaries, (fixture, venue, _client)) = (Binaries::new(), venue_with_order(binary()));
+    let directory = &fixture.directory;
+    let release = binaries.release("faulty", &format!("echo '[later]' >> {:?}; exit 1", directory.config()));
+    bad(directory, &restart(&release, &AT_ONCE), 26, "the node's process has exited");
+    assert_exit(&venue.ended(TIMEOUT).expect("an exit"), 10, &["later"]);
+}
+
 /// Regression: if a supervisor was killed while its child was loading, that node ran on, and never concluded its restart.
 #[test]
 fn a_node_whose_supervisor_has_died_does_not_start() {

@@ -421,7 +421,7 @@ pub struct MemberView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_contact_ms: Option<u64>,
     /// Failed health checks, such as `engine lagging`, `disk stalled`, `disk nearly full`, `client interface down`, `no progress`,
-    /// `clock skew`, `no cluster time`, `catching up`, `waiting for peers`,
+    /// `control thread stalled`, `clock skew`, `no cluster time`, `catching up`, `waiting for peers`,
     /// `bootstrapping`, `possible data loss`, `log tail truncated`, `damaged files`, `feed differs`, `behind the leader's oldest batch`,
     /// or `lacks gateway key` with the fingerprints.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -445,6 +445,7 @@ pub struct MemberView {
 /// The entries of [`MemberView::problems`].
 impl MemberView {
     pub const ENGINE_LAGGING: &str = "engine lagging";
+    pub const CONTROL_STALLED: &str = "control thread stalled";
     pub const DISK_STALLED: &str = "disk stalled";
     pub const DISK_FULL: &str = "disk nearly full";
     pub const CLIENT_INTERFACE_DOWN: &str = "client interface down";

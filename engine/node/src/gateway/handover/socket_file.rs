@@ -3,15 +3,18 @@
 //! It is only ever in a directory that an administrator controls, so no other user can take its name or pose as the gateway.
 //! An abstract address, or a name in `/dev/shm`, would belong to whoever binds it first.
 
+use lockstep_api::admin::client::connect_within;
 use lockstep_api::config::GatewayConfig;
 use rustix::fs::{Mode, OFlags};
 use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// `RuntimeDirectory=` of the systemd unit, under which the configuration is read-only.
 const RUNTIME_DIRECTORY: &str = "/run/lockstep-gateway";
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Replaces the socket of a gateway that has crashed.
 pub(super) fn bind(config: &Path) -> io::Result<UnixListener> {
@@ -22,7 +25,7 @@ pub(super) fn bind(config: &Path) -> io::Result<UnixListener> {
 }
 
 pub(super) fn connect(config: &Path) -> io::Result<UnixStream> {
-    first_of(&paths_of(config), |path| UnixStream::connect(path))
+    first_of(&paths_of(config), |path| connect_within(path, CONNECT_TIMEOUT))
 }
 
 pub(super) fn remove(config: &Path) {

@@ -146,6 +146,7 @@ pub fn failover_blockers(view: &ClusterView, standby: &MemberView) -> Vec<Failov
 pub fn remedy(problem: &str) -> &'static str {
     match problem {
         MemberView::ENGINE_LAGGING => "Its CPU is too slow or too busy: check its load",
+        MemberView::CONTROL_STALLED => "It executes no commands: check its load and its disk, and restart it",
         MemberView::DISK_STALLED => "Its writes hang: check the device (`iostat -x` there), or replace it",
         MemberView::DISK_FULL => "Free up space on its disk",
         MemberView::CLIENT_INTERFACE_DOWN => {

@@ -1,8 +1,13 @@
-//! The sign of life of one thread of agents.
+//! The sign of life of one thread of agents, or of the control thread.
 
+use crate::agent::Now;
 use crossbeam_utils::CachePadded;
-use lockstep_runtime::agent::Now;
 use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
+use std::time::Duration;
+
+/// A control thread without a beat for this long is stuck. It beats at least once a second, also while a command waits, so the
+/// margin is for an overloaded host and for the computation of a large definition (decision 0110).
+pub const CONTROL_STALL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Written by its thread in each duty cycle, and read about once a second. It has its cache lines to itself.
 #[derive(Debug, Default)]
@@ -31,7 +36,7 @@ impl Pulse {
     }
 
     /// Whether the thread is in uninterruptible sleep (state `D` in proc_pid_stat(5)).
-    pub(super) fn is_blocked(&self) -> bool {
+    pub fn is_blocked(&self) -> bool {
         let id = self.thread_id.load(Ordering::Relaxed);
         scheduler_state(&format!("/proc/self/task/{id}/stat")) == Some('D')
     }
@@ -39,7 +44,7 @@ impl Pulse {
 
 /// Reads the state letter from the `stat` file of a process or thread.
 #[expect(clippy::disallowed_methods, reason = "reads /proc about a real process")]
-pub(crate) fn scheduler_state(path: &str) -> Option<char> {
+pub fn scheduler_state(path: &str) -> Option<char> {
     // The state follows the command name, which is in parentheses and may itself contain parentheses.
     let stat = std::fs::read_to_string(path).ok()?;
     stat.rsplit(") ").next()?.chars().next()

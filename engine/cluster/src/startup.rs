@@ -370,6 +370,11 @@ fn log_state<S: Storage>(
     })
 }
 
+/// Recovery has just verified the uncommitted batches, so their segment was deleted or damaged since. The next start repairs it.
+fn changed_since_recovery(error: &ReadError) -> Fatal {
+    Fatal::new(ExitCode::Io, format!("the journal has changed during the start; start the node again: {error}"))
+}
+
 /// The last batch before those of a forced promotion that a crash has undone. No other node has
 /// those batches, and with them this node would win elections that it must lose.
 fn truncate_after<S: Storage>(
@@ -380,7 +385,7 @@ fn truncate_after<S: Storage>(
 ) -> Result<Option<LogIndex>, Fatal> {
     let read = ReadOptions { from: ends.committed, until: Some(ends.tail.position), verify: false };
     let mut reader = JournalReader::new(log.storage.clone(), &log.meta, read);
-    while let Some(batch) = reader.next_batch().map_err(|e| read_fatal(&e))? {
+    while let Some(batch) = reader.next_batch().map_err(|e| changed_since_recovery(&e))? {
         let header = &batch.header;
         // Older releases did not write the timeline into a cluster's batches.
         let is_known = header.timeline_id != TimelineId::ZERO;
@@ -405,7 +410,7 @@ fn tail<S: Storage>(
     let mut reader = JournalReader::new(log.storage.clone(), &log.meta, read);
     let mut tail = Vec::new();
     let (mut last_membership, mut committed) = (0, 0);
-    while let Some(batch) = reader.next_batch().map_err(|e| read_fatal(&e))? {
+    while let Some(batch) = reader.next_batch().map_err(|e| changed_since_recovery(&e))? {
         let header = &batch.header;
         let membership = membership_of(header.kind, batch.body())?;
         if header.commit_index >= last_membership {

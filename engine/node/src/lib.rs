@@ -331,13 +331,10 @@ impl Node {
             is_awaited.then_some(worker)
         });
         join(awaited.collect(), &self.stop, until);
-        match self.stop.take_fatal() {
-            Some(fatal) => Err(fatal),
-            None => {
-                self.finish.after_clean_stop()?;
-                Ok(self.status.final_state())
-            }
+        if !self.stop.has_failed() {
+            self.finish.after_clean_stop().map_err(Fatal::after_recovery)?;
         }
+        self.stop.take_fatal().map_or(Ok(self.status.final_state()), Err)
     }
 }
 

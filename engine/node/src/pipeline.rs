@@ -66,6 +66,16 @@ impl<S: Storage> Pipeline<S> {
     pub fn new<N: Network + 'static>(
         config: &Config,
         recovered: Recovered<S>,
+        parts: Parts<N>,
+        worker_parts: WorkerParts<S>,
+        counters: &Counters,
+    ) -> Result<Self, Fatal> {
+        Self::build(config, recovered, parts, worker_parts, counters).map_err(Fatal::after_recovery)
+    }
+
+    fn build<N: Network + 'static>(
+        config: &Config,
+        recovered: Recovered<S>,
         mut parts: Parts<N>,
         worker_parts: WorkerParts<S>,
         counters: &Counters,

@@ -99,7 +99,8 @@ impl Stage {
 
     /// Runs one duty cycle, in normal operation or during shutdown. Returns the work count.
     pub fn do_work(&mut self, now: Now, stop: &Stop) -> Result<usize, Fatal> {
-        if !stop.is_requested() { self.agent.do_work(now) } else { self.stop_work(now, stop) }
+        let work = if !stop.is_requested() { self.agent.do_work(now) } else { self.stop_work(now, stop) };
+        work.map_err(Fatal::after_recovery)
     }
 
     /// Runs one duty cycle of a clean shutdown. Agents finish in pipeline order; downstream agents

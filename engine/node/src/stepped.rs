@@ -112,7 +112,7 @@ impl<S: Storage> SteppedNode<S> {
         assert!(self.is_stopped(), "the node is still running: stop or drop it");
         // Closes their files, as a process exit would.
         drop((self.agents, self.workers));
-        self.finish.after_clean_stop()?;
-        Ok(self.status.final_state())
+        self.finish.after_clean_stop().map_err(Fatal::after_recovery)?;
+        self.stop.take_fatal().map_or(Ok(self.status.final_state()), Err)
     }
 }

@@ -11,6 +11,7 @@ mod checksums;
 mod clocks;
 mod cluster;
 mod definition;
+mod deletions;
 mod disks;
 mod encryption;
 mod failures;

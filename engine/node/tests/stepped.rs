@@ -53,7 +53,10 @@ pub fn config_text(host: IpAddr, more: &str) -> String {
 
 /// Returns a freshly formatted disk.
 pub fn formatted(cluster: u8, journal: u8) -> MemoryStorage {
-    let disk = MemoryStorage::new();
+    format(MemoryStorage::new(), cluster, journal)
+}
+
+pub fn format<S: Storage>(disk: S, cluster: u8, journal: u8) -> S {
     let options = FormatOptions {
         cluster_id: ClusterId([cluster; 16]),
         journal_id: JournalId([journal; 16]),
@@ -66,22 +69,22 @@ pub fn formatted(cluster: u8, journal: u8) -> MemoryStorage {
 }
 
 /// What a node needs to start. Counters and the log buffer are real files in `memory`.
-pub struct Environment<'a> {
+pub struct Environment<'a, S = MemoryStorage> {
     pub config: &'a Config,
-    pub disk: &'a MemoryStorage,
+    pub disk: &'a S,
     pub machine: &'a Arc<SimulatedMachine>,
     pub host: &'a MemoryHost,
     pub memory: &'a TempDir,
-    pub archive: Option<MemoryStorage>,
+    pub archive: Option<S>,
 }
 
-impl Environment<'_> {
+impl<S: Storage> Environment<'_, S> {
     /// Starts a node. `change` may alter the recovered state.
     pub fn start(
         &self,
         cluster_key: Option<ClusterKeys>,
         change: impl FnOnce(StateMachine) -> StateMachine,
-    ) -> SteppedNode<MemoryStorage> {
+    ) -> SteppedNode<S> {
         let mut parts = Parts {
             platform: Arc::clone(self.machine) as _,
             network: self.host.clone(),

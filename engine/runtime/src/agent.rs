@@ -88,10 +88,19 @@ impl Stop {
     /// Reports a fatal error. Every thread then ends at once, without a clean stop.
     pub fn fail(&self, fatal: Fatal) {
         let mut slot = self.fatal.lock().unwrap_or_else(|e| e.into_inner());
-        slot.get_or_insert(fatal);
+        if !self.failed.swap(true, Ordering::AcqRel) {
+            *slot = Some(fatal.after_recovery());
+        }
         drop(slot);
-        self.failed.store(true, Ordering::Release);
         self.request();
+    }
+
+    /// Requests a clean stop, after which the node ends with `fatal`. Does nothing if the node is already stopping.
+    pub fn request_with(&self, fatal: Fatal) {
+        if !self.is_requested() {
+            self.fatal.lock().unwrap_or_else(|e| e.into_inner()).get_or_insert(fatal);
+            self.request();
+        }
     }
 
     pub fn has_failed(&self) -> bool {

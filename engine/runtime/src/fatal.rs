@@ -24,7 +24,7 @@ pub enum ExitCode {
     JournalReadOnly = 13,
     /// The disk is full.
     DiskFull = 14,
-    /// A read, write or sync failed.
+    /// A read, write or sync failed, or a file has disappeared under the node.
     Io = 15,
     /// Policy `durable` on a volatile file system.
     VolatileStorage = 16,
@@ -135,6 +135,16 @@ impl Fatal {
     /// A shutdown was requested before the node was running. This is not an error.
     pub fn stop(message: impl Into<String>) -> Self {
         Self::new(ExitCode::Success, message)
+    }
+
+    /// Reclassifies an error of a node whose recovery has succeeded. A missing file has then disappeared since, and the next start
+    /// decides whether that needs an operator.
+    #[must_use]
+    pub fn after_recovery(self) -> Self {
+        if self.code != ExitCode::JournalMissing {
+            return self;
+        }
+        Self::new(ExitCode::Io, format!("{}; start the node again, which restores what it can", self.message))
     }
 
     pub fn is_stop(&self) -> bool {

@@ -84,6 +84,7 @@ pub struct DayStreams<S: Storage = DirectStorage> {
     day: StreamDay,
     open_day: live::OpenDay,
     rolled: Arc<live::RolledDirectories>,
+    deleted: Arc<live::DeletedDays>,
     /// Until [`DayStreams::settle`]: the retention of earlier days, which a replay rewrites and
     /// prunes as it proceeds.
     keep: Option<StreamsConfig>,
@@ -108,6 +109,7 @@ impl<S: Storage> DayStreams<S> {
             day: StreamDay::default(),
             open_day: live::OpenDay::default(),
             rolled: Arc::default(),
+            deleted: Arc::default(),
             keep: None,
             continuing: false,
             abandoned: None,
@@ -183,6 +185,24 @@ impl<S: Storage> DayStreams<S> {
     fn create_directory(&self, day: StreamDay) -> Result<S, Fatal> {
         let directory = self.root.create_directory(&day.directory());
         directory.map_err(|e| storage_fatal(&e))
+    }
+
+    /// The directory of the day that is being written. It is created again if it was deleted.
+    fn open_directory(&self) -> Result<S, Fatal> {
+        self.deleted.open(&self.root, self.day, self.writer.progress()).map_err(|e| storage_fatal(&e))
+    }
+
+    /// Runs a write, and repeats it once if the day's directory was deleted.
+    #[inline]
+    fn write<T>(&mut self, write: impl Fn(&mut StreamWriter<S>) -> Result<T, StreamError>) -> Result<(), Fatal> {
+        let written = match write(&mut self.writer) {
+            Err(StreamError::Storage(StorageError::NotFound { .. })) => {
+                self.open_directory()?;
+                write(&mut self.writer)
+            }
+            written => written,
+        };
+        written.map(drop).map_err(|e| stream_fatal(&e))
     }
 
     /// Makes the day of `marks` the one that is written.
@@ -310,6 +330,7 @@ impl<S: Storage> DayStreams<S> {
             root: self.root.clone(),
             day: self.open_day.clone(),
             rolled: Arc::clone(&self.rolled),
+            deleted: Arc::clone(&self.deleted),
             progress: Arc::clone(self.writer.progress()),
         }
     }
@@ -379,19 +400,18 @@ impl<S: Storage> StreamStore for DayStreams<S> {
                 }
             },
         };
-        self.writer.append(slot, number, packet).map(drop).map_err(|e| stream_fatal(&e))
+        self.write(|writer| writer.append(slot, number, packet))
     }
 
     fn flush(&mut self) -> Result<(), Fatal> {
         if self.directory.is_some() {
-            self.writer.flush_all().map_err(|e| stream_fatal(&e))?;
+            self.write(StreamWriter::flush_all)?;
         }
         Ok(())
     }
 
     fn flush_next(&mut self) -> Result<(), Fatal> {
-        let written = self.writer.do_work();
-        written.map(drop).map_err(|e| stream_fatal(&e))
+        self.write(StreamWriter::do_work)
     }
 
     fn unwritten_count(&self) -> usize {

@@ -317,7 +317,10 @@ impl<S: Storage> Journal<S> {
 
     /// The last step of a clean stop, after the writer was drained and synced. It records that the
     /// log is complete; the next start checks this record, and clears it before the log can change.
+    /// It restores the meta file and the hard state if they were deleted.
     pub fn stopped(&mut self, commit_index: u64) -> Result<(), HardStateError> {
+        self.directory.restore_meta()?;
+        self.hard_state.restore(self.directory.storage())?;
         // Reopens the file, because consensus has stored terms and votes since the start.
         self.hard_state = HardStateFile::open(self.directory.storage(), self.directory.meta())?;
         let state = *self.hard_state.state();

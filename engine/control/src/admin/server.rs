@@ -32,6 +32,8 @@ pub const CONNECTIONS_MAX: usize = 64;
 const ACCEPTS_MAX: usize = 64;
 /// A connection without a request for this time is closed.
 const IDLE_MAX: Duration = Duration::from_secs(30);
+/// The interval between checks that the socket's file still exists.
+const CHECK_PERIOD: Duration = Duration::from_secs(1);
 /// Size of one read from a connection.
 const READ_BYTES: usize = 16 << 10;
 
@@ -56,6 +58,8 @@ struct Connection {
 #[derive(Debug)]
 pub struct AdminServer {
     listener: UnixListener,
+    /// When the socket's file was last looked for.
+    checked: Instant,
     path: PathBuf,
     access: AdminConfig,
     owner: u32,
@@ -104,13 +108,9 @@ impl AdminServer {
         let fits = |path: &PathBuf| path.as_os_str().len() <= SOCKET_PATH_MAX;
         let path = whole.filter(fits).unwrap_or(path);
         remove_stale(&path)?;
-        let listener = UnixListener::bind(&path).map_err(|e| setup(&path, e))?;
-        listener.set_nonblocking(true).map_err(|e| setup(&path, e))?;
-        // The user who connects is checked in any case. For a private socket, other users cannot even connect.
-        let mode = if access.is_private() { 0o600 } else { 0o666 };
-        fs::set_permissions(&path, fs::Permissions::from_mode(mode)).map_err(|e| setup(&path, e))?;
         Ok(Ok(Self {
-            listener,
+            listener: listen(&path, &access).map_err(|e| setup(&path, e))?,
+            checked: Instant::now(),
             path,
             access,
             owner: os::own_uid(),
@@ -143,6 +143,7 @@ impl AdminServer {
         let now = Instant::now();
         self.connections.retain(|c| !c.is_over(now));
         self.accept();
+        self.restore_file(now);
         let mut interests = self.interests.get();
         interests.clear();
         for c in &self.connections {
@@ -152,6 +153,20 @@ impl AdminServer {
             interests.push(descriptor, c.sent < c.out.len() || c.has_executed);
         }
         interests.push(self.listener.as_raw_fd(), false);
+    }
+
+    /// Binds the socket again if its file was deleted, because no operator could reach this node any more.
+    fn restore_file(&mut self, now: Instant) {
+        if now.duration_since(self.checked) < CHECK_PERIOD {
+            return;
+        }
+        self.checked = now;
+        if matches!(self.path.try_exists(), Ok(false))
+            && let Ok(listener) = listen(&self.path, &self.access)
+        {
+            tracing::warn!(path = %self.path.display(), "the admin socket was deleted, and is bound again");
+            self.listener = listener;
+        }
     }
 
     /// Frees a slot for a new connection with this role, because idle connections must not block an
@@ -208,6 +223,15 @@ impl Drop for AdminServer {
         // If this fails, the next start removes the file.
         let _ = fs::remove_file(&self.path);
     }
+}
+
+fn listen(path: &Path, access: &AdminConfig) -> io::Result<UnixListener> {
+    let listener = UnixListener::bind(path)?;
+    listener.set_nonblocking(true)?;
+    // The user who connects is checked in any case. For a private socket, other users cannot even connect.
+    let mode = if access.is_private() { 0o600 } else { 0o666 };
+    fs::set_permissions(path, fs::Permissions::from_mode(mode))?;
+    Ok(listener)
 }
 
 /// Removes a socket on which no process listens any more. Refuses to remove anything else.
@@ -379,6 +403,18 @@ mod tests {
         let refused = AdminServer::bind(&config).unwrap_err();
         assert!(refused.message.contains("not a socket"), "{refused}");
         assert_eq!(fs::read_to_string(&path).unwrap(), "mine");
+    }
+
+    /// Regression: after its socket's file was deleted, a node accepted no command until it was restarted.
+    #[test]
+    fn binds_a_deleted_socket_again() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut server = AdminServer::bind(&config(directory.path(), "")).unwrap().unwrap();
+        fs::remove_file(server.path()).unwrap();
+        server.restore_file(Instant::now() + CHECK_PERIOD);
+        let _client = UnixStream::connect(server.path()).unwrap();
+        server.accept();
+        assert_eq!(server.connections.len(), 1);
     }
 
     /// Regression: the list of a host's admin sockets had one at `/admin.sock`, because it was bound as `data/admin.sock`.

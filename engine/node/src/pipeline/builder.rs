@@ -55,7 +55,7 @@ use lockstep_storage::archiver::{ArchiverParts, ArchiverWorker};
 use lockstep_storage::backup::BackupWorker;
 use lockstep_storage::drill::Drill;
 use lockstep_storage::recovery::{Recovered, ReplicaLog};
-use lockstep_storage::repair::{RepairParts, RepairWorker};
+use lockstep_storage::repair::{RepairParts, RepairWorker, RunFiles};
 use lockstep_storage::snapshot::{SnapshotAgent, SnapshotRequest};
 use lockstep_storage::stream_agent::StreamAgent;
 use lockstep_storage::streams::StreamHistory;
@@ -214,7 +214,9 @@ impl<'a> Builder<'a> {
             repairs: Arc::clone(&self.status.repairs),
         };
         let (files, config) = ((streams, Arc::clone(&log.buffer)), &self.config.journal);
-        self.add_worker(RepairWorker::new(parts, files, config, repaired_files, self.counters));
+        let (status, stop) = (Arc::clone(&self.status), Arc::clone(&self.stop));
+        let run_files = RunFiles::new(&log.storage, log.buffer.path().to_owned(), status, stop);
+        self.add_worker(RepairWorker::new(parts, files, run_files, config, repaired_files, self.counters));
     }
 
     /// Adds the snapshot agent, if a thread is configured for it.

@@ -15,7 +15,7 @@ mod startup;
 mod worker;
 
 pub use startup::{Missing, RepairProgress, StartupRepair};
-pub use worker::RepairWorker;
+pub use worker::{RepairWorker, RunFiles};
 
 use lockstep_core::Capacity;
 use lockstep_journal::archive::{Archive, ArchiveKind, LayeredStorage};

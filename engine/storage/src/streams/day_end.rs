@@ -14,11 +14,12 @@ impl<S: Storage> DayStreams<S> {
         if let Some(marks) = &self.abandoned {
             return Ok(marks.clone());
         }
-        let Some(directory) = self.directory.clone().filter(|_| self.day != next) else {
+        if self.directory.is_none() || self.day == next {
             assert!(!next.is_rolled(), "a roll follows an earlier day");
             return Ok(StreamMarks::default());
-        };
+        }
         StreamStore::flush(self)?;
+        let directory = self.open_directory()?;
         let marks = self.writer.marks();
         let end = DayEnd::unsealed(self.boot_id, marks.clone());
         let known = DayEnd::read(&directory).map_err(|e| storage_fatal(&e))?;

@@ -2,6 +2,7 @@
 
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::stream::{StreamDay, StreamMarks, StreamProgress, Written};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -43,13 +44,58 @@ impl RolledDirectories {
     }
 }
 
+/// The days whose directory was deleted while they were open, until the repair worker has taken them.
+#[derive(Debug, Default)]
+pub(super) struct DeletedDays(Mutex<BTreeSet<StreamDay>>);
+
+impl DeletedDays {
+    fn lock(&self) -> MutexGuard<'_, BTreeSet<StreamDay>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Opens the directory of the open day, and creates it again if it was deleted. The writer then continues in new files, whose
+    /// beginnings the repair worker restores.
+    pub fn open<S: Storage>(&self, root: &S, day: StreamDay, progress: &StreamProgress) -> Result<S, StorageError> {
+        match root.open_directory(&day.directory()) {
+            Err(StorageError::NotFound { .. }) => {
+                let directory = root.create_directory_unsynced(&day.directory())?;
+                progress.reopen_files();
+                self.lock().insert(day);
+                Ok(directory)
+            }
+            opened => opened,
+        }
+    }
+}
+
 #[derive(Debug)]
 pub struct LiveStreams<S> {
     /// The streams directory.
     pub root: S,
     pub(super) day: OpenDay,
     pub(super) rolled: Arc<RolledDirectories>,
+    pub(super) deleted: Arc<DeletedDays>,
     pub(super) progress: Arc<StreamProgress>,
+}
+
+impl<S: Storage> LiveStreams<S> {
+    /// The directory of `day`, which is being written. It is created again if it was deleted.
+    pub fn directory(&self, day: StreamDay) -> Result<S, StorageError> {
+        self.deleted.open(&self.root, day, &self.progress)
+    }
+
+    /// Checks the directory of the open day. Returns the days whose directory was found deleted since the last call.
+    pub fn take_deleted_days(&self) -> BTreeSet<StreamDay> {
+        let (count, day) = {
+            let open = self.day.lock();
+            (open.0, open.1.day())
+        };
+        if count != 0 {
+            // The next call tries again.
+            let _ = self.directory(day);
+        }
+        std::mem::take(&mut self.deleted.lock())
+    }
 }
 
 impl<S> LiveStreams<S> {

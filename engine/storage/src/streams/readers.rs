@@ -1,7 +1,7 @@
 //! Reads the stream files of the open day, on order entry's thread.
 
 use lockstep_journal::repair::FileName;
-use lockstep_journal::storage::{DirectStorage, Storage};
+use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
 use lockstep_journal::stream::{STREAM_PACKET_LENGTH_MAX, StreamDay, StreamError, StreamProgress, StreamReader};
 use lockstep_pipeline::journal::storage_fatal;
 use lockstep_pipeline::repairs::Repairs;
@@ -92,12 +92,11 @@ impl<S: Storage> DayReaders<S> {
         self.damaged.clear();
     }
 
-    fn open_directory(&mut self) -> Result<(), Fatal> {
+    fn open_directory(&mut self) -> Result<(), StorageError> {
         if self.directory.is_none()
             && let Some(day) = &self.day
         {
-            let directory = self.root.open_directory(&day.directory());
-            self.directory = Some(directory.map_err(|e| storage_fatal(&e))?);
+            self.directory = Some(self.root.open_directory(&day.directory())?);
         }
         Ok(())
     }
@@ -152,7 +151,10 @@ impl<S: Storage> StreamSource for DayReaders<S> {
         if self.damaged.contains(&session) {
             return Ok((0, 0));
         }
-        self.open_directory()?;
+        match self.open_directory() {
+            Err(StorageError::NotFound { .. }) => return Ok(self.await_repair(session)),
+            opened => opened.map_err(|e| storage_fatal(&e))?,
+        }
         if !self.open.iter().any(|(id, _)| *id == session) {
             match self.open_reader(session) {
                 Ok(true) => {}

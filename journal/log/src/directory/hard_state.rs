@@ -15,7 +15,7 @@ use super::membership::{
 use super::{AcknowledgementPolicy, HARD_STATE_NAME, JournalMeta};
 use crate::header_block::{self, HeaderBlockError, Prefix};
 use crate::position::BLOCK_LENGTH;
-use crate::storage::{FileId, RawFileId, Storage, StorageError, StorageFile, WriteMode};
+use crate::storage::{FileId, RawFileId, Storage, StorageError, StorageFile, WriteMode, exists, remove_file};
 use crate::{BootId, Checksum, LogBufferId};
 use std::ffi::OsStr;
 use std::mem::offset_of;
@@ -195,6 +195,29 @@ impl<S: Storage> HardStateFile<S> {
             storage.sync_directory()?;
         }
         Self::open(storage, meta)
+    }
+
+    /// If the file was deleted, writes it again from this descriptor, with the newest state that any handle has stored. Call it only
+    /// when the log buffer is no longer needed, because that names the old file as its owner.
+    pub(crate) fn restore(&self, storage: &S) -> Result<(), StorageError> {
+        if exists(storage, HARD_STATE_NAME) != Ok(false) {
+            return Ok(());
+        }
+        let mut bytes = vec![0; 2 * SLOT_LENGTH];
+        self.file.read_at(0, &mut bytes)?;
+        let slots = bytes.chunks(SLOT_LENGTH).filter_map(|slot| decode(slot, &self.meta).ok());
+        let Some(slot) = slots.max_by_key(|slot| slot.generation) else {
+            return Ok(());
+        };
+        let preparing = format!("{HARD_STATE_NAME}.preparing");
+        remove_file(storage, &preparing)?;
+        let file = storage.create(&preparing, WriteMode::Buffered)?;
+        let slot =
+            encode(&self.meta, storage.file_id(&preparing)?, &slot.state, slot.generation, &slot.log_buffer_path);
+        file.write_at(0, &slot.repeat(2))?;
+        file.sync()?;
+        storage.rename(&preparing, HARD_STATE_NAME)?;
+        storage.sync_directory()
     }
 
     /// The last state that was read or stored.

@@ -285,6 +285,14 @@ impl<S: Storage> JournalDirectory<S> {
         &self.meta
     }
 
+    /// Writes `journal.meta` again if it was deleted.
+    pub(crate) fn restore_meta(&self) -> Result<(), StorageError> {
+        if exists(&self.storage, META_NAME) != Ok(false) {
+            return Ok(());
+        }
+        replace_file(&self.storage, META_NAME, &self.meta.encode())
+    }
+
     /// Removes segments whose preparation was interrupted by a crash.
     pub fn remove_unfinished(&self) -> Result<(), DirectoryError> {
         for name in self.storage.list()?.iter().filter(|name| is_preparing_name(name)) {

@@ -132,10 +132,11 @@ impl<S: Storage> SegmentPreparer<S> {
         1
     }
 
-    /// Allows a new attempt after a full disk, because there may be space again. Any other failure is final. The
-    /// failure stays set until a segment has been created.
+    /// Allows a new attempt after a full disk, because there may be space again, and after the unfinished file was deleted. Any
+    /// other failure is final. The failure stays set until a segment has been created.
     pub fn try_again(&mut self) {
-        self.has_failed = self.has_failed && !self.supply.failure().as_ref().is_some_and(is_full);
+        let may_pass = |error| matches!(error, StorageError::NoSpace { .. } | StorageError::NotFound { .. });
+        self.has_failed = self.has_failed && !self.supply.failure().is_some_and(may_pass);
     }
 
     /// Whether the last attempt failed, so that nothing is done until [`Self::try_again`].

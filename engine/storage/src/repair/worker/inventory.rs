@@ -120,15 +120,9 @@ impl<S: Storage> Inventory<S> {
         self.pass_archived();
         let mut files = Vec::new();
         for name in day_directories(&self.streams.root)?.iter().rev() {
-            let Some(day) = StreamDay::parse(name) else {
-                continue;
-            };
-            let sessions = match self.day_end(&day)? {
-                Some((_, end)) => end.sessions().collect(),
-                None => self.streams.sessions(&day),
-            };
-            let stream = |session| FileName::Stream { day, session };
-            files.extend(sessions.into_iter().map(stream));
+            if let Some(day) = StreamDay::parse(name) {
+                files.extend(self.streams_of(day)?);
+            }
         }
         if let Some(last) = self.last_segment() {
             let first = self.first_segment.min(self.first_retained);
@@ -136,6 +130,14 @@ impl<S: Storage> Inventory<S> {
         }
         files.extend(snapshots.into_iter().map(FileName::Snapshot));
         Ok(files)
+    }
+
+    /// The stream files that a day must have.
+    pub fn streams_of(&self, day: StreamDay) -> Result<Vec<FileName>, StorageError> {
+        // A day that ends in between has its marker by then.
+        let live = self.streams.sessions(&day);
+        let sessions = self.day_end(&day)?.map_or(live, |(_, end)| end.sessions().collect());
+        Ok(sessions.into_iter().map(|session| FileName::Stream { day, session }).collect())
     }
 
     /// The directory of a trading day that is over, and what it must hold.
@@ -170,10 +172,7 @@ impl<S: Storage> Inventory<S> {
             }
             FileName::Stream { day, session } => {
                 let (directory, end, is_synced) = match self.streams.written(&day, session) {
-                    Some(end) => {
-                        let directory = self.streams.root.create_directory(&day.directory());
-                        (directory?, end, false)
-                    }
+                    Some(end) => (self.streams.directory(day)?, end, false),
                     None => {
                         let Some((directory, end)) = self.day_end(&day)? else {
                             return Ok(None);

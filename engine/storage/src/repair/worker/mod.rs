@@ -2,10 +2,13 @@
 //! again, then old segments that a peer needs, and otherwise the next file of the scrub.
 //!
 //! The scrub reads at a fixed rate. Everything else takes up to a tenth of the disk's time. No failure here stops the node, but a
-//! deleted open segment does.
+//! deleted open segment does, and so does a deleted file that only a restart restores.
 
 mod history;
 mod inventory;
+mod run_files;
+
+pub use run_files::RunFiles;
 
 use super::RepairParts;
 use super::job::{Job, Outcome};
@@ -30,7 +33,7 @@ use std::time::Duration;
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// How often the open segments are looked for, even if the scrub is disabled.
+/// How often the open segments, the [`RunFiles`] and the open day's directory are looked for, even if the scrub is disabled.
 const WATCH_PERIOD: Duration = Duration::from_secs(1);
 
 /// Why a file is being checked.
@@ -63,6 +66,7 @@ struct Scrub {
 #[derive(Debug)]
 pub struct RepairWorker<S: Storage> {
     files: Inventory<S>,
+    run_files: RunFiles,
     window: Window<S::File>,
     job: Option<(Job<S>, Reason)>,
     suspects: BTreeSet<FileName>,
@@ -84,12 +88,14 @@ impl<S: Storage> RepairWorker<S> {
     pub fn new(
         parts: RepairParts<S>,
         (streams, buffer): (LiveStreams<S>, Arc<LogBuffer>),
+        run_files: RunFiles,
         config: &JournalConfig,
         repaired_files: u64,
         counters: &Counters,
     ) -> Self {
         let worker = Self {
             files: Inventory::new(parts, streams, buffer),
+            run_files,
             window: Window::default(),
             job: None,
             suspects: BTreeSet::new(),
@@ -125,13 +131,19 @@ impl<S: Storage> RepairWorker<S> {
         (self.files.parts.repairs).publish(damage, self.repaired_files.get());
     }
 
-    fn watch_open_segments(&mut self, now_ns: u64) {
+    fn watch_open_files(&mut self, now_ns: u64) {
         if now_ns < self.next_watch_ns {
             return;
         }
         self.next_watch_ns = now_ns + WATCH_PERIOD.as_nanos() as u64;
         if let Some(number) = self.files.deleted_open_segment() {
-            self.files.parts.repairs.report_deleted_segment(number);
+            return self.files.parts.repairs.report_deleted_segment(number);
+        }
+        self.run_files.check(&self.files.parts.journal);
+        for day in self.files.streams.take_deleted_days() {
+            tracing::warn!(day = day.directory(), "repair: the stream directory of the open day was deleted");
+            // After an error, the scrub finds the files.
+            self.suspects.extend(self.files.streams_of(day).unwrap_or_default());
         }
     }
 
@@ -374,7 +386,7 @@ impl<S: Storage> Worker for RepairWorker<S> {
     fn do_work(&mut self, now: Now) -> Wake {
         let now_ns = now.monotonic_ns;
         self.pause = Duration::MAX;
-        self.watch_open_segments(now_ns);
+        self.watch_open_files(now_ns);
         self.files.update_end();
         if let Some(reports) = self.files.parts.repairs.take_reports() {
             self.handle_reports(reports);

@@ -118,7 +118,8 @@ impl<Q, A> Responder<Q, A> {
     }
 
     pub fn respond(&self, response: A) {
-        *self.0.state() = State::Done(response);
+        let before = std::mem::replace(&mut *self.0.state(), State::Done(response));
+        assert!(matches!(before, State::Taken), "a response without a request");
         if let Some(waker) = self.0.requester.get() {
             waker.wake();
         }

@@ -79,6 +79,7 @@ impl<D: Driver> Replica<D> {
         let seed = u64::from_le_bytes(*seed.first_chunk().expect("sixteen bytes"));
         let mut raft = RaftNode::new(config, stored.hard_state, &parts.log, seed, now.monotonic_ns);
         assert_eq!(raft.restriction(), stored.restriction);
+        assert!(raft.term() >= stored.hard_state.term, "the term decreased at the start");
         raft.set_acks_from_memory(stored.has_unsynced_acks);
         raft.set_volatile(parts.is_volatile);
         // The node must not vote before its first health check.
@@ -259,6 +260,7 @@ impl<D: Driver> Replica<D> {
         }
         status.set_leader_silent(raft.is_leader_silent());
         let leading = status.leading();
+        assert!(leading <= Some(raft.term()), "the sequencer runs in a term that has not begun");
         if leading != self.admin.leading {
             self.admin.leading = leading;
             self.admin.waker.wake();
@@ -323,7 +325,9 @@ impl<D: Driver> Consensus for Replica<D> {
     }
 
     fn poll_leadership(&mut self) -> Option<Term> {
-        self.log.poll_leadership()
+        let term = self.log.poll_leadership();
+        assert!(term <= Some(self.persistence.stored.hard_state.term), "this node leads a term that is not on disk");
+        term
     }
 
     fn handle_sequencer_stopped(&mut self) {
@@ -368,6 +372,7 @@ impl<D: Driver> Consensus for Replica<D> {
         let is_membership_stored = self.log.raft.membership_index().0 <= self.persistence.stored.membership.index;
         if self.lifecycle.may_commit() && is_membership_stored {
             assert!(committed.index >= self.committed.index, "the commit index decreased");
+            assert!(committed.position >= self.committed.position, "the commit position decreased");
             self.committed = committed;
         }
         self.committed

@@ -45,6 +45,10 @@ impl<D: Driver> Replica<D> {
         }
         let state = self.state_to_store(next, &inputs);
         assert!(state.loss_term >= stored.loss_term, "the loss term decreased");
+        assert!(
+            state.membership == stored.membership || state.membership.index <= self.log.raft.stored_index().0,
+            "a membership would be stored before its batch"
+        );
         if next.is_some() || state != *stored {
             self.persistence.writer.send(state);
         } else {
@@ -78,6 +82,7 @@ impl<D: Driver> Replica<D> {
     /// Puts the membership into effect that Raft has committed in batch `index`.
     #[cold]
     fn adopt_membership(&mut self, index: u64) {
+        assert!(index <= self.log.raft.last_index().0, "the membership of batch {index} is not in the log");
         self.membership.current = members::to_stored(index, self.log.raft.membership());
         self.peers.set_membership(self.membership.current);
         self.update_routes();

@@ -142,6 +142,8 @@ impl ReplicatedLog {
         window: Window,
         catch_up: Requester<ReadRequest, ReadResponse>,
     ) -> Self {
+        assert!(committed.index <= raft.last_index().0, "the recovered log ends before its commit index");
+        assert!(truncate_after.is_none_or(|after| after.0 >= committed.index), "an undone promotion is committed");
         let mut tails = VecDeque::with_capacity(TAILS_CAPACITY);
         tails.push_back(committed);
         Self {
@@ -185,6 +187,7 @@ impl ReplicatedLog {
     /// Begins a membership change.
     pub fn change_members(&mut self, change: MembershipChange) -> Result<(), ChangeRefused> {
         self.changes.wanted = Some(self.propose_change(change)?);
+        assert!(!self.changes.is_forced, "a change begins during a forced promotion");
         Ok(())
     }
 
@@ -242,6 +245,7 @@ impl ReplicatedLog {
         let published = self.published_commit();
         let next = wanted.or_else(|| self.raft.poll_membership(published));
         self.changes.is_submitted = next.is_some();
+        assert!(next.is_none() || !self.is_following, "a follower proposes a membership");
         next
     }
 
@@ -259,7 +263,9 @@ impl ReplicatedLog {
     }
 
     fn record_end(&mut self, tail: LogTail) {
-        if self.tails.back().is_none_or(|last| last.index < tail.index) {
+        let last = self.tails.back().expect("the end of the committed log is kept");
+        if last.index < tail.index {
+            assert!(last.position < tail.position, "batch {} ends before its predecessor", tail.index);
             self.tails.push_back(tail);
         }
     }
@@ -271,6 +277,7 @@ impl ReplicatedLog {
         }
         // Raft already has recovered and replicated batches, so this one is from the sequencer.
         assert!(!self.is_following, "batch {} was appended by no leader", entry.index);
+        assert!(entry.term <= self.raft.term(), "batch {} has a term that has not begun", entry.index);
         match self.changes.written.take() {
             Some((header, next)) if header.index == entry.index.0 => {
                 // The batch has not been sent yet.
@@ -291,6 +298,10 @@ impl ReplicatedLog {
     pub fn poll_leadership(&mut self) -> Option<Term> {
         let term = self.raft.poll_leadership();
         if term.is_some() && self.is_following {
+            let tail = self.follower.tail();
+            assert!(!self.is_truncating, "leadership begins during a truncation");
+            assert_eq!(tail.index, self.raft.last_index().0, "the sequencer would continue another log than Raft's");
+            assert!(term >= Some(Term(tail.term)), "a leader's term is before that of its last batch");
             assert!(self.follower.deactivate(), "a leader's log has no truncation in progress");
             self.is_following = false;
         }
@@ -300,7 +311,9 @@ impl ReplicatedLog {
     pub fn handle_sequencer_stopped(&mut self) {
         assert!(!self.is_following, "the sequencer did not run");
         let resumed = self.follower.resume();
-        resumed.unwrap_or_else(|error| unreachable!("the sequencer has stopped: {error}"));
+        let tail = resumed.unwrap_or_else(|error| unreachable!("the sequencer has stopped: {error}"));
+        assert!(!self.is_truncating, "a truncation began while the sequencer ran");
+        assert_eq!(tail.index, self.raft.last_index().0, "the sequencer's last batches were not reported");
         self.is_following = true;
         self.changes = Changes::default();
         self.raft.handle_sequencer_stopped();
@@ -479,6 +492,9 @@ impl ReplicatedLog {
 
     /// Writes a batch of the leader to the log buffer.
     fn take(&mut self, header: &BatchHeader, batch: &[u8]) -> Result<(), MessageRefused> {
+        assert!(self.is_following, "Raft accepts a batch while the sequencer runs");
+        assert!(!self.is_truncating, "Raft accepts a batch during a truncation");
+        assert!(header.index > self.published_commit().0, "Raft accepts a batch in place of a committed one");
         let body = batch.get(BATCH_HEADER_LENGTH..);
         let body = body.and_then(|body| body.get(..header.body_length as usize));
         let membership = members::of_batch(header.kind, body.unwrap_or_default())?;
@@ -501,6 +517,9 @@ impl ReplicatedLog {
         }
         if self.is_truncating && self.follower.poll_truncated() {
             self.is_truncating = false;
+            let tail = self.follower.tail();
+            assert_eq!(tail.index, self.raft.last_index().0, "the log buffer was truncated elsewhere than Raft's log");
+            assert!(self.buffer.durable_position() <= tail.position, "truncated batches count as durable");
             self.raft.handle_truncated();
             work += 1;
         }
@@ -509,11 +528,16 @@ impl ReplicatedLog {
             // truncated batches.
             let stored = self.buffer.durable_position();
             self.raft.handle_stored(stored.0);
+            assert!(self.raft.stored_index() <= self.raft.last_index(), "a batch is durable before it is appended");
         }
         work
     }
 
     fn begin_truncation(&mut self, after: LogIndex) {
+        assert!(self.is_following, "a leader truncates its log");
+        assert!(!self.is_truncating, "two truncations overlap");
+        assert!(after >= self.published_commit(), "a truncation after batch {after} removes committed batches");
+        assert_eq!(after, self.raft.last_index(), "a batch was appended before the truncation began");
         while self.tails.back().is_some_and(|tail| tail.index > after.0) {
             self.tails.pop_back();
         }
@@ -531,6 +555,10 @@ impl ReplicatedLog {
         while self.tails.len() > 1 && self.tails[1].index <= committed.index.0 {
             self.tails.pop_front();
         }
+        let (index, first) = (committed.index.0, &self.tails[0]);
+        assert!(committed.index <= self.raft.last_index(), "the commit index is beyond the end of the log");
+        assert!(first.index <= index, "the end of an uncommitted batch was dropped");
+        assert!(first.index < index || first.position.0 == committed.position, "batch {index} has two positions");
         committed
     }
 }

@@ -93,6 +93,8 @@ impl Outbox {
         match message.body {
             // This includes empty appends, which probe for the preceding batch.
             Body::Append(append) => {
+                assert!(append.previous <= append.last, "an append ends before it begins");
+                assert!(append.batch_term <= message.term, "an append has batches of a later term");
                 if self.waiting.len() < WAITING_MAX {
                     self.waiting.push_back((message.term, append));
                 }
@@ -194,9 +196,11 @@ impl Outbox {
                 self.waiting.pop_front();
                 continue;
             }
+            assert!(append.last <= log.raft.last_index(), "a leader has lost batches within its term");
             match self.send_append(term, append, log, wire) {
                 Sent::Whole => drop(self.waiting.pop_front()),
                 Sent::UpTo(index) => {
+                    assert!(append.previous < index && index < append.last, "a partial append makes no progress");
                     let (_, rest) = append.split_after(index);
                     self.waiting[0].1 = rest;
                 }

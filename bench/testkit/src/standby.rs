@@ -4,8 +4,8 @@ use crate::cluster::Cluster;
 use crate::venue::VenueError;
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{
-    AcceptedLoss, AddNode, ChangeState, ClusterView, Command, MembershipChange, PromoteNode, PromotionView, SwitchSite,
-    SwitchView,
+    AcceptedLoss, AddNode, ChangeState, ClusterView, Command, CommandResult, MembershipChange, PromoteNode,
+    PromotionView, Scope, SwitchSite, SwitchView,
 };
 use lockstep_runtime::counters::CounterId;
 use std::time::{Duration, Instant};
@@ -103,7 +103,8 @@ pub fn switch(operator: &mut AdminClient, to: u64) -> Result<SwitchView, Standby
     }
 }
 
-/// Force-promotes the node. Returns `None` if it has not yet detected the loss of the leader.
+/// Force-promotes the node, and enables the venue as soon as the node accepts commands. Returns `None` if it has not yet detected the
+/// loss of the leader.
 pub fn promote(operator: &mut AdminClient) -> Result<Option<PromotionView>, StandbyError> {
     let command = Command::PromoteNode(PromoteNode {
         fenced_by: "their processes were killed".to_owned(),
@@ -111,8 +112,24 @@ pub fn promote(operator: &mut AdminClient) -> Result<Option<PromotionView>, Stan
         ..PromoteNode::default()
     });
     match operator.ask(command, None) {
-        Ok(view) => Ok(Some(view)),
+        Ok(view) => enable_venue(operator).map(|()| Some(view)),
         Err(ClientError::Problem(problem)) if problem.message.contains("is the leader") => Ok(None),
         Err(error) => Err(error.into()),
     }
+}
+
+fn enable_venue(operator: &mut AdminClient) -> Result<(), StandbyError> {
+    let until = Instant::now() + TIMEOUT;
+    while Instant::now() < until {
+        let view: ClusterView = operator.ask(Command::ShowCluster, None)?;
+        if view.serving && !view.suspended {
+            return Ok(());
+        } else if view.serving {
+            let _: CommandResult = operator.ask(Command::Enable(Scope { venue: true, ..Scope::default() }), None)?;
+        } else {
+            // `bench failover` measures this time.
+            std::thread::sleep(PAUSE / 10);
+        }
+    }
+    Err(StandbyError::Timeout { what: "the venue to be enabled" })
 }

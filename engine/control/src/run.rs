@@ -159,7 +159,7 @@ impl Operator {
     async fn run(mut self, mut context: CommandContext, skips: Skips, begun: LogIndex) {
         let mut has_begun = false;
         let is_cluster = context.config.cluster.is_enabled();
-        if !is_cluster && !self.open(&mut context, skips).await {
+        if !is_cluster && !self.open(&mut context, skips, begun).await {
             return;
         }
         // A node of a cluster listens before it leads, to redirect clients.
@@ -247,7 +247,10 @@ impl Operator {
     /// Submits the records that the calendar and the disk monitor require.
     async fn check(&self, context: &mut CommandContext, clock: &mut ClockWatch) {
         context.confirm_roll().await;
-        let due = context.schedule.due(context.venue_now_ns());
+        let now_ns = context.venue_now_ns();
+        // If the engine times out, the change stays due.
+        let may_change_day = context.schedule.is_due_by(now_ns) && context.renew_suspension().await.is_ok();
+        let due = if may_change_day { context.schedule.due(now_ns) } else { Vec::new() };
         clock.check(context.clock_ahead_ns());
         context.push_due(&due);
         let record = context.space.check(self.now(), context.platform.wall_ns());
@@ -256,18 +259,28 @@ impl Operator {
 
     /// Starts a standalone node: seeds a new venue, logs its release, and submits what fell due while the node was down.
     /// Returns false if the node stops first.
-    async fn open(&self, context: &mut CommandContext, skips: Skips) -> bool {
+    async fn open(&self, context: &mut CommandContext, skips: Skips, begun: LogIndex) -> bool {
         // Only a leader accepts records.
-        let term = loop {
-            match context.status.leading() {
-                Some(term) => break term,
-                None if self.stop.is_requested() => return false,
-                None => self.steps.pause(LEAD_PAUSE).await,
+        loop {
+            let status = &context.status;
+            // The term's first batch may begin a suspension.
+            let is_ready = |term: &Term| !status.suspension.is_time_frozen(*term) || status.applied().index > begun;
+            if let Some(term) = status.leading().filter(is_ready) {
+                context.submitter.begin_term(term);
+                if self.await_start_records(context).await && context.establish_suspension(term).await {
+                    break;
+                }
             }
-        };
-        context.submitter.begin_term(term);
+            if self.stop.is_requested() {
+                return false;
+            }
+            self.steps.pause(LEAD_PAUSE).await;
+        }
         skips.log(&mut context.submitter).await;
-        while !(self.await_start_records(context).await && context.seed().await) {
+        while !(self.await_start_records(context).await
+            && context.seed().await
+            && context.renew_suspension().await.is_ok())
+        {
             if self.stop.is_requested() {
                 return false;
             }

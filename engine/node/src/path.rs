@@ -20,6 +20,7 @@ use lockstep_pipeline::queries::{self, QuerySlot, RecordResultReceiver};
 use lockstep_pipeline::sequencer::{BatchLimits, Sequencer, SequencerAgent};
 use lockstep_pipeline::sink::{EgressSink, FRAME_MAX};
 use lockstep_pipeline::status::{AppliedDigest, Status};
+use lockstep_pipeline::suspension::PendingHalts;
 use lockstep_pipeline::wakers::Wakers;
 use lockstep_record::{Term, Timestamp};
 use lockstep_runtime::clock::BatchClock;
@@ -128,6 +129,7 @@ impl<S: Storage> OrderPath<S> {
             status: Arc::clone(&status),
             committed,
             leadership: Arc::clone(&leadership),
+            pending_halts: PendingHalts::new(&machine),
             commit_index: counters.counter(CounterId::CommitIndex),
         };
         let sink = EgressSink::new(to_clients, spill_bytes(config, &machine)).with_results(results);
@@ -175,6 +177,7 @@ fn status_of(machine: &StateMachine, wakers: Wakers, platform: &SharedPlatform, 
     status.streams.checksums = counters.checksums(ChecksumKind::Streams);
     status.feed.checksums = counters.checksums(ChecksumKind::Feed);
     status.batch_times = BatchTimes::new(Some(Arc::clone(platform)));
+    status.suspension.publish(machine);
     status.set_applied(applied, machine.last_sequence(), machine.next_deadline());
     Arc::new(status)
 }

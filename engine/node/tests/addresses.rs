@@ -196,6 +196,7 @@ fn promotion_tries_every_address_of_a_peer() {
         accept_loss: AcceptedLoss::Unknown,
         accept_clock: true,
         dry_run: true,
+        enable_venue: false,
     });
     let outcome = cluster.command(2, promote);
     assert!(cluster.view(2).members[0].connected, "{outcome:?}");

@@ -160,7 +160,7 @@ fn two_lost_sites_are_both_fenced() {
         fenced_by: "node 5 burned".to_owned(),
         accept_loss: AcceptedLoss::Unknown,
         accept_clock: false,
-        dry_run: false,
+        ..PromoteNode::default()
     });
     let promoted = cluster.command(5, request);
     assert!(matches!(promoted, Outcome::Ok(_)), "{promoted:?}");

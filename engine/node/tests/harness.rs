@@ -344,8 +344,20 @@ impl Cluster {
         clients
     }
 
-    /// Makes the clients trade once more, for a total of `trades` trades.
+    /// Enables the venue on each serving node that is suspended after possible data loss.
+    pub fn resume_trading(&mut self) {
+        for at in 0..self.nodes.len() {
+            let is_single = !self.nodes[at].config.cluster.is_enabled();
+            if self.nodes[at].status().is_some_and(|it| it.suspension.is_suspended() && (is_single || it.is_serving()))
+            {
+                self.admin(at, r#"{"enable":{"venue":true}}"#);
+            }
+        }
+    }
+
+    /// Makes the clients trade once more, for a total of `trades` trades. Resumes trading first.
     pub fn trade(&mut self, [buyer, seller]: &mut [Client; 2], trades: u32) {
+        self.resume_trading();
         buyer.order(trades, b'B');
         seller.order(trades, b'S');
         self.run("executions", |_| {

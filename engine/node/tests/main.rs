@@ -40,6 +40,7 @@ mod replacement;
 mod retention;
 mod site;
 mod stepped;
+mod suspension;
 mod terms;
 mod timeline;
 mod wake_ups;

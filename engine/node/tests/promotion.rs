@@ -19,7 +19,7 @@ pub fn promote(cluster: &mut Cluster, at: usize) -> Option<String> {
         fenced_by: "a test".to_owned(),
         accept_loss: AcceptedLoss::Unknown,
         accept_clock: false,
-        dry_run: false,
+        ..PromoteNode::default()
     });
     match cluster.command(at, request) {
         Outcome::Ok(_) => None,

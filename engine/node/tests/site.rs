@@ -315,7 +315,7 @@ fn empty_node_is_never_promoted() {
         fenced_by: "x".to_owned(),
         accept_loss: AcceptedLoss::Unknown,
         accept_clock: false,
-        dry_run: false,
+        ..PromoteNode::default()
     });
     let Outcome::Error(refused) = cluster.command(2, request) else {
         panic!("it was promoted");
@@ -343,7 +343,7 @@ fn interrupted_promotion_does_not_win_election() {
             fenced_by: "x".to_owned(),
             accept_loss: AcceptedLoss::Unknown,
             accept_clock: false,
-            dry_run: false,
+            ..PromoteNode::default()
         });
         let node = venue.cluster.nodes[crashed].running.as_ref().unwrap();
         let _ = node.commands.give(request, "a test");
@@ -410,7 +410,7 @@ fn promotion_is_atomic_across_crashes() {
             // After a power loss the node cannot rule out data loss.
             accept_loss: AcceptedLoss::Unknown,
             accept_clock: false,
-            dry_run: false,
+            ..PromoteNode::default()
         });
         let node = venue.cluster.nodes[STANDBY].running.as_ref().unwrap();
         let _ = node.commands.give(command, "a test");

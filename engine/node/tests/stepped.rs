@@ -281,7 +281,18 @@ impl Client {
     }
 
     fn order_with(&mut self, user_ref_num: u32, side: u8, options: &AppendageBuffer) {
-        let order = EnterOrder {
+        self.order_where(user_ref_num, side, options, |_| ());
+    }
+
+    /// Enters the usual order, altered by `change`.
+    pub fn order_where(
+        &mut self,
+        user_ref_num: u32,
+        side: u8,
+        options: &AppendageBuffer,
+        change: impl FnOnce(&mut EnterOrder),
+    ) {
+        let mut order = EnterOrder {
             user_ref_num,
             side,
             quantity: 100,
@@ -294,9 +305,19 @@ impl Client {
             cross_type: b'N',
             client_order_id: self.client_order_id,
         };
-        let (mut message, mut frame) = ([0; 64], [0; 80]);
+        change(&mut order);
+        let mut message = [0; 64];
         let length = order.encode(options.appendage(), &mut message);
-        let length = encode_unsequenced(&message[..length], &mut frame);
+        self.send(&message[..length]);
+    }
+
+    pub fn cancel(&mut self, user_ref_num: u32) {
+        self.send(&[&b"X"[..], &user_ref_num.to_be_bytes(), &[0; 6]].concat());
+    }
+
+    fn send(&mut self, message: &[u8]) {
+        let mut frame = [0; 80];
+        let length = encode_unsequenced(message, &mut frame);
         self.unsent.extend_from_slice(&frame[..length]);
     }
 

@@ -62,6 +62,7 @@ fn ids(client: &Client) -> Vec<(char, u64)> {
 }
 
 fn order(cluster: &mut Cluster, client: &mut Client, user_ref: u32, side: u8) {
+    cluster.resume_trading();
     let before = client.poll().len();
     client.order(user_ref, side);
     cluster.run("a response", |_| client.poll().len() > before);

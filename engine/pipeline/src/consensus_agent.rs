@@ -4,6 +4,7 @@ use crate::consensus::{Consensus, LogEnd, LogEntry};
 use crate::leadership::{Lead, Leadership};
 use crate::sequencer::{BatchLog, BatchSeal, LogTail};
 use crate::status::Status;
+use crate::suspension::PendingHalts;
 use lockstep_api::config::AgentName;
 use lockstep_journal::{Appender, LogBuffer, LogBufferReader, LogPosition, SealFields};
 use lockstep_net::WaitSet;
@@ -81,6 +82,7 @@ pub struct ConsensusAgent<C> {
     end: LogEnd,
     /// Whether the node is shutting down.
     is_shutting_down: bool,
+    pending_halts: PendingHalts,
     commit_index: Counter,
 }
 
@@ -95,6 +97,7 @@ pub struct ConsensusParts {
     pub status: Arc<Status>,
     pub committed: LogEnd,
     pub leadership: Arc<Leadership>,
+    pub pending_halts: PendingHalts,
     pub commit_index: Counter,
 }
 
@@ -113,6 +116,7 @@ impl ConsensusParts {
             is_stopping: false,
             end: self.committed,
             is_shutting_down: false,
+            pending_halts: self.pending_halts,
             commit_index: self.commit_index,
         }
     }
@@ -129,6 +133,7 @@ impl<C: Consensus> ConsensusAgent<C> {
             self.end = LogEnd { index: LogIndex(batch.header.index), position: batch.end().0 };
             let term = Term(batch.header.term);
             let end = self.end;
+            self.pending_halts.handle_batch(&batch);
             self.consensus.handle_batch(&batch);
             self.consensus.handle_appended(LogEntry { index: end.index, term, position: end.position });
             work += 1;
@@ -166,8 +171,10 @@ impl<C: Consensus> ConsensusAgent<C> {
             let is_outage = term.is_some() && leader_history.begin_term(now.monotonic_ns);
             let begins_with = if is_outage { BatchKind::TermStartAfterOutage } else { BatchKind::TermStart };
             let end = self.consensus.log_end(self.end);
-            let lead = |term| Lead { term, end, begins_with, timeline: self.consensus.poll_timeline() };
-            self.leadership.decide(term.map(lead));
+            let timeline = term.and_then(|_| self.consensus.poll_timeline());
+            // An empty log has neither orders nor a time.
+            let freezes_time = end.index.0 != 0 && (timeline.is_some() || self.pending_halts.contains(end.index));
+            self.leadership.decide(term.map(|term| Lead { term, end, begins_with, timeline, freezes_time }));
             self.wake_for_decision();
             self.leading = term;
             self.has_published = true;

@@ -189,6 +189,7 @@ impl EngineAgent {
     }
 
     fn publish_status(&self) {
+        self.status.suspension.publish(&self.machine);
         let applied = AppliedDigest {
             index: self.machine.last_index(),
             digest: self.machine.digest(),

@@ -25,6 +25,7 @@ pub mod sequencer;
 pub mod sink;
 pub mod status;
 pub mod stream_status;
+pub mod suspension;
 pub mod timeline;
 mod trading_metrics;
 pub mod wakers;

@@ -8,7 +8,7 @@
 use crate::consensus::LogEnd;
 use crate::leadership::{Lead, Leadership};
 use crate::status::{AppliedDigest, Status};
-use crate::timeline;
+use crate::{suspension, timeline};
 use lockstep_api::config::AgentName;
 use lockstep_api::config::definition::record;
 use lockstep_record::batch::BatchKind;
@@ -135,6 +135,9 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
         self.clock.resume(self.tail.timestamp);
         self.term = Some(lead.term);
         self.status.set_sequencer_starts(self.status.sequencer_starts() + 1);
+        if lead.freezes_time {
+            self.status.suspension.freeze_time(lead.term);
+        }
         self.status.set_leading(self.term);
     }
 
@@ -185,25 +188,22 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
         Ok(records as usize + usize::from(deadline_due))
     }
 
-    /// Seals an empty batch of the given kind. Returns false while the log buffer is full.
-    pub fn seal_empty(&mut self, kind: BatchKind, now: Now) -> Result<bool, Fatal> {
-        if !self.log.begin(0) {
+    /// Seals a batch with these records from consensus, if any. Returns false while the log buffer is full.
+    fn seal_records(&mut self, kind: BatchKind, records: &[Vec<u8>], now: Now) -> Result<bool, Fatal> {
+        if !self.log.begin(records.iter().map(Vec::len).sum()) {
             return Ok(false);
         }
-        self.seal(kind, 0, 0..0, now)?;
+        for record in records {
+            let fits = self.log.push(record);
+            assert!(fits, "the batch was opened with the length of its records");
+        }
+        self.seal(kind, records.len() as u32, 0..0, now)?;
         Ok(true)
     }
 
-    /// Seals a batch with a single record from consensus. Returns false while the log buffer is
-    /// full.
-    fn seal_record(&mut self, kind: BatchKind, record: &[u8], now: Now) -> Result<bool, Fatal> {
-        if !self.log.begin(record.len()) {
-            return Ok(false);
-        }
-        let fits = self.log.push(record);
-        debug_assert!(fits, "the batch was opened with the record's length");
-        self.seal(kind, 1, 0..0, now)?;
-        Ok(true)
+    /// See [`Lead::freezes_time`].
+    fn is_time_frozen(&self) -> bool {
+        self.term.is_some_and(|term| self.status.suspension.is_time_frozen(term))
     }
 
     /// Number of frames taken from order entry's ring.
@@ -224,7 +224,7 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
         // A batch that the engine has not applied yet may already cover the deadline.
         let last_index = self.tail.next_index.0 - 1;
         let ahead = last_index.saturating_sub(self.status.applied_index().0);
-        self.tail.timestamp < at || ahead < EMPTY_AHEAD_MAX
+        !self.is_time_frozen() && (self.tail.timestamp < at || ahead < EMPTY_AHEAD_MAX)
     }
 
     fn drain_inputs(&mut self) -> u32 {
@@ -281,6 +281,7 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
         let Some(term) = self.term else {
             unreachable!("only a leader seals batches");
         };
+        let timestamp = if self.is_time_frozen() { Timestamp(self.tail.timestamp.0 + 1) } else { timestamp };
         let applied = self.status.applied();
         self.log.seal(&BatchSeal {
             kind,
@@ -313,13 +314,13 @@ pub struct SequencerAgent<L, C> {
     decision: u64,
     /// Kind of the term's first batch, until that batch is sealed.
     begins_with: Option<BatchKind>,
-    /// The record of that batch, if it has one.
-    first_record: Option<Vec<u8>>,
+    /// The records of that batch.
+    first_records: Vec<Vec<u8>>,
 }
 
 impl<L: BatchLog, C: WallClock> SequencerAgent<L, C> {
     pub fn new(sequencer: Sequencer<L, C>, leadership: Arc<Leadership>) -> Self {
-        Self { sequencer, leadership, decision: 0, begins_with: None, first_record: None }
+        Self { sequencer, leadership, decision: 0, begins_with: None, first_records: Vec::new() }
     }
 
     #[cold]
@@ -332,7 +333,8 @@ impl<L: BatchLog, C: WallClock> SequencerAgent<L, C> {
         }
         self.begins_with = lead.map(|lead| lead.begins_with);
         let timeline = lead.and_then(|lead| lead.timeline);
-        self.first_record = timeline.map(|body| record(&body, &[], timeline::IDENTITY));
+        let records = timeline.map(|body| vec![record(&body, &[], timeline::IDENTITY), suspension::begin_record()]);
+        self.first_records = records.unwrap_or_default();
         self.decision = decision;
         self.leadership.set_followed(decision);
         self.sequencer.status.wakers.wake(AgentName::Consensus);
@@ -352,17 +354,13 @@ impl<L: BatchLog, C: WallClock> Agent for SequencerAgent<L, C> {
             return Ok(self.sequencer.drop_inputs());
         }
         if let Some(kind) = self.begins_with {
-            let is_sealed = match &self.first_record {
-                Some(record) => self.sequencer.seal_record(kind, record, now)?,
-                None => self.sequencer.seal_empty(kind, now)?,
-            };
-            if is_sealed {
+            if self.sequencer.seal_records(kind, &self.first_records, now)? {
                 self.begins_with = None;
             }
             return Ok(1);
         }
         if let Some(record) = self.leadership.take_proposal() {
-            if !self.sequencer.seal_record(BatchKind::Membership, &record, now)? {
+            if !self.sequencer.seal_records(BatchKind::Membership, std::slice::from_ref(&record), now)? {
                 self.leadership.propose(record);
             }
             return Ok(1);
@@ -491,6 +489,7 @@ mod tests {
             end: LogEnd { index: LogIndex(index), position: next_sequence },
             begins_with: BatchKind::TermStart,
             timeline: None,
+            freezes_time: false,
         }
     }
 

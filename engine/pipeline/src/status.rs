@@ -8,6 +8,7 @@ use crate::gateway_keys::GatewayKeys;
 use crate::leader_history::LeaderHistory;
 use crate::repairs::Repairs;
 use crate::stream_status::StreamStatus;
+use crate::suspension::SuspensionStatus;
 use crate::wakers::Wakers;
 use crossbeam_utils::CachePadded;
 use lockstep_api::config::AgentName;
@@ -114,6 +115,8 @@ pub struct Status {
     /// The engine's digest after recent batches.
     pub digests: ChecksumHistory,
     pub streams: StreamStatus,
+    /// The suspension of trading after possible data loss.
+    pub suspension: SuspensionStatus,
     /// Only with `[feed]`. Padded, because the publisher writes it in every duty cycle.
     pub feed: CachePadded<FeedStatus>,
     /// For the latency histograms.
@@ -165,6 +168,7 @@ impl Status {
             may_apply_held: AtomicBool::new(false),
             digests: ChecksumHistory::default(),
             streams: StreamStatus::default(),
+            suspension: SuspensionStatus::default(),
             feed: CachePadded::default(),
             batch_times: BatchTimes::new(None),
             wakers: Wakers::default(),

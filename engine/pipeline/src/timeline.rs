@@ -5,6 +5,7 @@
 //! recovered state. That state is the same for two restores of one backup, and has no trace of the
 //! lost data.
 
+use lockstep_api::admin::protocol::StatusView;
 use lockstep_record::FIRST_NUMBER_MAX;
 use lockstep_record::command::StartTimeline;
 use lockstep_record::session_name::TIMELINE_MAX;
@@ -29,7 +30,8 @@ pub fn start(platform: &dyn Platform) -> StartTimeline {
     let timeline = 1 + (random % u128::from(TIMELINE_MAX)) as u32;
     tracing::warn!(
         timeline,
-        "possible data loss: starting a new timeline. Clients get End of Session and a new session name"
+        "possible data loss: starting a new timeline. Clients get End of Session and a new session name; {}",
+        StatusView::SUSPENDED
     );
     StartTimeline { first_reference: first, first_match: first, timeline, _reserved: 0 }
 }

@@ -81,6 +81,7 @@ pub(crate) struct TradingMetrics {
     features: Vec<Counter>,
     day_open: Counter,
     cancel_only_window: Counter,
+    suspended: Counter,
     /// Open orders, instruments, sessions, firms, price levels, positions.
     used: [Counter; 6],
     limits: Vec<Counter>,
@@ -105,6 +106,7 @@ impl TradingMetrics {
             features: counters.family(CounterId::FeatureActive),
             day_open: counters.counter(CounterId::DayOpen),
             cancel_only_window: counters.counter(CounterId::CancelOnlyWindow),
+            suspended: counters.counter(CounterId::TradingSuspended),
             used: ["open_orders", "instruments", "sessions", "firms", "price_levels", "positions"].map(used),
             limits: counters.family(CounterId::CapacityLimit),
         };
@@ -160,6 +162,7 @@ impl TradingMetrics {
     fn publish_state(&mut self, machine: &StateMachine) {
         self.day_open.set(machine.day().open.into());
         self.cancel_only_window.set(machine.cancel_only_until().is_some().into());
+        self.suspended.set(crate::suspension::is_suspended(machine).into());
         for (gauge, feature) in self.features.iter().zip(&REGISTRY) {
             gauge.set(machine.feature_state(feature).active.is_some().into());
         }

@@ -245,6 +245,10 @@ impl Auditor {
             self.unproven.retain(|(index, _)| *index > committed);
             let is_fork = self.day().timeline != timeline;
             (self.feed).check_batch(&self.replayer.machine, &batch.header, is_fork)?;
+            if is_fork && !lockstep_pipeline::suspension::is_suspended(self.machine()) {
+                let what = format!("batch {} starts a timeline, and trading is not suspended", batch.header.index);
+                return Err(Violation::new(Invariant::Consistency, what));
+            }
             if is_fork {
                 let tail = self.unproven.drain(..).map(|(_, message)| message);
                 self.fork_tail.extend(tail);

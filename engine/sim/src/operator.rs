@@ -61,6 +61,10 @@ impl Operator {
         self.send_as(None, commands, command, trace);
     }
 
+    pub fn enable_venue(&mut self, commands: &Commands, trace: &Trace) {
+        self.give(commands, Command::Enable(Scope { venue: true, ..Scope::default() }), trace);
+    }
+
     /// Sends a command that counts as `fault` once the node has executed it.
     pub fn send_as(&mut self, fault: Option<FaultKind>, commands: &Commands, command: Command, trace: &Trace) {
         trace.note(format_args!("the operator sends: {command:?}"));

@@ -278,8 +278,19 @@ impl World {
             self.check_addresses()?;
             self.power_cycle_hung_hosts()?;
             self.skip_poison_record();
+            self.resume_trading();
         }
         Ok(())
+    }
+
+    /// Enables the venue some time after possible data loss, so that faults also hit the suspension.
+    fn resume_trading(&mut self) {
+        let leader = self.leader().and_then(|at| self.machines[at].node.as_ref());
+        if let Some(node) = leader.filter(|node| node.status.suspension.is_suspended())
+            && self.random.happens(70)
+        {
+            self.operator.enable_venue(&node.commands, &self.trace);
+        }
     }
 
     /// Power-cycles hosts with a hung disk, which no restart of the process can fix.

@@ -44,6 +44,14 @@ groups:
           summary: "{{ $labels.cluster }}: new orders are rejected, because the disk of {{ $labels.instance }} is nearly full"
           runbook: docs/how-to/alerts.md#lockstepcancelonly
 
+      - alert: LockstepTradingSuspended
+        expr: lockstep_trading_suspended == 1 and lockstep_serving == 1
+        for: 30s
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.cluster }}: the venue is cancel-only after possible data loss, and waits for an operator"
+          runbook: docs/how-to/alerts.md#locksteptradingsuspended
+
       - alert: LockstepQuorumAtRisk
         # The first comparison exempts clusters of one or two voters that are complete.
         expr: |

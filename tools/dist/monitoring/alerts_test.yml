@@ -98,6 +98,19 @@ tests:
         exp_samples:
           - { labels: '{cluster="bad"}', value: 1 }
 
+  - name: LockstepTradingSuspended
+    interval: 15s
+    input_series:
+      - { series: 'lockstep_trading_suspended{cluster="bad",instance="bad-1",job="lockstep"}', values: 1x20 }
+      - { series: 'lockstep_serving{cluster="bad",instance="bad-1",job="lockstep"}', values: 1x20 }
+      - { series: 'lockstep_trading_suspended{cluster="enabled",instance="enabled-1",job="lockstep"}', values: 1 0x19 }
+      - { series: 'lockstep_serving{cluster="enabled",instance="enabled-1",job="lockstep"}', values: 1x20 }
+    promql_expr_test:
+      - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepTradingSuspended",alertstate="firing"}[1h]))
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{cluster="bad"}', value: 1 }
+
   - name: LockstepQuorumAtRisk
     interval: 15s
     input_series:

@@ -23,7 +23,8 @@ const STAGES: [(Id, Id, &str); 3] = [
 ];
 /// Gauges that should be 0. `{}` stands for the value.
 #[rustfmt::skip]
-const GAUGES: [(Id, Side, &str); 5] = [
+const GAUGES: [(Id, Side, &str); 6] = [
+    (Id::TradingSuspended, Side::Venue, "Only cancels are accepted after possible data loss, until `lockstep admin enable --venue`"),
     (Id::DiskCancelOnly, Side::Venue, "The disk is nearly full, so only cancels are accepted"),
     (Id::DiskLow, Side::Venue, "Disk space is low"),
     (Id::DamagedFiles, Side::Venue, "Damaged files: {}"),

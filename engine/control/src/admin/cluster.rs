@@ -58,6 +58,7 @@ impl CommandContext {
             committed: consensus.committed.0,
             applied: applied.index.0,
             serving: self.status.is_serving(),
+            suspended: self.status.suspension.is_suspended(),
             drill: status.is_drill,
             promotion: (consensus.role != Role::Leader).then(|| promotion_view(&status.preview)),
             switch_refused: status

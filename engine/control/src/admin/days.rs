@@ -46,6 +46,7 @@ impl CommandContext {
                     ),
                 ));
             }
+            self.renew_suspension().await?;
             let roll = self.schedule.roll(&day, &[], identity);
             let (records, takes_effect) = self.change_day(&[roll], identity).await;
             let mut result = CommandResult::from(records);
@@ -129,6 +130,7 @@ impl CommandContext {
                 day.date
             )));
         }
+        self.renew_suspension().await?;
         let records = [record(&day.times, &[], identity), record(&open, &day::random_seed(&self.platform), identity)];
         // The times of a day that is not going to open must not take effect. The log still records the refusal.
         let is_refused = last.open || (!is_reopening && day.date <= last.date);
@@ -249,6 +251,9 @@ impl CommandContext {
                 None => "when an operator opens it".to_owned(),
             };
             tracing::warn!(next = %opens, "no trading day is open: clients cannot log in");
+        }
+        if self.warn_if_suspended() {
+            return;
         }
         let halted = views::instrument_ids(&self.queries, |it| it.state == TradingState::Halted);
         let halted = halted.await.unwrap_or_default();

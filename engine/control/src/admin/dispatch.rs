@@ -7,7 +7,8 @@ use super::views::Page;
 use super::{feature, translate, views};
 use lockstep_api::admin::protocol::{
     Applied, Command, CommandResult, CounterView, DayView, NodeRole, Outcome, Problem, ProblemCode, RecordOutcome,
-    Reply, SetPosition, SetReferencePrice, SetState, SettleInstrument, SnapshotState, SnapshotView, StatusView,
+    Reply, Scope, SetPosition, SetReferencePrice, SetState, SettleInstrument, SnapshotState, SnapshotView, State,
+    StatusView,
 };
 use lockstep_api::config;
 use lockstep_api::config::AcknowledgementPolicy;
@@ -89,6 +90,14 @@ impl CommandContext {
             | Command::FinaliseFeature(_)
             | Command::ConfirmFeature(_)
             | Command::SetFeatureOperators(_) => self.change_feature(command, identity).await?.into(),
+            Command::Enable(Scope { venue: true, session: None, firm: None }) => {
+                let was_suspended = self.end_suspension(identity).await?;
+                let mut result = self.append(command, identity).await?;
+                if was_suspended {
+                    result.notes.extend(self.halted_note().await);
+                }
+                result.into()
+            }
             Command::OpenDay(open) => self.open_day(open, identity).await?.into(),
             Command::ReopenDay => self.reopen_day(identity).await?.into(),
             Command::CloseDay => self.close_day(identity).await?.into(),
@@ -148,6 +157,9 @@ impl CommandContext {
             return Err(views::timed_out());
         }
         let (ids, records) = selected?;
+        if set.state == State::Halted {
+            self.keep_halted(&ids).await?;
+        }
         let mut records = self.apply(&records, identity).await;
         // The records have taken effect, so a failed lookup is not an error.
         let mut symbols = views::symbols(&self.queries, &ids).await.unwrap_or_default();
@@ -274,6 +286,7 @@ impl CommandContext {
             silent: summary.counters.silent,
             entry: views::lower(summary.entry),
             is_cancel_only: summary.is_cancel_only,
+            suspended: self.status.suspension.is_suspended(),
             cancel_only_until: summary.cancel_only_until,
             disk_free_bytes: space.map(|space| space.disk.free),
             disk_days_left: space.and_then(|space| space.days_left),

@@ -40,6 +40,7 @@ pub mod seed;
 pub mod server;
 mod state_follower;
 pub mod submit;
+mod suspension;
 mod term;
 pub mod translate;
 mod uploads;

@@ -4,11 +4,11 @@
 //! derived from.
 
 use lockstep_api::config::AgentName;
-use lockstep_api::config::definition::signed;
+use lockstep_api::config::definition::{add_key, signed};
 use lockstep_pipeline::queries::{RecordResult, RecordResultReceiver};
 use lockstep_pipeline::status::Status;
 use lockstep_record::event::Refusal;
-use lockstep_record::{Idempotency, PartTag, Policy, Term, write_part};
+use lockstep_record::{Idempotency, Term};
 use lockstep_runtime::agent::Stop;
 use lockstep_runtime::ring::Producer;
 use lockstep_runtime::task::Steps;
@@ -268,15 +268,6 @@ impl Submitter {
     }
 }
 
-fn add_key(record: &mut Vec<u8>, key: Idempotency) {
-    let mut part = [0; 32];
-    let length = write_part(&mut part, PartTag::IDEMPOTENCY_KEY, Policy::Ignore, &key.encode());
-    record.extend_from_slice(&part[..length]);
-    let length = record.len();
-    assert!(length <= lockstep_record::RECORD_LENGTH_MAX, "no space for an idempotency key");
-    record[..4].copy_from_slice(&(length as u32).to_le_bytes());
-}
-
 /// Without this, a refusal would only be visible in a counter.
 fn report(result: &RecordResult) {
     if let Some(why) = result.refusal {
@@ -292,7 +283,7 @@ mod tests {
     use lockstep_pipeline::status::AppliedDigest;
     use lockstep_record::command::DayClose;
     use lockstep_record::event::Control;
-    use lockstep_record::{LogIndex, Record, Sequence, Term};
+    use lockstep_record::{LogIndex, PartTag, Record, Sequence, Term};
     use lockstep_runtime::agent::Now;
     use lockstep_runtime::task::Task;
     use lockstep_runtime::worker::Wake;

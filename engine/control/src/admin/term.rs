@@ -44,6 +44,9 @@ impl CommandContext {
         let Some(start) = self.state_of(term, steps).await else {
             return false;
         };
+        if !self.establish_suspension(term).await {
+            return false;
+        }
         self.restarts.begin_term(steps.now_ns());
         if let Some(monitor) = &mut self.monitor {
             monitor.begin_term();
@@ -65,6 +68,9 @@ impl CommandContext {
         } else {
             self.schedule.due(now_ns)
         };
+        if !due.is_empty() && self.renew_suspension().await.is_err() {
+            return false;
+        }
         if start.handover.term == Term(0) && start.grace_ns == 0 {
             let grace = GRACE.as_nanos() as u64;
             due.insert(0, record(&SetGrace { grace }, &[], OPERATOR));

@@ -33,8 +33,12 @@ impl Executions {
 
     /// The result of the command with this key, if all of its records were applied.
     pub fn completed(&self, key: u64) -> Option<Execution> {
-        let found = self.0.iter().rfind(|execution| execution.key == key);
-        found.copied().filter(|execution| execution.is_complete)
+        self.begun(key).filter(|execution| execution.is_complete)
+    }
+
+    /// The result so far of the command with this key.
+    pub fn begun(&self, key: u64) -> Option<Execution> {
+        self.0.iter().rfind(|execution| execution.key == key).copied()
     }
 
     /// Stores the result of one record of a command that is not complete.

@@ -23,7 +23,8 @@ pub enum TradingState {
 }
 
 impl TradingState {
-    pub(crate) fn from_u8(letter: u8) -> Option<Self> {
+    /// The state with this code.
+    pub fn from_u8(letter: u8) -> Option<Self> {
         Some(match letter {
             b'T' => Trading,
             b'H' => Halted,
@@ -41,7 +42,8 @@ impl TradingState {
         self == PreOpen || self.is_auction()
     }
 
-    pub(crate) fn is_auction(self) -> bool {
+    /// Returns whether this is the call phase of an auction.
+    pub fn is_auction(self) -> bool {
         matches!(self, OpeningAuction | VolatilityAuction | ClosingAuction)
     }
 

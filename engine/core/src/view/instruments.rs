@@ -3,7 +3,7 @@
 use crate::book::allocation::Allocation;
 use crate::state::directory::DirectoryEntry;
 use crate::state::machine::StateMachine;
-use crate::state::schedule::{AuctionRules, Schedule};
+use crate::state::schedule::{AuctionRules, NEVER, SCHEDULED, Schedule};
 use crate::state::statistics::Statistics;
 use crate::state::tick::TickBand;
 use crate::state::trading_state::TradingState;
@@ -71,7 +71,47 @@ pub struct OutcomeView {
     pub imbalance_side: u8,
 }
 
+/// What a live instrument may do without a new order or command.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct PhaseView {
+    pub instrument: InstrumentId,
+    /// Between days, an auction that the close has interrupted counts as running.
+    pub state: TradingState,
+    /// The state that its schedule prescribes now. `None` if it has no schedule.
+    pub scheduled: Option<TradingState>,
+    /// 24 bits that change whenever the schedule advances, also to another day.
+    pub schedule_position: u32,
+    /// Whether continuous trading would begin with an uncrossing.
+    pub is_crossed: bool,
+    /// Whether a timer, a new day, a cancel or a broken trade could make its orders trade.
+    pub may_trade_without_orders: bool,
+    pub rules: AuctionRules,
+}
+
 impl StateMachine {
+    /// The live instrument that has this locate today.
+    pub fn phase_at(&self, id: Locate) -> Option<PhaseView> {
+        let instrument = self.instrument_at(id).filter(|_| self.instruments.is_live(id))?;
+        let phase = self.instruments.phase(id);
+        let state = if phase.interrupted.is_auction() { phase.interrupted } else { self.instruments.get(id).state };
+        let passed = if self.day.open { usize::from(phase.next_scheduled) } else { 0 };
+        let last = (0..passed).rfind(|at| phase.schedule.times_ms[*at] != NEVER);
+        let scheduled = (!phase.schedule.is_none()).then(|| last.map_or(TradingState::Closed, |at| SCHEDULED[at]));
+        // The closing auction has all of the instrument's books.
+        let has_matches =
+            self.is_crossed(id, TradingState::ClosingAuction) || self.pegs.any_of(id.0) || self.stops.any_of(id.0);
+        Some(PhaseView {
+            instrument,
+            state,
+            scheduled,
+            schedule_position: (self.day.date % 1_000_000) << 4 | u32::from(self.day.open) << 3 | passed as u32,
+            is_crossed: self.is_crossed(id, TradingState::Trading),
+            may_trade_without_orders: has_matches
+                && (scheduled.is_some() || state == TradingState::Trading || state.is_auction()),
+            rules: phase.rules,
+        })
+    }
+
     /// Defined instruments by id.
     pub fn instruments(&self) -> impl Iterator<Item = InstrumentView> + '_ {
         let locates = self.instruments.locates.by_id();

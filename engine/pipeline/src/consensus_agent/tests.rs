@@ -92,6 +92,7 @@ fn sequencer_stops_before_another_writer_gets_the_log() {
         status: Arc::clone(&status),
         committed: LogEnd::default(),
         leadership: Arc::clone(&leadership),
+        pending_halts: PendingHalts::default(),
         commit_index: counters.counter(CounterId::CommitIndex),
     };
     let mut consensus = parts.into_agent(Scripted(Arc::clone(&script)));

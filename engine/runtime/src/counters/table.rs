@@ -206,6 +206,7 @@ metrics! {
     // The state of the venue, on every node
     DayOpen = 215, "day_open", GAUGE, "1 if a trading day is open";
     CancelOnlyWindow = 290, "cancel_only_window", GAUGE, "1 during a cancel-only window (`admin disable --venue --duration`)";
+    TradingSuspended = 440, "trading_suspended", GAUGE, "1 while the venue is cancel-only after possible data loss, until `admin enable --venue`";
     OpenOrders = 54, "open_orders", GAUGE, "Open orders";
     CapacityUsed = 216, "capacity_used", OPTIONAL.among("capacity", CAPACITIES), "Entries in use, for every capacity except trades (a ring) and protections";
     CapacityLimit = 217, "capacity_limit", OPTIONAL.among("capacity", CAPACITIES), "Limit of each capacity, as in lockstep admin show capacity";

@@ -478,7 +478,7 @@ impl World {
             fenced_by: "fenced by the simulator".to_owned(),
             accept_loss: AcceptedLoss::Unknown,
             accept_clock: true,
-            dry_run: false,
+            ..PromoteNode::default()
         });
         let planned = self.sites.failure;
         self.command(at, command, &[at]);

@@ -7,7 +7,7 @@ use crate::journal::{self, loss::LossArguments};
 use clap::{Args, Subcommand};
 use lockstep_api::admin::protocol::{
     ChangeState, ClusterCommand, ClusterPolicy, ClusterView, Command, MembershipChange, PolicyView, RemoveNode,
-    SetPolicy, SkipPoison,
+    SetPolicy, SkipPoison, StatusView,
 };
 use lockstep_api::config;
 use lockstep_control::admin::{identity, own_uid};
@@ -62,7 +62,10 @@ pub fn cluster(arguments: &ClusterArguments) -> Result<(), Fatal> {
         }
         Command::AcceptLoss(_) => {
             let reply = connection.execute(command)?;
-            print(options, &reply, || "data loss accepted; `lockstep cluster status` shows the leader\n".to_owned())
+            let then = StatusView::SUSPENDED;
+            print(options, &reply, || {
+                format!("data loss accepted; `lockstep cluster status` shows the leader.\nThen {then}\n")
+            })
         }
         Command::ReplaceNode(replace) => Membership { options, connection }.replace(replace),
         Command::AddNode(add) => Membership { options, connection }.add(add),

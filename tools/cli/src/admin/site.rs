@@ -3,10 +3,10 @@
 use super::confirm::{is_yes, prompt};
 use super::connection::NodeConnection;
 use super::table::site::{split_brain_warning, time_step};
-use super::{ClientOptions, print};
+use super::{ClientOptions, print, table};
 use crate::admin::confirm::is_terminal;
 use lockstep_api::admin::protocol::{
-    ClusterPolicy, ClusterView, Command, PromoteNode, PromotionView, SwitchSite, SwitchView,
+    ClusterPolicy, ClusterView, Command, PromoteNode, PromotionView, Reply, Scope, StatusView, SwitchSite, SwitchView,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::utc::Utc;
@@ -59,11 +59,15 @@ pub fn promote(
     }
     // Without `--yes`, the operator has read the time step and agreed.
     promote.accept_clock |= !options.yes;
-    let begun = Instant::now();
+    let (begun, enables_venue) = (Instant::now(), promote.enable_venue);
     let view: PromotionView = connection.view(Command::PromoteNode(promote))?;
     loop {
-        let cluster: ClusterView = connection.view(Command::ShowCluster)?;
+        let mut cluster: ClusterView = connection.view(Command::ShowCluster)?;
         if cluster.serving {
+            if enables_venue && cluster.suspended {
+                enable_venue(connection)?;
+                cluster.suspended = false;
+            }
             let after = begun.elapsed();
             return print(options, &view, || done(&cluster, &view, after));
         }
@@ -75,6 +79,16 @@ pub fn promote(
     }
 }
 
+fn enable_venue(connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
+    let reply = connection.execute(Command::Enable(Scope { venue: true, ..Scope::default() }));
+    let enabled = reply.and_then(|reply| match reply {
+        Reply::Records(result) => table::verdict(&result),
+        _ => Ok(()),
+    });
+    let what = "cluster: the node is promoted, but `lockstep admin enable --venue` must be repeated";
+    enabled.map_err(|fatal| Fatal::new(fatal.code, format!("{what}: {}", fatal.message)))
+}
+
 fn done(cluster: &ClusterView, view: &PromotionView, after: Duration) -> String {
     let node = cluster.node;
     let next = if cluster.drill {
@@ -82,8 +96,10 @@ fn done(cluster: &ClusterView, view: &PromotionView, after: Duration) -> String 
     } else {
         "`lockstep cluster loss` lists what was lost, once the old journal is readable. Restore redundancy soon: `lockstep cluster add`"
     };
+    let trading = if cluster.suspended { StatusView::SUSPENDED } else { "the venue is enabled" };
     format!(
-        "node {node} is promoted and continues from record {}; clients can log in, {} ms after the command.\n{}.\n{next}\n",
+        "node {node} is promoted and continues from record {}; clients can log in, {} ms after the command.\n{}.\n\
+         Now {trading}.\n{next}\n",
         view.sequence + 1,
         after.as_millis(),
         effects(view)

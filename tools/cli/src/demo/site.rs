@@ -35,7 +35,7 @@ impl ClusterDemo {
         let disconnects = self.flow.totals().disconnects - before;
         self.connect()?;
         print_line(&format!(
-            "  SIGKILL to all nodes of the first site. `lockstep cluster promote --force` on node {}: promoted at record {sequence}\n  \
+            "  SIGKILL to all nodes of the first site. `lockstep cluster promote --force --enable-venue` on node {}: promoted at record {sequence}\n  \
              {disconnects} disconnects, on purpose, because a forced promotion may lose orders; all sessions traded again after {} ms",
             standby + 1,
             started.elapsed().as_millis()

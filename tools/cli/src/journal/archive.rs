@@ -7,6 +7,7 @@ use super::output::{Failure, row};
 use super::progress::Progress;
 use super::walk::{Break, Location, Visitor, walk};
 use clap::Args;
+use lockstep_api::admin::protocol::StatusView;
 use lockstep_journal::archive::retention::Retention;
 use lockstep_journal::archive::{
     Archive, ArchiveEntry, ArchiveError, ArchiveKind, Archiver, LayeredStorage, restore_open_segment,
@@ -14,8 +15,8 @@ use lockstep_journal::archive::{
 };
 use lockstep_journal::batch::BATCH_MAGIC;
 use lockstep_journal::directory::{
-    AcknowledgementPolicy, HardStateError, HardStateLoad, JournalDirectory, OpenOptions, begin_restore, end_restore,
-    read_meta, rebuild_metadata,
+    AcknowledgementPolicy, HARD_STATE_NAME, HardStateError, HardStateLoad, JournalDirectory, OpenOptions,
+    begin_restore, end_restore, read_meta, rebuild_metadata,
 };
 use lockstep_journal::seal::{SealError, SealKind, read_seals};
 use lockstep_journal::segment::{SegmentHeader, SegmentSource, segment_number};
@@ -282,6 +283,9 @@ pub fn restore(arguments: &RestoreArguments, out: &mut impl Write) -> Result<(),
         row(out, "restored", restored.len())?;
         for name in &restored {
             row(out, "", name)?;
+        }
+        if rebuilt.contains(&HARD_STATE_NAME) {
+            row(out, "next", format!("start the node. Unless it catches up from a peer, {}", StatusView::SUSPENDED))?;
         }
         if drill {
             row(out, "drill", "this journal is isolated from production and its archive")?;

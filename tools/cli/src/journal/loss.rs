@@ -20,6 +20,7 @@ use clap::Args;
 use lockstep_core::StateMachine;
 use lockstep_feed::ledger::Ledger;
 use lockstep_journal::{BatchHeader, BatchView};
+use lockstep_pipeline::timeline;
 use lockstep_record::Scale;
 use lockstep_record::command::DefineSession;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
@@ -227,7 +228,7 @@ struct Counts {
 }
 
 /// Kinds that nodes write automatically, without an operator's intent.
-const AUTOMATIC_KINDS: [Kind; 4] = [Kind::HANDOVER, Kind::SET_MEMBERS, Kind::REPORT_MEMBER, Kind::START_TIMELINE];
+const AUTOMATIC_KINDS: [Kind; 3] = [Kind::HANDOVER, Kind::SET_MEMBERS, Kind::REPORT_MEMBER];
 
 /// Prints the messages and commands after the point of divergence.
 struct Lost<'a, W> {
@@ -284,7 +285,7 @@ impl<W: Write> Lost<'_, W> {
         if sequence <= self.after || AUTOMATIC_KINDS.contains(&kind) {
             return None;
         }
-        let by = record.parts().find(PartTag::OPERATOR)?;
+        let by = record.parts().find(PartTag::OPERATOR).filter(|by| by.value != timeline::IDENTITY.as_bytes())?;
         let (by, kind) = (String::from_utf8_lossy(by.value), fields::kind_name(kind));
         let scale = scale_of_record(record, &self.ledger);
         let signature = [PartTag::OPERATOR, PartTag::OPERATOR_REQUEST, PartTag::IDEMPOTENCY_KEY];

@@ -10,7 +10,7 @@ use crate::flow::Flow;
 use crate::raw::{Raw, bid};
 use crate::replace::{CLUSTER, NODES, cluster_command, status};
 use crate::snapshots::take;
-use crate::venue::{VenueOptions, VenueProcess};
+use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_journal::archive::MANIFEST_NAME;
 use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::child::WithDeadline;
@@ -43,8 +43,7 @@ fn venue_restores_from_backup() {
     // The new session restates all orders.
     let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     (1..=50).for_each(|user_ref| drop(client.receive_for(b'R', user_ref)));
-    client.message(&bid(51));
-    client.receive_for(b'A', 51);
+    resume_trading(directory, &mut client);
     let (_, sequence) = stop_cleanly(venue).state().expect("a state");
 
     // The restored venue's backup continues in the same directory.
@@ -97,6 +96,17 @@ pub fn trade_and_back_up(node: &ClusterNode) {
     wait_until("the backup has caught up", || node.counter(CounterId::BackupSequence) >= applied);
 }
 
+/// Checks that the venue rejects an order and says why, and accepts one after the runbook's command.
+fn resume_trading(directory: &VenueDir, client: &mut Raw) {
+    client.message(&bid(51));
+    client.receive_for(b'J', 51);
+    let status = succeed(&mut shell("lockstep admin status", &directory.path));
+    assert!(status.contains("CANCEL-ONLY") && status.contains("admin enable --venue"), "{status}");
+    run_page("Resume trading", &directory.path);
+    client.message(&bid(52));
+    client.receive_for(b'A', 52);
+}
+
 /// Names and contents of the files in a directory.
 fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let paths = std::fs::read_dir(directory).expect("a directory");
@@ -139,8 +149,7 @@ fn drill_with_production_files_affects_neither_cluster_nor_backup() {
     assert!(printed.contains("DRILL, isolated from production"), "{printed}");
     assert!(!printed.contains("cluster add"), "a drill refuses it: {printed}");
     let mut client = Raw::logged_in(cluster.nodes[leader].clients, &directory, 1, 0);
-    client.message(&bid(51));
-    client.receive_for(b'A', 51);
+    resume_trading(&directory, &mut client);
     let production = || (0..NODES).filter(|at| *at != leader).map(|at| &cluster.nodes[at]);
     wait_until("production to reach the drill and refuse it", || {
         let is_refused = |node: &ClusterNode| node.counter(CounterId::PeerRejections) > 0;
@@ -199,8 +208,7 @@ fn restore_cluster(has_snapshot: bool) {
     assert_eq!(address.ok(), Some(cluster.nodes[leader].clients));
     let mut client = Raw::logged_in(cluster.nodes[leader].clients, &directory, 1, 1);
     client.receive_for(b'R', 50);
-    client.message(&bid(51));
-    client.receive_for(b'A', 51);
+    resume_trading(&directory, &mut client);
     let fenced = status(&directory).fenced;
     assert_eq!(fenced.len(), NODES - 1, "{fenced:?}");
     // Regression: the next node got the id of a fenced one, and `status` advised removing it.

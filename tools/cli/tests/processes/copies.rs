@@ -99,6 +99,7 @@ fn trades_of_copy_never_appear_in_original() {
     stop_cleanly(production);
     let copy = copy(&fixture, "rehearsal");
     let rehearsal = start(&copy);
+    crate::admin::good(&copy, &["enable", "--venue"]);
     trade(rehearsal.address, &copy, 6..13);
     rehearsal.kill().expect("an exit");
     let production = fixture.start();

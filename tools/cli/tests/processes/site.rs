@@ -176,7 +176,10 @@ fn two_site_runbooks_work_as_written() {
     let (promoted, old) = (sites.directory(STANDBY), sites.directory(sites.leader));
     wait_until("the standby loses its leader", || status(&promoted).leader.is_none());
     let printed = succeed(&mut page.next("node 4", &promoted));
-    assert!(printed.contains("node 4 is promoted"), "{printed}");
+    assert!(printed.contains("node 4 is promoted") && printed.contains("admin enable --venue"), "{printed}");
+    let shown = succeed(&mut cluster_command(&promoted, &["status"]));
+    assert!(shown.contains("CANCEL-ONLY"), "{shown}");
+    succeed(&mut Page::open("Resume trading").next("any node", &promoted));
 
     // Only the disk was recovered. No later batch records the commit of its last batches.
     let copy = promoted.path.join("old-data");

@@ -21,12 +21,12 @@ pub fn three_nodes(path: &Path) -> (Cluster, usize) {
     (cluster, leader)
 }
 
-/// Force-promotes the node at index `at`.
+/// Force-promotes the node at index `at`, and resumes trading.
 pub fn promote(cluster: &Cluster, at: usize) {
     let directory = &cluster.nodes[at].directory;
     let arguments = ["promote", "--force", "--yes", "--fenced-by", "it burned", "--accept-loss", "unknown"];
     wait_until("its promotion", || {
-        let promoted = cluster_command(directory, &arguments).output_in_time();
+        let promoted = cluster_command(directory, &arguments).arg("--enable-venue").output_in_time();
         promoted.expect("the binary runs").status.success()
     });
 }

@@ -100,6 +100,10 @@ pub struct PromoteNode {
     #[arg(long)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accept_clock: bool,
+    /// Resume trading at once, as `lockstep admin enable --venue` does. Orders whose cancel was lost can then trade.
+    #[arg(long)]
+    #[serde(skip)]
+    pub enable_venue: bool,
     /// Only report what would be lost, or why the promotion would be refused.
     #[arg(skip)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -285,6 +289,9 @@ pub struct ClusterView {
     /// Whether clients can log in at this node.
     #[serde(default)]
     pub serving: bool,
+    /// Whether trading is suspended after possible data loss, until `enable` for the venue.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub suspended: bool,
     /// Whether the node was restored for a drill, isolated from production.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drill: bool,

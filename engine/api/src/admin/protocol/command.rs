@@ -96,7 +96,8 @@ commands! {
         #[command(name = "kill")]
         Kill(Scope) -> CommandResult, OPERATE.confirm("it cancels all open orders").verify("admin show sessions");
 
-        /// Enable order entry again. For the venue, this also ends a cancel-only window.
+        /// Enable order entry again. For the venue, this also ends a cancel-only window, and resumes trading after
+        /// possible data loss.
         #[command(name = "enable")]
         Enable(Scope) -> CommandResult, OPERATE.verify("admin show sessions");
 
@@ -332,13 +333,15 @@ commands! {
         ///
         /// The node first probes its peers for at most 5 s. It refuses if it reaches a leader, a node that has a leader,
         /// or a quorum; if a peer is alive but does not accept its connection; if a connected peer has a longer log; or
-        /// if the data loss exceeds the accepted one. Clients can log in once the cluster status has `serving`.
+        /// if the data loss exceeds the accepted one. Clients can log in once the cluster status has `serving`. The venue
+        /// is then cancel-only until it is enabled.
         #[command(name = "promote")]
         PromoteNode(PromoteNode) -> PromotionView, OPERATE.on_this_node();
 
         /// Resume from the longest available log after a quorum may have lost acknowledged records.
         ///
-        /// Run it on the node with the longest log.
+        /// Run it on the node with the longest log, and only if no absent node can be started. The venue is then cancel-only
+        /// until it is enabled.
         #[command(name = "recover")]
         AcceptLoss(AcceptLoss) -> (), OPERATE.on_this_node().confirm("acknowledged records may be lost");
 

@@ -45,6 +45,9 @@ pub struct StatusView {
     pub entry: String,
     /// True if the node rejects new orders because the disk is nearly full, regardless of `entry`.
     pub is_cancel_only: bool,
+    /// Whether trading is suspended after possible data loss, until `enable` for the venue.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub suspended: bool,
     /// The end of the cancel-only window, in ns since the Unix epoch. Absent if there is no window.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cancel_only_until: Option<u64>,
@@ -62,6 +65,12 @@ pub struct StatusView {
     /// Absent if this node publishes no market data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feed: Option<FeedView>,
+}
+
+impl StatusView {
+    /// What [`Self::suspended`] means, and the remedy.
+    pub const SUSPENDED: &str =
+        "the venue is CANCEL-ONLY after possible data loss, until `lockstep admin enable --venue` resumes trading";
 }
 
 /// This node's market data and drop copy.

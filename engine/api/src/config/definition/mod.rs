@@ -16,7 +16,7 @@ mod text;
 pub use expiry::Expiry;
 pub use instrument::InstrumentDefinition;
 pub use instrument_fields::{AllocationMethod, CollarAction, InstrumentFields, TickBand};
-pub use record::{record, redacted, signed, staged};
+pub use record::{add_key, record, redacted, signed, staged};
 pub use schedule::ScheduleTimes;
 pub use session::{DropCopyScope, PermittedFirms, SelfTradeMode, SessionDefinition, SessionFields, permitted_firms};
 pub use text::{Entries, List, changes, entries, padded, parse_list, trimmed};

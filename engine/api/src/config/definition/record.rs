@@ -1,7 +1,8 @@
 //! Builds the records that operators, the configuration and the calendar propose. Each carries its proposer's identity.
 
 use lockstep_record::{
-    Body, PartTag, Parts, Policy, RECORD_HEADER_LENGTH, RECORD_LENGTH_MAX, RecordWriter, Source, write_part,
+    Body, Idempotency, PartTag, Parts, Policy, RECORD_HEADER_LENGTH, RECORD_LENGTH_MAX, RecordWriter, Source,
+    write_part,
 };
 
 /// Encodes an operator's command with the operator's identity.
@@ -45,6 +46,16 @@ pub fn signed(record: &[u8], identity: &str, request: u64) -> Vec<u8> {
     length += write_part(tail, PartTag::OPERATOR_REQUEST, Policy::Ignore, &request);
     out[0..4].copy_from_slice(&(length as u32).to_le_bytes());
     out[..length].to_vec()
+}
+
+/// Appends an idempotency key to a record.
+pub fn add_key(record: &mut Vec<u8>, key: Idempotency) {
+    let mut part = [0; 32];
+    let length = write_part(&mut part, PartTag::IDEMPOTENCY_KEY, Policy::Ignore, &key.encode());
+    record.extend_from_slice(&part[..length]);
+    let length = record.len();
+    assert!(length <= RECORD_LENGTH_MAX, "no space for an idempotency key");
+    record[..4].copy_from_slice(&(length as u32).to_le_bytes());
 }
 
 /// Copies a record for display, with the value of a password hash removed.

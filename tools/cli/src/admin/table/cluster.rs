@@ -1,7 +1,9 @@
 //! Formats the cluster status.
 
 use super::site;
-use lockstep_api::admin::protocol::{ClusterPolicy, ClusterView, DigestView, MemberView, NodeRole, SyncProgress};
+use lockstep_api::admin::protocol::{
+    ClusterPolicy, ClusterView, DigestView, MemberView, NodeRole, StatusView, SyncProgress,
+};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::Table;
 use lockstep_runtime::notation::utc::Utc;
@@ -57,8 +59,9 @@ fn headline(view: &ClusterView) -> String {
     };
     let majority = voters / 2 + 1;
     let drill = if view.drill { "DRILL, isolated from production: " } else { "" };
+    let suspended = if view.suspended { format!("{}\n", StatusView::SUSPENDED) } else { String::new() };
     format!(
-        "{drill}{leads}\npolicy {}: an order is acknowledged when it is {medium} on {majority} of {voters} nodes\n\
+        "{drill}{leads}\n{suspended}policy {}: an order is acknowledged when it is {medium} on {majority} of {voters} nodes\n\
          committed up to batch {}, applied up to {}\n",
         view.policy, view.committed, view.applied
     )
@@ -390,6 +393,7 @@ mod tests {
             committed: 88,
             applied: 88,
             serving: false,
+            suspended: false,
             drill: false,
             promotion: None,
             switch_refused: None,
@@ -535,6 +539,7 @@ mod tests {
             committed: 0,
             applied: 0,
             serving: false,
+            suspended: false,
             drill: false,
             promotion: None,
             switch_refused: None,

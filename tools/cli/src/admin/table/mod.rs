@@ -181,6 +181,9 @@ fn entry_line(s: &StatusView) -> String {
     if s.is_cancel_only {
         line += ", but CANCEL-ONLY: the disk is nearly full";
     }
+    if s.suspended {
+        line += &format!("; {}", StatusView::SUSPENDED);
+    }
     if let Some(until) = s.cancel_only_until {
         line += &format!("; CANCEL-ONLY WINDOW until {}", Utc(until));
     }

@@ -1,0 +1,157 @@
+//! The suspension of trading after possible data loss: the venue is cancel-only until an operator enables it
+//! (docs/decisions/0109). This module has its state; `lockstep-control` halts and resumes the instruments.
+//!
+//! **Invariant:** it uses only records and state of release 0.1.0. Its *markers* are admin commands with reserved idempotency keys
+//! that never complete, so a later record may replace them. The state machine keeps them with their fingerprint, also in snapshots.
+
+use crate::timeline::IDENTITY;
+use lockstep_api::config::definition::{add_key, record};
+use lockstep_core::{EntryState, StateMachine};
+use lockstep_journal::BatchView;
+use lockstep_record::batch::BatchKind;
+use lockstep_record::command::{SetEntryState, SetInstrumentState};
+use lockstep_record::{Idempotency, InstrumentId, Kind, LogIndex, Record, Term};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+/// Plus an instrument's id: the suspension has halted it.
+const HALTED_KEY: u64 = 0x5355_5350 << 32;
+/// The venue is suspended. The fingerprint is 1 once the instruments are halted, and 0 before.
+const SUSPENDED_KEY: u64 = HALTED_KEY;
+/// An operator has ended a suspension, which voids all earlier markers.
+const ENDED_KEY: u64 = HALTED_KEY + (1 << 32);
+
+/// The record that follows `StartTimeline` in its batch.
+pub fn begin_record() -> Vec<u8> {
+    entry_record(EntryState::Disabled, SUSPENDED_KEY, 0, IDENTITY)
+}
+
+/// The record that follows the halts. `entry` is the venue's present state, which it repeats.
+pub fn halted_record(entry: EntryState) -> Vec<u8> {
+    entry_record(entry, SUSPENDED_KEY, 1, IDENTITY)
+}
+
+/// The record that enables the venue.
+pub fn end_record(identity: &str) -> Vec<u8> {
+    entry_record(EntryState::Enabled, ENDED_KEY, 0, identity)
+}
+
+fn entry_record(state: EntryState, key: u64, fingerprint: u32, identity: &str) -> Vec<u8> {
+    let body = SetEntryState { id: 0, scope: b'V', state: state as u8, _reserved: [0; 2] };
+    marked(record(&body, &[], identity), key, fingerprint)
+}
+
+/// The record that halts an instrument, and stores a value for [`halt_marker`].
+pub fn halt_record(id: InstrumentId, marker: Option<u32>) -> Vec<u8> {
+    let halt = record(&SetInstrumentState { instrument: id.0, state: b'H', _reserved: [0; 3] }, &[], IDENTITY);
+    match marker {
+        Some(value) => marked(halt, HALTED_KEY + u64::from(id.0), value),
+        None => halt,
+    }
+}
+
+fn marked(mut record: Vec<u8>, key: u64, fingerprint: u32) -> Vec<u8> {
+    add_key(&mut record, Idempotency { key, fingerprint, is_first: true, is_last: false });
+    record
+}
+
+/// Whether order entry is still disabled because of possible data loss.
+#[inline]
+pub fn is_suspended(machine: &StateMachine) -> bool {
+    machine.venue_entry() != EntryState::Enabled && marker(machine, SUSPENDED_KEY).is_some()
+}
+
+/// The value with which the present suspension has halted an instrument.
+pub fn halt_marker(machine: &StateMachine, id: InstrumentId) -> Option<u32> {
+    marker(machine, HALTED_KEY + u64::from(id.0))
+}
+
+fn marker(machine: &StateMachine, key: u64) -> Option<u32> {
+    let found = machine.begun_execution(key)?;
+    let ended = machine.begun_execution(ENDED_KEY);
+    ended.is_none_or(|ended| ended.sequence < found.sequence).then_some(found.fingerprint)
+}
+
+/// What the agents and the control worker share.
+#[derive(Debug, Default)]
+pub struct SuspensionStatus {
+    is_suspended: AtomicBool,
+    /// The term in which venue time stands still; 0 = none.
+    frozen_term: AtomicU64,
+}
+
+impl SuspensionStatus {
+    /// Only the engine calls this, before it publishes the applied index.
+    #[inline]
+    pub fn publish(&self, machine: &StateMachine) {
+        self.is_suspended.store(is_suspended(machine), Ordering::Relaxed);
+    }
+
+    /// [`is_suspended`] of the applied state.
+    pub fn is_suspended(&self) -> bool {
+        self.is_suspended.load(Ordering::Relaxed)
+    }
+
+    /// Only the sequencer calls this, before it publishes that it leads.
+    pub fn freeze_time(&self, term: Term) {
+        self.frozen_term.store(term.0, Ordering::Release);
+    }
+
+    /// Only the control worker calls this, once the halts are in the log.
+    pub fn release_time(&self, term: Term) {
+        // A later term may be frozen by now.
+        let _ = self.frozen_term.compare_exchange(term.0, 0, Ordering::Release, Ordering::Relaxed);
+    }
+
+    #[inline]
+    pub fn is_time_frozen(&self, term: Term) -> bool {
+        self.frozen_term.load(Ordering::Acquire) == term.0
+    }
+}
+
+/// The part of the log in which a suspension has begun, but its instruments are not halted yet. If the log ends there, the previous
+/// leader has failed in its takeover, and the next one must freeze venue time too. It cannot ask the state machine, which applies the
+/// end of the log only with the new term's first batch.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct PendingHalts {
+    /// The batch that began the suspension; 0 if recovery has applied it.
+    begun: u64,
+    /// The batch that ends the takeover; `u64::MAX` = none yet.
+    done: u64,
+}
+
+impl PendingHalts {
+    /// `machine` has the recovered state.
+    pub fn new(machine: &StateMachine) -> Self {
+        let is_pending = is_suspended(machine) && marker(machine, SUSPENDED_KEY) == Some(0);
+        Self { begun: 0, done: if is_pending { u64::MAX } else { 0 } }
+    }
+
+    /// Call it for each appended batch, also for those that replace a truncated tail.
+    #[inline]
+    pub fn handle_batch(&mut self, batch: &BatchView<'_>) {
+        let header = &batch.header;
+        if header.record_count > 1 && BatchKind::from_u8(header.kind).is_some_and(BatchKind::begins_term) {
+            *self = Self { begun: header.index, done: u64::MAX };
+        } else if header.index <= self.begun {
+            *self = Self::default();
+        } else if header.index <= self.done {
+            self.done = if ends_takeover(batch.body()) { header.index } else { u64::MAX };
+        }
+    }
+
+    pub fn contains(&self, index: LogIndex) -> bool {
+        (self.begun..self.done).contains(&index.0)
+    }
+}
+
+/// Whether these records include [`halted_record`], or the `Handover` of a 0.1.0 leader, which halts nothing.
+#[cold]
+fn ends_takeover(mut records: &[u8]) -> bool {
+    while let Ok((record, rest)) = Record::parse(records) {
+        if [Kind::SET_ENTRY_STATE, Kind::HANDOVER].contains(&record.header().kind) {
+            return true;
+        }
+        records = rest;
+    }
+    false
+}

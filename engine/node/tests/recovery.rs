@@ -196,6 +196,32 @@ fn a_drill_neither_fences_nor_joins_production() {
     }
 }
 
+/// Regression: a drill skipped the check of the members' addresses, so it succeeded with a backup whose restore failed. A restore also
+/// failed if a member had never started, or if the restored node had the address of a lost one.
+#[test]
+fn a_drill_and_a_restore_have_the_same_outcome() {
+    let mut cluster = Venue::with_standby().cluster;
+    let leader = cluster.await_leader();
+    repeat_until(&mut cluster, leader, &add_standby(Some(5)), ChangeState::AwaitingNode);
+    cluster.run_for(LONG);
+    cluster.nodes.iter_mut().for_each(|node| node.lose_power());
+    for (has_addresses, is_drill) in [(false, false), (false, true), (true, false), (true, true)] {
+        let backup = restored(&cluster.nodes[0].disk);
+        let journal = backup.open_directory(JOURNAL_DIRECTORY).unwrap();
+        if !has_addresses {
+            journal.delete(lockstep_cluster::address::file::NAME).unwrap();
+        }
+        if is_drill {
+            Drill::mark(&journal, ClusterId([7; 16])).unwrap();
+        }
+        let at = start_copy(&mut cluster, backup, 4, &[2, 3]);
+        let refused = promote(&mut cluster, at, AcceptedLoss::Unknown).err();
+        assert_eq!(refused.is_none(), has_addresses, "drill: {is_drill}: {refused:?}");
+        assert!(refused.is_none_or(|why| why.contains("no address for node 4")));
+        cluster.nodes.pop();
+    }
+}
+
 /// Regression: a restored node started from a snapshot, which has no membership, and used the nodes
 /// in its configuration instead.
 #[test]

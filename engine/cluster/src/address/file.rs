@@ -4,7 +4,7 @@ use lockstep_journal::storage::{Storage, StorageError, replace_file};
 use lockstep_pipeline::addresses::{ADDRESSES_MAX, NodeAddress};
 
 /// The file in the journal directory.
-pub const NAME: &str = "addresses";
+pub const NAME: &str = lockstep_journal::directory::ADDRESSES_NAME;
 
 const HEADING: &str =
     "# Written by the node: id, version, peer address, client address (docs/how-to/cluster.md, \"Addresses\").\n";

@@ -120,7 +120,7 @@ impl<D: Driver> Replica<D> {
         }
     }
 
-    /// The socket addresses of a node, except those that a member has taken over.
+    /// The socket addresses of a node, except those that a member has taken over. A restored node may have the address of any lost one.
     fn route(&self, of: &NodeAddress, table: &[NodeAddress], is_fenced: bool) -> Vec<SocketAddr> {
         let names = &self.addresses.names;
         let is_member = |node| members::is_member(&self.membership.current, NodeId(node));
@@ -131,7 +131,7 @@ impl<D: Driver> Replica<D> {
             let is_successor = |other: &&NodeAddress| {
                 other.node != of.node
                     && is_member(other.node)
-                    && (is_obsolete || !is_member(of.node) && other.node > of.node)
+                    && (is_obsolete || other.node == self.node.0 || !is_member(of.node) && other.node > of.node)
             };
             let successors = table.iter().filter(is_successor);
             let taken = successors.flat_map(|other| names.addresses(&other.peer));
@@ -146,17 +146,30 @@ impl<D: Driver> Replica<D> {
     }
 
     /// Takes the next step of a probe that began at `since_ns`. A node whose name does not resolve is unreachable.
+    ///
+    /// A drill dials nobody, but needs the same addresses as the restore that it rehearses.
     pub(super) fn probe(&mut self, node: NodeId, since_ns: u64) -> Contact {
-        let contact = self.peers.probe(node, since_ns, &mut self.driver);
-        if contact != Contact::Unreachable {
+        let is_drill = self.peers.is_drill;
+        let contact = if is_drill { Contact::Unreachable } else { self.peers.probe(node, since_ns, &mut self.driver) };
+        if ![Contact::Unreachable, Contact::NoAddress].contains(&contact) {
             return contact;
         }
         let is_pending = |address: &HostPort| self.addresses.names.is_pending(address);
         match self.addresses.table().get(node.0) {
+            // It was added, and has never connected to a node that this one has gossiped with.
+            None if self.may_never_have_run(node) => Contact::Unreachable,
             None => Contact::NoAddress,
-            Some(known) if self.peer_addresses(&known).iter().any(is_pending) => Contact::Pending,
+            Some(known) if !is_drill && self.peer_addresses(&known).iter().any(is_pending) => Contact::Pending,
             Some(_) => contact,
         }
+    }
+
+    /// Whether a member without an address may just never have started. A voter has. A table without every voter's own
+    /// announcement was lost, and proves nothing.
+    fn may_never_have_run(&self, node: NodeId) -> bool {
+        let (membership, table) = (self.log.raft.membership(), self.addresses.table());
+        let is_announced = |voter: NodeId| table.get(voter.0).is_some_and(|known| known.version != 0);
+        !membership.voters.contains(node) && membership.voters.iter().all(is_announced)
     }
 
     /// The nodes whose advertised names do not resolve, for `cluster status`.

@@ -83,9 +83,6 @@ impl<D: Driver> Replica<D> {
     /// Probes every other member. A standby or learner counts too: it may have become a voter after this node's log ends. So does a
     /// known node whose id the log has not used yet: it may have joined since.
     fn probe_members(&mut self, since_ns: u64) -> Vec<(NodeId, Contact)> {
-        if self.peers.is_drill {
-            return Vec::new();
-        }
         self.dial_later_nodes();
         let mut nodes = self.log.raft.membership().nodes();
         nodes.extend(self.later_nodes());

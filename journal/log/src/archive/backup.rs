@@ -6,7 +6,7 @@
 //! alone.
 
 use super::{Archive, ArchiveError, ArchiveKind};
-use crate::directory::{JournalMeta, SKIPPED_NAME};
+use crate::directory::{ADDRESSES_NAME, JournalMeta, SKIPPED_NAME};
 use crate::position::BLOCK_LENGTH;
 use crate::reader::{JournalReader, ReadOptions};
 use crate::seal::Hash;
@@ -18,6 +18,8 @@ use sha2::{Digest, Sha256};
 
 /// Suffix of the backup of the open segment.
 const OPEN: &str = ".open";
+/// What a restore needs besides the log: every replay the skipped records, and a promotion the addresses of the members.
+const SMALL_FILES: [&str; 2] = [SKIPPED_NAME, ADDRESSES_NAME];
 /// Maximum number of batches read per step.
 const BATCHES_MAX: usize = 1 << 14;
 /// Bytes copied per read and write.
@@ -83,7 +85,7 @@ impl<J: Storage, A: Storage> ContinuousBackup<J, A> {
         let open = tail.position.segment(self.meta.segment_data_length);
         self.refuse_other_log(open)?;
         self.copy_end(tail.position, open)?;
-        self.copy_skipped()?;
+        self.archive.add_small_files(&self.journal)?;
         let has_more = self.copy_file(open)? || tail.index < commit_index;
         if !has_more && self.cleaned != Some(open) && self.remove_open_copies(open)? {
             self.cleaned = Some(open);
@@ -235,11 +237,6 @@ impl<J: Storage, A: Storage> ContinuousBackup<J, A> {
         }
     }
 
-    /// Copies the list of skipped records, which every replay needs.
-    fn copy_skipped(&self) -> Result<(), StorageError> {
-        copy_small(&self.journal, self.archive.storage(), SKIPPED_NAME)
-    }
-
     /// Removes the `.open` files of segments that are now fully archived. Returns whether no earlier one is left.
     fn remove_open_copies(&self, open: u64) -> Result<bool, StorageError> {
         let mut is_clean = true;
@@ -252,6 +249,13 @@ impl<J: Storage, A: Storage> ContinuousBackup<J, A> {
             is_clean &= number >= open || is_whole;
         }
         Ok(is_clean)
+    }
+}
+
+impl<A: Storage> Archive<A> {
+    /// Copies the list of skipped records and the address table, if they have changed.
+    pub fn add_small_files<J: Storage>(&self, journal: &J) -> Result<(), StorageError> {
+        SMALL_FILES.iter().try_for_each(|name| copy_small(journal, self.storage(), name))
     }
 }
 
@@ -280,7 +284,7 @@ fn copy_small<A: Storage, B: Storage>(from: &A, to: &B, name: &str) -> Result<()
     replace_file(to, name, &bytes)
 }
 
-/// Restores the open segment and the list of skipped records, if the journal directory does not
+/// Restores the open segment, the list of skipped records and the address table, if the journal directory does not
 /// have them. Returns the names of the restored segments.
 pub fn restore_open_segment<A: Storage, J: Storage>(
     archive: &Archive<A>,
@@ -308,8 +312,8 @@ pub fn restore_open_segment<A: Storage, J: Storage>(
         journal.rename(&preparing, &name)?;
         restored.push(name);
     }
-    if !names.iter().any(|name| name == SKIPPED_NAME) {
-        copy_small(storage, journal, SKIPPED_NAME)?;
+    for small in SMALL_FILES.into_iter().filter(|small| !names.iter().any(|name| name == small)) {
+        copy_small(storage, journal, small)?;
     }
     journal.sync_directory()?;
     Ok(restored)

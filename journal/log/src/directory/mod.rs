@@ -31,6 +31,8 @@ pub const HARD_STATE_NAME: &str = "hard.state";
 /// Name of the file that lists the records that a replay skips. Only the node reads it; a copy of
 /// the log needs it.
 pub const SKIPPED_NAME: &str = "skipped.records";
+/// The addresses of a cluster's nodes, which the log does not have.
+pub const ADDRESSES_NAME: &str = "addresses";
 
 /// Segments that an earlier process may have been writing to: the last used one, the next one, and
 /// one as a margin.

@@ -127,6 +127,7 @@ pub fn archive(arguments: &ArchiveArguments, out: &mut impl Write) -> Result<(),
         archive.add_when_free(&opened.storage, kind, number).map_err(|e| failure(&e))?;
         progress.file_done();
     }
+    archive.add_small_files(opened.storage.journal()).map_err(|e| storage_failure(&e))?;
     let entries = archive.entries().len();
     let trimmed = if held.is_some() { trim(&opened, archive, arguments.retain_snapshots)? } else { Vec::new() };
     let elapsed_ns = progress.finish().as_nanos() as u64;

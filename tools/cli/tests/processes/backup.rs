@@ -10,6 +10,7 @@ use crate::flow::Flow;
 use crate::raw::{Raw, bid};
 use crate::replace::{CLUSTER, NODES, cluster_command, status};
 use crate::snapshots::take;
+use crate::standbys::add_standby;
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_journal::archive::MANIFEST_NAME;
 use lockstep_runtime::counters::CounterId;
@@ -57,7 +58,7 @@ fn venue_restores_from_backup() {
 
 /// Regression: the runbook started the restored venue as a single node, and then as the first node of a
 /// cluster. It waited forever for the members in its log. Later the runbook worked only for a
-/// cluster whose membership or policy had changed.
+/// cluster whose membership or policy had changed, and then only if no node had been added: the backup lacked its address.
 #[test]
 fn cluster_restores_from_backup_of_one_node() {
     restore_cluster(false);
@@ -165,6 +166,12 @@ fn restore_cluster(has_snapshot: bool) {
     let (mut cluster, leader) = backed_up_cluster(temporary.path());
     let directory = cluster.nodes[leader].directory.clone();
     let mut flow = Flow::new(&directory, 7).expect("clients");
+    // No file of the first three nodes has its address.
+    let added = add_standby(&mut cluster, leader, NODES + 1);
+    wait_until("its address in the backup", || {
+        let addresses = std::fs::read_to_string(directory.path.join("copy/addresses"));
+        addresses.is_ok_and(|text| text.contains(&cluster.nodes[added].clients.to_string()))
+    });
     if has_snapshot {
         // Without stream files, start-up can only use a snapshot from before the current trading
         // day.
@@ -188,11 +195,11 @@ fn restore_cluster(has_snapshot: bool) {
         String::from_utf8(output.stderr).expect("UTF-8")
     };
     assert_eq!(features(), "");
-    for node in (0..NODES).filter(|node| *node != leader) {
+    for node in (0..=added).filter(|node| *node != leader) {
         cluster.kill(node).expect("an exit");
     }
     wait_until("the warning about the missing leader", || features().contains("has no leader"));
-    for node in 0..NODES {
+    for node in 0..=added {
         cluster.kill(node).expect("an exit");
         let lost = &cluster.nodes[node].directory;
         std::fs::remove_dir_all(lost.data()).expect("remove the data");
@@ -210,13 +217,13 @@ fn restore_cluster(has_snapshot: bool) {
     client.receive_for(b'R', 50);
     resume_trading(&directory, &mut client);
     let fenced = status(&directory).fenced;
-    assert_eq!(fenced.len(), NODES - 1, "{fenced:?}");
+    assert_eq!(fenced.len(), NODES, "{fenced:?}");
     // Regression: the next node got the id of a fenced one, and `status` advised removing it.
     let mut add = cluster_command(&directory, &["add", "--json"]);
     let mut add = add.start().expect("the binary runs");
     wait_until("the next node is added", || {
         let members = status(&directory).members;
-        members.iter().any(|member| member.node > NODES as u64)
+        members.iter().any(|member| member.node > NODES as u64 + 1)
     });
     assert!(!add.has_ended().expect("a child"), "it waits for the node");
 }

@@ -16,8 +16,8 @@ pub enum HandshakeError {
     )]
     Version { newest: u8, oldest: u8 },
     #[error(
-        "it belongs to another cluster: its journal was not formatted for this one. If one of the two nodes is new, correct its key, \
-        delete its data directory, which is still empty, and format it again (docs/how-to/cluster.md)"
+        "it belongs to another cluster: its journal was not formatted for this one. Check the address. Only if one of the two nodes has \
+        never been a member, so that it has no records to lose: correct its key, delete its data directory, and format it again (docs/how-to/cluster.md)"
     )]
     OtherCluster,
     /// An opening has neither a known key nor this cluster's id. Anyone can send that.
@@ -136,8 +136,8 @@ fn reason(number: u8) -> &'static str {
     match number {
         2 => "it uses another version of the cluster protocol",
         3 => {
-            "our journal was not formatted for its cluster. If this node is new, correct its key, delete its data directory, which is \
-            still empty, and format it again (docs/how-to/cluster.md)"
+            "our journal was not formatted for its cluster. Check the address. Only if this node has never been a member, so that it \
+            has no records to lose: correct its key, delete its data directory, and format it again (docs/how-to/cluster.md)"
         }
         4 => "its segment length differs from this node's",
         5 => {

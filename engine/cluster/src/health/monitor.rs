@@ -468,7 +468,8 @@ impl HealthMonitor {
             let ends: Vec<_> = positions.iter().map(|(node, position)| end_text(*node, position)).collect();
             tracing::error!(
                 "cluster: possible data loss prevents an election. {}. If a node without data loss can be started, start it. Otherwise \
-                `lockstep cluster recover --accept-loss unknown` continues with the longest of these logs",
+                `lockstep cluster recover --accept-loss unknown` continues with the longest of these logs, and loses an unknown number of \
+                later records",
                 ends.join("; ")
             );
         } else {

@@ -45,8 +45,8 @@ pub enum LossRefused {
     #[error("node {0} has a longer log: run the command there, so that less is lost")]
     PeerHasLongerLog(NodeId),
     #[error(
-        "node {0} has a longer log, but no vote: stop the voters, and run `lockstep cluster promote --force` on node {0}, so that less \
-        is lost"
+        "node {0} has a longer log, but no vote: if no voter with an intact log can be started, stop the voters, and run `lockstep cluster promote --force` \
+        on node {0}, so that less is lost"
     )]
     StandbyHasLongerLog(NodeId),
     #[error("this node has no vote: run the command on a voter")]

@@ -70,7 +70,8 @@ pub enum PromotionRefused {
     Leads,
     #[error(
         "this node reaches {reached} of {voters} voters, which is a quorum, so no promotion is needed. If they elect no leader, \
-         `lockstep cluster status` shows why; after data loss, the remedy is `lockstep cluster recover`"
+         `lockstep cluster status` shows why. After data loss, start all nodes; the last resort is `lockstep cluster recover`, which \
+         loses what no running node has"
     )]
     HasQuorum { reached: usize, voters: usize },
     #[error("node {node} is connected and has {records} more records, which would be lost: run the command there")]

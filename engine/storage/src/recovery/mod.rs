@@ -257,7 +257,10 @@ pub fn try_recover<S: Storage>(
         let hint = if config.cluster.is_enabled() {
             "restore the old journal, or run `lockstep cluster replace NODE` on a running node: a node that has lost its journal \
              cannot rejoin under its old id. Only a node that has never run may use `lockstep format --config FILE`"
-        } else { "`lockstep format --config FILE` creates a new journal" };
+        } else {
+            "if this venue has run before, mount its disk or restore its backup. `lockstep format --config FILE` creates a new, empty \
+             journal"
+        };
         Fatal::new(fatal.code, format!("{}; {hint}", fatal.message))
     })?;
     refuse_unfinished(&storage).map_err(|e| directory_fatal(&e))?;

@@ -51,7 +51,8 @@ pub enum DirectoryError {
     },
     /// The directory has no `journal.meta`.
     #[error(
-        "{directory} is not a journal: it has no {META_NAME}; create a journal with `lockstep format --config FILE`"
+        "{directory} is not a journal: it has no {META_NAME}; if it was one, mount its disk or restore it (`lockstep journal restore \
+         --rebuild`). Otherwise create a journal with `lockstep format --config FILE`"
     )]
     NotAJournal {
         /// Path of the directory.

@@ -303,28 +303,43 @@ impl Damage {
         LogEnd::Stopped { index, position, is_final: self.is_end_known }
     }
 
-    /// Names only what recovery and `journal repair` accept.
+    /// Names only what recovery and `journal repair` accept, in the order of what it loses.
     fn remedy(&self) -> String {
-        let (directory, name) = (&self.directory, segment_name(self.segment));
-        let repair = format!("`lockstep journal repair {directory} --cut-at {}`", self.sequence);
+        let (directory, name, sequence) = (&self.directory, segment_name(self.segment), self.sequence);
+        let repair = format!("`lockstep journal repair {directory} --cut-at {sequence}`");
         let was_stopped = matches!(self.witness, Witness::Stopped { .. });
         let may_cut = !self.is_in_snapshot && (self.has_peers || !was_stopped);
-        let remedies = if self.has_peers {
-            [
+        let (source, remedies) = if self.has_peers {
+            let remedies = vec![
                 (self.is_segment_full, format!("put an intact {name} of any node into {directory}")),
-                (may_cut, format!("run {repair} and start the node, which then catches up from its peers")),
-                (true, "replace the node (`lockstep cluster replace`)".to_owned()),
-            ]
-            .to_vec()
+                (
+                    may_cut,
+                    format!("run {repair}, which discards this node's records from {sequence} on, and start the node"),
+                ),
+                (
+                    true,
+                    "replace the node (`lockstep cluster replace`); records that no other node has are then lost"
+                        .to_owned(),
+                ),
+            ];
+            ("its archive or a running peer", remedies)
         } else {
-            [
+            let remedies = vec![
                 (true, "restore the segment or the data directory from a copy".to_owned()),
-                (may_cut, format!("give up the rest of the log with {repair}")),
-            ]
-            .to_vec()
+                (
+                    may_cut,
+                    format!(
+                        "as a last resort, lose all records from {sequence} on, acknowledged or not, with {repair}"
+                    ),
+                ),
+            ];
+            ("its archive or continuous backup", remedies)
         };
-        let remedies = remedies.into_iter().filter(|(works, _)| *works);
-        remedies.map(|(_, text)| text).collect::<Vec<_>>().join("; or ")
+        let remedies: Vec<_> = remedies.into_iter().filter(|(works, _)| *works).map(|(_, text)| text).collect();
+        format!(
+            "a start of the node repairs this without loss if {source} has the batch. Only if it reports `cannot restore`: {}",
+            remedies.join("; or ")
+        )
     }
 }
 
@@ -351,7 +366,9 @@ pub enum RecoveryError {
     },
     /// A segment is missing before a later one (R10).
     #[error(
-        "segment {number} is missing, but a later one exists; restore it from a copy of this data directory or, in a cluster, replace the node (`lockstep cluster replace`)"
+        "segment {number} is missing, but a later one exists; a start of the node fetches it from its archive or a running peer. Only if it \
+         reports `cannot restore`: restore it from a copy of this data directory or, in a cluster, replace the node (`lockstep cluster \
+         replace`); records that no other node has are then lost"
     )]
     SegmentMissing {
         /// Number of the missing segment.
@@ -359,7 +376,7 @@ pub enum RecoveryError {
     },
     /// A segment's header names another journal or another segment number (R20).
     #[error(
-        "segment {segment} belongs to another journal or has another number; restore the correct file, or delete this one if the node has peers or an archive to fetch it from"
+        "segment {segment} belongs to another journal or has another number; restore the correct file, or move this one out of the directory if the node has peers or an archive to fetch it from"
     )]
     ForeignSegment {
         /// The number in the file's name.

@@ -52,13 +52,13 @@ pub fn is_terminal() -> bool {
 
 fn decide(preview: &str, is_terminal: bool, prompt_effect: impl FnOnce(&str) -> String) -> Result<(), Fatal> {
     if !is_terminal {
-        let what = format!("admin: this cannot be undone: {preview}. Nothing was done; add --yes to confirm");
+        let what = format!("this cannot be undone: {preview}. Nothing was done; add --yes to confirm");
         return Err(Fatal::new(ExitCode::Usage, what));
     }
     if is_yes(&prompt_effect(preview)) {
         return Ok(());
     }
-    Err(Fatal::new(ExitCode::Usage, "admin: nothing was done"))
+    Err(Fatal::new(ExitCode::Usage, "nothing was done"))
 }
 
 pub fn is_yes(input: &str) -> bool {
@@ -143,7 +143,12 @@ fn describe(command: &Command, effect: &str, connection: &mut NodeConnection<'_>
         Command::AcceptLoss(_) => {
             let view: ClusterView = connection.view(Command::ShowCluster)?;
             let ends = super::table::cluster::log_ends(&view);
-            format!("the cluster resumes from the longest available log, and any later records are lost: {ends}")
+            let loss =
+                view.promotion.as_ref().map_or_else(String::new, |it| format!(" ({})", super::table::site::lost(it)));
+            format!(
+                "the cluster resumes from the longest available log, and any later records are lost{loss}: {ends}. Starting a node \
+                 that has them would lose nothing"
+            )
         }
         _ => effect.to_owned(),
     })

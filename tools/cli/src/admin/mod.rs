@@ -9,7 +9,7 @@ mod capture;
 
 mod cluster;
 
-mod confirm;
+pub mod confirm;
 mod connection;
 mod counters;
 mod define;

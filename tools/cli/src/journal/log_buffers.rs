@@ -77,7 +77,9 @@ impl Use {
             Self::SetAside => {
                 "its journal was set aside; `lockstep cluster loss` reads it, so remove it only after that"
             }
-            Self::Orphaned => "its journal was deleted (remove this file) or moved (start the node to recover it)",
+            Self::Orphaned => {
+                "its journal was moved (start the node to recover it) or deleted (removing this file loses its last batches)"
+            }
         }
     }
 }

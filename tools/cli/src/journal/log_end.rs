@@ -19,9 +19,9 @@ pub enum Outcome {
     CleanStop,
     /// The last run did not stop cleanly, but nothing is missing or needs truncation.
     Open,
-    /// Recovery would truncate or ignore bytes, none of which were acknowledged.
+    /// Recovery would truncate or ignore bytes that nothing in this journal shows to be acknowledged.
     TornTail,
-    /// Recovery would fail, because a complete batch is missing.
+    /// Recovery fails until a repair has restored a complete batch that is missing.
     Damaged,
     /// Recovery would fail, because a newer version wrote the log.
     NewerFormat,
@@ -46,8 +46,12 @@ impl Outcome {
             Self::Live => "in use: a process is writing it",
             Self::CleanStop => "stopped cleanly",
             Self::Open => "did not stop cleanly; nothing needs truncation",
-            Self::TornTail => "torn tail: the next start truncates the incomplete write, which was never acknowledged",
-            Self::Damaged => "damaged: the node will not start",
+            Self::TornTail => {
+                "torn tail: start the node; it truncates the incomplete write, unless a peer or the backup has it intact"
+            }
+            Self::Damaged => {
+                "damaged: start the node and its peers first; it repairs what an archive or a peer has intact, and loses nothing"
+            }
             Self::NewerFormat => "newer format: the node will not start",
         }
     }

@@ -10,6 +10,7 @@ use super::journal_dir::{self, OpenedJournal};
 use super::log_end;
 use super::output::{Failure, row};
 use super::walk::{Location, Visitor, walk};
+use crate::admin::confirm::confirm_effect;
 use clap::Args;
 use lockstep_journal::directory::{AcknowledgementPolicy, JournalDirectory, OpenOptions};
 use lockstep_journal::journal::take_log_buffer;
@@ -30,7 +31,8 @@ use std::path::{Path, PathBuf};
 pub struct RepairArguments {
     #[command(flatten)]
     journal: JournalArguments,
-    /// First sequence number to discard, as reported by a failed start or by `verify`; it must begin a batch
+    /// First sequence number to discard, acknowledged or not; it must begin a batch. A last resort: a plain start repairs from the
+    /// archive and from peers without loss
     #[arg(long, value_name = "SEQ", required_unless_present = "take_log_buffer")]
     cut_at: Option<u64>,
     /// Let the next start recover the last run's log buffer, after a crashed journal was moved to another file system
@@ -39,6 +41,9 @@ pub struct RepairArguments {
     /// Only report what would be truncated
     #[arg(long)]
     dry_run: bool,
+    /// Do not ask before truncating
+    #[arg(long)]
+    yes: bool,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -61,6 +66,9 @@ pub fn run(arguments: &RepairArguments, out: &mut impl Write) -> Result<(), Fail
     let tail = tail_before(&opened, sequence)?;
     let discarded = scan_discarded(&opened, &tail)?;
     check_truncation(sequence, &tail, &discarded)?;
+    if !arguments.dry_run && !arguments.yes {
+        confirm_effect(&format!("it discards {}. {}", discarded.describe(), lossless_remedy(&opened)))?;
+    }
     let mut report = Report { tail, discarded, cut_file: None, log_buffer_copy: None, done: !arguments.dry_run };
     if !arguments.dry_run {
         cut(&opened, &tail, &mut report)?;
@@ -141,6 +149,31 @@ struct Discarded {
     was_longer: bool,
 }
 
+impl Discarded {
+    fn describe(&self) -> String {
+        let complete = match self.batches {
+            0 => "no complete batch".to_owned(),
+            count => format!(
+                "{count} complete batches, {} records, up to sequence {} at {}",
+                self.records,
+                self.last_sequence,
+                Utc(self.last_timestamp)
+            ),
+        };
+        let unknown =
+            if self.broken || self.batches == 0 { ", and an UNKNOWN number of unreadable records" } else { "" };
+        format!("{complete}{unknown}; they may have been acknowledged")
+    }
+}
+
+/// What to try before a truncation.
+fn lossless_remedy(opened: &OpenedJournal) -> String {
+    let peers = if has_peers(opened) { " and its peers" } else { "" };
+    format!(
+        "First start the node{peers}: it repairs damage without loss if an archive, a continuous backup or a peer has an intact copy"
+    )
+}
+
 struct DiscardScan {
     tail: LogTail,
     discarded: Discarded,
@@ -208,11 +241,11 @@ fn check_truncation(sequence: u64, tail: &LogTail, discarded: &Discarded) -> Res
     let message = if let Some(covered) = discarded.stopped_index {
         format!(
             "the last run stopped cleanly, with a log that was complete up to batch {covered}; only {index} batches \
-             would remain: restore the damaged segment from a copy"
+             would remain: start the node, which repairs what it can, or restore the damaged segment from a copy"
         )
     } else if let Some(covered) = discarded.snapshot.filter(|covered| *covered > index) {
         format!(
-            "a snapshot covers batch {covered}; only {index} batches would remain: restore the damaged segment from a copy"
+            "a snapshot covers batch {covered}; only {index} batches would remain: start the node, which repairs what it can, or restore the damaged segment from a copy"
         )
     } else if discarded.batches == 0 && !discarded.broken && !discarded.was_longer {
         format!("the log ends before sequence {sequence}: there is nothing to truncate")
@@ -290,16 +323,7 @@ impl Report {
             BLOCK_LENGTH + tail.position.offset_in_segment(data_length)
         );
         row(out, if self.done { "now ends at" } else { "would end at" }, end)?;
-        let lost = match discarded.batches {
-            0 => "no complete batch".to_owned(),
-            count => format!(
-                "{count} complete batches, {} records, up to sequence {} at {}",
-                discarded.records,
-                discarded.last_sequence,
-                Utc(discarded.last_timestamp)
-            ),
-        };
-        row(out, if self.done { "discarded" } else { "would discard" }, lost)?;
+        row(out, if self.done { "discarded" } else { "would discard" }, discarded.describe())?;
         if let Some(name) = &self.cut_file {
             row(out, "saved in", opened.directory.join(name).display())?;
         }
@@ -310,9 +334,12 @@ impl Report {
             let next = if has_peers(opened) {
                 "start the node; it catches up from its peers, and its vote is restricted until then"
             } else {
-                "verify the journal, then start the node; the discarded records are lost to clients"
+                "verify the journal, then start the node; the discarded records are lost to clients, and the venue is \
+                 cancel-only until `lockstep admin enable --venue`"
             };
             row(out, "next", next)?;
+        } else {
+            row(out, "warning", lossless_remedy(opened))?;
         }
         Ok(())
     }

@@ -22,13 +22,32 @@ fn damaged() -> (ClosedJournal, BatchLocation) {
     (fixture, bad)
 }
 
+/// Regression: `verify` said that the node would not start and advised a truncation, although a start restored every order from the
+/// backup. The truncation then discarded acknowledged orders without a prompt.
+#[test]
+fn a_start_is_advised_first_and_a_truncation_needs_confirmation() {
+    let (fixture, bad) = damaged();
+    // As after a reboot.
+    fs::remove_file(fixture.log_buffer()).unwrap();
+    let report = fixture.run(&["verify", "{dir}"]).out;
+    let before_cut = &report[..report.find("--cut-at").expect("the last resort")];
+    assert!(before_cut.contains("start the node") && before_cut.contains("acknowledged or not"), "{report}");
+    let before = files(&fixture.journal());
+    let output = fixture.run(&["repair", "{dir}", "--cut-at", &bad.header.first_sequence.to_string()]);
+    assert_eq!(output.code, 2);
+    for part in ["complete batches", "UNKNOWN number", "First start the node", "--yes"] {
+        assert!(output.err.contains(part), "{}", output.err);
+    }
+    assert!(files(&fixture.journal()) == before, "something was touched");
+}
+
 #[test]
 fn truncates_at_given_sequence_and_keeps_removed_bytes() {
     let (fixture, bad) = damaged();
     let at = bad.header.first_sequence.to_string();
     let segment = fs::read(fixture.segment(bad.segment)).unwrap();
     let before = files(&fixture.journal());
-    let arguments = ["repair", "{dir}", "--cut-at", &at, "--json"];
+    let arguments = ["repair", "{dir}", "--yes", "--cut-at", &at, "--json"];
     let mut dry = arguments.to_vec();
     dry.push("--dry-run");
     let (code, report) = fixture.json(&dry);
@@ -64,7 +83,7 @@ fn never_truncates_after_clean_shutdown() {
     fixture.patch(bad.segment, |file| file[bad.offset as usize + 200] ^= 4);
     let before = files(&fixture.journal());
     let at = bad.header.first_sequence.to_string();
-    let output = fixture.run(&["repair", "{dir}", "--cut-at", &at]);
+    let output = fixture.run(&["repair", "{dir}", "--yes", "--cut-at", &at]);
     assert_eq!(output.code, 1);
     assert!(output.err.contains("stopped cleanly") && output.err.contains("copy"), "{}", output.err);
     assert!(files(&fixture.journal()) == before, "something was touched");
@@ -78,7 +97,7 @@ fn truncates_only_at_readable_batch_boundary() {
     let batches = fixture.batches();
     let inside = batches.iter().find(busy).unwrap().header;
     let refused = |at: u64, names: &[String]| {
-        let output = fixture.run(&["repair", "{dir}", "--cut-at", &at.to_string()]);
+        let output = fixture.run(&["repair", "{dir}", "--yes", "--cut-at", &at.to_string()]);
         assert_eq!(output.code, 1);
         for name in names {
             assert!(output.err.contains(name), "{name}: {}", output.err);
@@ -95,7 +114,7 @@ fn refuses_journal_of_running_node() {
     open_journal.batches(10, &mut NullSink);
     open_journal.builder.drain().unwrap();
     let before = hex::encode(open_journal.builder.machine.state_hash());
-    let output = run_on(open_journal.directory.path(), &["repair", "{dir}", "--cut-at", "20"]);
+    let output = run_on(open_journal.directory.path(), &["repair", "{dir}", "--yes", "--cut-at", "20"]);
     assert_eq!(output.code, 12, "{}", output.err);
     assert!(output.err.contains(&std::process::id().to_string()), "{}", output.err);
     // The node can continue to write as usual.
@@ -116,7 +135,8 @@ fn log_buffer_with_truncated_batches_is_saved_and_removed() {
     let fixture = open_journal.kill();
     let at = fixture.batches()[20].header.first_sequence.to_string();
     let buffer = fs::read(fixture.log_buffer()).unwrap();
-    let (code, report) = fixture.json(&["repair", "{dir}", "--cut-at", &at, "--json", "--log-buffer", "{log}"]);
+    let (code, report) =
+        fixture.json(&["repair", "{dir}", "--yes", "--cut-at", &at, "--json", "--log-buffer", "{log}"]);
     assert_eq!(code, 0, "{report}");
     assert!(!fixture.log_buffer().exists());
     let kept = fs::read(report["log_buffer_kept_in"].as_str().unwrap()).unwrap();
@@ -154,7 +174,7 @@ fn never_truncates_before_snapshot() {
     fixture.patch(bad.segment, |file| file[bad.offset as usize + 200] ^= 4);
     let before = files(&fixture.journal());
     for at in [batches[20].header.first_sequence, bad.header.first_sequence] {
-        let output = fixture.run(&["repair", "{dir}", "--cut-at", &at.to_string()]);
+        let output = fixture.run(&["repair", "{dir}", "--yes", "--cut-at", &at.to_string()]);
         assert_eq!(output.code, 1, "{at}: {}", output.out);
         let reason = format!("a snapshot covers batch {index}");
         assert!(output.err.contains(&reason), "{at}: {}", output.err);
@@ -164,10 +184,10 @@ fn never_truncates_before_snapshot() {
     let snapshot = fixture.journal().join(format!("{index:016}.snapshot"));
     patch(&snapshot, |bytes| bytes[5000] ^= 1);
     let at = bad.header.first_sequence.to_string();
-    assert_eq!(fixture.run(&["repair", "{dir}", "--cut-at", &at]).code, 1);
+    assert_eq!(fixture.run(&["repair", "{dir}", "--yes", "--cut-at", &at]).code, 1);
     // Without the snapshot and without a clean shutdown, the operator may truncate.
     fs::remove_file(snapshot).unwrap();
-    let output = fixture.run(&["repair", "{dir}", "--cut-at", &at]);
+    let output = fixture.run(&["repair", "{dir}", "--yes", "--cut-at", &at]);
     assert_eq!(output.code, 0, "{}", output.err);
 }
 
@@ -186,7 +206,7 @@ fn truncates_trimmed_log_after_its_snapshot() {
     assert!(bad.header.index > index + 10);
     fixture.patch(bad.segment, |file| file[bad.offset as usize + 200] ^= 4);
     let at = bad.header.first_sequence.to_string();
-    let (code, report) = fixture.json(&["repair", "{dir}", "--cut-at", &at, "--json"]);
+    let (code, report) = fixture.json(&["repair", "{dir}", "--yes", "--cut-at", &at, "--json"]);
     assert_eq!((code, &report["done"]), (0, &true.into()), "{report}");
     assert_eq!(report["last_index"], bad.header.index - 1);
     // The part of the log that exists is valid. No archive has the removed part.

@@ -263,12 +263,13 @@ fn restriction_hints(view: &ClusterView) -> Vec<String> {
         // `recover` would be refused.
         return hints;
     }
-    let recovery = "run `lockstep cluster recover --accept-loss unknown` on the node with the longest log";
+    let recovery = "run `lockstep cluster recover --accept-loss unknown` on the node with the longest log, which loses an \
+                    unknown number of acknowledged records";
     let is_absent = |member: &MemberView| member.standby && !member.connected;
     hints.push(if !voters().all(|member| member.connected) {
         format!(
-            "A missing voter may have the only copy, so the cluster waits until all voters are present. If one never returns, {recovery}; \
-            orders that only the missing voter has are then lost."
+            "A missing voter may have the only copy, so the cluster waits until all voters are present. Start it. If one never \
+            returns, {recovery}."
         )
     } else if view.members.iter().any(is_absent) {
         format!("All voters are connected, but a missing standby may have a longer log: start it first. If it never returns, {recovery}.")
@@ -335,8 +336,8 @@ fn hint(view: &ClusterView) -> String {
             "Each node's event log shows why there is no leader; see \"Alarms\" in docs/how-to/cluster.md.".to_owned(),
         ),
         None => hints.push(
-            "If a majority of the voters is permanently lost, run `lockstep cluster promote --force` on the node with the most records \
-             (docs/how-to/disaster.md). Each node's event log shows why there is no leader; see \"Alarms\" in docs/how-to/cluster.md."
+            "Only if a majority of the voters is permanently lost, run `lockstep cluster promote --force` on the node with the most records; \
+             whatever only the lost nodes have acknowledged is then lost (docs/how-to/disaster.md). Each node's event log shows why there is no leader; see \"Alarms\" in docs/how-to/cluster.md."
                 .to_owned(),
         ),
     }

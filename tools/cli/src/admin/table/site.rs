@@ -195,6 +195,15 @@ pub fn time_step(promotion: &PromotionView) -> String {
     format!("Venue time steps by {step} from the last record to {source}")
 }
 
+/// What is lost if the cluster continues from the responding node's log.
+pub fn lost(promotion: &PromotionView) -> String {
+    match (promotion.loss_known, promotion.lag_records) {
+        (true, 0) => "no acknowledged record would be lost".to_owned(),
+        (true, lag) => format!("{lag} records ({} ms) would be lost", promotion.lag_ms),
+        (false, lag) => format!("THE LOSS IS UNKNOWN: at least {lag} records, and possibly many more"),
+    }
+}
+
 /// The promotion preview of the responding node.
 fn promotion_preview(promotion: &PromotionView, leader: Option<u64>) -> String {
     if !promotion.synced {
@@ -205,10 +214,7 @@ fn promotion_preview(promotion: &PromotionView, leader: Option<u64>) -> String {
         Some(leader) if !promotion.unreachable.contains(&leader) => String::new(),
         _ => split_brain_warning(promotion),
     };
-    let lost = match promotion.lag_records {
-        0 => "no known record would be lost".to_owned(),
-        lag => format!("{lag} records ({} ms) would be lost", promotion.lag_ms),
-    };
+    let lost = lost(promotion);
     let last_contact = match promotion.last_contact_ms {
         Some(ms) => format!("last contact with a voter {ms} ms ago"),
         None => "no contact with a voter since it started".to_owned(),
@@ -259,5 +265,9 @@ mod tests {
         };
         let warns = |leader| promotion_preview(&promotion, leader).contains("MAY BE TRADING");
         assert_eq!([Some(2), Some(1), None].map(warns), [false, true, true]);
+
+        // Regression: a standby that had restarted after its voters were lost said "no known record would be lost". 104 were.
+        let text = promotion_preview(&PromotionView { loss_known: false, ..promotion }, None);
+        assert!(text.contains("THE LOSS IS UNKNOWN") && !text.contains("would be lost"), "{text}");
     }
 }

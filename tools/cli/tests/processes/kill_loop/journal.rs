@@ -80,5 +80,5 @@ pub fn truncate_last_third(directory: &VenueDir, last_sequence: u64) {
         }
     };
     let at = listing(last_sequence * 2 / 3);
-    tool(directory, "repair", &["--cut-at", &at.to_string()]).expect("a cut");
+    tool(directory, "repair", &["--yes", "--cut-at", &at.to_string()]).expect("a cut");
 }

@@ -7,6 +7,7 @@ use crate::keys::ClusterKeys;
 use crate::membership::bootstrap::configured_membership;
 use crate::protocol::control::{ControlMessage, DamageReport};
 use crate::protocol::members;
+use crate::replica::removed;
 use crate::replication::catch_up::read_file;
 use crate::startup::{listen_address, peers};
 use crate::transport::{self, Callbacks, LinkCounters, LocalKeys, PeerEvent, Peers};
@@ -18,7 +19,7 @@ use lockstep_journal::storage::Storage;
 use lockstep_net::{Driver, Limits};
 use lockstep_pipeline::journal::storage_fatal;
 use lockstep_pipeline::repairs::Repairs;
-use lockstep_raft::NodeId;
+use lockstep_raft::{Membership, NodeId, NodeSet};
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::counters::Counters;
 use lockstep_runtime::event_log::Warnings;
@@ -41,6 +42,9 @@ pub struct FileExchange<S: Storage, D> {
     files: FileServer<S>,
     /// The hard state's commit index. Later batches are served too, but prove nothing by themselves.
     commit_index: u64,
+    holders: Holders,
+    /// The index of the stored membership, if this node is in it.
+    membership_index: Option<u64>,
     repairs: Arc<Repairs>,
     has_new_peer: bool,
     warnings: Warnings,
@@ -92,7 +96,12 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
         let (keys, counters) = (LocalKeys::new(keys, Arc::default(), None), LinkCounters::new(counters));
         let journals = PeerJournals::default();
         let (archive, length) = (parts.archive.clone(), meta.segment_data_length);
+        let node = NodeId(config.cluster.node);
+        let has_log = |peer: &NodeId| stored.members.acknowledged(peer.0).index != 0;
+        let standbys = membership.learners.iter().filter(has_log).collect();
         let mut exchange = Self {
+            holders: Holders { node, membership, standbys },
+            membership_index: members::is_member(&stored.membership, node).then_some(stored.membership.index),
             addresses: addresses.filter(|(node, _)| nodes.contains(node)).collect(),
             names,
             resolver,
@@ -147,6 +156,24 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
         work
     }
 
+    /// Whether every peer that may have this node's last batches is among `asked`.
+    pub fn has_asked_all(&self, asked: &[u64]) -> bool {
+        let Holders { node, membership, standbys } = &self.holders;
+        let mut all = membership.voters.iter().chain(membership.leaving_voters.iter()).chain(standbys.iter().copied());
+        all.all(|other| other == *node || asked.contains(&other.0))
+    }
+
+    /// Whether this node may give up the end of its log, because the peers `asked` have no copy of it.
+    pub fn has_asked_enough(&self, asked: &[u64], has_later_batch: bool) -> bool {
+        self.holders.is_enough(asked, has_later_batch)
+    }
+
+    /// Fails if a peer has a later membership without this node. Such a peer serves it no files.
+    pub fn check_removed(&self) -> Result<(), Fatal> {
+        let is_removed = self.membership_index.is_some_and(|index| self.peers.removed_index() > index);
+        if is_removed { Err(removed(self.holders.node)) } else { Ok(()) }
+    }
+
     /// Whether a peer has connected since the last call.
     pub fn take_has_new_peer(&mut self) -> bool {
         std::mem::take(&mut self.has_new_peer)
@@ -155,5 +182,58 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
     /// Blocks until a connection has an event, at most `timeout`.
     pub fn wait(&mut self, timeout: Duration) {
         self.driver.wait(timeout);
+    }
+}
+
+/// The nodes that may have a copy of this node's last batches (decision 0108).
+#[derive(Debug)]
+struct Holders {
+    node: NodeId,
+    membership: Membership,
+    /// The learners that have acknowledged a batch. One that is still joining has no log, and cannot get one without a leader.
+    standbys: Vec<NodeId>,
+}
+
+impl Holders {
+    fn is_enough(&self, asked: &[u64], has_later_batch: bool) -> bool {
+        let was_asked = |node: &NodeId| asked.contains(&node.0);
+        let Membership { voters, leaving_voters, .. } = self.membership;
+        // A sole voter elects itself, so nothing else keeps it from replacing a batch that a standby has.
+        if voters.as_slice() == [self.node] && leaving_voters.is_empty() {
+            return self.standbys.is_empty() || self.standbys.iter().any(was_asked);
+        }
+        // This node and the absent voters may have committed the batch among themselves.
+        let may_be_committed = |set: NodeSet| {
+            let unknown = || set.iter().filter(|node| !was_asked(node));
+            unknown().any(|node| node != self.node) && unknown().count() > set.len() / 2
+        };
+        !(has_later_batch && [voters, leaving_voters].into_iter().any(may_be_committed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn intact_batches_are_kept_while_the_absent_voters_may_have_committed_them() {
+        // Node 1 asks. The columns: voters, standbys, the peers without a copy, whether intact batches follow, the result.
+        for (voters, standbys, asked, has_later_batch, is_enough) in [
+            (&[1, 2, 3][..], &[4][..], &[][..], false, true),
+            (&[1, 2, 3], &[4], &[2, 4], true, false),
+            (&[1, 2, 3], &[4], &[2, 3], true, true),
+            (&[1, 2, 3, 4, 5], &[], &[2, 3], true, false),
+            (&[1, 2, 3, 4, 5], &[], &[2, 3, 4], true, true),
+            (&[2, 3, 4], &[1], &[2], true, false),
+            (&[2, 3, 4], &[1], &[2, 3], true, true),
+            (&[1], &[2, 3], &[], false, false),
+            (&[1], &[2, 3], &[3], true, true),
+            (&[1], &[], &[], true, true),
+        ] {
+            let ids = |nodes: &[u64]| nodes.iter().copied().map(NodeId).collect::<Vec<_>>();
+            let membership = Membership::with_voters(&ids(voters)).unwrap();
+            let holders = Holders { node: NodeId(1), membership, standbys: ids(standbys) };
+            assert_eq!(holders.is_enough(asked, has_later_batch), is_enough, "{voters:?}, {asked:?}");
+        }
     }
 }

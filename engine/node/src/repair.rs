@@ -1,7 +1,8 @@
 //! Repairs the files of a node whose recovery has failed, so that it can try again.
 //!
 //! A single node has only its archive, and gives up if that does not help. A cluster node waits for a peer with an intact copy, and
-//! meanwhile serves its own intact parts: all nodes may be in this state at once.
+//! meanwhile serves its own intact parts: all nodes may be in this state at once. A tail that may merely be torn is truncated once
+//! enough peers have been asked for it (decision 0108).
 
 use crate::pipeline::Parts;
 use lockstep_api::config::{Config, JOURNAL_DIRECTORY};
@@ -15,13 +16,13 @@ use lockstep_runtime::agent::Now;
 use lockstep_runtime::counters::{CounterId, Counters};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_storage::recovery::RecoveryFailure;
-use lockstep_storage::repair::{RepairParts, RepairProgress, StartupRepair};
+use lockstep_storage::repair::{Missing, RepairParts, RepairProgress, StartupRepair};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The pause after a failed attempt doubles from the first of these to the second. A new connection ends it.
 const RETRY_NS: [u64; 2] = [500_000_000, 30_000_000_000];
-/// How long peers get to connect before the operator is told that none has a copy.
+/// How long peers get to connect before this node does without them, or reports that none has a copy.
 const QUIET_NS: u64 = 3_000_000_000;
 /// The longest sleep, so that connections are opened and kept alive.
 const WAIT_MAX: Duration = Duration::from_millis(20);
@@ -39,6 +40,8 @@ pub struct RepairingNode<S: Storage, D> {
     pause_ns: u64,
     retry_ns: u64,
     report_ns: u64,
+    /// Until then, every peer is awaited.
+    quiet_until_ns: u64,
     _lock: S::Lock,
 }
 
@@ -79,9 +82,12 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
         };
         files.is_clustered = peers.is_some();
         counters.counter(CounterId::DamagedFiles).set(1);
-        if files.is_clustered || files.archive.is_some() {
+        if matches!(missing, Missing::Tail(_)) {
+            (parts.report)("recovery: the end of the log is torn or damaged; looking for an intact copy");
+        } else if files.is_clustered || files.archive.is_some() {
             (parts.report)("recovery: the journal is damaged; looking for an intact copy");
         }
+        let quiet_until_ns = parts.platform.monotonic_ns() + QUIET_NS;
         Ok(Self {
             repair: StartupRepair::new(files, missing),
             peers,
@@ -91,7 +97,8 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
             is_idle: false,
             pause_ns: RETRY_NS[0],
             retry_ns: 0,
-            report_ns: parts.platform.monotonic_ns() + QUIET_NS,
+            report_ns: quiet_until_ns,
+            quiet_until_ns,
             _lock: lock,
         })
     }
@@ -102,7 +109,13 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
         let progress = if now_ns < self.retry_ns {
             RepairProgress::Waiting
         } else {
-            self.repair.step().map_err(|e| storage_fatal(&e))?
+            let is_enough = |asked: &[u64], has_later_batch| {
+                self.peers.as_ref().is_none_or(|peers| {
+                    peers.has_asked_all(asked)
+                        || now_ns >= self.quiet_until_ns && peers.has_asked_enough(asked, has_later_batch)
+                })
+            };
+            self.repair.step(&is_enough).map_err(|e| storage_fatal(&e))?
         };
         self.is_idle = progress == RepairProgress::Waiting;
         match progress {
@@ -115,6 +128,10 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
                 return Err(Fatal::new(self.cause.code, self.cause.message.clone()));
             }
             RepairProgress::Done => return Ok(Some(self.repaired_files)),
+            RepairProgress::Truncated(finding) => {
+                (self.report)(&format!("recovery: no other copy continues the log; {finding}"));
+                return Ok(Some(0));
+            }
             RepairProgress::Failed(why) => self.handle_failure(&why, now_ns)?,
         }
         if let Some(peers) = &mut self.peers {
@@ -128,8 +145,11 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
 
     fn handle_failure(&mut self, why: &str, now_ns: u64) -> Result<(), Fatal> {
         let cause = &self.cause.message;
-        if self.peers.is_none() {
+        let Some(peers) = &self.peers else {
             return Err(Fatal::new(self.cause.code, format!("cannot restore {why}. {cause}")));
+        };
+        if now_ns >= self.quiet_until_ns {
+            peers.check_removed()?;
         }
         if now_ns >= self.report_ns {
             self.report_ns = now_ns + RETRY_NS[1];

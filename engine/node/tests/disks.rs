@@ -6,8 +6,11 @@ use super::site::{STANDBY, Venue};
 use super::stepped::Client;
 use lockstep_api::admin::protocol::{MemberView, NodeRole, Outcome};
 use lockstep_api::config::{AcknowledgementPolicy, AgentName, JOURNAL_DIRECTORY};
+use lockstep_journal::directory::read_meta;
+use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::segment::segment_name;
-use lockstep_journal::storage::Storage;
+use lockstep_journal::storage::{MemoryStorage, Storage};
+use lockstep_journal::{BATCH_HEADER_LENGTH, BLOCK_LENGTH, BatchHeader};
 use lockstep_testkit_long::sized;
 use std::time::Duration;
 
@@ -208,24 +211,157 @@ fn a_kill_with_unsynced_acknowledgements_restricts_no_vote() {
     assert_resumes(&mut cluster, clients, 3);
 }
 
-/// Regression: after a site switch, the sole voter's last batch was damaged in a power loss. Its own vote was unanimous, so it replaced
-/// the batch in the same session, although clients had the acknowledgement and the standbys had the batch.
+/// The headers of the node's batches, the last one first.
+fn newest_batches(node: &Node) -> Vec<BatchHeader> {
+    let journal = node.disk.open_directory(JOURNAL_DIRECTORY).unwrap();
+    let mut reader = JournalReader::new(journal.clone(), &read_meta(&journal).unwrap(), ReadOptions::ALL);
+    let batches: Vec<_> = std::iter::from_fn(|| Some(reader.next_batch().unwrap()?.header)).collect();
+    batches.into_iter().rev().collect()
+}
+
+fn first_segment(node: &Node) -> Vec<u8> {
+    node.disk.open_directory(JOURNAL_DIRECTORY).unwrap().get(&segment_name(0)).unwrap()
+}
+
+const HEADER: usize = 20;
+const RECORDS: usize = BATCH_HEADER_LENGTH;
+
+/// Cuts the power, and flips a bit at `offset` of the batch that `later` batches follow.
+fn lose_power_and_damage(node: &mut Node, later: usize, offset: usize) {
+    node.lose_power();
+    let (batch, mut bytes) = (newest_batches(node)[later], first_segment(node));
+    bytes[(BLOCK_LENGTH + batch.position.0) as usize + offset] ^= 1;
+    node.disk.open_directory(JOURNAL_DIRECTORY).unwrap().put(&segment_name(0), &bytes);
+}
+
+/// Longer than a starting node waits for peers that it can do without.
+const LATE: Duration = Duration::from_secs(5);
+
+/// Regression: all nodes lost power, and a quorum had a flipped bit. Each took it for a torn write, and truncated its log there. No leader
+/// was elected, and `cluster recover` left 29 of 60 acknowledged orders, although every batch had an intact copy.
 #[test]
-fn a_sole_voter_does_not_replace_a_truncated_batch_that_a_standby_has_as_committed() {
-    let mut venue = Venue::with_standby();
-    let leader = venue.cluster.leader().unwrap();
-    let moved = venue.cluster.command(leader, switch_to(4));
-    assert!(matches!(moved, Outcome::Ok(_)), "{moved:?}");
-    venue.await_standby();
-    venue.log_in_at(STANDBY);
-    venue.cluster.run_for(LONG);
-    venue.trade();
-    let cluster = &mut venue.cluster;
-    let committed = cluster.view(STANDBY).committed;
-    cluster.run("the commit at a standby", |cluster| cluster.nodes[0].status().unwrap().commit_index().0 == committed);
-    lose_power_and_flip(&mut cluster.nodes[STANDBY], 0);
-    cluster.nodes[STANDBY].start();
-    cluster.run_for(3 * LONG);
-    assert_eq!(cluster.view(STANDBY).leader, None);
-    assert!(has_problem(cluster, STANDBY, MemberView::DATA_LOSS));
+fn nodes_that_are_damaged_after_a_power_loss_need_one_copy_of_each_batch() {
+    for damage in [
+        [Some((1, RECORDS)), Some((2, HEADER)), Some((3, RECORDS))],
+        [Some((2, HEADER)), Some((2, RECORDS)), None],
+        [Some((0, HEADER)), Some((0, RECORDS)), None],
+        [Some((0, RECORDS)), Some((0, HEADER)), Some((1, HEADER))],
+    ] {
+        let (mut cluster, mut clients, _) = trading(Cluster::new());
+        (2..=4).for_each(|trades| cluster.trade(&mut clients, trades));
+        cluster.run_for(LONG);
+        for (node, damage) in cluster.nodes.iter_mut().zip(damage) {
+            match damage {
+                Some((later, offset)) => lose_power_and_damage(node, later, offset),
+                None => node.lose_power(),
+            }
+        }
+        (0..2).for_each(|at| cluster.nodes[at].start());
+        cluster.run_for(LATE);
+        cluster.nodes[2].start();
+        assert_resumes(&mut cluster, clients, 5);
+    }
+}
+
+/// Has the leader seal two batches, of which the second does not show that the first is committed.
+fn send_two_pipelined_orders(cluster: &mut Cluster, [buyer, seller]: &mut [Client; 2], leader: usize) {
+    cluster.nodes.iter_mut().for_each(|node| node.hanging = Some(AgentName::Journal));
+    for (client, side) in [(buyer, b'B'), (seller, b'S')] {
+        client.order(2, side);
+        client.poll();
+        cluster.run_for(Duration::from_millis(5));
+    }
+    cluster.nodes.iter_mut().for_each(|node| node.hanging = None);
+    cluster.run_for(Duration::from_millis(10));
+    let batches = newest_batches(&cluster.nodes[leader]);
+    assert!(batches[0].commit_index < batches[1].index, "{batches:?}");
+}
+
+/// Nothing on any disk shows that the last two batches are committed, and each has one intact copy.
+#[test]
+fn batches_acknowledged_just_before_a_power_loss_are_kept_until_their_quorum_is_asked() {
+    let (mut cluster, mut clients, [leader, follower, behind]) = trading(Cluster::new());
+    cluster.stop(behind);
+    send_two_pipelined_orders(&mut cluster, &mut clients, leader);
+    assert_eq!(clients[1].poll().last(), Some(&b'E'), "the trade is acknowledged");
+    lose_power_and_damage(&mut cluster.nodes[leader], 1, RECORDS);
+    lose_power_and_damage(&mut cluster.nodes[follower], 0, RECORDS);
+    let damaged = first_segment(&cluster.nodes[leader]);
+    [leader, behind].into_iter().for_each(|at| cluster.nodes[at].start());
+    cluster.run_for(LATE);
+    assert!(first_segment(&cluster.nodes[leader]) == damaged, "the log was truncated");
+    cluster.nodes[follower].start();
+    assert_resumes(&mut cluster, clients, 3);
+}
+
+#[test]
+fn a_torn_write_with_an_intact_batch_after_it_needs_no_operator() {
+    let (mut cluster, mut clients, [leader, first, second]) = trading(Cluster::new());
+    [first, second].into_iter().for_each(|at| lose_power_and_flip(&mut cluster.nodes[at], 1_000));
+    send_two_pipelined_orders(&mut cluster, &mut clients, leader);
+    lose_power_and_damage(&mut cluster.nodes[leader], 1, HEADER);
+    cluster.nodes.iter_mut().for_each(Node::start);
+    assert_resumes(&mut cluster, clients, 2);
+}
+
+/// Without an intact copy, a node keeps the batches after the damage. If there are none, it reports the loss.
+#[test]
+fn a_committed_batch_that_is_damaged_on_every_disk_stops_the_cluster() {
+    for later in [0, 2] {
+        let (mut cluster, mut clients, nodes) = trading(Cluster::new());
+        (2..=3).for_each(|trades| cluster.trade(&mut clients, trades));
+        cluster.run_for(LONG);
+        cluster.nodes.iter_mut().for_each(|node| lose_power_and_damage(node, later, HEADER));
+        let damaged = cluster.nodes.iter().map(first_segment).collect::<Vec<_>>();
+        cluster.nodes.iter_mut().for_each(Node::start);
+        cluster.run_for(LATE);
+        assert_eq!(cluster.leader(), None);
+        for at in nodes {
+            match later {
+                0 => assert!(has_problem(&mut cluster, at, MemberView::DATA_LOSS)),
+                _ => assert!(first_segment(&cluster.nodes[at]) == damaged[at], "the log was truncated"),
+            }
+        }
+    }
+}
+
+/// Regression: after a site switch, the sole voter's log was damaged in a power loss. It truncated acknowledged batches that its standbys
+/// had. Then it either replaced them, or waited for a forced promotion.
+#[test]
+fn a_sole_voter_waits_for_a_standby_and_repairs_its_log() {
+    for later in [0, 1] {
+        let mut venue = Venue::with_standby();
+        let leader = venue.cluster.leader().unwrap();
+        let moved = venue.cluster.command(leader, switch_to(4));
+        assert!(matches!(moved, Outcome::Ok(_)), "{moved:?}");
+        venue.await_standby();
+        venue.log_in_at(STANDBY);
+        venue.cluster.run_for(LONG);
+        venue.trade();
+        let cluster = &mut venue.cluster;
+        cluster.await_convergence();
+        cluster.run_for(Duration::from_millis(10));
+        cluster.nodes[..STANDBY].iter_mut().for_each(Node::lose_power);
+        lose_power_and_damage(&mut cluster.nodes[STANDBY], later, RECORDS);
+        cluster.nodes[STANDBY].start();
+        cluster.run_for(LATE);
+        assert_eq!(cluster.leader(), None);
+        cluster.nodes[0].start();
+        assert_resumes(cluster, venue.clients, venue.trades + 1);
+    }
+}
+
+/// Regression: the only node truncated its damaged last batch, although the continuous backup had it.
+#[test]
+fn the_last_batch_is_restored_from_the_continuous_backup() {
+    let mut cluster = Cluster::of(&[1], |config| config.archive.continuous = true);
+    (cluster.nodes[0].running, cluster.nodes[0].archive) = (None, Some(MemoryStorage::new()));
+    cluster.nodes[0].start();
+    let (mut cluster, clients, _) = trading(cluster);
+    cluster.run_for(LONG);
+    let last = newest_batches(&cluster.nodes[0])[0];
+    lose_power_and_damage(&mut cluster.nodes[0], 0, HEADER);
+    cluster.nodes[0].start();
+    assert_resumes(&mut cluster, clients, 2);
+    assert!(newest_batches(&cluster.nodes[0]).contains(&last));
 }

@@ -1,6 +1,6 @@
 //! Test harness: a cluster of complete nodes, stepped on one thread.
 
-use super::stepped::{Client, Environment, SESSION_MARK, STEP, TEN_O_CLOCK_NS, config_text, formatted};
+use super::stepped::{Client, Environment, Repairing, SESSION_MARK, STEP, TEN_O_CLOCK_NS, config_text, formatted};
 use lockstep_api::admin::protocol::{ClusterView, Command, Outcome, Request};
 use lockstep_api::config::{AgentName, Config, JOURNAL_DIRECTORY};
 use lockstep_cluster::keys::{ClusterKeys, Keyring};
@@ -39,6 +39,8 @@ pub struct Node {
     pub machine: Arc<SimulatedMachine>,
     pub host: MemoryHost,
     pub running: Option<SteppedNode<MemoryStorage>>,
+    /// Runs instead of the node after its recovery has failed.
+    pub repairing: Option<Repairing>,
     /// An agent that is not stepped, as if its disk or core had hung.
     pub hanging: Option<AgentName>,
     /// The name of a worker that is not stepped.
@@ -103,6 +105,7 @@ impl Node {
             machine: Arc::new(machine),
             host: MemoryHost { network: network.clone(), address: host(id).into() },
             running: None,
+            repairing: None,
             hanging: None,
             hanging_worker: None,
             may_exit: false,
@@ -120,7 +123,7 @@ impl Node {
 
     /// Simulates a power loss: the log buffer is lost, and the disk keeps every completed write.
     pub fn lose_power(&mut self) {
-        self.running = None;
+        (self.running, self.repairing) = (None, None);
         let memory = tempfile::tempdir().unwrap();
         let before = std::mem::replace(&mut self.memory, memory);
         let file = std::fs::read_to_string(before.path().join("venue.toml")).unwrap();
@@ -148,13 +151,14 @@ impl Node {
             memory: &self.memory,
             archive: self.archive.clone(),
         };
-        let started = AssertUnwindSafe(|| environment.start(Some(self.keys.clone()), change));
-        self.running = match catch_unwind(started) {
-            Ok(running) => Some(running),
+        let started = AssertUnwindSafe(|| environment.try_start(Some(self.keys.clone()), change));
+        (self.running, self.repairing) = match catch_unwind(started) {
+            Ok(Ok(running)) => (Some(running), None),
+            Ok(Err(repairing)) => (None, Some(repairing)),
             Err(panic) => {
                 note_poison(&self.disk, &self.machine, panic);
                 self.aborts += 1;
-                None
+                (None, None)
             }
         };
     }
@@ -162,6 +166,17 @@ impl Node {
     /// Runs everything that is due, except the hung agent or worker.
     fn cycle(&mut self) {
         let now = self.machine.now();
+        match self.repairing.as_mut().map(|repairing| repairing.do_work(now)) {
+            None | Some(Ok(None)) => {}
+            Some(Ok(Some(_))) => {
+                self.repairing = None;
+                return self.start();
+            }
+            Some(Err(fatal)) => {
+                assert!(self.may_exit, "node {}: {fatal}", self.id);
+                (self.repairing, self.exit) = (None, Some(fatal));
+            }
+        }
         let Some(running) = &mut self.running else {
             return;
         };

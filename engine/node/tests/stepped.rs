@@ -8,8 +8,9 @@ use lockstep_core::StateMachine;
 use lockstep_journal::directory::{self, FormatOptions};
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_journal::{ClusterId, JournalId, TimelineId};
-use lockstep_net::{MemoryNetwork, MemoryStream};
+use lockstep_net::{MemoryDriver, MemoryNetwork, MemoryStream};
 use lockstep_node::pipeline::{Parts, Pipeline, WorkerParts};
+use lockstep_node::repair::RepairingNode;
 use lockstep_node::stepped::SteppedNode;
 use lockstep_order_entry::MemoryHost;
 use lockstep_pipeline::status::FinalState;
@@ -68,6 +69,8 @@ pub fn format<S: Storage>(disk: S, cluster: u8, journal: u8) -> S {
     disk
 }
 
+pub type Repairing<S = MemoryStorage> = Box<RepairingNode<S, MemoryDriver>>;
+
 /// What a node needs to start. Counters and the log buffer are real files in `memory`.
 pub struct Environment<'a, S = MemoryStorage> {
     pub config: &'a Config,
@@ -85,6 +88,15 @@ impl<S: Storage> Environment<'_, S> {
         cluster_key: Option<ClusterKeys>,
         change: impl FnOnce(StateMachine) -> StateMachine,
     ) -> SteppedNode<S> {
+        self.try_start(cluster_key, change).expect("the journal needs no repair")
+    }
+
+    /// Like [`Self::start`]. The error runs instead of the node, which must then be started again.
+    pub fn try_start(
+        &self,
+        cluster_key: Option<ClusterKeys>,
+        change: impl FnOnce(StateMachine) -> StateMachine,
+    ) -> Result<SteppedNode<S>, Repairing<S>> {
         let mut parts = Parts {
             platform: Arc::clone(self.machine) as _,
             network: self.host.clone(),
@@ -96,7 +108,10 @@ impl<S: Storage> Environment<'_, S> {
             gateway_keys: Some(Default::default()),
         };
         let counters = Counters::create(&self.memory.path().join("counters")).unwrap();
-        let mut recovered = parts.recover(self.config, self.disk).unwrap();
+        let mut recovered = parts.try_recover(self.config, self.disk).map_err(|failure| {
+            let files = (self.disk, self.archive.clone());
+            Box::new(RepairingNode::new(self.config, &parts, files, failure, &counters).unwrap())
+        })?;
         recovered.machine = change(recovered.machine);
         let mut workers = WorkerParts::none();
         workers.archiver.archive.clone_from(&self.archive);
@@ -107,7 +122,7 @@ impl<S: Storage> Environment<'_, S> {
             workers.archiver.default_parent = Some(self.disk.clone());
         }
         let pipeline = Pipeline::new(self.config, recovered, parts, workers, &counters).unwrap();
-        SteppedNode::new(pipeline).unwrap()
+        Ok(SteppedNode::new(pipeline).unwrap())
     }
 }
 

@@ -238,7 +238,7 @@ pub fn open_fatal(error: &OpenError) -> Fatal {
         OpenError::Recovery(source) => recovery_code(source),
         OpenError::HardState(source) => hard_state_code(source),
         OpenError::Storage(source) => storage_code(source),
-        OpenError::LeftBehind { .. } => ExitCode::JournalDamaged,
+        OpenError::LeftBehind { .. } | OpenError::AmbiguousTail(_) => ExitCode::JournalDamaged,
         OpenError::Ids(_) => ExitCode::Setup,
         OpenError::NotApplied => ExitCode::JournalDamaged,
     };

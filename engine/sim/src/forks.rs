@@ -5,10 +5,11 @@ use crate::auditor::Auditor;
 use crate::invariant::{Invariant, Violation};
 use crate::message::{Key, StreamMessage};
 use lockstep_api::config::JOURNAL_DIRECTORY;
+use lockstep_journal::LogTail;
 use lockstep_journal::directory::read_meta;
-use lockstep_journal::recovery::{CommitMode, RecoveryError, RecoveryOptions, cut_at, recover};
+use lockstep_journal::reader::{JournalReader, ReadOptions};
+use lockstep_journal::recovery::cut_at;
 use lockstep_journal::storage::{MemoryStorage, Storage};
-use lockstep_journal::{BootId, LogTail};
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 
@@ -73,21 +74,12 @@ impl Meanings {
     }
 }
 
-/// What `journal repair --cut-at` does to a single node's log that is damaged after a power cut.
+/// What `journal repair --cut-at` does to a log that is damaged after a power cut.
 pub fn cut_at_damage(disk: &MemoryStorage) -> Result<(), Box<dyn Error>> {
     let journal = disk.open_directory(JOURNAL_DIRECTORY)?;
     let meta = read_meta(&journal)?;
-    let options = RecoveryOptions {
-        from: LogTail::EMPTY,
-        witness_index: 0,
-        commit_mode: CommitMode::SingleNode,
-        held_sequence: u64::MAX,
-        boot_id: BootId::ZERO,
-        log_buffer: None,
-    };
-    let Err(RecoveryError::Damaged(damage)) = recover(&journal, &meta, &options) else {
-        return Err("no batch is damaged".into());
-    };
-    cut_at(&journal, &meta, &LogTail::EMPTY, damage.position, 0)?;
+    let mut reader = JournalReader::new(journal.clone(), &meta, ReadOptions::ALL);
+    while reader.next_batch()?.is_some() {}
+    cut_at(&journal, &meta, &LogTail::EMPTY, reader.tail().position, 0)?.ok_or("no batch is damaged")?;
     Ok(())
 }

@@ -85,6 +85,8 @@ pub struct Machine {
     counters: Option<Counters>,
     /// Whether a start may meet damage. Otherwise that is an exit, which the run must explain.
     pub may_repair: bool,
+    /// Whether the power was cut since the last recovery. A replica may then need its peers to tell a torn write from damage.
+    has_lost_power: bool,
     /// Runs instead of the node after its recovery has failed.
     repairing: Option<RepairingNode<FaultyStorage, MemoryDriver>>,
     /// The log of that node, in a cluster.
@@ -181,6 +183,7 @@ impl Machine {
             node: None,
             counters: None,
             may_repair: false,
+            has_lost_power: false,
             repairing: None,
             log: None,
             has_stale_file: false,
@@ -324,13 +327,14 @@ impl Machine {
             .map_err(|e| Fatal::new(ExitCode::Setup, format!("counters: {e}")))?;
         let recovered = match parts.try_recover(&self.config, &self.disk) {
             Ok(recovered) => recovered,
-            Err(failure) if self.may_repair => {
+            Err(failure) if self.may_repair || self.has_lost_power && self.config.cluster.is_enabled() => {
                 let files = (&self.disk, None);
                 self.repairing = Some(RepairingNode::new(&self.config, &parts, files, failure, &counters)?);
                 return Ok(None);
             }
             Err(failure) => return Err(failure.fatal),
         };
+        self.has_lost_power = false;
         let machine = &recovered.machine;
         let sessions = machine.sessions().map(|s| (s.session.0, s.next_outbound.0));
         let recovery = Recovery {
@@ -428,7 +432,7 @@ impl Machine {
     pub fn cut_power(&mut self) -> std::io::Result<()> {
         self.network.power_off(self.host);
         self.kill();
-        self.disk = self.disk.after_power_cut();
+        (self.disk, self.has_lost_power) = (self.disk.after_power_cut(), true);
         self.ended_hangs = self.hangs();
         self.memory = memory_directory()?;
         let wall_ns = self.platform.wall_ns();

@@ -169,6 +169,15 @@ pub const SCENARIOS: &[Scenario] = &[
         ..PLAIN
     },
     Scenario {
+        name: "blackout",
+        about: "three nodes lose power at once and are damaged; with one intact copy of each batch they need no operator",
+        faults: &[Blackout, Kill, Stop, Network, Clients, Transfers],
+        essential: &[Blackout],
+        kill_interval: Some(Duration::from_secs(20)),
+        nodes: 3,
+        ..PLAIN
+    },
+    Scenario {
         name: "poison",
         about: "poison records abort every node of a cluster, and an operator skips them",
         faults: &[Kill, PowerCut, Stop, Clients, Operator, Poison],

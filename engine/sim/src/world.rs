@@ -4,6 +4,7 @@
 //! part once. Faults are injected between steps. A venue is a single node or a cluster.
 
 mod addresses;
+mod blackout;
 mod cluster;
 mod commands;
 pub mod faults;
@@ -111,7 +112,8 @@ impl World {
         trace.note(format_args!("faults: {}", names.join(", ")));
         // In a cluster, `replicated` is safe if no host loses power.
         let has_commands = scenario.faults.contains(&FaultKind::AimedCrash);
-        let loses_power = [FaultKind::PowerCut, FaultKind::RollPowerLoss].iter().any(|kind| chosen.contains(kind));
+        let power_losses = [FaultKind::PowerCut, FaultKind::RollPowerLoss, FaultKind::Blackout];
+        let loses_power = power_losses.iter().any(|kind| chosen.contains(kind));
         let may_replicate = scenario.nodes > 1 && !loses_power && !has_commands;
         let policy =
             if may_replicate && random.happens(50) { AcknowledgementPolicy::Replicated } else { scenario.policy };
@@ -330,10 +332,7 @@ impl World {
 
     fn step_node(&mut self, at: usize) -> Result<usize, Violation> {
         if self.machines[at].is_repairing() {
-            if let Err(fatal) = self.machines[at].step_repair() {
-                self.node_ended(at, &fatal)?;
-            }
-            return Ok(0);
+            return self.step_repair(at).map(|()| 0);
         }
         if self.machines[at].node.is_none() {
             if self.now_ns >= self.start_ns[at] && self.machines[at].role == Role::Node {
@@ -350,6 +349,19 @@ impl World {
             self.finish(at)?;
         }
         Ok(work)
+    }
+
+    fn step_repair(&mut self, at: usize) -> Result<(), Violation> {
+        let writes = self.machines[at].disk.inner().write_count();
+        if let Err(fatal) = self.machines[at].step_repair() {
+            return self.node_ended(at, &fatal);
+        }
+        let disk = &self.machines[at].disk;
+        let has_blackouts = || self.faults.iter().any(|due| due.kind == FaultKind::Blackout);
+        if !disk.has_power() || disk.inner().write_count() > writes && has_blackouts() && self.random.happens(20) {
+            return self.cut_power(at);
+        }
+        self.cut_if_site_is_lost(at)
     }
 
     /// Starts a node, as a supervisor does. Then the auditor checks its state.

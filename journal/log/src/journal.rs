@@ -10,7 +10,9 @@ use crate::directory::{
 };
 use crate::log_buffer::{DEFAULT_DIRECTORY, Owner, PreviousLogBuffer};
 use crate::reader::{JournalReader, ReadOptions};
-use crate::recovery::{Applied, CommitMode, Recovery, RecoveryError, RecoveryOptions, read_log, recover_with_progress};
+use crate::recovery::{
+    AmbiguousTail, Applied, CommitMode, Recovery, RecoveryError, RecoveryOptions, read_log, recover_with_progress,
+};
 use crate::segment::{SegmentPreparer, SegmentSupply};
 use crate::storage::{FileId, Storage, StorageError};
 use crate::writer::JournalWriter;
@@ -65,6 +67,8 @@ pub struct StartOptions {
     /// In a cluster: the batch with this sequence number and later ones are not applied, but are
     /// republished in the log buffer; `u64::MAX` = none.
     pub held_sequence: u64,
+    /// Whether a continuous backup may have the last batches. See [`OpenError::AmbiguousTail`].
+    pub has_backup: bool,
 }
 
 /// The end of the batches on disk that recovery has verified and that may be applied.
@@ -152,6 +156,9 @@ pub enum OpenError {
     /// Recovery rejected the log.
     #[error(transparent)]
     Recovery(#[from] RecoveryError),
+    /// The log is unchanged, because a peer or the backup may have an intact copy. Repair or truncate it, and start again.
+    #[error(transparent)]
+    AmbiguousTail(Box<AmbiguousTail>),
     /// The hard state could not be read or stored.
     #[error(transparent)]
     HardState(#[from] HardStateError),
@@ -405,6 +412,10 @@ fn recover_and_apply<S: Storage>(
     }
     directory.remove_unfinished()?;
     record_loss(storage, meta, &recovery, loss_term)?;
+    let has_other_copy = |tail: &mut AmbiguousTail| options.has_backup || tail.needs_peers(&recovery.hard_state);
+    if let Some(tail) = recovery.ambiguous_tail.take_if(has_other_copy) {
+        return Err(OpenError::AmbiguousTail(Box::new(tail)));
+    }
     let applied = recovery.apply(storage, meta, log_buffer)?;
     let used = previous.map(|previous| previous.path().to_owned());
     Ok((recovery, applied, used))

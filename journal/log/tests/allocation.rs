@@ -24,6 +24,7 @@ fn append_read_and_write_allocate_nothing() {
         from: LogTail::EMPTY,
         witness_index: 0,
         held_sequence: u64::MAX,
+        has_backup: false,
         commit_mode: CommitMode::SingleNode,
     };
     let journal = Journal::open(&storage, &options).unwrap();

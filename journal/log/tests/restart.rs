@@ -31,6 +31,7 @@ fn start_options(policy: AcknowledgementPolicy, ring: PathBuf) -> StartOptions {
         from: LogTail::EMPTY,
         witness_index: 0,
         held_sequence: u64::MAX,
+        has_backup: false,
         commit_mode: CommitMode::SingleNode,
     }
 }

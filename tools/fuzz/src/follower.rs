@@ -74,6 +74,7 @@ pub mod received {
                 from: LogTail::EMPTY,
                 witness_index: 0,
                 held_sequence: u64::MAX,
+                has_backup: false,
                 commit_mode: CommitMode::Cluster,
             };
             let journal = Journal::open(&formatted(), &options).expect("a new journal");

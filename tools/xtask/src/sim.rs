@@ -48,6 +48,7 @@ const SCENARIOS: &[(&str, u64, Group)] = &[
     ("upgrades", 2, Group::Cluster),
     ("addresses", 2, Group::Cluster),
     ("bit-rot", 2, Group::Cluster),
+    ("blackout", 2, Group::Cluster),
     ("feed", 2, Group::Cluster),
     ("sites", 3, Group::Sites),
     ("poison-sites", 2, Group::Sites),

@@ -143,6 +143,7 @@ impl JournalBuilder {
             from: LogTail::EMPTY,
             witness_index: 0,
             held_sequence: u64::MAX,
+            has_backup: false,
             commit_mode: CommitMode::SingleNode,
         };
         let mut journal = Journal::open(&storage, &start)?;

@@ -433,7 +433,7 @@ impl<D: Driver> Consensus for Replica<D> {
     }
 }
 
-fn removed(node: NodeId) -> Fatal {
+pub(crate) fn removed(node: NodeId) -> Fatal {
     let what = format!(
         "node {node} was removed from its cluster, permanently, by `cluster remove` or `cluster replace`. If the cluster has accepted a \
         loss, keep this journal: it may have the lost orders. To use this machine again, run `lockstep cluster add`, \

@@ -391,12 +391,12 @@ impl Peers {
         if log.raft.is_behind((Term(term), LogIndex(index))) {
             tracing::error!(
                 "cluster: node {} saw this node acknowledge batch {index} of term {term}, but the log here (last batch {}) does not \
-                 have it: the disk was rolled back or has lost writes. This node does not count towards a quorum until it has caught \
+                 have it: the disk is damaged, was rolled back or has lost writes. This node does not count towards a quorum until it has caught \
                  up. Check the disk",
                 theirs.sender(),
                 log.raft.last_index()
             );
-            log.raft.handle_disk_rollback();
+            log.raft.handle_lost_batch((Term(term), LogIndex(index)));
         }
     }
 

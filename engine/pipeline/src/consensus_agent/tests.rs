@@ -77,6 +77,7 @@ fn sequencer_stops_before_another_writer_gets_the_log() {
         from: JournalTail::EMPTY,
         witness_index: 0,
         held_sequence: u64::MAX,
+        has_backup: false,
         commit_mode: CommitMode::SingleNode,
     };
     let journal = Journal::open(&storage, &start).unwrap();

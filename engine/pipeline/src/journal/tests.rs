@@ -32,6 +32,7 @@ fn journal<S: Storage>(storage: &S, directory: &TempDir) -> Journal<S> {
         from: LogTail::EMPTY,
         witness_index: 0,
         held_sequence: u64::MAX,
+        has_backup: false,
         commit_mode: CommitMode::SingleNode,
     };
     Journal::open(storage, &start).unwrap()

@@ -175,7 +175,7 @@ impl RaftNode {
         match message.body {
             Body::PreVote(request) | Body::Vote(request) => {
                 self.learn_commit(request.commit.0, request.commit_term.0);
-                if self.takes_part_in_elections() {
+                if self.takes_part_in_elections() && !self.refuses_candidate(from, &request) {
                     self.step_request(from, message, &request);
                     self.store_vote_after_pre_vote(from, message);
                 }

@@ -5,7 +5,8 @@
 //! at least as up to date as that of every voter, so it has each committed batch of which one copy is left.
 
 use super::RaftNode;
-use crate::message::{Body, RestrictedVote, VoteReply};
+use super::follower::Recovery;
+use crate::message::{Body, RestrictedVote, VoteReply, VoteRequest};
 use crate::{LogIndex, NodeId, NodeSet, Restriction, Term};
 use raft::StateRole;
 use raft::eraftpb::MessageType;
@@ -20,13 +21,41 @@ impl RaftNode {
         self.recovery.map(|recovery| recovery.restriction)
     }
 
-    /// Handles the last batch that a peer has stored as committed. A sole voter has stored each committed batch, and its own vote is
-    /// unanimous. So if it has truncated that batch, the write was not torn, and nothing else would keep it from replacing the batch.
+    /// Handles the last batch that a peer has stored as committed. If this node has truncated its tail, no leader may be elected
+    /// without that batch.
     pub fn handle_committed_at_peer(&mut self, batch: (Term, LogIndex)) {
+        if self.restriction() == Some(Restriction::TruncatedTail) && self.is_behind(batch) {
+            self.handle_lost_batch(batch);
+        }
+    }
+
+    /// Reports a committed batch that this node has lost. If a truncated tail explains that, another voter's copy is enough
+    /// (decision 0108). A sole voter has no other, and its own vote is unanimous.
+    pub fn handle_lost_batch(&mut self, batch: (Term, LogIndex)) {
+        assert!(self.is_behind(batch), "the log has the batch");
         let is_sole_voter = self.membership.voters.as_slice() == [self.config.node] && !self.membership.is_joint();
-        if is_sole_voter && self.restriction() == Some(Restriction::TruncatedTail) && self.is_behind(batch) {
+        match &mut self.recovery {
+            Some(recovery) if recovery.restriction == Restriction::TruncatedTail && !is_sole_voter => {
+                recovery.missing = recovery.missing.max(batch);
+            }
+            _ => self.handle_disk_rollback(),
+        }
+    }
+
+    /// Whether `candidate` lacks a committed batch that this node has lost. Once all voters do, the loss needs an operator.
+    pub(super) fn refuses_candidate(&mut self, candidate: NodeId, request: &VoteRequest) -> bool {
+        let last = (request.last_term, request.last_index);
+        let is_refused = |recovery: &&mut Recovery| last < recovery.missing && recovery.chosen != Some(candidate);
+        let Some(recovery) = self.recovery.as_mut().filter(is_refused) else {
+            return false;
+        };
+        let _ = recovery.also_missing.insert(candidate);
+        let Recovery { missing, also_missing, chosen, .. } = *recovery;
+        let is_missing = |voter| voter == self.config.node || also_missing.contains(voter);
+        if chosen.is_none() && self.is_behind(missing) && self.membership.voters.iter().all(is_missing) {
             self.handle_disk_rollback();
         }
+        true
     }
 
     /// Reports that an operator has accepted the possible data loss at `chosen`, which has the longest log. This node's vote for it
@@ -107,7 +136,8 @@ impl RaftNode {
         let (voters, leaving) = (self.membership.voters, self.membership.leaving_voters);
         let mut all = voters.iter().chain(leaving.iter());
         let has_loss = |node| votes().any(|vote| *vote == (node, Some(Restriction::DataLoss)));
-        all.all(|voter| votes().any(|(node, _)| *node == voter)) && self.tolerates_loss(has_loss)
+        let is_complete = self.recovery.is_none_or(|recovery| !self.is_behind(recovery.missing));
+        is_complete && all.all(|voter| votes().any(|(node, _)| *node == voter)) && self.tolerates_loss(has_loss)
     }
 
     /// Whether every quorum has a node without data loss.

@@ -22,7 +22,7 @@ const PREEMPTION_NS_MAX: u64 = 1_000_000_000;
 /// When a kind of fault is next injected.
 #[derive(Clone, Debug)]
 pub struct Due {
-    kind: FaultKind,
+    pub kind: FaultKind,
     pub at_ns: u64,
     interval: Duration,
     random: Random,
@@ -182,6 +182,11 @@ fn inject(world: &mut World, kind: FaultKind, random: &mut Random) -> Result<(),
             world.rot(at, random);
             // So that the log has finished segments.
             world.rush_until_ns = world.now_ns + RUSH_NS / 4;
+        }
+        // A host that is down may be damaged, and its bytes would count as an intact copy.
+        FaultKind::Blackout if world.machines.iter().all(|machine| machine.node.is_some()) => {
+            world.rush(random.around(Duration::from_millis(1)))?;
+            world.black_out(random)?;
         }
         FaultKind::FullDisk => fill_disk(world, at, random),
         FaultKind::Clock => move_clock(world, at, random),

@@ -32,6 +32,9 @@ const SETTLED_NS: u64 = 1_000_000_000;
 /// Time until a connection attempt to a partitioned host is given up.
 const PROBE_NS: u64 = 1_000_000_000;
 
+/// How long the operator lets a node wait for peers that are lost.
+const REPAIR_NS: u64 = 5_000_000_000;
+
 /// What the operator is doing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Step {
@@ -140,6 +143,19 @@ impl World {
     /// Whether the node's forced promotion has been requested, and may have happened.
     pub(super) fn is_promoted(&self, at: usize) -> bool {
         self.sites.step == Step::Promote(at)
+    }
+
+    /// Truncates the log of a node that waits for a copy from a lost or fenced site. No other repair gets an operator's help.
+    pub(super) fn cut_if_site_is_lost(&mut self, at: usize) -> Result<(), Violation> {
+        let machine = &self.machines[at];
+        let is_lost = machine.history != self.sites.history || matches!(self.sites.step, Step::Promote(_));
+        if !is_lost || !machine.is_repairing() || self.now_ns < machine.since_ns + REPAIR_NS {
+            return Ok(());
+        }
+        self.trace.note(format_args!("the operator cuts the log of host {at} at the damage"));
+        self.kill(at);
+        let cut = crate::forks::cut_at_damage(self.machines[at].disk.inner());
+        cut.map_err(|e| Violation::new(Invariant::ExpectedExit, format!("no cut: {e}")))
     }
 
     /// Injects a switchover to the standbys, or the loss of the voters' site.

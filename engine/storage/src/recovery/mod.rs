@@ -222,6 +222,7 @@ impl From<OpenError> for RecoveryFailure {
             OpenError::Recovery(RecoveryError::Damaged(damage)) => {
                 Some(Missing::Log { segment: damage.tail_segment, end: damage.end() })
             }
+            OpenError::AmbiguousTail(tail) => Some(Missing::Tail(tail.clone())),
             // Nothing shows how far the log went in that segment.
             OpenError::Recovery(RecoveryError::SegmentMissing { number }) => Some(Missing::Log {
                 segment: *number,
@@ -319,6 +320,7 @@ pub fn try_recover<S: Storage>(
         witness_index: begin.witness_index,
         commit_mode: context.commit_mode,
         held_sequence: (exclusions.poison.as_ref()).map_or(u64::MAX, |poison| poison.sequence),
+        has_backup: config.archive.continuous,
     };
     let replayed = if context.uses_one_thread {
         let replay = Replay::new(begin.replayer, &mut streams, report, begun);

@@ -67,6 +67,12 @@ pub(super) struct Job<S: Storage> {
     round_progress: Option<u64>,
     /// Why each source has failed since then.
     failures: Vec<String>,
+    /// The peers among them that have responded. A timeout does not show that a peer has no copy.
+    asked: Vec<u64>,
+    /// Whether the last request to a peer got a response.
+    has_response: bool,
+    /// Whether the job has failed because no source could help, and not because of this disk.
+    is_exhausted: bool,
 }
 
 impl<S: Storage> Job<S> {
@@ -79,12 +85,20 @@ impl<S: Storage> Job<S> {
             source: Source::first(parts),
             round_progress: None,
             failures: Vec::new(),
+            asked: Vec::new(),
+            has_response: false,
+            is_exhausted: false,
         }
     }
 
     /// Whether the file needs bytes from elsewhere.
     pub fn is_damaged(&self) -> bool {
         self.round_progress.is_some()
+    }
+
+    /// After [`Outcome::Failed`]: the peers that have no intact copy. `None` if the cause is another.
+    pub fn peers_without_copy(self) -> Option<Vec<u64>> {
+        self.is_exhausted.then_some(self.asked)
     }
 
     /// See [`Check::has_reached_end`].
@@ -98,7 +112,7 @@ impl<S: Storage> Job<S> {
                 None => return Outcome::Waiting,
                 Some(FetchResponse::NoPeer) => return self.end_round(parts, window),
                 Some(FetchResponse::Chunk { node, chunk }) => {
-                    self.source = Source::peer(node);
+                    (self.source, self.has_response) = (Source::peer(node), FileName::of(chunk.at).is_some());
                     // Each source vouches only for its own bytes.
                     if node == wanted {
                         self.remote.handle_chunk(&chunk);
@@ -155,6 +169,9 @@ impl<S: Storage> Job<S> {
         if parts.has_archive() || !matches!(self.source, Source::Archive(_)) {
             self.failures.push(format!("{} {why}", self.source));
         }
+        if let (Source::Peer { node, .. }, true) = (&self.source, std::mem::take(&mut self.has_response)) {
+            self.asked.push(*node);
+        }
         self.source = match self.source {
             Source::Archive(_) if parts.is_clustered => Source::peer(0),
             Source::Peer { node, .. } if node < u64::MAX => Source::peer(node + 1),
@@ -170,6 +187,7 @@ impl<S: Storage> Job<S> {
         if self.round_progress.is_some_and(|before| progress > before) {
             (self.round_progress, self.source) = (Some(progress), Source::first(parts));
             self.failures.clear();
+            self.asked.clear();
             return Outcome::Busy;
         }
         match self.source {
@@ -195,6 +213,7 @@ impl<S: Storage> Job<S> {
     }
 
     fn fail(&mut self, window: &mut Window<S::File>) -> Outcome {
+        self.is_exhausted = true;
         let (missing, failures) = (self.check.missing(window), self.failures.join("; "));
         Outcome::Failed(format!("{missing} ({failures})"))
     }

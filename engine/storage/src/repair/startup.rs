@@ -2,15 +2,18 @@
 
 use super::RepairParts;
 use super::job::{Job, Outcome};
+use lockstep_journal::recovery::{AmbiguousTail, Finding};
 use lockstep_journal::repair::{FileName, LogEnd, SegmentCheck, SnapshotCheck, Window};
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::{LogPosition, snapshot};
 
 /// What a failed recovery lacks.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Missing {
     /// Batches between this segment and `end`.
     Log { segment: u64, end: LogEnd },
+    /// Perhaps nothing: the tail is truncated if no source can continue it.
+    Tail(Box<AmbiguousTail>),
     /// A snapshot with the log after it, or the whole log.
     StartPoint,
 }
@@ -25,6 +28,8 @@ pub enum RepairProgress {
     Repaired(FileName, String),
     /// There is nothing more to repair.
     Done,
+    /// There was nothing to repair, and the tail was truncated.
+    Truncated(Finding),
     /// No source has what this text describes. The next step tries again.
     Failed(String),
 }
@@ -56,14 +61,27 @@ pub struct StartupRepair<S: Storage> {
     /// `None` before an attempt.
     plan: Option<Plan>,
     job: Option<Job<S>>,
+    /// See [`SegmentCheck::accepting_uncommitted`]. It lasts for one attempt.
+    is_last_resort: bool,
+    has_repaired: bool,
 }
 
 impl<S: Storage> StartupRepair<S> {
     pub fn new(parts: RepairParts<S>, missing: Missing) -> Self {
-        Self { parts, missing, window: Window::default(), plan: None, job: None }
+        Self {
+            parts,
+            missing,
+            window: Window::default(),
+            plan: None,
+            job: None,
+            is_last_resort: false,
+            has_repaired: false,
+        }
     }
 
-    pub fn step(&mut self) -> Result<RepairProgress, StorageError> {
+    /// `is_enough` gets the peers that have no copy of the log's end, and whether intact batches follow the damage. It returns whether
+    /// the remaining peers need not be awaited.
+    pub fn step(&mut self, is_enough: &dyn Fn(&[u64], bool) -> bool) -> Result<RepairProgress, StorageError> {
         let Some(mut job) = self.job.take() else {
             return self.begin_job();
         };
@@ -81,10 +99,14 @@ impl<S: Storage> StartupRepair<S> {
             Outcome::Failed(why) => {
                 // A peer's uncommitted batch may have made the previous segment look complete, so the next attempt starts over.
                 self.plan = None;
-                return Ok(RepairProgress::Failed(format!("{}: {why}", job.file)));
+                let failed = RepairProgress::Failed(format!("{}: {why}", job.file));
+                return Ok(self.escalate(job.peers_without_copy(), is_enough)?.unwrap_or(failed));
             }
             Outcome::Intact => RepairProgress::Busy,
-            Outcome::Repaired(source) => RepairProgress::Repaired(job.file, source.clone()),
+            Outcome::Repaired(source) => {
+                self.has_repaired = true;
+                RepairProgress::Repaired(job.file, source.clone())
+            }
         };
         let first = self.parts.first_segment()?.unwrap_or(0);
         match (job.file, &mut self.plan) {
@@ -101,11 +123,44 @@ impl<S: Storage> StartupRepair<S> {
         Ok(progress)
     }
 
+    /// Decides what follows a failed attempt at a log whose end is unknown. `None`: another attempt, later.
+    fn escalate(
+        &mut self,
+        asked: Option<Vec<u64>>,
+        is_enough: &dyn Fn(&[u64], bool) -> bool,
+    ) -> Result<Option<RepairProgress>, StorageError> {
+        let was_last_resort = std::mem::take(&mut self.is_last_resort);
+        let has_later_batch = match &self.missing {
+            // Recovery decides again, because the tail may have moved.
+            Missing::Tail(_) if self.has_repaired => return Ok(Some(RepairProgress::Done)),
+            Missing::Tail(tail) => tail.has_later_batch,
+            Missing::Log { end: LogEnd::Unknown { .. }, .. } => true,
+            Missing::Log { .. } | Missing::StartPoint => return Ok(None),
+        };
+        if !asked.is_some_and(|asked| is_enough(&asked, has_later_batch)) {
+            return Ok(None);
+        }
+        if self.parts.is_clustered && !was_last_resort {
+            self.is_last_resort = true;
+            return Ok(Some(RepairProgress::Busy));
+        }
+        // A batch that is known to be committed is given up only by an operator.
+        let Missing::Tail(tail) = &self.missing else {
+            return Ok(None);
+        };
+        tail.truncate(&self.parts.journal, &self.parts.meta)?;
+        Ok(Some(RepairProgress::Truncated(Finding::TailCut(tail.cut))))
+    }
+
     fn begin_job(&mut self) -> Result<RepairProgress, StorageError> {
         let (parts, window) = (&self.parts, &mut self.window);
-        let plan = match (&mut self.plan, self.missing) {
+        let plan = match (&mut self.plan, &self.missing) {
             (Some(plan), _) => plan,
-            (none, Missing::Log { segment, end }) => none.insert(Plan::Forward { segment, end }),
+            (none, &Missing::Log { segment, end }) => none.insert(Plan::Forward { segment, end }),
+            (none, Missing::Tail(ambiguous)) => none.insert(Plan::Forward {
+                segment: ambiguous.tail.position.segment(parts.meta.segment_data_length),
+                end: LogEnd::Unknown { index: ambiguous.tail.index + 1 },
+            }),
             (none, Missing::StartPoint) => none.insert(Plan::Snapshots(snapshot::list(&parts.with_archive())?)),
         };
         let (number, end) = match plan {
@@ -127,6 +182,7 @@ impl<S: Storage> StartupRepair<S> {
             }
         };
         let check = SegmentCheck::new(&parts.journal, &parts.meta, number, end, window)?;
+        let check = if self.is_last_resort { check.accepting_uncommitted() } else { check };
         self.job = Some(Job::new(parts, FileName::Segment(number), check, 0));
         Ok(RepairProgress::Busy)
     }

@@ -68,6 +68,7 @@ fn options() -> StartOptions {
         from: LogTail::EMPTY,
         witness_index: 0,
         held_sequence: u64::MAX,
+        has_backup: false,
         commit_mode: CommitMode::SingleNode,
     }
 }

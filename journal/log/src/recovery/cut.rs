@@ -1,5 +1,6 @@
-//! Truncates the log at an operator's command, in cases where recovery refuses to.
+//! Truncates the log where recovery does not: at an operator's command, or after no other copy could continue it.
 
+use super::Cut;
 use super::apply::{for_each_segment, keep, zero};
 use super::remains::Remains;
 use super::walk::Walk;
@@ -8,6 +9,43 @@ use crate::segment::SegmentSource;
 use crate::storage::{Storage, StorageError};
 use crate::{LogBufferId, LogPosition, LogTail};
 use thiserror::Error;
+
+/// Invalid bytes after the last intact batch, of which nothing on this disk shows whether they are a torn write or damage to
+/// acknowledged batches (row R4, decision 0108).
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[error(
+    "the log has invalid bytes at segment {} offset {} ({}): a torn write, or damage to acknowledged batches. If the nodes that may \
+     have a copy are lost, give up the rest of the log with `lockstep journal repair {directory} --cut-at {}`",
+    .cut.segment, .cut.offset, .cut.reason, .tail.next_sequence
+)]
+pub struct AmbiguousTail {
+    /// Path of the journal directory.
+    pub directory: String,
+    /// The end of the intact log.
+    pub tail: LogTail,
+    /// The bytes after it.
+    pub cut: Cut,
+    /// Whether they include an intact batch that may belong to the log. This disk may have its only copy.
+    pub has_later_batch: bool,
+}
+
+impl AmbiguousTail {
+    /// Whether a copy on another node could prevent a loss that consensus cannot. An election covers a last batch that another voter
+    /// has (decision 0056), but neither the intact batches that a truncation destroys, nor those that only a standby has.
+    pub(crate) fn needs_peers(&self, stored: &HardState) -> bool {
+        self.has_later_batch && !stored.is_only_copy() || stored.membership.learners[0] != 0
+    }
+
+    /// Saves the bytes in a `.cut` file, and zeroes them. The log must be unchanged since the start that returned this value, which has
+    /// already restricted the node.
+    pub fn truncate<S: Storage>(&self, storage: &S, meta: &JournalMeta) -> Result<(), StorageError> {
+        let Cut { position, length, .. } = self.cut;
+        assert!(position >= self.tail.position, "a truncation of intact batches");
+        keep(storage, meta, position, length)?;
+        storage.sync_directory()?;
+        for_each_segment(storage, meta, position, length, zero)
+    }
+}
 
 /// Truncates the log at `position`, at an operator's command, after recovery has failed with
 /// [`super::RecoveryError::Damaged`]. The bytes after it are saved in a `.cut` file, whose name is

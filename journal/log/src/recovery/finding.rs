@@ -294,6 +294,12 @@ impl Damage {
     /// How far the log must be repaired before recovery can get past this damage.
     pub fn end(&self) -> LogEnd {
         let (index, position) = match self.witness {
+            // The batch may be on the peers' disks only, and they need not know that it is committed.
+            Witness::LaterBatch { commit_index, .. }
+                if self.has_peers && !self.is_end_known && !self.is_in_snapshot =>
+            {
+                return LogEnd::Unknown { index: commit_index };
+            }
             Witness::LogBufferDurable { position } => (self.index, position),
             Witness::HardState { commit_index }
             | Witness::LogBufferCommit { commit_index }

@@ -15,7 +15,7 @@ mod walk;
 
 pub use apply::Applied;
 pub(crate) use apply::read_log;
-pub use cut::{CutError, cut_at};
+pub use cut::{AmbiguousTail, CutError, cut_at};
 pub use finding::{Cut, Damage, Finding, RecoveryError, Witness};
 
 use crate::directory::{HARD_STATE_NAME, HardState, HardStateError, HardStateLoad, JournalMeta};
@@ -87,6 +87,8 @@ pub struct Recovery {
     pub owed_index: u64,
     /// See [`HardState::has_truncated_tail`]. It includes what this recovery truncates.
     pub has_truncated_tail: bool,
+    /// Set if the bytes that this recovery truncates may hold acknowledged batches.
+    pub ambiguous_tail: Option<AmbiguousTail>,
     /// The last run did not stop cleanly, and its log buffer is gone. Batches that only the log buffer had are lost.
     pub has_lost_log_buffer: bool,
     /// All findings, in the order of their discovery. After a clean stop without incidents there is only
@@ -190,6 +192,14 @@ pub(crate) fn recover_with_progress<S: Storage>(
     let is_end_proven = ring.is_some() || recovery.is_clean_stop();
     recovery.has_truncated_tail = hard_state.has_truncated_tail
         || options.commit_mode == CommitMode::Cluster && recovery.cut.is_some() && !is_end_proven;
+    // No damage yields a valid batch. If a stale one is at the tail, the next batch was never written.
+    let is_unwritten = stop.position == recovery.tail.position && matches!(stop.reason, EndReason::DoesNotFollow(_));
+    recovery.ambiguous_tail = recovery.cut.filter(|_| !is_end_proven && !is_unwritten).map(|cut| AmbiguousTail {
+        directory: storage.describe(),
+        tail: recovery.tail,
+        cut,
+        has_later_batch: remains.has_later_batch,
+    });
     // In a cluster, a new leader's batch can reach the disk before its term does.
     let (stored, log) = (recovery.hard_state.term, recovery.tail.term);
     if options.commit_mode == CommitMode::SingleNode && stored < log {
@@ -208,13 +218,12 @@ fn witness(
     remains: &Remains,
     options: &RecoveryOptions<'_>,
 ) -> Option<Witness> {
-    // The only node of a `durable` cluster commits a batch when it is on this disk, and no peer can send it again.
-    let (stored, membership) = (&recovery.hard_state, &recovery.hard_state.membership);
-    let commits_locally = membership.is_cluster() && !membership.is_replicated && stored.is_only_copy();
+    // A quorum of a `durable` cluster has stored each committed batch, so it can be restored even if this node's write was torn.
+    let membership = &recovery.hard_state.membership;
+    let is_stored = membership.is_cluster() && !membership.is_replicated;
     let (later, owed_index) = match (options.commit_mode, remains.witness) {
-        // On a replica this proves nothing: a quorum may have committed the batch before this node
-        // had stored it, and the last write was torn.
-        (CommitMode::Cluster, Some(_)) if !commits_locally && !remains.is_beyond_last_write(&recovery.tail) => {
+        // Otherwise the batch may never have been complete on any disk.
+        (CommitMode::Cluster, Some(_)) if !is_stored && !remains.is_beyond_last_write(&recovery.tail) => {
             (None, remains.last_index)
         }
         (_, later) => (later, 0),

@@ -23,6 +23,8 @@ pub(super) struct Remains {
     pub(super) witness: Option<Witness>,
     /// A later segment begins with a valid batch, and batches are missing before it.
     pub(super) has_later_segment: bool,
+    /// A valid batch would continue the log if the missing ones before it were restored.
+    pub(super) has_later_batch: bool,
 }
 
 impl Remains {
@@ -41,7 +43,7 @@ impl Remains {
             let bytes = source.log(begin)?;
             let batch = BatchView::verified(bytes, begin);
             remains.has_later_segment |= begin > tail.position && batch.is_ok_and(|b| b.header.index > tail.index + 1);
-            remains.scan_segment(bytes, begin, meta, &mut proven_index);
+            remains.scan_segment(bytes, begin, meta, tail, &mut proven_index);
         }
         Ok(remains)
     }
@@ -54,7 +56,14 @@ impl Remains {
         is_far || self.has_later_segment
     }
 
-    fn scan_segment(&mut self, bytes: &[u8], begin: LogPosition, meta: &JournalMeta, proven_index: &mut u64) {
+    fn scan_segment(
+        &mut self,
+        bytes: &[u8],
+        begin: LogPosition,
+        meta: &JournalMeta,
+        tail: &LogTail,
+        proven_index: &mut u64,
+    ) {
         for (at, line) in bytes.chunks(BATCH_ALIGNMENT as usize).enumerate() {
             if line.iter().fold(0, |sum, byte| sum | byte) == 0 {
                 continue;
@@ -70,6 +79,7 @@ impl Remains {
                 let (index, commit_index) = (view.header.index, view.header.commit_index);
                 self.valid_batches += 1;
                 self.last_index = self.last_index.max(index);
+                self.has_later_batch |= index > tail.index + 1 && view.header.term >= tail.term;
                 if commit_index > *proven_index {
                     *proven_index = commit_index;
                     self.witness = Some(Witness::LaterBatch { position, index, commit_index });

@@ -191,6 +191,7 @@ impl<'a, S: Storage> Walk<'a, S> {
             hard_state: HardState::default(),
             owed_index: 0,
             has_truncated_tail: false,
+            ambiguous_tail: None,
             has_lost_log_buffer: false,
             findings,
             pending_batches: self.taken,

@@ -2,7 +2,7 @@
 //!
 //! A fetched batch must verify and continue the log. That alone does not make it the right one: a peer may hold a batch that was never
 //! committed. So it is written only with a proof: the next intact batch of this journal chains to it, which makes it the very batch that
-//! was here, or its source has committed it.
+//! was here, or its source has committed it. The exception is [`SegmentCheck::accepting_uncommitted`].
 
 mod patch;
 mod search;
@@ -10,7 +10,7 @@ mod search;
 use super::{Check, FileName, NO_COPY, Remote, RepairError, Step, Window, if_exists};
 use crate::batch::{BATCH_HEADER_LENGTH, BatchHeader};
 use crate::bytes::all_zero;
-use crate::directory::{HardStateFile, JournalMeta, OWED_UNKNOWN};
+use crate::directory::{HardState, HardStateFile, JournalMeta, OWED_UNKNOWN};
 use crate::position::{BATCH_LENGTH_MAX, BLOCK_LENGTH};
 use crate::segment::{segment_file_length, segment_name, segment_number};
 use crate::state_sync::ChunkPosition;
@@ -35,6 +35,12 @@ pub enum LogEnd {
         /// Whether recovery will notice if the log is shorter than it was, from a clean stop or from the log buffer.
         is_final: bool,
     },
+    /// Nothing writes to the journal, and a power loss has left its end unknown. The log must reach this batch, and continues as far
+    /// as the source does.
+    Unknown {
+        /// Index of the batch.
+        index: u64,
+    },
 }
 
 impl LogEnd {
@@ -47,6 +53,7 @@ impl LogEnd {
         match self {
             Self::Running(position) => end >= position,
             Self::Stopped { index, position, .. } => last >= index && end >= position,
+            Self::Unknown { index } => last >= index,
         }
     }
 }
@@ -79,6 +86,7 @@ pub struct SegmentCheck<S: Storage> {
     next: Option<Option<BatchHeader>>,
     /// The current source has no batch after `tail` in this segment.
     is_source_at_gap: bool,
+    accepts_uncommitted: bool,
 }
 
 impl<S: Storage> SegmentCheck<S> {
@@ -110,7 +118,21 @@ impl<S: Storage> SegmentCheck<S> {
             patches,
             next: None,
             is_source_at_gap: false,
+            accepts_uncommitted: false,
         })
+    }
+
+    /// Takes any batch that continues the log, without a proof: after a power loss, no node knows that its last batches are committed.
+    /// The log is then a prefix of the source's, as after an append in Raft. But it may lack an acknowledged batch, so the node is
+    /// restricted. This is a last resort, because such a batch blocks the repair with the right one.
+    pub fn accepting_uncommitted(self) -> Self {
+        assert!(matches!(self.end, LogEnd::Unknown { .. }), "recovery would apply the batch as committed");
+        Self { accepts_uncommitted: true, ..self }
+    }
+
+    /// The source's batches up to this index need no other proof.
+    fn trusted_index(&self, remote: &Remote) -> u64 {
+        if self.accepts_uncommitted { u64::MAX } else { remote.commit_index() }
     }
 
     fn first_position(&self) -> LogPosition {
@@ -232,7 +254,7 @@ impl<S: Storage> SegmentCheck<S> {
                 Ok(Some((header, bytes))) => {
                     self.patches.push(self.offset(header.position), bytes);
                     self.tail = Some(LogTail::after(&header, header.position));
-                    if header.index <= remote.commit_index() {
+                    if header.index <= self.trusted_index(remote) {
                         self.proven = self.cursor();
                     }
                     return Ok(None);
@@ -246,7 +268,7 @@ impl<S: Storage> SegmentCheck<S> {
                 Ok(bytes) => BatchHeader::decode(bytes).ok(),
             };
             if let Some(next) = next
-                && self.proves_gap(&next, remote.commit_index(), window)?
+                && self.proves_gap(&next, self.trusted_index(remote), window)?
             {
                 return self.finish_segment(window).map(Some);
             }
@@ -273,7 +295,7 @@ impl<S: Storage> SegmentCheck<S> {
         if next.index <= commit_index {
             return Ok(!self.would_overwrite(next, self.left(), window)?);
         }
-        Ok(matches!(self.end, LogEnd::Stopped { .. }) && self.is_gap_zero(window)?)
+        Ok(!matches!(self.end, LogEnd::Running(_)) && self.is_gap_zero(window)?)
     }
 
     fn next(&mut self) -> Result<Option<BatchHeader>, StorageError> {
@@ -313,6 +335,10 @@ impl<S: Storage> SegmentCheck<S> {
         };
         if self.may_be_short() {
             self.record_possible_loss()?;
+        } else if self.accepts_uncommitted {
+            let mut file = HardStateFile::open(&self.journal, &self.meta)?;
+            let state = *file.state();
+            file.store(&HardState { has_truncated_tail: true, ..state })?;
         }
         let name = segment_name(self.number);
         match self.length {
@@ -354,7 +380,7 @@ impl<S: Storage> Check<S> for SegmentCheck<S> {
     fn step(&mut self, window: &mut Window<S::File>, remote: &mut Remote) -> Result<Step, RepairError> {
         loop {
             // If it is unknown where the log ended, everything that the source has is taken.
-            if self.has_reached_end() && !self.may_be_short() {
+            if self.has_reached_end() && !self.may_be_short() && !matches!(self.end, LogEnd::Unknown { .. }) {
                 return self.write(window);
             }
             if window.take_has_read() {

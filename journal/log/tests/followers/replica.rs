@@ -86,6 +86,7 @@ impl Replica {
             from: LogTail::EMPTY,
             witness_index: 0,
             held_sequence: u64::MAX,
+            has_backup: false,
             commit_mode: CommitMode::Cluster,
         };
         let journal = Journal::open(&self.storage, &options).unwrap();

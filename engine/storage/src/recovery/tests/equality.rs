@@ -83,6 +83,7 @@ impl Process {
             from: LogTail::EMPTY,
             witness_index: 0,
             held_sequence: u64::MAX,
+            has_backup: false,
             commit_mode: CommitMode::Cluster,
         };
         let journal = Journal::open(storage, &options).map_err(|e| e.to_string())?;

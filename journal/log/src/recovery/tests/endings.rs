@@ -339,11 +339,11 @@ fn interrupted_truncation_restricts_replica() {
 
 /// Regression: a promoted node, the only one in its cluster, found a damaged batch. It truncated
 /// all acknowledged batches after it, as if a peer could resend them, and served the same session
-/// with the shorter log.
+/// with the shorter log. A node with peers did the same in its last segment.
 #[test]
-fn r07_the_only_node_of_a_cluster_refuses_to_truncate_committed_batches() {
-    // Batch 11 is in the last segment, where a write may be torn. Batch 6 is not.
-    for (voters, index, is_refused) in [(1, 11, true), (3, 11, false), (3, 6, true)] {
+fn r07_a_cluster_node_refuses_to_truncate_committed_batches() {
+    // Batch 11 is in the last segment, where a write may be torn. Batch 6 is not. A node without members has acknowledged nothing.
+    for (voters, index, is_refused) in [(1, 11, true), (3, 11, true), (3, 6, true), (0, 11, false)] {
         let crashed = crashed_with_voters(voters);
         crashed.damage(crashed.position(index), |byte| !byte);
         let options = RecoveryOptions { commit_mode: CommitMode::Cluster, ..crashed.options(None) };

@@ -31,7 +31,7 @@ pub struct SessionConfig {
     pub id: Option<u32>,
     /// Login name: 1 to 6 letters or digits, case-insensitive.
     pub user: String,
-    /// Code of the session's firm.
+    /// Code of the session's firm. It cannot change.
     pub firm: String,
     /// Password hash as a PHC string, from `lockstep admin hash-password`. If the key is absent, the session keeps its
     /// password, and a new session cannot log in.
@@ -77,7 +77,7 @@ impl SessionConfig {
         };
         let (firm, user) = (id_of("firm", &self.firm)?, self.user.to_ascii_uppercase());
         let mut definition = current.unwrap_or(SessionDefinition::new(id, firm, padded(&user)));
-        definition.firm = firm;
+        definition.check_firm(firm)?;
         if let Some(codes) = &self.permitted_firms {
             let ids = codes.iter().map(|code| id_of("permitted_firms", code));
             let ids = permitted_firms(ids.collect::<Result<Vec<_>, _>>()?);

@@ -111,6 +111,18 @@ fn ids_are_matched_by_name_or_allocated() {
     assert_eq!(free_ids(&used, 4).collect::<Vec<_>>(), [4, 2]);
 }
 
+/// Regression: a file gave a session to another firm, which could then replay the former firm's orders and executions.
+#[test]
+fn a_session_keeps_its_firm_even_after_it_was_pruned() {
+    let mut venue = Venue::new();
+    for _ in 0..2 {
+        let error = venue.plan("[[session]]\nuser = \"BOB\"\nfirm = \"ACME\"", false).unwrap_err();
+        assert!(error.contains("line 3: session BOB: firm: session 2 keeps its firm"), "{error}");
+        venue.apply("session = [{ user = \"ALICE\", firm = \"ACME\" }]", true);
+        assert!(!venue.has_password(2));
+    }
+}
+
 #[test]
 fn drop_copy_entitlement_is_kept_changed_and_pruned() {
     let mut venue = Venue::new();
@@ -292,7 +304,7 @@ fn any_file() -> impl Strategy<Value = String> {
     values.prop_map(|(day, firm, limits, session, (messages, window), instrument)| {
         format!(
             "[day]\n{day}\n[[firm]]\ncode = \"ACME\"\n{firm}\n\
-             [[session]]\nuser = \"BOB\"\nfirm = \"ACME\"\n{limits}\n{session}\n\
+             [[session]]\nuser = \"BOB\"\nfirm = \"BETA\"\n{limits}\n{session}\n\
              throttle = {{ messages_max = {messages}, window = \"{window}ns\" }}\n\
              [[instrument]]\nsymbol = \"C\"\n{instrument}\n"
         )

@@ -76,13 +76,13 @@ pub(super) async fn session(define: &DefineSession, known: &impl VenueState) -> 
     let firm = required(firm.or(current.map(|c| c.firm)), "session", id, "firm")?;
     let user = required(user.or(current.map(|c| c.user)), "session", id, "user")?;
     let current = current.unwrap_or(SessionDefinition::new(id, firm, user));
+    current.check_firm(firm).map_err(malformed)?;
     let password = match define.password_argon2id.as_ref().map(Secret::expose) {
         None => current.password,
         Some("none") => PasswordHash::NONE,
         Some(text) => parse_hash(text).map_err(malformed)?,
     };
     let definition = SessionDefinition {
-        firm,
         user,
         password,
         permitted_firms: permitted.unwrap_or(current.permitted_firms),

@@ -371,6 +371,22 @@ fn ids_are_optional_and_renamed_only_on_request() {
     assert_eq!(machine.instruments().last().unwrap().symbol, *b"NEWR    ");
 }
 
+/// Regression: a session went to another firm, whose user then replayed the former firm's orders and executions.
+#[test]
+fn a_session_keeps_its_firm() {
+    let mut venue = Venue::new();
+    let define = |fields: &str| format!(r#"{{"define_session":{{{fields}}}}}"#);
+    let refuses = |venue: &mut Venue, fields| venue.rejects(&define(fields), ProblemCode::Malformed, "keeps its firm");
+    refuses(&mut venue, r#""id":2,"rename":true,"user":"NEW","firm":1"#);
+    refuses(&mut venue, r#""user":"BOB","firm":"ACME""#);
+    venue.accepts(&define(r#""id":2,"rename":true,"user":"OLD","firm":2,"password_argon2id":"none""#));
+    refuses(&mut venue, r#""id":2,"firm":1"#);
+    // The user's name is free now, and gets a new stream.
+    venue.accepts(&define(r#""user":"BOB","firm":1"#));
+    let bob = venue.machine.sessions().last().unwrap();
+    assert_eq!((bob.session.0, bob.firm.0, &bob.user), (3, 1, b"BOB   "));
+}
+
 #[test]
 fn missing_settings_of_a_new_entry_are_named() {
     let mut venue = Venue::new();

@@ -110,13 +110,15 @@ fn trade(cluster: &Cluster, at: usize, user_ref: u32) {
 fn stream_resumes_by_number_on_any_node_and_only_for_its_user() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let plan =
-        continuous(VenueOptions { sessions: 2, feed: Some("drop_copy_listen = \"127.0.0.1:0\"".to_owned()), ..plan() });
+        continuous(VenueOptions { sessions: 1, feed: Some("drop_copy_listen = \"127.0.0.1:0\"".to_owned()), ..plan() });
     let mut cluster = Cluster::create(binary(), temporary.path(), NODES, &plan, CLUSTER).expect("three nodes");
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
     let first = leader(&cluster);
     let directory = cluster.nodes[first].directory.clone();
     good(&directory, &["define", "firm", "--code", "BETA"]);
-    good(&directory, &["define", "session", "--id", "2", "--firm", "BETA"]);
+    let hash = hash_password(&Password::new(&directory.password).expect("a password"), HashCost::CHEAP);
+    let hash = hash.expect("a hash");
+    good(&directory, &["define", "session", "--user", "T2", "--firm", "BETA", "--password-argon2id", &hash]);
     define(&directory, ["DEMODC", "DEMO", "firms"], PASSWORD);
     define(&directory, ["RISK", "DEMO", "venue"], PASSWORD);
     let standby = add_standby(&mut cluster, first, 4);

@@ -40,7 +40,7 @@ pub struct DefineSession {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
     pub user: Option<String>,
-    /// Code or id of the session's firm. Required for a new session.
+    /// Code or id of the session's firm. Required for a new session, and cannot change.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
     pub firm: Option<IdOrName>,

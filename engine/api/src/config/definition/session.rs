@@ -145,6 +145,19 @@ impl SessionDefinition {
         })
     }
 
+    /// Checks the firm that a command or a file gives this session (decision 0112). The state machine accepts another one,
+    /// because release 0.1.0 has written such records.
+    pub fn check_firm(&self, firm: u32) -> Result<(), String> {
+        if firm == self.firm {
+            return Ok(());
+        }
+        let id = self.id;
+        Err(format!(
+            "firm: session {id} keeps its firm, because its stream has that firm's orders and trades. Define a new session; to \
+             reuse the user's name, first run `lockstep admin define session --id {id} --rename --user NAME --password-argon2id none`"
+        ))
+    }
+
     /// Overrides the fields that are set.
     pub fn with(self, fields: &SessionFields) -> Self {
         let SessionFields { cancel_on_disconnect, order_entry, self_trade_group, self_trade_mode, drop_copy } = *fields;

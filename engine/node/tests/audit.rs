@@ -169,6 +169,7 @@ fn successor_records_transfer_from_leader_with_full_log_buffer() {
     let leader = cluster.leader().unwrap();
     cluster.nodes[leader].hanging = Some(AgentName::Journal);
     let mut orders = 0;
+    buyer.quantity = 1;
     cluster.run("a full log buffer", |cluster| {
         for _ in 0..50 {
             orders += 1;

@@ -58,7 +58,8 @@ fn single_node(change: impl Fn(&mut Config)) -> (Cluster, Client) {
         change(config);
     });
     venue.run("listening", |venue| venue.nodes[0].status().unwrap().listening().is_some());
-    let [client, _] = venue.log_in_at(0, Default::default());
+    let [mut client, _] = venue.log_in_at(0, Default::default());
+    client.quantity = 1;
     venue.run_for(PROMPT);
     (venue, client)
 }

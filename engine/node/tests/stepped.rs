@@ -230,6 +230,8 @@ pub struct Client {
     unsent: Vec<u8>,
     /// The client order id of the next order.
     client_order_id: [u8; 14],
+    /// The quantity of the next orders. With 1, the request window admits enough of them to fill a buffer.
+    pub quantity: u32,
     bytes: Vec<u8>,
     /// Payloads of all sequenced messages, across connections. A session on a later timeline begins
     /// with [`SESSION_MARK`] and its name.
@@ -267,6 +269,7 @@ impl Client {
             stream: network.connect(CLIENTS, address),
             unsent: request[..length].to_vec(),
             client_order_id: [b' '; 14],
+            quantity: 100,
             bytes: Vec::new(),
             messages,
             is_logged_in: false,
@@ -295,7 +298,7 @@ impl Client {
         self.client_order_id = [b' '; 14];
     }
 
-    fn order_with(&mut self, user_ref_num: u32, side: u8, options: &AppendageBuffer) {
+    pub fn order_with(&mut self, user_ref_num: u32, side: u8, options: &AppendageBuffer) {
         self.order_where(user_ref_num, side, options, |_| ());
     }
 
@@ -310,7 +313,7 @@ impl Client {
         let mut order = EnterOrder {
             user_ref_num,
             side,
-            quantity: 100,
+            quantity: self.quantity,
             symbol: *b"AAAA    ",
             price: Price(10_000),
             time_in_force: b'0',

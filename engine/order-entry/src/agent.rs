@@ -96,7 +96,7 @@ impl<S: StreamSource, N: Network> Agent for OrderEntryAgent<S, N> {
         let mut work = self.order_entry.do_work(now.monotonic_ns, connections)?;
         self.driver.flush();
         let times = &self.setup.status.batch_times;
-        self.order_entry.handle_flushed(times);
+        self.order_entry.handle_flushed(times, self.driver.connections());
         work += self.driver.poll(&mut Callbacks { order_entry: &mut self.order_entry });
         if work != 0 {
             self.setup.status.wakers.wake(AgentName::Sequencer);

@@ -1,8 +1,8 @@
 //! Delivers sequenced messages and control events from the egress ring to connections. Lagging
 //! clients are served from their stream file.
 
-use super::link;
 use super::{AcceptedLogin, Connection, OrderEntry, Out, StreamSource, Waiting};
+use super::{link, rate_limit};
 use lockstep_net::ConnectionId;
 use lockstep_pipeline::egress::{self, Message, TAG_CONTROL, TAG_MESSAGE};
 use lockstep_record::event::{ConnectionEnd, Control, LoginRejectReason};
@@ -12,6 +12,7 @@ use lockstep_runtime::event_log::{DisconnectCause, LoginRefusal};
 use lockstep_runtime::fatal::Fatal;
 use lockstep_storage::streams::StreamDay;
 use lockstep_wire::link::{NodePacket, Refusal};
+use lockstep_wire::ouch::outbound::removes_liquidity;
 use lockstep_wire::soup;
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -337,6 +338,9 @@ fn deliver(
     let Some(connection) = connections[slot as usize].as_mut() else {
         return false;
     };
+    if removes_liquidity(message.packet) && connection.window.count_execution() {
+        rate_limit::charge_execution(connection, now_ns);
+    }
     if connection.lagging || connection.next_to_send != message.number.0 {
         return false;
     }

@@ -1,7 +1,7 @@
 //! Turns the bytes of a connection into command records.
 
 use super::link::Origin;
-use super::{OrderEntry, Out, StreamSource, Waiting, reason};
+use super::{OrderEntry, Out, StreamSource, Waiting, reason, window};
 use lockstep_net::ConnectionId;
 use lockstep_record::command::Logout;
 use lockstep_record::{
@@ -23,9 +23,11 @@ impl<S: StreamSource> OrderEntry<S> {
     /// The driver offers the rest again: a partial packet, or everything while the connection is
     /// paused.
     pub fn handle_received(&mut self, id: ConnectionId, bytes: &[u8], out: &mut impl Out) -> usize {
+        let answered = self.answered;
         let Some(connection) = self.connection(id) else {
             return bytes.len();
         };
+        connection.window.release(answered);
         let (origin, stalled_since_ns) = (connection.origin, connection.stalled_since_ns);
         let received_ns = stalled_since_ns.unwrap_or(self.polled_ns);
         let (first_frame, before) = (self.ingress.frames(), self.counters.messages_in.get());
@@ -123,6 +125,12 @@ impl<S: StreamSource> OrderEntry<S> {
             self.slow_down(id, out);
             return Some(false);
         }
+        let (weight, frame) = (window::weight(&message), self.ingress.frames());
+        if !connection.window.admits(weight) {
+            connection.stalled_since_ns.get_or_insert(self.polled_ns);
+            self.await_window(id, out);
+            return Some(false);
+        }
         // Freed ring space goes to the connection that has waited longest.
         let must_wait = !self.stalled.is_empty() && !connection.has_priority;
         let space = if must_wait { None } else { self.ingress.claim(RECORD_LENGTH_MAX) };
@@ -134,6 +142,7 @@ impl<S: StreamSource> OrderEntry<S> {
             return Some(false);
         };
         self.rate_limiter.count(connection, now_ns);
+        connection.window.add(weight, frame);
         let mut length = message.write_record(source, space);
         if IS_STALE {
             length = mark_stale(space, length);

@@ -1,10 +1,10 @@
 //! Records the latency of each client request in the histograms (decision 0093).
 //!
-//! Order entry knows when it received the requests in the ingress ring, and when it sent their responses. [`BatchTimes`]
+//! Order entry knows when it received the requests in the ingress ring, and when it sent their responses. `BatchTimes`
 //! supplies the times in between. The two are joined by frame number after the responses have left, so no response waits
 //! for its own measurement.
 
-use lockstep_pipeline::batch_times::{BatchTimes, TIMED_BATCHES_MAX, TimedBatch};
+use lockstep_pipeline::batch_times::{TIMED_BATCHES_MAX, TimedBatch};
 use lockstep_runtime::counters::{Counters, HistogramCells, STAGES};
 use lockstep_runtime::histogram;
 use std::collections::VecDeque;
@@ -60,19 +60,9 @@ impl LatencyRecorder {
         self.receipts.clear();
     }
 
-    /// Records the batches whose messages are all among the first `egress_frames` frames, which have just been sent. Returns
-    /// the time, if there was such a batch.
-    #[inline]
-    pub fn handle_sent(&mut self, times: &BatchTimes, egress_frames: u64) -> Option<u64> {
-        let mut sent_ns = None;
-        while let Some(batch) = times.poll_delivered(egress_frames) {
-            self.record_batch(&batch, *sent_ns.get_or_insert_with(|| times.clock_ns()));
-        }
-        sent_ns
-    }
-
+    /// Records a batch whose messages have just been sent.
     #[inline(never)]
-    fn record_batch(&mut self, batch: &TimedBatch, sent_ns: u64) {
+    pub fn record_batch(&mut self, batch: &TimedBatch, sent_ns: u64) {
         let Range { start, end } = batch.ingress_frames;
         while let Some(receipt) = self.receipts.front_mut()
             && receipt.frames.start < end

@@ -27,6 +27,7 @@ mod rolled;
 #[cfg(test)]
 mod tests;
 mod watch;
+mod window;
 
 pub use agent::{OrderEntryAgent, OrderEntrySetup};
 use lockstep_api::config::{LoginsConfig, SPARE_CONNECTIONS};
@@ -59,6 +60,7 @@ use rate_limit::RateLimiter;
 use rolled::PastReads;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
+use window::Window;
 use zeroize::Zeroizing;
 
 /// The operations that order entry performs on connections. The driver implements them.
@@ -120,9 +122,10 @@ struct Connection {
     /// Set once the client has finished sending. Its logout follows all its orders into the log.
     leaving: Option<DisconnectCause>,
     paused: bool,
-    /// The time until which its requests so far have consumed its rate limit (monotonic ns, see
+    /// The time until which its requests and executions so far have consumed its rate limit (monotonic ns, see
     /// `rate_limit.rs`).
     paid_until_ns: u64,
+    window: Window,
     /// True if the connection was just resumed. It may write although other connections are
     /// stalled.
     has_priority: bool,
@@ -264,6 +267,10 @@ pub struct OrderEntry<S> {
     /// for it. They resume in this order.
     stalled: VecDeque<ConnectionId>,
     rate_limiter: RateLimiter,
+    /// The responses to all frames of the ingress ring before this one have been delivered.
+    answered: u64,
+    /// Connections paused because their window is full, each until `answered` reaches its frame. The frames ascend.
+    awaiting_window: VecDeque<(ConnectionId, u64)>,
     /// Slots of lagging connections that have send buffer space, in round-robin order.
     lagging: VecDeque<u32>,
     /// Number of lagging connections whose send buffer is full.
@@ -358,6 +365,8 @@ impl<S: StreamSource> OrderEntry<S> {
             }),
             stalled: VecDeque::with_capacity(2 * slots),
             rate_limiter: RateLimiter::new(parts.requests_max, slots),
+            answered: 0,
+            awaiting_window: VecDeque::with_capacity(2 * slots),
             lagging: VecDeque::with_capacity(2 * slots),
             lagging_blocked: 0,
             streams: parts.streams,
@@ -397,11 +406,19 @@ impl<S: StreamSource> OrderEntry<S> {
         Ok(work)
     }
 
-    /// Called between the driver's flush and its poll. Records the latency of the requests whose responses have left.
+    /// Called between the driver's flush and its poll. Records the latency of the requests whose responses have left, and
+    /// resumes the connections that waited for them.
     #[inline]
-    pub fn handle_flushed(&mut self, times: &BatchTimes) {
-        let sent_ns = self.latency.handle_sent(times, self.egress.frames());
+    pub fn handle_flushed(&mut self, times: &BatchTimes, out: &mut impl Out) {
+        let mut sent_ns = None;
+        while let Some(batch) = times.poll_delivered(self.egress.frames()) {
+            self.answered = self.answered.max(batch.ingress_frames.end);
+            self.latency.record_batch(&batch, *sent_ns.get_or_insert_with(|| times.clock_ns()));
+        }
         self.polled_ns = sent_ns.unwrap_or(self.now_ns);
+        if !self.awaiting_window.is_empty() {
+            self.reopen_windows(times, out);
+        }
     }
 
     /// Sets the term for which records are written from now on; 0 = this node does not lead.
@@ -500,6 +517,7 @@ impl<S: StreamSource> OrderEntry<S> {
             leaving: None,
             paused: false,
             paid_until_ns: 0,
+            window: Window::NEW,
             has_priority: false,
             stalled_since_ns: None,
             login: None,

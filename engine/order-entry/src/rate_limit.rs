@@ -2,7 +2,7 @@
 //!
 //! A throttle in the state machine rejects orders, but cannot limit the growth of the log, because
 //! each rejected request is a record too. This limit rejects and drops nothing: the connection is
-//! read more slowly, and TCP applies backpressure.
+//! read more slowly, and TCP applies backpressure. Excessive executions (`window.rs`) consume the same budget, also if requests do not.
 
 use super::{Connection, OrderEntry, Out, StreamSource};
 use lockstep_net::ConnectionId;
@@ -10,6 +10,8 @@ use std::collections::VecDeque;
 
 /// The permitted burst, as the time that it would take at the maximum rate.
 const BURST_NS: u64 = 100_000_000;
+/// Time that an excessive execution consumes. It is more than ten times its cost, so the engine is mostly free for others.
+const EXECUTION_NS: u64 = 10_000;
 
 #[derive(Debug)]
 pub(super) struct RateLimiter {
@@ -23,12 +25,12 @@ pub(super) struct RateLimiter {
 impl RateLimiter {
     /// `requests_max` is per second and per connection. 0: no limit.
     pub fn new(requests_max: u32, slots: usize) -> Self {
-        let (interval_ns, capacity) = match requests_max {
-            0 => (0, 0),
+        let interval_ns = match requests_max {
+            0 => 0,
             // At least 1, because 0 means no limit.
-            max => ((1_000_000_000 / u64::from(max)).max(1), 2 * slots),
+            max => (1_000_000_000 / u64::from(max)).max(1),
         };
-        Self { interval_ns, slowed: VecDeque::with_capacity(capacity) }
+        Self { interval_ns, slowed: VecDeque::with_capacity(2 * slots) }
     }
 
     /// Returns whether the connection has exhausted its burst.
@@ -43,6 +45,11 @@ impl RateLimiter {
             connection.paid_until_ns = connection.paid_until_ns.max(now_ns) + self.interval_ns;
         }
     }
+}
+
+#[cold]
+pub(super) fn charge_execution(connection: &mut Connection, now_ns: u64) {
+    connection.paid_until_ns = connection.paid_until_ns.max(now_ns) + EXECUTION_NS;
 }
 
 impl<S: StreamSource> OrderEntry<S> {

@@ -3,7 +3,7 @@
 //! Records have no room for a time, so the times travel in this side ring. The sequencer opens a slot, consensus and the
 //! engine stamp it in turn, and order entry takes it. Only the sequencer of this process opens slots, so replayed and
 //! replicated batches have none and cost no clock read. A slot is never overwritten before it is taken: while the ring is
-//! full, batches are not timed. Nothing here influences trading.
+//! full, batches are not timed. Order entry also learns here which requests are answered; the times influence nothing.
 
 use crossbeam_utils::CachePadded;
 use lockstep_record::LogIndex;
@@ -170,6 +170,11 @@ impl BatchTimes {
     fn due(&self, number: u64, turn: u64, reached: LogIndex) -> Option<&Slot> {
         let slot = self.slot(number);
         (slot.turn.load(Acquire) == turn && slot.index.load(Relaxed) <= reached.0).then_some(slot)
+    }
+
+    /// Only order entry calls this. Returns whether it has taken every timed batch.
+    pub fn is_empty(&self) -> bool {
+        self.taken.load(Relaxed) == self.sequenced.load(Relaxed)
     }
 
     /// Only order entry calls this. Takes the oldest batch, if all its messages are among the first `egress_frames` frames.

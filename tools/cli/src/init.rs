@@ -241,6 +241,20 @@ mod tests {
         assert_eq!(config.archive.keep_days, 0);
     }
 
+    /// Regression: one session's orders filled the table of price levels, and the orders of all other firms were rejected.
+    #[test]
+    fn no_session_of_a_preset_can_fill_a_shared_table() {
+        for preset in Preset::value_variants() {
+            let config = Config::parse(preset.example()).unwrap();
+            // Each order may need a price level of its own.
+            let shared = config.capacity.open_orders_max.min(config.capacity.price_levels_max);
+            for session in &config.sessions {
+                let limit = session.limits.unwrap_or_default().open_orders_max;
+                assert!((1..=shared / 20).contains(&limit), "{}: {limit} of {shared}", session.user);
+            }
+        }
+    }
+
     #[test]
     fn generates_valid_configuration_with_unique_passwords() {
         let (text, passwords) = configuration(Preset::Equities).unwrap();

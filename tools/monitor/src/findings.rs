@@ -45,7 +45,7 @@ const COUNTERS: [(Id, Side, &str); 12] = [
     (Id::ConnectionsEvicted, Side::Client, "Unauthenticated connections evicted to free a slot"),
     (Id::LoginsRejected, Side::Client, "Rejected logins"),
     (Id::Violations, Side::Client, "Protocol violations"),
-    (Id::ConnectionsThrottled, Side::Client, "Times a client exceeded its request rate"),
+    (Id::ConnectionsThrottled, Side::Client, "Times a client exceeded its rate of requests or executions"),
 ];
 
 /// `earlier` is a reading of the same run, up to a minute old. `recent` is one from a few seconds ago, if there is one.

@@ -381,3 +381,19 @@ fn a_parked_node_with_many_slots_sends_its_status_in_time() {
         assert!(harness.sent(WATCH).starts_with(&status(1)));
     }
 }
+
+/// Regression: a burst of large orders was sequenced as a whole. Here its batch is never reported, as with a full side ring.
+#[test]
+fn a_link_is_read_as_far_as_its_window_allows() {
+    let (mut harness, times) = (Harness::linked(), BatchTimes::new(None));
+    let mut order = [&b"\0\x30UO"[..], &[0; 46]].concat();
+    order[9..13].copy_from_slice(&990_000u32.to_be_bytes());
+    for admitted in [2, 4] {
+        assert_eq!(harness.feed(0, &order.repeat(99)), admitted * order.len());
+        harness.order_entry.handle_flushed(&times, &mut harness.out);
+        assert!(harness.out.paused[&id(0).0]);
+        while harness.next_record().is_some() {}
+        harness.order_entry.handle_flushed(&times, &mut harness.out);
+        assert!(!harness.out.paused[&id(0).0]);
+    }
+}

@@ -219,3 +219,24 @@ fn a_flood_of_logins_does_not_delay_other_clients() {
         assert_eq!(record, Some((Kind::ACCOUNT_QUERY, 1)));
     }
 }
+
+/// Regression: a session kept the engine busy with one expensive order after the other. The owner of the resting orders gets
+/// as many executions, and must not pause.
+#[test]
+fn only_the_aggressor_pauses_after_excessive_executions() {
+    for liquidity in *b"AR" {
+        let mut harness = Harness::new();
+        harness.log_in(0, 1, 1);
+        let mut frame = [0; egress::MESSAGE_HEADER + 39];
+        (frame[egress::MESSAGE_HEADER + 3], frame[egress::MESSAGE_HEADER + 28]) = (b'E', liquidity);
+        for number in 1..=20_000 {
+            egress::write_message_header(&mut frame, SESSION, StreamNumber(number), 39);
+            assert!(harness.engine.push(egress::TAG_MESSAGE, &frame));
+            harness.work();
+        }
+        assert_eq!(harness.feed(0, QUERY) == 0, liquidity == b'R');
+        harness.now_ns += 100_000_000;
+        harness.work();
+        assert_eq!(harness.feed(0, QUERY), QUERY.len());
+    }
+}

@@ -3,9 +3,21 @@
 use super::appendage::{Appendage, Block, LENGTH_FIELD};
 use super::error::OuchError;
 use super::message::{direction, messages};
+use crate::soup::FRAME_HEADER_LENGTH;
 use crate::table::layout;
 use core::fmt;
 use lockstep_record::{MatchNumber, OrderReference, Price};
+
+/// Whether a sequenced packet reports an execution, or a prevented self-trade, to its aggressor.
+#[inline]
+pub fn removes_liquidity(packet: &[u8]) -> bool {
+    let liquidity_at = match packet.get(FRAME_HEADER_LENGTH) {
+        Some(&Executed::TYPE) => 25,
+        Some(&SelfMatchCanceled::TYPE) => 30,
+        _ => return false,
+    };
+    packet.get(FRAME_HEADER_LENGTH + liquidity_at) == Some(&b'R')
+}
 
 messages! {
     /// `S`: the trading day or a cancel-only window begins or ends.

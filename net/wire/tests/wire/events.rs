@@ -380,3 +380,28 @@ fn longest_message_equals_outbound_limit() {
         .collect();
     assert_eq!(echoed, client);
 }
+
+#[test]
+fn only_the_aggressor_removes_liquidity() {
+    use lockstep_wire::ouch::outbound::{self, removes_liquidity};
+    let (timestamp, user_ref_num, quantity, price) = (1, 2, 3, Price(4));
+    let options = lockstep_wire::ouch::AppendageBuffer::new();
+    for liquidity in *b"RAJO" {
+        let match_number = MatchNumber(5);
+        let executed = outbound::Executed { timestamp, user_ref_num, quantity, price, liquidity, match_number };
+        let prevented = outbound::SelfMatchCanceled {
+            timestamp,
+            user_ref_num,
+            decrement: quantity,
+            reason: b'Q',
+            quantity_prevented: quantity,
+            price,
+            liquidity,
+            strategy: b'D',
+        };
+        let mut packets = [[0; 64]; 2];
+        executed.encode(options.appendage(), &mut packets[0][3..]);
+        prevented.encode(options.appendage(), &mut packets[1][3..]);
+        assert_eq!(packets.map(|packet| removes_liquidity(&packet)), [liquidity == b'R'; 2]);
+    }
+}

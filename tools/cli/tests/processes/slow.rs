@@ -84,7 +84,12 @@ fn flood_gets_backpressure_and_every_order_gets_a_response() {
         while bursts == 0 || !ring_was_full() {
             assert!(bursts < FLOODS_MAX, "C6: the ring was never full");
             let orders = bursts * FLOOD + 1..=(bursts + 1) * FLOOD;
-            let bids = orders.clone().flat_map(|user_ref| packet(&bid(user_ref)));
+            let bids = orders.clone().flat_map(|user_ref| {
+                // With a quantity of 1, the request window does not end the flood before the ring does.
+                let mut bid = bid(user_ref);
+                bid[6..10].copy_from_slice(&1u32.to_be_bytes());
+                packet(&bid)
+            });
             client.send(&bids.collect::<Vec<u8>>());
             for user_ref in orders {
                 let (number, payload) = client.receive();

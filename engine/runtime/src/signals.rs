@@ -6,7 +6,7 @@
 use lockstep_net::Waker;
 use rustix::process::Pid;
 pub use rustix::process::Signal;
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGUSR1};
+use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGTERM, SIGUSR1};
 use std::io;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,6 +34,12 @@ pub fn install() -> io::Result<()> {
 /// From now on SIGHUP is a request to stop, as when the terminal of a demo is closed.
 pub fn stop_on_hangup() -> io::Result<()> {
     register(SIGHUP, &STOP)
+}
+
+/// From now on the exit of a child wakes the registered threads too.
+pub fn wake_on_child_exit() -> io::Result<()> {
+    static UNREAD: AtomicBool = AtomicBool::new(false);
+    register(SIGCHLD, &UNREAD)
 }
 
 /// The safe interfaces of `signal_hook` cannot write to an eventfd, or need a thread.

@@ -3,10 +3,11 @@
 
 use super::units::{Bytes, Milliseconds, Unit};
 use super::{HostPort, Idle, Invalid, LogConfig, MonitorConfig, NetworkConfig, validate};
-use lockstep_runtime::counters::counters_path;
+use lockstep_runtime::counters::{CountersView, counters_path, counters_path_unresolved, resolved};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::ffi::OsStr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use toml::de::DeTable;
@@ -93,6 +94,26 @@ mod defaults {
     }
 }
 
+/// One spelling of the path of a gateway's configuration, by which commands find the gateway.
+#[derive(Clone, Debug)]
+pub struct GatewayName {
+    /// It has no symbolic links.
+    directory: PathBuf,
+    rest: PathBuf,
+}
+
+impl GatewayName {
+    pub fn metrics_file(&self) -> PathBuf {
+        counters_path_unresolved(&self.directory.join(&self.rest), None)
+    }
+
+    /// The preferred path of the control socket, such as `gateway.toml.sock` or `current.gateway.toml.sock`.
+    pub fn socket_file(&self) -> PathBuf {
+        let parts = Vec::from_iter(self.rest.iter().chain(["sock".as_ref()]));
+        self.directory.join(parts.join(OsStr::new(".")))
+    }
+}
+
 impl GatewayConfig {
     /// Reads and checks a file, and resolves its relative paths.
     #[expect(clippy::disallowed_methods, reason = "a gateway has no storage; only the real process reads this file")]
@@ -141,9 +162,28 @@ impl GatewayConfig {
         self
     }
 
-    /// The metrics file of the gateway that is configured in `file`.
+    /// The names of the gateway that is configured in `file`: one that survives a change of each symbolic link in that path,
+    /// and last the resolved path, which is the only one in release 0.1.0.
+    #[expect(clippy::disallowed_methods, reason = "a gateway has no storage; only real processes look for it")]
+    pub fn names_of(file: &Path) -> Vec<GatewayName> {
+        let file = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
+        let target = resolved(&file);
+        let name = |path: &Path, entry: &Path| {
+            let parent = entry.parent()?;
+            Some(GatewayName { directory: resolved(parent), rest: path.strip_prefix(parent).ok()?.to_owned() })
+        };
+        let links = file.ancestors().filter(|it| it.is_symlink());
+        let mut names = Vec::from_iter(links.filter_map(|link| name(&file, link)));
+        names.reverse();
+        names.extend(name(&target, &target));
+        names
+    }
+
+    /// The metrics file for a reader: that of a running gateway under any of the names, or else of one that has ended.
     pub fn metrics_file_of(file: &Path) -> PathBuf {
-        counters_path(file, None)
+        let paths = Self::names_of(file).into_iter().map(|name| name.metrics_file());
+        let found = paths.filter_map(|path| Some((CountersView::open(&path).ok()?.health().is_up(), path)));
+        found.min_by_key(|(is_up, _)| !is_up).map_or_else(|| counters_path(file, None), |(_, path)| path)
     }
 
     /// The effective configuration as TOML, with all defaults filled in.

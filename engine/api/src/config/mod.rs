@@ -40,7 +40,7 @@ pub use day::{AfterOutage, CloseAt, DayConfig, DayOpening, Weekday, ZoneName, da
 use definition::{InstrumentFields, SessionFields};
 pub use definition_file::DefinitionFile;
 pub use feed::FeedConfig;
-pub use gateway::{GATEWAY_PORT, GatewayConfig, REQUEST_BUFFER_BYTES_MIN, RelayConfig, RelayThreadConfig};
+pub use gateway::{GATEWAY_PORT, GatewayConfig, GatewayName, REQUEST_BUFFER_BYTES_MIN, RelayConfig, RelayThreadConfig};
 pub use instrument::InstrumentConfig;
 pub use invalid::{Entry, Invalid};
 pub use limits::{LimitsConfig, ThrottleConfig};

@@ -4,13 +4,13 @@
 //! begins to serve, so readers see a locked file at every moment of a handover, and never that of a failed successor.
 
 use crate::setup_fatal;
-use lockstep_api::config::GatewayConfig;
+use lockstep_api::config::{GatewayConfig, GatewayName};
 use lockstep_gateway::{Gauges, Relay, Stats};
 use lockstep_runtime::counters::{Counter, CounterId as Id, Counters, StagedFile, is_in_use, remove_orphans};
 use lockstep_runtime::event_log;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 /// A metric, the value of its label, and its source.
 type Row = (Id, &'static str, fn(&Stats, &Gauges) -> u64);
@@ -47,7 +47,7 @@ const ROWS: [Row; 26] = [
 
 /// Fails if a gateway with this configuration file is running. Call it before touching the event log's file.
 pub fn refuse_second_start(config: &GatewayConfig) -> Result<(), Fatal> {
-    if !is_in_use(&GatewayConfig::metrics_file_of(&config.file)) {
+    if !GatewayConfig::names_of(&config.file).iter().any(|name| is_in_use(&name.metrics_file())) {
         return Ok(());
     }
     let what = format!("the gateway of {} is already running; nothing was changed", config.file.display());
@@ -58,6 +58,8 @@ pub fn refuse_second_start(config: &GatewayConfig) -> Result<(), Fatal> {
 pub(super) struct Metrics {
     counters: Counters,
     path: PathBuf,
+    /// Hard links to the file, which readers find after a symbolic link to the configuration has changed.
+    aliases: Vec<PathBuf>,
     /// `None` once the file has its name, and if there is no file.
     staged: Option<StagedFile>,
     /// In the order of [`ROWS`].
@@ -70,7 +72,8 @@ impl Metrics {
     /// Creates the file under a temporary name, and directs the event log's warnings to it. As for a node, the file is not a
     /// condition of service.
     pub fn stage(config: &GatewayConfig) -> Result<Self, Fatal> {
-        let path = GatewayConfig::metrics_file_of(&config.file);
+        let mut aliases = Vec::from_iter(GatewayConfig::names_of(&config.file).iter().map(GatewayName::metrics_file));
+        let path = aliases.pop().expect("a file has a resolved path");
         path.parent().into_iter().for_each(remove_orphans);
         let (counters, staged) = match Counters::stage_for_gateway(&path, &config.file) {
             Ok((counters, staged)) => (counters, Some(staged)),
@@ -87,6 +90,7 @@ impl Metrics {
             leader: leader.map(|id| counters.counter(id)),
             counters,
             path,
+            aliases,
             staged,
         })
     }
@@ -97,8 +101,14 @@ impl Metrics {
 
     /// Replaces the file of the previous process.
     pub fn publish(&mut self) {
-        if let Some(Err(error)) = self.staged.take().map(StagedFile::publish) {
-            report(&self.path, &error);
+        match self.staged.take().map(StagedFile::publish) {
+            None => {}
+            Some(Err(error)) => report(&self.path, &error),
+            Some(Ok(())) => {
+                for alias in &self.aliases {
+                    link(&self.path, alias).unwrap_or_else(|error| report(alias, &error));
+                }
+            }
         }
     }
 
@@ -114,7 +124,15 @@ impl Metrics {
     }
 }
 
-fn report(path: &std::path::Path, error: &io::Error) {
+/// Replaces `alias` atomically.
+fn link(file: &Path, alias: &Path) -> io::Result<()> {
+    let staged = alias.with_added_extension("new");
+    let _ = fs::remove_file(&staged);
+    fs::hard_link(file, &staged)?;
+    fs::rename(staged, alias)
+}
+
+fn report(path: &Path, error: &io::Error) {
     tracing::error!(
         path = %path.display(),
         %error,

@@ -31,9 +31,10 @@ use metrics::Metrics;
 use names::NodeNames;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-pub use handover::{Control, Predecessor, request_upgrade};
+pub use handover::{Control, Predecessor, request_upgrade, stay_as_parent};
 pub use lockstep_gateway::handover::Upgraded;
 pub use metrics::refuse_second_start;
 
@@ -70,6 +71,8 @@ pub struct Host {
     waker: Waker,
     idler: Idler,
     next_tick_ns: u64,
+    /// Ends the housekeeping thread of a process that outlives its host.
+    is_retired: Arc<AtomicBool>,
 }
 
 /// The relay's settings from a configuration. Reads the key.
@@ -109,9 +112,9 @@ impl Host {
         let counters = metrics.counters();
         network.count(counters);
         let health = HealthReporter::start(counters, &platform).map_err(|e| thread_fatal("health", &e))?;
-        let page_bytes = signals::page_bytes();
+        let (page_bytes, is_retired) = (signals::page_bytes(), Arc::default());
         Housekeeping::new(counters, allocations, page_bytes, Box::new(()))
-            .and_then(|worker| start_worker(worker, &platform, &Arc::default()))
+            .and_then(|worker| start_worker(worker, &platform, &is_retired))
             .map_err(|e| thread_fatal("housekeeping", &e))?;
         let waker = Waker::new().map_err(setup_fatal("eventfd of the relay's thread"))?;
         signals::wake(vec![waker.clone()]);
@@ -136,6 +139,7 @@ impl Host {
             idler: Idler::new(config.thread.idle, parks.then(|| waker.clone()), PARK_MAX),
             waker,
             next_tick_ns: 0,
+            is_retired,
         })
     }
 

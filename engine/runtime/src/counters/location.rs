@@ -17,7 +17,12 @@ const SUFFIX: &str = ".metrics";
 ///
 /// The name is a hash of the directory's path, so a reader needs no access to the directory, which need not exist.
 pub fn counters_path(data_directory: &Path, log_buffer: Option<&Path>) -> PathBuf {
-    let hash = Sha256::digest(resolved(data_directory).as_os_str().as_bytes());
+    counters_path_unresolved(&resolved(data_directory), log_buffer)
+}
+
+/// As [`counters_path`], for an absolute path whose symbolic links are part of the name.
+pub fn counters_path_unresolved(owner: &Path, log_buffer: Option<&Path>) -> PathBuf {
+    let hash = Sha256::digest(owner.as_os_str().as_bytes());
     let id = hash[..8].iter().fold(0, |id, byte| id << 8 | u64::from(*byte));
     let memory = log_buffer.and_then(Path::parent);
     let memory = memory.unwrap_or(Path::new(lockstep_journal::log_buffer::DEFAULT_DIRECTORY));
@@ -25,7 +30,7 @@ pub fn counters_path(data_directory: &Path, log_buffer: Option<&Path>) -> PathBu
 }
 
 /// The absolute path without symbolic links, as far as it exists.
-pub(super) fn resolved(path: &Path) -> PathBuf {
+pub fn resolved(path: &Path) -> PathBuf {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let resolve = |ancestor: &Path| {
         let mut resolved = ancestor.canonicalize().ok()?;

@@ -16,7 +16,7 @@ mod warnings;
 mod writer;
 
 pub use checksums::{CHECKSUM_SLOTS, ChecksumHistory, ChecksumKind};
-pub use location::{counters_path, remove_orphans};
+pub use location::{counters_path, counters_path_unresolved, remove_orphans, resolved};
 pub use sample::{CounterValue, Metric, Sample, Series};
 pub use table::{
     CAPACITIES, COUNTERS, CounterId, DISCONNECT_CAUSES, Definition, HEALTH_FAULTS, MetricType, PEERS_MAX, QUEUES,

@@ -81,6 +81,10 @@ fn serve(arguments: &GatewayArguments, predecessor: Option<&Predecessor>) -> Res
     event_log::print(&format!("listening on {address} driver {driver}"));
     if let Some(upgraded) = control.run(&mut host)? {
         event_log::print(&upgrade::describe(&upgraded));
+        if let Some(code) = gateway::stay_as_parent(host, upgraded.pid) {
+            event_log::finish(event_log::FLUSH_TIMEOUT);
+            std::process::exit(code);
+        }
     } else {
         host.stop();
         event_log::print("stopped cleanly");
@@ -93,7 +97,7 @@ fn start(config: &GatewayConfig) -> Result<(Host, Control, SocketAddr), Fatal> {
     let mut host = Host::prepare(config, Some(lockstep_runtime::allocation::count), Start::Fresh)?;
     let control = Control::start(&host)?;
     let address = host.listen()?;
-    control.bind(config, address);
+    control.bind(address);
     host.begin();
     Ok((host, control, address))
 }

@@ -6,10 +6,9 @@
 use super::channel::Channel;
 use super::old_process::{self, Failure, Successor};
 use super::preflight::Upstream;
-use super::socket_file;
+use super::socket_file::SocketFile;
 use crate::gateway::Host;
 use crate::thread_fatal;
-use lockstep_api::config::GatewayConfig;
 use lockstep_control::admin::os::{has_hung_up, own_uid, peer_of};
 use lockstep_gateway::handover::{Message, Upgraded};
 use lockstep_net::Waker;
@@ -38,6 +37,7 @@ pub struct Control {
     jobs: Receiver<Job>,
     has_job: Arc<AtomicBool>,
     thread: JoinHandle<()>,
+    socket_file: SocketFile,
 }
 
 /// A step that needs the driver or the relay, with the way back for its result.
@@ -63,12 +63,12 @@ impl Control {
         };
         let thread = std::thread::Builder::new().name("control".to_owned()).spawn(serve);
         let thread = thread.map_err(|error| thread_fatal("control", &error))?;
-        Ok(Self { start, jobs, has_job, thread })
+        Ok(Self { start, jobs, has_job, thread, socket_file: SocketFile::of(&host.config.file) })
     }
 
     /// Binds the control socket of a gateway that listens on `listen`. The socket is not a condition of service.
-    pub fn bind(&self, config: &GatewayConfig, listen: SocketAddr) {
-        match socket_file::bind(&config.file) {
+    pub fn bind(&self, listen: SocketAddr) {
+        match self.socket_file.bind() {
             Ok(listener) => self.serve(listener, listen),
             Err(error) => tracing::warn!(
                 %error,
@@ -76,6 +76,11 @@ impl Control {
                  these directories, and restart the gateway"
             ),
         }
+    }
+
+    /// The control socket of a successor. If links lead to the configuration, its names may have changed, so it is bound again.
+    pub(super) fn rebind(&self, inherited: UnixListener) -> UnixListener {
+        if self.socket_file.has_links() { self.socket_file.bind().unwrap_or(inherited) } else { inherited }
     }
 
     pub(super) fn serve(&self, listener: UnixListener, listen: SocketAddr) {
@@ -90,7 +95,7 @@ impl Control {
         loop {
             host.run(|| self.has_job.load(Ordering::Acquire));
             if signals::stop_requested() {
-                socket_file::remove(&host.config.file);
+                self.socket_file.remove();
                 return Ok(None);
             }
             self.has_job.store(false, Ordering::Release);
@@ -227,7 +232,7 @@ fn may_upgrade(uid: u32, gateway_uid: u32) -> bool {
 /// [`ExitCode::NotRunning`], [`ExitCode::NotPermitted`], [`ExitCode::CheckFailed`] with the gateway's reason, or
 /// [`ExitCode::Unconfirmed`] if it did not respond.
 pub fn request_upgrade(config: &Path, binary: PathBuf, timeout_ms: u32) -> Result<Upgraded, Fatal> {
-    let mut gateway = Channel::new(socket_file::connect(config).map_err(|error| {
+    let mut gateway = Channel::new(SocketFile::of(config).connect().map_err(|error| {
         if error.kind() == io::ErrorKind::PermissionDenied {
             let what = format!("{error}; run the command as root or as the gateway's user");
             return Fatal::new(ExitCode::NotPermitted, what);

@@ -20,11 +20,13 @@ mod channel;
 mod control;
 mod new_process;
 mod old_process;
+mod parent;
 mod preflight;
 mod socket_file;
 
 pub use control::{Control, request_upgrade};
 pub use new_process::Predecessor;
+pub use parent::stay_as_parent;
 
 use lockstep_runtime::signals;
 

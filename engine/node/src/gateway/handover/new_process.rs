@@ -2,7 +2,7 @@
 
 use super::channel::Channel;
 use super::preflight::Upstream;
-use super::{Control, RELEASE, reach};
+use super::{Control, RELEASE, parent, reach};
 use crate::gateway::{FILES, Host, Start, settings};
 use lockstep_api::config::GatewayConfig;
 use lockstep_gateway::handover::{Message, VERSIONS, decode_connections};
@@ -54,6 +54,7 @@ impl Predecessor {
     ) -> Result<(Host, Control, SocketAddr), Fatal> {
         let failed = |error: io::Error| Fatal::new(ExitCode::Setup, format!("handover: {error}"));
         let (control_socket, listen, old_release, upstream) = self.introduce().map_err(failed)?;
+        parent::check_predecessor()?;
         check_address(config.network.listen, listen)?;
         upstream.check(&settings(config)?)?;
         self.await_detachment().map_err(failed)?;
@@ -69,6 +70,7 @@ impl Predecessor {
         host.begin();
         host.run_cycle();
         let pause_us = heartbeat_clock_ns().saturating_sub(paused_at_ns) / 1_000;
+        let control_socket = control.rebind(control_socket);
         let _ = self.channel.send(&Message::Running { pause_us });
         tracing::info!(old_release, old_pid = self.pid, connections, pause_us, "took over");
         control.serve(control_socket, listen);

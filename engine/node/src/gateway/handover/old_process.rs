@@ -2,7 +2,7 @@
 
 use super::channel::Channel;
 use super::preflight::Upstream;
-use super::{RELEASE, reach};
+use super::{RELEASE, parent, reach};
 use crate::gateway::Host;
 use lockstep_gateway::handover::{DESCRIPTORS_MAX, Message, Upgraded, VERSIONS, encode_connections};
 use lockstep_net::{Handover, Sockets};
@@ -61,19 +61,19 @@ impl Successor {
     /// Starts `binary` with the channel as its standard input, and agrees on a version. `timeout` also covers
     /// [`Self::check`] and [`Self::prepare`].
     pub fn start(binary: &Path, config: &Path, timeout: Duration) -> Result<Self, Failure> {
-        if std::process::id() == 1 {
-            let why = "the gateway is process 1 of its container, which would end with it; restart it instead";
-            return Err(Failure::Aborted(why.to_owned()));
-        }
         let failed = |error| Failure::Aborted(format!("cannot start {binary:?}: {error}"));
         let (ours, theirs) = UnixStream::pair().map_err(failed)?;
-        let child = Command::new(binary)
+        let mut command = Command::new(binary);
+        parent::prepare(&mut command).map_err(failed)?;
+        let child = command
             .args(["gateway", "--successor", "--config"])
             .arg(config)
             // With it, only this process would feed the watchdog (sd_watchdog_enabled(3)).
             .env_remove("WATCHDOG_PID")
             .stdin(OwnedFd::from(theirs))
             .spawn();
+        // It holds the child's end of the channel, which would hide the child's exit.
+        drop(command);
         let mut successor = Self {
             child: child.map_err(failed)?,
             channel: Channel::new(ours),
@@ -185,7 +185,7 @@ impl Successor {
         Some(error)
     }
 
-    /// The new process is never waited for, so that the service manager gets its exit status.
+    /// The new process is not waited for here, so that systemd or the first process gets its exit status.
     fn finish(&mut self, connections: u32) -> Result<Upgraded, Failure> {
         let pid = self.child.id();
         if let Err(error) = sd_notify::notify(&[NotifyState::MainPid(pid)]) {

@@ -4,7 +4,7 @@
 //! An abstract address, or a name in `/dev/shm`, would belong to whoever binds it first.
 
 use lockstep_api::admin::client::connect_within;
-use lockstep_api::config::GatewayConfig;
+use lockstep_api::config::{GatewayConfig, GatewayName};
 use rustix::fs::{Mode, OFlags};
 use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
@@ -16,37 +16,57 @@ use std::time::Duration;
 const RUNTIME_DIRECTORY: &str = "/run/lockstep-gateway";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Replaces the socket of a gateway that has crashed.
-pub(super) fn bind(config: &Path) -> io::Result<UnixListener> {
-    first_of(&paths_of(config), |path| {
-        let _ = std::fs::remove_file(path);
-        UnixListener::bind(path)
-    })
-}
+/// For each [name](GatewayConfig::names_of) of a gateway, two paths in the order of preference.
+#[derive(Debug)]
+pub(super) struct SocketFile(Vec<[PathBuf; 2]>);
 
-pub(super) fn connect(config: &Path) -> io::Result<UnixStream> {
-    first_of(&paths_of(config), |path| connect_within(path, CONNECT_TIMEOUT))
-}
+impl SocketFile {
+    pub fn of(config: &Path) -> Self {
+        let paths = |name: &GatewayName| {
+            let id = name.metrics_file().with_extension("sock");
+            [name.socket_file(), Path::new(RUNTIME_DIRECTORY).join(id.file_name().unwrap_or_default())]
+        };
+        Self(GatewayConfig::names_of(config).iter().map(paths).collect())
+    }
 
-pub(super) fn remove(config: &Path) {
-    for path in paths_of(config) {
-        let _ = with_short_path(&path, |path| std::fs::remove_file(path));
+    /// Whether the configuration's path has symbolic links.
+    pub fn has_links(&self) -> bool {
+        self.0.len() > 1
+    }
+
+    /// Binds the first path that works, and replaces an earlier socket there. The later names become symbolic links to it.
+    pub fn bind(&self) -> io::Result<UnixListener> {
+        let (listener, bound) = first_of(self.0.as_flattened(), |path| {
+            let _ = std::fs::remove_file(path);
+            UnixListener::bind(path)
+        })?;
+        for paths in self.0.iter().skip_while(|paths| !paths.contains(bound)).skip(1) {
+            // Without it, only commands that spell the path differently fail.
+            let _ = first_of(paths, |path| {
+                let _ = std::fs::remove_file(path);
+                std::os::unix::fs::symlink(bound, path)
+            });
+        }
+        Ok(listener)
+    }
+
+    pub fn connect(&self) -> io::Result<UnixStream> {
+        first_of(self.0.as_flattened(), |path| connect_within(path, CONNECT_TIMEOUT)).map(|(stream, _)| stream)
+    }
+
+    pub fn remove(&self) {
+        for path in self.0.as_flattened() {
+            let _ = with_short_path(path, |path| std::fs::remove_file(path));
+        }
     }
 }
 
-/// In the order of preference.
-fn paths_of(config: &Path) -> [PathBuf; 2] {
-    let resolved = config.canonicalize().unwrap_or_else(|_| config.to_owned());
-    let name = GatewayConfig::metrics_file_of(config).with_extension("sock");
-    [resolved.with_added_extension("sock"), Path::new(RUNTIME_DIRECTORY).join(name.file_name().unwrap_or_default())]
-}
-
-/// The first success of `action`. The error names all paths, and is a denial if one of them was.
-fn first_of<T>(paths: &[PathBuf], action: impl Fn(&Path) -> io::Result<T>) -> io::Result<T> {
+/// The first success of `action`, with its path. The error names all paths, and is a denial if one of them was.
+fn first_of<T>(paths: &[PathBuf], action: impl Fn(&Path) -> io::Result<T>) -> io::Result<(T, &PathBuf)> {
     let (mut kind, mut errors) = (ErrorKind::Other, Vec::new());
     for path in paths {
         let error = match with_short_path(path, &action) {
-            Ok(value) => return Ok(value),
+            Ok(value) => return Ok((value, path)),
             Err(error) => error,
         };
         if error.kind() == ErrorKind::PermissionDenied {
@@ -88,7 +108,7 @@ mod tests {
         let error = connect().unwrap_err().to_string();
         assert!(error.contains("sticky bit"), "{error}");
 
-        let gateway = first_of(&paths, |path| UnixListener::bind(path)).unwrap();
+        let (gateway, _) = first_of(&paths, |path| UnixListener::bind(path)).unwrap();
         gateway.set_nonblocking(true).unwrap();
         let _command = connect().unwrap();
         gateway.accept().unwrap();

@@ -1,6 +1,7 @@
 //! A gateway upgrades itself while its clients trade.
 
 mod faults;
+mod hosting;
 mod rig;
 
 use crate::bypass::wire;
@@ -43,12 +44,12 @@ fn clients_trade_through_upgrades_between_all_drivers() {
         load.await_progress();
     }
     slow.receive_for(b'A', 1);
-    assert!(first.finish().expect("an exit").status.success());
     let mut clients = load.finish();
     assert_eq!(rig.gateway.counter(CounterId::GatewayResumes), 0, "the links have moved, too");
-    signals::terminate(rig.await_one_process()).expect("SIGTERM");
+    signals::terminate(first.id()).expect("SIGTERM");
     clients[0].receive_until_closed();
-    wait_until("a clean stop", || rig.log().contains("stopped cleanly"));
+    assert!(first.finish().expect("an exit").status.success());
+    assert!(rig.log().contains("stopped cleanly"));
 }
 
 #[test]
@@ -169,7 +170,7 @@ fn the_service_manager_follows_the_new_process() {
     manager.expect("READY=1");
     let pid = rig.upgrade();
     manager.expect(&format!("MAINPID={pid}"));
-    // The old process has ended, and cannot have sent so many since.
+    // The old process has stopped reporting, and cannot have sent so many since.
     (0..20).for_each(|_| drop(manager.expect("WATCHDOG=1")));
 }
 

@@ -4,11 +4,13 @@ use crate::cluster::free_addresses;
 use crate::common::{Fixture, binary, plan, wait_until};
 use crate::raw::{Raw, bid, cancel, user_ref_of};
 use crate::venue::{VenueOptions, VenueProcess};
+use lockstep_runtime::counters::is_in_use;
 use lockstep_runtime::signals;
 use lockstep_testkit::child::{Running, WithDeadline};
 use lockstep_testkit::gateway::GatewayDir;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -43,21 +45,27 @@ impl Rig {
         fs::write(self.gateway.config(), text).expect("write");
     }
 
-    /// Starts the first process. Its output goes to a file, because its successors would keep a pipe open.
-    pub fn start(&self, mut command: Command) -> Running {
+    /// Starts the first process, and waits until it follows the node.
+    pub fn start(&self, command: Command) -> Running {
+        let first = self.spawn(command, &self.gateway.config());
+        self.gateway.await_leader().expect("a leader");
+        first
+    }
+
+    /// Its output goes to a file, because its successors would keep a pipe open.
+    pub fn spawn(&self, mut command: Command, config: &Path) -> Running {
         let before = self.log().len();
         let log = || {
             let file = fs::File::options().create(true).append(true).open(self.gateway.log());
             file.expect("the log")
         };
-        command.args(["gateway", "--config"]).arg(self.gateway.config());
+        command.args(["gateway", "--config"]).arg(config);
         let first = Running::spawn(command.stdin(Stdio::null()).stdout(log()).stderr(log()));
         let mut first = first.expect("a process");
         wait_until("the gateway listens", || {
             assert!(!first.has_ended().expect("wait"), "it has ended");
             self.log()[before..].contains("listening on")
         });
-        self.gateway.await_leader().expect("a leader");
         first
     }
 
@@ -107,7 +115,8 @@ impl Rig {
         let is_gateway = |pid: &u32| {
             let read = |file| fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
             let line = read("cmdline");
-            line.contains(&config) && !line.contains("\0upgrade\0") && read("comm") != "reset-watcher\n"
+            let is_other = ["reset-watcher\n", "gateway-parent\n", "unshare\n", "sh\n"].contains(&&*read("comm"));
+            line.contains(&config) && !line.contains("\0upgrade\0") && !is_other
         };
         let entries = fs::read_dir("/proc").expect("/proc").flatten();
         entries.filter_map(|it| it.file_name().to_str()?.parse().ok()).filter(is_gateway).collect()
@@ -127,7 +136,8 @@ impl Rig {
         wait_until("no gateway runs", || {
             let left = self.processes();
             left.iter().for_each(|&pid| drop(signals::kill(pid)));
-            left.is_empty()
+            // A killed process loses its command line before its lock, which would refuse the next start.
+            left.is_empty() && !is_in_use(&self.gateway.counters())
         });
     }
 

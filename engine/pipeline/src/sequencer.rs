@@ -134,10 +134,10 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
         self.tail = self.log.resume_at(lead.end);
         self.clock.resume(self.tail.timestamp);
         self.term = Some(lead.term);
-        self.status.set_sequencer_starts(self.status.sequencer_starts() + 1);
         if lead.freezes_time {
             self.status.suspension.freeze_time(lead.term);
         }
+        self.status.set_sequencer_starts(self.status.sequencer_starts() + 1);
         self.status.set_leading(self.term);
     }
 

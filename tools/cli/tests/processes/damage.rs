@@ -83,7 +83,8 @@ fn torn_tail_is_truncated_and_reported() {
     let good = before.next_sequence - 1;
     assert!(report.contains(&good.to_string()), "names the last good sequence {good}: {report}");
     // The client's last order is in the truncated batch or an earlier one. The client can continue
-    // to trade.
+    // to trade once the venue is enabled.
+    crate::admin::good(&fixture.directory, &["enable", "--venue"]);
     let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 1);
     client.message(&bid(41));
     client.receive_for(b'A', 41);

@@ -126,6 +126,7 @@ impl Consensus for Solo {
 
     fn handle_sequencer_stopped(&mut self) {}
 
+    #[inline]
     fn handle_appended(&mut self, entry: LogEntry) {
         let (term, end) = (entry.term, entry.end());
         assert_eq!(term, self.term, "a batch of another term");
@@ -146,6 +147,7 @@ impl Consensus for Solo {
         self.persisted = position;
     }
 
+    #[inline]
     fn poll_commit(&mut self) -> LogEnd {
         while let Some(end) = self.in_flight.front() {
             if end.position > self.persisted {

@@ -440,6 +440,7 @@ impl<'a> BatchView<'a> {
     }
 
     /// Returns a view of `bytes`, which must be exactly one valid batch. Nothing is verified.
+    #[inline]
     pub(crate) fn trusted(bytes: &'a [u8], position: LogPosition) -> Self {
         Self { header: BatchHeader::parse(bytes), position, bytes, following: &[] }
     }
@@ -452,6 +453,7 @@ impl<'a> BatchView<'a> {
     }
 
     /// The records, without gaps. They are 8-aligned if the log is.
+    #[inline]
     pub fn body(&self) -> &'a [u8] {
         let end = BATCH_HEADER_LENGTH + self.header.body_length as usize;
         &self.bytes[BATCH_HEADER_LENGTH..end]

@@ -60,10 +60,13 @@ macro_rules! bodies {
             #[inline]
             fn write(&self, out: &mut [u8]) {
                 assert!(out.len() == $length);
-                let mut buffer = Buffer::from(out);
-                let position = rkyv::api::serialize_using::<_, Failure>(self, &mut buffer);
-                // Writing a flat archive from position 0 into a buffer of its size cannot fail.
-                assert!(position == Ok(0) && buffer.len() == $length);
+                // Field by field, because other crates cannot inline the code that rkyv derives for the whole body. The
+                // assertions above make the bytes the same.
+                $(
+                    let mut buffer = Buffer::from(&mut out[$offset..][..size_of::<<$type as Archive>::Archived>()]);
+                    // Writing a flat archive from position 0 into a buffer of its size cannot fail.
+                    assert!(rkyv::api::serialize_using::<_, Failure>(&self.$field, &mut buffer) == Ok(0));
+                )*
             }
 
             #[inline(always)]

@@ -51,11 +51,13 @@ impl Inboxes {
         self.kept_bytes(slot) > self.tail_max
     }
 
+    #[inline]
     pub(crate) fn offer(&self, slot: u32) -> &[u8] {
         let kept = self.kept[slot as usize];
         self.pool.bytes(slot, kept.start as usize..kept.end as usize)
     }
 
+    #[inline]
     pub(crate) fn consume(&mut self, slot: u32, count: usize) {
         assert!(count <= self.kept_bytes(slot), "a handler consumed more than it was offered");
         self.kept_mut(slot).start += count as u32;
@@ -71,6 +73,7 @@ impl Inboxes {
     /// Prepares the next receive: moves the unconsumed bytes to the front, and returns the free
     /// range after them, up to one budget. `None` if the buffer is full. No receive may be in
     /// progress.
+    #[inline]
     pub fn arm(&mut self, slot: u32) -> Option<Range<usize>> {
         let Kept { start, end } = self.kept[slot as usize];
         let length = (end - start) as usize;
@@ -105,6 +108,7 @@ impl Inboxes {
     }
 
     /// The memory for the range that `arm` returned.
+    #[inline]
     pub fn armed(&mut self, slot: u32, range: Range<usize>) -> &mut [u8] {
         self.pool.bytes_mut(slot, range)
     }

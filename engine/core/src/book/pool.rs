@@ -189,7 +189,8 @@ impl OrderPool {
             self.free = slot;
         }
         if orders_max != from {
-            let slots = self.orders.iter().zip(0..);
+            // The new slots are free.
+            let slots = self.orders[..from as usize].iter().zip(0..);
             let slots = slots.map(|(order, slot)| (order.open != 0).then_some((order.owner, order.number, slot)));
             self.index.grow(orders_max, seed, slots, progress);
         }

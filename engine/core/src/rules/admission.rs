@@ -285,6 +285,7 @@ fn auction_book(state: TradingState, request: &OrderRequest, limit: Limit) -> Bo
 
 impl Options {
     /// Returns whether an option is unsupported, or needs a feature that is not active.
+    #[inline]
     pub(crate) fn unsupported(&self, features: &Features) -> bool {
         self.any()
             && (self.discretion_price != 0

@@ -111,12 +111,12 @@ impl StateMachine {
         let book = self.instruments.book(instrument, admitted.book);
         let full = if admitted.stop || admitted.peg {
             self.pool.is_full() || self.extensions.is_full()
+        } else if let Some(tick) = admitted.rests_at {
+            self.pool.is_full()
+                || (admitted.max_floor != 0 && self.extensions.is_full())
+                || self.pool.lacks_level(book, admitted.lane(), tick)
         } else {
-            admitted.rests_at.is_some_and(|tick| {
-                self.pool.is_full()
-                    || (admitted.max_floor != 0 && self.extensions.is_full())
-                    || self.pool.lacks_level(book, admitted.lane(), tick)
-            })
+            false
         };
         if full { Err(RejectReason::Other) } else { Ok((instrument, firm, admitted)) }
     }

@@ -29,6 +29,7 @@ use lockstep_record::event::{
 use lockstep_record::{Locate, MatchNumber, OrderReference, Price, Side};
 
 impl StateMachine {
+    #[inline(always)]
     pub(crate) fn would_take(&self, order: &Aggressor) -> bool {
         let Admitted { side, limit, .. } = order.admitted;
         let id = order.instrument;

@@ -189,10 +189,24 @@ impl StateMachine {
             open: request.quantity - executed,
             may_rest: admitted.rests_at.is_some() || admitted.stop || admitted.peg,
         };
-        self.check_incoming(&incoming, replaced)
+        match replaced {
+            None => self.check_new(&incoming),
+            Some(slot) => self.check_replacing(&incoming, slot),
+        }
+    }
+
+    /// Compiled on its own, so that a new order skips the arithmetic for a replaced one.
+    #[inline(never)]
+    fn check_new(&self, incoming: &IncomingOrder) -> Result<(), RejectReason> {
+        self.check_incoming(incoming, None)
     }
 
     #[inline(never)]
+    fn check_replacing(&self, incoming: &IncomingOrder, replaced: u32) -> Result<(), RejectReason> {
+        self.check_incoming(incoming, Some(replaced))
+    }
+
+    #[inline(always)]
     fn check_incoming(&self, incoming: &IncomingOrder, replaced: Option<u32>) -> Result<(), RejectReason> {
         // What the replaced order releases.
         let freed = replaced.map(|slot| (self.counted(slot), self.open_of(slot)));

@@ -84,6 +84,7 @@ impl Mapping {
     }
 
     /// The counter at `offset` of the header block.
+    #[inline]
     pub fn counter(&self, offset: usize) -> &AtomicU64 {
         assert!(offset >= IDENTITY_LENGTH && offset + 8 <= HEADER_LENGTH && offset.is_multiple_of(8));
         // SAFETY: in bounds and aligned (asserted; the mapping is page-aligned); counters are only
@@ -346,6 +347,7 @@ impl RingWriter {
         seen
     }
 
+    #[inline]
     fn check(&self, position: LogPosition, length: u64) -> usize {
         let end = position.0 + length;
         assert!(position >= self.published && end <= self.ceiling.0, "store outside the free ring");
@@ -448,6 +450,7 @@ impl RingReader {
         self.truncations = truncations;
     }
 
+    #[inline]
     pub fn load(&self, offset: usize) -> LogPosition {
         LogPosition(self.mapping.counter(offset).load(Ordering::Acquire))
     }

@@ -254,6 +254,7 @@ impl LogBuffer {
     }
 
     /// The end of the last batch that is complete and visible to readers.
+    #[inline]
     pub fn published_position(&self) -> LogPosition {
         self.position(PUBLISHED_POSITION)
     }
@@ -264,6 +265,7 @@ impl LogBuffer {
     }
 
     /// Everything before this position is in the segments. It may be inside a batch.
+    #[inline]
     pub fn durable_position(&self) -> LogPosition {
         self.position(DURABLE_POSITION)
     }
@@ -286,6 +288,7 @@ impl LogBuffer {
     /// Marks all batches up to `index`, which ends at `position`, as committed. Only consensus calls this.
     ///
     /// Panics if the position is below the commit position or beyond the published one.
+    #[inline]
     pub fn publish_commit(&self, index: u64, position: LogPosition) {
         assert!(position >= self.commit_position(), "the commit position must not decrease");
         assert!(position <= self.published_position(), "cannot commit unpublished batches");

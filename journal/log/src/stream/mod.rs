@@ -108,6 +108,7 @@ fn checksum(session: u32, number: u64, packet: &[u8]) -> [u8; CHECKSUM_LENGTH] {
 }
 
 /// Length of the packet at the start of `bytes`, without its checksum; `None` if the packet is not complete.
+#[inline]
 fn packet_length(bytes: &[u8]) -> Result<Option<usize>, ()> {
     let Some(prefix) = bytes.get(..PACKET_OVERHEAD) else {
         return Ok(None);

@@ -134,6 +134,7 @@ impl Connections {
 
     /// Number of bytes that `send` would accept now.
     #[must_use]
+    #[inline]
     pub fn send_capacity(&self, connection: ConnectionId) -> usize {
         let open = self.find_open(connection);
         open.map_or(0, |index| self.out.piece_bytes() - self.slot(index).out.length())
@@ -284,6 +285,7 @@ impl Connections {
     }
 
     /// Adds the slot to the queue for the next flush, if it is not in it.
+    #[inline]
     pub fn mark_dirty(&mut self, index: u32) {
         let slot = &mut self.slots[index as usize];
         if !slot.is_dirty {
@@ -334,6 +336,7 @@ impl Connections {
     }
 
     /// Records that the kernel took `count` bytes from the front of the send buffer.
+    #[inline]
     pub fn sent(&mut self, index: u32, count: usize) {
         self.stats.sends += 1;
         self.stats.bytes_sent += count as u64;

@@ -102,6 +102,7 @@ fn executed_fields(timestamp: u64, executed: &event::Executed) -> outbound::Exec
     }
 }
 
+#[inline(always)]
 fn encode_accepted(timestamp: u64, terms: &OrderTerms<'_>, out: &mut [u8]) -> usize {
     let length = outbound::Accepted {
         timestamp,

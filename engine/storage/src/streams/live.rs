@@ -1,6 +1,6 @@
 //! The streams of the open trading day, as workers see them.
 
-use lockstep_journal::storage::{Storage, StorageError};
+use lockstep_journal::storage::{Storage, StorageError, exists};
 use lockstep_journal::stream::{StreamDay, StreamMarks, StreamProgress, Written};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -90,7 +90,7 @@ impl<S: Storage> LiveStreams<S> {
             let open = self.day.lock();
             (open.0, open.1.day())
         };
-        if count != 0 {
+        if count != 0 && exists(&self.root, &day.directory()) == Ok(false) {
             // The next call tries again.
             let _ = self.directory(day);
         }

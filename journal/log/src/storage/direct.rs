@@ -7,9 +7,11 @@ use super::{
     WriteMode,
 };
 use crate::LogBuffer;
+use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -60,6 +62,19 @@ impl DirectStorage {
 
     fn path(&self, name: &str) -> PathBuf {
         self.directory.join(name)
+    }
+
+    /// Allocates nothing for a path of usual length, because an idle node looks for its open files every second.
+    fn metadata(&self, name: &str) -> io::Result<fs::Metadata> {
+        let (directory, mut buffer) = (self.directory.as_os_str().as_bytes(), [b'/'; 256]);
+        match buffer.get_mut(..directory.len() + 1 + name.len()) {
+            Some(path) if !directory.is_empty() => {
+                path[..directory.len()].copy_from_slice(directory);
+                path[directory.len() + 1..].copy_from_slice(name.as_bytes());
+                fs::metadata(OsStr::from_bytes(path))
+            }
+            _ => fs::metadata(self.path(name)),
+        }
     }
 
     fn open_with(
@@ -161,12 +176,11 @@ impl Storage for DirectStorage {
     }
 
     fn stat(&self, name: &str) -> Result<FileInfo, StorageError> {
-        let path = self.path(name);
-        let info = fs::metadata(&path).and_then(|metadata| {
+        let info = self.metadata(name).and_then(|metadata| {
             let modified = metadata.modified()?.duration_since(UNIX_EPOCH);
             Ok(FileInfo { length: metadata.len(), modified_ns: modified.map_or(0, |since| since.as_nanos() as u64) })
         });
-        info.map_err(|error| StorageError::from_io("examine", &path, &error))
+        info.map_err(|error| StorageError::from_io("examine", &self.path(name), &error))
     }
 
     fn create(&self, name: &str, mode: WriteMode) -> Result<DirectFile, StorageError> {

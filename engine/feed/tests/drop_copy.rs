@@ -1,6 +1,5 @@
 //! The drop copy streams against the private streams and the state, for random and for scripted logs.
 //! `LOCKSTEP_OPERATIONS` sets the number of random commands (default 10,000).
-#![expect(clippy::disallowed_methods, reason = "tests may use the host")]
 
 use crate::common::flow::{Mix, step};
 use crate::common::oracle::fault::Fault;

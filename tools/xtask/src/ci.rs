@@ -115,7 +115,7 @@ fn deny(sh: &Shell) -> Result<()> {
 }
 
 fn clippy(sh: &Shell) -> Result<()> {
-    Ok(cmd!(sh, "cargo clippy --workspace --all-targets --locked -- -D warnings").run()?)
+    Ok(cmd!(sh, "cargo clippy --workspace --all-targets --locked --keep-going -- -D warnings").run()?)
 }
 
 fn test(sh: &Shell) -> Result<()> {

@@ -1,5 +1,4 @@
 //! The ITCH stream against the engine's displayed book, and the drop copy streams against the private ones.
-#![expect(clippy::disallowed_methods, reason = "tests may use the host")]
 
 #[path = "../drop_copy.rs"]
 mod drop_copy;

@@ -205,7 +205,7 @@ fn a_node_without_a_source_names_the_missing_range_and_remedies_that_work() {
     cluster.start(0).expect("the node listens");
     let command = cut.split("run `lockstep ").nth(1).expect(&cut);
     let arguments = command.split('`').next().expect("a command").split(' ');
-    succeed(Command::new(binary()).args(arguments).current_dir(&cluster.nodes[1].directory.path));
+    succeed(Command::new(binary()).args(arguments).arg("--yes").current_dir(&cluster.nodes[1].directory.path));
     (1..NODES).for_each(|at| cluster.start(at).expect("the node listens"));
     cluster.await_converged(TIMEOUT).expect("equal states");
     assert_nothing_lost(cluster);
@@ -266,7 +266,7 @@ fn the_remedy_for_deleted_last_segments_works() {
     cluster.stop(0).expect("an exit");
     let command = advice.split("run `lockstep ").nth(1).expect(&advice);
     let arguments = command.split('`').next().expect("a command").split(' ');
-    succeed(Command::new(binary()).args(arguments).current_dir(&directory.path));
+    succeed(Command::new(binary()).args(arguments).arg("--yes").current_dir(&directory.path));
     (0..NODES).for_each(|at| cluster.start(at).expect("the node listens"));
     cluster.await_converged(TIMEOUT).expect("equal states");
     assert_nothing_lost(cluster);

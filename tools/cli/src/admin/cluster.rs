@@ -53,6 +53,9 @@ pub fn cluster(arguments: &ClusterArguments) -> Result<(), Fatal> {
             return Membership { options, connection }.rejoin(rejoin);
         }
     };
+    if matches!(command, Command::PromoteNode(_)) {
+        *connection = NodeConnection::for_long_command(options);
+    }
     confirm::confirm(options, &command, connection)?;
     match command {
         Command::ShowCluster => {

@@ -1,6 +1,6 @@
 //! The connection to a node, which is opened when it is first needed.
 
-use super::{ClientOptions, DEFINITION_TIMEOUT, TIMEOUT, client_fatal, socket};
+use super::{ClientOptions, LONG_TIMEOUT, TIMEOUT, client_fatal, socket};
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{Command, IdempotencyKey, ProblemCode, Reply, Request, UnexpectedReply};
 use lockstep_control::admin::os::peer_of;
@@ -19,9 +19,9 @@ impl<'a> NodeConnection<'a> {
         Self { options, timeout: options.timeout.unwrap_or(TIMEOUT), client: None }
     }
 
-    /// For `apply` and `export`, which take longer.
-    pub fn for_definition(options: &'a ClientOptions) -> Self {
-        Self { timeout: options.timeout.unwrap_or(DEFINITION_TIMEOUT), ..Self::new(options) }
+    /// For `apply`, `export` and `promote`, which take longer.
+    pub fn for_long_command(options: &'a ClientOptions) -> Self {
+        Self { timeout: options.timeout.unwrap_or(LONG_TIMEOUT), ..Self::new(options) }
     }
 
     /// Sends a command with the operator's note, and returns the reply. Retries while the outcome is unknown.

@@ -65,7 +65,7 @@ pub struct ClientOptions {
     /// Do not prompt before irreversible commands
     #[arg(long, global = true)]
     yes: bool,
-    /// Response timeout, and how long a command with an unknown outcome is retried [default: 10s; 60s for `apply` and `export`]
+    /// Response timeout, and how long a command with an unknown outcome is retried [default: 10s; 60s for `apply`, `export` and `promote`]
     #[arg(long, value_name = "DURATION", global = true, value_parser = parse_timeout)]
     timeout: Option<Duration>,
     /// Repeat a command whose outcome was unknown, with the key that it printed: it takes effect once [default: a random key]
@@ -125,8 +125,8 @@ enum Subcommands {
 
 /// Longer than the node's own timeout for the result of a command.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// A definition may have thousands of entries.
-const DEFINITION_TIMEOUT: Duration = Duration::from_secs(60);
+/// A definition may have thousands of entries. A promotion probes the peers for up to 12 s, and may take effect until then.
+const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub fn parse_timeout(text: &str) -> Result<Duration, String> {
     let timeout = Duration::from_nanos(parse_duration(text).map_err(|e| e.to_string())?);
@@ -159,7 +159,7 @@ fn with_prefix(command: &str, mut fatal: Fatal) -> Fatal {
 fn admin(arguments: &AdminArguments) -> Result<(), Fatal> {
     let options = &arguments.options;
     let mut connection = match arguments.command {
-        Subcommands::Apply(_) | Subcommands::Export => NodeConnection::for_definition(options),
+        Subcommands::Apply(_) | Subcommands::Export => NodeConnection::for_long_command(options),
         _ => NodeConnection::new(options),
     };
     let command = match &arguments.command {
@@ -216,7 +216,9 @@ fn client_fatal(error: &ClientError) -> Fatal {
         ClientError::InvalidResponse(_) => ExitCode::NewerFormat,
         ClientError::Problem(problem) => problem_code(problem),
     };
-    Fatal::new(code, format!("admin: {error}"))
+    let is_absent = matches!(error, ClientError::NoSocket(_) | ClientError::NotRunning(_));
+    let hint = if is_absent { ". A node that is still recovering has no admin socket: see its event log" } else { "" };
+    Fatal::new(code, format!("admin: {error}{hint}"))
 }
 
 fn problem_code(problem: &Problem) -> ExitCode {

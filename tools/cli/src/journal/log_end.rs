@@ -47,7 +47,8 @@ impl Outcome {
             Self::CleanStop => "stopped cleanly",
             Self::Open => "did not stop cleanly; nothing needs truncation",
             Self::TornTail => {
-                "torn tail: start the node; it truncates the incomplete write, unless a peer or the backup has it intact"
+                "torn tail, or damage to the last acknowledged batch: start the node; it truncates these bytes, unless a peer or the \
+                 backup has them intact"
             }
             Self::Damaged => {
                 "damaged: start the node and its peers first; it repairs what an archive or a peer has intact, and loses nothing"

@@ -3,10 +3,11 @@
 use crate::cluster::Cluster;
 use crate::common::{Fixture, LAYOUT, TIMEOUT, binary, plan, segments, stop_cleanly, succeed, wait_until};
 use crate::raw::{Raw, bid};
-use crate::replace::{CLUSTER, NODES, status};
+use crate::replace::{CLUSTER, NODES, cluster_command, status};
 use crate::snapshots::{fill, take};
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_runtime::counters::CounterId;
+use lockstep_testkit::child::WithDeadline;
 use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::FileExt;
@@ -270,4 +271,35 @@ fn the_remedy_for_deleted_last_segments_works() {
     (0..NODES).for_each(|at| cluster.start(at).expect("the node listens"));
     cluster.await_converged(TIMEOUT).expect("equal states");
     assert_nothing_lost(cluster);
+}
+
+/// Regression: a peer that waited for a repair kept a promotion pending for 12 s, but the command gave up after 10 s. When the
+/// operator then stopped that peer, the promotion took effect.
+#[test]
+fn a_promotion_beside_a_waiting_peer_is_refused_before_the_command_ends() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
+    let mut cluster = Cluster::create(binary(), temporary.path(), NODES, &scrubbing(""), CLUSTER).expect("three nodes");
+    (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
+    let damaged = leader(&cluster);
+    let (stale, intact) = ((damaged + 1) % NODES, (damaged + 2) % NODES);
+    cluster.await_converged(TIMEOUT).expect("equal states");
+    cluster.stop(stale).expect("an exit");
+    let node = &cluster.nodes[damaged];
+    fill(&mut Raw::logged_in(node.clients, &node.directory, 1, 1), 1);
+    for at in [intact, damaged] {
+        cluster.stop(at).expect("an exit");
+    }
+    Damaged::flipped(segment(&cluster.nodes[damaged].directory, 1));
+    spawn(&mut cluster, damaged);
+    spawn(&mut cluster, stale);
+    let lines = || cluster.nodes[damaged].process.as_ref().expect("a process").lines();
+    wait_until("the node waits for a copy", || lines().iter().any(|line| line.contains("cannot restore")));
+    let run = |arguments: &[&str]| {
+        cluster_command(&cluster.nodes[stale].directory, arguments).output_in_time().expect("the command ends")
+    };
+    wait_until("the admin socket", || !run(&["status"]).stdout.is_empty());
+
+    let output = run(&["promote", "--force", "--yes", "--fenced-by", "test", "--accept-loss", "unknown"]);
+    let message = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(1) && message.contains("nothing was done"), "{output:?}");
 }

@@ -66,8 +66,11 @@ fn the_file_survives_a_second_start_and_a_crash_and_replay_counts_nothing() {
     );
     let first = view(directory);
     assert_exit(&fixture.serve_until_exit(), 12, &["already running"]);
-    // Without the journal's lock file, only the lock of the metrics file stops the second start.
-    std::fs::remove_file(directory.journal().join(lockstep_journal::directory::LOCK_NAME)).expect("the lock file");
+    // With another lock file in the journal, only the lock of the metrics file stops the second start. A missing one would stop
+    // the node.
+    let unlocked = directory.data().join("unlocked");
+    std::fs::write(&unlocked, "").expect("a file");
+    std::fs::rename(unlocked, directory.journal().join(lockstep_journal::directory::LOCK_NAME)).expect("the lock file");
     assert_exit(&fixture.serve_until_exit(), 12, &[".metrics", "nothing was changed"]);
     assert_eq!(view(directory).run_id(), first.run_id());
     for arguments in [&["counters"][..], &["admin", "show", "counters"]] {

@@ -402,8 +402,10 @@ fn a_turn_needs_a_quorum_and_does_not_outlive_its_lease() {
     let command = begin(trading.node(first), &restart(&hangs, &[]));
     wait_until("the node has stopped", || Path::new(&reached).exists());
     trading.cluster.kill(first).expect("an exit");
+    assert!(trading.finish(command).unwrap_err().contains("the node's process has exited"));
     trading.cluster.start(first).expect("the node listens");
-    assert!(trading.finish(command).unwrap_err().contains("stopped or killed"));
+    let shown = crate::admin::admin(trading.node(first), &["show", "restart"]);
+    assert!(String::from_utf8_lossy(&shown.stdout).contains("stopped or killed"), "{shown:?}");
     await_turn(trading.node(second));
 
     trading.cluster.kill(first).expect("an exit");

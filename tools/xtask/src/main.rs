@@ -21,6 +21,7 @@ use anyhow::Result;
 use clap::Parser;
 use std::env;
 use std::path::Path;
+use std::process::ExitCode;
 use step::Selection;
 use xshell::Shell;
 
@@ -41,8 +42,14 @@ enum Task {
     Mutants(mutants::Arguments),
 }
 
-fn main() -> Result<()> {
-    let task = Task::parse();
+fn main() -> ExitCode {
+    // Without the backtrace that returning the error would print: it would displace the cause at the end of a log.
+    run(Task::parse())
+        .inspect_err(|error| eprintln!("error: {error:#}"))
+        .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
+fn run(task: Task) -> Result<()> {
     let sh = Shell::new()?;
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2);
     sh.change_dir(root.expect("this crate is in tools/xtask"));

@@ -69,7 +69,7 @@ pub fn check_each<T: fmt::Display>(
     Ok(())
 }
 
-/// Prints the table of all steps.
+/// Prints the table of all steps, and then their errors again, because a CI service may show only the end of a long log.
 ///
 /// # Errors
 /// Names the steps that did not pass.
@@ -78,6 +78,9 @@ pub fn summarise(outcomes: &[Outcome], start: Instant) -> Result<()> {
     outcomes.iter().for_each(|outcome| println!("{outcome}"));
     let processor_seconds: u64 = outcomes.iter().map(|outcome| outcome.processor_seconds).sum();
     println!("{:<18} {:>6} {processor_seconds:>12}", "total", start.elapsed().as_secs());
+    for outcome in outcomes {
+        outcome.error.iter().for_each(|error| println!("\n{}: {error}", outcome.name));
+    }
     let failed = Vec::from_iter(outcomes.iter().filter(|outcome| !outcome.passed()).map(|outcome| outcome.name));
     ensure!(failed.is_empty(), "failed: {}", failed.join(" "));
     Ok(())
@@ -90,6 +93,7 @@ pub struct Outcome {
     pub seconds: u64,
     processor_seconds: u64,
     pub result: String,
+    error: Option<String>,
 }
 
 impl Outcome {
@@ -97,17 +101,16 @@ impl Outcome {
         let name = step.name;
         println!("\n==> {name}: {}", step.about);
         let (start, used) = (Instant::now(), children_processor_seconds());
-        let result = run();
+        let error = run().err().map(|error| format!("{error:#}"));
         let (seconds, processor_seconds) = (start.elapsed().as_secs(), children_processor_seconds() - used);
-        match &result {
-            Ok(()) => println!("==> {name} passed in {seconds} s"),
-            Err(error) => println!("==> {name} FAILED in {seconds} s: {error:#}"),
-        }
-        Self { name, seconds, processor_seconds, result: result.map_or("FAILED", |()| "passed").to_owned() }
+        let result = if error.is_some() { "FAILED" } else { "passed" };
+        println!("==> {name} {result} in {seconds} s");
+        error.iter().for_each(|error| println!("{error}"));
+        Self { name, seconds, processor_seconds, result: result.to_owned(), error }
     }
 
     pub fn not_run(step: &Step) -> Self {
-        Self { name: step.name, seconds: 0, processor_seconds: 0, result: "NOT RUN".to_owned() }
+        Self { name: step.name, seconds: 0, processor_seconds: 0, result: "NOT RUN".to_owned(), error: None }
     }
 
     /// Finds the step's row in the output of another process.
@@ -115,7 +118,7 @@ impl Outcome {
         let row = output.lines().rev().find_map(|line| line.strip_prefix(step.name)?.strip_prefix(' '))?;
         let mut cells = row.split_whitespace();
         let (seconds, processor_seconds) = (cells.next()?.parse().ok()?, cells.next()?.parse().ok()?);
-        Some(Self { name: step.name, seconds, processor_seconds, result: cells.next()?.to_owned() })
+        Some(Self { name: step.name, seconds, processor_seconds, result: cells.next()?.to_owned(), error: None })
     }
 
     pub fn passed(&self) -> bool {
@@ -161,7 +164,8 @@ mod tests {
 
     #[test]
     fn the_outcome_of_a_background_step_is_read_from_its_row() {
-        let outcome = Outcome { name: "dummy-1", seconds: 7, processor_seconds: 5, result: "FAILED".to_owned() };
+        let outcome =
+            Outcome { name: "dummy-1", seconds: 7, processor_seconds: 5, result: "FAILED".to_owned(), error: None };
         let output = format!("dummy-1 1 1 passed\n{outcome}\ntotal 7 5\n");
         assert_eq!(Outcome::parse(&STEPS[0], &output), Some(outcome));
         assert_eq!(Outcome::parse(&STEPS[1], &output), None);

@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::process::Command;
 use xshell::Cmd;
 
-/// The number of last lines of its output that the error of a failed command has.
+/// The number of lines of its output that the error of a failed command has.
 const ERROR_LINES: usize = 15;
 
 /// The standard output and standard error of a command that succeeded.
@@ -30,10 +30,7 @@ impl Transcript {
             text += &line;
         }
         let status = child.wait()?;
-        // The last lines say why. They are repeated because a CI service may show only the end of a long log.
-        let lines: Vec<_> = text.lines().collect();
-        let end = lines[lines.len().saturating_sub(ERROR_LINES)..].join("\n");
-        ensure!(status.success(), "`{shown}` ended with {status}:\n{end}");
+        ensure!(status.success(), "`{shown}` ended with {status}:\n{}", cause_of_failure(&text));
         Ok(Self(text))
     }
 
@@ -72,6 +69,24 @@ impl Transcript {
     }
 }
 
+/// The failed tests, each with the start of its panic message, and otherwise the last lines of `output`.
+fn cause_of_failure(output: &str) -> String {
+    let lines = Vec::from_iter(output.lines());
+    let failed =
+        Vec::from_iter(lines.iter().filter_map(|line| line.strip_prefix("test ")?.strip_suffix(" ... FAILED")));
+    if failed.is_empty() {
+        return lines[lines.len().saturating_sub(ERROR_LINES)..].join("\n");
+    }
+    let mut cause = Vec::new();
+    for name in &failed {
+        let panic = lines.iter().skip_while(|line| !line.starts_with(&format!("thread '{name}'")));
+        let message = panic.take_while(|line| !line.starts_with("stack backtrace")).take(ERROR_LINES / failed.len());
+        cause.push(format!("test {name} failed"));
+        cause.extend(message.map(|line| format!("  {line:.400}")));
+    }
+    cause.join("\n")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -85,6 +100,16 @@ mod tests {
     #[test]
     fn a_failed_command_is_an_error() {
         assert!(run("exit 3").is_err());
+    }
+
+    /// A run failed in one of 3,000 tests, and the end of its log, which was all that remained, did not say in which.
+    #[test]
+    fn the_error_names_a_failed_test_and_its_panic() {
+        let output = "test a::b ... FAILED\nthread 'a::b' (7) panicked at b.rs:1:\nno leader\nstack backtrace:\n";
+        assert_eq!(
+            cause_of_failure(&(output.to_owned() + &"test c ... ok\n".repeat(100))),
+            "test a::b failed\n  thread 'a::b' (7) panicked at b.rs:1:\n  no leader"
+        );
     }
 
     #[test]

@@ -37,6 +37,8 @@ use std::time::{Duration, Instant};
 const IDLE_POLL: Duration = Duration::from_millis(250);
 /// The limit of notifications between two checks of the deadline.
 const NOTIFICATIONS_MAX: usize = 1024;
+/// How long the killed descendants of a child may take to exit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 const PROCESS_NAME: &CStr = c"supervisor";
 
 /// The process that lasts through a node's restart: its supervisor, or the node itself if it has none.
@@ -78,6 +80,7 @@ pub fn restart(launch: &Launch, data: &Path, admin_socket: &Path) -> Result<(), 
             Ok(()) => return child.supervise(launch),
             Err(why) => {
                 child.kill();
+                await_journal_lock(launch);
                 why
             }
         },
@@ -90,6 +93,17 @@ pub fn restart(launch: &Launch, data: &Path, admin_socket: &Path) -> Result<(), 
     // Without the record, the node reports the restart as interrupted.
     let _ = record::write(data, &restart);
     Err(launch.execute(Binary::running(), false))
+}
+
+/// A killed process holds the journal's lock until its memory is freed, and the previous binary would refuse to start beside it.
+/// Only a child can be awaited with `wait`.
+fn await_journal_lock(launch: &Launch) {
+    // The node reports an invalid configuration, and a lock that is not released.
+    let Ok(config) = Config::load(&launch.config) else { return };
+    let until = Instant::now() + EXIT_TIMEOUT;
+    while lockstep_node::refuse_second_start(&config).is_err() && Instant::now() < until {
+        std::thread::sleep(POLL_INTERVAL);
+    }
 }
 
 /// The path is checked again: a node that has been compromised must not obtain this process's capabilities.

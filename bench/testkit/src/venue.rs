@@ -5,6 +5,7 @@
 use crate::child::WithDeadline;
 use lockstep_api::config::{HashCost, hash_password};
 use lockstep_runtime::counters::{CounterId, counters_path, read_counter};
+use lockstep_runtime::pulse::scheduler_state;
 use lockstep_runtime::signals;
 use lockstep_wire::soup::{CredentialError, Login, Password};
 use std::fmt::Write as _;
@@ -419,7 +420,16 @@ impl VenueProcess {
 
     /// Suspends the process until [`Self::thaw`]. Its connections stay open.
     pub fn freeze(&self) -> Result<(), VenueError> {
-        Ok(signals::freeze(self.child.id())?)
+        signals::freeze(self.child.id())?;
+        // The other threads run on until the main thread is scheduled and takes the signal.
+        let (stat, until) = (format!("/proc/{}/stat", self.child.id()), Instant::now() + STOP_MAX);
+        while matches!(scheduler_state(&stat), Some('R' | 'S' | 'D')) {
+            if Instant::now() >= until {
+                return Err(self.timed_out("freeze", STOP_MAX));
+            }
+            std::thread::sleep(Duration::from_micros(100));
+        }
+        Ok(())
     }
 
     pub fn thaw(&self) -> Result<(), VenueError> {

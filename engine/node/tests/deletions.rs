@@ -41,6 +41,8 @@ impl Service {
         // Then the log buffer matters, and no scrub gets there first.
         (config.acknowledge.policy, config.journal.scrub_bytes_per_second) = (AcknowledgementPolicy::Local, 0);
         (config.day.close_at, config.seal.enabled) = (Some(CloseAt::Never), true);
+        // Simulated time does not wait for the real disk, and a client may wait for a rebuild that needs the log on it.
+        config.network.peer_timeout_ms = 3_600_000;
         config.data.log_buffer = Some(memory.path().join("log-buffer"));
         super::feed::enable(&mut config);
         let machine = Arc::new(SimulatedMachine::new(1, TEN_O_CLOCK_NS, memory.path()));

@@ -192,8 +192,10 @@ impl ClusterDemo {
         at_least("trades", trades, TRADES_MIN)?;
         print_line(&format!("  each of {trades} trades was reported to one buyer and one seller with identical terms"));
         self.flow.log_out(TIMEOUT).map_err(DemoError::of_clients)?;
+        // On a busy host, rereading the streams can cause an election.
+        self.find_leader()?;
         self.cluster.await_converged(TIMEOUT)?;
-        self.compare_states(leader)
+        self.compare_states(self.leader)
     }
 
     fn compare_states(&mut self, leader: usize) -> Result<(), DemoError> {

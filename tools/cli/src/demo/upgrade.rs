@@ -103,11 +103,11 @@ pub fn run(binary: &Path, path: &Path, arguments: &DemoArguments) -> Result<(), 
         "three nodes under load, node {} is the leader; an operator changes the matching rules",
         demo.leader + 1
     ));
-    let operator = Operator(demo.cluster.nodes[0].directory.admin_socket());
-    let (intervals, responses) = trade(&mut demo, operator)?;
+    // The guard is checked on the operator's node. Any other may not have applied the last command yet.
+    let socket = demo.cluster.nodes[0].directory.admin_socket();
+    let (intervals, responses) = trade(&mut demo, &socket)?;
     table(&steps(), &intervals, &responses);
     let last = intervals[intervals.len() - 1];
-    let socket = demo.cluster.nodes[demo.leader].directory.admin_socket();
     check_guard_reverted(&mut AdminClient::connect(&socket)?, &responses, last)?;
     demo.verify()?;
     print_line("  every change, from the log of one node (`lockstep feature history`):");
@@ -171,10 +171,11 @@ impl Operator {
 
 /// Trades while an operator runs each step on schedule. Returns the steps' intervals and the
 /// responses to all new orders.
-fn trade(demo: &mut ClusterDemo, operator: Operator) -> Result<(Vec<Interval>, Vec<Response>), DemoError> {
+fn trade(demo: &mut ClusterDemo, socket: &Path) -> Result<(Vec<Interval>, Vec<Response>), DemoError> {
     let (load, started) = (demo.load, Instant::now());
     // The operator blocks on each result, so it runs on a separate thread.
     let (sender, receiver) = channel();
+    let operator = Operator(socket.to_owned());
     let operator = std::thread::spawn(move || operator.run_steps(&receiver));
     demo.flow.take_responses();
     let mut waiting = steps().into_iter().peekable();
@@ -182,11 +183,10 @@ fn trade(demo: &mut ClusterDemo, operator: Operator) -> Result<(Vec<Interval>, V
     let mut sender = Some(sender);
     // On a busy host, the operator and the guard can outlast the load, and the guard trips only on
     // orders.
-    let awaits_guard = |demo: &ClusterDemo| -> Result<bool, DemoError> {
-        let socket = demo.cluster.nodes[demo.leader].directory.admin_socket();
-        Ok(started.elapsed() < load + TIMEOUT && is_active(&mut AdminClient::connect(&socket)?, LIMIT)?)
+    let awaits_guard = || -> Result<bool, DemoError> {
+        Ok(started.elapsed() < load + TIMEOUT && is_active(&mut AdminClient::connect(socket)?, LIMIT)?)
     };
-    while started.elapsed() < load || !operator.is_finished() || awaits_guard(demo)? {
+    while started.elapsed() < load || !operator.is_finished() || awaits_guard()? {
         let left = load.saturating_sub(started.elapsed()).max(WINDOW);
         let traded = demo.flow.trade(left, RATE_PER_S, &mut |totals| {
             progress.show(totals);

@@ -5,6 +5,7 @@ use lockstep_runtime::counters::{CounterId, read_counter};
 use lockstep_testkit::child::{Running, WithDeadline};
 use lockstep_testkit_long::sized;
 use lockstep_wire::soup::Login;
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -23,7 +24,30 @@ pub const TWO_THREADS: &str = "[[thread]]\nidle = \"yield\"\n\
     [[thread]]\nidle = \"park\"\nagents = [\"journal\", \"stream\"]";
 
 pub fn binary() -> &'static Path {
+    avoid_midnight();
     Path::new(env!("CARGO_BIN_EXE_lockstep"))
+}
+
+/// The default calendar closes the day at midnight UTC, which cancels all orders and ends all sessions. So a test that would
+/// begin in the last minute of a day begins on the next one.
+fn avoid_midnight() {
+    const DAY_S: i64 = 86_400;
+    thread_local!(static HAS_BEGUN: Cell<bool> = const { Cell::new(false) });
+    // Each test has a named thread. Those that it spawns later have no name, and must not wait.
+    if HAS_BEGUN.replace(true) || std::thread::current().name().is_none() {
+        return;
+    }
+    while jiff::Timestamp::now().as_second() % DAY_S >= DAY_S - 60 {
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+/// Creates an executable shell script. A child process writes it: a descriptor of this process would leak into the forks of
+/// other tests, and until they call `execve`, executing the script would fail with ETXTBSY.
+#[track_caller]
+pub fn write_script(path: &Path, body: &str) {
+    let write = r#"printf '#!/bin/sh\n%s\n' "$1" > "$0" && chmod 755 "$0""#;
+    succeed(Command::new("sh").args(["-c", write]).arg(path).arg(body));
 }
 
 /// Small limits, for a fast start-up. The default of a million orders would prefault hundreds of

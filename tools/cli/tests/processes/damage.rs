@@ -11,6 +11,7 @@ use lockstep_api::admin::protocol::NodeRole;
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
+use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::child::WithDeadline;
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
@@ -45,6 +46,19 @@ fn batches(directory: &VenueDir) -> Vec<BatchLocation> {
     locations
 }
 
+/// Whether the journal of a running venue has this record. A write in progress may look like damage.
+fn is_on_disk(directory: &VenueDir, sequence: u64) -> bool {
+    let storage = DirectStorage::open(&directory.journal()).expect("journal");
+    let meta = read_meta(&storage).expect("meta");
+    let mut reader = JournalReader::new(storage, &meta, ReadOptions::ALL);
+    while let Ok(Some(batch)) = reader.next_batch() {
+        if batch.header.next_sequence() > sequence {
+            return true;
+        }
+    }
+    false
+}
+
 fn flip(directory: &VenueDir, location: &BatchLocation) -> PathBuf {
     let path = segments(directory)[location.segment].clone();
     let file = OpenOptions::new().read(true).write(true).open(&path).expect("segment");
@@ -70,8 +84,9 @@ fn traded(policy: &'static str) -> (Fixture, VenueProcess) {
 #[test]
 fn torn_tail_is_truncated_and_reported() {
     let (fixture, venue) = traded("local");
-    // Waits until all acknowledged orders are on disk, before the simulated power failure.
-    wait_until("the disk has caught up", || batches(&fixture.directory).len() >= 42);
+    // A write that is in flight at the kill could complete later, and the damaged batch would not be the last.
+    let applied = fixture.counter(CounterId::AppliedSequence);
+    wait_until("the disk has caught up", || is_on_disk(&fixture.directory, applied));
     venue.kill().expect("an exit");
     std::fs::remove_file(fixture.directory.log_buffer()).expect("remove the log buffer");
     let locations = batches(&fixture.directory);

@@ -82,7 +82,7 @@ fn a_day_opened_for_tomorrow_closes_tomorrow() {
     stop_cleanly(venue);
 }
 
-/// Returns a venue that was killed during a 500 ms auction call with crossing orders.
+/// Returns a venue that was killed during an auction call with crossing orders. The call has become due since.
 fn killed_in_a_call(section: &str) -> Fixture {
     let (fixture, venue) = Fixture::serving(with_day(section));
     let directory = &fixture.directory;
@@ -95,10 +95,11 @@ fn killed_in_a_call(section: &str) -> Fixture {
     seller.receive_for(b'A', 1);
     // The call gets its end time only now. Otherwise it could end on a slow machine before the orders are entered.
     good(directory, &["halt", "AAPL"]);
-    let call = ["start-auction", "AAPL", "volatility", "--duration", "500ms"];
+    // It runs from the record's timestamp, so it must outlast a slow disk write and the exit of the command.
+    let call = ["start-auction", "AAPL", "volatility", "--duration", "2s"];
     good(directory, &call);
     venue.kill().expect("an exit");
-    std::thread::sleep(Duration::from_millis(600));
+    std::thread::sleep(Duration::from_millis(2_100));
     fixture
 }
 

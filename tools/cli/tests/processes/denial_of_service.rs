@@ -1,23 +1,17 @@
 //! Denial of service by unauthenticated clients, and hosts with low resource limits.
 
-use crate::common::{Fixture, LAYOUT, TIMEOUT, assert_exit, plan, stop_cleanly};
+use crate::common::{Fixture, LAYOUT, TIMEOUT, assert_exit, binary, plan, stop_cleanly, write_script};
 use crate::raw::{Packet, Raw, Witness, bid, login_packet};
 use crate::venue::{VenueOptions, VenueProcess};
 use lockstep_runtime::counters::CounterId;
-use std::io::Write;
 use std::net::TcpStream;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// Creates a wrapper script that runs the binary with different limits on open files.
 fn with_open_files(fixture: &Fixture, limits: &str) -> PathBuf {
     let path = fixture.directory.path.join("limited");
-    let text = format!("#!/bin/sh\nulimit {limits} || exit 99\nexec {} \"$@\"\n", crate::common::binary().display());
-    let mut options = std::fs::OpenOptions::new();
-    let file = options.write(true).create(true).truncate(true).mode(0o755);
-    let mut file = file.open(&path).expect("script");
-    file.write_all(text.as_bytes()).expect("script");
+    write_script(&path, &format!("ulimit {limits} || exit 99\nexec {} \"$@\"", binary().display()));
     path
 }
 

@@ -2,12 +2,11 @@
 //! directory.
 
 use crate::audit::replay;
-use crate::common::{Fixture, LAYOUT, assert_exit, binary, plan, segments, stop_cleanly};
+use crate::common::{Fixture, LAYOUT, assert_exit, binary, plan, segments, stop_cleanly, write_script};
 use crate::raw::{Raw, Witness, bid};
 use crate::venue::{VenueOptions, format};
 use lockstep_journal::Checksum;
 use lockstep_testkit::child::WithDeadline;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
@@ -65,12 +64,11 @@ fn an_old_lock_file_does_not_prevent_a_start() {
 fn in_namespace(fixture: &Fixture, script: &str) -> std::path::PathBuf {
     let wrapper = fixture.directory.path.join("in-namespace.sh");
     let text = format!(
-        "#!/bin/sh\nexec unshare --mount --propagation private -- /bin/sh -c '{script} && exec \"$0\" \"$@\"' \
-         {binary:?} \"$@\"\n",
+        "exec unshare --mount --propagation private -- /bin/sh -c '{script} && exec \"$0\" \"$@\"' \
+         {binary:?} \"$@\"",
         binary = binary()
     );
-    std::fs::write(&wrapper, text).expect("write");
-    std::fs::set_permissions(&wrapper, PermissionsExt::from_mode(0o755)).expect("permissions");
+    write_script(&wrapper, &text);
     wrapper
 }
 

@@ -110,7 +110,8 @@ fn stalled() -> (std::io::PipeReader, std::io::PipeWriter) {
 
 fn entries(directory: &VenueDir, name: &str) -> Vec<Value> {
     let text = std::fs::read_to_string(directory.path.join(name)).unwrap_or_default();
-    let lines = text.lines().map(serde_json::from_str);
+    // A read can see a part of the line that is being written.
+    let lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n')).map(serde_json::from_str);
     lines.map(|line| line.expect("JSON")).collect()
 }
 

@@ -71,6 +71,8 @@ fn follower_forwards_commands_and_a_retry_takes_effect_once() {
     assert_eq!(state(), "halted");
     cluster.kill(leader).expect("an exit");
     wait_until("a new leader", || status(&follower).leader.is_some_and(|id| id != leader as u64 + 1));
+    // A command waits only 3 s for the takeover.
+    crate::drop_copy::leader(&cluster);
     json(&mut lockstep(&follower, &["admin", "resume", symbol]));
     drop(first);
     let mut second = accept();
@@ -82,9 +84,10 @@ fn follower_forwards_commands_and_a_retry_takes_effect_once() {
     assert_eq!(state(), "trading");
 
     let received_by = format!(", node {})", at + 1);
-    let logs = cluster.nodes.iter().map(|node| std::fs::read_to_string(node.directory.log()).expect("a log"));
-    let logs: String = logs.collect();
-    assert!(logs.lines().any(|line| line.contains("resume") && line.contains(&received_by)), "{logs}");
+    wait_until("a log line for the resume that names the follower", || {
+        let logs = cluster.nodes.iter().map(|node| std::fs::read_to_string(node.directory.log()).expect("a log"));
+        logs.collect::<String>().lines().any(|line| line.contains("resume") && line.contains(&received_by))
+    });
 }
 
 /// Regression: `bench order` ended with `LoginRejected(83)` at a follower, and with `Closed(Reset)` at a failover.

@@ -2,12 +2,11 @@
 //! acknowledged order is missing.
 
 use crate::audit::{compare_hashes, compare_sessions, replay};
-use crate::common::{Fixture, LAYOUT, TIMEOUT, assert_exit, binary, plan, stop_cleanly, wait_until};
+use crate::common::{Fixture, LAYOUT, TIMEOUT, assert_exit, binary, plan, stop_cleanly, wait_until, write_script};
 use crate::flow::Flow;
 use crate::raw::{Raw, bid, cancel, user_ref_of};
 use crate::venue::{VenueDir, VenueError, VenueOptions, VenueProcess};
 use lockstep_testkit::child::{Running, WithDeadline};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -52,9 +51,7 @@ impl SmallDisk {
         let wrapper = directory.join("on-small-disk.sh");
         let disk = Self { holder, wrapper };
         let enter = format!("nsenter --mount=/proc/{}/ns/mnt --", disk.holder.id());
-        let text = format!("#!/bin/sh\nexec {enter} {:?} \"$@\"\n", binary());
-        std::fs::write(&disk.wrapper, text).expect("write");
-        std::fs::set_permissions(&disk.wrapper, PermissionsExt::from_mode(0o755)).expect("mode");
+        write_script(&disk.wrapper, &format!("exec {enter} {:?} \"$@\"", binary()));
         Some(disk)
     }
 

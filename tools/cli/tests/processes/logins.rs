@@ -187,7 +187,9 @@ fn closing_soon() -> (Fixture, VenueProcess) {
     for seconds in [12, 30, 90] {
         let more = crate::common::LAYOUT.to_owned() + &closing_in(seconds);
         let close = Instant::now() + Duration::from_secs(seconds);
-        let (fixture, venue) = Fixture::serving(VenueOptions { more, ..plan() });
+        // The clients are silent until the close.
+        let network = "peer_timeout = \"1h\"".to_owned();
+        let (fixture, venue) = Fixture::serving(VenueOptions { more, network, ..plan() });
         if Instant::now() + Duration::from_secs(seconds / 2) < close {
             return (fixture, venue);
         }

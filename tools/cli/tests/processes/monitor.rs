@@ -182,7 +182,9 @@ fn monitor_follows_a_node_that_is_absent_frozen_killed_and_restarted() {
     monitor.await_marker("down");
 
     venue.kill().expect("an exit");
-    assert_eq!(monitor.expect("dead", false), dead);
+    monitor.expect("dead", false);
+    // `/metrics` has its own cache, which may still have the frozen node.
+    wait_until("the samples of a dead node", || monitor.scrape() == dead);
 
     let venue = fixture.start();
     monitor.expect("running", true);

@@ -142,7 +142,7 @@ fn orders_reach_the_leader_from_the_files_of_any_node() {
     let sizes = small_sizes();
     let script = format!(
         r#"lockstep init --preset continuous --hosts {} --set acknowledge.allow_volatile=true \
-            {sizes} > init.txt
+            --set cluster.heartbeat=50ms --set cluster.election_timeout=1s {sizes} > init.txt
         export LOCKSTEP_PASSWORD=$(awk '/ALFA01/ {{print $2}}' init.txt)
         trap 'kill -9 $(jobs -p)' EXIT
         for node in 1 2 3; do (cd node-$node; exec lockstep serve > serve.log 2>&1) & done

@@ -137,8 +137,16 @@ fn cluster_skips_poison_record() {
         // Only a serving leader accepts commands.
         run(&["admin", "--config", config, "resume", "--all"]).status.success()
     };
-    wait_until("a leader", || leader(&cluster).is_some_and(|at| serves(&cluster, at)));
-    let first = leader(&cluster).expect("a leader");
+    // The restarts may still cause an election, so a second query could find no leader.
+    let await_leader = |cluster: &Cluster, must_serve: bool| {
+        let mut found = None;
+        wait_until("a leader", || {
+            found = leader(cluster).filter(|&at| !must_serve || serves(cluster, at));
+            found.is_some()
+        });
+        found.expect("a leader")
+    };
+    let first = await_leader(&cluster, true);
     let directory = cluster.nodes[first].directory.clone();
     let mut client = Raw::logged_in(cluster.nodes[first].clients, &directory, 1, 1);
     client.message(&poison(1));
@@ -151,13 +159,12 @@ fn cluster_skips_poison_record() {
     };
     wait_until("all nodes wait", || {
         supervise(&mut cluster);
-        (0..3).all(|at| waits(&cluster, at)) && leader(&cluster).is_some()
+        (0..3).all(|at| waits(&cluster, at))
     });
-    let at = leader(&cluster).expect("a leader");
+    let at = await_leader(&cluster, false);
     assert!(!serves(&cluster, at));
     run_page(PAGE, &cluster.nodes[at].directory.path);
-    wait_until("a leader that serves", || leader(&cluster).is_some_and(|at| serves(&cluster, at)));
-    let at = leader(&cluster).expect("a leader");
+    let at = await_leader(&cluster, true);
     Witness::new(cluster.nodes[at].clients, &directory).is_served();
     cluster.await_converged(TIMEOUT).expect("equal states");
 }

@@ -3,7 +3,7 @@
 use crate::cluster::Cluster;
 use crate::common::{Fixture, LAYOUT, TIMEOUT, binary, plan, segments, stop_cleanly, succeed, wait_until};
 use crate::raw::{Raw, bid};
-use crate::replace::{CLUSTER, NODES, cluster_command, status};
+use crate::replace::{CLUSTER, NODES, await_leader, cluster_command, status};
 use crate::snapshots::{fill, take};
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_runtime::counters::CounterId;
@@ -36,17 +36,11 @@ fn scrubbing(more: &str) -> VenueOptions {
     }
 }
 
-fn leader(cluster: &Cluster) -> usize {
-    let serves = |at: &usize| cluster.nodes[*at].process.is_some() && status(&cluster.nodes[*at].directory).serving;
-    wait_until("a leader", || (0..NODES).any(|at| serves(&at)));
-    (0..NODES).find(serves).expect("a leader")
-}
-
 fn traded(path: &Path) -> Cluster {
     let cluster = Cluster::create(binary(), path, NODES, &scrubbing(""), CLUSTER);
     let mut cluster = cluster.expect("three nodes");
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
-    let node = &cluster.nodes[leader(&cluster)];
+    let node = &cluster.nodes[await_leader(&cluster)];
     trade(node.clients, &node.directory);
     cluster.await_converged(TIMEOUT).expect("equal states");
     assert!(segments(&cluster.nodes[0].directory).len() >= 5, "fewer than three full segments");
@@ -115,7 +109,7 @@ fn damage_segments(cluster: &Cluster) -> Vec<Damaged> {
 
 /// The client gets every response again and can go on, and each journal verifies.
 fn assert_nothing_lost(mut cluster: Cluster) {
-    let node = &cluster.nodes[leader(&cluster)];
+    let node = &cluster.nodes[await_leader(&cluster)];
     let mut client = Raw::logged_in(node.clients, &node.directory, 1, 1);
     (1..=ORDERS).for_each(|user_ref| drop(client.receive_for(b'C', user_ref)));
     client.message(&bid(ORDERS + 1));
@@ -280,7 +274,7 @@ fn a_promotion_beside_a_waiting_peer_is_refused_before_the_command_ends() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let mut cluster = Cluster::create(binary(), temporary.path(), NODES, &scrubbing(""), CLUSTER).expect("three nodes");
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
-    let damaged = leader(&cluster);
+    let damaged = await_leader(&cluster);
     let (stale, intact) = ((damaged + 1) % NODES, (damaged + 2) % NODES);
     cluster.await_converged(TIMEOUT).expect("equal states");
     cluster.stop(stale).expect("an exit");

@@ -2,11 +2,11 @@
 //! load.
 
 use crate::admin::good;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, ClusterNode};
 use crate::common::{TIMEOUT, assert_succeeds, binary, plan, segments, wait_until};
 use crate::flow::Flow;
 use crate::raw::{Raw, bid};
-use crate::snapshots::{fill_a_segment, small_segments, take};
+use crate::snapshots::{fill_a_segment, small_segments, take_on_all};
 use crate::venue::VenueDir;
 use lockstep_api::admin::protocol::ClusterView;
 use lockstep_runtime::counters::CounterId;
@@ -87,6 +87,17 @@ pub fn status(directory: &VenueDir) -> ClusterView {
     serde_json::from_slice(&output.stdout).expect("the status")
 }
 
+/// Waits until a node accepts logins, and returns its index. An elected leader refuses them until it has taken over.
+pub fn await_leader(cluster: &Cluster) -> usize {
+    let serves = |node: &ClusterNode| node.process.is_some() && status(&node.directory).serving;
+    let mut leader = None;
+    wait_until("a leader that serves", || {
+        leader = cluster.nodes.iter().position(serves);
+        leader.is_some()
+    });
+    leader.expect("a leader")
+}
+
 /// Regression: a venue had traded for years when a node lost its disk. Its replacement received and
 /// applied every batch of those years before it could vote. The same happened to one of two new
 /// nodes that shared a configuration: only the one with the highest id used a snapshot.
@@ -97,9 +108,7 @@ fn new_node_syncs_from_snapshot_before_current_day() {
     let cluster = Cluster::create(binary(), temporary.path(), NODES, &plan, CLUSTER);
     let mut cluster = cluster.expect("three nodes");
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
-    let first = cluster.nodes[0].directory.clone();
-    wait_until("a leader", || status(&first).leader.is_some());
-    let leader = status(&first).leader.expect("a leader") as usize - 1;
+    let leader = await_leader(&cluster);
     let (directory, address) = {
         let node = &cluster.nodes[leader];
         (node.directory.clone(), node.clients)
@@ -107,13 +116,7 @@ fn new_node_syncs_from_snapshot_before_current_day() {
     // The first day fills more than a segment.
     let mut client = Raw::logged_in(address, &directory, 1, 1);
     fill_a_segment(&mut client);
-    let snapshots = |cluster: &Cluster| {
-        for node in &cluster.nodes {
-            let (code, _, printed) = take(&node.directory, &["--in-process"]);
-            assert_eq!(code, 0, "{printed}");
-        }
-    };
-    snapshots(&cluster);
+    take_on_all(&cluster);
     good(&directory, &["--yes", "close-day"]);
     good(&directory, &["reopen-day"]);
     let mut client = Raw::logged_in(address, &directory, 1, 1);
@@ -121,7 +124,7 @@ fn new_node_syncs_from_snapshot_before_current_day() {
         client.message(&bid(user_ref));
         client.receive_for(b'A', user_ref);
     }
-    snapshots(&cluster);
+    take_on_all(&cluster);
 
     let lost = (leader + 1) % NODES;
     cluster.kill(lost).expect("an exit");
@@ -148,6 +151,7 @@ fn new_node_syncs_from_snapshot_before_current_day() {
     let transferred = cluster_command(&directory, &["transfer", "4"]).output_in_time();
     let transferred = transferred.expect("the binary runs");
     assert!(transferred.status.success(), "{transferred:?}");
+    assert_eq!(await_leader(&cluster), new);
     let mut client = Raw::logged_in(cluster.nodes[new].clients, &directory, 1, 1);
     for user_ref in 1..=100 {
         client.receive_for(b'A', user_ref);

@@ -4,7 +4,7 @@ use crate::common::{Fixture, TIMEOUT, TWO_THREADS, from_environment, plan, segme
 use crate::flow::Flow;
 use crate::venue::VenueOptions;
 use lockstep_runtime::counters::CounterId;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Sends `requests` more requests and waits for all responses.
 fn trade(fixture: &Fixture, flow: &mut Flow, requests: u64) {
@@ -28,14 +28,16 @@ fn no_thread_of_serve_allocates_per_order() {
     fixture.wait_for_process_counters();
     let (before, records) = (fixture.counter(CounterId::Allocations), fixture.counter(CounterId::Records));
     assert!(before > 0, "allocations are not counted");
+    let begun = Instant::now();
     trade(&fixture, &mut flow, 20_000);
     let records = fixture.counter(CounterId::Records) - records;
     let allocations = fixture.counter(CounterId::Allocations) - before;
     println!("{allocations} allocations over {records} records");
     assert!(records >= 20_000);
-    // Worker threads list a directory every 5 or 10 s, which takes about ten allocations. Nothing
-    // else may allocate.
-    assert!(allocations * 200 <= records, "{allocations} over {records} records");
+    // Worker threads check files and list directories, which takes about six allocations per second, however few orders a slow
+    // host handles in it. Nothing else may allocate.
+    let seconds = begun.elapsed().as_secs();
+    assert!(allocations <= (records / 200).max(10 * seconds), "{allocations} over {records} records in {seconds} s");
     // Shows that the counter works: verifying a password allocates.
     drop(crate::raw::Raw::logged_in(venue.address, &fixture.directory, 1, 0));
     fixture.wait_for_process_counters();

@@ -181,15 +181,23 @@ fn the_previous_binary_runs_again_although_its_file_was_replaced() {
     let leaves_the_lock = format!(
         "$REAL serve --config {config:?} &\nuntil [ -S {socket:?} ]; do sleep 0.01; done; kill -STOP $!; exit 7"
     );
-    for (start, timeout, why) in [
-        ("kill -ABRT $$", "1m", "SIGABRT"),
-        ("exit 0", "1m", "exit status: 0"),
-        ("exec $REAL serve --config /missing.toml", "1m", "exit status: 10: "),
-        ("trap '' TERM; sleep 3600", "200ms", "did not recover"),
-        (&leaves_the_lock, "1m", "exit status: 7"),
+    // Regression: a killed descendant had not exited yet, so the previous binary ended with "already running".
+    let (lock, locked) = (directory.journal().join("journal.lock"), binaries.path("locked"));
+    let exits_slowly = format!(
+        "setsid sh -c 'exec 9>{lock:?}; flock 9; echo $$ >&9; touch {locked}; exec sleep 1' &\n\
+         until [ -e {locked} ]; do sleep 0.01; done; exit 8"
+    );
+    for (start, timeout, probation, why) in [
+        ("kill -ABRT $$", "1m", "0s", "SIGABRT"),
+        ("exit 0", "1m", "0s", "exit status: 0"),
+        ("exec $REAL serve --config /missing.toml", "1m", "0s", "exit status: 10: "),
+        ("trap '' TERM; sleep 3600", "200ms", "0s", "did not recover"),
+        // This node may become ready before the script stops it.
+        (&leaves_the_lock, "1m", "1m", "exit status: 7"),
+        (&exits_slowly, "1m", "0s", "exit status: 8"),
     ] {
         let release = binaries.release("faulty", start);
-        let flags = [&AT_ONCE[..], &["--start-timeout", timeout]].concat();
+        let flags = ["--allow-downtime", "--start-timeout", timeout, "--probation", probation];
         bad(directory, &restart(&release, &flags), 1, why);
         assert_eq!(json(directory, &["show", "restart"])["last"]["state"], "rolled_back");
         assert_eq!(node_process(directory), venue.id());
@@ -404,8 +412,11 @@ fn a_turn_needs_a_quorum_and_does_not_outlive_its_lease() {
     trading.cluster.kill(first).expect("an exit");
     assert!(trading.finish(command).unwrap_err().contains("the node's process has exited"));
     trading.cluster.start(first).expect("the node listens");
-    let shown = crate::admin::admin(trading.node(first), &["show", "restart"]);
-    assert!(String::from_utf8_lossy(&shown.stdout).contains("stopped or killed"), "{shown:?}");
+    // The outcome appears only after the node has rejoined and returned the turn.
+    wait_until("the restart is reported as interrupted", || {
+        let shown = crate::admin::admin(trading.node(first), &["show", "restart"]);
+        String::from_utf8_lossy(&shown.stdout).contains("stopped or killed")
+    });
     await_turn(trading.node(second));
 
     trading.cluster.kill(first).expect("an exit");

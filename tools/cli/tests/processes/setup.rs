@@ -1,16 +1,19 @@
 //! Runs the pages on set-up, replacement and fail-back as they are written, with no edit of any file.
-//! Each test has loopback addresses of its own, and a bootstrapped cluster is small. All other settings are the defaults.
+//! Each test has loopback addresses of its own, and a bootstrapped cluster is small and tolerates a stalled host. All other settings
+//! are the defaults.
 
 use crate::cluster::free_addresses;
 use crate::common::{Page, TIMEOUT, assert_succeeds, shell, small_sizes, succeed, wait_until};
 use crate::gateway::Plain;
-use crate::raw::{Packet, Raw, bid, login_packet};
+use crate::raw::{Packet, Raw, bid, login_packet, packet};
 use lockstep_api::admin::protocol::ClusterView;
 use lockstep_testkit::child::{Running, WithDeadline};
+use lockstep_testkit_long::sized;
 use lockstep_wire::soup::Login;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use tempfile::TempDir;
@@ -68,8 +71,10 @@ impl Machines {
     }
 
     fn page(&self, heading: &'static str) -> Page {
+        // By default, a disk that stalls for 300 ms makes its nodes unhealthy for 10 s, and a site switch to them is refused.
+        let timeout = sized("--set cluster.election_timeout=1s", "");
         Page::open(heading)
-            .replacing("init --hosts 10.0.0.1,", &format!("init {} --hosts 10.0.0.1,", small_sizes()))
+            .replacing("init --hosts 10.0.0.1,", &format!("init {} {timeout} --hosts 10.0.0.1,", small_sizes()))
             .replacing("10.0.0.", &format!("{}.", self.network))
             .replacing("10.0.1.", &format!("{}.1", self.network))
     }
@@ -140,16 +145,17 @@ impl Machines {
             let view = self.status(name);
             let mut members = view.members.iter();
             let leader = members.find(|it| Some(it.node) == view.leader);
-            let Some(address) = leader.and_then(|it| it.clients.parse().ok()) else {
+            // Peers go on reporting a killed leader for a moment.
+            let Some(stream) = leader.and_then(|it| TcpStream::connect(&it.clients).ok()) else {
                 return false;
             };
-            let mut client = Raw::connect(address);
+            let mut client = Raw::over(stream);
             let login = Login::new("ALFA01", &self.password, 0).expect("a login");
             self.orders += 1;
             client.try_send(&login_packet(&login));
             loop {
                 match client.next_packet() {
-                    Packet::Accepted(_) => client.message(&bid(self.orders)),
+                    Packet::Accepted(_) => _ = client.try_send(&packet(&bid(self.orders))),
                     Packet::Message(_, message) if message[0] == b'A' => return true,
                     Packet::Message(..) | Packet::Debug(_) => {}
                     Packet::Rejected(_) | Packet::EndOfSession | Packet::Closed => return false,

@@ -109,6 +109,11 @@ impl Sites {
         self.cluster.start(at).expect("the node listens");
         assert_succeeds(adding);
         self.await_converged();
+        // The command ends when the standby has the log, which may be before it reports that it is healthy.
+        wait_until("a healthy standby", || {
+            let view = status(&leading);
+            view.members[STANDBY].problems.is_empty() && view.switch_refused.is_none()
+        });
         let printed = succeed(&mut page.next("the leader", &leading));
         let ready = "If this site were lost now and standby 4 were promoted: ";
         assert!(printed.contains(ready), "{printed}");

@@ -1,5 +1,6 @@
 //! Snapshots and seals of a running node, as an operator requests them and an auditor checks them.
 
+use crate::cluster::Cluster;
 use crate::common::{Fixture, LAYOUT, binary, plan, run, stop_cleanly, wait_until};
 use crate::raw::{Raw, bid, cancel, packet};
 use crate::venue::{VenueDir, VenueOptions};
@@ -28,6 +29,20 @@ pub fn take(directory: &VenueDir, more: &[&str]) -> (i32, Value, String) {
     let printed = String::from_utf8_lossy(&output.stderr).into_owned();
     let taken = serde_json::from_slice(&output.stdout).unwrap_or(Value::Null);
     (output.status.code().unwrap_or(-1), taken, printed)
+}
+
+/// Takes a snapshot of the whole log on each node. The clients must be idle.
+pub fn take_on_all(cluster: &Cluster) {
+    // An acknowledgement needs only a quorum, and `take` reads only what is committed and in the node's segments.
+    wait_until("the whole log on each disk", || {
+        let ids = [CounterId::AppliedIndex, CounterId::DurablePosition];
+        let ends = Vec::from_iter(cluster.nodes.iter().map(|node| ids.map(|id| node.counter(id))));
+        ends.iter().all(|end| *end == ends[0])
+    });
+    for node in &cluster.nodes {
+        let (code, _, printed) = take(&node.directory, &["--in-process"]);
+        assert_eq!(code, 0, "{printed}");
+    }
 }
 
 /// Enters orders, beginning with the number `from`, and cancels each one.
@@ -200,6 +215,8 @@ fn sealed() -> Sealed {
     let fixture = Fixture::new(VenueOptions {
         more: format!("{LAYOUT}\n[seal]\nenabled = true\nkey_file = \"seal.key\"\n"),
         segment_bytes: 2 << 20,
+        // The client sends nothing while the journal is verified.
+        network: "peer_timeout = \"1h\"".to_owned(),
         ..plan()
     });
     let directory = fixture.directory.path.clone();

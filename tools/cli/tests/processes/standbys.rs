@@ -3,7 +3,7 @@
 use crate::cluster::Cluster;
 use crate::common::{TIMEOUT, assert_exit, assert_succeeds, binary, plan, succeed, wait_until};
 use crate::raw::{Raw, bid};
-use crate::replace::{CLUSTER, NODES, cluster_command, status};
+use crate::replace::{CLUSTER, NODES, await_leader, cluster_command, status};
 use crate::site::loss;
 use lockstep_api::admin::protocol::ClusterPolicy;
 use lockstep_testkit::child::WithDeadline;
@@ -13,11 +13,7 @@ pub fn three_nodes(path: &Path) -> (Cluster, usize) {
     let cluster = Cluster::create(binary(), path, NODES, &plan(), CLUSTER);
     let mut cluster = cluster.expect("three nodes");
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
-    let first = cluster.nodes[0].directory.clone();
-    wait_until("a leader", || status(&first).leader.is_some());
-    let leader = status(&first).leader.expect("a leader") as usize - 1;
-    // A leader accepts commands only once it serves clients.
-    wait_until("the leader serves", || status(&cluster.nodes[leader].directory).serving);
+    let leader = await_leader(&cluster);
     (cluster, leader)
 }
 

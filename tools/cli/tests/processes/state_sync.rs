@@ -4,8 +4,8 @@ use crate::admin::good;
 use crate::cluster::Cluster;
 use crate::common::{TIMEOUT, assert_exit, assert_succeeds, binary, segments, wait_until};
 use crate::raw::Raw;
-use crate::replace::{CLUSTER, NODES, cluster_command, status};
-use crate::snapshots::{fill_a_segment, small_segments, take};
+use crate::replace::{CLUSTER, NODES, await_leader, cluster_command, status};
+use crate::snapshots::{fill_a_segment, small_segments, take_on_all};
 use crate::venue::{VenueDir, VenueProcess};
 use lockstep_api::config::ClusterIds;
 use lockstep_journal::directory::read_meta;
@@ -25,27 +25,19 @@ fn venue(path: &std::path::Path) -> (Cluster, usize) {
     let cluster = Cluster::create(binary(), path, NODES, &plan, CLUSTER);
     let mut cluster = cluster.expect("three nodes");
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
-    let first = cluster.nodes[0].directory.clone();
-    wait_until("a leader", || status(&first).leader.is_some());
-    let leader = status(&first).leader.expect("a leader") as usize - 1;
+    let leader = await_leader(&cluster);
     let node = &cluster.nodes[leader];
-    let snapshots = || {
-        for node in &cluster.nodes {
-            let (code, _, printed) = take(&node.directory, &["--in-process"]);
-            assert_eq!(code, 0, "{printed}");
-        }
-    };
     let trade = || {
         let mut client = Raw::logged_in(node.clients, &node.directory, 1, 1);
         fill_a_segment(&mut client);
     };
     // Without an earlier day, a new node gets the log from its beginning.
     trade();
-    snapshots();
+    take_on_all(&cluster);
     good(&node.directory, &["--yes", "close-day"]);
     good(&node.directory, &["reopen-day"]);
     trade();
-    snapshots();
+    take_on_all(&cluster);
     (cluster, leader)
 }
 
@@ -226,7 +218,7 @@ fn new_node_may_start_before_it_is_added() {
 #[test]
 fn joining_node_waits_for_its_peers() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut cluster, leader) = venue(temporary.path());
+    let (mut cluster, _) = venue(temporary.path());
     let new = cluster.create_additional(4).expect("a new node");
     let directory = cluster.nodes[new].directory.clone();
     let journal = DirectStorage::open(&directory.journal()).expect("a journal");
@@ -239,9 +231,7 @@ fn joining_node_waits_for_its_peers() {
     let process = VenueProcess::spawn(binary(), &directory, &[]).expect("a process");
     wait_until("its reason to wait", || has_printed(&process, "state sync waits: no peer responds (node "));
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
-    let old = cluster.nodes[leader].directory.clone();
-    wait_until("a leader", || status(&old).leader.is_some());
-    let leader = status(&old).leader.expect("a leader") as usize - 1;
+    let leader = await_leader(&cluster);
     let adding = cluster_command(&cluster.nodes[leader].directory, &["add", "4"]).start();
     assert_succeeds(adding.expect("the binary runs"));
     assert!(has_printed(&process, "only the rest of the log is replicated"));

@@ -1,20 +1,28 @@
 //! Upgrades in a container, and through symbolic links that a deployment changes.
 
 use super::rig::{Rig, trade};
-use crate::common::{binary, succeed};
+use crate::common::{binary, succeed, wait_until};
 use lockstep_runtime::signals;
-use lockstep_testkit::child::{Running, children_of};
+use lockstep_testkit::child::{Running, WithDeadline, children_of};
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Command;
 
-/// Starts the gateway in a PID namespace, which ends with `script`.
-fn start_container(rig: &Rig, script: &str) -> Running {
-    let mut command = Command::new("unshare");
-    command.args(["--user", "--map-root-user", "--pid", "--fork", "--kill-child", "sh", "-c", script]);
-    command.arg(binary());
-    rig.start(command)
+/// Starts the gateway in a PID namespace, which ends with `script`. Returns `None` if this host does not allow that.
+fn start_container(rig: &Rig, script: &str) -> Option<Running> {
+    let contained = |script| {
+        let mut command = Command::new("unshare");
+        command.args(["--user", "--map-root-user", "--pid", "--fork", "--kill-child", "sh", "-c", script]);
+        command.arg(binary());
+        command
+    };
+    let probe = contained("true").output_in_time();
+    if !probe.as_ref().is_ok_and(|output| output.status.success()) {
+        eprintln!("SKIP: no user and PID namespaces here: {probe:?}");
+        return None;
+    }
+    Some(rig.start(contained(script)))
 }
 
 /// Waits for its one child, as `docker run --init` does.
@@ -26,13 +34,14 @@ const INIT: &str = r#""$0" "$@"; exit"#;
 fn a_container_survives_upgrades_and_ends_as_its_last_gateway_does() {
     let rig = Rig::new(2);
     for (session, script) in [(1, INIT), (2, r#"exec "$0" "$@""#)] {
-        let mut container = start_container(&rig, script);
+        let Some(mut container) = start_container(&rig, script) else { return };
         let first = rig.await_one_process();
         let mut clients = [rig.log_in(session)];
         for user_ref in 1..=3 {
             succeed(&mut rig.upgrade_command());
             let current = rig.await_one_process();
-            assert!(children_of(first).any(|child| child == current), "parents must not pile up");
+            // An exiting process loses its command line before its children get their new parent.
+            wait_until("no parents pile up", || children_of(first).eq([current]));
             trade(&mut clients, user_ref);
         }
         signals::kill(rig.await_one_process()).expect("SIGKILL");
@@ -44,7 +53,7 @@ fn a_container_survives_upgrades_and_ends_as_its_last_gateway_does() {
 #[test]
 fn a_successor_refuses_if_the_container_would_end_with_the_old_process() {
     let rig = Rig::new(1);
-    let _container = start_container(&rig, INIT);
+    let Some(_container) = start_container(&rig, INIT) else { return };
     let mut clients = [rig.log_in(1)];
     let script = rig.script("new", &format!("unset LOCKSTEP_GATEWAY_PARENT; exec {:?} \"$@\"", binary()));
     let error = rig.failed_upgrade(&["--binary", &script]);

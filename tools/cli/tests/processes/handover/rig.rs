@@ -34,14 +34,17 @@ impl Rig {
         // No order becomes stale, however loaded the host is.
         let limits = "stale_after = \"60s\"\ngrace = \"120s\"";
         let gateway = GatewayDir::for_venue(&fixture.directory.path.join("gateway"), &fixture.directory, limits);
-        Self { gateway: gateway.expect("a directory"), venue: Some(venue), fixture }
+        let rig = Self { gateway: gateway.expect("a directory"), venue: Some(venue), fixture };
+        rig.configure("");
+        rig
     }
 
-    /// Replaces the lines of `[network]` after `listen`.
+    /// Replaces the further lines of `[network]`. Clients send no heartbeats, and the first is idle until all have logged in.
     pub fn configure(&self, network: &str) {
         let text = fs::read_to_string(self.gateway.config()).expect("read");
         let (_, rest) = text.split_once("[gateway]").expect("the section");
-        let text = format!("[network]\nlisten = \"{}\"\n{network}\n[gateway]{rest}", self.gateway.address);
+        let address = self.gateway.address;
+        let text = format!("[network]\nlisten = \"{address}\"\npeer_timeout = \"1h\"\n{network}\n[gateway]{rest}");
         fs::write(self.gateway.config(), text).expect("write");
     }
 

@@ -1,7 +1,7 @@
 //! Compares the clients' records with the journal after each run, with the streams at the end of each day, and with the
 //! state at the end of the loop.
 
-use super::journal::{check_journal, missing, truncate_last_third};
+use super::journal::{check_journal, missing, truncate_before};
 use super::runs::{KillLoop, RATE_PER_S, TRADERS, Termination};
 use crate::audit::{AuditError, compare_hashes, compare_sessions, compare_traders, replay};
 use crate::common::{TIMEOUT, plan, stop_cleanly};
@@ -94,7 +94,9 @@ fn truncated_journal_is_detected() {
     let mut kill_loop = KillLoop::new(plan(), 5);
     kill_loop.run_once(Termination::Load);
     let directory = &kill_loop.fixture.directory;
-    truncate_last_third(directory, kill_loop.report.sequence);
+    // Each accepted order has its own record, so this cuts at least one. A fixed part of the log may hold only
+    // unacknowledged requests if the disk is slow.
+    truncate_before(directory, kill_loop.flow.totals().orders);
     let shorter = check_journal(directory).expect("a valid shorter journal");
     assert!(shorter.sequence < kill_loop.report.sequence);
     assert!(missing(kill_loop.traders(), &shorter).is_some());

@@ -64,9 +64,9 @@ pub fn missing<'a>(traders: impl Iterator<Item = &'a Trader>, report: &JournalRe
     })
 }
 
-/// Truncates the last third of the log. This simulates a venue that acknowledges a request before
+/// Truncates the log before the record `sequence`. This simulates a venue that acknowledges a request before
 /// it writes it.
-pub fn truncate_last_third(directory: &VenueDir, last_sequence: u64) {
+pub fn truncate_before(directory: &VenueDir, sequence: u64) {
     let listing = |sequence: u64| -> u64 {
         // Cuts at the start of the batch that contains this sequence.
         let refused = tool(directory, "repair", &["--dry-run", "--cut-at", &sequence.to_string()]);
@@ -79,6 +79,6 @@ pub fn truncate_last_third(directory: &VenueDir, last_sequence: u64) {
             }
         }
     };
-    let at = listing(last_sequence * 2 / 3);
+    let at = listing(sequence);
     tool(directory, "repair", &["--yes", "--cut-at", &at.to_string()]).expect("a cut");
 }

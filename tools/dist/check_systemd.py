@@ -198,11 +198,15 @@ def check_restart(machine):
         command = f"lockstep admin restart /usr/local/bin/hangs --allow-downtime --start-timeout {watchdog + 5}s"
         assert "runs again" in machine.run(command, code=1, user="lockstep")
         assert node_executable(machine) == old
-    with check("`admin restart` changes the binary, which feeds the watchdog and which `activate` does not restart"):
-        machine.admin("restart /usr/lib/lockstep/latest --allow-downtime")
-        machine.run("lockstep-release activate")
+    with check("`lockstep-release upgrade` activates nothing after a refusal or a dry run"):
+        assert "--allow-downtime" in machine.run("lockstep-release upgrade", code=1)
+        assert "passed" in machine.run("lockstep-release upgrade --allow-downtime --duration 0s --dry-run")
+        assert node_executable(machine) == machine.release("active") == old
+    with check("`lockstep-release upgrade` changes the binary, which feeds the watchdog and is not restarted again"):
+        assert "passed" in machine.run("lockstep-release upgrade --allow-downtime")
+        assert "passed" not in machine.run("lockstep-release upgrade")
         time.sleep(watchdog + 5)
-        assert node_executable(machine) == machine.release("latest") != old
+        assert node_executable(machine) == machine.release("latest") == machine.release("active") != old
         assert [unit(machine, name) for name in ["MainPID", "NRestarts", "ActiveState"]] == [pid, restarts, "active"]
         machine.run("lockstep-release rollback")
         assert executable(machine) == old and "70.17" in machine.admin("show book AAPL")

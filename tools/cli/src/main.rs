@@ -22,6 +22,7 @@ mod reference;
 mod restart;
 mod serve;
 mod setup;
+mod shadow;
 mod snapshotter;
 mod tuning;
 
@@ -97,6 +98,22 @@ enum Command {
     Cluster(admin::ClusterArguments),
     /// Activate and revert matching features on a running venue
     Feature(admin::FeatureArguments),
+    /// Check that this binary computes the same results as the running node, without changing anything
+    ///
+    /// Run it with the new binary, as the node's user. It replays the node's log and follows it, and compares the digest, the
+    /// stream checksum and the feed checksum with the node's. SIGINT or SIGTERM ends it early, with its report.
+    ///
+    /// Exit codes: 0 passed; 1 a checksum differs, or covers no order; 17 this release is too old for the log; 24 the node is not
+    /// running; 27 the log was trimmed.
+    Shadow(shadow::ShadowArguments),
+    /// Run `shadow`, and if it passes restart this host's node with the new binary
+    ///
+    /// Run it with the new binary, as the node's user: on the standbys, the followers, and then the leader. If the new binary
+    /// fails to rejoin, the previous one runs again (docs/how-to/upgrade.md).
+    ///
+    /// Exit codes: 0 the new binary runs, or the dry run has passed; 1 refused or rolled back; 26 outcome unknown; and those of
+    /// `shadow`.
+    Upgrade(admin::UpgradeArguments),
     /// Check this host's tuning for low latency, and print a fix for each problem
     Doctor(doctor::DoctorArguments),
     /// Print the counters of a running or stopped node or gateway
@@ -140,6 +157,8 @@ fn main() -> std::process::ExitCode {
         Command::Admin(c) => admin::run(&c),
         Command::Cluster(a) => admin::cluster(&a),
         Command::Feature(a) => admin::feature(&a),
+        Command::Shadow(a) => shadow::run(&a),
+        Command::Upgrade(a) => admin::upgrade(&a),
         Command::Doctor(a) => doctor::run(&a),
         Command::Counters(a) => admin::counters(&a),
         Command::Sim(a) => sim(&a),

@@ -3,15 +3,15 @@
 //! It never applies an uncommitted batch, and its snapshots never cover more than what is durable. It compares its
 //! digests with those in the log, and writes no snapshot if they differ.
 
-use super::content::{StreamMarkSink, Unusable, open_newest, save};
+use super::content::{LoadedSnapshot, StreamMarkSink, Unusable, load, open_newest, save};
 use super::sink::SnapshotSink;
 use crate::replay::Replayer;
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_feed::Checkpoint;
 use lockstep_journal::directory::JournalMeta;
-use lockstep_journal::reader::{JournalReader, ReadOptions};
-use lockstep_journal::segment::segment_name;
-use lockstep_journal::snapshot::{SnapshotHeader, read_back};
+use lockstep_journal::reader::{EndReason, JournalReader, ReadOptions};
+use lockstep_journal::segment::{segment_name, segment_number};
+use lockstep_journal::snapshot::{self, SnapshotFile, SnapshotHeader, read_back};
 use lockstep_journal::storage::{Storage, StorageFile, WriteMode};
 use lockstep_journal::stream::StreamDay;
 use lockstep_journal::{LogTail, TimelineId};
@@ -45,7 +45,37 @@ impl<S: Storage> Shadow<S> {
     ) -> Result<Self, Fatal> {
         let mut on_report = |unusable: &Unusable| report(&format!("snapshot: {unusable}"));
         let newest = open_newest(storage, meta.cluster_id, capacity, &mut on_report).map_err(|e| storage_fatal(&e))?;
-        let (replayer, sink, from, timeline_id) = match newest {
+        Self::after(storage, meta, capacity, newest)
+    }
+
+    /// Starts as early as the segments allow: at the beginning of the log, or else from the oldest usable snapshot.
+    pub fn start_earliest(storage: &S, meta: &JournalMeta, capacity: Capacity) -> Result<Self, Fatal> {
+        let first = first_segment(storage)?;
+        if first == 0 {
+            return Self::after(storage, meta, capacity, None);
+        }
+        let mut what = format!("the log is trimmed to segment {first}, and no snapshot from there on is usable");
+        for index in snapshot::list(storage).map_err(|e| storage_fatal(&e))? {
+            let loaded = match SnapshotFile::open(storage, index, meta.cluster_id) {
+                Ok(file) if file.header().info.tail.position.segment(meta.segment_data_length) < first => continue,
+                Ok(file) => load(&file, capacity),
+                Err(error) => Err(error.into()),
+            };
+            match loaded {
+                Ok(loaded) => return Self::after(storage, meta, capacity, Some(loaded)),
+                Err(unusable) => what += &format!("; {unusable}"),
+            }
+        }
+        Err(Fatal::new(ExitCode::Incomplete, what))
+    }
+
+    fn after(
+        storage: &S,
+        meta: &JournalMeta,
+        capacity: Capacity,
+        snapshot: Option<LoadedSnapshot>,
+    ) -> Result<Self, Fatal> {
+        let (replayer, sink, from, timeline_id) = match snapshot {
             Some(loaded) => {
                 let info = &loaded.header.info;
                 let sink = SnapshotSink::new(&loaded.machine, loaded.streams, loaded.checkpoint);
@@ -102,6 +132,20 @@ impl<S: Storage> Shadow<S> {
         &self.replayer.machine
     }
 
+    pub fn sink(&self) -> &SnapshotSink {
+        &self.sink
+    }
+
+    /// Why the last attempt to read a batch has found none.
+    pub fn end_reason(&self) -> Option<EndReason> {
+        self.reader.end_reason()
+    }
+
+    /// Whether retention has removed the segment that this shadow has reached.
+    pub fn is_trimmed(&self) -> Result<bool, Fatal> {
+        Ok(self.tail().position.segment(self.meta.segment_data_length) < first_segment(&self.storage)?)
+    }
+
     /// Index of the last snapshot that this shadow loaded or wrote; 0 = none.
     pub fn last_saved(&self) -> u64 {
         self.last_saved
@@ -151,4 +195,10 @@ impl<S: Storage> Shadow<S> {
         self.synced = last;
         Ok(())
     }
+}
+
+/// The number of the oldest segment; 0 if there is none.
+fn first_segment(storage: &impl Storage) -> Result<u64, Fatal> {
+    let names = storage.list().map_err(|e| storage_fatal(&e))?;
+    Ok(names.iter().filter_map(|name| segment_number(name)).min().unwrap_or(0))
 }

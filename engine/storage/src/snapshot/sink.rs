@@ -14,6 +14,8 @@ use lockstep_runtime::fatal::Fatal;
 #[derive(Debug)]
 pub struct SnapshotSink {
     pub streams: StreamMarkSink,
+    /// The number of orders that were accepted since this sink was created.
+    pub orders: u64,
     feed: Feed<Discard>,
 }
 
@@ -21,7 +23,7 @@ impl SnapshotSink {
     /// Continues after a snapshot of `machine`. For an empty log, pass the defaults.
     pub fn new(machine: &StateMachine, streams: StreamMarkSink, checkpoint: Checkpoint) -> Self {
         let feed = Feed::resume(machine, checkpoint, Discard);
-        Self { streams, feed }
+        Self { streams, orders: 0, feed }
     }
 
     /// Applies the next batch to `replayer`.
@@ -67,6 +69,7 @@ impl EventSink for SnapshotSink {
     }
 
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
+        self.orders += u64::from(matches!(event, Event::Accepted(_)));
         self.streams.deliver(to, event);
         self.feed.deliver(to, event);
     }

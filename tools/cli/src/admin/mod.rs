@@ -20,12 +20,14 @@ pub mod password;
 mod restart;
 mod site;
 mod socket;
+mod upgrade;
 
 pub mod table;
 
 pub use cluster::ClusterArguments;
 pub use counters::{CountersArguments, counters};
 pub use feature::FeatureArguments;
+pub use upgrade::UpgradeArguments;
 
 use clap::{Args, Subcommand};
 
@@ -49,7 +51,7 @@ pub struct AdminArguments {
 }
 
 /// Connection and output options shared by all admin commands.
-#[derive(Args)]
+#[derive(Args, Default)]
 pub struct ClientOptions {
     #[command(flatten)]
     config: crate::config_file::ConfigFile,
@@ -146,6 +148,10 @@ pub fn cluster(arguments: &ClusterArguments) -> Result<(), Fatal> {
 pub fn feature(arguments: &FeatureArguments) -> Result<(), Fatal> {
     let result = feature::feature(arguments).map_err(|why| with_prefix("feature", why));
     arguments.options.qualify_error(result)
+}
+
+pub fn upgrade(arguments: &UpgradeArguments) -> Result<(), Fatal> {
+    upgrade::upgrade(arguments).map_err(|why| with_prefix("upgrade", why))
 }
 
 /// Names `command` in an error from the code that it shares with `lockstep admin`.

@@ -16,8 +16,18 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 pub fn restart(
     options: &ClientOptions,
     connection: &mut NodeConnection<'_>,
-    mut request: RestartNode,
+    request: RestartNode,
 ) -> Result<(), Fatal> {
+    let (restart, outcome) = execute(connection, request)?;
+    print(options, &restart, || if outcome.is_ok() { table::restart(&restart) + "\n" } else { String::new() })?;
+    outcome
+}
+
+/// Returns the last state of the restart, and whether it has succeeded. Fails if the node does not accept the request.
+pub fn execute(
+    connection: &mut NodeConnection<'_>,
+    mut request: RestartNode,
+) -> Result<(RestartView, Result<(), Fatal>), Fatal> {
     // The node has another working directory.
     let binary = std::path::absolute(&request.binary).ok();
     let binary = binary.and_then(|path| path.into_os_string().into_string().ok());
@@ -43,9 +53,7 @@ pub fn restart(
     }
     let text = table::restart(&restart);
     let failure = match restart.state {
-        RestartState::Done | RestartState::Checked => {
-            return print(options, &restart, || text + "\n");
-        }
+        RestartState::Done | RestartState::Checked => return Ok((restart, Ok(()))),
         state if state.is_outcome() => Fatal::new(ExitCode::CheckFailed, format!("admin: {text}")),
         _ if has_exited() => Fatal::new(
             ExitCode::Unconfirmed,
@@ -61,6 +69,5 @@ pub fn restart(
             ),
         ),
     };
-    print(options, &restart, String::new)?;
-    Err(failure)
+    Ok((restart, Err(failure)))
 }

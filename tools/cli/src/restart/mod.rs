@@ -12,11 +12,11 @@ mod record;
 mod request;
 mod supervisor;
 
+pub use binary::{Binary, shown};
 pub use request::NodeRestarter;
 pub use supervisor::MainProcess;
 
 use crate::config_file::ConfigFile;
-use binary::Binary;
 use lockstep_api::config::{BypassChoice, Config, SOCKET_PATH_MAX};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::signals;

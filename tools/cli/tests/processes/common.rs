@@ -178,7 +178,7 @@ pub fn run(arguments: &[&str]) -> Output {
     Command::new(binary()).args(arguments).output_in_time().expect("the binary runs")
 }
 
-/// A page of cluster.md, disaster.md or gateway.md in docs/how-to, whose blocks of commands are run exactly as they are written.
+/// A page of a guide in docs/how-to, whose blocks of commands are run exactly as they are written.
 pub struct Page {
     heading: &'static str,
     blocks: VecDeque<String>,
@@ -191,6 +191,7 @@ impl Page {
             include_str!("../../../../docs/how-to/cluster.md"),
             include_str!("../../../../docs/how-to/disaster.md"),
             include_str!("../../../../docs/how-to/gateway.md"),
+            include_str!("../../../../docs/how-to/upgrade.md"),
         ];
         let mut pages = documents.iter().flat_map(|document| document.split("\n## "));
         let page = pages.find(|page| page.lines().next() == Some(heading));

@@ -17,6 +17,7 @@ use lockstep_testkit::standby;
 use lockstep_wire::ouch::Outbound;
 use lockstep_wire::soup::{CLIENT_HEARTBEAT, Login};
 use std::net::SocketAddr;
+use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -190,15 +191,16 @@ fn start_gateway(venue: &VenueDir, name: &str, more: &str) -> (GatewayDir, Venue
 }
 
 /// A running cluster with a gateway. Its client has cancel-on-disconnect.
-fn cluster_with_client(
-    path: &std::path::Path,
+pub fn cluster_with_client(
+    binary: &Path,
+    path: &Path,
     nodes: usize,
     plan: &VenueOptions,
 ) -> (Cluster, GatewayDir, VenueProcess, Plain) {
-    let mut cluster = Cluster::create(binary(), path, nodes, plan, CLUSTER).expect("nodes");
+    let mut cluster = Cluster::create(binary, path, nodes, plan, CLUSTER).expect("nodes");
     let gateway = GatewayDir::for_cluster(&path.join("gateway"), &cluster, LONG_GRACE);
     let gateway = gateway.expect("its files");
-    let process = gateway.start(binary()).expect("the gateway listens");
+    let process = gateway.start(binary).expect("the gateway listens");
     (0..nodes).for_each(|at| cluster.start(at).expect("a node listens"));
     gateway.await_leader().expect("a leader");
     let venue = &cluster.nodes[0].directory;
@@ -235,7 +237,7 @@ fn resumed_after(gateway: &GatewayDir, fault: impl FnOnce()) -> usize {
 #[test]
 fn a_client_stays_connected_through_a_kill_a_freeze_a_transfer_and_a_site_switch() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut cluster, gateway, _process, mut client) = cluster_with_client(temporary.path(), NODES, &plan());
+    let (mut cluster, gateway, _process, mut client) = cluster_with_client(binary(), temporary.path(), NODES, &plan());
     let await_all = || {
         wait_until("all voters", || gateway.counter(CounterId::GatewayNodesConnected) == NODES as u64);
     };
@@ -277,7 +279,8 @@ fn a_client_stays_connected_through_a_kill_a_freeze_a_transfer_and_a_site_switch
 #[test]
 fn clients_stay_connected_through_rolls_and_leader_kills() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut cluster, gateway, process, mut idle) = cluster_with_client(temporary.path(), NODES, &continuous(plan()));
+    let (mut cluster, gateway, process, mut idle) =
+        cluster_with_client(binary(), temporary.path(), NODES, &continuous(plan()));
     let mut busy = Plain::of_session(&gateway, &cluster.nodes[0].directory, 2);
     // Orders that outlast a roll, so that the responses to a round do not depend on its time.
     busy.raw.message(&cancel(busy.sent));
@@ -411,7 +414,7 @@ fn a_crash_of_a_gateway_disconnects_only_its_own_clients() {
 #[test]
 fn a_forced_promotion_disconnects_with_its_reason() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut cluster, gateway, _process, mut client) = cluster_with_client(temporary.path(), 1, &plan());
+    let (mut cluster, gateway, _process, mut client) = cluster_with_client(binary(), temporary.path(), 1, &plan());
     let mut at = 0;
     client.through(|| at = add_standby(&mut cluster, &gateway, 0));
     standby::await_caught_up(&cluster, 0, at).expect("equal logs");

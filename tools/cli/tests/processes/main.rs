@@ -57,6 +57,7 @@ mod reset_watcher;
 mod resources;
 mod restart;
 mod setup;
+mod shadow;
 mod site;
 mod slow;
 mod snapshots;

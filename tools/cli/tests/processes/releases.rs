@@ -1,12 +1,15 @@
 //! Upgrades a trading cluster to another build and back. `cargo xtask nightly upgrade` builds the other binaries.
 
-use crate::common::{binary, succeed, wait_until};
-use crate::replace::cluster_command;
+use crate::common::{TIMEOUT, binary, plan, succeed, wait_until};
+use crate::drop_copy::leader;
+use crate::gateway::cluster_with_client;
+use crate::replace::{NODES, cluster_command};
 use crate::restart::{Binaries, Trading, executable};
-use crate::venue::VenueDir;
+use crate::venue::{VenueDir, VenueOptions};
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::snapshot::{self, SnapshotFile};
 use lockstep_journal::storage::DirectStorage;
+use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::child::WithDeadline;
 use std::path::Path;
 use std::process::Command;
@@ -21,11 +24,15 @@ fn other_build(binaries: &Binaries) -> String {
 
 /// Runs a command of `binary` for a node. The error is its output.
 fn run(binary: &str, node: &VenueDir, arguments: &str) -> Result<(), String> {
+    output(binary, &node.config(), arguments).map(drop)
+}
+
+fn output(binary: &str, config: &Path, arguments: &str) -> Result<String, String> {
     let mut command = Command::new(binary);
     command.args(arguments.split(' ')).arg("--config");
-    let output = command.arg(node.config()).output_in_time().expect("an exit");
+    let output = command.arg(config).output_in_time().expect("an exit");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    output.status.success().then_some(()).ok_or(text)
+    if output.status.success() { Ok(text) } else { Err(text) }
 }
 
 /// Restarts these nodes with `binary`. Each starts from a snapshot by the binary that it runs now.
@@ -59,6 +66,39 @@ fn a_release_is_upgraded_to_this_build_and_back() {
         roll(&mut trading, &nodes, binary);
     }
     trading.verify();
+}
+
+/// The client has one TCP connection for the whole test, never resends, and checks the response to every request.
+#[test]
+#[ignore = "needs the build of a release commit: cargo xtask nightly upgrade"]
+fn a_release_is_compared_upgraded_and_downgraded_behind_a_gateway_without_a_disconnect() {
+    let (binaries, temporary) = (Binaries::new(), tempfile::tempdir().expect("temporary directory"));
+    let (old, new) = (other_build(&binaries), binaries.install("this", binary()));
+    let plan = VenueOptions { feed: Some(String::new()), ..plan() };
+    let (cluster, gateway, _process, mut client) = cluster_with_client(old.as_ref(), temporary.path(), NODES, &plan);
+    let downgrade = format!("admin restart {old} --probation 100ms");
+    for (binary, command) in [(&new, "upgrade --duration 1s --probation 100ms"), (&old, &downgrade)] {
+        let mut pending = Vec::from_iter(0..NODES);
+        while !pending.is_empty() {
+            // The order is decided anew for each attempt, because an unplanned election can refuse one.
+            wait_until(command, || {
+                let leader = leader(&cluster);
+                pending.sort_by_key(|at| *at != leader);
+                let node = &cluster.nodes[pending[pending.len() - 1]].directory;
+                let mut result = Ok(String::new());
+                client.through(|| result = output(&new, &node.config(), command));
+                let (Ok(text) | Err(text)) = &result;
+                println!("{text}");
+                assert!(!text.contains("differs") && !text.contains("NOT COMPARED"), "{text}");
+                result.is_ok() && executable(node) == Path::new(binary)
+            });
+            pending.pop();
+        }
+        let handover = format!("gateway upgrade --binary {binary}");
+        client.through(|| println!("{}", output(&new, &gateway.config(), &handover).expect("a handover")));
+    }
+    assert_eq!(gateway.counter(CounterId::GatewayDropped), 0);
+    cluster.await_converged(TIMEOUT).expect("equal states");
 }
 
 #[test]

@@ -45,8 +45,15 @@ impl Binaries {
         path
     }
 
+    /// A copy of the binary under test with another SHA-256.
+    pub fn next_release(&self) -> String {
+        let path = self.install("next", binary());
+        succeed(Command::new("truncate").args(["--size=+1", &path]));
+        path
+    }
+
     /// A shell script, in which `$REAL` is the binary under test.
-    fn script(&self, name: &str, text: &str) -> String {
+    pub fn script(&self, name: &str, text: &str) -> String {
         let source = self.0.path().join("source");
         fs::write(&source, format!("#!/bin/sh\nREAL={:?}\n{text}\n", binary())).expect("write");
         self.install(name, &source)
@@ -307,7 +314,8 @@ impl Trading {
         self.finish(command)
     }
 
-    fn finish(&mut self, mut command: Running) -> Result<(), String> {
+    /// Trades until the command has ended. Returns its error, if any.
+    pub fn finish(&mut self, mut command: Running) -> Result<(), String> {
         while !command.has_ended().expect("its status") {
             self.trade();
         }

@@ -6,6 +6,7 @@ use crate::cluster::free_addresses;
 use crate::common::{Page, TIMEOUT, assert_succeeds, shell, small_sizes, succeed, wait_until};
 use crate::gateway::Plain;
 use crate::raw::{Packet, Raw, bid, login_packet, packet};
+use crate::restart::Binaries;
 use lockstep_api::admin::protocol::ClusterView;
 use lockstep_testkit::child::{Running, WithDeadline};
 use lockstep_testkit_long::sized;
@@ -14,7 +15,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::net::TcpStream;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
@@ -199,6 +200,43 @@ impl Drop for Machines {
             let _ = fs::remove_file(file["path"].as_str().unwrap_or_default());
         }
     }
+}
+
+#[test]
+fn the_blue_green_steps_upgrade_both_sites() {
+    let (binaries, mut machines) = (Binaries::new(), Machines::bootstrap());
+    let new = binaries.next_release();
+    let mut page = machines.page("Blue-green upgrade").replacing("/opt/lockstep/new", &new);
+    let runs_new = |machines: &Machines, name: &str| {
+        let status: Value = serde_json::from_str(&machines.output(name, "lockstep admin status --json")).expect("JSON");
+        fs::read_link(format!("/proc/{}/exe", status["pid"])).expect("its binary") == Path::new(&new)
+    };
+    // A step is refused, with nothing changed, during an election or while a standby lags.
+    let step = |machines: &Machines, name: &str, text: &str| {
+        wait_until(text, || {
+            let output = shell(text, &machines.at(name)).output_in_time().expect("bash");
+            eprint!("{}", String::from_utf8_lossy(&output.stderr));
+            output.status.success()
+        });
+    };
+    step(&machines, "node-4", &page.next_text("each green node"));
+    assert!(runs_new(&machines, "node-4") && !runs_new(&machines, "node-1"));
+    let (switch, back) = (page.next_text("any node"), page.next_text("any node"));
+    for (text, voters) in [(&switch, vec![4]), (&back, vec![1, 2, 3]), (&switch, vec![4])] {
+        step(&machines, "node-4", text);
+        wait_until("the other site's voters", || machines.roles("node-4", 4)[0] == voters);
+        machines.trade("node-4");
+    }
+    // The green node has used the default times.
+    let upgrade = page.next_text("each blue node") + " --duration 0s --probation 0s";
+    page.close();
+    for name in &BOOTSTRAPPED[..3] {
+        step(&machines, name, &upgrade);
+        assert!(runs_new(&machines, name));
+    }
+    step(&machines, "node-4", &back);
+    wait_until("the blue voters", || machines.roles("node-1", 4)[0] == [1, 2, 3]);
+    machines.trade("node-1");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Runs the procedure of docs/how-to/upgrade.md on a cluster, as an operator would type it.
+//! Runs the procedure of docs/how-to/features.md on a cluster, as an operator would type it.
 
 use crate::cluster::Cluster;
 use crate::common::{TIMEOUT, binary, plan, run, wait_until};
@@ -8,7 +8,7 @@ use serde_json::Value;
 use std::process::Command;
 use std::time::Duration;
 
-const DOCUMENT: &str = include_str!("../../../../docs/how-to/upgrade.md");
+const DOCUMENT: &str = include_str!("../../../../docs/how-to/features.md");
 const NODES: usize = 3;
 /// The test machine has two cores for three nodes and their clients.
 const RATE_PER_S: u64 = 1_000;

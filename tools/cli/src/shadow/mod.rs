@@ -1,0 +1,131 @@
+//! `lockstep shadow`: compares this binary's replay of a node's log with the checksums of the running node (decision 0114).
+//!
+//! It only reads the segments and the metrics file. It sends the node no request, and holds nothing that the node waits for.
+
+mod comparison;
+mod report;
+#[cfg(test)]
+mod tests;
+
+pub use report::Report;
+
+use crate::config_file::ConfigFile;
+use crate::output::{print, print_error};
+use crate::restart::shown;
+use clap::Args;
+use comparison::{Comparison, Step};
+use lockstep_api::admin::protocol::parse;
+use lockstep_api::config::{Config, counters_file, journal_directory};
+use lockstep_runtime::counters::CountersView;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::health::Health;
+use lockstep_runtime::{affinity, signals};
+use std::io::ErrorKind;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+/// How long the end of the comparison waits without progress, for a batch or for a checksum.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// At the lowest priority, a shadow on a busy host would never catch up.
+const NICE: i32 = 5;
+
+#[derive(Args)]
+pub struct ShadowArguments {
+    #[command(flatten)]
+    config: ConfigFile,
+    #[command(flatten)]
+    options: ShadowOptions,
+}
+
+/// The options that `upgrade` passes on to its shadow.
+#[derive(Args)]
+pub struct ShadowOptions {
+    /// Compare everything that the node commits until this long after the start; the replay may take longer
+    #[arg(long = "duration", value_name = "DURATION", value_parser = parse::milliseconds::<u32>, default_value = "10s")]
+    pub duration_ms: u32,
+    /// Pass although a checksum covers no order, as on a new trading day
+    #[arg(long)]
+    pub allow_idle: bool,
+    /// Print the report as JSON
+    #[arg(long)]
+    pub json: bool,
+}
+
+pub fn run(arguments: &ShadowArguments) -> Result<(), Fatal> {
+    let report = shadow(arguments).map_err(|why| Fatal::new(why.code, format!("shadow: {}", why.message)))?;
+    if !arguments.options.json {
+        return print(&report.to_string());
+    }
+    let json = serde_json::to_string(&report).map_err(|e| Fatal::new(ExitCode::Io, e.to_string()))?;
+    print(&(json + "\n"))
+}
+
+/// Returns a report only if the shadow has passed.
+fn shadow(arguments: &ShadowArguments) -> Result<Report, Fatal> {
+    let options = &arguments.options;
+    let end = Instant::now() + Duration::from_millis(options.duration_ms.into());
+    let config = arguments.config.load()?;
+    signals::install().map_err(|e| Fatal::new(ExitCode::Setup, format!("signal handlers: {e}")))?;
+    yield_to_node(&config);
+    let metrics = counters_file(&config);
+    let node = open_metrics(&config.data.directory, &metrics)?;
+    let mut comparison = Comparison::start(&journal_directory(&config), metrics, node)?;
+    let (mut progressed, mut reported, mut is_following) = (Instant::now(), Instant::now(), false);
+    loop {
+        let (now, is_stopped) = (Instant::now(), signals::stop_requested());
+        if is_stopped && !is_following {
+            return Err(Fatal::new(ExitCode::CheckFailed, "interrupted during the replay, before any comparison"));
+        }
+        let is_ending = is_stopped || now >= end;
+        let step = comparison.step(is_ending)?;
+        if !is_following && comparison.has_compared() {
+            is_following = true;
+            if !options.json {
+                print(&format!("comparing with the running node, at batch {}\n", comparison.index()))?;
+            }
+        }
+        match step {
+            Step::Done => return comparison.report().passed(options.allow_idle),
+            Step::Waiting if is_ending && now > progressed + STALL_TIMEOUT => {
+                let what = format!("no progress for {STALL_TIMEOUT:?}: {}", comparison.awaited());
+                return Err(Fatal::new(ExitCode::CheckFailed, what));
+            }
+            Step::Waiting => std::thread::sleep(POLL_INTERVAL),
+            Step::Applied => {}
+        }
+        if step == Step::Applied || !is_ending {
+            progressed = Instant::now();
+        }
+        if !is_following && now >= reported + PROGRESS_INTERVAL {
+            reported = now;
+            print_error(format_args!("replaying: at batch {} of {}", comparison.index(), comparison.node_index()));
+        }
+    }
+}
+
+/// The metrics file of the node that runs in `data`. That of a stopped node could describe a log that was restored since.
+pub fn open_metrics(data: &Path, metrics: &Path) -> Result<CountersView, Fatal> {
+    let not_running = |why: &str| {
+        let what = format!(
+            "no node runs in {}: its metrics file {} {why}. Start the node, or name its configuration with --config",
+            shown(data),
+            shown(metrics)
+        );
+        Fatal::new(ExitCode::NotRunning, what)
+    };
+    match CountersView::open(metrics) {
+        Ok(view) if view.health() == Health::Dead => Err(not_running("is that of a stopped node")),
+        Ok(view) => Ok(view),
+        Err(error) if error.kind() == ErrorKind::NotFound => Err(not_running("does not exist")),
+        Err(error) => Err(Fatal::new(ExitCode::Io, format!("metrics file {}: {error}", shown(metrics)))),
+    }
+}
+
+/// Leaves the cores to the node, and makes this process the first that the kernel kills for memory. Each step is optional.
+fn yield_to_node(config: &Config) {
+    let _ = affinity::keep_off(&config.pinned_cores());
+    let _ = rustix::process::nice(NICE);
+    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
+}

@@ -1,0 +1,176 @@
+//! `lockstep shadow` and `lockstep upgrade` beside running nodes. `setup.rs` runs the guide, and `releases.rs` a real release.
+
+use crate::admin::good;
+use crate::common::{Fixture, binary, plan, stop_cleanly, succeed, wait_until};
+use crate::continuous::{continuous, roll};
+use crate::raw::{Raw, bid};
+use crate::replace::cluster_command;
+use crate::restart::{Binaries, Trading, executable, node_process};
+use crate::venue::{VenueDir, VenueOptions, VenueProcess};
+use lockstep_runtime::counters::{CHECKSUM_SLOTS, ChecksumKind, CounterId};
+use lockstep_runtime::signals;
+use lockstep_testkit::child::{Running, WithDeadline};
+use serde_json::Value;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::process::Command;
+
+const UPGRADE: &str = "upgrade --duration 0s --probation 0s --allow-downtime";
+
+fn lockstep(binary: impl AsRef<Path>, node: &VenueDir, arguments: &str) -> Command {
+    let mut command = Command::new(binary.as_ref());
+    command.args(arguments.split(' ')).arg("--config").arg(node.config());
+    command
+}
+
+#[track_caller]
+fn refused(command: &mut Command, code: i32, why: &str) {
+    let output = command.output_in_time().expect("an exit");
+    assert_eq!(output.status.code(), Some(code), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains(why), "{output:?}");
+}
+
+/// Enters a session's first order, and waits until the engine has finished its batch.
+fn enter_order(venue: &VenueProcess, node: &VenueDir, session: u32) {
+    let mut client = Raw::logged_in(venue.address, node, session, 0);
+    client.message(&bid(1));
+    client.receive_for(b'A', 1);
+    good(node, &["status"]);
+}
+
+/// Starts a shadow that follows the node until [`report`].
+fn follow(node: &VenueDir) -> Running {
+    let mut shadow = lockstep(binary(), node, "shadow --duration 1h").start().expect("a process");
+    shadow.wait_for_line("comparing").expect("a first comparison");
+    shadow
+}
+
+fn report(mut shadow: Running) -> String {
+    signals::terminate(shadow.id()).expect("SIGTERM");
+    let output = shadow.finish().expect("an exit");
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).expect("UTF-8")
+}
+
+/// Flips a bit of the value that the node has published for a batch (docs/reference/metrics.md, "Checksums").
+fn flip_checksum(node: &VenueDir, kind: ChecksumKind, index: u64) {
+    let file = File::options().read(true).write(true).open(node.counters()).expect("the metrics file");
+    let word = |at: u64| {
+        let mut bytes = [0; 8];
+        file.read_exact_at(&mut bytes, 8 * at).expect("a word");
+        u64::from_le_bytes(bytes)
+    };
+    let slots = CHECKSUM_SLOTS as u64;
+    let slot = word(5) + 2 * (kind as u64 * slots + index % slots);
+    wait_until("the checksum of the batch", || word(slot) == index);
+    file.write_all_at(&(word(slot + 1) ^ 1).to_le_bytes(), 8 * (slot + 1)).expect("write");
+}
+
+#[test]
+fn an_upgrade_is_refused_until_all_three_checksums_are_equal_for_some_orders() {
+    let (binaries, (fixture, venue)) =
+        (Binaries::new(), Fixture::serving(VenueOptions { feed: Some(String::new()), ..plan() }));
+    let (node, new) = (&fixture.directory, binaries.next_release());
+    refused(&mut lockstep(&new, node, UPGRADE), 1, "no order was compared for the digest, stream checksum, feed");
+    let idle = succeed(&mut lockstep(&new, node, "shadow --duration 0s --allow-idle"));
+    assert!(idle.contains("but no order was compared"), "{idle}");
+
+    (1..=3).for_each(|session| enter_order(&venue, node, session));
+    // A replay from the newest snapshot would compare nothing.
+    succeed(&mut lockstep(binary(), node, "snapshot take"));
+    let index = fixture.counter(CounterId::AppliedIndex);
+    for (kind, name) in ChecksumKind::ALL.into_iter().zip(["digest", "stream checksum", "feed checksum"]) {
+        flip_checksum(node, kind, index);
+        refused(&mut lockstep(&new, node, UPGRADE), 1, &format!("the {name} differs after batch {index}"));
+        flip_checksum(node, kind, index);
+    }
+    assert_eq!(node_process(node), venue.id());
+    enter_order(&venue, node, 4);
+
+    let outcome = succeed(&mut lockstep(&new, node, &format!("{UPGRADE} --json")));
+    let outcome: Value = serde_json::from_str(&outcome).expect("JSON");
+    assert_eq!([0, 1, 2].map(|kind| outcome["shadow"]["checksums"][kind]["orders"].as_u64()), [Some(4); 3]);
+    assert_eq!(outcome["restart"]["state"], "done");
+    assert_eq!(executable(node), Path::new(&new));
+    stop_cleanly(venue);
+}
+
+#[test]
+fn bad_input_is_refused_by_name() {
+    let (binaries, (fixture, venue)) = (Binaries::new(), Fixture::serving(plan()));
+    let node = &fixture.directory;
+    let upgrade = |node, file: &str| lockstep(binary(), node, &format!("{UPGRADE} --binary {file}"));
+    refused(&mut upgrade(node, &binaries.script("other", "echo other 1.0")), 1, "not a Lockstep binary");
+    refused(&mut upgrade(node, &binaries.release("first", "exit 2")), 1, "too old for the command `shadow`");
+    refused(&mut upgrade(node, &binaries.release("older", "exit 17")), 17, "nothing was changed");
+    refused(&mut upgrade(node, &binaries.release("silent", "exit 0")), 1, "has not passed");
+
+    let release = binaries.good_release();
+    let mut first = upgrade(node, &binaries.release("slow", "sleep 3600")).start().expect("a process");
+    first.wait_for_line("running the shadow").expect("its lock");
+    refused(&mut upgrade(node, &release), 1, "another upgrade of this node is running");
+    drop(first);
+
+    let (other, other_venue) = Fixture::serving(plan());
+    let config = fs::read_to_string(other.directory.config()).expect("read");
+    fs::write(other.directory.config(), format!("{config}[admin]\nsocket = {:?}\n", node.admin_socket()))
+        .expect("write");
+    refused(&mut upgrade(&other.directory, &release), 1, "is the data of another node");
+    stop_cleanly(other_venue);
+    refused(&mut lockstep(binary(), &other.directory, "shadow"), 24, "is that of a stopped node");
+    assert_eq!(node_process(node), venue.id());
+}
+
+#[test]
+fn a_shadow_follows_a_day_roll_and_a_restart_and_says_that_the_node_has_no_feed() {
+    let (fixture, venue) = Fixture::serving(continuous(plan()));
+    let node = &fixture.directory;
+    let shadow = follow(node);
+    // The node does not wait for a shadow that lags.
+    signals::freeze(shadow.id()).expect("SIGSTOP");
+    enter_order(&venue, node, 1);
+    roll(node);
+    enter_order(&venue, node, 2);
+    venue.kill().expect("an exit");
+    let venue = fixture.start();
+    enter_order(&venue, node, 3);
+    signals::thaw(shadow.id()).expect("SIGCONT");
+    let report = report(shadow);
+    for part in ["digest           equal for 3 orders", "NOT COMPARED: the node has no [feed]"] {
+        assert!(report.contains(part), "{report}");
+    }
+}
+
+#[test]
+fn a_shadow_follows_a_change_of_leader_and_the_leader_is_upgraded_last() {
+    let (binaries, mut trading) = (Binaries::new(), Trading::start(binary()));
+    let new = binaries.next_release();
+    let [first, _, leader] = trading.order();
+    let shadows = [first, leader].map(|at| follow(trading.node(at)));
+    wait_until("another leader", || {
+        cluster_command(trading.node(leader), &["transfer"]).output_in_time().expect("an exit");
+        trading.order()[2] != leader
+    });
+    let index = trading.cluster.nodes[first].counter(CounterId::AppliedIndex);
+    let [report, _] = shadows.map(report);
+    let last = report.split_once(" and ").and_then(|(_, rest)| rest.split(',').next()?.parse::<u64>().ok());
+    assert!(last >= Some(index), "{report}");
+
+    // Upgrades a follower among `pending`, or else the leader.
+    let mut upgrade = |pending: &[usize], flags: &str| {
+        let order = trading.order();
+        let at = order.into_iter().find(|at| pending.contains(at)).unwrap_or(order[2]);
+        let command = lockstep(&new, trading.node(at), &format!("{UPGRADE}{flags}")).start();
+        trading.finish(command.expect("a process")).map(|()| at)
+    };
+    // Each attempt looks for the leader again, because there may be an unplanned election.
+    wait_until("the leader's refusal", || upgrade(&[], " --dry-run").is_err_and(|why| why.contains("leader last")));
+    wait_until("--allow-leader", || upgrade(&[], " --dry-run --allow-leader").is_ok());
+    let mut pending = vec![0, 1, 2];
+    while !pending.is_empty() {
+        wait_until("an upgrade", || upgrade(&pending, "").map(|at| pending.retain(|it| *it != at)).is_ok());
+    }
+    assert!((0..3).all(|at| executable(trading.node(at)) == Path::new(&new)));
+    trading.verify();
+}

@@ -56,6 +56,9 @@ pub struct EngineArgs {
     /// Also define risk limits and throttles, which are checked for every order but never reached.
     #[arg(long)]
     pub protections: bool,
+    /// Also deploy an order rule of 12 operations, which is evaluated for every order but rejects none.
+    #[arg(long = "with-rule")]
+    pub rule: bool,
     /// Pin to this core.
     #[arg(long, value_name = "CORE")]
     pub core: Option<usize>,
@@ -245,6 +248,7 @@ mod tests {
             rounds: 2,
             seed: 1,
             protections,
+            rule: protections,
             core: None,
         }
     }
@@ -265,6 +269,12 @@ mod tests {
             }
             assert!(json["latency_ns"]["p99_9"].as_u64() > Some(0));
         }
+    }
+
+    #[test]
+    fn the_rule_is_in_force() {
+        let ready = Ready::new(&make(&arguments(true)).expect("makes")).expect("applies");
+        assert!(ready.machine.rule_in_force().is_some());
     }
 
     /// The passes encode the same events that the generator of the stream received.

@@ -5,7 +5,8 @@
 //!
 //! This crate never reads a clock, does I/O, uses external randomness or floats, iterates over an
 //! unordered map or starts a thread. It allocates only when an operator raises the capacity limits
-//! ([`Bounds`]), stages a definition or defines the first pro-rata instrument, never because of a client.
+//! ([`Bounds`]), stages a definition, deploys an order rule or defines the first pro-rata instrument, never because of a
+//! client.
 //!
 //! ```
 //! use lockstep_core::{Capacity, StateMachine};
@@ -47,6 +48,7 @@ pub use rules::confirmation::CONFIRMATION_TIME;
 pub use rules::feature::Changes;
 #[cfg(feature = "future")]
 pub use rules::future::SetOrderCount;
+pub use rules::rehearsal::RuleRefusal;
 pub use rules::revert::UNDO_TIME;
 pub use state::active::{AT_DAY_OPEN, Active, FeatureState, OVERRIDES_MAX, Override, Planned, PreviousValue, Since};
 pub use state::bounds::{Bounds, Capacity, SESSIONS_MAX, state_bytes};
@@ -62,6 +64,7 @@ pub use state::guard::{FirmCount, GUARD_FIRMS_MAX, GUARDS_MAX, Guard, Guarded, G
 pub use state::handover::Handover;
 pub use state::machine::{Counters, StateMachine};
 pub use state::member::{FEATURES_MAX, MEMBERS_MAX, Member, supported_features};
+pub use state::order_rule::{RULES_MAX, RuleStatus, StoredRule};
 pub use state::registry::{Feature, FeatureType, REGISTRY};
 pub use state::risk::bounds::{POSITIONS_MAX, PROTECTIONS_MAX, TRADES_MAX};
 pub use state::risk::conversion::{LIMIT_DECIMALS, Notional, QUANTITY_DECIMALS};

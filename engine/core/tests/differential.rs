@@ -11,6 +11,7 @@ use crate::common::pair::{BOUNDS, Coverage, Pair};
 use crate::common::scaled::{SCALINGS, set_rates};
 use crate::common::signed::FLOORS;
 use crate::common::{Driver, activate, continuous_calendar};
+use lockstep_core::{Feature, REGISTRY};
 use lockstep_testkit_long::sized;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
@@ -277,8 +278,11 @@ fn compare(mix: Mix) {
         mix != Mix::All || coverage.contracts.iter().all(enough),
         "too few expiries, settlements or reused locates"
     );
+    // The oracle has no order rules; `order_rules.rs` tests them.
+    let has_oracle = |(feature, _): &(&Feature, _)| !matches!(feature.name, "rules" | "order_rule");
+    let changed = REGISTRY.iter().zip(&coverage.changed).filter(has_oracle).map(|(_, count)| count);
     assert!(
-        mix != Mix::All || coverage.changed.iter().chain(&coverage.changed_while).all(enough),
+        mix != Mix::All || changed.chain(&coverage.changed_while).all(enough),
         "too few feature changes, or none in a busy venue"
     );
     assert!(

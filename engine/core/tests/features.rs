@@ -69,9 +69,12 @@ fn revert_restores_the_original_state() {
     let (mut changed, mut same) = (venue(), venue());
     let firm = || define_firm(1, b"ACME");
     for feature in &REGISTRY {
-        let value = feature.highest.min(feature.lowest.max(101));
-        changed.send(&[activate(feature.name, value), firm()]);
-        same.send(&[firm(), firm()]);
+        let (first, value) = match feature.name {
+            "order_rule" => (define_rule(1, "state count: number = 0"), 1),
+            _ => (firm(), feature.highest.min(feature.lowest.max(101))),
+        };
+        changed.send(&[first, activate(feature.name, value), firm()]);
+        same.send(&[firm(), firm(), firm()]);
         assert!(content(&changed.machine) != content(&same.machine));
     }
     assert_ne!(changed.machine.features().set_version, 0);
@@ -558,6 +561,8 @@ fn released_features_never_change() {
         "9 professional_customers: F 0 to 1, 0 without it; V01 0.1.0",
         "10 attribution: F 0 to 1, 0 without it; V00 0.1.0",
         "11 work_max: N 1 to 1000000, 10000 without it; V00 0.1.0",
+        "12 rules: F 0 to 1, 0 without it; V00 0.2.0",
+        "13 order_rule: N 0 to 4294967295, 0 without it, needs 12; V00 0.2.0",
     ];
     let entry = |feature: &Feature| {
         let body = feature.activation(feature.default);

@@ -29,6 +29,8 @@ mod membership;
 mod migration;
 mod notional;
 mod operator_results;
+mod order_rules;
+mod rehearsal;
 mod rejects;
 mod released;
 mod restatement;

@@ -23,7 +23,7 @@ use crate::common::scenario;
 use crate::common::signed::FLOORS;
 use crate::common::*;
 use crate::scenarios;
-use lockstep_core::{Capacity, StateMachine, supported_features};
+use lockstep_core::{Capacity, Guard, Guarded, StateMachine, supported_features};
 use lockstep_record::command::{
     ClusterCommand, CommitDefinition, ConfirmFeature, EnterOrder, Handover, ReportMember, SetFeatureOperators,
     SetLimits, SkipRecord,
@@ -214,7 +214,7 @@ fn report(node: u64) -> Command {
     operator(ReportMember {
         node,
         binary_hash: [node as u8; 16],
-        features: supported_features(&Capacity::default()),
+        features: supported_features(&Capacity { features_max: 11, ..Capacity::default() }),
         state_bytes_max: 0,
         release: [0, 1, 0],
         image_version: lockstep_core::image::IMAGE_VERSION as u16,
@@ -294,6 +294,35 @@ fn rare() -> Log {
     driver.send(&[resume(3, 5, 1), gateway_login(3, 6, 1_000)]);
     driver.start_timeline(7, 1 << 50);
     driver.send(&[resume(3, 6, 1), close_day()]);
+    driver.log.take().unwrap()
+}
+
+/// A day with an order rule, its upgrade, and a revert by a guard.
+fn order_rules() -> Log {
+    let first = "state count: number = 0
+        reject restricted if quantity > 100 or is_short or firm == \"BEST\" and is_ioc
+        next count = count + 1";
+    let second = "upgrades 1
+        state is_busy: bool = false
+        reject fat_finger if is_busy and has_price and has_bid and has_last and price > max(bid, last) * 1.05
+        migrate is_busy = old.count >= 2
+        revert count = if is_busy then 2.5 else 0";
+    let guard = Guard { firms: 1, ..Guard::new(Guarded::Rejects, 0, 1, 1_000) };
+    let mut driver = venue_of(Driver::logging());
+    driver.send(&[define_rule(1, first), activate("rules", 1), define_rule(1, first), activate("order_rule", 1)]);
+    driver.send(&[
+        command(1, 1, enter(1, b'B', 101, 10_000)),
+        command(1, 1, enter(2, b'B', 100, 10_000)),
+        command(2, 1, enter(1, b'T', 10, 10_000)),
+        command(2, 1, enter(2, b'S', 10, 10_000)),
+    ]);
+    driver.send(&[define_rule(2, second), activate("order_rule", 2).option(PartTag::FEATURE_GUARD, guard.bytes())]);
+    // Enough orders for a second sample of the state in the digest.
+    for number in 3..70 {
+        let price = if number < 6 { 10_600 } else { 9_000 };
+        driver.send(&[command(1, 1, EnterOrder { time_in_force: b'3', ..enter(number, b'B', 1, price) })]);
+    }
+    assert_eq!(driver.machine.features().order_rule, 1);
     driver.log.take().unwrap()
 }
 
@@ -394,8 +423,10 @@ fn generate_release_days() {
     let known: BTreeSet<_> = logs(true).iter().map(bytes).collect();
     let written = scenarios::all();
     let written = written.iter().map(|(_, one)| scenario::log_of(one));
-    let written: Result<Vec<_>, _> =
-        written.chain([rare(), access(), continuous()].map(Ok)).chain(gateway_days().into_iter().map(Ok)).collect();
+    let written: Result<Vec<_>, _> = written
+        .chain([rare(), access(), continuous(), order_rules()].map(Ok))
+        .chain(gateway_days().into_iter().map(Ok))
+        .collect();
     let mut written = written.unwrap();
     written.retain(|log| !known.contains(&bytes(log)));
     write(&written, WRITTEN);

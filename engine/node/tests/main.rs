@@ -38,6 +38,7 @@ mod recovery;
 mod repair;
 mod replacement;
 mod retention;
+mod rules;
 mod site;
 mod stepped;
 mod suspension;

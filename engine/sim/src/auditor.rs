@@ -17,7 +17,7 @@ use lockstep_api::config::JOURNAL_DIRECTORY;
 use lockstep_api::proposals::OPERATOR;
 use lockstep_core::image::{ImageSink, Section};
 use lockstep_core::inspect::DayView;
-use lockstep_core::{Capacity, StateMachine};
+use lockstep_core::{Capacity, Feature, StateMachine};
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::{MemoryStorage, Storage};
@@ -44,6 +44,8 @@ struct Streams {
     gap: Option<String>,
     /// Whether a feature was reverted in the last batch.
     has_reverted: bool,
+    /// How often one order rule has replaced another.
+    rule_swaps: u64,
     /// The idempotency key of the record that is being applied.
     command: Option<Idempotency>,
     /// The keys of all commands whose last record was executed.
@@ -113,8 +115,10 @@ impl EventSink for Streams {
             }
             self.executed.extend(command.is_last.then_some(command.key));
         }
-        if let Control::FeatureChanged { why, .. } = control {
+        if let Control::FeatureChanged { feature, before, after, why, .. } = control {
             self.has_reverted |= matches!(why, FeatureChange::Reverted | FeatureChange::Guarded);
+            let is_swap = *why != FeatureChange::Planned && before != after && *before != 0 && *after != 0;
+            self.rule_swaps += u64::from(is_swap && Feature::of_name("order_rule") == Feature::of_number(*feature));
         }
         if let Control::DayOpened { session_name, .. } = control {
             self.earlier.insert(self.name, std::mem::take(&mut self.now));
@@ -168,6 +172,11 @@ impl Auditor {
 
     pub fn day(&self) -> DayView {
         self.machine().day()
+    }
+
+    /// How often one order rule has replaced another in the log.
+    pub fn rule_swaps(&self) -> u64 {
+        self.streams.rule_swaps
     }
 
     pub fn lifetimes(&self) -> &Lifetimes {

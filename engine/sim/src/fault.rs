@@ -57,6 +57,9 @@ pub enum FaultKind {
     Departures,
     CancelOnly,
     FrozenLeader,
+    Rules,
+    RuleCrash,
+    RuleStateSync,
 }
 
 impl FaultKind {
@@ -111,6 +114,9 @@ impl FaultKind {
         Self::Departures,
         Self::CancelOnly,
         Self::FrozenLeader,
+        Self::Rules,
+        Self::RuleCrash,
+        Self::RuleStateSync,
     ];
 
     /// The faults that any run with the feed may have, whatever its scenario.
@@ -158,6 +164,9 @@ impl FaultKind {
             Self::RollPartition => "roll-partition",
             Self::RollOutage => "roll-outage",
             Self::RollStateSync => "roll-state-sync",
+            Self::Rules => "rules",
+            Self::RuleCrash => "rule-crash",
+            Self::RuleStateSync => "rule-state-sync",
             Self::DatagramLoss => "datagram-loss",
             Self::DatagramDuplication => "datagram-duplication",
             Self::DatagramReordering => "datagram-reordering",
@@ -227,6 +236,9 @@ impl FaultKind {
             Self::CancelOnly => "the operator starts a cancel-only window",
             Self::FrozenLeader => "the leader's process is suspended",
             Self::RollStateSync => "a spare host copies the leader's state from a step of a day roll on",
+            Self::Rules => "order rules are defined, and swapped with their state by commands, plans and guards",
+            Self::RuleCrash => "nodes are killed while the order rule is swapped",
+            Self::RuleStateSync => "the order rule is swapped while a spare host copies the leader's state",
         }
     }
 
@@ -285,8 +297,10 @@ impl FaultKind {
             Self::Departures => 6,
             Self::CancelOnly => 13,
             Self::FrozenLeader => 17,
+            Self::Rules => return Some(Duration::from_millis(400)),
+            Self::RuleCrash => 5,
             Self::AimedCrash | Self::AimedPowerLoss | Self::AimedPartition => return None,
-            Self::StaleFile | Self::RollOutage | Self::RollStateSync => return None,
+            Self::StaleFile | Self::RollOutage | Self::RollStateSync | Self::RuleStateSync => return None,
             Self::RollCrash | Self::RollPowerLoss | Self::RollPartition => return None,
             Self::Disk | Self::SlowDisk | Self::LyingDisk | Self::DamagedStreams => return None,
         };

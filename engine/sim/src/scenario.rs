@@ -254,6 +254,16 @@ pub const SCENARIOS: &[Scenario] = &[
         ..PLAIN
     },
     Scenario {
+        name: "rules",
+        about: "three nodes that never close swap order rules during crashes and state syncs",
+        faults: &[Kill, PowerCut, Rules, RuleCrash, RuleStateSync],
+        essential: &[Rules, RuleCrash, RuleStateSync],
+        kill_interval: Some(Duration::from_secs(20)),
+        nodes: 3,
+        days_min: 1,
+        ..PLAIN
+    },
+    Scenario {
         name: "feed",
         about: "three nodes publish market data and drop copy, with a random subset of the faults of nodes, disks, links and datagrams",
         faults: &[

@@ -17,6 +17,7 @@ mod raft;
 mod releases;
 mod rolls;
 mod rot;
+mod rules;
 mod sites;
 
 use crate::auditor::Auditor;
@@ -92,6 +93,7 @@ pub struct World {
     cluster_operator: Option<commands::ClusterOperator>,
     /// `None` if the venue has opening hours.
     rolls: Option<rolls::Rolls>,
+    rule_swaps: rules::RuleSwaps,
     /// `None` if the nodes publish no feed.
     feed: Option<feed::FeedWorld>,
     /// `None` if all clients connect to the nodes.
@@ -193,6 +195,7 @@ impl World {
             raft: raft::RaftChecker::default(),
             cluster_operator,
             rolls,
+            rule_swaps: rules::RuleSwaps::default(),
             has_clock_faults: chosen.contains(&FaultKind::Clock),
             has_sites: scenario.faults.contains(&FaultKind::Sites),
             sites,

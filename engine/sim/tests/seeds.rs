@@ -137,6 +137,18 @@ fn state_sync_at_a_roll_yields_the_state_of_the_log() {
     assert!(fired.contains_key(&FaultKind::RollStateSync), "{fired:?}");
 }
 
+/// Each of these faults counts only if the log has its swap.
+#[test]
+fn order_rules_are_swapped_during_crashes_and_state_syncs() {
+    let mut missing = Scenario::named("rules").unwrap().essential.to_vec();
+    let has_all = (1..=6).any(|seed| {
+        let fired = run(seed, "rules", 15_000).fired;
+        missing.retain(|kind| !fired.contains_key(kind));
+        missing.is_empty()
+    });
+    assert!(has_all, "{missing:?} never fired");
+}
+
 /// Relays, their tokens and their handovers follow from the seed alone. `cargo xtask ci sim` runs the other scenarios.
 #[test]
 fn clients_keep_their_connections_through_gateways_repeatably() {

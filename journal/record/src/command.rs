@@ -655,6 +655,16 @@ bodies! {
         5 _reserved: [u8; 3],
     }
 
+    /// Stores an order rule, whose source is a part. It has no effect until the feature `order_rule` names it. Requires the
+    /// feature `rules`.
+    DefineRule / ArchivedDefineRule = DEFINE_RULE(130, "define_rule") v 1 Reject, 8 bytes {
+        /// Its number: one more than that of the last rule, or 1.
+        0 rule: u32,
+        /// The version of the rule language.
+        4 language: u16,
+        6 _reserved: [u8; 2],
+    }
+
     /// The cluster's membership and acknowledgement policy. Only Raft reads it. It is the only
     /// record of a `Membership` batch and takes effect when that batch is committed. The first
     /// three fields hold node ids in ascending order, then zeros.

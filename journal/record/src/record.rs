@@ -286,6 +286,9 @@ impl PartTag {
     /// Early closes by ascending date, each a u32 date (YYYYMMDD) and a u32 time of day in ms.
     pub const HALF_DAYS: Self = Self(269);
 
+    /// UTF-8 text in a `DefineRule`. Its policy must be [`Policy::Reject`], so that a binary without rules does not halt.
+    pub const RULE_SOURCE: Self = Self(410);
+
     /// Highest tag that an OUCH client can send.
     pub const OUCH_MAX: u16 = 255;
 }

@@ -24,6 +24,7 @@ mod progress;
 mod read_ahead;
 pub mod readable;
 mod record_line;
+mod rehearse;
 mod repair;
 mod replay;
 mod replay_report;
@@ -40,6 +41,7 @@ mod walk;
 
 pub use arguments::JournalArguments;
 pub use journal_dir::ArchiveArguments;
+pub use rehearse::{RehearseArguments, parse_setting};
 
 use clap::Subcommand;
 use lockstep_core::StateMachine;
@@ -80,6 +82,12 @@ pub fn feature_history(directory: &Path, archive: &ArchiveArguments, is_json: bo
         Ok(()) => Ok(()),
         Err(failure) => failure.into_fatal(),
     }
+}
+
+/// Prints what a change of a feature would have done to the orders in a journal.
+pub fn feature_rehearse(directory: &Path, arguments: &RehearseArguments, is_json: bool) -> Result<(), Fatal> {
+    let mut out = std::io::BufWriter::new(std::io::stdout().lock());
+    rehearse::run(directory, arguments, is_json, &mut out).or_else(Failure::into_fatal)
 }
 
 /// Prints what an old site acknowledged and the cluster lost in a forced promotion.

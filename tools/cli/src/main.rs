@@ -20,6 +20,7 @@ mod order;
 mod output;
 mod reference;
 mod restart;
+mod rule;
 mod serve;
 mod setup;
 mod shadow;
@@ -98,6 +99,8 @@ enum Command {
     Cluster(admin::ClusterArguments),
     /// Activate and revert matching features on a running venue
     Feature(admin::FeatureArguments),
+    /// Check, deploy and show order rules: acceptance logic that a running venue loads from its log
+    Rule(admin::RuleArguments),
     /// Check that this binary computes the same results as the running node, without changing anything
     ///
     /// Run it with the new binary, as the node's user. It replays the node's log and follows it, and compares the digest, the
@@ -157,6 +160,7 @@ fn main() -> std::process::ExitCode {
         Command::Admin(c) => admin::run(&c),
         Command::Cluster(a) => admin::cluster(&a),
         Command::Feature(a) => admin::feature(&a),
+        Command::Rule(a) => admin::rule(&a),
         Command::Shadow(a) => shadow::run(&a),
         Command::Upgrade(a) => admin::upgrade(&a),
         Command::Doctor(a) => doctor::run(&a),

@@ -19,6 +19,7 @@ pub mod link;
 pub mod machine;
 pub mod node;
 pub mod record;
+pub mod rule;
 pub mod snapshot;
 pub mod subscriber;
 pub mod web;
@@ -57,6 +58,7 @@ targets! {
     feed_server::feed_server
     feed::drop_copy_message
     record::record
+    rule::rule_source
     machine::apply_raw
     machine::apply_orders
     journal::batch

@@ -42,6 +42,7 @@ const SCENARIOS: &[(&str, u64, Group)] = &[
     ("journals", 8, Group::Node),
     ("thirty-days", 1, Group::Node),
     ("rolls", 2, Group::Cluster),
+    ("rules", 1, Group::Cluster),
     ("cluster", 4, Group::Cluster),
     ("cluster-five", 1, Group::Cluster),
     ("poison", 2, Group::Cluster),

@@ -21,6 +21,8 @@ pub struct EngineReport {
     pub batch: u32,
     /// Whether risk limits and throttles were defined. Self-trade prevention is always on.
     pub protections: bool,
+    /// Whether an order rule was in force.
+    pub rule: bool,
     pub events: Counts,
     pub messages: u64,
     pub message_bytes: u64,
@@ -62,6 +64,7 @@ impl EngineReport {
             live_orders: arguments.live_orders,
             batch: arguments.batch,
             protections: arguments.protections,
+            rule: arguments.rule,
             events: stream.counts,
             messages: measured.messages,
             message_bytes: measured.bytes,
@@ -92,13 +95,14 @@ impl fmt::Display for EngineReport {
         writeln!(
             f,
             "{} commands of {} sessions on {} instruments, about {} orders live, batches of {}; self-trade \
-             prevention on, limits and throttles {}",
+             prevention on, limits and throttles {}{}",
             self.commands,
             self.sessions,
             self.instruments,
             self.live_orders,
             self.batch,
-            if self.protections { "on" } else { "not defined" }
+            if self.protections { "on" } else { "not defined" },
+            if self.rule { ", an order rule in force" } else { "" }
         )?;
         writeln!(
             f,

@@ -9,12 +9,12 @@
 use super::EngineArgs;
 use crate::workload::generate::{Generator, StreamShape};
 use crate::workload::record::{Operation, WorkRecord};
-use lockstep_core::{ApplyError, Capacity, StateMachine};
+use lockstep_core::{ApplyError, Capacity, Feature, StateMachine};
 use lockstep_record::Side;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{
-    CancelOrder, DayOpen, DefineFirm, DefineInstrument, DefineSession, EnterOrder, Login, ReplaceOrder, SetBounds,
-    SetLimits, SetRiskBounds, SetThrottle,
+    CancelOrder, DayOpen, DefineFirm, DefineInstrument, DefineRule, DefineSession, EnterOrder, Login, ReplaceOrder,
+    SetBounds, SetLimits, SetRiskBounds, SetThrottle,
 };
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{
@@ -269,6 +269,9 @@ impl StreamBuilder {
         if arguments.protections {
             self.protect(arguments)?;
         }
+        if arguments.rule {
+            self.deploy_rule()?;
+        }
         let day = DayOpen { midnight: MIDNIGHT, date: 20_260_102, session_name: *b"    ENGINE", _reserved: [0; 10] };
         self.put(system, &day, &[])?;
         for session in 1..=arguments.sessions {
@@ -321,6 +324,19 @@ impl StreamBuilder {
             self.put(system, &throttle, &[])?;
         }
         Ok(())
+    }
+
+    /// Deploys a rule of 12 operations, including its two `reject` statements, whose conditions are never true.
+    fn deploy_rule(&mut self) -> Result<(), ApplyError> {
+        const SOURCE: &[u8] = b"state count: number = 0
+            reject fat_finger if has_price and has_last and abs(price - last) > last * 0.9
+            reject restricted if quantity > 1000000 or quantity < 1
+            next count = count + 1";
+        let [rules, order_rule] = ["rules", "order_rule"].map(|name| Feature::of_name(name).expect("a feature"));
+        let (system, definition) = (Source::default(), DefineRule { rule: 1, language: 1, _reserved: [0; 2] });
+        self.put(system, &rules.activation(1), &rules.activation_parts())?;
+        self.put(system, &definition, &[(PartTag::RULE_SOURCE, SOURCE)])?;
+        self.put(system, &order_rule.activation(1), &order_rule.activation_parts())
     }
 
     fn log_in(&mut self, session: u32) -> Result<(), ApplyError> {

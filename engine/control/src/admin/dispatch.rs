@@ -4,7 +4,7 @@ use super::context::CommandContext;
 use super::engine_state::EngineState;
 use super::records::{kind_name, malformed};
 use super::views::Page;
-use super::{feature, translate, views};
+use super::{feature, rule, translate, views};
 use lockstep_api::admin::protocol::{
     Applied, Command, CommandResult, CounterView, DayView, NodeRole, Outcome, Problem, ProblemCode, RecordOutcome,
     Reply, Scope, SetPosition, SetReferencePrice, SetState, SettleInstrument, SnapshotState, SnapshotView, State,
@@ -46,6 +46,7 @@ impl CommandContext {
             Command::ShowInstruments => listed(views::instruments(queries, after).await?),
             Command::ShowPositions(show) => listed(views::positions(queries, show, after).await?),
             Command::ShowStatistics(show) => listed(views::statistics(queries, show, after).await?),
+            Command::ShowRuleState(show) => listed(rule::state(queries, show, after).await?),
             Command::ExportDefinition => {
                 let (page, next) = self.export_definition(after).await?;
                 (page.into(), next)
@@ -90,6 +91,8 @@ impl CommandContext {
             | Command::FinaliseFeature(_)
             | Command::ConfirmFeature(_)
             | Command::SetFeatureOperators(_) => self.change_feature(command, identity).await?.into(),
+            Command::DefineRule(define) => self.define_rule(define, identity).await?.into(),
+            Command::ShowRules => rule::all(queries).await?.into(),
             Command::Enable(Scope { venue: true, session: None, firm: None }) => {
                 let was_suspended = self.end_suspension(identity).await?;
                 let mut result = self.append(command, identity).await?;

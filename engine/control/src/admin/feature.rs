@@ -220,18 +220,21 @@ impl Validation {
     }
 }
 
+/// Validates an activation in the engine. Returns the reply, and the refusal that it explains.
 async fn check(
     queries: &EngineQueries,
     explainer: &Explainer<'_>,
     wanted: &FeatureValue,
-) -> Result<FeatureChecked, Problem> {
+) -> Result<(FeatureChecked, Option<Refusal>), Problem> {
     let requested = wanted.clone();
     let read = move |machine: &StateMachine, result: &mut Option<_>| {
         *result = Some((validate(machine, &requested), FeatureSnapshot::of(machine)));
     };
     let validation = queries.ask(None, read).await;
     let (validation, current) = validation.flatten().ok_or_else(views::timed_out)?;
-    Ok(validation?.view(explainer, wanted, &current))
+    let validation = validation?;
+    let refusal = validation.refusal;
+    Ok((validation.view(explainer, wanted, &current), refusal))
 }
 
 /// Validates an activation against a state that a tool has replayed from the log.

@@ -36,6 +36,7 @@ mod request;
 mod response;
 mod restart;
 mod restart_state;
+mod rule;
 pub mod seed;
 pub mod server;
 mod state_follower;
@@ -56,6 +57,7 @@ pub use members::members_in;
 pub use monitor::ClusterMonitor;
 pub use os::own_uid;
 pub use restart_state::{Restarter, Restarts};
+pub use rule::{rule_state_in, rules_in};
 pub use server::AdminServer;
 pub use uploads::Uploads;
 

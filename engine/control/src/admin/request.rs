@@ -50,8 +50,12 @@ impl CommandContext {
 
     /// The outcome of an earlier attempt. `None` if there was none, or if the engine times out.
     async fn earlier_outcome(&mut self, command: &Command, key: u64, fingerprint: u32) -> Option<Outcome> {
-        let read = move |machine: &StateMachine, found: &mut _| *found = machine.execution(key);
-        let earlier = self.queries.ask(None, read).await.flatten()?;
+        let read = move |machine: &StateMachine, found: &mut _| {
+            let rule_at =
+                |sequence| machine.rules().iter().find(|it| it.since.sequence == sequence).map(|it| it.number);
+            *found = machine.execution(key).map(|earlier| (earlier, rule_at(earlier.sequence)));
+        };
+        let (earlier, rule) = self.queries.ask(None, read).await.flatten()?;
         let (sequence, kind) = (earlier.sequence.0, earlier.kind.name().unwrap_or("unknown"));
         if earlier.fingerprint != fingerprint {
             let what = format!(
@@ -85,6 +89,7 @@ impl CommandContext {
             records: vec![record],
             notes: vec![note],
             pending: operators.pending.is_some_and(|it| it.record == sequence),
+            rule,
             ..CommandResult::default()
         };
         Some(Outcome::Ok(result.into()))

@@ -589,9 +589,9 @@ fn every_operators_kind_has_a_command() {
         given.extend(records.iter().map(|r| super::records::kind_of(r).0));
         venue.put(&records);
     }
-    // Capacities, definition files, days, membership and skips have their own handlers; capability
+    // Capacities, definition files, days, membership, skips and rules have their own handlers; capability
     // reports and timelines are written by the nodes.
-    given.extend([64, 68, 69, 74, 77, 90, 92, 93, 94, 95, 102, 103, 107, 110]);
+    given.extend([64, 68, 69, 74, 77, 90, 92, 93, 94, 95, 102, 103, 107, 110, 130]);
     given.sort_unstable();
     let known = (64..=u16::MAX).filter(|kind| lockstep_record::Kind(*kind).name().is_some());
     assert_eq!(given, known.collect::<Vec<u16>>());

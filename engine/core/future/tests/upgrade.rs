@@ -104,7 +104,10 @@ fn about_the_feature() -> Vec<Command> {
     let number = feature().number;
     let mut commands = vec![operator(ConfirmFeature { feature: number, _reserved: [0; 4] })];
     for instrument in [0, 1, 7] {
-        commands.push(operator(RevertFeature { feature: number, instrument }));
+        let revert = operator(RevertFeature { feature: number, instrument });
+        // Regression: only the build with the feature validated the time, so the two refused it for different reasons.
+        let planned = revert.clone().option(PartTag::FEATURE_AT, 0u64.to_le_bytes());
+        commands.extend([revert, planned.clone(), planned.option(PartTag::FEATURE_LAST, [1])]);
         commands.push(operator(FinaliseFeature { feature: number, instrument }));
     }
     let ask = |command: Command| command.option(PartTag::OPERATOR_REQUEST, 9u64.to_le_bytes());
@@ -172,7 +175,7 @@ fn current_build_refuses_activated_feature_by_name() {
     let batch = today.batch(BatchKind::Commands, activates.count);
     let refused = activates.with(|bytes| today.machine.apply(&batch, bytes, &mut NullSink));
     let refused = refused.unwrap_err();
-    assert!(matches!(refused, ApplyError::Feature { number: 12, .. }));
+    assert!(matches!(refused, ApplyError::Feature { number: 14, .. }));
     let since = batch.first_sequence.0 + 1;
     for part in ["orders_max", "release 99.1.0", &format!("record {since}")] {
         assert!(refused.to_string().contains(part), "{refused}");
@@ -194,13 +197,13 @@ fn current_build_refuses_activated_feature_by_name() {
     let Err(error) = load(&image(&later)) else {
         panic!("the current build loaded the future image");
     };
-    assert!(matches!(error, LoadError::Feature { number: 12, .. }));
+    assert!(matches!(error, LoadError::Feature { number: 14, .. }));
     for part in ["orders_max", "release 99.1.0", &format!("since record {since}")] {
         assert!(error.to_string().contains(part), "{error}");
     }
 
     // After a revert, the current build can continue from the future build's state.
-    let reverts = records(&[operator(RevertFeature { feature: 12, instrument: 0 })]);
+    let reverts = records(&[operator(RevertFeature { feature: 14, instrument: 0 })]);
     let batch = today_batch(&later, batch.timestamp.0 + 1, reverts.count);
     apply(&mut later, &batch, &reverts);
     let mut again = load(&image(&later)).unwrap();

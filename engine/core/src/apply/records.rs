@@ -9,8 +9,8 @@ use crate::state::bounds::Bounds;
 use crate::state::machine::StateMachine;
 use lockstep_record::command::{
     AccountQuery, ActivateFeature, BreakTrade, CancelOrder, CommitDefinition, ConfirmFeature, DayClose, DayOpen,
-    DayRoll, DefineFirm, DefineInstrument, DefineSession, DisableEntry, Disconnect, EnableEntry, EnterOrder,
-    FinaliseFeature, Handover, Login, Logout, MassCancel, ModifyOrder, OperatorCancel, OperatorDisconnect,
+    DayRoll, DefineFirm, DefineInstrument, DefineRule, DefineSession, DisableEntry, Disconnect, EnableEntry,
+    EnterOrder, FinaliseFeature, Handover, Login, Logout, MassCancel, ModifyOrder, OperatorCancel, OperatorDisconnect,
     OperatorMassCancel, ReplaceOrder, ReportMember, ResetProtection, Resume, RetireInstrument, RevertFeature,
     SetBounds, SetCalendar, SetDayTimes, SetEntryState, SetFeatureOperators, SetGrace, SetInstrumentState, SetLimits,
     SetMembers, SetPosition, SetProtection, SetProtocolLevel, SetRates, SetReferencePrice, SetRiskBounds, SetSchedule,
@@ -157,6 +157,11 @@ impl StateMachine {
             }
             Kind::SET_PROTOCOL_LEVEL if self.features.attribution => {
                 self.operator::<SetProtocolLevel, S>(record, out, Self::set_protocol_level)
+            }
+            Kind::DEFINE_RULE if self.features.rules => {
+                // In any other record the source is unknown, as it is to a binary without rules.
+                let is_known = |tag| tag == PartTag::RULE_SOURCE || is_operator_part(tag);
+                self.operator_with::<DefineRule, S>(record, is_known, out, Self::define_rule)
             }
             #[cfg(feature = "future")]
             crate::rules::future::SetOrderCount::KIND if self.features.orders_max != u32::MAX => {
@@ -322,10 +327,21 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
         handle: impl FnOnce(&mut Self, &Record<'_>, &B::Archived, &mut Outbox<'_, S>) -> Result<(), Refusal>,
     ) -> Result<(), ApplyError> {
+        self.operator_with::<B, S>(record, is_operator_part, out, handle)
+    }
+
+    /// Like [`Self::operator`], for a record with parts of its own.
+    fn operator_with<B: Body, S: EventSink>(
+        &mut self,
+        record: &Record<'_>,
+        is_known: fn(PartTag) -> bool,
+        out: &mut Outbox<'_, S>,
+        handle: impl FnOnce(&mut Self, &Record<'_>, &B::Archived, &mut Outbox<'_, S>) -> Result<(), Refusal>,
+    ) -> Result<(), ApplyError> {
         let Some(body) = record.body::<B>() else {
             return self.no_body::<B, S>(record, out);
         };
-        let known = self.check_parts(record, is_operator_part)?;
+        let known = self.check_parts(record, is_known)?;
         // A record from a client's session cannot be an operator's command.
         let refusal = if !known {
             Some(Refusal::UnknownPart)

@@ -119,6 +119,10 @@ impl StateMachine {
         self.read_risk(reader)?;
         reader.section(Section::Waiting)?;
         self.read_waiting(reader, &mut references)?;
+        if self.features.rules {
+            reader.section(Section::Rules)?;
+            self.read_rules(reader)?;
+        }
         #[cfg(feature = "future")]
         if self.features.orders_max != u32::MAX {
             reader.section(Section::Trial)?;

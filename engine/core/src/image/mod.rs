@@ -20,6 +20,7 @@ mod instrument;
 mod load;
 mod members;
 mod order;
+mod order_rules;
 mod page;
 mod risk;
 mod session;
@@ -66,19 +67,22 @@ pub enum Section {
     Risk = 5,
     /// Live orders that are held outside the book: stops and pegged orders.
     Waiting = 6,
+    /// Order rules and their state. Only while the feature `rules` is active.
+    Rules = 7,
     /// Only while `orders_max` is active. No release has this section, or may use its tag.
     #[cfg(feature = "future")]
     Trial = 15,
 }
 
 impl Section {
-    pub const ALL: [Self; 6 + cfg!(feature = "future") as usize] = [
+    pub const ALL: [Self; 7 + cfg!(feature = "future") as usize] = [
         Self::Position,
         Self::Venue,
         Self::Sessions,
         Self::Books,
         Self::Risk,
         Self::Waiting,
+        Self::Rules,
         #[cfg(feature = "future")]
         Self::Trial,
     ];
@@ -189,13 +193,14 @@ impl StateMachine {
             expiry: _,      // calculated from the time, the sweeps and the instruments
             timers: _,      // calculated from the times of each instrument
             random,
-            stops: _,     // written by write_waiting
-            pegs: _,      // written order by order
-            touched: _,   // calculated from the triggered stops and the pegged orders
-            work: _,      // used only within a record
-            risk: _,      // written by write_risk (image/risk.rs)
-            ticks: _,     // written book by book
-            directory: _, // written book by book
+            stops: _,       // written by write_waiting
+            pegs: _,        // written order by order
+            touched: _,     // calculated from the triggered stops and the pegged orders
+            work: _,        // used only within a record
+            risk: _,        // written by write_risk (image/risk.rs)
+            ticks: _,       // written book by book
+            directory: _,   // written book by book
+            order_rules: _, // written by write_rules
             random_seed,
             last,
             counters,
@@ -232,6 +237,10 @@ impl StateMachine {
         self.write_risk(writer);
         writer.section(Section::Waiting);
         self.write_waiting(writer);
+        if features.rules {
+            writer.section(Section::Rules);
+            self.write_rules(writer);
+        }
         #[cfg(feature = "future")]
         if self.features.orders_max != u32::MAX {
             writer.section(Section::Trial);

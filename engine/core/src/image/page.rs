@@ -1,8 +1,8 @@
 //! Page-by-page checksums of the state, so that two copies can be compared while they change.
 //!
 //! A page takes a few microseconds. If both copies have applied the same batches, a page has the
-//! same checksum in both, regardless of memory layout. A pass covers instruments, sessions with
-//! their limits, and live orders with their prices and links, but not positions or past trades.
+//! same checksum in both, regardless of memory layout. A pass covers instruments with their
+//! rule state, sessions with their limits, and live orders with their prices and links, but not positions or past trades.
 
 use super::instrument::{walk_instrument, walk_phase, walk_ticks};
 use super::session::walk_session;
@@ -94,6 +94,7 @@ impl StateMachine {
             walk_ticks(writer, &mut self.ticks.get(id).clone());
             walk_phase(writer, &mut self.instruments.phase(id).clone());
             self.write_directory_entry(id, writer);
+            self.write_rule_state(id, writer);
         }
         let next = found.map_or(end, |id| id + 1);
         PageCursor { instrument: next, session: u32::from(next >= self.instruments.id_end()), ..PageCursor::default() }

@@ -46,6 +46,8 @@ pub(super) fn walk_features(walk: &mut impl Walk, features: &mut Features) {
         professional_customers: _,
         attribution: _,
         work_max: _,
+        rules: _,
+        order_rule: _,
         #[cfg(feature = "future")]
             orders_max: _,
         fast_quantity_max: _, // calculated

@@ -40,19 +40,36 @@ impl StateMachine {
         let request = request_of(body);
         match self.check_entry(session, body.symbol, &request, options) {
             Ok((instrument, firm, admitted)) => {
+                if self.features.order_rule != 0
+                    && let Err(reason) = self.apply_order_rule((firm, instrument), &request_of(body), &mut out.digest)
+                {
+                    return self.reject_order(session, body, options, reason, out);
+                }
                 let detail = Detail::new(&request, firm, body.client_order_id);
                 self.accept(instrument, owner, number, &request, &admitted, detail, options, out);
             }
-            Err(reason) => {
-                self.reject(owner, number, reason, body.client_order_id, out);
-                if self.active.is_guarded {
-                    self.count_rejected_order(session, body, options, reason);
-                }
-            }
+            Err(reason) => self.reject_order(session, body, options, reason, out),
         }
     }
 
     #[cold]
+    #[inline(never)]
+    fn reject_order<S: EventSink>(
+        &mut self,
+        session: SessionId,
+        body: &ArchivedEnterOrder,
+        options: &Options,
+        reason: RejectReason,
+        out: &mut Outbox<'_, S>,
+    ) {
+        let owner = owner(session, options.user_ref_idx);
+        self.reject(owner, body.user_ref_num.to_native(), reason, body.client_order_id, out);
+        if self.active.is_guarded {
+            self.count_rejected_order(session, body, options, reason);
+        }
+    }
+
+    /// It does not depend on the sink, so the checks are compiled only once more.
     #[inline(never)]
     fn count_rejected_order(
         &mut self,
@@ -64,7 +81,7 @@ impl StateMachine {
         let request = request_of(body);
         self.count_reject(session, reason, |machine| {
             let checked = machine.check_entry(session, body.symbol, &request, options);
-            checked.is_ok()
+            checked.is_ok_and(|(instrument, firm, _)| machine.would_rule_accept((firm, instrument), &request))
         });
     }
 
@@ -88,8 +105,8 @@ impl StateMachine {
             self.risk.positions.warm(firm, id);
         }
         let state = instrument.map(|id| self.instruments.get(id).state);
-        let retired = instrument.is_some_and(|id| self.instruments.get(id).retired);
-        if !self.day.open || state == Some(TradingState::Closed) || retired {
+        // A retired instrument is always closed.
+        if !self.day.open || state == Some(TradingState::Closed) {
             return Err(RejectReason::DestinationClosed);
         }
         if !self.sessions.get(session).order_entry {

@@ -10,7 +10,7 @@ use crate::state::active::{AT_DAY_OPEN, Active, FeatureState, OVERRIDES_MAX, Ove
 use crate::state::guard::Guards;
 use crate::state::initial_quantity::PREPARATION;
 use crate::state::machine::StateMachine;
-use crate::state::registry::{Feature, REGISTRY};
+use crate::state::registry::{Feature, ORDER_RULE, REGISTRY};
 use lockstep_record::command::{ArchivedActivateFeature, ArchivedFinaliseFeature};
 use lockstep_record::event::{Control, EventSink, FeatureChange, Refusal};
 use lockstep_record::{InstrumentId, Locate, PartTag, Record, Timestamp};
@@ -69,6 +69,9 @@ impl StateMachine {
         if value == feature.default {
             return Err(Refusal::FeatureDefault);
         }
+        if feature.number == ORDER_RULE {
+            return self.check_rule_swap(value as u32);
+        }
         let mut live = self.instruments.defined().filter(|id| self.instruments.is_live(*id));
         live.try_for_each(|id| self.check_tradable_at(feature, value, id))
     }
@@ -119,8 +122,7 @@ impl StateMachine {
     /// The value of a feature for an instrument: its override, or else the venue's value. It does a
     /// search, so it is not for the fast path.
     pub fn value_for(&self, number: u32, instrument: InstrumentId) -> u64 {
-        // The registry is by number, from 1.
-        let feature = &REGISTRY[number as usize - 1];
+        let feature = Feature::get(number);
         let own = self.active.own(feature, instrument);
         own.map_or_else(|| self.features.value(feature), |own| own.value)
     }
@@ -448,6 +450,7 @@ impl StateMachine {
             why,
             refusal: None,
         });
+        self.follow_rule_feature(feature, out);
     }
 
     /// Drops a planned change. `refusal` is why it failed when it was due, or `None` if an operator

@@ -10,7 +10,7 @@ use crate::state::active::PreviousValue;
 use crate::state::directory::FeatureLimits;
 use crate::state::guard::{Exceeded, Guarded, Guards};
 use crate::state::machine::StateMachine;
-use crate::state::registry::{DISPLAYS_MAX, Feature, PRICE_MAX, QUANTITY_MAX, REGISTRY};
+use crate::state::registry::{DISPLAYS_MAX, Feature, ORDER_RULE, PRICE_MAX, QUANTITY_MAX, REGISTRY};
 use crate::state::session::owner_session;
 use lockstep_record::event::{EventSink, FeatureChange, Refusal, RejectReason};
 use lockstep_record::{Locate, SessionId};
@@ -20,6 +20,7 @@ impl Feature {
     pub fn can_cause(&self, what: Guarded, before: u64, after: u64) -> bool {
         match (what, self.number) {
             (Guarded::Rejects, QUANTITY_MAX | PRICE_MAX | DISPLAYS_MAX) => after < before,
+            (Guarded::Rejects, ORDER_RULE) => after != 0,
             (_, QUANTITY_MAX | PRICE_MAX) => after > before,
             _ => false,
         }
@@ -33,7 +34,7 @@ impl StateMachine {
         &mut self,
         session: SessionId,
         reason: RejectReason,
-        is_admitted: impl Fn(&Self) -> bool,
+        is_admitted: impl Fn(&mut Self) -> bool,
     ) {
         let is_caused = |machine: &mut Self, feature: &Feature, previous: u64| {
             let in_force = machine.features;

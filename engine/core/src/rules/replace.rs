@@ -5,6 +5,7 @@
 //! - A live order has the new number, or the original cannot be cancelled now: Rejected; the new
 //!   number is consumed and the original stays.
 //! - The request is stale, or the new values are invalid: the original is cancelled and the new number stays free.
+//! - The replacement exceeds a limit, or the order rule rejects it: as in the second case.
 //! - Otherwise: Replaced.
 
 use crate::book::pool::Order;
@@ -69,6 +70,16 @@ impl StateMachine {
         let fits = if self.lacks_capacity(&order, &original, &admitted) { Err(RejectReason::Other) } else { within };
         if let Err(reason) = fits {
             self.reject(owner, number, reason, body.client_order_id, out);
+            return;
+        }
+        let whose = (original.firm(), instrument);
+        if self.features.order_rule != 0
+            && let Err(reason) = self.apply_order_rule(whose, &request, &mut out.digest)
+        {
+            self.reject(owner, number, reason, body.client_order_id, out);
+            if self.active.is_guarded {
+                self.count_reject(session, reason, |machine| machine.would_rule_accept(whose, &request));
+            }
             return;
         }
         self.publish_order(slot, out, |original| BookEvent::Replaced {

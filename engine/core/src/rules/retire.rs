@@ -22,6 +22,7 @@ impl StateMachine {
         self.purge_positions_at(locate);
         self.remove_directory_entry(locate);
         self.instruments.list(id, locate);
+        self.order_rules.reset_state(locate);
         out.sink.listed(id, locate);
         locate
     }

@@ -106,6 +106,11 @@ impl StateMachine {
         // A feature that this binary does not have cannot be active here.
         let feature = Feature::of_number(body.feature.to_native());
         let feature = feature.ok_or(Refusal::FeatureInactive)?;
+        let has_override = || self.active.overrides().iter().any(|own| own.feature == feature);
+        if !feature.is_in_every_release() && *self.active.get(feature) == FeatureState::default() && !has_override() {
+            // This check comes first, so that a binary without the feature reaches the same refusal.
+            return Err(Refusal::FeatureInactive);
+        }
         if self.is_final(feature) {
             return Err(Refusal::FeatureFinal);
         }

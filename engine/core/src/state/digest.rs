@@ -1,4 +1,5 @@
-//! The digest: a running checksum of every field of every event and control, in order.
+//! The digest: a running checksum of every field of every event and control, in order, and of samples of the order
+//! rule's state.
 //!
 //! Replicas compare it to detect divergence. It is not cryptographic. The words of an event are
 //! multiplied in pairs with per-position keys, so that only one multiplication per event depends on
@@ -105,6 +106,12 @@ impl Digest {
             rare => rare_event(rare),
         };
         self.absorb(kind, folded ^ address);
+    }
+
+    /// Adds an instrument's state under an order rule, which no event shows.
+    #[cold]
+    pub fn rule_state(&mut self, state: &lockstep_rule::State) {
+        self.absorb(96, bytes(&state.to_bytes()));
     }
 
     pub fn control(&mut self, control: &Control) {

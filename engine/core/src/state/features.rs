@@ -54,6 +54,10 @@ pub struct Features {
     /// Maximum number of executions per aggressor, including prevented self-trades. Also the work
     /// budget after which a record activates no further triggered order (`rules/settle.rs`).
     pub work_max: u32,
+    /// Operators can define order rules (`rules/deployment.rs`).
+    pub rules: bool,
+    /// The number of the order rule in force; 0 = none.
+    pub order_rule: u32,
     #[cfg(feature = "future")]
     pub orders_max: u32,
     /// Derived fast-path limits: at most the limit of any instrument, in its units. An order
@@ -90,6 +94,8 @@ impl Default for Features {
             professional_customers: false,
             attribution: false,
             work_max: 10_000,
+            rules: false,
+            order_rule: 0,
             #[cfg(feature = "future")]
             orders_max: u32::MAX,
             fast_quantity_max: OUCH_QUANTITY_MAX,

@@ -18,6 +18,7 @@ use crate::state::instrument::Instruments;
 use crate::state::member::Members;
 use crate::state::order::{Detail, FREE_DETAIL};
 use crate::state::order_counts::OrderCounts;
+use crate::state::order_rule::OrderRules;
 use crate::state::peg::Pegs;
 use crate::state::risk::Risk;
 use crate::state::session::Sessions;
@@ -46,6 +47,9 @@ impl StateMachine {
         self.instruments.grow(instruments_max, progress);
         self.ticks.grow(instruments_max, progress);
         self.directory.grow(instruments_max, progress);
+        if self.order_rules.in_force.is_some() {
+            self.order_rules.grow_states(self.instruments.id_end(), progress);
+        }
         self.risk.grow(instruments_max, sessions_max, firms_max, progress);
         // The hash seed is the same on every node, and a client can neither know nor choose it.
         let seed = self.position.timestamp.0;
@@ -152,6 +156,7 @@ pub struct StateMachine {
     pub(crate) risk: Risk,
     pub(crate) ticks: TickTables,
     pub(crate) directory: Directory,
+    pub(crate) order_rules: OrderRules,
     /// Seed for the random refresh sizes of reserve orders. It comes from the record that opens the
     /// day.
     pub(crate) random_seed: u64,
@@ -204,6 +209,7 @@ impl StateMachine {
             risk: Risk::new(),
             ticks: TickTables::new(),
             directory: Directory::default(),
+            order_rules: OrderRules::default(),
             random_seed: 0,
             last: LastNumbers::default(),
             counters: Counters::default(),

@@ -68,13 +68,15 @@ pub(crate) const REPRICE_TICKS_MAX: u32 = 8;
 pub(crate) const PROFESSIONAL_CUSTOMERS: u32 = 9;
 pub(crate) const ATTRIBUTION: u32 = 10;
 pub(crate) const WORK_MAX: u32 = 11;
+pub(crate) const RULES: u32 = 12;
+pub(crate) const ORDER_RULE: u32 = 13;
 
 /// Features up to this number have a fixed field in every image. Later ones appear only in the list
 /// of active features.
 pub(crate) const LAST_IN_RULES: u32 = LOOKS_MAX;
 
 /// All features, by number.
-pub const REGISTRY: [Feature; 11 + cfg!(feature = "future") as usize] = [
+pub const REGISTRY: [Feature; 13 + cfg!(feature = "future") as usize] = [
     Feature {
         number: QUANTITY_MAX,
         name: "quantity_max",
@@ -175,10 +177,27 @@ pub const REGISTRY: [Feature; 11 + cfg!(feature = "future") as usize] = [
         default: 10_000,
         ..PLAIN
     },
+    Feature {
+        number: RULES,
+        name: "rules",
+        text: "operators can define order rules; a revert deletes them",
+        release: "0.2.0",
+        ..PLAIN
+    },
+    Feature {
+        number: ORDER_RULE,
+        name: "order_rule",
+        text: "number of the rule that new orders and replacements must pass",
+        value_type: FeatureType::Number,
+        highest: u32::MAX as u64,
+        release: "0.2.0",
+        needs: RULES,
+        ..PLAIN
+    },
     // No release has it: see `engine/core/future`.
     #[cfg(feature = "future")]
     Feature {
-        number: 12,
+        number: 14,
         name: "orders_max",
         text: "most orders that the venue takes after the activation",
         value_type: FeatureType::Number,
@@ -209,12 +228,23 @@ const _: () = {
 };
 
 impl Feature {
+    /// The feature with one of the numbers above.
+    pub(crate) fn get(number: u32) -> &'static Self {
+        // The registry is by number, from 1.
+        &REGISTRY[number as usize - 1]
+    }
+
     pub fn of_number(number: u32) -> Option<&'static Self> {
         REGISTRY.iter().find(|feature| feature.number == number)
     }
 
     pub fn of_name(name: &str) -> Option<&'static Self> {
         REGISTRY.iter().find(|feature| feature.name == name)
+    }
+
+    /// Returns whether release 0.1.0 has the feature, so that no node can lack it.
+    pub fn is_in_every_release(&self) -> bool {
+        self.number <= WORK_MAX
     }
 
     pub fn allows(&self, value: u64) -> bool {
@@ -276,8 +306,10 @@ impl Features {
             PROFESSIONAL_CUSTOMERS => u64::from(self.professional_customers),
             ATTRIBUTION => u64::from(self.attribution),
             WORK_MAX => u64::from(self.work_max),
+            RULES => u64::from(self.rules),
+            ORDER_RULE => u64::from(self.order_rule),
             #[cfg(feature = "future")]
-            12 => u64::from(self.orders_max),
+            14 => u64::from(self.orders_max),
             _ => unreachable!("the registry has no other feature"),
         }
     }
@@ -299,8 +331,10 @@ impl Features {
             PROFESSIONAL_CUSTOMERS => self.professional_customers = value == 1,
             ATTRIBUTION => self.attribution = value == 1,
             WORK_MAX => self.work_max = small,
+            RULES => self.rules = value == 1,
+            ORDER_RULE => self.order_rule = small,
             #[cfg(feature = "future")]
-            12 => self.orders_max = small,
+            14 => self.orders_max = small,
             _ => unreachable!("the registry has no other feature"),
         }
     }

@@ -9,10 +9,11 @@ use crate::state::executions::Execution;
 use crate::state::features::Features;
 use crate::state::handover::Handover;
 use crate::state::machine::{Counters, StateMachine};
+use crate::state::order_rule::StoredRule;
 use crate::state::registry::Feature;
 use crate::state::risk::EntryState;
 use lockstep_record::command::SetDayTimes;
-use lockstep_record::{ConnectionEpoch, FirmId, Sequence, SessionId, StreamNumber, Term, Timestamp};
+use lockstep_record::{ConnectionEpoch, FirmId, InstrumentId, Sequence, SessionId, StreamNumber, Term, Timestamp};
 
 /// The trading day.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -77,6 +78,22 @@ impl StateMachine {
     /// Whether a feature is active, since when, what guards it, and what is planned.
     pub fn feature_state(&self, feature: &Feature) -> FeatureState {
         *self.active.get(feature)
+    }
+
+    /// The stored order rules, by number.
+    pub fn rules(&self) -> &[StoredRule] {
+        &self.order_rules.stored
+    }
+
+    /// The order rule that new orders and replacements must pass.
+    pub fn rule_in_force(&self) -> Option<&StoredRule> {
+        self.order_rules.in_force.map(|index| &self.order_rules.stored[index])
+    }
+
+    /// An instrument's state under the rule in force. `None` without such a rule or instrument.
+    pub fn rule_state(&self, id: InstrumentId) -> Option<&lockstep_rule::State> {
+        let id = self.instruments.locate(id);
+        self.order_rules.state(id).filter(|_| self.instruments.is_defined(id))
     }
 
     /// The per-instrument overrides, sorted by feature and instrument.

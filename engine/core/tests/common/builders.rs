@@ -105,6 +105,10 @@ pub fn revert(name: &str) -> Command {
     operator(RevertFeature { feature: Feature::of_name(name).unwrap().number, instrument: 0 })
 }
 
+pub fn define_rule(rule: u32, source: impl AsRef<[u8]>) -> Command {
+    operator(DefineRule { rule, language: 1, _reserved: [0; 2] }).option(PartTag::RULE_SOURCE, source)
+}
+
 pub fn set_protocol_level(session: u32, level: u8) -> Command {
     operator(SetProtocolLevel { session, level, _reserved: [0; 3] })
 }

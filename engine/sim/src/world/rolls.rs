@@ -12,7 +12,7 @@ use crate::fault::FaultKind::{self, *};
 use crate::invariant::{Invariant, Violation};
 use crate::random::Random;
 use lockstep_api::day::{VenueDay, day_at};
-use state_sync::StateSync;
+use state_sync::{StateSync, Swap};
 use std::time::Duration;
 use usage::Usage;
 
@@ -21,7 +21,7 @@ const DAY_NS: u64 = 86_400_000 * MS;
 /// Clients send in every step for this long after each skip, so that the log of a single node fills segments. In a cluster
 /// the skip disconnects them.
 const RUSH_NS: u64 = 15 * MS;
-const ROLL_FAULTS: [FaultKind; 5] = [RollCrash, RollPowerLoss, RollPartition, RollOutage, RollStateSync];
+const ROLL_FAULTS: [FaultKind; 6] = [RollCrash, RollPowerLoss, RollPartition, RollOutage, RollStateSync, RuleStateSync];
 
 /// A moment of a roll.
 #[derive(Clone, Copy, Debug)]
@@ -105,7 +105,8 @@ impl World {
         if rolls.heal_ns.take_if(|at| *at <= self.now_ns).is_some() {
             self.network.heal_all();
         }
-        if rolls.days == 0 && rolls.faults.contains(&RollStateSync) && self.is_log_short() {
+        let has_state_sync = rolls.faults.iter().any(|fault| matches!(fault, RollStateSync | RuleStateSync));
+        if rolls.days == 0 && has_state_sync && self.is_log_short() {
             self.rush_until_ns = self.now_ns + MS;
         }
         if let Some(sync) = rolls.state_sync.take() {
@@ -215,7 +216,11 @@ impl World {
             }
             _ => {
                 // It is counted when it has been verified.
-                rolls.state_sync = Some(self.begin_state_sync(leader, rolls.random.next())?);
+                let mut sync = self.begin_state_sync(leader, rolls.random.next())?;
+                if fault == RuleStateSync {
+                    sync.swap = Swap::Due(leader);
+                }
+                rolls.state_sync = Some(sync);
                 return Ok(());
             }
         }

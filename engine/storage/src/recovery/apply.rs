@@ -16,6 +16,11 @@ use lockstep_record::batch::BatchKind;
 use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::platform::Stopwatch;
 use std::thread::ScopedJoinHandle;
+use std::time::Duration;
+
+/// The sleep of a replay that has caught up with the verifier. That still reads the preallocated segments, which can take a
+/// second, and spinning meanwhile would take a core from the other processes of the host.
+const VERIFIER_POLL: Duration = Duration::from_micros(200);
 
 type Opened<S> = Result<Journal<S>, OpenError>;
 
@@ -121,6 +126,7 @@ impl<'a, T: StreamStore> Replay<'a, T> {
         Ok(())
     }
 
+    #[expect(clippy::disallowed_methods, reason = "the simulator calls `run_sequential`")]
     fn apply_verified<S: Storage>(
         &mut self,
         reader: &mut JournalReader<S>,
@@ -137,7 +143,7 @@ impl<'a, T: StreamStore> Replay<'a, T> {
             }
             if verified.get() == until {
                 self.progress.check_stop()?;
-                std::thread::yield_now();
+                std::thread::sleep(VERIFIER_POLL);
             }
         }
     }

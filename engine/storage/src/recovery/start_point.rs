@@ -4,7 +4,6 @@
 use crate::replay::Replayer;
 use crate::snapshot::{LoadedSnapshot, STREAMS_TAG, Unusable, load};
 use crate::streams::DayStreams;
-use lockstep_core::image::LoadError;
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::directory::JournalMeta;
 use lockstep_journal::segment::{SegmentSource, segment_number};
@@ -134,7 +133,7 @@ fn choose_at_most<S: Storage>(
         match resumed {
             Ok(Ok(Ok(loaded))) => return Ok(after_snapshot(loaded, witness_index, report)),
             Ok(Ok(Err(unusable))) | Err(unusable) => {
-                check_supported(&unusable)?;
+                unusable.check_supported()?;
                 cause = cause.or(non_damage_cause(&unusable));
                 report(&format!("recovery: {unusable}; trying an older one"));
             }
@@ -174,20 +173,6 @@ fn from_log_start(
         return Err(Fatal::new(ExitCode::JournalDamaged, what));
     }
     Ok(StartPoint { replayer: Replayer::new(StateMachine::new(capacity)), from: LogTail::EMPTY, witness_index })
-}
-
-/// An error if the snapshot's state has a feature that this binary lacks, or is too large. An older snapshot would not
-/// help: the log after it has the same change, and the state machine would stop there.
-fn check_supported(unusable: &Unusable) -> Result<(), Fatal> {
-    match unusable {
-        Unusable::Image { source: LoadError::Feature { .. }, .. } => {
-            Err(Fatal::new(ExitCode::NewerFormat, unusable.to_string()))
-        }
-        Unusable::Image { source: LoadError::Capacity(_), .. } => {
-            Err(Fatal::new(ExitCode::BoundsExceedNode, unusable.to_string()))
-        }
-        _ => Ok(()),
-    }
 }
 
 /// The error to report if no snapshot is usable and this one is not known to be damaged: it has a
@@ -280,6 +265,7 @@ fn first_segment<S: Storage>(storage: &S, meta: &JournalMeta) -> Result<Option<u
 mod tests {
     use super::*;
     use lockstep_core::ShortText;
+    use lockstep_core::image::LoadError;
     use lockstep_record::Sequence;
 
     /// Regression: after a downgrade, the old binary loaded the new state and crash-looped with a
@@ -293,12 +279,12 @@ mod tests {
             release: ShortText::new(b"7.1"),
             since: Sequence(1234),
         });
-        let fatal = check_supported(&incomplete).expect_err("refused");
+        let fatal = incomplete.check_supported().expect_err("refused");
         assert_eq!(fatal.code, ExitCode::NewerFormat);
         for part in ["speed_bump", "release 7.1", "record 1234"] {
             assert!(fatal.message.contains(part), "{fatal}");
         }
         let other = unusable(LoadError::Version { found: 1 });
-        assert!(check_supported(&other).is_ok());
+        assert!(other.check_supported().is_ok());
     }
 }

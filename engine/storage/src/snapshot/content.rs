@@ -11,6 +11,7 @@ use lockstep_journal::{ClusterId, LogTail, TimelineId};
 use lockstep_pipeline::poison::mark;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{Record, Sequence};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_wire::ouch::{SEQUENCED_LENGTH_MAX, encode_sequenced};
 use thiserror::Error;
 
@@ -138,6 +139,22 @@ pub enum Unusable {
     StreamFile { name: String, session: u32 },
     #[error("{name}: the stream file of session {session} does not exist, which is normal after a state sync")]
     StreamFileAbsent { name: String, session: u32 },
+}
+
+impl Unusable {
+    /// An error if the snapshot's state has a feature that this binary lacks, or is too large. An older snapshot would not
+    /// help: the log after it has the same change, and the state machine would stop there.
+    pub(crate) fn check_supported(&self) -> Result<(), Fatal> {
+        match self {
+            Self::Image { source: LoadError::Feature { .. }, .. } => {
+                Err(Fatal::new(ExitCode::NewerFormat, self.to_string()))
+            }
+            Self::Image { source: LoadError::Capacity(_), .. } => {
+                Err(Fatal::new(ExitCode::BoundsExceedNode, self.to_string()))
+            }
+            _ => Ok(()),
+        }
+    }
 }
 
 /// A state that was loaded from a snapshot.

@@ -63,7 +63,10 @@ impl<S: Storage> Shadow<S> {
             };
             match loaded {
                 Ok(loaded) => return Self::after(storage, meta, capacity, Some(loaded)),
-                Err(unusable) => what += &format!("; {unusable}"),
+                Err(unusable) => {
+                    unusable.check_supported()?;
+                    what += &format!("; {unusable}");
+                }
             }
         }
         Err(Fatal::new(ExitCode::Incomplete, what))

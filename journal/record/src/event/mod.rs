@@ -244,7 +244,7 @@ pub enum RejectReason {
     InvalidMaxFloor = 0x04,
     /// PriceType is not `L`, `R`, `P`, `M` or `m`.
     InvalidPegType = 0x05,
-    /// Not sent by this venue.
+    /// Only from an order rule: `reject fat_finger`.
     FatFinger = 0x06,
     /// The instrument is halted.
     Halted = 0x07,
@@ -293,19 +293,19 @@ pub enum RejectReason {
     ExceedsMaxNotional = 0x1F,
     /// The order would exceed the limit on open orders.
     RiskAggregateExposure = 0x20,
-    /// Not sent by this venue.
+    /// Only from an order rule: `reject restricted`.
     RiskRestrictedStock = 0x22,
-    /// Not sent by this venue.
+    /// Only from an order rule: `reject short_sale`.
     RiskShortSellRestricted = 0x23,
     /// Not sent by this venue.
     RiskFatFinger = 0x26,
     /// Not sent by this venue.
     RiskLocateRequired = 0x27,
-    /// Not sent by this venue.
+    /// Only from an order rule: `reject message_rate`.
     RiskSymbolMessageRate = 0x28,
     /// The session exceeded its throttle.
     RiskPortMessageRate = 0x29,
-    /// Not sent by this venue.
+    /// Only from an order rule: `reject market_order`.
     RiskMarketOrderNotAllowed = 0x2C,
     /// The order exceeds the order notional limit.
     RiskSingleOrderNotional = 0x30,

@@ -148,4 +148,12 @@ refusals! {
     SessionKindFixed = 76: "a session stays an order entry or a drop copy session (drop_copy = \"off\" ends an entitlement): define a new session with another user",
     /// A drop copy session would get another user or firm.
     DropCopyOwnerFixed = 77: "a drop copy session keeps its user and firm, because they can replay its stream: set its drop_copy to \"off\" and define a new session",
+    /// An order rule fails the type check, or has an unknown language version.
+    RuleInvalid = 78: "the rule fails the type check: `lockstep rule check` shows where",
+    /// The number of a new order rule is not the next one.
+    RuleNumber = 79: "another rule was defined meanwhile: repeat the command",
+    /// No stored order rule has this number.
+    RuleUnknown = 80: "no stored rule has this number: `lockstep rule show` lists them",
+    /// The order rule upgrades a rule that is not in force.
+    RuleUpgrade = 81: "the rule upgrades a rule that is not in force: correct its `upgrades` line, or remove it to start with a fresh state",
 }

@@ -24,6 +24,8 @@ REF_MAX = 0xFFFFFFFF
 NO_CLIENT_ORDER_ID = b" " * 14
 #: The `reason` of a `rejected` event: a gateway held the order for too long; the venue is in a cancel-only window.
 REJECTED_STALE, REJECTED_CANCEL_ONLY = "0x0101", "0x0102"
+#: The reasons that only the venue's order rule gives, with their names in the rule.
+RULE_REJECTS = {"0x0006": "fat_finger", "0x0022": "restricted", "0x0023": "short_sale", "0x0028": "message_rate", "0x002C": "market_order"}
 # Option tags.
 MAX_FLOOR, POST_ONLY, CHANNEL = 5, 12, 28
 STOP_PRICE, STOP_KIND, OPEN_ORDERS, INSTRUMENT = 200, 201, 208, 209

@@ -12,11 +12,13 @@ pub struct NodeConnection<'a> {
     options: &'a ClientOptions,
     timeout: Duration,
     client: Option<AdminClient>,
+    /// The idempotency key for the activation that follows a rule's definition.
+    reserved_key: Option<IdempotencyKey>,
 }
 
 impl<'a> NodeConnection<'a> {
     pub fn new(options: &'a ClientOptions) -> Self {
-        Self { options, timeout: options.timeout.unwrap_or(TIMEOUT), client: None }
+        Self { options, timeout: options.timeout.unwrap_or(TIMEOUT), client: None, reserved_key: None }
     }
 
     /// For `apply`, `export` and `promote`, which take longer.
@@ -38,10 +40,13 @@ impl<'a> NodeConnection<'a> {
         let mut request = Request::new(command);
         request.note.clone_from(&self.options.note);
         if request.command.appends_records() {
-            let given = self.options.idempotency_key.map(IdempotencyKey);
+            let given = self.options.idempotency_key.map(IdempotencyKey).or(self.reserved_key);
             let key = given.map_or_else(IdempotencyKey::random, Ok);
             let key = key.map_err(|e| Fatal::new(ExitCode::Io, format!("admin: random numbers: {e}")))?;
-            request.idempotency_key = Some(key);
+            // `rule deploy` sends two commands. The definition uses the complement, so that one key repeats both safely.
+            let is_definition = matches!(request.command, Command::DefineRule(_));
+            self.reserved_key = is_definition.then_some(key);
+            request.idempotency_key = Some(if is_definition { IdempotencyKey(!key.0) } else { key });
             self.options.sent_key.set(Some(key));
         }
         let deadline = Instant::now() + self.timeout;

@@ -2,9 +2,11 @@
 
 mod change;
 
+pub(super) use change::report;
+
 use super::connection::NodeConnection;
 use super::{ClientOptions, print, table};
-use crate::journal::{self, ArchiveArguments};
+use crate::journal::{self, ArchiveArguments, RehearseArguments, parse_setting};
 use crate::output::print_error;
 use change::{change, confirm, revert, show_orders};
 use clap::{Args, Subcommand};
@@ -18,14 +20,14 @@ use lockstep_runtime::notation::utc::Utc;
 
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::escaped;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 #[derive(Args)]
 pub struct FeatureArguments {
     #[command(flatten)]
     pub(super) options: ClientOptions,
-    /// Serve `list`, `show`, `check`, `operators`, `nodes` and `history` by replaying the log in this data directory,
-    /// instead of querying a running node
+    /// Serve `list`, `show`, `check`, `operators`, `nodes`, `history` and `rehearse` by replaying the log in this data
+    /// directory, instead of querying a running node
     #[arg(long, value_name = "DIR", global = true, conflicts_with_all = ["config", "socket"])]
     dir: Option<PathBuf>,
     #[command(subcommand)]
@@ -33,16 +35,16 @@ pub struct FeatureArguments {
 }
 
 /// The data source for queries.
-enum Source<'a> {
+pub(super) enum Source<'a> {
     Node(NodeConnection<'a>),
     /// The state at the end of a log.
     Log(Box<StateMachine>),
 }
 
 impl<'a> Source<'a> {
-    fn new(arguments: &'a FeatureArguments) -> Result<Self, Fatal> {
-        Ok(match &arguments.dir {
-            None => Self::Node(NodeConnection::new(&arguments.options)),
+    pub(super) fn new(options: &'a ClientOptions, directory: Option<&Path>) -> Result<Self, Fatal> {
+        Ok(match directory {
+            None => Self::Node(NodeConnection::new(options)),
             Some(directory) => Self::Log(Box::new(journal::last_state(directory)?)),
         })
     }
@@ -78,7 +80,7 @@ impl<'a> Source<'a> {
     }
 
     /// The running node, for commands that change something.
-    fn node(&mut self) -> Result<&mut NodeConnection<'a>, Fatal> {
+    pub(super) fn node(&mut self) -> Result<&mut NodeConnection<'a>, Fatal> {
         match self {
             Self::Node(node) => Ok(node),
             Self::Log(_) => {
@@ -98,6 +100,11 @@ enum Subcommands {
     },
     /// Check whether an activation would be accepted now; changes nothing
     Check(Activation),
+    /// Replay recorded orders with and without a change, and compare the responses; changes nothing
+    ///
+    /// It covers the log from the feature's last change on (docs/how-to/rehearsal.md). The exit code is 0 whether or not the
+    /// responses differ, and 1 if the activation would be refused or the range has no order.
+    Rehearse(RehearseArguments),
     /// Set the value of a feature
     Activate(Activation),
     #[command(flatten)]
@@ -132,7 +139,7 @@ impl Subcommands {
 #[derive(Args)]
 struct Activation {
     /// The feature and its new value
-    #[arg(value_name = "NAME=VALUE", value_parser = setting)]
+    #[arg(value_name = "NAME=VALUE", value_parser = parse_setting)]
     setting: (String, String),
     #[command(flatten)]
     options: FeatureValue,
@@ -143,12 +150,6 @@ impl Activation {
         let (name, value) = self.setting.clone();
         FeatureValue { name, value, ..self.options.clone() }
     }
-}
-
-fn setting(text: &str) -> Result<(String, String), String> {
-    let invalid = || format!("`{text}`: write it as NAME=VALUE, such as quantity_max=50000");
-    let (name, value) = text.split_once('=').ok_or_else(invalid)?;
-    Ok((name.to_owned(), value.to_owned()))
 }
 
 pub fn feature(arguments: &FeatureArguments) -> Result<(), Fatal> {
@@ -164,9 +165,12 @@ pub fn feature(arguments: &FeatureArguments) -> Result<(), Fatal> {
             return Err(Fatal::new(ExitCode::Usage, what));
         }
         let directory = directory.as_ref().or(arguments.dir.as_ref());
-        return history(options, directory, archive);
+        return journal::feature_history(&data_directory(options, directory)?, archive, options.json);
     }
-    let mut source = Source::new(arguments)?;
+    if let Subcommands::Rehearse(wanted) = &arguments.command {
+        return journal::feature_rehearse(&data_directory(options, arguments.dir.as_ref())?, wanted, options.json);
+    }
+    let mut source = Source::new(options, arguments.dir.as_deref())?;
     if let Source::Node(node) = &mut source
         && arguments.command.is_query()
     {
@@ -224,28 +228,25 @@ pub fn feature(arguments: &FeatureArguments) -> Result<(), Fatal> {
             let command = Command::SetFeatureOperators(SetFeatureOperators { operators });
             change(options, command, source.node()?)
         }
-        Subcommands::History { .. } => unreachable!("handled above"),
+        Subcommands::History { .. } | Subcommands::Rehearse(_) => unreachable!("handled above"),
     }
 }
 
-/// `directory` defaults to the running node's data directory.
-fn history(options: &ClientOptions, directory: Option<&PathBuf>, archive: &ArchiveArguments) -> Result<(), Fatal> {
-    let directory = match directory {
-        Some(directory) => directory.clone(),
-        None => {
-            let mut node = NodeConnection::new(options);
-            warn_if_stale(&mut node);
-            let status: StatusView = node.view(Command::ShowStatus)?;
-            // The path may be relative to the node's working directory.
-            PathBuf::from(format!("/proc/{}/cwd", status.pid)).join(status.data_directory)
-        }
-    };
-    journal::feature_history(&directory, archive, options.json)
+/// `directory`, or else the running node's data directory.
+fn data_directory(options: &ClientOptions, directory: Option<&PathBuf>) -> Result<PathBuf, Fatal> {
+    if let Some(directory) = directory {
+        return Ok(directory.clone());
+    }
+    let mut node = NodeConnection::new(options);
+    warn_if_stale(&mut node);
+    let status: StatusView = node.view(Command::ShowStatus)?;
+    // The path may be relative to the node's working directory.
+    Ok(PathBuf::from(format!("/proc/{}/cwd", status.pid)).join(status.data_directory))
 }
 
 /// Warns on standard error if the node's features may be stale: it is not connected to a leader, or
 /// has not applied all committed batches.
-fn warn_if_stale(node: &mut NodeConnection<'_>) {
+pub(super) fn warn_if_stale(node: &mut NodeConnection<'_>) {
     // A standalone node has no cluster status, and the query itself reports an unresponsive node.
     let Ok(cluster) = node.view::<ClusterView>(Command::ShowCluster) else {
         return;
@@ -303,8 +304,8 @@ mod tests {
 
     #[test]
     fn a_setting_has_a_name_and_a_value() {
-        let read = setting("price_max=199.99").unwrap();
+        let read = parse_setting("price_max=199.99").unwrap();
         assert_eq!((&*read.0, &*read.1), ("price_max", "199.99"));
-        assert!(setting("price_max").unwrap_err().contains("NAME=VALUE"));
+        assert!(parse_setting("price_max").unwrap_err().contains("NAME=VALUE"));
     }
 }

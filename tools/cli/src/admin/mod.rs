@@ -18,6 +18,7 @@ mod membership;
 mod pages;
 pub mod password;
 mod restart;
+mod rule;
 mod site;
 mod socket;
 mod upgrade;
@@ -27,6 +28,7 @@ pub mod table;
 pub use cluster::ClusterArguments;
 pub use counters::{CountersArguments, counters};
 pub use feature::FeatureArguments;
+pub use rule::RuleArguments;
 pub use upgrade::UpgradeArguments;
 
 use clap::{Args, Subcommand};
@@ -147,6 +149,11 @@ pub fn cluster(arguments: &ClusterArguments) -> Result<(), Fatal> {
 
 pub fn feature(arguments: &FeatureArguments) -> Result<(), Fatal> {
     let result = feature::feature(arguments).map_err(|why| with_prefix("feature", why));
+    arguments.options.qualify_error(result)
+}
+
+pub fn rule(arguments: &RuleArguments) -> Result<(), Fatal> {
+    let result = rule::rule(arguments).map_err(|why| with_prefix("rule", why));
     arguments.options.qualify_error(result)
 }
 

@@ -208,6 +208,7 @@ fn part_known(tag: PartTag) -> Option<(&'static str, PartValue)> {
         PartTag::STATIC_COLLAR_TICKS => ("static_collar_ticks", Integer),
         PartTag::DYNAMIC_COLLAR_TICKS => ("dynamic_collar_ticks", Integer),
         PartTag::FENCING => ("fencing", Text),
+        PartTag::RULE_SOURCE => ("rule_source", Text),
         _ => (InstrumentFields::part_key(tag)?, Integer),
     })
 }

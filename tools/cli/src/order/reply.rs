@@ -145,6 +145,11 @@ fn reject_reason(code: u16) -> String {
         Some(RejectReason::InvalidPrice) => "the price is off the tick table or beyond a collar".into(),
         Some(RejectReason::Stale) => "the gateway held it for too long, as during a failover".into(),
         Some(RejectReason::CancelOnly) => "the venue is in a cancel-only window".into(),
+        Some(RejectReason::FatFinger) => "fat finger, by the venue's order rule".into(),
+        Some(RejectReason::RiskRestrictedStock) => "restricted, by the venue's order rule".into(),
+        Some(RejectReason::RiskShortSellRestricted) => "short sale not allowed, by the venue's order rule".into(),
+        Some(RejectReason::RiskSymbolMessageRate) => "message rate exceeded, by the venue's order rule".into(),
+        Some(RejectReason::RiskMarketOrderNotAllowed) => "market order not allowed, by the venue's order rule".into(),
         Some(RejectReason::Other) => {
             "order entry is disabled, the expiry time has passed, or a capacity is exhausted".into()
         }

@@ -30,7 +30,8 @@ const CRATES: &[Crate] = &[
     ("net/xdp",               "lockstep-xdp",           "random net"),
     ("net/client",            "lockstep-client",        "record wire net"),
     ("engine/prefetch",       "lockstep-prefetch",      ""),
-    ("engine/core",           "lockstep-core",          "prefetch random record testkit-alloc"),
+    ("engine/rule",           "lockstep-rule",          "random testkit-alloc"),
+    ("engine/core",           "lockstep-core",          "prefetch rule random record testkit-alloc"),
     ("engine/core/tests/common", "lockstep-testkit-core", "record core"),
     ("engine/raft",           "lockstep-raft",          "random record testkit-alloc"),
     ("engine/feed",           "lockstep-feed",          "record core testkit-core wire"),
@@ -42,7 +43,7 @@ const CRATES: &[Crate] = &[
     ("engine/order-entry",    "lockstep-order-entry",   "record core journal wire net xdp runtime api pipeline storage"),
     ("engine/gateway",        "lockstep-gateway",       "record wire net runtime api pipeline order-entry"),
     ("engine/publisher",      "lockstep-publisher",     "record core journal wire net feed runtime api pipeline storage order-entry"),
-    ("engine/control",        "lockstep-control",       "record core raft journal wire net xdp runtime api pipeline storage cluster order-entry"),
+    ("engine/control",        "lockstep-control",       "record rule core raft journal wire net xdp runtime api pipeline storage cluster order-entry"),
     ("engine/node",           "lockstep-node",          "*"),
     ("engine/sim",            "lockstep-sim",           "*"),
     ("bench/testkit",         "lockstep-testkit",       "*"),
@@ -53,7 +54,7 @@ const CRATES: &[Crate] = &[
     ("tools/cli",             "lockstep",               "*"),
     ("tools/xtask",           "xtask",                  ""),
     // Last, so that nothing may depend on it.
-    ("engine/core/future",    "lockstep-core-future",   "prefetch random record core testkit-core"),
+    ("engine/core/future",    "lockstep-core-future",   "prefetch rule random record core testkit-core"),
 ];
 
 /// The tests of the `Driver` interface also run on the drivers with kernel bypass, and the core's tests use their support crate.

@@ -177,7 +177,7 @@ impl Busy {
     pub fn start_timeline(&mut self, open_journal: &mut OpenJournal, sink: &mut dyn EventSink) {
         let start = StartTimeline { first_reference: 1 << 50, first_match: 1 << 50, timeline: 7, _reserved: 0 };
         self.put(Source::default(), &start, &[]);
-        open_journal.builder.next_term_with(&self.records).unwrap();
+        open_journal.builder.next_term_with(&self.records, sink).unwrap();
         self.records.clear();
         self.log_in(open_journal, sink);
     }

@@ -16,6 +16,7 @@ mod golden_metrics;
 mod inspect;
 mod itch_reader;
 mod pipes;
+mod rehearse;
 mod repair;
 mod replay;
 mod selection;

@@ -18,7 +18,7 @@ const DAYS: u32 = 4;
 
 /// A point of the log between two batches.
 pub struct Point {
-    sequence: u64,
+    pub sequence: u64,
     /// Of the preceding batch.
     pub time: u64,
     book: Book,

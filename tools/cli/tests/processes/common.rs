@@ -191,6 +191,7 @@ impl Page {
             include_str!("../../../../docs/how-to/cluster.md"),
             include_str!("../../../../docs/how-to/disaster.md"),
             include_str!("../../../../docs/how-to/gateway.md"),
+            include_str!("../../../../docs/how-to/rules.md"),
             include_str!("../../../../docs/how-to/upgrade.md"),
         ];
         let mut pages = documents.iter().flat_map(|document| document.split("\n## "));

@@ -95,6 +95,8 @@ fn feature_activates_between_orders_and_reverts() {
     let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     client.message(&bid(1));
     client.receive_for(b'A', 1);
+    let rehearsed = good(directory, &["rehearse", "quantity_max=99"]);
+    assert!(rehearsed.contains("buy 1:1 rejected: 0x13 InvalidQuantity"), "{rehearsed}");
     good(directory, &["check", "quantity_max=99"]);
     bad(directory, &["check", "quantity_max=0"], 1, &["1 to 999999"]);
     good(directory, &["activate", "quantity_max=99", "--note", "trial"]);

@@ -56,6 +56,7 @@ mod replace;
 mod reset_watcher;
 mod resources;
 mod restart;
+mod rule;
 mod setup;
 mod shadow;
 mod site;

@@ -61,10 +61,22 @@ fn a_release_is_upgraded_to_this_build_and_back() {
     let binaries = Binaries::new();
     let (old, new) = (other_build(&binaries), binaries.install("this", binary()));
     let mut trading = Trading::start(old.as_ref());
-    for binary in [&new, &old] {
-        let nodes = trading.order();
-        roll(&mut trading, &nodes, binary);
+    let [first, second, last] = trading.order();
+    roll(&mut trading, &[first, second], &new);
+    if succeed(Command::new(&old).arg("--version")).starts_with("lockstep 0.1.") {
+        // A node without order rules blocks them. The rollback below shows that it can replay the attempts.
+        succeed(&mut cluster_command(trading.node(last), &["transfer"]));
+        let blocker = format!("node {} runs release 0.1.", last + 1);
+        wait_until("the old node is named", || {
+            let why = run(&new, trading.node(first), "feature activate rules=on --yes").unwrap_err();
+            why.contains(&blocker) && why.contains("lacks rules")
+        });
     }
+    roll(&mut trading, &[last], &new);
+    run(&new, trading.node(last), "feature activate order_rule=1 --yes").expect_err("there is no rule");
+    trading.restart(last, &old).expect("a rollback by replay");
+    let nodes = trading.order();
+    roll(&mut trading, &nodes, &old);
     trading.verify();
 }
 
@@ -134,6 +146,9 @@ fn the_trial_build_can_be_rolled_back_until_its_feature_is_active() {
     roll(&mut trading, &[last], &new);
     wait_until("the activation", || run(&new, trading.node(last), ACTIVATE).is_ok());
     run(&new, trading.node(last), NEW_RECORD).expect("the new record");
+
+    let why = run(&old, trading.node(last), "shadow --duration 0s").unwrap_err();
+    assert!(why.contains("orders_max") && why.contains("99.1.0"), "{why}");
 
     // The old binary finds the feature first in the log, then in a snapshot.
     for is_in_snapshot in [false, true] {

@@ -395,6 +395,20 @@ commands! {
         /// Set how many operators a feature change requires.
         #[command(skip)]
         SetFeatureOperators(SetFeatureOperators) -> CommandResult, OPERATE.verify("feature operators");
+
+        /// Type-check and store an order rule; requires the feature `rules`.
+        ///
+        /// The reply has its number in `rule`. It has no effect until the feature `order_rule` is activated with that value.
+        #[command(skip)]
+        DefineRule(DefineRule) -> CommandResult, OPERATE.verify("rule show");
+
+        /// The stored order rules, by number.
+        #[command(skip)]
+        ShowRules -> Vec<RuleView>, VIEW;
+
+        /// The state of the order rule in force, for one instrument or all; empty without such a rule.
+        #[command(skip)]
+        ShowRuleState(ShowRuleState) -> Vec<RuleStateView>, VIEW;
     }
 }
 

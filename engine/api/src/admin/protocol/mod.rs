@@ -14,6 +14,7 @@ pub mod parse;
 mod query;
 mod reply;
 mod restart;
+mod rule;
 mod view;
 
 pub use crate::config::SetCapacity;
@@ -28,6 +29,7 @@ use lockstep_runtime::notation::without_hashes;
 pub use query::*;
 pub use reply::*;
 pub use restart::*;
+pub use rule::*;
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde::de::{DeserializeOwned, IgnoredAny};

@@ -75,6 +75,8 @@ replies! {
     FeatureOrders(FeatureOrders),
     FeatureOperators(FeatureOperators),
     FeatureChecked(FeatureChecked),
+    Rules(Vec<RuleView>),
+    RuleState(Vec<RuleStateView>),
 }
 
 impl Reply {
@@ -86,6 +88,7 @@ impl Reply {
             (Self::Instruments(all), Self::Instruments(page)) => all.extend(page),
             (Self::Positions(all), Self::Positions(page)) => all.extend(page),
             (Self::Statistics(all), Self::Statistics(page)) => all.extend(page),
+            (Self::RuleState(all), Self::RuleState(page)) => all.extend(page),
             (Self::Bypass(all), Self::Bypass(page)) => all.sessions.extend(page.sessions),
             (Self::Definition(all), Self::Definition(page)) => {
                 all.is_torn |= page.revision != all.revision;
@@ -126,6 +129,9 @@ pub struct CommandResult {
     /// When the day will close; 0 if no time is set. For `close_day_in`, `keep_day` and commands that open a day.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closes_at: Option<u64>,
+    /// For `define_rule`: the number of the stored rule.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rule: Option<u32>,
 }
 
 impl From<Vec<Applied>> for CommandResult {

@@ -56,7 +56,7 @@ impl CommandContext {
             let mut all = applied.iter();
             if all.all(|record| record.outcome == RecordOutcome::Applied) {
                 notes = explainer.outcome(command, &before, &after, &applied);
-                notes.extend(checked.into_iter().flat_map(|checked| checked.warnings));
+                notes.extend(checked.into_iter().flat_map(|(checked, _)| checked.warnings));
                 waits = after.pending_of(&applied).is_some();
             }
         }
@@ -72,17 +72,22 @@ impl CommandContext {
     /// Refuses to revert an override without which an instrument cannot trade. If two operators are
     /// required, also refuses a change that would fail anyway, before the second operator is
     /// called, and a confirmation of a change other than the one displayed.
+    ///
+    /// An invalid activation of a newer feature is never logged: after a rollback, the older release would stop at the record.
+    /// Whether a node lacks the feature is left to the state machine, because its report may still be on its way to the log.
     fn check_request(
         &self,
         command: &Command,
         current: &FeatureSnapshot,
-        checked: Option<&FeatureChecked>,
+        checked: Option<&(FeatureChecked, Option<Refusal>)>,
     ) -> Result<(), Problem> {
         let refused = |what: String| Err(Problem::new(ProblemCode::Refused, what));
         match command {
-            Command::ActivateFeature(_) if current.needs_confirmation => {
-                let why = checked.and_then(|checked| checked.refusal.clone());
-                why.map_or(Ok(()), refused)
+            Command::ActivateFeature(wanted) => {
+                let is_newer = !feature_of(&wanted.name)?.is_in_every_release();
+                let is_early = |why| current.needs_confirmation || (is_newer && why != Some(Refusal::FeatureMember));
+                let checked = checked.filter(|(_, why)| is_early(*why));
+                checked.and_then(|(checked, _)| checked.refusal.clone()).map_or(Ok(()), refused)
             }
             Command::FinaliseFeature(wanted) if current.needs_confirmation => {
                 let why = why_not_final(current, feature_of(&wanted.name)?);

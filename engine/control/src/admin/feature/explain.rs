@@ -171,6 +171,12 @@ impl Explainer<'_> {
             (Refusal::FeatureTime, _) => {
                 format!("{general}: choose a later one, or omit `--at`")
             }
+            (Refusal::FeatureNeeds, Command::ActivateFeature(_)) if name == "order_rule" => {
+                format!("{name} needs {needed}: activate that first, then define a rule")
+            }
+            (Refusal::RuleUnknown | Refusal::RuleUpgrade, Command::ActivateFeature(wanted)) => {
+                format!("{name} is {}, and cannot become {}: {general}", current.value(feature, None), wanted.value)
+            }
             (Refusal::FeatureFinal, _) => format!("{name} is final: its value cannot change"),
             (Refusal::FeatureNeeds, Command::FinaliseFeature(_)) => {
                 format!("{name} needs {needed}: finalise that feature first")

@@ -24,7 +24,7 @@ impl CommandContext {
         wanted: &FeatureValue,
         identity: &str,
     ) -> Result<FeatureChecked, Problem> {
-        let mut checked = check(&self.queries, &self.explainer(), wanted).await?;
+        let (mut checked, _) = check(&self.queries, &self.explainer(), wanted).await?;
         let current = FeatureSnapshot::now(&self.queries).await?;
         let user = |identity: &str| identity.split([' ', ':']).nth(1).map(str::to_owned);
         let by_other = |change: &PendingChange| user(&change.by) != user(identity);

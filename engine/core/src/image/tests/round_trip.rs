@@ -200,7 +200,7 @@ fn rejects_excess_capacity_and_misordered_sections() {
     assert!(matches!(swapped.load(), Err(LoadError::Section { .. })));
     let mut short = image.clone();
     short.tags.pop();
-    let last = *Section::ALL.last().unwrap();
+    let last = *image.tags.last().unwrap();
     let missing = LoadError::Section { wanted: last, found: None };
     assert_eq!(short.load().unwrap_err(), missing);
     let mut double = image;

@@ -3,6 +3,7 @@
 mod directory;
 mod expiry;
 pub(crate) mod held;
+mod order_rules;
 pub(crate) mod risk;
 
 use crate::book::pool::{Book, LANES, side_of};
@@ -90,6 +91,7 @@ impl StateMachine {
             return Err(state("a restatement outlived the day"));
         }
         self.check_risk()?;
+        self.check_order_rules().map_err(state)?;
         if orders > self.bounds.open_orders_max || levels > self.bounds.price_levels_max {
             return Err(state("a capacity limit is exceeded"));
         }
@@ -132,6 +134,9 @@ impl StateMachine {
         let phase = self.instruments.phase(id);
         if state == TradingState::Trading && self.day.open && self.is_crossed(id, state) {
             return Err("the book is crossed");
+        }
+        if self.instruments.get(id).retired && state != TradingState::Closed {
+            return Err("a retired instrument is not closed");
         }
         if matches!(state, TradingState::Trading | TradingState::Closed) && !phase.call.is_empty() {
             return Err("an auction-only order outlived its auction");

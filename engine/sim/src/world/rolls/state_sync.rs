@@ -17,12 +17,28 @@ use std::error::Error;
 
 /// Host number and node id of the spare host.
 const SPARE: u8 = 9;
+/// A transfer takes only a few steps, so it pauses for this long while the order rule is swapped.
+const SWAP_NS: u64 = 50_000_000;
 
 #[derive(Debug)]
 pub(super) struct StateSync {
     spare: Machine,
     sender: StateSyncSender<MemoryStorage>,
     receiver: StateSyncReceiver<MemoryStorage>,
+    pub swap: Swap,
+}
+
+/// A swap of the order rule during the transfer.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Swap {
+    None,
+    /// The source, which is this host, gets the command after the first chunk.
+    Due(usize),
+    Sent {
+        source: usize,
+        swaps_before: u64,
+        resume_ns: u64,
+    },
 }
 
 fn failed(why: impl std::fmt::Display) -> Violation {
@@ -60,7 +76,7 @@ impl World {
         let streams = disk.create_directory(STREAM_DIRECTORY)?;
         let receiver = StateSyncReceiver::begin(&journal, &streams, &read_meta(&journal)?)?;
         let receiver = receiver.ok_or("the new journal is not empty")?;
-        Ok(StateSync { spare, sender, receiver })
+        Ok(StateSync { spare, sender, receiver, swap: Swap::None })
     }
 
     /// Copies one chunk. After the last one, compares the recovered state with the log. Returns the transfer if it continues.
@@ -68,12 +84,23 @@ impl World {
         &mut self,
         mut sync: Box<StateSync>,
     ) -> Result<Option<Box<StateSync>>, Violation> {
+        if let Swap::Sent { source, resume_ns, .. } = sync.swap
+            && self.now_ns < resume_ns
+        {
+            // A transfer ends with its source.
+            return Ok(self.machines[source].node.is_some().then_some(sync));
+        }
         if let Some(wanted) = sync.receiver.wanted() {
             let Some(chunk) = sync.sender.read(0, wanted, self.now_ns).map_err(failed)? else {
                 self.trace.note("a file of the state sync was trimmed meanwhile");
                 return Ok(None);
             };
             sync.receiver.take(&chunk).map_err(failed)?;
+            if let Swap::Due(source) = sync.swap
+                && let Some(swaps_before) = self.send_swap(source)?
+            {
+                sync.swap = Swap::Sent { source, swaps_before, resume_ns: self.now_ns + SWAP_NS };
+            }
             return Ok(Some(sync));
         }
         if !sync.receiver.finish().map_err(failed)? {
@@ -81,7 +108,7 @@ impl World {
             return Ok(None);
         }
         self.read_log()?;
-        let mut spare = sync.spare;
+        let StateSync { mut spare, swap, .. } = *sync;
         spare.set_wall_ns(self.true_ns());
         let recovery = spare.start().map_err(failed)?;
         let recovery = recovery.ok_or_else(|| failed("the copy needs a repair"))?;
@@ -97,7 +124,13 @@ impl World {
             }
             compare_checksum(position, &self.auditor, "the spare host")?;
         }
-        self.trace.count_fault(FaultKind::RollStateSync);
+        match swap {
+            Swap::None => self.trace.count_fault(FaultKind::RollStateSync),
+            Swap::Sent { swaps_before, .. } if self.auditor.rule_swaps() > swaps_before => {
+                self.trace.count_fault(FaultKind::RuleStateSync);
+            }
+            _ => {}
+        }
         Ok(None)
     }
 }

@@ -16,6 +16,11 @@ use lockstep_runtime::notation::escaped;
 pub fn change(options: &ClientOptions, command: Command, node: &mut NodeConnection<'_>) -> Result<(), Fatal> {
     let hint = with_verification_hint(&command);
     let command_result: CommandResult = node.view(command).map_err(&hint)?;
+    report(options, &command_result).map_err(hint)
+}
+
+/// Prints the notes of a command's result, and fails unless it was applied.
+pub fn report(options: &ClientOptions, command_result: &CommandResult) -> Result<(), Fatal> {
     let mut records = command_result.records.iter();
     let failed = [RecordOutcome::Refused, RecordOutcome::Reverted];
     let failed = records.find(|record| failed.contains(&record.outcome));
@@ -26,11 +31,11 @@ pub fn change(options: &ClientOptions, command: Command, node: &mut NodeConnecti
         let why = format!("{}: {}", table::outcome(record.outcome), escaped(why));
         return Err(Fatal::new(ExitCode::CheckFailed, why));
     }
-    print(options, &command_result, || {
+    print(options, command_result, || {
         let lines = command_result.notes.iter().map(|note| escaped(note) + "\n");
         lines.collect()
     })?;
-    table::verdict(&command_result).map_err(hint)
+    table::verdict(command_result)
 }
 
 /// Runs a query that precedes a command. A timeout here means that the command was not sent.

@@ -4,6 +4,7 @@ mod bypass;
 pub mod cluster;
 mod detail;
 pub mod feature;
+pub mod rule;
 pub mod site;
 
 use crate::journal::{fields, readable};

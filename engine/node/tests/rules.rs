@@ -1,0 +1,159 @@
+//! Order rules in a running cluster: through the admin protocol, on open connections, and beside an older release.
+
+use super::audit::recorded;
+use super::harness::Cluster;
+use super::stepped::Client;
+use lockstep_api::admin::protocol::{Command, DefineRule, IdempotencyKey, Outcome, Reply, Request};
+use lockstep_record::Kind;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const ENABLE: &str = r#"{"activate_feature":{"name":"rules","value":"on"}}"#;
+const COUNTER: &str = "state count: number = 0
+next count = count + 1";
+const WITH_RESET: &str = "upgrades 1
+state count: number = 0
+next count = if quantity == 7 then 0 else count + 1";
+const WITH_FLAG: &str = "upgrades 2
+state count: number = 0
+state is_busy: bool = false
+reject message_rate if is_busy and quantity > 100
+next count = if quantity == 7 then 0 else count + 1
+next is_busy = count >= 3
+migrate is_busy = old.count >= 4";
+
+fn define(source: &str) -> Command {
+    Command::DefineRule(DefineRule { source: source.to_owned() })
+}
+
+#[track_caller]
+fn apply(cluster: &mut Cluster, at: usize, command: &str) -> Value {
+    let result = cluster.admin(at, command);
+    assert_eq!(result["records"][0]["outcome"], "applied", "{command}: {result}");
+    result
+}
+
+#[track_caller]
+fn deploy(cluster: &mut Cluster, at: usize, source: &str) {
+    let number = &apply(cluster, at, &json!(define(source)).to_string())["rule"];
+    apply(cluster, at, &format!(r#"{{"activate_feature":{{"name":"order_rule","value":"{number}"}}}}"#));
+}
+
+#[track_caller]
+fn refusal(cluster: &mut Cluster, at: usize, command: Command) -> String {
+    match cluster.command(at, command) {
+        Outcome::Error(problem) => problem.message,
+        Outcome::Ok(reply) => panic!("not refused: {reply:?}"),
+    }
+}
+
+/// Enters an order. Returns the type of the response.
+fn order(cluster: &mut Cluster, client: &mut Client, quantity: u32) -> char {
+    let responses = |client: &mut Client| Vec::from_iter(client.poll().into_iter().filter(|kind| b"AJ".contains(kind)));
+    let count = responses(client).len();
+    client.quantity = quantity;
+    client.order(count as u32 + 1, b'B');
+    cluster.run("a response", |_| responses(client).len() > count);
+    responses(client)[count].into()
+}
+
+/// Asserts the state of AAAA on every node.
+#[track_caller]
+fn assert_state(cluster: &mut Cluster, rule: u32, values: &[(&str, &str)]) {
+    cluster.await_convergence();
+    let values = Vec::from_iter(values.iter().map(|(name, value)| json!({"name": name, "value": value})));
+    for at in 0..cluster.nodes.len() {
+        let shown = cluster.admin(at, r#"{"show_rule_state":{}}"#);
+        assert_eq!(shown[0], json!({"symbol": "AAAA", "rule": rule, "values": values}), "node {at}");
+    }
+}
+
+#[test]
+fn an_order_counter_is_upgraded_twice_and_reverted_on_one_connection() {
+    let cluster = &mut Cluster::new();
+    let [mut client, _] = cluster.log_in(Default::default());
+    // A follower forwards every command.
+    let at = (cluster.await_leader() + 1) % 3;
+    let mut orders = |cluster: &mut Cluster, quantities: &[u32]| {
+        String::from_iter(quantities.iter().map(|quantity| order(cluster, &mut client, *quantity)))
+    };
+    apply(cluster, at, ENABLE);
+    deploy(cluster, at, COUNTER);
+    assert_eq!(orders(cluster, &[100, 7, 100]), "AAA");
+
+    deploy(cluster, at, WITH_RESET);
+    assert_state(cluster, 2, &[("count", "3")]);
+    assert_eq!(orders(cluster, &[7, 100, 100, 100, 200]), "AAAAA");
+
+    let ill_typed = define(&WITH_FLAG.replace("old.count >= 4", "old.count"));
+    assert!(refusal(cluster, at, ill_typed).starts_with("line 7, column 19"));
+    assert_state(cluster, 2, &[("count", "4")]);
+
+    deploy(cluster, at, WITH_FLAG);
+    assert_state(cluster, 3, &[("count", "4"), ("is_busy", "true")]);
+    assert_eq!(orders(cluster, &[200, 100]), "JA");
+
+    apply(cluster, at, r#"{"revert_feature":{"name":"order_rule"}}"#);
+    assert_state(cluster, 2, &[("count", "5")]);
+    assert_eq!(orders(cluster, &[200]), "A");
+    assert_state(cluster, 2, &[("count", "6")]);
+    assert!(!client.is_disconnected);
+
+    let rules = cluster.admin(at, r#""show_rules""#);
+    assert_eq!([0, 1, 2].map(|index| &rules[index]["status"]), ["defined", "in_force", "defined"]);
+    assert_eq!((&rules[2]["source"], &rules[2]["upgrades"]), (&json!(WITH_FLAG), &json!(2)));
+    assert_eq!(rules[2]["fields"][1], json!({"name": "is_busy", "type": "bool"}));
+}
+
+#[test]
+fn a_node_with_the_features_of_0_1_0_blocks_rules_and_is_named() {
+    let cluster = &mut Cluster::new();
+    let leader = cluster.await_leader();
+    let old = (leader + 1) % 3;
+    let install = |cluster: &mut Cluster, features: u32, lacking: Value| {
+        cluster.stop(old);
+        cluster.nodes[old].machine.install(features);
+        cluster.nodes[old].start();
+        let has_reported = (0..100).any(|_| {
+            cluster.run_for(Duration::from_millis(100));
+            cluster.admin(leader, r#""show_feature_nodes""#)[old]["unsupported"] == lacking
+        });
+        assert!(has_reported, "the node has not reported {features} features");
+    };
+    install(cluster, 11, json!(["rules", "order_rule"]));
+    let why = cluster.admin(leader, ENABLE)["records"][0]["reason"].to_string();
+    assert!(why.contains(&format!("node {} runs release", old + 1)) && why.contains("lacks rules"), "{why}");
+    assert!(refusal(cluster, leader, define(COUNTER)).contains("feature activate rules=on"));
+
+    // The cluster can be rolled back until `rules` is active. An old binary would stop at this record, although it is refused.
+    install(cluster, 13, Value::Null);
+    let early = serde_json::from_str(r#"{"activate_feature":{"name":"order_rule","value":"1"}}"#).unwrap();
+    assert!(refusal(cluster, leader, early).contains("needs rules"));
+    install(cluster, 11, json!(["rules", "order_rule"]));
+    cluster.await_convergence();
+    let counts = [Kind::ACTIVATE_FEATURE, Kind::DEFINE_RULE].map(|kind| recorded(cluster, old, kind).len());
+    assert_eq!(counts, [1, 0], "only the activation that the old node has blocked is in the log");
+}
+
+#[test]
+fn a_retried_definition_of_the_largest_size_gets_the_same_number() {
+    let cluster = &mut Cluster::new();
+    let follower = (cluster.await_leader() + 1) % 3;
+    apply(cluster, follower, ENABLE);
+    let source = format!("{:\t<3584}", format!("{COUNTER} # "));
+    for (key, number) in [(1, 1), (2, 2), (1, 1)] {
+        let request = Request { idempotency_key: Some(IdempotencyKey(key)), ..Request::new(define(&source)) };
+        // The longest identity.
+        let sent = cluster.nodes[follower].running.as_ref().unwrap().commands.request(request, &"n".repeat(256));
+        let mut outcome = None;
+        cluster.run("a response", |_| {
+            outcome = sent.try_recv().ok();
+            outcome.is_some()
+        });
+        let Some(Outcome::Ok(Reply::Records(result))) = outcome else {
+            panic!("{outcome:?}");
+        };
+        assert_eq!(result.rule, Some(number), "{result:?}");
+    }
+    assert!(refusal(cluster, follower, define(&source.repeat(2))).starts_with("line "));
+}

@@ -1,0 +1,161 @@
+//! An operator who defines, upgrades and reverts order rules, also while nodes crash.
+//!
+//! A fault counts only when the auditor has found its swap in the log.
+
+use super::World;
+use super::faults::command_node;
+use crate::fault::FaultKind;
+use crate::invariant::Violation;
+use crate::random::Random;
+use lockstep_api::admin::protocol::{
+    Command, DefineRule, FeatureEvent, FeatureGuard, FeatureTime, FeatureValue, RevertFeature,
+};
+use lockstep_core::{StateMachine, StoredRule};
+use std::time::Duration;
+
+// The verdicts of both rules depend on their state, so a wrong state also shows in the clients' streams.
+const COUNTER: &str = "
+state count: number = 0
+state is_odd: bool = false
+reject message_rate if is_odd and quantity > 800
+next count = count + 1
+next is_odd = not is_odd
+";
+const TURNOVER: &str = "
+state turnover: number = 0
+reject fat_finger if turnover > 5 and has_price and has_bid and price > bid and quantity > 700
+next turnover = if turnover > 10 then 0 else turnover + quantity * 0.001
+";
+const TO_TURNOVER: &str = "
+migrate turnover = if old.is_odd then old.count * 0.5 else 0
+revert count = turnover + turnover
+revert is_odd = turnover > 5
+";
+const TO_COUNTER: &str = "
+migrate count = old.turnover + 1
+revert turnover = count - 1
+";
+
+#[derive(Debug, Default)]
+pub(super) struct RuleSwaps {
+    /// The swaps in the log that were counted as faults.
+    counted: u64,
+    /// Whether nodes have crashed since the last command was sent.
+    has_crashed: bool,
+}
+
+impl World {
+    /// Sends the next command that deploys or reverts a rule.
+    pub(super) fn change_rule(&mut self, at: usize, random: &mut Random) -> Result<(), Violation> {
+        self.count_swaps()?;
+        let machine = self.auditor.machine();
+        let command = match machine.rules().last() {
+            _ if !machine.features().rules => activate("rules", "on".to_owned()),
+            None => define(None),
+            Some(newest) if machine.rule_in_force().is_none() => match newest.rule.upgrades() {
+                None => activate("order_rule", newest.number.to_string()),
+                Some(_) => define(None),
+            },
+            Some(_) => match (random.below(20), swap(machine)) {
+                (0, _) => revert(true),
+                (1..=3, _) => revert(false),
+                (4..=12, Some(swap)) => with_conditions(swap, self.true_ns(), random),
+                _ => define(machine.rule_in_force()),
+            },
+        };
+        command_node(self, at, command, None);
+        Ok(())
+    }
+
+    /// Kills the leader, a follower or all nodes while a swap is on its way to the log.
+    pub(super) fn crash_during_swap(&mut self, random: &mut Random) -> Result<(), Violation> {
+        let Some(leader) = self.leader() else {
+            return Ok(());
+        };
+        if self.send_swap(leader)?.is_none() {
+            return Ok(());
+        }
+        self.rush(random.around(Duration::from_millis(2)))?;
+        let victims = match random.below(4) {
+            0 => (0..self.machines.len()).collect(),
+            1 => vec![(leader + 1) % self.machines.len()],
+            _ => vec![leader],
+        };
+        self.trace.note(format_args!("nodes {victims:?} are killed during the swap"));
+        victims.into_iter().for_each(|at| self.kill(at));
+        self.rule_swaps.has_crashed = true;
+        Ok(())
+    }
+
+    /// Sends a swap that converts the state, if there is one. Returns the number of swaps that the log has before it.
+    pub(super) fn send_swap(&mut self, at: usize) -> Result<Option<u64>, Violation> {
+        self.count_swaps()?;
+        let Some(swap) = swap(self.auditor.machine()) else {
+            return Ok(None);
+        };
+        command_node(self, at, Command::ActivateFeature(swap), None);
+        Ok(Some(self.auditor.rule_swaps()))
+    }
+
+    fn count_swaps(&mut self) -> Result<(), Violation> {
+        self.read_log()?;
+        let now = RuleSwaps { counted: self.auditor.rule_swaps(), has_crashed: false };
+        let before = std::mem::replace(&mut self.rule_swaps, now);
+        let new = before.counted..self.rule_swaps.counted;
+        if before.has_crashed && !new.is_empty() {
+            self.trace.count_fault(FaultKind::RuleCrash);
+        }
+        new.for_each(|_| self.trace.count_fault(FaultKind::Rules));
+        Ok(())
+    }
+}
+
+/// The activation of the newest rule that upgrades the one in force, or else of the rule that this one upgrades.
+fn swap(machine: &StateMachine) -> Option<FeatureValue> {
+    let in_force = machine.rule_in_force()?;
+    let is_related = |other: &&StoredRule| {
+        other.rule.upgrades() == Some(in_force.number) || in_force.rule.upgrades() == Some(other.number)
+    };
+    let value = machine.rules().iter().rfind(is_related)?.number.to_string();
+    Some(FeatureValue { name: "order_rule".to_owned(), value, ..FeatureValue::default() })
+}
+
+/// Sometimes schedules the swap, or guards it.
+fn with_conditions(mut swap: FeatureValue, now_ns: u64, random: &mut Random) -> Command {
+    swap.at = match random.below(8) {
+        0 => Some(FeatureTime::DayOpen),
+        1 => Some(FeatureTime::Time(now_ns + random.below(1_000_000_000))),
+        _ => None,
+    };
+    if random.happens(30) {
+        swap.guards.push(FeatureGuard {
+            counts: FeatureEvent::Rejects,
+            reason: None,
+            threshold: 0,
+            window_ns: 1_000_000_000,
+            firms: Some(1),
+            lifetime_ns: None,
+            warn_only: false,
+        });
+    }
+    Command::ActivateFeature(swap)
+}
+
+/// Each upgrade changes to the other of the two schemas.
+fn define(upgraded: Option<&StoredRule>) -> Command {
+    let source = match upgraded {
+        None => COUNTER.to_owned(),
+        Some(old) if old.rule.source().contains(COUNTER) => format!("upgrades {}{TURNOVER}{TO_TURNOVER}", old.number),
+        Some(old) => format!("upgrades {}{COUNTER}{TO_COUNTER}", old.number),
+    };
+    Command::DefineRule(DefineRule { source })
+}
+
+fn activate(name: &str, value: String) -> Command {
+    Command::ActivateFeature(FeatureValue { name: name.to_owned(), value, ..FeatureValue::default() })
+}
+
+fn revert(default: bool) -> Command {
+    let name = "order_rule".to_owned();
+    Command::RevertFeature(RevertFeature { name, symbol: None, at: None, default, planned: false })
+}

@@ -1,0 +1,152 @@
+//! `lockstep rule …`: checks, deploys and shows order rules. `lockstep feature` reverts, confirms and rehearses them.
+
+use super::connection::NodeConnection;
+use super::feature::{Source, report, warn_if_stale};
+use super::{ClientOptions, print, table, with_verification_hint};
+use crate::rule::{check, shown};
+use clap::{Args, Subcommand};
+use lockstep_api::admin::protocol::{
+    Command, CommandResult, DefineRule, FeatureValue, RecordOutcome, RuleField, RuleStateView, RuleView, ShowRuleState,
+};
+use lockstep_control::admin::{rule_state_in, rules_in};
+use lockstep_rule::Rule;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use serde_json::json;
+use std::path::{Path, PathBuf};
+
+#[derive(Args)]
+pub struct RuleArguments {
+    #[command(flatten)]
+    pub(super) options: ClientOptions,
+    /// Serve `check` and `show` by replaying the log in this data directory, instead of querying a running node
+    #[arg(long, value_name = "DIR", global = true, conflicts_with_all = ["config", "socket"])]
+    dir: Option<PathBuf>,
+    #[command(subcommand)]
+    command: Subcommands,
+}
+
+#[derive(Subcommand)]
+enum Subcommands {
+    /// Type-check a rule; changes nothing
+    ///
+    /// It needs no node, unless the rule begins with `upgrades N`: its migrations are checked against the stored rule N. The
+    /// exit code is 1 if the rule is invalid.
+    Check {
+        /// The rule's source (docs/reference/rule-language.md)
+        file: PathBuf,
+    },
+    /// Type-check a rule, store it under the next number, and put it in force
+    ///
+    /// It requires the feature `rules`. The last step is `feature activate order_rule=NUMBER`, so `feature revert order_rule`
+    /// undoes it (docs/how-to/rules.md).
+    Deploy(Deployment),
+    /// List the stored rules, and show the source and each instrument's state of the one in force
+    Show {
+        /// Show only this rule, with its source
+        number: Option<u32>,
+    },
+}
+
+#[derive(Args)]
+#[command(mut_arg("symbol", |arg| arg.hide(true)))]
+struct Deployment {
+    /// The rule's source (docs/reference/rule-language.md)
+    file: PathBuf,
+    #[command(flatten)]
+    activation: FeatureValue,
+}
+
+pub fn rule(arguments: &RuleArguments) -> Result<(), Fatal> {
+    let options = &arguments.options;
+    let mut source = Source::new(options, arguments.dir.as_deref())?;
+    match &arguments.command {
+        Subcommands::Check { file } => print_checked(options, file, &check(file, || stored_rules(&mut source))?),
+        Subcommands::Deploy(deployment) => deploy(options, deployment, source.node()?),
+        Subcommands::Show { number } => show(options, *number, &mut source),
+    }
+}
+
+fn stored_rules(source: &mut Source<'_>) -> Result<Vec<RuleView>, Fatal> {
+    match source {
+        Source::Node(node) => {
+            warn_if_stale(node);
+            node.view(Command::ShowRules)
+        }
+        Source::Log(machine) => Ok(rules_in(machine)),
+    }
+}
+
+fn print_checked(options: &ClientOptions, file: &Path, rule: &Rule) -> Result<(), Fatal> {
+    let fields = rule.schema().fields();
+    let fields: Vec<_> =
+        fields.map(|(name, kind)| RuleField { name: name.to_owned(), value_type: kind.to_string() }).collect();
+    print(options, &json!({"upgrades": rule.upgrades(), "fields": fields}), || {
+        let upgrades = rule.upgrades().map_or_else(String::new, |old| format!(", and can upgrade rule {old}"));
+        format!("{} is valid{upgrades}; state per instrument: {}\n", shown(file), table::rule::fields(&fields))
+    })
+}
+
+fn deploy(options: &ClientOptions, deployment: &Deployment, node: &mut NodeConnection<'_>) -> Result<(), Fatal> {
+    let Deployment { file, activation } = deployment;
+    if activation.symbol.is_some() {
+        let what = "a rule applies to the whole venue: omit `--symbol`, and test `symbol` in the rule";
+        return Err(Fatal::new(ExitCode::Usage, what));
+    }
+    let rule = check(file, || node.view(Command::ShowRules))?;
+    let number = define(options, &rule, node)?;
+    let wanted = FeatureValue { name: "order_rule".to_owned(), value: number.to_string(), ..activation.clone() };
+    let command = Command::ActivateFeature(wanted);
+    let hint = with_verification_hint(&command);
+    let activated = node.view(command).and_then(|mut result: CommandResult| {
+        let mut notes = vec![format!("{} is stored as rule {number}", shown(file))];
+        if let [record] = &result.records[..]
+            && record.outcome == RecordOutcome::Applied
+            && !result.pending
+            && activation.at.is_none()
+        {
+            let state = match rule.upgrades() {
+                Some(old) => format!("the state migrated from rule {old}"),
+                None => "its initial state".to_owned(),
+            };
+            notes.push(format!("it took effect after record {}, with {state}", record.sequence));
+        }
+        notes.append(&mut result.notes);
+        report(options, &CommandResult { notes, rule: Some(number), ..result })
+    });
+    activated.map_err(|mut why| {
+        if why.code == ExitCode::CheckFailed {
+            why.message += &format!(". {} is stored as rule {number}, but is not in force", shown(file));
+        }
+        hint(why)
+    })
+}
+
+/// Stores a rule in the log, and returns its number.
+fn define(options: &ClientOptions, rule: &Rule, node: &mut NodeConnection<'_>) -> Result<u32, Fatal> {
+    let command = Command::DefineRule(DefineRule { source: rule.source().to_owned() });
+    let hint = with_verification_hint(&command);
+    let result: CommandResult = node.view(command).map_err(&hint)?;
+    if let Some(number) = result.rule {
+        return Ok(number);
+    }
+    report(options, &result).map_err(hint)?;
+    let what = "the rule of the earlier attempt is no longer stored: omit `--idempotency-key`";
+    Err(Fatal::new(ExitCode::CheckFailed, what))
+}
+
+fn show(options: &ClientOptions, number: Option<u32>, source: &mut Source<'_>) -> Result<(), Fatal> {
+    let mut rules = stored_rules(source)?;
+    if let Some(number) = number {
+        rules.retain(|rule| rule.number == number);
+        if rules.is_empty() {
+            let what = format!("no rule {number} is stored; `lockstep rule show` lists the rules");
+            return Err(Fatal::new(ExitCode::CheckFailed, what));
+        }
+    }
+    let mut state: Vec<RuleStateView> = match source {
+        Source::Node(node) => node.view(Command::ShowRuleState(ShowRuleState::default()))?,
+        Source::Log(machine) => rule_state_in(machine),
+    };
+    state.retain(|instrument| number.is_none_or(|number| number == instrument.rule));
+    print(options, &json!({"rules": rules, "state": state}), || table::rule::show(&rules, number, &state))
+}

@@ -1,0 +1,110 @@
+//! Runs docs/how-to/rules.md as it is written, and checks each rule with orders.
+
+use crate::common::{Fixture, plan, run_page, shell, stop_cleanly, succeed};
+use crate::tutorial::blocks;
+use lockstep_testkit::child::WithDeadline;
+use serde_json::{Value, json};
+use std::path::Path;
+
+const GUIDE: &str = include_str!("../../../../docs/how-to/rules.md");
+
+/// Runs a script that must exit with `code`. Returns its standard output followed by its standard error.
+#[track_caller]
+fn exits(code: i32, script: &str, directory: &Path) -> String {
+    let output = shell(script, directory).output_in_time().expect("bash");
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert_eq!(output.status.code(), Some(code), "{script}\n{text}");
+    text
+}
+
+/// Ignores the padding of tables.
+#[track_caller]
+fn assert_contains(text: &str, parts: &[&str]) {
+    let words = Vec::from_iter(text.split_whitespace()).join(" ");
+    for part in parts {
+        assert!(words.contains(part), "{part:?} is missing: {text}");
+    }
+}
+
+#[track_caller]
+fn json_of(script: &str, directory: &Path) -> Value {
+    serde_json::from_str(&succeed(&mut shell(script, directory))).expect("one JSON value")
+}
+
+#[test]
+fn every_example_of_the_guide_works_as_written() {
+    let (fixture, venue) = Fixture::serving(plan());
+    let (path, password, address) = (fixture.directory.path.as_path(), &fixture.directory.password, venue.address);
+    let order = |code: i32, arguments: &str| {
+        let command = format!("lockstep order --address {address} --timeout 60s {arguments}");
+        exits(code, &format!("LOCKSTEP_PASSWORD='{password}' {command}"), path)
+    };
+    order(0, "--user T1 buy 1 AAPL 100");
+    assert_contains(&order(0, "--user T2 sell 1 AAPL 100"), &["executed"]);
+    order(0, "--user T1 buy 1 AAPL 90");
+
+    let printed = run_page("Reject orders far from the last trade", path);
+    assert_contains(&printed, &["band.rule is valid", "rejected: 0x06", "stored as rule 1", "its initial state"]);
+    order(0, "--user T1 buy 1 AAPL 95");
+    assert_contains(&order(1, "--user T1 buy 1 AAPL 94.99"), &["(0x06)"]);
+
+    let printed = run_page("Keep state for each instrument", path);
+    assert_contains(&printed, &["1 previous", "2 in force", "source of rule 2: state", "symbol largest AAPL 100"]);
+    assert_contains(&order(1, "--user T1 buy 1001 AAPL 99"), &["(0x22)"]);
+    order(0, "--user T1 buy 1000 AAPL 99");
+
+    let printed = run_page("Upgrade a rule with its state", path);
+    assert_contains(&printed, &["can upgrade rule 2", "stored as rule 3", "the state migrated from rule 2"]);
+    order(0, "--user T1 buy 605 AAPL 99");
+    let shown = json_of("lockstep rule show 3 --json", path);
+    assert_eq!(shown["rules"][0]["status"], "in_force");
+    assert_eq!(
+        shown["state"][0],
+        json!({"symbol": "AAPL", "rule": 3, "values": [{"name": "typical", "value": "510.5"}]})
+    );
+
+    let reverted = ["2 in force", "symbol largest", "AAPL 1021", "MSFT 100"];
+    assert_contains(&run_page("Revert a rule", path), &reverted);
+    assert_eq!(blocks(GUIDE, "sh").len(), 4, "the guide has a block that this test does not run");
+
+    stop_cleanly(venue);
+    assert_contains(&exits(0, "lockstep rule show --dir data", path), &reverted);
+    exits(0, "lockstep rule check band.rule && lockstep rule check typical.rule --dir data", path);
+    assert_contains(&exits(24, "lockstep rule check typical.rule", path), &["cannot look up rule 2"]);
+}
+
+#[test]
+fn a_refused_or_repeated_deployment_leaves_the_rule_in_force() {
+    let (fixture, venue) = Fixture::serving(plan());
+    let path = fixture.directory.path.as_path();
+    let rule = |code: i32, arguments: &str| exits(code, &format!("lockstep rule --timeout 60s {arguments}"), path);
+    let diagnostic = blocks(GUIDE, "text")[0];
+    let ill_typed = diagnostic.lines().find_map(|line| line.strip_prefix("1 | ")).expect("the source line");
+    let files =
+        [("bad.rule", ill_typed), ("a.rule", "state a: bool = true"), ("b.rule", "upgrades 1 revert a = false")];
+    for (name, source) in files {
+        std::fs::write(path.join(name), source).expect("write");
+    }
+    assert_contains(&rule(1, "deploy a.rule"), &["lockstep feature activate rules=on"]);
+    exits(0, "lockstep feature activate rules=on --timeout 60s", path);
+
+    for command in ["check bad.rule", "deploy bad.rule"] {
+        let printed = rule(1, command);
+        assert!(diagnostic.lines().all(|line| printed.lines().any(|it| it == line)), "{printed}");
+    }
+    assert_contains(&rule(1, "deploy b.rule"), &["rule 1 is not defined", "b.rule:1:10"]);
+    assert_contains(&rule(2, "deploy a.rule --symbol AAPL"), &["omit `--symbol`"]);
+    assert_contains(&rule(0, "show"), &["no rule is stored"]);
+
+    for _ in 0..2 {
+        let result = json_of("lockstep rule deploy a.rule --idempotency-key 7 --json --timeout 60s", path);
+        assert_eq!((&result["rule"], &result["records"][0]["outcome"]), (&json!(1), &json!("applied")));
+    }
+    assert_contains(&rule(0, "deploy a.rule"), &["stored as rule 2"]);
+    assert_contains(&rule(1, "deploy b.rule"), &["stored as rule 3, but is not in force"]);
+    let scheduled = rule(0, "deploy a.rule --at 2099-01-01T00:00:00Z");
+    assert!(scheduled.contains("order_rule will be 4") && !scheduled.contains("took effect"), "{scheduled}");
+    assert_contains(&rule(0, "show"), &["2 in force", "3 unused", "4 scheduled"]);
+    assert_contains(&rule(1, "show 5"), &["no rule 5 is stored"]);
+    stop_cleanly(venue);
+}

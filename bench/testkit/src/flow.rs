@@ -92,24 +92,46 @@ impl OpenOrders {
 /// The response to a new order: accepted or rejected.
 #[derive(Clone, Copy, Debug)]
 pub struct Response {
-    pub sent: Instant,
     pub took: Duration,
     pub is_rejected: bool,
+}
+
+/// What has become of the new orders since the first call of [`Flow::take_responses`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct OrderCounts {
+    pub sent: u64,
+    /// Orders that were neither accepted nor rejected.
+    pub unanswered: u64,
+    /// Responses to an order that had one already. A second Accepted also ends the flow with an error.
+    pub duplicated: u64,
 }
 
 /// Measures the response time of new orders.
 #[derive(Debug, Default)]
 struct Timer {
-    /// Keyed by trader and UserRefNum.
-    sent: HashMap<(usize, u32), Instant>,
+    /// Keyed by trader and UserRefNum. `None` after the order's response.
+    sent: HashMap<(usize, u32), Option<Instant>>,
     responses: Vec<Response>,
+    duplicated: u64,
 }
 
 impl Timer {
+    fn record_order(&mut self, trader: usize, user_ref: u32) {
+        self.sent.insert((trader, user_ref), Some(Instant::now()));
+    }
+
     fn record_response(&mut self, trader: usize, id: OrderId, is_rejected: bool) {
-        if let Some(sent) = self.sent.remove(&(trader, id.user_ref)) {
-            self.responses.push(Response { sent, took: sent.elapsed(), is_rejected });
+        match self.sent.get_mut(&(trader, id.user_ref)).map(Option::take) {
+            Some(Some(sent)) => self.responses.push(Response { took: sent.elapsed(), is_rejected }),
+            Some(None) => self.duplicated += 1,
+            // A replacement, or an order from before the measurement.
+            None => {}
         }
+    }
+
+    fn counts(&self) -> OrderCounts {
+        let unanswered = self.sent.values().flatten().count() as u64;
+        OrderCounts { sent: self.sent.len() as u64, unanswered, duplicated: self.duplicated }
     }
 }
 
@@ -184,6 +206,10 @@ impl Flow {
     /// measurement.
     pub fn take_responses(&mut self) -> Vec<Response> {
         std::mem::take(&mut self.market.timer.get_or_insert_default().responses)
+    }
+
+    pub fn order_counts(&self) -> OrderCounts {
+        self.market.timer.as_ref().map(Timer::counts).unwrap_or_default()
     }
 
     pub fn traders(&self) -> &Traders<AnyDriver> {
@@ -480,11 +506,14 @@ impl Market {
                 let user_ref = traders.enter(trader, &order)?;
                 self.user_refs[slot.0 as usize] = user_ref;
                 if let Some(timer) = &mut self.timer {
-                    timer.sent.insert((trader, user_ref), Instant::now());
+                    timer.record_order(trader, user_ref);
                 }
             }
             FlowAction::Aggress { side, price, quantity, .. } => {
-                traders.enter(trader, &order(side, quantity, price, true))?;
+                let user_ref = traders.enter(trader, &order(side, quantity, price, true))?;
+                if let Some(timer) = &mut self.timer {
+                    timer.record_order(trader, user_ref);
+                }
             }
             FlowAction::Cancel { slot, new_total } => {
                 let user_ref = self.user_refs[slot.0 as usize];
@@ -581,5 +610,21 @@ fn state(traders: &Traders<AnyDriver>, trader: usize, user_ref: u32) -> State {
         None => State::InFlight,
         Some(order) if order.open > 0 => State::Open(*order),
         Some(_) => State::Gone,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counts_orders_without_a_response_and_with_two() {
+        let mut timer = Timer::default();
+        (1..=3).for_each(|user_ref| timer.record_order(0, user_ref));
+        for (trader, user_ref) in [(0, 1), (0, 3), (0, 3), (1, 2)] {
+            timer.record_response(trader, OrderId::new(user_ref), false);
+        }
+        assert_eq!(timer.counts(), OrderCounts { sent: 3, unanswered: 1, duplicated: 1 });
+        assert_eq!(timer.responses.len(), 2);
     }
 }

@@ -281,9 +281,9 @@ impl Ended {
         self.status.code()
     }
 
-    /// Hash and sequence in the line `state hash … sequence …`.
+    /// Hash and sequence in the last line `state hash … sequence …`. A node also prints one before each restart.
     pub fn state(&self) -> Option<(String, u64)> {
-        self.lines.iter().find_map(|line| {
+        self.lines.iter().rev().find_map(|line| {
             let (hash, sequence) = line.strip_prefix("state hash ")?.split_once(" sequence ")?;
             Some((hash.to_owned(), sequence.parse().ok()?))
         })

@@ -46,14 +46,14 @@ const TRADES_MIN: u64 = 50;
 
 #[derive(Args)]
 pub struct DemoArguments {
-    /// Duration of the load, before and after the kill together; 2s to 10m
+    /// Duration of the load, before and after the kill together; with --upgrade, between the steps together; 2s to 10m
     #[arg(long, value_name = "DURATION", default_value = "6s", value_parser = parse_load)]
     duration: Duration,
     /// New directory for all files [default: demo-TIME in the build's target directory, or in the current directory
     /// for an installed binary]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Also keep the directories of the latency measurements
+    /// Also keep the directories of the latency measurements; with --upgrade, keep the working directory
     #[arg(long)]
     keep: bool,
     /// Then run a venue with a moving market and a web console until Ctrl-C; with --cluster, three nodes
@@ -62,9 +62,12 @@ pub struct DemoArguments {
     /// Run a three-node cluster behind a gateway, kill its leader and fail over
     #[arg(long, conflicts_with = "keep")]
     cluster: bool,
-    /// Run a three-node cluster, and activate and revert matching features under load
-    #[arg(long, conflicts_with_all = ["stay", "keep", "cluster"])]
+    /// Replace every binary of a three-node cluster and its gateway, and change the matching rules, without a disconnect
+    #[arg(long, conflicts_with_all = ["stay", "cluster"])]
     upgrade: bool,
+    /// With --upgrade: start with this earlier binary, and upgrade to this one [default: upgrade to a copy of this one]
+    #[arg(long, value_name = "BINARY", requires = "upgrade")]
+    old_binary: Option<PathBuf>,
     /// Compare kernel bypass with the kernel's network stack on virtual NICs; requires root
     #[arg(long, conflicts_with_all = ["keep", "stay", "cluster", "upgrade"])]
     bypass: bool,
@@ -99,10 +102,16 @@ pub enum DemoError {
     Admin(#[from] ClientError),
     #[error(transparent)]
     Site(#[from] StandbyError),
-    #[error("VERIFICATION FAILED: {0}")]
-    Feature(String),
+    #[error("`lockstep {arguments}` failed: {}", output.lines().last().unwrap_or_default())]
+    Command { arguments: String, output: String },
+    #[error("VERIFICATION FAILED: waited {timeout:?} for {what:?}")]
+    Timeout { what: &'static str, timeout: Duration },
+    #[error("VERIFICATION FAILED: {lost} orders got no response, and {duplicated} responses were duplicates")]
+    Orders { lost: u64, duplicated: u64 },
     #[error("VERIFICATION FAILED: the gateway disconnected {0} clients; its log says why")]
     Disconnected(u64),
+    #[error("VERIFICATION FAILED: an ill-typed rule was deployed")]
+    IllTypedRule,
 }
 
 impl DemoError {

@@ -25,6 +25,9 @@ pub(super) const RATE_PER_S: u64 = 5_000;
 /// detected immediately.
 pub(super) const CLUSTER: &str = "heartbeat = \"20ms\"\nelection_timeout = \"300ms\"";
 
+/// For `--upgrade`: however long a busy host stalls, the gateway neither rejects an order as stale nor disconnects a client.
+const GATEWAY: &str = "stale_after = \"60s\"\ngrace = \"60s\"";
+
 pub fn run(binary: &Path, path: &Path, arguments: &DemoArguments) -> Result<(), DemoError> {
     let mut demo = ClusterDemo::start(binary, path, arguments)?;
     demo.fail_leader()?;
@@ -61,9 +64,11 @@ pub(super) struct ClusterDemo {
 impl Drop for ClusterDemo {
     /// Removes the log buffers that killed nodes have left in shared memory. Every acknowledged order is in a journal.
     fn drop(&mut self) {
+        self.gateway.kill_serving_process();
         let mut journals = Vec::new();
         for node in &mut self.cluster.nodes {
             node.process = None;
+            let _ = std::fs::remove_file(node.directory.counters());
             journals.extend(node.directory.journal().canonicalize());
         }
         for buffer in log_buffer::list(Path::new(log_buffer::DEFAULT_DIRECTORY)) {
@@ -92,12 +97,15 @@ impl ClusterDemo {
             segment_bytes: 16 << 20,
             log_buffer_bytes: 8 << 20,
             default_log_buffer: true,
+            // A shadow also compares the market data.
+            feed: arguments.upgrade.then(String::new),
             ..VenueOptions::default()
         };
         let cluster = Cluster::create(binary, path, NODES, &plan, CLUSTER)?;
         let mut flow = Flow::new(&cluster.nodes[0].directory, SEED).map_err(DemoError::of_clients)?;
         flow.stop_when(signals::stop_requested);
-        let gateway = GatewayDir::for_cluster(&path.join("gateway"), &cluster, "")?;
+        let limits = if arguments.upgrade { GATEWAY } else { "" };
+        let gateway = GatewayDir::for_cluster(&path.join("gateway"), &cluster, limits)?;
         let mut demo = Self {
             cluster,
             _gateway_process: gateway.start(binary)?,

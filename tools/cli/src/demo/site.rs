@@ -66,8 +66,8 @@ impl ClusterDemo {
             output.map_err(|error| DemoError::Directory { what: "cannot run", path: binary.to_owned(), error })?;
         let text = String::from_utf8_lossy(&output.stdout);
         if !output.status.success() {
-            let why = String::from_utf8_lossy(&output.stderr).into_owned();
-            return Err(DemoError::Feature(why));
+            let output = String::from_utf8_lossy(&output.stderr).into_owned();
+            return Err(DemoError::Command { arguments: "cluster loss".to_owned(), output });
         }
         print_line(&format!("  `lockstep cluster loss`: {}", text.lines().last().unwrap_or_default()));
         Ok(())

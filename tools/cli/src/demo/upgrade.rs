@@ -1,260 +1,231 @@
-//! `lockstep demo --upgrade`: an operator changes the matching rules of a three-node cluster under
-//! load. One change migrates every open order. Another rejects too many orders, and its guard
-//! reverts it.
+//! `lockstep demo --upgrade`: an operator replaces every binary and changes the matching rules, while clients trade through a
+//! gateway on the same connections.
+//!
+//! This file is the story. [`operator`] runs its commands under load.
 
-use super::cluster::{ClusterDemo, RATE_PER_S};
-use super::{DemoArguments, DemoError, Progress, TIMEOUT, print_line, print_table};
-use crate::journal::{self, ArchiveArguments};
-use lockstep_api::admin::client::{AdminClient, ClientError};
-use lockstep_api::admin::protocol::{
-    Command, CommandResult, FeatureEvent, FeatureGuard, FeatureValue, FeatureView, IdempotencyKey, RecordOutcome,
-    Request, RevertFeature,
-};
+mod operator;
+
+use super::cluster::{ClusterDemo, NODES};
+use super::{DemoArguments, DemoError, SESSIONS, TIMEOUT, print_line, print_table};
 use lockstep_runtime::notation::Table;
-use lockstep_runtime::signals;
-use lockstep_testkit::flow::Response;
-use std::path::{Path, PathBuf};
-use std::sync::mpsc::{Receiver, channel};
-use std::time::{Duration, Instant};
+use lockstep_testkit::flow::{FlowError, OrderCounts};
+use operator::{Host, NewBinary, Operator, RATE_PER_S, RETRY_INTERVAL};
+use std::path::Path;
 
-/// Latency is compared in windows of this length before and after a change.
-const WINDOW: Duration = Duration::from_millis(250);
-/// Reject threshold of the guard on the last change.
-const REJECTS_MAX: u32 = 50;
+/// On a busy host an upgrade can be refused, because a node is slow to respond or has just been elected.
+const RETRIES_MAX: u32 = 20;
 
-/// One operator command.
-struct Step {
-    /// When to run it, in percent of the load duration.
-    percent: u32,
-    what: &'static str,
-    command: Command,
-    /// The feature's name if it migrates all open orders. It then activates some time after the
-    /// request.
-    migrates: Option<&'static str>,
-}
+/// A title, an explanation for a newcomer, and the commands.
+type Step = (&'static str, &'static str, fn(&mut Operator) -> Result<(), DemoError>);
 
-/// The interval in which a step took effect.
-#[derive(Clone, Copy)]
-struct Interval {
-    requested: Instant,
-    done: Instant,
-}
+const STEPS: &[Step] = &[
+    (
+        "Rehearse a change",
+        "What if orders were limited to a quantity of 300? The recorded orders are replayed with and without that limit,\n\
+         and the results are compared. The venue is not affected.",
+        rehearse,
+    ),
+    (
+        "Replace the nodes, one at a time",
+        "The new binary first runs as a shadow: it replays the node's log, and must compute the same results as the running\n\
+         binary. Only then does the node restart, while the other two continue. The leader goes last, so that it changes once.",
+        upgrade_nodes,
+    ),
+    ("Replace the gateway", "The old process passes its open connections to the new one.", upgrade_gateway),
+    (
+        "Activate the rehearsed change",
+        "A new binary matches exactly as the old one did. A change is a record in the log, so it takes effect at the same\n\
+         order on every node.",
+        activate,
+    ),
+    (
+        "Let a guard revert a mistake",
+        "The operator now sets the limit to 1, but with a guard: after more than 50 rejects in 10 s, every node restores the\n\
+         previous limit on its own.",
+        activate_mistake,
+    ),
+    (
+        "Deploy new logic",
+        "A rule is a small typed program that accepts or rejects each order. Its source goes through the log, so it needs no\n\
+         new binary. This one limits the quantity, and sums the accepted quantities of each instrument.",
+        deploy_rule,
+    ),
+    ("Refuse an ill-typed rule", "It is checked before it can see an order, and rule 1 continues.", refuse_rule),
+    (
+        "Upgrade the rule with its state",
+        "The new rule doubles the limit for liquid instruments. It keeps their sums, and a migration calculates its new field.",
+        upgrade_rule,
+    ),
+];
 
-const LIMIT: &str = "quantity_max";
-/// The feature whose activation is a migration.
-const MIGRATION: &str = "reduced_percent_min";
+const FIRST_RULE: &str = "\
+state volume: number = 0
+reject fat_finger if quantity > 100
+next volume = volume + quantity
+";
 
-fn steps() -> [Step; 4] {
-    let activate = |name: &str, value: &str, guards| {
-        Command::ActivateFeature(FeatureValue {
-            name: name.to_owned(),
-            value: value.to_owned(),
-            guards,
-            ..FeatureValue::default()
-        })
-    };
-    let guard = FeatureGuard {
-        counts: FeatureEvent::Rejects,
-        reason: None,
-        threshold: REJECTS_MAX,
-        window_ns: 10_000_000_000,
-        // All sessions of the demo belong to one firm.
-        firms: Some(1),
-        lifetime_ns: None,
-        warn_only: false,
-    };
-    [
-        Step {
-            percent: 20,
-            what: "activate quantity_max=300",
-            command: activate(LIMIT, "300", Vec::new()),
-            migrates: None,
-        },
-        Step {
-            percent: 40,
-            what: "migration: reduced_percent_min=1",
-            command: activate(MIGRATION, "1", Vec::new()),
-            migrates: Some(MIGRATION),
-        },
-        Step {
-            percent: 60,
-            what: "revert quantity_max",
-            command: Command::RevertFeature(RevertFeature {
-                symbol: None,
-                name: LIMIT.to_owned(),
-                at: None,
-                default: true,
-                planned: false,
-            }),
-            migrates: None,
-        },
-        Step {
-            percent: 80,
-            what: "activate quantity_max=1, guarded",
-            command: activate(LIMIT, "1", vec![guard]),
-            migrates: None,
-        },
-    ]
-}
+const ILL_TYPED_RULE: &str = "reject fat_finger if quantity + is_buy > 100\n";
+
+const UPGRADED_RULE: &str = "\
+upgrades 1
+state volume: number = 0
+state is_liquid: bool = false
+let limit = if is_liquid then 200 else 100
+reject fat_finger if quantity > limit
+next volume = volume + quantity
+next is_liquid = volume > 10_000
+migrate is_liquid = old.volume > 10_000
+";
 
 pub fn run(binary: &Path, path: &Path, arguments: &DemoArguments) -> Result<(), DemoError> {
-    let mut demo = ClusterDemo::start(binary, path, arguments)?;
+    let result = tell_story(binary, path, arguments);
+    if arguments.keep || !matches!(result, Ok(()) | Err(DemoError::Interrupted)) {
+        return result;
+    }
+    let removed = std::fs::remove_dir_all(path);
+    removed.map_err(|error| DemoError::Directory { what: "cannot remove", path: path.to_owned(), error })?;
+    print_line("the working directory was removed; --keep keeps it");
+    result
+}
+
+fn tell_story(binary: &Path, path: &Path, arguments: &DemoArguments) -> Result<(), DemoError> {
+    let new = NewBinary::install(binary)?;
+    let old = arguments.old_binary.as_deref();
+    let mut operator = Operator::new(ClusterDemo::start(old.unwrap_or(binary), path, arguments)?, new);
     print_line(&format!(
-        "three nodes under load, node {} is the leader; an operator changes the matching rules",
-        demo.leader + 1
+        "\nThree nodes replicate every order; one of them, the leader, sequences the orders. A gateway holds the connections of\n\
+         {SESSIONS} clients, which send about {RATE_PER_S} requests per second from now until the end, and never reconnect."
     ));
-    // The guard is checked on the operator's node. Any other may not have applied the last command yet.
-    let socket = demo.cluster.nodes[0].directory.admin_socket();
-    let (intervals, responses) = trade(&mut demo, &socket)?;
-    table(&steps(), &intervals, &responses);
-    let last = intervals[intervals.len() - 1];
-    check_guard_reverted(&mut AdminClient::connect(&socket)?, &responses, last)?;
-    demo.verify()?;
-    print_line("  every change, from the log of one node (`lockstep feature history`):");
-    let data = demo.cluster.nodes[demo.leader].directory.data();
-    journal::feature_history(&data, &ArchiveArguments::default(), false)
-        .map_err(|fatal| DemoError::Feature(fatal.message))
-}
-
-fn is_active(node: &mut AdminClient, name: &str) -> Result<bool, ClientError> {
-    let features: Vec<FeatureView> = node.ask(Command::ShowFeatures, None)?;
-    let mut features = features.iter();
-    Ok(features.any(|feature| feature.name == name && feature.since.is_some()))
-}
-
-/// Sends commands to the admin socket of any node.
-struct Operator(PathBuf);
-
-impl Operator {
-    fn command(&self, command: &Command) -> Result<CommandResult, ClientError> {
-        let request = Request {
-            note: Some("demo".to_owned()),
-            // Without a key, the command is not retried.
-            idempotency_key: IdempotencyKey::random().ok(),
-            ..Request::new(command.clone())
-        };
-        let reply = AdminClient::connect(&self.0)?.request_with_retries(&request)?;
-        CommandResult::try_from(reply).map_err(|e| ClientError::InvalidResponse(e.to_string()))
-    }
-
-    fn run_steps(&self, steps: &Receiver<Step>) -> Result<Vec<Interval>, DemoError> {
-        let mut intervals = Vec::new();
-        for step in steps {
-            let requested = Instant::now();
-            let mut records = self.command(&step.command)?.records.into_iter();
-            // The last step's guard may trip before the node responds.
-            let was_applied = [RecordOutcome::Applied, RecordOutcome::Reverted];
-            if let Some(record) = records.find(|record| !was_applied.contains(&record.outcome)) {
-                return Err(DemoError::Feature(record.reason.unwrap_or_default()));
-            }
-            if let Some(name) = step.migrates {
-                self.await_activation(name)?;
-            }
-            let done = Instant::now();
-            intervals.push(Interval { requested, done });
-        }
-        Ok(intervals)
-    }
-
-    /// Waits until a scheduled feature is active. Any node can report that.
-    fn await_activation(&self, name: &'static str) -> Result<(), DemoError> {
-        let until = Instant::now() + TIMEOUT;
-        while !is_active(&mut AdminClient::connect(&self.0)?, name)? {
-            if Instant::now() >= until {
-                return Err(DemoError::Feature(format!("{name} was not activated")));
-            }
-            std::thread::sleep(Duration::from_millis(5));
-        }
-        Ok(())
-    }
-}
-
-/// Trades while an operator runs each step on schedule. Returns the steps' intervals and the
-/// responses to all new orders.
-fn trade(demo: &mut ClusterDemo, socket: &Path) -> Result<(Vec<Interval>, Vec<Response>), DemoError> {
-    let (load, started) = (demo.load, Instant::now());
-    // The operator blocks on each result, so it runs on a separate thread.
-    let (sender, receiver) = channel();
-    let operator = Operator(socket.to_owned());
-    let operator = std::thread::spawn(move || operator.run_steps(&receiver));
-    demo.flow.take_responses();
-    let mut waiting = steps().into_iter().peekable();
-    let mut progress = Progress::new(demo.flow.totals());
-    let mut sender = Some(sender);
-    // On a busy host, the operator and the guard can outlast the load, and the guard trips only on
-    // orders.
-    let awaits_guard = || -> Result<bool, DemoError> {
-        Ok(started.elapsed() < load + TIMEOUT && is_active(&mut AdminClient::connect(socket)?, LIMIT)?)
-    };
-    while started.elapsed() < load || !operator.is_finished() || awaits_guard()? {
-        let left = load.saturating_sub(started.elapsed()).max(WINDOW);
-        let traded = demo.flow.trade(left, RATE_PER_S, &mut |totals| {
-            progress.show(totals);
-            let is_due = |step: &Step| started.elapsed() >= load * step.percent / 100;
-            if let (Some(sender), Some(step)) = (&sender, waiting.next_if(is_due)) {
-                // If the operator thread has failed, `join` returns the error.
-                let _ = sender.send(step);
-            }
-            !signals::stop_requested()
-        });
-        traded.map_err(DemoError::of_clients)?;
-        // The operator thread exits when its channel closes.
-        sender = sender.filter(|_| waiting.peek().is_some());
-        if signals::stop_requested() {
-            return Err(DemoError::Interrupted);
-        }
-        if demo.flow.traders().are_down() {
-            return Err(DemoError::Disconnected(demo.flow.totals().disconnects));
-        }
-    }
-    progress.end();
-    let intervals = operator.join();
-    let intervals = intervals.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-    demo.flow.settle(TIMEOUT).map_err(DemoError::of_clients)?;
-    Ok((intervals?, demo.flow.take_responses()))
-}
-
-/// The clients' latency before and after each change.
-fn table(steps: &[Step], intervals: &[Interval], responses: &[Response]) {
-    print_line(&format!("latency of a new order in the {} ms before and after each change, in µs", WINDOW.as_millis()));
-    let header = ["", "before: p50", "p99", "max", "after: p50", "p99", "max", "rejected"];
-    let mut table = Table::new(header).align_numbers();
-    for (step, interval) in steps.iter().zip(intervals) {
-        let before = between(responses, interval.requested - WINDOW, interval.requested);
-        let after = between(responses, interval.requested, interval.done + WINDOW);
-        let rejected = after.iter().filter(|response| response.is_rejected).count();
-        let (what, rejected) = ([step.what.to_string()], [rejected.to_string()]);
-        table.row([&what[..], &figures(&before), &figures(&after), &rejected].concat());
-    }
-    print_table(&table);
-}
-
-fn between(responses: &[Response], from: Instant, until: Instant) -> Vec<Response> {
-    let sent = |response: &&Response| (from..until).contains(&response.sent);
-    responses.iter().filter(sent).copied().collect()
-}
-
-fn figures(responses: &[Response]) -> [String; 3] {
-    let mut took: Vec<_> = responses.iter().map(|response| response.took.as_micros()).collect();
-    took.sort_unstable();
-    let Some(last) = took.len().checked_sub(1) else {
-        return ["-"; 3].map(str::to_owned);
-    };
-    [50, 99, 100].map(|percent| took[last * percent / 100].to_string())
-}
-
-/// Checks that the guard, not an operator, reverted the last change.
-fn check_guard_reverted(admin: &mut AdminClient, responses: &[Response], interval: Interval) -> Result<(), DemoError> {
-    if is_active(admin, LIMIT)? {
-        let what = format!("the guard has not reverted {LIMIT} within {TIMEOUT:?}");
-        return Err(DemoError::Feature(what));
-    }
-    let rejected = responses.iter().filter(|a| a.is_rejected && a.sent >= interval.requested);
-    let ends = rejected.map(|response| response.sent + response.took);
-    let last = ends.max().unwrap_or(interval.done);
-    print_line(&format!(
-        "  the guard allows {REJECTS_MAX} rejects, and reverted the feature {} ms after the activation request",
-        (last - interval.requested).as_millis()
+    print_line(&old.map_or_else(
+        || "No second binary was given (--old-binary), so the \"new\" binary is a copy of the running one.".to_owned(),
+        |old| format!("The nodes and the gateway run {}, and are upgraded to this binary.", old.display()),
     ));
+    let interval = arguments.duration / (STEPS.len() as u32 + 1);
+    operator.trade(interval)?;
+    operator.trade_until("the first orders", |operator| operator.responses.len() >= 500)?;
+    operator.end_step();
+    for (number, (title, explanation, commands)) in (1..).zip(STEPS) {
+        print_line(&format!("\n{number}. {title}\n{explanation}"));
+        commands(&mut operator)?;
+        operator.trade(interval)?;
+        operator.end_step();
+    }
+    conclude(&mut operator)
+}
+
+fn rehearse(operator: &mut Operator) -> Result<(), DemoError> {
+    operator.run_on_leader("feature rehearse quantity_max=300")
+}
+
+fn upgrade_nodes(operator: &mut Operator) -> Result<(), DemoError> {
+    let (mut remaining, mut retries) = (Vec::from_iter(0..NODES), 0..RETRIES_MAX);
+    while !remaining.is_empty() {
+        let leader = operator.demo.find_leader()?;
+        remaining.sort_by_key(|at| *at == leader);
+        match operator.run(Host::Node(remaining[0]), "upgrade --duration 1s --probation 1s") {
+            Ok(()) => remaining = remaining.split_off(1),
+            Err(DemoError::Command { output, .. }) if !blames_binary(&output) && retries.next().is_some() => {
+                operator.trade(RETRY_INTERVAL)?;
+            }
+            Err(error) => return Err(error),
+        }
+    }
     Ok(())
+}
+
+/// Whether the shadow has failed, or the restart was rolled back.
+fn blames_binary(output: &str) -> bool {
+    ["has not passed", "failed to start"].iter().any(|it| output.contains(it))
+}
+
+fn upgrade_gateway(operator: &mut Operator) -> Result<(), DemoError> {
+    operator.run(Host::Gateway, "gateway upgrade")
+}
+
+fn activate(operator: &mut Operator) -> Result<(), DemoError> {
+    operator.run_on_leader("feature activate quantity_max=300")?;
+    operator.await_reject()
+}
+
+fn activate_mistake(operator: &mut Operator) -> Result<(), DemoError> {
+    // By default a guard needs rejects from three firms. All clients of the demo belong to one.
+    match operator.run_on_leader("feature activate quantity_max=1 --guard rejects=50/10s,firms=1") {
+        // The guard can trip before the command has returned, which then fails.
+        Err(DemoError::Command { output, .. }) if output.contains("reverted") => {}
+        result => result?,
+    }
+    operator.await_output("feature history", "reverted by its guard")
+}
+
+fn deploy_rule(operator: &mut Operator) -> Result<(), DemoError> {
+    operator.run_on_leader("feature activate rules=on")?;
+    deploy(operator, "size.rule", FIRST_RULE)?;
+    let wanted = operator.responses.len() + 500;
+    operator.trade_until("orders under the rule", |operator| operator.responses.len() >= wanted)?;
+    operator.run_on_leader("rule show")
+}
+
+fn refuse_rule(operator: &mut Operator) -> Result<(), DemoError> {
+    match deploy(operator, "mistake.rule", ILL_TYPED_RULE) {
+        Ok(()) => Err(DemoError::IllTypedRule),
+        Err(DemoError::Command { output, .. }) if output.contains("is not a valid rule") => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+fn upgrade_rule(operator: &mut Operator) -> Result<(), DemoError> {
+    deploy(operator, "liquid.rule", UPGRADED_RULE)?;
+    operator.run_on_leader("rule show")
+}
+
+fn deploy(operator: &mut Operator, name: &str, source: &str) -> Result<(), DemoError> {
+    operator.write_file(name, source)?;
+    operator.run_on_leader(&format!("rule deploy {name}"))
+}
+
+/// Audits the cluster, and prints what the clients have counted.
+fn conclude(operator: &mut Operator) -> Result<(), DemoError> {
+    let settled = match operator.demo.flow.settle(TIMEOUT) {
+        Err(FlowError::Interrupted) => return Err(DemoError::Interrupted),
+        settled => settled.map_err(DemoError::of_clients),
+    };
+    // The audit reconnects the clients, so the counts are taken before it.
+    let (disconnects, orders, pause) = (operator.disconnects(), operator.demo.flow.order_counts(), operator.pause());
+    let result = check_counts(disconnects, orders).and(settled).and_then(|()| {
+        print_line("");
+        operator.demo.verify()
+    });
+    print_line("\nresult, as the clients measured it");
+    let mut table = Table::default().align_numbers();
+    table.row(["new orders".to_owned(), orders.sent.to_string()]);
+    table.row(["disconnects".to_owned(), disconnects.to_string()]);
+    table.row(["lost orders".to_owned(), orders.unanswered.to_string()]);
+    table.row(["duplicated orders".to_owned(), orders.duplicated.to_string()]);
+    table.row(["longest pause, ms".to_owned(), pause.as_millis().to_string()]);
+    print_table(&table);
+    if cfg!(debug_assertions) {
+        print_line("  (this build is not optimised; `cargo run --release -- demo --upgrade` gives a realistic pause)");
+    }
+    result
+}
+
+fn check_counts(disconnects: u64, orders: OrderCounts) -> Result<(), DemoError> {
+    match (disconnects, orders.unanswered, orders.duplicated) {
+        (0, 0, 0) => Ok(()),
+        (0, lost, duplicated) => Err(DemoError::Orders { lost, duplicated }),
+        _ => Err(DemoError::Disconnected(disconnects)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_count_above_zero_fails_the_demo() {
+        let passes = |disconnects, unanswered, duplicated| {
+            check_counts(disconnects, OrderCounts { sent: 9, unanswered, duplicated }).is_ok()
+        };
+        assert_eq!([passes(0, 0, 0), passes(1, 0, 0), passes(0, 1, 0), passes(0, 0, 1)], [true, false, false, false]);
+    }
 }

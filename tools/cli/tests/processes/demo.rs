@@ -106,24 +106,35 @@ fn venue_exits_when_demo_is_killed() {
     }
 }
 
-/// The guarded change rejects nearly every order, so the guard must revert it.
 #[test]
-fn upgrade_demo_changes_rules_and_passes_its_audit() {
+fn upgrade_demo_replaces_every_binary_on_the_same_connections() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let directory = temporary.path().join("demo");
-    let directory = directory.to_str().expect("UTF-8");
-    let output = run(&["demo", "--upgrade", "--duration", "4s", "--dir", directory]);
+    let output = run(&["demo", "--upgrade", "--duration", "2s", "--dir", directory.to_str().expect("UTF-8")]);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{text}{errors}");
+    let words = Vec::from_iter(text.split_whitespace()).join(" ");
+    let mut rest = &words[..];
     for part in [
-        "activate quantity_max=300",
-        "migration: reduced_percent_min=1",
-        "reduced_percent_min activated: 0 -> 1",
-        "reverted the feature",
+        "a copy of the running one",
+        "$ lockstep feature rehearse",
+        "the node runs",
+        "the node runs",
+        "the node runs",
+        "took over",
+        "quantity_max activated: 999999 -> 300",
+        "reverted by its guard: 1 -> 300",
+        "size.rule is stored as rule 1",
+        "symbol volume AAPL",
+        "error: expected a number, found a bool --> mistake.rule:1:33",
+        "liquid.rule is stored as rule 2",
+        "with the state migrated from rule 1",
+        "symbol volume is_liquid AAPL",
         "equal to that of an independent replay",
-        "reverted by its guard: 1 -> 999999",
+        "disconnects 0 lost orders 0 duplicated orders 0 longest pause",
     ] {
-        assert!(text.contains(part), "{part:?} is missing: {text}");
+        rest = rest.split_once(part).unwrap_or_else(|| panic!("{part:?} is missing or out of order: {text}")).1;
     }
+    assert!(!directory.exists());
 }

@@ -17,6 +17,7 @@ on_every_driver!(
     close_after_flush_times_out,
     close_while_lingering_is_at_once,
     close_now_resets_and_drops,
+    close_now_ends_a_blocked_send_and_an_idle_receive,
     close_from_every_callback,
     close_while_connecting,
 );
@@ -193,6 +194,18 @@ fn close_now_resets_and_drops(kind: Kind) {
     let error = world.read_some(&mut stream, 16).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::ConnectionReset);
     finish(&mut world);
+}
+
+/// io_uring cancels one operation at a time, and neither of these would ever complete by itself.
+fn close_now_ends_a_blocked_send_and_an_idle_receive(kind: Kind) {
+    let mut world = World::new(kind, small_limits());
+    let (_deaf, id) = world.peer();
+    let (mut other, other_id) = world.peer();
+    world.fill(id);
+    world.driver.close(id, Close::Now);
+    assert_eq!(world.until_closed(id), CloseReason::Local);
+    world.write(&mut other, b"unaffected");
+    world.until("the other connection's bytes", |world| world.recorder.bytes_of(other_id) == b"unaffected");
 }
 
 fn close_from_every_callback(kind: Kind) {

@@ -226,14 +226,19 @@ impl UringDriver {
     }
 
     fn drive_abort(&mut self, index: u32) {
-        let outstanding = self.outstanding[index as usize];
-        if !outstanding.uses_slot() {
+        if self.cancel_next(index) {
             finish_aborted(&mut self.memory.connections, &mut self.sockets[index as usize], index);
-        } else if !outstanding.cancelling {
-            let socket = self.socket_of(index);
-            self.outstanding[index as usize].cancelling = true;
-            self.ring.push_cancel(socket, Kind::Cancel.tag(index));
         }
+    }
+
+    /// Returns true if no operation uses the slot. Otherwise cancels one, unless a cancel is in progress.
+    fn cancel_next(&mut self, index: u32) -> bool {
+        let outstanding = &mut self.outstanding[index as usize];
+        if let Some(kind) = outstanding.next_to_cancel() {
+            outstanding.cancelling = true;
+            self.ring.push_cancel(kind.tag(index), Kind::Cancel.tag(index));
+        }
+        !outstanding.uses_slot()
     }
 
     fn complete<H: Handler>(&mut self, handler: &mut H, completion: (u64, i32, u32)) {
@@ -258,7 +263,9 @@ impl UringDriver {
         let outstanding = &mut self.outstanding[index as usize];
         outstanding.ended(kind);
         match kind {
-            Kind::Accept | Kind::Cancel | Kind::Wake | Kind::CancelAccept => {}
+            Kind::Accept | Kind::Wake | Kind::CancelAccept => {}
+            // The slot may have another operation to cancel.
+            Kind::Cancel => delivery.connections.mark_dirty(index),
             Kind::Connect => {
                 delivery.connected(index, if result < 0 { Err(-result) } else { Ok(()) });
             }
@@ -499,13 +506,7 @@ impl Lender for UringDriver {
     }
 
     fn try_release(&mut self, index: u32) -> bool {
-        let outstanding = self.outstanding[index as usize];
-        if outstanding.uses_slot() && !outstanding.cancelling {
-            let socket = self.socket_of(index);
-            self.outstanding[index as usize].cancelling = true;
-            self.ring.push_cancel(socket, Kind::Cancel.tag(index));
-        }
-        !outstanding.uses_slot()
+        self.cancel_next(index)
     }
 
     fn take_back(&mut self, index: u32, _: bool) {

@@ -59,12 +59,20 @@ impl Outstanding {
         }
     }
 
+    /// The operation to cancel now. A slot has one cancel at a time, so call this again when that has completed.
+    pub(super) fn next_to_cancel(self) -> Option<Kind> {
+        // The send precedes the receive, because its bytes must not leave after an abort.
+        let operations =
+            [(self.connecting, Kind::Connect), (self.sending, Kind::Send), (self.receiving, Kind::Receive)];
+        operations.into_iter().find_map(|(is_outstanding, kind)| (is_outstanding && !self.cancelling).then_some(kind))
+    }
+
     pub(super) fn uses_slot(self) -> bool {
         self.connecting || self.receiving || self.sending || self.cancelling
     }
 }
 
-/// Highest number of operations of a slot: a queued receive, a queued send, and the cancel of both.
+/// Highest number of operations of a slot: a queued receive, a queued send, and the cancel of one of them.
 const OPERATIONS_PER_SLOT_MAX: u32 = 3;
 /// The kernel's limits for a ring (IORING_MAX_ENTRIES, IORING_MAX_CQ_ENTRIES).
 const SUBMISSIONS_MAX: u32 = 32_768;

@@ -4,7 +4,7 @@
 //! every operation is cancelled and its result recorded first.
 
 use std::net::TcpStream;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
 use super::operation::{Kind, Outstanding};
@@ -56,22 +56,8 @@ impl UringDriver {
     fn cancel_operations(&mut self) -> Result<(), NetError> {
         self.ring.enter();
         self.record_completions();
-        for index in 0..self.outstanding.len() as u32 {
-            let outstanding = self.outstanding[index as usize];
-            if outstanding.cancelling || !outstanding.uses_slot() {
-                continue;
-            }
-            self.outstanding[index as usize].cancelling = true;
-            let tag = Kind::Cancel.tag(index);
-            if outstanding.sending || outstanding.connecting {
-                self.ring.push_cancel(self.socket_of(index), tag);
-            } else {
-                // The kernel finds a tag by its hash, but scans all operations for a descriptor.
-                self.ring.push_cancel_one(Kind::Receive.tag(index), tag);
-            }
-        }
-        for listener in self.listeners.iter().filter(|it| it.accepting) {
-            self.ring.push_cancel(listener.socket.as_raw_fd(), Kind::CancelAccept.tag(0));
+        for (index, _) in (0..).zip(&self.listeners).filter(|(_, it)| it.accepting) {
+            self.ring.push_cancel(Kind::Accept.tag(index), Kind::CancelAccept.tag(index));
         }
         let started = Instant::now();
         while self.outstanding_any() || self.listeners.iter().any(|it| it.accepting) {
@@ -79,6 +65,9 @@ impl UringDriver {
                 return Err(NetError::Release(format!(
                     "io_uring did not cancel its operations within {CANCEL_TIMEOUT:?}"
                 )));
+            }
+            for index in 0..self.outstanding.len() as u32 {
+                self.cancel_next(index);
             }
             self.ring.enter_and_wait(CANCEL_TIMEOUT);
             self.record_completions();

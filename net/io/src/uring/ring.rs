@@ -241,17 +241,11 @@ impl Ring {
         unsafe { self.push(&entry) };
     }
 
-    /// Cancels every operation on a socket. Each of them still completes.
-    pub(crate) fn push_cancel(&mut self, socket: RawFd, user_data: u64) {
-        let which = CancelBuilder::fd(Fd(socket)).all();
-        let entry = opcode::AsyncCancel2::new(which).build().user_data(user_data);
-        // SAFETY: points to nothing.
-        unsafe { self.push(&entry) };
-        self.urgent = true;
-    }
-
     /// Cancels the operation whose `user_data` is `target`. It still completes.
-    pub(crate) fn push_cancel_one(&mut self, target: u64, user_data: u64) {
+    ///
+    /// The kernel finds `user_data` in a hash table. To cancel by descriptor, it scans all operations of the ring, so
+    /// closing many connections would take quadratic time.
+    pub(crate) fn push_cancel(&mut self, target: u64, user_data: u64) {
         let entry = opcode::AsyncCancel::new(target).build();
         // SAFETY: points to nothing.
         unsafe { self.push(&entry.user_data(user_data)) };

@@ -33,7 +33,7 @@ fn wait_for<T>(what: &str, mut result: impl FnMut() -> Option<T>) -> T {
 #[ignore = "the child process of the next test"]
 fn a_process_to_be_killed() {
     let address = std::env::var(ADDRESS).unwrap();
-    quick_close::start().unwrap();
+    quick_close::start(Vec::new()).unwrap();
     let mut connection = TcpStream::connect(address).unwrap();
     // A second process holds the socket until the connection closes.
     let shared = OwnedFd::from(connection.try_clone().unwrap());

@@ -4,24 +4,47 @@
 //! closed even later. On a virtual machine, the first took 0.1 ms for each megabyte, and the second 12 ms. So the other nodes of
 //! a cluster could notice the death of a large venue only after the election timeout. Therefore a second process shares memory and
 //! descriptors of the first one. It sleeps until the first one is dead. Then it ends all connections, and after that itself.
+//!
+//! Clients go last. Each connection takes about 15 µs, and the election cannot begin before the peers' connections have ended.
 #![allow(unsafe_code)]
 
 use rustix::process::{Pid, WaitOptions, waitpid};
 use std::io;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 
 /// Enough for a function that only makes system calls.
 const STACK_BYTES: usize = 64 << 10;
 /// The kernel gives out the lowest free number, so after a gap of this length there is no further descriptor.
 const GAP_MAX: u32 = 4_096;
+/// The same for the search for peers, which delays the clients. A peer that it misses is ended with the clients.
+const PEER_GAP_MAX: u32 = 128;
 /// After this many failed calls, the system evidently does not allow waiting for the first process.
 const FAILURES_MAX: u32 = 100;
 
-/// Starts the second process, and returns its id. Call it once. It costs nothing while this process lives.
+/// The argument of the second process.
+struct Watched {
+    /// Readable when the first process is dead.
+    pidfd: OwnedFd,
+    client_ports: Vec<u16>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Descriptor {
+    Unused,
+    /// An internet socket, connected or listening.
+    Internet {
+        local_port: u16,
+    },
+    /// A file, or a socket that may be shared with other processes.
+    Other,
+}
+
+/// Starts the second process, and returns its id. Call it once. It costs nothing while this process lives. `client_ports` are
+/// the ports on which this process serves clients.
 ///
 /// # Errors
 /// If the system refuses it. Everything works without it, but a death is noticed later.
-pub fn start() -> io::Result<u32> {
+pub fn start(client_ports: Vec<u16>) -> io::Result<u32> {
     if std::process::id() == 1 {
         let what = "this is process 1 of its container, and the kernel ends all others with it. Start the container with an init \
                     process, such as `docker run --init` (docs/how-to/operations.md)";
@@ -33,23 +56,25 @@ pub fn start() -> io::Result<u32> {
         return Err(io::Error::last_os_error());
     }
     // SAFETY: the descriptor is new and has no other owner.
-    let this = unsafe { OwnedFd::from_raw_fd(this as libc::c_int) };
+    let pidfd = unsafe { OwnedFd::from_raw_fd(this as libc::c_int) };
     let stack = Box::leak(vec![0u8; STACK_BYTES].into_boxed_slice());
     // The stack grows down from an address that is a multiple of 16.
     let top = stack.as_mut_ptr_range().end;
     let top = top.wrapping_sub(top.addr() % 16).cast();
-    let watched = std::ptr::without_provenance_mut(this.as_raw_fd() as usize);
+    let watched = Box::new(Watched { pidfd, client_ports });
+    let argument = (&raw const *watched).cast_mut().cast();
     let shares = libc::CLONE_VM | libc::CLONE_FILES;
     let pid = without_signals(|| {
-        // SAFETY: while this process lives, the new one uses only its stack, which is never freed, and waits in one system call.
-        // That call takes no signals, so it does not fail. Otherwise it would write to `errno`, which it shares with this thread.
-        unsafe { libc::clone(end_connections, top, shares, watched) }
+        // SAFETY: while this process lives, the new one uses only its stack and `watched`, which are never freed, and waits in one
+        // system call. That call takes no signals, so it does not fail. Otherwise it would write to `errno`, which it shares with
+        // this thread.
+        unsafe { libc::clone(end_connections, top, shares, argument) }
     });
     if pid < 0 {
         return Err(io::Error::last_os_error());
     }
     // The second process uses it.
-    std::mem::forget(this);
+    Box::leak(watched);
     Ok(pid.unsigned_abs())
 }
 
@@ -80,11 +105,13 @@ fn without_signals<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// The second process. `watched`: a descriptor that is readable when the first one is dead.
+/// The second process.
 extern "C" fn end_connections(watched: *mut libc::c_void) -> libc::c_int {
+    // SAFETY: `start` passes a `Watched` that it never changes or frees.
+    let Watched { pidfd, client_ports } = unsafe { &*watched.cast::<Watched>() };
     // This process cannot log. If the call fails here, it also fails on the node's threads, which report it.
     let _ = lockstep_xdp::drop_bypass_capabilities(lockstep_xdp::Retain::Nothing);
-    let mut watched = libc::pollfd { fd: watched.addr() as libc::c_int, events: libc::POLLIN, revents: 0 };
+    let mut watched = libc::pollfd { fd: pidfd.as_raw_fd(), events: libc::POLLIN, revents: 0 };
     let nothing = std::ptr::null::<libc::c_void>();
     let is_dead = await_death(&mut watched, |watched| {
         // SAFETY: one `pollfd` on this stack; no time limit and no signals.
@@ -93,11 +120,10 @@ extern "C" fn end_connections(watched: *mut libc::c_void) -> libc::c_int {
     if !is_dead {
         return 0;
     }
-    let (mut descriptor, mut gap) = (0, 0);
-    while gap < GAP_MAX {
-        gap = if end_connection(descriptor) { 0 } else { gap + 1 };
-        descriptor += 1;
-    }
+    end_in_order(client_ports, inspect, |descriptor| {
+        // SAFETY: no memory is passed.
+        unsafe { libc::shutdown(descriptor, libc::SHUT_RDWR) };
+    });
     // This also unlocks the journal. The memory is freed when this process ends, which may take long.
     // SAFETY: the process that shared these descriptors is dead.
     unsafe { libc::syscall(libc::SYS_close_range, 0, libc::c_uint::MAX, 0) };
@@ -115,26 +141,71 @@ fn await_death(watched: &mut libc::pollfd, mut wait: impl FnMut(&mut libc::pollf
     watched.revents & libc::POLLIN != 0
 }
 
-/// Ends the connection, or the listening, of an internet socket. Other sockets may be shared with other processes. Returns whether
-/// the descriptor exists.
-fn end_connection(descriptor: libc::c_int) -> bool {
-    let mut domain: libc::c_int = 0;
-    let mut length = size_of::<libc::c_int>() as libc::socklen_t;
-    // SAFETY: the kernel writes one number and its length.
-    let result = unsafe {
-        libc::getsockopt(descriptor, libc::SOL_SOCKET, libc::SO_DOMAIN, (&raw mut domain).cast(), &raw mut length)
-    };
-    if result == 0 && matches!(domain, libc::AF_INET | libc::AF_INET6) {
-        // SAFETY: no memory is passed.
-        unsafe { libc::shutdown(descriptor, libc::SHUT_RDWR) };
+/// Calls `end` for the internet sockets that are not on `client_ports`, and then for all internet sockets.
+fn end_in_order(client_ports: &[u16], inspect: impl Fn(RawFd) -> Descriptor, mut end: impl FnMut(RawFd)) {
+    for (skipped_ports, gap_max) in [(client_ports, PEER_GAP_MAX), (&[], GAP_MAX)] {
+        let (mut descriptor, mut gap) = (0, 0);
+        while gap < gap_max {
+            let found = inspect(descriptor);
+            if matches!(found, Descriptor::Internet { local_port } if !skipped_ports.contains(&local_port)) {
+                end(descriptor);
+            }
+            gap = if found == Descriptor::Unused { gap + 1 } else { 0 };
+            descriptor += 1;
+        }
     }
-    // SAFETY: no memory is passed.
-    result == 0 || unsafe { libc::fcntl(descriptor, libc::F_GETFD) } != -1
+}
+
+fn inspect(descriptor: RawFd) -> Descriptor {
+    // The family and the port have the same offsets in IPv6, and the kernel truncates a longer address.
+    let mut address =
+        libc::sockaddr_in { sin_family: 0, sin_port: 0, sin_addr: libc::in_addr { s_addr: 0 }, sin_zero: [0; 8] };
+    let mut length = size_of_val(&address) as libc::socklen_t;
+    // SAFETY: the kernel writes at most `length` bytes, and the length.
+    let result = unsafe { libc::getsockname(descriptor, (&raw mut address).cast(), &raw mut length) };
+    if result == 0 && matches!(address.sin_family.into(), libc::AF_INET | libc::AF_INET6) {
+        Descriptor::Internet { local_port: u16::from_be(address.sin_port) }
+    } else if result != 0 && io::Error::last_os_error().raw_os_error() == Some(libc::EBADF) {
+        Descriptor::Unused
+    } else {
+        Descriptor::Other
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::net::{TcpListener, TcpStream};
+    use std::os::unix::net::UnixDatagram;
+
+    /// Regression: sockets were ended in the order of their descriptors. A peer that had connected after 1,000 clients detected
+    /// the leader's death 20 ms late, and the election waited for it.
+    #[test]
+    fn peers_are_ended_before_clients() {
+        const FAR: RawFd = 2_000;
+        let table = |descriptor| match descriptor {
+            0..3 => Descriptor::Other,
+            3..1_003 => Descriptor::Internet { local_port: 9_001 },
+            1_010 | FAR => Descriptor::Internet { local_port: 9_100 },
+            _ => Descriptor::Unused,
+        };
+        let mut ended = Vec::new();
+        end_in_order(&[9_001], table, |descriptor| ended.push(descriptor));
+        assert_eq!(ended, Vec::from_iter([1_010].into_iter().chain(3..1_003).chain([1_010, FAR])));
+    }
+
+    #[test]
+    fn only_internet_sockets_have_a_port() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let outgoing = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (accepted, peer) = listener.accept().unwrap();
+        let local_port = listener.local_addr().unwrap().port();
+        assert_eq!(inspect(accepted.as_raw_fd()), Descriptor::Internet { local_port });
+        assert_eq!(inspect(outgoing.as_raw_fd()), Descriptor::Internet { local_port: peer.port() });
+        assert_eq!(inspect(UnixDatagram::unbound().unwrap().as_raw_fd()), Descriptor::Other);
+        assert_eq!(inspect(std::fs::File::open("/dev/null").unwrap().as_raw_fd()), Descriptor::Other);
+        assert_eq!(inspect(RawFd::MAX), Descriptor::Unused);
+    }
 
     /// Regression: the wait for the death of a venue returned without an event. The second process took this for the death, and closed all
     /// connections and files of a venue that was trading.

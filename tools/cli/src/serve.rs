@@ -166,7 +166,9 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
         event_log::print(&line);
     }
     launch.install_signals()?;
-    let quick_close = config.cluster.is_enabled().then(quick_close::start);
+    let client_addresses = config.feed.iter().map(|feed| feed.listen).chain([config.network.listen]);
+    let client_ports = client_addresses.map(|address| address.port()).collect();
+    let quick_close = config.cluster.is_enabled().then(|| quick_close::start(client_ports));
     if let Some(Err(error)) = &quick_close {
         event_log::print(&format!(
             "warning: if this process is killed, its peers will detect that with a delay: {error}"

@@ -466,6 +466,8 @@ fn limits(config: &Config, connections_max: u32) -> Limits {
         accept_burst: connections_max,
         send_buffer_bytes: config.network.send_buffer_bytes,
         receive_tail_max: 2 * lockstep_wire::soup::CLIENT_FRAME_LENGTH_MAX as u32,
+        // After a failover, each of them would cause two page faults on the order thread.
+        prefaults: true,
         ..Limits::default()
     }
 }

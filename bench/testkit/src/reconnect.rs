@@ -152,6 +152,13 @@ impl ReconnectingClients {
         }
     }
 
+    /// Makes each session without an outstanding order send one now, as it does after a login.
+    pub fn order_now(&mut self) {
+        for one in &mut self.sessions.all {
+            one.due_ns = 0;
+        }
+    }
+
     /// The clock of [`Self::first_ack_ns`].
     pub fn now_ns(&self) -> u64 {
         self.client.now_ns()

@@ -44,6 +44,8 @@ impl Run {
         let leader = self.await_followed(gateway, None)?;
         let begun_ns = self.clients.begin();
         self.signal(leader)?;
+        // Otherwise the result includes the wait until a session's next order is due: up to 500 ms with 1,000 sessions.
+        self.clients.order_now();
         self.clients.await_responses(TIMEOUT)?;
         let acknowledged = self.clients.slowest_ns().map(|(_, at_ns)| at_ns);
         self.record_recovery(begun_ns, acknowledged.collect());

@@ -300,7 +300,7 @@ fn a_rule_is_rehearsed_on_the_orders_before_its_definition() {
         small_venue(),
         orders([1, 2]),
         // Records 15 to 17.
-        [activate("rules", 1), define_rule(1, COUNTER), define_rule(2, &COUNTER.replace("100", "3"))]
+        [activate("rules", 1), define_rule(1, COUNTER), define_rule(2, COUNTER.replace("100", "3"))]
             .map(requested)
             .into(),
         orders([3, 4]),

@@ -3,7 +3,6 @@
 //! This is a library so that the process tests, which have a `lockstep` binary, can run them.
 
 mod binary;
-mod cluster;
 mod feed;
 mod harness;
 mod migration;
@@ -29,8 +28,6 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Measure the commit latency of a cluster, and the leader's cost per record
-    Cluster(cluster::ClusterArgs),
     /// Check the market data feed against its design targets
     Feed(feed::FeedArgs),
     /// Measure the migration that adds a field to every live order
@@ -43,7 +40,6 @@ enum Command {
 pub fn run(arguments: &Arguments, stdout: &mut dyn Write) -> Result<Verdict> {
     let out = &mut Output { args: &arguments.output, stdout };
     match &arguments.command {
-        Command::Cluster(args) => out.report("cluster", &cluster::run(args)?),
         Command::Feed(args) => feed::run(args, out),
         Command::Migration(args) => out.report("migration", &migration::run(args)?),
         Command::Start(args) => out.report("start", &start::run(args)?),

@@ -30,7 +30,7 @@ use std::time::Duration;
 use thiserror::Error;
 
 /// Length of the longest response, with its packet header.
-const RESPONSE_LENGTH_MAX: usize = FRAME_HEADER_LENGTH + Replaced::FIXED_LENGTH;
+pub(crate) const RESPONSE_LENGTH_MAX: usize = FRAME_HEADER_LENGTH + Replaced::FIXED_LENGTH;
 /// Maximum length of all responses to one request.
 const RESPONSES_LENGTH_MAX: usize = 3 * RESPONSE_LENGTH_MAX;
 const LISTEN_BACKLOG: u32 = 1024;
@@ -235,7 +235,7 @@ impl Echo {
 
     /// Handles one packet. Returns false if the client has logged out.
     #[inline]
-    fn packet(&mut self, packet_type: u8, payload: &[u8], send: &mut impl FnMut(&[u8])) -> bool {
+    pub(crate) fn packet(&mut self, packet_type: u8, payload: &[u8], send: &mut impl FnMut(&[u8])) -> bool {
         match packet_type {
             b'U' => self.respond(payload, send),
             b'R' => send(&SERVER_HEARTBEAT),

@@ -194,7 +194,7 @@ fn huge_bytes(memory: &[u8]) -> u64 {
 
 /// A file filled with zeros, opened for direct, synchronous writes. It is removed at the end.
 #[derive(Debug)]
-pub struct Raw {
+struct Raw {
     file: File,
     path: PathBuf,
     buffer: Vec<u8>,
@@ -202,7 +202,7 @@ pub struct Raw {
 }
 
 impl Raw {
-    pub fn create(path: &Path, length: u64) -> Result<Self> {
+    fn create(path: &Path, length: u64) -> Result<Self> {
         Self::open(path, length).map_err(file_error(path))
     }
 
@@ -254,7 +254,7 @@ impl Raw {
         Ok(rate(bytes, begun))
     }
 
-    pub fn singles(&self, size: usize, count: u32, times_ns: &mut Vec<u64>) -> Result<()> {
+    fn singles(&self, size: usize, count: u32, times_ns: &mut Vec<u64>) -> Result<()> {
         for at in 0..u64::from(count) {
             let begun = Instant::now();
             self.write(size, at * size as u64)?;
@@ -281,36 +281,44 @@ struct TestJournal {
     directory: PathBuf,
 }
 
+/// Formats a journal with a zero-filled first segment, and creates its log buffer, whose file the caller must remove.
+pub(crate) fn create_journal(
+    directory: &Path,
+    segment_length: u64,
+    ring_length: u64,
+) -> Result<(JournalDirectory<DirectStorage>, Arc<LogBuffer>)> {
+    let id_error = |error| anyhow!("cannot generate the journal's ids: {error}");
+    let storage = DirectStorage::create(directory)?;
+    let mut options = FormatOptions::new_cluster(0).map_err(id_error)?;
+    options.segment_data_length = segment_length;
+    format(&storage, &options)?;
+    let open = OpenOptions { policy: AcknowledgementPolicy::Durable, allow_volatile: true };
+    let opened = JournalDirectory::open(storage.clone(), open)?;
+    let meta = *opened.meta();
+    prepare_now(&storage, &meta, 0)?;
+    let log_buffer_id = LogBufferId::random().map_err(id_error)?;
+    let options = LogBufferOptions {
+        path: LogBuffer::default_path(log_buffer_id),
+        log_buffer_id,
+        owner: Owner { directory: directory.to_owned(), hard_state: storage.file_id(HARD_STATE_NAME)? },
+        ring_length,
+        ring_length_min: ring_length,
+        cluster_id: meta.cluster_id,
+        journal_id: meta.journal_id,
+        segment_data_length: meta.segment_data_length,
+        boot_id: BootId::current().map_err(id_error)?,
+    };
+    Ok((opened, LogBuffer::create(&options, &LogTail::EMPTY, &[])?))
+}
+
 impl TestJournal {
     fn create(arguments: &JournalArgs, dir: &Path, depth: u32) -> Result<Self> {
-        let id_error = |error| anyhow!("cannot generate the journal's ids: {error}");
         let directory = dir.join("journal");
-        let storage = DirectStorage::create(&directory)?;
-        let mut options = FormatOptions::new_cluster(0).map_err(id_error)?;
-        options.segment_data_length = (2 * arguments.size).next_power_of_two();
-        format(&storage, &options)?;
-        let policy = AcknowledgementPolicy::Durable;
-        let open = OpenOptions { policy, allow_volatile: true };
-        let opened = JournalDirectory::open(storage.clone(), open)?;
-        let meta = *opened.meta();
-        prepare_now(&storage, &meta, 0)?;
-        let log_buffer_id = LogBufferId::random().map_err(id_error)?;
-        let log_buffer = LogBuffer::default_path(log_buffer_id);
-        let options = LogBufferOptions {
-            path: log_buffer.clone(),
-            log_buffer_id,
-            owner: Owner { directory: directory.clone(), hard_state: storage.file_id(HARD_STATE_NAME)? },
-            ring_length: RING_LENGTH,
-            ring_length_min: RING_LENGTH,
-            cluster_id: meta.cluster_id,
-            journal_id: meta.journal_id,
-            segment_data_length: meta.segment_data_length,
-            boot_id: BootId::current().map_err(id_error)?,
-        };
-        let buffer = LogBuffer::create(&options, &LogTail::EMPTY, &[])?;
-        let appender = buffer.appender(meta.timeline_id)?;
+        let (opened, buffer) = create_journal(&directory, (2 * arguments.size).next_power_of_two(), RING_LENGTH)?;
+        let log_buffer = buffer.path().to_owned();
+        let appender = buffer.appender(opened.meta().timeline_id)?;
         let supply = SegmentSupply::new(1);
-        let writer = JournalWriter::new(&opened, Arc::clone(&buffer), policy, supply);
+        let writer = JournalWriter::new(&opened, Arc::clone(&buffer), AcknowledgementPolicy::Durable, supply);
         let depth = depth as usize;
         Ok(Self {
             buffer,
@@ -384,7 +392,7 @@ impl TestJournal {
 }
 
 /// See [`TestJournal::append`].
-fn append(appender: &mut Appender, body: &[u8], size: usize) -> bool {
+pub(crate) fn append(appender: &mut Appender, body: &[u8], size: usize) -> bool {
     let length = size - BATCH_HEADER_LENGTH;
     if appender.begin(length).is_err() || appender.push(&body[..length]).is_err() {
         return false;

@@ -22,6 +22,7 @@ pub mod local;
 pub mod market;
 pub mod measure;
 pub mod replay;
+pub mod replicated;
 pub mod restore;
 pub mod runner;
 pub mod workload;

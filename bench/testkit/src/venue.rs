@@ -66,6 +66,9 @@ pub struct VenueOptions {
     pub bounds: String,
     /// More lines for `[network]`.
     pub network: String,
+    /// More lines for the `[[firm]]`, and for each `[[session]]`.
+    pub firm: String,
+    pub session: String,
     /// Enables the feed, with these further lines for `[feed]`.
     pub feed: Option<String>,
     /// `feed.listen`. [`VenueProcess::feed`] has the bound address.
@@ -93,6 +96,8 @@ impl Default for VenueOptions {
             price_levels_max: 1 << 18,
             bounds: String::new(),
             network: String::new(),
+            firm: String::new(),
+            session: String::new(),
             feed: None,
             feed_listen: "127.0.0.1:0".to_owned(),
             allow_volatile: false,
@@ -196,7 +201,7 @@ impl VenueDir {
              [network]\nlisten = \"{listen}\"\n{network}\n\n\
              [capacity]\nopen_orders_max = {orders}\nprice_levels_max = {levels}\n{bounds}\n\n\
              [journal]\nsegment_bytes = {segment}\nlog_buffer_bytes = {ring}\n\n{more}\n\n\
-             [[firm]]\nid = 1\ncode = \"DEMO\"\n",
+             [[firm]]\nid = 1\ncode = \"DEMO\"\n{firm}",
             log_buffer = log_buffer,
             policy = plan.policy,
             volatile = plan.allow_volatile,
@@ -208,6 +213,7 @@ impl VenueDir {
             levels = plan.price_levels_max,
             bounds = plan.bounds,
             more = plan.more,
+            firm = plan.firm,
         );
         if let Some(feed) = &plan.feed {
             let _ = write!(text, "\n[feed]\nlisten = \"{}\"\n{feed}\n", plan.feed_listen);
@@ -216,9 +222,10 @@ impl VenueDir {
             let _ = write!(
                 text,
                 "\n[[session]]\nid = {session}\nuser = \"{user}\"\nfirm = \"DEMO\"\n\
-                 password_argon2id = \"{hash}\"\n",
+                 password_argon2id = \"{hash}\"\n{more}",
                 user = Self::user(session),
                 hash = self.password_hash,
+                more = plan.session,
             );
         }
         for (id, symbol) in (1..).zip(&plan.symbols) {

@@ -5,7 +5,7 @@ mod market;
 mod order;
 
 use crate::runner::{Output, OutputArgs, Verdict, execute};
-use crate::{book, bypass, catch_up, codec, compare, engine, failover, jitter, journal, replay, restore};
+use crate::{book, bypass, catch_up, codec, compare, engine, failover, jitter, journal, replay, replicated, restore};
 use anyhow::Result;
 use args::{EchoArgs, OrderArgs, ReplayMarketArgs};
 use clap::{Args, Subcommand};
@@ -27,6 +27,8 @@ pub struct BenchArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum BenchCommand {
+    /// Measure order to acknowledgement through three nodes, against a baseline without logic
+    Replicated(replicated::ReplicatedArgs),
     /// Measure the latency and throughput of a running venue under OUCH load
     Order(Box<OrderArgs>),
     /// Measure an echo server under the same load, as a baseline
@@ -70,6 +72,7 @@ fn run_to(args: &BenchArgs, stdout: &mut dyn Write) -> Result<Verdict> {
         BenchCommand::Order(args) => order::order(args, out),
         BenchCommand::Echo(args) => order::echo(args, out),
         BenchCommand::ReplayMarket(args) => market::replay_market(args, out),
+        BenchCommand::Replicated(args) => out.report("replicated", &replicated::run(args)?),
         BenchCommand::Jitter(args) => out.report("jitter", &jitter::run(args)?),
         BenchCommand::Journal(args) => out.report("journal", &journal::run(args)?),
         BenchCommand::Failover(args) => out.report("failover", &failover::run(args)?),

@@ -11,7 +11,8 @@ use crate::load::baseline::BaselineReport;
 use crate::load::isolation::IsolationReport;
 use crate::load::report::LoadReport;
 use crate::load::sweep::SweepReport;
-use crate::measure::latency::Summary;
+use crate::measure::latency::{CurvePoint, Summary};
+use crate::measure::setting::Setting;
 use crate::runner::{Document, Report};
 use anyhow::Result;
 use chart::{Axis, Chart, Mark, Scale, Series};
@@ -34,27 +35,48 @@ pub trait Page: Report {
 /// The whole page.
 pub fn page(bench: &str, report: &impl Page) -> Result<String> {
     let runs = report.runs();
-    let title = escape(&report.title());
-    let mut out = format!(
-        "<!DOCTYPE html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"/>\
-         <title>{title}</title>\n<style>{STYLE}</style></head><body>\n<h1>{title}</h1>\n"
-    );
-    if let Some((_, run)) = runs.first() {
-        // Writing to a string cannot fail, here and below.
-        let _ = writeln!(out, "<pre>{}</pre>", escape(&run.setting.to_string()));
-    }
     let (over_time, of) = over_time(&runs);
     let histogram = histogram(&runs);
     let charts = [
-        ("Percentiles", "all runs", curve(&runs)),
+        ("Percentiles", "all runs", curve(runs.iter().map(|(name, run)| (name.as_str(), &run.curve[..])))),
         ("Latency over time", of.as_str(), over_time),
         ("Throughput against latency", "", throughput(report.throughput())),
         ("Histogram", of.as_str(), histogram),
     ];
+    render(&report.title(), report.setting(), charts.into(), &Document::new(bench, report).to_string())
+}
+
+/// The percentile curves of one comparison.
+#[derive(Debug)]
+pub struct Curves<'a> {
+    pub heading: &'a str,
+    pub venue: &'a [CurvePoint],
+    pub baseline: &'a [CurvePoint],
+}
+
+/// A page with one percentile chart for each comparison.
+pub fn percentile_page(bench: &str, title: &str, report: &impl Report, curves: &[Curves<'_>]) -> Result<String> {
+    let charts = curves
+        .iter()
+        .map(|it| (it.heading, "all rounds", curve([("venue", it.venue), ("baseline", it.baseline)].into_iter())));
+    render(title, report.setting(), charts.collect(), &Document::new(bench, report).to_string())
+}
+
+/// Each chart has a heading and a note.
+fn render(title: &str, setting: Option<&Setting>, charts: Vec<(&str, &str, Chart)>, text: &str) -> Result<String> {
+    let title = escape(title);
+    let mut out = format!(
+        "<!DOCTYPE html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"/>\
+         <title>{title}</title>\n<style>{STYLE}</style></head><body>\n<h1>{title}</h1>\n"
+    );
+    if let Some(setting) = setting {
+        // Writing to a string cannot fail, here and below.
+        let _ = writeln!(out, "<pre>{}</pre>", escape(&setting.to_string()));
+    }
     for (heading, note, chart) in charts {
         let _ = writeln!(out, "<h2>{heading}</h2>\n<p>{}</p>\n{}", escape(note), chart.svg()?);
     }
-    let _ = writeln!(out, "<h2>Report</h2>\n<pre>{}</pre>", escape(&Document::new(bench, report).to_string()));
+    let _ = writeln!(out, "<h2>Report</h2>\n<pre>{}</pre>", escape(text));
     out.push_str("</body></html>\n");
     Ok(out)
 }
@@ -91,11 +113,11 @@ fn percentile(one_in: f64) -> String {
     format!("{} %", ((1.0 - 1.0 / one_in) * 1e8).round() / 1e6)
 }
 
-fn curve(runs: &[(String, &LoadReport)]) -> Chart {
-    let series = runs.iter().map(|(name, run)| Series {
-        name: name.clone(),
+fn curve<'a>(curves: impl Iterator<Item = (&'a str, &'a [CurvePoint])>) -> Chart {
+    let series = curves.map(|(name, curve)| Series {
+        name: name.to_owned(),
         mark: Mark::Line,
-        points: run.curve.iter().map(|point| (point.one_in as f64, point.ns as f64)).collect(),
+        points: curve.iter().map(|point| (point.one_in as f64, point.ns as f64)).collect(),
     });
     Chart {
         x: Axis { label: "percentile", format: percentile },

@@ -198,10 +198,7 @@ fn write_one(prefix: &Path, name: &str, latency: &Latency) -> io::Result<PathBuf
 
 /// Why the figures are not valid.
 fn invalid(pace: Pace, counts: &Counts, all: &Summary, send_delay: &Summary) -> Vec<String> {
-    let mut why = Vec::new();
-    if all.count == 0 {
-        why.push("nothing was measured".to_owned());
-    }
+    let mut why = response_faults(counts, all.count);
     let is_open = matches!(pace, Pace::Rate { .. });
     // During a failover, requests wait for the cluster, not for the generator.
     if is_open && counts.failovers == 0 && send_delay.p99.saturating_mul(10) > all.p99 {
@@ -211,6 +208,12 @@ fn invalid(pace: Pace, counts: &Counts, all: &Summary, send_delay: &Summary) -> 
             send_delay.p99, all.p99
         ));
     }
+    why
+}
+
+/// The responses that were missing or unexpected in a run that measured `measured` requests.
+pub(crate) fn response_faults(counts: &Counts, measured: u64) -> Vec<String> {
+    let mut why = Vec::from_iter((measured == 0).then(|| "nothing was measured".to_owned()));
     for (count, what) in [
         (counts.timed_out, "requests got no response"),
         (counts.rejected, "requests were rejected"),

@@ -152,7 +152,12 @@ pub fn run(options: &LoadOptions) -> Result<LoadOutcome, LoadError> {
 
 /// Like `run`, with neighbours of the measured sessions.
 pub fn run_with_neighbours(options: &LoadOptions, neighbours: &NeighbourOptions) -> Result<LoadOutcome, LoadError> {
-    run_on(Clock::start(), options, neighbours, None)
+    run_on(Clock::start(), options, neighbours, None, &mut || {})
+}
+
+/// Like `run`, and calls `at_end` after the last measured response, before the resting orders are cancelled.
+pub fn run_marking_end(options: &LoadOptions, at_end: &mut dyn FnMut()) -> Result<LoadOutcome, LoadError> {
+    run_on(Clock::start(), options, &NeighbourOptions::default(), None, at_end)
 }
 
 /// Like `run`, on the caller's clock, and fills [`Recorder::trace`], for which it reserves `capacity` entries.
@@ -161,7 +166,7 @@ pub fn run_with_neighbours(options: &LoadOptions, neighbours: &NeighbourOptions)
 pub fn run_traced(options: &LoadOptions, clock: Clock, capacity: usize) -> Result<LoadOutcome, LoadError> {
     assert_eq!(options.logins.len(), 1, "a trace has one session");
     let trace = Some(Vec::with_capacity(capacity));
-    run_on(clock, options, &NeighbourOptions::default(), trace)
+    run_on(clock, options, &NeighbourOptions::default(), trace, &mut || {})
 }
 
 fn run_on(
@@ -169,6 +174,7 @@ fn run_on(
     options: &LoadOptions,
     neighbours: &NeighbourOptions,
     trace: Option<Vec<Completion>>,
+    at_end: &mut dyn FnMut(),
 ) -> Result<LoadOutcome, LoadError> {
     options.check()?;
     if !neighbours.is_empty() {
@@ -192,7 +198,7 @@ fn run_on(
     }
     let sampler = options.counters.as_deref().map(ServerSampler::start);
     load.server = sampler.transpose().map_err(LoadError::Counters)?;
-    load.run(options)?;
+    load.run(options, at_end)?;
     let server = load.server.take().map(ServerSampler::finish);
     let layout = format!("client {} · server {}", describe(options.core, options.idle), options.server_layout);
     let setting = Setting::new(driver_name, &options.policy, &layout);
@@ -245,7 +251,7 @@ impl Load {
         })
     }
 
-    fn run(&mut self, options: &LoadOptions) -> Result<(), LoadError> {
+    fn run(&mut self, options: &LoadOptions, at_end: &mut dyn FnMut()) -> Result<(), LoadError> {
         let start_ns = self.clock.now_ns() + LEAD_IN_NS;
         let from_ns = start_ns + nanos(options.warm_up);
         let to_ns = from_ns + nanos(options.duration);
@@ -257,6 +263,7 @@ impl Load {
         self.threads.sample_after().map_err(LoadError::Threads)?;
         self.own_threads.sample_after().map_err(LoadError::Threads)?;
         self.drain(options)?;
+        at_end();
         self.recorder.counts.timed_out = self.recorder.outstanding() as u64;
         let counts = self.recorder.counts;
         if counts.timed_out == 0 {

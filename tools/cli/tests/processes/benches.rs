@@ -83,6 +83,21 @@ fn failover_bench_keeps_the_clients_of_a_gateway_connected() {
     }
 }
 
+#[test]
+fn replicated_bench_measures_both_paths_and_their_stages() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
+    let html = temporary.path().join("report.html");
+    let one = ["replicated", "--small", "--policy", "replicated", "--rate", "200"];
+    let report = bench(&[&one[..], &SHORT, &["--html", html.to_str().expect("UTF-8")]].concat());
+    for path in ["direct", "gateway"] {
+        let case = &report["cases"][format!("replicated, {path}, 200/s")];
+        assert_eq!([&case["venue_per_s"], &case["baseline_per_s"]], [200, 200], "{report}");
+        assert!(case["percentiles"]["p50"]["stages_ns"]["commit"].as_u64() > Some(0), "{report}");
+        assert_eq!(case["percentiles"]["p99.9"]["validity"], "too_few_samples", "{report}");
+    }
+    assert_eq!(std::fs::read_to_string(html).expect("the page").matches("<svg ").count(), 2);
+}
+
 const SHORT: [&str; 4] = ["--duration", "200ms", "--rounds", "1"];
 
 #[test]

@@ -35,6 +35,9 @@ use std::sync::Arc;
 /// all of them from the log.
 const DAMAGED: &str = "damaged";
 
+/// So many sessions at a time buffer 128 KiB instead of 16 KiB before a write.
+const LONG_CHUNKS: usize = 16;
+
 /// Whether the next recovery rebuilds the stream files in the data directory, because an earlier one has met damage.
 pub fn is_marked_damaged<S: Storage>(data: &S) -> bool {
     let root = data.open_directory(STREAM_DIRECTORY);
@@ -103,7 +106,7 @@ impl<S: Storage> DayStreams<S> {
         Ok(Self {
             root,
             boot_id,
-            writer: StreamWriter::new(StreamOptions::default()),
+            writer: StreamWriter::new(StreamOptions { long_chunks: LONG_CHUNKS, ..StreamOptions::default() }),
             own_slots: Vec::new(),
             directory: None,
             day: StreamDay::default(),
@@ -195,14 +198,15 @@ impl<S: Storage> DayStreams<S> {
     /// Runs a write, and repeats it once if the day's directory was deleted.
     #[inline]
     fn write<T>(&mut self, write: impl Fn(&mut StreamWriter<S>) -> Result<T, StreamError>) -> Result<(), Fatal> {
-        let written = match write(&mut self.writer) {
+        // The result is matched in place: moving it stalls each append until its stores have reached the cache.
+        match &write(&mut self.writer) {
+            Ok(_) => Ok(()),
             Err(StreamError::Storage(StorageError::NotFound { .. })) => {
                 self.open_directory()?;
-                write(&mut self.writer)
+                write(&mut self.writer).map(drop).map_err(|e| stream_fatal(&e))
             }
-            written => written,
-        };
-        written.map(drop).map_err(|e| stream_fatal(&e))
+            Err(error) => Err(stream_fatal(error)),
+        }
     }
 
     /// Makes the day of `marks` the one that is written.

@@ -20,7 +20,9 @@ pub struct Window {
 
 impl Window {
     pub fn new(capacity: usize) -> Self {
-        Self { bytes: vec![0; capacity].into_boxed_slice(), first: 1, slots: VecDeque::with_capacity(capacity / 256) }
+        // Zeros would be mapped lazily, and the order path would take the page faults.
+        let bytes = vec![u8::MAX; capacity].into_boxed_slice();
+        Self { bytes, first: 1, slots: VecDeque::with_capacity(capacity / 256) }
     }
 
     /// Adds the next batch of the log. After a truncation, it replaces the old batch with this
@@ -97,6 +99,23 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "reads /proc about the real thread")]
+    fn minor_faults() -> u64 {
+        let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
+        stat.rsplit_once(") ").unwrap().1.split(' ').nth(7).unwrap().parse().unwrap()
+    }
+
+    /// Regression: during the first 16 MiB of log after a start, orders waited while the kernel zeroed the window's pages.
+    #[test]
+    fn is_prefaulted() {
+        const PAGES: u64 = 1024;
+        let mut window = Window::new(PAGES as usize * 4096);
+        let before = minor_faults();
+        (1..=PAGES).for_each(|index| window.push(index, &[1; 4096]));
+        let faults = minor_faults() - before;
+        assert!(faults < PAGES / 2, "{faults} page faults");
     }
 
     #[test]

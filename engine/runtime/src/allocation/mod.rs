@@ -3,7 +3,7 @@
 //! The count covers all threads, and shows that a running node does not allocate per order. Random
 //! access to a large table in 4 KiB pages mostly misses the TLB. Large blocks that are written at
 //! once are therefore packed into transparent huge pages, or into normal pages if the kernel has
-//! none. All other blocks, including zeroed ones, come from the system allocator.
+//! none. All other blocks, including those that `calloc` zeroes lazily, come from the system allocator.
 #![allow(unsafe_code)]
 
 mod arena;
@@ -26,6 +26,9 @@ const LARGE_MIN: usize = 128 << 10;
 /// Zeroed blocks of at least this size are advised as huge pages, because start-up takes one page
 /// fault per page that it touches.
 const ZEROED_MIN: usize = 8 << 20;
+
+/// The alignment of `calloc`. A zeroed block that needs more is written at once.
+const CALLOC_ALIGN: usize = 16;
 
 /// Cache colouring: each block starts at a different cache line of its first page. Otherwise,
 /// entries with the same index in different tables would compete for one L1 set.
@@ -115,9 +118,9 @@ fn free_large(pointer: *mut u8, size: usize) {
     }
 }
 
-// SAFETY: small, zeroed and over-aligned blocks go to the system allocator unchanged. A large block
-// is aligned to a cache line, has at least the requested size, and overlaps no other block until it
-// is freed.
+// SAFETY: small, lazily zeroed and over-aligned blocks go to the system allocator unchanged. A large
+// block is aligned to a cache line, has at least the requested size, and overlaps no other block
+// until it is freed.
 unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.fetch_add(1, Ordering::Relaxed);
@@ -140,6 +143,16 @@ unsafe impl GlobalAlloc for CountingAllocator {
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        // glibc does not reuse such a block for the next one of the same size, and keeps it resident.
+        if is_large(layout) && layout.align() > CALLOC_ALIGN {
+            // SAFETY: the caller upholds the same contract.
+            let pointer = unsafe { self.alloc(layout) };
+            if !pointer.is_null() {
+                // SAFETY: the block has this length.
+                unsafe { pointer.write_bytes(0, layout.size()) };
+            }
+            return pointer;
+        }
         ALLOCATIONS.fetch_add(1, Ordering::Relaxed);
         // SAFETY: as for `alloc`.
         let pointer = unsafe { System.alloc_zeroed(layout) };
@@ -267,6 +280,24 @@ mod tests {
             let zeroed = vec![0u8; 1 << 20];
             assert!(!is_in_arena(&zeroed));
             assert!(zeroed.iter().all(|&byte| byte == 0));
+        }
+    }
+
+    /// Regression: each password hash left its 19 MiB, aligned to a cache line, in glibc's heap. Eight logins
+    /// added 134 MiB to the resident set for good.
+    #[test]
+    fn aligned_zeroed_blocks_use_arena() {
+        let layout = Layout::from_size_align(1 << 20, LINE).expect("a layout");
+        for _ in 0..3 {
+            // SAFETY: the layout has a non-zero size.
+            let pointer = unsafe { std::alloc::alloc_zeroed(layout) };
+            assert!(is_ours(pointer, layout));
+            // SAFETY: the block is initialised, has this length, and has no other reference.
+            let bytes = unsafe { std::slice::from_raw_parts_mut(pointer, layout.size()) };
+            assert!(bytes.iter().all(|&byte| byte == 0));
+            bytes.fill(1);
+            // SAFETY: the block was allocated with this layout.
+            unsafe { std::alloc::dealloc(pointer, layout) };
         }
     }
 

@@ -13,7 +13,7 @@ fn packet(session: u32, number: u64) -> Vec<u8> {
 }
 
 fn small() -> StreamOptions {
-    StreamOptions { chunk_length: 4096, open_sessions_max: 2 }
+    StreamOptions { chunk_length: 4096, long_chunks: 0, open_sessions_max: 2 }
 }
 
 fn writer<S: Storage>(directory: &S, begin: Begin) -> StreamWriter<S> {
@@ -152,6 +152,53 @@ fn unflushed_packets_are_invisible_and_bounded() {
     append(&mut writer, 5, 5000);
     assert_eq!(writer.capacity(slot), before, "never grown");
     assert_eq!(writer.do_work().unwrap() + writer.do_work().unwrap(), 1);
+}
+
+fn writer_with_long_chunk<S: Storage>(directory: &S) -> StreamWriter<S> {
+    let mut writer = StreamWriter::new(StreamOptions { long_chunks: 1, ..small() });
+    writer.begin_day(directory.clone(), Begin::Fresh).unwrap();
+    writer
+}
+
+#[test]
+fn a_long_chunk_saves_writes_and_changes_no_file() {
+    let disks = [(); 2].map(|()| FaultyStorage::new(MemoryStorage::new(), Fault::Fail, 0));
+    for mut writer in [writer(&disks[0], Begin::Fresh), writer_with_long_chunk(&disks[1])] {
+        // The second stream can borrow the chunk only if the first has returned it.
+        for session in [3, 4] {
+            append(&mut writer, session, 5000);
+            writer.flush_all().unwrap();
+        }
+    }
+    for name in [stream_name(3), index_name(3), stream_name(4), index_name(4)] {
+        assert!(disks[0].inner().get(&name).unwrap() == disks[1].inner().get(&name).unwrap(), "{name}");
+    }
+    let [short, long] = disks.map(|disk| disk.operation_count());
+    assert!(long * 4 < short, "{long} against {short} operations");
+}
+
+#[test]
+fn a_long_chunk_survives_a_failed_write() {
+    let mut failures = 0;
+    for operation in 2..40 {
+        let directory = FaultyStorage::new(MemoryStorage::new(), Fault::NoSpace, operation);
+        let mut writer = writer_with_long_chunk(&directory);
+        // Two streams compete for the chunk.
+        for (number, session) in (1..=1500).flat_map(|number| [(number, 3), (number, 4)]) {
+            let slot = writer.add_session(session).unwrap();
+            while writer.append(slot, number, &packet(session, number)).is_err() {
+                failures += 1;
+                assert!(failures < 40, "each fault fires once");
+            }
+        }
+        writer.flush_all().unwrap();
+        for session in [3, 4] {
+            let mut reader = live(&writer, &directory, session);
+            assert_eq!(read_all(&mut reader, session, 1), 1500, "{operation}");
+            assert_eq!(read_all(&mut reader, session, 700), 1500, "{operation}");
+        }
+    }
+    assert!(failures >= 30, "{failures}");
 }
 
 #[test]
@@ -400,7 +447,7 @@ fn failures_are_reported_and_nothing_unwritten_is_published() {
 fn a_thousand_sessions_with_few_open_files() {
     let directory = tempfile::tempdir().unwrap();
     let storage = DirectStorage::open(directory.path()).unwrap();
-    let options = StreamOptions { chunk_length: 4096, open_sessions_max: 16 };
+    let options = StreamOptions { open_sessions_max: 16, ..small() };
     let mut writer = StreamWriter::new(options);
     writer.begin_day(storage.clone(), Begin::Fresh).unwrap();
     for session in 1..=1000 {

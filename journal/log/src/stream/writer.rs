@@ -11,18 +11,24 @@ use crate::storage::{Storage, StorageError, StorageFile, WriteMode};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// Limits of a [`StreamWriter`]. All memory is allocated when a session is added.
+/// A long chunk has the length of this many ordinary ones. Per byte, a buffered write of 128 KiB costs half as much as one of 16 KiB.
+const LONG_CHUNK_FACTOR: usize = 8;
+
+/// Limits of a [`StreamWriter`]. All memory is allocated when it is created or a session is added.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StreamOptions {
     /// Bytes buffered per session before they are written; at least a packet.
     pub chunk_length: usize,
+    /// The number of long chunks. A stream whose own chunk is full borrows one until its next write, so busy streams
+    /// make fewer writes, and the memory per session stays small.
+    pub long_chunks: usize,
     /// The number of sessions whose files stay open (two descriptors each).
     pub open_sessions_max: usize,
 }
 
 impl Default for StreamOptions {
     fn default() -> Self {
-        Self { chunk_length: 16 << 10, open_sessions_max: 128 }
+        Self { chunk_length: 16 << 10, long_chunks: 0, open_sessions_max: 128 }
     }
 }
 
@@ -49,6 +55,25 @@ pub enum Appended {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct StreamSlot(usize);
 
+/// Whole packets that are not yet in the file, and their index entries. Neither grows beyond its first capacity.
+#[derive(Debug)]
+struct Chunk {
+    packets: Vec<u8>,
+    entries: Vec<u8>,
+}
+
+impl Chunk {
+    fn new(length: usize) -> Self {
+        let entries = length / (3 * STREAM_INDEX_INTERVAL as usize) + 1;
+        Self { packets: Vec::with_capacity(length), entries: Vec::with_capacity(entries * INDEX_ENTRY_LENGTH as usize) }
+    }
+
+    fn clear(&mut self) {
+        self.packets.clear();
+        self.entries.clear();
+    }
+}
+
 #[derive(Debug)]
 struct Stream<F> {
     session: u32,
@@ -60,10 +85,9 @@ struct Stream<F> {
     count: u64,
     /// The checksum of these packets.
     sum: u32,
-    /// Whole packets not yet in the file. Never grows beyond its first capacity.
-    chunk: Vec<u8>,
-    /// Index entries of the packets in `chunk`.
-    entries: Vec<u8>,
+    chunk: Chunk,
+    /// The stream's own chunk, empty, while `chunk` is a borrowed one.
+    own_chunk: Option<Chunk>,
     files: Option<StreamFiles<F>>,
     /// Whether the stream is in the writer's `unwritten`.
     is_queued: bool,
@@ -89,6 +113,8 @@ pub struct StreamWriter<S: Storage> {
     close_hand: usize,
     /// Streams that have unwritten packets, each once, so that a flush need not search all streams.
     unwritten: VecDeque<usize>,
+    /// The long chunks that no stream has borrowed.
+    long_chunks: Vec<Chunk>,
 }
 
 impl<S: Storage> StreamWriter<S> {
@@ -98,7 +124,9 @@ impl<S: Storage> StreamWriter<S> {
         let options = StreamOptions {
             chunk_length: options.chunk_length.max(STREAM_PACKET_LENGTH_MAX),
             open_sessions_max: options.open_sessions_max.max(1),
+            ..options
         };
+        let long_length = options.chunk_length * LONG_CHUNK_FACTOR;
         Self {
             options,
             day: None,
@@ -112,6 +140,7 @@ impl<S: Storage> StreamWriter<S> {
             files_version: 0,
             close_hand: 0,
             unwritten: VecDeque::new(),
+            long_chunks: (0..options.long_chunks).map(|_| Chunk::new(long_length)).collect(),
         }
     }
 
@@ -170,15 +199,14 @@ impl<S: Storage> StreamWriter<S> {
         };
         let (slot, written) = (StreamSlot(self.streams.len()), stored.written());
         self.sum = self.sum.wrapping_add(stored.sum);
-        let entries = self.options.chunk_length / (3 * STREAM_INDEX_INTERVAL as usize) + 1;
         self.streams.push(Stream {
             session,
             before: self.begun.get(session).before,
             written,
             count: stored.count,
             sum: stored.sum,
-            chunk: Vec::with_capacity(self.options.chunk_length),
-            entries: Vec::with_capacity(entries * INDEX_ENTRY_LENGTH as usize),
+            chunk: Chunk::new(self.options.chunk_length),
+            own_chunk: None,
             files: None,
             is_queued: false,
         });
@@ -265,8 +293,8 @@ impl<S: Storage> StreamWriter<S> {
                 number: stream.before + number,
             });
         }
-        if stream.chunk.len() + packet.len() + CHECKSUM_LENGTH > self.options.chunk_length {
-            self.flush(slot)?;
+        if stream.chunk.packets.len() + packet.len() + CHECKSUM_LENGTH > stream.chunk.packets.capacity() {
+            self.handle_full_chunk(slot)?;
         }
         let Some(stream) = self.streams.get_mut(slot.0) else {
             return Err(StreamError::NoDay);
@@ -274,14 +302,14 @@ impl<S: Storage> StreamWriter<S> {
         if stream.count.is_multiple_of(STREAM_INDEX_INTERVAL) {
             let before = Prefix {
                 count: stream.count,
-                bytes: stream.written.bytes + stream.chunk.len() as u64,
+                bytes: stream.written.bytes + stream.chunk.packets.len() as u64,
                 sum: stream.sum,
             };
-            stream.entries.extend(before.index_entry(session));
+            stream.chunk.entries.extend(before.index_entry(session));
         }
-        stream.chunk.extend_from_slice(packet);
+        stream.chunk.packets.extend_from_slice(packet);
         let checksum = checksum(session, number, packet);
-        stream.chunk.extend_from_slice(&checksum);
+        stream.chunk.packets.extend_from_slice(&checksum);
         stream.count = number;
         stream.sum = stream.sum.wrapping_add(summand(checksum));
         self.sum = self.sum.wrapping_add(summand(checksum));
@@ -292,12 +320,28 @@ impl<S: Storage> StreamWriter<S> {
         Ok(Appended::New)
     }
 
+    /// Makes space for a packet: moves the buffered ones to a long chunk if possible, and otherwise writes them.
+    #[cold]
+    fn handle_full_chunk(&mut self, slot: StreamSlot) -> Result<(), StreamError> {
+        let stream = &mut self.streams[slot.0];
+        if stream.own_chunk.is_none()
+            && let Some(mut long) = self.long_chunks.pop()
+        {
+            long.packets.extend_from_slice(&stream.chunk.packets);
+            long.entries.extend_from_slice(&stream.chunk.entries);
+            stream.chunk.clear();
+            stream.own_chunk = Some(std::mem::replace(&mut stream.chunk, long));
+            return Ok(());
+        }
+        self.flush(slot)
+    }
+
     /// Writes the buffered packets of one stream.
     pub fn flush(&mut self, slot: StreamSlot) -> Result<(), StreamError> {
         let Some(stream) = self.streams.get(slot.0) else {
             return Err(StreamError::NoDay);
         };
-        if stream.chunk.is_empty() {
+        if stream.chunk.packets.is_empty() {
             return Ok(());
         }
         self.open_files(slot.0)?;
@@ -305,15 +349,17 @@ impl<S: Storage> StreamWriter<S> {
         let Some(files) = &stream.files else {
             return Err(StreamError::NoDay);
         };
-        files.stream.write_at(stream.written.bytes, &stream.chunk)?;
-        if !stream.entries.is_empty() {
+        files.stream.write_at(stream.written.bytes, &stream.chunk.packets)?;
+        if !stream.chunk.entries.is_empty() {
             let entry = stream.written.count.div_ceil(STREAM_INDEX_INTERVAL);
-            files.index.write_at(entry * INDEX_ENTRY_LENGTH, &stream.entries)?;
+            files.index.write_at(entry * INDEX_ENTRY_LENGTH, &stream.chunk.entries)?;
         }
-        let bytes = stream.written.bytes + stream.chunk.len() as u64;
+        let bytes = stream.written.bytes + stream.chunk.packets.len() as u64;
         stream.written = Written { count: stream.count, bytes };
         stream.chunk.clear();
-        stream.entries.clear();
+        if let Some(own) = stream.own_chunk.take() {
+            self.long_chunks.push(std::mem::replace(&mut stream.chunk, own));
+        }
         self.progress.publish(stream.session, stream.written);
         Ok(())
     }
@@ -322,7 +368,7 @@ impl<S: Storage> StreamWriter<S> {
     /// any.
     pub fn do_work(&mut self) -> Result<usize, StreamError> {
         while let Some(&slot) = self.unwritten.front() {
-            let holds_packets = !self.streams[slot].chunk.is_empty();
+            let holds_packets = !self.streams[slot].chunk.packets.is_empty();
             if holds_packets {
                 // After an error the stream stays in the queue, so that the next flush writes it.
                 self.flush(StreamSlot(slot))?;
@@ -369,7 +415,7 @@ impl<S: Storage> StreamWriter<S> {
     #[cfg(test)]
     pub(super) fn capacity(&self, slot: StreamSlot) -> (usize, usize) {
         let stream = &self.streams[slot.0];
-        (stream.chunk.capacity(), stream.entries.capacity())
+        (stream.chunk.packets.capacity(), stream.chunk.entries.capacity())
     }
 
     fn open_files(&mut self, slot: usize) -> Result<(), StreamError> {

@@ -70,6 +70,9 @@ fn venue_for(steps: &[Step], mix: Mix, new: impl Fn((u32, u32), u16) -> Pair) ->
     if steps[3].pick.is_multiple_of(2) {
         pair.send(&continuous_calendar()).unwrap();
     }
+    if steps[4].pick.is_multiple_of(2) {
+        pair.send(&activate("reject_reasons", 1)).unwrap();
+    }
     pair
 }
 
@@ -278,8 +281,8 @@ fn compare(mix: Mix) {
         mix != Mix::All || coverage.contracts.iter().all(enough),
         "too few expiries, settlements or reused locates"
     );
-    // The oracle has no order rules; `order_rules.rs` tests them.
-    let has_oracle = |(feature, _): &(&Feature, _)| !matches!(feature.name, "rules" | "order_rule");
+    // The oracle has no order rules; `order_rules.rs` tests them. Only the feed reads `market_status`.
+    let has_oracle = |(feature, _): &(&Feature, _)| !matches!(feature.name, "rules" | "order_rule" | "market_status");
     let changed = REGISTRY.iter().zip(&coverage.changed).filter(has_oracle).map(|(_, count)| count);
     assert!(
         mix != Mix::All || changed.chain(&coverage.changed_while).all(enough),

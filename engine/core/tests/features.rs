@@ -563,6 +563,8 @@ fn released_features_never_change() {
         "11 work_max: N 1 to 1000000, 10000 without it; V00 0.1.0",
         "12 rules: F 0 to 1, 0 without it; V00 0.2.0",
         "13 order_rule: N 0 to 4294967295, 0 without it, needs 12; V00 0.2.0",
+        "14 reject_reasons: F 0 to 1, 0 without it; V00 0.2.0",
+        "15 market_status: F 0 to 1, 0 without it; V00 0.2.0",
     ];
     let entry = |feature: &Feature| {
         let body = feature.activation(feature.default);

@@ -130,6 +130,10 @@ fn requests_of_an_unknown_kind_are_rejected_by_their_number() {
         newer.push(&bytes);
     });
     assert_eq!(send(&newer), ["2: rejected #9 0x0F"]);
+    let later = of_kind(40, command(1, 1, cancel(6, 0)));
     let command = close_day().option(PartTag::OPERATOR_REQUEST, 7u64.to_le_bytes());
     assert_eq!(send(&of_kind(4_000, command)), ["-: operator's request 7: Some(UnknownKind)"]);
+    driver.send(&[activate("reject_reasons", 1)]);
+    let output = driver.try_apply(BatchKind::Commands, &later).unwrap();
+    assert_eq!(lines(&output), ["1: rejected #6 0x103"]);
 }

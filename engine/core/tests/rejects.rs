@@ -309,6 +309,12 @@ fn full_ladder_accepts_orders_at_existing_prices() {
     // The original shares its level with another order: no level is freed for the new price.
     let output = driver.send(&[command(1, 1, replace(3, 4, 10, 10_005))]);
     assert_eq!(output[0].to_string(), "1: rejected #4 0x0F");
+    let mut detailed = driver.copy();
+    detailed.send(&[activate("reject_reasons", 1)]);
+    let output = detailed.send(&[at(5, 10_005), command(1, 1, replace(3, 6, 10, 10_005))]);
+    assert_eq!(lines(&output), ["1: rejected #5 0x112", "1: rejected #6 0x112"]);
+    detailed.send(&[revert("reject_reasons")]);
+    assert_eq!(outcome(&mut detailed, &at(7, 10_005)), Some(RejectReason::Other));
     // It is alone on its level, so the replacement frees that level.
     driver.send(&[command(1, 1, cancel(1, 0))]);
     let output = driver.send(&[command(1, 1, replace(3, 5, 10, 10_005))]);

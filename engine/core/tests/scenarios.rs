@@ -4,6 +4,7 @@
 //! `LOCKSTEP_SCENARIO` selects the scenarios whose title or file name contains it.
 
 use crate::common::scenario::{Scenario, run, scenarios};
+use lockstep_record::event::RejectReason;
 use std::path::PathBuf;
 
 /// Minimum number of scenarios. A run that finds fewer is reading the wrong directory.
@@ -51,6 +52,26 @@ fn all_scenarios_pass() {
     }
     println!("{ran} scenarios of {}", all.len());
     assert!(wrong.is_empty(), "{} of {ran} fail:\n{}", wrong.len(), wrong.join("\n"));
+}
+
+/// A client of a venue that has not activated `reject_reasons` must see what release 0.1.0 sent.
+#[test]
+fn detailed_reasons_are_other_without_their_feature() {
+    let mut text = std::fs::read_to_string(directory().join("reject-reasons.txt")).unwrap();
+    text = text.replace("operator activate reject_reasons 1\n> -: feature 14: 0 -> 1 A\n", "");
+    let mut absent = Vec::new();
+    for &reason in RejectReason::ALL.iter().filter(|reason| reason.is_detailed()) {
+        let code = format!("0x{:X}", reason as u16);
+        if !text.contains(&code) {
+            absent.push(reason);
+        }
+        text = text.replace(&code, "0x0F");
+    }
+    // These need more than a script: `log.rs`, `rejects.rs` and `sweep.rs` test them with and without the feature.
+    assert_eq!(absent, [RejectReason::UnknownRequest, RejectReason::BookFull, RejectReason::TooManyMassCancels]);
+    for scenario in scenarios(&text).unwrap() {
+        run(&scenario).unwrap_or_else(|error| panic!("{}: {error}", scenario.title));
+    }
 }
 
 /// Changes, removes or repeats any single expected line. The scenario must then fail.

@@ -110,6 +110,10 @@ fn a_ninth_mass_cancel_at_the_same_time_is_rejected() {
     let after = (2..=2_000).map(|at| command(1, 1, enter(MANY + at, b'S', 1, 10_000)));
     driver.send(&after.collect::<Vec<_>>());
     let cancels: Vec<Command> = (2_001..=2_020).map(|at| mass_cancel(MANY + at).option(PartTag::SIDE, "B")).collect();
+    let mut detailed = driver.copy();
+    detailed.send(&[activate("reject_reasons", 1)]);
+    let output = lines(&detailed.send(&cancels));
+    assert!(output.iter().any(|line| line.contains("rejected") && line.contains("0x114")), "{output:?}");
     let output = lines(&driver.send(&cancels));
     assert!(output.iter().any(|line| line.contains("rejected") && line.contains("0x0F")), "{output:?}");
     idle(&mut driver);

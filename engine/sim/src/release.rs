@@ -32,7 +32,7 @@ impl Installed {
     }
 }
 
-/// The current release or one of the five before it.
+/// The current release or one of the seven before it.
 pub fn some_release(random: &mut Random) -> u32 {
-    CURRENT - random.below(6) as u32
+    CURRENT - random.below(8) as u32
 }

@@ -3,7 +3,7 @@
 //! `LOCKSTEP_PASSWORD=… cargo run --example market_maker ALFA01 AAPL 127.0.0.1:9001 127.0.0.1:9100`
 
 use lockstep_client::feed::{Book, Subscriber, Subscription};
-use lockstep_client::{Cause, Change, Login, NewOrder, Price, Side, Traders, request};
+use lockstep_client::{Cause, Change, Login, NewOrder, Price, RejectReason, Side, Traders, request};
 use std::{env, error::Error, net::SocketAddr, time::Duration};
 
 const FIRST_PRICE_TICKS: i64 = 10_000;
@@ -38,7 +38,10 @@ pub fn run(login: Login, name: &str, venue: SocketAddr, feed: SocketAddr) -> Out
                 position += sign(order.side) * i64::from(by);
                 println!("position {position}");
             }
-            Change::Refused { reason, .. } => eprintln!("quote refused: {reason:04X?}"),
+            Change::Refused { reason, .. } => {
+                let text = reason.and_then(RejectReason::from_code).map_or("unknown reason", RejectReason::text);
+                eprintln!("quote refused: {text} ({reason:04X?})");
+            }
             _ => {}
         })?;
         let mut quotes = Vec::new();

@@ -37,6 +37,7 @@ mod traders;
 pub use client::{Client, Listener, SESSIONS_MAX, SendError};
 pub use clock::{Clock, TimeSource};
 pub use history::{Receipt, StreamError, StreamHistory};
+pub use lockstep_record::event::RejectReason;
 pub use lockstep_record::{Price, Side};
 pub use lockstep_wire::soup::Login;
 pub use orders::{Cause, Change, Order, OrderId, OrderStateError, Orders, Tally};

@@ -113,7 +113,7 @@ pub enum Change {
     Refused {
         /// The id in the request.
         id: OrderId,
-        /// The OUCH reject code; `None` if the order was accepted as dead.
+        /// The code of a [`RejectReason`](crate::RejectReason); `None` if the order was accepted as dead.
         reason: Option<u16>,
     },
     /// The table was emptied, because messages were skipped. `Opened` follows for each live order.

@@ -49,7 +49,7 @@ async def main(user: str, name: str, first_price: str, nodes: str = "127.0.0.1:9
                     print(f"{event.order.side} {event.quantity:f} at {event.price:f}, position {position:f}", flush=True)
                     quote()
                 elif event.kind == "rejected":
-                    print(f"order {event.ref} rejected: {event.reason}", flush=True)
+                    print(f"order {event.ref} rejected: {event.reject_text} ({event.reason})", flush=True)
 
 
 if __name__ == "__main__":

@@ -8,6 +8,7 @@ use crate::book;
 use crate::book::pool::lane;
 use crate::book::prefetcher::{Bucket, RING, STEP};
 use crate::state::machine::StateMachine;
+use crate::state::ouch::side;
 use crate::state::session::owner;
 use crate::table::NONE;
 use core::hint::select_unpredictable;
@@ -219,7 +220,7 @@ impl StateMachine {
             bucket: self.warm_owner(peek.session, peek.number),
             symbol: self.instruments.symbols.warm(peek.symbol),
             session: peek.session,
-            side: select_unpredictable(peek.side == b'B', Side::Buy, Side::Sell),
+            side: select_unpredictable(peek.side == side::BUY, Side::Buy, Side::Sell),
             price: peek.price,
             ..UNRESOLVED
         }

@@ -230,7 +230,7 @@ impl StateMachine {
         if let Some(number) = record.user_ref_num()
             && self.consume_number(session, number, &options)
         {
-            self.reject_request(session, number, &options, RejectReason::Other, out);
+            self.reject_request(session, number, &options, RejectReason::UnknownRequest, out);
         }
         Ok(())
     }

@@ -4,6 +4,7 @@ use super::Walk;
 use crate::book::pool::Order;
 use crate::state::extension::Extension;
 use crate::state::order::{Detail, PackedOptions};
+use crate::state::ouch::tif;
 use crate::state::peg::{Peg, PegKind};
 use crate::state::stop::{Trigger, Waiting};
 use lockstep_record::Timestamp;
@@ -54,7 +55,7 @@ pub(super) fn walk_order(walk: &mut impl Walk, order: &mut Order, detail: &mut D
     walk.u8(cross_type);
     let (mut codes, mut expire_time) = (options.codes(), options.expire_time());
     walk.bytes(&mut codes);
-    if *time_in_force == b'6' {
+    if *time_in_force == tif::GTD {
         walk.u64(&mut deadline.0);
         walk.u32(&mut expire_time);
     }

@@ -48,6 +48,8 @@ pub(super) fn walk_features(walk: &mut impl Walk, features: &mut Features) {
         work_max: _,
         rules: _,
         order_rule: _,
+        reject_reasons: _,
+        market_status: _,
         #[cfg(feature = "future")]
             orders_max: _,
         fast_quantity_max: _, // calculated

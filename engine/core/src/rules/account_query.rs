@@ -10,6 +10,7 @@ use crate::rules::entry::echo_of;
 use crate::rules::options::{ECHO_LENGTH_MAX, Options};
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
+use crate::state::ouch::flag;
 use crate::state::session::{owner, owner_ref, owner_session};
 use crate::state::sweep::{RESTATEMENTS_MAX, Restatement};
 use crate::table::NONE;
@@ -36,7 +37,7 @@ impl StateMachine {
         }
         let asked = parts.find(PartTag::CANCEL_ONLY_UNTIL);
         let until = (asked.and_then(|part| part.u64())).map(|_| self.cancel_only_until().map_or(0, |until| until.0));
-        if parts.find(PartTag::OPEN_ORDERS).and_then(|part| part.u8()) != Some(b'Y') {
+        if parts.find(PartTag::OPEN_ORDERS).and_then(|part| part.u8()) != Some(flag::YES) {
             return self.respond_to_query(owner, None, until, out);
         }
         if !self.may_restate(session, out.timestamp) {

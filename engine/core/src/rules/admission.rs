@@ -7,11 +7,14 @@ use crate::book::Limit;
 use crate::book::pool::lane;
 use crate::book::uncross::market_tick;
 use crate::rules::options::{Options, StopKind};
-use crate::rules::withdrawal::PROFESSIONAL;
+use crate::rules::reject::cold;
 use crate::state::book_kind::BookKind;
 use crate::state::features::Features;
 use crate::state::instrument::Instrument;
 use crate::state::machine::StateMachine;
+use crate::state::ouch::{
+    BLANK, capacity, cross, customer, display, flag, post_only, price_type, self_trade, side, tif,
+};
 use crate::state::registry::DISPLAYS_MAX;
 use crate::state::trading_state::TradingState;
 use core::hint::select_unpredictable;
@@ -90,8 +93,8 @@ impl StateMachine {
         options: &Options,
     ) -> Result<Admitted, RejectReason> {
         let instrument = self.instruments.get(id);
-        let buys = request.side == b'B';
-        if !(buys | matches!(request.side, b'S' | b'T' | b'E')) {
+        let buys = request.side == side::BUY;
+        if !(buys | matches!(request.side, side::SELL | side::SELL_SHORT | side::SELL_SHORT_EXEMPT)) {
             return Err(RejectReason::InvalidSide);
         }
         // There is no branch on the side, because it would be unpredictable.
@@ -102,28 +105,28 @@ impl StateMachine {
         if !in_range || (lot != 1 && !request.quantity.is_multiple_of(lot)) {
             return Err(RejectReason::InvalidQuantity);
         }
-        let immediate = request.time_in_force == b'3';
+        let immediate = request.time_in_force == tif::IOC;
         if immediate && instrument.state.accumulates() {
-            return Err(RejectReason::Other);
+            return Err(cold(RejectReason::IocNotAllowed));
         }
-        let deadline = self.deadline_of(request, options).ok_or(RejectReason::Other)?;
-        if !matches!(request.capacity, b'A' | b'P' | b'R' | b'O') {
-            return Err(RejectReason::Other);
+        let deadline = self.deadline_of(request, options).ok_or_else(|| why_no_deadline(request.time_in_force))?;
+        if !matches!(request.capacity, capacity::AGENCY | capacity::PRINCIPAL | capacity::RISKLESS | capacity::OTHER) {
+            return Err(cold(RejectReason::InvalidCapacity));
         }
-        if request.cross_type != b'N' && !may_cross(instrument.state, request, options) {
+        if request.cross_type != cross::CONTINUOUS && !may_cross(instrument.state, request, options) {
             return Err(RejectReason::InvalidCrossOrder);
         }
-        if !matches!(request.display, b'Y' | b'A' | b'N') {
+        if !matches!(request.display, display::VISIBLE | display::ATTRIBUTABLE | display::HIDDEN) {
             return Err(RejectReason::InvalidDisplay);
         }
-        if request.intermarket_sweep != b'N' || options.any() {
+        if request.intermarket_sweep != flag::NO || options.any() {
             self.check_options(instrument, request, options)?;
         }
         let (limit, tick) = self.check_price(instrument, request, options)?;
         let stop = options.any() && self.check_stop(instrument, request, options)?;
-        let continuous = instrument.state == TradingState::Trading && request.cross_type == b'N';
+        let continuous = instrument.state == TradingState::Trading && request.cross_type == cross::CONTINUOUS;
         let (rests_at, book) = if continuous {
-            let plain = !stop && options.price_type == b'L';
+            let plain = !stop && options.price_type == price_type::LIMIT;
             let breaks = |tick| plain && self.breaks_collar(id, side, tick);
             if instrument.collared && tick.is_some_and(breaks) {
                 return Err(RejectReason::InvalidPrice);
@@ -138,15 +141,15 @@ impl StateMachine {
             side,
             limit,
             rests_at,
-            hidden: request.display == b'N',
+            hidden: request.display == display::HIDDEN,
             book,
             takes: continuous,
-            post_only: options.post_only == b'P',
+            post_only: options.post_only == post_only::YES,
             deadline,
             max_floor: options.max_floor,
             random_reserves: options.random_reserves,
             stop,
-            peg: options.price_type != b'L',
+            peg: options.price_type != price_type::LIMIT,
         })
     }
 
@@ -156,12 +159,12 @@ impl StateMachine {
     #[inline(always)]
     fn deadline_of(&self, request: &OrderRequest, options: &Options) -> Option<Timestamp> {
         match request.time_in_force {
-            b'0' | b'1' | b'3' if !options.any() => Some(Timestamp(0)),
-            b'0' | b'1' | b'3' => {
+            tif::DAY | tif::GTC | tif::IOC if !options.any() => Some(Timestamp(0)),
+            tif::DAY | tif::GTC | tif::IOC => {
                 let none = options.expire_time == 0 && options.expire_date_time == 0;
                 none.then_some(Timestamp(0))
             }
-            b'6' => self.good_till(request, options),
+            tif::GTD => self.good_till(request, options),
             _ => None,
         }
     }
@@ -191,8 +194,8 @@ impl StateMachine {
         let id = Locate(instrument.book.id);
         let floor = options.max_floor;
         let market = Price(request.price).is_market();
-        let auction = request.cross_type != b'N';
-        let plain = request.time_in_force == b'3' || request.display == b'N' || market || auction;
+        let auction = request.cross_type != cross::CONTINUOUS;
+        let plain = request.time_in_force == tif::IOC || request.display == display::HIDDEN || market || auction;
         let random = options.random_reserves;
         // The largest total quantity that `displays_max` refreshes of the smallest size can cover.
         let shown = u64::from(floor.saturating_sub(random)) * self.value_at(DISPLAYS_MAX, id);
@@ -206,14 +209,14 @@ impl StateMachine {
         if options.has(PartTag::ROUTE) {
             return Err(RejectReason::RoutingNotAllowed);
         }
-        if request.intermarket_sweep != b'N' {
+        if request.intermarket_sweep != flag::NO {
             return Err(RejectReason::IsoNotAllowed);
         }
-        if options.post_only == b'P' && (request.time_in_force == b'3' || auction) {
-            return Err(RejectReason::Other);
+        if options.post_only == post_only::YES && (request.time_in_force == tif::IOC || auction) {
+            return Err(cold(RejectReason::InvalidPostOnly));
         }
         let min = options.min_quantity;
-        let immediate = request.time_in_force == b'3';
+        let immediate = request.time_in_force == tif::IOC;
         if min != 0 && (!immediate || min > request.quantity || !min.is_multiple_of(lot)) {
             return Err(RejectReason::InvalidMinQuantity);
         }
@@ -245,7 +248,7 @@ impl StateMachine {
         let height = instrument.grid().height(request.price);
         if height > self.features.fast_price_max {
             let scale = self.directory.get(Locate(instrument.book.id)).data.scale;
-            if Price(request.price).means_market(scale) && options.post_only != b'P' {
+            if Price(request.price).means_market(scale) && options.post_only != post_only::YES {
                 return Ok((Limit::Market, None));
             }
             if !self.is_valid_price(instrument, request.price) {
@@ -263,11 +266,21 @@ impl StateMachine {
     }
 }
 
+/// The reject reason of an order for which `deadline_of` has no result.
+#[cold]
+#[inline(never)]
+fn why_no_deadline(time_in_force: u8) -> RejectReason {
+    match time_in_force {
+        tif::DAY | tif::GTC | tif::IOC | tif::GTD => RejectReason::InvalidExpiry,
+        _ => RejectReason::InvalidTimeInForce,
+    }
+}
+
 /// Returns whether the trading state accepts this cross type.
 #[cold]
 fn may_cross(state: TradingState, request: &OrderRequest, options: &Options) -> bool {
     let waits = options.stop_kind() != Some(StopKind::None);
-    let plain = request.time_in_force == b'0' && !waits;
+    let plain = request.time_in_force == tif::DAY && !waits;
     plain && (request.replaces || state.takes_cross_type(request.cross_type))
 }
 
@@ -275,8 +288,8 @@ fn may_cross(state: TradingState, request: &OrderRequest, options: &Options) -> 
 #[cold]
 fn auction_book(state: TradingState, request: &OrderRequest, limit: Limit) -> BookKind {
     match request.cross_type {
-        b'C' => BookKind::Close,
-        b'O' | b'H' => BookKind::Call,
+        cross::CLOSING => BookKind::Close,
+        cross::OPENING | cross::HALT => BookKind::Call,
         _ if limit != Limit::Market => BookKind::Continuous,
         _ if state == TradingState::ClosingAuction => BookKind::Close,
         _ => BookKind::Call,
@@ -289,17 +302,23 @@ impl Options {
     pub(crate) fn unsupported(&self, features: &Features) -> bool {
         self.any()
             && (self.discretion_price != 0
-                || self.discretion_price_type != b'L'
+                || self.discretion_price_type != price_type::LIMIT
                 || self.discretion_peg_offset != 0
-                || !matches!(self.post_only, b'P' | b'N')
-                || !matches!(self.self_trade_prevention, 0 | b'N' | b'O' | b'B' | b'D')
+                || !matches!(self.post_only, post_only::YES | post_only::NO)
+                || !matches!(
+                    self.self_trade_prevention,
+                    0 | self_trade::CANCEL_NEWEST
+                        | self_trade::CANCEL_OLDEST
+                        | self_trade::CANCEL_BOTH
+                        | self_trade::DECREMENT
+                )
                 || (self.has(PartTag::SELF_TRADE_PREVENTION) && self.self_trade_prevention == 0)
-                || self.handle_inst != b' '
-                || !(matches!(self.customer_type, b'R' | b'N' | b' ')
-                    || (self.customer_type == PROFESSIONAL && features.professional_customers))
-                || !matches!(self.trade_now, b'Y' | b'N' | b' ')
-                || !matches!(self.shares_located, b'Y' | b'N')
-                || !matches!(self.attributed, b'Y' | b'N')
+                || self.handle_inst != BLANK
+                || !(matches!(self.customer_type, customer::RETAIL | customer::NOT_RETAIL | BLANK)
+                    || (self.customer_type == customer::PROFESSIONAL && features.professional_customers))
+                || !matches!(self.trade_now, flag::YES | flag::NO | BLANK)
+                || !matches!(self.shares_located, flag::YES | flag::NO)
+                || !matches!(self.attributed, flag::YES | flag::NO)
                 || self.stop_kind().is_none())
     }
 }

@@ -10,6 +10,7 @@ use crate::rules::outbox::Outbox;
 use crate::state::book_kind::BookKind;
 use crate::state::extension::Draw;
 use crate::state::machine::StateMachine;
+use crate::state::ouch::imbalance;
 use crate::state::price::OptionalPrice;
 use crate::state::risk::trade::{Trade, TradeSide};
 use crate::state::session::{owner_ref, owner_session};
@@ -51,12 +52,12 @@ impl StateMachine {
         let instrument = self.instruments.get(id);
         let equilibrium = self.equilibrium(id, instrument.state);
         let (price, quantity, imbalance, side) = match equilibrium {
-            None => (0, 0, 0, b'N'),
+            None => (0, 0, 0, imbalance::NONE),
             Some(e) => {
                 let side = match e.surplus {
-                    None => b'N',
-                    Some(Side::Buy) => b'B',
-                    Some(Side::Sell) => b'S',
+                    None => imbalance::NONE,
+                    Some(Side::Buy) => imbalance::BUY,
+                    Some(Side::Sell) => imbalance::SELL,
                 };
                 let price = instrument.grid().price(e.tick);
                 (price, e.quantity, e.imbalance, side)

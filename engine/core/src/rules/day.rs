@@ -7,6 +7,7 @@ use crate::rules::connection::trim;
 use crate::rules::outbox::Outbox;
 use crate::state::day::{Day, DayTimes};
 use crate::state::machine::StateMachine;
+use crate::state::ouch::restated;
 use crate::state::session::owner_ref;
 use crate::table::NONE;
 use lockstep_record::command::{ArchivedDayClose, ArchivedDayOpen, ArchivedDayRoll, ArchivedSetDayTimes};
@@ -231,7 +232,7 @@ impl StateMachine {
                 let open = self.open_of(slot);
                 let restated = Restated {
                     user_ref,
-                    reason: b'R',
+                    reason: restated::REFRESH,
                     display_quantity: Some(shown),
                     display_price: Some(Price(price)),
                     secondary_reference: Some(reference),

@@ -14,6 +14,7 @@ use crate::state::drop_copy::DropCopySession;
 use crate::state::features::PRICE_CEILING;
 use crate::state::firm::BLANK_FIRM;
 use crate::state::machine::StateMachine;
+use crate::state::ouch::self_trade;
 use crate::state::price::{Grid, OptionalPrice};
 use crate::state::schedule::AuctionRules;
 use crate::state::session::PERMITTED_FIRMS_MAX;
@@ -295,7 +296,12 @@ fn self_trade(record: &Record<'_>) -> Option<(u32, u8)> {
         None => 0,
     };
     let mode = match record.parts().find(PartTag::SELF_TRADE_MODE) {
-        Some(part) => part.u8().filter(|mode| matches!(mode, b'N' | b'O' | b'B' | b'D'))?,
+        Some(part) => part.u8().filter(|mode| {
+            matches!(
+                *mode,
+                self_trade::CANCEL_NEWEST | self_trade::CANCEL_OLDEST | self_trade::CANCEL_BOTH | self_trade::DECREMENT
+            )
+        })?,
         None => 0,
     };
     Some((group, mode))

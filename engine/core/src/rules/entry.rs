@@ -6,10 +6,11 @@ use crate::rules::admission::{Admitted, OrderRequest};
 use crate::rules::execution::Aggressor;
 use crate::rules::options::{ECHO_LENGTH_MAX, Options};
 use crate::rules::outbox::Outbox;
-use crate::rules::withdrawal::PROFESSIONAL;
+use crate::rules::reject::cold;
 use crate::state::firm::BLANK_FIRM;
 use crate::state::machine::StateMachine;
 use crate::state::order::Detail;
+use crate::state::ouch::{customer, flag};
 use crate::state::session::{owner, owner_ref, owner_session};
 use crate::state::trading_state::TradingState;
 use lockstep_prefetch::prefetch;
@@ -110,14 +111,17 @@ impl StateMachine {
             return Err(RejectReason::DestinationClosed);
         }
         if !self.sessions.get(session).order_entry {
-            return Err(RejectReason::Other);
+            return Err(cold(RejectReason::NoOrderEntry));
         }
-        if options.faulty || options.has(PartTag::SIDE) || options.unsupported(&self.features) {
-            return Err(RejectReason::Other);
+        if options.faulty || options.has(PartTag::SIDE) {
+            return Err(cold(RejectReason::InvalidOption));
+        }
+        if options.unsupported(&self.features) {
+            return Err(cold(RejectReason::UnsupportedOption));
         }
         let firm = self.named_firm(session, options.firm).ok_or(RejectReason::FirmNotAuthorized)?;
         if self.sessions.get(session).is_disabled(firm) || !self.permits_entry(session, firm, options.group_id) {
-            return Err(RejectReason::Other);
+            return Err(self.why_disabled(session, firm));
         }
         let instrument = instrument.ok_or(RejectReason::InvalidSymbol)?;
         if state == Some(TradingState::Halted) {
@@ -135,7 +139,7 @@ impl StateMachine {
         } else {
             false
         };
-        if full { Err(RejectReason::Other) } else { Ok((instrument, firm, admitted)) }
+        if full { Err(cold(RejectReason::BookFull)) } else { Ok((instrument, firm, admitted)) }
     }
 
     /// The firm that a request names: the session's own if the code is blank, or a permitted one.
@@ -175,7 +179,7 @@ impl StateMachine {
         let mut echo;
         let symbol = self.instruments.get(instrument).symbol;
         let echoed = if options.any() {
-            self.extensions.has_feature_only_orders |= options.customer_type == PROFESSIONAL;
+            self.extensions.has_feature_only_orders |= options.customer_type == customer::PROFESSIONAL;
             echo = [0; ECHO_LENGTH_MAX];
             echo_of(options, &mut echo)
         } else {
@@ -279,7 +283,7 @@ impl Detail {
             order_reference: OrderReference(self.reference),
             capacity: self.capacity,
             // No other value is accepted.
-            intermarket_sweep: b'N',
+            intermarket_sweep: flag::NO,
             cross_type: self.cross_type,
             state: OrderState::Live,
             client_order_id: self.client_order_id,

@@ -56,7 +56,7 @@ impl StateMachine {
         let selected = if !disable && self.is_request_stale() {
             Err(RejectReason::Stale)
         } else if options.faulty {
-            Err(RejectReason::Other)
+            Err(RejectReason::InvalidOption)
         } else {
             selected
         };
@@ -140,5 +140,22 @@ impl StateMachine {
             && who.entry == EntryState::Enabled
             && self.risk.firm(firm).entry == EntryState::Enabled
             && (who.first_protection == NONE || !self.risk.protections.refuses(who.first_protection, group_id))
+    }
+
+    /// The reject reason of a session that may not enter orders for this firm. What the client can undo comes last, because
+    /// undoing it would not help while another cause applies.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn why_disabled(&self, session: SessionId, firm: FirmId) -> RejectReason {
+        let who = self.sessions.get(session);
+        let causes = [
+            (!who.order_entry, RejectReason::NoOrderEntry),
+            (self.risk.entry != EntryState::Enabled, RejectReason::VenueDisabled),
+            (self.risk.node_entry != EntryState::Enabled, RejectReason::LowDiskSpace),
+            (self.risk.firm(firm).entry != EntryState::Enabled, RejectReason::FirmDisabled),
+            (who.entry != EntryState::Enabled, RejectReason::SessionDisabled),
+            (who.is_disabled(firm), RejectReason::DisabledByClient),
+        ];
+        causes.into_iter().find(|cause| cause.0).map_or(RejectReason::ProtectionTripped, |cause| cause.1)
     }
 }

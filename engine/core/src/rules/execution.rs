@@ -16,6 +16,7 @@ use crate::state::firm::Firms;
 use crate::state::guard::Guarded;
 use crate::state::machine::{LastNumbers, StateMachine};
 use crate::state::order::Detail;
+use crate::state::ouch::self_trade;
 use crate::state::peg::{Pegs, PricedPeg};
 use crate::state::price::{Grid, OptionalPrice};
 use crate::state::risk::trade::{Trade, TradeSide};
@@ -92,10 +93,10 @@ impl Outcome {
 /// The action of a self-trade prevention mode when two orders of one party match.
 pub(crate) fn self_trade_action(self_trade: u8) -> MatchAction {
     match self_trade {
-        b'N' => MatchAction::CancelAggressor,
-        b'O' => MatchAction::CancelResting,
-        b'B' => MatchAction::CancelBoth,
-        b'D' => MatchAction::Decrement,
+        self_trade::CANCEL_NEWEST => MatchAction::CancelAggressor,
+        self_trade::CANCEL_OLDEST => MatchAction::CancelResting,
+        self_trade::CANCEL_BOTH => MatchAction::CancelBoth,
+        self_trade::DECREMENT => MatchAction::Decrement,
         _ => MatchAction::Trade,
     }
 }

@@ -13,6 +13,7 @@ use crate::rules::minimum::{Liquidity, Next};
 use crate::rules::outbox::Outbox;
 use crate::state::book_kind::BookKind;
 use crate::state::machine::StateMachine;
+use crate::state::ouch::self_trade;
 use crate::state::peg::{Peg, PricedPeg};
 use crate::state::trading_state::TradingState;
 use crate::table::NONE;
@@ -103,7 +104,9 @@ impl StateMachine {
                 }
                 Next::Pegged(priced) => (priced.slot, None),
             };
-            let fills = |level| order.self_trade != b'O' && self.pool.level(level).quantity >= u64::from(wanted);
+            let fills = |level| {
+                order.self_trade != self_trade::CANCEL_OLDEST && self.pool.level(level).quantity >= u64::from(wanted)
+            };
             if whole.is_some_and(|level| self.is_clean(level) && fills(level)) {
                 break;
             }
@@ -130,7 +133,8 @@ impl StateMachine {
     /// The quantity that an aggressor is certain to lose before it can pass a live order.
     fn absorbed(&self, order: &Aggressor, resting: &Order, at: &Next) -> u32 {
         let is_over_notional = matches!(at, Next::Pegged(priced) if self.exceeds_notional(priced));
-        let is_prevented = order.self_trade == b'O' && self.sessions.same_party(order.owner, resting.owner);
+        let is_prevented =
+            order.self_trade == self_trade::CANCEL_OLDEST && self.sessions.same_party(order.owner, resting.owner);
         if is_over_notional || is_prevented { 0 } else { resting.open }
     }
 

@@ -7,6 +7,7 @@
 use crate::rules::admission::{Admitted, OrderRequest};
 use crate::rules::options::Options;
 use crate::rules::outbox::Outbox;
+use crate::rules::reject::cold;
 use crate::rules::staging::Pending;
 use crate::state::machine::StateMachine;
 use crate::state::risk::conversion::Notional;
@@ -271,7 +272,7 @@ impl StateMachine {
     ) -> Result<(), RejectReason> {
         let positions = &self.risk.positions;
         if positions.lacks_capacity(incoming.firm, incoming.instrument) {
-            return Err(RejectReason::Other);
+            return Err(cold(RejectReason::PositionsFull));
         }
         let limits = &self.risk.firm(incoming.firm).account.limits;
         if !limits.limits_position() {

@@ -5,6 +5,7 @@
 use crate::rules::options::Options;
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
+use crate::state::ouch::side;
 use crate::state::session::{owner, owner_ref};
 use crate::state::sweep::OrderFilter;
 use crate::table::NONE;
@@ -43,7 +44,7 @@ impl StateMachine {
         options: &Options,
     ) -> Result<OrderFilter, RejectReason> {
         if options.faulty {
-            return Err(RejectReason::Other);
+            return Err(RejectReason::InvalidOption);
         }
         let firm = self.named_firm(session, body.firm).ok_or(RejectReason::FirmNotAuthorized)?;
         let instrument = match self.instruments.find(body.symbol) {
@@ -52,11 +53,12 @@ impl StateMachine {
             found => found,
         };
         let side = options.has(PartTag::SIDE).then_some(options.side);
-        if side.is_some_and(|side| !matches!(side, b'B' | b'S' | b'T' | b'E')) {
+        if side.is_some_and(|side| !matches!(side, side::BUY | side::SELL | side::SELL_SHORT | side::SELL_SHORT_EXEMPT))
+        {
             return Err(RejectReason::InvalidSide);
         }
         if !self.sessions.sweeps.has_capacity(session, &self.features) {
-            return Err(RejectReason::Other);
+            return Err(RejectReason::TooManyMassCancels);
         }
         let group_id = options.has(PartTag::GROUP_ID).then_some(options.group_id);
         Ok(OrderFilter { firm: Some(firm), instrument, side, group_id })

@@ -4,6 +4,7 @@
 use crate::rules::options::Options;
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
+use crate::state::ouch::side;
 use crate::state::session::{owner, owner_ref};
 use crate::table::NONE;
 use lockstep_record::SessionId;
@@ -28,7 +29,9 @@ impl StateMachine {
         let side = self.details[slot as usize].side;
         let new_open = self.new_open(slot, body.quantity.to_native());
         let changes_side = match (side, body.side) {
-            (b'S', b'E' | b'T') | (b'E', b'T') => true,
+            (side::SELL, side::SELL_SHORT_EXEMPT | side::SELL_SHORT) | (side::SELL_SHORT_EXEMPT, side::SELL_SHORT) => {
+                true
+            }
             (now, wanted) if now == wanted => false,
             _ => {
                 self.counters.silent += 1;

@@ -2,6 +2,7 @@
 
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
+use crate::state::ouch::side;
 use crate::state::session::owner;
 use crate::state::sweep::OrderFilter;
 use crate::table::NONE;
@@ -40,7 +41,7 @@ impl StateMachine {
         let group_id = body.group_id.to_native();
         let firm_known = firm.0 == 0 || self.firms.is_defined(firm);
         let instrument_known = body.instrument.to_native() == 0 || self.instruments.is_defined(instrument);
-        let side_known = matches!(body.side, 0 | b'B' | b'S' | b'T' | b'E');
+        let side_known = matches!(body.side, 0 | side::BUY | side::SELL | side::SELL_SHORT | side::SELL_SHORT_EXEMPT);
         let group_known = body.by_group == 1 || (body.by_group == 0 && group_id == 0);
         if !firm_known || !instrument_known {
             return Err(Refusal::Undefined);

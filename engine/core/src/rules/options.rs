@@ -10,6 +10,7 @@ use crate::state::order::{
     Detail, KEPT_ATTRIBUTED, KEPT_CUSTOMER_TYPE, KEPT_FIRM, KEPT_GROUP_ID, KEPT_POST_ONLY, KEPT_SELF_TRADE,
     KEPT_TRADE_NOW, PackedOptions,
 };
+use crate::state::ouch::{BLANK, flag, post_only, price_type, stop_kind, tif};
 use crate::state::price::Grid;
 use lockstep_record::{Part, PartTag, Parts, Policy, Timestamp, write_part};
 
@@ -62,21 +63,21 @@ macro_rules! options {
 options! {
     firm: [u8; 4] = [b' '; 4], FIRM, alpha;
     min_quantity: u32 = 0, MIN_QUANTITY, u32;
-    customer_type: u8 = b' ', CUSTOMER_TYPE, u8;
+    customer_type: u8 = BLANK, CUSTOMER_TYPE, u8;
     max_floor: u32 = 0, MAX_FLOOR, u32;
-    price_type: u8 = b'L', PRICE_TYPE, u8;
+    price_type: u8 = price_type::LIMIT, PRICE_TYPE, u8;
     peg_offset: i32 = 0, PEG_OFFSET, i32;
     discretion_price: i64 = 0, DISCRETION_PRICE, i64;
-    discretion_price_type: u8 = b'L', DISCRETION_PRICE_TYPE, u8;
+    discretion_price_type: u8 = price_type::LIMIT, DISCRETION_PRICE_TYPE, u8;
     discretion_peg_offset: i32 = 0, DISCRETION_PEG_OFFSET, i32;
-    post_only: u8 = b'N', POST_ONLY, u8;
+    post_only: u8 = post_only::NO, POST_ONLY, u8;
     random_reserves: u32 = 0, RANDOM_RESERVES, u32;
     route: [u8; 4] = [b' '; 4], ROUTE, alpha;
     expire_time: u32 = 0, EXPIRE_TIME, u32;
-    trade_now: u8 = b' ', TRADE_NOW, u8;
-    handle_inst: u8 = b' ', HANDLE_INST, u8;
+    trade_now: u8 = BLANK, TRADE_NOW, u8;
+    handle_inst: u8 = BLANK, HANDLE_INST, u8;
     group_id: u16 = 0, GROUP_ID, u16;
-    shares_located: u8 = b'N', SHARES_LOCATED, u8;
+    shares_located: u8 = flag::NO, SHARES_LOCATED, u8;
     locate_broker: [u8; 4] = [b' '; 4], LOCATE_BROKER, alpha;
     side: u8 = 0, SIDE, u8;
     user_ref_idx: u8 = 0, USER_REF_IDX, u8;
@@ -85,7 +86,7 @@ options! {
     trail_offset: i32 = 0, TRAIL_OFFSET, i32;
     self_trade_prevention: u8 = 0, SELF_TRADE_PREVENTION, u8;
     expire_date_time: u64 = 0, EXPIRE_DATE_TIME, u64;
-    attributed: u8 = b'N', ATTRIBUTED, u8;
+    attributed: u8 = flag::NO, ATTRIBUTED, u8;
 }
 
 trait ToPart {
@@ -183,7 +184,7 @@ impl Options {
                 detail.kept |= kept;
             }
         }
-        if self.attributed == b'Y' {
+        if self.attributed == flag::YES {
             detail.kept |= KEPT_ATTRIBUTED;
         }
         detail.group_id = self.group_id;
@@ -198,7 +199,7 @@ impl Options {
         let attributed = features.attribution && original.kept & KEPT_ATTRIBUTED != 0;
         if attributed && !self.has(PartTag::ATTRIBUTED) {
             self.put(PartTag::ATTRIBUTED);
-            self.attributed = b'Y';
+            self.attributed = flag::YES;
         }
         self.present &= !(bit(PartTag::FIRM) | bit(PartTag::GROUP_ID));
         self.firm = [b' '; 4];
@@ -223,7 +224,7 @@ impl Options {
 impl Options {
     /// Inherits the original's display quantity if this replacement omits it.
     pub fn inherit_extension(&mut self, original: &Extension, time_in_force: u8, displayed: bool) {
-        if original.max_floor != 0 && !self.has(PartTag::MAX_FLOOR) && displayed && time_in_force != b'3' {
+        if original.max_floor != 0 && !self.has(PartTag::MAX_FLOOR) && displayed && time_in_force != tif::IOC {
             self.put(PartTag::MAX_FLOOR);
             self.max_floor = original.max_floor;
             if original.random != 0 && !self.has(PartTag::RANDOM_RESERVES) {
@@ -236,7 +237,7 @@ impl Options {
     /// Inherits the original's `deadline` (0 = none) if this replacement needs one and omits it. Returns it if so.
     pub fn inherit_deadline(&mut self, original: &Detail, deadline: Timestamp, time_in_force: u8) -> Option<Timestamp> {
         let given = self.has(PartTag::EXPIRE_TIME) || self.has(PartTag::EXPIRE_DATE_TIME);
-        if time_in_force != b'6' || given || deadline == Timestamp(0) {
+        if time_in_force != tif::GTD || given || deadline == Timestamp(0) {
             return None;
         }
         if original.outlives_day() {
@@ -275,9 +276,9 @@ impl Options {
         match self.stop_kind {
             _ if !self.has(PartTag::STOP_KIND) && self.stop_price == 0 => Some(StopKind::None),
             _ if !self.has(PartTag::STOP_KIND) => Some(StopKind::Fixed),
-            b'N' => Some(StopKind::None),
-            b'S' => Some(StopKind::Fixed),
-            b'T' => Some(StopKind::Trailing),
+            stop_kind::NONE => Some(StopKind::None),
+            stop_kind::FIXED => Some(StopKind::Fixed),
+            stop_kind::TRAILING => Some(StopKind::Trailing),
             _ => None,
         }
     }

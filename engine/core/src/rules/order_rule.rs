@@ -6,6 +6,7 @@
 use crate::rules::admission::OrderRequest;
 use crate::state::digest::Digest;
 use crate::state::machine::StateMachine;
+use crate::state::ouch::{side, tif};
 use lockstep_record::event::RejectReason;
 use lockstep_record::{FirmId, Locate, Price, Side};
 use lockstep_rule::{Inputs, RejectCode, Verdict};
@@ -60,9 +61,9 @@ impl StateMachine {
             quantity_exponent: scale.quantity_exponent(),
             price: (!Price(request.price).means_market(scale)).then_some(request.price),
             quantity: request.quantity,
-            is_buy: request.side == b'B',
-            is_short: matches!(request.side, b'T' | b'E'),
-            is_ioc: request.time_in_force == b'3',
+            is_buy: request.side == side::BUY,
+            is_short: matches!(request.side, side::SELL_SHORT | side::SELL_SHORT_EXEMPT),
+            is_ioc: request.time_in_force == tif::IOC,
             is_replace: request.replaces,
             symbol: instrument.symbol,
             firm: self.firms.code(firm),

@@ -15,6 +15,7 @@ use crate::state::extension::Extension;
 use crate::state::instrument::Instrument;
 use crate::state::machine::StateMachine;
 use crate::state::order::Detail;
+use crate::state::ouch::{display, post_only, price_type, tif};
 use crate::state::peg::{Peg, PegKind, Quote};
 use crate::state::session::owner_session;
 use crate::table::NONE;
@@ -38,18 +39,18 @@ impl StateMachine {
     ) -> Result<bool, RejectReason> {
         let offset = options.peg_offset;
         // A pegged order has no price at which it could wait for an auction.
-        if options.price_type != b'L' && !continuous {
+        if options.price_type != price_type::LIMIT && !continuous {
             return Err(RejectReason::PeggingNotAllowed);
         }
-        if options.price_type == b'L' {
+        if options.price_type == price_type::LIMIT {
             return if offset == 0 { Ok(false) } else { Err(RejectReason::PeggingNotAllowed) };
         }
         if PegKind::from_u8(options.price_type).is_none() {
             return Err(RejectReason::InvalidPegType);
         }
-        let plain = request.display == b'N'
-            && request.time_in_force != b'3'
-            && options.post_only != b'P'
+        let plain = request.display == display::HIDDEN
+            && request.time_in_force != tif::IOC
+            && options.post_only != post_only::YES
             && options.stop_kind() == Some(crate::rules::options::StopKind::None);
         if plain && offset.unsigned_abs().is_multiple_of(tick_size) {
             Ok(true)

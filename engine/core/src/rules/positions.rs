@@ -2,6 +2,7 @@
 
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
+use crate::state::ouch::broken;
 use crate::state::risk::trade::Trade;
 use crate::state::session::{owner_ref, owner_session};
 use lockstep_record::command::{ArchivedBreakTrade, ArchivedSetPosition};
@@ -43,7 +44,7 @@ impl StateMachine {
         if !self.day.open {
             return Err(Refusal::NoDay);
         }
-        if !matches!(body.reason, b'E' | b'C' | b'S' | b'X') {
+        if !matches!(body.reason, broken::ERRONEOUS | broken::CONSENT | broken::SUPERVISORY | broken::EXTERNAL) {
             return Err(Refusal::Value);
         }
         let trade = *self.risk.trades.find(body.match_number.to_native(), self.last.match_number)?;

@@ -10,7 +10,15 @@ use lockstep_record::event::EventSink;
 use lockstep_record::event::RejectReason;
 use lockstep_record::event::Rejected;
 
+/// Marks a failed check as unlikely, so that the compiler does not load its reason on the path of accepted orders.
+#[cold]
+#[inline(never)]
+pub(crate) fn cold(reason: RejectReason) -> RejectReason {
+    reason
+}
+
 impl StateMachine {
+    /// Sends Rejected. Only this function depends on the feature `reject_reasons`: the checks always name their cause.
     #[cold]
     pub(crate) fn reject<S: EventSink>(
         &mut self,
@@ -20,6 +28,7 @@ impl StateMachine {
         client_order_id: [u8; 14],
         out: &mut Outbox<'_, S>,
     ) {
+        let reason = if reason.is_detailed() && !self.features.reject_reasons { RejectReason::Other } else { reason };
         let user_ref = owner_ref(owner, number);
         let rejected = Rejected { user_ref, reason, client_order_id };
         out.deliver(&mut self.sessions, owner_session(owner), Event::Rejected(&rejected));

@@ -14,10 +14,11 @@ use crate::rules::entry::echo_of;
 use crate::rules::execution::Aggressor;
 use crate::rules::options::{ECHO_LENGTH_MAX, Options};
 use crate::rules::outbox::Outbox;
-use crate::rules::withdrawal::PROFESSIONAL;
+use crate::rules::reject::cold;
 use crate::state::instrument::Instrument;
 use crate::state::machine::StateMachine;
 use crate::state::order::Detail;
+use crate::state::ouch::{customer, display, tif};
 use crate::state::session::{owner, owner_session};
 use crate::state::trading_state::TradingState;
 use crate::table::NONE;
@@ -67,7 +68,8 @@ impl StateMachine {
         self.sessions.consume(owner, number);
         let whose = (session, original.firm(), instrument);
         let within = self.check_limits(whose, &request, &admitted, &options, Some(slot));
-        let fits = if self.lacks_capacity(&order, &original, &admitted) { Err(RejectReason::Other) } else { within };
+        let fits =
+            if self.lacks_capacity(&order, &original, &admitted) { Err(cold(RejectReason::BookFull)) } else { within };
         if let Err(reason) = fits {
             self.reject(owner, number, reason, body.client_order_id, out);
             return;
@@ -132,11 +134,11 @@ impl StateMachine {
         let firm = self.firms.code(original.firm());
         options.inherit(original, firm, &self.features);
         let extension = self.extensions.of(original.extension);
-        let displayed = display != b'N';
+        let displayed = display != display::HIDDEN;
         options.inherit_extension(&extension, time_in_force, displayed);
         let inherited_deadline = options.inherit_deadline(original, self.deadline_at(slot), time_in_force);
         self.inherit_stop(options, original, time_in_force);
-        let plain = displayed || time_in_force == b'3';
+        let plain = displayed || time_in_force == tif::IOC;
         self.inherit_peg(options, original, tick_size, plain);
         inherited_deadline
     }
@@ -148,13 +150,13 @@ impl StateMachine {
         }
         let firm = original.firm();
         let allowed = self.permits_entry(session, firm, original.group_id);
-        let session = self.sessions.get(session);
-        let allowed = allowed && session.order_entry && !session.is_disabled(firm);
+        let who = self.sessions.get(session);
+        let allowed = allowed && who.order_entry && !who.is_disabled(firm);
         match listing.state {
             TradingState::Closed => Err(RejectReason::DestinationClosed),
             // The session may have lost its permission, or have moved to another firm, since it entered the original.
-            _ if !session.firms().any(|own| own == firm) => Err(RejectReason::FirmNotAuthorized),
-            _ if !allowed => Err(RejectReason::Other),
+            _ if !who.firms().any(|own| own == firm) => Err(RejectReason::FirmNotAuthorized),
+            _ if !allowed => Err(self.why_disabled(session, firm)),
             TradingState::Halted => Err(RejectReason::Halted),
             _ => Ok(()),
         }
@@ -209,7 +211,7 @@ impl StateMachine {
         let mut echo;
         let symbol = self.instruments.get(instrument).symbol;
         let echoed = if options.any() {
-            self.extensions.has_feature_only_orders |= options.customer_type == PROFESSIONAL;
+            self.extensions.has_feature_only_orders |= options.customer_type == customer::PROFESSIONAL;
             echo = [0; ECHO_LENGTH_MAX];
             echo_of(options, &mut echo)
         } else {

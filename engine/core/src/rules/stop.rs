@@ -15,6 +15,7 @@ use crate::state::extension::Extension;
 use crate::state::instrument::Instrument;
 use crate::state::machine::StateMachine;
 use crate::state::order::Detail;
+use crate::state::ouch::{post_only, stop_kind, tif};
 use crate::state::session::{owner_ref, owner_session};
 use crate::state::stop::{Trigger, Waiting};
 use crate::table::NONE;
@@ -56,7 +57,7 @@ impl StateMachine {
             }
         };
         let stop = kind != StopKind::None;
-        if right && !(stop && request.time_in_force == b'3') { Ok(stop) } else { Err(RejectReason::InvalidPrice) }
+        if right && !(stop && request.time_in_force == tif::IOC) { Ok(stop) } else { Err(RejectReason::InvalidPrice) }
     }
 
     /// The trigger of a stop order. Its options must have been checked.
@@ -184,7 +185,7 @@ impl StateMachine {
             // Stops activate only in continuous trading.
             book: BookKind::Continuous,
             takes: true,
-            post_only: detail.options.post_only() == b'P',
+            post_only: detail.options.post_only() == post_only::YES,
             deadline: Timestamp(0),
             max_floor: extension.max_floor,
             random_reserves: extension.random,
@@ -197,7 +198,7 @@ impl StateMachine {
     /// trigger.
     pub(crate) fn inherit_stop(&self, options: &mut Options, original: &Detail, time_in_force: u8) {
         let index = original.extension;
-        if index == NONE || !self.stops.holds(index) || options.has_stop_option() || time_in_force == b'3' {
+        if index == NONE || !self.stops.holds(index) || options.has_stop_option() || time_in_force == tif::IOC {
             return;
         }
         let trigger = self.stops.trigger(index);
@@ -209,9 +210,9 @@ impl StateMachine {
             options.stop_price = price;
         }
         options.put(PartTag::STOP_KIND);
-        options.stop_kind = b'S';
+        options.stop_kind = stop_kind::FIXED;
         if trigger.is_trailing() {
-            options.stop_kind = b'T';
+            options.stop_kind = stop_kind::TRAILING;
             options.put(PartTag::TRAIL_OFFSET);
             options.trail_offset = trigger.distance() as i32;
         }

@@ -15,6 +15,7 @@ use crate::rules::outbox::Outbox;
 use crate::state::book_kind::BookKind;
 use crate::state::features::Features;
 use crate::state::machine::StateMachine;
+use crate::state::ouch::side;
 use crate::state::session::owner_session;
 use crate::state::sweep::{OrderFilter, Sweep};
 use crate::table::NONE;
@@ -90,7 +91,7 @@ impl StateMachine {
 
     /// Orders in the books of an instrument, of one side or of both.
     pub(crate) fn resting(&self, id: Locate, side: Option<u8>) -> impl Iterator<Item = u32> + '_ {
-        let wanted = side.map(|side| if side == b'B' { Side::Buy } else { Side::Sell });
+        let wanted = side.map(|side| if side == side::BUY { Side::Buy } else { Side::Sell });
         let lanes = (0..LANES).filter(move |&lane| wanted.is_none_or(|side| side == side_of(lane)));
         let ladders = lanes.flat_map(|lane| BookKind::ALL.map(|book_kind| (book_kind, lane)));
         let levels = ladders.flat_map(move |(book_kind, lane)| {

@@ -8,14 +8,12 @@
 
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
+use crate::state::ouch::customer;
 use crate::state::registry::{Feature, PROFESSIONAL_CUSTOMERS};
 use crate::state::sweep::{OrderFilter, Sweep};
 use crate::table::NONE;
 use lockstep_record::SessionId;
 use lockstep_record::event::{CancelReason, EventSink};
-
-/// The customer type that requires the feature `professional_customers`.
-pub(crate) const PROFESSIONAL: u8 = b'P';
 
 impl Feature {
     /// Returns whether some orders can exist only while this feature is active.
@@ -26,7 +24,7 @@ impl Feature {
 
 impl StateMachine {
     pub(crate) fn is_feature_only(&self, slot: u32) -> bool {
-        self.details[slot as usize].options.customer_type() == PROFESSIONAL
+        self.details[slot as usize].options.customer_type() == customer::PROFESSIONAL
     }
 
     /// Starts cancelling the feature-only orders if their feature is inactive, by session, oldest

@@ -58,6 +58,10 @@ pub struct Features {
     pub rules: bool,
     /// The number of the order rule in force; 0 = none.
     pub order_rule: u32,
+    /// Rejected has a distinct reason instead of `Other` (`rules/reject.rs`).
+    pub reject_reasons: bool,
+    /// The market data feed reports the venue's status. Matching does not depend on it.
+    pub market_status: bool,
     #[cfg(feature = "future")]
     pub orders_max: u32,
     /// Derived fast-path limits: at most the limit of any instrument, in its units. An order
@@ -96,6 +100,8 @@ impl Default for Features {
             work_max: 10_000,
             rules: false,
             order_rule: 0,
+            reject_reasons: false,
+            market_status: false,
             #[cfg(feature = "future")]
             orders_max: u32::MAX,
             fast_quantity_max: OUCH_QUANTITY_MAX,

@@ -32,6 +32,7 @@ pub(crate) mod member;
 pub(crate) mod order;
 pub(crate) mod order_counts;
 pub(crate) mod order_rule;
+pub(crate) mod ouch;
 pub(crate) mod peg;
 pub(crate) mod price;
 pub(crate) mod registry;

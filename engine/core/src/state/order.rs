@@ -1,5 +1,6 @@
 //! The fields of an order that the book does not need, but events and rules do.
 
+use crate::state::ouch::tif;
 use crate::table::NONE;
 use lockstep_record::FirmId;
 
@@ -74,12 +75,12 @@ impl Detail {
     /// Returns whether the order is GTT or GTD. Then it has an entry in `Deadlines`.
     #[inline(always)]
     pub fn has_deadline(&self) -> bool {
-        self.time_in_force == b'6'
+        self.time_in_force == tif::GTD
     }
 
     /// Returns whether the order is GTC or GTD, so that neither the close nor the roll of a day ends it.
     pub fn outlives_day(&self) -> bool {
-        self.time_in_force == b'1' || (self.has_deadline() && self.options.expire_time() == 0)
+        self.time_in_force == tif::GTC || (self.has_deadline() && self.options.expire_time() == 0)
     }
 }
 

@@ -7,6 +7,7 @@
 
 use crate::book::ladder::TICK_MAX;
 use crate::book::ranking::Rankings;
+use crate::state::ouch::price_type;
 use crate::table::{NONE, Progress, grow_in_steps};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -17,11 +18,11 @@ use lockstep_record::Side;
 #[repr(u8)]
 pub(crate) enum PegKind {
     /// The best displayed price of its own side.
-    Primary = b'R',
+    Primary = price_type::PRIMARY_PEG,
     /// The best displayed price of the other side.
-    Market = b'P',
+    Market = price_type::MARKET_PEG,
     /// The midpoint of the two.
-    Midpoint = b'M',
+    Midpoint = price_type::MIDPOINT_PEG,
 }
 
 const KINDS: usize = 3;
@@ -29,9 +30,9 @@ const KINDS: usize = 3;
 impl PegKind {
     pub fn from_u8(letter: u8) -> Option<Self> {
         match letter {
-            b'R' => Some(Self::Primary),
-            b'P' => Some(Self::Market),
-            b'M' | b'm' => Some(Self::Midpoint),
+            price_type::PRIMARY_PEG => Some(Self::Primary),
+            price_type::MARKET_PEG => Some(Self::Market),
+            price_type::MIDPOINT_PEG | price_type::MIDPOINT => Some(Self::Midpoint),
             _ => None,
         }
     }

@@ -70,13 +70,15 @@ pub(crate) const ATTRIBUTION: u32 = 10;
 pub(crate) const WORK_MAX: u32 = 11;
 pub(crate) const RULES: u32 = 12;
 pub(crate) const ORDER_RULE: u32 = 13;
+pub(crate) const REJECT_REASONS: u32 = 14;
+pub(crate) const MARKET_STATUS: u32 = 15;
 
 /// Features up to this number have a fixed field in every image. Later ones appear only in the list
 /// of active features.
 pub(crate) const LAST_IN_RULES: u32 = LOOKS_MAX;
 
 /// All features, by number.
-pub const REGISTRY: [Feature; 13 + cfg!(feature = "future") as usize] = [
+pub const REGISTRY: [Feature; 15 + cfg!(feature = "future") as usize] = [
     Feature {
         number: QUANTITY_MAX,
         name: "quantity_max",
@@ -194,10 +196,24 @@ pub const REGISTRY: [Feature; 13 + cfg!(feature = "future") as usize] = [
         needs: RULES,
         ..PLAIN
     },
+    Feature {
+        number: REJECT_REASONS,
+        name: "reject_reasons",
+        text: "a rejected request has a distinct reason code instead of 0x0F, other",
+        release: "0.2.0",
+        ..PLAIN
+    },
+    Feature {
+        number: MARKET_STATUS,
+        name: "market_status",
+        text: "ITCH reports cancel-only periods, and that the market is open after a roll",
+        release: "0.2.0",
+        ..PLAIN
+    },
     // No release has it: see `engine/core/future`.
     #[cfg(feature = "future")]
     Feature {
-        number: 14,
+        number: 16,
         name: "orders_max",
         text: "most orders that the venue takes after the activation",
         value_type: FeatureType::Number,
@@ -308,8 +324,10 @@ impl Features {
             WORK_MAX => u64::from(self.work_max),
             RULES => u64::from(self.rules),
             ORDER_RULE => u64::from(self.order_rule),
+            REJECT_REASONS => u64::from(self.reject_reasons),
+            MARKET_STATUS => u64::from(self.market_status),
             #[cfg(feature = "future")]
-            14 => u64::from(self.orders_max),
+            16 => u64::from(self.orders_max),
             _ => unreachable!("the registry has no other feature"),
         }
     }
@@ -333,8 +351,10 @@ impl Features {
             WORK_MAX => self.work_max = small,
             RULES => self.rules = value == 1,
             ORDER_RULE => self.order_rule = small,
+            REJECT_REASONS => self.reject_reasons = value == 1,
+            MARKET_STATUS => self.market_status = value == 1,
             #[cfg(feature = "future")]
-            14 => self.orders_max = small,
+            16 => self.orders_max = small,
             _ => unreachable!("the registry has no other feature"),
         }
     }

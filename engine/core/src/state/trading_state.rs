@@ -1,5 +1,6 @@
 //! The trading states of an instrument, and the allowed changes between them.
 
+use crate::state::ouch::cross;
 use TradingState::{Closed, ClosingAuction, Halted, OpeningAuction, PreOpen, Trading, VolatilityAuction};
 
 /// Trading state of an instrument. The value is the code in `SetInstrumentState`.
@@ -64,18 +65,18 @@ impl TradingState {
     /// The cross type that executions report for the uncrossing which ends this state.
     pub(crate) fn cross_type(self) -> u8 {
         match self {
-            Closed | PreOpen | OpeningAuction | Trading => b'O',
-            Halted | VolatilityAuction => b'H',
-            ClosingAuction => b'C',
+            Closed | PreOpen | OpeningAuction | Trading => cross::OPENING,
+            Halted | VolatilityAuction => cross::HALT,
+            ClosingAuction => cross::CLOSING,
         }
     }
 
     /// Returns whether this state accepts orders with an OUCH cross type, which trade only in one auction.
     pub(crate) fn takes_cross_type(self, cross_type: u8) -> bool {
         match cross_type {
-            b'N' | b'C' => true,
-            b'O' => matches!(self, PreOpen | OpeningAuction),
-            b'H' => self == VolatilityAuction,
+            cross::CONTINUOUS | cross::CLOSING => true,
+            cross::OPENING => matches!(self, PreOpen | OpeningAuction),
+            cross::HALT => self == VolatilityAuction,
             _ => false,
         }
     }

@@ -3,6 +3,7 @@
 use crate::book::allocation::Allocation;
 use crate::state::directory::DirectoryEntry;
 use crate::state::machine::StateMachine;
+use crate::state::ouch::imbalance;
 use crate::state::schedule::{AuctionRules, NEVER, SCHEDULED, Schedule};
 use crate::state::statistics::Statistics;
 use crate::state::tick::TickBand;
@@ -250,9 +251,9 @@ impl StateMachine {
             quantity: e.quantity,
             imbalance: e.imbalance,
             imbalance_side: match e.surplus {
-                None => b'N',
-                Some(Side::Buy) => b'B',
-                Some(Side::Sell) => b'S',
+                None => imbalance::NONE,
+                Some(Side::Buy) => imbalance::BUY,
+                Some(Side::Sell) => imbalance::SELL,
             },
         });
         Some(AuctionView {

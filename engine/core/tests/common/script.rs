@@ -4,7 +4,7 @@
 //! `options.rs`. An unknown word is an error and is never skipped.
 
 use super::*;
-use lockstep_record::command::{AccountQuery, DisableEntry, EnableEntry, MassCancel};
+use lockstep_record::command::{AccountQuery, DisableEntry, EnableEntry, MassCancel, SetProtection};
 
 type Parsed<T> = Result<T, String>;
 
@@ -186,6 +186,20 @@ fn parse_operator(words: &[&str]) -> Parsed<Command> {
         ["state", instrument, state] => Ok(set_state(number(instrument)?, letter(state)?)),
         ["open-day", date] => Ok(open_day(number(date)?)),
         ["close-day"] => Ok(close_day()),
+        ["activate", feature, value] => Ok(activate(feature, number(value)?)),
+        ["entry", scope, id, state] => Ok(set_entry_state(letter(scope)?, number(id)?, letter(state)?)),
+        ["risk", positions, trades, protections] => {
+            Ok(risk_bounds(number(positions)?, number(trades)?, number(protections)?))
+        }
+        ["protection", session, executions, window] => Ok(operator(SetProtection {
+            window: span_ns(window)?,
+            quantity_max: 0,
+            session: number(session)?,
+            executions_max: number(executions)?,
+            group_id: 0,
+            by_group: 0,
+            _reserved: [0; 5],
+        })),
         ["session", session, firm, rest @ ..] => {
             let session = number(session)?;
             let mut body = DefineSession {

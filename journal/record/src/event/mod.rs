@@ -7,10 +7,12 @@
 mod book;
 mod control;
 mod refusal;
+mod reject;
 
 pub use book::{BookEvent, DisplayedOrder, Listing};
 pub use control::{ConnectionEnd, Control, FeatureChange, LoginRejectReason};
 pub use refusal::Refusal;
+pub use reject::RejectReason;
 
 use crate::{
     FirmId, InstrumentId, Locate, MatchNumber, OrderReference, Parts, Price, Record, Scale, Sequence, SessionId, Side,
@@ -229,140 +231,6 @@ pub struct Broken {
     pub side: Side,
     /// The trade's quantity.
     pub quantity: u32,
-}
-
-/// Reasons of a Rejected message (OUCH 5.0). The value is the code on the wire. `docs/reference/matching.md`,
-/// "Order entry", lists the checks in order.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[repr(u16)]
-pub enum RejectReason {
-    /// No day is open, or the instrument is closed or retired.
-    DestinationClosed = 0x02,
-    /// Display is not `Y`, `A` or `N`.
-    InvalidDisplay = 0x03,
-    /// The iceberg options MaxFloor or RandomReserves do not fit the order.
-    InvalidMaxFloor = 0x04,
-    /// PriceType is not `L`, `R`, `P`, `M` or `m`.
-    InvalidPegType = 0x05,
-    /// Only from an order rule: `reject fat_finger`.
-    FatFinger = 0x06,
-    /// The instrument is halted.
-    Halted = 0x07,
-    /// The order is an intermarket sweep order (ISO).
-    IsoNotAllowed = 0x08,
-    /// Side is not `B`, `S`, `T` or `E`.
-    InvalidSide = 0x09,
-    /// An operator removed the request from the log ([`SkipRecord`](crate::command::SkipRecord)).
-    ProcessingError = 0x0A,
-    /// Not sent by this venue.
-    CancelPending = 0x0B,
-    /// The session may not trade for the firm.
-    FirmNotAuthorized = 0x0C,
-    /// MinQty without IOC, above the quantity, or not a multiple of the lot size.
-    InvalidMinQuantity = 0x0D,
-    /// Not sent by this venue.
-    NoClosingReferencePrice = 0x0E,
-    /// Invalid options, time in force or capacity; order entry is disabled; or a capacity limit is
-    /// reached.
-    Other = 0x0F,
-    /// Not sent by this venue.
-    CancelNotAllowed = 0x10,
-    /// The peg options do not fit the order or the trading state.
-    PeggingNotAllowed = 0x11,
-    /// Not sent by this venue.
-    CrossedMarket = 0x12,
-    /// The quantity is 0, too large, or not a multiple of the lot size.
-    InvalidQuantity = 0x13,
-    /// The cross type does not fit the order or the trading state.
-    InvalidCrossOrder = 0x14,
-    /// Not sent by this venue.
-    ReplaceNotAllowed = 0x15,
-    /// The order has the option Route.
-    RoutingNotAllowed = 0x16,
-    /// No instrument has the symbol.
-    InvalidSymbol = 0x17,
-    /// Not sent by this venue.
-    RetailNotAllowed = 0x1A,
-    /// Not sent by this venue.
-    InvalidMidpointPostOnlyPrice = 0x1B,
-    /// The price is off tick, out of range or beyond a collar, or the stop options are inconsistent.
-    InvalidPrice = 0x1D,
-    /// The order would exceed a position limit of the firm.
-    SharesExceedThreshold = 0x1E,
-    /// The order would exceed the open notional limit.
-    ExceedsMaxNotional = 0x1F,
-    /// The order would exceed the limit on open orders.
-    RiskAggregateExposure = 0x20,
-    /// Only from an order rule: `reject restricted`.
-    RiskRestrictedStock = 0x22,
-    /// Only from an order rule: `reject short_sale`.
-    RiskShortSellRestricted = 0x23,
-    /// Not sent by this venue.
-    RiskFatFinger = 0x26,
-    /// Not sent by this venue.
-    RiskLocateRequired = 0x27,
-    /// Only from an order rule: `reject message_rate`.
-    RiskSymbolMessageRate = 0x28,
-    /// The session exceeded its throttle.
-    RiskPortMessageRate = 0x29,
-    /// Only from an order rule: `reject market_order`.
-    RiskMarketOrderNotAllowed = 0x2C,
-    /// The order exceeds the order notional limit.
-    RiskSingleOrderNotional = 0x30,
-    /// The order exceeds the order quantity limit.
-    RiskMaxQuantity = 0x31,
-    /// Venue extension: the UserRefNums have wrapped around, and a live order still has this one.
-    UserRefInUse = 0x100,
-    /// Venue extension: a gateway held the request for too long, as during a failover.
-    Stale = 0x101,
-    /// Venue extension: the venue is in a cancel-only window.
-    CancelOnly = 0x102,
-}
-
-impl RejectReason {
-    /// Every reason, in ascending order of code.
-    pub const ALL: &[Self] = &[
-        Self::DestinationClosed,
-        Self::InvalidDisplay,
-        Self::InvalidMaxFloor,
-        Self::InvalidPegType,
-        Self::FatFinger,
-        Self::Halted,
-        Self::IsoNotAllowed,
-        Self::InvalidSide,
-        Self::ProcessingError,
-        Self::CancelPending,
-        Self::FirmNotAuthorized,
-        Self::InvalidMinQuantity,
-        Self::NoClosingReferencePrice,
-        Self::Other,
-        Self::CancelNotAllowed,
-        Self::PeggingNotAllowed,
-        Self::CrossedMarket,
-        Self::InvalidQuantity,
-        Self::InvalidCrossOrder,
-        Self::ReplaceNotAllowed,
-        Self::RoutingNotAllowed,
-        Self::InvalidSymbol,
-        Self::RetailNotAllowed,
-        Self::InvalidMidpointPostOnlyPrice,
-        Self::InvalidPrice,
-        Self::SharesExceedThreshold,
-        Self::ExceedsMaxNotional,
-        Self::RiskAggregateExposure,
-        Self::RiskRestrictedStock,
-        Self::RiskShortSellRestricted,
-        Self::RiskFatFinger,
-        Self::RiskLocateRequired,
-        Self::RiskSymbolMessageRate,
-        Self::RiskPortMessageRate,
-        Self::RiskMarketOrderNotAllowed,
-        Self::RiskSingleOrderNotional,
-        Self::RiskMaxQuantity,
-        Self::UserRefInUse,
-        Self::Stale,
-        Self::CancelOnly,
-    ];
 }
 
 /// A request was rejected. Its UserRefNum is consumed.

@@ -13,6 +13,7 @@ from struct import pack, unpack_from
 from typing import Literal, Self
 
 from .instrument import Instrument, Number, Scale, Side, padded, text
+from .rejects import REJECT_TEXTS
 from .soup import Connection, Login, Position, Stream
 
 TimeInForce = Literal["day", "gtc", "ioc"]
@@ -66,6 +67,11 @@ class Event:
     match_number: int = 0
     #: The OUCH letter of a cancel or a break, or the code of a reject, such as `0x001D`.
     reason: str = ""
+
+    @property
+    def reject_text(self) -> str:
+        """The reason of a `rejected` event in words. Empty for other events."""
+        return REJECT_TEXTS.get(self.reason, "unknown reason") if self.kind == "rejected" else ""
 
 
 class Orders:

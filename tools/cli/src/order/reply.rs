@@ -139,28 +139,5 @@ fn cancel_reason(letter: u8) -> &'static str {
 }
 
 fn reject_reason(code: u16) -> String {
-    match RejectReason::ALL.iter().find(|it| **it as u16 == code) {
-        None => "unknown reason".into(),
-        Some(RejectReason::DestinationClosed) => "the instrument is closed or has expired".into(),
-        Some(RejectReason::InvalidPrice) => "the price is off the tick table or beyond a collar".into(),
-        Some(RejectReason::Stale) => "the gateway held it for too long, as during a failover".into(),
-        Some(RejectReason::CancelOnly) => "the venue is in a cancel-only window".into(),
-        Some(RejectReason::FatFinger) => "fat finger, by the venue's order rule".into(),
-        Some(RejectReason::RiskRestrictedStock) => "restricted, by the venue's order rule".into(),
-        Some(RejectReason::RiskShortSellRestricted) => "short sale not allowed, by the venue's order rule".into(),
-        Some(RejectReason::RiskSymbolMessageRate) => "message rate exceeded, by the venue's order rule".into(),
-        Some(RejectReason::RiskMarketOrderNotAllowed) => "market order not allowed, by the venue's order rule".into(),
-        Some(RejectReason::Other) => {
-            "order entry is disabled, the expiry time has passed, or a capacity is exhausted".into()
-        }
-        // `RiskMaxQuantity` becomes `risk max quantity`.
-        Some(reason) => {
-            let name = format!("{reason:?}");
-            let letters = name.chars().flat_map(|it| {
-                let space = it.is_ascii_uppercase().then_some(' ');
-                space.into_iter().chain([it.to_ascii_lowercase()])
-            });
-            letters.skip(1).collect()
-        }
-    }
+    RejectReason::from_code(code).map_or("unknown reason", RejectReason::text).to_owned()
 }

@@ -6,6 +6,7 @@
 mod imports;
 mod links;
 mod monitoring;
+mod rejects;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

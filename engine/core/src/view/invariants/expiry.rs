@@ -1,6 +1,7 @@
 //! Checks of deadlines, and that a slice will remove every expired order.
 
 use crate::state::machine::StateMachine;
+use crate::state::ouch::tif;
 use crate::state::session::owner_session;
 use lockstep_record::Timestamp;
 
@@ -28,7 +29,7 @@ impl StateMachine {
     pub(super) fn check_time_in_force(&self, slot: u32) -> Result<(), &'static str> {
         let detail = &self.details[slot as usize];
         let is_timed = self.deadline_at(slot) != Timestamp(0);
-        if !matches!((detail.time_in_force, is_timed), (b'0' | b'1', false) | (b'6', true)) {
+        if !matches!((detail.time_in_force, is_timed), (tif::DAY | tif::GTC, false) | (tif::GTD, true)) {
             return Err("an order's time in force and expiry disagree");
         }
         let is_retired = self.instruments.get(self.pool.order(slot).instrument()).retired;

@@ -2,6 +2,7 @@
 
 use crate::error::InvariantError;
 use crate::state::machine::StateMachine;
+use crate::state::ouch::{display, side};
 use crate::table::NONE;
 use lockstep_record::{Locate, Price, Side};
 
@@ -20,7 +21,7 @@ impl StateMachine {
             return Err("a pegged order has an invalid limit");
         }
         let extension = self.extensions.get(index);
-        if extension.max_floor != 0 || extension.has_reserve_state() || detail.display != b'N' {
+        if extension.max_floor != 0 || extension.has_reserve_state() || detail.display != display::HIDDEN {
             return Err("a pegged order is displayed or has a reserve");
         }
         Ok(())
@@ -54,7 +55,7 @@ impl StateMachine {
         if waiting.slot != slot
             || waiting.reference != detail.reference
             || waiting.side != order.side()
-            || (waiting.side == Side::Buy) != (detail.side == b'B')
+            || (waiting.side == Side::Buy) != (detail.side == side::BUY)
         {
             return Err(wrong("a waiting order and its trigger disagree"));
         }
@@ -64,7 +65,7 @@ impl StateMachine {
             return Err(wrong("a waiting order has an invalid price"));
         }
         let extension = self.extensions.get(index);
-        if (detail.display == b'N') != order.is_hidden() {
+        if (detail.display == display::HIDDEN) != order.is_hidden() {
             return Err(wrong("a waiting order's display flags disagree"));
         }
         if extension.has_reserve_state() || !extension.has_valid_display() {

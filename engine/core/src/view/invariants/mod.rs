@@ -13,6 +13,7 @@ use crate::state::book_kind::BookKind;
 use crate::state::features::QUANTITY_CEILING;
 use crate::state::instrument::Instrument;
 use crate::state::machine::StateMachine;
+use crate::state::ouch::{cross, display, side};
 use crate::state::session::owner_session;
 use crate::state::trading_state::TradingState;
 use crate::table::NONE;
@@ -192,16 +193,16 @@ impl StateMachine {
                     return Err("time priority is not by order reference");
                 }
                 last_reference = reference;
-                if (detail.side == b'B') != (side_of(lane) == Side::Buy) {
+                if (detail.side == side::BUY) != (side_of(lane) == Side::Buy) {
                     return Err("an order's side is not the book's");
                 }
-                if (detail.display == b'N') != order.is_hidden() {
+                if (detail.display == display::HIDDEN) != order.is_hidden() {
                     return Err("an order's display is not its ladder's");
                 }
                 if extension.max_floor == 0 && extension.has_reserve_state() {
                     return Err("an order without a display size has a reserve");
                 }
-                let for_auction = detail.cross_type != b'N' || at_market;
+                let for_auction = detail.cross_type != cross::CONTINUOUS || at_market;
                 if own == for_auction {
                     return Err("an auction-only order is in the wrong book");
                 }

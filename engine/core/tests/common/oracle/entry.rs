@@ -83,19 +83,25 @@ impl Oracle {
         }
         let who = &self.sessions[&session];
         if !who.order_entry {
-            return Err(RejectReason::Other);
+            return Err(RejectReason::NoOrderEntry);
         }
         let professionals = self.feature("professional_customers") == 1;
-        if options.faulty || options.values.contains_key(&27) || options.not_built(professionals) {
-            return Err(RejectReason::Other);
+        if options.faulty || options.values.contains_key(&27) {
+            return Err(RejectReason::InvalidOption);
+        }
+        if options.not_built(professionals) {
+            return Err(RejectReason::UnsupportedOption);
         }
         let code = options.values.get(&2).map_or(&b"    "[..], |code| code);
         let firm = self.firm_named(session, code).ok_or(RejectReason::FirmNotAuthorized)?;
-        if who.disabled.contains(&firm) && self.fault != Fault::DisableIgnored {
-            return Err(RejectReason::Other);
+        if let Some(reason) = self.shut(session, firm) {
+            return Err(reason);
         }
-        if self.shut(session, firm) || self.has_tripped(session, terms) {
-            return Err(RejectReason::Other);
+        if who.disabled.contains(&firm) && self.fault != Fault::DisableIgnored {
+            return Err(RejectReason::DisabledByClient);
+        }
+        if self.has_tripped(session, terms) {
+            return Err(RejectReason::ProtectionTripped);
         }
         let instrument = instrument.ok_or(RejectReason::InvalidSymbol)?;
         if instrument.state == b'H' {
@@ -108,14 +114,14 @@ impl Oracle {
         if waits {
             let full = self.orders.len() >= self.bounds[0] as usize + slack;
             if full || self.extended() >= self.bounds[0].div_ceil(4) {
-                return Err(RejectReason::Other);
+                return Err(RejectReason::BookFull);
             }
         } else if rests(terms, instrument.state) {
             let full = self.orders.len() >= self.bounds[0] as usize + slack;
             let extended = options.integer(5) != 0;
             let full = full || (extended && self.extended() >= self.bounds[0].div_ceil(4));
             if full || !self.level_free(terms, None) {
-                return Err(RejectReason::Other);
+                return Err(RejectReason::BookFull);
             }
         }
         Ok(firm)
@@ -189,10 +195,11 @@ impl Oracle {
         fail(odd, RejectReason::InvalidQuantity)?;
         let state = instrument.state;
         let immediate = terms.time_in_force == b'3';
-        fail(immediate && accumulates(state), RejectReason::Other)?;
+        fail(immediate && accumulates(state), RejectReason::IocNotAllowed)?;
+        fail(!b"0136".contains(&terms.time_in_force), RejectReason::InvalidTimeInForce)?;
         let deadline = self.deadline(terms, options, inherited);
-        fail(deadline.is_none(), RejectReason::Other)?;
-        fail(!b"APRO".contains(&terms.capacity), RejectReason::Other)?;
+        fail(deadline.is_none(), RejectReason::InvalidExpiry)?;
+        fail(!b"APRO".contains(&terms.capacity), RejectReason::InvalidCapacity)?;
         let cross = terms.cross_type != b'N';
         let may_cross = match terms.cross_type {
             b'O' => b"PO".contains(&state),
@@ -220,7 +227,7 @@ impl Oracle {
         fail(options.values.contains_key(&14), RejectReason::RoutingNotAllowed)?;
         fail(terms.intermarket_sweep != b'N', RejectReason::IsoNotAllowed)?;
         let post_only = options.letter(12, b'N') == b'P';
-        fail(post_only && (terms.time_in_force == b'3' || cross), RejectReason::Other)?;
+        fail(post_only && (terms.time_in_force == b'3' || cross), RejectReason::InvalidPostOnly)?;
         let min = options.integer(3) as u32;
         let odd = !min.is_multiple_of(lot) && self.fault != Fault::MinimumNotInLots;
         let bad = terms.time_in_force != b'3' || min > quantity || odd;
@@ -322,16 +329,17 @@ impl Oracle {
         let state = self.instruments[&original.terms.instrument].state;
         let who = &self.sessions[&session];
         let restriction = self.restriction(session, options);
+        let shut = self.shut(session, original.firm);
         let blocked = match state {
             _ if restriction.is_some() => restriction,
             b'C' => Some(RejectReason::DestinationClosed),
             _ if who.firm != original.firm && !who.permitted.contains(&original.firm) => {
                 Some(RejectReason::FirmNotAuthorized)
             }
-            _ if !self.sessions[&session].order_entry => Some(RejectReason::Other),
-            _ if self.sessions[&session].disabled.contains(&original.firm) => Some(RejectReason::Other),
-            _ if self.shut(session, original.firm) => Some(RejectReason::Other),
-            _ if self.has_tripped(session, &original.terms) => Some(RejectReason::Other),
+            _ if !who.order_entry => Some(RejectReason::NoOrderEntry),
+            _ if shut.is_some() => shut,
+            _ if who.disabled.contains(&original.firm) => Some(RejectReason::DisabledByClient),
+            _ if self.has_tripped(session, &original.terms) => Some(RejectReason::ProtectionTripped),
             b'H' => Some(RejectReason::Halted),
             _ => None,
         };
@@ -370,7 +378,7 @@ impl Oracle {
         let full = extends && !is_extended(&original) && self.extended() >= self.bounds[0].div_ceil(4);
         let no_level = !waits && !self.level_free(&terms, Some(at));
         if (rests(&terms, state) || waits) && (full || no_level) {
-            self.reject(session, user_ref, RejectReason::Other, body.client_order_id);
+            self.reject(session, user_ref, RejectReason::BookFull, body.client_order_id);
             return;
         }
         let limits = self.check_limits(session, original.firm, &terms, &merged, Some(at));

@@ -57,10 +57,15 @@ impl Oracle {
         [self.protection.venue, self.protection.node, self.sessions[&session].entry, of_firm.unwrap_or(b'E')]
     }
 
-    /// Returns whether the operator has disabled entry for this firm on this session.
-    pub(super) fn shut(&self, session: u32, firm: u32) -> bool {
-        let shut = |state: &u8| *state == b'D' || *state == b'K';
-        self.states(session, firm).iter().any(shut)
+    /// The reject reason if the operator has disabled entry for this firm on this session.
+    pub(super) fn shut(&self, session: u32, firm: u32) -> Option<RejectReason> {
+        match self.states(session, firm) {
+            [b'D' | b'K', _, _, _] => Some(RejectReason::VenueDisabled),
+            [_, b'D' | b'K', _, _] => Some(RejectReason::LowDiskSpace),
+            [_, _, _, b'D' | b'K'] => Some(RejectReason::FirmDisabled),
+            [_, _, b'D' | b'K', _] => Some(RejectReason::SessionDisabled),
+            _ => None,
+        }
     }
 
     /// Cancels the orders of killed firms and sessions, by session and oldest first.

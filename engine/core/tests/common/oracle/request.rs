@@ -51,7 +51,7 @@ impl Oracle {
         let group = options.values.get(&24).map(|_| options.integer(24));
         let firm = self.firm_named(session, &body.firm);
         let reason = if options.faulty {
-            Some(RejectReason::Other)
+            Some(RejectReason::InvalidOption)
         } else if firm.is_none() {
             Some(RejectReason::FirmNotAuthorized)
         } else if !blank && instrument.is_none() {
@@ -101,7 +101,7 @@ impl Oracle {
         let firm = self.firm_named(session, &code);
         let Some(firm) = firm.filter(|_| !options.faulty) else {
             let other = options.faulty;
-            let reason = if other { RejectReason::Other } else { RejectReason::FirmNotAuthorized };
+            let reason = if other { RejectReason::InvalidOption } else { RejectReason::FirmNotAuthorized };
             return self.reject(session, user_ref, reason, [b' '; 14]);
         };
         let disabled = &mut self.sessions.get_mut(&session).unwrap().disabled;
@@ -127,6 +127,8 @@ impl Oracle {
     }
 
     pub(super) fn reject(&mut self, session: u32, user_ref: UserRef, reason: RejectReason, id: [u8; 14]) {
+        let is_hidden = reason as u16 > 0x102 && self.feature("reject_reasons") == 0;
+        let reason = if is_hidden { RejectReason::Other } else { reason };
         self.emit(session, Message::Rejected(Rejected { user_ref, reason, client_order_id: id }));
     }
 

@@ -262,7 +262,7 @@ impl Oracle {
         let risk = &self.protection.risk;
         let pair = (firm, terms.instrument);
         if risk.positions_max != 0 && !self.has_level_for(pair) {
-            return Err(RejectReason::Other);
+            return Err(RejectReason::PositionsFull);
         }
         let Some(limits) = risk.firms.get(&firm) else {
             return Ok(());

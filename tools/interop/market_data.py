@@ -87,6 +87,18 @@ async def buys_at_once(taker, price):
     return (await anext(taker)).kind == "executed"
 
 
+async def start_nginx(processes):
+    """Starts the documented reverse proxy on port 443. Returns the path of its certificate."""
+    directory = processes.directory
+    await processes.run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
+                        "-subj", "/CN=localhost", "-addext", "subjectAltName=IP:127.0.0.1",
+                        "-keyout", "privkey.pem", "-out", "fullchain.pem")
+    example = (REPOSITORY / "docs/how-to/nginx-feed.conf").read_text()
+    (directory / "nginx.conf").write_text(re.sub("/etc/lockstep/tls/|/run/", f"{directory}/", example))
+    processes.start("nginx", "/usr/sbin/nginx", "-e", "stderr", "-c", directory / "nginx.conf", "-g", "daemon off;")
+    return directory / "fullchain.pem"
+
+
 class Run:
     """One trading day of a cluster. Its steps run in the order of `SETUP` and `CHECKS`."""
 
@@ -251,14 +263,7 @@ class Run:
             expect([decimal(precision[key]) for key in ("price", "amount")], [terms.tick_size, terms.lot_size], "precision")
 
     async def nginx_serves_https_and_wss_with_the_documented_example(self):
-        cluster, directory = self.cluster, self.cluster.directory
-        await cluster.run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
-                          "-subj", "/CN=localhost", "-addext", "subjectAltName=IP:127.0.0.1",
-                          "-keyout", "privkey.pem", "-out", "fullchain.pem")
-        example = (REPOSITORY / "docs/how-to/nginx-feed.conf").read_text()
-        (directory / "nginx.conf").write_text(re.sub("/etc/lockstep/tls/|/run/", f"{directory}/", example))
-        cluster.start("nginx", "/usr/sbin/nginx", "-e", "stderr", "-c", directory / "nginx.conf", "-g", "daemon off;")
-        trust = ssl.create_default_context(cafile=directory / "fullchain.pem")
+        trust = ssl.create_default_context(cafile=await start_nginx(self.cluster))
         expect(await eventually(lambda: self.get("https://127.0.0.1/products", ssl=trust)),
                await self.get(f"http://{GATEWAY}/products"), "products")
         async with self.http.ws_connect("wss://127.0.0.1/", ssl=trust) as subscriber:

@@ -2,7 +2,7 @@
 //!
 //! It keeps nothing about orders, and does not allocate per message. **The bytes are a frozen format** (decision 0086).
 
-use lockstep_core::StateMachine;
+use lockstep_core::{EntryState, StateMachine};
 use lockstep_record::event::{BookEvent, DisplayedOrder, Listing};
 use lockstep_record::{Locate, OrderReference, Price, Side};
 use lockstep_wire::itch::{
@@ -48,19 +48,42 @@ struct Replacing {
     replacement: OrderReference,
 }
 
+/// What the feature `market_status` adds to the stream. A change takes effect at the end of its batch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum MarketStatus {
+    /// The feature is not active, so the bytes are those of release 0.1.0.
+    #[default]
+    Unreported,
+    Open,
+    /// The venue rejects all new orders.
+    CancelOnly,
+}
+
+impl MarketStatus {
+    #[inline]
+    pub fn of(machine: &StateMachine) -> Self {
+        if !machine.features().market_status {
+            return Self::Unreported;
+        }
+        let is_disabled = machine.venue_entry() != EntryState::Enabled || machine.is_cancel_only();
+        if is_disabled || machine.cancel_only_until().is_some() { Self::CancelOnly } else { Self::Open }
+    }
+}
+
 /// Between batches, all of this follows from the state machine.
 #[derive(Debug, Default)]
 pub(crate) struct Encoder {
     /// By locate.
     instruments: Vec<Reported>,
     replacing: Option<Replacing>,
+    pub status: MarketStatus,
     /// Since the day's midnight. Only 48 bits are encoded.
     pub time_ns: u64,
 }
 
 impl Encoder {
     pub fn resume(machine: &StateMachine) -> Self {
-        let mut encoder = Self::default();
+        let mut encoder = Self { status: MarketStatus::of(machine), ..Self::default() };
         for instrument in machine.instruments() {
             *encoder.reported(instrument.locate) =
                 Reported { symbol: instrument.symbol, state: instrument.state as u8 };
@@ -261,25 +284,40 @@ impl Encoder {
         );
     }
 
-    /// Reports a trading state, unless it is the current one. Call phases are "quotation only".
+    /// Reports a trading state, unless it is the current one.
     fn trading_action(&mut self, locate: Locate, state: u8, write: &mut impl FnMut(&[u8])) {
-        if std::mem::replace(&mut self.reported(locate).state, state) == state {
-            return;
+        if std::mem::replace(&mut self.reported(locate).state, state) != state {
+            self.write_action(locate, state, write);
         }
-        emit!(
-            write,
-            TradingAction {
-                header: self.header(locate),
-                stock: self.symbol(locate),
-                state: match state {
-                    b'T' => b'T',
-                    b'H' | b'C' => b'H',
-                    _ => b'Q',
-                },
-                reserved: b' ',
-                reason: *b"    ",
+    }
+
+    /// Changes the status during a session, and reports the instruments whose Trading Action changes with it.
+    #[cold]
+    pub fn change_status(&mut self, status: MarketStatus, machine: &StateMachine, write: &mut impl FnMut(&[u8])) {
+        let before = std::mem::replace(&mut self.status, status);
+        for view in machine.instruments() {
+            let state = view.state as u8;
+            if action(state, before) != action(state, status) {
+                self.write_action(view.locate, state, write);
             }
-        );
+        }
+    }
+
+    fn write_action(&self, locate: Locate, state: u8, write: &mut impl FnMut(&[u8])) {
+        let (header, stock, (state, reason)) = (self.header(locate), self.symbol(locate), action(state, self.status));
+        emit!(write, TradingAction { header, stock, state, reserved: b' ', reason });
+    }
+}
+
+/// ITCH's state and reason for the venue's letter. Call phases are "quotation only", and cancel-only trading is "paused".
+fn action(state: u8, status: MarketStatus) -> (u8, [u8; 4]) {
+    const NO_REASON: [u8; 4] = *b"    ";
+    match (state, status) {
+        (b'H' | b'C', _) => (b'H', NO_REASON),
+        (b'T', MarketStatus::CancelOnly) => (b'P', TradingAction::CANCEL_ONLY),
+        (_, MarketStatus::CancelOnly) => (b'Q', TradingAction::CANCEL_ONLY),
+        (b'T', _) => (b'T', NO_REASON),
+        _ => (b'Q', NO_REASON),
     }
 }
 

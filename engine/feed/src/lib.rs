@@ -24,7 +24,7 @@ pub use scales::Scales;
 pub use streams::{Discard, Output};
 
 use crate::drop_copy::DropCopies;
-use crate::itch::{Encoder, SystemCode};
+use crate::itch::{Encoder, MarketStatus, SystemCode};
 use crate::streams::Streams;
 use lockstep_core::StateMachine;
 use lockstep_record::event::{BookEvent, Control, Delivery, Event, EventSink};
@@ -82,6 +82,11 @@ impl<O: Output> Feed<O> {
     #[inline]
     pub fn batch_applied(&mut self, machine: &StateMachine) {
         self.itch.flush(&mut self.streams.itch());
+        let status = MarketStatus::of(machine);
+        if status != self.itch.status && self.checkpoint().is_open {
+            self.itch.change_status(status, machine, &mut self.streams.itch());
+        }
+        self.itch.status = status;
         self.drop_copies.batch_applied(machine, &mut self.streams);
     }
 
@@ -100,6 +105,10 @@ impl<O: Output> Feed<O> {
             self.system(SystemCode::StartOfMessages);
         }
         self.system(SystemCode::StartOfSystemHours);
+        // Receivers take Start of System Hours for the time before the open, but trading continues through a roll.
+        if day.is_rolled && self.itch.status != MarketStatus::Unreported {
+            self.system(SystemCode::StartOfMarketHours);
+        }
     }
 
     fn end_session(&mut self) {

@@ -1,6 +1,6 @@
 //! Snapshots for subscribers that join late: the displayed book (GLIMPSE 5.0) and the reference data.
 
-use crate::itch::{Encoder, SystemCode, narrow};
+use crate::itch::{Encoder, MarketStatus, SystemCode, narrow};
 use crate::{Feed, Output, StreamId};
 use lockstep_core::inspect::InstrumentView;
 use lockstep_core::{StateMachine, TICK_BANDS_MAX};
@@ -62,6 +62,7 @@ impl<O: Output> Feed<O> {
 /// An encoder that has reported nothing, at the time of the last batch.
 fn snapshot_encoder(machine: &StateMachine) -> Encoder {
     let mut encoder = Encoder::default();
+    encoder.status = MarketStatus::of(machine);
     let midnight = machine.day().midnight;
     encoder.time_ns = machine.last_timestamp().0.saturating_sub(midnight);
     encoder

@@ -5,7 +5,7 @@ use crate::product::{Context, Product};
 use crate::trades::Trades;
 use lockstep_client::feed::Update;
 use lockstep_wire::itch::{InstrumentReference, Message};
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// A snapshot delays the next by about ten times what it costs, for each level and for each subscriber that waits.
 const LEVEL_PAUSE_NS: u64 = 5_000;
@@ -90,10 +90,7 @@ impl Catalog {
         self.by_symbol.clear();
         instruments.sort_by_key(|it| it.instrument);
         for (at, reference) in instruments.iter().enumerate() {
-            let mut definition = Definition::new(reference);
-            while self.by_id.contains_key(&definition.id) {
-                definition.id += &format!("-{}", reference.instrument);
-            }
+            let definition = Definition::new(reference, |id| self.by_id.contains_key(id));
             self.by_id.insert(definition.id.clone(), at);
             self.by_symbol.insert(reference.stock, at);
             self.products.push(match old.remove(&key(&definition)) {
@@ -102,8 +99,25 @@ impl Catalog {
             });
         }
         self.has_gap = false;
+        self.send_statuses(cx);
         self.list_awaiting();
         old.into_values().collect()
+    }
+
+    /// Gives each product the trades that `saved` has for its instrument id.
+    pub fn restore_trades(&mut self, mut saved: BTreeMap<u32, Trades>) {
+        for product in &mut self.products {
+            if let Some(trades) = saved.remove(&product.definition.reference.instrument) {
+                product.trades = trades;
+            }
+        }
+    }
+
+    /// Reports the statuses that have changed without an ITCH message.
+    pub fn send_statuses(&mut self, cx: Context<'_>) {
+        for product in &mut self.products {
+            product.send_status(cx);
+        }
     }
 
     fn list_awaiting(&mut self) {
@@ -159,8 +173,10 @@ fn redefine(mut product: Product, definition: Definition, has_gap: bool, cx: Con
         product.restart_level2();
         product.report_gap(cx);
     }
-    if was_skipped || has_gap {
+    if product.definition.units() != definition.units() {
         product.trades = Trades::new(cx.time.0);
+    } else if was_skipped || has_gap {
+        product.trades.restart(cx.time.0);
     }
     product.definition = definition;
     product

@@ -44,17 +44,37 @@ pub(crate) struct Definition {
     pub reference: InstrumentReference,
 }
 
+/// What a product's description takes from the market.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Status {
+    /// That of ITCH's Stock Trading Action.
+    pub state: u8,
+    pub is_cancel_only: bool,
+    pub is_retired: bool,
+    /// At the market's price.
+    pub tick_size: u32,
+}
+
 impl Definition {
-    /// The id is the long name, or else the symbol. Coinbase's clients split an id at `-` and fail without one, so a
-    /// name that has none gets the quote currency appended.
-    pub fn new(reference: &InstrumentReference) -> Self {
-        let name = text(&reference.name).or_else(|| text(&reference.stock));
-        let mut id = name.unwrap_or_default();
-        if !id.contains('-') {
-            id.push('-');
-            id += text(&reference.quote_currency).as_deref().unwrap_or(NO_CURRENCY);
+    /// The id always has the form BASE-QUOTE, with no other `-`, because Coinbase's clients take a market's currencies
+    /// from it. The instrument's id is appended to the base while `is_taken`, and if a contract would look like a spot pair.
+    pub fn new(reference: &InstrumentReference, is_taken: impl Fn(&str) -> bool) -> Self {
+        let (mut base, quote) = pair(reference);
+        let suffix = format!("_{}", reference.instrument);
+        if reference.expires_at != 0 && text(&reference.base_currency).is_some_and(|it| escape(&it) == base) {
+            base += &suffix;
         }
-        Self { id, reference: *reference }
+        while is_taken(&format!("{base}-{quote}")) {
+            base += &suffix;
+        }
+        Self { id: format!("{base}-{quote}"), reference: *reference }
+    }
+
+    /// The tick size that applies to a limit order at this price.
+    pub fn tick_size_at(&self, price: i64) -> u32 {
+        let mut bands = self.reference.tick_bands.0.iter();
+        let band = bands.rfind(|(from, tick)| *tick != 0 && u64::from(*from) <= price.unsigned_abs());
+        band.map_or(self.reference.tick_size, |band| band.1)
     }
 
     /// Whether the instrument in the book has this symbol and scale. ITCH announces a change before the reference data does.
@@ -80,10 +100,10 @@ impl Definition {
         [0, 1].map(|at| text(&stated[at]).unwrap_or_else(|| part(at)))
     }
 
-    /// The response of `/products/{id}`. `state` is that of ITCH's Stock Trading Action.
-    pub fn json(&self, state: u8) -> Value {
+    /// The response of `/products/{id}`.
+    pub fn json(&self, status: Status) -> Value {
         let (reference, units) = (&self.reference, self.units());
-        let is_retired = reference.retired == b'Y';
+        let Status { state, is_cancel_only, is_retired, tick_size } = status;
         let [base, quote] = self.currencies();
         let bands = reference.tick_bands.0.iter().take_while(|band| band.1 != 0);
         let bands: Vec<_> = bands.map(|&(from, tick)| [units.price(from), units.price(tick)]).collect();
@@ -93,24 +113,53 @@ impl Definition {
             "base_currency": base,
             "quote_currency": quote,
             "base_increment": units.size(reference.lot_size),
-            "quote_increment": units.price(reference.tick_size),
+            "quote_increment": units.price(tick_size),
             "status": if is_retired { "delisted" } else { "online" },
             "status_message": "",
-            "trading_disabled": is_retired || !matches!(state, b'T' | b'Q'),
+            "trading_disabled": is_retired || !(is_cancel_only || matches!(state, b'T' | b'Q')),
             "auction_mode": state == b'Q',
             "margin_enabled": false,
             "post_only": false,
             "limit_only": false,
-            "cancel_only": false,
+            "cancel_only": is_cancel_only,
             "symbol": text(&reference.stock),
             "instrument_id": reference.instrument,
             "base_max_size": units.size(reference.quantity_max),
             "price_min": units.price(reference.price_min),
             "price_max": units.price(reference.price_max),
+            "tick_size": units.price(reference.tick_size),
             "tick_bands": bands,
             "expires_at": (reference.expires_at != 0).then_some(Time(reference.expires_at)),
         })
     }
+}
+
+/// An entry of `/currencies`.
+pub(crate) fn currency(code: &str) -> Value {
+    json!({ "id": code, "name": code, "status": "online", "details": {} })
+}
+
+/// The two parts of an id, from the long name or else the symbol.
+fn pair(reference: &InstrumentReference) -> (String, String) {
+    let name = text(&reference.name).or_else(|| text(&reference.stock)).unwrap_or_default();
+    let mut parts: Vec<_> = name.split(['-', '/']).map(escape).collect();
+    let [base, quote] = [reference.base_currency, reference.quote_currency].map(|it| text(&it).map(|it| escape(&it)));
+    match (&parts[..], base, quote) {
+        ([first, second], _, None) => (first.clone(), second.clone()),
+        ([only], Some(base), Some(quote)) if *only == format!("{base}{quote}") => (base, quote),
+        (_, _, quote) => {
+            let quote = quote.unwrap_or_else(|| NO_CURRENCY.to_owned());
+            if parts.get(1) == Some(&quote) {
+                parts.remove(1);
+            }
+            (parts.join("_"), quote)
+        }
+    }
+}
+
+/// Clients put an id into a URL's path as it is.
+fn escape(part: &str) -> String {
+    part.replace(|it: char| !it.is_ascii_alphanumeric() && it != '.', "_")
 }
 
 /// `None` if the field is blank.

@@ -1,14 +1,15 @@
 //! The hub: turns the feed handler's events and the subscribers' requests into queued JSON messages, without I/O.
 
 use crate::catalog::Catalog;
+use crate::checkpoint::{Checkpoint, CheckpointError};
 use crate::limits::{Limits, Now};
 use crate::messages::Response;
 use crate::outbox::{Memory, Outbox, close_code};
 use crate::product::{BookCopy, Context, Product};
-use crate::request::{Channel, Request, RequestError, SUBSCRIPTIONS_MAX};
+use crate::request::{ALL_PRODUCTS, Channel, Request, RequestError, SUBSCRIPTIONS_MAX};
 use crate::stream::{Status, Stream};
 use crate::subscribers::{SubscriberId, Subscribers};
-use lockstep_client::feed::{Book, BookError, FeedEvent};
+use lockstep_client::feed::{Book, BookError, FeedEvent, Start};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -17,6 +18,8 @@ use thiserror::Error;
 /// The shortest time between two flushes of level changes, and the period of the hub's other work.
 const TICK_NS: u64 = 10_000_000;
 const HEARTBEAT_NS: u64 = 1_000_000_000;
+/// The stream is not resumed from an older checkpoint. It could contain two rolls, and the reference data dates only the last.
+const RESUME_AGE_NS_MAX: u64 = 23 * 3600 * 1_000_000_000;
 
 /// The hub has stopped following the stream, and needs a [`FeedEvent::Reset`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
@@ -62,6 +65,29 @@ impl Market {
 impl Hub {
     pub fn new(limits: Limits) -> Self {
         Self { limits, ..Self::default() }
+    }
+
+    /// Copies the market, if it is live.
+    pub fn checkpoint(&self, now: Now) -> Option<Checkpoint> {
+        let position = self.market.stream.position().filter(|_| self.is_live(now))?;
+        Some(Checkpoint::new(position, &self.market.book, self.catalog.products(), now.unix_ns))
+    }
+
+    /// Gives a new hub the market of a checkpoint. Returns where its subscription must begin.
+    pub fn restore(&mut self, checkpoint: Checkpoint, now: Now) -> Result<Start, CheckpointError> {
+        let (book, instruments) = checkpoint.market()?;
+        let position = checkpoint.header.position;
+        (self.market.book, self.market.stream) = (book, Stream::resume(position));
+        let cx = self.market.context(now);
+        self.catalog.define(instruments, cx);
+        self.catalog.restore_trades(checkpoint.header.trades);
+        self.catalog.send_statuses(cx);
+        self.has_reference_data = true;
+        if now.unix_ns.saturating_sub(checkpoint.header.saved_at) > RESUME_AGE_NS_MAX {
+            self.market.stream.status = Status::Invalid;
+            return Ok(Start::Snapshot);
+        }
+        Ok(Start::Resume { session: position.session, number: position.next_number })
     }
 
     /// Applies an event of an ITCH subscription with reference data.
@@ -132,6 +158,7 @@ impl Hub {
             self.catalog.flush(self.market.context(now));
             self.market.book = Book::default();
             self.catalog.handle_reset(true, self.market.context(now));
+            self.catalog.send_statuses(self.market.context(now));
         }
     }
 
@@ -212,6 +239,10 @@ impl Hub {
         mut pairs: BTreeSet<(Channel, String)>,
         now: Now,
     ) -> Result<(), RequestError> {
+        if self.has_reference_data && pairs.remove(&(Channel::Status, ALL_PRODUCTS.to_owned())) {
+            let products = self.products().take(SUBSCRIPTIONS_MAX + 1);
+            pairs.extend(products.map(|it| (Channel::Status, it.definition.id.clone())));
+        }
         self.check_products(pairs.iter().map(|(_, product)| product))?;
         let Some(subscriber) = self.subscribers.by_id.get_mut(&id) else {
             return Ok(());

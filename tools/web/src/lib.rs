@@ -1,12 +1,13 @@
-//! Market data as JSON over WebSocket and REST, in the shapes of the Coinbase Exchange feed (`docs/how-to/market-data.md`).
+//! Market data as JSON over WebSocket and REST, in the shapes of the Coinbase Exchange feed (`docs/reference/json-feed.md`).
 //!
 //! ```text
 //! upstream      the feed handler's duty cycle, on the caller's thread
 //! hub           events and requests in, queued messages out; no I/O
 //!   stream        position, time and liveness of the ITCH stream
 //!   catalog       the products; paces snapshots
-//!   product       one product's channels; with definition, trades and messages
+//!   product       one product's channels; with definition, trades, candles and messages
 //!   subscribers   their subscriptions and total memory
+//! checkpoint    the hub's market as bytes; with state_file, which saves it
 //! outbox        one subscriber's queue, between the hub and its connection
 //! server        accepts connections on its own threads; with rest, websocket, request and throttle
 //! ```
@@ -14,7 +15,9 @@
 //! says so. The hub never waits for a subscriber.
 #![forbid(unsafe_code)]
 
+mod candles;
 mod catalog;
+mod checkpoint;
 mod definition;
 mod hub;
 mod limits;
@@ -24,6 +27,7 @@ mod product;
 mod request;
 mod rest;
 mod server;
+mod state_file;
 mod stream;
 mod subscribers;
 mod throttle;
@@ -31,10 +35,12 @@ mod trades;
 mod upstream;
 mod websocket;
 
+pub use checkpoint::{Checkpoint, CheckpointError};
 pub use hub::{Hub, HubError, SharedHub};
 pub use limits::{Limits, Now};
 pub use outbox::{Frame, Outbox};
 pub use request::{Channel, REQUEST_BYTES_MAX, Request, RequestError, SUBSCRIPTIONS_MAX};
 pub use server::Server;
+pub use state_file::StateFile;
 pub use subscribers::SubscriberId;
 pub use upstream::Upstream;

@@ -1,10 +1,11 @@
-//! The JSON messages. Names and shapes are those of the Coinbase Exchange feed; docs/how-to/market-data.md lists the additions.
+//! The JSON messages. Names and shapes are those of the Coinbase Exchange feed; docs/reference/json-feed.md lists the additions.
 
 use crate::definition::{Time, Units};
 use crate::request::Channel;
 use crate::trades::Trade;
 use lockstep_runtime::notation::Decimal;
 use serde::Serialize;
+use serde_json::Value;
 
 /// A message of one product's channel.
 #[derive(Serialize)]
@@ -36,6 +37,10 @@ pub(crate) enum Body {
     Ticker(Box<Ticker>),
     Heartbeat {
         last_trade_id: u64,
+    },
+    Status {
+        products: Vec<Value>,
+        currencies: Vec<Value>,
     },
     /// The channel has lost messages, or has ended.
     Error {

@@ -1,6 +1,6 @@
-//! One product's four channels: their subscribers, their numbers and their messages.
+//! One product's channels: their subscribers, their numbers and their messages.
 
-use crate::definition::{Definition, Time};
+use crate::definition::{Definition, Status, Time, currency};
 use crate::limits::Now;
 use crate::messages::{Body, Match, Numbered, Ticker, side};
 use crate::outbox::{Memory, Outbox};
@@ -11,7 +11,7 @@ use axum::body::Bytes;
 use lockstep_client::feed::{Book, InstrumentBook, Level, Update};
 use lockstep_record::Side;
 use lockstep_runtime::notation::Decimal;
-use lockstep_wire::itch::CrossTrade;
+use lockstep_wire::itch::{CrossTrade, TradingAction};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,17 +36,28 @@ struct Topic {
     subscribers: Outboxes,
 }
 
+/// What has happened to a price level since the last update.
+#[derive(Clone, Copy, Debug)]
+struct Change {
+    /// Whether subscribers lack the level. It must then not be removed: strict clients take that for a corrupt book.
+    is_new: bool,
+    size: u64,
+}
+
 #[derive(Debug)]
 pub(crate) struct Product {
     pub definition: Definition,
     pub trades: Trades,
     /// By [`Channel`].
-    topics: [Topic; 4],
+    topics: [Topic; Channel::ALL.len()],
     /// Level 2 subscribers that get no updates before their snapshot.
     awaiting_snapshot: Outboxes,
-    /// The new sizes since the last update, by (is a bid, price).
-    changes: BTreeMap<(bool, i64), u64>,
+    /// By (is a bid, price).
+    changes: BTreeMap<(bool, i64), Change>,
     has_traded: bool,
+    has_trading_action: bool,
+    /// The last one on the status channel.
+    sent_status: Status,
 }
 
 impl Product {
@@ -59,12 +70,35 @@ impl Product {
             awaiting_snapshot: Outboxes::new(),
             changes: BTreeMap::new(),
             has_traded: false,
+            has_trading_action: false,
+            sent_status: Status::default(),
         }
     }
 
-    /// The state of ITCH's Stock Trading Action.
-    pub fn state(&self, book: &Book) -> u8 {
-        self.instrument(book).map_or(b'H', |it| it.state)
+    pub fn status(&self, book: &Book) -> Status {
+        let instrument = self.instrument(book);
+        let quoted = || instrument.and_then(|it| it.best_bid().or_else(|| it.best_offer())).map(|it| it.price.0);
+        let price = self.trades.last().map(|it| it.price).or_else(quoted);
+        Status {
+            state: instrument.map_or(b'H', |it| it.state),
+            is_cancel_only: instrument.is_some_and(|it| it.is_cancel_only),
+            is_retired: self.definition.reference.retired == b'Y',
+            tick_size: self.definition.tick_size_at(price.unwrap_or(0)),
+        }
+    }
+
+    fn status_body(&self) -> Body {
+        let currencies = self.definition.currencies().iter().map(|code| currency(code)).collect();
+        Body::Status { products: vec![self.definition.json(self.sent_status)], currencies }
+    }
+
+    /// Sends the status if it has changed.
+    pub fn send_status(&mut self, cx: Context<'_>) {
+        let status = self.status(cx.book);
+        self.has_trading_action = false;
+        if std::mem::replace(&mut self.sent_status, status) != status {
+            self.publish(Channel::Status, cx, Self::status_body);
+        }
     }
 
     fn instrument<'a>(&self, book: &'a Book) -> Option<&'a InstrumentBook> {
@@ -100,6 +134,7 @@ impl Product {
                 let body = Body::Ticker(Box::new(self.ticker(cx.book, cx.now)));
                 self.serialise(channel, body, cx)
             }
+            (Channel::Status, _) => self.serialise(channel, self.status_body(), cx),
             _ => return,
         };
         outbox.push(&text, cx.now.monotonic_ns);
@@ -116,8 +151,9 @@ impl Product {
     pub fn handle_update(&mut self, update: &Update, cx: Context<'_>) {
         for change in update.levels() {
             let key = (change.side == Side::Buy, change.level.price.0);
-            self.changes.insert(key, change.level.quantity);
+            self.changes.entry(key).or_insert(Change { is_new: change.is_new, size: 0 }).size = change.level.quantity;
         }
+        self.has_trading_action |= update.message_type == TradingAction::TYPE;
         if let Some(trade) = update.trade {
             let trade = Trade {
                 match_number: trade.match_number.0,
@@ -140,22 +176,25 @@ impl Product {
     }
 
     pub fn needs_flush(&self) -> bool {
-        self.has_traded || !self.changes.is_empty()
+        self.has_traded || self.has_trading_action || !self.changes.is_empty()
     }
 
-    /// Sends the level changes and the ticker, if they are due.
+    /// Sends the level changes, the ticker and the status, if they are due.
     pub fn flush(&mut self, cx: Context<'_>) {
-        let (changes, units) = (std::mem::take(&mut self.changes), self.definition.units());
+        let (mut changes, units) = (std::mem::take(&mut self.changes), self.definition.units());
+        changes.retain(|_, it| it.size != 0 || !it.is_new);
         if !changes.is_empty() {
             // Removals go first, so that a client that applies the changes one by one never sees a crossed book.
-            let (removed, others) = (changes.iter().filter(|it| *it.1 == 0), changes.iter().filter(|it| *it.1 != 0));
+            let (removed, others) =
+                (changes.iter().filter(|it| it.1.size == 0), changes.iter().filter(|it| it.1.size != 0));
             let changes = (removed.chain(others))
-                .map(|(&(is_bid, price), &size)| (side(is_bid), units.price(price), units.size(size)));
+                .map(|(&(is_bid, price), it)| (side(is_bid), units.price(price), units.size(it.size)));
             self.publish(Channel::Level2, cx, |_| Body::L2update { changes: changes.collect() });
         }
         if std::mem::take(&mut self.has_traded) {
             self.publish(Channel::Ticker, cx, |it| Body::Ticker(Box::new(it.ticker(cx.book, cx.now))));
         }
+        self.send_status(cx);
     }
 
     pub fn send_heartbeat(&mut self, cx: Context<'_>) {
@@ -267,7 +306,7 @@ impl Product {
             sequence: self.topics[Channel::Level2 as usize].sequence,
             itch_sequence: cx.itch_number,
             time: cx.time,
-            auction_mode: self.state(cx.book) == b'Q',
+            auction_mode: self.status(cx.book).state == b'Q',
         }
     }
 

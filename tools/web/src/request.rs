@@ -10,6 +10,8 @@ use thiserror::Error;
 pub const REQUEST_BYTES_MAX: usize = 32 << 10;
 /// The most pairs of channel and product in a request, and of a connection.
 pub const SUBSCRIPTIONS_MAX: usize = 1024;
+/// Stands for the products that exist, in a subscription to `status` that names none. No product has this id.
+pub(crate) const ALL_PRODUCTS: &str = "*";
 /// The most characters of a client's text that an error repeats.
 const ECHO_LENGTH_MAX: usize = 200;
 
@@ -20,10 +22,11 @@ pub enum Channel {
     Matches,
     Ticker,
     Heartbeat,
+    Status,
 }
 
 impl Channel {
-    pub const ALL: [Self; 4] = [Self::Level2, Self::Matches, Self::Ticker, Self::Heartbeat];
+    pub const ALL: [Self; 5] = [Self::Level2, Self::Matches, Self::Ticker, Self::Heartbeat, Self::Status];
 
     fn parse(name: &str) -> Result<Self, RequestError> {
         match name {
@@ -31,6 +34,7 @@ impl Channel {
             "matches" => Ok(Self::Matches),
             "ticker" => Ok(Self::Ticker),
             "heartbeat" => Ok(Self::Heartbeat),
+            "status" => Ok(Self::Status),
             _ => Err(RequestError::Channel(echo(name))),
         }
     }
@@ -49,7 +53,7 @@ pub enum Request {
 pub enum RequestError {
     #[error("{0}")]
     Malformed(String),
-    #[error("{0} is not a valid channel; use level2, level2_batch, matches, ticker or heartbeat")]
+    #[error("{0} is not a valid channel; use level2, level2_batch, matches, ticker, heartbeat or status")]
     Channel(String),
     #[error("{0} is not a valid product; GET /products lists them")]
     Product(String),
@@ -117,7 +121,11 @@ impl Request {
         match text.r#type {
             Action::Unsubscribe => Ok(Self::Unsubscribe(pairs.collect())),
             Action::Subscribe => pairs
-                .map(|(channel, product)| Ok((channel, product.ok_or(RequestError::NoProduct)?)))
+                .map(|(channel, product)| match product {
+                    Some(product) => Ok((channel, product)),
+                    None if channel == Channel::Status => Ok((channel, ALL_PRODUCTS.to_owned())),
+                    None => Err(RequestError::NoProduct),
+                })
                 .collect::<Result<_, _>>()
                 .map(Self::Subscribe),
         }

@@ -2,7 +2,8 @@
 //!
 //! A handler copies what it needs under the hub's lock, and serialises it afterwards.
 
-use crate::definition::Time;
+use crate::candles::{Candle, GRANULARITIES, HOUR};
+use crate::definition::{Time, Units, currency};
 use crate::hub::{Hub, SharedHub};
 use crate::limits::Now;
 use crate::messages::side;
@@ -14,13 +15,14 @@ use crate::websocket;
 use axum::body::{Body, Bytes};
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Path, Query, Request, State};
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
+use lockstep_runtime::notation::Decimal;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until};
@@ -29,6 +31,9 @@ use tungstenite::handshake::server::create_response_with_body;
 /// After building a large response, the next build waits this many times as long.
 const PAUSE_FACTOR: u32 = 9;
 const TRADES_DEFAULT: usize = 100;
+/// The most periods in a request for candles, as at Coinbase.
+const PERIODS_MAX: u64 = 300;
+const SPARK_LINE_HOURS: usize = 24;
 
 /// One of the allowed connections. A WebSocket keeps that of its HTTP connection.
 pub(crate) type ConnectionPermit = Arc<OwnedSemaphorePermit>;
@@ -53,6 +58,7 @@ struct Builder {
 enum Large {
     Products,
     Currencies,
+    SparkLines,
     Book(String),
 }
 
@@ -75,7 +81,10 @@ pub(crate) fn router(hub: &SharedHub, websockets_max: u32) -> Router {
         .route("/time", get(time))
         .route("/currencies", get(currencies))
         .route("/products", get(products))
+        .route("/products/spark-lines", get(spark_lines))
         .route("/products/{id}", get(product))
+        .route("/products/{id}/candles", get(candles))
+        .route("/products/{id}/stats", get(stats))
         .route("/products/{id}/book", get(book))
         .route("/products/{id}/ticker", get(ticker))
         .route("/products/{id}/trades", get(trades))
@@ -124,7 +133,7 @@ async fn products(State(api): State<Api>) -> Reply {
 async fn product(State(api): State<Api>, Path(id): Path<String>) -> Reply {
     let hub = api.hub.lock();
     let product = find(&hub, &id)?;
-    Ok(Json::of(&product.definition.json(product.state(hub.book()))))
+    Ok(Json::of(&product.definition.json(product.status(hub.book()))))
 }
 
 #[derive(Deserialize)]
@@ -163,6 +172,81 @@ async fn ticker(State(api): State<Api>, Path(id): Path<String>) -> Reply {
     })))
 }
 
+async fn stats(State(api): State<Api>, Path(id): Path<String>) -> Reply {
+    let hub = api.hub.lock();
+    let product = find(&hub, &id)?;
+    check_live(&hub)?;
+    let ticker = product.ticker(hub.book(), Now::read());
+    drop(hub);
+    Ok(Json::of(&json!({
+        "open": ticker.open_24h,
+        "high": ticker.high_24h,
+        "low": ticker.low_24h,
+        "last": ticker.price,
+        "volume": ticker.volume_24h,
+        "window_start": ticker.window_start,
+    })))
+}
+
+async fn spark_lines(State(api): State<Api>) -> Reply {
+    api.large(Large::SparkLines).await
+}
+
+#[derive(Deserialize)]
+struct CandlesQuery {
+    granularity: Option<u64>,
+    start: Option<String>,
+    end: Option<String>,
+}
+
+async fn candles(
+    State(api): State<Api>,
+    Path(id): Path<String>,
+    query: Result<Query<CandlesQuery>, QueryRejection>,
+) -> Reply {
+    let Query(query) = query?;
+    let period = query.granularity.unwrap_or(GRANULARITIES[0]);
+    if !GRANULARITIES.contains(&period) {
+        return Err(bad_request(format!("granularity {period} is not served; use one of {GRANULARITIES:?}")));
+    }
+    // Coinbase ignores either bound without the other.
+    let (starts, count) = match query.start.zip(query.end) {
+        Some((start, end)) => {
+            let (start, end) = (parse_time(&start)?, parse_time(&end)?);
+            if end.checked_sub(start).is_none_or(|length| length > PERIODS_MAX * period) {
+                return Err(bad_request(format!("`end` must be 0 to {PERIODS_MAX} periods after `start`")));
+            }
+            (start..=end, usize::MAX)
+        }
+        None => (0..=u64::MAX, PERIODS_MAX as usize),
+    };
+    api.check_memory()?;
+    let hub = api.hub.lock();
+    let product = find(&hub, &id)?;
+    check_live(&hub)?;
+    let (candles, units) = (product.trades.candles.newest(period, &starts, count), product.definition.units());
+    drop(hub);
+    Ok(Json(api.memory.serialise(&rows(&candles, units))))
+}
+
+/// Seconds since the Unix epoch, from that number or from ISO 8601. A time without an offset is in UTC.
+fn parse_time(text: &str) -> Result<u64, Failure> {
+    let in_utc = || jiff::tz::Offset::UTC.to_timestamp(text.parse().ok()?).ok();
+    let iso = || u64::try_from(text.parse::<jiff::Timestamp>().ok().or_else(in_utc)?.as_second()).ok();
+    let invalid = || bad_request(format!("{} is not a time; use ISO 8601 or seconds since 1970", echo(text)));
+    text.parse().ok().or_else(iso).ok_or_else(invalid)
+}
+
+/// Unlike all its other prices, those of Coinbase's candles are JSON numbers.
+fn rows(candles: &[Candle], units: Units) -> Value {
+    let number = |decimal: Decimal| decimal.to_string().parse::<f64>().ok();
+    let row = |it: &Candle| {
+        let [low, high, open, close] = [it.low, it.high, it.open, it.close].map(|price| number(units.price(price)));
+        json!([it.start, low, high, open, close, number(units.size(it.volume))])
+    };
+    candles.iter().map(row).collect()
+}
+
 #[derive(Deserialize)]
 struct TradesQuery {
     limit: Option<usize>,
@@ -175,7 +259,7 @@ async fn trades(
     State(api): State<Api>,
     Path(id): Path<String>,
     query: Result<Query<TradesQuery>, QueryRejection>,
-) -> Reply {
+) -> Result<Response, Failure> {
     let Query(query) = query?;
     let limit = query.limit.unwrap_or(TRADES_DEFAULT);
     if !(1..=TRADES_MAX).contains(&limit) {
@@ -195,7 +279,8 @@ async fn trades(
         // The page is the one next to the cursor.
         page.drain(..page.len().saturating_sub(limit));
     }
-    let page = page.iter().take(limit).map(|trade| {
+    page.truncate(limit);
+    let body = page.iter().map(|trade| {
         json!({
             "trade_id": trade.match_number,
             "side": trade.maker.map(|(_, is_buy)| side(is_buy)),
@@ -205,7 +290,15 @@ async fn trades(
             "itch_sequence": trade.itch_number,
         })
     });
-    Ok(Json(api.memory.serialise(&page.collect::<Value>())))
+    let mut response = Json(api.memory.serialise(&body.collect::<Value>())).into_response();
+    // Clients request the next page until a response has no cursor.
+    if let Some((newest, oldest)) = page.first().zip(page.last()) {
+        let headers = response.headers_mut();
+        headers.insert("cb-before", HeaderValue::from(newest.match_number));
+        headers.insert("cb-after", HeaderValue::from(oldest.match_number));
+        headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("cb-before, cb-after"));
+    }
+    Ok(response)
 }
 
 impl Api {
@@ -234,22 +327,34 @@ impl Api {
     }
 
     fn build(&self, what: &Large) -> Result<Bytes, Failure> {
-        if let Large::Book(id) = what {
-            return self.book(id, usize::MAX);
+        match what {
+            Large::Book(id) => return self.book(id, usize::MAX),
+            Large::SparkLines => return self.spark_lines(),
+            Large::Products | Large::Currencies => {}
         }
         let hub = self.hub.lock();
         check_ready(&hub)?;
-        let copy = |product: &Product| (product.definition.clone(), product.state(hub.book()));
+        let copy = |product: &Product| (product.definition.clone(), product.status(hub.book()));
         let products: Vec<_> = hub.products().map(copy).collect();
         drop(hub);
         let list: Value = if *what == Large::Products {
-            products.iter().map(|(product, state)| product.json(*state)).collect()
+            products.iter().map(|(product, status)| product.json(*status)).collect()
         } else {
             let codes = products.iter().flat_map(|(product, _)| product.currencies());
-            let currency = |code| json!({ "id": code, "name": code, "status": "online", "details": {} });
-            codes.collect::<BTreeSet<_>>().iter().map(currency).collect()
+            codes.collect::<BTreeSet<_>>().iter().map(|code| currency(code)).collect()
         };
         Ok(self.memory.serialise(&list))
+    }
+
+    fn spark_lines(&self) -> Result<Bytes, Failure> {
+        let hub = self.hub.lock();
+        check_live(&hub)?;
+        let hours = |it: &Product| it.trades.candles.newest(HOUR, &(0..=u64::MAX), SPARK_LINE_HOURS);
+        let lines: Vec<_> =
+            hub.products().map(|it| (it.definition.id.clone(), hours(it), it.definition.units())).collect();
+        drop(hub);
+        let lines: BTreeMap<_, _> = lines.into_iter().map(|(id, candles, units)| (id, rows(&candles, units))).collect();
+        Ok(self.memory.serialise(&lines))
     }
 
     fn book(&self, id: &str, depth: usize) -> Result<Bytes, Failure> {

@@ -7,6 +7,7 @@ use crate::definition::Time;
 use crate::limits::Now;
 use lockstep_record::SessionName;
 use lockstep_wire::itch::{InstrumentReference, Message};
+use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
 /// About 64 MiB. Beyond it the hub needs a new snapshot.
@@ -25,6 +26,15 @@ pub(crate) enum Status {
     InSync,
     /// Between two sessions. The number is the one after the session's last message.
     Ended(u64),
+}
+
+/// Where a stream can be resumed.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Position {
+    pub session: [u8; 10],
+    pub next_number: u64,
+    midnight: u64,
+    time_ns: u64,
 }
 
 #[derive(Debug, Default)]
@@ -49,6 +59,33 @@ pub(crate) struct Stream {
 }
 
 impl Stream {
+    /// Continues with the reference data that the caller had at this position.
+    pub fn resume(position: Position) -> Self {
+        let Position { session, next_number, midnight, time_ns } = position;
+        Self {
+            status: Status::Stale,
+            session,
+            next_number,
+            midnight,
+            time_ns,
+            reference_number: next_number,
+            reference_midnight: midnight,
+            reference_time_ns: time_ns,
+            ..Self::default()
+        }
+    }
+
+    /// `None` until the stream has reached its reference data.
+    pub fn position(&self) -> Option<Position> {
+        let Self { session, next_number, midnight, time_ns, .. } = *self;
+        (self.reference_number > 0 && self.pending.is_none()).then_some(Position {
+            session,
+            next_number,
+            midnight,
+            time_ns,
+        })
+    }
+
     /// Continues at another position. Returns whether it follows the old one without a gap.
     pub fn reset(&mut self, session: [u8; 10], next_number: u64) -> bool {
         let timeline = |name| SessionName::parse(name).map(|name| name.timeline);

@@ -2,7 +2,7 @@
 
 use crate::hub::SharedHub;
 use crate::limits::Now;
-use lockstep_client::feed::{Subscriber, Subscription};
+use lockstep_client::feed::{Start, Subscriber, Subscription};
 use lockstep_net::NetError;
 use std::net::SocketAddr;
 
@@ -22,8 +22,13 @@ pub struct Upstream {
 impl Upstream {
     /// `nodes` has `feed.listen` of at least one node. None needs to be up.
     pub fn new(nodes: &[SocketAddr], hub: &SharedHub) -> Result<Self, NetError> {
+        Self::starting_at(Start::Snapshot, nodes, hub)
+    }
+
+    /// `start` is a snapshot, or the position to which the hub was restored.
+    pub fn starting_at(start: Start, nodes: &[SocketAddr], hub: &SharedHub) -> Result<Self, NetError> {
         Ok(Self {
-            feed: Subscriber::open(Subscription::tcp(nodes))?,
+            feed: Subscriber::open(Subscription { start, ..Subscription::tcp(nodes) })?,
             hub: hub.clone(),
             is_live: false,
             next_warning_ns: Now::read().monotonic_ns + WARNING_DELAY_NS,
@@ -61,8 +66,11 @@ impl Upstream {
         } else if now_ns >= self.next_warning_ns {
             self.next_warning_ns = now_ns + WARNING_INTERVAL_NS;
             let failure = handler.last_failure().map_or("none".to_owned(), ToString::to_string);
+            let is_resuming =
+                matches!(handler.subscription().start, Start::Resume { .. }) && handler.stats().messages == 0;
+            let hint = if is_resuming { "; if the venue was formatted again, remove the --state-file" } else { "" };
             tracing::warn!(
-                "the market data is stale; check --upstream and the nodes' [feed] section; last failure: {failure}"
+                "the market data is stale; check --upstream and the nodes' [feed] section{hint}; last failure: {failure}"
             );
         }
         self.is_live = is_live;

@@ -125,7 +125,8 @@ impl Reader {
         match kind {
             'H' => {
                 instrument.state = Some(m.letter(19));
-                format!("[{locate}] {}", m.letter(19))
+                let reason = String::from_utf8_lossy(&m.0[21..25]);
+                format!("[{locate}] {} {reason}", m.letter(19)).trim_end().to_owned()
             }
             'A' => {
                 let side = "BS".find(m.letter(19)).expect("a side");

@@ -2,7 +2,7 @@
 
 use crate::common::{Driver, Records};
 use crate::reader::{Order, Reader};
-use lockstep_core::StateMachine;
+use lockstep_core::{EntryState, StateMachine};
 use lockstep_feed::{Checkpoint, Feed, FeedDay, Output, StreamId};
 use lockstep_record::event::DisplayedOrder;
 use lockstep_record::{BatchInfo, Sequence, Side};
@@ -141,10 +141,13 @@ fn compare(reader: &Reader, machine: &StateMachine, context: &str) -> usize {
     assert!(deleted.all(Vec::is_empty), "{context}");
     let listed = machine.instruments().count();
     assert_eq!(reader.instruments.len(), listed, "{context}");
+    let is_enabled = machine.venue_entry() == EntryState::Enabled && !machine.is_cancel_only();
+    let is_paused = machine.features().market_status && (!is_enabled || machine.cancel_only_until().is_some());
     let mut count = 0;
     for view in machine.instruments() {
         let seen = &reader.instruments[&view.locate.0.into()];
         let state = match view.state as u8 {
+            b'T' if is_paused => 'P',
             b'T' => 'T',
             b'H' | b'C' => 'H',
             _ => 'Q',

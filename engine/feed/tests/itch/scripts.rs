@@ -3,7 +3,8 @@
 use crate::common::scaled::with_scale;
 use crate::common::script::{Line, parse};
 use crate::common::{
-    Command, Driver, activate, define_instrument, lines, operator, risk_bounds, roll_day_at, venue_of,
+    Command, Driver, activate, define_instrument, lines, operator, risk_bounds, roll_day_at, set_entry_state,
+    start_cancel_only, venue_of,
 };
 use crate::replay::{Node, Replay};
 use lockstep_feed::{Checkpoint, Mark, StreamId};
@@ -205,6 +206,36 @@ fn a_roll_keeps_the_session_and_the_book_and_restarts_the_time() {
     assert_eq!(venue.send(&[roll_day_at(20_250_102, 1_000)]), wanted);
     assert_eq!((count(&venue), venue.replay.reader.time_ns), (before + 5, 7));
     assert_eq!(venue.send(&[]), ["D 2"]);
+}
+
+/// After the first roll, the last System Event was `S` for ever, so receivers showed a market before its open.
+#[test]
+fn with_market_status_the_market_is_open_after_a_roll() {
+    let mut venue = Venue::new();
+    assert!(venue.send(&[activate("market_status", 1)]).is_empty());
+    venue.driver.timestamp = 1_006;
+    assert_eq!(venue.send(&[roll_day_at(20_250_102, 1_000)]), ["S S", "S Q", "R [1]", "R [2]", "H [1] T", "H [2] T"]);
+}
+
+/// The stream said "trading" while the venue rejected every order.
+#[test]
+fn with_market_status_cancel_only_periods_are_trading_actions() {
+    let mut venue = Venue::new();
+    venue.play(&["operator state 2 V"]);
+    assert!(venue.send(&[set_entry_state(b'V', 0, b'D')]).is_empty(), "the bytes of release 0.1.0");
+    let (restricted, open) = (["H [1] P CXL", "H [2] Q CXL"], ["H [1] T", "H [2] Q"]);
+    assert_eq!(venue.send(&[activate("market_status", 1)]), restricted);
+    assert_eq!(venue.send(&[set_entry_state(b'V', 0, b'E')]), open);
+    assert_eq!(venue.send(&[start_cancel_only(100)]), restricted);
+    venue.driver.timestamp += 100;
+    assert_eq!(venue.send(&[]), open);
+
+    // Low disk space. A halted instrument stays halted, and a closed session gets no message.
+    venue.play(&["operator state 2 H"]);
+    assert_eq!(venue.send(&[set_entry_state(b'N', 0, b'D')]), ["H [1] P CXL"]);
+    venue.play(&["operator close-day"]);
+    assert!(venue.send(&[set_entry_state(b'N', 0, b'E')]).is_empty());
+    assert!(venue.play(&["operator open-day 20250102"]).contains(&"H [1] T".to_owned()));
 }
 
 /// The numbers after the fork may have had other messages, so the old session gets none, not even End of Messages.

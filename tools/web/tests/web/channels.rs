@@ -1,6 +1,7 @@
 //! Requests, and the messages of each channel.
 
 use crate::harness::{BTC, HOUR, SECOND, Venue, encode, instrument, padded, subscribe, text};
+use lockstep_client::feed::FeedEvent;
 use lockstep_web::{Limits, Request, SUBSCRIPTIONS_MAX};
 use lockstep_wire::itch;
 use proptest::prelude::*;
@@ -153,20 +154,64 @@ fn the_ticker_covers_24_hours() {
     assert_eq!(fields, ["3.00", "1.00", "3.00", "3.000", "2026-01-02T12:00:00.000000Z"]);
 }
 
+/// Clients keep the first two parts of an id, so BTC-USD-26MAR27 replaced their market BTC/USD.
 #[test]
-fn product_ids_have_a_dash_and_are_unique() {
-    let mut instruments = ["AAPL", "MSFT", "C1", "MSFT-USD"].map(|symbol| instrument(0, symbol)).to_vec();
-    for (id, it) in (1u16..).zip(&mut instruments) {
-        (it.instrument, it.header.locate) = (id.into(), id);
-    }
-    instruments[1].quote_currency = padded("USD");
-    instruments[2].name = padded("BTC-27DEC26-100000-C");
-    let venue = Venue::live_with(Limits::default(), instruments);
+fn product_ids_have_two_parts_and_a_contract_never_takes_that_of_a_pair() {
+    // Name, base, quote, expiry, and the id.
+    let cases = [
+        ("BTC/USD", "BTC", "USD", 1, "BTC_1-USD"),
+        ("BTC-USD-26MAR27", "BTC", "USD", 1, "BTC_26MAR27-USD"),
+        ("BTC-USD", "BTC", "USD", 0, "BTC-USD"),
+        ("BTC-27DEC26-100000-C", "", "", 0, "BTC_27DEC26_100000_C-XXX"),
+        ("BTC-PERP", "BTC", "USD", 0, "BTC_PERP-USD"),
+        ("ETH/USD", "", "", 0, "ETH-USD"),
+        ("SOLUSD", "SOL", "USD", 0, "SOL-USD"),
+        ("MSFT", "", "USD", 0, "MSFT-USD"),
+        ("MSFT-USD", "", "", 0, "MSFT_9-USD"),
+        ("A?B#C", "", "", 0, "A_B_C-XXX"),
+    ];
+    let instruments = (1u16..).zip(cases).map(|(id, (name, base, quote, expires_at, _))| itch::InstrumentReference {
+        name: padded(name),
+        base_currency: padded(base),
+        quote_currency: padded(quote),
+        expires_at,
+        ..instrument(id, &format!("S{id}"))
+    });
+    let venue = Venue::live_with(Limits::default(), instruments.collect());
     let mut client = venue.connect();
-    for id in ["AAPL-XXX", "MSFT-USD", "BTC-27DEC26-100000-C", "MSFT-USD-4"] {
-        venue.request(&client, &subscribe(id, &["matches"]));
-        assert_eq!(client.read_types(), ["subscriptions"], "{id}");
-    }
+    venue.request(&client, r#"{"type":"subscribe","channels":[{"name":"status"}]}"#);
+    let mut products: Vec<_> = client.read()[1..].iter().map(|it| it["products"][0].clone()).collect();
+    products.sort_by_key(|it| it["instrument_id"].as_u64());
+    assert_eq!(products.iter().map(|it| text(&it["id"])).collect::<Vec<_>>(), cases.map(|case| case.4));
+}
+
+/// The WebSocket did not report a halt, `cancel_only` was a constant, and `quote_increment` ignored tick bands.
+#[test]
+fn the_status_channel_reports_halts_cancel_only_periods_and_the_tick_size() {
+    let mut btc = instrument(1, BTC);
+    btc.tick_bands.0[0] = (10_000, 5);
+    let mut venue = Venue::live_with(Limits::default(), vec![btc]);
+    let mut client = venue.subscriber(&["status"]);
+    let mut check = |venue: &mut Venue, expected: &[&str]| {
+        venue.tick();
+        let fields = ["trading_disabled", "cancel_only", "quote_increment"];
+        let row = |it: &Value| fields.map(|name| it["products"][0][name].to_string()).join(" ").replace('"', "");
+        assert_eq!(client.read().iter().map(row).collect::<Vec<_>>(), expected);
+    };
+    venue.send(&venue.action(b'H'));
+    check(&mut venue, &["true false 0.01"]);
+    let (header, stock, reason) = (venue.header(), venue.stock(), itch::TradingAction::CANCEL_ONLY);
+    venue.send(&encode!(itch::TradingAction { header, stock, state: b'P', reserved: b' ', reason }));
+    check(&mut venue, &["false true 0.01"]);
+    venue.send(&venue.action(b'T'));
+    venue.add(b'B', 15_000, 1);
+    check(&mut venue, &["false false 0.05"]);
+    venue.trade_hidden(-10_000, 1);
+    check(&mut venue, &[]);
+    venue.trade_hidden(9_999, 1);
+    check(&mut venue, &["false false 0.01"]);
+    venue.event(FeedEvent::SessionEnd { next_number: venue.next_number });
+    check(&mut venue, &["true false 0.01"]);
 }
 
 #[test]

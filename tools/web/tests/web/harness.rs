@@ -193,6 +193,13 @@ impl Venue {
         self.send(&encode!(itch::OrderDelete { header: self.header(), order_reference }));
     }
 
+    pub fn replace(&mut self, original_reference: OrderReference, price: i32, shares: u32) -> OrderReference {
+        let (header, order_reference) = (self.header(), OrderReference(self.next_order));
+        self.next_order += 1;
+        self.send(&encode!(itch::OrderReplace { header, original_reference, order_reference, shares, price }));
+        order_reference
+    }
+
     pub fn match_number(&mut self) -> MatchNumber {
         self.next_match += 1;
         MatchNumber(self.next_match - 1)
@@ -327,7 +334,7 @@ impl View {
         for change in message["changes"].as_array().into_iter().flatten() {
             let (key, size) = ((text(&change[0]), text(&change[1])), text(&change[2]));
             if size.bytes().all(|byte| b"0.".contains(&byte)) {
-                self.levels.remove(&key);
+                assert!(self.levels.remove(&key).is_some(), "an unknown level is removed: {message}");
             } else {
                 self.levels.insert(key, size);
             }

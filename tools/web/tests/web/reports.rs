@@ -114,3 +114,22 @@ fn a_small_price_never_gets_an_exponent() {
     assert_eq!([&trade["price"], &ticker["low_24h"]], ["0.00000017"; 2]);
     assert_eq!(client.view.book(), ["buy 0.00000017 1999999999000"]);
 }
+
+/// A level that came and went between two updates was sent with size 0, on which cryptofeed reconnects.
+#[test]
+fn a_level_that_was_never_sent_is_not_removed() {
+    let mut venue = Venue::live();
+    let known = venue.add(b'B', 100, 1);
+    let mut client = venue.subscriber(&["level2"]);
+    let order = venue.add(b'B', 200, 1);
+    let order = venue.replace(order, 300, 1);
+    venue.delete(order);
+    venue.tick();
+    assert!(client.read().is_empty());
+
+    // A replace at the same price empties the level for a moment, but the subscriber has it.
+    let known = venue.replace(known, 100, 2);
+    venue.delete(known);
+    venue.tick();
+    assert_eq!(client.read()[0]["changes"].to_string(), r#"[["buy","1.00","0.000"]]"#);
+}

@@ -1,9 +1,9 @@
 //! What subscribers see when the day, the upstream or the products change.
 
 use crate::harness::{BTC, HOUR, SECOND, SESSION, Venue, encode, instrument, padded, subscribe, text};
-use lockstep_client::feed::FeedEvent;
+use lockstep_client::feed::{FeedEvent, Start};
 use lockstep_record::{OrderReference, SessionName};
-use lockstep_web::{HubError, Limits};
+use lockstep_web::{Checkpoint, CheckpointError, HubError, Limits, SharedHub};
 use lockstep_wire::itch;
 use serde_json::json;
 
@@ -211,4 +211,60 @@ fn no_price_is_sent_in_an_outdated_scale() {
     venue.tick();
     client.read();
     assert_eq!(client.view.book(), ["buy 0.0100 0.001"]);
+}
+
+/// Replaces the hub by one that has only its encoded checkpoint, after this downtime.
+fn restart(venue: &mut Venue, downtime_ns: u64) -> Start {
+    let bytes = venue.hub.lock().checkpoint(venue.now()).unwrap().encode();
+    (venue.hub, venue.time_ns) = (SharedHub::new(Limits::default()), venue.time_ns + downtime_ns);
+    venue.hub.lock().restore(Checkpoint::decode(&bytes).unwrap(), venue.now()).unwrap()
+}
+
+/// A restart emptied the last price and the 24-hour statistics.
+#[test]
+fn a_restored_hub_continues_the_stream_across_a_roll() {
+    let mut venue = Venue::live();
+    let order = venue.add(b'B', -25, 5_000);
+    venue.trade_hidden(300, 1_000);
+    assert_eq!(restart(&mut venue, HOUR), Start::Resume { session: SESSION, number: venue.next_number });
+    venue.execute(order, 1_000);
+    (venue.midnight, venue.time_ns) = (venue.midnight + 24 * HOUR, HOUR);
+    venue.send(&encode!(itch::SystemEvent { header: venue.header(), code: b'S' }));
+    venue.execute(order, 1_000);
+    assert!(venue.hub.lock().checkpoint(venue.now()).is_none(), "the data is not live");
+    venue.reference_data();
+    venue.event(FeedEvent::InSync);
+
+    let mut client = venue.connect();
+    venue.request(&client, &subscribe(BTC, &["level2", "ticker"]));
+    venue.tick();
+    let ticker = &client.read()[1];
+    let fields = ["open_24h", "price", "volume_24h", "window_start", "time"].map(|name| text(&ticker[name]));
+    assert_eq!(fields, ["3.00", "-0.25", "3.000", "2026-01-02T10:00:00.000000Z", "2026-01-03T01:00:00.000000Z"]);
+    assert_eq!(client.view.book(), ["buy -0.25 3.000"]);
+}
+
+#[test]
+fn an_old_checkpoint_is_followed_by_a_gap() {
+    let mut venue = Venue::live();
+    venue.trade_hidden(300, 1_000);
+    assert_eq!(restart(&mut venue, 23 * HOUR + SECOND), Start::Snapshot);
+    venue.join(SESSION, 5_000, &[]);
+    let mut client = venue.connect();
+    venue.request(&client, &subscribe(BTC, &["ticker"]));
+    let ticker = &client.read()[1];
+    assert_eq!([&ticker["volume_24h"], &ticker["window_start"]], ["0.000", "2026-01-03T09:00:01.000000Z"]);
+}
+
+#[test]
+fn a_damaged_checkpoint_is_refused() {
+    let venue = Venue::live();
+    let bytes = venue.hub.lock().checkpoint(venue.now()).unwrap().encode();
+    for at in 0..bytes.len() {
+        let mut flipped = bytes.clone();
+        flipped[at] ^= 1;
+        for damaged in [&bytes[..at], &flipped] {
+            assert_eq!(Checkpoint::decode(damaged).unwrap_err(), CheckpointError::Checksum);
+        }
+    }
 }

@@ -1,6 +1,6 @@
 //! The server, with real WebSocket and HTTP clients.
 
-use crate::harness::{BTC, SESSION, Venue, View, instrument, subscribe, text};
+use crate::harness::{BTC, SECOND, SESSION, Venue, View, instrument, subscribe, text};
 use lockstep_client::feed::FeedEvent;
 use lockstep_web::{Limits, REQUEST_BYTES_MAX, Server};
 use serde_json::{Value, json};
@@ -138,6 +138,52 @@ fn rest_serves_the_market_and_reports_staleness() {
         assert!(status == 503 && text(&body["message"]).contains("stale"), "{path}: {body}");
     }
     assert_eq!(status("/products"), 200);
+}
+
+#[test]
+fn rest_serves_candles_statistics_and_cursors() {
+    let (mut venue, server) = start(Limits::default());
+    // The trades are in the future, so that they are in the ticker's window whatever the clock does.
+    venue.midnight = 4_102_444_800 * SECOND;
+    venue.join(SESSION, 100, &[]);
+    for (seconds, price) in [(0, 200), (59, 100), (1, 400), (240, 300)] {
+        venue.time_ns += seconds * SECOND;
+        venue.trade_hidden(price, 500);
+    }
+    let body = |path: &str| get(&server, &format!("/products/{path}")).1;
+    let ten = 4_102_480_800_u64;
+    let (first, second) = (json!([ten, 1.0, 2.0, 2.0, 1.0, 1.0]), json!([ten + 60, 4.0, 4.0, 4.0, 4.0, 0.5]));
+    for range in [
+        "start=2100-01-01T10:00:00.000Z&end=2100-01-01T10:04:59Z",
+        "start=2100-01-01T10:00:00&end=2100-01-01T10:01:00",
+        "start=4102480800&end=4102480860",
+    ] {
+        assert_eq!(body(&format!("BTC-USD/candles?{range}")), json!([second, first]), "{range}");
+    }
+    let hour = json!([[ten, 1.0, 4.0, 2.0, 3.0, 2.0]]);
+    assert_eq!(body("BTC-USD/candles?granularity=900"), hour);
+    assert_eq!(body("spark-lines"), json!({ "BTC-USD": hour, "AAPL-XXX": [] }));
+    let stats = body("BTC-USD/stats");
+    let fields = ["open", "high", "low", "last", "volume"].map(|name| text(&stats[name]));
+    assert_eq!(fields, ["2.00", "4.00", "1.00", "3.00", "2.000"]);
+    for query in ["granularity=61", "start=x&end=1", "start=2&end=1", "start=0&end=18001"] {
+        assert_eq!(get(&server, &format!("/products/BTC-USD/candles?{query}")).0, 400, "{query}");
+    }
+
+    let head = |query: &str| {
+        let (mut stream, mut text) = (connect(&server), String::new());
+        write!(stream, "GET /products/BTC-USD/trades?{query} HTTP/1.0\r\n\r\n").unwrap();
+        stream.read_to_string(&mut text).unwrap();
+        text.lines().filter(|line| line.starts_with("cb-")).collect::<Vec<_>>().join(", ")
+    };
+    assert_eq!(
+        ["limit=2", "after=2", "after=1"].map(head),
+        ["cb-before: 4, cb-after: 3", "cb-before: 1, cb-after: 1", ""]
+    );
+
+    // Candles outlive a gap.
+    venue.join(SESSION, 9_000, &[]);
+    assert_eq!(body("BTC-USD/candles?granularity=3600"), hour);
 }
 
 #[test]

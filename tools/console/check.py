@@ -32,7 +32,7 @@ const keys = ["text", "user", "firm_code", "name", "after", "session_name", "ver
 window.honest = JSON.parse;
 JSON.parse = (text) => honest(text, (key, value) => {
   if (key === "members") return value.map((member) => ({ ...member, problems: [markup] }));
-  if (key === "findings") return [{ side: "client", text: markup }];
+  if (key === "findings") return Array(5).fill({ side: "client", text: markup });
   return keys.includes(key) && typeof value === "string" ? value + markup : value;
 });
 """
@@ -61,19 +61,19 @@ def running_demo(binary, directory):
         return len(found) == 3 and found
 
     try:
-        yield demo, [Node(int(number), role == "leader", int(pid), url, directory / f"demo/live/node-{number}/venue.toml")
-                     for number, role, pid, url in wait_for("the demo prints its consoles", consoles, START_SECONDS_MAX)]
-        processes = children(demo.pid)
+        found = wait_for("the demo prints its consoles", consoles, START_SECONDS_MAX)
         # The nodes' log buffers and metrics files.
-        files = {Path(name) for path in processes for name in re.findall(r"/dev/shm/\S+", (path / "maps").read_text())}
+        files = {Path(name) for path in children(demo.pid) for name in re.findall(r"/dev/shm/\S+", (path / "maps").read_text())}
         assert len(files) >= 6, files
+        yield demo, [Node(int(number), role == "leader", int(pid), url, directory / f"demo/live/node-{number}/venue.toml")
+                     for number, role, pid, url in found]
+        processes = children(demo.pid)
     finally:
         demo.terminate()
         code = demo.wait(120)
     assert code == 0, f"the demo exited with {code}:\n{log.read_text()}"
-    left = [path for path in [*processes, *files] if path.exists()]
+    left = [path for path in [*processes, *files, directory / "demo"] if path.exists()]
     assert not left, f"the demo has left {left} behind"
-    shutil.rmtree(directory / "demo")
 
 
 def children(pid):
@@ -87,6 +87,18 @@ def wait_for_stale(browser, panels):
     script = ("return [...document.querySelectorAll('.badge')].filter((it) => it.checkVisibility() && "
               "it.innerText.startsWith('STALE')).map((it) => it.closest('.panel').id)")
     wait_for(f"the stale panels are {sorted(panels)}", lambda: set(browser.run(script)) == panels)
+
+
+def wait_until_whole(browser, selector):
+    """Waits until no element that matches is cut off, or needs scrolling."""
+    script = ("return [...document.querySelectorAll(arguments[0])]"
+              ".every((it) => it.scrollWidth <= it.clientWidth && it.scrollHeight <= it.clientHeight)")
+    wait_for(f"all of {selector} is visible", lambda: browser.run(script, selector))
+
+
+def markers(browser):
+    script = "return fetch('api/history').then((it) => it.json()).then((it) => it.markers.map((marker) => marker.kind))"
+    return set(browser.run(script))
 
 
 def see_new_trade(browser):
@@ -105,12 +117,13 @@ def check_healthy(browser, leader):
     ladder = browser.texts(".side td:first-child")
     assert ladder == sorted(set(ladder), key=float, reverse=True), f"the ladder is out of order: {ladder}"
     wait_for_stale(browser, set())
-    for size in [(1366, 768), (1440, 900)]:
+    for size in [(1024, 700), (1366, 768), (1440, 900)]:
         browser.resize(*size)
         time.sleep(1.5)
         browser.screenshot("healthy-{}x{}".format(*size))
         page = browser.run("return [document.documentElement.scrollWidth, document.documentElement.scrollHeight]")
         assert tuple(page) == size, f"the page takes {page} in a window of {size}"
+        wait_until_whole(browser, ".tile > *, #facts, #cluster .body, dd, main")
 
 
 def check_controls(browser):
@@ -125,6 +138,19 @@ def check_controls(browser):
     assert exact == ["92233720368.54775807", "-0.01", "9007199254740993"], exact
 
 
+def check_derived(browser):
+    """The links that are used without `monitor.consoles`, and feature changes that only the chart has seen."""
+    script = "return import('./summary.js').then((it) => it.defaultConsoles(...arguments)[2] ?? null)"
+    for hosts, page, expected in [(["10.0.0.1", "10.0.0.2"], "http://10.0.0.1:9190/", "http://10.0.0.2:9190/"),
+                                  (["127.0.0.1", "127.0.0.1"], "http://localhost:9190/", "http://localhost:9191/"),
+                                  (["10.0.0.1", "10.0.0.2"], "http://localhost:8080/", None)]:
+        members = [{"node": node, "clients": f"{host}:9001"} for node, host in enumerate(hosts, 1)]
+        assert browser.run(script, {"node": 1, "members": members}, page) == expected, page
+    script = "return import('./tables.js').then((it) => it.featureChanges(...arguments).map(({ text }) => text))"
+    markers = [{"time_ms": 1000, "kind": "feature", "text": "a activated"}, {"time_ms": 60000, "kind": "feature", "text": "b reverted"}]
+    assert browser.run(script, [{"time_ms": 0, "name": "a", "after": "1"}], markers) == ["b reverted", "a\n→ 1"]
+
+
 def check_failover(browser, leader, follower):
     """Kills the leader, whose console is the current window. Watches a follower in a new window, and returns the new
     leader's number."""
@@ -133,6 +159,8 @@ def check_failover(browser, leader, follower):
     # The market comes from the other nodes.
     wait_for_stale(browser, PANELS - {"market"})
     browser.screenshot("dead-node")
+    links = dict(browser.run("return [...document.querySelectorAll('nav a')].map((it) => [it.innerText, it.href])"))
+    assert len(links) == 2 and links[f"Node {follower.number}"] == follower.url, links
     browser.open(follower.url)
     elected = browser.wait_for_text("#cluster tbody tr", rf"^(?!{leader.number})(\d).*leader")
     see_new_trade(browser)
@@ -150,6 +178,7 @@ def check_hostile_text(browser, node):
     for selector in ["#facts", "#verdict", "#cluster", "#sessions", "#features", "#warnings"]:
         browser.wait_for_text(selector, re.escape(MARKUP))
     browser.screenshot("hostile-text")
+    wait_until_whole(browser, "#verdict ul")
     assert browser.run("JSON.parse = honest; return document.images.length") == 1, "text became an element"
 
 
@@ -168,6 +197,36 @@ def check_frozen(browser, demo, node, command, verdict, panels):
     see_new_trade(browser)
 
 
+def check_planned_stop(binary, browser, node):
+    """Transfers the leadership, and stops the node in the current window."""
+    def is_transfer_marked():
+        # It is repeated, because an unplanned election can hide it from the monitor's next sample.
+        subprocess.run([binary, "cluster", "--config", node.config, "transfer"])
+        time.sleep(1.5)
+        return "leader" in markers(browser)
+
+    wait_for("a transfer is marked", is_transfer_marked)
+    os.kill(int(browser.run("return fetch('api/state').then((it) => it.json()).then((it) => it.status.data.pid)")), signal.SIGTERM)
+    browser.wait_for_text("#verdict", "Node is stopped")
+    wait_for("the stop is marked", lambda: "stop" in markers(browser))
+    browser.screenshot("planned-stop")
+
+
+def check_gateway(binary, browser, node):
+    """Adds a gateway to the node in the current window."""
+    browser.wait_for_text("#gateways", "none connected")
+    with socket.create_server(("127.0.0.1", 0)) as unused:
+        address = "{}:{}".format(*unused.getsockname())
+    subprocess.run([binary, "init", "--config", node.config, "--gateways", address],
+                   cwd=node.config.parent, check=True, stdout=subprocess.DEVNULL)
+    config = node.config.with_name("gateway-1") / "gateway.toml"
+    with subprocess.Popen([binary, "gateway", "--config", config], stdout=subprocess.DEVNULL) as gateway:
+        try:
+            browser.wait_for_text("#gateways", "1 connected")
+        finally:
+            gateway.terminate()
+
+
 def check_logs(browser, nodes):
     errors = browser.take_errors()
     assert not errors, "\n".join(errors)
@@ -184,7 +243,8 @@ def check(binary, browser, demo, nodes, linger_seconds):
     first_window = browser.open(leader.url)
     check_healthy(browser, leader)
     check_controls(browser)
-    print("a trade appears, and the page fits both screens", flush=True)
+    check_derived(browser)
+    print("a trade appears, and the page fits three screens", flush=True)
 
     number = check_failover(browser, leader, next(node for node in nodes if node is not leader))
     elected = nodes[number - 1]
@@ -194,10 +254,11 @@ def check(binary, browser, demo, nodes, linger_seconds):
     time.sleep(linger_seconds)
     subprocess.run([binary, "feature", "--config", elected.config, "activate", "quantity_max=5000"], check=True)
     browser.wait_for_text("#features", r"quantity_max[\s\S]*→ 5000")
-    markers = "return fetch('api/history').then((it) => it.json()).then((it) => it.markers.map((marker) => marker.kind))"
-    wait_for("the failover and the activation are marked", lambda: {"failover", "feature"} <= set(browser.run(markers)))
+    wait_for("the failover and the activation are marked", lambda: {"failover", "feature"} <= markers(browser))
     time.sleep(linger_seconds)
     browser.screenshot("failover")
+    subprocess.run([binary, "feature", "--config", elected.config, "revert", "quantity_max"], check=True)
+    browser.wait_for_text("#features", r"5000 → \d+[\s\S]*→ 5000")
 
     check_hostile_text(browser, elected)
     print("hostile text stays text", flush=True)
@@ -208,6 +269,10 @@ def check(binary, browser, demo, nodes, linger_seconds):
     check_frozen(browser, demo, leader, "serve", "Node is frozen", PANELS - {"market"})
     check_frozen(browser, demo, leader, "monitor", "Monitor unreachable", PANELS)
     print("the page recovers from a dead node, a frozen node and a frozen monitor", flush=True)
+    check_planned_stop(binary, browser, leader)
+    browser.go_to(elected.url)
+    check_gateway(binary, browser, elected)
+    print("a transfer and a planned stop differ from a crash, and a gateway is shown", flush=True)
     check_logs(browser, nodes)
     print("no errors, policy violations or requests to other hosts", flush=True)
 

@@ -106,7 +106,7 @@ def check_gateway_reload(machine):
     with check("the gateway serves as its own user, which cannot read the node's files"):
         # The client must outlast a restart of the node on a loaded host.
         machine.run(f"""sed -i 's/^.gateway.$/&\\nstale_after = "10s"\\ngrace = "2m"/' {GATEWAY_CONFIG}""")
-        machine.run(guide("Start a gateway")[0])
+        machine.run(guide("Start the gateway service")[0])
         wait_until("it has a leader", lambda: machine.get(f"{GATEWAY_MONITOR}/ready"))
         assert machine.run(f"stat -c %U /proc/{unit(machine, 'MainPID', GATEWAY)}") == GATEWAY
         assert "denied" in machine.run(f"cat {CONFIG}", user=GATEWAY, code=1)
@@ -228,7 +228,7 @@ def check_failures(machine):
         machine.run("lockstep-release rollback")
         assert unit(machine, "ActiveState") == "active"
     with check("an option can be passed to one start"):
-        machine.run(*guide("Restarts and the watchdog"))
+        machine.run(*guide("Pass an option to one start"))
         for count in [1, 0]:
             assert machine.run(f"cat /proc/{unit(machine, 'MainPID')}/cmdline").count("--accept-clock") == count
             machine.run("systemctl restart lockstep")

@@ -1,4 +1,4 @@
-"""Throwaway machines for the checks of the packages, and the commands of docs/how-to/install.md.
+"""Throwaway machines for the checks of the packages, and the commands of their guides in docs/how-to.
 
 A machine is a systemd-nspawn container on an overlay of this host's root, so nothing that it does reaches the host. Its data
 directory is on the host's disk, because the policy `durable` refuses memory. Needs root.
@@ -14,7 +14,7 @@ import time
 from contextlib import contextmanager
 from pathlib import Path
 
-GUIDE = Path(__file__).resolve().parents[2] / "docs/how-to/install.md"
+GUIDES = [Path(__file__).resolve().parents[2] / "docs/how-to" / name for name in ("install.md", "service.md", "bypass.md")]
 TIMEOUT_SECONDS = 180
 # A directory that every user of a machine may enter.
 WORK = "/srv/check"
@@ -27,8 +27,8 @@ REMOVED = ["etc/systemd/system", "etc/apt/apt.conf.d", "etc/apt/sources.list", "
 
 
 def guide(heading):
-    """The `sh` blocks of one section of the guide."""
-    section = GUIDE.read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    """The `sh` blocks of one section of the guides."""
+    section = "".join(path.read_text() for path in GUIDES).split(f"\n## {heading}\n")[1].split("\n## ")[0]
     return re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
 
 

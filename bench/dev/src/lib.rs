@@ -17,7 +17,7 @@ use std::io::Write;
 #[derive(Debug, Parser)]
 #[command(
     name = "lockstep-dev-bench",
-    after_help = "Exit codes: 0 ok, 1 error or invalid run, 3 target missed.\ndocs/how-to/bench.md describes the methods."
+    after_help = "Exit codes: 0 ok, 1 error or invalid run, 3 target missed.\ndocs/reference/bench.md describes the methods."
 )]
 pub struct Arguments {
     #[command(subcommand)]
@@ -54,10 +54,10 @@ mod tests {
     #[test]
     fn every_bench_is_valid_and_documented() {
         Arguments::command().debug_assert();
-        let document = include_str!("../../../docs/how-to/bench.md");
+        let document = include_str!("../../../docs/reference/bench.md");
         for bench in Arguments::command().get_subcommands() {
             let row = format!("\n| `{}` |", bench.get_name());
-            assert!(document.contains(&row), "docs/how-to/bench.md is missing {row}");
+            assert!(document.contains(&row), "docs/reference/bench.md is missing {row}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `lockstep-dev-bench`: see docs/how-to/bench.md.
+//! `lockstep-dev-bench`: see docs/reference/bench.md.
 
 use clap::Parser;
 use lockstep_bench::runner;

@@ -2,7 +2,7 @@
 //! (RTO).
 //!
 //! A log is generated, and a venue backs it up with `archive.continuous`. The data directory is
-//! then deleted, and the steps in docs/how-to/disaster.md are timed: restore, verify, start.
+//! then deleted, and the steps in docs/how-to/backup.md are timed: restore, verify, start.
 
 pub mod generated;
 

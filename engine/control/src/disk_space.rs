@@ -322,7 +322,7 @@ impl SpaceMonitor {
                 directory = %self.volumes[measurement.fullest].describe(),
                 free_mib = measurement.free >> 20,
                 "disk space: this node will stop when its disk is full, and would refuse new orders as leader; free space now \
-                 (operations.md, \"Alarm: disk space\")"
+                 (docs/how-to/disk-space.md)"
             );
         } else if !self.is_cancel_only {
             self.log_status(&measurement, false, now);
@@ -389,7 +389,7 @@ impl SpaceMonitor {
                     free_mib,
                     wanted_mib,
                     "disk space: CANCEL-ONLY, new orders are refused until space is available; free space now \
-                     (operations.md, \"Alarm: disk space\")"
+                     (docs/how-to/disk-space.md)"
                 );
             } else {
                 tracing::warn!(
@@ -397,7 +397,7 @@ impl SpaceMonitor {
                     free_mib,
                     days_left,
                     "disk space is running out; free space, or configure `[archive]` to move old segments \
-                     (operations.md, \"Alarm: disk space\")"
+                     (docs/how-to/disk-space.md)"
                 );
             }
         }

@@ -62,8 +62,8 @@ pub enum ApplyError {
     #[error("batch {index} has timestamp {found}, which is not after the previous batch's {last}")]
     TimestampOutOfOrder { index: LogIndex, last: Timestamp, found: Timestamp },
     #[error(
-        "record {sequence} activates the feature {name} (number {number}), which this binary does not have: run release \
-         {release} or a newer one"
+        "record {sequence} activates the feature {name} (number {number}), which this binary does not have: run one that \
+         has it, such as the final release {release} or a newer one"
     )]
     Feature { sequence: Sequence, number: u32, name: ShortText, release: ShortText },
     #[error("record {sequence}: {source}")]

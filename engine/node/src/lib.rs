@@ -85,7 +85,7 @@ pub struct Node {
     finish: Finish,
     health: HealthReporter,
     /// Holds the lock by which readers know that the node lives.
-    _counters: Counters,
+    counters: Counters,
 }
 
 /// Formats the journal directory, which must be empty.
@@ -267,7 +267,7 @@ impl Node {
             snapshot_request: pipeline.snapshot_request,
             finish: pipeline.finish,
             health,
-            _counters: counters,
+            counters,
         })
     }
 
@@ -321,6 +321,8 @@ impl Node {
     /// fatal error of any thread. After an error the process must exit, because a thread may still run.
     #[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
     pub fn stop(self) -> Result<Option<FinalState>, Fatal> {
+        let planned_stop = self.counters.counter(CounterId::PlannedStop);
+        planned_stop.set((!self.stop.has_failed()).into());
         self.health.set_state(NodeState::Stopping);
         self.stop.request();
         let until = Instant::now() + STOP_TIMEOUT;

@@ -71,6 +71,18 @@ fn started() -> (Cluster, usize, usize) {
     (cluster, leader, (leader + 1) % 3)
 }
 
+/// Users with the role *view* can reach the leader, but cannot fill the queue that a halt needs.
+#[test]
+fn queries_for_the_leader_leave_capacity_for_commands() {
+    let (mut cluster, leader, follower) = started();
+    assert_eq!(cluster.admin(follower, r#""show_leader_view""#)["node"], leader + 1);
+    let query = |_| send(&cluster, follower, request(r#""show_leader_view""#, 0), "viewer");
+    let queries = Vec::from_iter((0..20).map(query));
+    applied(&mut cluster, follower, HALT, 1);
+    let is_refused = |sent: &Receiver<Outcome>| matches!(sent.try_recv(), Ok(Outcome::Error(it)) if it.message.contains("limit for a query"));
+    assert!(queries.iter().any(is_refused));
+}
+
 #[test]
 fn standby_forwards_venue_and_membership_commands() {
     let mut venue = Venue::with_standby();

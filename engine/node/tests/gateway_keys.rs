@@ -86,6 +86,9 @@ fn leadership_is_not_transferred_to_a_node_that_lacks_a_gateway_key() {
         let cluster = &mut Cluster::new();
         let leader = cluster.await_leader();
         let (lacking, complete) = (others(leader)[choice], others(leader)[1 - choice]);
+        // Even a node on probation is the better successor.
+        cluster.nodes[complete].status().unwrap().set_restart_id(1);
+        cluster.run_for(Duration::from_millis(200));
         distribute(cluster, &[lacking]);
         assert_refused(cluster, transfer(Some(lacking)), &[lacking]);
         cluster.admin(leader, r#"{"transfer_leadership":{}}"#);

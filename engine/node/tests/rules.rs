@@ -105,6 +105,37 @@ fn an_order_counter_is_upgraded_twice_and_reverted_on_one_connection() {
     assert_eq!(rules[2]["fields"][1], json!({"name": "is_busy", "type": "bool"}));
 }
 
+/// Regressions: a swap and its revert reset a rule's state without a word, a guard that could never be exceeded got no warning,
+/// and a refused revert did not name the feature that prevented it.
+#[test]
+fn responses_name_lost_state_ineffective_guards_and_dependent_features() {
+    let cluster = &mut Cluster::new();
+    let at = cluster.await_leader();
+    apply(cluster, at, ENABLE);
+    deploy(cluster, at, COUNTER);
+    for source in [WITH_RESET, "reject restricted if is_short"] {
+        apply(cluster, at, &json!(define(source)).to_string());
+    }
+    let mut notes = |command: &Value| apply(cluster, at, &command.to_string())["notes"].to_string();
+    let revert = json!({"revert_feature": {"name": "order_rule"}});
+    let activate = |rule: &str, reason: u16| {
+        let guard = json!({"counts": "rejects", "reason": reason, "threshold": 1, "window_ns": 1, "firms": 1});
+        json!({"activate_feature": {"name": "order_rule", "value": rule, "guards": [guard]}})
+    };
+    for (command, present, absent) in [
+        (&activate("2", 0x22), "rule 2 has no `reject` statement", "the state"),
+        (&revert, "order_rule is 1", "the state"),
+        (&activate("3", 0x22), "the state of rule 1 is discarded, because rule 3 has no `upgrades 1`", "never"),
+        (&revert, "the state of rule 1 is reset to its initial values", "discarded"),
+        (&activate("3", 0x13), "rule 3 never rejects with 0x13, only with 0x22 (restricted)", "reset"),
+    ] {
+        let notes = notes(command);
+        assert!(notes.contains(present) && !notes.contains(absent), "{command}: {notes}");
+    }
+    let why = cluster.admin(at, r#"{"revert_feature":{"name":"rules"}}"#)["records"][0]["reason"].to_string();
+    assert!(why.contains("needs rules: first run `lockstep feature revert order_rule --default`"), "{why}");
+}
+
 #[test]
 fn a_node_with_the_features_of_0_1_0_blocks_rules_and_is_named() {
     let cluster = &mut Cluster::new();

@@ -48,6 +48,25 @@ fn failed_transfer_disconnects_clients_even_if_order_entry_was_stalled() {
     cluster.trade(&mut clients, 2);
 }
 
+/// Regression: an unhealthy leader handed over to a node on probation, whose rollback would have caused a second failover.
+#[test]
+fn a_node_on_probation_is_the_last_choice_of_successor() {
+    for step in [1, 2] {
+        let mut cluster = Cluster::new();
+        let first = cluster.await_leader();
+        let (on_probation, proven) = ((first + step) % 3, (first + 3 - step) % 3);
+        cluster.nodes[on_probation].status().unwrap().set_restart_id(1);
+        cluster.run_for(Duration::from_millis(300));
+        for (unhealthy, successor) in [(first, proven), (proven, on_probation)] {
+            let disk = &cluster.nodes[unhealthy].disk;
+            let space = disk.space().unwrap();
+            disk.set_size(space.size - space.free + (1 << 20));
+            cluster.run("another leader", |cluster| cluster.leader().is_some_and(|leader| leader != unhealthy));
+            assert_eq!(cluster.leader(), Some(successor));
+        }
+    }
+}
+
 /// Regression: the leader's disk was nearly full, so it rejected new orders until an operator freed
 /// space, although its peers had plenty.
 #[test]

@@ -5,7 +5,7 @@
 //! ring of their own. The engine never blocks on the lock or on the ring, so operators cannot delay
 //! trading.
 
-use crate::egress::{read_control, write_control};
+use crate::egress::{CONTROL_LENGTH, read_control, write_control};
 use lockstep_core::StateMachine;
 use lockstep_net::Waker;
 use lockstep_record::Sequence;
@@ -158,6 +158,7 @@ pub struct RecordResult {
     pub request: u64,
     pub sequence: Sequence,
     pub refusal: Option<Refusal>,
+    pub orders_canceled: u64,
 }
 
 /// The engine's end of the result ring.
@@ -170,8 +171,11 @@ pub struct RecordResultSender {
 impl RecordResultSender {
     /// Sends the result of a record. If the ring is full, the caller timed out long ago; the result
     /// is dropped and counted.
-    pub fn send(&mut self, control: &Control) {
-        if !self.ring.push(0, &write_control(control)) {
+    pub fn send(&mut self, control: &Control, orders_canceled: u64) {
+        let mut frame = [0; CONTROL_LENGTH + 8];
+        frame[..CONTROL_LENGTH].copy_from_slice(&write_control(control));
+        frame[CONTROL_LENGTH..].copy_from_slice(&orders_canceled.to_le_bytes());
+        if !self.ring.push(0, &frame) {
             self.lost += 1;
         }
     }
@@ -186,12 +190,13 @@ pub struct RecordResultReceiver {
 impl RecordResultReceiver {
     pub fn next_result(&mut self) -> Option<RecordResult> {
         let frame = self.ring.peek()?;
-        let control = read_control(frame.payload);
+        let (control, count) = frame.payload.split_last_chunk().expect("a frame ends with the count");
+        let (control, orders_canceled) = (read_control(control), u64::from_le_bytes(*count));
         self.ring.advance();
         self.ring.publish();
         match control {
             Some(Control::OperatorResult { request, sequence, refusal }) => {
-                Some(RecordResult { request, sequence, refusal })
+                Some(RecordResult { request, sequence, refusal, orders_canceled })
             }
             _ => unreachable!("the engine sends nothing else here"),
         }
@@ -268,10 +273,11 @@ mod tests {
             request,
             sequence: Sequence(request + 10),
             refusal: (request % 2 == 1).then_some(Refusal::NoDay),
+            orders_canceled: request + 20,
         };
         let send = |sender: &mut RecordResultSender, request| {
-            let RecordResult { request, sequence, refusal } = result(request);
-            sender.send(&Control::OperatorResult { request, sequence, refusal });
+            let RecordResult { request, sequence, refusal, orders_canceled } = result(request);
+            sender.send(&Control::OperatorResult { request, sequence, refusal }, orders_canceled);
         };
         for request in 1..=3 {
             send(&mut sender, request);

@@ -45,6 +45,8 @@ pub struct EgressSink {
     /// Results of operator records go to the control thread, not to order entry.
     results: Option<RecordResultSender>,
     pub(crate) tally: Tally,
+    /// The tally's cancels when the current record began. The tally is reset only between batches.
+    canceled_before: u64,
 }
 
 impl EgressSink {
@@ -62,6 +64,7 @@ impl EgressSink {
             full: 0,
             results: None,
             tally: Tally::EMPTY,
+            canceled_before: 0,
         }
     }
 
@@ -163,6 +166,7 @@ impl EventSink for EgressSink {
     #[inline(always)]
     fn record(&mut self, sequence: Sequence, record: &Record<'_>) {
         mark::begin(sequence, record);
+        self.canceled_before = self.tally.canceled();
     }
 
     #[inline]
@@ -185,7 +189,7 @@ impl EventSink for EgressSink {
         self.tally.count_control(control);
         if let Control::OperatorResult { .. } = control {
             if let Some(results) = &mut self.results {
-                results.send(control);
+                results.send(control, self.tally.canceled() - self.canceled_before);
             }
             return;
         }

@@ -48,6 +48,11 @@ impl Tally {
         }
     }
 
+    #[inline(always)]
+    pub fn canceled(&self) -> u64 {
+        self.canceled
+    }
+
     #[cold]
     fn count_reject(&mut self, reason: RejectReason) {
         if let Ok(at) = RejectReason::ALL.binary_search_by_key(&(reason as u16), |it| *it as u16) {

@@ -138,6 +138,8 @@ pub struct RaftNode {
     hard_state_requested: HardState,
     hard_state_stored: HardState,
     early_vote: Option<EarlyVote>,
+    /// See [`RaftNode::transfer_term`].
+    transfer_term: Term,
     outbox: VecDeque<Outgoing>,
     committed: LogEnd,
     /// The sequencer may append, or has not yet reported that it stopped.
@@ -167,7 +169,7 @@ pub struct RaftNode {
     /// When an unhealthy leader may next try to transfer leadership.
     next_attempt_ns: u64,
     /// See [`Self::avoid_successors`].
-    avoided: NodeSet,
+    avoided: [NodeSet; 2],
     /// Term and [`Self::membership_at`] for which the batch that leaves the joint configuration was
     /// requested.
     completion_requested: (u64, u64),
@@ -195,6 +197,7 @@ impl RaftNode {
             hard_state_requested: hard_state,
             hard_state_stored: hard_state,
             early_vote: None,
+            transfer_term: Term(0),
             outbox: VecDeque::with_capacity(OUTBOX_MAX),
             committed: log.committed,
             sequencer_runs: false,
@@ -215,7 +218,7 @@ impl RaftNode {
             awaits_commit: false,
             successor: None,
             next_attempt_ns: 0,
-            avoided: NodeSet::default(),
+            avoided: Default::default(),
             completion_requested: (0, 0),
         };
         for batch in &log.tail {
@@ -510,6 +513,11 @@ impl RaftNode {
     pub fn is_leader_silent(&self) -> bool {
         let silent = self.raft.election_elapsed >= SILENT_HEARTBEATS * self.raft.heartbeat_timeout();
         !self.is_leader() && silent
+    }
+
+    /// The last term whose election a leadership transfer started; 0 if none. Only voters see elections.
+    pub fn transfer_term(&self) -> Term {
+        self.transfer_term
     }
 
     /// The leader, if it is known.

@@ -29,7 +29,7 @@ pub use state::{Schema, State, Type, Value};
 
 use alloc::string::String;
 use input::{InputSet, QUOTES};
-use program::{Program, Registers};
+use program::{Operator, Program, Registers};
 
 /// The version of the language, which the log records with each rule.
 pub const LANGUAGE_VERSION: u16 = 1;
@@ -99,6 +99,11 @@ impl Rule {
     #[inline]
     pub fn reads_quotes(&self) -> bool {
         self.inputs_read & QUOTES != 0
+    }
+
+    /// Whether a `reject` statement has this code.
+    pub fn can_reject(&self, code: RejectCode) -> bool {
+        self.order.operations.iter().any(|operation| matches!(operation.operator, Operator::Reject(it) if it == code))
     }
 
     /// Decides on an order. `state` is that of the order's instrument; it advances only if the order is accepted. So call

@@ -47,7 +47,7 @@ enum Descriptor {
 pub fn start(client_ports: Vec<u16>) -> io::Result<u32> {
     if std::process::id() == 1 {
         let what = "this is process 1 of its container, and the kernel ends all others with it. Start the container with an init \
-                    process, such as `docker run --init` (docs/how-to/operations.md)";
+                    process, such as `docker run --init` (docs/reference/operations.md)";
         return Err(io::Error::other(what));
     }
     // SAFETY: no memory is passed.

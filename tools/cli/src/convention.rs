@@ -133,12 +133,24 @@ fn values_have_one_notation() {
 
 #[test]
 fn commands_of_the_alert_runbook_parse() {
-    let runbook = include_str!("../../../docs/how-to/alerts.md");
+    let runbook = include_str!("../../../docs/reference/alerts.md");
     let code = runbook.split('`').skip(1).step_by(2);
     let lines: Vec<_> = code.filter(|code| code.starts_with("lockstep ")).collect();
     assert!(lines.len() > 20, "only {} commands were found", lines.len());
     for line in lines {
         if let Err(error) = Arguments::command().try_get_matches_from(line.split_whitespace()) {
+            panic!("{line}: {error}");
+        }
+    }
+}
+
+#[test]
+fn first_steps_of_the_main_help_parse() {
+    let lines = Vec::from_iter(crate::FIRST_STEPS.lines().filter_map(|line| line.strip_prefix("  ")));
+    assert!(lines.len() >= 5, "{lines:?}");
+    for line in lines {
+        let command = line.split("  ").next().unwrap();
+        if let Err(error) = Arguments::command().try_get_matches_from(command.split(' ')) {
             panic!("{line}: {error}");
         }
     }

@@ -53,14 +53,14 @@ pub struct DemoArguments {
     /// for an installed binary]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Also keep the directories of the latency measurements; with --upgrade, keep the working directory
+    /// Keep the working directory; otherwise it is removed at the end, unless the demo fails
     #[arg(long)]
     keep: bool,
     /// Then run a venue with a moving market and a web console until Ctrl-C; with --cluster, three nodes
     #[arg(long)]
     stay: bool,
     /// Run a three-node cluster behind a gateway, kill its leader and fail over
-    #[arg(long, conflicts_with = "keep")]
+    #[arg(long)]
     cluster: bool,
     /// Replace every binary of a three-node cluster and its gateway, and change the matching rules, without a disconnect
     #[arg(long, conflicts_with_all = ["stay", "cluster"])]
@@ -69,7 +69,7 @@ pub struct DemoArguments {
     #[arg(long, value_name = "BINARY", requires = "upgrade")]
     old_binary: Option<PathBuf>,
     /// Compare kernel bypass with the kernel's network stack on virtual NICs; requires root
-    #[arg(long, conflicts_with_all = ["keep", "stay", "cluster", "upgrade"])]
+    #[arg(long, conflicts_with_all = ["stay", "cluster", "upgrade"])]
     bypass: bool,
 }
 
@@ -145,10 +145,12 @@ pub fn run(arguments: &DemoArguments) -> Result<(), Fatal> {
         Ok(()) if arguments.stay => stay::run(&binary, &path, arguments.cluster),
         result => result,
     };
-    if let Err(error) = &result
-        && !matches!(error, DemoError::Interrupted)
-    {
+    if arguments.keep || !matches!(result, Ok(()) | Err(DemoError::Interrupted)) {
         print_line(&format!("journal, configuration and log are kept in {}", path.display()));
+    } else {
+        let removed = std::fs::remove_dir_all(&path);
+        removed.map_err(|error| failed(DemoError::Directory { what: "cannot remove", path, error }))?;
+        print_line("the working directory was removed; --keep keeps it");
     }
     result.map_err(failed)
 }
@@ -236,7 +238,9 @@ impl<'a> Demo<'a> {
         let ended = self.restart_and_trade(&mut flow)?;
         self.verify(&flow, &ended)?;
         self.latency();
-        self.files();
+        if self.keep {
+            self.files();
+        }
         Ok(())
     }
 
@@ -362,9 +366,6 @@ impl<'a> Demo<'a> {
             match row {
                 Ok(row) => table.row(table_row(&row)),
                 Err(error) => print_line(&format!("  {policy} not measured: {error}")),
-            }
-            if !self.keep {
-                let _ = std::fs::remove_dir_all(&path);
             }
         }
         print_table(&table);

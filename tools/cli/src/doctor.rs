@@ -4,6 +4,7 @@
 //! It changes no setting, and reports *unknown* for anything that it cannot read. Only the kernel
 //! bypass self-test needs capabilities: the same as the venue.
 
+mod backup;
 mod bypass;
 mod cluster;
 mod cpu;
@@ -116,7 +117,8 @@ pub fn run(arguments: &DoctorArguments) -> Result<(), Fatal> {
     let config = file.as_deref().map(load_node).transpose()?;
     let plan = Plan::new(arguments, config.as_ref(), &host);
     let placement = config.as_ref().map(PlacementPlan::of_venue);
-    let findings = check(&host, &plan, placement.as_ref());
+    let mut findings = check(&host, &plan, placement.as_ref());
+    findings.extend(config.as_ref().map(backup::check));
     if arguments.json {
         print(&format!("{}\n", finding::json(&findings)))?;
     } else {

@@ -2,13 +2,15 @@
 
 use clap::Args;
 use lockstep_api::config::units::{Bytes, Unit};
+use lockstep_client::feed::Start;
 use lockstep_runtime::event_log::{self, LogConfig};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::host_port::HostPort;
 use lockstep_runtime::platform::ThisMachine;
 use lockstep_runtime::signals;
-use lockstep_web::{Limits, Server, SharedHub, Upstream};
+use lockstep_web::{Limits, Server, SharedHub, StateFile, Upstream};
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 /// Descriptors other than the subscribers': standard streams, the listener, upstream connections, the runtime's.
 const DESCRIPTORS_RESERVED: u32 = 32;
@@ -23,6 +25,9 @@ pub struct FeedArguments {
     /// IP address and port for WebSocket and REST; port 0 picks a free one
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:9180")]
     listen: SocketAddr,
+    /// Keep candles, statistics and recent trades in this file, and fetch what a restart has missed
+    #[arg(long, value_name = "FILE")]
+    state_file: Option<PathBuf>,
     /// Maximum number of connections; further ones get status 503
     #[arg(
         long,
@@ -62,8 +67,13 @@ pub fn run(arguments: &FeedArguments) -> Result<(), Fatal> {
         backlog_bytes_max: arguments.backlog_max,
         memory_bytes_max: arguments.memory_max,
     });
-    let mut upstream =
-        Upstream::new(&nodes, &hub).map_err(|e| Fatal::new(ExitCode::Setup, format!("network driver: {e}")))?;
+    let open = |path: &PathBuf| {
+        StateFile::open(path, &hub)
+            .map_err(|e| Fatal::new(ExitCode::Setup, format!("cannot use {} (--state-file): {e}", path.display())))
+    };
+    let (mut state_file, start) = arguments.state_file.as_ref().map(open).transpose()?.unzip();
+    let mut upstream = Upstream::starting_at(start.unwrap_or(Start::Snapshot), &nodes, &hub)
+        .map_err(|e| Fatal::new(ExitCode::Setup, format!("network driver: {e}")))?;
     let server = Server::start(arguments.listen, &hub).map_err(|error| {
         let what = format!("cannot listen on {} (--listen): {error}", arguments.listen);
         Fatal::new(ExitCode::Bind, what)
@@ -74,8 +84,14 @@ pub fn run(arguments: &FeedArguments) -> Result<(), Fatal> {
     }
     while !signals::stop_requested() {
         upstream.poll();
+        if let Some(file) = &mut state_file {
+            file.poll();
+        }
     }
     server.stop();
+    if let Some(file) = state_file {
+        file.close();
+    }
     event_log::print("stopped cleanly");
     event_log::finish(event_log::FLUSH_TIMEOUT);
     Ok(())

@@ -33,11 +33,22 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
+const FIRST_STEPS: &str = "\
+A first venue, in an empty directory:
+  lockstep init --preset continuous     write venue.toml, and print the passwords
+  lockstep format                       create the journal
+  lockstep serve                        run the node; then, in another terminal:
+  lockstep order --user ALFA01 buy 1 BTC-USD 95000
+  lockstep admin status
+
+In an emergency: `lockstep admin halt`, `kill` and `mass-cancel`; `lockstep cluster status`.";
+
 #[derive(Parser)]
 #[command(
     name = "lockstep",
     version = lockstep_bench::measure::setting::VERSION,
     about = "A low-latency exchange engine",
+    after_help = FIRST_STEPS,
     max_term_width = 100
 )]
 struct Arguments {
@@ -93,7 +104,7 @@ enum Command {
     /// List, verify, show and take snapshots of a journal
     #[command(subcommand)]
     Snapshot(journal::snapshots::SnapshotCommand),
-    /// Operate a running node through its admin socket
+    /// Operate a running venue: status, instruments, sessions, trading days, halts and kill switches
     Admin(Box<admin::AdminArguments>),
     /// Manage a Raft cluster: status, membership, leadership transfer and disaster recovery
     Cluster(admin::ClusterArguments),
@@ -117,7 +128,7 @@ enum Command {
     /// Exit codes: 0 the new binary runs, or the dry run has passed; 1 refused or rolled back; 26 outcome unknown; and those of
     /// `shadow`.
     Upgrade(admin::UpgradeArguments),
-    /// Check this host's tuning for low latency, and print a fix for each problem
+    /// Check this host's tuning, the node's backup and its cluster, and print a fix for each problem
     Doctor(doctor::DoctorArguments),
     /// Print the counters of a running or stopped node or gateway
     Counters(admin::CountersArguments),
@@ -125,6 +136,7 @@ enum Command {
     #[command(hide = true)]
     Sim(lockstep_sim::cli::SimArguments),
     /// Follow a journal and take periodic snapshots in a separate process
+    #[command(hide = true)]
     Snapshotter(snapshotter::SnapshotterArguments),
     /// Print the command reference, docs/reference/cli.md, or write man pages and completions
     #[command(hide = true)]

@@ -23,6 +23,9 @@ pub struct MonitorArguments {
     /// Host names under which clients reach the monitor, separated by commas [default: `monitor.host_names`]
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     host_name: Vec<String>,
+    /// The consoles to link to, separated by commas [default: `monitor.consoles`]
+    #[arg(long, value_name = "NODE=URL", value_delimiter = ',')]
+    console: Vec<String>,
     /// The node's metrics file; with it, no configuration file is needed or searched for
     #[arg(long, value_name = "FILE")]
     metrics: Option<PathBuf>,
@@ -83,6 +86,9 @@ impl MonitorArguments {
         settings.token_file = self.token_file.clone().or(settings.token_file);
         if !self.host_name.is_empty() {
             settings.host_names.clone_from(&self.host_name);
+        }
+        if !self.console.is_empty() {
+            settings.consoles.clone_from(&self.console);
         }
         sources.metrics_file = self.metrics.clone().unwrap_or(sources.metrics_file);
         sources.admin_socket = self.socket.clone().or(sources.admin_socket);

@@ -21,7 +21,7 @@ These conventions hold for every command ([decision 0068](../decisions/0068-one-
   or `/etc/lockstep-gateway/gateway.toml` by default; `monitor` and `counters` accept either kind of file.
 - A `DURATION` has a unit (`500ms`, `60s`, `5m`), a `PRICE` is a decimal (`101.25`), and a `SIZE` has a unit (`64MiB`).
 - A session is named by its user or its id, a firm by its code or its id. A name of only digits is an id.
-- The options of a command also apply to its subcommands. Exit codes are in [operations](../how-to/operations.md#exit-codes).
+- The options of a command also apply to its subcommands. Exit codes are in [operations](../reference/operations.md#exit-codes).
 ";
 
 /// Where each shell looks for completions, below `share`.
@@ -87,7 +87,7 @@ fn describe(command: &Command, parent: Option<&Command>, path: &str, page: &mut 
     let usage = usage.trim_start_matches("Usage: ");
     *page += &format!("\n{level} {path}\n\n{about}");
     if command.is_hide_set() {
-        *page += " For developers; not listed by `--help`.";
+        *page += " Not listed by `--help`.";
     }
     *page += &format!("\n\n`{usage}`\n");
 

@@ -115,7 +115,7 @@ pub fn format(arguments: &FormatArguments) -> Result<(), Fatal> {
 fn preload_line(preloaded: Option<&OsStr>, is_static: bool) -> Option<String> {
     let library = preloaded.filter(|text| !text.is_empty() && is_static)?;
     Some(format!(
-        "warning: LD_PRELOAD={} has no effect, because this binary is statically linked; docs/how-to/bypass.md describes how to build one for Onload",
+        "warning: LD_PRELOAD={} has no effect, because this binary is statically linked; docs/reference/bypass.md describes how to build one for Onload",
         escaped(&library.to_string_lossy())
     ))
 }
@@ -136,14 +136,13 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
         return result;
     }
     let config = load_node(&path)?;
-    let effective =
-        format!("# effective configuration, from {}\n{}", escaped(&path.to_string_lossy()), config.effective());
+    let file = escaped(&path.to_string_lossy()).into_owned();
     if arguments.check_config {
         config.check_seed()?;
         AdminServer::access(&config)?;
         lockstep_cluster::startup::read_key(&config)?;
         feed::check_addresses(&config, feed::Ports::MayBeInUse)?;
-        print_line(&effective);
+        print_line(&format!("# effective configuration, from {file}\n{}", config.effective()));
         if let Some(warning) = config.redirect_warning() {
             eprintln!("warning: {warning}");
         }
@@ -157,7 +156,7 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
     event_log::start(&config.log)?;
     let _ = JOURNAL.set(config::journal_directory(&config));
     abort_on_panic();
-    event_log::print(&effective);
+    event_log::print(&format!("configuration {file}"));
     if let Some(warning) = config.redirect_warning() {
         event_log::print(&format!("warning: {warning}"));
     }

@@ -1,5 +1,5 @@
 # Prometheus alert rules. They expect the jobs `lockstep` and `lockstep-gateway`, a target label `cluster`, and a scrape interval
-# of at most 15 s (prometheus.yml). Each alert has an entry in docs/how-to/alerts.md, and a unit test in alerts_test.yml.
+# of at most 15 s (prometheus.yml). Each alert has an entry in docs/reference/alerts.md, and a unit test in alerts_test.yml.
 groups:
   # Clients are affected now, or will be after one more fault.
   - name: lockstep-pages
@@ -18,7 +18,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.cluster }}: no node serves clients"
-          runbook: docs/how-to/alerts.md#lockstepnotserving
+          runbook: docs/reference/alerts.md#lockstepnotserving
 
       - alert: LockstepOrdersStalled
         # An idle venue applies nothing either, but has nothing waiting.
@@ -33,7 +33,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.cluster }}: the leader {{ $labels.instance }} has requests waiting, and applies none"
-          runbook: docs/how-to/alerts.md#lockstepordersstalled
+          runbook: docs/reference/alerts.md#lockstepordersstalled
 
       - alert: LockstepCancelOnly
         # A leader first tries to transfer leadership to a node with more space.
@@ -42,7 +42,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.cluster }}: new orders are rejected, because the disk of {{ $labels.instance }} is nearly full"
-          runbook: docs/how-to/alerts.md#lockstepcancelonly
+          runbook: docs/reference/alerts.md#lockstepcancelonly
 
       - alert: LockstepTradingSuspended
         expr: lockstep_trading_suspended == 1 and lockstep_serving == 1
@@ -50,7 +50,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.cluster }}: the venue is cancel-only after possible data loss, and waits for an operator"
-          runbook: docs/how-to/alerts.md#locksteptradingsuspended
+          runbook: docs/reference/alerts.md#locksteptradingsuspended
 
       - alert: LockstepQuorumAtRisk
         # The first comparison exempts clusters of one or two voters that are complete.
@@ -62,7 +62,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.cluster }}: only {{ $value }} voters are healthy; one more failure stops trading"
-          runbook: docs/how-to/alerts.md#lockstepquorumatrisk
+          runbook: docs/reference/alerts.md#lockstepquorumatrisk
 
       - alert: LockstepCapacityCritical
         # Orders fill only these capacities. The others limit operator commands.
@@ -74,7 +74,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.capacity }} is {{ $value | humanizePercentage }} full; at the limit, orders are rejected"
-          runbook: docs/how-to/alerts.md#lockstepcapacitycritical
+          runbook: docs/reference/alerts.md#lockstepcapacitycritical
 
       - alert: LockstepFeedDown
         # A dead node exports no `feed_enabled`, so its last value counts while it is a target. A publisher that hangs
@@ -89,14 +89,14 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.cluster }}: the venue trades, but no node publishes live market data"
-          runbook: docs/how-to/alerts.md#lockstepfeeddown
+          runbook: docs/reference/alerts.md#lockstepfeeddown
 
       - alert: LockstepFeedsDiffer
         expr: sum by (cluster) (increase(lockstep_feed_checksum_mismatches_total[15m])) > 0
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.cluster }}: nodes have published different market data"
-          runbook: docs/how-to/alerts.md#lockstepfeedsdiffer
+          runbook: docs/reference/alerts.md#lockstepfeedsdiffer
 
       - alert: LockstepGatewayNotServing
         expr: up{job="lockstep-gateway"} unless lockstep_ready == 1
@@ -104,7 +104,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.cluster }}: the gateway at {{ $labels.instance }} is down or has no leader"
-          runbook: docs/how-to/alerts.md#lockstepgatewaynotserving
+          runbook: docs/reference/alerts.md#lockstepgatewaynotserving
 
       - alert: LockstepNotScraped
         expr: |
@@ -114,7 +114,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "Prometheus has no target for {{ or $labels.cluster \"the job lockstep\" }}, so no other alert can fire"
-          runbook: docs/how-to/alerts.md#lockstepnotscraped
+          runbook: docs/reference/alerts.md#lockstepnotscraped
 
   # Trading continues. These can wait for working hours.
   - name: lockstep-tickets
@@ -125,7 +125,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.cluster }}: the node at {{ $labels.instance }} is dead or frozen"
-          runbook: docs/how-to/alerts.md#lockstepnodedown
+          runbook: docs/reference/alerts.md#lockstepnodedown
 
       - alert: LockstepMonitorDown
         # This also finds a target that responds, but is not a monitor.
@@ -134,7 +134,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.cluster }}: the monitor at {{ $labels.instance }} cannot be scraped"
-          runbook: docs/how-to/alerts.md#lockstepmonitordown
+          runbook: docs/reference/alerts.md#lockstepmonitordown
 
       - alert: LockstepNodeUnhealthy
         # A node that crashes in every recovery is down only in some scrapes, and never reports an uptime.
@@ -146,7 +146,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.instance }} is unhealthy: {{ $labels.reason }}"
-          runbook: docs/how-to/alerts.md#lockstepnodeunhealthy
+          runbook: docs/reference/alerts.md#lockstepnodeunhealthy
 
       - alert: LockstepNodeRestarting
         # An upgrade and its rollback are two restarts.
@@ -154,7 +154,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.instance }} has restarted {{ $value }} times in 30 minutes"
-          runbook: docs/how-to/alerts.md#lockstepnoderestarting
+          runbook: docs/reference/alerts.md#lockstepnoderestarting
 
       - alert: LockstepFrequentElections
         # A rolling restart of five voters changes the leader at most five times.
@@ -162,7 +162,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.cluster }}: the leader has changed {{ $value | printf \"%.0f\" }} times in 15 minutes"
-          runbook: docs/how-to/alerts.md#lockstepfrequentelections
+          runbook: docs/reference/alerts.md#lockstepfrequentelections
 
       - alert: LockstepReplicationLag
         expr: max by (cluster, peer) (lockstep_replication_lag_seconds) > 10
@@ -170,7 +170,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.cluster }}: node {{ $labels.peer }} lags by {{ $value | humanizeDuration }}"
-          runbook: docs/how-to/alerts.md#lockstepreplicationlag
+          runbook: docs/reference/alerts.md#lockstepreplicationlag
 
       - alert: LockstepStandbyNotReady
         expr: max by (cluster) (lockstep_standbys_ready and lockstep_serving == 1) == 0
@@ -178,7 +178,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.cluster }}: no standby could take over"
-          runbook: docs/how-to/alerts.md#lockstepstandbynotready
+          runbook: docs/reference/alerts.md#lockstepstandbynotready
 
       - alert: LockstepBackupLag
         expr: lockstep_backup_sequence < lockstep_applied_sequence offset 1m and lockstep_ready == 1
@@ -186,7 +186,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.cluster }}: the continuous backup of {{ $labels.instance }} lags by more than a minute"
-          runbook: docs/how-to/alerts.md#lockstepbackuplag
+          runbook: docs/reference/alerts.md#lockstepbackuplag
 
       - alert: LockstepDiskLow
         expr: lockstep_disk_low == 1
@@ -194,14 +194,14 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.instance }} is running out of disk space"
-          runbook: docs/how-to/alerts.md#lockstepdisklow
+          runbook: docs/reference/alerts.md#lockstepdisklow
 
       - alert: LockstepDamagedFiles
         expr: lockstep_damaged_files > 0 or increase(lockstep_repaired_files_total[1h]) > 0
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.instance }} has found damaged or missing files"
-          runbook: docs/how-to/alerts.md#lockstepdamagedfiles
+          runbook: docs/reference/alerts.md#lockstepdamagedfiles
 
       - alert: LockstepSnapshotsFailing
         # Retries are at most 5 minutes apart. `for` exceeds the range, so one failure is not enough.
@@ -210,7 +210,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.instance }} cannot take snapshots"
-          runbook: docs/how-to/alerts.md#lockstepsnapshotsfailing
+          runbook: docs/reference/alerts.md#lockstepsnapshotsfailing
 
       - alert: LockstepCapacityHigh
         expr: |
@@ -221,7 +221,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.capacity }} is {{ $value | humanizePercentage }} full"
-          runbook: docs/how-to/alerts.md#lockstepcapacityhigh
+          runbook: docs/reference/alerts.md#lockstepcapacityhigh
 
       - alert: LockstepFeedDegraded
         expr: |
@@ -233,7 +233,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.cluster }}: the feed of {{ $labels.instance }} is not live, fails or drops datagrams"
-          runbook: docs/how-to/alerts.md#lockstepfeeddegraded
+          runbook: docs/reference/alerts.md#lockstepfeeddegraded
 
       - alert: LockstepHighLatency
         # Replace 0.05 s with your venue's objective. Below one request a second, the p99 is only the slowest request.
@@ -244,7 +244,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.cluster }}: the p99 order latency is {{ $value | humanizeDuration }}"
-          runbook: docs/how-to/alerts.md#lockstephighlatency
+          runbook: docs/reference/alerts.md#lockstephighlatency
 
       - alert: LockstepGatewayNodeUnreachable
         expr: lockstep_gateway_nodes_connected < lockstep_gateway_nodes
@@ -252,11 +252,11 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.cluster }}: a node is unreachable from the gateway at {{ $labels.instance }}, or refuses its key"
-          runbook: docs/how-to/alerts.md#lockstepgatewaynodeunreachable
+          runbook: docs/reference/alerts.md#lockstepgatewaynodeunreachable
 
       - alert: LockstepGatewayDroppedClients
         expr: increase(lockstep_gateway_sessions_dropped_total[15m]) > 0
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.cluster }}: the gateway at {{ $labels.instance }} has disconnected clients: {{ $labels.reason }}"
-          runbook: docs/how-to/alerts.md#lockstepgatewaydroppedclients
+          runbook: docs/reference/alerts.md#lockstepgatewaydroppedclients

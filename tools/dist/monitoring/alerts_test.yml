@@ -579,4 +579,4 @@ tests:
           - exp_labels: { severity: page, cluster: bad, capacity: open_orders }
             exp_annotations:
               summary: "bad: open_orders is 96% full; at the limit, orders are rejected"
-              runbook: docs/how-to/alerts.md#lockstepcapacitycritical
+              runbook: docs/reference/alerts.md#lockstepcapacitycritical

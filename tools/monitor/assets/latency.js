@@ -18,8 +18,8 @@ const LINES = [
   ["p99", "p99", "accent", 2],
   ["p50", "p50", "good", 1.4],
 ];
-const MARKER_COLOURS = { failover: "warn", down: "bad", restart: "muted", feature: "feature" };
-const MARKER_ROWS = 3;
+const MARKER_COLOURS = { failover: "warn", leader: "accent", down: "bad", stop: "muted", restart: "muted", feature: "feature" };
+const MARKER_ROWS = 5;
 /** Figures older than this are not shown as current. */
 const RECENT_SECONDS = 10;
 
@@ -94,8 +94,7 @@ function drawMarkers(target) {
   // Labels are placed from the newest back, each in the first row that is free. One that fits nowhere is left out.
   const freeUntil = Array(MARKER_ROWS).fill(Infinity);
   for (const { x, kind, text } of visible.reverse()) {
-    const label = kind === "failover" ? `failover: ${text}` : text;
-    const width = ctx.measureText(label).width + 0.8 * unit;
+    const width = ctx.measureText(text).width + 0.8 * unit;
     const left = x - width >= bbox.left ? x - width : x;
     const row = freeUntil.findIndex((until) => left + width <= until);
     if (row < 0) continue;
@@ -104,7 +103,7 @@ function drawMarkers(target) {
     ctx.fillStyle = colour(MARKER_COLOURS[kind]);
     ctx.fillRect(left, top, width, 1.35 * unit);
     ctx.fillStyle = colour("page");
-    ctx.fillText(label, left + 0.4 * unit, top + 0.72 * unit);
+    ctx.fillText(text, left + 0.4 * unit, top + 0.72 * unit);
   }
   ctx.restore();
 }

@@ -118,6 +118,7 @@ function emptyText(state, status) {
 function tradingState(product) {
   if (product?.status !== "online") return "delisted";
   if (product.trading_disabled) return "not trading";
+  if (product.cancel_only) return "cancel-only";
   return product.auction_mode ? "auction" : "continuous trading";
 }
 

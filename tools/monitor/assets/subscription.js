@@ -1,4 +1,4 @@
-// One instrument's book and trades, from the WebSocket feed (docs/how-to/market-data.md).
+// One instrument's book and trades, from the WebSocket feed (docs/reference/json-feed.md).
 //
 // A subscription never reconnects. Its owner replaces it when `hasFailed` returns true.
 

@@ -1,6 +1,6 @@
 // The top of the page, which answers "is it us or the client?".
 
-import { $, setCells, setText } from "./dom.js";
+import { $, setCells, setChildren, setText } from "./dom.js";
 import * as format from "./format.js";
 import { latest } from "./latency.js";
 
@@ -14,6 +14,7 @@ export function drawSummary({ state, history, unreachable, section }) {
   drawVerdict(verdict(node, unreachable, stale && (error ?? stale)));
   if (!node) return;
   drawTop(state, node, section("status"));
+  drawLinks(state.consoles, section("cluster"));
   const tiles = node.up && {
     role: role(node),
     orders: orders(node, history),
@@ -39,6 +40,7 @@ function verdict(node, unreachable, stale) {
   const isVenue = node.findings.some(({ side }) => side === "venue");
   const lines = node.findings.map(({ side, text }) => (isVenue && side === "client" ? `Client: ${text}` : text));
   const count = lines.length > 1 ? ` (${lines.length} findings)` : "";
+  if (node.state === "stopped") return ["warn", "!", "Node is stopped", ["A shutdown or restart was requested"]];
   if (!node.ready) return ["bad", "✕", `Node ${node.up ? "not ready: " : "is "}${format.words(node.state)}`, lines];
   if (stale) return ["unknown", "?", "No current metrics", [stale]];
   if (isVenue) return ["bad", "✕", `Venue problem${count}`, lines];
@@ -69,6 +71,33 @@ function drawTop(state, node, { data: status, stale }) {
   ] : [];
   setText($("#facts"), facts.join("  ·  "));
   setText($("#clock"), `${format.timeOfDay(state.time_ms)} UTC`);
+}
+
+/** The links stay while this node is down, which is when they are needed. */
+function drawLinks(consoles, { data: cluster, stale }) {
+  const links = Object.entries({ ...(cluster && defaultConsoles(cluster, location.href)), ...consoles });
+  setChildren($("nav"), "a", links.filter(([id]) => Number(id) !== cluster?.node), (link, [id, url]) => {
+    setText(link, `Node ${id}${!stale && Number(id) === cluster?.leader ? " ★ leader" : ""}`);
+    link.href = url;
+  });
+}
+
+/**
+ * The consoles' URLs by node, if their monitors listen as `lockstep init` configures them: on one port, or on consecutive
+ * ones if they share a host. A page on loopback, as through an SSH tunnel, says nothing about other hosts.
+ */
+export function defaultConsoles({ node, members }, page) {
+  const hostOf = (member) => member?.clients.replace(/:\d+$/, "");
+  const isLoopback = (host) => /^(localhost$|127\.|\[::1\])/.test(host);
+  const ownHost = hostOf(members.find((member) => member.node === node));
+  return Object.fromEntries(members.flatMap((member) => {
+    const [url, host] = [new URL(page), hostOf(member)];
+    const isNeighbour = host === ownHost || isLoopback(host);
+    if (!host || !url.port || (!isNeighbour && isLoopback(url.hostname))) return [];
+    if (isNeighbour) url.port = Number(url.port) + member.node - node;
+    else url.hostname = host;
+    return [[member.node, url.href]];
+  }));
 }
 
 function role(node) {

@@ -4,12 +4,14 @@ import { $, setPanel, setRows, setText } from "./dom.js";
 import * as format from "./format.js";
 
 const { NONE } = format;
+/** A marker follows its change by the node's and the monitor's sampling periods. */
+const MARKER_DELAY_MS_MAX = 4000;
 
-export function drawTables({ state, section }) {
+export function drawTables({ state, history, section }) {
   const [node, status] = [section("node"), section("status")];
   drawCluster(section("cluster"), node.data, status);
   drawSessions(section("sessions"), status.data);
-  drawFeatures(section("features"), state?.time_ms);
+  drawFeatures(section("features"), history?.markers ?? [], state?.time_ms);
   drawWarnings(node, state?.time_ms);
 }
 
@@ -26,7 +28,7 @@ function drawCluster(cluster, node, status) {
   $("table", panel).hidden = !data;
   const fenced = (data?.fenced ?? []).map(({ node: id }) => [String(id), NONE, ["✕ fenced", "wide bad"], [NONE, "number"]]);
   setRows(panel, [...(data?.members ?? []).map((member) => memberRow(data, member)), ...fenced]);
-  drawResources($("dl", panel), node);
+  drawResources($("dl", panel), node, status.data);
 }
 
 function memberRow(cluster, member) {
@@ -46,13 +48,17 @@ function memberRow(cluster, member) {
   ];
 }
 
-/** What this node could run out of. */
-function drawResources(list, node) {
+/** This node's gateways and backup, and what it could run out of. */
+function drawResources(list, node, status) {
   const { capacity_used: used = {}, capacity_limit: limits = {} } = node?.families ?? {};
   const shares = Object.keys(used).filter((name) => limits[name]).map((name) => [name, used[name] / limits[name]]);
   const [name, share] = shares.sort((a, b) => b[1] - a[1])[0] ?? [];
+  const { gateways_connected: gateways, backup_sequence: backedUp, applied_sequence: sequence } = node?.values ?? {};
+  const sessions = status?.sessions_through_gateway;
   const values = [
-    format.count(node?.values.applied_sequence),
+    gateways == null ? NONE : `${gateways || "none"} connected${sessions ? `, sessions: ${format.count(sessions)}` : ""}`,
+    !node?.up ? NONE : backedUp == null ? "no continuous backup" : `up to ${format.count(backedUp)}`,
+    format.count(sequence),
     name ? `${format.words(name)} ${format.percent(share)}` : NONE,
     format.bytes(node?.values.disk_free_bytes),
   ];
@@ -76,26 +82,35 @@ function drawSessions(sessions, status) {
   ]));
 }
 
-function sessionState({ entry, connected, drop_copy }) {
+function sessionState({ entry, connected, drop_copy, through_gateway }) {
   if (drop_copy) return ["drop copy", "wide muted"];
   if (entry !== "enabled") return [`✕ ${entry}`, "wide bad"];
-  return connected ? ["● connected", "wide good"] : ["○ offline", "wide muted"];
+  return connected ? [through_gateway ? "● via gateway" : "● connected", "wide good"] : ["○ offline", "wide muted"];
 }
 
-function drawFeatures(features, nowMs) {
+/** The changes, newest first, with the chart's markers of those that were undone before the monitor read their values. */
+export function featureChanges(history, markers) {
+  const isListed = (marker) => history.some(({ time_ms }) => Math.abs(time_ms - marker.time_ms) < MARKER_DELAY_MS_MAX);
+  return [
+    ...history.map(({ time_ms, name, before, after }) => ({ time_ms, text: `${name}\n${before == null ? "" : `${before} `}→ ${after}` })),
+    ...markers.filter((marker) => marker.kind === "feature" && !isListed(marker)),
+  ].sort((a, b) => b.time_ms - a.time_ms);
+}
+
+function drawFeatures(features, markers, nowMs) {
   const { current = [], history = [] } = features.data ?? {};
   const upcoming = current.flatMap(({ name, planned, pending }) => [
     ...(pending ? [[["pending", "warn"], [`${name}: requested by ${pending.by}`, "wide"]]] : []),
     ...(planned ? [[["planned", "accent"], [`${name}\n→ ${planned.value}`, "wide"]]] : []),
   ]);
-  const changes = history.map(({ time_ms, name, before, after }) => [
-    [format.time(time_ms, nowMs), "muted"],
-    [`${name}\n${before == null ? "" : `${before} `}→ ${after}`, "wide"],
-  ]);
-  const rows = [...upcoming, ...changes];
+  const changes = featureChanges(history, markers).map(({ time_ms, text }) => [[format.time(time_ms, nowMs), "muted"], [text, "wide"]]);
+  const overrides = current.flatMap(({ name, instruments = [] }) => {
+    return instruments.map(({ symbol, value }) => [[symbol, "muted"], [`${name}\n= ${value}`, "wide"]]);
+  });
+  const rows = [...upcoming, ...changes, ...overrides];
   setPanel($("#features"), {
     stale: features.stale,
-    empty: missing(features) || (!rows.length && "No venue-wide changes"),
+    empty: missing(features) || (!rows.length && "No active feature, and no change since this monitor started"),
     note: features.data && `${current.filter(({ since }) => since).length} active`,
   });
   setRows($("#features"), rows);

@@ -277,6 +277,14 @@ mod tests {
     }
 
     #[test]
+    fn only_web_addresses_become_links() {
+        for (entry, is_valid) in [("2=https://a/?b=c", true), ("2=javascript:a()", false), ("http://a/", false)] {
+            let config = MonitorConfig { consoles: vec![entry.to_owned()], ..MonitorConfig::default() };
+            assert_eq!(Access::new(&config).is_ok(), is_valid, "{entry}");
+        }
+    }
+
+    #[test]
     fn public_address_needs_a_private_token_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("token");

@@ -21,6 +21,8 @@ pub struct State {
     pub sessions: Section<Sessions>,
     pub features: Section<Features>,
     pub feed: Feed,
+    /// The URLs of `monitor.consoles`, by node.
+    pub consoles: BTreeMap<u64, String>,
 }
 
 /// The last successful reading of one source.
@@ -39,7 +41,7 @@ pub struct Section<T> {
 /// The node, as its metrics file shows it.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Node {
-    /// `dead`, `frozen`, or the label of `lockstep_node_state`.
+    /// `stopped` after a planned stop, `dead` after any other, `frozen`, or the label of `lockstep_node_state`.
     pub state: String,
     pub up: bool,
     pub ready: bool,
@@ -169,10 +171,14 @@ pub struct Marker {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MarkerKind {
-    /// Another node leads the cluster.
+    /// Another node was elected after the leader failed.
     Failover,
+    /// Another node leads after a leadership transfer. A node that does not vote cannot tell, and marks every change so.
+    Leader,
     /// This node has died or frozen.
     Down,
+    /// This node was stopped on request, or for a planned restart.
+    Stop,
     /// This node has a new process.
     Restart,
     /// A feature was activated or reverted.

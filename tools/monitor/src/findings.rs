@@ -144,7 +144,8 @@ fn events(now: &Reading, earlier: &Reading, mut add: impl FnMut(Side, String)) {
             Id::EgressFull if now.role() != Some("leader") => continue,
             _ => (side, what),
         };
-        count(side, what, now.increase(earlier, id));
+        let planned = u64::from(id == Id::LeaderChanges && now.is_transferred());
+        count(side, what, now.increase(earlier, id).saturating_sub(planned));
     }
     let requests = now.increase(earlier, Id::MessagesIn);
     for (reason, rejects) in now.increases(earlier, Id::OrdersRejected) {
@@ -229,6 +230,19 @@ mod tests {
             node.counters.counter(Id::DayOpen).set(is_open);
             let found = findings(&node.read(), &earlier, None);
             assert_eq!(Vec::from_iter(found.iter().map(|it| it.side)), [side]);
+        }
+    }
+
+    #[test]
+    fn leadership_transfer_is_no_finding() {
+        let node = TestNode::new();
+        let earlier = node.read();
+        node.counters.counter(Id::TransferTerm).set(2);
+        for (term, expected) in [(2, None), (3, Some("Leader changes in the last minute: 2"))] {
+            node.counters.counter(Id::Term).set(term);
+            node.counters.counter(Id::LeaderChanges).add(1);
+            let found = findings(&node.read(), &earlier, None);
+            assert_eq!(found.first().map(|it| it.text.as_str()), expected);
         }
     }
 

@@ -16,7 +16,8 @@ use std::thread;
 use std::time::Duration;
 
 /// They fit the usual limit of 1,024 open files. A quarter of the connections may be WebSockets.
-const LIMITS: Limits = Limits { connections_max: 256, backlog_bytes_max: 4 << 20, memory_bytes_max: 64 << 20 };
+pub(crate) const LIMITS: Limits =
+    Limits { connections_max: 256, backlog_bytes_max: 4 << 20, memory_bytes_max: 64 << 20 };
 /// How often an idle thread checks for work.
 const IDLE: Duration = Duration::from_millis(100);
 
@@ -46,8 +47,9 @@ impl Monitor {
     /// # Errors
     /// `Configuration` for a missing or invalid token, `Bind` for the address, and `Setup` for a thread.
     pub fn start(config: &MonitorConfig, sources: Sources) -> Result<Self, Fatal> {
-        let access = Access::new(config).map_err(|why| Fatal::new(ExitCode::Configuration, why))?;
-        let caches = Arc::new(Caches::new(sources.metrics_file, SharedHub::new(LIMITS)));
+        let invalid = |why: String| Fatal::new(ExitCode::Configuration, why);
+        let (access, consoles) = (Access::new(config).map_err(invalid)?, config.console_urls().map_err(invalid)?);
+        let caches = Arc::new(Caches::new(sources.metrics_file, SharedHub::new(LIMITS), consoles));
         caches.sample();
         repeat("sampler", &caches, sampler::PERIOD, Caches::sample)?;
         let mut poller = Poller::new(sources.admin_socket);

@@ -1,4 +1,5 @@
-//! Queries the admin socket for all consoles together, and only while one is open. It needs only the role *view*.
+//! Queries the admin socket for all consoles together, and only while one is open or after a feature change.
+//! It needs only the role *view*.
 
 use crate::api::{FeatureChange, Features, Session, Sessions};
 use crate::cache::{Polled, lock, unix_ms};

@@ -28,11 +28,18 @@ pub(crate) struct Content {
 pub(crate) struct MetricsFile {
     path: PathBuf,
     view: Mutex<Option<CountersView>>,
+    /// See [`Self::take_ended`].
+    ended: Mutex<Option<Reading>>,
 }
 
 impl MetricsFile {
     pub fn new(path: PathBuf) -> Self {
-        Self { path, view: Mutex::default() }
+        Self { path, view: Mutex::default(), ended: Mutex::default() }
+    }
+
+    /// The final reading of the last run that was found dead. A restart can replace its file between two readings.
+    pub fn take_ended(&self) -> Option<Reading> {
+        lock(&self.ended).take()
     }
 
     /// Chooses between the file that is open and the one that has the name, which each start of the node replaces.
@@ -42,7 +49,11 @@ impl MetricsFile {
             Some((Health::Up { .. }, view)) => Ok(view),
             // Any reader can lock the file of an ended run, which must not hide the next run.
             Some((Health::Frozen { .. }, view)) => Ok(named().ok().filter(|it| it.health().is_up()).unwrap_or(view)),
-            Some((Health::Dead, _)) | None => named(),
+            Some((Health::Dead, view)) => {
+                *lock(&self.ended) = Reading::of(&view).ok();
+                named()
+            }
+            None => named(),
         }
     }
 
@@ -50,11 +61,9 @@ impl MetricsFile {
         let read = || -> io::Result<Reading> {
             let mut open = lock(&self.view);
             let view = self.current(open.take())?;
-            // In this order, the values of a node that is ready are from after its recovery.
-            let (health, sample) = (view.health(), view.sample()?);
-            let run = (view.run_id(), sample.process);
+            let reading = Reading::of(&view)?;
             *open = Some(view);
-            Ok(Reading { health, content: Some(Content { run, sample }), error: None })
+            Ok(reading)
         };
         read().unwrap_or_else(|error| Reading {
             health: Health::Dead,
@@ -65,6 +74,13 @@ impl MetricsFile {
 }
 
 impl Reading {
+    fn of(view: &CountersView) -> io::Result<Self> {
+        // In this order, the values of a node that is ready are from after its recovery.
+        let (health, sample) = (view.health(), view.sample()?);
+        let run = (view.run_id(), sample.process);
+        Ok(Self { health, content: Some(Content { run, sample }), error: None })
+    }
+
     pub fn run(&self) -> Option<(u64, u64)> {
         self.content.as_ref().map(|content| content.run)
     }
@@ -94,6 +110,12 @@ impl Reading {
     /// Whether clients can be served. A gateway also needs a leader.
     pub fn is_ready(&self) -> bool {
         self.health.is_ready() && self.value(CounterId::GatewayHasLeader) != Some(0)
+    }
+
+    /// Whether the current term began with a leadership transfer.
+    pub fn is_transferred(&self) -> bool {
+        let term = self.value(CounterId::TransferTerm);
+        term > Some(0) && term == self.value(CounterId::Term)
     }
 
     pub fn role(&self) -> Option<&str> {

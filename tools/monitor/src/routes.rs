@@ -18,6 +18,7 @@ use axum::response::IntoResponse;
 use axum::routing::get;
 use lockstep_web::{Now, SharedHub};
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -34,6 +35,7 @@ pub(crate) struct Caches {
     pub has_feed: AtomicBool,
     pub sampler: Mutex<Sampler>,
     pub views: Mutex<Views>,
+    consoles: BTreeMap<u64, String>,
     metrics_file: MetricsFile,
     reading: Recent<Arc<Reading>>,
     metrics: Recent<Bytes>,
@@ -42,12 +44,13 @@ pub(crate) struct Caches {
 }
 
 impl Caches {
-    pub fn new(metrics_file: PathBuf, hub: SharedHub) -> Self {
+    pub fn new(metrics_file: PathBuf, hub: SharedHub, consoles: BTreeMap<u64, String>) -> Self {
         Self {
             hub,
             has_feed: AtomicBool::new(false),
             sampler: Mutex::default(),
             views: Mutex::default(),
+            consoles,
             metrics_file: MetricsFile::new(metrics_file),
             reading: Recent::new(READING_LIFETIME),
             metrics: Recent::new(READING_LIFETIME),
@@ -59,7 +62,19 @@ impl Caches {
     /// Adds a reading to the history.
     pub fn sample(&self) {
         let reading = self.metrics_file.read();
-        lock(&self.sampler).add(reading, Instant::now(), unix_ms());
+        let (mut sampler, time_ms) = (lock(&self.sampler), unix_ms());
+        // A request may have found the run dead after this reading, which then still shows it up.
+        if reading.run() != sampler.current().and_then(Reading::run)
+            && let Some(ended) = self.metrics_file.take_ended()
+            && ended.run() == sampler.current().and_then(Reading::run)
+        {
+            sampler.follow_run(&ended, time_ms);
+        }
+        sampler.add(reading, Instant::now(), time_ms);
+        // The node keeps no history of features, so a change is read now even if no console is open.
+        if std::mem::take(&mut sampler.has_feature_change) {
+            lock(&self.views).last_request = Some(Instant::now());
+        }
     }
 
     fn reading(&self) -> Arc<Reading> {
@@ -85,6 +100,7 @@ impl Caches {
             sessions: views.sessions.section(),
             features: views.features.section(),
             feed,
+            consoles: self.consoles.clone(),
         }
     }
 }
@@ -147,4 +163,72 @@ async fn history(State(caches): State<Arc<Caches>>) -> impl IntoResponse {
 fn json<T: Serialize>(cache: &Recent<Bytes>, build: impl FnOnce() -> T) -> ([(&'static str, &'static str); 1], Bytes) {
     let text = cache.get(|| serde_json::to_vec(&build()).expect("all keys are strings").into());
     ([("content-type", "application/json")], text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lockstep_runtime::counters::{CounterId as Id, Counters};
+    use lockstep_runtime::health::{HEARTBEAT_AGE_MAX, NodeState, heartbeat_clock_ns};
+    use std::path::Path;
+
+    fn caches(path: &Path) -> Caches {
+        Caches::new(path.to_owned(), SharedHub::new(crate::monitor::LIMITS), BTreeMap::new())
+    }
+
+    fn start(path: &Path, leader: u64, term: u64) -> Counters {
+        let node = Counters::create(path).unwrap();
+        node.state().set(NodeState::Running as u64);
+        node.counter(Id::LeaderId).set(leader);
+        node.counter(Id::Term).set(term);
+        node
+    }
+
+    fn sample(caches: &Caches, node: &Counters) {
+        node.heartbeat().set(heartbeat_clock_ns() + HEARTBEAT_AGE_MAX.as_nanos() as u64);
+        caches.sample();
+    }
+
+    /// Regression: `admin restart` was marked "this node is dead", and its leadership transfer "failover".
+    #[test]
+    fn planned_restart_differs_from_a_crash_however_fast_it_is() {
+        let planned = ["planned stop", "this node restarted", "transfer: node 2 leads term 2"];
+        let crash = ["this node is dead", "this node restarted", "failover: node 2 leads term 2"];
+        for (is_planned, state, expected) in [(1, "stopped", planned), (0, "dead", crash)] {
+            for is_seen_down in [true, false] {
+                let directory = tempfile::tempdir().unwrap();
+                let path = directory.path().join("metrics");
+                let (caches, node) = (caches(&path), start(&path, 1, 1));
+                sample(&caches, &node);
+                node.counter(Id::TransferTerm).set(2 * is_planned);
+                node.counter(Id::PlannedStop).set(is_planned);
+                drop(node);
+                if is_seen_down {
+                    caches.sample();
+                    assert_eq!(caches.state().node.data.unwrap().state, state);
+                }
+                sample(&caches, &start(&path, 2, 2));
+                let markers = lock(&caches.sampler).history().markers;
+                assert_eq!(Vec::from_iter(markers.iter().map(|it| it.text.as_str())), expected);
+            }
+        }
+    }
+
+    /// Regression: an activation and its revert were missing from the history if no console was open between them.
+    #[test]
+    fn feature_change_is_polled_without_a_console() {
+        for is_active_at_start in [false, true] {
+            let directory = tempfile::tempdir().unwrap();
+            let path = directory.path().join("metrics");
+            let (caches, node) = (caches(&path), start(&path, 1, 1));
+            let is_polled = |is_active: bool| {
+                node.labelled(Id::FeatureActive, "work_max").set(is_active.into());
+                sample(&caches, &node);
+                lock(&caches.views).last_request.take().is_some()
+            };
+            assert_eq!(is_polled(is_active_at_start), is_active_at_start);
+            assert!(!is_polled(is_active_at_start));
+            assert!(is_polled(!is_active_at_start));
+        }
+    }
 }

@@ -5,6 +5,7 @@ use crate::cache::Polled;
 use crate::findings::findings;
 use crate::reading::{Reading, in_base_unit};
 use lockstep_runtime::counters::{CounterId as Id, MetricType, STAGES, Severity};
+use lockstep_runtime::health::Health;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
@@ -39,6 +40,12 @@ pub(crate) struct Sampler {
     run: Option<((u64, u64), u64)>,
     /// The last known leader. It is kept through elections and restarts.
     leader: Option<u64>,
+    /// The last term that began with a leadership transfer. It is kept through restarts.
+    transfer_term: u64,
+    /// Whether the run that was seen last has begun a planned stop.
+    is_stop_planned: bool,
+    /// Set when the features may differ from those that were last read from the admin socket.
+    pub has_feature_change: bool,
     error: Option<String>,
 }
 
@@ -52,9 +59,8 @@ struct Point {
 impl Sampler {
     pub fn add(&mut self, reading: Reading, at: Instant, time_ms: u64) {
         self.log(&reading);
-        self.mark_process(&reading, time_ms);
-        self.collect_warnings(&reading);
-        self.window.retain(|(then, it)| it.run() == reading.run() && reading.health.is_up() && at - *then <= WINDOW);
+        self.follow_run(&reading, time_ms);
+        self.window.retain(|(then, _)| at - *then <= WINDOW);
         self.mark_venue(&reading, time_ms);
         let last = self.window.back();
         let point = last.map(|(then, last)| Point::between(last, &reading, at - *then));
@@ -65,6 +71,7 @@ impl Sampler {
         let recent = self.window.iter().rfind(|(then, _)| at - *then >= STALL);
         let warnings = self.warnings.iter().cloned().collect();
         self.node.set(Ok(Some(Node {
+            state: self.state(&reading).to_owned(),
             warnings,
             findings: findings(&reading, earlier, recent.map(|(_, it)| it)),
             ..node(&reading, earlier)
@@ -72,6 +79,21 @@ impl Sampler {
         if reading.health.is_up() {
             self.window.push_back((at, reading));
         }
+    }
+
+    /// Notes the start and the end of a run, and keeps what must outlast it.
+    pub fn follow_run(&mut self, reading: &Reading, time_ms: u64) {
+        if let Some(content) = &reading.content {
+            self.is_stop_planned = content.sample.value(Id::PlannedStop) == Some(1);
+            self.transfer_term = self.transfer_term.max(content.sample.value(Id::TransferTerm).unwrap_or(0));
+        }
+        self.mark_process(reading, time_ms);
+        self.collect_warnings(reading);
+        self.window.retain(|(_, it)| it.run() == reading.run() && reading.health.is_up());
+    }
+
+    fn state(&self, reading: &Reading) -> &'static str {
+        if reading.health == Health::Dead && self.is_stop_planned { "stopped" } else { reading.health.name() }
     }
 
     /// The last reading, if the node was up.
@@ -107,7 +129,10 @@ impl Sampler {
         if is_new_run {
             self.mark(time_ms, MarkerKind::Restart, "this node restarted".to_owned());
         } else if self.current().is_some() && !reading.health.is_up() {
-            self.mark(time_ms, MarkerKind::Down, format!("this node is {}", reading.health.name()));
+            match self.state(reading) {
+                "stopped" => self.mark(time_ms, MarkerKind::Stop, "planned stop".to_owned()),
+                state => self.mark(time_ms, MarkerKind::Down, format!("this node is {state}")),
+            }
         }
     }
 
@@ -116,10 +141,17 @@ impl Sampler {
             && self.leader.replace(leader).is_some_and(|last| last != leader)
         {
             let term = reading.value(Id::Term).unwrap_or(0);
-            self.mark(time_ms, MarkerKind::Failover, format!("node {leader} leads term {term}"));
+            let (kind, cause) = match reading.role() {
+                _ if term == self.transfer_term => (MarkerKind::Leader, "transfer: "),
+                Some("learner" | "standby") => (MarkerKind::Leader, ""),
+                _ => (MarkerKind::Failover, "failover: "),
+            };
+            self.mark(time_ms, kind, format!("{cause}node {leader} leads term {term}"));
         }
         // Before the node is ready, its gauges are not those of the recovered state.
         let Some((_, last)) = self.window.back().filter(|(_, it)| it.health.is_ready()) else {
+            // A revert can be listed only if the value before it is known.
+            self.has_feature_change |= reading.health.is_ready() && reading.value(Id::FeatureActive) > Some(0);
             return;
         };
         let switched = reading.pairs(last, Id::FeatureActive).filter(|(now, before)| now.value != before.value);
@@ -130,6 +162,7 @@ impl Sampler {
             texts.push("a feature's value changed".to_owned());
         }
         if !texts.is_empty() {
+            self.has_feature_change = true;
             self.mark(time_ms, MarkerKind::Feature, texts.join(", "));
         }
     }
@@ -174,7 +207,6 @@ impl Point {
 fn node(now: &Reading, earlier: &Reading) -> Node {
     let rejects = now.increases(earlier, Id::OrdersRejected);
     let mut node = Node {
-        state: now.health.name().to_owned(),
         up: now.health.is_up(),
         ready: now.health.is_ready(),
         heartbeat_age_ms: now.health.heartbeat_age().map(|age| age.as_millis() as u64),
@@ -211,7 +243,6 @@ fn push<T>(entries: &mut VecDeque<T>, entry: T, length_max: usize) {
 mod tests {
     use super::*;
     use crate::reading::tests::TestNode;
-    use lockstep_runtime::health::Health;
     use lockstep_runtime::histogram;
 
     fn dead() -> Reading {
@@ -254,7 +285,7 @@ mod tests {
             (3000, "a feature's value changed"),
             (4000, "this node is dead"),
             (5000, "this node restarted"),
-            (5000, "node 2 leads term 5"),
+            (5000, "failover: node 2 leads term 5"),
         ];
         assert_eq!(markers, expected);
         let warnings = &sampler.node.data().unwrap().warnings;

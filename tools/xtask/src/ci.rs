@@ -49,6 +49,7 @@ const FOREGROUND: &[Step] = &[
         about: "the Debian package and the tarball: lintian, installation, upgrade and removal",
         run: dist::check_package,
     },
+    Step { name: "containers", about: "the services of the Compose file, in namespaces", run: dist::check_container },
     Step {
         name: "monitoring",
         about: "metrics, alert rules and dashboard, with promtool and Prometheus",
@@ -185,6 +186,9 @@ pub fn interop_python(sh: &Shell) -> Result<PathBuf> {
     let python = environment.join("bin/python");
     cmd!(sh, "python3 -m venv {environment}").run()?;
     cmd!(sh, "{python} -m pip install --quiet --requirement tools/interop/requirements.txt ./net/python").run()?;
+    // cryptofeed has no wheel, and compiles faster without optimisation.
+    let install = cmd!(sh, "{python} -m pip install --quiet --no-deps --no-build-isolation").env("CFLAGS", "-O0");
+    install.args(["--requirement", "tools/interop/requirements-no-deps.txt"]).run()?;
     Ok(python)
 }
 
@@ -202,6 +206,7 @@ fn interop(sh: &Shell) -> Result<()> {
     cmd!(sh, "timeout 5m {python} net/python/tests/test_client.py").run()?;
     run_interop(sh, &python, "interop", &[])?;
     run_interop(sh, &python, "market_data", &[])?;
+    run_interop(sh, &python, "public_data", &[])?;
     run_interop(sh, &python, "gateway", &["10"])
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Both packages are made from one staged tree, which is laid out as `/usr`.
 
-use crate::cargo::{host, release_binary};
+use crate::cargo::{host, release_binary, target_dir};
 use anyhow::{Context, Result};
 use clap::Args;
 use serde_json::Value;
@@ -52,6 +52,12 @@ pub fn run(sh: &Shell, arguments: &Arguments) -> Result<()> {
 pub fn check_package(sh: &Shell) -> Result<()> {
     build(sh, &release_binary(sh)?)?;
     Ok(cmd!(sh, "timeout 10m python3 tools/dist/check_package.py {OUTPUT}").run()?)
+}
+
+/// The CI step: the Compose file's commands, without a container engine.
+pub fn check_container(sh: &Shell) -> Result<()> {
+    let (lockstep, output) = (release_binary(sh)?, target_dir(sh).join("containers"));
+    Ok(cmd!(sh, "timeout --signal=KILL 10m python3 tools/dist/check_container.py {lockstep} {output}").run()?)
 }
 
 /// The nightly part: the units under a real systemd.

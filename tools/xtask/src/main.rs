@@ -54,7 +54,7 @@ fn run(task: Task) -> Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2);
     sh.change_dir(root.expect("this crate is in tools/xtask"));
     sh.set_var("RUST_BACKTRACE", "1");
-    // `.ci/install` links cargo-deb, cargo-deny and actionlint there.
+    // `.ci/install` links cargo-deb, cargo-deny, actionlint and docker-compose there.
     let tools = sh.current_dir().join("target/tools/bin");
     let path = sh.var_os("PATH").unwrap_or_default();
     sh.set_var("PATH", env::join_paths(env::split_paths(&path).chain([tools]))?);

@@ -6,6 +6,7 @@ use crate::load::run::{IN_FLIGHT_MAX, LoadOptions, Pace, RATE_PER_S_MAX};
 use crate::load::schedule::Profile;
 use crate::load::stream::{Market, Mix};
 use crate::load::sweep::Range;
+use crate::load::terms::Values;
 use crate::market::replay::{MISMATCHES_MAX, WINDOW_MAX};
 use crate::measure::thread::Idle;
 use crate::runner::options::{DAY, duration_in};
@@ -13,7 +14,8 @@ use clap::Args;
 use clap::builder::RangedU64ValueParser;
 use lockstep_client::request::symbol;
 use lockstep_net::{DriverKind, Limits};
-use lockstep_runtime::notation::parse_price;
+use lockstep_runtime::notation::Decimal;
+use lockstep_wire::ouch::outbound::TradingTerms;
 use lockstep_wire::soup::Login;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -71,15 +73,15 @@ pub struct LoadArgs {
     /// Symbol to trade; if repeated, symbols are assigned to sessions round-robin.
     #[arg(long = "symbol", value_name = "SYMBOL", default_value = "LKST", value_parser = parse_symbol)]
     pub symbols: Vec<Symbol>,
-    /// Price around which orders are entered. The symbols must have the default scale: four price decimals
-    #[arg(long, value_name = "PRICE", default_value = "100", value_parser = parse_price)]
-    pub price: u64,
-    /// Tick size of the symbols
-    #[arg(long, value_name = "PRICE", default_value = "0.01", value_parser = parse_tick_size)]
-    pub tick_size: u64,
-    /// Quantity of every order.
-    #[arg(long, value_name = "N", default_value_t = 100)]
-    pub quantity: u32,
+    /// Price around which orders are entered. No other order may rest within 50 ticks of it, or cross it
+    #[arg(long, value_name = "PRICE", default_value = "100")]
+    pub price: Decimal,
+    /// Distance between the prices of the orders [default: the instrument's tick size]
+    #[arg(long, value_name = "PRICE")]
+    pub tick_size: Option<Decimal>,
+    /// Quantity of every order [default: 100 of the instrument's smallest unit, rounded up to whole lots]
+    #[arg(long, value_name = "QUANTITY")]
+    pub quantity: Option<Decimal>,
     /// Write the raw histograms to files PREFIX-CLASS.hgrm.
     #[arg(long, value_name = "PREFIX")]
     pub hgrm: Option<PathBuf>,
@@ -285,21 +287,22 @@ fn parse_address(text: &str) -> Result<SocketAddr, String> {
 }
 
 impl LoadArgs {
-    /// The options for a load on `address`.
+    /// The market of each symbol, in the units of its entry in `terms`.
+    pub fn markets(&self, terms: &[TradingTerms]) -> anyhow::Result<Vec<Market>> {
+        let values = Values { price: self.price, tick_size: self.tick_size, quantity: self.quantity };
+        let market = |Symbol(symbol): &Symbol| values.market(*symbol, terms.iter().find(|it| it.symbol == *symbol));
+        self.symbols.iter().map(market).collect()
+    }
+
+    /// The options for a load on `address`, without [`Self::markets`].
     pub fn options(&self, address: SocketAddr, logins: Vec<Login>, idle_logins: Vec<Login>) -> LoadOptions {
-        let market = |Symbol(symbol): &Symbol| Market {
-            symbol: *symbol,
-            price: self.price,
-            tick: self.tick_size,
-            quantity: self.quantity,
-        };
         LoadOptions {
             address,
             other_addresses: Vec::new(),
             driver: self.driver,
             logins,
             idle_logins,
-            markets: self.symbols.iter().map(market).collect(),
+            markets: Vec::new(),
             pace: match self.in_flight {
                 Some(requests) => Pace::Window { requests },
                 None => Pace::Rate { per_s: self.rate },
@@ -349,13 +352,6 @@ pub fn parse_login(text: &str) -> Result<Login, String> {
 
 fn in_flight_parser() -> RangedU64ValueParser<usize> {
     RangedU64ValueParser::<usize>::new().range(1..=IN_FLIGHT_MAX as u64)
-}
-
-fn parse_tick_size(text: &str) -> Result<u64, String> {
-    match parse_price(text).map_err(|error| error.to_string())? {
-        0 => Err("must be at least 0.0001".to_owned()),
-        tick_size => Ok(tick_size),
-    }
 }
 
 fn parse_mix(text: &str) -> Result<Mix, String> {

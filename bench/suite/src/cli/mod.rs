@@ -16,7 +16,7 @@ use std::sync::atomic::AtomicBool;
 /// The arguments of `lockstep bench`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Exit codes: 0 ok, 1 error or invalid run, 3 target missed.\ndocs/how-to/bench.md lists further benches for developers."
+    after_help = "Exit codes: 0 ok, 1 error or invalid run, 3 target missed.\ndocs/reference/bench.md lists further benches for developers."
 )]
 pub struct BenchArgs {
     #[command(subcommand)]

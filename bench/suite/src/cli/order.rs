@@ -7,6 +7,7 @@ use crate::load::isolation::run_rounds;
 use crate::load::report::LoadOutcome;
 use crate::load::run::{LoadOptions, run as run_load, run_with_neighbours};
 use crate::load::sweep::sweep;
+use crate::load::terms;
 use crate::runner::{Output, Verdict, file_error, progress};
 use anyhow::{Result, anyhow, ensure};
 use lockstep_runtime::signals;
@@ -23,6 +24,8 @@ pub(super) fn order(args: &OrderArgs, out: &mut Output<'_>) -> Result<Verdict> {
     options.server_layout.clone_from(&args.server_layout);
     options.counters.clone_from(&args.counters);
     options.venue_pid = args.venue_pid;
+    let symbols = Vec::from_iter(args.load.symbols.iter().map(|symbol| symbol.0));
+    options.markets = args.load.markets(&terms::query(&options, &symbols)?)?;
     if let Some(range) = args.load.sweep {
         ensure!(args.baseline_rounds == 0, "--sweep measures one server: omit --baseline-rounds");
         let report = sweep(&options, range, &mut |options| run_load(options).map(|outcome| outcome.report))?;
@@ -53,7 +56,7 @@ pub(super) fn echo(args: &EchoArgs, out: &mut Output<'_>) -> Result<Verdict> {
     let logins = (0..sessions).map(login).collect();
     let idle_logins = (sessions..sessions + idle).map(login).collect();
     let nowhere = SocketAddr::from(([127, 0, 0, 1], 0));
-    let options = args.load.options(nowhere, logins, idle_logins);
+    let options = LoadOptions { markets: args.load.markets(&[])?, ..args.load.options(nowhere, logins, idle_logins) };
     let server = args.server.options(args.load.driver, sessions + idle);
     if let Some(range) = args.load.sweep {
         // Each step starts its own server: one with a low connection limit may not yet have

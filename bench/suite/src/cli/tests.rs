@@ -30,10 +30,10 @@ fn clap_definition_is_valid() {
 #[test]
 fn every_bench_is_documented() {
     use clap::CommandFactory;
-    let document = include_str!("../../../../docs/how-to/bench.md");
+    let document = include_str!("../../../../docs/reference/bench.md");
     for bench in Cli::command().get_subcommands() {
         let row = format!("\n| `{}` |", bench.get_name());
-        assert!(document.contains(&row), "docs/how-to/bench.md is missing {row}");
+        assert!(document.contains(&row), "docs/reference/bench.md is missing {row}");
     }
 }
 
@@ -46,14 +46,15 @@ fn parses_order_options() {
         panic!("{:?}", parse(line));
     };
     let options = args.load.options(args.addresses[0], args.logins.clone(), args.idle_logins.clone());
-    assert_eq!((options.logins.len(), options.idle_logins.len(), options.markets.len()), (2, 1, 2));
+    let markets = args.load.markets(&[]).expect("valid");
+    assert_eq!((options.logins.len(), options.idle_logins.len(), markets.len()), (2, 1, 2));
     assert_eq!(options.pace, Pace::Rate { per_s: 5000 });
     assert_eq!((options.mix.enter, options.mix.cross), (1, 4));
     assert_eq!(options.warm_up, Duration::from_millis(250));
     assert_eq!(options.duration, Duration::from_millis(1500));
     assert_eq!((options.core, options.idle, options.driver), (Some(1), Idle::Park, DriverKind::Epoll));
-    assert_eq!((options.markets[0].price, options.markets[0].tick), (1_012_500, 100));
-    assert_eq!(options.markets[1].symbol, *b"B       ");
+    assert_eq!((markets[0].price, markets[0].tick), (1_012_500, 100));
+    assert_eq!(markets[1].symbol, *b"B       ");
 }
 
 #[test]
@@ -68,7 +69,6 @@ fn invalid_options_report_expected_form() {
         ("echo --mix 1:2:3:x", "four weights"),
         ("echo --duration 2", "not a duration"),
         ("echo --duration 25h", "from 1ms to 24h"),
-        ("echo --price 1.23456", "decimal places"),
         ("journal --size 1KiB", "from 1MiB to 512MiB"),
         ("compare a b --tolerance 5", "5%"),
         ("echo --driver kqueue", "choose auto, io_uring or epoll"),
@@ -77,7 +77,6 @@ fn invalid_options_report_expected_form() {
         ("echo --rate 0", "1..=50000000"),
         ("echo --in-flight 0", "1..=1048576"),
         ("echo --in-flight-max 0", "1..=1048576"),
-        ("echo --tick-size 0", "at least 0.0001"),
         ("echo --profile bursts:0", "bursts:N"),
         ("echo --sweep 5:4", "FROM:TO"),
         ("echo --sweep 1:2 --rate 5", "cannot be used with"),

@@ -6,6 +6,7 @@
 //! recorder    histograms, counts, send delay
 //! schedule    when requests are due
 //! entry       connecting and logging in
+//! terms       the scale, tick size and limits of the instruments
 //! run         the main loop: due times, sending, responses
 //! idle        background sessions that only stay logged in
 //! neighbours  background sessions that misbehave
@@ -36,4 +37,5 @@ pub mod server;
 pub mod session;
 pub mod stream;
 pub mod sweep;
+pub mod terms;
 pub mod threads;

@@ -46,7 +46,7 @@ pub struct ReplicatedArgs {
     #[arg(long, value_enum, value_delimiter = ',', default_value = "direct,gateway")]
     path: Vec<Route>,
     /// Requests per second over all sessions, or `max` to saturate; separated by commas
-    #[arg(long, value_delimiter = ',', default_value = "200,20000,max", value_parser = parse_rate)]
+    #[arg(long, value_name = "N", value_delimiter = ',', default_value = "200,20000,max", value_parser = parse_rate)]
     rate: Vec<Pace>,
     /// How long to measure each side in each round
     #[arg(long, default_value = "1s", value_parser = duration_in(Duration::from_millis(10)..=DAY))]
@@ -55,7 +55,7 @@ pub struct ReplicatedArgs {
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
     /// The `lockstep` binary of the nodes and the gateway [default: this one]
-    #[arg(long)]
+    #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
     /// Write the report as a self-contained HTML file with percentile charts
     #[arg(long, value_name = "FILE")]

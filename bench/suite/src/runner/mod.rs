@@ -194,7 +194,7 @@ pub fn execute(bench: impl FnOnce(&mut dyn Write) -> Result<Verdict>) -> Result<
     exit_status(outcome)
 }
 
-/// Maps the outcome of any bench to its exit code (docs/how-to/bench.md).
+/// Maps the outcome of any bench to its exit code (docs/reference/bench.md).
 fn exit_status(outcome: Result<Verdict>) -> Result<(), Fatal> {
     let (code, message) = match outcome {
         Ok(Verdict::Ok) => return Ok(()),

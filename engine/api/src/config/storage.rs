@@ -185,7 +185,7 @@ pub struct ArchiveConfig {
     /// day uses `archive` in the data directory. Any other retains the whole log, which grows until the disk is full.
     pub directory: Option<PathBuf>,
     /// Continuous backup: also archive the live part of the journal, half a second after it is committed, so that a
-    /// venue can be restored from the archive alone ([disaster.md](../how-to/disaster.md)).
+    /// venue can be restored from the archive alone ([backup.md](../how-to/backup.md)).
     pub continuous: bool,
     /// Delete archived files once the archive has this many later trading days, which span at least as many times 24
     /// hours of log time. With 0, nothing is ever deleted.
@@ -193,7 +193,7 @@ pub struct ArchiveConfig {
 }
 
 /// Sizes of the state's tables. An order that would exceed one is rejected. The values are stored in the log. They can
-/// be raised while the venue trades, but never lowered ([operations.md](../how-to/operations.md#capacities)).
+/// be raised while the venue trades, but never lowered ([operations.md](../reference/operations.md#capacities)).
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
 pub struct CapacityConfig {

@@ -38,7 +38,7 @@ impl Marker {
     pub fn end(&self, node: NodeId, by: TimelineRank) -> Fatal {
         let what = format!(
             "node {node} is fenced: an operator has force-promoted another node. Records that only this node has are not lost: \
-            `lockstep cluster loss` lists them. To bring this machine back, run `lockstep cluster rejoin {node}` on the new site (docs/how-to/disaster.md, \"Site A is \
+            `lockstep cluster loss` lists them. To bring this machine back, run `lockstep cluster rejoin {node}` on the new site (docs/how-to/promote.md, \"Site A is \
             lost\"). Only if every node of the new timeline is permanently lost: remove the file `{NAME}` from the journal directory, on \
             each node of this site; everything that the new timeline has acknowledged is then lost"
         );

@@ -17,7 +17,7 @@ pub enum HandshakeError {
     Version { newest: u8, oldest: u8 },
     #[error(
         "it belongs to another cluster: its journal was not formatted for this one. Check the address. Only if one of the two nodes has \
-        never been a member, so that it has no records to lose: correct its key, delete its data directory, and format it again (docs/how-to/cluster.md)"
+        never been a member, so that it has no records to lose: correct its key, delete its data directory, and format it again (docs/reference/cluster.md)"
     )]
     OtherCluster,
     /// An opening has neither a known key nor this cluster's id. Anyone can send that.
@@ -137,7 +137,7 @@ fn reason(number: u8) -> &'static str {
         2 => "it uses another version of the cluster protocol",
         3 => {
             "our journal was not formatted for its cluster. Check the address. Only if this node has never been a member, so that it \
-            has no records to lose: correct its key, delete its data directory, and format it again (docs/how-to/cluster.md)"
+            has no records to lose: correct its key, delete its data directory, and format it again (docs/reference/cluster.md)"
         }
         4 => "its segment length differs from this node's",
         5 => {

@@ -75,7 +75,7 @@ impl Comparison {
         let what = format!(
             "the {} of node {node} has diverged from that of a quorum: it was the same after batch {same}, and different after batch \
             {other}. This node has stopped responding to clients. Keep its journal, and report this; a restart replays the \
-            log (docs/how-to/cluster.md, \"A node has diverged\")",
+            log (docs/reference/cluster.md, \"A node has diverged\")",
             self.subject
         );
         Some(Fatal::new(ExitCode::Diverged, what))

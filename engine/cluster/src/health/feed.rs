@@ -80,7 +80,7 @@ impl FeedComparison {
                     same = peer.same_index,
                     other = peer.other_index,
                     "feed: a peer's market data differs from this node's after batch `other`. Trading continues \
-                     (docs/how-to/market-data.md, \"Feeds differ\")"
+                     (docs/reference/market-data.md, \"Feeds differ\")"
                 );
             }
         }

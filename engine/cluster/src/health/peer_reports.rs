@@ -6,7 +6,7 @@
 use crate::protocol::control::{LogReport, StateDigest};
 use lockstep_journal::directory::NodeIds;
 use lockstep_journal::state_sync::TransferProgress;
-use lockstep_raft::NodeId;
+use lockstep_raft::{NodeId, NodeSet};
 use lockstep_runtime::counters::ChecksumHistory;
 
 /// The maximum number of steps in the binary search for the first batch after which two states
@@ -119,6 +119,16 @@ impl PeerReports {
         let leading = positions.filter(|(_, position)| position.leader != 0 && position.term >= term);
         let newest = leading.max_by_key(|(_, position)| position.term);
         newest.map(|(node, position)| (node, position.leader))
+    }
+
+    /// Those of `nodes` that report a restart in progress. Their supervisor may still kill them, to run the previous binary.
+    pub fn restarting(&self, nodes: NodeSet) -> NodeSet {
+        let has_turn = |peer: &PeerReport| peer.position.is_some_and(|it| it.restart_id != 0);
+        let mut restarting = nodes;
+        for node in nodes.iter().filter(|node| !self.peers.iter().any(|peer| peer.node == *node && has_turn(peer))) {
+            restarting.remove(node);
+        }
+        restarting
     }
 
     fn find(&mut self, node: NodeId) -> Option<&mut PeerReport> {

@@ -104,7 +104,7 @@ pub enum PromotionRefused {
         "the last response from the address of node {0}, which was unauthenticated, claimed another cluster key. That node may be \
          impossible to fence if it returns, and both sites would acknowledge orders. Copy its key to this node as `cluster.key.new` \
          (no restart is needed), and repeat the command. If that key is lost, or the response was not the node's, see \
-         docs/how-to/disaster.md, \"Fence and promote\""
+         docs/how-to/promote.md, \"Fence and promote\""
     )]
     OtherKey(NodeId),
     #[error(

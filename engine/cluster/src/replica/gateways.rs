@@ -32,7 +32,10 @@ impl<D: Driver> Replica<D> {
                 && peer.is_healthy()
                 && raft.is_caught_up(peer.node)
         };
-        let successor = if own.is_none() { raft.peer_statuses().find(may_succeed) } else { None };
+        let is_restarting =
+            |peer: &PeerStatus| self.health.peer_reports.restarting(raft.membership().voters).contains(peer.node);
+        let successor =
+            if own.is_none() { raft.peer_statuses().filter(may_succeed).min_by_key(is_restarting) } else { None };
         let Some(PeerStatus { node, .. }) = successor else {
             loss.since_ns = None;
             return;

@@ -22,12 +22,14 @@ impl<D: Driver> Replica<D> {
         }
     }
 
-    /// Reports this node's gateway keys, and steers leadership away from voters that lack one of them.
+    /// Reports this node's gateway keys, and steers leadership away from voters that lack one of them or are restarting.
+    /// A missing key is worse: it disconnects a gateway's clients, while a rollback costs them one more pause.
     pub(super) fn exchange_gateway_keys(&mut self) {
         let keys = &self.host.status.gateway_keys;
         self.peers.report_gateway_keys(keys, self.driver.connections());
         let raft = &mut self.log.raft;
-        raft.avoid_successors(self.peers.lacking_gateway_keys(raft.membership().voters));
+        let voters = raft.membership().voters;
+        raft.avoid_successors([self.peers.lacking_gateway_keys(voters), self.health.peer_reports.restarting(voters)]);
     }
 
     fn respond_to_ping(&mut self, node: NodeId, number: u64) {
@@ -124,7 +126,7 @@ fn lost_journal(node: NodeId, from: NodeId) -> Fatal {
     let what = format!(
         "node {from} has stored another journal id for node {node}. That journal is lost or was moved, and with it this node's votes and \
         acknowledgements, so it cannot rejoin under its old id. Restore the old journal, or add this machine under a new id with \
-        `lockstep cluster replace {node}` on a running node (docs/how-to/cluster.md, \"A node has lost its disk\")"
+        `lockstep cluster replace {node}` on a running node (docs/reference/cluster.md, \"A node has lost its disk\")"
     );
     Fatal::new(ExitCode::OtherJournal, what)
 }

@@ -95,6 +95,8 @@ impl<D: Driver> Replica<D> {
             gauge.set(is_set.into());
         }
         let (term, leader) = (raft.term(), raft.leader().filter(|_| !is_fenced));
+        // Before the leader, so that a reader who sees the new leader also sees how it was elected.
+        counters.transfer_term.set(raft.transfer_term().0);
         counters.term.set(term.0);
         counters.leader.set(leader.unwrap_or(NodeId(0)).0);
         counters.has_leader.set(leader.is_some().into());

@@ -196,7 +196,7 @@ impl<D: Driver> Replica<D> {
         let what = format!(
             "node {node} has applied records that its cluster has lost: an operator ran `lockstep cluster recover` while this node was \
             absent. `lockstep cluster loss` lists them. To bring this machine back, run `lockstep cluster replace {node}` on the cluster \
-            (docs/how-to/disaster.md, \"A node is ahead of a recovered cluster\")"
+            (docs/how-to/no-leader.md, \"A node is ahead of a recovered cluster\")"
         );
         Err(Fatal::new(ExitCode::Removed, what))
     }
@@ -437,7 +437,7 @@ pub(crate) fn removed(node: NodeId) -> Fatal {
     let what = format!(
         "node {node} was removed from its cluster, permanently, by `cluster remove` or `cluster replace`. If the cluster has accepted a \
         loss, keep this journal: it may have the lost orders. To use this machine again, run `lockstep cluster add`, \
-        and then here the command that it prints, with `--previous-node {node}` (docs/how-to/cluster.md, \"A node was removed\")"
+        and then here the command that it prints, with `--previous-node {node}` (docs/reference/cluster.md, \"A node was removed\")"
     );
     Fatal::new(ExitCode::Removed, what)
 }

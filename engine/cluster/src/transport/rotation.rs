@@ -172,7 +172,7 @@ impl Peers {
             if before.contains(&Some(key.fingerprint)) && !self.keys.accepts(key.fingerprint) {
                 tracing::error!(
                     "cluster: this node has dropped its old key, but node {node} has not reported the new one. Until that node has it or \
-                     is removed, it cannot connect, and the old key can still fence this node (docs/how-to/cluster.md)"
+                     is removed, it cannot connect, and the old key can still fence this node (docs/how-to/rotate-key.md)"
                 );
             }
         }

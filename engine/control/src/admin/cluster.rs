@@ -19,6 +19,7 @@ use lockstep_journal::state_sync::TransferProgress;
 use lockstep_pipeline::addresses::Addresses;
 use lockstep_pipeline::status::AppliedDigest;
 use lockstep_raft::{AcknowledgePolicy, ChangeRefused, Health, NodeId, PeerStatus, Restriction, Role, TransferRefused};
+use lockstep_runtime::counters::CounterId;
 use std::time::Duration;
 
 /// Poll interval while waiting for a new leader.
@@ -68,6 +69,8 @@ impl CommandContext {
             members: members.into_iter().map(|node| member_view(node, addresses, &status, applied, wall_ns)).collect(),
             fenced: fenced_views(&status, addresses),
             damage: self.status.repairs.damage(),
+            gateways: Some(self.counters.counter(CounterId::GatewaysConnected).get()),
+            backup: Some(self.backup_view()),
         };
         for member in &mut view.members {
             let logged = || Some(self.monitor.as_ref()?.logged_release(member.node)?.to_string());

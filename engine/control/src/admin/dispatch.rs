@@ -2,18 +2,20 @@
 
 use super::context::CommandContext;
 use super::engine_state::EngineState;
-use super::records::{kind_name, malformed};
+use super::records::{kind_name, kind_of, malformed};
 use super::views::Page;
 use super::{feature, rule, translate, views};
 use lockstep_api::admin::protocol::{
-    Applied, Command, CommandResult, CounterView, DayView, NodeRole, Outcome, Problem, ProblemCode, RecordOutcome,
-    Reply, Scope, SetPosition, SetReferencePrice, SetState, SettleInstrument, SnapshotState, SnapshotView, State,
-    StatusView,
+    Applied, BackupView, Command, CommandResult, CounterView, DayView, NodeRole, Outcome, Problem, ProblemCode,
+    RecordOutcome, Reply, Scope, SetPosition, SetReferencePrice, SetState, SettleInstrument, SnapshotState,
+    SnapshotView, State, StatusView,
 };
 use lockstep_api::config;
 use lockstep_api::config::AcknowledgementPolicy;
 use lockstep_core::{StateMachine, inspect};
 use lockstep_pipeline::queries;
+use lockstep_record::Kind;
+use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::{counters, event_log};
 use lockstep_storage::snapshot::SnapshotRequest;
 
@@ -121,7 +123,7 @@ impl CommandContext {
             Command::ReturnRestartTurn(turn) => Reply::Empty(self.return_restart_turn(turn.node).await?),
             Command::SetBypass(set) => self.set_bypass(set, identity).await?.into(),
             Command::CapturePackets => self.capture_packets(identity).await?.into(),
-            Command::ShowCluster => self.show_cluster().await?.into(),
+            Command::ShowCluster | Command::ShowLeaderView => self.show_cluster().await?.into(),
             Command::AcceptLoss(accept) => Reply::Empty(self.accept_loss(accept.records, identity).await?),
             Command::TransferLeadership(to) => self.transfer_leadership(to, identity).await?.into(),
             Command::SwitchSite(switch) => self.switch_site(*switch, identity).await?.into(),
@@ -301,7 +303,16 @@ impl CommandContext {
                 let (status, now_ns) = (&self.status, self.platform.monotonic_ns());
                 status.feed.view(config, status.commit_index().0, now_ns)
             }),
+            backup: Some(self.backup_view()),
         })
+    }
+
+    pub(super) fn backup_view(&self) -> BackupView {
+        // An optional metric without a series reads as `u64::MAX`.
+        let value = |id| Some(self.counters.counter(id).get()).filter(|value| *value != u64::MAX);
+        let (sequence, applied) = (value(CounterId::BackupSequence), value(CounterId::AppliedSequence));
+        let lag_records = sequence.zip(applied).map_or(0, |(sequence, applied)| applied.saturating_sub(sequence));
+        BackupView { sequence, lag_records }
     }
 
     /// The leader shows the schedule on which it acts. That of another node does not follow the day.
@@ -357,6 +368,9 @@ impl CommandContext {
 
 /// A record and its result, as the operator sees them.
 fn applied(record: &[u8], result: Option<queries::RecordResult>, reason: Option<String>) -> Applied {
+    // A delisting, a roll and a disconnect cancel in slices, which continue after the result.
+    let cancels_at_once =
+        [Kind::SET_ENTRY_STATE, Kind::OPERATOR_MASS_CANCEL, Kind::DAY_CLOSE].contains(&kind_of(record));
     Applied {
         kind: kind_name(record),
         sequence: result.map_or(0, |result| result.sequence.0),
@@ -368,6 +382,7 @@ fn applied(record: &[u8], result: Option<queries::RecordResult>, reason: Option<
         reason,
         symbol: None,
         scale: None,
+        orders_canceled: result.filter(|it| cancels_at_once && it.refusal.is_none()).map(|it| it.orders_canceled),
         record: hex::encode(config::definition::redacted(record)),
     }
 }

@@ -38,7 +38,12 @@ fn feature_of(name: &str) -> Result<&'static Feature, Problem> {
 fn parse_value(requested: &FeatureValue) -> Result<(&'static Feature, u64), Problem> {
     let feature = feature_of(&requested.name)?;
     let value = parse_feature_value(feature, &requested.value);
-    let value = value.map_err(|error| malformed(format!("{}: {error}", feature.name)))?;
+    let remedy = if feature.name == "quantity_max" && requested.value.contains('.') {
+        ". For a fraction, set a risk limit with `lockstep admin set-limits --order-quantity-max`"
+    } else {
+        ""
+    };
+    let value = value.map_err(|error| malformed(format!("{}: {error}{remedy}", feature.name)))?;
     Ok((feature, value))
 }
 

@@ -25,6 +25,8 @@ const RESEND_NS: u64 = 20 * MS;
 const RESPONSE_WAIT_NS: u64 = 300_000 * MS;
 /// How long a response is held until this node has applied the command. A lagging node must not hide that a kill switch has worked.
 const APPLY_WAIT_NS: u64 = 2_000 * MS;
+/// A query is refused if this many requests wait, so that users with the role *view* cannot crowd out a kill switch.
+const QUERY_PENDING_MAX: usize = TRANSFERS_MAX / 2;
 
 impl CommandContext {
     /// Executes a request, or queues it for [`Self::forward`].
@@ -69,13 +71,12 @@ impl CommandContext {
         has_responded
     }
 
-    /// Whether this node executes commands that change the venue.
+    /// Whether this node executes a command that is for the leader.
     fn is_in_charge(&self, command: Option<&Command>) -> bool {
         // No node serves clients until the poison record is skipped.
-        let skips = matches!(command, Some(Command::SkipPoison(_)))
-            && self.status.held().is_some()
-            && self.status.leading().is_some();
-        self.cluster.is_none() || self.status.is_serving() || skips
+        let skips = matches!(command, Some(Command::SkipPoison(_))) && self.status.held().is_some();
+        let needs_only_leadership = skips || command.is_some_and(Command::is_view);
+        self.cluster.is_none() || self.status.is_serving() || needs_only_leadership && self.status.leading().is_some()
     }
 
     /// `None` if the request is for another node.
@@ -103,6 +104,9 @@ impl CommandContext {
             Ok(Command::RemoveNode(remove)) if remove.node == node => Some(format!(
                 "node {node} stops when it is removed, and could not report the result: run the command on a node that stays; \
                  nothing was done"
+            )),
+            Ok(command) if command.is_view() && self.forwarder.pending.len() >= QUERY_PENDING_MAX => Some(format!(
+                "{QUERY_PENDING_MAX} requests on this node are waiting for the leader, which is the limit for a query: try again"
             )),
             _ if self.forwarder.pending.len() >= TRANSFERS_MAX => Some(format!(
                 "{TRANSFERS_MAX} commands on this node are waiting for the leader, which is the limit: try again; nothing was done"
@@ -138,7 +142,8 @@ impl CommandContext {
                 call.error(ProblemCode::TimedOut, what)
             }),
             Stage::Applying { response, index, since_ns } => {
-                if self.status.applied_index().0 < *index {
+                let is_query = call.request.as_ref().is_ok_and(|request| request.command.is_view());
+                if !is_query && self.status.applied_index().0 < *index {
                     if now_ns < *since_ns + APPLY_WAIT_NS {
                         return None;
                     }
@@ -203,7 +208,7 @@ impl CommandContext {
         self.forwarder.advance(Some(message.peer), message.number, next);
     }
 
-    /// The peer has authorised the request for the role *operate*. `None` if this node does not lead the request's term.
+    /// The peer has authorised the request. `None` if this node does not lead the request's term.
     async fn execute_forwarded(&mut self, message: &AdminMessage) -> Option<Vec<u8>> {
         if self.status.leading()?.0 != message.term {
             return None;
@@ -217,7 +222,7 @@ impl CommandContext {
         let what = match identity {
             None => "the forwarded request has an invalid identity".to_owned(),
             Some(_) if !request.command.attributes().is_forwarded => format!(
-                "the release of node {} does not support this request, and only the addressed node may execute it",
+                "the release of node {} does not support this request, and only the addressed node may execute it: upgrade that node",
                 message.peer
             ),
             Some(_) if !self.is_in_charge(Some(&request.command)) => return None,

@@ -78,6 +78,7 @@ impl CommandContext {
             reason,
             symbol: None,
             scale: None,
+            orders_canceled: None,
             record: String::new(),
         };
         let operators = feature::operators(&self.queries).await.ok()?;

@@ -133,9 +133,9 @@ fn check_range(field: &str, value_ms: u32, min_ms: u32, max_ms: u32) -> Result<(
 impl CommandContext {
     /// Lets consensus report to the peers whether this node has a turn.
     pub(crate) fn report_restart(&self) {
-        let last = self.restarts.restarter.as_ref().and_then(|it| it.last());
+        let Some(restarter) = &self.restarts.restarter else { return };
         let has_turn = |it: &RestartView| matches!(it.state, RestartState::Starting | RestartState::RollingBack);
-        self.status.set_restart_id(last.filter(has_turn).map_or(0, |it| it.id));
+        self.status.set_restart_id(restarter.last().filter(has_turn).map_or(0, |it| it.id));
     }
 
     /// The admin server has checked the caller's user.

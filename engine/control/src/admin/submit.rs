@@ -307,7 +307,7 @@ mod tests {
         });
         operator.do_work(Now { monotonic_ns: 0 });
         status.set_leading(Some(Term(2)));
-        sender.send(&Control::OperatorResult { request: (1 << 32) + 1, sequence: Sequence(1), refusal: None });
+        sender.send(&Control::OperatorResult { request: (1 << 32) + 1, sequence: Sequence(1), refusal: None }, 0);
         operator.do_work(Now { monotonic_ns: 0 });
         let mut tags = Vec::new();
         while let Some(frame) = out.peek() {
@@ -372,7 +372,7 @@ mod tests {
         let mut submitter = Submitter::new(ring, results, Arc::default(), Steps::default(), status);
         submitter.push_numbered(&record, "schedule");
         assert!(!submitter.has_all_results() && !submitter.has_records_in_flight());
-        sender.send(&Control::OperatorResult { request: (1 << 32) + 1, sequence: Sequence(1), refusal: None });
+        sender.send(&Control::OperatorResult { request: (1 << 32) + 1, sequence: Sequence(1), refusal: None }, 0);
         assert!(submitter.has_all_results());
     }
 
@@ -400,11 +400,14 @@ mod tests {
                 assert_eq!(find(PartTag::OPERATOR).value, b"uid 5");
                 let request = find(PartTag::OPERATOR_REQUEST).u64().unwrap();
                 sequence += 1;
-                sender.send(&Control::OperatorResult {
-                    request,
-                    sequence: Sequence(sequence),
-                    refusal: sequence.is_multiple_of(3).then_some(Refusal::NoDay),
-                });
+                sender.send(
+                    &Control::OperatorResult {
+                        request,
+                        sequence: Sequence(sequence),
+                        refusal: sequence.is_multiple_of(3).then_some(Refusal::NoDay),
+                    },
+                    0,
+                );
                 out.advance();
             }
             out.publish();

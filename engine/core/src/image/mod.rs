@@ -140,7 +140,7 @@ pub enum LoadError {
     Capacity(#[from] crate::error::TooSmall),
     #[error(
         "the feature {name} (number {number}) is active since record {since}, and this binary does not have it: run \
-         release {release} or a newer one"
+         one that has it, such as the final release {release} or a newer one"
     )]
     Feature { number: u32, name: ShortText, release: ShortText, since: Sequence },
     #[error("the loaded state violates an invariant: {0}")]

@@ -156,7 +156,7 @@ impl<S: Storage> Follower<S> {
         };
         let what = format!(
             "the feed store's disk has {} MiB free, and a catch-up must leave {} MiB for trading; free space \
-             (operations.md, \"Alarm: disk space\")",
+             (docs/how-to/disk-space.md)",
             free >> 20,
             bytes_min >> 20
         );

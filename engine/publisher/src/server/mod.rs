@@ -3,7 +3,7 @@
 //! [`FeedServerAgent`] owns the sockets. `FeedServer` is the logic of the TCP services: it has no clock and no socket.
 //! A subscriber is a cursor into the store, so nothing is queued for it beyond its send buffer. The server must never
 //! skip a message, make a stale feed look alive, or let one connection delay the publisher or another connection.
-//! The services are described in docs/how-to/market-data.md, and the reasons in decision 0089.
+//! The services are described in docs/reference/market-data.md, and the reasons in decision 0089.
 
 mod admission;
 mod agent;

@@ -198,6 +198,9 @@ impl RaftNode {
             Body::TimeoutNow => {
                 if self.may_lead() && self.counts() {
                     self.step(raft_message(from, term, MessageType::MsgTimeoutNow));
+                    if self.raft.term == term + 1 && self.raft.vote == self.raft.id {
+                        self.transfer_term = self.term();
+                    }
                 }
             }
             Body::Successor(node) => {
@@ -271,6 +274,7 @@ impl RaftNode {
         input.commit_term = request.commit_term.0;
         if request.is_transfer {
             input.context = CAMPAIGN_TRANSFER.into();
+            self.transfer_term = self.transfer_term.max(message.term);
         }
         self.step(input);
     }

@@ -535,8 +535,8 @@ impl RaftNode {
         self.peers.iter().filter(is_stalled).map(|peer| peer.node)
     }
 
-    /// A transfer without a target chooses one of these voters only if no other is as healthy.
-    pub fn avoid_successors(&mut self, nodes: NodeSet) {
+    /// A transfer without a target chooses one of these voters only if no other is as healthy. The first set is the worse choice.
+    pub fn avoid_successors(&mut self, nodes: [NodeSet; 2]) {
         self.avoided = nodes;
     }
 
@@ -553,7 +553,7 @@ impl RaftNode {
             .filter(|(_, peer)| self.may_succeed(peer))
             .filter(|(_, peer)| !only_healthy || peer.state.health.is_healthy())
             .max_by_key(|(_, peer)| {
-                let is_preferred = !self.avoided.contains(peer.node);
+                let is_preferred = self.avoided.map(|nodes| !nodes.contains(peer.node));
                 (peer.state.health.is_healthy(), is_preferred, peer.buffered, peer.stored)
             })
             .map(|(at, _)| at)

@@ -197,6 +197,8 @@ metrics! {
     LeaderChanges = 206, "leader_changes_total", COUNTER, "New terms with a leader that this node has seen, not counting the first";
     Serving = 207, "serving", GAUGE, "1 if this node is the leader and accepts requests of clients";
     Unhealthy = 208, "node_unhealthy", OPTIONAL.among("reason", HEALTH_FAULTS), "1 for each reason why this node fails the cluster's health check; in a cluster";
+    TransferTerm = 460, "transfer_term", GAUGE, "The last term that this voter saw begin with a leadership transfer instead of a failover; 0 if none";
+    PlannedStop = 461, "planned_stop", GAUGE, "1 from the start of a shutdown or restart that was requested, and not caused by an error";
     // Trading, counted by the leader that sequenced the request
     OrdersAccepted = 210, "orders_accepted_total", COUNTER, "New orders accepted while this node was the leader";
     OrdersReplaced = 211, "orders_replaced_total", COUNTER, "Orders replaced or modified while this node was the leader";

@@ -1,4 +1,4 @@
-//! Log levels from the environment variable `RUST_LOG` (docs/how-to/operations.md, "Log levels").
+//! Log levels from the environment variable `RUST_LOG` (docs/reference/operations.md, "Log levels").
 
 use crate::fatal::{ExitCode, Fatal};
 use tracing_subscriber::filter::{LevelFilter, Targets};

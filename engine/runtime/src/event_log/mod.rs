@@ -48,7 +48,7 @@ pub enum LogFormat {
     Json,
 }
 
-/// The event log ([operations.md](../how-to/operations.md#event-log)).
+/// The event log ([operations.md](../reference/operations.md#event-log)).
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, Default)]
 #[serde(deny_unknown_fields, default)]
 pub struct LogConfig {

@@ -127,10 +127,7 @@ impl Writer {
         }
         let written = self.out.write(&format!("{text}\n"));
         self.count(written);
-        // The effective configuration is only for the person who starts the node.
-        if !text.contains('\n') {
-            self.copy_to_file(Level::INFO, text);
-        }
+        self.copy_to_file(Level::INFO, text);
     }
 
     fn print_exit_message(&mut self, text: &str) {

@@ -46,7 +46,7 @@ pub fn tamper(world: &mut World, at: usize, random: &mut Random) {
     });
 }
 
-/// Takes the next step of a rotation on one host. As in docs/how-to/cluster.md, all hosts finish a step before any takes the next one.
+/// Takes the next step of a rotation on one host. As in docs/how-to/rotate-key.md, all hosts finish a step before any takes the next one.
 pub fn rotate_key(world: &mut World, from: usize) {
     let hosts = (from..world.machines.len()).chain(0..from);
     let at = hosts.min_by_key(|at| world.machines[*at].rotation_steps).unwrap_or(from);

@@ -156,7 +156,7 @@ fn described<S: Storage>(journal: &S, poison: &Poison, what: &str, commit_mode: 
     format!(
         "record {sequence} ({what}) aborted the last run: {}\n{does}. To continue without it, run `lockstep cluster skip {sequence}` \
          {place}. A fixed release retries it automatically. If the machine was at fault, for example its memory, remove \
-         {directory}/{} and restart (docs/how-to/disaster.md, \"A record stops every node\")",
+         {directory}/{} and restart (docs/how-to/poison-record.md)",
         poison.why,
         lockstep_pipeline::poison::POISON_NAME,
     )

@@ -79,7 +79,7 @@ fn differs(checksum: &PageChecksum) -> Fatal {
     let what = format!(
         "the engine's memory does not match the log: {} differs after batch {}. A bit has flipped: test this machine's memory \
          (`dmesg`, `edac-util`, memtest). This node has stopped to contain the corruption; a restart replays the log \
-         (docs/how-to/disaster.md, \"A bit flips in memory\")",
+         (docs/reference/recovery.md, \"A bit flips in memory\")",
         checksum.place, checksum.index
     );
     Fatal::new(ExitCode::Diverged, what)

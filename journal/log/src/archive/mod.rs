@@ -61,7 +61,7 @@ pub enum ArchiveError {
     /// The backup extends past the end of this journal.
     #[error(
         "{directory} has more in {name} than this journal. If the node does not catch up with it, the journal is missing records, and this node has no \
-         backup. Keep the copy. Restoring from it loses what this node has acknowledged since its start: see docs/how-to/disaster.md, \"The backup is \
+         backup. Keep the copy. Restoring from it loses what this node has acknowledged since its start: see docs/reference/recovery.md, \"The backup is \
          ahead of the journal\""
     )]
     Ahead {

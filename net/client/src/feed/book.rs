@@ -5,7 +5,9 @@
 use super::event::FeedEvent;
 use super::instrument::{InstrumentBook, Level, Position, RestingOrder};
 use lockstep_record::{MatchNumber, OrderReference, Price, Side};
-use lockstep_wire::itch::{Header, InstrumentReference, ItchError, Message, StockDirectory, parse_scale_field};
+use lockstep_wire::itch::{
+    Header, InstrumentReference, ItchError, Message, StockDirectory, TradingAction, parse_scale_field,
+};
 use std::collections::{BTreeMap, HashMap};
 use thiserror::Error;
 
@@ -16,6 +18,8 @@ pub struct LevelChange {
     pub side: Side,
     /// Its quantity is 0 if the level was removed.
     pub level: Level,
+    /// Whether the level did not exist before the message.
+    pub is_new: bool,
 }
 
 /// A trade that counts towards the volume. An auction is one trade.
@@ -156,7 +160,8 @@ impl Book {
         match message {
             Message::StockDirectory(it) => self.list(&it.values())?,
             Message::TradingAction(it) => {
-                self.listed(update.header.locate, it.stock())?.state = it.state();
+                let instrument = self.listed(update.header.locate, it.stock())?;
+                (instrument.state, instrument.is_cancel_only) = (it.state(), it.reason() == TradingAction::CANCEL_ONLY);
             }
             _ => {
                 self.change_orders(&message, &mut update)?;
@@ -207,7 +212,8 @@ impl Book {
                 let new = self.new_order(locate, reference, old.side, it.price(), it.shares())?;
                 let removal = self.reduce(&old, old.quantity)?;
                 update.levels[0] = (old.price != new.price).then_some(removal);
-                self.add(new)
+                let added = self.add(new);
+                LevelChange { is_new: added.is_new && old.price != new.price, ..added }
             }
             _ => return Ok(()),
         };
@@ -298,7 +304,8 @@ impl Book {
         self.arrival_count += 1;
         let at = Position { locate: order.locate, side: order.side, price: order.price, arrival: self.arrival_count };
         self.orders.insert(order.reference, at);
-        LevelChange { side: order.side, level: self.instrument_of(&order).push(order, at.arrival) }
+        let level = self.instrument_of(&order).push(order, at.arrival);
+        LevelChange { side: order.side, level, is_new: level.order_count == 1 }
     }
 
     fn reduce(&mut self, order: &RestingOrder, by: u32) -> Result<LevelChange, BookError> {
@@ -312,7 +319,7 @@ impl Book {
         if by == order.quantity {
             self.orders.remove(&order.reference);
         }
-        Ok(LevelChange { side: order.side, level: self.instrument_of(order).reduce(at, by) })
+        Ok(LevelChange { side: order.side, level: self.instrument_of(order).reduce(at, by), is_new: false })
     }
 
     fn instrument_of(&mut self, order: &RestingOrder) -> &mut InstrumentBook {

@@ -67,6 +67,8 @@ pub struct InstrumentBook {
     pub lot_size: u32,
     /// From Trading Action: `T` trading, `Q` quotation only, `P` paused, `H` halted; `H` before the first.
     pub state: u8,
+    /// From Trading Action: whether the venue rejects all new orders. Only a venue with the feature `market_status` reports it.
+    pub is_cancel_only: bool,
     /// The price of the last trade since the snapshot, even if that trade was broken.
     pub last_price: Option<Price>,
     /// By `Side`, then by [`rank`].
@@ -90,6 +92,7 @@ impl InstrumentBook {
             is_signed: false,
             lot_size: 1,
             state: b'H',
+            is_cancel_only: false,
             last_price: None,
             sides: Default::default(),
         }

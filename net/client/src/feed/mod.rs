@@ -1,4 +1,4 @@
-//! Subscribes to market data and drop copy, and builds the order book (`docs/how-to/market-data.md`).
+//! Subscribes to market data and drop copy, and builds the order book (`docs/reference/market-data.md`).
 //!
 //! ```text
 //! subscription  what to subscribe to, and the limits

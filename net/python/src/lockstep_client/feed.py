@@ -1,4 +1,4 @@
-"""Market data: ITCH 5.0 over SoupBinTCP, GLIMPSE snapshots and reference data (docs/how-to/market-data.md)."""
+"""Market data: ITCH 5.0 over SoupBinTCP, GLIMPSE snapshots and reference data (docs/reference/market-data.md)."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass

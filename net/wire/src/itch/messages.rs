@@ -221,3 +221,8 @@ messages! {
         44 upper_collar: u32,
     }
 }
+
+impl TradingAction {
+    /// The `reason` while the venue rejects all new orders; a venue extension.
+    pub const CANCEL_ONLY: [u8; 4] = *b"CXL ";
+}

@@ -1,7 +1,7 @@
 //! The Debug texts that mark a Login Rejected as permanent on that node.
 //!
 //! SoupBinTCP has only one code for "not available", so the text carries the reason. Clients in other languages match
-//! its first words (docs/how-to/market-data.md), so no other Debug text may begin with them.
+//! its first words (docs/reference/market-data.md), so no other Debug text may begin with them.
 
 use core::fmt;
 

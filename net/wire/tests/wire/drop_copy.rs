@@ -1,8 +1,8 @@
-//! The drop copy messages against their tables in docs/how-to/drop-copy.md.
+//! The drop copy messages against their tables in docs/reference/drop-copy.md.
 
 use lockstep_wire::drop_copy::{DropCopyError, Message, Report, SystemEvent};
 
-const GUIDE: &str = include_str!("../../../../docs/how-to/drop-copy.md");
+const GUIDE: &str = include_str!("../../../../docs/reference/drop-copy.md");
 
 /// The offset, the width and the name of each field after the type, in the table under this heading.
 fn fields(heading: &str) -> Vec<(usize, usize, &'static str)> {

@@ -2,9 +2,10 @@
 
 use super::connection::NodeConnection;
 use super::membership::{Membership, RejoinArguments};
-use super::{ClientOptions, confirm, execute, print, site, table};
+use super::{ClientOptions, append, confirm, execute, outcome, print, site, socket, table};
 use crate::journal::{self, loss::LossArguments};
 use clap::{Args, Subcommand};
+use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{
     ChangeState, ClusterCommand, ClusterPolicy, ClusterView, Command, MembershipChange, PolicyView, RemoveNode,
     SetPolicy, SkipPoison, StatusView,
@@ -58,11 +59,7 @@ pub fn cluster(arguments: &ClusterArguments) -> Result<(), Fatal> {
     }
     confirm::confirm(options, &command, connection)?;
     match command {
-        Command::ShowCluster => {
-            let view: ClusterView = connection.view(command)?;
-            print(options, &view, || table::cluster::status(&view))?;
-            table::cluster::check_leader(&view)
-        }
+        Command::ShowCluster => status(options, connection),
         Command::AcceptLoss(_) => {
             let reply = connection.execute(command)?;
             let then = StatusView::SUSPENDED;
@@ -79,6 +76,34 @@ pub fn cluster(arguments: &ClusterArguments) -> Result<(), Fatal> {
         Command::SkipPoison(poison) => skip(options, connection, poison.sequence),
         command => execute(options, command, connection),
     }
+}
+
+/// The output of `cluster status`.
+#[derive(Serialize)]
+struct Status {
+    #[serde(flatten)]
+    view: ClusterView,
+    /// Absent on the leader, and if the leader has not responded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    leader_view: Option<ClusterView>,
+}
+
+/// How long `cluster status` waits for the leader. It is needed most when the leader hangs.
+const LEADER_VIEW_TIMEOUT: Duration = Duration::from_secs(2);
+
+fn status(options: &ClientOptions, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
+    let view = connection.view(Command::ShowCluster)?;
+    let status = Status { leader_view: leader_view(options, &view), view };
+    print(options, &status, || table::cluster::status(&status.view, status.leader_view.as_ref()))?;
+    table::cluster::check_leader(&status.view)
+}
+
+/// `None` if the responding node leads, or if its leader is unreachable, is of release 0.1.0 or has just been replaced.
+fn leader_view(options: &ClientOptions, view: &ClusterView) -> Option<ClusterView> {
+    let leader = view.leader.filter(|leader| *leader != view.node && table::cluster::reaches(view, *leader))?;
+    let mut node = AdminClient::connect_within(&socket::path(options).ok()?, LEADER_VIEW_TIMEOUT).ok()?;
+    let reported: ClusterView = node.ask(Command::ShowLeaderView, None).ok()?;
+    (reported.node == leader && reported.leader == Some(leader)).then_some(reported)
 }
 
 /// Returns when the removal is committed.
@@ -109,12 +134,15 @@ struct Skipped {
 
 /// A standalone node cannot start with a poison record, so the decision is written to its journal directory.
 fn skip(options: &ClientOptions, connection: &mut NodeConnection<'_>, sequence: u64) -> Result<(), Fatal> {
-    let command = Command::SkipPoison(SkipPoison { sequence });
+    let mut send = || {
+        let (command, effect) = (Command::SkipPoison(SkipPoison { sequence }), format!("record {sequence} is skipped"));
+        append(options, command, connection, |result, _| outcome::text(Some(effect), result))
+    };
     // If the file is unreadable, the connection attempt reports the error.
     // With `--socket`, a file that happens to be found may belong to another node.
     let config = options.config.load().ok().filter(|_| options.socket.is_none());
     let Some(config) = config.filter(|config| !config.cluster.is_enabled()) else {
-        return execute(options, command, connection);
+        return send();
     };
     let directory = config::journal_directory(&config);
     crate::output::announce_target(&directory);
@@ -123,7 +151,7 @@ fn skip(options: &ClientOptions, connection: &mut NodeConnection<'_>, sequence: 
     let by = identity(&config, own_uid(), std::process::id().cast_signed(), options.note.as_deref());
     let by = by.map_err(|what| Fatal::new(ExitCode::Usage, what))?;
     match skip_while_stopped(&journal, sequence, &by) {
-        Err(fatal) if fatal.code == ExitCode::JournalLocked => execute(options, command, connection),
+        Err(fatal) if fatal.code == ExitCode::JournalLocked => send(),
         Err(fatal) => Err(fatal),
         Ok(()) => {
             print(options, &Skipped { skipped: sequence }, || format!("record {sequence} is skipped; start the node\n"))

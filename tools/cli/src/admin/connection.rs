@@ -61,6 +61,12 @@ impl<'a> NodeConnection<'a> {
         }
         result.map_err(|error| {
             let mut why = client_fatal(&error);
+            why.message = unsupported_request(&why.message).unwrap_or(why.message);
+            // The node knows only the complement of a definition's key.
+            if let (Some(sent), Some(given)) = (request.idempotency_key, self.options.sent_key.get()) {
+                let [sent, given] = [sent, given].map(|key| format!("idempotency key {} ", key.0));
+                why.message = why.message.replace(&sent, &given);
+            }
             if has_no_leader(&error) && has_acted.get() {
                 // The next leader may complete what this one has begun.
                 why.code = ExitCode::Unconfirmed;
@@ -89,6 +95,15 @@ fn has_no_leader(error: &ClientError) -> bool {
     matches!(error, ClientError::Problem(it) if it.code == ProblemCode::NotLeader)
 }
 
+/// Rewrites a node's error about a command, field or value that it cannot parse. This binary has written the request, so the node
+/// is older. Release 0.1.0 has no error code for that, and sends its parser's message followed by `(node N runs release R)`.
+fn unsupported_request(message: &str) -> Option<String> {
+    let (before, rest) = message.split_once("request: unknown ")?;
+    let name = rest.split('`').nth(1)?;
+    let release = rest.strip_suffix(')')?.rsplit_once(" (")?.1;
+    Some(format!("{before}{release}, which does not support `{name}`: upgrade that node; nothing was done"))
+}
+
 /// Annotates the error of a preliminary lookup: if the firm or session does not exist, the command
 /// is not sent.
 pub fn not_found(mut why: Fatal) -> Fatal {
@@ -96,4 +111,22 @@ pub fn not_found(mut why: Fatal) -> Fatal {
         why.message += "; nothing was done";
     }
     why
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: `rule deploy` printed the 80 commands that an older leader knew, and no remedy.
+    #[test]
+    fn a_request_that_a_node_cannot_parse_names_the_node_and_the_remedy() {
+        for command in [r#""later""#, r#"{"revert_feature":{"later":1}}"#] {
+            let (_, problem) =
+                Request::parse(format!(r#"{{"version":0,"command":{command}}}"#).as_bytes()).unwrap_err();
+            let shown = unsupported_request(&format!("admin: {} (node 3 runs release 0.1.0)", problem.message));
+            let expected =
+                "admin: node 3 runs release 0.1.0, which does not support `later`: upgrade that node; nothing was done";
+            assert_eq!(shown.as_deref(), Some(expected), "{problem:?}");
+        }
+    }
 }

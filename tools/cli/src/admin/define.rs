@@ -1,7 +1,7 @@
 //! `lockstep admin define …`: creates a definition, or changes the given fields of an existing one.
 
 use clap::Subcommand;
-use lockstep_api::admin::protocol::{Command, DefineFirm, DefineInstrument, DefineSession};
+use lockstep_api::admin::protocol::{AdminCommand, DefineFirm, DefineInstrument, DefineSession};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 
 #[derive(Clone, Subcommand)]
@@ -23,19 +23,19 @@ pub enum Define {
 
 impl Define {
     /// Builds the request. A command that has only an id is a usage error, because it would change nothing.
-    pub fn request(&self) -> Result<Command, Fatal> {
+    pub fn request(&self) -> Result<AdminCommand, Fatal> {
         let command = match self.clone() {
-            Self::Firm(define) => Some(Command::DefineFirm(define)),
+            Self::Firm(define) => Some(AdminCommand::DefineFirm(define)),
             Self::Session { mut define, password_stdin } => {
                 if password_stdin {
                     define.password_argon2id = Some(super::password::read_and_hash()?.into());
                 }
                 let only_id = DefineSession { id: define.id, ..DefineSession::default() };
-                (define != only_id).then_some(Command::DefineSession(define))
+                (define != only_id).then_some(AdminCommand::DefineSession(define))
             }
             Self::Instrument(define) => {
                 let only_id = DefineInstrument { id: define.id, ..DefineInstrument::default() };
-                (define != only_id).then_some(Command::DefineInstrument(define))
+                (define != only_id).then_some(AdminCommand::DefineInstrument(define))
             }
         };
         command.ok_or_else(|| Fatal::new(ExitCode::Usage, "define: specify at least one field to set"))

@@ -201,7 +201,7 @@ impl Membership<'_, '_> {
                 joining.needs_command &= view.state == ChangeState::Reconfiguring;
             }
             if view.state == ChangeState::Stuck {
-                let what = "cluster: the new node needs older batches than the leader has or can fetch from a connected node (docs/how-to/cluster.md, \"A node cannot catch up\")";
+                let what = "cluster: the new node needs older batches than the leader has or can fetch from a connected node (docs/reference/cluster.md, \"A node cannot catch up\")";
                 return Err(Fatal::new(ExitCode::CheckFailed, what));
             }
             if is_reached(view.state) {

@@ -1,6 +1,6 @@
 //! `lockstep admin …`, `lockstep cluster …` and `lockstep feature …`, clients of a node's admin socket, and `lockstep counters`.
 //!
-//! They print tables, or the reply as JSON with `--json`. The exit code is 1 if the state machine
+//! They print sentences or tables, or the reply as JSON with `--json`. The exit code is 1 if the state machine
 //! refused the command, and 26 if the result is unknown. They must also work with an invalid
 //! configuration file (`--socket`) and with an unresponsive node (`--timeout`).
 
@@ -15,6 +15,7 @@ mod counters;
 mod define;
 mod feature;
 mod membership;
+pub mod outcome;
 mod pages;
 pub mod password;
 mod restart;
@@ -36,7 +37,10 @@ use clap::{Args, Subcommand};
 use connection::NodeConnection;
 use define::Define;
 use lockstep_api::admin::client::ClientError;
-use lockstep_api::admin::protocol::{AdminCommand, Command, IdempotencyKey, Problem, ProblemCode, Reply, ShowCommand};
+use lockstep_api::admin::protocol::{
+    AdminCommand, Command, CommandResult, FirmDetail, IdempotencyKey, Problem, ProblemCode, SessionDetail, ShowCommand,
+    ShowFirm, ShowSession,
+};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::parse_duration;
 use serde::Serialize;
@@ -175,34 +179,68 @@ fn admin(arguments: &AdminArguments) -> Result<(), Fatal> {
         Subcommands::Apply(_) | Subcommands::Export => NodeConnection::for_long_command(options),
         _ => NodeConnection::new(options),
     };
-    let command = match &arguments.command {
-        Subcommands::HashPassword => return password::print_hash(),
-        Subcommands::Capture(capture) => return capture.run(&mut connection),
-        Subcommands::Apply(apply) => return apply.run(options, &mut connection),
-        Subcommands::Export => return apply::export(options, &mut connection),
-        Subcommands::Show(show) => show.clone().into(),
-        Subcommands::Status => Command::ShowStatus,
-        Subcommands::Define(define) => define.request()?,
-        Subcommands::Protocol(command) => command.clone().into(),
-    };
-    confirm::confirm(options, &command, &mut connection)?;
-    execute(options, command, &mut connection)
+    match &arguments.command {
+        Subcommands::HashPassword => password::print_hash(),
+        Subcommands::Capture(capture) => capture.run(&mut connection),
+        Subcommands::Apply(apply) => apply.run(options, &mut connection),
+        Subcommands::Export => apply::export(options, &mut connection),
+        Subcommands::Show(show) => execute(options, show.clone().into(), &mut connection),
+        Subcommands::Status => execute(options, Command::ShowStatus, &mut connection),
+        Subcommands::Define(define) => change(options, &define.request()?, &mut connection),
+        Subcommands::Protocol(command) => change(options, command, &mut connection),
+    }
 }
 
-/// Sends a command and prints its reply. Fails unless every record of the command was applied.
+fn change(options: &ClientOptions, change: &AdminCommand, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
+    let command = Command::from(change.clone());
+    confirm::confirm(options, &command, connection)?;
+    if let AdminCommand::SetBypass(set) = change {
+        let hint = with_verification_hint(&command);
+        let reply = connection.execute(command).map_err(hint)?;
+        return print(options, &reply, || outcome::bypass(set, connection) + &table::render(&reply));
+    }
+    if !command.appends_records() {
+        return execute(options, command, connection);
+    }
+    append(options, command, connection, |result, connection| outcome::describe(change, result, connection))
+}
+
+/// Sends a command that appends records, and prints its result. Fails unless every record was applied.
+fn append(
+    options: &ClientOptions,
+    command: Command,
+    connection: &mut NodeConnection<'_>,
+    text: impl FnOnce(&CommandResult, &mut NodeConnection<'_>) -> String,
+) -> Result<(), Fatal> {
+    let hint = with_verification_hint(&command);
+    let result: CommandResult = connection.view(command).map_err(&hint)?;
+    print(options, &result, || text(&result, connection))?;
+    table::verdict(&result).map_err(hint)
+}
+
+/// A lookup that fails is not an error, because the command has taken effect.
+impl outcome::Names for NodeConnection<'_> {
+    fn user(&mut self, session: u32) -> Option<String> {
+        let found = self.view::<SessionDetail>(Command::ShowSession(ShowSession { session: session.into() }));
+        Some(found.ok()?.session.user)
+    }
+
+    fn code(&mut self, firm: u32) -> Option<String> {
+        let found = self.view::<FirmDetail>(Command::ShowFirm(ShowFirm { firm: firm.into() }));
+        Some(found.ok()?.firm.code)
+    }
+}
+
+/// Sends a command that appends no records, and prints its reply.
 fn execute(options: &ClientOptions, command: Command, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
     let hint = with_verification_hint(&command);
     let reply = match command {
         Command::RestartNode(request) => return restart::restart(options, connection, request),
         Command::ShowOrders(query) => pages::orders(query, connection)?.into(),
         Command::ShowBook(query) => pages::book(query, connection)?.into(),
-        command => connection.execute(command).map_err(&hint)?,
+        command => connection.execute(command).map_err(hint)?,
     };
-    print(options, &reply, || table::render(&reply))?;
-    match &reply {
-        Reply::Records(result) => table::verdict(result).map_err(hint),
-        _ => Ok(()),
-    }
+    print(options, &reply, || table::render(&reply))
 }
 
 /// Returns a function that appends, to an error with an unknown result, how to check whether

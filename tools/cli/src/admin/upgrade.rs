@@ -12,6 +12,7 @@ use clap::Args;
 use lockstep_api::admin::protocol::{Command, NodeCapabilities, NodeRole, RestartNode, StatusView, parse};
 use lockstep_api::config::JOURNAL_DIRECTORY;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::signals;
 use std::fmt::Display;
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
@@ -49,6 +50,7 @@ pub struct UpgradeArguments {
 }
 
 pub fn upgrade(arguments: &UpgradeArguments) -> Result<(), Fatal> {
+    restart::catch_signals()?;
     let config = arguments.config.path()?;
     let json = arguments.shadow.json;
     let client = || ClientOptions { config: ConfigFile::at(config.clone()), json, ..ClientOptions::default() };
@@ -158,19 +160,33 @@ fn runs(node: &mut NodeConnection<'_>, sha256: &str) -> Result<bool, Fatal> {
 /// Waits until the log has the new binary, so that the leader's upgrade can follow at once. The upgrade has succeeded anyway.
 fn await_report(node: &mut NodeConnection<'_>, sha256: &str) {
     let until = Instant::now() + REPORT_TIMEOUT;
-    while runs(node, sha256).is_ok_and(|runs| !runs) && Instant::now() < until {
+    while runs(node, sha256).is_ok_and(|runs| !runs) && Instant::now() < until && !signals::stop_requested() {
         std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// The shadow prints its own error. It has passed only if it exits with 0 and has printed a report.
+/// The shadow prints its own error. It has passed only if it has run for its duration, exits with 0 and has printed a report.
 fn run_shadow(binary: &Binary, path: &Path, config: &Path, options: &ShadowOptions) -> Result<Report, Fatal> {
     let failed = |why: &dyn Display| refused(format!("the shadow of {} has not passed ({why})", shown(path)));
     let mut command = binary.command().map_err(|error| failed(&error))?;
     command.args(["shadow", "--json", "--duration", &format!("{}ms", options.duration_ms), "--config"]).arg(config);
     command.args(options.allow_idle.then_some("--allow-idle")).stderr(Stdio::inherit());
-    let output = command.output().map_err(|error| failed(&error))?;
+    let end = Instant::now() + Duration::from_millis(options.duration_ms.into());
+    let mut shadow = command.stdout(Stdio::piped()).spawn().map_err(|error| failed(&error))?;
+    // The report fits into the pipe.
+    while matches!(shadow.try_wait(), Ok(None)) && !signals::stop_requested() {
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    if signals::stop_requested() {
+        // It holds nothing of the node. These fail only if it is gone already.
+        let _ = shadow.kill();
+        let _ = shadow.wait();
+        return Err(restart::interrupted());
+    }
+    let output = shadow.wait_with_output().map_err(|error| failed(&error))?;
     match ExitCode::ALL.iter().copied().find(|code| Some(*code as i32) == output.status.code()) {
+        // A signal makes a shadow report what it has compared so far.
+        Some(ExitCode::Success) if Instant::now() < end => Err(failed(&"it ended before --duration")),
         Some(ExitCode::Success) => serde_json::from_slice(&output.stdout).map_err(|error| failed(&error)),
         Some(ExitCode::Usage) => Err(refused(format!(
             "{} is too old for the command `shadow`; downgrade with `lockstep admin restart`",

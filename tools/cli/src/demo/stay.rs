@@ -36,8 +36,9 @@ pub fn run(binary: &Path, path: &Path, is_cluster: bool) -> Result<(), DemoError
     let mut nodes = Vec::new();
     let directories = create(binary, &path.join("live"), is_cluster)?;
     let feeds = Vec::from_iter(directories.iter().map(|it| &*it.plan.feed_listen)).join(",");
+    let consoles = console_addresses(directories.len())?;
     for (id, directory) in (1..).zip(directories) {
-        nodes.push(Node::start(binary, id, directory, &feeds)?);
+        nodes.push(Node::start(binary, id, directory, &feeds, &consoles)?);
     }
     let address = |node: &Node| node.directory.plan.listen.parse().expect("an address");
     let addresses: Vec<SocketAddr> = nodes.iter().map(address).collect();
@@ -97,20 +98,31 @@ fn create(binary: &Path, path: &Path, is_cluster: bool) -> Result<Vec<VenueDir>,
     Ok(vec![directory])
 }
 
+/// The monitors' usual ports, or free addresses if one of those is in use.
+fn console_addresses(count: usize) -> Result<Vec<SocketAddr>, VenueError> {
+    let usual = (MONITOR_PORT..).take(count).map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+    let usual = Vec::from_iter(usual);
+    let is_free = usual.iter().all(|address| TcpListener::bind(address).is_ok());
+    Ok(if is_free { usual } else { free_addresses(count)? })
+}
+
 impl Node {
     /// Starts the node and its monitor. With all nodes in `feeds`, the console's market outlives the node.
-    fn start(binary: &Path, id: u16, mut directory: VenueDir, feeds: &str) -> Result<Self, VenueError> {
+    fn start(
+        binary: &Path,
+        id: u16,
+        mut directory: VenueDir,
+        feeds: &str,
+        consoles: &[SocketAddr],
+    ) -> Result<Self, VenueError> {
         let log_buffer = TempLogBuffer::new(&directory.path, &format!("live-{id}"));
         directory.plan.log_buffer = Some(log_buffer.0.clone());
         directory.write_config()?;
         let process = VenueProcess::start(binary, &directory)?;
-        let mut listen = SocketAddr::from(([127, 0, 0, 1], MONITOR_PORT + id - 1));
-        if TcpListener::bind(listen).is_err() {
-            listen.set_port(0);
-        }
         let mut monitor = Command::new(binary)
             .args(["monitor", "--end-with-parent", "--upstream", feeds, "--listen"])
-            .arg(listen.to_string())
+            .arg(consoles[usize::from(id) - 1].to_string())
+            .args((1..).zip(consoles).map(|(id, address)| format!("--console={id}=http://{address}/")))
             .arg("--config")
             .arg(directory.config())
             .start()?;

@@ -78,17 +78,6 @@ migrate is_liquid = old.volume > 10_000
 ";
 
 pub fn run(binary: &Path, path: &Path, arguments: &DemoArguments) -> Result<(), DemoError> {
-    let result = tell_story(binary, path, arguments);
-    if arguments.keep || !matches!(result, Ok(()) | Err(DemoError::Interrupted)) {
-        return result;
-    }
-    let removed = std::fs::remove_dir_all(path);
-    removed.map_err(|error| DemoError::Directory { what: "cannot remove", path: path.to_owned(), error })?;
-    print_line("the working directory was removed; --keep keeps it");
-    result
-}
-
-fn tell_story(binary: &Path, path: &Path, arguments: &DemoArguments) -> Result<(), DemoError> {
     let new = NewBinary::install(binary)?;
     let old = arguments.old_binary.as_deref();
     let mut operator = Operator::new(ClusterDemo::start(old.unwrap_or(binary), path, arguments)?, new);

@@ -24,7 +24,7 @@ const SWITCHOVER: &str = "site switchover";
 const DRILL: &str = "switchover drill";
 /// A healthy node responds immediately.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// docs/how-to/disaster.md recommends a monthly drill.
+/// docs/how-to/switch-site.md recommends a monthly drill.
 const DRILL_AGE_DAYS_MAX: u64 = 40;
 /// A switchover writes two membership batches. This bounds the number of batches between them.
 const SWITCHOVER_BATCHES_MAX: u64 = 1 << 14;
@@ -143,7 +143,7 @@ fn standby(view: &ClusterView, member: &MemberView) -> Finding {
 /// `at` is the time of the last site switchover, if there was one since the last other membership
 /// change.
 fn drill(at: Option<u64>, now_ns: u64) -> Finding {
-    let remedy = "in a quiet hour, switch over to the standbys and back: `lockstep cluster switch-site NODE` (docs/how-to/disaster.md)";
+    let remedy = "in a quiet hour, switch over to the standbys and back: `lockstep cluster switch-site NODE` (docs/how-to/switch-site.md)";
     let Some(at) = at else {
         let message = "no switchover with the current membership: clients, firewalls and operators are untested";
         return Finding::warn(DRILL, message, remedy);

@@ -52,8 +52,7 @@ const SPACE: &str = "disk space";
 
 fn space(free: u64, levels: &Levels) -> Finding {
     let message = format!("{} MiB free", free >> 20);
-    let remedy =
-        "free space or use a larger disk; `[archive]` moves old segments off it (operations.md, \"Alarm: disk space\")";
+    let remedy = "free space or use a larger disk; `[archive]` moves old segments off it (docs/how-to/disk-space.md)";
     if free < levels.cancel_only {
         let message = format!("{message}: below the cancel-only threshold, so new orders are rejected");
         Finding::fail(SPACE, message, remedy)

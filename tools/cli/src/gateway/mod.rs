@@ -56,11 +56,10 @@ pub fn run(arguments: &GatewayArguments) -> Result<(), Fatal> {
 /// Runs until SIGTERM, SIGINT or an upgrade, whether or not a node runs.
 fn serve(arguments: &GatewayArguments, predecessor: Option<&Predecessor>) -> Result<(), Fatal> {
     let config = GatewayConfig::load(&arguments.config.gateway_path()?)?;
-    let effective =
-        format!("# effective configuration, from {}\n{}", escaped(&config.file.to_string_lossy()), config.effective());
+    let file = escaped(&config.file.to_string_lossy()).into_owned();
     if arguments.check_config {
         gateway::settings(&config)?;
-        return crate::output::print(&effective);
+        return crate::output::print(&format!("# effective configuration, from {file}\n{}", config.effective()));
     }
     if predecessor.is_none() {
         gateway::refuse_second_start(&config)?;
@@ -68,7 +67,7 @@ fn serve(arguments: &GatewayArguments, predecessor: Option<&Predecessor>) -> Res
     // From here on only the logging thread writes to standard output and standard error.
     event_log::start(&config.log)?;
     crate::serve::abort_on_panic();
-    event_log::print(&effective);
+    event_log::print(&format!("configuration {file}"));
     signals::install().map_err(|e| Fatal::new(ExitCode::Setup, format!("signal handlers: {e}")))?;
     if arguments.end_with_parent {
         signals::end_with_parent().map_err(|e| Fatal::new(ExitCode::Setup, format!("--end-with-parent: {e}")))?;

@@ -127,7 +127,10 @@ fn layered(journal: DirectStorage, directory: &Path, meta: &JournalMeta) -> Resu
         let message = format!("archive {}: {message}", directory.display());
         Failure::new(ExitCode::CheckFailed, message)
     };
-    let archive = Archive::open(direct(directory)?).map_err(|error| wrong(error.to_string()))?;
+    let storage = DirectStorage::open(directory).map_err(|error| {
+        Failure::new(storage_code(&error), format!("cannot open the archive: {error}; check its path"))
+    })?;
+    let archive = Archive::open(storage).map_err(|error| wrong(error.to_string()))?;
     let entries = archive.entries().iter();
     let segments = entries.filter(|entry| entry.kind == ArchiveKind::Segment);
     let Some(first) = segments.min_by_key(|entry| entry.number) else {

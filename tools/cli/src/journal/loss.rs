@@ -5,6 +5,8 @@
 //! every message that it produced is listed: these acknowledgements are void. Commands from
 //! operators, the schedule and the configuration are listed too, because they are also lost.
 
+mod words;
+
 use super::arguments::JournalArguments;
 use super::cursor::Cursor;
 use super::event_fields::{event_fields, event_name};
@@ -12,26 +14,27 @@ use super::fields;
 use super::journal_dir::{self, ArchiveArguments, OpenedJournal};
 use super::log_end;
 use super::output::Failure;
-use super::readable::{decimals, field};
-use super::record_line::{fields_text, record_decimals};
+use super::readable::decimals;
+use super::record_line::record_decimals;
 use super::replay::{Extent, LogSink, replay};
 use super::scales::scale_of_record;
+use crate::admin::outcome::counted;
 use clap::Args;
 use lockstep_core::StateMachine;
 use lockstep_feed::ledger::Ledger;
 use lockstep_journal::{BatchHeader, BatchView};
 use lockstep_pipeline::timeline;
 use lockstep_record::Scale;
-use lockstep_record::command::DefineSession;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{InstrumentId, Kind, Locate, PartTag, Record, Sequence};
 use lockstep_runtime::fatal::ExitCode;
 use lockstep_runtime::notation::escaped;
 use lockstep_runtime::notation::utc::Utc;
 use serde_json::json;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::PathBuf;
+use words::Names;
 
 #[derive(Args)]
 #[command(mut_arg("directory", |arg| {
@@ -47,6 +50,9 @@ pub struct LossArguments {
     /// Instead of --new: the last sequence number that both logs share; `cluster promote` printed the next one
     #[arg(long, value_name = "SEQ")]
     after: Option<u64>,
+    /// List only the messages to this firm's sessions, and no commands: the list to send to that participant
+    #[arg(long, value_name = "FIRM")]
+    firm: Option<String>,
 }
 
 pub fn run(arguments: &LossArguments, json: bool, out: &mut impl Write) -> Result<(), Failure> {
@@ -67,7 +73,9 @@ pub fn run(arguments: &LossArguments, json: bool, out: &mut impl Write) -> Resul
         after,
         json,
         out: &mut *out,
-        users: HashMap::new(),
+        firm: arguments.firm.as_deref(),
+        names: Names::default(),
+        lists: BTreeMap::new(),
         ledger: Ledger::default(),
         now: (0, 0),
         committed_index: log_end::committed_index(&old)?,
@@ -79,7 +87,9 @@ pub fn run(arguments: &LossArguments, json: bool, out: &mut impl Write) -> Resul
     // The old site's last responses are in batches that no later batch shows to be committed.
     let extent = Extent { with_uncommitted: true, ..Extent::default() };
     let (replayed, lost) = replay(&old, &extent, lost)?;
-    let counts = lost.counts;
+    let Lost { counts, lists, names, .. } = lost;
+    // Even if the replay ended at damage, these are lost.
+    print_lists(&lists, out)?;
     replayed.result(&extent)?;
     if after > replayed.machine.last_sequence().0 {
         let message = format!(
@@ -88,11 +98,43 @@ pub fn run(arguments: &LossArguments, json: bool, out: &mut impl Write) -> Resul
         );
         return Err(Failure::new(ExitCode::CheckFailed, message));
     }
-    print_totals(&counts, (after, replayed.machine.last_sequence().0), json, out)
+    if let Some(firm) = arguments.firm.as_ref().filter(|firm| !names.has_firm(firm)) {
+        let message = format!("the old journal has no firm with the code {firm:?}; omit --firm to list all firms");
+        return Err(Failure::new(ExitCode::CheckFailed, message));
+    }
+    let recipient = if arguments.firm.is_some() { "this firm" } else { "a client" };
+    print_totals(&counts, (after, replayed.machine.last_sequence().0), recipient, json, out)
+}
+
+/// A section of the text output.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum List {
+    Session { firm: String, user: String },
+    Commands,
+}
+
+fn print_lists(lists: &BTreeMap<List, Vec<String>>, out: &mut impl Write) -> Result<(), Failure> {
+    for (list, lines) in lists {
+        match list {
+            List::Session { firm, user } => {
+                writeln!(out, "Firm {firm}, session {user}: {}", counted(lines.len() as u64, "lost message"))?;
+            }
+            List::Commands => writeln!(out, "Lost commands:")?,
+        }
+        lines.iter().try_for_each(|line| writeln!(out, "  {line}"))?;
+        writeln!(out)?;
+    }
+    Ok(())
 }
 
 /// Prints the totals. `after` is the last common record, and `last` the old site's last record.
-fn print_totals(counts: &Counts, (after, last): (u64, u64), json: bool, out: &mut impl Write) -> Result<(), Failure> {
+fn print_totals(
+    counts: &Counts,
+    (after, last): (u64, u64),
+    recipient: &str,
+    json: bool,
+    out: &mut impl Write,
+) -> Result<(), Failure> {
     if json {
         let total = json!({
             "type": "total",
@@ -111,7 +153,7 @@ fn print_totals(counts: &Counts, (after, last): (u64, u64), json: bool, out: &mu
     match counts.messages {
         0 if counts.commands == 0 => writeln!(
             out,
-            "Nothing is lost: no message was sent to a client after record {after}, the last common record."
+            "Nothing is lost: no message was sent to {recipient} after record {after}, the last common record."
         )?,
         messages => writeln!(
             out,
@@ -230,12 +272,15 @@ struct Counts {
 /// Kinds that nodes write automatically, without an operator's intent.
 const AUTOMATIC_KINDS: [Kind; 3] = [Kind::HANDOVER, Kind::SET_MEMBERS, Kind::REPORT_MEMBER];
 
-/// Prints the messages and commands after the point of divergence.
+/// Lists the messages and commands after the point of divergence.
 struct Lost<'a, W> {
     after: u64,
     json: bool,
     out: &'a mut W,
-    users: HashMap<u32, [u8; 6]>,
+    /// The only firm whose messages are listed.
+    firm: Option<&'a str>,
+    names: Names,
+    lists: BTreeMap<List, Vec<String>>,
     ledger: Ledger,
     /// Sequence and time of the current record.
     now: (u64, u64),
@@ -249,40 +294,30 @@ struct Lost<'a, W> {
 }
 
 impl<W: Write> Lost<'_, W> {
-    fn line(&self, to: &Delivery, event: &Event<'_>, scale: Option<Scale>) -> String {
+    fn message_json(&self, to: &Delivery, user: &str, event: &Event<'_>, scale: Option<Scale>) -> String {
         let (sequence, timestamp) = self.now;
-        let (name, named) = (event_name(event), event_fields(event));
-        let user = self.users.get(&to.session.0).copied().unwrap_or_default();
-        let user = String::from_utf8_lossy(&user).trim().to_owned();
-        if self.json {
-            let object = json!({
-                "type": "lost",
-                "sequence": sequence,
-                "time": Utc(timestamp).to_string(),
-                "time_ns": timestamp,
-                "event": name,
-                "session": to.session.0,
-                "user": user,
-                "number": to.number.0,
-                "decimal": decimals(named.iter().map(|(name, value)| (name, value)), scale),
-                "fields": fields::object(named),
-                "committed": self.is_committed,
-            });
-            return object.to_string();
-        }
-        let mut line =
-            format!("{sequence:>10} {} {:<6} #{:<6} {name:<12}", Utc(timestamp), escaped(&user), to.number.0);
-        for (name, value) in &named {
-            line += &format!(" {}", field(name, value, scale));
-        }
-        line
+        let named = event_fields(event);
+        let object = json!({
+            "type": "lost",
+            "sequence": sequence,
+            "time": Utc(timestamp).to_string(),
+            "time_ns": timestamp,
+            "event": event_name(event),
+            "session": to.session.0,
+            "user": user,
+            "number": to.number.0,
+            "decimal": decimals(named.iter().map(|(name, value)| (name, value)), scale),
+            "fields": fields::object(named),
+            "committed": self.is_committed,
+        });
+        object.to_string()
     }
 
     /// Formats a record that carries an operator identity.
     fn command_line(&self, record: &Record<'_>) -> Option<String> {
         let (sequence, timestamp) = self.now;
         let kind = record.header().kind;
-        if sequence <= self.after || AUTOMATIC_KINDS.contains(&kind) {
+        if sequence <= self.after || self.firm.is_some() || AUTOMATIC_KINDS.contains(&kind) {
             return None;
         }
         let by = record.parts().find(PartTag::OPERATOR).filter(|by| by.value != timeline::IDENTITY.as_bytes())?;
@@ -306,27 +341,25 @@ impl<W: Write> Lost<'_, W> {
             });
             return Some(object.to_string());
         }
-        Some(format!(
-            "{sequence:>10} {} {:<14} {kind:<12} {} by \"{}\"",
-            Utc(timestamp),
-            "operator",
-            fields_text(record, scale, &signature),
-            escaped(&by)
-        ))
+        let command = self.names.command(record, scale, &signature);
+        Some(format!("{} {command}, by \"{}\" (sequence {sequence})", Utc(timestamp), escaped(&by)))
     }
 
     fn flush_command(&mut self) {
         if let Some(line) = self.command_line.take() {
             self.counts.commands += 1;
-            self.print(&line);
+            self.add(List::Commands, &line);
         }
     }
 
-    fn print(&mut self, line: &str) {
+    /// JSON is printed at once, in the order of the log.
+    fn add(&mut self, list: List, line: &str) {
         self.counts.uncertain += u64::from(!self.is_committed);
-        let mark = if self.is_committed || self.json { "" } else { " [uncertain]" };
-        if self.failure.is_none()
-            && let Err(error) = writeln!(self.out, "{line}{mark}")
+        if !self.json {
+            let mark = if self.is_committed { "" } else { " [uncertain]" };
+            self.lists.entry(list).or_default().push(format!("{line}{mark}"));
+        } else if self.failure.is_none()
+            && let Err(error) = writeln!(self.out, "{line}")
         {
             self.failure = Some(error.into());
         }
@@ -346,9 +379,7 @@ impl<W: Write> EventSink for Lost<'_, W> {
 
     fn defined(&mut self, record: &Record<'_>) {
         self.ledger.defined(record);
-        if let Some(defined) = record.body::<DefineSession>() {
-            self.users.insert(defined.session.to_native(), defined.user);
-        }
+        self.names.defined(record);
     }
 
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
@@ -356,13 +387,22 @@ impl<W: Write> EventSink for Lost<'_, W> {
         if self.now.0 <= self.after {
             return;
         }
+        let (firm, user) = self.names.participant(to.session.0);
+        if self.firm.is_some_and(|only| !only.eq_ignore_ascii_case(&firm)) {
+            return;
+        }
         self.flush_command();
         self.counts.messages += 1;
         self.counts.accepted += u64::from(matches!(event, Event::Accepted(_)));
         self.counts.executed += u64::from(matches!(event.plain(), Event::Executed(_)));
         self.counts.sessions.insert(to.session.0);
-        let line = self.line(to, &event, touched.map(|touched| touched.after.scale));
-        self.print(&line);
+        let order = touched.map(|touched| touched.after);
+        let line = if self.json {
+            self.message_json(to, &user, &event, order.map(|order| order.scale))
+        } else {
+            format!("{} #{} {}", Utc(self.now.1), to.number.0, words::message(&event, order.as_ref()))
+        };
+        self.add(List::Session { firm, user }, &line);
     }
 
     fn control(&mut self, control: &Control) {
@@ -377,9 +417,7 @@ impl<W: Write> EventSink for Lost<'_, W> {
 impl<W: Write> LogSink for Lost<'_, W> {
     fn begin(&mut self, machine: &StateMachine) -> Result<(), Failure> {
         self.ledger.begin(machine);
-        for session in machine.sessions() {
-            self.users.insert(session.session.0, session.user);
-        }
+        self.names.begin(machine);
         // The replay may start after the point of divergence.
         if machine.last_sequence().0 > self.after {
             let message = format!(

@@ -307,22 +307,28 @@ fn take_on_node(opened: &OpenedJournal, arguments: &TakeArguments) -> Result<Opt
         Err(error) if named => return Err(refused(error)),
         Err(_) => return Ok(None),
     };
-    let mut view: SnapshotView = match client.ask(Command::TakeSnapshot, Some("snapshot take")) {
+    let view: SnapshotView = match client.ask(Command::TakeSnapshot, Some("snapshot take")) {
         Ok(view) => view,
         // The node has no such agent, or this user may only read its files.
         Err(ClientError::Problem(_)) if !named => return Ok(None),
         Err(error) => return Err(refused(error)),
     };
+    await_snapshot(&mut client, view, TAKE_TIMEOUT).map(Some)
+}
+
+/// Polls the node until the snapshot that `view` describes is taken. Returns its index.
+pub fn await_snapshot(client: &mut AdminClient, mut view: SnapshotView, timeout: Duration) -> Result<u64, Failure> {
+    let refused = |error: ClientError| Failure::new(ExitCode::CheckFailed, error.to_string());
     let (ticket, begun) = (view.ticket, Instant::now());
     loop {
         match view.state {
-            SnapshotState::Taken => return Ok(Some(view.index)),
+            SnapshotState::Taken => return Ok(view.index),
             SnapshotState::Failed => {
                 let message = "the node's snapshot failed: see its event log";
                 return Err(Failure::new(ExitCode::CheckFailed, message));
             }
-            SnapshotState::Waiting if begun.elapsed() >= TAKE_TIMEOUT => {
-                let message = format!("the node took no snapshot within {TAKE_TIMEOUT:?}: see its event log");
+            SnapshotState::Waiting if begun.elapsed() >= timeout => {
+                let message = format!("the node took no snapshot within {timeout:?}: see its event log");
                 return Err(Failure::new(ExitCode::Unconfirmed, message));
             }
             SnapshotState::Waiting => std::thread::sleep(POLL),

@@ -7,6 +7,8 @@ mod link;
 mod reply;
 mod terms;
 
+pub use reply::{cancel_reason, reject_reason};
+
 use crate::admin::{parse_timeout, password};
 use crate::config_file::ConfigFile;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};

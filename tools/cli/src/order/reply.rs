@@ -122,7 +122,7 @@ fn time_in_force(letter: u8) -> &'static str {
     }
 }
 
-fn cancel_reason(letter: u8) -> &'static str {
+pub fn cancel_reason(letter: u8) -> &'static str {
     match letter {
         b'U' => "as requested",
         b'I' => "no further quantity could trade immediately",
@@ -138,6 +138,6 @@ fn cancel_reason(letter: u8) -> &'static str {
     }
 }
 
-fn reject_reason(code: u16) -> String {
+pub fn reject_reason(code: u16) -> String {
     RejectReason::from_code(code).map_or("unknown reason", RejectReason::text).to_owned()
 }

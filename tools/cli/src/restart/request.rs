@@ -4,6 +4,7 @@
 
 use super::binary::{Binary, shown};
 use super::{CANDIDATE_VARIABLE, PRIVILEGED, SUPERVISOR_VARIABLE, record};
+use crate::journal::snapshots::await_snapshot;
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{
     Command, Reply, RestartNode, RestartState, RestartStatus, RestartView, ReturnRestartTurn, TakeRestartTurn,
@@ -21,6 +22,8 @@ use std::time::{Duration, Instant};
 
 /// The limit of one admin request, and of the attempts to take or return the turn.
 const TURN_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a restart waits for its snapshot.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The previous binary has at least this time to rejoin, however short the start timeout of the new one was.
 const REJOIN_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -81,13 +84,19 @@ impl NodeRestarter {
                 event_log::print(&format!("warning: cannot read the record of the last restart: {error}"));
             }
         });
+        let mut last = last.ok();
+        // The outcome has to wait until the node has rejoined, which needs a quorum.
+        let is_candidate = std::env::var_os(CANDIDATE_VARIABLE).is_some();
+        if let Some(restart) = last.as_mut().filter(|it| it.state == RestartState::Starting && !is_candidate) {
+            restart.reason = Some("the node was stopped or killed".to_owned());
+        }
         Arc::new_cyclic(|this| Self {
             this: this.clone(),
             config: path.to_owned(),
             data: data.clone(),
             socket: config.admin.socket_path(data),
             node: config.cluster.node,
-            last: Mutex::new(last.ok()),
+            last: Mutex::new(last),
             is_due: AtomicBool::new(false),
             main_thread: OnceLock::new(),
         })
@@ -158,12 +167,24 @@ impl NodeRestarter {
             restart.state = RestartState::Checked;
             return Ok(());
         }
+        // The restart may be the remedy for failing snapshots. If the new binary needed this one, the previous one runs again.
+        if let Err(why) = self.take_snapshot() {
+            event_log::print(&format!("warning: restart: continuing without a new snapshot: {why}"));
+        }
         restart.state = RestartState::Starting;
         record::write(&self.data, restart)
             .map_err(|error| format!("cannot write to {}: {error}", shown(&self.data)))?;
         turn.dry_run = false;
         // The successor of a leader needs a moment until every voter has responded to it.
         self.send_until_accepted(&Command::TakeRestartTurn(turn))
+    }
+
+    /// An older binary stops at the activation of a feature that it lacks, even if a revert follows. It can only start from a
+    /// snapshot after the revert.
+    fn take_snapshot(&self) -> Result<(), String> {
+        let mut client = AdminClient::connect_within(&self.socket, TURN_TIMEOUT).map_err(|error| error.to_string())?;
+        let view = client.ask(Command::TakeSnapshot, Some("restart")).map_err(|error| error.to_string())?;
+        await_snapshot(&mut client, view, SNAPSHOT_TIMEOUT).map(drop).map_err(|why| why.to_string())
     }
 
     /// Returns the version of the running binary.

@@ -71,7 +71,7 @@ fn shadow(arguments: &ShadowArguments) -> Result<Report, Fatal> {
     yield_to_node(&config);
     let metrics = counters_file(&config);
     let node = open_metrics(&config.data.directory, &metrics)?;
-    let mut comparison = Comparison::start(&journal_directory(&config), metrics, node)?;
+    let mut comparison = Comparison::start(&journal_directory(&config), metrics.clone(), node)?;
     let (mut progressed, mut reported, mut is_following) = (Instant::now(), Instant::now(), false);
     loop {
         let (now, is_stopped) = (Instant::now(), signals::stop_requested());
@@ -85,6 +85,13 @@ fn shadow(arguments: &ShadowArguments) -> Result<Report, Fatal> {
             if !options.json {
                 print(&format!("comparing with the running node, at batch {}\n", comparison.index()))?;
             }
+        }
+        // A node may restart meanwhile. If it is still down at the end, the comparison has ended early.
+        if is_ending && step != Step::Applied {
+            open_metrics(&config.data.directory, &metrics).map_err(|why| {
+                let what = format!("not passed: the comparison ended at batch {}: {}", comparison.index(), why.message);
+                Fatal::new(why.code, what)
+            })?;
         }
         match step {
             Step::Done => return comparison.report().passed(options.allow_idle),

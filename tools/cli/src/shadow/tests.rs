@@ -116,12 +116,13 @@ fn a_trimmed_log_is_replayed_from_a_snapshot_or_refused() {
     node.publish(&ChecksumKind::ALL, node.last);
     let mut overtaken = node.compare().unwrap();
     (0..2).for_each(|number| node.remove(&segment_name(number)));
-    assert_eq!(end(&mut overtaken).unwrap_err().code, ExitCode::Incomplete);
+    let is_refusal = |why: Fatal, text: &str| why.code == ExitCode::Incomplete && why.message.contains(text);
+    assert!(is_refusal(end(&mut overtaken).unwrap_err(), "was trimmed during the replay"));
 
     let mut comparison = node.compare().unwrap();
     assert_eq!(end(&mut comparison).unwrap(), Step::Done);
     assert_eq!((comparison.report().from_index, comparison.index()), (SNAPSHOT, node.last));
 
     node.remove(&snapshot_name(SNAPSHOT));
-    assert!(node.compare().is_err_and(|why| why.message.contains("trimmed to segment 2")));
+    assert!(node.compare().is_err_and(|why| is_refusal(why, "trimmed to segment 2")));
 }

@@ -1,4 +1,4 @@
-//! Checks the links of the documents, and the pages that code and messages name. External URLs are not fetched.
+//! Checks the documents: their links, indexes and lengths, and the pages that code names. External URLs are not fetched.
 
 use super::root;
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
@@ -115,15 +115,44 @@ fn pages_named_in_text_exist() {
     assert!(broken.is_empty(), "no such page or heading: {broken:#?}");
 }
 
-#[test]
-fn the_index_lists_every_page() {
+/// The pages in `directory` to which its README.md has no link.
+fn unlisted(directory: &str) -> Vec<PathBuf> {
     let pages = pages(&files());
-    let docs = root().join("docs").canonicalize().unwrap();
-    let index = docs.join("README.md");
+    let directory = root().join(directory).canonicalize().unwrap();
+    let index = directory.join("README.md");
     let links = pages[&index].links.iter();
     let listed: Vec<_> = links.filter_map(|link| resolve(&pages, &index, link)).collect();
-    // A link to a directory lists its pages.
-    let is_listed = |path: &Path| *path == index || listed.iter().any(|it| path.starts_with(it));
-    let missing: Vec<_> = pages.keys().filter(|path| path.starts_with(&docs) && !is_listed(path)).collect();
+    // A subdirectory may have an index of its own.
+    let is_listed = |path: &PathBuf| {
+        let nearest = path.with_file_name("README.md");
+        *path == index || listed.contains(path) || (nearest != index && listed.contains(&nearest))
+    };
+    pages.keys().filter(|path| path.starts_with(&directory) && !is_listed(path)).cloned().collect()
+}
+
+#[test]
+fn the_index_lists_every_page() {
+    let missing = unlisted("docs");
     assert!(missing.is_empty(), "not in docs/README.md: {missing:#?}");
+}
+
+#[test]
+fn the_index_of_decisions_lists_every_decision() {
+    let missing = unlisted("docs/decisions");
+    assert!(missing.is_empty(), "not in docs/decisions/README.md: {missing:#?}");
+}
+
+/// A guide is read during an incident, so exceptions belong in docs/reference. Words are counted as by `wc -w`.
+#[test]
+fn guides_are_short() {
+    const GUIDE_WORDS_MAX: usize = 800;
+    const TOTAL_WORDS_MAX: usize = 20_000;
+    let mut total = 0;
+    for entry in std::fs::read_dir(root().join("docs/how-to")).unwrap() {
+        let path = entry.unwrap().path();
+        let words = std::fs::read_to_string(&path).unwrap().split_whitespace().count();
+        assert!(words <= GUIDE_WORDS_MAX, "{} has {words} words; the limit is {GUIDE_WORDS_MAX}", path.display());
+        total += words;
+    }
+    assert!((1..=TOTAL_WORDS_MAX).contains(&total), "the guides have {total} words; the limit is {TOTAL_WORDS_MAX}");
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 const RULES: &str = include_str!("../../../dist/monitoring/alerts.yml");
 const RULE_TESTS: &str = include_str!("../../../dist/monitoring/alerts_test.yml");
 const DASHBOARD: &str = include_str!("../../../dist/monitoring/dashboard.json");
-const RUNBOOK: &str = include_str!("../../../../docs/how-to/alerts.md");
+const RUNBOOK: &str = include_str!("../../../../docs/reference/alerts.md");
 
 /// The monitor derives these; they are not in the node's table.
 const DERIVED: [&str; 4] = ["up", "ready", "node_state", "heartbeat_age_seconds"];
@@ -30,7 +30,7 @@ fn every_alert_has_a_unit_test_and_links_to_its_runbook_entry() {
     );
     let pages = RUNBOOK.split_once("\n## Tickets\n").unwrap().0;
     for ((name, rule), (_, entry)) in alerts.into_iter().zip(entries) {
-        let link = format!("runbook: docs/how-to/alerts.md#{}\n", name.to_lowercase());
+        let link = format!("runbook: docs/reference/alerts.md#{}\n", name.to_lowercase());
         assert!(rule.contains(&link), "{name} lacks {link}");
         let is_page = pages.contains(&format!("### {name}\n"));
         let severity = format!("severity: {}", if is_page { "page" } else { "ticket" });

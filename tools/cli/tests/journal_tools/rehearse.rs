@@ -228,6 +228,7 @@ fn a_change_that_an_activation_would_refuse_is_refused() {
     for (arguments, text) in [
         (&["speed_bump=1"][..], "no feature speed_bump"),
         (&["quantity_max=many"], "whole number"),
+        (&["quantity_max=0.005"], "set-limits --order-quantity-max"),
         (&["quantity_max=0"], "1 to 999999"),
         // BBBB has a lot size of 10.
         (&["quantity_max=9"], "choose a higher value"),
@@ -265,6 +266,9 @@ fn a_trimmed_range_needs_the_archive_of_its_own_cluster() {
     assert_eq!(report(&fixture, &wanted), whole);
     assert_refused(&fixture, &[&wanted[..], &["--no-archive"]].concat(), 27, "was trimmed");
     assert_refused(&fixture, &[&wanted[..], &["--archive", foreign]].concat(), 1, "belongs to cluster");
+    assert_refused(&fixture, &["quantity_max=500", "--archive", &format!("{own}/none")], 11, "cannot open the archive");
+    let until = days[0].snapshot.sequence.to_string();
+    assert_refused(&fixture, &["quantity_max=500", "--no-archive", "--until", &until], 27, "the log starts at segment");
     // Without a start time, the range is whatever remains.
     let rest = report(&fixture, &["quantity_max=500", "--no-archive"]);
     assert!(rest["first_sequence"].as_u64() > whole["first_sequence"].as_u64());

@@ -138,8 +138,7 @@ fn halt_rejects_orders_and_is_journaled_with_operator() {
     let directory = &fixture.directory;
     let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     let printed = good(directory, &["--note", "news pending", "halt", "aapl"]);
-    assert!(printed.starts_with("applied at sequence "), "{printed}");
-    assert!(printed.trim_end().ends_with(" AAPL halted"), "{printed}");
+    assert!(printed.starts_with("AAPL is halted (sequence "), "{printed}");
     assert!(good(directory, &["status"]).starts_with("version"));
     let config = directory.config();
     let counters = run(&["counters", "--config", config.to_str().expect("UTF-8")]);
@@ -188,7 +187,7 @@ fn open_day_and_close_day_report_rejections() {
     let directory = &fixture.directory;
     assert_eq!(json(directory, &["show", "day"])["open"], false);
     bad(directory, &["--yes", "close-day"], 1, "refused: 1 of 1");
-    assert!(good(directory, &["open-day"]).starts_with("applied"));
+    assert!(good(directory, &["open-day"]).starts_with("trading day 2"));
     let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     client.message(&bid(1));
     client.receive_for(b'A', 1);
@@ -198,7 +197,7 @@ fn open_day_and_close_day_report_rejections() {
     assert_eq!(again.status.code(), Some(1));
     let printed = String::from_utf8(again.stdout).expect("UTF-8");
     assert!(printed.contains("a day is open"), "{printed}");
-    assert!(good(directory, &["--yes", "close-day"]).starts_with("applied"));
+    assert!(good(directory, &["--yes", "close-day"]).starts_with("the trading day is closed; 1 order cancelled"));
     client.receive_for(b'C', 1);
     let reopened = admin(directory, &["open-day"]);
     let printed = String::from_utf8(reopened.stdout).expect("UTF-8");
@@ -219,7 +218,9 @@ fn a_kill_switch_cancels_and_blocks_until_it_is_released() {
     good(directory, &["--yes", "cancel-order", "1", "2"]);
     let (_, canceled) = client.receive_for(b'C', 2);
     assert_eq!(canceled.last(), Some(&b'S'), "supervisory: {canceled:?}");
-    good(directory, &["--yes", "kill", "--session", "1"]);
+    // The count includes neither the earlier cancel nor the witness's order.
+    let printed = good(directory, &["--yes", "kill", "--session", "1"]);
+    assert!(printed.contains("disabled for session T1 until `enable`; 2 orders cancelled"), "{printed}");
     client.receive_for(b'C', 1);
     client.receive_for(b'C', 3);
     client.message(&bid(4));

@@ -178,7 +178,7 @@ pub fn run(arguments: &[&str]) -> Output {
     Command::new(binary()).args(arguments).output_in_time().expect("the binary runs")
 }
 
-/// A page of a guide in docs/how-to, whose blocks of commands are run exactly as they are written.
+/// A section of a guide in docs/how-to, from its title or a second-level heading, whose commands are run as written.
 pub struct Page {
     heading: &'static str,
     blocks: VecDeque<String>,
@@ -187,16 +187,15 @@ pub struct Page {
 impl Page {
     #[track_caller]
     pub fn open(heading: &'static str) -> Self {
-        let documents = [
-            include_str!("../../../../docs/how-to/cluster.md"),
-            include_str!("../../../../docs/how-to/disaster.md"),
-            include_str!("../../../../docs/how-to/gateway.md"),
-            include_str!("../../../../docs/how-to/rules.md"),
-            include_str!("../../../../docs/how-to/upgrade.md"),
-        ];
-        let mut pages = documents.iter().flat_map(|document| document.split("\n## "));
-        let page = pages.find(|page| page.lines().next() == Some(heading));
-        let page = page.unwrap_or_else(|| panic!("no page {heading:?}"));
+        let guides = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/how-to");
+        let guides = std::fs::read_dir(guides).expect("the guides");
+        let read = |entry: std::io::Result<std::fs::DirEntry>| std::fs::read_to_string(entry?.path());
+        let guides: Vec<_> = guides.map(|entry| read(entry).expect("a guide")).collect();
+        let sections = guides.iter().flat_map(|guide| guide.trim_start_matches("# ").split("\n## "));
+        let found: Vec<_> = sections.filter(|it| it.lines().next() == Some(heading)).collect();
+        let [page] = found[..] else {
+            panic!("{} sections of docs/how-to have the heading {heading:?}", found.len());
+        };
         let mut blocks = VecDeque::new();
         let mut lines = page.lines().map(str::trim);
         while lines.any(|line| line == "```sh") {

@@ -10,7 +10,7 @@ fn demo_passes_its_audit_and_names_its_files() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let directory = temporary.path().join("demo");
     let directory = directory.to_str().expect("UTF-8");
-    let output = run(&["demo", "--duration", "2s", "--dir", directory]);
+    let output = run(&["demo", "--duration", "2s", "--keep", "--dir", directory]);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{text}{errors}");
@@ -50,6 +50,8 @@ fn demo_with_stay_shows_a_book_and_stops_cleanly() {
     lockstep_runtime::signals::terminate(demo.id()).expect("signal");
     assert_eq!(demo.finish().expect("an exit").status.code(), Some(0));
     assert!(demo.stdout().contains("stopped cleanly"), "{}", demo.stdout());
+    // Regression: three demos left 319 MB in the user's directory.
+    assert!(!directory.exists());
 }
 
 #[test]
@@ -71,6 +73,7 @@ fn interrupted_demo_stops_venue_and_removes_log_buffer() {
     assert!(!counters_path(&directory.join("data"), None).exists());
     let log_buffer = format!("/dev/shm/lockstep-demo-{id}-venue.log");
     assert!(!std::path::Path::new(&log_buffer).exists(), "{log_buffer} was left behind");
+    assert!(!directory.exists());
 }
 
 #[test]

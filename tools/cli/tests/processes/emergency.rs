@@ -46,7 +46,7 @@ fn idle_connections_do_not_block_operators() {
         let operators: Vec<_> = ["AAPL", "MSFT", "AMZN"].map(halt).into();
         let operators: Vec<_> = operators.into_iter().map(|halt| scope.spawn(halt)).collect();
         for operator in operators {
-            assert!(operator.join().expect("a halt").starts_with("applied"));
+            assert!(operator.join().expect("a halt").contains(" is halted "));
         }
     });
     drop(silent);
@@ -227,12 +227,12 @@ fn commands_on_20_000_instruments_report_success() {
     let with_long_timeout = |arguments: &[&str]| good(directory, &[&["--timeout", "200s"], arguments].concat());
     for (command, state) in [("halt", "halted"), ("resume", "trading")] {
         let printed = with_long_timeout(&[command, "--all"]);
-        assert!(printed.ends_with("applied: 19000 more records, which are not listed\n"));
+        assert!(printed.starts_with(&format!("20000 instruments are {state}")), "{printed}");
         let shown = with_long_timeout(&["show", "instruments"]);
         assert_eq!(shown.matches(state).count(), 20_000);
         assert!(shown.lines().last().is_some_and(|line| line.contains("C20000")));
     }
-    assert!(with_long_timeout(&["halt", "C20000"]).ends_with(" C20000 halted\n"));
+    assert!(with_long_timeout(&["halt", "C20000"]).starts_with("C20000 is halted "));
     assert_eq!(json(directory, &["status"])["instruments"], 20_000);
     stop_cleanly(venue);
 }

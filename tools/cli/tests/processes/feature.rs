@@ -221,7 +221,7 @@ fn activation_waits_for_second_operator() {
     for part in ["requires two operators", "change to 99 is awaiting confirmation"] {
         assert!(history.contains(part), "{history}");
     }
-    bad(directory, &["confirm", "quantity_max"], 1, &["another user"]);
+    bad(directory, &["confirm", "quantity_max", "--yes"], 1, &["another user"]);
     let shown = good(directory, &["show", "quantity_max"]);
     assert!(shown.contains("99 by ") && shown.contains("(uid "), "{shown}");
     assert!(shown.contains("999999"), "{shown}");

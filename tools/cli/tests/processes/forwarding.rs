@@ -90,6 +90,29 @@ fn follower_forwards_commands_and_a_retry_takes_effect_once() {
     });
 }
 
+/// Regression: `cluster status` on a follower had no lag and no health of the other nodes, and no node showed its backup.
+#[test]
+fn cluster_status_is_complete_on_every_node() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
+    let (cluster, _) = crate::backup::backed_up_cluster(temporary.path());
+    for node in &cluster.nodes {
+        let print = |arguments: &[&str]| {
+            let output = cluster_command(&node.directory, arguments).output_in_time();
+            String::from_utf8(output.expect("the binary runs").stdout).expect("UTF-8")
+        };
+        wait_until("the leader's table, and a backup without lag", || {
+            let text = print(&["status"]);
+            text.matches("quorum holds").count() == NODES
+                && text.contains("gateways connected to node")
+                && text.contains("lag 0 records")
+        });
+        wait_until("the leader's view in JSON", || {
+            let view: Value = serde_json::from_str(&print(&["status", "--json"])).unwrap_or_default();
+            view["role"] == "leader" || view["role"] == "follower" && view["leader_view"]["role"] == "leader"
+        });
+    }
+}
+
 /// Regression: `bench order` ended with `LoginRejected(83)` at a follower, and with `Closed(Reset)` at a failover.
 #[test]
 fn bench_order_follows_a_redirect_and_a_failover() {

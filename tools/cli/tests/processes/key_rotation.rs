@@ -1,4 +1,4 @@
-//! Rotates the cluster key of real processes with the commands in docs/how-to/cluster.md.
+//! Rotates the cluster key of real processes with the commands in docs/how-to/rotate-key.md.
 
 use crate::cluster::{Cluster, write_key};
 use crate::common::{TIMEOUT, binary, plan, wait_until};
@@ -11,12 +11,10 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-/// The shell commands of the section on key rotation.
+/// The shell commands of the guide to key rotation.
 fn documented_commands() -> Vec<&'static str> {
-    let page = include_str!("../../../../docs/how-to/cluster.md");
-    let (_, section) = page.split_once("## Rotate the cluster key").expect("the section");
-    let (section, _) = section.split_once("\n## ").expect("another section");
-    let blocks = section.split("```sh").skip(1);
+    let guide = include_str!("../../../../docs/how-to/rotate-key.md");
+    let blocks = guide.split("```sh").skip(1);
     blocks.filter_map(|block| block.split("```").next()).collect()
 }
 

@@ -1,4 +1,4 @@
-//! A bit flips in the memory of a running venue: the page "A bit flips in memory" of docs/how-to/disaster.md.
+//! A bit flips in the memory of a running venue: the page "A bit flips in memory" of docs/reference/recovery.md.
 
 use crate::common::{Fixture, LAYOUT, TIMEOUT, assert_exit, plan, stop_cleanly, wait_until};
 use crate::raw::{Raw, bid};
@@ -82,7 +82,7 @@ fn bit_flip_stops_node_and_restart_loses_nothing() {
         }
     }
     let ended = venue.ended(TIMEOUT).expect("an exit");
-    let names = ["the engine's memory does not match the log", "disaster.md"];
+    let names = ["the engine's memory does not match the log", "recovery.md"];
     assert_exit(&ended, 19, &names);
 
     // The runbook's remedy is a restart.

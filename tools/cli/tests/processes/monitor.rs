@@ -126,11 +126,11 @@ impl Monitor {
         state
     }
 
-    fn await_marker(&self, kind: &str) {
-        wait_until(kind, || {
+    fn await_marker(&self, kinds: &[&str]) {
+        wait_until(kinds[0], || {
             let history = self.json("/api/history");
             let mut markers = history["markers"].as_array().expect("markers").iter();
-            markers.any(|marker| marker["kind"] == kind)
+            markers.any(|marker| kinds.iter().any(|kind| marker["kind"] == *kind))
         });
     }
 
@@ -179,7 +179,7 @@ fn monitor_follows_a_node_that_is_absent_frozen_killed_and_restarted() {
         .await_state("stale data", |it| it["node"]["data"]["state"] == "frozen" && it["status"]["stale"] == true);
     assert_eq!(state["status"]["data"]["pid"], venue.id());
     assert_eq!(state["node"]["data"]["findings"][0]["side"], "venue");
-    monitor.await_marker("down");
+    monitor.await_marker(&["down"]);
 
     venue.kill().expect("an exit");
     monitor.expect("dead", false);
@@ -188,7 +188,7 @@ fn monitor_follows_a_node_that_is_absent_frozen_killed_and_restarted() {
 
     let venue = fixture.start();
     monitor.expect("running", true);
-    monitor.await_marker("restart");
+    monitor.await_marker(&["restart"]);
     monitor.await_state("the new process", |it| it["status"]["data"]["pid"] == venue.id() && it["feed"] == "live");
     let (mut client, mut user_ref) = (Raw::logged_in(venue.address, &fixture.directory, 1, 0), 0);
     wait_until("a latency sample", || {
@@ -281,7 +281,8 @@ fn leader_check_follows_a_failover() {
     });
     cluster.kill(first).expect("an exit");
     assert_ne!(await_leader(&cluster), first);
-    follower.await_marker("failover");
+    // An overloaded leader may have transferred its leadership before it was killed.
+    follower.await_marker(&["failover", "leader"]);
 }
 
 #[test]

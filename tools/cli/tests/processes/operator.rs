@@ -34,7 +34,7 @@ fn an_operator_calls_auctions_and_sees_their_results() {
     let mut seller = Raw::logged_in(venue.address, directory, 2, 1);
     good(directory, &["set-reference-price", "AAPL", "1.00"]);
     let called = ["start-auction", "AAPL", "volatility", "--duration", "1h"];
-    assert!(good(directory, &called).contains("state=V"));
+    assert!(good(directory, &called).contains("the volatility auction of AAPL has started"));
     buyer.message(&bid(1));
     buyer.receive_for(b'A', 1);
     let orders = json(directory, &["show", "orders", "1"]);
@@ -138,7 +138,7 @@ fn a_change_names_one_rule_and_keeps_the_rest() {
         "500ms",
     ];
     let printed = good(directory, &all);
-    for part in ["+tick_band=10.00:0.05", "+static_collar=10%", "+collar_action=V"] {
+    for part in ["instrument AAPL is defined", "static collar 10%", "collar action auction"] {
         assert!(printed.contains(part), "{printed} should name {part}");
     }
     let definition = |directory| json(directory, &["show", "instrument", "AAPL"])["definition"].clone();

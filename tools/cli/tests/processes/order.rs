@@ -1,27 +1,12 @@
-//! `lockstep order` on the venue that `lockstep init --preset continuous` writes, and the guide that uses both.
+//! `lockstep order` on the venue that `lockstep init --preset continuous` writes.
 
 use crate::cluster::free_addresses;
 use crate::common::{shell, small_sizes, succeed};
-use crate::tutorial::{blocks, free_port, run_as_written};
+use crate::tutorial::{free_port, run_as_written};
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use parquet::record::Field;
 use std::fs::File;
 use std::path::Path;
-
-const GUIDE: &str = include_str!("../../../../docs/how-to/continuous-trading.md");
-
-#[test]
-fn every_command_of_the_guide_works_as_written() {
-    let directory = tempfile::tempdir().expect("temporary directory");
-    let (commands, outputs) = (blocks(GUIDE, "sh"), blocks(GUIDE, "text"));
-    assert!(commands.len() >= 6 && outputs.len() >= 2);
-    let printed = run_as_written(&commands, directory.path(), &free_port());
-    for output in outputs {
-        assert!(printed.contains(output), "no\n{output}in\n{printed}");
-    }
-    let day_order = printed.matches("249000").count();
-    assert_eq!(day_order, 1, "the day order is listed after the roll:\n{printed}");
-}
 
 /// `exits CODE COMMAND…` checks an exit code, and prints standard error too.
 const TRADING: &str = r#"
@@ -70,6 +55,30 @@ kill %1 && wait %1
 exits 24 alfa cancel 1
 lockstep journal export --format parquet --out export
 "#;
+
+/// Regression: `bench order --price 95000` assumed four decimals, and traded BTC-USD at 9,500,000.00. And `serve` printed its address
+/// in line 196, after the whole configuration.
+#[test]
+fn preset_shows_its_address_and_backup_and_takes_a_load_in_its_scale() {
+    // Whether the measurement is valid depends on the host.
+    let script = "lockstep init --preset continuous
+lockstep format
+lockstep serve > serve.log 2> events.log &
+head serve.log | grep 'listening on'
+lockstep admin status | grep '^backup  *none'
+login=ALFA01:PASSWORD_OF_ALFA01
+address=$(awk '/^listening on/ {print $3}' serve.log)
+load() { lockstep bench order --address $address --login $login --symbol BTC-USD --idle park --warm-up 0s \"$@\"; }
+load --price 95000 --quantity 0.5 --mix 0:0:0:1 --rate 100 --duration 100ms > load.log || true
+for i in $(seq 600); do lockstep admin show statistics BTC-USD | grep ' 95000.00' && break; sleep 0.1; done
+load --price 95000.001 2>&1 || true
+kill %1 && wait %1";
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let printed = run_as_written(&[script], directory.path(), &free_port());
+    for expected in [" 95000.00 ", "--price 95000.001 is not valid for BTC-USD: use a multiple of 0.01 from"] {
+        assert!(printed.contains(expected), "no {expected:?} in\n{printed}");
+    }
+}
 
 /// Some columns of a Parquet file, a line for each row. Decimals have no trailing zeros.
 fn rows(path: &Path, columns: &[&str]) -> Vec<String> {

@@ -75,6 +75,19 @@ fn a_release_is_upgraded_to_this_build_and_back() {
     roll(&mut trading, &[last], &new);
     run(&new, trading.node(last), "feature activate order_rule=1 --yes").expect_err("there is no rule");
     trading.restart(last, &old).expect("a rollback by replay");
+    roll(&mut trading, &[last], &new);
+
+    // A snapshot after the revert has nothing that the old binary cannot read.
+    wait_until("the activation", || run(&new, trading.node(last), "feature activate rules=on --yes").is_ok());
+    let deploy = format!("rule deploy {}", binaries.path("rule"));
+    std::fs::write(binaries.path("rule"), "state count: number = 0 next count = count + 1").expect("write");
+    for command in [deploy.as_str(), "feature revert order_rule --yes", "feature revert rules --yes"] {
+        run(&new, trading.node(last), command).expect(command);
+    }
+    wait_until("every node has applied the revert", || {
+        let shown = |at| output(&new, &trading.node(at).config(), "rule show").unwrap_or_default();
+        (0..NODES).all(|at| shown(at).contains("no rule is stored"))
+    });
     let nodes = trading.order();
     roll(&mut trading, &nodes, &old);
     trading.verify();

@@ -8,6 +8,7 @@ use crate::common::{Fixture, TIMEOUT, assert_exit, binary, plan, run, stop_clean
 use crate::flow::Flow;
 use crate::raw::{Raw, bid};
 use crate::replace::{CLUSTER, NODES, cluster_command, status};
+use crate::snapshots::SNAPSHOTS;
 use crate::venue::{VenueDir, VenueProcess};
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{Command as Admin, TakeRestartTurn};
@@ -125,6 +126,9 @@ fn a_single_node_changes_its_binary_twice_and_does_not_apply_its_file() {
     let outcome = json(directory, &restart(&binaries.good_release(), &AT_ONCE));
     assert_eq!(outcome["state"], "done");
     assert_eq!(json(directory, &["show", "restart"])["last"], outcome);
+    // Regression: this said "the node runs" the new binary, also after a reboot had started the old one.
+    let shown = good(directory, &["show", "restart"]);
+    assert!(shown.contains("completed with") && shown.contains("requested") && !shown.contains("node runs"), "{shown}");
     let after = json(directory, &["status"]);
     assert_eq!([&after["open_orders"], &after["instruments"]], [1, 3]);
     // A start writes no record but the node's report, which it repeats if the binary or the host's memory has changed, or if the
@@ -145,6 +149,29 @@ fn a_single_node_changes_its_binary_twice_and_does_not_apply_its_file() {
     client.message(&bid(2));
     client.receive_for(b'A', 2);
     stop_cleanly(venue);
+}
+
+/// Regression: after a feature was reverted, the older binary replayed its activation, and exited with code 17.
+#[test]
+fn the_next_binary_starts_from_a_snapshot_after_a_revert() {
+    let mut plan = plan();
+    plan.more += &format!("\n{SNAPSHOTS}");
+    let (binaries, (fixture, venue)) = (Binaries::new(), Fixture::serving(plan));
+    let directory = &fixture.directory;
+    let feature = |arguments: &[&str]| {
+        let mut command = Command::new(binary());
+        command.args(["feature", "--yes", "--json", "--timeout", "60s"]).args(arguments);
+        let result = succeed(command.arg("--config").arg(directory.config()));
+        let result: serde_json::Value = serde_json::from_str(&result).expect("JSON");
+        result["records"][0]["sequence"].as_u64().expect("a sequence number")
+    };
+    feature(&["activate", "rules=on"]);
+    let reverted = feature(&["revert", "rules"]);
+    good(directory, &restart(&binaries.good_release(), &AT_ONCE));
+    let log = stop_cleanly(venue).lines.join("\n");
+    let (_, start) = log.rsplit_once("from the snapshot after batch").expect(&log);
+    let record = start.split_whitespace().nth(2).and_then(|it| it.parse::<u64>().ok());
+    assert!(record >= Some(reverted), "{log}");
 }
 
 #[test]
@@ -423,8 +450,12 @@ fn a_turn_needs_a_quorum_and_does_not_outlive_its_lease() {
     // The outcome appears only after the node has rejoined and returned the turn.
     wait_until("the restart is reported as interrupted", || {
         let shown = crate::admin::admin(trading.node(first), &["show", "restart"]);
-        String::from_utf8_lossy(&shown.stdout).contains("stopped or killed")
+        let shown = String::from_utf8_lossy(&shown.stdout);
+        // Regression: until then, the restart was shown as if it were still in progress.
+        assert!(!shown.contains("replacing"), "{shown}");
+        shown.contains("stopped or killed")
     });
+    assert!(json(trading.node(first), &["show", "restart"])["last"]["reason"].is_string());
     await_turn(trading.node(second));
 
     trading.cluster.kill(first).expect("an exit");

@@ -100,11 +100,26 @@ fn a_refused_or_repeated_deployment_leaves_the_rule_in_force() {
         let result = json_of("lockstep rule deploy a.rule --idempotency-key 7 --json --timeout 60s", path);
         assert_eq!((&result["rule"], &result["records"][0]["outcome"]), (&json!(1), &json!("applied")));
     }
+    // Regression: the message had the complement of the key.
+    assert_contains(
+        &rule(1, "deploy b.rule --idempotency-key 7"),
+        &["idempotency key 7 belongs to a different command"],
+    );
     assert_contains(&rule(0, "deploy a.rule"), &["stored as rule 2"]);
     assert_contains(&rule(1, "deploy b.rule"), &["stored as rule 3, but is not in force"]);
     let scheduled = rule(0, "deploy a.rule --at 2099-01-01T00:00:00Z");
     assert!(scheduled.contains("order_rule will be 4") && !scheduled.contains("took effect"), "{scheduled}");
     assert_contains(&rule(0, "show"), &["2 in force", "3 unused", "4 scheduled"]);
     assert_contains(&rule(1, "show 5"), &["no rule 5 is stored"]);
+
+    // Regression: the second operator saw only the rule's number, and without a terminal confirmed it unasked.
+    exits(0, "lockstep feature operators 2 --timeout 60s", path);
+    std::fs::write(path.join("c.rule"), "reject restricted if is_short").expect("write");
+    rule(0, "deploy c.rule");
+    let printed = exits(2, "lockstep feature confirm order_rule --timeout 60s </dev/null", path);
+    assert_contains(
+        &printed,
+        &["set order_rule to 5", "source of rule 5: reject restricted if is_short", "`--record "],
+    );
     stop_cleanly(venue);
 }

@@ -1,6 +1,6 @@
 //! `lockstep shadow` and `lockstep upgrade` beside running nodes. `setup.rs` runs the guide, and `releases.rs` a real release.
 
-use crate::admin::good;
+use crate::admin::{admin, good};
 use crate::common::{Fixture, binary, plan, stop_cleanly, succeed, wait_until};
 use crate::continuous::{continuous, roll};
 use crate::raw::{Raw, bid};
@@ -8,7 +8,7 @@ use crate::replace::cluster_command;
 use crate::restart::{Binaries, Trading, executable, node_process};
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_runtime::counters::{CHECKSUM_SLOTS, ChecksumKind, CounterId};
-use lockstep_runtime::signals;
+use lockstep_runtime::signals::{self, Signal};
 use lockstep_testkit::child::{Running, WithDeadline};
 use serde_json::Value;
 use std::fs::{self, File};
@@ -51,6 +51,14 @@ fn report(mut shadow: Running) -> String {
     let output = shadow.finish().expect("an exit");
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).expect("UTF-8")
+}
+
+#[track_caller]
+fn fails_on(signal: Signal, mut command: Running, code: i32, why: &str) {
+    signals::send(command.id(), signal).expect("a signal");
+    let output = command.finish().expect("an exit");
+    assert_eq!(output.status.code(), Some(code), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains(why), "{output:?}");
 }
 
 /// Flips a bit of the value that the node has published for a batch (docs/reference/metrics.md, "Checksums").
@@ -122,17 +130,47 @@ fn bad_input_is_refused_by_name() {
     assert_eq!(node_process(node), venue.id());
 }
 
+/// Regression: SIGTERM left the shadow running, and Ctrl-C did not say whether the node would restart.
+#[test]
+fn an_interrupted_upgrade_ends_its_shadow_and_reports_the_state_of_the_node() {
+    let (binaries, (fixture, venue)) = (Binaries::new(), Fixture::serving(plan()));
+    let node = &fixture.directory;
+    let upgrade = |duration: &str, file: &str| {
+        let options = "--probation 30m --allow-downtime --allow-idle";
+        lockstep(binary(), node, &format!("upgrade {options} --duration {duration} --binary {file}"))
+    };
+    let reached = binaries.path("reached");
+    let endless = binaries.release("endless", &format!("touch {reached}; exec sleep 3600"));
+    let command = upgrade("1h", &endless).start().expect("a process");
+    wait_until("the shadow runs", || Path::new(&reached).exists());
+    // The shadow shares the command's standard error, which is complete only when both have exited.
+    fails_on(Signal::TERM, command, 1, "upgrade: interrupted before the restart; nothing was changed");
+    let hasty = binaries.release("hasty", r#"exec $REAL shadow --json --duration 0s --allow-idle --config "$6""#);
+    refused(&mut upgrade("1h", &hasty), 1, "it ended before --duration");
+    assert_eq!(node_process(node), venue.id());
+
+    let command = upgrade("0s", &binaries.good_release()).start().expect("a process");
+    wait_until("the new binary is on probation", || {
+        let status = serde_json::from_slice::<Value>(&admin(node, &["status", "--json"]).stdout);
+        status.is_ok_and(|it| it["pid"].as_u64().is_some_and(|pid| pid != u64::from(venue.id())))
+    });
+    fails_on(Signal::INT, command, 26, "the node continues its restart");
+    assert!(good(node, &["show", "restart"]).contains("pass its probation"));
+}
+
 #[test]
 fn a_shadow_follows_a_day_roll_and_a_restart_and_says_that_the_node_has_no_feed() {
     let (fixture, venue) = Fixture::serving(continuous(plan()));
     let node = &fixture.directory;
-    let shadow = follow(node);
+    let (shadow, cut_short) = (follow(node), follow(node));
     // The node does not wait for a shadow that lags.
     signals::freeze(shadow.id()).expect("SIGSTOP");
     enter_order(&venue, node, 1);
     roll(node);
     enter_order(&venue, node, 2);
     venue.kill().expect("an exit");
+    // Regression: a shadow passed although its node had been killed midway.
+    fails_on(Signal::TERM, cut_short, 24, "not passed: the comparison ended at batch");
     let venue = fixture.start();
     enter_order(&venue, node, 3);
     signals::thaw(shadow.id()).expect("SIGCONT");

@@ -1,4 +1,4 @@
-//! Two sites, with real processes. Runs the runbooks of docs/how-to/disaster.md exactly as written.
+//! Two sites, with real processes. Runs the runbooks of docs/how-to exactly as written.
 
 use crate::admin;
 use crate::cluster::Cluster;
@@ -196,8 +196,9 @@ fn two_site_runbooks_work_as_written() {
     assert!(listed.contains(&format!("\n{lost} messages to ")), "{listed}");
     let mut lines = listed.lines();
     let halt = lines.find(|line| line.contains("strange prices"));
-    assert!(halt.expect("the operator's halt").contains("set_instrument_state"), "{listed}");
+    assert!(halt.expect("the operator's halt").contains(" halt "), "{listed}");
     assert!(listed.contains("\n1 commands from operators"), "{listed}");
+    assert!(listed.starts_with("Firm DEMO, session T"), "{listed}");
 
     let other = sites.directory((sites.leader + 1) % NODES);
     for (old, new, why) in [

@@ -13,7 +13,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-const SNAPSHOTS: &str = "[[thread]]\nidle = \"park\"\nagents = [\"snapshot\"]";
+pub const SNAPSHOTS: &str = "[[thread]]\nidle = \"park\"\nagents = [\"snapshot\"]";
 
 fn data(directory: &VenueDir) -> String {
     directory.data().to_str().expect("UTF-8").to_owned()

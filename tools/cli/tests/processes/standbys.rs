@@ -1,5 +1,6 @@
 //! Two standbys that are both promoted, with real processes.
 
+use crate::admin::good;
 use crate::cluster::Cluster;
 use crate::common::{TIMEOUT, assert_exit, assert_succeeds, binary, plan, succeed, wait_until};
 use crate::raw::{Raw, bid};
@@ -53,6 +54,7 @@ fn the_orders_of_the_standby_that_was_promoted_later_are_listed() {
     let mut client = Raw::logged_in(cluster.nodes[leader].clients, &directory, 1, 1);
     client.message(&bid(1));
     client.receive_for(b'A', 1);
+    good(&directory, &["define", "firm", "--code", "BETA"]);
     cluster.await_converged(TIMEOUT).expect("equal states");
     (0..NODES).for_each(|at| cluster.kill(at).expect("an exit"));
 
@@ -83,6 +85,11 @@ fn the_orders_of_the_standby_that_was_promoted_later_are_listed() {
     // Its session began by restating the first order.
     let total = "\n6 messages to 1 sessions are lost: 5 accepted orders";
     assert!(listed.contains(total), "{listed}");
+    assert!(listed.starts_with("Firm DEMO, session T1: 6 lost messages\n"), "{listed}");
+    assert_eq!(listed.matches(" accepted: buy 100 AAPL at 1.00, order reference ").count(), 5, "{listed}");
+    let of_firm = |code| succeed(loss(&old.data()).arg("--new").arg(new.data()).args(["--firm", code]));
+    assert!(of_firm("demo").contains(total));
+    assert!(of_firm("BETA").starts_with("Nothing is lost: no message was sent to this firm"));
     wait_until("the other one to serve", || status(new).serving);
     // The nodes of the lost site had nothing that was not on the standbys.
     let untouched = &cluster.nodes[0].directory;

@@ -61,23 +61,15 @@ pub fn run_as_written(shell: &[&str], directory: &Path, port: &str) -> String {
 /// Documented commands go stale unless a test runs them.
 #[test]
 fn every_command_of_the_tutorial_works_as_written() {
-    if Command::new("python3").arg("--version").output_in_time().is_err() {
-        eprintln!("SKIP: the tutorial's client needs python3");
-        return;
-    }
     let directory = tempfile::tempdir().expect("temporary directory");
-    let port = free_port();
-    let [client] = blocks(TUTORIAL, "python")[..] else {
-        panic!("one client is expected");
-    };
-    let client = client.replace("9001", &port);
-    std::fs::write(directory.path().join("trade.py"), client).expect("write");
-    let shell = blocks(TUTORIAL, "sh");
-    assert!(shell.len() >= 7, "only {} blocks were found", shell.len());
-    let printed = run_as_written(&shell, directory.path(), &port);
-    for expected in ["buyer: trade E", "AAPL          0.0100    1  halted", "stopped cleanly", "101.2500"] {
+    let (commands, outputs) = (blocks(TUTORIAL, "sh"), blocks(TUTORIAL, "text"));
+    assert!(commands.len() >= 7 && outputs.len() >= 2);
+    let printed = run_as_written(&commands, directory.path(), &free_port());
+    for expected in outputs.into_iter().chain(["BTC-USD is halted", "stopped cleanly"]) {
         assert!(printed.contains(expected), "no {expected:?} in\n{printed}");
     }
+    let day_order = printed.matches("249000.00").count();
+    assert_eq!(day_order, 1, "the day order is listed after the roll:\n{printed}");
     let hashes: Vec<_> = printed.split(|c: char| !c.is_ascii_hexdigit()).filter(|word| word.len() == 64).collect();
     assert!(
         hashes.len() >= 2 && hashes.iter().all(|hash| *hash == hashes[0]),

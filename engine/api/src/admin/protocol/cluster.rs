@@ -309,6 +309,12 @@ pub struct ClusterView {
     /// The damaged files of the responding node, with what is missing from each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub damage: Vec<String>,
+    /// The gateways that are connected to the responding node. Absent in release 0.1.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gateways: Option<u64>,
+    /// The responding node's continuous backup. Absent in release 0.1.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<super::BackupView>,
 }
 
 impl ClusterView {

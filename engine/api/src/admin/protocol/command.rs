@@ -283,11 +283,15 @@ commands! {
 
     /// The subcommands of `lockstep cluster`.
     ClusterCommand {
-        /// Show the leader, and each node's health and replication lag; the leader has the most complete view.
+        /// Show the leader, and each node's health and replication lag, the gateways and the backup.
         ///
         /// A standalone node responds with `not_found`.
         #[command(name = "status")]
         ShowCluster -> ClusterView, VIEW;
+
+        /// The cluster as seen by the leader, which alone has the replication lag and health of all nodes.
+        #[command(skip)]
+        ShowLeaderView -> ClusterView, Attributes { is_forwarded: true, ..VIEW };
 
         /// Transfer leadership, for example before maintenance.
         ///

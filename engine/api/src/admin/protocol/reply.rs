@@ -184,6 +184,9 @@ pub struct Applied {
     /// exponent of that instrument.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scale: Option<Vec<i8>>,
+    /// For `kill`, `mass_cancel` and `close_day`: how many orders the record cancelled. Absent in the reply to a repeated command.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub orders_canceled: Option<u64>,
     /// The record's bytes in hexadecimal (journal-format.md).
     pub record: String,
 }

@@ -186,6 +186,7 @@ fn a_long_response_lists_its_failures_and_counts_every_record() {
         reason: None,
         symbol: None,
         scale: None,
+        orders_canceled: None,
         record: String::new(),
     };
     let whole = CommandResult { records: (1..=3_000).map(record).collect(), ..CommandResult::default() };

@@ -65,6 +65,19 @@ pub struct StatusView {
     /// Absent if this node publishes no market data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feed: Option<FeedView>,
+    /// This node's continuous backup. Absent in release 0.1.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<BackupView>,
+}
+
+/// The state of a node's continuous backup.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+pub struct BackupView {
+    /// The sequence of its last record. Absent if the node has no continuous backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sequence: Option<u64>,
+    /// The records that the node has applied after `sequence`. It grows without limit while the backup is stalled.
+    pub lag_records: u64,
 }
 
 impl StatusView {

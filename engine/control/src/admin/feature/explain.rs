@@ -8,7 +8,9 @@ use crate::admin::members;
 use lockstep_api::admin::protocol::{Applied, Command, FeatureTime, PendingAction, PendingChange, RecordOutcome};
 use lockstep_api::config::DayConfig;
 use lockstep_api::day::clock_text;
-use lockstep_core::{CONFIRMATION_TIME, Feature, FeatureState, GUARD_FIRMS_MAX, Guards, Planned, PreviousValue, Since};
+use lockstep_core::{
+    CONFIRMATION_TIME, Feature, FeatureState, GUARD_FIRMS_MAX, Guards, Planned, PreviousValue, REGISTRY, Since,
+};
 use lockstep_record::event::Refusal;
 use lockstep_runtime::notation::feature_value;
 
@@ -184,6 +186,7 @@ impl Explainer<'_> {
             (Refusal::FeatureNeeds, _) => {
                 format!("{name} needs {needed}: activate that first, or schedule it for the same time")
             }
+            (Refusal::FeatureNeeded, _) => dependent_remedy(feature, current).unwrap_or_else(|| general.to_owned()),
             (Refusal::FeatureScope, _) if symbol.is_some() && !feature.per_instrument => {
                 format!("{name} applies to the whole venue: omit `--symbol`")
             }
@@ -219,6 +222,9 @@ impl Explainer<'_> {
                     command_of(replaced)
                 ));
             }
+            if let Some(wanted) = pending.feature.as_ref().filter(|wanted| wanted.name == "order_rule") {
+                lines.extend(wanted.value.parse::<u32>().into_iter().flat_map(|to| lost_rule_state(before, to)));
+            }
             return lines;
         }
         let Some((feature, symbol)) = target(command) else {
@@ -250,6 +256,11 @@ impl Explainer<'_> {
                 lines.push(format!("{name} is {new}, as without the feature; it was {old}"));
             }
             _ => lines.push(format!("{name} is {new}; it was {old}")),
+        }
+        if feature.name == "order_rule" {
+            let planned = is.planned.filter(|_| was.planned != is.planned);
+            let to = planned.map_or(after.features.order_rule, |planned| planned.value.unwrap_or(0) as u32);
+            lines.extend(lost_rule_state(before, to));
         }
         let own = after.overrides(feature);
         if symbol.is_none() && !own.is_empty() {
@@ -294,6 +305,41 @@ impl Explainer<'_> {
         }
         lines
     }
+}
+
+/// Names an active feature that needs this one, and the command that deactivates it.
+fn dependent_remedy(feature: &Feature, current: &FeatureSnapshot) -> Option<String> {
+    REGISTRY.iter().filter(|other| other.needs == feature.number).find_map(|other| {
+        let scope = match current.state(other).active {
+            Some(_) => String::new(),
+            None => format!(" --symbol {}", current.overrides(other).first()?.symbol),
+        };
+        let (name, other) = (feature.name, other.name);
+        Some(format!(
+            "{other} is active, and needs {name}: first run `lockstep feature revert {other}{scope} --default`"
+        ))
+    })
+}
+
+/// Describes the state that is lost when rule `to` replaces the rule in force. 0 is no rule.
+fn lost_rule_state(current: &FeatureSnapshot, to: u32) -> Vec<String> {
+    let from = current.features.order_rule;
+    let upgrades = |new, old| current.rule(new).is_some_and(|rule| rule.upgrades == Some(old));
+    let has_state = |number| current.rule(number).is_some_and(|rule| rule.has_state);
+    let mut lines = Vec::new();
+    if from == to || upgrades(from, to) || upgrades(to, from) {
+        return lines;
+    }
+    if to < from && has_state(to) {
+        lines.push(format!(
+            "the state of rule {to} is reset to its initial values, because rule {from} has no `upgrades {to}`"
+        ));
+    }
+    if has_state(from) {
+        let why = if to > from { format!(", because rule {to} has no `upgrades {from}`") } else { String::new() };
+        lines.push(format!("the state of rule {from} is discarded{why}; no revert or guard restores it"));
+    }
+    lines
 }
 
 /// The value that a guard would restore, unless the rest of the reply makes it clear.

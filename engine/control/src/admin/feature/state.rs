@@ -26,11 +26,21 @@ struct Override {
     needed: Option<Refusal>,
 }
 
+/// What decides whether a swap keeps the state of a stored rule.
+#[derive(Clone, Copy)]
+pub(super) struct RuleSummary {
+    number: u32,
+    pub upgrades: Option<u32>,
+    pub has_state: bool,
+}
+
 /// A copy of all feature state.
 pub(in crate::admin) struct FeatureSnapshot {
     pub features: Features,
-    states: [FeatureState; REGISTRY.len()],
+    /// On the heap: inline, the copies in nested futures overflow the stack of a debug build.
+    states: Vec<FeatureState>,
     own: Vec<Override>,
+    rules: Vec<RuleSummary>,
     pub members: Vec<Member>,
     pub needs_confirmation: bool,
     pub pending: Option<PendingChange>,
@@ -46,16 +56,22 @@ impl FeatureSnapshot {
             earlier: own.earlier,
             needed: machine.check_without_override(own).err(),
         });
+        let rules = machine.rules().iter().map(|stored| RuleSummary {
+            number: stored.number,
+            upgrades: stored.rule.upgrades(),
+            has_state: stored.rule.schema().fields().next().is_some(),
+        });
         Self {
             features: machine.features(),
-            states: REGISTRY.each_ref().map(|feature| {
+            states: Vec::from_iter(REGISTRY.iter().map(|feature| {
                 let mut state = machine.feature_state(feature);
                 if let Some(active) = &mut state.active {
                     active.guards = active.guards.in_force(machine.last_timestamp());
                 }
                 state
-            }),
+            })),
             own: own.collect(),
+            rules: rules.collect(),
             members: machine.members().to_vec(),
             needs_confirmation: machine.needs_confirmation(),
             pending: machine.pending_change().and_then(|pending| view_of(machine, pending)),
@@ -74,6 +90,10 @@ impl FeatureSnapshot {
     pub fn state(&self, feature: &Feature) -> &FeatureState {
         // The registry is ordered by number, starting at 1.
         &self.states[feature.number as usize - 1]
+    }
+
+    pub(super) fn rule(&self, number: u32) -> Option<RuleSummary> {
+        self.rules.iter().copied().find(|rule| rule.number == number)
     }
 
     pub fn is_final(&self, feature: &Feature) -> bool {

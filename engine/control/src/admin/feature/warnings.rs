@@ -4,6 +4,7 @@ use crate::admin::views;
 use lockstep_core::inspect::InstrumentView;
 use lockstep_core::{Feature, FeatureLimits, Guard, StateMachine};
 use lockstep_record::InstrumentId;
+use lockstep_rule::RejectCode;
 use lockstep_runtime::notation::{Decimal, feature_value};
 
 /// A price limit that leaves fewer ticks than this suggests a misplaced decimal point.
@@ -75,6 +76,8 @@ pub(super) fn of_guard(machine: &StateMachine, feature: &Feature, value: u64, gu
     let why = if !feature.can_cause(guard.counts, before, value) {
         let [before, value] = [before, value].map(|value| feature_value(feature, value));
         format!("changing {} from {before} to {value} causes none", feature.name)
+    } else if let Some(why) = missing_reject(machine, feature, value, guard) {
+        why
     } else if firms < guard.firms.into() {
         let required = guard.firms;
         format!("it requires {required} firms, and the venue has {firms}; lower the number with `,firms=N`")
@@ -83,4 +86,16 @@ pub(super) fn of_guard(machine: &StateMachine, feature: &Feature, value: u64, gu
     };
     let what = views::lower(guard.counts).replace('_', "-");
     Some(format!("warning: the guard on {what} is never exceeded: {why}"))
+}
+
+/// Why the rule that a value of `order_rule` names gives no reject that the guard counts.
+fn missing_reject(machine: &StateMachine, feature: &Feature, value: u64, guard: &Guard) -> Option<String> {
+    let stored = machine.rules().iter().find(|it| feature.name == "order_rule" && u64::from(it.number) == value)?;
+    let codes = Vec::from_iter(RejectCode::ALL.into_iter().filter(|code| stored.rule.can_reject(*code)));
+    if codes.is_empty() {
+        return Some(format!("rule {value} has no `reject` statement"));
+    }
+    let is_counted = guard.reason == 0 || codes.iter().any(|code| *code as u16 == guard.reason);
+    let codes = Vec::from_iter(codes.iter().map(|code| format!("{:#04x} ({})", *code as u8, code.name()))).join(", ");
+    (!is_counted).then(|| format!("rule {value} never rejects with {:#04x}, only with {codes}", guard.reason))
 }

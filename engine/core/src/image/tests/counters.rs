@@ -1,4 +1,4 @@
-//! Counters at their limits, which no test can reach by counting (docs/how-to/continuous-trading.md).
+//! Counters at their limits, which no test can reach by counting (docs/reference/limits.md).
 
 use super::*;
 

@@ -318,10 +318,7 @@ impl<S: Storage> RepairWorker<S> {
         }
         let damaged = self.damaged.entry(file).or_default();
         let again_in_seconds = damaged.backoff.on_failure(now_ns);
-        tracing::error!(
-            again_in_seconds,
-            "repair: cannot restore {file}: {why}. See docs/how-to/operations.md, \"Damaged files\""
-        );
+        tracing::error!(again_in_seconds, "repair: cannot restore {file}: {why}. See docs/how-to/damaged-node.md");
         damaged.failure = why;
         self.publish();
     }
@@ -351,7 +348,7 @@ impl<S: Storage> RepairWorker<S> {
             repairs.advance_log_version();
         }
         let warning = format_args!(
-            "cluster: a node needs the log after batch {index}, but this leader cannot get {name}: {why}. See docs/how-to/cluster.md, \"A node \
+            "cluster: a node needs the log after batch {index}, but this leader cannot get {name}: {why}. See docs/reference/cluster.md, \"A node \
              cannot catch up\""
         );
         self.warnings.warn(now_ns, warning);

@@ -7,7 +7,7 @@ use crate::admin::{ClientOptions, print, table, with_verification_hint};
 use crate::output::print_error;
 use lockstep_api::admin::protocol::{
     Command, CommandResult, ConfirmFeature, FeatureChecked, FeatureOperators, FeatureOrders, FeatureValue,
-    PendingAction, PendingChange, RecordOutcome, Reply, RevertFeature, ShowFeatureOrders, UnexpectedReply,
+    PendingAction, PendingChange, RecordOutcome, Reply, RevertFeature, RuleView, ShowFeatureOrders, UnexpectedReply,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::escaped;
@@ -98,7 +98,7 @@ pub fn revert(options: &ClientOptions, wanted: RevertFeature, node: &mut NodeCon
 
 /// Shows another operator's pending request, and confirms exactly that one. `name` is the feature,
 /// or `operators`. `record` identifies a request that the operator has already reviewed; without
-/// it, the command prompts.
+/// it or `--yes`, the command prompts, and fails if there is no terminal.
 pub fn confirm(
     options: &ClientOptions,
     ConfirmFeature { name, record }: ConfirmFeature,
@@ -110,15 +110,23 @@ pub fn confirm(
     // If no matching request is pending, the node's refusal reports that.
     let request = waiting.pending.as_ref().filter(is_this);
     if let Some(request) = request {
-        print_error(format_args!("requested: {}", table::feature::pending_change(request)));
+        print_error(table::feature::request(request));
+        if let Some(wanted) = request.feature.as_ref().filter(|wanted| wanted.name == "order_rule") {
+            let rules: Vec<RuleView> = query_first(node, Command::ShowRules)?;
+            if let Some(rule) = rules.iter().find(|rule| rule.number.to_string() == wanted.value) {
+                print_error(table::rule::source(rule).trim_end());
+            }
+        }
         if let (PendingAction::Finalise, Some(name), false) = (request.action, &name, options.yes) {
             let preview = describe_finalise(name, node)?;
             node.disconnect();
             confirm_effect(&preview)?;
-        } else if record.is_none() && !options.yes && is_terminal() {
+        } else if record.is_none() && !options.yes {
             node.disconnect();
-            if !is_yes(&prompt("Confirm this? [y/N] ")) {
-                return Err(Fatal::new(ExitCode::Usage, "nothing was confirmed"));
+            if !(is_terminal() && is_yes(&prompt("Confirm this? [y/N] "))) {
+                let what =
+                    format!("nothing was confirmed; answer y on a terminal, or add `--record {}`", request.record);
+                return Err(Fatal::new(ExitCode::Usage, what));
             }
         }
     }

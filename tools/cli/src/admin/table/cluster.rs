@@ -2,25 +2,55 @@
 
 use super::site;
 use lockstep_api::admin::protocol::{
-    ClusterPolicy, ClusterView, DigestView, MemberView, NodeRole, StatusView, SyncProgress,
+    BackupView, ClusterPolicy, ClusterView, DigestView, MemberView, NodeRole, StatusView, SyncProgress,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::Table;
 use lockstep_runtime::notation::utc::Utc;
 
-pub fn status(view: &ClusterView) -> String {
+/// `leader_view` is the leader's report to another node. It has the lag and health of all nodes.
+pub fn status(view: &ClusterView, leader_view: Option<&ClusterView>) -> String {
+    let fullest = leader_view.unwrap_or(view);
     let names = ["node", "role", "version", "last", "stored", "lag", "contact", "state", "if it fails"];
     let mut table = Table::new(names).align_numbers();
-    table.extend(view.members.iter().map(|member| row(view, member)));
-    format!(
-        "{}{table}{}{}{}{}{}",
+    table.extend(fullest.members.iter().map(|member| row(fullest, member)));
+    [
         headline(view),
+        leader_view.into_iter().chain([view]).map(services).collect(),
+        table.to_string(),
         keys(view),
-        gateway_keys(view),
+        gateway_keys(fullest),
         repairs(view),
-        site::lines(view),
-        hint(view)
-    )
+        site::lines(view, fullest),
+        partitions(view, fullest),
+        hint(fullest),
+    ]
+    .concat()
+}
+
+/// The gateways and the backup of the node that reported `view`. Each node has its own.
+fn services(view: &ClusterView) -> String {
+    let node = view.node;
+    let gateways = view.gateways.map(|count| format!("gateways connected to node {node}: {count}\n"));
+    let backup = view.backup.map(|state| format!("continuous backup on node {node}: {}\n", backup(state)));
+    gateways.into_iter().chain(backup).collect()
+}
+
+pub fn backup(view: BackupView) -> String {
+    match view.sequence {
+        Some(sequence) => format!("up to record {sequence}, lag {} records", view.lag_records),
+        None => "none (archive.continuous)".to_owned(),
+    }
+}
+
+/// The peers that the leader reaches and the responding node does not. The leader's table does not show that.
+fn partitions(view: &ClusterView, fullest: &ClusterView) -> String {
+    let unreached = view.members.iter().filter(|member| !member.connected && reaches(fullest, member.node));
+    let lines = unreached.map(|member| {
+        let why = member.error.as_deref().unwrap_or("check the network between them");
+        format!("NODE {} CANNOT REACH NODE {}, although the leader can: {why}.\n", view.node, member.node)
+    });
+    lines.collect()
 }
 
 /// The files that nodes have repaired, and those that the responding node has yet to repair.
@@ -104,7 +134,7 @@ fn gateway_keys(view: &ClusterView) -> String {
     lines.collect()
 }
 
-fn reaches(view: &ClusterView, node: u64) -> bool {
+pub fn reaches(view: &ClusterView, node: u64) -> bool {
     let mut members = view.members.iter();
     members.any(|member| member.node == node && member.connected)
 }
@@ -190,7 +220,7 @@ pub fn check_digests(view: &ClusterView) -> Result<(), Fatal> {
     let members = view.members.iter();
     let mut digests = members.flat_map(|member| member.digest.iter().chain(&member.stream_checksum));
     if digests.any(|digest| digest.diverged_index.is_some()) {
-        let what = "cluster: the nodes' states or streams have diverged; see docs/how-to/cluster.md";
+        let what = "cluster: the nodes' states or streams have diverged; see docs/reference/cluster.md";
         return Err(Fatal::new(ExitCode::CheckFailed, what));
     }
     Ok(())
@@ -327,17 +357,17 @@ fn hint(view: &ClusterView) -> String {
     match view.leader {
         Some(leader) if leader != view.node => {
             hints.push(format!(
-                "For replication lag and health, run this command on the leader, node {leader}."
+                "The leader, node {leader}, has not reported replication lag and health: run this command there."
             ));
         }
         Some(_) => {}
         // A promotion would be refused.
         None if site::reaches_quorum(view) => hints.push(
-            "Each node's event log shows why there is no leader; see \"Alarms\" in docs/how-to/cluster.md.".to_owned(),
+            "Each node's event log shows why there is no leader; see \"Alarms\" in docs/reference/cluster.md.".to_owned(),
         ),
         None => hints.push(
             "Only if a majority of the voters is permanently lost, run `lockstep cluster promote --force` on the node with the most records; \
-             whatever only the lost nodes have acknowledged is then lost (docs/how-to/disaster.md). Each node's event log shows why there is no leader; see \"Alarms\" in docs/how-to/cluster.md."
+             whatever only the lost nodes have acknowledged is then lost (docs/how-to/disaster.md). Each node's event log shows why there is no leader; see \"Alarms\" in docs/reference/cluster.md."
                 .to_owned(),
         ),
     }
@@ -401,8 +431,10 @@ mod tests {
             members: vec![member(1, false), member(2, false), dead],
             damage: Vec::new(),
             fenced: Vec::new(),
+            gateways: None,
+            backup: None,
         };
-        let text = status(&view);
+        let text = status(&view, None);
         let lines: Vec<_> = text.lines().collect();
         assert_eq!(lines[0], "node 1 is the leader in term 7");
         assert!(lines[1].ends_with("on disk on 2 of 3 nodes"), "{text}");
@@ -416,7 +448,7 @@ mod tests {
         let mut replacing = view.clone();
         replacing.members.push(member(4, true));
         replacing.members[3].voter = false;
-        let text = status(&replacing);
+        let text = status(&replacing, None);
         assert!(text.contains("cluster replace 3 --by 4`"), "{text}");
 
         let mut keyed = view.clone();
@@ -434,7 +466,7 @@ mod tests {
         lacking.members[1].problems = vec!["lacks gateway key 0a".to_owned()];
         for is_standby in [false, true] {
             lacking.members[1].standby = is_standby;
-            let text = status(&lacking);
+            let text = status(&lacking, None);
             assert_eq!(text.matches(MemberView::GATEWAY_KEY_REMEDY).count(), 1, "{text}");
         }
 
@@ -447,14 +479,14 @@ mod tests {
         let mut on_standby = with_standby.clone();
         (on_standby.node, on_standby.role) = (2, NodeRole::Learner);
         assert!(headline(&on_standby).contains("this is node 2, standby\n"));
-        let text = status(&with_standby);
+        let text = status(&with_standby, None);
         assert!(text.contains("7 records of the last 4 ms would be lost"), "{text}");
         let standby = &mut with_standby.members[1];
         standby.lag_ms = Some(60_000);
         standby.version = Some("0.0.9".to_owned());
         standby.problems = vec!["disk stalled".to_owned()];
         with_standby.switch_refused = Some("it is Sunday".to_owned());
-        let text = status(&with_standby);
+        let text = status(&with_standby, None);
         for problem in ["disk stalled", "release 0.0.9", "lag is 60000 ms"] {
             let begin = "STANDBY 2 IS NOT READY FOR FAILOVER";
             let mut warnings = text.lines().filter(|line| line.starts_with(begin));
@@ -463,7 +495,7 @@ mod tests {
         assert!(text.contains("REFUSED NOW: it is Sunday"), "{text}");
 
         with_standby.members[1].connected = false;
-        let text = status(&with_standby);
+        let text = status(&with_standby, None);
         assert!(text.contains("`lockstep cluster replace 2`"), "{text}");
 
         // Regression: a lost site regained power and resumed trading. The status had not shown that
@@ -478,7 +510,7 @@ mod tests {
         let address = Some("10.0.0.1:9100");
         promoted.fenced =
             vec![fenced_node(7, address, false), fenced_node(8, None, false), fenced_node(9, address, true)];
-        let text = status(&promoted);
+        let text = status(&promoted, None);
         for line in [
             "NODE 7 IS FENCED BUT NOT YET NOTIFIED: 10.0.0.1:9100 does not respond",
             "NODE 8 IS FENCED BUT NOT YET NOTIFIED: its address is unknown",
@@ -490,13 +522,13 @@ mod tests {
         // Regression: a node that reached a follower but not the leader reported "NO LEADER".
         let mut partitioned = view.clone();
         (partitioned.node, partitioned.leader) = (2, Some(3));
-        let text = status(&partitioned);
+        let text = status(&partitioned, None);
         assert!(text.starts_with("node 3 is the leader according to peers; NODE 2 CANNOT REACH IT"), "{text}");
 
         // Regression: without a leader, the command exited with 0 and gave no hint.
         partitioned.leader = None;
         partitioned.members[2].error = None;
-        let text = status(&partitioned);
+        let text = status(&partitioned, None);
         assert!(text.starts_with("NO LEADER"), "{text}");
         assert!(text.contains("Alarms"), "{text}");
         assert!(check_leader(&partitioned).is_err());
@@ -504,7 +536,7 @@ mod tests {
         // Two of three nodes are connected, and still there is no leader.
         assert!(!text.contains("is restricted"), "{text}");
         partitioned.members[0].problems = vec![MemberView::TRUNCATED_TAIL.to_owned()];
-        let text = status(&partitioned);
+        let text = status(&partitioned, None);
         for part in [
             "Node 1 is restricted: it truncated its log tail",
             "If one never returns, run `lockstep cluster recover --accept-loss",
@@ -516,10 +548,42 @@ mod tests {
         assert!(!text.contains("promote"), "{text}");
         partitioned.members[0].connected = false;
         partitioned.members[1].problems = vec![MemberView::DATA_LOSS.to_owned()];
-        let text = status(&partitioned);
+        let text = status(&partitioned, None);
         assert!(text.contains("Node 2 is restricted"), "{text}");
         assert!(text.contains("cluster promote --force"), "{text}");
         assert!(!text.contains("recover"), "{text}");
+    }
+
+    /// Regression: on a follower the table had dashes and sent the operator to the leader, and no node showed gateways or the backup.
+    #[test]
+    fn standby_shows_the_leaders_view_and_its_own_faults() {
+        let view = |node: u64, backup: serde_json::Value| -> ClusterView {
+            let mut members = [1, 2, 3].map(|node| member(node, true));
+            (members[2].voter, members[2].standby, members[2].lag_records) = (false, true, Some(0));
+            let view = serde_json::json!({
+                "node": node, "role": "learner", "term": 1, "leader": 1, "policy": "durable", "committed": 1, "applied": 1,
+                "members": members, "gateways": 2, "backup": backup,
+            });
+            serde_json::from_value(view).unwrap()
+        };
+        let mut leader = view(1, serde_json::json!({ "lag_records": 0 }));
+        leader.members[1].problems = vec![MemberView::DISK_STALLED.to_owned()];
+        let mut standby = view(3, serde_json::json!({ "sequence": 40, "lag_records": 2 }));
+        standby.members[1].connected = false;
+        let text = status(&standby, Some(&leader));
+        for part in [
+            "this is node 3, standby",
+            "gateways connected to node 1: 2",
+            "continuous backup on node 1: none",
+            "continuous backup on node 3: up to record 40, lag 2 records",
+            "disk stalled",
+            "If the leader's site were lost now and standby 3 were promoted: nothing would be lost",
+            "NODE 3 CANNOT REACH NODE 2",
+        ] {
+            assert!(text.contains(part), "{part}: {text}");
+        }
+        assert!(!text.contains("run this command"), "{text}");
+        assert!(status(&standby, None).contains("node 1, has not reported"));
     }
 
     /// Regression: a node with the wrong key advised fixing and restarting each of its healthy
@@ -547,8 +611,10 @@ mod tests {
             members,
             damage: Vec::new(),
             fenced: Vec::new(),
+            gateways: None,
+            backup: None,
         };
-        let text = status(&view);
+        let text = status(&view, None);
         assert!(text.contains("fix node 6"), "{text}");
         assert!(!text.contains("restart it"), "keys are reloaded: {text}");
         assert!(!text.contains("Node 1:"), "{text}");
@@ -556,12 +622,12 @@ mod tests {
         // One peer is down, so either the responding node or the remaining peer may be
         // misconfigured.
         view.members[0].error = None;
-        let text = status(&view);
+        let text = status(&view, None);
         assert!(text.contains("between node 6 and node 2 fails"), "{text}");
 
         // A node with a connection belongs to the cluster.
         view.members[0].connected = true;
-        let text = status(&view);
+        let text = status(&view, None);
         assert!(text.contains("Node 2: fix the error above"), "{text}");
     }
 }

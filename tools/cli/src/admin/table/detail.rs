@@ -100,7 +100,7 @@ fn protections(protections: &[ProtectionView]) -> String {
 }
 
 /// The fields that are set, with their keys as labels.
-fn labelled(fields: &impl Serialize) -> Vec<(String, String)> {
+pub fn labelled(fields: &impl Serialize) -> Vec<(String, String)> {
     let label = |(key, value): (String, String)| (key.replace('_', " "), value);
     entries(fields).into_iter().map(label).collect()
 }

@@ -123,6 +123,20 @@ pub fn pending_change(change: &PendingChange) -> String {
     format!("{what} by {by}, until {until}, record {}", change.record)
 }
 
+/// Describes a pending change to the operator who is about to confirm it.
+pub fn request(change: &PendingChange) -> String {
+    let what = change.feature.as_ref().map_or("return to a single operator".to_owned(), |feature| {
+        let (name, value) = (escaped(&feature.name), wanted(feature));
+        match change.action {
+            PendingAction::Finalise => format!("finalise {name} at {value}"),
+            PendingAction::Revert => format!("revert {name} to {value}"),
+            _ => format!("set {name} to {value}"),
+        }
+    });
+    let (by, until) = (escaped(&change.by), Utc(change.until));
+    format!("{by} has requested to {what}\nthe request is record {}, and expires at {until}", change.record)
+}
+
 /// Formats an activation, without the feature's name.
 fn wanted(feature: &FeatureValue) -> String {
     let mut text = escaped(&feature.value).into_owned();

@@ -2,19 +2,15 @@
 
 mod bypass;
 pub mod cluster;
-mod detail;
+pub mod detail;
 pub mod feature;
 pub mod rule;
 pub mod site;
 
-use crate::journal::{fields, readable};
 use lockstep_api::admin::protocol::{
-    Applied, BookView, CapacityView, CommandResult, CounterView, DayView, FeedState, FeedView, FirmView,
-    InstrumentView, LevelView, OrderView, RecordOutcome, Reply, RestartState, RestartView, SessionView, StatusView,
-    TransferView,
+    BookView, CapacityView, CommandResult, CounterView, DayView, FeedState, FeedView, FirmView, InstrumentView,
+    LevelView, OrderView, RecordOutcome, Reply, RestartState, RestartView, SessionView, StatusView, TransferView,
 };
-use lockstep_record::command::SetInstrumentState;
-use lockstep_record::{Record, Scale};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::Table;
 use lockstep_runtime::notation::utc::Utc;
@@ -32,7 +28,6 @@ fn optional(value: Option<Decimal>) -> String {
 /// Formats a reply. One without a text form here is shown as indented JSON.
 pub fn render(reply: &Reply) -> String {
     match reply {
-        Reply::Records(result) => command_result(result),
         Reply::Status(view) => status(view),
         Reply::Day(view) => day(view),
         Reply::Capacity(view) => capacity(view),
@@ -48,10 +43,14 @@ pub fn render(reply: &Reply) -> String {
         Reply::Positions(list) => detail::positions(list),
         Reply::Statistics(list) => detail::statistics(list),
         Reply::Trade(view) => super::confirm::trade_text(view) + "\n",
-        Reply::RestartStatus(status) => pairs(&[
-            ("ready", yes(status.ready)),
-            ("last restart", status.last.as_ref().map_or("none".to_owned(), restart)),
-        ]),
+        Reply::RestartStatus(status) => {
+            let mut rows = vec![("ready", yes(status.ready))];
+            rows.push(("last restart", status.last.as_ref().map_or("none".to_owned(), past_restart)));
+            let requested =
+                |it: &RestartView| format!("{} by {}", Utc(it.id.saturating_mul(1_000_000)), escaped(&it.by));
+            rows.extend(status.last.as_ref().map(|it| ("requested", requested(it))));
+            pairs(&rows)
+        }
         Reply::Bypass(view) => bypass::status(view),
         Reply::Transfer(TransferView { from, to, .. }) if from == to => {
             format!("node {to} is already the leader; nothing was changed\n")
@@ -72,7 +71,12 @@ pub fn restart(restart: &RestartView) -> String {
     let binary = escaped(&restart.binary);
     match restart.state {
         RestartState::Checking => format!("checking {binary}"),
-        RestartState::Starting => format!("stopping {previous} and starting {binary}, {new}"),
+        RestartState::Starting if restart.reason.is_some() => {
+            format!("the restart with {binary} was interrupted, and the node is rejoining")
+        }
+        RestartState::Starting => {
+            format!("replacing {previous} with {binary}, {new}, which must rejoin and pass its probation")
+        }
         RestartState::RollingBack => {
             format!("{binary} failed to start: {reason}; starting {previous} again")
         }
@@ -88,6 +92,22 @@ pub fn restart(restart: &RestartView) -> String {
             "the node was stopped or killed during its restart with {binary}, and runs the binary with which it was started since"
         ),
     }
+}
+
+/// Like [`restart`], but an outcome does not claim what runs now: the service may have started another binary since.
+fn past_restart(last: &RestartView) -> String {
+    let (binary, reason) = (escaped(&last.binary), last.reason.as_deref().unwrap_or("unknown"));
+    let outcome = match last.state {
+        RestartState::Checking | RestartState::Starting | RestartState::RollingBack => return restart(last),
+        RestartState::Checked => return format!("a dry run with {binary} passed"),
+        RestartState::Refused => return format!("refused: {reason}"),
+        RestartState::Done => {
+            format!("completed with {binary}, {}", escaped(last.version.as_deref().unwrap_or("unknown")))
+        }
+        RestartState::RolledBack => format!("rolled back: {binary} failed to start: {reason}"),
+        RestartState::Interrupted => format!("the node was stopped or killed during its restart with {binary}"),
+    };
+    outcome + ". `lockstep feature nodes` shows which binary runs now"
 }
 
 /// A table of names and values.
@@ -121,6 +141,7 @@ fn status(s: &StatusView) -> String {
         ("order entry", entry_line(s)),
         ("feed", s.feed.as_ref().map_or("off".to_owned(), feed_line)),
         ("disk", disk_line(s)),
+        ("backup", s.backup.map_or("not reported by this release".to_owned(), cluster::backup)),
         ("grace", detail::period(s.grace_ns)),
         ("clock", clock_line(s.clock_ahead_ns)),
         ("without effect", format!("{} stale, {} refused, {} silent", s.stale, s.refused, s.silent)),
@@ -389,43 +410,6 @@ fn orders(orders: &[OrderView]) -> String {
     table.to_string()
 }
 
-/// The names of trading states by their letter in a record.
-const STATES: &[(u8, &str)] = &[(b'T', "trading"), (b'H', "halted"), (b'C', "closed")];
-
-fn record_fields(applied: &Applied) -> String {
-    let Ok(bytes) = hex::decode(&applied.record) else {
-        return String::new();
-    };
-    // The parser needs memory aligned to 8 bytes.
-    let mut buffer = vec![0u8; bytes.len() + 8];
-    let at = buffer.as_ptr().align_offset(8);
-    let aligned = &mut buffer[at..at + bytes.len()];
-    aligned.copy_from_slice(&bytes);
-    let Ok((record, _)) = Record::parse(aligned) else {
-        return String::new();
-    };
-    if let Some(set) = record.body::<SetInstrumentState>()
-        && let Some(symbol) = &applied.symbol
-        && let Some(state) = STATES.iter().find(|(letter, _)| *letter == set.state)
-    {
-        return format!("{} {}", escaped(symbol), state.1);
-    }
-    let scale = match applied.scale.as_deref() {
-        Some(&[decimals, exponent]) => Scale::new(decimals.cast_unsigned(), exponent),
-        _ => readable::own_scale(&record),
-    };
-    let mut words: Vec<String> = fields::body(&record)
-        .unwrap_or_default()
-        .iter()
-        .map(|(name, value)| readable::field(name, value, scale))
-        .collect();
-    words.extend(record.parts().map(|part| {
-        let value = fields::part_value(&part);
-        format!("+{}", readable::field(&fields::part_name(part.tag), &value, scale))
-    }));
-    words.join(" ")
-}
-
 pub fn outcome(result: RecordOutcome) -> &'static str {
     match result {
         RecordOutcome::Applied => "applied",
@@ -433,37 +417,6 @@ pub fn outcome(result: RecordOutcome) -> &'static str {
         RecordOutcome::Reverted => "reverted",
         RecordOutcome::Unknown => "unknown",
     }
-}
-
-/// The results of a command's records, one line each.
-pub fn command_result(command_result: &CommandResult) -> String {
-    let mut text = String::new();
-    for record in &command_result.records {
-        let position = match record.sequence {
-            0 => String::new(),
-            sequence => format!(" at sequence {sequence}"),
-        };
-        let why = record.reason.as_deref();
-        let why = why.map_or_else(String::new, |why| format!(": {}", escaped(why)));
-        let (outcome, fields) = (outcome(record.outcome), record_fields(record));
-        text += &format!("{outcome}{position}{why}  {} {fields}\n", record.kind);
-    }
-    for (result, count) in &command_result.more_records {
-        let outcome = outcome(*result);
-        text += &format!("{outcome}: {count} more records, which are not listed\n");
-    }
-    match command_result.closes_at {
-        None if command_result.records.is_empty() => {
-            text += "no changes\n";
-        }
-        None => {}
-        Some(0) => text += "the day stays open until an operator closes it, or until its end\n",
-        Some(at) => text += &format!("the day closes at {}\n", Utc(at)),
-    }
-    for note in &command_result.notes {
-        text += &format!("{}\n", escaped(note));
-    }
-    text
 }
 
 /// Returns an error with exit code 1 unless every record was applied.

@@ -20,8 +20,7 @@ pub fn show(rules: &[RuleView], number: Option<u32>, state: &[RuleStateView]) ->
     let Some(rule) = rules.iter().find(is_wanted) else {
         return format!("{list}\nno rule is in force\n");
     };
-    let mut text = format!("{list}\nsource of rule {}:\n", rule.number);
-    text.extend(printable(rule.source.as_bytes()).lines().map(|line| format!("    {line}\n")));
+    let mut text = format!("{list}\n{}", source(rule));
     // The rule may have been swapped between the two queries.
     let state: Vec<_> = state.iter().filter(|instrument| instrument.rule == rule.number).collect();
     if !state.is_empty() && !rule.fields.is_empty() {
@@ -32,6 +31,13 @@ pub fn show(rules: &[RuleView], number: Option<u32>, state: &[RuleStateView]) ->
         }
         text += &format!("\n{values}");
     }
+    text
+}
+
+/// A rule's source, indented under a heading.
+pub fn source(rule: &RuleView) -> String {
+    let mut text = format!("source of rule {}:\n", rule.number);
+    text.extend(printable(rule.source.as_bytes()).lines().map(|line| format!("    {line}\n")));
     text
 }
 

@@ -14,26 +14,26 @@ pub struct FailoverBlocker {
     pub remedy: &'static str,
 }
 
-/// A line for each standby, or the promotion preview of the responding node.
-pub fn lines(view: &ClusterView) -> String {
-    let standbys = view.members.iter().filter(|member| member.standby);
-    let is_leader = view.leader == Some(view.node);
+/// A line for each standby if `fullest` is the leader's view, and the promotion preview of the responding node.
+pub fn lines(view: &ClusterView, fullest: &ClusterView) -> String {
+    let is_standby = view.members.iter().any(|member| member.standby && member.node == view.node);
     let mut text = String::new();
-    for member in standbys {
-        match (is_leader, &view.promotion) {
-            (true, _) => text += &standby_lines(view, member),
-            (false, Some(promotion)) if member.node == view.node => text += &promotion_preview(promotion, view.leader),
-            _ => {}
-        }
+    if fullest.leader == Some(fullest.node) {
+        let site = if is_standby && view.node != fullest.node { "the leader's site" } else { "this site" };
+        let standbys = fullest.members.iter().filter(|member| member.standby);
+        text.extend(standbys.map(|member| standby_lines(fullest, member, site)));
     }
-    if let Some(why) = &view.switch_refused {
+    if is_standby && let Some(promotion) = &view.promotion {
+        text += &promotion_preview(promotion, view.leader);
+    }
+    if let Some(why) = &fullest.switch_refused {
         text += &format!("`lockstep cluster switch-site` WOULD BE REFUSED NOW: {why}.\n");
     }
-    if !is_leader && view.leader.is_none() && text.is_empty() && !reaches_quorum(view) {
+    if view.leader.is_none() && text.is_empty() && !reaches_quorum(view) {
         text = view.promotion.as_ref().map(|promotion| promotion_preview(promotion, None)).unwrap_or_default();
     }
-    let is_rejoining = view.members.iter().any(is_awaited);
-    view.fenced.iter().for_each(|node| text += &fenced_node(node, is_rejoining));
+    let is_rejoining = fullest.members.iter().any(is_awaited);
+    fullest.fenced.iter().for_each(|node| text += &fenced_node(node, is_rejoining));
     text
 }
 
@@ -88,11 +88,11 @@ fn fenced_node(view: &FencedView, is_rejoining: bool) -> String {
 }
 
 /// A standby's readiness, as seen by the leader.
-fn standby_lines(view: &ClusterView, member: &MemberView) -> String {
+fn standby_lines(view: &ClusterView, member: &MemberView, site: &str) -> String {
     let node = member.node;
     let all = failover_blockers(view, member);
     if all.is_empty() {
-        return format!("If this site were lost now and standby {node} were promoted: {}.\n", loss(member));
+        return format!("If {site} were lost now and standby {node} were promoted: {}.\n", loss(member));
     }
     let lines = all.into_iter().map(|FailoverBlocker { what, remedy }| {
         format!("STANDBY {node} IS NOT READY FOR FAILOVER: {what}. {remedy}.\n")
@@ -160,9 +160,9 @@ pub fn remedy(problem: &str) -> &'static str {
         MemberView::BOOTSTRAPPING => "Start the peers that it has not connected to yet, or repair the network to them",
         MemberView::DATA_LOSS | MemberView::TRUNCATED_TAIL => "Leave it connected until it has caught up",
         MemberView::UNRESOLVED => "Correct DNS, or /etc/hosts on this host",
-        MemberView::BEHIND_RETENTION => "See \"A node cannot catch up\" in docs/how-to/cluster.md",
+        MemberView::BEHIND_RETENTION => "See \"A node cannot catch up\" in docs/reference/cluster.md",
         _ if problem.starts_with(MemberView::LACKS_GATEWAY_KEY) => MemberView::GATEWAY_KEY_REMEDY,
-        _ => "See its event log, and \"Check cluster health\" in docs/how-to/cluster.md",
+        _ => "See its event log, and \"Check cluster health\" in docs/reference/cluster.md",
     }
 }
 

@@ -176,7 +176,7 @@ fn redefine(mut product: Product, definition: Definition, has_gap: bool, cx: Con
     if product.definition.units() != definition.units() {
         product.trades = Trades::new(cx.time.0);
     } else if was_skipped || has_gap {
-        product.trades.restart(cx.time.0);
+        product.trades.end_gap(cx.time.0);
     }
     product.definition = definition;
     product

@@ -67,10 +67,15 @@ impl Hub {
         Self { limits, ..Self::default() }
     }
 
-    /// Copies the market, if it is live.
+    /// Copies the market, if it is live or has been since its snapshot. A stale one is as old as its last message.
     pub fn checkpoint(&self, now: Now) -> Option<Checkpoint> {
-        let position = self.market.stream.position().filter(|_| self.is_live(now))?;
-        Some(Checkpoint::new(position, &self.market.book, self.catalog.products(), now.unix_ns))
+        let stream = &self.market.stream;
+        let saved_at = match stream.status {
+            _ if self.is_live(now) => now.unix_ns,
+            Status::Stale if stream.was_in_sync => stream.time().0,
+            _ => return None,
+        };
+        Some(Checkpoint::new(stream.position()?, &self.market.book, self.catalog.products(), saved_at))
     }
 
     /// Gives a new hub the market of a checkpoint. Returns where its subscription must begin.
@@ -126,7 +131,7 @@ impl Hub {
                     self.clear_if_ended(now);
                 }
             }
-            FeedEvent::InSync => stream.status = Status::InSync,
+            FeedEvent::InSync => (stream.status, stream.was_in_sync) = (Status::InSync, true),
             FeedEvent::Stale => stream.status = Status::Stale,
             FeedEvent::SessionEnd { next_number } => {
                 (stream.status, stream.contact_ns) = (Status::Ended(next_number), now.monotonic_ns);

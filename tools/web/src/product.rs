@@ -240,6 +240,7 @@ impl Product {
     /// Trades may have been missed. The caller restarts [`Self::trades`] once it knows the time.
     pub fn report_gap(&mut self, cx: Context<'_>) {
         self.has_traded = false;
+        self.trades.begin_gap();
         self.publish(Channel::Matches, cx, |it| Body::Error {
             message: "Matches may have been missed",
             reason: format!(

@@ -35,7 +35,7 @@ impl StateFile {
         Ok((Self { path: path.to_owned(), hub: hub.clone(), next_save_ns: 0, writer: None }, start))
     }
 
-    /// Begins to save a checkpoint, if one is due and the data is live. Call it in each duty cycle.
+    /// Begins to save a checkpoint, if one is due and the hub has one. Call it in each duty cycle.
     pub fn poll(&mut self) {
         let now = Now::read();
         if now.monotonic_ns < self.next_save_ns || self.writer.as_ref().is_some_and(|it| !it.is_finished()) {
@@ -51,7 +51,7 @@ impl StateFile {
             writer.inspect_err(|error| tracing::warn!("cannot start a thread for the state file: {error}")).ok();
     }
 
-    /// Saves a last checkpoint, if the data is live.
+    /// Saves a last checkpoint, if the hub has one.
     pub fn close(self) {
         if let Some(writer) = self.writer {
             writer.join().expect("a panic ends the process");

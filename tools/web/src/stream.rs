@@ -40,6 +40,8 @@ pub(crate) struct Position {
 #[derive(Debug, Default)]
 pub(crate) struct Stream {
     pub status: Status,
+    /// Whether the status has been `InSync` since the last reset, so that the book is complete.
+    pub was_in_sync: bool,
     /// Monotonic time of the last sign that a node is live, while the status is `Ended`.
     pub contact_ns: u64,
     session: [u8; 10],

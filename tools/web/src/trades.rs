@@ -36,10 +36,14 @@ impl Trades {
         Self { recent: VecDeque::new(), candles: Candles::default(), complete_since }
     }
 
-    /// Trades before this time may have been missed. Only the candles keep what was seen before it.
-    pub fn restart(&mut self, complete_since: u64) {
+    /// Trades may be missed from now on. Only the candles keep what was seen before.
+    pub fn begin_gap(&mut self) {
         self.recent.clear();
-        self.complete_since = complete_since;
+    }
+
+    /// The gap has ended with the first trade after it, or else at `now`.
+    pub fn end_gap(&mut self, now: u64) {
+        self.complete_since = self.recent.front().map_or(now, |first| first.time);
     }
 
     pub fn push(&mut self, trade: Trade) {

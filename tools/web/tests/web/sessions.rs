@@ -244,6 +244,40 @@ fn a_restored_hub_continues_the_stream_across_a_roll() {
     assert_eq!(client.view.book(), ["buy -0.25 3.000"]);
 }
 
+/// A process that was stopped while its nodes were down saved nothing. The next one lacked the trades since the last checkpoint.
+#[test]
+fn a_stale_hub_has_a_checkpoint_unless_its_snapshot_is_incomplete() {
+    let mut venue = Venue::live();
+    venue.trade_hidden(300, 1_000);
+    venue.event(FeedEvent::Stale);
+    assert_eq!(restart(&mut venue, HOUR), Start::Resume { session: SESSION, number: venue.next_number });
+    venue.event(FeedEvent::InSync);
+    let mut client = venue.connect();
+    venue.request(&client, &subscribe(BTC, &["ticker"]));
+    assert_eq!(client.read()[1]["volume_24h"], "1.000");
+
+    venue.event(FeedEvent::Reset { session: NEXT_SESSION, next_number: venue.next_number });
+    venue.reference_data();
+    assert!(venue.hub.lock().checkpoint(venue.now()).is_none());
+}
+
+/// After a promotion, the trades that preceded the reference data were in the volume, but the ticker had no price.
+#[test]
+fn trades_between_a_gap_and_the_reference_data_are_kept() {
+    let mut venue = Venue::live();
+    venue.trade_hidden(100, 1_000);
+    venue.time_ns += HOUR;
+    venue.reset(NEXT_SESSION, 1, &[]);
+    venue.trade_hidden(300, 2_000);
+    venue.time_ns += HOUR;
+    venue.reference_data();
+    venue.event(FeedEvent::InSync);
+    let mut client = venue.connect();
+    venue.request(&client, &subscribe(BTC, &["ticker"]));
+    let ticker = &client.read()[1];
+    assert_eq!([&ticker["price"], &ticker["volume_24h"]], ["3.00", "2.000"]);
+}
+
 #[test]
 fn an_old_checkpoint_is_followed_by_a_gap() {
     let mut venue = Venue::live();

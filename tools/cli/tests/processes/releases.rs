@@ -3,6 +3,7 @@
 use crate::common::{TIMEOUT, binary, plan, succeed, wait_until};
 use crate::drop_copy::leader;
 use crate::gateway::cluster_with_client;
+use crate::handover::rig::EndGateways;
 use crate::replace::{NODES, cluster_command};
 use crate::restart::{Binaries, Trading, executable};
 use crate::venue::{VenueDir, VenueOptions};
@@ -101,6 +102,8 @@ fn a_release_is_compared_upgraded_and_downgraded_behind_a_gateway_without_a_disc
     let (old, new) = (other_build(&binaries), binaries.install("this", binary()));
     let plan = VenueOptions { feed: Some(String::new()), ..plan() };
     let (cluster, gateway, _process, mut client) = cluster_with_client(old.as_ref(), temporary.path(), NODES, &plan);
+    // The gateway of 0.1.0 exits after a handover, so its successors are not children of the test.
+    let _successors = EndGateways(&gateway);
     let downgrade = format!("admin restart {old} --probation 100ms");
     for (binary, command) in [(&new, "upgrade --duration 1s --probation 100ms"), (&old, &downgrade)] {
         let mut pending = Vec::from_iter(0..NODES);

@@ -2,7 +2,7 @@
 
 mod faults;
 mod hosting;
-mod rig;
+pub mod rig;
 
 use crate::bypass::wire;
 use crate::common::{binary, from_environment, wait_until};

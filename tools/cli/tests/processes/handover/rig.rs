@@ -112,17 +112,8 @@ impl Rig {
         path.display().to_string()
     }
 
-    /// The live gateway processes of this configuration.
     pub fn processes(&self) -> Vec<u32> {
-        let config = self.gateway.config().display().to_string();
-        let is_gateway = |pid: &u32| {
-            let read = |file| fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
-            let line = read("cmdline");
-            let is_other = ["reset-watcher\n", "gateway-parent\n", "unshare\n", "sh\n"].contains(&&*read("comm"));
-            line.contains(&config) && !line.contains("\0upgrade\0") && !is_other
-        };
-        let entries = fs::read_dir("/proc").expect("/proc").flatten();
-        entries.filter_map(|it| it.file_name().to_str()?.parse().ok()).filter(is_gateway).collect()
+        processes(&self.gateway)
     }
 
     #[track_caller]
@@ -136,16 +127,38 @@ impl Rig {
     }
 
     pub fn kill_all(&self) {
-        wait_until("no gateway runs", || {
-            let left = self.processes();
-            left.iter().for_each(|&pid| drop(signals::kill(pid)));
-            // A killed process loses its command line before its lock, which would refuse the next start.
-            left.is_empty() && !is_in_use(&self.gateway.counters())
-        });
+        drop(EndGateways(&self.gateway));
     }
 
     pub fn log_in(&self, session: u32) -> Raw {
         Raw::logged_in(self.gateway.address, &self.fixture.directory, session, 0)
+    }
+}
+
+/// The live gateway processes of this configuration.
+fn processes(gateway: &GatewayDir) -> Vec<u32> {
+    let config = gateway.config().display().to_string();
+    let is_gateway = |pid: &u32| {
+        let read = |file| fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
+        let line = read("cmdline");
+        let is_other = ["reset-watcher\n", "gateway-parent\n", "unshare\n", "sh\n"].contains(&&*read("comm"));
+        line.contains(&config) && !line.contains("\0upgrade\0") && !is_other
+    };
+    let entries = fs::read_dir("/proc").expect("/proc").flatten();
+    entries.filter_map(|it| it.file_name().to_str()?.parse().ok()).filter(is_gateway).collect()
+}
+
+/// Kills a gateway and its successors when it is dropped.
+pub struct EndGateways<'a>(pub &'a GatewayDir);
+
+impl Drop for EndGateways<'_> {
+    fn drop(&mut self) {
+        wait_until("no gateway runs", || {
+            let left = processes(self.0);
+            left.iter().for_each(|&pid| drop(signals::kill(pid)));
+            // A killed process loses its command line before its lock, which would refuse the next start.
+            left.is_empty() && !is_in_use(&self.0.counters())
+        });
     }
 }
 

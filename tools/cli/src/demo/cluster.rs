@@ -92,7 +92,7 @@ impl ClusterDemo {
         let plan = VenueOptions {
             sessions: SESSIONS,
             symbols: ["AAPL", "AMZN", "GOOG", "INTC", "MSFT"].map(str::to_owned).into(),
-            more: LAYOUT.to_owned(),
+            more: super::without_day_end(LAYOUT),
             allow_volatile: volatility != Volatility::Durable,
             segment_bytes: 16 << 20,
             log_buffer_bytes: 8 << 20,

@@ -90,7 +90,7 @@ pub fn measure(
         policy,
         sessions: 1,
         symbols: vec![SYMBOL.to_owned()],
-        more: cores.layout().to_owned(),
+        more: super::without_day_end(cores.layout()),
         allow_volatile,
         log_buffer: Some(log_buffer),
         ..VenueOptions::default()

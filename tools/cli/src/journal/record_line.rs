@@ -123,7 +123,7 @@ pub fn fields_text(record: &Record<'_>, scale: Option<Scale>, without: &[PartTag
 
 /// Formats the values of an activation. The record carries their type, because the feature may be
 /// from a later release.
-fn value_of_feature(record: &Record<'_>) -> impl Fn(&str, u64) -> Option<String> {
+pub fn value_of_feature(record: &Record<'_>) -> impl Fn(&str, u64) -> Option<String> {
     let value_type = record.body::<ActivateFeature>().map(|body| body.value_type);
     move |name, value| {
         let is_value = matches!(name, "value" | "default_value" | "lowest" | "highest");

@@ -3,11 +3,14 @@
 use crate::journal::event_fields::{event_fields, event_name, event_user_ref};
 use crate::journal::fields::{self, trimmed};
 use crate::journal::readable::{field, is_market};
-use crate::journal::record_line::fields_text;
+use crate::journal::record_line::{fields_text, value_of_feature};
 use crate::order::{cancel_reason, reject_reason};
-use lockstep_core::StateMachine;
+use lockstep_core::{Feature, StateMachine};
 use lockstep_feed::ledger::LiveOrder;
-use lockstep_record::command::{DefineFirm, DefineInstrument, DefineSession, SetEntryState, SetInstrumentState};
+use lockstep_record::command::{
+    ActivateFeature, DefineFirm, DefineInstrument, DefineSession, OperatorMassCancel, RevertFeature, SetEntryState,
+    SetInstrumentState,
+};
 use lockstep_record::event::{Event, SystemEventCode};
 use lockstep_record::{PartTag, Price, Record, Scale};
 use lockstep_runtime::notation::Decimal;
@@ -63,10 +66,11 @@ impl Names {
         self.find(noun, id).cloned().unwrap_or_else(|| id.to_string())
     }
 
-    /// A change of a trading state or of order entry as the `lockstep admin` command that repeats it. Any other record as its
-    /// kind and its fields, omitting the parts in `without`.
+    /// A change of a trading state or of order entry as the `lockstep admin` command that repeats it, and a mass cancel or a
+    /// change of a feature in words. Any other record as its kind and its fields, omitting the parts in `without`.
     pub fn command(&self, record: &Record<'_>, scale: Option<Scale>, without: &[PartTag]) -> String {
-        if let Some(command) = self.emergency_command(record) {
+        let words = self.emergency_command(record).or_else(|| self.mass_cancel(record));
+        if let Some(command) = words.or_else(|| self.feature_change(record, without)) {
             return command;
         }
         let body = fields::body(record).unwrap_or_default();
@@ -84,6 +88,39 @@ impl Names {
         let words: Vec<_> = text.split(' ').map(|word| named(word).unwrap_or_else(|| word.to_owned())).collect();
         let kind = fields::kind_name(record.header().kind).replace('_', " ");
         format!("{kind} {}", words.join(" ")).trim_end().to_owned()
+    }
+
+    fn mass_cancel(&self, record: &Record<'_>) -> Option<String> {
+        let it = record.body::<OperatorMassCancel>()?;
+        let ids = [("session", it.session), ("firm", it.firm), ("instrument", it.instrument)];
+        let ids = ids.into_iter().map(|(noun, id)| (noun, id.to_native())).filter(|(_, id)| *id != 0);
+        let mut filters: Vec<_> = ids.map(|(noun, id)| format!("{noun} {}", self.name(noun, id))).collect();
+        filters.extend((it.by_group != 0).then(|| format!("group {}", it.group_id.to_native())));
+        filters.extend((it.side != 0).then(|| format!("side {}", it.side.escape_ascii())));
+        Some(format!(
+            "mass cancel for {}",
+            if filters.is_empty() { "the venue".to_owned() } else { filters.join(", ") }
+        ))
+    }
+
+    /// `None` for an unknown feature, and for an activation with further parts, such as a guard.
+    fn feature_change(&self, record: &Record<'_>, without: &[PartTag]) -> Option<String> {
+        let (change, instrument) = if let Some(it) = record.body::<RevertFeature>() {
+            (format!("revert {}", Feature::of_number(it.feature.to_native())?.name), it.instrument)
+        } else {
+            let it = record.body::<ActivateFeature>()?;
+            let (feature, value) = (Feature::of_number(it.feature.to_native())?, it.value.to_native());
+            let own = feature.activation_parts().map(|(tag, _)| tag);
+            if record.parts().any(|part| !own.contains(&part.tag) && !without.contains(&part.tag)) {
+                return None;
+            }
+            let setting = value_of_feature(record)("value", value).unwrap_or_else(|| format!("value={value}"));
+            (format!("activate {}", setting.replacen("value", feature.name, 1)), it.instrument)
+        };
+        Some(match instrument.to_native() {
+            0 => format!("feature {change}"),
+            id => format!("feature {change} for instrument {}", self.name("instrument", id)),
+        })
     }
 
     fn emergency_command(&self, record: &Record<'_>) -> Option<String> {
@@ -139,6 +176,7 @@ pub fn message(event: &Event<'_>, order: Option<&LiveOrder>) -> String {
         }
         (Event::System(SystemEventCode::StartOfDay), _) => "start of day".to_owned(),
         (Event::System(SystemEventCode::EndOfDay), _) => "end of day".to_owned(),
+        (Event::AccountQueryResponse(_), _) => "response to an account query".to_owned(),
         (Event::OpenOrder(_), _) => format!("{subject} reported as open"),
         (Event::Broken(it), _) => format!("{subject}: trade {} broken", it.match_number),
         (Event::Rejected(it), _) => format!("{subject} rejected: {}", reject_reason(it.reason as u16)),
@@ -160,4 +198,38 @@ fn terms(order: &LiveOrder, quantity: u32, price: Price) -> String {
         Decimal::price(i128::from(price.0), order.scale).short().to_string()
     };
     format!("{side} {quantity} {} at {price}", trimmed(&order.symbol))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lockstep_record::{Body, InstrumentId, Policy, RECORD_LENGTH_MAX, RecordWriter, Source};
+
+    #[repr(align(8))]
+    struct Aligned([u8; RECORD_LENGTH_MAX]);
+
+    fn words(body: &impl Body, parts: &[(PartTag, &[u8])]) -> String {
+        let mut buffer = Aligned([0; RECORD_LENGTH_MAX]);
+        let mut writer = RecordWriter::new(&mut buffer.0, Source::default(), body);
+        for (tag, value) in parts {
+            writer.part(*tag, Policy::Ignore, value);
+        }
+        let length = writer.finish();
+        let (record, _) = Record::parse(&buffer.0[..length]).unwrap();
+        let (firms, symbols) = ([(1, "ALFA".to_owned())].into(), [(2, "BTC-USD".to_owned())].into());
+        Names { firms, symbols, ..Names::default() }.command(&record, None, &[])
+    }
+
+    /// An operator who had to reissue these commands got `group_id=0 by_group=0 side=\x00` and `feature=1`.
+    #[test]
+    fn lost_commands_are_in_words() {
+        let cancel = OperatorMassCancel { session: 0, firm: 1, instrument: 2, group_id: 0, by_group: 0, side: 0 };
+        assert_eq!(words(&cancel, &[]), "mass cancel for firm ALFA, instrument BTC-USD");
+        let feature = Feature::of_name("quantity_max").unwrap();
+        let activation = feature.activation_for(InstrumentId(2), 50_000);
+        let expected = "feature activate quantity_max=50000 for instrument BTC-USD";
+        assert_eq!(words(&activation, &feature.activation_parts()), expected);
+        let revert = RevertFeature { feature: feature.number, instrument: 0 };
+        assert_eq!(words(&revert, &[]), "feature revert quantity_max");
+    }
 }

@@ -6,9 +6,6 @@ use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{ClusterView, Command, TransferLeadership, TransferView};
 use lockstep_bench::load::report::LoadOutcome;
 use lockstep_bench::load::run::{LoadOptions, Pace};
-use lockstep_bench::load::schedule::Profile;
-use lockstep_bench::load::stream::{Market, Mix};
-use lockstep_bench::measure::thread::Idle;
 use lockstep_bench::runner::file_error;
 use lockstep_journal::storage::Volatility;
 use lockstep_net::DriverKind;
@@ -126,28 +123,9 @@ impl Venue {
     pub fn load(&self, sessions: RangeInclusive<u32>, pace: Pace, duration: Duration) -> Result<LoadOptions> {
         let first = &self.nodes[0];
         let logins = sessions.map(|session| first.directory.login(session, 0));
-        Ok(LoadOptions {
-            address: first.clients,
-            other_addresses: self.nodes[1..].iter().map(|node| node.clients).collect(),
-            driver: DriverKind::Epoll,
-            logins: logins.collect::<Result<_, _>>()?,
-            idle_logins: Vec::new(),
-            markets: vec![Market { symbol: *SYMBOLS[0], price: 1_000_000, tick: 100, quantity: 100 }],
-            pace,
-            profile: Profile::Even,
-            mix: Mix::default(),
-            seed: 1,
-            warm_up: (duration / 5).min(Duration::from_millis(500)),
-            duration,
-            in_flight_max: 16_384,
-            resting_max: 1_000,
-            core: None,
-            idle: Idle::Park,
-            policy: first.directory.plan.policy.to_owned(),
-            server_layout: String::new(),
-            counters: None,
-            venue_pid: None,
-        })
+        let addresses = Vec::from_iter(self.nodes.iter().map(|node| node.clients));
+        let options = LoadOptions::parked(&addresses, logins.collect::<Result<_, _>>()?, *SYMBOLS[0], pace, duration);
+        Ok(LoadOptions { driver: DriverKind::Epoll, policy: first.directory.plan.policy.to_owned(), ..options })
     }
 }
 

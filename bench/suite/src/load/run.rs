@@ -123,6 +123,41 @@ pub enum LoadError {
 }
 
 impl LoadOptions {
+    /// The usual mix of requests in one instrument, from a generator that parks because it shares the cores with the servers.
+    ///
+    /// # Panics
+    /// If `addresses` is empty.
+    pub fn parked(
+        addresses: &[SocketAddr],
+        logins: Vec<Login>,
+        symbol: [u8; 8],
+        pace: Pace,
+        duration: Duration,
+    ) -> Self {
+        Self {
+            address: addresses[0],
+            other_addresses: addresses[1..].to_vec(),
+            driver: DriverKind::Auto,
+            logins,
+            idle_logins: Vec::new(),
+            markets: vec![Market { symbol, price: 1_000_000, tick: 100, quantity: 100 }],
+            pace,
+            profile: Profile::Even,
+            mix: Mix::default(),
+            seed: 1,
+            warm_up: (duration / 5).min(Duration::from_millis(500)),
+            duration,
+            in_flight_max: 16_384,
+            resting_max: 1_000,
+            core: None,
+            idle: Idle::Park,
+            policy: String::new(),
+            server_layout: String::new(),
+            counters: None,
+            venue_pid: None,
+        }
+    }
+
     fn check(&self) -> Result<(), LoadError> {
         let (rate, window) = match self.pace {
             Pace::Rate { per_s } => (per_s, 1),

@@ -13,21 +13,15 @@ mod venue;
 
 use crate::html::percentile_page;
 use crate::load::run::{LoadOptions, Pace, RATE_PER_S_MAX, run as run_load, run_marking_end};
-use crate::load::schedule::Profile;
-use crate::load::stream::{Market, Mix};
 use crate::measure::setting::Setting;
-use crate::measure::thread::Idle;
 use crate::runner::options::{DAY, DirArgs, duration_in};
 use crate::runner::{file_error, progress};
 use anyhow::Result;
 use baseline::Baseline;
 use clap::{Args, ValueEnum};
 use lockstep_journal::directory::AcknowledgementPolicy;
-use lockstep_net::DriverKind;
-use lockstep_wire::soup::Login;
 use report::{Case, ReplicatedReport, Rounds, Run};
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 use venue::Venue;
@@ -146,13 +140,16 @@ fn measure_cases(
             let first_term = venue.term();
             for round in 1..=arguments.rounds {
                 progress::status(format!("{name}: round {round} of {}", arguments.rounds));
-                let options = load(&venue.addresses(route), venue.logins()?, pace, arguments.duration);
+                let symbol = lockstep_client::request::symbol(SYMBOL).expect("the symbol is valid");
+                let options =
+                    LoadOptions::parked(&venue.addresses(route), venue.logins()?, symbol, pace, arguments.duration);
                 let (before, mut after) = (venue.stage_cells()?, None);
                 let outcome = run_marking_end(&options, &mut || after = Some(venue.stage_cells()))?;
                 rounds.add_stages(&before, &after.expect("a complete run marks its end")?);
                 rounds.venue.push(Run::of(&outcome));
                 venue.await_published()?;
-                let options = load(&[baseline.address(route)], options.logins, pace, arguments.duration);
+                let options =
+                    LoadOptions::parked(&[baseline.address(route)], options.logins, symbol, pace, arguments.duration);
                 rounds.baseline.push(Run::of(&run_load(&options)?));
             }
             cases.push((name, Case::new(pace, &rounds, venue.term().saturating_sub(first_term))));
@@ -166,33 +163,6 @@ fn case_name(policy: Policy, route: Route, pace: Pace) -> String {
     match pace {
         Pace::Rate { per_s } => format!("{}, {route}, {per_s}/s", policy.name()),
         Pace::Window { .. } => format!("{}, {route}, saturated", policy.name()),
-    }
-}
-
-/// The load of `bench order`. The generator parks, because it shares the cores with the servers.
-fn load(addresses: &[SocketAddr], logins: Vec<Login>, pace: Pace, duration: Duration) -> LoadOptions {
-    let symbol = lockstep_client::request::symbol(SYMBOL).expect("the symbol is valid");
-    LoadOptions {
-        address: addresses[0],
-        other_addresses: addresses[1..].to_vec(),
-        driver: DriverKind::Auto,
-        logins,
-        idle_logins: Vec::new(),
-        markets: vec![Market { symbol, price: 1_000_000, tick: 100, quantity: 100 }],
-        pace,
-        profile: Profile::Even,
-        mix: Mix::default(),
-        seed: 1,
-        warm_up: (duration / 5).min(Duration::from_millis(500)),
-        duration,
-        in_flight_max: 16_384,
-        resting_max: 1_000,
-        core: None,
-        idle: Idle::Park,
-        policy: String::new(),
-        server_layout: String::new(),
-        counters: None,
-        venue_pid: None,
     }
 }
 

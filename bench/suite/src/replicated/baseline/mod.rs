@@ -138,8 +138,7 @@ fn limits() -> Limits {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::load::run::{Pace, run};
-    use crate::replicated::load;
+    use crate::load::run::{LoadOptions, Pace, run};
     use lockstep_journal::segment::segment_name;
     use lockstep_testkit::venue::START_MAX;
     use lockstep_wire::soup::Login;
@@ -174,8 +173,13 @@ mod tests {
         for route in [Route::Direct, Route::Gateway] {
             let logins = ["A", "B"].map(|user| Login::new(user, "ECHO", 0).unwrap()).into();
             // In an open loop, the number of requests does not depend on the host's speed.
-            let options =
-                load(&[baseline.address(route)], logins, Pace::Rate { per_s: 5_000 }, Duration::from_millis(50));
+            let options = LoadOptions::parked(
+                &[baseline.address(route)],
+                logins,
+                *b"LKST    ",
+                Pace::Rate { per_s: 5_000 },
+                Duration::from_millis(50),
+            );
             let counts = run(&options).unwrap().report.counts;
             assert_eq!((counts.sent, counts.completed, counts.out_of_order), (300, 300, 0));
         }

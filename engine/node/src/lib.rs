@@ -13,12 +13,14 @@ pub mod repair;
 pub mod replica;
 pub mod stage;
 pub mod stepped;
+mod write_back;
 
 use crate::health::{HealthReporter, STOP_TIMEOUT};
 use crate::host::run_thread;
 use crate::pipeline::{Parts, Pipeline, WorkerParts};
 use crate::repair::RepairingNode;
 use crate::stage::MakeAgent;
+use crate::write_back::WriteBackWorker;
 use lockstep_api::config::{AgentName, Config, SPARE_CONNECTIONS, ThreadConfig, counters_file, journal_directory};
 use lockstep_control::admin::{AdminServer, Restarter};
 use lockstep_journal::directory::{self, FormatOptions};
@@ -238,7 +240,8 @@ impl Node {
             .map_err(|e| thread_fatal("housekeeping", &e))?;
         let agents_done = Arc::<AtomicBool>::default();
         let mut worker_threads = Vec::new();
-        for worker in pipeline.workers.into_iter().chain([Box::new(housekeeping) as _]) {
+        let host_workers = [Box::new(housekeeping) as _, Box::<WriteBackWorker>::default() as _];
+        for worker in pipeline.workers.into_iter().chain(host_workers) {
             let (name, is_awaited) = (worker.name(), worker.is_awaited_at_stop());
             let started = start_worker(worker, &platform, &agents_done);
             worker_threads.push((started.map_err(|e| thread_fatal(name, &e))?, is_awaited));

@@ -3,6 +3,7 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::fd::AsRawFd;
 
 use memmap2::{MmapOptions, MmapRaw};
@@ -43,6 +44,13 @@ pub fn reserve(file: &File, offset: u64, length: u64) -> io::Result<()> {
 /// this.
 pub fn drop_pages(file: &File) {
     let _ = rustix::fs::fadvise(file, 0, None, Advice::DontNeed);
+}
+
+/// Starts to write the dirty pages of a range to the disk. It does not wait, so it leaves their errors to the next sync.
+pub fn start_write_back(file: &File, range: Range<u64>) {
+    let (offset, length) = (range.start as libc::off64_t, (range.end - range.start) as libc::off64_t);
+    // SAFETY: the descriptor is open for as long as `file` is borrowed; no memory is touched.
+    unsafe { libc::sync_file_range(file.as_raw_fd(), offset, length, libc::SYNC_FILE_RANGE_WRITE) };
 }
 
 /// Magic number of the file system that holds `file` (`statfs.f_type`).

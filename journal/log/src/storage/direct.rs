@@ -4,7 +4,7 @@ use super::lane::{BlockingLane, Completion, LogBytes, WriteLane};
 use super::uring::UringLane;
 use super::{
     DiskSpace, DiskSpaceProbe, FileId, FileInfo, Storage, StorageBytes, StorageError, StorageFile, Volatility,
-    WriteMode,
+    WriteMode, write_back,
 };
 use crate::LogBuffer;
 use std::ffi::OsStr;
@@ -100,7 +100,7 @@ impl DirectStorage {
             other => other,
         };
         let file = opened.map_err(|error| StorageError::from_io(operation, &path, &error))?;
-        Ok(DirectFile { file, path: path.into() })
+        Ok(DirectFile { file, path: path.into(), mode })
     }
 }
 
@@ -280,6 +280,7 @@ impl Storage for DirectStorage {
 pub struct DirectFile {
     file: File,
     path: Arc<Path>,
+    mode: WriteMode,
 }
 
 impl DirectFile {
@@ -326,6 +327,9 @@ impl StorageFile for DirectFile {
         let written = self.check("write", self.file.write_at(bytes, offset))?;
         if written < bytes.len() {
             self.refuse_if_full(offset + written as u64, &bytes[written..])?;
+        }
+        if self.mode == WriteMode::Buffered {
+            write_back::request(&self.path, offset..offset + written as u64);
         }
         self.whole(offset, bytes.len(), written)
     }

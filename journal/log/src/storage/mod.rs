@@ -23,6 +23,7 @@ mod memory;
 mod space;
 mod uring;
 mod volatility;
+mod write_back;
 
 pub(crate) use aligned::AlignedBuffer;
 pub use bytes::StorageBytes;
@@ -37,6 +38,7 @@ pub use lane::{BlockingLane, Completion, LogBytes, WriteLane};
 pub use memory::{MemoryFile, MemoryStorage, SyncedFile};
 pub use space::{DiskSpace, DiskSpaceProbe};
 pub use volatility::Volatility;
+pub use write_back::WriteBack;
 
 use crate::LogBuffer;
 use std::path::PathBuf;

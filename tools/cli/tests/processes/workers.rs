@@ -39,7 +39,7 @@ fn assert_calm(process: u32, what: &str, meanwhile: impl FnOnce()) {
     let (before, begun) = (sleeps(process), Instant::now());
     meanwhile();
     let (after, seconds) = (sleeps(process), begun.elapsed().as_secs_f64());
-    for name in ["segments", "operator", "housekeeping", "archiver", "log"] {
+    for name in ["segments", "operator", "housekeeping", "archiver", "write_back", "log"] {
         let is_there = after.keys().any(|(_, thread)| thread == name);
         assert!(is_there, "no thread {name} in {after:?}");
     }

@@ -314,6 +314,11 @@ impl Load {
         self.recorder.end_measuring();
         let mut message = [0; REQUEST_LENGTH_MAX];
         for session in 0..self.streams.len() {
+            // The stream counts this order as resting, and nothing responds to the cancel of an order that was never sent.
+            if self.held[session].is_some() {
+                let now_ns = self.clock.now_ns();
+                self.send(session, now_ns, now_ns)?;
+            }
             while let Some(written) = self.streams[session].next_clean_up(&mut message) {
                 if !self.recorder.in_flight[session].has_capacity() {
                     self.drain(options)?;
@@ -545,4 +550,30 @@ pub(super) fn new_stream(options: &LoadOptions, session: usize, ready: Ready) ->
 
 fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX / 4)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::echo::{EchoOptions, EchoServer};
+    use crate::load::recovery::Recovery;
+
+    /// Regression: an overload run ended with an order that had not fitted into the send buffer. The venue ignored its cancel,
+    /// and the clean-up then waited five seconds after each further window of cancels.
+    #[test]
+    fn the_clean_up_sends_a_held_order_before_its_cancel() {
+        let (address, driver) = ("127.0.0.1:0".parse().unwrap(), DriverKind::Epoll);
+        let echo = EchoOptions { address, driver, core: None, idle: Idle::Park, limits: Limits::default() };
+        let echo = EchoServer::start(echo).unwrap();
+        let (logins, pace) = (vec![Login::new("LD1", "SECRET", 0).unwrap()], Pace::Rate { per_s: 1 });
+        let options = LoadOptions::parked(&[echo.address()], logins, *b"TEST    ", pace, Duration::from_secs(1));
+        let mut load =
+            Load::log_in(&options, AnyDriver::new(driver, &Limits::default()).unwrap(), Clock::start()).unwrap();
+        // Nothing is sent while a session recovers.
+        load.recorder.recovering.insert(0, Recovery::SendQuery);
+        assert!(!load.send(0, 0, 0).unwrap() && load.held[0].is_some());
+        load.recorder.recovering.clear();
+        load.clean_up(&options).unwrap();
+        assert!(load.held[0].is_none());
+    }
 }

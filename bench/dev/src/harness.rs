@@ -86,6 +86,7 @@ pub(crate) fn commands(count: u32, live_orders: u32, seed: u64) -> Result<Stream
         seed,
         protections: false,
         rule: false,
+        funded: false,
         core: None,
     })
 }

@@ -59,6 +59,10 @@ pub struct EngineArgs {
     /// Also deploy an order rule of 12 operations, which is evaluated for every order but rejects none.
     #[arg(long = "with-rule")]
     pub rule: bool,
+    /// Fund all instruments: each order holds funds, and each trade is settled with fees.
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(action = clap::ArgAction::Set, default_value_t = false)]
+    pub funded: bool,
     /// Pin to this core.
     #[arg(long, value_name = "CORE")]
     pub core: Option<usize>,
@@ -159,6 +163,7 @@ pub fn run(arguments: &EngineArgs) -> Result<EngineReport> {
     if refused || stream.counts.accepted == 0 {
         bail!("the generated stream has too many rejects or no accepted order: {:?}", stream.counts);
     }
+    ensure!(!arguments.funded || stream.settlements > 0, "the generated stream settles no trade: raise --commands");
     let ticks = Ticks::calibrate();
     let measured = measure(&stream, arguments, &ticks)?;
     let layout = describe(arguments.core, Idle::Spin);
@@ -249,6 +254,7 @@ mod tests {
             seed: 1,
             protections,
             rule: protections,
+            funded: false,
             core: None,
         }
     }
@@ -275,6 +281,16 @@ mod tests {
     fn the_rule_is_in_force() {
         let ready = Ready::new(&make(&arguments(true)).expect("makes")).expect("applies");
         assert!(ready.machine.rule_in_force().is_some());
+    }
+
+    /// Balances must not change the outcome of any order, or the two streams could not be compared.
+    #[test]
+    fn a_funded_stream_has_the_same_orders_and_settles_each_trade() {
+        let funded = EngineArgs { funded: true, rounds: 1, ..arguments(false) };
+        let [plain, stream] = [&arguments(false), &funded].map(|arguments| make(arguments).expect("makes"));
+        assert_eq!(stream.counts, plain.counts);
+        assert_eq!((plain.settlements, stream.settlements), (0, plain.counts.executed / 2));
+        assert!(run(&funded).expect("runs").funded);
     }
 
     /// The passes encode the same events that the generator of the stream received.

@@ -152,7 +152,7 @@ struct EventCounts {
 
 impl EventSink for EventCounts {
     fn deliver(&mut self, _: &lockstep_record::event::Delivery, event: Event<'_>) {
-        match event {
+        match event.plain() {
             Event::Accepted(_) => self.accepted += 1,
             Event::Executed(_) => self.executed += 1,
             Event::Canceled(_) => self.canceled += 1,

@@ -1,8 +1,12 @@
 //! Reads a configuration and validates all of it. The definition in it is validated by planning it for an empty venue.
 
 use crate::config::Config;
-use crate::proposals::{self, VenueDefinition};
+use crate::config::definition::{Requirement, activations};
+use crate::proposals::{self, OPERATOR, VenueDefinition};
 use lockstep_core::{Capacity, StateMachine};
+use lockstep_record::batch::BatchKind;
+use lockstep_record::event::NullSink;
+use lockstep_record::{BatchInfo, LogIndex, Sequence, Term, Timestamp};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::path::Path;
 
@@ -34,7 +38,10 @@ impl Config {
     #[expect(clippy::disallowed_methods, reason = "the configuration file is not part of the node's data")]
     pub fn check_seed(&self) -> Result<(), Fatal> {
         let capacity = Capacity { state_bytes_max: self.state_bytes_max(), ..Capacity::default() };
-        let machine = StateMachine::new(capacity);
+        let mut machine = StateMachine::new(capacity);
+        for record in activations(self.seed_features(), &machine.features(), &[], OPERATOR) {
+            apply(&mut machine, &record);
+        }
         let plan = proposals::plan(&self.definition(), &VenueDefinition::of(&machine), false);
         let checked = plan.and_then(|plan| {
             let fits = capacity.check(&plan.bounds, &plan.risk_bounds);
@@ -49,4 +56,23 @@ impl Config {
             Fatal::new(ExitCode::Configuration, what)
         })
     }
+}
+
+/// Applies a record that this binary has built, as a batch of its own.
+fn apply(machine: &mut StateMachine, record: &[u8]) {
+    // Records must be aligned to 8 bytes, as in a log buffer.
+    let mut buffer = vec![0u8; record.len() + 8];
+    let start = buffer.as_ptr().align_offset(8);
+    let aligned = &mut buffer[start..start + record.len()];
+    aligned.copy_from_slice(record);
+    let batch = BatchInfo {
+        kind: BatchKind::Commands,
+        term: Term(1),
+        index: LogIndex(machine.last_index().0 + 1),
+        first_sequence: Sequence(machine.last_sequence().0 + 1),
+        record_count: 1,
+        timestamp: Timestamp(machine.last_timestamp().0 + 1),
+        feature_set_version: 0,
+    };
+    machine.apply(&batch, aligned, &mut NullSink).expect("a binary can apply its own records");
 }

@@ -5,8 +5,8 @@
 //!
 //! This crate never reads a clock, does I/O, uses external randomness or floats, iterates over an
 //! unordered map or starts a thread. It allocates only when an operator raises the capacity limits
-//! ([`Bounds`]), stages a definition, deploys an order rule or defines the first pro-rata instrument, never because of a
-//! client.
+//! ([`Bounds`]), stages a definition, deploys an order rule, transfers funds or defines a funded or the first pro-rata
+//! instrument, never because of a client.
 //!
 //! ```
 //! use lockstep_core::{Capacity, StateMachine};
@@ -62,12 +62,14 @@ pub use state::features::Features;
 pub use state::features::{OUCH_QUANTITY_MAX, PRICE_CEILING, QUANTITY_CEILING};
 pub use state::guard::{FirmCount, GUARD_FIRMS_MAX, GUARDS_MAX, Guard, Guarded, Guards};
 pub use state::handover::Handover;
+pub use state::instrument_limits::InstrumentLimits;
 pub use state::machine::{Counters, StateMachine};
 pub use state::member::{FEATURES_MAX, MEMBERS_MAX, Member, supported_features};
 pub use state::order_rule::{RULES_MAX, RuleStatus, StoredRule};
 pub use state::registry::{Feature, FeatureType, REGISTRY};
 pub use state::risk::bounds::{POSITIONS_MAX, PROTECTIONS_MAX, TRADES_MAX};
 pub use state::risk::conversion::{LIMIT_DECIMALS, Notional, QUANTITY_DECIMALS};
+pub use state::risk::ledger::{ASSETS_MAX, TRANSFERS_KEPT};
 pub use state::risk::limits::Limits;
 pub use state::risk::rates::{RATE_DECIMALS, RATE_MAX, RATES_MAX, Rates};
 pub use state::risk::{EntryState, Exposure, RiskBounds, Scope};

@@ -6,12 +6,13 @@
 //! fail: it injects one fault at a time into the oracle and expects a difference.
 
 use crate::common::flow::{Mix, Step, step};
-use crate::common::oracle::fault::{BATCH_FAULTS, EXPIRY_FAULTS, FAULTS, Fault, SIGNED_FAULTS};
+use crate::common::oracle::fault::{BATCH_FAULTS, EXPIRY_FAULTS, FAULTS, FUNDS_FAULTS, Fault, SIGNED_FAULTS};
 use crate::common::pair::{BOUNDS, Coverage, Pair};
 use crate::common::scaled::{SCALINGS, set_rates};
 use crate::common::signed::FLOORS;
-use crate::common::{Driver, activate, continuous_calendar};
+use crate::common::{Driver, Message, Output, activate, continuous_calendar, risk_bounds, set_protocol_level};
 use lockstep_core::{Feature, REGISTRY};
+use lockstep_record::event::RejectReason;
 use lockstep_testkit_long::sized;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
@@ -208,6 +209,146 @@ fn matches_oracle_across_scales() {
 }
 
 #[test]
+fn matches_oracle_with_live_prices() {
+    for mix in [Mix::All, Mix::Stops, Mix::Auctions, Mix::Allocations, Mix::Pegs] {
+        let cases = operations().div_ceil(STREAM_LENGTH * 4) as u32;
+        let counts = std::cell::Cell::new([0; 3]);
+        let steps = proptest::collection::vec(step(), STREAM_LENGTH);
+        let outcome = runner(cases, b"lockstep differential stream 122").run(&steps, |steps| {
+            let pair = run_live_prices(&steps, mix).map_err(TestCaseError::fail)?;
+            let ([applied, refused, restored], more) = (counts.get(), pair.oracle.live_prices);
+            counts.set([applied + more.applied, refused + more.refused, restored + more.restored]);
+            Ok(())
+        });
+        if let Err(TestError::Fail(why, _) | TestError::Abort(why)) = outcome {
+            panic!("{mix:?}: {why}");
+        }
+        println!("{mix:?}: grids applied, grids refused, prices restored: {counts:?}");
+        assert!(counts.get().iter().all(|count| *count >= cases as usize), "{mix:?}: {counts:?}");
+    }
+}
+
+fn run_live_prices(steps: &[Step], mix: Mix) -> Result<Pair, String> {
+    let mut pair = pair_for(steps, mix, Fault::None);
+    pair.send(&risk_bounds(4, 8, 2))?;
+    pair.send(&activate("live_allocation", 1))?;
+    if steps[2].pick.is_multiple_of(4) {
+        pair.send(&activate("work_max", 2))?;
+    }
+    for step in steps {
+        between_batches(&mut pair, step)?;
+        pair.send(&step.price_command(&pair.oracle, mix))?;
+        if step.pick % 23 < 4 {
+            pair.compare_books()?;
+        }
+    }
+    pair.compare_books().map(|()| pair)
+}
+
+#[test]
+fn matches_oracle_with_instrument_limits() {
+    let reasons = [RejectReason::PriceAboveMax, RejectReason::NotionalBelowMin, RejectReason::InstrumentPositionLimit];
+    let (mut rejects, mut total) = ([0; 3], Coverage::default());
+    let mut runner = runner(1, b"lockstep differential stream 121");
+    let streams = proptest::collection::vec(step(), STREAM_LENGTH);
+    for mix in [Mix::All, Mix::Stops, Mix::Auctions, Mix::Pegs] {
+        for _ in 0..operations().div_ceil(STREAM_LENGTH * 4) {
+            let steps = streams.new_tree(&mut runner).unwrap().current();
+            let mut pair = pair_for(&steps, mix, Fault::None);
+            pair.events = Some(Vec::new());
+            pair.send(&activate("instrument_limits", 1)).unwrap();
+            for step in &steps {
+                let played = between_batches(&mut pair, step)
+                    .and_then(|()| pair.send(&step.instrument_limits_command(&pair.oracle, mix)))
+                    .and_then(|()| pair.compare_books());
+                played.unwrap_or_else(|why| panic!("{mix:?}: {why}"));
+            }
+            for output in pair.events.take().unwrap() {
+                if let Output::Event { message: Message::Rejected(rejected), .. } = output
+                    && let Some(at) = reasons.iter().position(|reason| *reason == rejected.reason)
+                {
+                    rejects[at] += 1;
+                }
+            }
+            total.add(&pair.coverage);
+        }
+    }
+    println!("with instrument limits: {rejects:?} {total:?}");
+    let reached = [total.uncrossed, total.triggered, total.pegged];
+    assert!(rejects.iter().chain(&reached).all(|count| count * 5_000 > total.commands), "{rejects:?} {total:?}");
+}
+
+/// Applies the steps to funded instruments. Some streams have a low work limit, deep books or frequent rolls.
+fn run_funded(steps: &[Step], mix: Mix, fault: Fault) -> Result<Coverage, String> {
+    let mut pair = venue_for(steps, mix, |bounds, allocation| {
+        let mut pair = Pair::new(fault, bounds, allocation);
+        pair.fund(&steps[2], allocation).unwrap();
+        pair
+    });
+    if steps[5].pick.is_multiple_of(4) {
+        pair.send(&activate("work_max", u64::from(1 + steps[5].side % 4)))?;
+    }
+    if steps[7].pick.is_multiple_of(2) {
+        for command in [activate("post_only_reprice", 1), activate("attribution", 1), set_protocol_level(1, 1)] {
+            pair.send(&command)?;
+        }
+    }
+    let subject = [Step::about_depth, Step::about_rolls, |step| step][usize::from(steps[6].pick % 3)];
+    for step in steps.iter().copied().map(subject) {
+        between_batches(&mut pair, &step)?;
+        pair.send_funded(&step, mix)?;
+    }
+    Ok(pair.coverage)
+}
+
+#[test]
+fn matches_oracle_with_funds() {
+    let mut total = Coverage::default();
+    for mix in [Mix::All, Mix::Stops, Mix::Auctions, Mix::Allocations, Mix::Pegs] {
+        let mut runner = runner(1, b"lockstep differential stream 259");
+        let streams = proptest::collection::vec(step(), STREAM_LENGTH);
+        for stream in 0..operations().div_ceil(STREAM_LENGTH * 4) {
+            let steps = streams.new_tree(&mut runner).unwrap().current();
+            let one = run_funded(&steps, mix, Fault::None);
+            total.add(&one.unwrap_or_else(|why| panic!("{mix:?}, stream {stream}: {why}")));
+        }
+    }
+    println!("with funds: {total:?}");
+    for name in [
+        "Deposit",
+        "Withdrawal",
+        "fee in BTC",
+        "fee in USD",
+        "fee in EUR",
+        "fee in an auction",
+        "fee with a counterparty",
+        "hold reported",
+        "rejected InsufficientFunds",
+        "rejected LimitRequired",
+        "refused AssetUnknown",
+        "refused InsufficientFunds",
+        "refused SupplyExceeded",
+        "refused TransferConflict",
+        "refused TransferRepeated",
+        "refused Undefined",
+    ] {
+        assert!(total.funds.get(name).is_some_and(|count| count * 2_000 > total.commands), "{name}: {total:?}");
+    }
+    let reached = [total.reloads, total.triggered, total.pegged, total.rounds, total.rolled, total.limited];
+    assert!(reached.iter().all(|count| count * 2_000 > total.commands), "{total:?}");
+}
+
+#[test]
+fn detects_each_injected_fault_of_funds() {
+    for fault in FUNDS_FAULTS {
+        let mut runner = runner(1, b"lockstep differential stream 260");
+        let streams = proptest::collection::vec(step(), STREAM_LENGTH);
+        let mut streams = (0..100).map(|_| streams.new_tree(&mut runner).unwrap().current());
+        assert!(streams.any(|steps| run_funded(&steps, Mix::All, fault).is_err()), "{fault:?} was not detected");
+    }
+}
+
+#[test]
 fn detects_each_injected_fault_around_zero() {
     for (fault, mix) in SIGNED_FAULTS {
         let mut runner = runner(1, b"lockstep differential stream 079");
@@ -282,7 +423,8 @@ fn compare(mix: Mix) {
         "too few expiries, settlements or reused locates"
     );
     // The oracle has no order rules; `order_rules.rs` tests them. Only the feed reads `market_status`.
-    let has_oracle = |(feature, _): &(&Feature, _)| !matches!(feature.name, "rules" | "order_rule" | "market_status");
+    // The later features have their own flows or tests.
+    let has_oracle = |(feature, _): &(&Feature, _)| feature.release == "0.1.0" || feature.name == "reject_reasons";
     let changed = REGISTRY.iter().zip(&coverage.changed).filter(has_oracle).map(|(_, count)| count);
     assert!(
         mix != Mix::All || changed.chain(&coverage.changed_while).all(enough),

@@ -68,7 +68,9 @@ fn feature_set_in_batch_header_is_informational() {
 fn revert_restores_the_original_state() {
     let (mut changed, mut same) = (venue(), venue());
     let firm = || define_firm(1, b"ACME");
-    for feature in &REGISTRY {
+    // A partition is final at once.
+    let revertible = || REGISTRY.iter().filter(|feature| feature.name != "partition");
+    for feature in revertible() {
         let (first, value) = match feature.name {
             "order_rule" => (define_rule(1, "state count: number = 0"), 1),
             _ => (firm(), feature.highest.min(feature.lowest.max(101))),
@@ -78,7 +80,7 @@ fn revert_restores_the_original_state() {
         assert!(content(&changed.machine) != content(&same.machine));
     }
     assert_ne!(changed.machine.features().set_version, 0);
-    for feature in REGISTRY.iter().rev() {
+    for feature in revertible().rev() {
         changed.send(&[revert(feature.name)]);
         same.send(&[firm()]);
     }
@@ -565,6 +567,10 @@ fn released_features_never_change() {
         "13 order_rule: N 0 to 4294967295, 0 without it, needs 12; V00 0.2.0",
         "14 reject_reasons: F 0 to 1, 0 without it; V00 0.2.0",
         "15 market_status: F 0 to 1, 0 without it; V00 0.2.0",
+        "16 funds: F 0 to 1, 0 without it; V00 0.2.0",
+        "17 instrument_limits: F 0 to 1, 0 without it; V00 0.2.0",
+        "18 live_prices: F 0 to 1, 0 without it; V00 0.2.0",
+        "19 partition: N 0 to 127, 0 without it; V00 0.2.0",
     ];
     let entry = |feature: &Feature| {
         let body = feature.activation(feature.default);

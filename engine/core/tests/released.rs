@@ -14,8 +14,10 @@
 //! cargo test -p lockstep-core --test machine -- --ignored generate_release_days
 //! ```
 
-use crate::common::flow::{Mix, step};
-use crate::common::oracle::fault::{BATCH_FAULTS, EXPIRY_FAULTS, FAULTS, Fault, RARE_FAULTS, SIGNED_FAULTS};
+use crate::common::flow::{Mix, Step, step};
+use crate::common::oracle::fault::{
+    BATCH_FAULTS, EXPIRY_FAULTS, FAULTS, FUNDS_FAULTS, Fault, RARE_FAULTS, SIGNED_FAULTS,
+};
 use crate::common::pair::{BOUNDS, Pair};
 use crate::common::released::{Stream, all, directory, encode};
 use crate::common::scaled::{set_rates, with_scale};
@@ -105,7 +107,7 @@ const DAYS_DRAWN_MAX: usize = 3_000;
 
 fn faults() -> impl Iterator<Item = Fault> {
     let signed = SIGNED_FAULTS.map(|(fault, _)| fault);
-    [&FAULTS[..], &BATCH_FAULTS, &RARE_FAULTS, &EXPIRY_FAULTS, &signed].concat().into_iter()
+    [&FAULTS[..], &BATCH_FAULTS, &RARE_FAULTS, &EXPIRY_FAULTS, &FUNDS_FAULTS, &signed].concat().into_iter()
 }
 
 type Log = Vec<(BatchInfo, Records)>;
@@ -141,6 +143,8 @@ enum Subject {
     Rolls,
     /// Prices around zero.
     Signs,
+    /// Funded instruments and transfers.
+    Funds,
 }
 
 /// A random day as a log, with at most `longest` records per batch.
@@ -148,7 +152,7 @@ fn day(runner: &mut TestRunner, mix: Mix, longest: u16, subject: Subject) -> Log
     let mut draw = || {
         let step = step().new_tree(runner).unwrap().current();
         match subject {
-            Subject::Any | Subject::Signs => step,
+            Subject::Any | Subject::Funds | Subject::Signs => step,
             Subject::Limits => step.about_limits(),
             Subject::Rolls => step.about_rolls(),
         }
@@ -168,12 +172,16 @@ fn day(runner: &mut TestRunner, mix: Mix, longest: u16, subject: Subject) -> Log
         pair.send(&continuous_calendar()).unwrap();
         pair.send(&activate("work_max", 99)).unwrap();
     }
+    if subject == Subject::Funds {
+        pair.fund(&first, allocation).unwrap();
+    }
+    let command_of = if subject == Subject::Funds { Step::funded_command } else { Step::command_of };
     for _ in 0..300 {
         let one = draw();
         pair.pass_time(&one).unwrap();
         pair.begin_batch();
         for _ in 0..=u16::from(one.side) % longest {
-            let command = draw().command_of(&pair.oracle, mix);
+            let command = command_of(&draw(), &pair.oracle, mix);
             pair.add(&command);
         }
         pair.end_batch().unwrap();
@@ -449,6 +457,7 @@ fn generate_release_days() {
         let (subject, mix) = match SIGNED_FAULTS.iter().find(|(signed, _)| *signed == fault) {
             Some((_, mix)) => (Subject::Signs, *mix),
             None if EXPIRY_FAULTS.contains(&fault) => (Subject::Rolls, Mix::All),
+            None if FUNDS_FAULTS.contains(&fault) => (Subject::Funds, Mix::All),
             None => (Subject::Any, Mix::All),
         };
         let drawn = drawn.entry(subject).or_default();

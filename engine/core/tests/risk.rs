@@ -324,10 +324,6 @@ fn protections_are_limited_and_removable() {
     assert_eq!(driver.machine.protections(SessionId(2)).count(), 0);
 }
 
-fn break_trade(match_number: u64) -> Command {
-    operator(BreakTrade { match_number, reason: b'E', _reserved: [0; 7] })
-}
-
 #[test]
 fn a_broken_trade_is_reported_to_both_sides_and_subtracted_from_their_positions() {
     let mut driver = guarded();

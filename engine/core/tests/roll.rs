@@ -2,7 +2,7 @@
 
 use crate::common::*;
 use lockstep_core::inspect::TradingState;
-use lockstep_record::command::{BreakTrade, RetireInstrument, SetGrace, SetPosition};
+use lockstep_record::command::{RetireInstrument, SetGrace, SetPosition};
 use lockstep_record::event::Refusal;
 use lockstep_record::*;
 
@@ -18,10 +18,6 @@ fn order(session: u32, number: u32, side: u8) -> Command {
 fn trade(driver: &mut Driver, number: u32, buys: bool) {
     let [first, second] = if buys { *b"BS" } else { *b"SB" };
     driver.send(&[order(1, number, first), order(2, number, second)]);
-}
-
-fn break_trade(match_number: u64) -> Command {
-    operator(BreakTrade { match_number, reason: b'E', _reserved: [0; 7] })
 }
 
 /// Net, bought and sold quantity of firm 1 in instrument 1.

@@ -44,6 +44,13 @@ fn ask(driver: &mut Driver, name: &[u8; 10], number: u64) -> Option<LoginRejectR
     }
 }
 
+fn refusal(driver: &mut Driver, command: Command) -> Option<Refusal> {
+    match driver.send(&[command.option(PartTag::OPERATOR_REQUEST, 7u64.to_le_bytes())]).last() {
+        Some(Output::Control(Control::OperatorResult { refusal, .. })) => *refusal,
+        other => panic!("no result: {other:?}"),
+    }
+}
+
 fn trade(driver: &mut Driver, epoch: u32, user_ref: u32) {
     driver.send(&[
         command(1, epoch, enter(user_ref, b'B', 1, 10_000)),
@@ -157,6 +164,28 @@ fn numbers_never_go_back_with_the_clock_and_leave_the_partition_bits_alone() {
     let name = driver.machine.day().session_name;
     assert_eq!(SessionName::parse(&name).unwrap().timeline, 8);
     assert_eq!(driver.start_timeline(9, 1 << PARTITION_SHIFT), []);
+}
+
+#[test]
+fn a_partition_numbers_orders_and_trades_in_every_timeline() {
+    let mut driver = Driver::default();
+    driver.send(&[activate("partition", 5)]);
+    let mut driver = venue_of(driver);
+    driver.send(&[risk_bounds(8, 4, 0), close_day(), open(20_250_102)]);
+    log_in(&mut driver);
+    trade(&mut driver, 2, 1);
+    driver.reload().unwrap();
+    driver.start_timeline(7, FIRST);
+    log_in(&mut driver);
+    trade(&mut driver, 3, 2);
+    driver.send(&[command(1, 3, enter(3, b'B', 1, 10_000))]);
+    let base = 5 << PARTITION_SHIFT;
+    assert_eq!(breakable(&driver), [base + 1, base + FIRST + 2]);
+    assert_eq!(driver.machine.open_orders(SessionId(1)).next().unwrap().reference.0, base + FIRST + 2);
+    for change in [activate("partition", 6), revert("partition")] {
+        assert_eq!(refusal(&mut driver, change), Some(Refusal::FeatureFinal));
+    }
+    assert_eq!(refusal(&mut venue(), activate("partition", 5)), Some(Refusal::PartitionFixed));
 }
 
 /// Regression: two users swapped their session ids. Each resumed at its own number in the other's

@@ -1,5 +1,5 @@
-//! The drop copy streams: one for each drop copy session, with the order events of the firms to which it is entitled
-//! (docs/how-to/drop-copy.md).
+//! The drop copy streams: one for each drop copy session, with the order events and transfers of the firms to which it
+//! is entitled, and with settlement prices (docs/how-to/drop-copy.md).
 //!
 //! An event identifies an order only by its user reference, so this module copies the live orders of those firms. It
 //! applies no trading rule. Without drop copy sessions it copies nothing, and an event costs one branch.
@@ -11,14 +11,15 @@ mod directory;
 mod entitlements;
 mod report;
 
-use crate::{Output, Streams};
+use crate::{FeedDay, Output, Streams};
 use directory::Directory;
 use entitlements::{Entitlement, Entitlements};
 use lockstep_core::StateMachine;
 use lockstep_core::inspect::OrderView;
 use lockstep_record::command::DefineSession;
-use lockstep_record::event::{Broken, CancelReason, Event, Replaced, SystemEventCode, UserRef};
-use lockstep_record::{OrderReference, PartTag, Price, Record, SessionId, Side};
+use lockstep_record::event::{Broken, CancelReason, Event, Replaced, SystemEventCode, Transferred, UserRef};
+use lockstep_record::{InstrumentId, OrderReference, PartTag, Price, Record, SessionId, Side};
+use lockstep_wire::Fee;
 use lockstep_wire::drop_copy::{Report, event};
 use report::{Order, Sender};
 use std::collections::HashMap;
@@ -30,6 +31,8 @@ pub(crate) struct DropCopies {
     active: Option<Box<Active>>,
     /// True if the current batch has defined a drop copy session.
     is_redefined: bool,
+    /// True if a trading session began in the current batch, and had streams then.
+    has_new_session: bool,
     /// Of the current batch, in ns since the Unix epoch.
     timestamp: u64,
 }
@@ -59,10 +62,39 @@ impl DropCopies {
     }
 
     /// Call it after a day has begun on `streams`.
-    pub fn begin_day(&mut self, streams: &mut Streams<impl Output>) {
+    ///
+    /// No stream exists between sessions. So a new session repeats the settlement prices, before its day deletes their
+    /// contracts, and lists the balances after the batch.
+    pub fn begin_day(&mut self, day: &FeedDay, streams: &mut Streams<impl Output>) {
         self.broadcast(SystemEventCode::StartOfDay, streams);
-        if let Some(active) = &mut self.active {
-            active.has_new_day = true;
+        let Some(active) = &mut self.active else {
+            return;
+        };
+        active.has_new_day = true;
+        if !day.is_rolled {
+            self.has_new_session = true;
+            let mut out = Sender::new(self.timestamp, streams);
+            for (instrument, price) in active.directory.settlement_prices() {
+                active.publish_settlement(instrument, price, &mut out);
+            }
+        }
+    }
+
+    #[cold]
+    pub fn transferred(&self, transferred: &Transferred, streams: &mut Streams<impl Output>) {
+        if let Some(active) = &self.active {
+            let recipients = active.entitlements.covering(transferred.terms.firm);
+            Sender::new(self.timestamp, streams).transfer(&active.directory, recipients, transferred);
+        }
+    }
+
+    /// The state machine repeats a price when a position is corrected. That concerns other firms, and is not reported.
+    #[cold]
+    pub fn settled(&mut self, instrument: InstrumentId, price: Price, streams: &mut Streams<impl Output>) {
+        if let Some(active) = &mut self.active
+            && active.directory.settle(instrument, price) != Some(price)
+        {
+            active.publish_settlement(instrument, price, &mut Sender::new(self.timestamp, streams));
         }
     }
 
@@ -89,13 +121,30 @@ impl DropCopies {
     pub fn batch_applied(&mut self, machine: &StateMachine, streams: &mut Streams<impl Output>) {
         if self.is_redefined {
             self.redefine(machine, streams);
-        } else if let Some(active) = self.active.as_mut().filter(|it| it.has_new_day) {
-            // The day's beginning may have deleted instruments.
-            (active.directory, active.has_new_day) = (Directory::read(machine), false);
+        } else if let Some(active) = &mut self.active {
+            active.has_live_prices = machine.features().live_prices;
+            if active.has_new_day {
+                // The day's beginning may have deleted instruments.
+                (active.directory, active.has_new_day) = (Directory::read(machine), false);
+            }
+        }
+        if self.has_new_session {
+            self.list_balances(machine, streams);
         }
     }
 
-    /// Reads the entitlements again, and lists the live orders that each session has not received so far.
+    #[cold]
+    fn list_balances(&mut self, machine: &StateMachine, streams: &mut Streams<impl Output>) {
+        self.has_new_session = false;
+        if let Some(active) = &self.active {
+            let mut out = Sender::new(self.timestamp, streams);
+            for balance in machine.balances() {
+                out.balance(&active.directory, active.entitlements.covering(balance.firm), &balance);
+            }
+        }
+    }
+
+    /// Reads the entitlements again, and lists the live orders and balances that each session has not received so far.
     #[cold]
     fn redefine(&mut self, machine: &StateMachine, streams: &mut Streams<impl Output>) {
         self.is_redefined = false;
@@ -117,7 +166,10 @@ impl DropCopies {
             for view in live_orders(machine).filter(|view| is_added(view.firm)) {
                 let order = Order::of_view(&view);
                 let report = out.report(&active.directory, &order, event::OPEN);
-                out.send(&active.directory, [entitlement], &order, report);
+                out.send(&active.directory, [entitlement], &order, report, None);
+            }
+            for balance in machine.balances().filter(|balance| is_added(balance.firm)) {
+                out.balance(&active.directory, [entitlement], &balance);
             }
         }
     }
@@ -137,6 +189,8 @@ struct Active {
     orders: HashMap<u64, Order>,
     /// True if a day began in the current batch.
     has_new_day: bool,
+    /// Whether the feature `live_prices` was active before the current batch.
+    has_live_prices: bool,
 }
 
 /// Session ids have at most 24 bits.
@@ -155,6 +209,7 @@ impl Active {
             entitlements,
             directory: Directory::read(machine),
             has_new_day: false,
+            has_live_prices: machine.features().live_prices,
         }))
     }
 
@@ -171,7 +226,7 @@ impl Active {
             }
             Event::Replaced(replaced) => self.replace(session, replaced, out),
             Event::Broken(broken) => self.break_trade(session, broken, out),
-            event => self.change(session, event, out),
+            plain => self.change(session, plain, fee_of(event), out),
         }
     }
 
@@ -193,14 +248,14 @@ impl Active {
     }
 
     fn open(&mut self, order: Order, quantity: u32, report: Report, out: &mut Sender<'_, impl Output>) {
-        self.publish(&order, Report { quantity, ..report }, out);
+        self.publish(&order, Report { quantity, ..report }, None, out);
         if order.leaves != 0 {
             self.orders.insert(key(order.session, order.user_ref), order);
         }
     }
 
     /// Handles the events about an order that is live already.
-    fn change(&mut self, session: SessionId, event: Event<'_>, out: &mut Sender<'_, impl Output>) {
+    fn change(&mut self, session: SessionId, event: Event<'_>, fee: Option<Fee>, out: &mut Sender<'_, impl Output>) {
         let (user_ref, letter) = match event {
             Event::Executed(it) => (it.user_ref, event::EXECUTED),
             Event::Canceled(it) => (it.user_ref, event::CANCELED),
@@ -237,7 +292,7 @@ impl Active {
             }
             _ => {}
         }
-        self.publish(&order, report, out);
+        self.publish(&order, report, fee, out);
     }
 
     /// The state keeps neither the price of a trade nor the orders that have ended.
@@ -261,11 +316,25 @@ impl Active {
             reason: broken.reason,
             ..out.report(&self.directory, &order, event::BROKEN)
         };
-        self.publish(&order, report, out);
+        self.publish(&order, report, None, out);
     }
 
-    fn publish(&self, order: &Order, report: Report, out: &mut Sender<'_, impl Output>) {
+    fn publish(&self, order: &Order, report: Report, fee: Option<Fee>, out: &mut Sender<'_, impl Output>) {
         let recipients = self.entitlements.covering(order.firm);
-        out.send(&self.directory, recipients, order, report);
+        out.send(&self.directory, recipients, order, report, fee);
+    }
+
+    /// A settlement price is public, so every stream has it.
+    fn publish_settlement(&self, instrument: InstrumentId, price: Price, out: &mut Sender<'_, impl Output>) {
+        if self.has_live_prices {
+            out.settlement(&self.directory, self.entitlements.all(), instrument, price);
+        }
+    }
+}
+
+fn fee_of(event: Event<'_>) -> Option<Fee> {
+    match event {
+        Event::ExecutedWithFee(it) => Some(Fee { asset: it.asset.padded(), amount: it.fee }),
+        _ => None,
     }
 }

@@ -98,7 +98,7 @@ impl<O: Output> Feed<O> {
     fn begin_day(&mut self, day: &FeedDay) {
         self.itch.flush(&mut self.streams.itch());
         self.streams.begin_day(day);
-        self.drop_copies.begin_day(&mut self.streams);
+        self.drop_copies.begin_day(day, &mut self.streams);
         self.itch.begin_day();
         self.itch.time_ns = self.timestamp.saturating_sub(day.midnight);
         if !day.is_rolled {
@@ -151,6 +151,10 @@ impl<O: Output> EventSink for Feed<O> {
                 is_rolled: matches!(control, Control::DayRolled { .. }),
             }),
             Control::DayClosed { .. } => self.end_session(),
+            Control::Transferred(ref transferred) => self.drop_copies.transferred(transferred, &mut self.streams),
+            Control::InstrumentSettled { instrument, price } => {
+                self.drop_copies.settled(instrument, price, &mut self.streams);
+            }
             _ => {}
         }
     }

@@ -6,7 +6,7 @@ use lockstep_core::inspect::InstrumentView;
 use lockstep_core::{StateMachine, TICK_BANDS_MAX};
 use lockstep_record::Side;
 use lockstep_record::event::BookEvent;
-use lockstep_wire::itch::{EndOfSnapshot, Header, InstrumentReference, TICK_BANDS, TickBands};
+use lockstep_wire::itch::{EndOfSnapshot, ExtendedTerms, Header, InstrumentReference, TICK_BANDS, TickBands};
 
 const _: () = assert!(TICK_BANDS == TICK_BANDS_MAX);
 
@@ -45,8 +45,8 @@ impl<O: Output> Feed<O> {
         let encoder = snapshot_encoder(machine);
         let mut message = [0; InstrumentReference::LENGTH];
         for view in machine.instruments() {
-            reference(machine, &view, encoder.header(view.locate)).encode(&mut message);
-            write(&message);
+            let length = reference(machine, &view, encoder.header(view.locate)).encode(&mut message);
+            write(&message[..length]);
         }
         self.end_snapshot(&mut write);
     }
@@ -96,5 +96,16 @@ fn reference(machine: &StateMachine, view: &InstrumentView, header: Header) -> I
         date: day.date,
         midnight: day.midnight,
         tick_bands,
+        extended: extended_terms(machine, view),
+    }
+}
+
+fn extended_terms(machine: &StateMachine, view: &InstrumentView) -> ExtendedTerms {
+    let limits = machine.directory_entry(view.instrument).map(|entry| entry.limits);
+    ExtendedTerms {
+        funding: machine.funding(view.instrument),
+        settlement_price: view.settlement_price.filter(|_| machine.features().live_prices),
+        position_max: limits.map_or(0, |limits| limits.position_max),
+        order_notional_min: limits.map_or(0, |limits| limits.order_notional_min),
     }
 }

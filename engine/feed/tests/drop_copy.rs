@@ -8,7 +8,11 @@ use crate::common::*;
 use lockstep_core::{Capacity, DropCopy, StateMachine};
 use lockstep_feed::{Checkpoint, Feed, FeedDay, StreamId};
 use lockstep_record::command::BreakTrade;
-use lockstep_record::{BatchInfo, MatchNumber, OrderReference, PartTag, Price, SessionId};
+use lockstep_record::event::{ExecutedWith, ExecutedWithFee};
+use lockstep_record::{
+    Amount, BatchInfo, Currency, Direction, FirmId, Funding, MatchNumber, OrderReference, PartTag, Price, SessionId,
+    TransferTerms,
+};
 use lockstep_testkit_long::sized;
 use lockstep_wire::drop_copy::{self, Report, event};
 use proptest::strategy::{Strategy, ValueTree};
@@ -46,11 +50,14 @@ impl Sent {
         self.of(stream).filter_map(report).collect()
     }
 
-    /// Each message as its number and its event; `s` and `e` are the System Events.
+    /// Each message as its number and its event; `s` and `e` are the System Events, and other types are in lower case.
     fn outline(&self, stream: u32) -> String {
         let letter = |message| match message {
             drop_copy::Message::Report(view) => view.event(),
             drop_copy::Message::SystemEvent(view) => view.code().to_ascii_lowercase(),
+            drop_copy::Message::Transfer(_) => b't',
+            drop_copy::Message::Balance(_) => b'l',
+            drop_copy::Message::Settlement(_) => b'p',
             drop_copy::Message::Unknown(letter) => panic!("type {letter}"),
         };
         let all = self.of(stream).map(|(number, it)| format!("{number}{}", char::from(letter(it))));
@@ -113,7 +120,9 @@ fn shared_of_private(output: &Output) -> Option<Shared> {
         Message::Modified(it) => (it.user_ref, event::MODIFIED, it.quantity, 0, 0),
         Message::Canceled(it) => (it.user_ref, event::CANCELED, it.quantity, 0, 0),
         Message::SelfMatchCanceled(it) => (it.user_ref, event::CANCELED, it.decrement, 0, 0),
-        Message::Executed(it) | Message::ExecutedWith(lockstep_record::event::ExecutedWith { executed: it, .. }) => {
+        Message::Executed(it)
+        | Message::ExecutedWith(ExecutedWith { executed: it, .. })
+        | Message::ExecutedWithFee(ExecutedWithFee { executed: it, .. }) => {
             (it.user_ref, event::EXECUTED, it.quantity, it.price.0, it.match_number.0)
         }
         Message::Broken(it) => (it.user_ref, event::BROKEN, it.quantity, 0, it.match_number.0),
@@ -369,4 +378,92 @@ fn numbers_continue_over_a_roll_and_restart_with_a_session() {
     assert_eq!(script.send(&[open_day(20_250_103)]).outline(5), "1s 2O");
     script.driver.start_timeline(1, 1 << 40);
     assert_eq!(script.follow().outline(5), "1s 2O");
+}
+
+fn text(padded: &[u8]) -> String {
+    padded.trim_ascii_end().escape_ascii().to_string()
+}
+
+impl Sent {
+    /// The fees, transfers, balances and settlement prices of a stream.
+    fn money(&self, stream: u32) -> Vec<String> {
+        let line = |(_, message)| match message {
+            drop_copy::Message::Report(it) => it.fee().map(|fee| format!("fee {} {}", fee.amount, text(&fee.asset))),
+            drop_copy::Message::Transfer(it) => {
+                let (firm, asset, whole) = (text(&it.firm()), text(&it.asset()), it.amount() / 10i128.pow(18));
+                Some(format!("#{} [{firm}] {whole:+} {asset} = {}", it.id(), it.total()))
+            }
+            drop_copy::Message::Balance(it) => {
+                Some(format!("[{}] {} {}", text(&it.firm()), it.total(), text(&it.asset())))
+            }
+            drop_copy::Message::Settlement(it) => Some(format!("{} settles at {}", text(&it.symbol()), it.price().0)),
+            _ => None,
+        };
+        self.of(stream).filter_map(line).collect()
+    }
+}
+
+/// A deposit, or a withdrawal if `whole` is negative.
+fn moved(id: u64, firm: u32, whole: i32, asset: &str) -> Command {
+    let terms = TransferTerms {
+        firm: FirmId(firm),
+        id,
+        asset: Currency::new(asset.as_bytes()).unwrap(),
+        direction: if whole < 0 { Direction::Withdrawal } else { Direction::Deposit },
+        amount: Amount(u128::from(whole.unsigned_abs()) * Amount::ONE.0),
+    };
+    operator(terms.body())
+}
+
+/// AAAA is gold for dollars, with fees of 1 % for the maker and 2 % for the taker.
+fn funded_script() -> Script {
+    let mut script = Script::new();
+    let funded = define_instrument(1, b"AAAA    ", 100, 1)
+        .option(PartTag::BASE_CURRENCY, "XAU")
+        .option(PartTag::QUOTE_CURRENCY, "USD")
+        .option(PartTag::FUNDING, Funding { maker_fee: 10_000, taker_fee: 20_000 }.to_bytes());
+    script.send(&[activate("funds", 1), funded, define_drop_copy(VENUE, b'V', &[1])]);
+    script
+}
+
+#[test]
+fn transfers_and_fees_reach_only_the_entitled() {
+    let mut script = funded_script();
+    let sent = script.send(&[moved(1, 1, 500, "USD"), moved(1, 2, 300, "XAU")]);
+    assert_eq!([sent.money(5), sent.money(6)], [["#1 [ACME] +500 USD = 500"], ["#1 [BEST] +300 XAU = 300"]]);
+    let sent = script.send(&[order(2, 1, b'S', 200), order(1, 1, b'B', 200)]);
+    assert_eq!([sent.money(5), sent.money(6)], [["fee 4 XAU"], ["fee 2 USD"]]);
+    let sent = script.send(&[moved(7, 0, -3, "XAU")]);
+    assert_eq!(sent.money(VENUE), ["#7 [] -3 XAU = 1"]);
+    assert_eq!(sent.0.len(), 1);
+}
+
+/// No stream exists between sessions, so the balances are the only trace of a transfer at night.
+#[test]
+fn balances_are_listed_when_a_session_or_an_entitlement_begins() {
+    let mut script = funded_script();
+    script.send(&[moved(1, 1, 500, "USD"), moved(1, 2, 300, "XAU")]);
+    assert_eq!(script.send(&[roll_day(20_250_102)]).outline(5), "3s");
+    script.send(&[close_day()]);
+    assert_eq!(script.send(&[moved(2, 1, -100, "USD")]), Sent::default());
+    let sent = script.send(&[open_day(20_250_103)]);
+    assert_eq!([sent.money(5), sent.money(6)], [["[ACME] 400 USD"], ["[BEST] 300 XAU"]]);
+    assert_eq!(script.send(&[define_drop_copy(5, b'F', &[1, 2])]).money(5), ["[BEST] 300 XAU"]);
+}
+
+/// A contract's settlement price reached only the operator's export.
+#[test]
+fn every_stream_has_a_settlement_price_under_live_prices() {
+    let mut script = Script::new();
+    script.send(&[define_contract(3, b"RAIN    ", script.driver.timestamp + 1_000_000_000)]);
+    script.driver.timestamp += 1_000_000_000;
+    assert_eq!(script.send(&[settle_instrument(3, 10_000)]), Sent::default());
+    script.send(&[activate("live_prices", 1)]);
+    let sent = script.send(&[settle_instrument(3, -5)]);
+    assert_eq!([sent.money(5), sent.money(6)], [["RAIN settles at -5"]; 2]);
+    script.send(&[close_day()]);
+    script.send(&[settle_instrument(3, 0)]);
+    assert_eq!(script.send(&[open_day(20_250_102)]).money(6), ["RAIN settles at 0"]);
+    script.send(&[close_day()]);
+    assert_eq!(script.send(&[open_day(20_250_103)]).outline(6), "1s");
 }

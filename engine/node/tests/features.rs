@@ -233,6 +233,33 @@ fn implausible_value_or_guard_is_refused_or_warned_about() {
     assert_eq!(check(&mut venue, "100"), "null");
 }
 
+/// Regression: `price_max=500000` was refused for BTC-USD, and `quantity_max=50000` limited orders in SHIB-USDT to half a
+/// dollar without a warning.
+#[test]
+fn limits_are_checked_in_the_units_of_their_instrument() {
+    let mut venue = Venue::new("");
+    for command in [
+        r#"{"define_instrument":{"symbol":"BTCUSD","price_decimals":2,"quantity_decimals":5}}"#,
+        r#"{"define_instrument":{"symbol":"SHIBUSDT","price_decimals":8,"quantity_unit":"1000"}}"#,
+        r#"{"set_reference_price":{"symbol":"SHIBUSDT","price":"0.00001"}}"#,
+    ] {
+        venue.execute("ann", command).unwrap();
+    }
+    let checked = venue.execute("ann", r#"{"check_feature":{"name":"quantity_max","value":"50000"}}"#).unwrap();
+    assert_contains(&checked.to_string(), &["SHIBUSDT from 2147483647000 to 50000, worth 0.50 "]);
+    let cap = |value| format!(r#"{{"activate_feature":{{"name":"price_max","value":"{value}","symbol":"BTCUSD"}}}}"#);
+    let define = r#"{"define_instrument":{"symbol":"BTCUSD","price_max":"400000","order_notional_min":"10"}}"#;
+    for command in [&cap("500000"), define] {
+        assert_contains(&venue.output("ann", command), &["the feature instrument_limits"]);
+    }
+    venue.output("ann", r#"{"activate_feature":{"name":"instrument_limits","value":"on"}}"#);
+    assert_contains(&venue.output("ann", &cap("20000000")), &["0.0001 to 19999999.00 for BTCUSD"]);
+    assert_contains(&venue.output("ann", &cap("500000")), &["price_max for BTCUSD is 500000.00"]);
+    assert_contains(&venue.output("ann", define), &["prices from 0.01 to 400000.00 "]);
+    let revert = r#"{"revert_feature":{"name":"instrument_limits"}}"#;
+    assert_contains(&venue.output("ann", revert), &["limits of all instruments are deleted"]);
+}
+
 /// Regression: one operator removed a limit with `revert --default` where every activation needed two.
 #[test]
 fn a_revert_that_needs_two_operators_shows_the_value_that_it_restores() {

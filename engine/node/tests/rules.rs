@@ -4,6 +4,7 @@ use super::audit::recorded;
 use super::harness::Cluster;
 use super::stepped::Client;
 use lockstep_api::admin::protocol::{Command, DefineRule, IdempotencyKey, Outcome, Reply, Request};
+use lockstep_core::REGISTRY;
 use lockstep_record::Kind;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -151,16 +152,17 @@ fn a_node_with_the_features_of_0_1_0_blocks_rules_and_is_named() {
         });
         assert!(has_reported, "the node has not reported {features} features");
     };
-    install(cluster, 11, json!(["rules", "order_rule", "reject_reasons", "market_status"]));
+    let newer = Value::from_iter(REGISTRY[11..].iter().map(|feature| feature.name));
+    install(cluster, 11, newer.clone());
     let why = cluster.admin(leader, ENABLE)["records"][0]["reason"].to_string();
     assert!(why.contains(&format!("node {} runs release", old + 1)) && why.contains("lacks rules"), "{why}");
     assert!(refusal(cluster, leader, define(COUNTER)).contains("feature activate rules=on"));
 
     // The cluster can be rolled back until `rules` is active. An old binary would stop at this record, although it is refused.
-    install(cluster, 15, Value::Null);
+    install(cluster, REGISTRY.len() as u32, Value::Null);
     let early = serde_json::from_str(r#"{"activate_feature":{"name":"order_rule","value":"1"}}"#).unwrap();
     assert!(refusal(cluster, leader, early).contains("needs rules"));
-    install(cluster, 11, json!(["rules", "order_rule", "reject_reasons", "market_status"]));
+    install(cluster, 11, newer);
     cluster.await_convergence();
     let counts = [Kind::ACTIVATE_FEATURE, Kind::DEFINE_RULE].map(|kind| recorded(cluster, old, kind).len());
     assert_eq!(counts, [1, 0], "only the activation that the old node has blocked is in the log");

@@ -194,7 +194,7 @@ impl Harness {
             flush_wanted: Arc::new(AtomicBool::new(false)),
             hash: KeyedHash([7; 16]),
             redirector: None,
-            gateways: Gateways::new(gateway_keys.clone(), clock.clone(), [8; 16]),
+            gateways: Gateways::new(0, gateway_keys.clone(), clock.clone(), [8; 16]),
         };
         let mut order_entry = OrderEntry::new(parts, &counters);
         let records = records.pop().unwrap();

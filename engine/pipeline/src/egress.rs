@@ -70,6 +70,7 @@ struct Flat {
     requests: u64,
 }
 
+/// Panics for a control about balances, which has no frame.
 pub fn write_control(control: &Control) -> [u8; CONTROL_LENGTH] {
     let flat = flatten(control);
     let mut out = [0; CONTROL_LENGTH];
@@ -153,6 +154,7 @@ fn flatten(control: &Control) -> Flat {
             flatten_link(control)
         }
         Control::CancelOnly { until } => Flat { kind: 30, wide: until.0, ..Flat::default() },
+        Control::TradeSettled(_) | Control::Transferred(_) => unreachable!("the sink drops {control:?}"),
     }
 }
 

@@ -187,6 +187,10 @@ impl EventSink for EgressSink {
     fn control(&mut self, control: &Control) {
         self.events += 1;
         self.tally.count_control(control);
+        if let Control::TradeSettled(_) | Control::Transferred(_) = control {
+            // No reader of the ring acts on balances, and their amounts do not fit a frame.
+            return;
+        }
         if let Control::OperatorResult { .. } = control {
             if let Some(results) = &mut self.results {
                 results.send(control, self.tally.canceled() - self.canceled_before);

@@ -42,7 +42,7 @@ impl Tally {
             Event::Accepted(_) => self.accepted += 1,
             Event::Replaced(_) | Event::Modified(_) => self.replaced += 1,
             Event::Canceled(_) | Event::SelfMatchCanceled(_) => self.canceled += 1,
-            Event::Executed(_) | Event::ExecutedWith(_) => self.executions += 1,
+            Event::Executed(_) | Event::ExecutedWith(_) | Event::ExecutedWithFee(_) => self.executions += 1,
             Event::Rejected(rejected) => self.count_reject(rejected.reason),
             _ => {}
         }

@@ -24,7 +24,7 @@ use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_journal::{BatchView, LogTail};
 use lockstep_pipeline::poison::{Exclusions, Skip, mark, read_skips};
 use lockstep_pipeline::status::AppliedDigest;
-use lockstep_record::event::{Control, Delivery, Event, EventSink, FeatureChange, Refusal};
+use lockstep_record::event::{Control, Delivery, Event, EventSink, FeatureChange, Refusal, Transferred};
 use lockstep_record::{Idempotency, Kind, PartTag, Record, Sequence};
 use lockstep_runtime::fatal::ExitCode;
 use lockstep_storage::replay::Replayer;
@@ -50,6 +50,8 @@ struct Streams {
     command: Option<Idempotency>,
     /// The keys of all commands whose last record was executed.
     executed: BTreeSet<u64>,
+    /// The account and id of each transfer that was applied.
+    transfers: BTreeSet<(u32, u64)>,
     executed_twice: Option<String>,
     lifetimes: Lifetimes,
     ledger: Ledger,
@@ -114,6 +116,12 @@ impl EventSink for Streams {
                 self.executed_twice.get_or_insert(what);
             }
             self.executed.extend(command.is_last.then_some(command.key));
+        }
+        if let Control::Transferred(Transferred { terms, .. }) = control
+            && !self.transfers.insert((terms.firm.0, terms.id))
+        {
+            self.executed_twice
+                .get_or_insert(format!("transfer {} of firm {} is applied again", terms.id, terms.firm.0));
         }
         if let Control::FeatureChanged { feature, before, after, why, .. } = control {
             self.has_reverted |= matches!(why, FeatureChange::Reverted | FeatureChange::Guarded);

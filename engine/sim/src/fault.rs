@@ -60,6 +60,7 @@ pub enum FaultKind {
     Rules,
     RuleCrash,
     RuleStateSync,
+    Funds,
 }
 
 impl FaultKind {
@@ -117,6 +118,7 @@ impl FaultKind {
         Self::Rules,
         Self::RuleCrash,
         Self::RuleStateSync,
+        Self::Funds,
     ];
 
     /// The faults that any run with the feed may have, whatever its scenario.
@@ -167,6 +169,7 @@ impl FaultKind {
             Self::Rules => "rules",
             Self::RuleCrash => "rule-crash",
             Self::RuleStateSync => "rule-state-sync",
+            Self::Funds => "funds",
             Self::DatagramLoss => "datagram-loss",
             Self::DatagramDuplication => "datagram-duplication",
             Self::DatagramReordering => "datagram-reordering",
@@ -237,6 +240,7 @@ impl FaultKind {
             Self::FrozenLeader => "the leader's process is suspended",
             Self::RollStateSync => "a spare host copies the leader's state from a step of a day roll on",
             Self::Rules => "order rules are defined, and swapped with their state by commands, plans and guards",
+            Self::Funds => "the leader is killed during a deposit or withdrawal, which the operator then repeats",
             Self::RuleCrash => "nodes are killed while the order rule is swapped",
             Self::RuleStateSync => "the order rule is swapped while a spare host copies the leader's state",
         }
@@ -298,6 +302,7 @@ impl FaultKind {
             Self::CancelOnly => 13,
             Self::FrozenLeader => 17,
             Self::Rules => return Some(Duration::from_millis(400)),
+            Self::Funds => return Some(Duration::from_millis(200)),
             Self::RuleCrash => 5,
             Self::AimedCrash | Self::AimedPowerLoss | Self::AimedPartition => return None,
             Self::StaleFile | Self::RollOutage | Self::RollStateSync | Self::RuleStateSync => return None,

@@ -80,7 +80,7 @@ impl Invariant {
                 "orders are cancelled when their client has left or its grace period has ended, and not before"
             }
             Self::Replay => "the node's state is what an independent replay of the log gives",
-            Self::Consistency => "books, sessions and the totals between them agree",
+            Self::Consistency => "books, sessions, balances and the totals between them agree",
             Self::Definition => "once the venue is seeded, only operators change its definition",
             Self::Expiry => "a day rolls when it is due, and ends day orders but no GTC order",
             Self::Bounded => "what a node stores does not grow with its uptime",

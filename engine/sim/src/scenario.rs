@@ -264,6 +264,15 @@ pub const SCENARIOS: &[Scenario] = &[
         ..PLAIN
     },
     Scenario {
+        name: "funds",
+        about: "three nodes with a funded instrument, whose operator repeats deposits and withdrawals across failovers",
+        faults: &[Kill, PowerCut, Clients, Operator, Days, Funds],
+        essential: &[Funds],
+        kill_interval: Some(Duration::from_secs(20)),
+        nodes: 3,
+        ..PLAIN
+    },
+    Scenario {
         name: "feed",
         about: "three nodes publish market data and drop copy, with a random subset of the faults of nodes, disks, links and datagrams",
         faults: &[

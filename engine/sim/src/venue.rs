@@ -138,7 +138,7 @@ pub fn on_host(number: u8, nodes: u8, policy: AcknowledgementPolicy, config: &Co
 }
 
 /// The configuration of a venue with one node, in the form that an operator writes.
-pub fn config(policy: AcknowledgementPolicy, has_feed: bool) -> Config {
+pub fn config(policy: AcknowledgementPolicy, has_feed: bool, is_funded: bool) -> Config {
     let policy = match policy {
         AcknowledgementPolicy::Local => "local",
         // `replicated` needs a cluster: see `on_host`.
@@ -177,6 +177,10 @@ pub fn config(policy: AcknowledgementPolicy, has_feed: bool) -> Config {
     }
     for (id, symbol) in (1..).zip(SYMBOLS) {
         text += &format!("[[instrument]]\nid = {id}\nsymbol = \"{symbol}\"\n");
+        if is_funded && id == 1 {
+            text += "base_currency = \"BTC\"\nquote_currency = \"USD\"\nfunded = true\n\
+                     maker_fee = \"0.1%\"\ntaker_fee = \"0.25%\"\n";
+        }
     }
     match Config::parse(&text) {
         Ok(config) => config,

@@ -10,6 +10,7 @@ mod commands;
 pub mod faults;
 mod feed;
 mod finish;
+mod funds;
 mod gateways;
 mod links;
 mod poison;
@@ -94,6 +95,7 @@ pub struct World {
     /// `None` if the venue has opening hours.
     rolls: Option<rolls::Rolls>,
     rule_swaps: rules::RuleSwaps,
+    transfers: funds::Transfers,
     /// `None` if the nodes publish no feed.
     feed: Option<feed::FeedWorld>,
     /// `None` if all clients connect to the nodes.
@@ -120,7 +122,7 @@ impl World {
         let policy =
             if may_replicate && random.happens(50) { AcknowledgementPolicy::Replicated } else { scenario.policy };
         let has_power = policy != AcknowledgementPolicy::Durable;
-        let mut config = venue::config(scenario.policy, scenario.has_feed(seed));
+        let mut config = venue::config(scenario.policy, scenario.has_feed(seed), chosen.contains(&FaultKind::Funds));
         let mut first_direct = 1;
         if scenario.has_gateways {
             first_direct += venue::GATEWAY_CLIENTS;
@@ -196,6 +198,7 @@ impl World {
             cluster_operator,
             rolls,
             rule_swaps: rules::RuleSwaps::default(),
+            transfers: funds::Transfers::default(),
             has_clock_faults: chosen.contains(&FaultKind::Clock),
             has_sites: scenario.faults.contains(&FaultKind::Sites),
             sites,

@@ -149,6 +149,13 @@ fn order_rules_are_swapped_during_crashes_and_state_syncs() {
     assert!(has_all, "{missing:?} never fired");
 }
 
+/// The fault counts only after a settled trade. The nodes of these seeds also publish drop copy.
+#[test]
+fn transfers_that_are_repeated_after_a_failover_pay_once() {
+    let has_fired = (1..=6).any(|seed| run(4 * seed, "funds", 12_000).fired.contains_key(&FaultKind::Funds));
+    assert!(has_fired, "no transfer was repeated after a failover");
+}
+
 /// Relays, their tokens and their handovers follow from the seed alone. `cargo xtask ci sim` runs the other scenarios.
 #[test]
 fn clients_keep_their_connections_through_gateways_repeatably() {

@@ -665,6 +665,22 @@ bodies! {
         6 _reserved: [u8; 2],
     }
 
+    /// Deposits or withdraws an asset, once for each id. [`TransferTerms`](crate::TransferTerms) is its typed form.
+    /// Requires the feature `funds`.
+    Transfer / ArchivedTransfer = TRANSFER(131, "transfer") v 1 Reject, 40 bytes {
+        /// A little-endian u128, in 10^-18 of the asset; not 0.
+        0 amount: [u8; 16] => amount,
+        /// Identifies the transfer among those of the account; not 0.
+        16 id: u64 => id,
+        /// Padded right with spaces.
+        24 asset: [u8; 8],
+        /// 0: the venue's fee account.
+        32 firm: u32,
+        /// `D` deposit, `W` withdrawal.
+        36 direction: u8 => letter,
+        37 _reserved: [u8; 3],
+    }
+
     /// The cluster's membership and acknowledgement policy. Only Raft reads it. It is the only
     /// record of a `Membership` batch and takes effect when that batch is committed. The first
     /// three fields hold node ids in ascending order, then zeros.

@@ -9,6 +9,8 @@ pub enum FieldValue<'a> {
     Signed(i64),
     /// An order reference or a match number, which may exceed 2^53.
     Id(u64),
+    /// An amount of an asset.
+    Amount(crate::Amount),
     /// A one-letter code.
     Letter(u8),
     /// Text, padded with spaces.
@@ -26,6 +28,10 @@ pub enum FieldValue<'a> {
 impl<'a> FieldValue<'a> {
     pub(crate) fn id(value: &u64) -> Self {
         Self::Id(*value)
+    }
+
+    pub(crate) fn amount(value: &[u8; 16]) -> Self {
+        Self::Amount(crate::Amount(u128::from_le_bytes(*value)))
     }
 
     pub(crate) fn letter(value: &u8) -> Self {

@@ -48,8 +48,10 @@ newtype! {
     StreamNumber(u64);
 }
 
-/// The top 8 bits of an order reference and of a match number are reserved for its [`Partition`].
+/// The top 8 bits of an order reference and of a match number are the partition of its cluster.
 pub const PARTITION_SHIFT: u32 = 56;
+/// The highest partition. With it, ids still fit the signed 64-bit integers of Java, SQL and Parquet.
+pub const PARTITION_MAX: u8 = 127;
 /// The highest first order reference or match number of a timeline. It leaves 2^48 values within
 /// the partition.
 pub const FIRST_NUMBER_MAX: u64 = (1 << PARTITION_SHIFT) - (1 << 48);

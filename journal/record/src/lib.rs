@@ -16,6 +16,7 @@ pub mod batch;
 pub mod command;
 pub mod event;
 pub mod field;
+pub mod funds;
 pub mod gateway;
 pub mod idempotency;
 pub mod ids;
@@ -24,6 +25,7 @@ pub mod reference_data;
 pub mod session_name;
 
 pub use batch::BatchInfo;
+pub use funds::{Amount, AmountError, Direction, Funding, TransferTerms};
 pub use gateway::{CONFIRM_INTERVAL, GatewayLogin, ResumeRefusal, STALE_PART_LENGTH, mark_stale};
 pub use idempotency::Idempotency;
 pub use ids::*;

@@ -144,6 +144,9 @@ impl PartTag {
     pub const INSTRUMENT: Self = Self(209);
     /// In Account Query only: a u64, whose value is ignored, requests the end of the cancel-only window.
     pub const CANCEL_ONLY_UNTIL: Self = Self(211);
+    /// In Account Query only: `Y` requests the balances of the session's firm, or of the one in [`Self::FIRM`].
+    /// Requires the feature `funds`.
+    pub const BALANCES: Self = Self(212);
     // Internal tags
     /// UTF-8 text that identifies the operator who gave the command.
     pub const OPERATOR: Self = Self(256);
@@ -288,6 +291,18 @@ impl PartTag {
 
     /// UTF-8 text in a `DefineRule`. Its policy must be [`Policy::Reject`], so that a binary without rules does not halt.
     pub const RULE_SOURCE: Self = Self(410);
+
+    /// In an instrument's definition: see [`crate::Funding`]. Requires the feature `funds`. Its policy must be
+    /// [`Policy::Reject`], so that a binary without the feature does not halt.
+    pub const FUNDING: Self = Self(420);
+
+    // Parts of an instrument's definition under the feature `instrument_limits`; 0 or absent = no limit
+    /// u32: its highest price.
+    pub const PRICE_MAX: Self = Self(430);
+    /// u64: the largest net position of a firm in it, long or short.
+    pub const POSITION_MAX: Self = Self(431);
+    /// u64: the smallest price times quantity of an order.
+    pub const ORDER_NOTIONAL_MIN: Self = Self(432);
 
     /// Highest tag that an OUCH client can send.
     pub const OUCH_MAX: u16 = 255;

@@ -6,6 +6,7 @@
 //! error. The table holds up to `orders_max` orders, including ended ones if they are retained.
 
 use lockstep_record::{MatchNumber, OrderReference, Price, Side};
+use lockstep_wire::Fee;
 use lockstep_wire::ouch::{Appendage, OptionTag, Outbound};
 use serde::Serialize;
 use std::collections::HashMap;
@@ -61,6 +62,8 @@ pub enum Cause {
         match_number: MatchNumber,
         /// The OUCH liquidity flag, such as `A` added or `R` removed.
         liquidity: u8,
+        /// `None` unless the instrument is funded.
+        fee: Option<Fee>,
     },
     /// Canceled, with the reason letter.
     Canceled(u8),
@@ -302,6 +305,7 @@ impl Orders {
                     price: executed.price(),
                     match_number: executed.match_number(),
                     liquidity: executed.liquidity(),
+                    fee: executed.fee(),
                 };
                 self.reduce(id(executed.user_ref_num()), executed.quantity(), cause)
             }

@@ -64,6 +64,22 @@ macro_rules! apply {
 const ID: OrderId = OrderId::new(1);
 
 #[test]
+fn an_execution_carries_its_fee() {
+    let mut orders = Orders::new(10);
+    apply!(orders, accepted(1, b'B', 10, b'L')).expect("consistent");
+    let fee = Fee { asset: *b"BTC     ", amount: lockstep_record::Amount(7) };
+    let mut options = lockstep_wire::ouch::AppendageBuffer::new();
+    options.push(OptionTag::FEE, fee.amount).and_then(|it| it.push(OptionTag::FEE_ASSET, fee.asset)).expect("fits");
+    let mut bytes = [0; lockstep_wire::ouch::OUTBOUND_LENGTH_MAX];
+    let length = executed(1, 4).encode(options.appendage(), &mut bytes);
+    let change = orders.handle_response(&Outbound::parse(&bytes[..length]).expect("valid"));
+    let Ok(Change::Reduced { cause: Cause::Executed { fee: reported, .. }, .. }) = change else {
+        panic!("{change:?}");
+    };
+    assert_eq!(reported, Some(fee));
+}
+
+#[test]
 fn tracks_order_until_filled() {
     let mut orders = Orders::new(10);
     apply!(orders, accepted(1, b'B', 10, b'L')).expect("consistent");

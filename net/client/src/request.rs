@@ -118,6 +118,14 @@ pub fn encode_open_orders_query(out: &mut [u8]) -> usize {
     AccountQuery {}.encode(pushed.expect("one option fits").appendage(), out)
 }
 
+/// Writes `Q` with the option Balances; returns its length, 6. One
+/// [`Balance`](lockstep_wire::ouch::outbound::Balance) for each asset of the session's firm precedes the response.
+pub fn encode_balances_query(out: &mut [u8]) -> usize {
+    let mut options = AppendageBuffer::new();
+    let pushed = options.push(OptionTag::BALANCES, b'Y');
+    AccountQuery {}.encode(pushed.expect("one option fits").appendage(), out)
+}
+
 /// Writes `Q` for a channel, which its response repeats; returns its length, 6.
 pub fn encode_channel_query(channel: u8, out: &mut [u8]) -> usize {
     let mut options = AppendageBuffer::new();

@@ -7,8 +7,8 @@ from decimal import Decimal
 from struct import pack
 from unittest.mock import patch
 
-from lockstep_client import (REJECTED_CANCEL_ONLY, DropCopy, Feed, Instrument, MessagesLost, NotAuthorized, Orders, Position,
-                             Scale, Unavailable, soup)
+from lockstep_client import (REJECTED_CANCEL_ONLY, Balance, DropCopy, Feed, Instrument, MessagesLost, NotAuthorized, Orders,
+                             Position, Scale, SessionEnded, Unavailable, soup)
 
 
 def packet(payload):
@@ -114,6 +114,14 @@ class Streams(unittest.IsolatedAsyncioTestCase):
                     else:
                         self.fail("it stays on the silent node")
 
+    async def test_drop_copy_yields_balances_and_settlement_prices_and_skips_unknown_types(self):
+        balance = b"L" + pack(">QI4s8s16s", 1, 2, b"    ", b"USD     ", (10**20).to_bytes(16))
+        settlement = b"P" + pack(">QII8sBbq", 1, 2, 3, b"RAIN    ", 2, 0, -5)
+        async with DropCopy(await self.node(accepted(1, balance, b"?", settlement)), "U", "P") as stream:
+            first, second = await anext(stream), await anext(stream)
+        self.assertEqual((first.kind, first.firm, first.asset, str(first.total)), ("balance", "", "USD", "100"))
+        self.assertEqual((second.kind, second.symbol, str(second.price)), ("settlement", "RAIN", "-0.05"))
+
     async def test_a_login_that_cannot_succeed_raises(self):
         for response, error in [(accepted(4), MessagesLost), (accepted(6), MessagesLost), (packet(b"JS"), MessagesLost),
                                 (packet(b"JA"), NotAuthorized), (refused(b"no leader"), Unavailable),
@@ -131,27 +139,53 @@ def query_response(tag, value):
     return ouch(b"Q", "IHBBc", 1, 3, 2, tag, value)
 
 
+async def request(reader):
+    while (payload := await reader.readexactly(int.from_bytes(await reader.readexactly(2)))) == b"R":
+        pass
+    return payload[1:]
+
+
 class Resending(unittest.IsolatedAsyncioTestCase):
+    async def asyncSetUp(self):
+        self.connections = asyncio.Queue()
+        server = await asyncio.start_server(lambda *streams: self.connections.put_nowait(streams), "127.0.0.1", 0)
+        self.addCleanup(server.close)
+        self.address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+
+    async def login(self, number, *messages):
+        reader, writer = await self.connections.get()
+        self.addCleanup(writer.close)
+        await reader.readexactly(49)
+        writer.write(accepted(number, *messages))
+        return reader, writer
+
+    async def test_each_balances_query_gets_its_own_response_across_a_reconnect(self):
+        def balance(total, held):
+            return ouch(b"L", "4s8s16s16sH", b"ACME", b"USD     ", total.to_bytes(16), held.to_bytes(16), 0)
+
+        end = ouch(b"Q", "I", 1)
+        first = asyncio.create_task(self.login(1, query_response(208, b"B"), query_response(208, b"E")))
+        async with asyncio.timeout(60), Orders(self.address, "U", "P") as orders:
+            abandoned, replayed, resent, unanswered = [asyncio.create_task(orders.balances()) for _ in range(4)]
+            await asyncio.sleep(0)
+            abandoned.cancel()
+            (await first)[1].close()
+            reader, writer = await self.login(3, balance(1, 0), end, balance(10**38 - 1, 1), end)
+            marker = await request(reader)
+            self.assertEqual(await replayed, {"USD": Balance(
+                Decimal("9" * 20 + "." + "9" * 18), Decimal("1e-18"), Decimal("9" * 20 + "." + "9" * 17 + "8"))})
+            writer.write(packet(b"S" + query_response(28, marker[-1:])))
+            orders.cancel(9)
+            self.assertEqual([(await request(reader))[:1] for _ in range(3)], [b"Q", b"Q", b"X"])
+            writer.write(packet(b"S" + end) + packet(b"Z"))
+            self.assertEqual(await resent, {})
+            with self.assertRaises(SessionEnded):
+                await unanswered
+
     async def test_only_requests_that_are_in_doubt_after_the_replay_are_resent(self):
         """Regression: all were resent at once, so a cancel that the venue had ignored hit the order that followed it."""
-        connections = asyncio.Queue()
-        server = await asyncio.start_server(lambda *streams: connections.put_nowait(streams), "127.0.0.1", 0)
-        self.addCleanup(server.close)
-
-        async def login(number, *messages):
-            reader, writer = await connections.get()
-            self.addCleanup(writer.close)
-            await reader.readexactly(49)
-            writer.write(accepted(number, *messages))
-            return reader, writer
-
-        async def request(reader):
-            while (payload := await reader.readexactly(int.from_bytes(await reader.readexactly(2)))) == b"R":
-                pass
-            return payload[1:]
-
-        first = asyncio.create_task(login(1, ouch(b"S", "c", b"C"), query_response(208, b"B"), query_response(208, b"E")))
-        async with asyncio.timeout(60), Orders(f"127.0.0.1:{server.sockets[0].getsockname()[1]}", "U", "P") as orders:
+        first = asyncio.create_task(self.login(1, ouch(b"S", "c", b"C"), query_response(208, b"B"), query_response(208, b"E")))
+        async with asyncio.timeout(60), Orders(self.address, "U", "P") as orders:
             self.assertTrue(orders.is_cancel_only)
             orders.instruments["A"] = Instrument("A", Scale(0, 0), *map(Decimal, (1, 1, 1, 9, 9)))
             orders.cancel(1)
@@ -159,8 +193,8 @@ class Resending(unittest.IsolatedAsyncioTestCase):
             orders.cancel(7)
             orders.cancel(8)
             (await first)[1].close()
-            reader, writer = await login(4, ouch(b"J", "IH14s", 1, 0x102, b""), query_response(28, b"\x09"),
-                                         ouch(b"C", "IIc", 7, 1, b"U"), ouch(b"S", "c", b"R"))
+            reader, writer = await self.login(4, ouch(b"J", "IH14s", 1, 0x102, b""), query_response(28, b"\x09"),
+                                              ouch(b"C", "IIc", 7, 1, b"U"), ouch(b"S", "c", b"R"))
             marker = await request(reader)
             self.assertEqual(marker[:1], b"Q")
             rejected = await anext(orders)

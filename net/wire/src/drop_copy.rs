@@ -5,7 +5,8 @@
 //! know. A field that does not apply is zero, or spaces if it is text or a letter.
 
 use crate::table::layout;
-use lockstep_record::{MatchNumber, OrderReference, Price};
+use crate::{Fee, Field};
+use lockstep_record::{Amount, MatchNumber, OrderReference, Price};
 use thiserror::Error;
 
 /// The values of [`Report::event`].
@@ -96,11 +97,92 @@ layout! {
     }
 }
 
-/// Defines the encoders and the views.
+layout! {
+    /// A deposit or a withdrawal.
+    Transfer / TransferView = b'T', 65, {
+        /// ns since the Unix epoch.
+        1 timestamp: u64,
+        /// The trading day, YYYYMMDD.
+        9 date: u32,
+        /// The firm whose balance changed; spaces for the venue's fee account.
+        13 firm: [u8; 4],
+        /// What was transferred.
+        17 asset: [u8; 8],
+        /// The id that the operator gave the transfer.
+        25 id: u64,
+        /// In the units of [`Amount`]; negative for a withdrawal.
+        33 amount: i128,
+        /// The balance after the transfer, including what orders hold.
+        49 total: Amount,
+    }
+}
+
+layout! {
+    /// A balance, listed because a trading session began or the entitlement now covers its firm.
+    Balance / BalanceView = b'L', 41, {
+        /// ns since the Unix epoch.
+        1 timestamp: u64,
+        /// The trading day, YYYYMMDD.
+        9 date: u32,
+        /// The firm; spaces for the venue's fee account.
+        13 firm: [u8; 4],
+        /// What `total` counts.
+        17 asset: [u8; 8],
+        /// The balance after all earlier messages, including what orders hold.
+        25 total: Amount,
+    }
+}
+
+layout! {
+    /// The settlement price of a contract. A later message for the same instrument replaces it.
+    Settlement / SettlementView = b'P', 35, {
+        /// ns since the Unix epoch.
+        1 timestamp: u64,
+        /// The trading day, YYYYMMDD.
+        9 date: u32,
+        /// The instrument's id, which is never reused.
+        13 instrument: u32,
+        /// The instrument's symbol.
+        17 symbol: [u8; 8],
+        /// As in [`Report::scale`].
+        25 scale: [u8; 2],
+        /// It may be 0, negative, or between two ticks.
+        27 price: Price,
+    }
+}
+
+impl Report {
+    /// The length of the report of an execution on a funded instrument.
+    pub const LENGTH_WITH_FEE: usize = Self::LENGTH + Fee::WIDTH;
+
+    /// The bytes of the report of an execution on a funded instrument.
+    pub fn encode_with_fee(&self, fee: Fee) -> [u8; Self::LENGTH_WITH_FEE] {
+        let mut out = [0; Self::LENGTH_WITH_FEE];
+        self.write_fields(&mut out);
+        fee.write(&mut out[Self::LENGTH..]);
+        out
+    }
+}
+
+/// Zero-copy view of a [`Report`].
+#[derive(Clone, Copy, Debug)]
+pub struct ReportView<'a> {
+    fixed: &'a [u8; Report::LENGTH],
+    rest: &'a [u8],
+}
+
+impl ReportView<'_> {
+    /// `None` unless it reports an execution on a funded instrument.
+    pub fn fee(&self) -> Option<Fee> {
+        self.rest.get(..Fee::WIDTH).map(Fee::read).filter(|fee| fee.asset != [b' '; 8])
+    }
+}
+
+/// Defines the encoders, and the views that have only their fields.
 macro_rules! messages {
-    ($($name:ident / $view:ident),*) => {$(
+    ($($name:ident $(/ $view:ident)?),*) => {$(
         impl $name {
-            /// The length that this release writes.
+            /// The length of the type and the fields.
             pub const LENGTH: usize = Self::FIELDS_LENGTH;
 
             /// The message's bytes.
@@ -112,15 +194,19 @@ macro_rules! messages {
             }
         }
 
-        #[doc = concat!("Zero-copy view of a [`", stringify!($name), "`].")]
-        #[derive(Clone, Copy, Debug)]
-        pub struct $view<'a> {
-            fixed: &'a [u8; $name::LENGTH],
-        }
+        $(
+            #[doc = concat!("Zero-copy view of a [`", stringify!($name), "`].")]
+            #[derive(Clone, Copy, Debug)]
+            pub struct $view<'a> {
+                fixed: &'a [u8; $name::LENGTH],
+            }
+        )?
     )*};
 }
 
-messages! { SystemEvent / SystemEventView, Report / ReportView }
+messages! {
+    SystemEvent / SystemEventView, Report, Transfer / TransferView, Balance / BalanceView, Settlement / SettlementView
+}
 
 /// A validated drop copy message. It is long enough for its type; field values are not validated.
 #[derive(Clone, Copy, Debug)]
@@ -129,6 +215,12 @@ pub enum Message<'a> {
     SystemEvent(SystemEventView<'a>),
     /// Type `X`.
     Report(ReportView<'a>),
+    /// Type `T`.
+    Transfer(TransferView<'a>),
+    /// Type `L`.
+    Balance(BalanceView<'a>),
+    /// Type `P`.
+    Settlement(SettlementView<'a>),
     /// A type of a later release. It has a sequence number like any other message.
     Unknown(u8),
 }
@@ -138,7 +230,10 @@ impl<'a> Message<'a> {
     pub fn parse(bytes: &'a [u8]) -> Result<Self, DropCopyError> {
         Ok(match *bytes.first().ok_or(DropCopyError::Empty)? {
             SystemEvent::TYPE => Self::SystemEvent(SystemEventView { fixed: fixed(bytes)? }),
-            Report::TYPE => Self::Report(ReportView { fixed: fixed(bytes)? }),
+            Report::TYPE => Self::Report(ReportView { fixed: fixed(bytes)?, rest: &bytes[Report::LENGTH..] }),
+            Transfer::TYPE => Self::Transfer(TransferView { fixed: fixed(bytes)? }),
+            Balance::TYPE => Self::Balance(BalanceView { fixed: fixed(bytes)? }),
+            Settlement::TYPE => Self::Settlement(SettlementView { fixed: fixed(bytes)? }),
             other => Self::Unknown(other),
         })
     }

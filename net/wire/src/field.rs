@@ -1,6 +1,6 @@
 //! Big-endian fields of fixed width, the only kind of field in OUCH messages.
 
-use lockstep_record::{MatchNumber, OrderReference, Price};
+use lockstep_record::{Amount, MatchNumber, OrderReference, Price};
 
 /// A value that occupies exactly [`Field::WIDTH`] bytes on the wire: integers big-endian, text
 /// unchanged.
@@ -40,12 +40,12 @@ macro_rules! integers {
     )*};
 }
 
-integers! { u8 u16 u32 u64 i8 i32 i64 }
+integers! { u8 u16 u32 u64 u128 i8 i32 i64 i128 }
 
 macro_rules! newtypes {
     ($($type:ident)*) => {$(
         impl Field for $type {
-            const WIDTH: usize = 8;
+            const WIDTH: usize = size_of::<$type>();
 
             #[inline(always)]
             fn read(bytes: &[u8]) -> Self {
@@ -60,7 +60,7 @@ macro_rules! newtypes {
     )*};
 }
 
-newtypes! { Price OrderReference MatchNumber }
+newtypes! { Price OrderReference MatchNumber Amount }
 
 /// Text of fixed width, padded as the sender padded it.
 impl<const N: usize> Field for [u8; N] {

@@ -58,6 +58,7 @@
 extern crate std;
 
 pub mod drop_copy;
+mod fee;
 mod field;
 pub mod itch;
 pub mod link;
@@ -67,4 +68,5 @@ pub mod proxy;
 pub mod soup;
 mod table;
 
+pub use fee::Fee;
 pub use field::Field;

@@ -58,7 +58,7 @@ enum Preset {
     /// Trading days that open and close, with two stocks
     #[default]
     Equities,
-    /// A 24/7 venue whose day rolls, with three currency pairs
+    /// A 24/7 venue whose day rolls, with three funded currency pairs
     Continuous,
 }
 
@@ -89,11 +89,9 @@ pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
         return crate::output::print(&format!("{summary}\n{next}\n"));
     }
     let (mut text, passwords) = configuration(arguments.preset.unwrap_or_default())?;
-    if arguments.system {
-        let mut file = NodeFile::parse(&text).map_err(|why| Fatal::new(ExitCode::Setup, why))?;
-        system::configure(&mut file);
-        text = file.to_string();
-    }
+    let mut file = NodeFile::parse(&text).map_err(|why| Fatal::new(ExitCode::Setup, why))?;
+    arguments.configure(&mut file);
+    text = file.to_string();
     let mut report = String::new();
     if arguments.tuned {
         let tuned = tuned::tune(&host, &text, interface)?;
@@ -180,9 +178,7 @@ fn run_for_cluster(arguments: &InitArguments) -> Result<(), Fatal> {
             (file, password_list(&passwords) + "\n")
         }
     };
-    if arguments.system {
-        system::configure(&mut template);
-    }
+    arguments.configure(&mut template);
     let next = bootstrap::write(&arguments.cluster, &template, Path::new("."))?;
     crate::output::print(&(passwords + &next))
 }

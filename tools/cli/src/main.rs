@@ -38,6 +38,7 @@ A first venue, in an empty directory:
   lockstep init --preset continuous     write venue.toml, and print the passwords
   lockstep format                       create the journal
   lockstep serve                        run the node; then, in another terminal:
+  lockstep admin deposit ALFA 100000 USD --id 1
   lockstep order --user ALFA01 buy 1 BTC-USD 95000
   lockstep admin status
 

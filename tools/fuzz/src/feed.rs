@@ -40,11 +40,17 @@ pub mod mold_packet {
 
 /// A message that is accepted encodes to the bytes of its known fields.
 pub mod drop_copy_message {
-    use lockstep_wire::drop_copy::{Message, Report, SystemEvent};
+    use lockstep_wire::drop_copy::{Balance, Message, Report, Settlement, SystemEvent, Transfer};
 
     pub fn run(data: &[u8]) {
         match Message::parse(data) {
-            Ok(Message::Report(view)) => assert!(data.starts_with(&view.values().encode())),
+            Ok(Message::Report(view)) => match view.fee() {
+                Some(fee) => assert!(data.starts_with(&view.values().encode_with_fee(fee))),
+                None => assert!(data.starts_with(&view.values().encode())),
+            },
+            Ok(Message::Transfer(view)) => assert!(data.starts_with(&view.values().encode())),
+            Ok(Message::Balance(view)) => assert!(data.starts_with(&view.values().encode())),
+            Ok(Message::Settlement(view)) => assert!(data.starts_with(&view.values().encode())),
             Ok(Message::SystemEvent(view)) => assert!(data.starts_with(&view.values().encode())),
             Ok(Message::Unknown(letter)) => assert_eq!(letter, data[0]),
             Err(_) => assert!(data.len() < Report::LENGTH),
@@ -54,7 +60,10 @@ pub mod drop_copy_message {
     pub fn seeds() -> Vec<Vec<u8>> {
         vec![
             vec![Report::TYPE; Report::LENGTH],
-            vec![Report::TYPE; Report::LENGTH + 8],
+            vec![Report::TYPE; Report::LENGTH_WITH_FEE + 8],
+            vec![Transfer::TYPE; Transfer::LENGTH],
+            vec![Balance::TYPE; Balance::LENGTH],
+            vec![Settlement::TYPE; Settlement::LENGTH],
             vec![SystemEvent::TYPE; SystemEvent::LENGTH],
         ]
     }
@@ -71,8 +80,9 @@ pub mod itch_message {
             assert_eq!(&out[..length], data);
         }
         if let Ok(reference) = InstrumentReference::parse(data) {
-            reference.encode(&mut out);
-            assert!(data.starts_with(&out));
+            let length = reference.encode(&mut out);
+            assert!(data.starts_with(&out[..InstrumentReference::LENGTH_MIN]));
+            assert_eq!(InstrumentReference::parse(&out[..length]), Ok(reference));
         }
         if let Ok(end) = EndOfSnapshot::parse(data) {
             // The padding may differ.

@@ -4,10 +4,10 @@
 use crate::bytes::{Aligned, Script};
 use lockstep_api::config::date_of;
 use lockstep_api::config::{DayConfig, definition};
-use lockstep_core::{ApplyError, Bounds, Capacity, StateMachine};
+use lockstep_core::{ApplyError, Bounds, Capacity, Feature, StateMachine};
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::*;
-use lockstep_record::event::{Control, Delivery, Event, EventSink};
+use lockstep_record::event::{Control, Delivery, Event, EventSink, Posting};
 use lockstep_record::*;
 use lockstep_wire::ouch::{Inbound, Outbound, SEQUENCED_LENGTH_MAX, encode_sequenced};
 use lockstep_wire::soup::split_server;
@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 
 const SESSIONS: u32 = 3;
 const SYMBOLS: [[u8; 8]; 2] = [*b"ACME    ", *b"ZINC    "];
+const FUNDED_SYMBOL: [u8; 8] = *b"COIN    ";
 const TICK: u32 = 100;
 /// Small limits, so that the inputs reach all of them.
 const BOUNDS: Bounds =
@@ -55,7 +56,43 @@ fn day_open(date: u32) -> Vec<u8> {
     record(&body, Source::default())
 }
 
-/// The first records of every run: limits, firms, sessions, instruments, an open day and logins.
+/// A funded instrument whose fees are rounded, and balances that a few orders exhaust.
+fn funds() -> Vec<Vec<u8>> {
+    fn with_parts<B: Body>(body: &B, parts: &[(PartTag, &[u8])]) -> Vec<u8> {
+        let mut out = vec![0; RECORD_LENGTH_MAX];
+        let mut writer = RecordWriter::new(&mut out, Source::default(), body);
+        for (tag, value) in parts {
+            writer.part(*tag, Policy::Reject, value);
+        }
+        let length = writer.finish();
+        out.truncate(length);
+        out
+    }
+    let feature = Feature::of_name("funds").expect("a feature");
+    let body =
+        DefineInstrument { symbol: FUNDED_SYMBOL, instrument: 3, tick_size: TICK, lot_size: 1, _reserved: [0; 12] };
+    let fees = Funding { maker_fee: 333, taker_fee: 777 }.to_bytes();
+    let parts: [(PartTag, &[u8]); 4] = [
+        // A price times a quantity is an amount in units of 10^-18.
+        (PartTag::SCALE, &[9, (-9i8).cast_unsigned()]),
+        (PartTag::BASE_CURRENCY, b"BTC"),
+        (PartTag::QUOTE_CURRENCY, b"USD"),
+        (PartTag::FUNDING, &fees),
+    ];
+    let mut all = vec![with_parts(&feature.activation(1), &feature.activation_parts()), with_parts(&body, &parts)];
+    for firm in [1, 2] {
+        all.push(transfer(firm, 1, b"BTC     ", b'D', 200_000_000_000));
+        all.push(transfer(firm, 2, b"USD     ", b'D', 200_000_000));
+    }
+    all
+}
+
+fn transfer(firm: u32, id: u64, asset: &[u8; 8], direction: u8, amount: u128) -> Vec<u8> {
+    let body = Transfer { amount: amount.to_le_bytes(), id, asset: *asset, firm, direction, _reserved: [0; 3] };
+    record(&body, Source::default())
+}
+
+/// The first records of every run: limits, firms, sessions, instruments, balances, an open day and logins.
 pub fn prelude_records() -> Vec<Vec<u8>> {
     let operator = Source::default();
     let mut all = vec![record(
@@ -104,6 +141,7 @@ pub fn prelude_records() -> Vec<Vec<u8>> {
         out.truncate(length);
         all.push(out);
     }
+    all.extend(funds());
     let bounds = SetRiskBounds { positions_max: 6, trades_max: 8, protections_max: 4, _reserved: [0; 4] };
     all.push(record(&bounds, operator));
     let calendar = DayConfig { holidays: date_of(20_261_225).into_iter().collect(), ..DayConfig::default() };
@@ -113,13 +151,23 @@ pub fn prelude_records() -> Vec<Vec<u8>> {
     all
 }
 
-/// Checks all events: message numbers have no gaps, messages decode, and trades have two sides.
+/// Checks all events: message numbers have no gaps, messages decode, trades have two sides, and postings add up
+/// to the balances that they report.
 #[derive(Default)]
 struct Checker {
     numbers: BTreeMap<u32, u64>,
     /// Maps a match number to (number of sides, quantity, price).
     trades: BTreeMap<u64, (u32, u32, i64)>,
     epochs: [u32; SESSIONS as usize + 1],
+    balances: BTreeMap<(u32, Currency), u128>,
+}
+
+impl Checker {
+    fn post(&mut self, posting: Posting) {
+        let total = self.balances.entry((posting.firm.0, posting.asset)).or_default();
+        assert_eq!(total.checked_add_signed(posting.change), Some(posting.total.0), "{posting:?}");
+        *total = posting.total.0;
+    }
 }
 
 impl EventSink for Checker {
@@ -127,7 +175,7 @@ impl EventSink for Checker {
         let last = self.numbers.entry(to.session.0).or_default();
         assert_eq!(to.number.0, *last + 1, "a gap on the stream of {:?}", to.session);
         *last = to.number.0;
-        if let Event::Executed(trade) = &event {
+        if let Event::Executed(trade) = event.plain() {
             let seen = (trade.quantity, trade.price.0);
             let entry = self.trades.entry(trade.match_number.0);
             let (sides, quantity, price) = entry.or_insert((0, seen.0, seen.1));
@@ -146,6 +194,8 @@ impl EventSink for Checker {
     fn control(&mut self, control: &Control) {
         match control {
             Control::DayOpened { .. } => self.numbers.clear(),
+            Control::TradeSettled(settlement) => settlement.postings().for_each(|posting| self.post(posting)),
+            Control::Transferred(transferred) => self.post(transferred.posting()),
             Control::LoginAccepted { session, epoch, .. } | Control::Resumed { session, epoch, .. } => {
                 if let Some(known) = self.epochs.get_mut(session.0 as usize) {
                     *known = epoch.0;
@@ -170,6 +220,7 @@ impl Run {
         let records = prelude_records();
         let applied = run.apply(BatchKind::Commands, &records.concat(), records.len() as u32, 1);
         assert_eq!(applied, Ok(()));
+        assert_eq!(run.machine.balances().count(), 4, "the deposits of the prelude");
         run
     }
 
@@ -203,7 +254,7 @@ pub mod apply_raw {
 
     const KINDS: &[u16] = &[
         1, 2, 3, 16, 17, 18, 19, 20, 21, 22, 23, 64, 65, 66, 67, 68, 69, 70, 71, 72, 73, 79, 80, 81, 82, 83, 84, 85,
-        86, 87, 88, 89, 90, 91, 99, 102, 104,
+        86, 87, 88, 89, 90, 91, 99, 102, 104, 131,
     ];
 
     fn body_length(kind: u16) -> usize {
@@ -217,6 +268,7 @@ pub mod apply_raw {
             82 => OperatorCancel::LENGTH,
             84 => SetLimits::LENGTH,
             86 => SetProtection::LENGTH,
+            131 => Transfer::LENGTH,
             _ => 8,
         }
     }
@@ -483,7 +535,14 @@ pub mod apply_orders {
                         user_ref_num: self.next(session, script),
                         side: script.pick(SIDES),
                         quantity,
-                        symbol: script.pick(&[SYMBOLS[0], SYMBOLS[0], SYMBOLS[1], *b"NONE    "]),
+                        symbol: script.pick(&[
+                            SYMBOLS[0],
+                            FUNDED_SYMBOL,
+                            SYMBOLS[0],
+                            FUNDED_SYMBOL,
+                            SYMBOLS[1],
+                            *b"NONE    ",
+                        ]),
                         price: Price(price(script)),
                         time_in_force: script.pick(b"0000011336"),
                         display: script.pick(b"YYYYYANNN"),
@@ -530,7 +589,7 @@ pub mod apply_orders {
 
         /// Returns one record of a client or of the operator.
         fn record(&mut self, run: &Run, script: &mut Script<'_>) -> Vec<u8> {
-            let kind = script.u8() % 24;
+            let kind = script.u8() % 25;
             let session = 1 + u32::from(script.u8()) % SESSIONS;
             let from = source(session, run.checker.epochs[session as usize]);
             let connection = u64::from(session);
@@ -606,6 +665,12 @@ pub mod apply_orders {
                     day_open(self.date)
                 }
                 20..=23 => protection(session, script),
+                24 => {
+                    let (firm, id) = (u32::from(script.u8() % 4), amount(script));
+                    let asset = script.pick(&[b"BTC     ", b"USD     ", b"USD     ", b"NONE    "]);
+                    let unit = script.pick(&[1, 10_000_000, 10_000_000_000, 1 << 62, 1 << 64]);
+                    transfer(firm, id, asset, script.pick(b"DDWW?"), u128::from(amount(script)) * unit)
+                }
                 _ => {
                     let message = self.message(session, kind, script);
                     let parsed = Inbound::parse(&message).expect("our own message");

@@ -1,4 +1,4 @@
-// The bottom row: cluster, sessions, feature history and warnings.
+// The tables: cluster, sessions, feature history, warnings and balances.
 
 import { $, setPanel, setRows, setText } from "./dom.js";
 import * as format from "./format.js";
@@ -13,6 +13,7 @@ export function drawTables({ state, history, section }) {
   drawSessions(section("sessions"), status.data);
   drawFeatures(section("features"), history?.markers ?? [], state?.time_ms);
   drawWarnings(node, state?.time_ms);
+  drawBalances(section("balances"));
 }
 
 /** Why a section has no data; false if it has. */
@@ -114,6 +115,22 @@ function drawFeatures(features, markers, nowMs) {
     note: features.data && `${current.filter(({ since }) => since).length} active`,
   });
   setRows($("#features"), rows);
+}
+
+/** Hidden on a venue without funds. Amounts are exact decimal strings, and are shown unchanged. */
+function drawBalances({ data, stale }) {
+  const panel = $("#balances");
+  panel.hidden = !data;
+  if (!data) return;
+  const rows = data.accounts.flatMap(({ firm_code, last_transfer_id, balances }) => balances.map(({ asset, total, held, available }) => [
+    firm_code,
+    asset,
+    ...[total, held, available].map((amount) => [amount, "number"]),
+    [last_transfer_id, "wide muted"],
+  ]));
+  const note = data.truncated && "the first accounts; `lockstep admin show balances` lists all";
+  setPanel(panel, { stale, empty: !rows.length && "No firm has a balance", note });
+  setRows(panel, rows);
 }
 
 function drawWarnings(node, nowMs) {

@@ -4,7 +4,7 @@
 //! epoch by the node's host clock, except inside the admin protocol's views. **Any string may contain a client's text:
 //! never treat one as markup.**
 
-use lockstep_api::admin::protocol::{ClusterView, FeatureView, SessionView, StatusView};
+use lockstep_api::admin::protocol::{AccountView, ClusterView, FeatureView, SessionView, StatusView};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -14,12 +14,14 @@ pub struct State {
     pub time_ms: u64,
     /// From the metrics file. It has data even if the node is dead.
     pub node: Section<Node>,
-    /// From the admin socket, like the next three.
+    /// From the admin socket, like the next four.
     pub status: Section<StatusView>,
     /// On a single node it has neither data nor an error. Only the leader's view has the lag of other nodes.
     pub cluster: Section<ClusterView>,
     pub sessions: Section<Sessions>,
     pub features: Section<Features>,
+    /// Without the feature `funds` it has neither data nor an error.
+    pub balances: Section<Balances>,
     pub feed: Feed,
     /// The URLs of `monitor.consoles`, by node.
     pub consoles: BTreeMap<u64, String>,
@@ -106,6 +108,14 @@ pub struct Session {
     pub view: SessionView,
     /// Sequenced messages to the session since the previous poll. Null at the first.
     pub messages_per_second: Option<f64>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct Balances {
+    /// The first page of `show balances`: the fee account, then firms by id.
+    pub accounts: Vec<AccountView>,
+    /// Whether there are more pages.
+    pub truncated: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize)]

@@ -1,11 +1,13 @@
 //! Queries the admin socket for all consoles together, and only while one is open or after a feature change.
 //! It needs only the role *view*.
 
-use crate::api::{FeatureChange, Features, Session, Sessions};
+use crate::api::{Balances, FeatureChange, Features, Session, Sessions};
 use crate::cache::{Polled, lock, unix_ms};
 use crate::reading::Reading;
 use lockstep_api::admin::client::{AdminClient, ClientError};
-use lockstep_api::admin::protocol::{ClusterView, Command, FeatureView, ProblemCode, Request, SessionView, StatusView};
+use lockstep_api::admin::protocol::{
+    AccountView, ClusterView, Command, FeatureView, ProblemCode, Request, SessionView, ShowBalances, StatusView,
+};
 use lockstep_runtime::counters::CounterId;
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -13,7 +15,7 @@ use std::path::PathBuf;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-/// The pause between two rounds of queries. Every second round also reads sessions and features.
+/// The pause between two rounds of queries. Every second round also reads sessions, features and balances.
 const PERIOD: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// A console counts as open for this long after its last request.
@@ -33,6 +35,7 @@ pub(crate) struct Views {
     pub cluster: Polled<ClusterView>,
     pub sessions: Polled<Sessions>,
     pub features: Polled<Features>,
+    pub balances: Polled<Balances>,
 }
 
 pub(crate) struct Poller {
@@ -71,6 +74,7 @@ impl Poller {
                 views.status.set(Err(error.clone()));
                 views.cluster.set(Err(error.clone()));
                 views.sessions.set(Err(error.clone()));
+                views.balances.set(Err(error.clone()));
                 views.features.set(Err(error));
             }
             self.next_round = Instant::now() + PERIOD;
@@ -104,8 +108,15 @@ impl Poller {
         lock(views).cluster.set(cluster);
         if self.rounds.is_multiple_of(2) {
             let sessions = outcome(read_sessions(&mut client))?;
-            let features = outcome(client.ask(Command::ShowFeatures, None))?;
+            let features: Result<Option<Vec<FeatureView>>, _> = outcome(client.ask(Command::ShowFeatures, None))?;
+            let has_funds = |list: &Vec<FeatureView>| list.iter().any(|it| it.name == "funds" && it.since.is_some());
+            let balances = match &features {
+                Ok(Some(list)) if has_funds(list) => outcome(read_balances(&mut client))?,
+                Ok(_) => Ok(None),
+                Err(error) => Err(error.clone()),
+            };
             let mut views = lock(views);
+            views.balances.set(balances);
             let (age, known) = (views.sessions.age(), views.features.data());
             let features = features.map(|it| it.map(|it| with_history(it, known, unix_ms())));
             views.features.set(features);
@@ -161,6 +172,13 @@ fn read_sessions(client: &mut AdminClient) -> Result<(Vec<SessionView>, bool), C
         }
     }
     Ok((sessions, request.after.is_some()))
+}
+
+fn read_balances(client: &mut AdminClient) -> Result<Balances, ClientError> {
+    let mut request = Request::new(Command::ShowBalances(ShowBalances::default()));
+    let page = Vec::<AccountView>::try_from(client.exchange(&mut request)?);
+    let accounts = page.map_err(|e| ClientError::InvalidResponse(e.to_string()))?;
+    Ok(Balances { accounts, truncated: request.after.is_some() })
 }
 
 /// Adds what has changed since `known` to its history. The node keeps only the last change of each active feature.

@@ -99,6 +99,7 @@ impl Caches {
             cluster: views.cluster.section(),
             sessions: views.sessions.section(),
             features: views.features.section(),
+            balances: views.balances.section(),
             feed,
             consoles: self.consoles.clone(),
         }

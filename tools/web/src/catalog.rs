@@ -62,7 +62,7 @@ impl Catalog {
         }
         product.handle_update(update, cx);
         if let Ok(Message::BrokenTrade(broken)) = Message::parse(payload) {
-            product.handle_broken_trade(broken.match_number().0, cx);
+            product.handle_broken_trade(broken.match_number(), cx);
         }
         if product.needs_flush() {
             self.unflushed.insert(at);

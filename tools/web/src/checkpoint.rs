@@ -55,11 +55,12 @@ impl Checkpoint {
         checkpoint
     }
 
-    fn push(&mut self, length: usize, encode: impl FnOnce(&mut [u8]) -> usize) {
-        self.messages.extend((length as u16).to_be_bytes());
-        let at = self.messages.len();
-        self.messages.resize(at + length, 0);
-        encode(&mut self.messages[at..]);
+    fn push(&mut self, length_max: usize, encode: impl FnOnce(&mut [u8]) -> usize) {
+        let at = self.messages.len() + size_of::<u16>();
+        self.messages.resize(at + length_max, 0);
+        let length = encode(&mut self.messages[at..]);
+        self.messages.truncate(at + length);
+        self.messages[at - size_of::<u16>()..at].copy_from_slice(&(length as u16).to_be_bytes());
     }
 
     /// Only the fields that [`Book`] reads have a meaning.

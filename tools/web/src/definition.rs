@@ -1,9 +1,10 @@
 //! An instrument's reference data as a Coinbase product, and the one spelling of its numbers.
 
 use lockstep_client::feed::InstrumentBook;
+use lockstep_record::Price;
 use lockstep_runtime::notation::Decimal;
 use lockstep_runtime::notation::utc::Utc;
-use lockstep_wire::itch::InstrumentReference;
+use lockstep_wire::itch::{ExtendedTerms, InstrumentReference};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
@@ -24,6 +25,10 @@ impl Units {
 
     pub fn size(self, units: impl Into<i128>) -> Decimal {
         Decimal::new(units.into(), self.quantity_exponent)
+    }
+
+    fn notional(self, units: u64) -> Decimal {
+        Decimal::new(units.into(), self.price_exponent.saturating_add(self.quantity_exponent))
     }
 }
 
@@ -53,6 +58,7 @@ pub(crate) struct Status {
     pub is_retired: bool,
     /// At the market's price.
     pub tick_size: u32,
+    pub settlement_price: Option<Price>,
 }
 
 impl Definition {
@@ -103,10 +109,12 @@ impl Definition {
     /// The response of `/products/{id}`.
     pub fn json(&self, status: Status) -> Value {
         let (reference, units) = (&self.reference, self.units());
-        let Status { state, is_cancel_only, is_retired, tick_size } = status;
+        let Status { state, is_cancel_only, is_retired, tick_size, settlement_price } = status;
         let [base, quote] = self.currencies();
         let bands = reference.tick_bands.0.iter().take_while(|band| band.1 != 0);
         let bands: Vec<_> = bands.map(|&(from, tick)| [units.price(from), units.price(tick)]).collect();
+        let ExtendedTerms { funding, position_max, order_notional_min, .. } = reference.extended;
+        let rate = |millionths: u32| Decimal::new(millionths.into(), -6);
         json!({
             "id": self.id,
             "display_name": self.id,
@@ -130,6 +138,12 @@ impl Definition {
             "tick_size": units.price(reference.tick_size),
             "tick_bands": bands,
             "expires_at": (reference.expires_at != 0).then_some(Time(reference.expires_at)),
+            "settlement_price": settlement_price.map(|price| units.price(price.0)),
+            "funded": funding.is_some(),
+            "maker_fee_rate": funding.map(|it| rate(it.maker_fee)),
+            "taker_fee_rate": funding.map(|it| rate(it.taker_fee)),
+            "position_max": (position_max != 0).then(|| units.size(position_max)),
+            "min_market_funds": (order_notional_min != 0).then(|| units.notional(order_notional_min)),
         })
     }
 }

@@ -6,10 +6,10 @@ use crate::messages::{Body, Match, Numbered, Ticker, side};
 use crate::outbox::{Memory, Outbox};
 use crate::request::Channel;
 use crate::subscribers::SubscriberId;
-use crate::trades::{Trade, Trades};
+use crate::trades::{Trade, Trades, trade_id};
 use axum::body::Bytes;
 use lockstep_client::feed::{Book, InstrumentBook, Level, Update};
-use lockstep_record::Side;
+use lockstep_record::{MatchNumber, Side};
 use lockstep_runtime::notation::Decimal;
 use lockstep_wire::itch::{CrossTrade, TradingAction};
 use serde::Serialize;
@@ -54,7 +54,7 @@ pub(crate) struct Product {
     awaiting_snapshot: Outboxes,
     /// By (is a bid, price).
     changes: BTreeMap<(bool, i64), Change>,
-    has_traded: bool,
+    is_ticker_due: bool,
     has_trading_action: bool,
     /// The last one on the status channel.
     sent_status: Status,
@@ -69,7 +69,7 @@ impl Product {
             topics: Default::default(),
             awaiting_snapshot: Outboxes::new(),
             changes: BTreeMap::new(),
-            has_traded: false,
+            is_ticker_due: false,
             has_trading_action: false,
             sent_status: Status::default(),
         }
@@ -84,6 +84,7 @@ impl Product {
             is_cancel_only: instrument.is_some_and(|it| it.is_cancel_only),
             is_retired: self.definition.reference.retired == b'Y',
             tick_size: self.definition.tick_size_at(price.unwrap_or(0)),
+            settlement_price: self.definition.reference.extended.settlement_price,
         }
     }
 
@@ -156,7 +157,7 @@ impl Product {
         self.has_trading_action |= update.message_type == TradingAction::TYPE;
         if let Some(trade) = update.trade {
             let trade = Trade {
-                match_number: trade.match_number.0,
+                match_number: trade_id(trade.match_number),
                 price: trade.price.0,
                 size: trade.quantity,
                 maker: trade.maker.map(|(order, side)| (order.0, side == Side::Buy)),
@@ -165,18 +166,21 @@ impl Product {
                 itch_number: cx.itch_number,
             };
             self.trades.push(trade);
-            self.has_traded = true;
+            self.is_ticker_due = true;
             self.publish(Channel::Matches, cx, |it| Body::Match(Match::new(&trade, it.definition.units())));
         }
     }
 
-    pub fn handle_broken_trade(&mut self, trade_id: u64, cx: Context<'_>) {
+    pub fn handle_broken_trade(&mut self, match_number: MatchNumber, cx: Context<'_>) {
+        let trade_id = trade_id(match_number);
+        let last = self.trades.last().map(|it| it.match_number);
         self.trades.remove(trade_id);
+        self.is_ticker_due |= last != self.trades.last().map(|it| it.match_number);
         self.publish(Channel::Matches, cx, |_| Body::BrokenMatch { trade_id });
     }
 
     pub fn needs_flush(&self) -> bool {
-        self.has_traded || self.has_trading_action || !self.changes.is_empty()
+        self.is_ticker_due || self.has_trading_action || !self.changes.is_empty()
     }
 
     /// Sends the level changes, the ticker and the status, if they are due.
@@ -191,7 +195,7 @@ impl Product {
                 .map(|(&(is_bid, price), it)| (side(is_bid), units.price(price), units.size(it.size)));
             self.publish(Channel::Level2, cx, |_| Body::L2update { changes: changes.collect() });
         }
-        if std::mem::take(&mut self.has_traded) {
+        if std::mem::take(&mut self.is_ticker_due) {
             self.publish(Channel::Ticker, cx, |it| Body::Ticker(Box::new(it.ticker(cx.book, cx.now))));
         }
         self.send_status(cx);
@@ -239,7 +243,7 @@ impl Product {
 
     /// Trades may have been missed. The caller restarts [`Self::trades`] once it knows the time.
     pub fn report_gap(&mut self, cx: Context<'_>) {
-        self.has_traded = false;
+        self.is_ticker_due = false;
         self.trades.begin_gap();
         self.publish(Channel::Matches, cx, |it| Body::Error {
             message: "Matches may have been missed",

@@ -43,6 +43,7 @@ const SCENARIOS: &[(&str, u64, Group)] = &[
     ("thirty-days", 1, Group::Node),
     ("rolls", 2, Group::Cluster),
     ("rules", 1, Group::Cluster),
+    ("funds", 1, Group::Cluster),
     ("cluster", 4, Group::Cluster),
     ("cluster-five", 1, Group::Cluster),
     ("poison", 2, Group::Cluster),

@@ -23,6 +23,8 @@ pub struct EngineReport {
     pub protections: bool,
     /// Whether an order rule was in force.
     pub rule: bool,
+    /// Whether the instruments were funded.
+    pub funded: bool,
     pub events: Counts,
     pub messages: u64,
     pub message_bytes: u64,
@@ -65,6 +67,7 @@ impl EngineReport {
             batch: arguments.batch,
             protections: arguments.protections,
             rule: arguments.rule,
+            funded: arguments.funded,
             events: stream.counts,
             messages: measured.messages,
             message_bytes: measured.bytes,
@@ -95,14 +98,15 @@ impl fmt::Display for EngineReport {
         writeln!(
             f,
             "{} commands of {} sessions on {} instruments, about {} orders live, batches of {}; self-trade \
-             prevention on, limits and throttles {}{}",
+             prevention on, limits and throttles {}{}{}",
             self.commands,
             self.sessions,
             self.instruments,
             self.live_orders,
             self.batch,
             if self.protections { "on" } else { "not defined" },
-            if self.rule { ", an order rule in force" } else { "" }
+            if self.rule { ", an order rule in force" } else { "" },
+            if self.funded { ", instruments funded" } else { "" }
         )?;
         writeln!(
             f,

@@ -18,8 +18,8 @@ use lockstep_record::command::{
 };
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{
-    BatchInfo, Body, ConnectionEpoch, LogIndex, PartTag, Policy, RECORD_LENGTH_MAX, RecordWriter, Sequence, SessionId,
-    Source, Term, Timestamp,
+    Amount, BatchInfo, Body, ConnectionEpoch, Currency, Direction, FirmId, Funding, LogIndex, PartTag, Policy,
+    RECORD_LENGTH_MAX, RecordWriter, Sequence, SessionId, Source, Term, Timestamp, TransferTerms,
 };
 use lockstep_testkit::random::Random;
 
@@ -28,6 +28,9 @@ const BEGIN: u64 = MIDNIGHT + 34_200_000_000_000;
 /// Time between two batches, in ns.
 const BATCH_NS: u64 = 4_000;
 const TICK: u64 = 100;
+/// Funded instruments share this number of base currencies, and one quote currency.
+const BASE_CURRENCIES: u32 = 100;
+const QUOTE_CURRENCY: &[u8] = b"USD";
 
 /// Contiguous records, aligned to 8 bytes, with the end offset of each.
 #[derive(Clone, Debug)]
@@ -102,6 +105,8 @@ pub struct Stream {
     pub prefill: usize,
     /// The events of the timed commands, counted while the stream was generated.
     pub counts: Counts,
+    /// Number of their trades in funded instruments.
+    pub settlements: u64,
 }
 
 /// Event counts of a stream.
@@ -121,13 +126,14 @@ pub struct Counts {
 #[derive(Default)]
 struct Observer {
     counts: Counts,
+    settlements: u64,
     /// Executions of the last command: session, user reference and quantity.
     executed: Vec<(u32, u32, u32)>,
 }
 
 impl EventSink for Observer {
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
-        match event {
+        match event.plain() {
             Event::Accepted(_) => self.counts.accepted += 1,
             Event::Executed(executed) => {
                 self.counts.executed += 1;
@@ -142,7 +148,9 @@ impl EventSink for Observer {
         }
     }
 
-    fn control(&mut self, _: &Control) {}
+    fn control(&mut self, control: &Control) {
+        self.settlements += u64::from(matches!(control, Control::TradeSettled(_)));
+    }
 }
 
 /// An order chain as its client tracks it.
@@ -182,7 +190,8 @@ pub fn make(arguments: &EngineArgs) -> Result<Stream, ApplyError> {
         generator: Generator::new(Random::part(arguments.seed, u64::from(at)).next() | 1, shape),
         orders: vec![Chain::default()],
     });
-    let total = (sessions * 4 + instruments * 2) as usize + fill + arguments.commands as usize + 64;
+    let deposits = if arguments.funded { arguments.firms() * (BASE_CURRENCIES + 1) } else { 0 };
+    let total = (sessions * 4 + instruments * 2 + deposits) as usize + fill + arguments.commands as usize + 64;
     let mut builder = StreamBuilder {
         random: Random::new(arguments.seed),
         records: Records::with_capacity(total),
@@ -198,14 +207,15 @@ pub fn make(arguments: &EngineArgs) -> Result<Stream, ApplyError> {
         builder.command(at % instruments as usize)?;
     }
     let prefill = builder.records.len();
-    builder.observer.counts = Counts::default();
+    builder.observer = Observer::default();
     let silent = builder.machine.counters().silent;
     for _ in 0..arguments.commands {
         let market = builder.random.below(u64::from(instruments)) as usize;
         builder.command(market)?;
     }
     builder.observer.counts.silent = builder.machine.counters().silent - silent;
-    Ok(Stream { counts: builder.observer.counts, records: builder.records, prefill })
+    let Observer { counts, settlements, .. } = builder.observer;
+    Ok(Stream { records: builder.records, prefill, counts, settlements })
 }
 
 fn symbol(instrument: u32) -> [u8; 8] {
@@ -213,6 +223,10 @@ fn symbol(instrument: u32) -> [u8; 8] {
     let digits = [1000, 100, 10, 1].map(|unit| b'0' + (instrument / unit % 10) as u8);
     symbol[1..5].copy_from_slice(&digits);
     symbol
+}
+
+fn definition(instrument: u32) -> DefineInstrument {
+    DefineInstrument { symbol: symbol(instrument), instrument, tick_size: TICK as u32, lot_size: 1, _reserved: [0; 12] }
 }
 
 fn user(session: u32) -> [u8; 6] {
@@ -254,14 +268,10 @@ impl StreamBuilder {
             self.put(system, &DefineFirm { firm, code }, &[])?;
         }
         for instrument in 1..=arguments.instruments {
-            let defined = DefineInstrument {
-                symbol: symbol(instrument),
-                instrument,
-                tick_size: TICK as u32,
-                lot_size: 1,
-                _reserved: [0; 12],
-            };
-            self.put(system, &defined, &[])?;
+            self.put(system, &definition(instrument), &[])?;
+        }
+        if arguments.funded {
+            self.fund(arguments)?;
         }
         for session in 1..=arguments.sessions {
             self.define_session(session, arguments)?;
@@ -322,6 +332,34 @@ impl StreamBuilder {
             self.put(system, &limits(b'S', session), &[])?;
             let throttle = SetThrottle { window: 1_000_000_000, session, messages_max: 1 << 30 };
             self.put(system, &throttle, &[])?;
+        }
+        Ok(())
+    }
+
+    /// Funds all instruments, and deposits more of each asset than a firm can spend.
+    fn fund(&mut self, arguments: &EngineArgs) -> Result<(), ApplyError> {
+        let (system, funds) = (Source::default(), Feature::of_name("funds").expect("a feature"));
+        self.put(system, &funds.activation(1), &funds.activation_parts())?;
+        let fees = Funding { maker_fee: 1_000, taker_fee: 2_000 }.to_bytes();
+        for instrument in 1..=arguments.instruments {
+            let base = symbol(instrument % BASE_CURRENCIES);
+            let parts = [
+                (PartTag::BASE_CURRENCY, base.trim_ascii_end()),
+                (PartTag::QUOTE_CURRENCY, QUOTE_CURRENCY),
+                (PartTag::FUNDING, &fees[..]),
+            ];
+            self.put(system, &definition(instrument), &parts)?;
+        }
+        let assets: Vec<Currency> = self.machine.assets().map(|view| view.asset).collect();
+        let amount = Amount(Amount::MAX.0 / u128::from(arguments.firms()));
+        for firm in (1..=arguments.firms()).map(FirmId) {
+            for (id, &asset) in (1..).zip(&assets) {
+                self.put(
+                    system,
+                    &TransferTerms { firm, id, asset, direction: Direction::Deposit, amount }.body(),
+                    &[],
+                )?;
+            }
         }
         Ok(())
     }

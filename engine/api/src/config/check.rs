@@ -31,6 +31,7 @@ impl Config {
         }
         self.day.check()?;
         self.logins.check()?;
+        self.seed.check()?;
         Ok(self.streams.check()?)
     }
 }

@@ -27,6 +27,7 @@ mod password;
 mod paths;
 mod proxies;
 pub mod real;
+mod seed;
 mod storage;
 mod threads;
 pub mod units;
@@ -61,6 +62,7 @@ pub use paths::{
 };
 pub use proxies::AddressRange;
 use schemars::JsonSchema;
+pub use seed::SeedConfig;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 pub use storage::{
@@ -99,6 +101,8 @@ pub struct Config {
     pub day: DayConfig,
     #[serde(default)]
     pub notional: NotionalConfig,
+    #[serde(default, skip_serializing_if = "SeedConfig::is_empty")]
+    pub seed: SeedConfig,
     #[serde(default)]
     pub admin: AdminConfig,
     #[serde(default)]

@@ -58,6 +58,20 @@ pub fn price<'de, T: From<Decimal>, D: Deserializer<'de>>(from: D) -> Result<T, 
     price.map(T::from).ok_or_else(none)
 }
 
+/// Reads a quantity, or `none`. Unlike a price, it may be a bare integer.
+pub fn quantity_or_none<'de, D: Deserializer<'de>>(from: D) -> Result<Option<OrNone>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "a decimal quantity such as \"2.5\", or \"none\"")]
+    enum Quantity {
+        Whole(u64),
+        Other(OrNone),
+    }
+    Ok(Option::deserialize(from)?.map(|quantity| match quantity {
+        Quantity::Whole(number) => OrNone(Some(Decimal::from(number))),
+        Quantity::Other(value) => value,
+    }))
+}
+
 struct PriceVisitor;
 
 impl Visitor<'_> for PriceVisitor {

@@ -4,7 +4,7 @@
 //! meant in either form. Sizes are the exception: a bare integer is a number of bytes.
 
 use bytesize::{ByteSize, GIB, KIB, MIB, TIB};
-use lockstep_runtime::notation;
+use lockstep_runtime::notation::{self, Decimal, NotationError};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{self, Deserializer, Unexpected, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
@@ -142,6 +142,30 @@ impl Unit for Percent {
     }
 }
 
+/// A fee rate, written as a percentage and stored in millionths.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FeeRate;
+
+impl FeeRate {
+    /// A millionth is 0.0001%.
+    const EXPONENT: i8 = -4;
+}
+
+impl Unit for FeeRate {
+    const FORMAT: &'static str = Percent::FORMAT;
+    const EXPECTED: &'static str = "a percentage such as \"0.1%\"";
+
+    fn parse(text: &str) -> Result<u64, String> {
+        let number = text.strip_suffix('%').ok_or_else(|| NotationError::NotPercent(text.to_owned()));
+        let units = number.and_then(|number| number.trim_end().parse::<Decimal>()?.to_units(Self::EXPONENT));
+        units.map_err(|why| why.to_string())
+    }
+
+    fn format(value: u64) -> String {
+        format!("{}%", Decimal::new(value.into(), Self::EXPONENT).trimmed())
+    }
+}
+
 /// A duration, stored in multiples of `NS` nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
 #[schemars(with = "Value<Duration<NS>>")]
@@ -232,7 +256,7 @@ impl<U: Unit> Visitor<'_> for UnitVisitor<U> {
     }
 
     fn visit_f64<E: de::Error>(self, number: f64) -> Result<u64, E> {
-        let exact = notation::Decimal::from_float(number).map_err(E::custom)?;
+        let exact = Decimal::from_float(number).map_err(E::custom)?;
         self.visit_str(&exact.to_string())
     }
 

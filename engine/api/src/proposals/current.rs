@@ -9,7 +9,7 @@ use crate::config::{
     DayConfig, FirmConfig, InstrumentConfig, LimitsConfig, NotionalConfig, SessionConfig, ThrottleConfig,
 };
 use lockstep_core::inspect::Schedule;
-use lockstep_core::{Bounds, Calendar, FeatureLimits, Rates, RiskBounds, StateMachine};
+use lockstep_core::{Bounds, Calendar, FeatureLimits, Features, Rates, RiskBounds, StateMachine};
 use lockstep_record::command::SetDayTimes;
 use lockstep_record::{FirmId, InstrumentId, Locate, Sequence, SessionId, Timestamp};
 use serde::Serialize;
@@ -32,6 +32,7 @@ pub struct Settings {
     pub revision: Sequence,
     pub bounds: Bounds,
     pub risk_bounds: RiskBounds,
+    pub features: Features,
     pub(super) calendar: Option<Calendar>,
     /// Times of the open day.
     pub(super) day_times: Option<SetDayTimes>,
@@ -73,6 +74,7 @@ impl Settings {
             revision: machine.definition_revision(),
             bounds: machine.bounds(),
             risk_bounds: machine.risk_bounds(),
+            features: machine.features(),
             calendar: machine.calendar().copied(),
             day_times: day.open.then_some(day.times),
             rates: machine.rates(),
@@ -201,7 +203,9 @@ impl VenueDefinition {
             write_table(&mut text, "[[session]]", &session.config(&codes));
         }
         for instrument in self.instruments.iter().filter(|it| !it.is_retired) {
-            write_table(&mut text, "[[instrument]]", &instrument.config());
+            let mut config = instrument.config();
+            config.fields.omit_inactive(&settings.features);
+            write_table(&mut text, "[[instrument]]", &config);
         }
         text
     }

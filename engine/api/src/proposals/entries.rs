@@ -150,6 +150,11 @@ impl Plan {
                 let checked = calendar.check_schedule(&after.schedule);
                 checked.map_err(|e| entry.invalid(e))?;
             }
+            if before.is_none_or(|it| it.definition != after.definition) {
+                let required = after.definition.required_features().into_iter();
+                let unmet = required.filter(|it| !it.is_met(&venue.settings.features));
+                self.unmet.extend(unmet.map(|it| (entry.clone(), it)));
+            }
             let range = |it: &Instrument| it.definition.range_text(it.feature_limits);
             if !records.is_empty() && before.map(range) != Some(range(&after)) {
                 self.ranges.insert(id, range(&after));

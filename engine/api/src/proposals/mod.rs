@@ -11,12 +11,12 @@ mod venue_state;
 
 use crate::admin::protocol::{Change, ChangeKind, SetCapacity};
 use crate::config::capacity_fields;
-use crate::config::definition::{self, record};
+use crate::config::definition::{self, Requirement, record};
 use crate::config::{DayConfig, DefinitionFile, Entry, Invalid, NotionalConfig};
 use crate::day;
 pub use current::{Firm, Instrument, Session, Settings, VenueDefinition};
 pub use ids::{InstrumentIds, free_ids};
-use lockstep_core::{Bounds, RiskBounds};
+use lockstep_core::{Bounds, Features, RiskBounds};
 use lockstep_record::Sequence;
 use lockstep_record::command::{CommitDefinition, SetBounds, SetRiskBounds};
 use serde::Serialize;
@@ -38,6 +38,8 @@ pub struct Plan {
     pub notes: Vec<String>,
     /// By id, for each instrument that is new or gets another range: the prices and quantities that it can carry.
     pub ranges: BTreeMap<u32, String>,
+    /// The features that the changed entries require and the venue lacks.
+    unmet: Vec<(Entry, Requirement)>,
     /// In dependency order.
     steps: Vec<Step>,
     /// New times for the open day, if the calendar changes them. Other days get their times when they open.
@@ -63,6 +65,7 @@ pub fn plan(file: &DefinitionFile, venue: &VenueDefinition, prune: bool) -> Resu
         risk_bounds: settings.risk_bounds,
         notes: Vec::new(),
         ranges: BTreeMap::new(),
+        unmet: Vec::new(),
         steps: Vec::new(),
         day_times: None,
     };
@@ -91,6 +94,16 @@ impl Plan {
 
     pub fn changes(&self) -> impl Iterator<Item = &Change> {
         self.steps.iter().map(|step| &step.change)
+    }
+
+    /// Refuses a plan that requires a feature which the venue lacks.
+    pub fn check_features(&self, features: &Features) -> Result<(), Invalid> {
+        self.unmet.iter().try_for_each(|(entry, required)| required.check(features).map_err(|why| entry.invalid(why)))
+    }
+
+    /// The features that must be activated before [`Self::records`].
+    pub fn required_features(&self) -> impl Iterator<Item = Requirement> {
+        self.unmet.iter().map(|(_, required)| *required)
     }
 
     /// Leaves the open day's times as they are. New ones could move its close into the past, so that its closing

@@ -38,6 +38,9 @@ impl Venue {
         let config = Config::parse(&format!("{entries}{NODE}{CAPACITY}")).unwrap();
         config.check_seed().unwrap();
         let mut venue = Self(StateMachine::new(Capacity::default()));
+        for record in definition::activations(config.seed_features(), &venue.0.features(), &[], OPERATOR) {
+            venue.send(&[record]);
+        }
         let seed = plan(&config.definition(), &venue.definition(), false).unwrap();
         venue.send(&seed.staged());
         venue
@@ -90,6 +93,40 @@ impl Venue {
 
     fn has_password(&self, id: u32) -> bool {
         self.0.session(SessionId(id)).unwrap().has_password
+    }
+}
+
+const FUNDED: &str =
+    "[[instrument]]\nsymbol = \"A\"\nbase_currency = \"BTC\"\nquote_currency = \"USD\"\nfunded = true\n";
+
+#[test]
+fn a_new_venue_starts_with_the_features_that_its_file_needs() {
+    let active = |venue: &Venue| {
+        let active = lockstep_core::REGISTRY.iter().filter(|it| venue.0.feature_state(it).active.is_some());
+        active.map(|it| it.name).collect::<Vec<_>>()
+    };
+    assert!(active(&Venue::new()).is_empty());
+    let mut venue = Venue::seeded(&format!("{FUNDED}[seed]\nfeatures = [\"reject_reasons\", \"funds\"]\n"));
+    assert_eq!(active(&venue), ["reject_reasons", "funds"]);
+    assert_eq!(active(&Venue::seeded(FUNDED)), ["funds"]);
+    let export = venue.definition().export();
+    let changes = venue.apply(&format!("{FUNDED}taker_fee = \"0.25%\""), false);
+    assert!(changes.len() == 1 && changes[0].contains("taker_fee") && changes[0].contains("0.25%"), "{changes:?}");
+    venue.apply(&export, false);
+    assert_eq!(venue.0.funding(InstrumentId(1)), Some(lockstep_record::Funding::default()));
+    let error = Config::parse(&format!("{NODE}[seed]\nfeatures = [\"work_max\"]")).unwrap_err();
+    assert!(error.contains("\"work_max\" is not a feature that is on or off"), "{error}");
+}
+
+#[test]
+fn an_existing_venue_needs_the_feature_first_and_exports_no_key_of_it() {
+    let venue = Venue::new();
+    let checked = venue.plan(FUNDED, false).unwrap().check_features(&venue.definition().settings.features);
+    let error = checked.unwrap_err().in_text(FUNDED);
+    assert!(error.contains("funded requires the feature funds: run `lockstep feature activate funds=on`"), "{error}");
+    let export = venue.definition().export();
+    for key in ["funded", "_fee", "position_max"] {
+        assert!(!export.contains(key), "release 0.1.0 cannot read {key}: {export}");
     }
 }
 

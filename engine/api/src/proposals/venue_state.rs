@@ -3,7 +3,7 @@
 use super::ids::InstrumentIds;
 use crate::config::definition::{InstrumentDefinition, SessionDefinition};
 use lockstep_core::inspect::Schedule;
-use lockstep_core::{Bounds, Limits, Rates, StateMachine};
+use lockstep_core::{Bounds, Features, Limits, Rates, StateMachine};
 use lockstep_record::command::{DefineFirm, SetSchedule};
 use lockstep_record::{FirmId, InstrumentId, InstrumentName, SessionId};
 
@@ -20,6 +20,7 @@ pub trait VenueState {
     /// See [`instrument_named`].
     async fn find_instrument(&self, name: [u8; 32]) -> Option<u32>;
     async fn rates(&self) -> Option<Rates>;
+    async fn active_features(&self) -> Features;
     /// The lowest id of a session with this user, ignoring case.
     async fn find_session(&self, user: &str) -> Option<u32>;
     /// The lowest id of a firm with this code, ignoring case.
@@ -119,6 +120,10 @@ impl VenueState for StateMachine {
 
     async fn rates(&self) -> Option<Rates> {
         Some(Self::rates(self))
+    }
+
+    async fn active_features(&self) -> Features {
+        self.features()
     }
 
     async fn find_session(&self, user: &str) -> Option<u32> {

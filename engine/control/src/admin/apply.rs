@@ -1,7 +1,7 @@
 //! Applies a definition file that an operator has sent, and exports the venue's definition (decision 0070).
 
 use super::context::CommandContext;
-use super::records::malformed;
+use super::records::{malformed, refused};
 use super::views::{self, Page};
 use lockstep_api::admin::protocol::{
     Applied, ApplyDefinition, CommandResult, Difference, ExportedDefinition, Problem, ProblemCode, RecordOutcome,
@@ -39,6 +39,8 @@ impl CommandContext {
         let venue = read_definition(&self.queries).await?;
         let plan = proposals::plan(&file, &venue, request.prune);
         let mut plan = plan.map_err(|why| invalid(why.in_text(&text)))?;
+        let checked = plan.check_features(&venue.settings.features);
+        checked.map_err(|why| refused(format!("{}. Nothing was changed", in_file(&why.in_text(&text)))))?;
         self.check_capacity(&plan.bounds, &plan.risk_bounds).await?;
         if let Some(calendar) = &file.day {
             let (schedule, notes) = self.with_calendar(calendar).await?;

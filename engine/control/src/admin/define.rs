@@ -1,6 +1,6 @@
 //! Translates the `define_*` commands into records. Fields that a command omits keep their current values.
 
-use super::records::{field, firm_id, malformed, unsigned};
+use super::records::{field, firm_id, malformed, refused, unsigned};
 use super::views;
 use lockstep_api::admin::protocol::{DefineFirm, DefineInstrument, DefineSession, IdOrName, Problem};
 use lockstep_api::config::definition::{
@@ -128,6 +128,8 @@ pub(super) async fn instrument(define: &DefineInstrument, known: &impl VenueStat
     let current = current.unwrap_or(InstrumentDefinition::new(id, symbol));
     let definition = InstrumentDefinition { symbol, ..current }.with(&define.fields);
     let definition = definition.map_err(malformed)?;
+    let active = known.active_features().await;
+    definition.required_features().iter().try_for_each(|it| it.check(&active)).map_err(refused)?;
     // The state machine's refusal would name neither the field nor its limit in this scale.
     definition.check(FeatureLimits::NONE).map_err(malformed)?;
     Ok(definition.record(""))

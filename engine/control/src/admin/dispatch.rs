@@ -14,7 +14,8 @@ use lockstep_api::config;
 use lockstep_api::config::AcknowledgementPolicy;
 use lockstep_core::{StateMachine, inspect};
 use lockstep_pipeline::queries;
-use lockstep_record::Kind;
+use lockstep_record::event::Refusal;
+use lockstep_record::{Direction, Kind};
 use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::{counters, event_log};
 use lockstep_storage::snapshot::SnapshotRequest;
@@ -47,6 +48,7 @@ impl CommandContext {
             Command::ShowSessions => listed(views::sessions(queries, after).await?),
             Command::ShowInstruments => listed(views::instruments(queries, after).await?),
             Command::ShowPositions(show) => listed(views::positions(queries, show, after).await?),
+            Command::ShowBalances(show) => listed(views::accounts(queries, show, after).await?),
             Command::ShowStatistics(show) => listed(views::statistics(queries, show, after).await?),
             Command::ShowRuleState(show) => listed(rule::state(queries, show, after).await?),
             Command::ExportDefinition => {
@@ -103,6 +105,8 @@ impl CommandContext {
                 }
                 result.into()
             }
+            Command::Deposit(transfer) => self.transfer_funds(transfer, Direction::Deposit, identity).await?.into(),
+            Command::Withdraw(transfer) => self.transfer_funds(transfer, Direction::Withdrawal, identity).await?.into(),
             Command::OpenDay(open) => self.open_day(open, identity).await?.into(),
             Command::ReopenDay => self.reopen_day(identity).await?.into(),
             Command::CloseDay => self.close_day(identity).await?.into(),
@@ -349,6 +353,15 @@ impl CommandContext {
 
     /// Sends records to the log and returns the result of each.
     pub(super) async fn apply(&mut self, records: &[Vec<u8>], identity: &str) -> Vec<Applied> {
+        self.apply_with_refusals(records, identity).await.into_iter().map(|(applied, _)| applied).collect()
+    }
+
+    /// Like [`Self::apply`], for a caller that depends on the reason of a refusal.
+    pub(super) async fn apply_with_refusals(
+        &mut self,
+        records: &[Vec<u8>],
+        identity: &str,
+    ) -> Vec<(Applied, Option<Refusal>)> {
         let results = self.submitter.submit(records, identity).await;
         // A new password or calendar is in effect before the operator gets the reply.
         if results.iter().all(|(_, result)| result.is_some()) {
@@ -356,11 +369,12 @@ impl CommandContext {
         }
         let mut all = Vec::with_capacity(results.len());
         for (record, result) in results {
-            let reason = match result.and_then(|result| result.refusal) {
+            let refusal = result.and_then(|result| result.refusal);
+            let reason = match refusal {
                 Some(why) => Some(views::refusal_text(&self.queries, why).await),
                 None => None,
             };
-            all.push(applied(&record, result, reason));
+            all.push((applied(&record, result, reason), refusal));
         }
         all
     }

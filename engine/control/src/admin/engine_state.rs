@@ -3,7 +3,7 @@
 use super::views;
 use lockstep_api::config::definition::{InstrumentDefinition, SessionDefinition};
 use lockstep_api::proposals::{InstrumentIds, Table, VenueState, free_ids};
-use lockstep_core::{Limits, Rates, StateMachine};
+use lockstep_core::{Features, Limits, Rates, StateMachine};
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::command::DefineFirm;
 use lockstep_runtime::task::at_once;
@@ -72,6 +72,10 @@ impl VenueState for EngineState<'_> {
 
     async fn rates(&self) -> Option<Rates> {
         self.ask(|machine| Some(machine.rates())).await
+    }
+
+    async fn active_features(&self) -> Features {
+        self.ask(|machine| Some(machine.features())).await.unwrap_or_default()
     }
 
     async fn find_instrument(&self, symbol: [u8; 32]) -> Option<u32> {

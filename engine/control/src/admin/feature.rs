@@ -38,10 +38,13 @@ fn feature_of(name: &str) -> Result<&'static Feature, Problem> {
 fn parse_value(requested: &FeatureValue) -> Result<(&'static Feature, u64), Problem> {
     let feature = feature_of(&requested.name)?;
     let value = parse_feature_value(feature, &requested.value);
-    let remedy = if feature.name == "quantity_max" && requested.value.contains('.') {
-        ". For a fraction, set a risk limit with `lockstep admin set-limits --order-quantity-max`"
-    } else {
-        ""
+    let remedy = match feature.name {
+        _ if !requested.value.contains('.') => "",
+        "quantity_max" => {
+            ". For a fraction, use `--order-quantity-max` of `lockstep admin define instrument` or `set-limits`"
+        }
+        "price_max" => ". For an instrument's own decimals, use `lockstep admin define instrument --price-max`",
+        _ => "",
     };
     let value = value.map_err(|error| malformed(format!("{}: {error}{remedy}", feature.name)))?;
     Ok((feature, value))
@@ -161,6 +164,8 @@ struct Validation {
     before: String,
     after: String,
     refusal: Option<Refusal>,
+    /// The highest value in this scope.
+    highest: u64,
     warnings: Vec<String>,
 }
 
@@ -191,6 +196,7 @@ fn validate(machine: &StateMachine, wanted: &FeatureValue) -> Result<Validation,
         before: feature_value(feature, before),
         after: feature_value(feature, value),
         refusal: unknown.or(validation.err()).or(unsupported),
+        highest: instrument.map_or(feature.highest, |instrument| machine.override_max(feature, instrument)),
         warnings,
     })
 }
@@ -212,7 +218,10 @@ fn validate_for_venue(
 impl Validation {
     fn view(self, explainer: &Explainer<'_>, wanted: &FeatureValue, current: &FeatureSnapshot) -> FeatureChecked {
         let command = Command::ActivateFeature(wanted.clone());
-        let refusal = self.refusal.map(|why| explainer.refusal(why, &command, current));
+        let refusal = self.refusal.map(|why| match (why, Feature::of_name(&wanted.name)) {
+            (Refusal::Value, Some(feature)) => explain::range(feature, self.highest, wanted.symbol.as_deref(), current),
+            _ => explainer.refusal(why, &command, current),
+        });
         FeatureChecked {
             name: wanted.name.clone(),
             before: self.before,

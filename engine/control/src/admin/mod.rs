@@ -43,6 +43,7 @@ mod state_follower;
 pub mod submit;
 mod suspension;
 mod term;
+mod transfer;
 pub mod translate;
 mod uploads;
 mod views;

@@ -10,6 +10,10 @@ pub(super) fn malformed(what: impl Into<String>) -> Problem {
     Problem::new(ProblemCode::Malformed, what)
 }
 
+pub(super) fn refused(what: impl Into<String>) -> Problem {
+    Problem::new(ProblemCode::Refused, what)
+}
+
 /// A record without an operator. The identity is added when the record is sent to the log.
 pub(super) fn unsigned<B: lockstep_record::Body>(body: &B) -> Vec<u8> {
     definition::record(body, &[], "")

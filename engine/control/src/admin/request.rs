@@ -2,7 +2,7 @@
 
 use super::context::CommandContext;
 use super::response::response;
-use super::{command_log, feature, views};
+use super::{command_log, feature, transfer, views};
 use lockstep_api::admin::protocol::{
     Applied, Command, CommandResult, Outcome, Problem, ProblemCode, RecordOutcome, Request,
 };
@@ -86,13 +86,14 @@ impl CommandContext {
             "an earlier attempt executed this command, and it was not repeated. `lockstep {}` shows the current state",
             command.attributes().verification
         );
-        let result = CommandResult {
+        let mut result = CommandResult {
             records: vec![record],
             notes: vec![note],
             pending: operators.pending.is_some_and(|it| it.record == sequence),
             rule,
             ..CommandResult::default()
         };
+        transfer::accept_repetition(&mut result, earlier.refusal);
         Some(Outcome::Ok(result.into()))
     }
 }

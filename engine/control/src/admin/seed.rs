@@ -4,7 +4,9 @@
 
 use super::apply::{log_changes, read_definition};
 use super::context::CommandContext;
+use super::members;
 use lockstep_api::admin::protocol::{Change, SetCapacity};
+use lockstep_api::config::definition::{activations, record};
 use lockstep_api::config::{CapacityConfig, Config, DayConfig};
 use lockstep_api::proposals::{self, OPERATOR, VenueDefinition};
 use lockstep_runtime::event_log;
@@ -52,6 +54,9 @@ impl CommandContext {
         let Ok(venue) = read_definition(&self.queries).await else {
             return false;
         };
+        let Some(venue) = self.seed_features(venue).await else {
+            return false;
+        };
         let mut file = self.config.definition();
         if !self.config.has_definition() {
             tracing::warn!(
@@ -60,7 +65,8 @@ impl CommandContext {
             // The capacities alone do not count as a seed.
             file.day = None;
         }
-        match proposals::plan(&file, &venue, false) {
+        let plan = proposals::plan(&file, &venue, false);
+        match plan.and_then(|plan| plan.check_features(&venue.settings.features).map(|()| plan)) {
             Ok(plan) => {
                 let records = plan.staged();
                 let results = self.submitter.submit_at_start(&records, OPERATOR).await;
@@ -77,6 +83,25 @@ impl CommandContext {
         }
         self.must_compare_file = false;
         self.follow_state().await
+    }
+
+    /// Activates the features that this node's file requires, and returns the venue afterwards. `None` if the term ends or the
+    /// engine times out. The next leader continues from the state.
+    async fn seed_features(&mut self, venue: VenueDefinition) -> Option<VenueDefinition> {
+        let (required, active) = (self.config.seed_features(), venue.settings.features);
+        if required.iter().all(|it| it.is_met(&active)) {
+            return Some(venue);
+        }
+        if let Some(report) = self.monitor.as_ref().map(|monitor| monitor.report) {
+            // Its result shows that the membership and the reports of this takeover are applied.
+            self.submitter.submit_at_start(&[record(&report, &[], OPERATOR)], OPERATOR).await.pop()??;
+        }
+        // A new cluster starts with a majority. If a node that comes later lacks a feature, it stops and names it.
+        let nodes = members::known(&self.queries).await.ok()?;
+        let unreported = nodes.iter().filter(|it| it.since.sequence.0 == 0).map(|it| it.report.node);
+        let records = activations(required, &active, &unreported.collect::<Vec<_>>(), OPERATOR);
+        self.submitter.submit_at_start(&records, OPERATOR).await.pop()??;
+        read_definition(&self.queries).await.ok()
     }
 
     /// Compares the file with the venue once, on a node that started before another one seeded the venue.

@@ -349,6 +349,20 @@ fn a_settlement_price_must_be_within_the_range() {
     }
 }
 
+/// A future without `price_min` expired, and its market settled at -37.63. Only a false price could be recorded.
+#[test]
+fn force_settles_below_the_floor() {
+    let mut venue = Venue::new();
+    venue.accepts(r#"{"retire_instrument":{"symbol":"AAPL"}}"#);
+    let settle =
+        |price, force| format!(r#"{{"settle_instrument":{{"symbol":"AAPL","price":"{price}","force":{force}}}}}"#);
+    venue.rejects(&settle("-37.63", false), ProblemCode::Malformed, "--force allows a lower one");
+    venue.rejects(&settle("-200000", true), ProblemCode::Malformed, "must be -199999.99 to 199999.99");
+    venue.accepts(&settle("-37.63", true));
+    let contract = venue.machine.instrument(lockstep_record::InstrumentId(1)).unwrap();
+    assert_eq!(contract.settlement_price.map(|price| price.0), Some(-376_300));
+}
+
 /// Regression: a used id with a new symbol silently renamed the old contract, which kept its positions.
 #[test]
 fn ids_are_optional_and_renamed_only_on_request() {
@@ -502,6 +516,10 @@ fn commands() -> impl Strategy<Value = String> {
         r#"{"set_position":{"firm":NUMBER,"symbol":"WORD","position":OTHER}}"#,
         r#"{"retire_instrument":{"symbol":"WORD"}}"#,
         r#"{"set_grace":{"grace_ns":NUMBER}}"#,
+        FUNDS_ON,
+        r#"{"define_instrument":{"id":2,"base_currency":"B","quote_currency":"USD","funded":true,"taker_fee":"OTHER_PERCENT"}}"#,
+        r#"{"deposit":{"firm":NUMBER,"amount":"OTHER_PRICE","asset":"USD","id":OTHER}}"#,
+        r#"{"withdraw":{"firm":"WORD","amount":"NUMBER","asset":"WORD","id":OTHER}}"#,
         r#"{"set_protocol_level":{"session":NUMBER,"level":1}}"#,
         r#"{"activate_feature":{"name":"quantity_max","value":"NUMBER"}}"#,
         r#"{"activate_feature":{"name":"price_max","value":"WORD"}}"#,
@@ -545,11 +563,55 @@ proptest! {
     }
 }
 
+const FUNDS_ON: &str = r#"{"activate_feature":{"name":"funds","value":"on"}}"#;
+const FUND_AAPL: &str = r#"{"define_instrument":{"id":1,"base_currency":"AAPL","quote_currency":"USD","funded":true}}"#;
+
+fn deposit(firm: &str, amount: &str, asset: &str, id: u64) -> String {
+    format!(r#"{{"deposit":{{"firm":{firm},"amount":"{amount}","asset":"{asset}","id":{id}}}}}"#)
+}
+
+#[test]
+fn without_the_feature_nothing_is_logged_and_the_refusal_names_the_command() {
+    let mut venue = Venue::new();
+    for command in [FUND_AAPL, &deposit("1", "1", "USD", 1)] {
+        venue.rejects(command, ProblemCode::Refused, "run `lockstep feature activate funds=on`");
+    }
+}
+
+#[test]
+fn a_transfer_is_exact_or_refused() {
+    let mut venue = Venue::new();
+    venue.accepts(FUNDS_ON);
+    venue.accepts(FUND_AAPL);
+    for (amount, why) in [
+        ("0.0000000000000000001", "at most 18 decimal places"),
+        ("100000000000000000000", "at most 20 digits"),
+        ("-5", "`withdraw` lowers it"),
+        ("0.00", "above 0"),
+        ("1e3", "such as 1500"),
+    ] {
+        for part in [&format!("amount = {amount:?}"), why] {
+            venue.rejects(&deposit("1", amount, "USD", 1), ProblemCode::Malformed, part);
+        }
+    }
+    venue.rejects(&deposit("1", "1", "US$", 1), ProblemCode::Malformed, "asset = \"US$\"");
+    venue.rejects(&deposit("1", "1", "USD", 0), ProblemCode::Malformed, "id = 0");
+    venue.rejects(&deposit("7", "1", "USD", 1), ProblemCode::NotFound, "no firm 7");
+    venue.refuses(&deposit("1", "1", "UDS", 1), Refusal::AssetUnknown);
+    venue.accepts(&deposit(r#""acme""#, "1.000000000000000001", "usd", 1));
+    venue.accepts(&deposit(r#""fee-account""#, "2", "USD", 1));
+    venue.accepts(r#"{"withdraw":{"firm":1,"amount":"1","asset":"USD","id":"2"}}"#);
+    let balances: Vec<_> =
+        venue.machine.balances().map(|it| format!("{} {} {}", it.firm.0, it.total, it.asset)).collect();
+    assert_eq!(balances, ["0 2 USD", "1 0.000000000000000001 USD"]);
+}
+
 /// Every kind of operator's record needs a command, and every command needs a record.
 #[test]
 fn every_operators_kind_has_a_command() {
     let mut venue = Venue::new();
     venue.put(&[usd()]);
+    venue.accepts(FUNDS_ON);
     let commands = [
         r#"{"define_firm":{"id":3,"code":"NEWF"}}"#,
         r#"{"define_session":{"id":1,"order_entry":true}}"#,
@@ -577,6 +639,7 @@ fn every_operators_kind_has_a_command() {
         r#"{"activate_feature":{"name":"price_max","value":"100.50"}}"#,
         r#"{"revert_feature":{"name":"price_max"}}"#,
         r#"{"finalise_feature":{"name":"price_max"}}"#,
+        r#"{"deposit":{"firm":1,"amount":"1","asset":"USD","id":1}}"#,
         r#"{"set_feature_operators":{"operators":2}}"#,
         r#"{"confirm_feature":{"name":"price_max"}}"#,
     ];

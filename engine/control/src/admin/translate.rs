@@ -3,20 +3,20 @@
 //! The result depends only on the command and that state. The state machine validates the record, and nothing here may
 //! panic because of a command's content.
 
-use super::records::{firm_id, malformed, unsigned};
+use super::records::{firm_id, malformed, refused, unsigned};
 use super::views::{self, not_found};
 use super::{define, feature};
 use lockstep_api::admin::protocol::{
     Auction, Command, Disable, IdOrName, MassCancel, NextState, Problem, Scope, SetLimits, SetSchedule, SetState,
     SettleInstrument, StartAuction, State,
 };
-use lockstep_api::admin::protocol::{SetPosition, SetProtection, SetRate, SetReferencePrice};
-use lockstep_api::config::definition::{InstrumentDefinition, record};
+use lockstep_api::admin::protocol::{SetPosition, SetProtection, SetRate, SetReferencePrice, TransferFunds};
+use lockstep_api::config::definition::{InstrumentDefinition, Requirement, record};
 use lockstep_api::config::real::{common_exponent, exponent_part, units};
 use lockstep_api::config::{LimitsConfig, NotionalConfig};
 use lockstep_api::proposals::{self, VenueState};
 use lockstep_record::command as body;
-use lockstep_record::{Price, Scale};
+use lockstep_record::{Amount, Currency, Direction, FirmId, Price, Scale, TransferTerms};
 use lockstep_runtime::notation::{self, Decimal};
 
 /// Whether the command's record takes a free id, omitted fields or a scale from the state. It would overwrite the effect
@@ -91,6 +91,8 @@ pub async fn records(command: &Command, known: &impl VenueState) -> Result<Optio
             level: set.level,
             _reserved: [0; 3],
         }),
+        Command::Deposit(transfer) => unsigned(&transfer_terms(transfer, Direction::Deposit, known).await?.body()),
+        Command::Withdraw(transfer) => unsigned(&transfer_terms(transfer, Direction::Withdrawal, known).await?.body()),
         Command::ActivateFeature(wanted) => {
             feature::activate(wanted, instrument_or_all(wanted.symbol.as_ref(), known).await?)?
         }
@@ -302,6 +304,35 @@ async fn set_reference_price(set: &SetReferencePrice, known: &impl VenueState) -
     Ok(unsigned(&body::SetReferencePrice { price, instrument: definition.id, _reserved: 0 }))
 }
 
+/// The state machine checks the asset, the id and the balance.
+pub(super) async fn transfer_terms(
+    transfer: &TransferFunds,
+    direction: Direction,
+    known: &impl VenueState,
+) -> Result<TransferTerms, Problem> {
+    let TransferFunds { firm, amount, asset, id } = transfer;
+    let invalid = |why: &str| malformed(format!("amount = {amount:?}: {why}; nothing was done"));
+    let amount = match amount.parse() {
+        Ok(Amount::ZERO) => return Err(invalid("an amount is above 0")),
+        Ok(amount) => amount,
+        Err(_) if amount.starts_with('-') => {
+            return Err(invalid("an amount is above 0: `deposit` raises a balance, and `withdraw` lowers it"));
+        }
+        Err(why) => return Err(invalid(&why.to_string())),
+    };
+    let asset = Currency::new(asset.to_ascii_uppercase().as_bytes())
+        .ok_or_else(|| malformed(format!("asset = {asset:?}: must be 1 to 8 letters or digits, such as USD")))?;
+    if *id == 0 {
+        return Err(malformed("id = 0: the ids of transfers begin at 1"));
+    }
+    let firm = if firm.is_fee_account() { FirmId::FEES } else { FirmId(firm_id(firm, known).await?) };
+    if firm != FirmId::FEES && known.firm(firm.0).await.is_none() {
+        return Err(not_found(format!("no firm {}", firm.0)));
+    }
+    Requirement::new("a transfer", "funds").check(&known.active_features().await).map_err(refused)?;
+    Ok(TransferTerms { firm, id: *id, asset, direction, amount })
+}
+
 /// Every valid price fits 32 bits, and no such value is [`Price::NONE`].
 fn price_units(price: Decimal, scale: Scale) -> Result<i64, Problem> {
     let price = units::<i32>("price", price, scale.price_exponent());
@@ -331,7 +362,7 @@ async fn session_id(session: &IdOrName, known: &impl VenueState) -> Result<u32, 
 async fn settle_instrument(settle: &SettleInstrument, known: &impl VenueState) -> Result<Vec<u8>, Problem> {
     let definition = instrument_definition(&settle.symbol, known).await?;
     let price = units("price", settle.price, definition.scale().price_exponent()).map_err(malformed)?;
-    definition.check_settlement_price(price).map_err(malformed)?;
+    definition.check_settlement_price(price, settle.force).map_err(malformed)?;
     Ok(unsigned(&body::SettleInstrument { price, instrument: definition.id, _reserved: 0 }))
 }
 

@@ -230,7 +230,7 @@ impl StateMachine {
     #[inline(always)]
     fn warm_owner(&self, session: SessionId, number: u32) -> Bucket {
         self.sessions.warm(session);
-        if self.risk.tracking {
+        if self.risk.is_tracking() {
             self.risk.warm_session(session);
         }
         // Nearly all orders are on channel 0.
@@ -272,7 +272,7 @@ impl StateMachine {
         };
         prefetch(&self.details, detail.prev as usize);
         prefetch(&self.details, detail.next as usize);
-        if self.risk.tracking {
+        if self.risk.is_tracking() {
             let firm = select_unpredictable(enters, resolved.firm, detail.firm());
             self.risk.warm_firm(firm, instrument);
         }

@@ -14,7 +14,7 @@ use lockstep_record::command::{
     OperatorMassCancel, ReplaceOrder, ReportMember, ResetProtection, Resume, RetireInstrument, RevertFeature,
     SetBounds, SetCalendar, SetDayTimes, SetEntryState, SetFeatureOperators, SetGrace, SetInstrumentState, SetLimits,
     SetMembers, SetPosition, SetProtection, SetProtocolLevel, SetRates, SetReferencePrice, SetRiskBounds, SetSchedule,
-    SetThrottle, SettleInstrument, SkipRecord, StartAuction, StartCancelOnly, StartTimeline,
+    SetThrottle, SettleInstrument, SkipRecord, StartAuction, StartCancelOnly, StartTimeline, Transfer,
 };
 use lockstep_record::event::{Control, EventSink, Refusal, RejectReason};
 use lockstep_record::{Body, Idempotency, Kind, PartTag, Partition, Policy, Record, SessionId};
@@ -158,6 +158,7 @@ impl StateMachine {
             Kind::SET_PROTOCOL_LEVEL if self.features.attribution => {
                 self.operator::<SetProtocolLevel, S>(record, out, Self::set_protocol_level)
             }
+            Kind::TRANSFER if self.features.funds => self.operator::<Transfer, S>(record, out, Self::transfer),
             Kind::DEFINE_RULE if self.features.rules => {
                 // In any other record the source is unknown, as it is to a binary without rules.
                 let is_known = |tag| tag == PartTag::RULE_SOURCE || is_operator_part(tag);
@@ -422,7 +423,7 @@ impl StateMachine {
     /// Returns whether all parts of a record are known or may be ignored.
     pub(crate) fn check_parts(&self, record: &Record<'_>, is_known: fn(PartTag) -> bool) -> Result<bool, ApplyError> {
         let mut readable = true;
-        for part in record.parts().filter(|part| !is_known(part.tag)) {
+        for part in record.parts().filter(|part| !is_known(part.tag) || self.is_inactive_part(part.tag)) {
             match part.policy {
                 Policy::Ignore => {}
                 Policy::Reject => readable = false,

@@ -32,6 +32,14 @@ use trie::{FREE_NODE, Node};
 /// Highest tick that a key can express.
 pub const TICK_MAX: u32 = (1 << 31) - 1;
 
+/// The tick at which a market order rests. It is better than every limit.
+pub(crate) const fn market_tick(side: Side) -> u32 {
+    match side {
+        Side::Buy => TICK_MAX,
+        Side::Sell => 0,
+    }
+}
+
 const LEAF_BITS: u32 = 4;
 const LEAF_LEVELS: u32 = 1 << LEAF_BITS;
 /// Marks a child reference as a leaf. `NONE` has this bit too, so that a descent stops there.
@@ -77,7 +85,7 @@ pub(crate) struct Level {
 }
 const _: () = assert!(size_of::<Level>() == 16);
 
-const EMPTY_LEVEL: Level = Level { head: NONE, tail: NONE, quantity: 0 };
+pub(super) const EMPTY_LEVEL: Level = Level { head: NONE, tail: NONE, quantity: 0 };
 
 /// Price and occupancy of sixteen levels. In a free leaf `base` is the next free leaf.
 #[derive(Clone, Copy, Debug)]

@@ -5,6 +5,7 @@
 //! constant time. Prices are ticks and clients are an opaque (owner, number); this module is
 //! independent of sessions, days and protocols.
 
+mod retick;
 mod sizes;
 
 use super::LiveOrder;

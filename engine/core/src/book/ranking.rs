@@ -116,6 +116,17 @@ impl Rankings {
         self.update_highest(parent);
     }
 
+    /// Gives each node of a ranking the rank and the value that `terms` returns. Nodes of equal rank keep their order.
+    pub fn rerank(&mut self, root: &mut u32, mut terms: impl FnMut(u32) -> (i32, i32)) {
+        let mut old = core::mem::replace(root, NONE);
+        while old != NONE {
+            let index = self.first(old, i32::MIN);
+            self.leave(&mut old, index);
+            let (rank, value) = terms(index);
+            self.enter(root, index, rank, value);
+        }
+    }
+
     /// Changes a node's value, but not its position.
     pub fn set_value(&mut self, index: u32, value: i32) {
         self.nodes[index as usize].value = value;

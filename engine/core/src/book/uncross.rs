@@ -4,7 +4,7 @@
 //! An auction may combine several books of one instrument. This module works with ticks and
 //! quantities, and is independent of trading states, days and protocols.
 
-use super::ladder::{Key, TICK_MAX};
+use super::ladder::{Key, market_tick};
 use super::pool::{Book, LANES, Order, OrderPool, side_of};
 use crate::table::NONE;
 use core::cmp::Ordering;
@@ -16,14 +16,6 @@ pub(crate) type Books<'a> = [&'a Book; BOOKS];
 pub(crate) const BOOKS: usize = 3;
 /// Number of ladders on one side.
 const WALKS: usize = BOOKS * LANES / 2;
-
-/// The tick at which a market order rests. It is better than every limit.
-pub(crate) const fn market_tick(side: Side) -> u32 {
-    match side {
-        Side::Buy => TICK_MAX,
-        Side::Sell => 0,
-    }
-}
 
 /// The result of an uncrossing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

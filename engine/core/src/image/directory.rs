@@ -3,13 +3,18 @@
 use super::load::Loaded;
 use super::walk::{Reader, Walk, Writer};
 use crate::state::directory::DirectoryEntry;
+use crate::state::instrument_limits::InstrumentLimits;
 use crate::state::machine::StateMachine;
 use crate::state::risk::rates::{RATES_MAX, Rates};
 use lockstep_record::{Currency, InstrumentName, Isin, Locate, ReferenceData, Scale};
 
 impl StateMachine {
     pub(super) fn write_directory_entry(&self, id: Locate, writer: &mut Writer<'_>) {
-        walk_entry(writer, &mut self.directory.get(id).clone());
+        let mut entry = *self.directory.get(id);
+        walk_entry(writer, &mut entry);
+        if self.features.instrument_limits {
+            walk_limits(writer, &mut entry.limits);
+        }
         writer.flag(&mut self.directory.is_used(id));
     }
 
@@ -17,6 +22,9 @@ impl StateMachine {
     pub(super) fn read_directory_entry(&mut self, id: Locate, reader: &mut Reader<'_>) -> Loaded {
         let (mut entry, mut is_used) = (DirectoryEntry::DEFAULT, false);
         walk_entry(reader, &mut entry);
+        if self.features.instrument_limits {
+            walk_limits(reader, &mut entry.limits);
+        }
         reader.flag(&mut is_used);
         reader.check()?;
         if !entry.is_legal() || self.directory.find(&entry.data.name).is_some() {
@@ -54,8 +62,11 @@ impl StateMachine {
 }
 
 fn walk_entry<W: Walk>(walk: &mut W, entry: &mut DirectoryEntry) {
-    let DirectoryEntry { data: ReferenceData { scale, name, base_currency, quote_currency, isin }, quantity_max } =
-        entry;
+    let DirectoryEntry {
+        data: ReferenceData { scale, name, base_currency, quote_currency, isin },
+        limits: _, // written only while their feature is active
+        quantity_max,
+    } = entry;
     walk_encoded(walk, scale, Scale::to_bytes, Scale::from_bytes);
     walk_encoded(walk, name, InstrumentName::padded, InstrumentName::from_padded);
     walk_currency(walk, base_currency);
@@ -64,7 +75,14 @@ fn walk_entry<W: Walk>(walk: &mut W, entry: &mut DirectoryEntry) {
     walk.u32(quantity_max);
 }
 
-fn walk_currency(walk: &mut impl Walk, currency: &mut Currency) {
+fn walk_limits(walk: &mut impl Walk, limits: &mut InstrumentLimits) {
+    let InstrumentLimits { price_max, position_max, order_notional_min } = limits;
+    walk.u32(price_max);
+    walk.u64(position_max);
+    walk.u64(order_notional_min);
+}
+
+pub(super) fn walk_currency(walk: &mut impl Walk, currency: &mut Currency) {
     walk_encoded(walk, currency, Currency::padded, Currency::from_padded);
 }
 

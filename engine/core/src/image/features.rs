@@ -81,7 +81,7 @@ impl StateMachine {
 
     /// Reads the per-instrument overrides. `check_overrides` validates their instruments once
     /// those are loaded.
-    fn read_overrides(&mut self, reader: &mut Reader<'_>) -> Result<(), LoadError> {
+    fn read_overrides(&mut self, reader: &mut Reader<'_>, rules: &Features) -> Result<(), LoadError> {
         let mut last = None;
         let count = reader.get()?;
         for _ in 0..count {
@@ -103,7 +103,10 @@ impl StateMachine {
             reader.check()?;
             let key = Some((feature.number, own.instrument));
             let mut values = [own.value].into_iter().chain(own.earlier.value(feature));
-            let legal = feature.per_instrument && values.all(|value| feature.allows(value));
+            // Under `instrument_limits` the range is that of the scale that the instrument had at the time.
+            let is_wide = rules.instrument_limits && feature.limits_orders();
+            let highest = if is_wide { u64::MAX } else { feature.highest };
+            let legal = feature.per_instrument && values.all(|value| (feature.lowest..=highest).contains(&value));
             let in_time = sequence == own.since.sequence && sequence <= self.position.sequence;
             if key <= last || !legal || !in_time || !self.active.set_override(own) {
                 return Err(reader.invalid("an override is out of order, out of range or has an invalid sequence"));
@@ -160,7 +163,7 @@ impl StateMachine {
                 self.active.set(feature, state);
             }
             if count & OVERRIDES_FOLLOW != 0 {
-                self.read_overrides(reader)?;
+                self.read_overrides(reader, &rules)?;
             }
             rules.set_version = self.active.set_version(&rules);
         }

@@ -123,6 +123,10 @@ impl StateMachine {
             reader.section(Section::Rules)?;
             self.read_rules(reader)?;
         }
+        if self.features.funds {
+            reader.section(Section::Funds)?;
+            self.read_funds(reader)?;
+        }
         #[cfg(feature = "future")]
         if self.features.orders_max != u32::MAX {
             reader.section(Section::Trial)?;

@@ -16,6 +16,7 @@ mod access;
 mod directory;
 mod executions;
 mod features;
+mod funds;
 mod instrument;
 mod load;
 mod members;
@@ -69,13 +70,15 @@ pub enum Section {
     Waiting = 6,
     /// Order rules and their state. Only while the feature `rules` is active.
     Rules = 7,
+    /// Balances, funded instruments and recent transfers. Only while the feature `funds` is active.
+    Funds = 8,
     /// Only while `orders_max` is active. No release has this section, or may use its tag.
     #[cfg(feature = "future")]
     Trial = 15,
 }
 
 impl Section {
-    pub const ALL: [Self; 7 + cfg!(feature = "future") as usize] = [
+    pub const ALL: [Self; 8 + cfg!(feature = "future") as usize] = [
         Self::Position,
         Self::Venue,
         Self::Sessions,
@@ -83,6 +86,7 @@ impl Section {
         Self::Risk,
         Self::Waiting,
         Self::Rules,
+        Self::Funds,
         #[cfg(feature = "future")]
         Self::Trial,
     ];
@@ -240,6 +244,10 @@ impl StateMachine {
         if features.rules {
             writer.section(Section::Rules);
             self.write_rules(writer);
+        }
+        if features.funds {
+            writer.section(Section::Funds);
+            self.write_funds(writer);
         }
         #[cfg(feature = "future")]
         if self.features.orders_max != u32::MAX {

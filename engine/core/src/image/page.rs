@@ -2,7 +2,8 @@
 //!
 //! A page takes a few microseconds. If both copies have applied the same batches, a page has the
 //! same checksum in both, regardless of memory layout. A pass covers instruments with their
-//! rule state, sessions with their limits, and live orders with their prices and links, but not positions or past trades.
+//! rule state, sessions with their limits and their firm's balances, and live orders with their prices and links, but not
+//! positions or past trades.
 
 use super::instrument::{walk_instrument, walk_phase, walk_ticks};
 use super::session::walk_session;
@@ -95,6 +96,7 @@ impl StateMachine {
             walk_phase(writer, &mut self.instruments.phase(id).clone());
             self.write_directory_entry(id, writer);
             self.write_rule_state(id, writer);
+            self.write_funding(id, writer);
         }
         let next = found.map_or(end, |id| id + 1);
         PageCursor { instrument: next, session: u32::from(next >= self.instruments.id_end()), ..PageCursor::default() }
@@ -114,6 +116,7 @@ impl StateMachine {
             walk_session(writer, &mut session.clone());
             self.write_numbers(id, writer);
             self.write_session_risk(id, writer);
+            self.write_balances(session.firm, writer);
         }
         // Resume at the last order of the previous page, if it is still live.
         let mut slot = match self.pool.find(cursor.key.0, cursor.key.1) {

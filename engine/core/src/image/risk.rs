@@ -3,12 +3,13 @@
 
 use super::load::Loaded;
 use super::walk::{Reader, Walk, Writer};
+use crate::state::instrument_limits::InstrumentLimits;
 use crate::state::machine::StateMachine;
 use crate::state::risk::limits::Limits;
 use crate::state::risk::position::{FREE_POSITION, Position};
 use crate::state::risk::protection::{FREE_PROTECTION, Protection};
 use crate::state::risk::throttle::Throttle;
-use crate::state::risk::trade::{NO_TRADE, Trade, TradeSide};
+use crate::state::risk::trade::{NO_TRADE, Trade, TradeSide, Trades};
 use crate::state::risk::{Account, EntryState, Firm, Grace, Risk, RiskBounds};
 use crate::state::session::owner_session;
 use crate::table::NONE;
@@ -27,7 +28,7 @@ impl StateMachine {
             node_entry,
             cancel_only_until,
             bounds,
-            tracking: _,      // true if any limit is set
+            tracking: _,      // on if anything needs the totals
             is_restricted: _, // used only within a record
             restriction: _,
             converts: _,   // follows from the instruments and the limits
@@ -38,6 +39,7 @@ impl StateMachine {
             positions,
             trades,
             protections: _, // with the sessions
+            ledger: _,      // written by write_funds
         } = &self.risk;
         walk_bounds(writer, &mut bounds.clone());
         entry.clone().walk(writer);
@@ -58,10 +60,13 @@ impl StateMachine {
         writer.put(positions.purge_from.unwrap_or(NONE));
         writer.u64(&mut trades.today.clone());
         writer.u64(&mut trades.first_breakable.clone());
+        if let Some(mut first) = trades.first_priced {
+            writer.u64(&mut first);
+        }
         let known = trades.known();
         writer.put(known.clone().count() as u32);
         for trade in known {
-            walk_trade(writer, &mut trade.clone());
+            walk_trade(writer, &mut trade.clone(), trades);
         }
     }
 
@@ -180,10 +185,13 @@ impl StateMachine {
         if first > today || today.saturating_sub(1) > self.last.match_number {
             return Err(reader.invalid("the day's first match number is in the future"));
         }
+        if self.features.live_prices {
+            reader.u64(self.risk.trades.first_priced.insert(0));
+        }
         let mut last = first.saturating_sub(1);
         for _ in 0..reader.get()? {
             let mut trade = NO_TRADE;
-            walk_trade(reader, &mut trade);
+            walk_trade(reader, &mut trade, &self.risk.trades);
             reader.check()?;
             let trades = &self.risk.trades;
             let has_slot = trades.are_kept() && trades.overwritten_by(trade.match_number) == 0;
@@ -208,6 +216,8 @@ impl StateMachine {
     pub(super) fn count_loaded(&mut self, reader: &Reader<'_>) -> Loaded {
         let kept = self.risk.positions.are_kept();
         let is_limited = self.all_limits().any(|limits| *limits != Limits::default());
+        let has_limits = |id| self.directory.get(id).limits != InstrumentLimits::NONE;
+        let is_limited = is_limited || self.instruments.defined().any(has_limits);
         let has_exponent = self.all_limits().any(|limits| limits.quantity_exponent != 0);
         let notional_limits = self.all_limits().filter(|limits| limits.limits_notional());
         self.risk.conversion.notional_limits = notional_limits.count() as u32;
@@ -215,7 +225,7 @@ impl StateMachine {
         if kept && !self.orders_have_positions() {
             return Err(reader.invalid("a live order's firm has no position"));
         }
-        if kept || is_limited {
+        if kept || is_limited || self.risk.ledger.is_used() {
             self.track();
         }
         Ok(())
@@ -358,8 +368,8 @@ fn walk_position(walk: &mut impl Walk, position: &mut Position) {
     walk.u64(sold);
 }
 
-fn walk_trade(walk: &mut impl Walk, trade: &mut Trade) {
-    let Trade { match_number, instrument, quantity, side, counted, resting, aggressor } = trade;
+fn walk_trade(walk: &mut impl Walk, trade: &mut Trade, trades: &Trades) {
+    let Trade { match_number, instrument, quantity, price: _, side, counted, resting, aggressor } = trade;
     walk.u64(match_number);
     walk.u32(&mut instrument.0);
     walk.u32(quantity);
@@ -373,5 +383,8 @@ fn walk_trade(walk: &mut impl Walk, trade: &mut Trade) {
         walk.u32(number);
         walk.u32(&mut firm.0);
         walk.bytes(client_order_id);
+    }
+    if trades.is_priced(trade) {
+        walk.i32(&mut trade.price.0);
     }
 }

@@ -50,6 +50,10 @@ pub(super) fn walk_features(walk: &mut impl Walk, features: &mut Features) {
         order_rule: _,
         reject_reasons: _,
         market_status: _,
+        funds: _,
+        instrument_limits: _,
+        live_prices: _,
+        partition: _,
         #[cfg(feature = "future")]
             orders_max: _,
         fast_quantity_max: _, // calculated

@@ -1,5 +1,5 @@
 //! Account Query: returns the next user reference number that a client may use, and on request
-//! an instrument's trading terms, the end of the cancel-only window or the session's open orders
+//! an instrument's trading terms, a firm's balances, the end of the cancel-only window or the session's open orders
 //! (`docs/reference/matching.md`, "Account Query").
 //!
 //! A restatement walks the session's list of orders in slices, like a sweep. It ends at the end of
@@ -22,7 +22,7 @@ use lockstep_record::{InstrumentName, PartTag, Parts, SessionId, Timestamp};
 const WAIT_PER_ORDER_NS: u64 = 100_000;
 
 impl StateMachine {
-    /// `parts` are those of the record. OpenOrders, Instrument and CancelOnlyUntil are not among `options`, because
+    /// `parts` are those of the record. OpenOrders, Instrument, Balances and CancelOnlyUntil are not among `options`, because
     /// they are invalid in every other request.
     pub(crate) fn account_query<S: EventSink>(
         &mut self,
@@ -34,6 +34,10 @@ impl StateMachine {
         let owner = owner(session, options.user_ref_idx);
         if let Some(terms) = self.trading_terms(session, parts) {
             out.deliver(&mut self.sessions, session, Event::TradingTerms(&terms));
+        }
+        // Without the feature `funds` there are no balances, so the option is ignored.
+        if parts.find(PartTag::BALANCES).and_then(|part| part.u8()) == Some(flag::YES) {
+            self.report_balances(session, options.firm, out);
         }
         let asked = parts.find(PartTag::CANCEL_ONLY_UNTIL);
         let until = (asked.and_then(|part| part.u64())).map(|_| self.cancel_only_until().map_or(0, |until| until.0));

@@ -4,8 +4,8 @@
 //! lists them in order.
 
 use crate::book::Limit;
+use crate::book::ladder::market_tick;
 use crate::book::pool::lane;
-use crate::book::uncross::market_tick;
 use crate::rules::options::{Options, StopKind};
 use crate::rules::reject::cold;
 use crate::state::book_kind::BookKind;

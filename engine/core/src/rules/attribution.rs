@@ -42,13 +42,21 @@ pub(crate) fn deliver_execution<S: EventSink>(
     other: &Detail,
     out: &mut Outbox<'_, S>,
 ) {
-    if sessions.get(session).level == 0 {
+    let Some(counterparty) = counterparty_for(sessions, firms, session, other) else {
         return out.deliver(sessions, session, Event::Executed(executed));
-    }
-    let counterparty = match other.kept & KEPT_ATTRIBUTED {
-        0 => BLANK_FIRM,
-        _ => firms.code(other.firm()),
     };
     let executed = ExecutedWith { executed: *executed, counterparty };
     out.deliver(sessions, session, Event::ExecutedWith(&executed));
+}
+
+/// The firm of the order `other` as a session may see it. `None` if its protocol level has no such field.
+#[inline]
+pub(crate) fn counterparty_for(
+    sessions: &Sessions,
+    firms: &Firms,
+    session: SessionId,
+    other: &Detail,
+) -> Option<[u8; 4]> {
+    let has_field = sessions.get(session).level != 0;
+    has_field.then(|| if other.kept & KEPT_ATTRIBUTED == 0 { BLANK_FIRM } else { firms.code(other.firm()) })
 }

@@ -6,17 +6,19 @@
 use crate::book::pool::Book;
 use crate::book::uncross::{Books, Equilibrium};
 use crate::rules::attribution::deliver_execution;
+use crate::rules::funds::deliver_with_fee;
 use crate::rules::outbox::Outbox;
 use crate::state::book_kind::BookKind;
 use crate::state::extension::Draw;
 use crate::state::machine::StateMachine;
 use crate::state::ouch::imbalance;
 use crate::state::price::OptionalPrice;
+use crate::state::risk::exposure::Matching;
 use crate::state::risk::trade::{Trade, TradeSide};
 use crate::state::session::{owner_ref, owner_session};
 use crate::state::trading_state::TradingState;
 use crate::table::NONE;
-use lockstep_record::event::{BookEvent, Control, Event, EventSink, Executed, Restated};
+use lockstep_record::event::{BookEvent, Control, Event, EventSink, Executed, Restated, Settlement};
 use lockstep_record::{Locate, MatchNumber, Price, Side};
 
 static NO_BOOK: Book = Book::new(0);
@@ -37,8 +39,8 @@ impl StateMachine {
     /// Calculates what an uncrossing at the end of a state would do, without doing it.
     pub(crate) fn equilibrium(&self, id: Locate, state: TradingState) -> Option<Equilibrium> {
         let grid = self.instruments.get(id).grid();
-        // The grid may have changed since the reference price was set.
-        let valid = |price| grid.tick(price).min(grid.tick_max()).max(1);
+        // The grid or the highest price may have changed since the reference price was set.
+        let valid = |price| grid.tick(price).min(self.tick_max(id)).max(1);
         let reference = self.instruments.phase(id).reference_price.get().map(valid);
         self.pool.equilibrium(self.auction_books(id, state), reference)
     }
@@ -81,7 +83,7 @@ impl StateMachine {
 
     /// Executes the auction that ends `state`, at a single price. Reserves must already be exposed.
     pub(crate) fn uncross<S: EventSink>(&mut self, id: Locate, state: TradingState, out: &mut Outbox<'_, S>) {
-        if self.risk.tracking {
+        if self.risk.is_tracking() {
             self.enforce_notional_in_auction(id, state, out);
         }
         let Some(equilibrium) = self.equilibrium(id, state) else {
@@ -122,7 +124,10 @@ impl StateMachine {
         let smaller = open[0].min(open[1]);
         let quantity = u32::try_from(left).map_or(smaller, |left| left.min(smaller));
         self.last.match_number += 1;
-        self.account_crossing(id, slots, quantity, out);
+        let settlement = self.account_crossing(id, slots, quantity, price, out);
+        if let Some(settlement) = settlement {
+            out.control(&Control::TradeSettled(settlement));
+        }
         // Copy the details now, because the loop may remove the bid before it reports the ask.
         let [bid, ask] = slots.map(|slot| self.details[slot as usize]);
         for (slot, other) in [(slots[0], ask), (slots[1], bid)] {
@@ -135,7 +140,10 @@ impl StateMachine {
                 match_number: MatchNumber(self.last.match_number),
             };
             let session = owner_session(order.owner);
-            if self.sessions.have_levels() {
+            if let Some(settlement) = &settlement {
+                let to = (session, order.side());
+                deliver_with_fee((&mut self.sessions, &self.firms), to, &executed, &other, settlement, out);
+            } else if self.sessions.have_levels() {
                 let (sessions, firms) = (&mut self.sessions, &self.firms);
                 deliver_execution(sessions, firms, session, &executed, &other, out);
             } else {
@@ -145,9 +153,7 @@ impl StateMachine {
                 self.remove_live(slot);
                 continue;
             }
-            if self.risk.tracking {
-                self.risk.reduced(&self.counted(slot), quantity);
-            }
+            self.risk.resize(self.tracked(slot), quantity);
             self.pool.fill(slot, quantity);
             let extension = self.details[slot as usize].extension;
             if extension != NONE {
@@ -157,9 +163,24 @@ impl StateMachine {
         quantity
     }
 
-    /// Updates positions, the stored trades and the market-maker protections. The buyer counts as the aggressor.
-    fn account_crossing<S>(&mut self, id: Locate, slots: [u32; 2], quantity: u32, out: &Outbox<'_, S>) {
-        if self.risk.follows_trades() {
+    /// Updates positions, balances, the stored trades and the market-maker protections. The buyer counts as the aggressor.
+    fn account_crossing<S>(
+        &mut self,
+        id: Locate,
+        slots: [u32; 2],
+        quantity: u32,
+        price: Price,
+        out: &Outbox<'_, S>,
+    ) -> Option<Settlement> {
+        for slot in slots {
+            let session = owner_session(self.pool.order(slot).owner);
+            let first = self.sessions.get(session).first_protection;
+            if first != NONE {
+                let group_id = self.details[slot as usize].group_id;
+                self.risk.count_execution(first, group_id, (id, quantity), out.timestamp);
+            }
+        }
+        self.risk.fill(Matching::Auction, || {
             let [aggressor, resting] = slots.map(|slot| {
                 let (order, detail) = (self.pool.order(slot), &self.details[slot as usize]);
                 TradeSide {
@@ -169,24 +190,17 @@ impl StateMachine {
                     client_order_id: detail.client_order_id,
                 }
             });
-            self.risk.traded(&Trade {
+            Trade {
                 match_number: self.last.match_number,
                 instrument: id,
                 quantity,
+                price: OptionalPrice::some(price.0),
                 side: Side::Buy,
                 counted: false,
                 resting,
                 aggressor,
-            });
-        }
-        for slot in slots {
-            let session = owner_session(self.pool.order(slot).owner);
-            let first = self.sessions.get(session).first_protection;
-            if first != NONE {
-                let group_id = self.details[slot as usize].group_id;
-                self.risk.count_execution(first, group_id, (id, quantity), out.timestamp);
             }
-        }
+        })
     }
 
     fn auction_traded(&mut self, id: Locate, state: TradingState, price: Price, quantity: u64, trades: u32) {

@@ -47,10 +47,7 @@ impl StateMachine {
     #[inline(always)]
     pub(crate) fn lower<S: EventSink>(&mut self, slot: u32, open: u32, out: &mut Outbox<'_, S>) {
         self.publish_reduced(slot, open, out);
-        if self.risk.tracking {
-            let lost = self.open_of(slot) - open;
-            self.risk.reduced(&self.counted(slot), lost);
-        }
+        self.risk.resize(self.tracked(slot), self.open_of(slot) - open);
         if self.extensions.first.is_kept {
             // The migration may not have reached this order yet.
             let first = self.initial_quantity(slot);
@@ -114,19 +111,14 @@ impl StateMachine {
         let user_ref = owner_ref(order.owner, order.number);
         let canceled = Canceled { user_ref, quantity, reason };
         out.deliver(&mut self.sessions, owner_session(order.owner), Event::Canceled(&canceled));
-        if let Some(counted) = counted {
-            self.risk.closed(&counted, quantity);
-        }
+        self.risk.release(counted, quantity);
     }
 
     /// The order's contribution to the risk totals, if they are tracked. Prefetches the firm's
     /// position, so that the caller can subtract the contribution later without a cache miss.
     #[inline(always)]
     fn count_out(&self, slot: u32) -> Option<Counted> {
-        if !self.risk.tracking {
-            return None;
-        }
-        let counted = self.counted(slot);
+        let counted = self.tracked(slot)?;
         self.risk.positions.warm(counted.firm, counted.instrument);
         Some(counted)
     }
@@ -138,15 +130,13 @@ impl StateMachine {
         let open = self.open_of(slot);
         let counted = self.count_out(slot);
         let order = self.take_out(slot, None);
-        if let Some(counted) = counted {
-            self.risk.closed(&counted, open);
-        }
+        self.risk.release(counted, open);
         order
     }
 
     /// Like `remove_live`, but does not update the risk totals.
     #[inline(always)]
-    pub(crate) fn take_out(&mut self, slot: u32, bucket: Option<Bucket>) -> Order {
+    fn take_out(&mut self, slot: u32, bucket: Option<Bucket>) -> Order {
         let order = self.pool.order(slot);
         let (instrument, book_kind) = (order.instrument(), order.book_kind());
         let order = if order.is_held() {

@@ -70,12 +70,18 @@ impl StateMachine {
         if !self.has_ended(locate) {
             return Err(Refusal::NotExpired);
         }
-        if price == Price::NONE {
+        // With a highest price, the contract's payout is bounded on both sides.
+        let floor = self.instruments.get(locate).grid().price_min().map_or(0, i64::from);
+        let price_max = i64::from(self.directory.get(locate).limits.price_max);
+        if price == Price::NONE || price_max != 0 && !(floor..=price_max).contains(&price.0) {
             return Err(Refusal::Value);
         }
         let contract = &mut self.instruments.phase_mut(locate).contract;
         if contract.settlement_price.replace(price) != Some(price) {
             self.report_settlement(locate, out);
+            if self.features.live_prices {
+                self.publish_listing(locate, out);
+            }
         }
         Ok(())
     }

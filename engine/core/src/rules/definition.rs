@@ -189,11 +189,21 @@ impl StateMachine {
         let (grid, ticks, allocation, rules) = self.check_instrument(record, body, &self.nothing_pending())?;
         let entry = self.check_directory_entry(record, body, &self.nothing_pending())?;
         let expires_at = self.check_expires_at(record, &self.nothing_pending())?;
+        let funding = self.check_funding(record, body, &entry.data, &self.nothing_pending())?;
         let id = match self.locate(body.instrument.to_native()) {
             Locate(0) => self.list_instrument(InstrumentId(body.instrument.to_native()), out),
             locate => locate,
         };
         self.set_allocation(id, allocation);
+        if self.instruments.get(id).grid() != grid {
+            if self.has_orders(id) {
+                self.regrid(id, grid, out);
+            }
+            let last_price = &mut self.instruments.get_mut(id).last_price;
+            if !(self.features.live_prices && last_price.get().is_some_and(|price| grid.contains(price))) {
+                *last_price = OptionalPrice::NONE;
+            }
+        }
         self.instruments.define(id, body.symbol, grid, body.lot_size.to_native());
         self.instruments.get_mut(id).banded = ticks.count != 0;
         *self.ticks.get_mut(id) = ticks;
@@ -203,7 +213,9 @@ impl StateMachine {
             // It would be another price in the new units.
             self.instruments.phase_mut(id).reference_price = OptionalPrice::NONE;
         }
+        self.prepare_limits(id, &entry.limits);
         self.set_directory_entry(id, entry);
+        self.set_funding(id, funding, out);
         self.instruments.phase_mut(id).contract.expires_at = expires_at;
         self.publish_listing(id, out);
         self.publish_state(id, out);
@@ -235,11 +247,19 @@ impl StateMachine {
         if grid.is_signed() && rules.has_percent_collar() {
             return Err(Refusal::PercentCollar);
         }
+        self.check_defined_limits(record, id, grid, pending)?;
         if self.instruments.is_defined(id) && self.has_orders(id) {
             let now = self.instruments.get(id);
             let is_fixed = self.day.open && !self.features.live_allocation;
-            if now.grid() != grid || now.symbol != body.symbol || is_fixed && now.allocation != allocation {
+            let is_grid_fixed = !self.features.live_prices;
+            if is_grid_fixed && now.grid() != grid
+                || now.symbol != body.symbol
+                || is_fixed && now.allocation != allocation
+            {
                 return Err(Refusal::LiveOrders);
+            }
+            if now.grid() != grid && !self.orders_fit(id, grid) {
+                return Err(Refusal::OrdersOffGrid);
             }
         }
         Ok((grid, ticks, allocation, rules))

@@ -99,7 +99,7 @@ impl StateMachine {
         }
         let instrument = self.instruments.find(symbol);
         if let Some(id) = instrument
-            && self.risk.tracking
+            && self.risk.is_tracking()
         {
             // The last check needs the position, which is rarely cached.
             let firm = self.sessions.get(session).firm;

@@ -10,6 +10,7 @@ use crate::book::pool::{Order, OrderPool};
 use crate::book::take::{Fill, FillSink, MatchAction};
 use crate::rules::admission::Admitted;
 use crate::rules::attribution::deliver_execution;
+use crate::rules::funds::deliver_with_fee;
 use crate::rules::outbox::Outbox;
 use crate::state::extension::{Draw, Extensions};
 use crate::state::firm::Firms;
@@ -19,13 +20,15 @@ use crate::state::order::Detail;
 use crate::state::ouch::self_trade;
 use crate::state::peg::{Pegs, PricedPeg};
 use crate::state::price::{Grid, OptionalPrice};
+use crate::state::risk::exposure::Matching;
 use crate::state::risk::trade::{Trade, TradeSide};
 use crate::state::risk::{Counted, Risk};
 use crate::state::session::{Sessions, owner_ref, owner_session};
 use crate::table::NONE;
 use lockstep_prefetch::prefetch;
 use lockstep_record::event::{
-    BookEvent, CancelReason, Canceled, DisplayedOrder, Event, EventSink, Executed, Restated, SelfMatchCanceled,
+    BookEvent, CancelReason, Canceled, Control, DisplayedOrder, Event, EventSink, Executed, Restated,
+    SelfMatchCanceled, Settlement,
 };
 use lockstep_record::{Locate, MatchNumber, OrderReference, Price, Side};
 
@@ -159,10 +162,8 @@ impl<S: EventSink> FillSink for Executions<'_, '_, S> {
         if self.out.sink.wants_book() {
             self.publish(fill);
         }
-        let counted = self.risk.tracking.then(|| self.resting(fill));
-        if let Some(order) = &counted {
-            self.risk.reduced(order, fill.resting_loss);
-        }
+        let counted = self.risk.tracked(|| self.resting(fill));
+        self.risk.resize(counted, fill.resting_loss);
         if fill.resting_open != 0 {
             return 0;
         }
@@ -175,9 +176,7 @@ impl<S: EventSink> FillSink for Executions<'_, '_, S> {
                 return refreshed;
             }
         }
-        if let Some(order) = &counted {
-            self.risk.closed(order, reserve);
-        }
+        self.risk.release(counted, reserve);
         self.extensions.deadlines.leave(fill.slot, self.details);
         let session = owner_session(fill.owner);
         self.sessions.unlink(self.details, session, self.instrument, fill.slot);
@@ -250,7 +249,7 @@ impl<S: EventSink> Executions<'_, '_, S> {
         self.extensions.remove(detail.extension, self.instrument);
         self.extensions.deadlines.leave(priced.slot, self.details);
         self.details[priced.slot as usize].extension = NONE;
-        self.risk.closed(&counted, order.open);
+        self.risk.release(self.risk.tracked(|| counted), order.open);
         let canceled = Canceled {
             user_ref: owner_ref(order.owner, order.number),
             quantity: order.open,
@@ -260,27 +259,10 @@ impl<S: EventSink> Executions<'_, '_, S> {
         true
     }
 
-    /// Updates positions, the stored trades and the market-maker protections.
+    /// Updates positions, balances, the stored trades and the market-maker protections.
     #[inline(always)]
-    fn account(&mut self, fill: &Fill) {
+    fn account(&mut self, fill: &Fill) -> Option<Settlement> {
         let resting = &self.details[fill.slot as usize];
-        if self.risk.follows_trades() {
-            let side = |owner, number, detail: &Detail| TradeSide {
-                owner,
-                number,
-                firm: detail.firm(),
-                client_order_id: detail.client_order_id,
-            };
-            self.risk.traded(&Trade {
-                match_number: self.last.match_number,
-                instrument: self.instrument,
-                quantity: fill.quantity,
-                side: self.side,
-                counted: false,
-                resting: side(fill.owner, fill.number, resting),
-                aggressor: side(self.owner, self.number, self.detail),
-            });
-        }
         let sides = [(fill.owner, resting), (self.owner, self.detail)];
         for (owner, detail) in sides {
             let first = self.sessions.get(owner_session(owner)).first_protection;
@@ -289,12 +271,30 @@ impl<S: EventSink> Executions<'_, '_, S> {
                 self.risk.count_execution(first, detail.group_id, (self.instrument, fill.quantity), now);
             }
         }
+        self.risk.fill(Matching::Continuous, || {
+            let side = |owner, number, detail: &Detail| TradeSide {
+                owner,
+                number,
+                firm: detail.firm(),
+                client_order_id: detail.client_order_id,
+            };
+            Trade {
+                match_number: self.last.match_number,
+                instrument: self.instrument,
+                quantity: fill.quantity,
+                price: OptionalPrice::some(self.grid.price(fill.tick)),
+                side: self.side,
+                counted: false,
+                resting: side(fill.owner, fill.number, resting),
+                aggressor: side(self.owner, self.number, self.detail),
+            }
+        })
     }
 
     #[inline(always)]
     fn trade(&mut self, fill: &Fill) {
         self.last.match_number += 1;
-        self.account(fill);
+        let settlement = self.account(fill);
         if self.traded == 0 {
             self.first_tick = fill.tick;
         }
@@ -307,6 +307,9 @@ impl<S: EventSink> Executions<'_, '_, S> {
             liquidity: if fill.hidden { ADDED_HIDDEN } else { ADDED },
             match_number: MatchNumber(self.last.match_number),
         };
+        if let Some(settlement) = &settlement {
+            return self.deliver_settled(fill, executed, settlement);
+        }
         if self.sessions.have_levels() {
             return self.deliver_by_level(fill, executed);
         }
@@ -316,6 +319,18 @@ impl<S: EventSink> Executions<'_, '_, S> {
         executed.liquidity = REMOVED;
         let aggressor = owner_session(self.owner);
         self.out.deliver(self.sessions, aggressor, Event::Executed(&executed));
+    }
+
+    /// Reports a trade in a funded instrument.
+    #[inline(never)]
+    fn deliver_settled(&mut self, fill: &Fill, mut executed: Executed, settlement: &Settlement) {
+        self.out.control(&Control::TradeSettled(*settlement));
+        let resting = (owner_session(fill.owner), self.side.opposite());
+        deliver_with_fee((self.sessions, self.firms), resting, &executed, self.detail, settlement, self.out);
+        executed.user_ref = owner_ref(self.owner, self.number);
+        executed.liquidity = REMOVED;
+        let (aggressor, other) = ((owner_session(self.owner), self.side), &self.details[fill.slot as usize]);
+        deliver_with_fee((self.sessions, self.firms), aggressor, &executed, other, settlement, self.out);
     }
 
     /// Reports a trade to both sides when some session has a protocol level above 0.
@@ -403,7 +418,7 @@ impl StateMachine {
         detail: &Detail,
         out: &mut Outbox<'_, S>,
     ) -> Outcome {
-        if self.risk.tracking
+        if self.risk.is_tracking()
             && self.would_take(order)
             && let Some(cap) = self.binding_cap(order, detail)
         {
@@ -463,7 +478,7 @@ impl StateMachine {
             };
             match peg {
                 Some(priced) if open != 0 && executions.executions_left != 0 => {
-                    if executions.risk.tracking && executions.cancel_over_notional(pool, &priced) {
+                    if executions.risk.is_tracking() && executions.cancel_over_notional(pool, &priced) {
                         continue;
                     }
                     open = pool.take_held(priced.slot, priced.tick, open, &mut executions);

@@ -10,7 +10,7 @@ use crate::state::active::{AT_DAY_OPEN, Active, FeatureState, OVERRIDES_MAX, Ove
 use crate::state::guard::Guards;
 use crate::state::initial_quantity::PREPARATION;
 use crate::state::machine::StateMachine;
-use crate::state::registry::{Feature, ORDER_RULE, REGISTRY};
+use crate::state::registry::{FUNDS, Feature, INSTRUMENT_LIMITS, ORDER_RULE, PARTITION, REGISTRY};
 use lockstep_record::command::{ArchivedActivateFeature, ArchivedFinaliseFeature};
 use lockstep_record::event::{Control, EventSink, FeatureChange, Refusal};
 use lockstep_record::{InstrumentId, Locate, PartTag, Record, Timestamp};
@@ -69,6 +69,9 @@ impl StateMachine {
         if value == feature.default {
             return Err(Refusal::FeatureDefault);
         }
+        if feature.number == PARTITION {
+            return self.check_partition(at);
+        }
         if feature.number == ORDER_RULE {
             return self.check_rule_swap(value as u32);
         }
@@ -81,7 +84,7 @@ impl StateMachine {
         if !feature.per_instrument || !self.instruments.is_live(self.locate(instrument.0)) {
             return Err(Refusal::FeatureScope);
         }
-        if !feature.allows(value) {
+        if !(feature.lowest..=self.override_max(feature, instrument)).contains(&value) {
             return Err(Refusal::Value);
         }
         let own = self.active.own(feature, instrument);
@@ -350,10 +353,7 @@ impl StateMachine {
                     self.check_activation(feature, value, None).err().or(lacks)
                 }
                 None if active.is_none() => Some(Refusal::FeatureInactive),
-                None => {
-                    let is_needed = self.active.is_needed(feature, None);
-                    is_needed.then_some(Refusal::FeatureNeeded)
-                }
+                None => self.check_unneeded(feature, None).err(),
             };
             if refusal.is_some() {
                 self.drop_plan(feature, refusal, out);
@@ -438,6 +438,7 @@ impl StateMachine {
             earlier,
             is_latest: why == FeatureChange::Activated,
         });
+        let active = if feature.number == PARTITION { Some(self.enter_partition(since)) } else { active };
         let planned = None;
         self.set_feature_state(feature, FeatureState { active, planned });
         self.publish_limits(feature, InstrumentId(0), out);
@@ -451,6 +452,12 @@ impl StateMachine {
             refusal: None,
         });
         self.follow_rule_feature(feature, out);
+        if feature.number == FUNDS && after == 0 {
+            self.remove_funds_refusals();
+        }
+        if feature.number == INSTRUMENT_LIMITS && after == 0 {
+            self.delete_instrument_limits(out);
+        }
     }
 
     /// Drops a planned change. `refusal` is why it failed when it was due, or `None` if an operator
@@ -513,6 +520,7 @@ impl StateMachine {
         if self.sessions.have_levels() && !self.features.attribution {
             self.sessions.end_levels();
         }
+        self.risk.trades.keep_prices(self.features.live_prices, self.last.match_number);
         if feature.migrates {
             self.follow_migration();
         }

@@ -4,6 +4,7 @@
 //! The check assumes that the whole order executes. A lower limit does not cancel orders that are already live.
 //! `notional.rs` has the price at which an order is valued, and checks the notional limits again when it executes.
 
+use crate::book::Limit;
 use crate::rules::admission::{Admitted, OrderRequest};
 use crate::rules::options::Options;
 use crate::rules::outbox::Outbox;
@@ -37,9 +38,7 @@ impl StateMachine {
         self.risk.conversion.notional_limits += u32::from(limits.limits_notional());
         self.risk.conversion.notional_limits -= u32::from(before.limits_notional());
         self.risk.converts |= limits.quantity_exponent != 0;
-        if !self.risk.tracking {
-            self.track();
-        }
+        self.ensure_tracking();
         Ok(())
     }
 
@@ -127,6 +126,15 @@ pub(crate) struct IncomingOrder {
     pub may_rest: bool,
 }
 
+/// The prices of a new order, which have passed `check_request`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OrderPrices {
+    pub limit: i64,
+    /// 0 if it has none.
+    pub stop: i64,
+    pub is_pegged: bool,
+}
+
 /// What a new order adds to the totals of a session or a firm.
 struct Increment {
     total: u32,
@@ -166,7 +174,7 @@ fn first_exceeded(bits: u32) -> RejectReason {
 }
 
 impl StateMachine {
-    /// Checks a new order, or a replacement of the live order at `replaced`, against all limits.
+    /// Checks a new order, or a replacement of the live order at `replaced`, against all limits and the firm's funds.
     #[inline(always)]
     pub(crate) fn check_limits(
         &self,
@@ -176,7 +184,7 @@ impl StateMachine {
         options: &Options,
         replaced: Option<u32>,
     ) -> Result<(), RejectReason> {
-        if !self.risk.tracking {
+        if !self.risk.is_tracking() {
             return Ok(());
         }
         let executed = replaced.map_or(0, |slot| self.pool.order(slot).executed);
@@ -190,10 +198,18 @@ impl StateMachine {
             open: request.quantity - executed,
             may_rest: admitted.rests_at.is_some() || admitted.stop || admitted.peg,
         };
+        if self.features.instrument_limits {
+            let prices = OrderPrices { limit: request.price, stop: options.stop_price, is_pegged: admitted.peg };
+            self.check_instrument_limits(&incoming, prices, replaced)?;
+        }
         match replaced {
             None => self.check_new(&incoming),
             Some(slot) => self.check_replacing(&incoming, slot),
+        }?;
+        if self.risk.ledger.is_funded(instrument) {
+            return self.check_funds(&incoming, admitted.limit == Limit::Market, replaced);
         }
+        Ok(())
     }
 
     /// Compiled on its own, so that a new order skips the arithmetic for a replaced one.

@@ -4,11 +4,11 @@
 //! limit, a buy at 0 may trade at -500, and a market order has no price. So an order is checked at entry at its
 //! *valuation*, and again whenever it is about to execute further from zero than its own limit price. It never executes
 //! beyond its *cap*: the highest absolute price at which its quantity fits the limits. Callers of the second check test
-//! `risk.tracking` first, so a venue without limits and positions pays one branch.
+//! `risk.is_tracking()` first, so a venue without limits and positions pays one branch.
 
 use crate::book::Limit;
+use crate::book::ladder::market_tick;
 use crate::book::pool::{LANES, side_of};
-use crate::book::uncross::market_tick;
 use crate::rules::admission::Admitted;
 use crate::rules::execution::{Aggressor, Outcome, live_cap};
 use crate::rules::outbox::Outbox;
@@ -149,7 +149,7 @@ impl StateMachine {
     pub(crate) fn exceeds_notional(&self, priced: &PricedPeg) -> bool {
         let id = self.pool.order(priced.slot).instrument();
         let price = self.instruments.get(id).grid().magnitude(priced.tick);
-        self.risk.tracking && price > self.cap_of(priced.slot)
+        self.risk.is_tracking() && price > self.cap_of(priced.slot)
     }
 
     fn cap_of(&self, slot: u32) -> u64 {
@@ -185,14 +185,12 @@ impl StateMachine {
                     return machine.cancel_live(slot, CancelReason::NotionalLimit, out);
                 }
                 let (counted, open) = (machine.counted(slot), machine.open_of(slot));
-                machine.risk.closed(&counted, open);
-                machine.risk.opened(&revalued(counted), open);
+                machine.risk.revalue(&counted, &revalued(counted), open);
             });
             self.for_each_undervalued(id, state, checked, |machine, slot| {
                 out.sink.progress();
                 let (counted, open) = (machine.counted(slot), machine.open_of(slot));
-                machine.risk.closed(&revalued(counted), open);
-                machine.risk.opened(&counted, open);
+                machine.risk.revalue(&revalued(counted), &counted, open);
             });
         }
     }

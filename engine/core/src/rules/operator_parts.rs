@@ -1,14 +1,37 @@
 //! The extension parts that an operator's record may carry.
 
+use crate::state::machine::StateMachine;
+use crate::state::registry::{FUNDS, Feature, INSTRUMENT_LIMITS};
 use crate::state::schedule::AuctionRules;
 use lockstep_record::PartTag;
 
 /// Returns whether an operator's record may carry this part.
 pub(crate) fn is_operator_part(tag: PartTag) -> bool {
-    OPERATOR_PARTS.contains(&tag) || AuctionRules::tags().any(|rule| rule == tag)
+    OPERATOR_PARTS.contains(&tag) || AuctionRules::tags().any(|rule| rule == tag) || Feature::of_part(tag).is_some()
 }
 
-/// The parts of operators' records, except those of [`AuctionRules`].
+impl Feature {
+    /// The feature that introduced a part of a definition. Such a part must have the policy `Reject`, so that a release
+    /// without the feature refuses its record instead of halting.
+    pub fn of_part(tag: PartTag) -> Option<&'static Self> {
+        match tag {
+            PartTag::PRICE_MAX | PartTag::POSITION_MAX | PartTag::ORDER_NOTIONAL_MIN => {
+                Some(Self::get(INSTRUMENT_LIMITS))
+            }
+            PartTag::FUNDING => Some(Self::get(FUNDS)),
+            _ => None,
+        }
+    }
+}
+
+impl StateMachine {
+    /// Returns whether a part belongs to an inactive feature. It is then unknown, as it is to a release without the feature.
+    pub(crate) fn is_inactive_part(&self, tag: PartTag) -> bool {
+        Feature::of_part(tag).is_some_and(|feature| self.features.value(feature) == feature.default)
+    }
+}
+
+/// The parts of operators' records, except those of [`AuctionRules`] and of features.
 const OPERATOR_PARTS: &[PartTag] = &[
     PartTag::OPERATOR,
     PartTag::OPERATOR_REQUEST,

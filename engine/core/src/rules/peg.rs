@@ -129,9 +129,7 @@ impl StateMachine {
         if self.extensions.first.is_kept {
             self.record_initial_quantity(slot);
         }
-        if self.risk.tracking {
-            self.risk.opened(&self.counted(slot), left);
-        }
+        self.risk.reserve(self.tracked(slot), left);
     }
 
     /// Ranks a pegged order. It must have the highest reference of all pegged orders of its instrument.

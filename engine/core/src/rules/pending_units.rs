@@ -13,6 +13,8 @@ pub(crate) struct PendingUnits {
     pub rates: Option<Rates>,
     pub has_notional_limit: bool,
     pub quote_currencies: BTreeSet<Currency>,
+    /// The currencies of funded instruments.
+    pub assets: BTreeSet<Currency>,
     /// Names and symbols, with the ids of their instruments.
     pub names: BTreeMap<InstrumentName, u32>,
 }

@@ -47,7 +47,7 @@ impl StateMachine {
         if !matches!(body.reason, broken::ERRONEOUS | broken::CONSENT | broken::SUPERVISORY | broken::EXTERNAL) {
             return Err(Refusal::Value);
         }
-        let trade = *self.risk.trades.find(body.match_number.to_native(), self.last.match_number)?;
+        let trade = *self.risk.breakable(body.match_number.to_native(), self.last.match_number)?;
         let sides = [(trade.resting, trade.side.opposite()), (trade.aggressor, trade.side)];
         // A position that was flat at the roll may have been purged.
         let firms = [trade.resting.firm, trade.aggressor.firm];
@@ -81,6 +81,9 @@ impl StateMachine {
         }
         let match_number = MatchNumber(trade.match_number);
         out.book(trade.instrument, || BookEvent::Broken(match_number));
+        if self.features.live_prices {
+            self.restore_last_price(&trade, out);
+        }
         self.report_settlement(trade.instrument, out);
         Ok(())
     }

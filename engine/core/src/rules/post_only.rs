@@ -25,7 +25,7 @@ impl StateMachine {
         let tick = reprices.then(|| self.nearest_passive_tick(order)).flatten();
         let grid = self.instruments.get(order.instrument).grid();
         // Repricing can raise the absolute price, and so the notional.
-        let fits = |tick: &u32| !self.risk.tracking || grid.magnitude(*tick) <= self.cap(order, detail);
+        let fits = |tick: &u32| !self.risk.is_tracking() || grid.magnitude(*tick) <= self.cap(order, detail);
         let Some(tick) = tick.filter(fits) else {
             return self.cancel_remainder(order, order.open, reason, out);
         };
@@ -61,7 +61,7 @@ impl StateMachine {
         };
         let grid = instrument.grid();
         let price = self.ticks.get(id).nearest(grid.price(first), grid.tick_size, down);
-        if !grid.contains(price) {
+        if !grid.contains(price) || self.is_above_price_max(id, price) {
             return None;
         }
         let tick = grid.tick(price);

@@ -8,10 +8,10 @@ use crate::rules::outbox::Outbox;
 use crate::state::active::{FeatureState, Override, PreviousValue};
 use crate::state::guard::Guards;
 use crate::state::machine::StateMachine;
-use crate::state::registry::Feature;
+use crate::state::registry::{FUNDS, Feature};
 use lockstep_record::command::ArchivedRevertFeature;
 use lockstep_record::event::{EventSink, FeatureChange, Refusal};
-use lockstep_record::{InstrumentId, PartTag, Record};
+use lockstep_record::{InstrumentId, PartTag, Record, Timestamp};
 
 /// For this time after a change takes effect, one operator can undo it: 24 hours, in ns of log time.
 pub const UNDO_TIME: u64 = 86_400_000_000_000;
@@ -135,12 +135,23 @@ impl StateMachine {
             }
             Some(PreviousValue::Restored) if only_last && planned.is_some() => Revert::DropPlan,
             Some(PreviousValue::Restored) if only_last => return Err(Refusal::FeatureRestored),
-            _ if self.active.is_needed(feature, at) => return Err(Refusal::FeatureNeeded),
-            Some(_) => Revert::End,
+            Some(_) => self.check_unneeded(feature, at).map(|()| Revert::End)?,
+            None if self.active.is_needed(feature, at) => return Err(Refusal::FeatureNeeded),
             None if planned.is_some() && at.is_none() => Revert::DropPlan,
             None => return Err(Refusal::FeatureInactive),
         };
         Ok((feature, revert))
+    }
+
+    /// Checks that nothing depends on an active feature that would be reverted now, or at `at`.
+    pub(super) fn check_unneeded(&self, feature: &Feature, at: Option<Timestamp>) -> Result<(), Refusal> {
+        if self.active.is_needed(feature, at) {
+            Err(Refusal::FeatureNeeded)
+        } else if feature.number == FUNDS && self.risk.ledger.is_used() {
+            Err(Refusal::FundsInUse)
+        } else {
+            Ok(())
+        }
     }
 
     fn validate_override_revert(

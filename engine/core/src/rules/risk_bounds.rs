@@ -95,15 +95,20 @@ impl StateMachine {
         true
     }
 
-    /// Starts tracking the risk totals, beginning with the existing orders.
+    /// Starts tracking the risk totals, unless they are tracked already.
+    pub(crate) fn ensure_tracking(&mut self) {
+        if !self.risk.is_tracking() {
+            self.track();
+        }
+    }
+
+    /// Tracks the risk totals from now on, and counts the existing orders again.
     pub(crate) fn track(&mut self) {
-        self.risk.tracking = true;
-        self.risk.reset_open();
+        self.risk.restart_tracking();
         for id in (1..self.sessions.id_end()).map(SessionId) {
             let mut slot = self.sessions.get(id).first_order;
             while slot != NONE {
-                let (order, open) = (self.counted(slot), self.open_of(slot));
-                self.risk.opened(&order, open);
+                self.risk.reserve(self.tracked(slot), self.open_of(slot));
                 slot = self.details[slot as usize].next;
             }
         }

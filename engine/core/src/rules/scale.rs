@@ -36,7 +36,8 @@ impl StateMachine {
         body: &ArchivedDefineInstrument,
         pending: &Pending,
     ) -> Result<DirectoryEntry, Refusal> {
-        let entry = DirectoryEntry::read(record.parts()).ok_or(Refusal::Value)?;
+        let mut entry = DirectoryEntry::read(record.parts()).ok_or(Refusal::Value)?;
+        entry.limits = self.defined_limits(record).ok_or(Refusal::Value)?;
         let id = InstrumentId(body.instrument.to_native());
         let limits = self.feature_limits(id);
         let (tick_size, lot_size) = (body.tick_size.to_native(), body.lot_size.to_native());
@@ -139,7 +140,7 @@ impl StateMachine {
         let before = core::mem::replace(&mut self.risk.conversion.rates, rates);
         if !before.has_same_currencies(&rates) {
             (1..self.instruments.id_end()).for_each(|id| self.update_units(Locate(id)));
-            if self.risk.tracking {
+            if self.risk.is_tracking() {
                 self.track();
             }
         }

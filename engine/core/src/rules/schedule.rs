@@ -50,7 +50,7 @@ impl StateMachine {
         }
         self.instruments.phase_mut(id).reference_price = if price == Price::NONE.0 {
             OptionalPrice::NONE
-        } else if self.is_valid_price(self.instruments.get(id), price) {
+        } else if self.is_valid_price(self.instruments.get(id), price) && !self.is_above_price_max(id, price) {
             OptionalPrice::some(price)
         } else {
             return Err(Refusal::Value);

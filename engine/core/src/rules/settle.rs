@@ -161,9 +161,7 @@ impl StateMachine {
             // Self-trade prevention cancelled the resting order, and this order lost nothing.
             return;
         }
-        if self.risk.tracking {
-            self.risk.reduced(&self.counted(priced.slot), order.open - left);
-        }
+        self.risk.resize(self.tracked(priced.slot), order.open - left);
         let lost = order.open - left - traded;
         if lost != 0 && self.extensions.first.is_kept {
             self.extensions.first.lose(priced.slot, lost);

@@ -151,7 +151,7 @@ impl StateMachine {
         let mut length = RECORD_HEADER_LENGTH + usize::from(record.header().body_length);
         copy.0[..length].copy_from_slice(&record.bytes()[..length]);
         for part in record.parts() {
-            if is_rule_part(part.tag) && part.tag != PartTag::OPERATOR {
+            if is_rule_part(part.tag) && !self.is_inactive_part(part.tag) && part.tag != PartTag::OPERATOR {
                 length += write_part(&mut copy.0[length..], part.tag, part.policy, part.value);
             }
         }
@@ -212,7 +212,7 @@ impl StateMachine {
         if record.header().source.session != SessionId::NONE {
             return Err(Refusal::NotOperator);
         }
-        if !record.parts().all(|part| is_rule_part(part.tag)) {
+        if !record.parts().all(|part| is_rule_part(part.tag) && !self.is_inactive_part(part.tag)) {
             return Err(Refusal::UnknownPart);
         }
         if let Some(body) = record.body::<SetBounds>() {
@@ -239,6 +239,9 @@ impl StateMachine {
         } else if let Some(body) = record.body::<DefineInstrument>() {
             self.check_instrument(record, body, pending)?;
             let entry = self.check_directory_entry(record, body, pending)?;
+            if self.check_funding(record, body, &entry.data, pending)?.is_some() {
+                pending.units.assets.extend([entry.data.base_currency, entry.data.quote_currency]);
+            }
             pending.units.define(body, &entry);
             let id = body.instrument.to_native();
             pending.listed += u32::from(!self.has_instrument(InstrumentId(id), pending));

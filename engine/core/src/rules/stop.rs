@@ -103,9 +103,7 @@ impl StateMachine {
         if self.extensions.first.is_kept {
             self.record_initial_quantity(slot);
         }
-        if self.risk.tracking {
-            self.risk.opened(&self.counted(slot), order.open);
-        }
+        self.risk.reserve(self.tracked(slot), order.open);
     }
 
     /// Triggers the stops that a trade at this price reaches, but at most `work_max` in one record. The others keep

@@ -26,8 +26,9 @@ impl StateMachine {
         if timeline == self.day.timeline {
             timeline = timeline % TIMELINE_MAX + 1;
         }
-        self.last.reference = last_before(first_reference, self.last.reference, timeline);
-        let last_match = last_before(first_match, self.last.match_number, timeline);
+        let base = self.partition_base();
+        self.last.reference = last_before(base | first_reference, self.last.reference, timeline);
+        let last_match = last_before(base | first_match, self.last.match_number, timeline);
         self.last.match_number = self.risk.trades.align(self.last.match_number, last_match);
         self.sessions.void_tokens(ResumeRefusal::TimelineChanged);
         let day = &mut self.day;

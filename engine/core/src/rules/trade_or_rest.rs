@@ -112,10 +112,8 @@ impl StateMachine {
         if self.extensions.first.is_kept {
             self.record_initial_quantity(slot);
         }
-        if self.risk.tracking {
-            let counted = self.counted_at_rest(slot, order, detail.firm(), tick);
-            self.risk.opened(&counted, left);
-        }
+        let tracked = self.risk.tracked(|| self.counted_at_rest(slot, order, detail.firm(), tick));
+        self.risk.reserve(tracked, left);
     }
 
     /// The contribution of a newly resting order to the risk totals. Uses the known price instead

@@ -5,8 +5,11 @@
 //! multiplied in pairs with per-position keys, so that only one multiplication per event depends on
 //! the previous event.
 
-use lockstep_record::event::{Accepted, ConnectionEnd, Control, Delivery, Event, OrderTerms, Replaced, UserRef};
-use lockstep_record::{ConnectionEpoch, Gateway, SessionId};
+use lockstep_record::event::{
+    Accepted, Balance, ConnectionEnd, Control, Delivery, Event, ExecutedWithFee, OrderTerms, Payment, Replaced,
+    Settlement, Transferred, UserRef,
+};
+use lockstep_record::{Amount, ConnectionEpoch, Currency, Gateway, SessionId, TransferTerms};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Digest(pub u64);
@@ -169,6 +172,14 @@ impl Digest {
             Control::InstrumentSettled { instrument, price } => {
                 (66, fold([u64::from(instrument.0), price.0.cast_unsigned()]))
             }
+            Control::TradeSettled(Settlement { instrument, match_number, base, quote }) => {
+                (100, fold([u64::from(instrument.0), match_number.0, payment(base), payment(quote)]))
+            }
+            Control::Transferred(Transferred { terms, total }) => {
+                let TransferTerms { firm, id, asset, direction, amount } = *terms;
+                let ([a, b], [c, d]) = (halves(amount), halves(*total));
+                (101, fold([u64::from(firm.0), id, code(asset), direction as u64, a, b, c, d]))
+            }
             Control::Indication { instrument, price, quantity, imbalance, imbalance_side } => {
                 let which = u64::from(instrument.0) << 8 | u64::from(*imbalance_side);
                 (39, fold([which, price.0.cast_unsigned(), *quantity, *imbalance]))
@@ -191,6 +202,24 @@ impl Digest {
         };
         self.absorb(kind, folded);
     }
+}
+
+#[inline(always)]
+fn halves(amount: Amount) -> [u64; 2] {
+    [amount.0 as u64, (amount.0 >> 64) as u64]
+}
+
+#[inline(always)]
+fn code(asset: Currency) -> u64 {
+    u64::from_le_bytes(asset.padded())
+}
+
+#[inline(always)]
+fn payment(payment: &Payment) -> u64 {
+    let Payment { asset, payer, payee, amount, fee, payer_total, payee_total, fees_total } = *payment;
+    let ([a, b], [c, d], [e, f]) = (halves(amount), halves(fee), halves(payer_total));
+    let ([g, h], [i, j]) = (halves(payee_total), halves(fees_total));
+    fold([code(asset), u64::from(payer.0) << 32 | u64::from(payee.0), a, b, c, d, e, f, g, h, i, j])
 }
 
 /// Packs gateway, session and epoch into 16 + 24 + 24 bits. An epoch's upper bits overlap the session's.
@@ -307,6 +336,16 @@ fn rare_event(event: &Event<'_>) -> (u64, u64) {
             let who = user_ref(e.user_ref) << 8 | u64::from(e.liquidity);
             let words = [who, u64::from(e.quantity), e.price.0.cast_unsigned(), e.match_number.0, u64::from(other), 0];
             (18, fold(words))
+        }
+        Event::ExecutedWithFee(ExecutedWithFee { executed: e, counterparty, fee, asset }) => {
+            let who = user_ref(e.user_ref) << 8 | u64::from(e.liquidity);
+            let other = counterparty.map_or(u64::MAX, |firm| u32::from_le_bytes(firm).into());
+            let (price, [low, high]) = (e.price.0.cast_unsigned(), halves(*fee));
+            (21, fold([who, u64::from(e.quantity), price, e.match_number.0, other, code(*asset), low, high]))
+        }
+        Event::Balance(Balance { firm, asset, total, held }) => {
+            let ([a, b], [c, d]) = (halves(*total), halves(*held));
+            (22, fold([u32::from_le_bytes(*firm).into(), code(*asset), a, b, c, d]))
         }
         Event::Accepted(_) | Event::Replaced(_) | Event::Executed(_) | Event::Canceled(_) => {
             unreachable!("digested by the caller")

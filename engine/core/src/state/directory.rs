@@ -1,7 +1,8 @@
-//! The reference data of each instrument, and a lookup by name. Matching never reads it.
+//! The reference data and the limits of each instrument, and a lookup by name.
 
 use crate::book::TICK_MAX;
 use crate::state::features::{OUCH_QUANTITY_MAX, PRICE_CEILING, QUANTITY_CEILING};
+use crate::state::instrument_limits::InstrumentLimits;
 use crate::table::{Progress, grow_in_steps};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -13,6 +14,7 @@ pub struct DirectoryEntry {
     pub data: ReferenceData,
     /// The largest quantity of an order, in the instrument's units.
     pub quantity_max: u32,
+    pub limits: InstrumentLimits,
 }
 
 impl DirectoryEntry {
@@ -26,10 +28,10 @@ impl DirectoryEntry {
             Scale::DEFAULT => OUCH_QUANTITY_MAX,
             _ => QUANTITY_CEILING,
         };
-        Self { data, quantity_max }
+        Self { data, limits: InstrumentLimits::NONE, quantity_max }
     }
 
-    /// Reads the parts of a definition. `None` if one is not valid.
+    /// Reads the parts of a definition, except its limits. `None` if one is not valid.
     pub(crate) fn read(parts: Parts<'_>) -> Option<Self> {
         let mut entry = Self::new(ReferenceData::read(parts)?);
         if let Some(part) = parts.find(PartTag::ORDER_QUANTITY_MAX) {
@@ -68,6 +70,14 @@ impl Default for FeatureLimits {
 impl FeatureLimits {
     /// The defaults of both features.
     pub const NONE: Self = Self { price: PRICE_CEILING, quantity: OUCH_QUANTITY_MAX as u64 };
+
+    /// The highest price and the largest quantity of this scale, as values of the features.
+    pub(crate) fn ceilings(scale: Scale) -> Self {
+        Self {
+            price: shifted(PRICE_CEILING, scale.price_exponent() - Scale::DEFAULT.price_exponent()),
+            quantity: shifted(QUANTITY_CEILING.into(), scale.quantity_exponent()),
+        }
+    }
 
     /// The highest price, in the units of a scale.
     pub fn price_max(self, scale: Scale) -> u64 {

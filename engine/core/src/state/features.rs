@@ -62,6 +62,14 @@ pub struct Features {
     pub reject_reasons: bool,
     /// The market data feed reports the venue's status. Matching does not depend on it.
     pub market_status: bool,
+    /// Firms can have balances, and instruments can be funded.
+    pub funds: bool,
+    /// Instruments can have a position limit, a highest price and a minimum notional.
+    pub instrument_limits: bool,
+    /// The price grid of a live book can be extended, settlement prices are published, and a broken trade is no last price.
+    pub live_prices: bool,
+    /// The top 8 bits of order references and match numbers (`rules/partition.rs`); 0 = the venue is one cluster.
+    pub partition: u8,
     #[cfg(feature = "future")]
     pub orders_max: u32,
     /// Derived fast-path limits: at most the limit of any instrument, in its units. An order
@@ -102,6 +110,10 @@ impl Default for Features {
             order_rule: 0,
             reject_reasons: false,
             market_status: false,
+            funds: false,
+            instrument_limits: false,
+            live_prices: false,
+            partition: 0,
             #[cfg(feature = "future")]
             orders_max: u32::MAX,
             fast_quantity_max: OUCH_QUANTITY_MAX,

@@ -183,15 +183,12 @@ impl Instruments {
         BookKind::ALL.iter().all(|&book_kind| self.book(id, book_kind).is_empty())
     }
 
-    /// Defines an instrument or changes it in place. No other instrument may have the symbol.
+    /// Defines an instrument or changes it in place. No other instrument may have the symbol, and its live orders and
+    /// last price must be on `grid`.
     pub fn define(&mut self, id: Locate, symbol: [u8; 8], grid: Grid, lot_size: u32) {
         let instrument = &mut self.table[id.0 as usize];
         let before = instrument.is_defined().then_some(instrument.symbol);
         instrument.symbol = symbol;
-        if instrument.grid() != grid {
-            // The last price might not be on the new grid.
-            instrument.last_price = OptionalPrice::NONE;
-        }
         (instrument.tick_size, instrument.origin) = (grid.tick_size, grid.origin);
         instrument.lot_size = lot_size;
         if before != Some(symbol) {

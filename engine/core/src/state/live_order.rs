@@ -95,6 +95,12 @@ impl StateMachine {
         Counted { session: owner_session(order.owner), firm: detail.firm(), instrument, side: order.side(), price }
     }
 
+    /// A live order as the methods of `risk/exposure.rs` take it.
+    #[inline(always)]
+    pub(crate) fn tracked(&self, slot: u32) -> Option<Counted> {
+        self.risk.tracked(|| self.counted(slot))
+    }
+
     pub(crate) fn matches_filter(&self, slot: u32, filter: &OrderFilter) -> bool {
         let detail = &self.details[slot as usize];
         let instrument = self.pool.order(slot).instrument();
@@ -112,8 +118,7 @@ impl StateMachine {
 
     /// The current inputs for pricing one side's pegged orders.
     pub(crate) fn peg_inputs(&self, id: Locate, side: Side) -> PegInputs {
-        let instrument = self.instruments.get(id);
-        PegInputs::new(side, instrument.quote(), instrument.grid().tick_max())
+        PegInputs::new(side, self.instruments.get(id).quote(), self.tick_max(id))
     }
 
     /// The current price of a pegged order, in ticks.
@@ -131,7 +136,6 @@ impl StateMachine {
 
     /// The limit of a pegged order in ticks. `None` if it has no limit.
     pub(crate) fn peg_limit(&self, id: Locate, peg: &Peg) -> Option<u32> {
-        let grid = self.instruments.get(id).grid();
-        (!Price(peg.price).is_market()).then(|| grid.tick(peg.price))
+        peg.limit(self.instruments.get(id).grid())
     }
 }

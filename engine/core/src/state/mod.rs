@@ -25,6 +25,7 @@ pub(crate) mod guard;
 pub(crate) mod handover;
 pub(crate) mod initial_quantity;
 pub(crate) mod instrument;
+pub(crate) mod instrument_limits;
 pub(crate) mod live_order;
 pub(crate) mod locates;
 pub(crate) mod machine;

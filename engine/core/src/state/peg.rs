@@ -8,10 +8,12 @@
 use crate::book::ladder::TICK_MAX;
 use crate::book::ranking::Rankings;
 use crate::state::ouch::price_type;
+use crate::state::price::Grid;
 use crate::table::{NONE, Progress, grow_in_steps};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
-use lockstep_record::Side;
+use core::iter::successors;
+use lockstep_record::{Price, Side};
 
 /// What a pegged order follows. The value is OUCH's PriceType.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,6 +63,19 @@ pub(crate) struct Peg {
     pub offset: i32,
     /// The price with which it was entered: its limit. A market price means no limit.
     pub price: i64,
+}
+
+impl Peg {
+    /// Its limit in ticks. `None` if it has no limit.
+    pub fn limit(&self, grid: Grid) -> Option<u32> {
+        (!Price(self.price).is_market()).then(|| grid.tick(self.price))
+    }
+
+    /// Its offset, which is in ticks of `from`, in ticks of `to`. `None` if that is no whole number.
+    pub fn offset_on(&self, from: Grid, to: Grid) -> Option<i32> {
+        let (offset, tick_size) = (i64::from(self.offset) * i64::from(from.tick_size), i64::from(to.tick_size));
+        i32::try_from(offset / tick_size).ok().filter(|_| offset % tick_size == 0)
+    }
 }
 
 /// A bid's tick, or the negated tick of an offer. On either side a higher value is a better price,
@@ -301,6 +316,39 @@ impl Pegs {
         self.nodes[index as usize] = FREE;
         self.live -= 1;
         node.peg
+    }
+
+    /// All pegged orders of an instrument.
+    pub fn all_of(&self, instrument: u32) -> impl Iterator<Item = &Peg> {
+        let found = |index| (index != NONE).then_some(index);
+        let ranking = move |root| {
+            let first = self.by_offset.first(root, i32::MIN);
+            successors(found(first), move |&index| found(self.by_offset.next(index, i32::MIN)))
+        };
+        let roots = self.trees[instrument as usize].by_offset;
+        roots.into_iter().flatten().flat_map(ranking).map(|index| self.get(index))
+    }
+
+    /// Converts the offsets and limits of an instrument's pegged orders, which must be valid on `to`. Their priority stays.
+    pub fn regrid(&mut self, instrument: u32, from: Grid, to: Grid, progress: Progress<'_>) {
+        let (trees, nodes) = (&mut self.trees[instrument as usize], &mut self.nodes);
+        let terms = |node: &Node| Terms::new(node.side, node.peg.offset, node.peg.limit(to));
+        trees.settled = None;
+        for root in trees.by_offset.as_flattened_mut() {
+            self.by_offset.rerank(root, |index| {
+                progress();
+                let node = &mut nodes[index as usize];
+                node.peg.offset = node.peg.offset_on(from, to).unwrap_or(node.peg.offset);
+                (!terms(node).offset, terms(node).reach())
+            });
+        }
+        for root in trees.by_limit.as_flattened_mut() {
+            self.by_limit.rerank(root, |index| {
+                progress();
+                let terms = terms(&nodes[index as usize]);
+                (!terms.limit, !terms.reach())
+            });
+        }
     }
 
     /// Begins a walk over the pegged orders of one side at the prices that follow from `peg_inputs`.

@@ -72,13 +72,17 @@ pub(crate) const RULES: u32 = 12;
 pub(crate) const ORDER_RULE: u32 = 13;
 pub(crate) const REJECT_REASONS: u32 = 14;
 pub(crate) const MARKET_STATUS: u32 = 15;
+pub(crate) const FUNDS: u32 = 16;
+pub(crate) const INSTRUMENT_LIMITS: u32 = 17;
+pub(crate) const LIVE_PRICES: u32 = 18;
+pub(crate) const PARTITION: u32 = 19;
 
 /// Features up to this number have a fixed field in every image. Later ones appear only in the list
 /// of active features.
 pub(crate) const LAST_IN_RULES: u32 = LOOKS_MAX;
 
 /// All features, by number.
-pub const REGISTRY: [Feature; 15 + cfg!(feature = "future") as usize] = [
+pub const REGISTRY: [Feature; 19 + cfg!(feature = "future") as usize] = [
     Feature {
         number: QUANTITY_MAX,
         name: "quantity_max",
@@ -210,10 +214,40 @@ pub const REGISTRY: [Feature; 15 + cfg!(feature = "future") as usize] = [
         release: "0.2.0",
         ..PLAIN
     },
+    Feature {
+        number: FUNDS,
+        name: "funds",
+        text: "firms have balances, and an order on a funded instrument holds what it could cost",
+        release: "0.2.0",
+        ..PLAIN
+    },
+    Feature {
+        number: INSTRUMENT_LIMITS,
+        name: "instrument_limits",
+        text: "an instrument can have a position limit, a highest price and a minimum notional; a revert deletes them",
+        release: "0.2.0",
+        ..PLAIN
+    },
+    Feature {
+        number: LIVE_PRICES,
+        name: "live_prices",
+        text: "a finer tick or lower floor applies to a live book; settlements are published; a broken trade is no last price",
+        release: "0.2.0",
+        ..PLAIN
+    },
+    Feature {
+        number: PARTITION,
+        name: "partition",
+        text: "the cluster's number in the top 8 bits of order references and match numbers; set by init, and final",
+        value_type: FeatureType::Number,
+        highest: lockstep_record::PARTITION_MAX as u64,
+        release: "0.2.0",
+        ..PLAIN
+    },
     // No release has it: see `engine/core/future`.
     #[cfg(feature = "future")]
     Feature {
-        number: 16,
+        number: 20,
         name: "orders_max",
         text: "most orders that the venue takes after the activation",
         value_type: FeatureType::Number,
@@ -261,6 +295,11 @@ impl Feature {
     /// Returns whether release 0.1.0 has the feature, so that no node can lack it.
     pub fn is_in_every_release(&self) -> bool {
         self.number <= WORK_MAX
+    }
+
+    /// Returns whether it is `price_max` or `quantity_max`. Their default means no limit, whatever its number is.
+    pub fn limits_orders(&self) -> bool {
+        matches!(self.number, PRICE_MAX | QUANTITY_MAX)
     }
 
     pub fn allows(&self, value: u64) -> bool {
@@ -326,8 +365,12 @@ impl Features {
             ORDER_RULE => u64::from(self.order_rule),
             REJECT_REASONS => u64::from(self.reject_reasons),
             MARKET_STATUS => u64::from(self.market_status),
+            FUNDS => u64::from(self.funds),
+            INSTRUMENT_LIMITS => u64::from(self.instrument_limits),
+            LIVE_PRICES => u64::from(self.live_prices),
+            PARTITION => u64::from(self.partition),
             #[cfg(feature = "future")]
-            16 => u64::from(self.orders_max),
+            20 => u64::from(self.orders_max),
             _ => unreachable!("the registry has no other feature"),
         }
     }
@@ -353,8 +396,12 @@ impl Features {
             ORDER_RULE => self.order_rule = small,
             REJECT_REASONS => self.reject_reasons = value == 1,
             MARKET_STATUS => self.market_status = value == 1,
+            FUNDS => self.funds = value == 1,
+            INSTRUMENT_LIMITS => self.instrument_limits = value == 1,
+            LIVE_PRICES => self.live_prices = value == 1,
+            PARTITION => self.partition = value as u8,
             #[cfg(feature = "future")]
-            16 => self.orders_max = small,
+            20 => self.orders_max = small,
             _ => unreachable!("the registry has no other feature"),
         }
     }

@@ -13,6 +13,7 @@
 //! all with one lazy update of a subtree, which later visits push down.
 
 use crate::book::ladder::TICK_MAX;
+use crate::state::price::Grid;
 use crate::table::{NONE, Progress, grow_in_steps};
 use alloc::vec::Vec;
 use lockstep_record::Side;
@@ -86,6 +87,31 @@ impl Trigger {
         let formed =
             if self.is_trailing() { self.fixed == 0 && self.offset <= TICK_MAX } else { self.offset == NOT_TRAILING };
         formed && self.level() <= TICK_MAX
+    }
+
+    /// The same trigger, whose heights are those of `from`, with the heights of `to`. `None` if it is not valid there.
+    ///
+    /// A trailing stop's trigger may lie beyond one end of the price range, and its extreme beyond the other, as at entry.
+    pub fn on(&self, side: Side, from: Grid, to: Grid) -> Option<Self> {
+        let shift = i64::from(from.origin) - i64::from(to.origin);
+        let own = i64::from(if self.is_trailing() { self.extreme } else { self.fixed });
+        let distance = i64::from(self.distance());
+        // The heights of the trigger and the extreme on `to`, and the new reach of the extreme.
+        let (lower, upper, moved) = match side {
+            Side::Buy => {
+                let extreme = i64::from(TICK_MAX) - own + shift;
+                (extreme, extreme + distance, own - shift)
+            }
+            Side::Sell => (own + shift - distance, own + shift, own + shift),
+        };
+        let tick_size = i64::from(to.tick_size);
+        let is_in_range = upper > 0 && lower <= i64::from(to.tick_max()) * tick_size;
+        if !is_in_range || lower % tick_size != 0 || upper % tick_size != 0 {
+            return None;
+        }
+        // It exceeds a reach by at most the distance, which is below 2^31.
+        let moved = moved as u32;
+        Some(if self.is_trailing() { Self { extreme: moved, ..*self } } else { Self { fixed: moved, ..*self } })
     }
 
     /// Returns whether a trade at this price triggers the stop.
@@ -233,14 +259,56 @@ impl Stops {
 
     /// Adds a stop that waits.
     pub fn add(&mut self, index: u32, instrument: u32, trigger: Trigger, waiting: Waiting) {
+        self.waiting += 1;
+        self.insert(index, instrument, trigger, waiting);
+    }
+
+    fn insert(&mut self, index: u32, instrument: u32, trigger: Trigger, waiting: Waiting) {
         self.nodes[index as usize] = Node { trigger, waiting, ..FREE };
         self.pull_up(index);
-        self.waiting += 1;
         let root = self.root(instrument, waiting.side);
         let (below, above) = self.split(root, trigger.extreme);
         let lower = self.merge(below, index);
         let root = self.merge(lower, above);
         self.set_root(instrument, waiting.side, root);
+    }
+
+    /// Returns whether `holds` is true of all stops of an instrument, whether they wait or were triggered.
+    pub fn all(&self, instrument: u32, holds: impl Fn(&Waiting, Trigger) -> bool) -> bool {
+        let holds = |index| holds(self.get(index), self.trigger(index));
+        let roots = self.trees[instrument as usize].roots;
+        roots.into_iter().all(|root| self.all_below(root, &holds)) && self.triggered(instrument).all(holds)
+    }
+
+    fn all_below(&self, index: u32, holds: &impl Fn(u32) -> bool) -> bool {
+        let node = self.nodes.get(index as usize);
+        node.is_none_or(|node| holds(index) && self.all_below(node.left, holds) && self.all_below(node.right, holds))
+    }
+
+    /// Replaces the trigger of each stop of an instrument. Triggered stops keep their position in the queue.
+    pub fn change_triggers(
+        &mut self,
+        instrument: u32,
+        change: impl Fn(Side, Trigger) -> Trigger,
+        progress: Progress<'_>,
+    ) {
+        for side in [Side::Buy, Side::Sell] {
+            let mut old = self.root(instrument, side);
+            self.set_root(instrument, side, NONE);
+            while old != NONE {
+                let index = old;
+                self.push_down(index);
+                let Node { left, right, trigger, waiting, .. } = self.nodes[index as usize];
+                old = self.merge(left, right);
+                self.insert(index, instrument, change(side, trigger), waiting);
+                progress();
+            }
+        }
+        let mut index = self.trees[instrument as usize].first;
+        while let Some(node) = self.nodes.get_mut(index as usize) {
+            node.trigger = change(node.waiting.side, node.trigger);
+            index = node.right;
+        }
     }
 
     /// Removes a stop, whether it waits or was triggered.

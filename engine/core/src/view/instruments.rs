@@ -21,7 +21,7 @@ pub struct InstrumentView {
     pub tick_size: u32,
     /// The lowest valid price, if it is zero or negative. `None`: only positive prices are valid.
     pub price_min: Option<i32>,
-    /// The highest price that the instrument can carry. The feature `price_max` may set a lower limit.
+    /// The highest price that the instrument can carry. Its definition and the feature `price_max` may set lower limits.
     pub price_ceiling: Price,
     pub lot_size: u32,
     /// True if it has expired or was removed from trading. It is deleted when the next day begins; a contract only
@@ -165,7 +165,8 @@ impl StateMachine {
 
     /// `view` must be of the current state.
     pub fn order_limits(&self, view: &InstrumentView) -> OrderLimits {
-        let price_max = Price(self.price_max_at(view.locate).cast_signed());
+        let defined = self.directory.get(view.locate).limits.highest_price();
+        let price_max = Price(defined.min(self.price_max_at(view.locate).cast_signed()));
         OrderLimits {
             price_min: Price(view.price_min.map_or(view.tick_size.into(), i64::from)),
             price_max: view.price_ceiling.min(price_max),
@@ -191,7 +192,7 @@ impl StateMachine {
         self.directory_entry(id).map(|entry| entry.data)
     }
 
-    /// The reference data of a defined instrument, and the quantity limit in its definition.
+    /// The reference data of a defined instrument, and the limits in its definition.
     pub fn directory_entry(&self, id: InstrumentId) -> Option<DirectoryEntry> {
         let id = self.instruments.locate(id);
         self.instruments.is_defined(id).then(|| *self.directory.get(id))

@@ -4,6 +4,7 @@
 
 mod displayed;
 mod dry_run;
+mod funds;
 mod instruments;
 pub(crate) mod invariants;
 mod orders;
@@ -17,6 +18,7 @@ pub use crate::state::schedule::{AuctionRules, Schedule};
 pub use crate::state::statistics::Statistics;
 pub use crate::state::trading_state::TradingState;
 pub use dry_run::DryRunResult;
+pub use funds::{AssetView, BalanceView};
 pub use instruments::{AuctionView, InstrumentView, OrderLimits, OutcomeView, PhaseView};
 pub use orders::{DepthView, LevelView, OrderView};
 pub use risk::{PositionView, ProtectionView, ThrottleView, TradeSideView, TradeView};

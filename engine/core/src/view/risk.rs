@@ -96,13 +96,13 @@ impl StateMachine {
     /// The tracked totals of a session's live orders. `None` while no limits or positions are in
     /// use.
     pub fn tracked_session_exposure(&self, id: SessionId) -> Option<Exposure> {
-        let counted = self.risk.tracking && self.sessions.find(id).is_some();
+        let counted = self.risk.is_tracking() && self.sessions.find(id).is_some();
         counted.then(|| self.risk.session(id).exposure)
     }
 
     /// The tracked totals of a firm's live orders. `None` while no limits or positions are in use.
     pub fn tracked_firm_exposure(&self, id: FirmId) -> Option<Exposure> {
-        let counted = self.risk.tracking && self.firms.is_defined(id);
+        let counted = self.risk.is_tracking() && self.firms.is_defined(id);
         counted.then(|| self.risk.firm(id).account.exposure)
     }
 
@@ -213,7 +213,7 @@ impl StateMachine {
 
     /// A trade that can be broken, or why it cannot.
     pub fn breakable_trade(&self, match_number: MatchNumber) -> Result<TradeView, Refusal> {
-        let trade = self.risk.trades.find(match_number.0, self.last.match_number)?;
+        let trade = self.risk.breakable(match_number.0, self.last.match_number)?;
         let side = |side: &TradeSide| TradeSideView {
             session: owner_session(side.owner),
             firm: side.firm,
@@ -236,7 +236,7 @@ impl StateMachine {
     /// Match numbers of the trades that can be broken, in ascending order.
     pub fn breakable_trades(&self) -> impl Iterator<Item = MatchNumber> + '_ {
         let known = self.risk.trades.known();
-        let unbroken = known.filter(|trade| trade.quantity != 0);
+        let unbroken = known.filter(|trade| trade.quantity != 0 && !self.risk.ledger.is_funded(trade.instrument));
         unbroken.map(|trade| MatchNumber(trade.match_number))
     }
 

@@ -30,6 +30,10 @@ pub fn define_contract(instrument: u32, symbol: &[u8; 8], expires_at: u64) -> Co
     define_instrument(instrument, symbol, 100, 1).option(PartTag::EXPIRES_AT, expires_at.to_le_bytes())
 }
 
+pub fn break_trade(match_number: u64) -> Command {
+    operator(BreakTrade { match_number, reason: b'E', _reserved: [0; 7] })
+}
+
 pub fn settle_instrument(instrument: u32, price: i64) -> Command {
     operator(SettleInstrument { price, instrument, _reserved: 0 })
 }

@@ -37,6 +37,7 @@ pub enum Message {
     SelfMatchCanceled(SelfMatchCanceled),
     Executed(Executed),
     ExecutedWith(ExecutedWith),
+    ExecutedWithFee(ExecutedWithFee),
     Broken(Broken),
     Rejected(Rejected),
     CancelPending(UserRef),
@@ -51,6 +52,7 @@ pub enum Message {
     /// With the executed quantity.
     OpenOrder(u32, Terms),
     TradingTerms(TradingTerms),
+    Balance(Balance),
 }
 
 fn terms(instrument: InstrumentId, terms: &OrderTerms<'_>) -> Terms {
@@ -87,6 +89,8 @@ impl EventSink for Recorder {
             Event::SelfMatchCanceled(e) => Message::SelfMatchCanceled(*e),
             Event::Executed(e) => Message::Executed(*e),
             Event::ExecutedWith(e) => Message::ExecutedWith(*e),
+            Event::ExecutedWithFee(e) => Message::ExecutedWithFee(*e),
+            Event::Balance(e) => Message::Balance(*e),
             Event::Broken(e) => Message::Broken(*e),
             Event::Rejected(e) => Message::Rejected(*e),
             Event::CancelPending(e) => Message::CancelPending(e),

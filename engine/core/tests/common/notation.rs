@@ -62,6 +62,13 @@ fn control_line(control: &Control) -> String {
         Control::InstrumentSettled { instrument, price } => {
             format!("{instrument} settled @{price}")
         }
+        Control::TradeSettled(Settlement { match_number, base, quote, .. }) => {
+            let pays = |it: &Payment| format!("firm {} pays {} {}", it.payer.0, it.amount, it.asset);
+            format!("match {match_number}: {}, {}", pays(base), pays(quote))
+        }
+        Control::Transferred(Transferred { terms, total }) => {
+            format!("transfer {} leaves firm {} with {total} {}", terms.id, terms.firm.0, terms.asset)
+        }
         Control::Uncrossed { instrument, price, quantity, cross_type, scale: _ } => {
             format!("{instrument} uncrossed {quantity} @{price} {}", *cross_type as char)
         }
@@ -115,6 +122,11 @@ impl fmt::Display for Message {
                 let other = text(&e.counterparty);
                 write!(f, "{} with '{other}'", Message::Executed(e.executed))
             }
+            Message::ExecutedWithFee(e) => {
+                write!(f, "{} fee {} {}", Message::Executed(e.executed), e.fee, e.asset)?;
+                e.counterparty.map_or(Ok(()), |other| write!(f, " with '{}'", text(&other)))
+            }
+            Message::Balance(b) => write!(f, "balance {} {} {}, {} held", text(&b.firm), b.total, b.asset, b.held),
             Message::Rejected(r) => {
                 write!(f, "rejected {} 0x{:02X}", user_ref(r.user_ref), r.reason as u16)
             }

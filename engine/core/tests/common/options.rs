@@ -44,6 +44,7 @@ pub const OPTIONS: &[(&str, PartTag, Form)] = &[
     ("stp", PartTag::SELF_TRADE_PREVENTION, Letters(1)),
     ("until", PartTag::EXPIRE_DATE_TIME, Unsigned(8)),
     ("attributed", PartTag::ATTRIBUTED, Letters(1)),
+    ("balances", PartTag::BALANCES, Letters(1)),
     // Options of definitions.
     ("permitted", PartTag::PERMITTED_FIRM, Unsigned(4)),
     ("stp-group", PartTag::SELF_TRADE_GROUP, Unsigned(4)),
@@ -53,6 +54,9 @@ pub const OPTIONS: &[(&str, PartTag, Form)] = &[
     ("minimum", PartTag::ALLOCATION_MINIMUM, Unsigned(4)),
     ("top-share", PartTag::TOP_SHARE, Unsigned(4)),
     ("price-min", PartTag::PRICE_MIN, Signed(4)),
+    ("price-max", PartTag::PRICE_MAX, Unsigned(4)),
+    ("position-max", PartTag::POSITION_MAX, Unsigned(8)),
+    ("notional-min", PartTag::ORDER_NOTIONAL_MIN, Unsigned(8)),
     ("static-ticks", PartTag::STATIC_COLLAR_TICKS, Unsigned(4)),
     ("dynamic-ticks", PartTag::DYNAMIC_COLLAR_TICKS, Unsigned(4)),
     ("seed", PartTag::RANDOM_SEED, Unsigned(8)),

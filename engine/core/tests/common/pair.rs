@@ -6,6 +6,7 @@ use super::oracle::Oracle;
 use super::oracle::fault::Fault;
 use super::*;
 use lockstep_core::{FeatureState, REGISTRY, inspect};
+use std::collections::BTreeMap;
 
 /// Capacities for open orders and price levels. Each stream uses one pair, so that each capacity is
 /// reached by some streams.
@@ -64,6 +65,8 @@ pub struct Coverage {
     pub large: usize,
     /// Orders that a notional limit rejected or cancelled.
     pub over_notional: usize,
+    /// What happened to funds, by name.
+    pub funds: BTreeMap<String, usize>,
 }
 
 impl Coverage {
@@ -85,6 +88,7 @@ impl Coverage {
         self.rolled += one.rolled;
         self.large += one.large;
         self.over_notional += one.over_notional;
+        one.funds.iter().for_each(|(name, more)| *self.funds.entry(name.clone()).or_default() += more);
         let met = self.expired_met.iter_mut().zip(one.expired_met);
         met.for_each(|(all, more)| *all += more);
         self.too_many_expired += one.too_many_expired;
@@ -104,6 +108,9 @@ impl Coverage {
         self.events += output.len();
         let mut triggered = 0usize;
         for output in output {
+            if let Some(name) = funded::outcome(output) {
+                *self.funds.entry(name).or_default() += 1;
+            }
             match output {
                 Output::Control(Control::DayRolled { .. }) => self.rolled += 1,
                 Output::Control(Control::Uncrossed { .. }) => self.uncrossed += 1,
@@ -385,6 +392,7 @@ impl Pair {
             return Err(format!("machine: {positions:?}\noracle: {wanted:?}"));
         }
         self.compare_listings()?;
+        self.compare_balances()?;
         for instrument in self.oracle.instrument_ids() {
             let id = InstrumentId(instrument);
             self.compare_phase(id)?;
@@ -414,6 +422,13 @@ impl Pair {
 }
 
 impl Pair {
+    fn compare_balances(&self) -> Result<(), String> {
+        let balances: Vec<_> =
+            self.driver.machine.balances().map(|it| (it.firm.0, it.asset, it.total, it.held)).collect();
+        let wanted = self.oracle.balances();
+        if balances == wanted { Ok(()) } else { Err(format!("machine: {balances:?}\noracle: {wanted:?}")) }
+    }
+
     /// Compares the ids, locates, expiry times and settlement prices of all instruments.
     fn compare_listings(&self) -> Result<(), String> {
         let view = |it: inspect::InstrumentView| {

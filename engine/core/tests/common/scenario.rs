@@ -58,6 +58,11 @@ impl Stage {
             }
             Line::Term => Ok(lines(&self.driver.term_start())),
             Line::Book(symbol) => self.book(symbol),
+            Line::Funded(maker_fee, taker_fee) => {
+                self.driver.send(&funded::fund_small_venue(maker_fee, taker_fee));
+                Ok(Vec::new())
+            }
+            Line::Balances => Ok(funded::balance_lines(&self.driver.machine)),
         }
     }
 

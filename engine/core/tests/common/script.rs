@@ -20,6 +20,10 @@ pub enum Line {
     Term,
     /// Prints the orders of a book.
     Book([u8; 8]),
+    /// Funds AAAA with a maker fee and a taker fee, and gives each firm a balance. Prints nothing.
+    Funded(u32, u32),
+    /// Prints the balances of all accounts.
+    Balances,
 }
 
 fn number<T: std::str::FromStr>(word: &str) -> Parsed<T> {
@@ -186,6 +190,7 @@ fn parse_operator(words: &[&str]) -> Parsed<Command> {
         ["state", instrument, state] => Ok(set_state(number(instrument)?, letter(state)?)),
         ["open-day", date] => Ok(open_day(number(date)?)),
         ["close-day"] => Ok(close_day()),
+        ["break", match_number] => Ok(break_trade(number(match_number)?)),
         ["activate", feature, value] => Ok(activate(feature, number(value)?)),
         ["entry", scope, id, state] => Ok(set_entry_state(letter(scope)?, number(id)?, letter(state)?)),
         ["risk", positions, trades, protections] => {
@@ -245,6 +250,8 @@ pub fn parse(line: &str) -> Parsed<Line> {
         ["later", span] => span_ns(span).map(Line::Later),
         ["term"] => Ok(Line::Term),
         ["book", symbol] => padded(symbol).map(Line::Book),
+        ["funded", maker, taker] => Ok(Line::Funded(number(maker)?, number(taker)?)),
+        ["balances"] => Ok(Line::Balances),
         ["operator", ref rest @ ..] => parse_operator(rest).map(Line::Command),
         [session, ref rest @ ..] => parse_client(number(session)?, rest).map(Line::Command),
         [] => Err("an empty line".into()),

@@ -1,9 +1,9 @@
-//! The names of firms, sessions and instruments. The state cannot be read during a batch, so this is a copy that
-//! follows the definitions.
+//! The names of firms, sessions and instruments, and the settlement prices. The state cannot be read during a batch, so
+//! this is a copy that follows the definitions and the controls.
 
 use lockstep_core::StateMachine;
 use lockstep_record::command::{DefineFirm, DefineInstrument, DefineSession};
-use lockstep_record::{FirmId, InstrumentId, Record, ReferenceData, Scale, SessionId};
+use lockstep_record::{FirmId, InstrumentId, Price, Record, ReferenceData, Scale, SessionId};
 use std::collections::BTreeMap;
 
 /// The user of an order entry session, and that user's firm.
@@ -21,6 +21,7 @@ pub(super) struct Directory {
     /// By session id.
     owners: Vec<Owner>,
     instruments: BTreeMap<InstrumentId, ([u8; 8], Scale)>,
+    settlement_prices: BTreeMap<InstrumentId, Price>,
 }
 
 impl Directory {
@@ -33,8 +34,10 @@ impl Directory {
             let (user, firm) = (session.user, session.firm);
             *entry(&mut directory.owners, session.session.0) = Owner { user, firm };
         }
-        let instruments = machine.instruments();
-        directory.instruments = instruments.map(|it| (it.instrument, (it.symbol, it.scale))).collect();
+        for view in machine.instruments() {
+            directory.instruments.insert(view.instrument, (view.symbol, view.scale));
+            directory.settlement_prices.extend(view.settlement_price.map(|price| (view.instrument, price)));
+        }
         directory
     }
 
@@ -53,6 +56,16 @@ impl Directory {
         }
     }
 
+    /// Returns the previous settlement price.
+    pub fn settle(&mut self, instrument: InstrumentId, price: Price) -> Option<Price> {
+        self.settlement_prices.insert(instrument, price)
+    }
+
+    /// By instrument id.
+    pub fn settlement_prices(&self) -> impl Iterator<Item = (InstrumentId, Price)> {
+        self.settlement_prices.iter().map(|(instrument, price)| (*instrument, *price))
+    }
+
     fn set_firm(&mut self, firm: FirmId, code: [u8; 4]) {
         let former = std::mem::replace(entry(&mut self.codes, firm.0), code);
         if self.firms.get(&former) == Some(&firm) {
@@ -67,7 +80,11 @@ impl Directory {
         named.copied().unwrap_or(self.session(session).firm)
     }
 
+    /// Spaces for the fee account.
     pub fn code(&self, firm: FirmId) -> [u8; 4] {
+        if firm == FirmId::FEES {
+            return [b' '; 4];
+        }
         self.codes.get(firm.0 as usize).copied().unwrap_or_default()
     }
 

@@ -1,12 +1,13 @@
-//! The copy of a live order, and the messages that are made from it.
+//! The copy of a live order, and the encoding of all messages.
 
 use super::directory::Directory;
 use super::entitlements::Entitlement;
 use crate::{Output, Streams};
-use lockstep_core::inspect::OrderView;
-use lockstep_record::event::{Event, OrderState, OrderTerms, SystemEventCode, UserRef};
+use lockstep_core::inspect::{BalanceView, OrderView};
+use lockstep_record::event::{Event, OrderState, OrderTerms, SystemEventCode, Transferred, UserRef};
 use lockstep_record::{FirmId, InstrumentId, MatchNumber, OrderReference, Price, SessionId};
-use lockstep_wire::drop_copy::{Report, SystemEvent};
+use lockstep_wire::Fee;
+use lockstep_wire::drop_copy::{Balance, Report, Settlement, SystemEvent, Transfer};
 
 /// What every report states about its order.
 #[derive(Clone, Copy, Debug)]
@@ -78,6 +79,11 @@ impl Order {
     }
 }
 
+/// The sessions that receive a message.
+pub(super) trait Recipients<'e>: IntoIterator<Item = &'e Entitlement> {}
+
+impl<'e, T: IntoIterator<Item = &'e Entitlement>> Recipients<'e> for T {}
+
 /// Encodes and sends the messages of one batch.
 pub(super) struct Sender<'a, O> {
     timestamp: u64,
@@ -93,6 +99,39 @@ impl<'a, O: Output> Sender<'a, O> {
     pub fn system_event(&mut self, to: &Entitlement, code: SystemEventCode) {
         let message = SystemEvent { timestamp: self.timestamp, code: code as u8, date: self.date };
         self.streams.send(to.stream, &message.encode());
+    }
+
+    pub fn transfer<'e>(&mut self, directory: &Directory, to: impl Recipients<'e>, transferred: &Transferred) {
+        let posting = transferred.posting();
+        let message = Transfer {
+            timestamp: self.timestamp,
+            date: self.date,
+            firm: directory.code(posting.firm),
+            asset: posting.asset.padded(),
+            id: transferred.terms.id,
+            amount: posting.change,
+            total: posting.total,
+        };
+        self.send_to_each(to, &message.encode());
+    }
+
+    pub fn balance<'e>(&mut self, directory: &Directory, to: impl Recipients<'e>, balance: &BalanceView) {
+        let (firm, asset) = (directory.code(balance.firm), balance.asset.padded());
+        let message = Balance { timestamp: self.timestamp, date: self.date, firm, asset, total: balance.total };
+        self.send_to_each(to, &message.encode());
+    }
+
+    pub fn settlement<'e>(&mut self, directory: &Directory, to: impl Recipients<'e>, id: InstrumentId, price: Price) {
+        let (symbol, scale) = directory.instrument(id);
+        let (timestamp, date) = (self.timestamp, self.date);
+        let message = Settlement { timestamp, date, instrument: id.0, symbol, scale: scale.to_bytes(), price };
+        self.send_to_each(to, &message.encode());
+    }
+
+    fn send_to_each<'e>(&mut self, recipients: impl Recipients<'e>, message: &[u8]) {
+        for to in recipients {
+            self.streams.send(to.stream, message);
+        }
     }
 
     /// A report with the fields of the order.
@@ -133,18 +172,18 @@ impl<'a, O: Output> Sender<'a, O> {
     pub fn send<'e>(
         &mut self,
         directory: &Directory,
-        recipients: impl IntoIterator<Item = &'e Entitlement>,
+        recipients: impl Recipients<'e>,
         order: &Order,
         report: Report,
+        fee: Option<Fee>,
     ) {
         let entered_by = directory.session(order.session).firm;
-        let message = report.encode();
         for to in recipients {
-            if entered_by == order.firm || to.covers(entered_by) {
-                self.streams.send(to.stream, &message);
-            } else {
-                let anonymous = Report { session: 0, user: [b' '; 6], ..report };
-                self.streams.send(to.stream, &anonymous.encode());
+            let is_named = entered_by == order.firm || to.covers(entered_by);
+            let shown = if is_named { report } else { Report { session: 0, user: [b' '; 6], ..report } };
+            match fee {
+                None => self.streams.send(to.stream, &shown.encode()),
+                Some(fee) => self.streams.send(to.stream, &shown.encode_with_fee(fee)),
             }
         }
     }

@@ -107,7 +107,9 @@ impl Reader {
         let instrument = self.instruments.entry(locate);
         let instrument = instrument.or_insert(carried.unwrap_or_default());
         let (symbol, scale) = (m.0[11..19].to_vec(), m.number(34, 4));
-        let is_same = (&symbol, scale) == (&instrument.symbol, instrument.scale);
+        // The sign may change under live orders, but not the units. The value 1 means four price decimals.
+        let units = |field: u64| if field == 1 { 0x04_0000 } else { field & 0xFF_FFFF };
+        let is_same = (&symbol, units(scale)) == (&instrument.symbol, units(instrument.scale));
         assert!(is_same || instrument.sides.iter().all(Vec::is_empty));
         (instrument.symbol, instrument.scale) = (symbol, scale);
         instrument.lot_size = m.number(21, 4);

@@ -3,12 +3,11 @@
 use crate::common::scaled::with_scale;
 use crate::common::script::{Line, parse};
 use crate::common::{
-    Command, Driver, activate, define_instrument, lines, operator, risk_bounds, roll_day_at, set_entry_state,
-    start_cancel_only, venue_of,
+    Command, Driver, activate, break_trade, define_contract, define_instrument, lines, risk_bounds, roll_day_at,
+    set_entry_state, settle_instrument, start_cancel_only, venue_of,
 };
 use crate::replay::{Node, Replay};
 use lockstep_feed::{Checkpoint, Mark, StreamId};
-use lockstep_record::command::BreakTrade;
 use lockstep_record::{PartTag, SessionId};
 use lockstep_wire::itch::{EndOfSnapshot, InstrumentReference, Message};
 
@@ -52,10 +51,6 @@ impl Venue {
         let commands: Vec<_> = script.iter().map(command).collect();
         self.send(&commands)
     }
-}
-
-fn break_trade(match_number: u64) -> Command {
-    operator(BreakTrade { match_number, reason: b'E', _reserved: [0; 7] })
 }
 
 /// Each refresh was once added under the order's first reference, which showed the market that it had a reserve.
@@ -284,6 +279,38 @@ fn reference_data_follows_definitions_and_limits() {
     assert_eq!((it.price_decimals, it.quantity_exponent), (2, -5));
     assert_eq!((it.tick_size, it.lot_size, it.price_min), (5, 10, 5));
     assert_eq!((it.quantity_max, it.state, it.retired), (5_000_000, b'T', b'N'));
+}
+
+#[test]
+fn a_new_tick_and_floor_repeat_only_the_directory() {
+    let mut venue = Venue::new();
+    venue.play(&["operator activate live_prices 1", "1 enter #1 B 5 AAAA @100"]);
+    assert_eq!(venue.play(&["operator instrument 1 AAAA 10 1 price-min=-1000"]), ["R [1]"]);
+    assert_eq!(venue.play(&["2 enter #1 S 8 AAAA @-10"]), ["E 1 5 match 1", "A 2 S 3 @-10"]);
+    let (node, mut messages) = (&venue.replay.node, Vec::new());
+    node.feed.reference_data(node.machine(), |it| messages.push(it.to_vec()));
+    let it = InstrumentReference::parse(&messages[0]).unwrap();
+    assert_eq!((it.tick_size, it.price_min), (10, -1000));
+}
+
+/// A contract's settlement price reached only the operator's export.
+#[test]
+fn reference_data_has_a_settlement_price_under_live_prices() {
+    let mut venue = Venue::new();
+    let contract = |venue: &Venue| {
+        let (node, mut messages) = (&venue.replay.node, Vec::new());
+        node.feed.reference_data(node.machine(), |it| messages.push(it.to_vec()));
+        (messages[2].len(), InstrumentReference::parse(&messages[2]).unwrap().extended.settlement_price.map(|it| it.0))
+    };
+    let expires_at = venue.driver.timestamp + 1_000_000_000;
+    venue.send(&[risk_bounds(8, 8, 2), define_contract(3, b"RAIN    ", expires_at)]);
+    venue.driver.timestamp = expires_at;
+    venue.send(&[settle_instrument(3, 10_000)]);
+    assert!(venue.send(&[settle_instrument(3, 5_000)]).is_empty());
+    assert_eq!(contract(&venue), (287, None));
+    venue.send(&[activate("live_prices", 1)]);
+    assert_eq!(venue.send(&[settle_instrument(3, 0)]), ["R [3]"]);
+    assert_eq!(contract(&venue), (321, Some(0)));
 }
 
 #[test]

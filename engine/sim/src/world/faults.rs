@@ -216,6 +216,7 @@ fn inject(world: &mut World, kind: FaultKind, random: &mut Random) -> Result<(),
             command_node(world, at, command, Some(kind));
         }
         FaultKind::Rules if is_up => world.change_rule(at, random)?,
+        FaultKind::Funds => world.transfer_funds(random)?,
         FaultKind::RuleCrash => world.crash_during_swap(random)?,
         FaultKind::Releases if is_up => releases::restart(world, at, random),
         FaultKind::Sites => world.change_sites(random)?,

@@ -1,6 +1,6 @@
 //! Controls: the output of the state machine for the node rather than for a client.
 
-use super::Refusal;
+use super::{Refusal, Settlement, Transferred};
 use crate::{
     ConnectionEpoch, Gateway, InstrumentId, Price, ResumeRefusal, Sequence, SessionId, StreamNumber, Timestamp,
 };
@@ -225,6 +225,10 @@ pub enum Control {
         /// The settlement price.
         price: Price,
     },
+    /// A trade in a funded instrument has moved balances. Its two executions follow.
+    TradeSettled(Settlement),
+    /// A deposit or a withdrawal has changed a balance.
+    Transferred(Transferred),
     /// The indicative price and imbalance of an auction in its call phase.
     Indication {
         /// The instrument in auction.

@@ -6,11 +6,13 @@
 
 mod book;
 mod control;
+mod funds;
 mod refusal;
 mod reject;
 
 pub use book::{BookEvent, DisplayedOrder, Listing};
 pub use control::{ConnectionEnd, Control, FeatureChange, LoginRejectReason};
+pub use funds::{Balance, ExecutedWithFee, Payment, Posting, PostingKind, Settlement, Transferred};
 pub use refusal::Refusal;
 pub use reject::RejectReason;
 
@@ -396,6 +398,8 @@ pub enum Event<'a> {
     Executed(&'a Executed),
     /// `E` Order Executed, with the option Counterparty.
     ExecutedWith(&'a ExecutedWith),
+    /// `E` Order Executed in a funded instrument, with the fee as options.
+    ExecutedWithFee(&'a ExecutedWithFee),
     /// `B` Broken Trade.
     Broken(&'a Broken),
     /// `J` Rejected.
@@ -422,14 +426,17 @@ pub enum Event<'a> {
     OpenOrder(&'a OpenOrder<'a>),
     /// `N` Trading Terms, a venue extension.
     TradingTerms(&'a TradingTerms),
+    /// Balance, a venue extension.
+    Balance(&'a Balance),
 }
 
 impl<'a> Event<'a> {
-    /// The event without the fields that only some protocol levels have.
+    /// The event without the fields that only some protocol levels or instruments have.
     #[inline]
     pub fn plain(self) -> Self {
         match self {
             Self::ExecutedWith(e) => Self::Executed(&e.executed),
+            Self::ExecutedWithFee(e) => Self::Executed(&e.executed),
             other => other,
         }
     }

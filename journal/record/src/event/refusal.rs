@@ -47,7 +47,7 @@ refusals! {
     /// A field's value is not allowed.
     Value = 7: "a field has an invalid value",
     /// Live orders depend on what it would change.
-    LiveOrders = 8: "live orders depend on this setting; cancel them first",
+    LiveOrders = 8: "live orders depend on this setting; cancel them first. To change tick_size or price_min without that, activate the feature live_prices",
     /// A day is open.
     DayOpen = 9: "a day is open",
     /// No day is open.
@@ -156,4 +156,32 @@ refusals! {
     RuleUnknown = 80: "no stored rule has this number: `lockstep rule show` lists them",
     /// The order rule upgrades a rule that is not in force.
     RuleUpgrade = 81: "the rule upgrades a rule that is not in force: correct its `upgrades` line, or remove it to start with a fresh state",
+    /// A funded instrument lacks a currency, has prices that are not positive, expires, or has too fine a scale.
+    FundingInvalid = 82: "a funded instrument needs two different currencies, no price_min, no expires_at, and at most 18 decimal places in price times quantity",
+    /// An instrument would stop being funded after it was used.
+    FundingFixed = 83: "the instrument has had an order or a position, so it stays funded: list a new instrument",
+    /// The limit of assets is reached.
+    AssetCapacity = 84: "the funded instruments, with the deleted ones, would exceed the limit of 256 assets",
+    /// No funded instrument has ever had the asset of a transfer.
+    AssetUnknown = 85: "no funded instrument has this asset as its base or quote currency: check the code, or define the instrument first",
+    /// A withdrawal exceeds the balance less the holds.
+    InsufficientFunds = 86: "the withdrawal exceeds the available balance: withdraw less, or cancel the orders that hold the rest",
+    /// A deposit would raise the sum of an asset's balances above [`Amount::MAX`](crate::Amount::MAX).
+    SupplyExceeded = 87: "the balances of this asset would add up to more than 20 digits before the point",
+    /// The same transfer was applied before. For its sender, this is a success.
+    TransferRepeated = 88: "this transfer was already applied",
+    /// A transfer with this id and other terms was applied before.
+    TransferConflict = 89: "the account has a transfer with this id and another asset, amount or direction: use a new id",
+    /// The id is below those that are stored, so the transfer may or may not have been applied.
+    TransferIdOld = 90: "the id is below the account's 64 highest, so the venue cannot tell whether it was applied: look it up in the exported ledger, and use a higher id only if it is not there",
+    /// The feature `funds` would be reverted after an instrument was funded.
+    FundsInUse = 91: "an instrument has been funded, so the feature funds can no longer be reverted",
+    /// The trade is in a funded instrument.
+    TradeFunded = 92: "a trade in a funded instrument is settled and cannot be broken: correct the balances with transfers",
+    /// An instrument's `price_max` would be below the limit price of a live order.
+    OrdersAbovePriceMax = 100: "the instrument has orders above this price_max: cancel them first, as with `lockstep admin mass-cancel --symbol`",
+    /// A live order would be off the new tick size or outside the new price range.
+    OrdersOffGrid = 110: "a live order's price, trigger or offset would be off the new tick_size or outside the new price range, whose top falls with price_min: choose a tick_size that divides the current one, or cancel that order",
+    /// The venue has a definition, and so can no longer get a partition.
+    PartitionFixed = 120: "only a new venue can get a partition, with `lockstep init --partition`; this one can serve as partition 0",
 }

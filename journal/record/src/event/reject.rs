@@ -149,6 +149,16 @@ reject_reasons! {
     PositionsFull = 0x113, "the venue's capacity for positions is reached";
     /// The session or the venue has too many mass cancels in progress.
     TooManyMassCancels = 0x114, "too many mass cancels are in progress";
+    /// The instrument is funded, and the order could cost more than the firm has available.
+    InsufficientFunds = 0x115, "the firm's available balance does not cover the order";
+    /// The instrument is funded, and the order is a buy without a limit price.
+    LimitRequired = 0x116, "a buy in a funded instrument needs a limit price; use an IOC limit order";
+    /// The limit price or the stop price is above the `price_max` in the instrument's definition.
+    PriceAboveMax = 0x119, "the price is above the instrument's highest price";
+    /// Price times quantity is below the instrument's `order_notional_min`.
+    NotionalBelowMin = 0x11A, "price times quantity is below the instrument's minimum";
+    /// The order would exceed the instrument's `position_max`.
+    InstrumentPositionLimit = 0x11B, "it would exceed the instrument's position limit";
 }
 
 impl RejectReason {

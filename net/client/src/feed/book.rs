@@ -163,6 +163,13 @@ impl Book {
                 let instrument = self.listed(update.header.locate, it.stock())?;
                 (instrument.state, instrument.is_cancel_only) = (it.state(), it.reason() == TradingAction::CANCEL_ONLY);
             }
+            Message::BrokenTrade(it) => {
+                if let Some(instrument) = self.instruments.get_mut(&update.header.locate)
+                    && instrument.last_match == Some(it.match_number())
+                {
+                    instrument.last_price = None;
+                }
+            }
             _ => {
                 self.change_orders(&message, &mut update)?;
                 update.trade = update.trade.or(self.unattributed_trade(&message)?);
@@ -172,6 +179,7 @@ impl Book {
             && let Some(instrument) = self.instruments.get_mut(&update.header.locate)
         {
             instrument.last_price = Some(trade.price);
+            instrument.last_match = (!matches!(message, Message::CrossTrade(_))).then_some(trade.match_number);
         }
         Ok(update)
     }

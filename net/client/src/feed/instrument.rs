@@ -1,6 +1,6 @@
 //! The displayed orders of one instrument, in price-time priority.
 
-use lockstep_record::{OrderReference, Price, Scale, Side};
+use lockstep_record::{MatchNumber, OrderReference, Price, Scale, Side};
 use std::collections::BTreeMap;
 
 /// A displayed order.
@@ -69,8 +69,10 @@ pub struct InstrumentBook {
     pub state: u8,
     /// From Trading Action: whether the venue rejects all new orders. Only a venue with the feature `market_status` reports it.
     pub is_cancel_only: bool,
-    /// The price of the last trade since the snapshot, even if that trade was broken.
+    /// The price of the last trade since the snapshot. `None` if that trade was broken.
     pub last_price: Option<Price>,
+    /// The match number of that trade, unless it was an auction: breaking one of its trades leaves the others.
+    pub(super) last_match: Option<MatchNumber>,
     /// By `Side`, then by [`rank`].
     sides: [BTreeMap<i64, Queue>; 2],
 }
@@ -94,6 +96,7 @@ impl InstrumentBook {
             state: b'H',
             is_cancel_only: false,
             last_price: None,
+            last_match: None,
             sides: Default::default(),
         }
     }

@@ -104,7 +104,10 @@ fn each_trade_is_counted_once() {
         assert_eq!(book.apply(&message).unwrap().trade, expected);
     }
     assert_eq!(queue(&book, "AAPL", Side::Buy), [(3, 10), (1, 10)]);
-    assert_eq!(book.find("AAPL").unwrap().last_price, Some(Price(99)));
+    for (broken, last_price) in [(8u64, Some(Price(99))), (9, None)] {
+        book.apply(&message(b'B', 1, &[&broken.to_be_bytes()])).unwrap();
+        assert_eq!(book.find("AAPL").unwrap().last_price, last_price);
+    }
 }
 
 #[test]

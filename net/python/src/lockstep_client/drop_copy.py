@@ -1,12 +1,12 @@
-"""Drop copy: the order events and executions of the firms that a user is entitled to (docs/how-to/drop-copy.md)."""
+"""Drop copy: the order events, executions and transfers of the firms that a user is entitled to (docs/how-to/drop-copy.md)."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
 from decimal import Decimal
 from struct import unpack_from
-from typing import Self
+from typing import Literal, Self
 
-from .instrument import Scale, Side, text
+from .instrument import Fee, Scale, Side, amount, text
 from .orders import limit_price
 from .soup import Login, Position, Stream
 
@@ -43,12 +43,43 @@ class Report:
     match_number: int
     liquidity: str
     reason: str
+    #: Of an execution on a funded instrument.
+    fee: Fee | None = None
+
+
+@dataclass(frozen=True)
+class Transfer:
+    """A deposit or a withdrawal; or, as the kind `balance`, a balance at the start of a session or of an entitlement."""
+
+    kind: Literal["transfer", "balance"]
+    timestamp: int
+    date: int
+    #: Empty for the venue's fee account.
+    firm: str
+    asset: str
+    #: The balance afterwards, including what orders hold.
+    total: Decimal
+    #: Negative for a withdrawal.
+    amount: Decimal = Decimal(0)
+    #: The id that the operator gave the transfer.
+    id: int = 0
+
+
+@dataclass(frozen=True)
+class Settlement:
+    """The settlement price of a contract. It may be repeated, and a later one replaces it."""
+
+    kind: Literal["settlement"]
+    timestamp: int
+    date: int
+    symbol: str
+    price: Decimal
 
 
 class DropCopy:
-    """An async context manager and an iterator of reports. After a failure it resumes on any node, without a gap.
+    """An async context manager and an iterator of messages. After a failure it resumes on any node, without a gap.
 
-    To continue after a restart, store `position` together with the effects of each report, and pass it in again.
+    To continue after a restart, store `position` together with the effects of each message, and pass it in again.
     """
 
     def __init__(self, nodes: str | Sequence[str], user: str, password: str, position: Position = Position(), *,
@@ -57,7 +88,7 @@ class DropCopy:
 
     @property
     def position(self) -> Position:
-        """The message after the last report."""
+        """The message after the last one that was yielded."""
         return self._stream.position
 
     async def __aenter__(self) -> Self:
@@ -70,14 +101,37 @@ class DropCopy:
     def __aiter__(self) -> Self:
         return self
 
-    async def __anext__(self) -> Report:
-        while (message := await self._stream.receive())[:1] != b"X":
+    async def __anext__(self) -> Report | Transfer | Settlement:
+        while (decoded := _decode(await self._stream.receive())) is None:
             pass
-        (timestamp, event, date, firm, user, symbol, price_decimals, quantity_exponent, side, reference,
-         previous_reference, ref, client_order_id, order_price, quantity, open_quantity, price, match_number, liquidity,
-         reason) = unpack_from(">QcI4s4x6s4x8sBbcQQIx14sqIIqQcc", message, 1)
-        scale = Scale(price_decimals, quantity_exponent)
-        return Report(EVENTS.get(text(event), text(event)), timestamp, date, text(firm), text(user), text(symbol),
-                      "buy" if side == b"B" else "sell", reference, previous_reference, ref, text(client_order_id),
-                      limit_price(scale, order_price), scale.quantity(quantity), scale.quantity(open_quantity),
-                      scale.price(price), match_number, text(liquidity), text(reason))
+        return decoded
+
+
+def _decode(message: bytes) -> Report | Transfer | Settlement | None:
+    """Returns None for a System Event, and for a type of a later release."""
+    match message[:1]:
+        case b"X":
+            return _report(message)
+        case b"T":
+            timestamp, date, firm, asset, id, change, total = unpack_from(">QI4s8sQ16s16s", message, 1)
+            return Transfer("transfer", timestamp, date, text(firm), text(asset), amount(int.from_bytes(total)),
+                            amount(int.from_bytes(change, signed=True)), id)
+        case b"L":
+            timestamp, date, firm, asset, total = unpack_from(">QI4s8s16s", message, 1)
+            return Transfer("balance", timestamp, date, text(firm), text(asset), amount(int.from_bytes(total)))
+        case b"P":
+            timestamp, date, symbol, price_decimals, quantity_exponent, price = unpack_from(">QI4x8sBbq", message, 1)
+            return Settlement("settlement", timestamp, date, text(symbol), Scale(price_decimals, quantity_exponent).price(price))
+    return None
+
+
+def _report(message: bytes) -> Report:
+    (timestamp, event, date, firm, user, symbol, price_decimals, quantity_exponent, side, reference,
+     previous_reference, ref, client_order_id, order_price, quantity, open_quantity, price, match_number, liquidity,
+     reason) = unpack_from(">QcI4s4x6s4x8sBbcQQIx14sqIIqQcc", message, 1)
+    scale, fee_asset = Scale(price_decimals, quantity_exponent), text(message[121:129])
+    return Report(EVENTS.get(text(event), text(event)), timestamp, date, text(firm), text(user), text(symbol),
+                  "buy" if side == b"B" else "sell", reference, previous_reference, ref, text(client_order_id),
+                  limit_price(scale, order_price), scale.quantity(quantity), scale.quantity(open_quantity),
+                  scale.price(price), match_number, text(liquidity), text(reason),
+                  Fee(fee_asset, amount(int.from_bytes(message[129:145]))) if fee_asset else None)

@@ -160,5 +160,13 @@ def _instrument(message: bytes) -> Instrument:
      bands) = unpack_from(">4x8s32s8s8s12xBbIIiiI2xQ12x160s", message, BODY)
     scale = Scale(price_decimals, quantity_exponent)
     tick_bands = tuple((scale.price(start), scale.price(size)) for start, size in iter_unpack(">II", bands) if size)
+    # These fields are absent unless one of them is set.
+    funded, maker, taker, settled, settlement, position_max, notional_min = unpack_from(
+        ">cIIcqQQ", message.ljust(321, b"\0"), 287)
     return Instrument(text(symbol), scale, scale.price(tick), scale.quantity(lot), scale.price(low), scale.price(high),
-                      scale.quantity(quantity_max), text(name), text(base), text(quote), tick_bands, expires_at)
+                      scale.quantity(quantity_max), text(name), text(base), text(quote), tick_bands, expires_at,
+                      maker_fee=Decimal(f"{maker}e-6") if funded == b"Y" else None,
+                      taker_fee=Decimal(f"{taker}e-6") if funded == b"Y" else None,
+                      settlement_price=scale.price(settlement) if settled == b"Y" else None,
+                      position_max=scale.quantity(position_max) if position_max else None,
+                      order_notional_min=Decimal(f"{notional_min}e{quantity_exponent - price_decimals}") or None)

@@ -25,6 +25,14 @@ class Scale:
 
 
 @dataclass(frozen=True)
+class Fee:
+    """What one side of a trade on a funded instrument paid. It was deducted from what that side received."""
+
+    asset: str
+    amount: Decimal
+
+
+@dataclass(frozen=True)
 class Instrument:
     """An instrument's trading terms. Only `reference_data` fills in the fields from `name` on."""
 
@@ -42,6 +50,14 @@ class Instrument:
     tick_bands: tuple[tuple[Decimal, Decimal], ...] = ()
     #: In ns since the Unix epoch; 0 = never.
     expires_at: int = 0
+    #: As fractions of what a side receives: 0.001 is 0.1 %. None unless the instrument is funded.
+    maker_fee: Decimal | None = None
+    taker_fee: Decimal | None = None
+    #: None until a contract is settled.
+    settlement_price: Decimal | None = None
+    #: The largest net position of a firm, and the smallest price times quantity of an order. None = no limit.
+    position_max: Decimal | None = None
+    order_notional_min: Decimal | None = None
 
     def price_units(self, price: Number) -> int:
         """Raises ValueError if the price is out of range or finer than the scale. The venue checks the tick size."""
@@ -66,6 +82,11 @@ class Instrument:
         if Fraction(value) % Fraction(step):
             raise ValueError(f"{field} {given} of {self.symbol} must be a multiple of {step:f}")
         return int(Fraction(value) / Fraction(unit))
+
+
+def amount(units: int) -> Decimal:
+    """Converts a balance, a transfer or a fee, which have 18 decimal places on the wire. Trailing zeros are dropped."""
+    return Decimal(f"{Decimal(f'{units}e-18'):f}".rstrip("0").rstrip("."))
 
 
 def text(field: bytes) -> str:

@@ -12,9 +12,9 @@ from decimal import Decimal
 from struct import pack, unpack_from
 from typing import Literal, Self
 
-from .instrument import Instrument, Number, Scale, Side, padded, text
+from .instrument import Fee, Instrument, Number, Scale, Side, amount, padded, text
 from .rejects import REJECT_TEXTS
-from .soup import Connection, Login, Position, Stream
+from .soup import Connection, Login, Position, Stream, VenueError
 
 TimeInForce = Literal["day", "gtc", "ioc"]
 
@@ -30,6 +30,7 @@ RULE_REJECTS = {"0x0006": "fat_finger", "0x0022": "restricted", "0x0023": "short
 # Option tags.
 MAX_FLOOR, POST_ONLY, CHANNEL = 5, 12, 28
 STOP_PRICE, STOP_KIND, OPEN_ORDERS, INSTRUMENT = 200, 201, 208, 209
+BALANCES, FEE, FEE_ASSET = 212, 213, 214
 #: The offset of the options' length field, in the messages that are decoded here.
 OPTIONS_AT = {"A": 62, "U": 66, "O": 64, "E": 34, "C": 18, "D": 32, "M": 18, "T": 30, "J": 29, "B": 36, "Q": 13}
 #: The offset of the symbol, in the messages that describe a whole order.
@@ -53,6 +54,17 @@ class Order:
 
 
 @dataclass(frozen=True)
+class Balance:
+    """What a firm has of one asset."""
+
+    total: Decimal
+    #: The part of `total` that live orders hold.
+    held: Decimal
+    #: The rest, which new orders can use.
+    available: Decimal
+
+
+@dataclass(frozen=True)
 class Event:
     """A response of the venue, after it was applied to `Orders.open`."""
 
@@ -67,6 +79,8 @@ class Event:
     match_number: int = 0
     #: The OUCH letter of a cancel or a break, or the code of a reject, such as `0x001D`.
     reason: str = ""
+    #: Of an execution on a funded instrument.
+    fee: Fee | None = None
 
     @property
     def reject_text(self) -> str:
@@ -98,6 +112,9 @@ class Orders:
         self._marker = 0
         self._is_catching_up = False
         self._events: asyncio.Queue[Event | Exception] = asyncio.Queue()
+        #: One for each balances query without a response, oldest first; and the balances so far of the oldest.
+        self._queries: deque[asyncio.Future[dict[str, Balance]]] = deque()
+        self._balances: dict[str, Balance] = {}
 
     async def __aenter__(self) -> Self:
         connection, messages = await self._login.run(Position(number=0), self._begin)
@@ -111,6 +128,7 @@ class Orders:
         self._reader.cancel()
         self._stream.close()
         self._events.put_nowait(StopAsyncIteration())
+        self._fail_queries(VenueError("the session was closed before the balances arrived"))
 
     def __aiter__(self) -> Self:
         return self
@@ -158,6 +176,32 @@ class Orders:
     def cancel(self, ref: int) -> None:
         """Cancels an order. If it is no longer live, there is no response."""
         self._send(0, pack(">cII", b"X", ref, 0))
+
+    async def balances(self) -> dict[str, Balance]:
+        """Returns the balances of the session's firm by asset, as they are after all earlier requests of the session.
+
+        An asset that is missing has the balance 0. Raises `VenueError` if the session ends first.
+        """
+        self._send(0, b"Q" + _encode_options({BALANCES: b"Y"}))
+        self._queries.append(asyncio.get_running_loop().create_future())
+        return await self._queries[-1]
+
+    def _fail_queries(self, error: Exception) -> None:
+        while self._queries:
+            if not (query := self._queries.popleft()).cancelled():
+                query.set_exception(error)
+
+    def _handle_balances(self, kind: str, message: bytes) -> None:
+        """Collects Balance messages up to the response. Every other query has a channel or the option OpenOrders."""
+        if kind == "L":
+            total, held = int.from_bytes(message[21:37]), int.from_bytes(message[37:53])
+            self._balances[text(message[13:21])] = Balance(amount(total), amount(held), amount(total - held))
+        elif not _decode_options(message):
+            while self._in_doubt.popleft()[1][:1] != b"Q":
+                pass
+            if not (query := self._queries.popleft()).cancelled():
+                query.set_result(self._balances)
+            self._balances = {}
 
     def _request(self, head: bytes, tail: bytes) -> int:
         ref = self._next_ref
@@ -227,6 +271,7 @@ class Orders:
         except Exception as error:      # raised again in the caller's task
             self._stream.close()
             self._events.put_nowait(error)
+            self._fail_queries(error)
 
     def _handle(self, message: bytes) -> None:
         kind = chr(message[0])
@@ -236,6 +281,8 @@ class Orders:
             self._is_catching_up = False
             for _, request in self._in_doubt:
                 self._stream.send(request)
+        if kind in "LQ" and self._queries:
+            self._handle_balances(kind, message)
         if kind not in OPTIONS_AT or kind == "Q" or CHANNEL in _decode_options(message):
             return
         ref = int.from_bytes(message[13:17] if kind == "U" else message[9:13])
@@ -272,7 +319,9 @@ class Orders:
         order = replace(order, open_quantity=order.open_quantity - quantity)
         if kind == "E":
             price, match_number = unpack_from(">qxQ", message, 17)
-            return Event("executed", ref, order, quantity, scale.price(price), match_number)
+            options = _decode_options(message)
+            fee = Fee(text(options[FEE_ASSET]), amount(int.from_bytes(options[FEE]))) if FEE in options else None
+            return Event("executed", ref, order, quantity, scale.price(price), match_number, fee=fee)
         return Event("canceled", ref, order, quantity, reason=chr(message[17]))
 
     def _decode_order(self, kind: str, ref: int, message: bytes) -> Order:

@@ -26,7 +26,7 @@ mod snapshot;
 
 pub use header::Header;
 pub use messages::*;
-pub use snapshot::{EndOfSnapshot, InstrumentReference, InstrumentReferenceView, TICK_BANDS, TickBands};
+pub use snapshot::{EndOfSnapshot, ExtendedTerms, InstrumentReference, InstrumentReferenceView, TICK_BANDS, TickBands};
 
 use lockstep_record::Scale;
 use thiserror::Error;

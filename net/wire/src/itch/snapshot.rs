@@ -7,6 +7,7 @@ use super::{Header, ItchError};
 use crate::Field;
 use crate::soup::{NUMBER_WIDTH, parse_number, write_number};
 use crate::table::layout;
+use lockstep_record::{Funding, Price};
 
 /// `G`: the last message of a snapshot (GLIMPSE 5.0).
 ///
@@ -75,10 +76,53 @@ impl Field for TickBands {
     }
 }
 
+/// The fields at the end of an [`InstrumentReference`] that only features set. They are omitted while all of them have
+/// their default, so that a venue without those features sends the bytes of release 0.1.0.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ExtendedTerms {
+    /// The fee rates of a funded instrument.
+    pub funding: Option<Funding>,
+    /// That of a settled contract. It may be outside the range of limit prices, and between two ticks.
+    pub settlement_price: Option<Price>,
+    /// The largest net position of a firm, long or short; 0 = no limit.
+    pub position_max: u64,
+    /// The smallest price times quantity of an order; 0 = no limit.
+    pub order_notional_min: u64,
+}
+
+/// ```text
+/// funded `Y` or `N` | u32 maker fee | u32 taker fee | settled `Y` or `N` | i64 price | u64 position | u64 notional
+/// ```
+impl Field for ExtendedTerms {
+    const WIDTH: usize = 34;
+
+    fn read(bytes: &[u8]) -> Self {
+        let funding = Funding { maker_fee: Field::read(&bytes[1..5]), taker_fee: Field::read(&bytes[5..9]) };
+        Self {
+            funding: (bytes[0] == b'Y').then_some(funding),
+            settlement_price: (bytes[9] == b'Y').then(|| Field::read(&bytes[10..18])),
+            position_max: Field::read(&bytes[18..26]),
+            order_notional_min: Field::read(&bytes[26..]),
+        }
+    }
+
+    fn write(self, out: &mut [u8]) {
+        let letter = |is_set| if is_set { b'Y' } else { b'N' };
+        let Funding { maker_fee, taker_fee } = self.funding.unwrap_or_default();
+        out[0] = letter(self.funding.is_some());
+        maker_fee.write(&mut out[1..5]);
+        taker_fee.write(&mut out[5..9]);
+        out[9] = letter(self.settlement_price.is_some());
+        self.settlement_price.unwrap_or(Price(0)).write(&mut out[10..18]);
+        self.position_max.write(&mut out[18..26]);
+        self.order_notional_min.write(&mut out[26..]);
+    }
+}
+
 layout! {
     /// `r`: an instrument's reference data, a venue extension. Text is padded right with spaces, and is all spaces if
     /// it is not stated. Prices and quantities are in the instrument's units. Later releases may append fields.
-    InstrumentReference / InstrumentReferenceView = b'r', 287, {
+    InstrumentReference / InstrumentReferenceView = b'r', 321, {
         /// Has the instrument's locate code of this day.
         1 header: Header,
         /// The id, which is never reused.
@@ -117,6 +161,7 @@ layout! {
         /// The origin of that day's timestamps, in ns since the Unix epoch.
         119 midnight: u64,
         127 tick_bands: TickBands,
+        287 extended: ExtendedTerms,
     }
 }
 
@@ -129,16 +174,24 @@ pub struct InstrumentReferenceView<'a> {
 impl InstrumentReference {
     /// Bytes of the fields that this release knows.
     pub const LENGTH: usize = Self::FIELDS_LENGTH;
+    /// Bytes of a message without [`ExtendedTerms`].
+    pub const LENGTH_MIN: usize = Self::LENGTH - ExtendedTerms::WIDTH;
 
     /// Writes the message into `out` and returns its length. Panics if `out` is too short.
     pub fn encode(&self, out: &mut [u8]) -> usize {
-        self.write_fields(out)
+        let mut all = [0; Self::LENGTH];
+        self.write_fields(&mut all);
+        let length = if self.extended == ExtendedTerms::default() { Self::LENGTH_MIN } else { Self::LENGTH };
+        out[..length].copy_from_slice(&all[..length]);
+        length
     }
 
     /// Parses one message. Bytes after the known fields are ignored.
     pub fn parse(bytes: &[u8]) -> Result<Self, ItchError> {
-        let too_short = check_type(bytes, Self::TYPE, Self::LENGTH)?;
-        let fixed = bytes.first_chunk().ok_or(too_short)?;
-        Ok(InstrumentReferenceView { fixed }.values())
+        let too_short = check_type(bytes, Self::TYPE, Self::LENGTH_MIN)?;
+        let known = bytes.get(..Self::LENGTH).or(bytes.get(..Self::LENGTH_MIN)).ok_or(too_short)?;
+        let mut all = [0; Self::LENGTH];
+        all[..known.len()].copy_from_slice(known);
+        Ok(InstrumentReferenceView { fixed: &all }.values())
     }
 }

@@ -7,6 +7,7 @@
 use super::appendage::{APPENDAGE_LENGTH_MAX, Appendage, ELEMENT_HEADER};
 use super::error::OuchError;
 use super::inbound::Inbound;
+use super::option::INTEGER_WIDTH_MAX;
 use lockstep_record::{
     Body, PART_HEADER_LENGTH, RECORD_HEADER_LENGTH, RECORD_LENGTH_MAX, RecordWriter, Source, command,
 };
@@ -177,8 +178,7 @@ fn write_parts(writer: &mut RecordWriter<'_>, options: Appendage<'_>) {
         let tag = element.tag;
         let width = element.bytes.len();
         if tag.is_integer(width) {
-            // According to the tag table, no integer option is wider than 8 bytes.
-            let mut little = [0; 8];
+            let mut little = [0; INTEGER_WIDTH_MAX];
             let little = &mut little[..width];
             little.copy_from_slice(element.bytes);
             little.reverse();

@@ -36,6 +36,8 @@ const _: () = {
     }
     // Restated carries four options of the venue and the channel.
     assert!(outbound::Restated::FIXED_LENGTH + 6 + 10 + 10 + 6 + 3 <= OUTBOUND_LENGTH_MAX);
+    // Executed carries the counterparty, the fee, its asset and the channel.
+    assert!(outbound::Executed::FIXED_LENGTH + 6 + 18 + 10 + 3 <= OUTBOUND_LENGTH_MAX);
 };
 
 /// Writes the event as a sequenced data packet, `u16 length | 'S' | message`, and returns its
@@ -75,6 +77,7 @@ pub fn encode_event(to: &Delivery, event: &Event<'_>, out: &mut [u8]) -> usize {
             .write_fields(out);
             finish(length, outbound::Canceled::BLOCK, canceled.user_ref, out)
         }
+        Event::ExecutedWithFee(funded) => encode_funded_execution(timestamp, funded, out),
         Event::Replaced(replaced) => encode_replaced(timestamp, replaced.original, &replaced.terms, out),
         Event::Rejected(rejected) => {
             let length = outbound::Rejected {
@@ -100,6 +103,19 @@ fn executed_fields(timestamp: u64, executed: &event::Executed) -> outbound::Exec
         liquidity: executed.liquidity,
         match_number: executed.match_number,
     }
+}
+
+#[inline(never)]
+fn encode_funded_execution(timestamp: u64, funded: &event::ExecutedWithFee, out: &mut [u8]) -> usize {
+    let fields = executed_fields(timestamp, &funded.executed).write_fields(out);
+    let mut options = Options::after(fields, out);
+    if let Some(counterparty) = funded.counterparty {
+        options.push(OptionTag::COUNTERPARTY, counterparty);
+    }
+    options.push(OptionTag::FEE, funded.fee);
+    options.push(OptionTag::FEE_ASSET, funded.asset.padded());
+    options.push_user_ref_idx(funded.executed.user_ref);
+    options.finish()
 }
 
 #[inline(always)]
@@ -262,9 +278,16 @@ fn encode_rare(timestamp: u64, event: &Event<'_>, out: &mut [u8]) -> usize {
             Options::after(message.write_fields(out), out).finish()
         }
         Event::OpenOrder(open) => encode_open_order(timestamp, open, out),
-        Event::Accepted(_) | Event::Executed(_) | Event::Canceled(_) | Event::Replaced(_) | Event::Rejected(_) => {
-            unreachable!("written by encode_event")
+        Event::Balance(&event::Balance { firm, asset, total, held }) => {
+            let message = outbound::Balance { timestamp, firm, asset: asset.padded(), total, held };
+            Options::after(message.write_fields(out), out).finish()
         }
+        Event::Accepted(_)
+        | Event::Executed(_)
+        | Event::ExecutedWithFee(_)
+        | Event::Canceled(_)
+        | Event::Replaced(_)
+        | Event::Rejected(_) => unreachable!("written by encode_event"),
     }
 }
 

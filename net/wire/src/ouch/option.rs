@@ -27,7 +27,7 @@ pub struct OptionSpec {
     /// Determines whether the bytes are swapped between wire and record.
     pub encoding: Encoding,
     /// Whether it is invalid in an order, and never echoed. Of these, a client may send only
-    /// OpenOrders, Instrument and CancelOnlyUntil, in Account Query.
+    /// OpenOrders, Instrument, CancelOnlyUntil and Balances, in Account Query.
     pub venue_only: bool,
 }
 
@@ -94,10 +94,16 @@ options! {
     208 OPEN_ORDERS "OpenOrders" 1 Text Venue;
     209 INSTRUMENT "Instrument" 32 Text Venue;
     211 CANCEL_ONLY_UNTIL "CancelOnlyUntil" 8 Integer Venue;
+    212 BALANCES "Balances" 1 Text Venue;
+    213 FEE "Fee" 16 Integer Venue;
+    214 FEE_ASSET "FeeAsset" 8 Text Venue;
 }
 
 /// From this tag on, a reader must not ignore unknown tags.
 const VENUE_TAG_MIN: u8 = 200;
+
+/// The most bytes of an option with [`Encoding::Integer`].
+pub(super) const INTEGER_WIDTH_MAX: usize = size_of::<u128>();
 
 /// Index into `OPTIONS` for each tag, or `UNKNOWN`.
 static INDEX: [u8; 256] = {
@@ -106,6 +112,7 @@ static INDEX: [u8; 256] = {
     while at < OPTIONS.len() {
         let tag = OPTIONS[at].tag.0 as usize;
         assert!(index[tag] == UNKNOWN, "duplicate tag");
+        assert!(matches!(OPTIONS[at].encoding, Encoding::Text) || OPTIONS[at].width as usize <= INTEGER_WIDTH_MAX);
         index[tag] = at as u8;
         at += 1;
     }

@@ -3,10 +3,12 @@
 use super::appendage::{Appendage, Block, LENGTH_FIELD};
 use super::error::OuchError;
 use super::message::{direction, messages};
+use super::option::OptionTag;
+use crate::Fee;
 use crate::soup::FRAME_HEADER_LENGTH;
 use crate::table::layout;
 use core::fmt;
-use lockstep_record::{MatchNumber, OrderReference, Price};
+use lockstep_record::{Amount, MatchNumber, OrderReference, Price};
 
 /// Whether a sequenced packet reports an execution, or a prevented self-trade, to its aggressor.
 #[inline]
@@ -223,6 +225,26 @@ messages! {
         /// `Y` or `N`.
         47 cancel_on_disconnect: u8,
     }
+
+    /// `L`: what a firm has of one asset. A venue extension, sent only after an Account Query with Balances.
+    Balance / BalanceView = b'L', 55 bytes, Always appendage {
+        1 timestamp: u64,
+        9 firm: [u8; 4],
+        13 asset: [u8; 8],
+        /// Includes `held`.
+        21 total: Amount,
+        /// What the firm's live orders hold.
+        37 held: Amount,
+    }
+}
+
+impl ExecutedView<'_> {
+    /// The options Fee and FeeAsset. `None` unless the instrument is funded.
+    #[inline]
+    pub fn fee(&self) -> Option<Fee> {
+        let options = self.appendage();
+        Some(Fee { amount: options.value(OptionTag::FEE)?, asset: options.value(OptionTag::FEE_ASSET)? })
+    }
 }
 
 direction! {
@@ -247,4 +269,5 @@ direction! {
     AccountQueryResponse / AccountQueryResponseView
     OpenOrder / OpenOrderView
     TradingTerms / TradingTermsView
+    Balance / BalanceView
 }

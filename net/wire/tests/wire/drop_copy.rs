@@ -1,6 +1,8 @@
 //! The drop copy messages against their tables in docs/reference/drop-copy.md.
 
-use lockstep_wire::drop_copy::{DropCopyError, Message, Report, SystemEvent};
+use lockstep_record::Amount;
+use lockstep_wire::Fee;
+use lockstep_wire::drop_copy::{Balance, DropCopyError, Message, Report, Settlement, SystemEvent, Transfer};
 
 const GUIDE: &str = include_str!("../../../../docs/reference/drop-copy.md");
 
@@ -22,15 +24,22 @@ fn values(bytes: &[u8]) -> String {
             format!("{:?}", view.values())
         }
         Message::SystemEvent(view) => format!("{:?}", view.values()),
+        Message::Transfer(view) => format!("{:?}", view.values()),
+        Message::Balance(view) => format!("{:?}", view.values()),
+        Message::Settlement(view) => format!("{:?}", view.values()),
         Message::Unknown(letter) => panic!("type {letter}"),
     }
 }
 
 #[test]
 fn each_byte_belongs_to_the_documented_field() {
-    for (heading, letter, length) in
-        [("Report", Report::TYPE, Report::LENGTH), ("System Event", SystemEvent::TYPE, SystemEvent::LENGTH)]
-    {
+    for (heading, letter, length) in [
+        ("Report", Report::TYPE, Report::LENGTH),
+        ("System Event", SystemEvent::TYPE, SystemEvent::LENGTH),
+        ("Transfer", Transfer::TYPE, Transfer::LENGTH),
+        ("Balance", Balance::TYPE, Balance::LENGTH),
+        ("Settlement", Settlement::TYPE, Settlement::LENGTH),
+    ] {
         let zeros = [vec![letter], vec![0; length - 1]].concat();
         let mut end = 1;
         for (offset, width, name) in fields(heading) {
@@ -57,4 +66,17 @@ fn longer_and_unknown_messages_are_accepted_and_shorter_ones_are_not() {
     assert_eq!(Message::parse(b"").unwrap_err(), DropCopyError::Empty);
     let short = Message::parse(&bytes[..Report::LENGTH - 1]).unwrap_err();
     assert_eq!(short.to_string(), "drop copy message 'X' of 120 bytes; it must have at least 121");
+}
+
+#[test]
+fn a_fee_follows_the_fields_of_a_report() {
+    let fee_of = |tail: &[u8]| {
+        let bytes = [&[Report::TYPE; Report::LENGTH], tail].concat();
+        let Ok(Message::Report(view)) = Message::parse(&bytes) else { panic!("{bytes:?}") };
+        view.fee().inspect(|fee| assert_eq!(view.values().encode_with_fee(*fee)[..], bytes))
+    };
+    let tail = [&b"USD     "[..], &[0; 14], &[1, 2]].concat();
+    assert_eq!(fee_of(&tail), Some(Fee { asset: *b"USD     ", amount: Amount(258) }));
+    // A later release that appends fields to every report leaves the asset blank.
+    assert_eq!([fee_of(&[]), fee_of(&tail[..23]), fee_of(&[b' '; 32])], [None; 3]);
 }

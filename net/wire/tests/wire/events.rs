@@ -3,9 +3,10 @@
 use crate::{RecordBuffer, concat, source};
 use lockstep_record::event::*;
 use lockstep_record::{
-    InstrumentId, MatchNumber, OrderReference, PartTag, Parts, Policy, Price, RecordWriter, SessionId, StreamNumber,
-    command,
+    Amount, Currency, InstrumentId, MatchNumber, OrderReference, PartTag, Parts, Policy, Price, RecordWriter,
+    SessionId, StreamNumber, command,
 };
+use lockstep_wire::Fee;
 use lockstep_wire::ouch::{
     OPTIONS, OUTBOUND_LENGTH_MAX, OptionTag, Outbound, SEQUENCED_LENGTH_MAX, encode_event, encode_sequenced,
 };
@@ -404,4 +405,30 @@ fn only_the_aggressor_removes_liquidity() {
         prevented.encode(options.appendage(), &mut packets[1][3..]);
         assert_eq!(packets.map(|packet| removes_liquidity(&packet)), [liquidity == b'R'; 2]);
     }
+}
+
+#[test]
+fn the_fee_is_between_the_counterparty_and_the_channel() {
+    let fee_of = |bytes: &[u8]| match Outbound::parse(bytes) {
+        Ok(Outbound::Executed(executed)) => executed.fee(),
+        other => panic!("{other:?}"),
+    };
+    let (price, match_number) = (Price(10_000), MatchNumber(258));
+    let executed = Executed { user_ref: user_ref(INDEX), quantity: 50, price, liquidity: b'A', match_number };
+    let (fee, asset) = (Amount(1 << 120 | 3), Currency::new(b"BTC").unwrap());
+    let funded = ExecutedWithFee { executed, counterparty: Some(*b"ACME"), fee, asset };
+    let (plain, bytes) = (encoded(&Event::Executed(&executed)), encoded(&Event::ExecutedWithFee(&funded)));
+    let options = concat(&[&[17, 213, 1], &[0; 14], &[3, 9, 214], b"BTC     ", &[2, 28, INDEX]]);
+    assert_eq!(bytes, concat(&[&plain[..34], &[0, 37, 5, 206], b"ACME", &options]));
+    let anonymous = encoded(&Event::ExecutedWithFee(&ExecutedWithFee { counterparty: None, ..funded }));
+    assert_eq!(anonymous, concat(&[&plain[..34], &[0, 31], &options]));
+    assert_eq!([fee_of(&plain), fee_of(&bytes)], [None, Some(Fee { asset: *b"BTC     ", amount: fee })]);
+}
+
+#[test]
+fn balance() {
+    let asset = Currency::new(b"USD").unwrap();
+    let balance = Balance { firm: *b"ACME", asset, total: Amount(1 << 120), held: Amount(258) };
+    let expected = concat(&[b"L", &TIME, b"ACMEUSD     ", &[1], &[0; 15], &[0; 14], &[1, 2], &[0, 0]]);
+    assert_eq!(encoded(&Event::Balance(&balance)), expected);
 }

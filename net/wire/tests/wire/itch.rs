@@ -71,6 +71,22 @@ fn reference_data_may_be_longer_but_not_shorter() {
     assert!(InstrumentReference::parse(&bytes[..286]).is_err());
 }
 
+#[test]
+fn extended_terms_follow_the_tick_table() {
+    let terms: [&[u8]; 5] = [b"Y\0\0\0\x01\0\0\0\x02", b"Y", &[0xFF; 8], &3u64.to_be_bytes(), &4u64.to_be_bytes()];
+    let bytes = [vec![b'r'; 287], terms.concat()].concat();
+    let reference = InstrumentReference::parse(&bytes).unwrap();
+    let expected = lockstep_wire::itch::ExtendedTerms {
+        funding: Some(lockstep_record::Funding { maker_fee: 1, taker_fee: 2 }),
+        settlement_price: Some(lockstep_record::Price(-1)),
+        position_max: 3,
+        order_notional_min: 4,
+    };
+    assert_eq!(reference.extended, expected);
+    let mut out = [0; InstrumentReference::LENGTH];
+    assert_eq!((reference.encode(&mut out), &out[..]), (321, &bytes[..]));
+}
+
 proptest! {
     #![proptest_config(many_cases())]
 

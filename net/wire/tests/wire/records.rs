@@ -195,6 +195,15 @@ fn integer_options_are_stored_little_endian_in_their_width() {
 }
 
 /// A known tag with another width is copied as sent, so that the state machine can reject it.
+/// Only the venue may send the widest integer option, but a client's copy must become a part like any other.
+#[test]
+fn an_amount_option_from_a_client_is_stored_little_endian() {
+    let mut options = AppendageBuffer::new();
+    options.push(OptionTag::FEE, 1u128 << 120).unwrap();
+    assert_eq!(parts_of(&options), [(PartTag(213), Policy::Reject, (1u128 << 120).to_le_bytes().to_vec())]);
+    assert_eq!(PartTag::from(OptionTag::BALANCES), PartTag::BALANCES);
+}
+
 #[test]
 fn known_tag_of_wrong_width_is_copied_unchanged() {
     for spec in OPTIONS {

@@ -7,8 +7,8 @@ use super::table::{self, detail::labelled};
 use crate::journal::fields;
 use clap::ValueEnum;
 use lockstep_api::admin::protocol::{
-    AdminCommand, Applied, CommandResult, DefineSession, Disable, IdOrName, MassCancel, RecordOutcome, SetBypass,
-    SetLimits, SetProtection, State,
+    AdminCommand, Applied, BalanceView, CommandResult, DefineSession, Disable, IdOrName, MassCancel, RecordOutcome,
+    SetBypass, SetLimits, SetProtection, State, TransferFunds,
 };
 use lockstep_record::Record;
 use lockstep_runtime::notation::utc::Utc;
@@ -29,7 +29,7 @@ pub fn describe(command: &AdminCommand, result: &CommandResult, names: &mut impl
     let last = records.find(|it| it.outcome == RecordOutcome::Applied || it.symbol.is_none());
     let effect = match last {
         Some(last) if last.outcome != RecordOutcome::Applied => None,
-        Some(last) => Effect { last, count, names }.of(command),
+        Some(last) => Effect { last, count, is_repeated: result.repeated, names }.of(command),
         // Only failures are listed.
         None => (count != 0).then(|| format!("the state of {} is changed", counted(count, "instrument"))),
     };
@@ -49,6 +49,9 @@ pub fn text(effect: Option<String>, result: &CommandResult) -> String {
     for (outcome, count) in result.more_records.iter().filter(|(outcome, _)| **outcome != RecordOutcome::Applied) {
         lines.push(format!("{} for {count} more, which are not listed", table::outcome(*outcome)));
     }
+    lines.extend(result.balance.as_ref().map(|BalanceView { asset, total, available, .. }| {
+        format!("the balance is {total} {asset}, of which {available} is available")
+    }));
     match result.closes_at {
         None if result.records.is_empty() => lines.push("no changes".to_owned()),
         None => {}
@@ -84,6 +87,8 @@ struct Effect<'a, N> {
     /// The last of the `count` applied records.
     last: &'a Applied,
     count: u64,
+    /// See [`CommandResult::repeated`].
+    is_repeated: bool,
     names: &'a mut N,
 }
 
@@ -169,6 +174,8 @@ impl<N: Names> Effect<'_, N> {
                 let (firm, symbol) = (self.firm(&set.firm), upper(&set.symbol));
                 format!("the position of {firm} in {symbol} is {}, excluding today's trades", set.position)
             }
+            C::Deposit(transfer) => self.transfer("deposit", transfer, "credited to"),
+            C::Withdraw(transfer) => self.transfer("withdrawal", transfer, "debited from"),
             C::SetGrace(set) if set.grace_ns == 0 => "the grace period lasts until the next day opens".to_owned(),
             C::SetGrace(set) => format!("the grace period is {}", duration(set.grace_ns)),
             C::SetCapacity(set) => format!("the capacities are set{}", listed(&settings(set))),
@@ -202,6 +209,18 @@ impl<N: Names> Effect<'_, N> {
             State::ClosingAuction => "in a closing auction",
         };
         format!("{subject} {state}")
+    }
+
+    fn transfer(&mut self, noun: &str, transfer: &TransferFunds, verb: &str) -> String {
+        let account = match &transfer.firm {
+            firm if firm.is_fee_account() => "the fee account".to_owned(),
+            firm => self.firm(firm),
+        };
+        let what = format!("{noun} {}: {} {}", transfer.id, transfer.amount, upper(&transfer.asset));
+        if self.is_repeated {
+            return format!("{what} was already {verb} {account}; nothing was changed");
+        }
+        format!("{what} is {verb} {account}")
     }
 
     fn day(&self) -> String {

@@ -1,7 +1,7 @@
 //! The named fields of an event, for text and JSON output.
 
 use super::fields::{Fields, part_name, part_value, text, trimmed};
-use lockstep_record::event::{Event, OrderTerms, UserRef};
+use lockstep_record::event::{Event, Executed, OrderTerms, UserRef};
 use serde_json::Value;
 
 /// The event's name, which is that of its OUCH message.
@@ -12,7 +12,7 @@ pub fn event_name(event: &Event<'_>) -> &'static str {
         Event::Replaced(_) => "replaced",
         Event::Canceled(_) => "canceled",
         Event::SelfMatchCanceled(_) => "self_match_canceled",
-        Event::Executed(_) | Event::ExecutedWith(_) => "executed",
+        Event::Executed(_) | Event::ExecutedWith(_) | Event::ExecutedWithFee(_) => "executed",
         Event::Broken(_) => "broken",
         Event::Rejected(_) => "rejected",
         Event::CancelPending(_) => "cancel_pending",
@@ -26,19 +26,21 @@ pub fn event_name(event: &Event<'_>) -> &'static str {
         Event::AccountQueryResponse(_) => "account_query_response",
         Event::OpenOrder(_) => "open_order",
         Event::TradingTerms(_) => "trading_terms",
+        Event::Balance(_) => "balance",
     }
 }
 
 /// The order or request to which an event belongs.
 pub fn event_user_ref(event: &Event<'_>) -> Option<UserRef> {
     Some(match event {
-        Event::System(_) | Event::TradingTerms(_) => return None,
+        Event::System(_) | Event::TradingTerms(_) | Event::Balance(_) => return None,
         Event::Accepted(e) => e.terms.user_ref,
         Event::Replaced(e) => e.terms.user_ref,
         Event::Canceled(e) => e.user_ref,
         Event::SelfMatchCanceled(e) => e.user_ref,
         Event::Executed(e) => e.user_ref,
         Event::ExecutedWith(e) => e.executed.user_ref,
+        Event::ExecutedWithFee(e) => e.executed.user_ref,
         Event::Broken(e) => e.user_ref,
         Event::Rejected(e) => e.user_ref,
         Event::CancelPending(user_ref) | Event::CancelReject(user_ref) => *user_ref,
@@ -79,6 +81,16 @@ fn terms(fields: &mut Fields, terms: &OrderTerms<'_>) {
     }
 }
 
+fn execution(fields: &mut Fields, executed: &Executed, counterparty: Option<[u8; 4]>) {
+    fields.extend([
+        ("quantity", executed.quantity.into()),
+        ("price", executed.price.0.into()),
+        ("liquidity", letter(executed.liquidity)),
+        ("match_number", executed.match_number.to_string().into()),
+    ]);
+    fields.extend(counterparty.map(|firm| ("counterparty", trimmed(&firm).into())));
+}
+
 /// The fields with their names. The user reference comes first.
 pub fn event_fields(event: &Event<'_>) -> Fields {
     let mut fields = Fields::new();
@@ -103,18 +115,18 @@ pub fn event_fields(event: &Event<'_>) -> Fields {
             ("liquidity", letter(e.liquidity)),
             ("strategy", letter(e.strategy)),
         ]),
-        Event::Executed(e) => fields.extend([
-            ("quantity", e.quantity.into()),
-            ("price", e.price.0.into()),
-            ("liquidity", letter(e.liquidity)),
-            ("match_number", e.match_number.to_string().into()),
-        ]),
-        Event::ExecutedWith(e) => {
-            // The user reference was already added.
-            let plain = event_fields(&event.plain());
-            fields.extend(plain.into_iter().filter(|(name, _)| !name.starts_with("user_ref")));
-            fields.push(("counterparty", trimmed(&e.counterparty).into()));
+        Event::Executed(e) => execution(&mut fields, e, None),
+        Event::ExecutedWith(e) => execution(&mut fields, &e.executed, Some(e.counterparty)),
+        Event::ExecutedWithFee(e) => {
+            execution(&mut fields, &e.executed, e.counterparty);
+            fields.extend([("fee", e.fee.to_string().into()), ("fee_asset", e.asset.as_str().into())]);
         }
+        Event::Balance(e) => fields.extend([
+            ("firm", trimmed(&e.firm).into()),
+            ("asset", e.asset.as_str().into()),
+            ("total", e.total.to_string().into()),
+            ("held", e.held.to_string().into()),
+        ]),
         Event::Broken(e) => {
             fields.extend([("match_number", e.match_number.to_string().into()), ("reason", letter(e.reason))])
         }

@@ -3,6 +3,7 @@
 //! Values are shown as they are in the journal, even if they are invalid in the protocol.
 
 use lockstep_api::config::definition::InstrumentFields;
+use lockstep_api::config::units::{FeeRate, Unit};
 use lockstep_record::command::visit_fields;
 use lockstep_record::field::FieldValue;
 use lockstep_record::{Kind, Part, PartTag, Policy, Record};
@@ -74,6 +75,7 @@ fn json(value: FieldValue<'_>) -> Value {
         FieldValue::Signed(number) => number.into(),
         // A string, because many JSON parsers round integers above 2^53.
         FieldValue::Id(id) => id.to_string().into(),
+        FieldValue::Amount(amount) => amount.to_string().into(),
         FieldValue::Letter(letter) => text(&[letter]).into(),
         FieldValue::Text(padded) => trimmed(padded).into(),
         FieldValue::Hex(bytes) => hex::encode(bytes).into(),
@@ -118,6 +120,8 @@ enum PartValue {
     Scale,
     /// A currency and its value in the limit currency.
     Rate,
+    /// The maker fee and the taker fee.
+    Fees,
     /// A token and a grace period in ns.
     Gateway,
     /// No value: the part is present or not.
@@ -205,9 +209,14 @@ fn part_known(tag: PartTag) -> Option<(&'static str, PartValue)> {
         PartTag::QUANTITY_EXPONENT => ("quantity_exponent", Signed),
         PartTag::RATE => ("rate", PartValue::Rate),
         PartTag::PRICE_MIN => ("price_min", Signed),
+        PartTag::PRICE_MAX => ("price_max", Integer),
+        PartTag::POSITION_MAX => ("position_max", Integer),
+        PartTag::ORDER_NOTIONAL_MIN => ("order_notional_min", Integer),
         PartTag::STATIC_COLLAR_TICKS => ("static_collar_ticks", Integer),
         PartTag::DYNAMIC_COLLAR_TICKS => ("dynamic_collar_ticks", Integer),
         PartTag::FENCING => ("fencing", Text),
+        PartTag::BALANCES => ("balances", Text),
+        PartTag::FUNDING => ("funding", PartValue::Fees),
         PartTag::RULE_SOURCE => ("rule_source", Text),
         _ => (InstrumentFields::part_key(tag)?, Integer),
     })
@@ -236,6 +245,9 @@ pub fn part_value(part: &Part<'_>) -> Value {
             }
             _ => hex(),
         },
+        Some((_, PartValue::Fees)) => part.u64().map_or_else(hex, |fees| {
+            format!("maker:{},taker:{}", FeeRate::format(fees & 0xFFFF_FFFF), FeeRate::format(fees >> 32)).into()
+        }),
         Some((_, PartValue::Key)) => {
             lockstep_record::Idempotency::decode(part.value).map_or_else(hex, |part| part.key.to_string().into())
         }

@@ -12,6 +12,7 @@ use serde_json::Value;
 /// Formats `name=value` in human-readable notation. `scale` is that of the record's instrument, if it is known.
 pub fn field(name: &str, value: &Value, scale: Option<Scale>) -> String {
     let text = scaled(name, value, scale).or_else(|| readable(name, value.as_u64()?));
+    let text = text.or_else(|| spelled(name, value.as_str()?).map(str::to_owned));
     let text = text.unwrap_or_else(|| escaped(&word(value)).into_owned());
     // The value already has its unit.
     format!("{}={text}", name.strip_suffix("_ms").unwrap_or(name))
@@ -71,18 +72,33 @@ fn scaled(name: &str, value: &Value, scale: Option<Scale>) -> Option<String> {
         | "stop_price"
         | "discretion_price"
         | "price_min"
+        | "price_max"
         | "tick_size"
         | "peg_offset"
         | "trail_offset"
         | "discretion_peg_offset" => price(units),
+        "order_notional_min" => match scale {
+            Some(scale) => Decimal::notional(units, scale).trimmed().to_string(),
+            None => unscaled(units),
+        },
         "quantity" | "open" | "executed" | "lot_size" | "min_quantity" | "max_floor" | "random_reserves"
         | "decrement" | "quantity_prevented" | "display_quantity" | "open_quantity" | "allocation_minimum"
-        | "position" | "order_quantity_max" | "quantity_max" | "long_max" | "short_max" | "gross_max" => match scale {
+        | "position" | "position_max" | "order_quantity_max" | "quantity_max" | "long_max" | "short_max"
+        | "gross_max" => match scale {
             Some(scale) => Decimal::quantity(units, scale).trimmed().to_string(),
             None => unscaled(units),
         },
         _ => return None,
     })
+}
+
+/// The word for a letter.
+fn spelled(name: &str, letter: &str) -> Option<&'static str> {
+    match (name, letter) {
+        ("direction", "D") => Some("deposit"),
+        ("direction", "W") => Some("withdrawal"),
+        _ => None,
+    }
 }
 
 fn readable(name: &str, number: u64) -> Option<String> {
@@ -118,6 +134,7 @@ mod tests {
             ("closed_ms", Value::from(u32::MAX), "closed=never"),
             ("peg_offset", Value::from(-100), "peg_offset=-0.01"),
             ("quantity", Value::from(100), "quantity=100"),
+            ("direction", Value::from("W"), "direction=withdrawal"),
             ("symbol", Value::from("AAPL"), "symbol=AAPL"),
             ("operator", Value::from("a\x1b[2J"), "operator=a\\x1b[2J"),
         ];

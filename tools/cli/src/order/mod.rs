@@ -1,8 +1,9 @@
-//! `lockstep order`: sends one order or cancel over OUCH, and prints the replies in words.
+//! `lockstep order`: sends one order, cancel or balance query over OUCH, and prints the replies in words.
 //!
 //! It knows nothing about the venue in advance. The scale, the limits and the UserRefNum come from
 //! the leader, on the connection that then carries the order.
 
+mod balances;
 mod link;
 mod reply;
 mod terms;
@@ -63,6 +64,8 @@ enum Request {
         #[arg(value_name = "NUMBER")]
         number: u32,
     },
+    /// Show the balances of the session's firm, and what its orders hold
+    Balances,
 }
 
 #[derive(Args)]
@@ -123,6 +126,7 @@ fn execute(arguments: &OrderArguments, link: &mut Link) -> Result<(), Fatal> {
         Request::Buy(order) => prepare_order(b'B', order, link),
         Request::Sell(order) => prepare_order(b'S', order, link),
         Request::Cancel { number } => prepare_cancel(*number, link),
+        Request::Balances => return balances::show(link, arguments.json),
     };
     let Prepared { terms, user_ref, message } =
         prepared.map_err(|why| Fatal::new(why.code, format!("{}; nothing was sent", why.message)))?;

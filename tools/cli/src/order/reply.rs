@@ -23,6 +23,9 @@ pub enum Reply {
         quantity: String,
         price: String,
         match_number: String,
+        /// Only on a funded instrument.
+        #[serde(flatten)]
+        fee: Option<Fee>,
     },
     Canceled {
         quantity: String,
@@ -33,6 +36,15 @@ pub enum Reply {
         code: u16,
         reason: String,
     },
+}
+
+/// What an execution cost.
+#[derive(Serialize)]
+pub struct Fee {
+    #[serde(rename = "fee")]
+    amount: String,
+    #[serde(rename = "fee_asset")]
+    asset: String,
 }
 
 impl Reply {
@@ -61,6 +73,7 @@ impl Reply {
                     quantity: quantity(it.quantity()),
                     price: price(it.price()),
                     match_number: it.match_number().to_string(),
+                    fee: it.fee().map(|fee| Fee { amount: fee.amount.to_string(), asset: asset_text(fee.asset) }),
                 };
                 (it.user_ref_num(), executed)
             }
@@ -83,8 +96,9 @@ impl Reply {
                     "accepted: {side} {quantity} {symbol} at {price}, {time_in_force}, order reference {order_reference}"
                 )
             }
-            Self::Executed { quantity, price, match_number } => {
-                format!("executed: {quantity} {symbol} at {price}, match number {match_number}")
+            Self::Executed { quantity, price, match_number, fee } => {
+                let fee = fee.as_ref().map_or(String::new(), |fee| format!(", fee {} {}", fee.amount, fee.asset));
+                format!("executed: {quantity} {symbol} at {price}{fee}, match number {match_number}")
             }
             Self::Canceled { quantity, reason, .. } => format!("cancelled: {quantity} {symbol}, {reason}"),
             Self::Rejected { code, reason } => format!("rejected: {reason} (0x{code:02X})"),
@@ -110,6 +124,11 @@ pub fn print(replies: &[Reply], user_ref: u32, terms: &Terms, as_json: bool) -> 
     }
     let line = |reply: &Reply| format!("order {user_ref} {}\n", reply.words(&symbol));
     crate::output::print(&replies.iter().map(line).collect::<String>())
+}
+
+/// An asset's code as text that is safe for a terminal.
+pub fn asset_text(asset: [u8; 8]) -> String {
+    asset.trim_ascii_end().escape_ascii().to_string()
 }
 
 fn time_in_force(letter: u8) -> &'static str {

@@ -258,6 +258,7 @@ fn tables_contain_the_messages_to_clients() {
         "instruments",
         "settlements",
         "positions",
+        "ledger",
         "operator",
     ] {
         compare(&directory.path().join(name));

@@ -77,7 +77,7 @@ fn outline(messages: &[(u64, Vec<u8>)]) -> String {
     let word = |(number, bytes): &(u64, Vec<u8>)| match Message::parse(bytes).expect("a message") {
         Message::Report(it) => format!("{number}{}:{}", char::from(it.event()), it.firm().escape_ascii()),
         Message::SystemEvent(_) => format!("{number}s"),
-        Message::Unknown(letter) => panic!("type {letter}"),
+        other => panic!("unexpected {other:?}"),
     };
     messages.iter().map(word).collect::<Vec<_>>().join(" ")
 }

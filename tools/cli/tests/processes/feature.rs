@@ -299,6 +299,8 @@ fn irreversible_changes_need_confirmation_and_errors_are_one_line() {
     // No order uses the feature any more, so no confirmation is needed.
     good(directory, &["activate", "professional_customers=on"]);
     good(directory, &revert);
+    good(directory, &["activate", "instrument_limits=on"]);
+    bad(directory, &["revert", "instrument_limits"], 2, &["from every instrument", "--yes"]);
     for (arguments, remedy) in [
         (&["activate", "quantity_max=0"][..], "1 to 999999"),
         (&["activate", "quantity_max=999999"], "already"),

@@ -29,7 +29,7 @@ use tungstenite::{Message, WebSocket};
 const UPGRADE: &str = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
     Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n";
 
-struct Monitor {
+pub struct Monitor {
     process: Running,
     address: String,
 }
@@ -41,7 +41,7 @@ struct Response {
 }
 
 impl Monitor {
-    fn beside(directory: &VenueDir) -> Self {
+    pub fn beside(directory: &VenueDir) -> Self {
         Self::start(&[("--config", &directory.config())])
     }
 
@@ -117,7 +117,7 @@ impl Monitor {
         samples
     }
 
-    fn await_state(&self, what: &str, is_done: impl Fn(&Value) -> bool) -> Value {
+    pub fn await_state(&self, what: &str, is_done: impl Fn(&Value) -> bool) -> Value {
         let mut state = Value::Null;
         wait_until(what, || {
             state = self.json("/api/state");
@@ -142,7 +142,7 @@ impl Monitor {
         socket
     }
 
-    fn stop(mut self) {
+    pub fn stop(mut self) {
         signals::terminate(self.process.id()).expect("a signal");
         let output = self.process.finish().expect("an exit");
         assert!(output.status.success(), "{output:?}");

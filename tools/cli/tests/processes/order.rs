@@ -18,6 +18,11 @@ beta() { echo PASSWORD_OF_BETA01 | lockstep order --user BETA01 "$@"; }
 exits() { code=0; "${@:2}" 2>&1 || code=$?; [ $code = $1 ] || { echo "exit code $code: $*"; exit 1; }; }
 trade() { alfa buy "$@"; beta sell "$@"; }
 
+lockstep admin deposit ALFA 200000000 USD --id 1
+lockstep admin deposit ALFA 100000 USDT --id 2
+lockstep admin deposit BETA 501 BTC --id 1
+lockstep admin deposit BETA 1.5 ETH --id 2
+lockstep admin deposit BETA 5000000000 SHIB --id 3
 trade 0.00001 BTC-USD 250000.01
 trade 500 BTC-USD 250000.01
 trade 1.5 ETH-BTC 0.03125
@@ -66,6 +71,8 @@ lockstep format
 lockstep serve > serve.log 2> events.log &
 head serve.log | grep 'listening on'
 lockstep admin status | grep '^backup  *none'
+lockstep admin deposit ALFA 100000000 USD --id 1
+lockstep admin deposit ALFA 1000 BTC --id 2
 login=ALFA01:PASSWORD_OF_ALFA01
 address=$(awk '/^listening on/ {print $3}' serve.log)
 load() { lockstep bench order --address $address --login $login --symbol BTC-USD --idle park --warm-up 0s \"$@\"; }
@@ -142,23 +149,26 @@ fn every_scale_and_sign_trades_with_exact_decimals() {
     assert_eq!(positions, ["RAIN 1 ALFA 40", "RAIN 1 BETA -40"]);
 }
 
-/// Two of the three directories are those of followers.
+/// Two of the three directories are those of followers. The standby never starts, which must not keep the seed from activating
+/// the features of the preset.
 #[test]
 fn orders_reach_the_leader_from_the_files_of_any_node() {
     let directory = tempfile::tempdir().expect("temporary directory");
-    let addresses = free_addresses(6).expect("addresses");
+    let addresses = free_addresses(8).expect("addresses");
     let hosts: Vec<_> = addresses.chunks(2).map(|it| format!("{}/{}", it[0], it[1])).collect();
     let sizes = small_sizes();
     let script = format!(
-        r#"lockstep init --preset continuous --hosts {} --set acknowledge.allow_volatile=true \
+        r#"lockstep init --preset continuous --hosts {} --standbys {} --set acknowledge.allow_volatile=true \
             --set cluster.heartbeat=50ms --set cluster.election_timeout=1s {sizes} > init.txt
         export LOCKSTEP_PASSWORD=$(awk '/ALFA01/ {{print $2}}' init.txt)
         trap 'kill -9 $(jobs -p)' EXIT
         for node in 1 2 3; do (cd node-$node; exec lockstep serve > serve.log 2>&1) & done
         for i in $(seq 600); do lockstep admin --config node-1/venue.toml show instruments | grep -q trading && break; sleep 0.1; done
+        for i in $(seq 60); do lockstep admin --config node-1/venue.toml deposit ALFA 3 USD --id 1 && break; done
         for node in 1 2 3; do lockstep order --config node-$node/venue.toml --user ALFA01 buy 1 BTC-USD 1; done
         kill $(jobs -p); wait; trap - EXIT"#,
-        hosts.join(",")
+        hosts[..3].join(","),
+        hosts[3]
     );
     let printed = succeed(&mut shell(&script, directory.path()));
     for number in 1..=3 {

@@ -140,6 +140,22 @@ fn hidden_trades_and_auctions_count_once_and_a_bust_is_reported() {
     assert_eq!(later.read()[1]["trade_id"], 2);
 }
 
+/// The last trade was broken, and subscribers of the ticker kept its price until the next trade.
+#[test]
+fn breaking_the_last_trade_corrects_the_ticker() {
+    let mut venue = Venue::live();
+    let mut client = venue.subscriber(&["ticker"]);
+    venue.trade_hidden(200_000, 1);
+    venue.trade_hidden(100, 1);
+    venue.tick();
+    assert_eq!(client.read().last().unwrap()["price"], "1.00");
+    let (header, match_number) = (venue.header(), lockstep_record::MatchNumber(2));
+    venue.send(&encode!(itch::BrokenTrade { header, match_number }));
+    venue.tick();
+    let [ticker] = &client.read()[..] else { panic!("one ticker") };
+    assert_eq!((&ticker["price"], &ticker["trade_id"]), (&json!("2000.00"), &json!(1)));
+}
+
 #[test]
 fn the_ticker_covers_24_hours() {
     let mut venue = Venue::live();
@@ -278,4 +294,39 @@ proptest! {
         venue.hub.lock().handle_request(client.id, Request::parse(&bytes), venue.now());
         prop_assert_eq!(client.read().len(), 1);
     }
+}
+
+/// With the partition in its top bits, JavaScript would read many consecutive trades under one id.
+#[test]
+fn a_trade_id_has_no_partition() {
+    let mut venue = Venue::live();
+    let order_reference = venue.add(b'S', 10_050, 2_000);
+    let mut client = venue.connect();
+    venue.request(&client, &subscribe(BTC, &["matches"]));
+    client.read();
+    let (header, match_number) = (venue.header(), lockstep_record::MatchNumber((127 << 56) + 9));
+    venue.send(&encode!(itch::OrderExecuted { header, order_reference, shares: 1_000, match_number }));
+    venue.send(&encode!(itch::BrokenTrade { header, match_number }));
+    let messages = client.read();
+    assert_eq!(Vec::from_iter(messages.iter().map(|message| &message["trade_id"])), [&json!(9); 2]);
+}
+
+/// A contract's result reached only the operator's export: `/products` had no settlement price.
+#[test]
+fn a_product_has_its_settlement_price_fees_and_limits() {
+    let mut venue = Venue::live();
+    let mut client = venue.subscriber(&["status"]);
+    venue.instruments[0].extended = itch::ExtendedTerms {
+        funding: Some(lockstep_record::Funding { maker_fee: 0, taker_fee: 2_500 }),
+        settlement_price: Some(lockstep_record::Price(-525)),
+        position_max: 9_000,
+        order_notional_min: 150_000,
+    };
+    venue.list(0);
+    venue.reference_data();
+    venue.tick();
+    let product = &client.read()[0]["products"][0];
+    let fields = ["settlement_price", "maker_fee_rate", "taker_fee_rate", "position_max", "min_market_funds"];
+    assert_eq!(fields.map(|name| text(&product[name])), ["-5.25", "0.000000", "0.002500", "9.000", "1.50000"]);
+    assert_eq!(product["funded"], true);
 }

@@ -52,6 +52,7 @@ pub fn instrument(id: u16, symbol: &str) -> InstrumentReference {
         date: 20260102,
         midnight: MIDNIGHT,
         tick_bands: TickBands::default(),
+        extended: itch::ExtendedTerms::default(),
     }
 }
 

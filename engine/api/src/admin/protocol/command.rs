@@ -143,6 +143,16 @@ commands! {
         #[command(name = "set-position", allow_negative_numbers = true)]
         SetPosition(SetPosition) -> CommandResult, OPERATE;
 
+        /// Credit a firm's balance. It takes effect once for each id, so it is safe to repeat.
+        #[command(name = "deposit")]
+        Deposit(TransferFunds) -> CommandResult, OPERATE.verify("admin show balances");
+
+        /// Debit a firm's available balance. It takes effect once for each id, so it is safe to repeat.
+        ///
+        /// Pay out only when the standby has the reply's sequence (docs/how-to/funds.md).
+        #[command(name = "withdraw")]
+        Withdraw(TransferFunds) -> CommandResult, OPERATE.verify("admin show balances");
+
         /// Set how long a session may stay disconnected after a failover or a day's start before its orders are cancelled.
         #[command(name = "set-grace")]
         SetGrace(SetGrace) -> CommandResult, OPERATE;
@@ -259,6 +269,10 @@ commands! {
         /// Positions by firm, by instrument, or both.
         #[command(name = "positions")]
         ShowPositions(ShowPositions) -> Vec<PositionView>, VIEW;
+
+        /// The total, held and available balances of one firm or all, and the collected fees.
+        #[command(name = "balances")]
+        ShowBalances(ShowBalances) -> Vec<AccountView>, VIEW;
 
         /// The day's prices and volume, for one instrument or all.
         #[command(name = "statistics")]
@@ -616,6 +630,11 @@ pub struct SettleInstrument {
     #[arg(allow_negative_numbers = true)]
     #[serde(deserialize_with = "crate::config::real::price")]
     pub price: Decimal,
+    /// Allow a price below the contract's `price_min`, or below zero if it has none. A contract with `price_max` stays
+    /// within its range.
+    #[arg(long)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
 }
 
 /// Selects exactly one of a session, a firm and the venue.
@@ -763,7 +782,7 @@ pub struct SetLimits {
     #[arg(long, value_name = "AMOUNT", value_parser = parse_price)]
     #[serde(default, with = "Price", skip_serializing_if = "Option::is_none")]
     pub open_notional_max: Option<u64>,
-    /// The maximum long position in one instrument; only for a firm.
+    /// The maximum long position, the same in every instrument; only for a firm. For one instrument, define its `position_max`.
     #[arg(long, value_name = "QUANTITY")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub long_max: Option<Decimal>,

@@ -57,6 +57,7 @@ replies! {
     Book(BookView),
     Orders(OrdersView),
     Positions(Vec<PositionView>),
+    Accounts(Vec<AccountView>),
     Statistics(Vec<StatisticsView>),
     Trade(TradeView),
     Snapshot(SnapshotView),
@@ -87,6 +88,7 @@ impl Reply {
             (Self::Sessions(all), Self::Sessions(page)) => all.extend(page),
             (Self::Instruments(all), Self::Instruments(page)) => all.extend(page),
             (Self::Positions(all), Self::Positions(page)) => all.extend(page),
+            (Self::Accounts(all), Self::Accounts(page)) => all.extend(page),
             (Self::Statistics(all), Self::Statistics(page)) => all.extend(page),
             (Self::RuleState(all), Self::RuleState(page)) => all.extend(page),
             (Self::Bypass(all), Self::Bypass(page)) => all.sessions.extend(page.sessions),
@@ -132,6 +134,13 @@ pub struct CommandResult {
     /// For `define_rule`: the number of the stored rule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rule: Option<u32>,
+    /// For `deposit` and `withdraw`: the transfer was applied earlier, and this command has changed nothing. Its record counts
+    /// as applied, and follows the earlier one in the log.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub repeated: bool,
+    /// For `deposit` and `withdraw`: the balance shortly after the transfer, unless the query timed out or the request was a retry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub balance: Option<BalanceView>,
 }
 
 impl From<Vec<Applied>> for CommandResult {

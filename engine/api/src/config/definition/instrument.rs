@@ -1,6 +1,7 @@
 //! An instrument's definition as the state stores it, and its conversion from and to fields and records.
 
 use super::expiry::Expiry;
+use super::features::Requirement;
 use super::instrument_fields::{AllocationMethod, InstrumentFields, TickBand};
 use super::record::record;
 use super::text::trimmed;
@@ -9,7 +10,7 @@ use lockstep_core::inspect::{Allocation, AuctionRules};
 use lockstep_core::{DirectoryEntry, FeatureLimits, PRICE_CEILING, QUANTITY_CEILING, StateMachine, TICK_BANDS_MAX};
 use lockstep_record::Scale;
 use lockstep_record::command::DefineInstrument;
-use lockstep_record::{InstrumentId, PartTag, Timestamp};
+use lockstep_record::{Funding, InstrumentId, PartTag, Timestamp};
 use lockstep_runtime::notation::{Decimal, escaped};
 
 /// A complete definition. It is `Copy`, so that the engine's thread can read it without allocating.
@@ -27,6 +28,8 @@ pub struct InstrumentDefinition {
     pub tick_bands: [Option<lockstep_core::TickBand>; TICK_BANDS_MAX],
     pub allocation: Allocation,
     pub rules: AuctionRules,
+    /// `None` if it is not funded.
+    pub funding: Option<Funding>,
     /// `None` if it is not a contract.
     pub expires_at: Option<Timestamp>,
 }
@@ -44,6 +47,7 @@ impl InstrumentDefinition {
             tick_bands: [None; TICK_BANDS_MAX],
             allocation: Allocation::PriceTime,
             rules: AuctionRules::NONE,
+            funding: None,
             expires_at: None,
         }
     }
@@ -63,6 +67,7 @@ impl InstrumentDefinition {
             tick_bands: std::array::from_fn(|_| bands.next()),
             allocation: instrument.allocation,
             rules: machine.auction_rules(id)?,
+            funding: machine.funding(id),
             expires_at: instrument.expires_at,
         })
     }
@@ -74,6 +79,15 @@ impl InstrumentDefinition {
         self.entry.data = fields.reference_data(before.entry.data)?;
         self.set_prices(fields, &before)?;
         self.set_quantities(fields, &before)?;
+        if self.scale() == before.scale() && self.tick_size != 0 {
+            // An omitted collar in ticks keeps its real width. Otherwise a finer tick would narrow it unnoticed.
+            for ticks in [&mut self.rules.static_collar_ticks, &mut self.rules.dynamic_collar_ticks] {
+                let width = u64::from(*ticks) * u64::from(before.tick_size);
+                *ticks = u32::try_from(width.div_ceil(self.tick_size.into())).unwrap_or(u32::MAX);
+            }
+        }
+        self.set_limits(fields, &before)?;
+        self.set_funding(fields)?;
         self.expires_at = fields.expires_at.map_or(self.expires_at, |it| it.0);
         for (tag, raw) in fields.part_values() {
             let rules = self.rules.with(tag, raw);
@@ -82,15 +96,23 @@ impl InstrumentDefinition {
         Ok(self)
     }
 
+    /// The features without which the venue cannot take this definition.
+    pub fn required_features(&self) -> Vec<Requirement> {
+        let mut required = Vec::new();
+        required.extend(self.funding.map(|_| Requirement::new("funded", "funds")));
+        required.extend(self.limits_requirement());
+        required
+    }
+
     pub fn scale(&self) -> Scale {
         self.entry.data.scale
     }
 
-    fn price(&self, units: impl Into<i128>) -> Decimal {
+    pub(super) fn price(&self, units: impl Into<i128>) -> Decimal {
         Decimal::price(units, self.scale()).short()
     }
 
-    fn quantity(&self, units: impl Into<i128>) -> Decimal {
+    pub(super) fn quantity(&self, units: impl Into<i128>) -> Decimal {
         Decimal::quantity(units, self.scale()).trimmed()
     }
 
@@ -130,7 +152,7 @@ impl InstrumentDefinition {
             converted.map_err(|why| format!("{why}; see quantity_decimals and quantity_unit"))
         };
         let lot_size = fields.lot_size.or(kept.lot_size.filter(|_| before.lot_size != 1));
-        let is_chosen = before.entry != DirectoryEntry::new(before.entry.data);
+        let is_chosen = before.entry.quantity_max != DirectoryEntry::new(before.entry.data).quantity_max;
         let most = fields.order_quantity_max.or(kept.order_quantity_max.filter(|_| is_chosen));
         let default = DirectoryEntry::new(self.entry.data).quantity_max;
         self.lot_size = convert("lot_size", lot_size, 1)?;
@@ -148,11 +170,16 @@ impl InstrumentDefinition {
         Ok(())
     }
 
+    /// The upper end of the range that its scale and `price_min` allow, in units.
+    pub(super) fn price_ceiling(&self) -> i64 {
+        let origin = self.price_min.map_or(0, |price| i64::from(price) - i64::from(self.tick_size));
+        origin + PRICE_CEILING.cast_signed()
+    }
+
     /// The highest price and the largest quantity of an order under these limits, on the instrument's grid.
     pub fn range(&self, limits: FeatureLimits) -> (Decimal, Decimal) {
         let tick_size = i64::from(self.tick_size.max(1));
-        let origin = self.price_min.map_or(0, |price| i64::from(price) - tick_size);
-        let ceiling = origin + PRICE_CEILING.cast_signed();
+        let ceiling = self.price_ceiling().min(self.entry.limits.highest_price());
         let mut price = ceiling.min(limits.price_max(self.scale()).cast_signed());
         let mut step = tick_size;
         for band in self.tick_bands.iter().rev().flatten() {
@@ -167,17 +194,18 @@ impl InstrumentDefinition {
         (self.price(price - price % step), self.quantity(quantity - quantity % self.lot_size.max(1)))
     }
 
-    /// Checks a settlement price, in units. It may be 0, between two ticks, or above a `price_max` feature, which limits
-    /// only orders: a prediction contract trades from 0.01 to 0.99 and pays 0 or 1.
-    pub fn check_settlement_price(&self, price: i64) -> Result<(), String> {
-        let min = self.price_min.map_or(0, i64::from);
-        let origin = self.price_min.map_or(0, |_| min - i64::from(self.tick_size));
-        let max = origin + PRICE_CEILING.cast_signed();
+    /// Checks a settlement price, in units. It may be 0, between two ticks, or above the feature `price_max`, which
+    /// limits only orders. The `price_max` in the definition limits it, and also rules out `force`, which lifts the floor.
+    pub fn check_settlement_price(&self, price: i64, force: bool) -> Result<(), String> {
+        let is_bounded = self.entry.limits.price_max != 0;
+        let min = if force && !is_bounded { -PRICE_CEILING.cast_signed() } else { self.price_min.map_or(0, i64::from) };
+        let max = self.price_ceiling().min(self.entry.limits.highest_price());
         if (min..=max).contains(&price) {
             return Ok(());
         }
+        let remedy = if price < min && !force && !is_bounded { "; --force allows a lower one" } else { "" };
         let [price, min, max] = [price, min, max].map(|units| self.price(units));
-        Err(format!("price = {price}: must be {min} to {max}"))
+        Err(format!("price = {price}: must be {min} to {max}{remedy}"))
     }
 
     /// Checks that a price, in units, is a multiple of the smallest tick.
@@ -208,7 +236,7 @@ impl InstrumentDefinition {
             Allocation::ProRata { minimum } => (AllocationMethod::ProRata, Some(self.quantity(minimum)), None),
             Allocation::TopShare { percent } => (AllocationMethod::TopShare, None, Some(percent)),
         };
-        InstrumentFields {
+        self.limit_fields(InstrumentFields {
             tick_size: Some(self.price(self.tick_size)),
             price_min: Some(OrNone(self.price_min.map(|price| self.price(price)))),
             lot_size: Some(self.quantity(self.lot_size)),
@@ -218,8 +246,11 @@ impl InstrumentDefinition {
             allocation_minimum,
             top_share,
             expires_at: Some(Expiry(self.expires_at)),
+            funded: Some(self.funding.is_some()),
+            maker_fee: self.funding.map(|it| it.maker_fee.into()),
+            taker_fee: self.funding.map(|it| it.taker_fee.into()),
             ..InstrumentFields::from_parts(|tag| self.rules.get(tag)).with_reference_data(&self.entry.data)
-        }
+        })
     }
 
     /// Checks the values as the state machine will. The error begins with the key, and names its value and its limit.
@@ -277,6 +308,8 @@ impl InstrumentDefinition {
                 self.price(tick_size),
             ));
         }
+        self.check_limits()?;
+        self.check_funding()?;
         self.check_rules()
     }
 
@@ -333,11 +366,13 @@ impl InstrumentDefinition {
         parts.extend(self.rules.parts());
         parts.extend(self.price_min.map(|price| (PartTag::PRICE_MIN, price.to_le_bytes().to_vec())));
         self.entry.data.write(|tag, value| parts.push((tag, value.to_vec())));
-        if self.entry != DirectoryEntry::new(self.entry.data) {
+        if self.entry.quantity_max != DirectoryEntry::new(self.entry.data).quantity_max {
             parts.push((PartTag::ORDER_QUANTITY_MAX, self.entry.quantity_max.to_le_bytes().to_vec()));
         }
+        parts.extend(self.limit_parts());
         let expiry = |at: Timestamp| (PartTag::EXPIRES_AT, at.0.to_le_bytes().to_vec());
         parts.extend(self.expires_at.map(expiry));
+        parts.extend(self.funding.map(|it| (PartTag::FUNDING, it.to_bytes().to_vec())));
         record(&body, &parts, operator)
     }
 }
@@ -399,6 +434,20 @@ mod tests {
 
     const NEW: InstrumentDefinition = InstrumentDefinition::new(1, *b"A       ");
 
+    /// A tick ten times finer used to make a collar in ticks ten times narrower.
+    #[test]
+    fn an_omitted_collar_in_ticks_keeps_its_width() {
+        let before = defined(NEW, "static_collar_ticks = 50\ndynamic_collar_ticks = 5").unwrap();
+        for (text, ticks) in [
+            ("tick_size = '0.001'", (500, 50)),
+            ("tick_size = '0.001'\ndynamic_collar_ticks = 5", (500, 5)),
+            ("tick_size = '0.1'", (5, 1)),
+        ] {
+            let rules = defined(before, text).unwrap().rules;
+            assert_eq!((rules.static_collar_ticks, rules.dynamic_collar_ticks), ticks, "{text}");
+        }
+    }
+
     #[test]
     fn the_range_follows_from_the_scale() {
         for (text, range) in [
@@ -420,6 +469,34 @@ mod tests {
             assert_eq!(definition.range_text(FeatureLimits::NONE), range);
             assert_eq!(NEW.with(&definition.fields()), Ok(definition));
             assert_eq!(definition.with(&NEW.fields()), Ok(NEW));
+        }
+    }
+
+    #[test]
+    fn limits_are_real_values_that_round_trip() {
+        let text = "price_decimals = 2\nprice_max = '1'\nposition_max = 25000\norder_notional_min = '0.5'";
+        let rain = defined(NEW, text).unwrap();
+        let limits = |it: InstrumentDefinition| {
+            let limits = it.entry.limits;
+            (limits.price_max, limits.position_max, limits.order_notional_min)
+        };
+        assert_eq!(limits(rain), (100, 25_000, 50));
+        assert_eq!(limits(defined(rain, "quantity_decimals = 1").unwrap()), (100, 250_000, 500));
+        assert_eq!(limits(defined(rain, "position_max = 'none'").unwrap()), (100, 0, 50));
+        assert_eq!((NEW.with(&rain.fields()), rain.with(&NEW.fields())), (Ok(rain), Ok(NEW)));
+        assert!(rain.range_text(FeatureLimits::NONE).contains("from 0.01 to 1.00 "));
+        assert_eq!(rain.required_features(), [Requirement::new("price_max", "instrument_limits")]);
+        for (text, why) in [
+            ("price_max = 0", "price_max = 0: must be above 0, or \"none\""),
+            ("price_max = '0.999'", "price_max: 0.999 has more than 2 decimal places"),
+            ("tick_size = 0.03", "price_max = 1.00: must be a multiple of the tick size, 0.03"),
+            ("position_max = '-1'", "position_max: -1 is negative"),
+            ("lot_size = 30000", "position_max = 25000: must be at least the lot size"),
+            ("price_min = 0", "no order at a price of 0"),
+            ("order_quantity_max = 5\norder_notional_min = '6'", "the largest order is worth 5"),
+        ] {
+            let error = defined(rain, text).unwrap_err();
+            assert!(error.contains(why), "{error}");
         }
     }
 

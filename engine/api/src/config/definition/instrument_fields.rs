@@ -7,8 +7,9 @@
 use super::expiry::Expiry;
 use super::text::{List, entries, parse_list};
 use crate::config::real::{self, OrNone};
-use crate::config::units::{Milliseconds, Percent, Stored, Value};
+use crate::config::units::{FeeRate, Milliseconds, Percent, Stored, Value};
 use clap::{Args, ValueEnum};
+use lockstep_core::Features;
 use lockstep_core::inspect::AuctionRules;
 use lockstep_record::PartTag;
 use lockstep_runtime::notation::{Decimal, NotationError};
@@ -59,6 +60,10 @@ pub struct InstrumentFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "PRICE", allow_negative_numbers = true)]
     pub price_min: Option<OrNone>,
+    /// The highest price of an order, a trade and the settlement, or `none`. Requires the feature `instrument_limits`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "PRICE")]
+    pub price_max: Option<OrNone>,
     /// Quantity of one lot. The default is one unit of a quantity.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "QUANTITY")]
@@ -68,6 +73,15 @@ pub struct InstrumentFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "QUANTITY")]
     pub order_quantity_max: Option<Decimal>,
+    /// Minimum price times quantity of an order, in the quote currency, or `none`. Requires the feature `instrument_limits`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "AMOUNT")]
+    pub order_notional_min: Option<OrNone>,
+    /// Maximum net position of each firm in this instrument, long or short, including its open orders, or `none`. A firm's
+    /// own limits apply too. Requires the feature `instrument_limits`.
+    #[serde(default, deserialize_with = "real::quantity_or_none", skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "QUANTITY")]
+    pub position_max: Option<OrNone>,
     /// Tick sizes for higher prices: up to 20 bands in ascending order of price. `tick_size` applies below the first
     /// band. An empty list (`none` on the command line) removes all bands.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -94,11 +108,13 @@ pub struct InstrumentFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "PERCENT")]
     pub dynamic_collar: Option<Value<Percent>>,
-    /// Maximum distance of a trade from the reference price, in ticks. 0 disables the collar.
+    /// Maximum distance of a trade from the reference price, in ticks. 0 disables the collar. If it is omitted, a
+    /// new `tick_size` keeps its width.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "N")]
     pub static_collar_ticks: Option<u32>,
-    /// Maximum distance of a trade from the last trade price, in ticks. 0 disables the collar.
+    /// Maximum distance of a trade from the last trade price, in ticks. 0 disables the collar. If it is omitted, a
+    /// new `tick_size` keeps its width.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "N")]
     pub dynamic_collar_ticks: Option<u32>,
@@ -123,9 +139,33 @@ pub struct InstrumentFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "TIME|never")]
     pub expires_at: Option<Expiry>,
+    /// An order holds what it could cost of its firm's balance, and a trade exchanges the two currencies
+    /// (docs/how-to/funds.md). It requires the feature `funds`, and cannot be undone once the instrument has had an order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    pub funded: Option<bool>,
+    /// On a funded instrument, the fee of the resting order and of both sides in an auction, such as 0.1%: at most 10%, with
+    /// up to 4 decimal places. It is deducted from what the side receives. The default is 0%.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "PERCENT")]
+    pub maker_fee: Option<Value<FeeRate>>,
+    /// Like `maker_fee`, for the aggressor.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "PERCENT")]
+    pub taker_fee: Option<Value<FeeRate>>,
 }
 
 impl InstrumentFields {
+    /// Omits the keys of inactive features, which an earlier release could not read.
+    pub(crate) fn omit_inactive(&mut self, features: &Features) {
+        self.funded.take_if(|_| !features.funds);
+        if !features.instrument_limits {
+            for limit in [&mut self.price_max, &mut self.order_notional_min, &mut self.position_max] {
+                limit.take_if(|it| it.0.is_none());
+            }
+        }
+    }
+
     /// The fields that are stored in one record part each, with the tag of that part.
     fn parts(&mut self) -> Vec<(PartTag, &mut dyn PartField)> {
         vec![

@@ -5,8 +5,11 @@
 
 mod calendar;
 mod expiry;
+mod features;
+mod funding;
 mod instrument;
 mod instrument_fields;
+mod instrument_limits;
 mod record;
 mod reference_fields;
 mod schedule;
@@ -14,6 +17,7 @@ mod session;
 mod text;
 
 pub use expiry::Expiry;
+pub use features::{Requirement, activations};
 pub use instrument::InstrumentDefinition;
 pub use instrument_fields::{AllocationMethod, CollarAction, InstrumentFields, TickBand};
 pub use record::{add_key, record, redacted, signed, staged};

@@ -1,5 +1,6 @@
 //! Builds the records that operators, the configuration and the calendar propose. Each carries its proposer's identity.
 
+use lockstep_core::Feature;
 use lockstep_record::{
     Body, Idempotency, PartTag, Parts, Policy, RECORD_HEADER_LENGTH, RECORD_LENGTH_MAX, RecordWriter, Source,
     write_part,
@@ -10,7 +11,8 @@ pub fn record<B: Body>(body: &B, parts: &[(PartTag, Vec<u8>)], operator: &str) -
     let mut out = vec![0; RECORD_LENGTH_MAX];
     let mut writer = RecordWriter::new(&mut out, Source::default(), body);
     for (tag, value) in parts {
-        writer.part(*tag, Policy::Halt, value);
+        let policy = if Feature::of_part(*tag).is_some() { Policy::Reject } else { Policy::Halt };
+        writer.part(*tag, policy, value);
     }
     writer.part(PartTag::OPERATOR, Policy::Ignore, operator.as_bytes());
     let length = writer.finish();

@@ -46,6 +46,12 @@ impl CommandContext {
         if let Ok(after) = FeatureSnapshot::now(&self.queries).await {
             let explainer = self.explainer();
             explain(&explainer, command, &after, &mut applied);
+            if let Some((checked, Some(Refusal::Value))) = &checked {
+                // Only the check knows the instrument's range.
+                for record in applied.iter_mut().filter(|record| record.outcome == RecordOutcome::Refused) {
+                    record.reason.clone_from(&checked.refusal);
+                }
+            }
             if let Some(why) = reverted_at_once(command, &after) {
                 // A script must not conclude that the new value is in force.
                 let done = applied.iter_mut().filter(|record| record.outcome == RecordOutcome::Applied);

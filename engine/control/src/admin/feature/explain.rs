@@ -111,9 +111,7 @@ impl Explainer<'_> {
         let active = current.state(feature).active;
         let needed = Feature::of_number(feature.needs).map_or("", |needed| needed.name);
         match (why, command) {
-            (Refusal::Value, _) => {
-                format!("{name} can be {} to {}", text(feature.lowest), text(feature.highest))
-            }
+            (Refusal::Value, _) => range(feature, feature.highest, None, current),
             (Refusal::FeatureUnchanged, _) => match (symbol, active) {
                 (Some(symbol), _) => format!("{name} is {} for {symbol} already", current.value(feature, Some(symbol))),
                 (None, Some(active)) => {
@@ -257,6 +255,9 @@ impl Explainer<'_> {
             }
             _ => lines.push(format!("{name} is {new}; it was {old}")),
         }
+        if before.features.instrument_limits && !after.features.instrument_limits {
+            lines.push("the limits of all instruments are deleted; an activation does not restore them".to_owned());
+        }
         if feature.name == "order_rule" {
             let planned = is.planned.filter(|_| was.planned != is.planned);
             let to = planned.map_or(after.features.order_rule, |planned| planned.value.unwrap_or(0) as u32);
@@ -305,6 +306,19 @@ impl Explainer<'_> {
         }
         lines
     }
+}
+
+/// The values that a feature can have for an instrument or for the venue, and how to get higher ones.
+pub(super) fn range(feature: &Feature, highest: u64, symbol: Option<&str>, current: &FeatureSnapshot) -> String {
+    let [lowest, highest] = [feature.lowest, highest].map(|value| feature_value(feature, value));
+    let scope = symbol.map_or_else(String::new, |symbol| format!(" for {symbol}"));
+    let remedy = match (symbol, current.features.instrument_limits) {
+        _ if !feature.limits_orders() => "",
+        (Some(_), true) => "",
+        (None, true) => "; with `--symbol`, up to the instrument's own range",
+        (_, false) => "; with `--symbol` and the feature instrument_limits, up to the instrument's own range",
+    };
+    format!("{} can be {lowest} to {highest}{scope}{remedy}", feature.name)
 }
 
 /// Names an active feature that needs this one, and the command that deactivates it.

@@ -3,12 +3,15 @@
 use crate::admin::views;
 use lockstep_core::inspect::InstrumentView;
 use lockstep_core::{Feature, FeatureLimits, Guard, StateMachine};
-use lockstep_record::InstrumentId;
+use lockstep_record::{InstrumentId, Scale};
 use lockstep_rule::RejectCode;
 use lockstep_runtime::notation::{Decimal, feature_value};
 
 /// A price limit that leaves fewer ticks than this suggests a misplaced decimal point.
 const TICKS_MIN: u64 = 100;
+
+/// A quantity limit that divides an instrument's largest order by this much was probably chosen for another instrument.
+const CUT_FACTOR: u32 = 10_000;
 
 /// Why a value would stop ordinary orders. `scope`: the instrument, or `None` for the venue.
 pub(super) fn of_value(
@@ -19,19 +22,15 @@ pub(super) fn of_value(
 ) -> Option<String> {
     let text = |value| feature_value(feature, value);
     let symbol = |instrument: &InstrumentView| views::text(&instrument.symbol);
-    let first = |effect: &dyn Fn(&InstrumentView) -> Option<String>| match scope {
-        Some(id) => effect(&machine.instrument(id)?),
-        None => {
-            let own = machine.overrides();
-            let has_own = |instrument: &InstrumentView| {
-                let key = (feature.number, instrument.instrument);
-                let found = own.binary_search_by_key(&key, |own| (own.feature.number, own.instrument));
-                found.is_ok()
-            };
-            let mut affected = machine.instruments().filter(|it| !it.retired && !has_own(it));
-            affected.find_map(|instrument| effect(&instrument))
-        }
+    let has_own = |instrument: &InstrumentView| {
+        let key = (feature.number, instrument.instrument);
+        machine.overrides().binary_search_by_key(&key, |own| (own.feature.number, own.instrument)).is_ok()
     };
+    let affected = || {
+        let all = scope.is_none().then(|| machine.instruments().filter(|it| !it.retired && !has_own(it)));
+        all.into_iter().flatten().chain(scope.and_then(|id| machine.instrument(id)))
+    };
+    let first = |effect: &dyn Fn(&InstrumentView) -> Option<String>| affected().find_map(|it| effect(&it));
     let effect = match (feature.name, value) {
         ("price_max", _) => first(&|it| {
             let limits = FeatureLimits { price: value, ..FeatureLimits::NONE };
@@ -55,7 +54,8 @@ pub(super) fn of_value(
             let two_lots = Decimal::quantity(2 * u64::from(it.lot_size), it.scale);
             (value != feature.default && Decimal::from(value) < two_lots)
                 .then(|| format!("rejects every order of more than one lot in {}", symbol(it)))
-        })?,
+        })
+        .or_else(|| deepest_cut(machine, value, affected()))?,
         ("displays_max", 1) => "rejects every iceberg order that has a reserve".to_owned(),
         ("looks_max", 1) => "cancels every order whose minimum quantity needs more than the best price".to_owned(),
         ("reduced_percent_min", 100) => "cancels every order that is reduced".to_owned(),
@@ -63,6 +63,26 @@ pub(super) fn of_value(
         _ => return None,
     };
     Some(format!("warning: {}={} {effect}", feature.name, text(value)))
+}
+
+/// The effect of a `quantity_max` on the instrument whose largest order it divides most. Those with the default scale are
+/// exempt, because the feature's range is theirs.
+fn deepest_cut(machine: &StateMachine, value: u64, affected: impl Iterator<Item = InstrumentView>) -> Option<String> {
+    let limits = FeatureLimits { quantity: value, ..FeatureLimits::NONE };
+    let cuts = affected.filter(|it| it.scale != Scale::DEFAULT).filter_map(|it| {
+        let entry = machine.directory_entry(it.instrument)?;
+        let after = limits.quantity_max(&entry);
+        Some((entry.quantity_max / after.max(1), it, entry.quantity_max, after))
+    });
+    let (_, it, before, after) =
+        cuts.filter(|(factor, ..)| *factor >= CUT_FACTOR).max_by_key(|(factor, ..)| *factor)?;
+    let worth = machine.market_price(it.instrument).map_or_else(String::new, |price| {
+        let notional = Decimal::notional(i128::from(price.0) * i128::from(after), it.scale);
+        format!(", worth {} at its market price", notional.short())
+    });
+    let [before, after] = [before, after].map(|units| Decimal::quantity(units, it.scale).trimmed());
+    let symbol = views::text(&it.symbol);
+    Some(format!("lowers the largest order in {symbol} from {before} to {after}{worth}"))
 }
 
 /// Why a guard of this value can never be exceeded.

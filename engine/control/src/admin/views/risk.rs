@@ -47,7 +47,7 @@ pub async fn find_firm(queries: &EngineQueries, code: &str) -> Result<Option<u32
     id_named(queries, capacity(queries).await?.firms_max, code, code_of).await
 }
 
-async fn firm_id(queries: &EngineQueries, firm: &IdOrName) -> Result<u32, Problem> {
+pub(super) async fn firm_id(queries: &EngineQueries, firm: &IdOrName) -> Result<u32, Problem> {
     match firm {
         IdOrName::Id(id) => Ok(*id),
         IdOrName::Name(code) => find_firm(queries, code).await?.ok_or_else(|| unknown_firm(code)),

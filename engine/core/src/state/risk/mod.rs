@@ -1,11 +1,14 @@
 //! Limits, positions and protections of sessions, firms and the venue, and the totals that are checked against them.
 //!
-//! The totals of live orders are kept only while a limit needs them (`tracking`). They must always equal the sum over
-//! the live orders; `check_invariants` verifies this.
+//! The totals of live orders are kept only while a limit, a position or a balance needs them (`tracking`), and change only
+//! through `exposure.rs`. They must always equal the sum over the live orders; `check_invariants` verifies this.
 
 pub(crate) mod amount;
 pub(crate) mod bounds;
 pub(crate) mod conversion;
+mod counted;
+pub(crate) mod exposure;
+pub(crate) mod ledger;
 pub(crate) mod limits;
 pub(crate) mod position;
 pub(crate) mod protection;
@@ -16,16 +19,18 @@ pub(crate) mod trade;
 use crate::state::NEVER;
 use crate::table::{Progress, grow_in_steps};
 use alloc::vec::Vec;
-use amount::Amount;
 use conversion::{Conversion, Notional, Totals};
+pub(crate) use counted::Counted;
+use exposure::Tracking;
+use ledger::Ledger;
 use limits::Limits;
 use lockstep_prefetch::{prefetch, prefetch_line};
 use lockstep_record::event::{CancelReason, RejectReason};
-use lockstep_record::{FirmId, Locate, SessionId, Side, Timestamp};
+use lockstep_record::{FirmId, Locate, SessionId, Timestamp};
 use position::Positions;
 use protection::Protections;
 use throttle::Throttle;
-use trade::{Trade, Trades};
+use trade::Trades;
 
 /// Reason that is reported for orders cancelled by a tripped protection or at the end of a grace period.
 pub(crate) const BY_SYSTEM: CancelReason = CancelReason::System;
@@ -114,18 +119,6 @@ pub(crate) struct Firm {
 
 const _: () = assert!(size_of::<Firm>() == 128);
 
-/// A live order's contribution to the risk totals.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Counted {
-    pub session: SessionId,
-    pub firm: FirmId,
-    pub instrument: Locate,
-    pub side: Side,
-    /// An absolute price: its limit, or the valuation of a waiting stop or a pegged order. A market order that waits for an
-    /// auction counts at 0 until the uncrossing.
-    pub price: u64,
-}
-
 /// Capacity limits of the risk tables; all 0 before the first `SetRiskBounds`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct RiskBounds {
@@ -156,9 +149,7 @@ pub(crate) struct Risk {
     /// The end of the cancel-only window; [`NEVER`] = there is no window.
     pub cancel_only_until: Timestamp,
     pub bounds: RiskBounds,
-    /// True while the totals of live orders are kept. It cannot influence an outcome, because without limits nothing
-    /// reads them.
-    pub tracking: bool,
+    pub tracking: Tracking,
     /// True once an instrument or a limit has had other units than the default ones. It cannot influence an outcome:
     /// until then a conversion would change nothing.
     pub converts: bool,
@@ -175,6 +166,7 @@ pub(crate) struct Risk {
     pub positions: Positions,
     pub trades: Trades,
     pub protections: Protections,
+    pub ledger: Ledger,
 }
 
 impl Risk {
@@ -184,7 +176,7 @@ impl Risk {
             node_entry: EntryState::Enabled,
             cancel_only_until: NEVER,
             bounds: RiskBounds::default(),
-            tracking: false,
+            tracking: Tracking::default(),
             converts: false,
             conversion: Conversion::default(),
             is_restricted: false,
@@ -195,6 +187,7 @@ impl Risk {
             positions: Positions::new(),
             trades: Trades::new(),
             protections: Protections::new(),
+            ledger: Ledger::default(),
         }
     }
 
@@ -204,6 +197,7 @@ impl Risk {
         self.conversion.grow(instruments, sessions, firms, progress);
         grow_in_steps(&mut self.sessions, sessions, SessionAccount::default(), progress);
         grow_in_steps(&mut self.firms, firms, Firm::default(), progress);
+        self.ledger.grow(firms, progress);
     }
 
     /// Prefetches a session's limits and totals; see `apply/look_ahead.rs`.
@@ -252,83 +246,6 @@ impl Risk {
         &mut self.sessions[id.0 as usize].throttle
     }
 
-    /// Adds a new live order with this open quantity to the totals.
-    #[inline(always)]
-    pub fn opened(&mut self, order: &Counted, quantity: u32) {
-        if !self.tracking {
-            return;
-        }
-        let notional = self.count(order, quantity, Amount::plus);
-        for exposure in self.exposures(order) {
-            exposure.open_orders += 1;
-            exposure.open_notional += notional;
-        }
-        if let Some(position) = self.positions.claim(order.firm, order.instrument) {
-            position.opened(order.side, quantity);
-        }
-    }
-
-    /// Subtracts quantity that was removed from a live order.
-    #[inline(always)]
-    pub fn reduced(&mut self, order: &Counted, quantity: u32) {
-        if !self.tracking || quantity == 0 {
-            return;
-        }
-        let notional = self.count(order, quantity, Amount::minus);
-        for exposure in self.exposures(order) {
-            exposure.open_notional -= notional;
-        }
-        if let Some(position) = self.positions.find_mut(order.firm, order.instrument) {
-            position.closed(order.side, quantity);
-        }
-    }
-
-    /// Subtracts an order that is no longer live, with its last open quantity.
-    #[inline(always)]
-    pub fn closed(&mut self, order: &Counted, quantity: u32) {
-        if !self.tracking {
-            return;
-        }
-        let notional = self.count(order, quantity, Amount::minus);
-        for exposure in self.exposures(order) {
-            exposure.open_orders -= 1;
-            exposure.open_notional -= notional;
-        }
-        if let Some(position) = self.positions.find_mut(order.firm, order.instrument) {
-            position.closed(order.side, quantity);
-        }
-    }
-
-    /// Returns the notional by which the exposures change. If the instrument is not plain, that is 0, and `change` is
-    /// applied to the totals of its currency instead.
-    #[inline(always)]
-    fn count(&mut self, order: &Counted, quantity: u32, change: fn(Amount, Amount) -> Amount) -> u128 {
-        let notional = notional(order.price, quantity);
-        if self.converts && self.count_converted((order.session, order.firm, order.instrument), notional, change) {
-            return 0;
-        }
-        notional
-    }
-
-    /// Returns false, and changes nothing, if the instrument is plain.
-    #[cold]
-    #[inline(never)]
-    fn count_converted(
-        &mut self,
-        (session, firm, instrument): (SessionId, FirmId, Locate),
-        notional: u128,
-        change: fn(Amount, Amount) -> Amount,
-    ) -> bool {
-        let units = self.conversion.units(instrument);
-        if units.is_plain() {
-            return false;
-        }
-        for totals in self.conversion.totals_mut(session, firm) {
-            units.update(totals, notional, change);
-        }
-        true
-    }
-
     /// The accounts of a session and a firm, each with its totals by currency.
     pub fn accounts(&self, session: SessionId, firm: FirmId) -> [(&Account, &Totals); 2] {
         [
@@ -353,14 +270,6 @@ impl Risk {
         };
         let quantity = u128::from(unit) * u128::from(quantity);
         self.protections.executed(first, group_id, quantity, now);
-    }
-
-    #[inline(always)]
-    fn exposures(&mut self, order: &Counted) -> [&mut Exposure; 2] {
-        [
-            &mut self.sessions[order.session.0 as usize].account.exposure,
-            &mut self.firms[order.firm.0 as usize].account.exposure,
-        ]
     }
 
     /// The highest price at which an order's `open` quantity fits the notional limits of its session and its firm.
@@ -401,40 +310,6 @@ impl Risk {
             }
         }
         cap
-    }
-
-    /// Records a trade in the positions and in the list of trades that can be broken.
-    #[inline(always)]
-    pub fn traded(&mut self, trade: &Trade) {
-        if self.positions.are_kept() {
-            let sides = [(trade.resting.firm, trade.side.opposite()), (trade.aggressor.firm, trade.side)];
-            for (firm, side) in sides {
-                if let Some(position) = self.positions.claim_today(firm, trade.instrument) {
-                    position.traded(side, trade.quantity);
-                }
-            }
-        }
-        if self.trades.are_kept() {
-            self.trades.keep(&Trade { counted: self.positions.are_kept(), ..*trade });
-        }
-    }
-
-    /// Returns whether positions or trades are kept at all.
-    #[inline(always)]
-    pub fn follows_trades(&self) -> bool {
-        self.positions.are_kept() || self.trades.are_kept()
-    }
-
-    /// Sets all totals of open orders to 0, so that counting can start again.
-    pub fn reset_open(&mut self) {
-        for session in &mut self.sessions {
-            session.account.exposure = Exposure::default();
-        }
-        for firm in &mut self.firms {
-            firm.account.exposure = Exposure::default();
-        }
-        self.conversion.reset_totals();
-        self.positions.reset_open();
     }
 }
 

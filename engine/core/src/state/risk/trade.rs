@@ -3,6 +3,7 @@
 //! A ring finds a trade by its match number. When it is full, each trade overwrites the oldest. Trades of earlier days
 //! are ignored, except those of the day before a roll. No command allocates here after `grow`.
 
+use crate::state::price::OptionalPrice;
 use crate::table::{Progress, grow_in_steps, in_steps};
 use alloc::vec::Vec;
 use lockstep_record::event::Refusal;
@@ -24,6 +25,8 @@ pub(crate) struct Trade {
     pub instrument: Locate,
     /// 0 = the trade was broken.
     pub quantity: u32,
+    /// Read it through [`Trades::price`], because an image does not always have it.
+    pub price: OptionalPrice,
     /// The aggressor's side. In an auction the buyer counts as the aggressor.
     pub side: Side,
     /// True if the positions include this trade.
@@ -38,6 +41,7 @@ pub(crate) const NO_TRADE: Trade = Trade {
     match_number: 0,
     instrument: Locate(0),
     quantity: 0,
+    price: OptionalPrice::NONE,
     side: Side::Buy,
     counted: false,
     resting: NO_SIDE,
@@ -51,6 +55,8 @@ pub(crate) struct Trades {
     pub today: u64,
     /// Lower match numbers cannot be broken. After a roll it is the first one of the previous day, otherwise `today`.
     pub first_breakable: u64,
+    /// The first match number since the feature `live_prices` is active. Only these trades have their price in an image.
+    pub first_priced: Option<u64>,
     /// Bitmap of the locates that were free when the day began. The instrument of an earlier trade with such a locate no
     /// longer exists. An image omits those trades, so it does not store the bitmap.
     freed: Vec<u64>,
@@ -60,7 +66,7 @@ const LOCATE_WORDS: usize = (u16::MAX as usize + 1) / 64;
 
 impl Trades {
     pub fn new() -> Self {
-        Self { ring: Vec::new(), today: 0, first_breakable: 0, freed: Vec::new() }
+        Self { ring: Vec::new(), today: 0, first_breakable: 0, first_priced: None, freed: Vec::new() }
     }
 
     #[inline(always)]
@@ -149,6 +155,29 @@ impl Trades {
         }
         let trade = &self.ring[self.slot_of(match_number)];
         (trade.match_number == match_number && self.is_known(trade)).then_some(trade)
+    }
+
+    /// Starts or stops keeping prices, after the trade `last_match`.
+    pub fn keep_prices(&mut self, are_kept: bool, last_match: u64) {
+        self.first_priced = are_kept.then(|| self.first_priced.unwrap_or(last_match.saturating_add(1)));
+    }
+
+    pub fn is_priced(&self, trade: &Trade) -> bool {
+        self.first_priced.is_some_and(|first| trade.match_number >= first)
+    }
+
+    /// The price of a stored trade, if every node has it.
+    pub fn price(&self, trade: &Trade) -> OptionalPrice {
+        if self.is_priced(trade) { trade.price } else { OptionalPrice::NONE }
+    }
+
+    /// The unbroken trades in the instrument of a stored trade. The search begins behind it, where later trades are, and
+    /// covers the whole ring.
+    pub fn valid_beside(&self, trade: &Trade, progress: Progress<'_>) -> impl Iterator<Item = &Trade> {
+        let (before, behind) = self.ring.split_at(self.slot_of(trade.match_number));
+        let instrument = trade.instrument;
+        in_steps(behind.iter().chain(before), progress)
+            .filter(move |other| other.instrument == instrument && other.quantity != 0 && self.is_known(other))
     }
 
     /// The trades that [`Self::get`] finds, by match number. Only for images and views: it allocates.

@@ -1,5 +1,6 @@
 //! Checks of the instruments' reference data, and of what is derived from it.
 
+use crate::state::instrument_limits::InstrumentLimits;
 use crate::state::machine::StateMachine;
 use crate::state::risk::conversion::Units;
 use crate::view::invariants::{Check, state};
@@ -20,6 +21,16 @@ impl StateMachine {
             }
             if !self.directory.is_used(id) && !self.instruments.is_empty(id) {
                 return Err(state("an instrument has orders, but its scale is not fixed"));
+            }
+            let limits = self.directory.get(id).limits;
+            let is_enforced = self.features.instrument_limits
+                && self.risk.is_tracking()
+                && (limits.position_max == 0 || self.risk.positions.are_kept());
+            if limits != InstrumentLimits::NONE && !(is_enforced && limits.fit(self.instruments.get(id).grid())) {
+                return Err(state("an instrument has limits that are invalid or not enforced"));
+            }
+            if limits.price_max != 0 && self.has_order_above(id, limits.highest_price()) {
+                return Err(state("a live order is above its instrument's price_max"));
             }
             let units = Units::of(data, &conversion.rates);
             if conversion.units(id) != units || (units != Units::default() && !self.risk.converts) {

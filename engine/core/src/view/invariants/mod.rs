@@ -2,12 +2,13 @@
 
 mod directory;
 mod expiry;
+mod funds;
 pub(crate) mod held;
 mod order_rules;
 pub(crate) mod risk;
 
+use crate::book::ladder::market_tick;
 use crate::book::pool::{Book, LANES, side_of};
-use crate::book::uncross::market_tick;
 use crate::error::InvariantError;
 use crate::state::book_kind::BookKind;
 use crate::state::features::QUANTITY_CEILING;
@@ -92,6 +93,7 @@ impl StateMachine {
             return Err(state("a restatement outlived the day"));
         }
         self.check_risk()?;
+        self.check_ledger().map_err(state)?;
         self.check_order_rules().map_err(state)?;
         if orders > self.bounds.open_orders_max || levels > self.bounds.price_levels_max {
             return Err(state("a capacity limit is exceeded"));

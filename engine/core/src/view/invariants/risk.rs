@@ -16,7 +16,7 @@ impl StateMachine {
             return Err(state("a tripped protection has not cancelled its orders"));
         }
         self.check_directory()?;
-        if !self.risk.tracking {
+        if !self.risk.is_tracking() {
             return Ok(());
         }
         let mut firms = alloc::vec![(Exposure::default(), NO_TOTALS); self.bounds.firms_max as usize + 1];

@@ -150,6 +150,7 @@ impl Oracle {
             let buyer = self.orders[bid].clone();
             self.remember(ask, &buyer, shares as u32);
             let seller = self.orders[ask].clone();
+            self.settle_trade(&seller, &buyer, price, shares as u32, true);
             for (at, other) in [(bid, &seller), (ask, &buyer)] {
                 let order = &mut self.orders[at];
                 order.open -= shares as u32;
@@ -193,6 +194,9 @@ impl Oracle {
 
     /// Adds a trade to the day's prices.
     pub(super) fn traded(&mut self, id: u32, price: i64, shares: u64) {
+        if self.feature("live_prices") == 1 {
+            self.live_prices.by_match.insert(self.matches, price);
+        }
         let prices = &mut self.instruments.get_mut(&id).unwrap().prices;
         prices.open_price = prices.open_price.or(OptionalPrice::some(price));
         prices.trade_count += 1;

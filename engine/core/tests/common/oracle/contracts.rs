@@ -70,7 +70,7 @@ impl Oracle {
     pub(super) fn settle_instrument(&mut self, body: &SettleInstrument) {
         if self.has_ended(body.instrument) && body.price != i64::MIN {
             let instrument = self.instruments.get_mut(&body.instrument).unwrap();
-            if instrument.settlement.replace(body.price) != Some(body.price) {
+            if instrument.may_settle_at(body.price) && instrument.settlement.replace(body.price) != Some(body.price) {
                 self.report_settlement(body.instrument);
             }
         }

@@ -110,6 +110,7 @@ impl Oracle {
         self.check_values(terms, options, None, false)?;
         let waits = self.stop_of(terms, options).is_some() || pegs::peg_of(options).is_some();
         self.check_limits(session, firm, terms, options, None)?;
+        self.check_funds(firm, terms, None)?;
         let slack = usize::from(self.fault == Fault::BoundOffByOne);
         if waits {
             let full = self.orders.len() >= self.bounds[0] as usize + slack;
@@ -382,7 +383,7 @@ impl Oracle {
             return;
         }
         let limits = self.check_limits(session, original.firm, &terms, &merged, Some(at));
-        if let Err(reason) = limits {
+        if let Err(reason) = limits.and_then(|()| self.check_funds(original.firm, &terms, Some(at))) {
             self.reject(session, user_ref, reason, body.client_order_id);
             return;
         }

@@ -220,6 +220,22 @@ pub enum Fault {
     DueBetweenRecords,
     /// Pegged orders trade, and tripped protections cancel, only at the end of the batch.
     SettledWithTheBatch,
+    /// A reserve order holds funds only for its displayed quantity.
+    ReserveNotHeld,
+    /// A stop holds nothing until it is triggered.
+    StopNotHeld,
+    /// A replacement cannot use the hold of its original.
+    ReplaceHoldsTwice,
+    /// Fees are rounded down.
+    FeeRoundedDown,
+    /// The buyer in an auction pays the taker fee.
+    TakerFeeInAuction,
+    /// A repeated transfer is applied again.
+    TransferPaysTwice,
+    /// A withdrawal may take what orders hold.
+    HeldFundsWithdrawn,
+    /// A trade in a funded instrument can be broken.
+    FundedTradeBroken,
 }
 
 pub const FAULTS: [Fault; 88] = [
@@ -330,6 +346,18 @@ pub const SIGNED_FAULTS: [(Fault, Mix); 3] = [
     (Fault::ZeroIsNoPrice, Mix::Stops),
     (Fault::MidpointTowardsZero, Mix::Pegs),
     (Fault::CollarTicksOffByOne, Mix::Auctions),
+];
+
+/// Faults that need funded instruments.
+pub const FUNDS_FAULTS: [Fault; 8] = [
+    Fault::ReserveNotHeld,
+    Fault::StopNotHeld,
+    Fault::ReplaceHoldsTwice,
+    Fault::FeeRoundedDown,
+    Fault::TakerFeeInAuction,
+    Fault::TransferPaysTwice,
+    Fault::HeldFundsWithdrawn,
+    Fault::FundedTradeBroken,
 ];
 
 /// Faults that the random streams of a normal run may miss. The days in `tests/released` were

@@ -107,7 +107,7 @@ impl Oracle {
         let stays =
             |other: &&u32| !matches!(self.features.plans.get(other), Some((None, end, _)) if is_no_later(*end, at));
         let mut active = self.features.values.keys().filter(stays).chain(own);
-        active.any(|other| named(*other).needs == number)
+        active.any(|other| named(*other).needs == number) || self.ledger.needs(named(number))
     }
 
     fn is_final(&self, number: u32) -> bool {
@@ -160,7 +160,7 @@ impl Oracle {
             let of_venue =
                 ["live_allocation", "reduced_percent_min", "professional_customers", "attribution", "work_max"];
             let is_venues = of_venue.contains(&feature.name);
-            let in_range = (feature.lowest..=feature.highest).contains(&value);
+            let in_range = (feature.lowest..=self.override_max(feature, instrument)).contains(&value);
             let is_ready = self.has_needed(feature, instrument);
             if !is_plain || is_venues || !fits || !in_range || !is_ready || own == Some(value) {
                 return;
@@ -333,6 +333,7 @@ impl Oracle {
             Some(_) if !self.has_needed(feature, 0) => Refusal::FeatureNeeds,
             Some(_) if feature.name == "price_max" => Refusal::FeatureTick,
             Some(_) => Refusal::FeatureLot,
+            None if self.ledger.needs(feature) => Refusal::FundsInUse,
             None if self.is_needed(feature.number, None) => Refusal::FeatureNeeded,
             None => Refusal::FeatureInactive,
         };
@@ -381,8 +382,31 @@ impl Oracle {
         if value.is_some() {
             self.features.guards.insert(number, guards);
         }
+        if self.feature("live_prices") == 0 {
+            self.live_prices.by_match.clear();
+        }
         if self.feature("attribution") == 0 {
             self.sessions.values_mut().for_each(|session| session.level = 0);
+        }
+        if feature.name == "instrument_limits" && value.is_none() {
+            self.delete_instrument_limits();
+        }
+    }
+
+    /// Also ends the overrides beyond their feature's range, and keeps a revert from restoring one.
+    fn delete_instrument_limits(&mut self) {
+        self.instruments.values_mut().for_each(|instrument| instrument.limits = Default::default());
+        for (key @ (number, instrument), value) in self.features.own.clone() {
+            let highest = named(number).highest;
+            if value > highest {
+                self.features.own.remove(&key);
+                self.features.previous_overrides.remove(&key);
+            } else if self.features.previous_overrides.get(&key).is_some_and(|it| *it > Some(highest)) {
+                self.features.previous_overrides.insert(key, None);
+            } else {
+                continue;
+            }
+            self.emit_override_change(number, instrument, value, FeatureChange::Reverted);
         }
     }
 

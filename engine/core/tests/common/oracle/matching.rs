@@ -247,7 +247,7 @@ impl Oracle {
         let (mut other, mut price) = (order.terms.clone(), contra?);
         loop {
             price += if is_buy(order.terms.side) { -tick } else { tick };
-            if !self.instruments[&id].has_price(price) {
+            if !self.instruments[&id].has_price(price) || self.instruments[&id].is_above_price_max(price) {
                 return None;
             }
             if self.on_tick(&self.instruments[&id], price) {
@@ -413,10 +413,11 @@ impl Oracle {
         let (instrument, price) = (resting.terms.instrument, resting.price());
         self.prices.push(price);
         self.traded(instrument, price, u64::from(quantity));
+        let other = self.orders[at].clone();
+        self.settle_trade(&other, order, price, quantity, false);
         self.emit_executed(session, executed, order);
         executed.user_ref = order.terms.user_ref;
         executed.liquidity = b'R';
-        let other = self.orders[at].clone();
         self.emit_executed(order.session, executed, &other);
         self.remember(at, order, quantity);
         self.printed(instrument, price);

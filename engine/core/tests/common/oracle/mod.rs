@@ -12,7 +12,10 @@ mod entry;
 mod expiry;
 pub mod fault;
 mod features;
+mod funds;
 mod gateway;
+mod instrument_limits;
+mod live_prices;
 mod matching;
 mod minimum;
 mod notional;
@@ -73,6 +76,7 @@ struct Instrument {
     units: scale::Units,
     /// The largest quantity in its definition.
     quantity_max: u64,
+    limits: instrument_limits::InstrumentLimits,
     /// It has had an order or a position, so its units are fixed.
     is_used: bool,
     state: u8,
@@ -203,7 +207,9 @@ pub struct Oracle {
     /// Number of trades with pegged orders.
     pub pegged: usize,
     protection: Protection,
+    ledger: funds::Ledger,
     pub expiry: expiry::Expiry,
+    pub live_prices: live_prices::LivePrices,
     /// Prices at which the current order has traded.
     prices: Vec<i64>,
     output: Vec<Output>,
@@ -240,7 +246,7 @@ impl Instrument {
     /// The valid price that replaces the reference price in an auction.
     fn auction_reference(&self) -> Option<i64> {
         let price = self.reference? - self.reference?.rem_euclid(self.tick_size);
-        Some(price.min(self.highest()).max(self.lowest()))
+        Some(price.min(self.highest_traded()).max(self.lowest()))
     }
 }
 
@@ -295,7 +301,9 @@ impl Oracle {
             rounds: 0,
             pegged: 0,
             protection: Protection::default(),
+            ledger: Default::default(),
             expiry: Default::default(),
+            live_prices: Default::default(),
             prices: Vec::new(),
             output: Vec::new(),
         }
@@ -509,14 +517,19 @@ impl Oracle {
     /// Reports an execution. Sessions at protocol level 1 receive the firm of the `other` order if
     /// it is attributable.
     fn emit_executed(&mut self, session: u32, executed: Executed, other: &Order) {
-        if self.sessions[&session].level == 0 && self.fault != Fault::LevelIgnored {
-            return self.emit(session, Message::Executed(executed));
-        }
+        let has_level = self.sessions[&session].level != 0 || self.fault == Fault::LevelIgnored;
         let shows = other.terms.options.contains(&(205, b"Y".to_vec()));
         let counterparty =
             if shows || self.fault == Fault::FirmAlwaysShown { self.firms[&other.firm] } else { *b"    " };
-        let with = ExecutedWith { executed, counterparty };
-        self.emit(session, Message::ExecutedWith(with));
+        let message = match self.ledger.receipt(executed.match_number, !is_buy(other.terms.side)) {
+            Some(Payment { fee, asset, .. }) => {
+                let counterparty = has_level.then_some(counterparty);
+                Message::ExecutedWithFee(ExecutedWithFee { executed, counterparty, fee, asset })
+            }
+            None if has_level => Message::ExecutedWith(ExecutedWith { executed, counterparty }),
+            None => Message::Executed(executed),
+        };
+        self.emit(session, message);
     }
 
     /// Returns the numbers of some live orders of a session, so that the generator can refer to them.

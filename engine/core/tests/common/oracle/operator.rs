@@ -14,6 +14,8 @@ impl Oracle {
                 || (270..=275).contains(&tag)
                 || (330..=332).contains(&tag)
                 || (335..=342).contains(&tag)
+                || (tag == 420 && self.has_feature("funds"))
+                || (430..=432).contains(&tag) && self.feature("instrument_limits") == 1
                 || [280, 290, 291, 292, 293, 294, 300, 310, 350, 366].contains(&tag)
         };
         let unknown = |part: &&(u16, Policy, Vec<u8>)| !known(part.0) && part.1 == Policy::Reject;
@@ -58,6 +60,7 @@ impl Oracle {
             Request::RevertFeature(body) => {
                 self.command_feature(body.feature, None, &command.parts);
             }
+            Request::Transfer(body) => self.transfer(body),
             Request::SetRates(body) => self.set_rates(body, &command.parts),
             Request::SetLimits(body) => self.set_limits(body, &command.parts),
             Request::SetProtection(body) => self.set_protection(body, &command.parts),
@@ -230,12 +233,17 @@ impl Oracle {
             price_min = Some(price);
         }
         let is_same_grid = |now: &Instrument| (now.tick_size, now.price_min) == (tick_size, price_min);
+        let mut is_regrid = false;
         if let Some(now) = self.instruments.get(&id) {
             let live = self.orders.iter().any(|order| order.terms.instrument == id);
-            if live && (!is_same_grid(now) || now.symbol != body.symbol) {
+            is_regrid = live && !is_same_grid(now);
+            if live && now.symbol != body.symbol || is_regrid && !self.may_regrid(id, tick_size, price_min) {
                 return;
             }
         }
+        let Some(limits) = self.limits_of(body, price_min, parts) else {
+            return;
+        };
         let Some(allocation) = allocation::allocation(parts) else {
             return;
         };
@@ -246,9 +254,14 @@ impl Oracle {
                 return;
             }
         }
-        // A change of the tick size or the lowest price clears the last trade price.
+        let Ok(funded) = self.funding_of(id, parts) else {
+            return;
+        };
+        self.ledger.define(id, funded);
+        // A change of the tick size or the lowest price clears the last trade price, with `live_prices` only if it is off the grid.
+        self.live_prices.applied += usize::from(is_regrid);
         let last = match self.instruments.get(&id) {
-            Some(now) if is_same_grid(now) => now.last,
+            Some(now) if is_same_grid(now) || self.feature("live_prices") == 1 => now.last,
             _ => None,
         };
         let fresh = Instrument {
@@ -258,6 +271,7 @@ impl Oracle {
             lot_size: 0,
             units: units.clone(),
             quantity_max,
+            limits,
             is_used: false,
             state: b'T',
             schedule: Vec::new(),
@@ -287,8 +301,9 @@ impl Oracle {
             instrument.reference = None;
         }
         (instrument.units, instrument.quantity_max) = (units, quantity_max);
+        instrument.limits = limits;
         instrument.rules = rules;
-        instrument.last = last;
+        instrument.last = last.filter(|price| instrument.has_price(*price));
         instrument.allocation = allocation;
         instrument.bands = bands;
         instrument.expires_at = expires_at;

@@ -7,6 +7,7 @@ pub struct Read {
     pub values: BTreeMap<u16, Vec<u8>>,
     pub faulty: bool,
     pub asks_for_open_orders: bool,
+    pub asks_for_balances: bool,
     pub is_marked_stale: bool,
 }
 
@@ -27,6 +28,7 @@ pub fn read(parts: &[(u16, Policy, Vec<u8>)], attribution: bool) -> Read {
         values: BTreeMap::new(),
         faulty: false,
         is_marked_stale: parts.iter().any(|part| part.0 == 401),
+        asks_for_balances: parts.iter().any(|part| part.0 == 212 && part.2 == b"Y"),
         asks_for_open_orders: parts.iter().any(|part| part.0 == 208 && part.2 == b"Y"),
     };
     for (tag, policy, value) in parts {

@@ -6,7 +6,7 @@ use super::*;
 pub(super) struct Peg {
     kind: u8,
     /// Added to the price that the order follows, in 1/10,000.
-    offset: i64,
+    pub offset: i64,
     /// The order's price while another order trades. `None`: it has no price, or no order is trading.
     pub at: Option<i64>,
     /// The order's price before it is capped by the opposite quote; negated for a sell order.
@@ -114,7 +114,7 @@ impl Oracle {
             wanted = if buy { wanted.min(limit) } else { wanted.max(limit) };
         }
         let listing = &self.instruments[&instrument];
-        let (lowest, highest) = (listing.lowest(), listing.highest());
+        let (lowest, highest) = (listing.lowest(), listing.highest_traded());
         let mut price = if buy { wanted.min(highest) } else { wanted.max(lowest) };
         if let Some(other) = other.filter(|_| self.fault != Fault::PegLocksQuote) {
             price = if buy { price.min(other - tick) } else { price.max(other + tick) };

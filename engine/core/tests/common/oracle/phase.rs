@@ -154,6 +154,7 @@ impl Oracle {
         let price_max = self.feature_for("price_max", body.instrument);
         if let Some(instrument) = self.instruments.get_mut(&body.instrument)
             && !instrument.retired
+            && !instrument.is_above_price_max(body.price)
             && (body.price == i64::MIN || instrument.has_price(body.price) && body.price <= price_max.cast_signed())
         {
             instrument.reference = (body.price != i64::MIN).then_some(body.price);

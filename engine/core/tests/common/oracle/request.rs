@@ -127,7 +127,7 @@ impl Oracle {
     }
 
     pub(super) fn reject(&mut self, session: u32, user_ref: UserRef, reason: RejectReason, id: [u8; 14]) {
-        let is_hidden = reason as u16 > 0x102 && self.feature("reject_reasons") == 0;
+        let is_hidden = (0x103..=0x114).contains(&(reason as u16)) && self.feature("reject_reasons") == 0;
         let reason = if is_hidden { RejectReason::Other } else { reason };
         self.emit(session, Message::Rejected(Rejected { user_ref, reason, client_order_id: id }));
     }

@@ -206,6 +206,7 @@ impl Oracle {
         options: &Read,
         without: Option<usize>,
     ) -> Result<(), RejectReason> {
+        self.check_instrument_limits(firm, terms, options, without)?;
         let state = self.instruments[&terms.instrument].state;
         let waits = self.stop_of(terms, options).is_some() || pegs::peg_of(options).is_some();
         let may_rest = waits || rests(terms, state);
@@ -447,6 +448,9 @@ impl Oracle {
             return;
         }
         let Trade { sides, instrument, counted, .. } = &risk.trades[at];
+        if self.ledger.is_funded(*instrument) && fault != Fault::FundedTradeBroken {
+            return;
+        }
         let mut pairs: BTreeSet<_> = risk.positions.keys().copied().collect();
         pairs.extend(sides.iter().map(|side| (side.firm, *instrument)));
         if *counted && pairs.len() > risk.positions_max as usize {
@@ -481,6 +485,13 @@ impl Oracle {
             let number = self.sessions[&stream].next_outbound;
             self.sessions.get_mut(&stream).unwrap().next_outbound += 1;
             self.output.push(Output::Event { session: stream, number, time_ns: self.now - self.midnight, message });
+        }
+        let risk = &self.protection.risk;
+        let is_valid = |other: &&Trade| other.instrument == trade.instrument && other.number + kept > newest;
+        let latest = risk.trades.iter().rfind(is_valid).map(|other| other.number);
+        if self.feature("live_prices") == 1 && latest < Some(trade.number) {
+            let previous = latest.map(|number| (number, number > risk.last_of_previous_day));
+            self.restore_last_price(trade.instrument, previous);
         }
         self.report_settlement(trade.instrument);
     }

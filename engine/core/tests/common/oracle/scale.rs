@@ -33,7 +33,8 @@ pub(super) fn quantity_unit(parts: &Parts) -> Option<i128> {
 pub(super) struct Units {
     price_decimals: i32,
     quantity_exponent: i32,
-    /// Empty if it is not stated.
+    /// Empty if they are not stated.
+    base_currency: Vec<u8>,
     quote_currency: Vec<u8>,
 }
 
@@ -44,6 +45,7 @@ impl Units {
         let units = Self {
             price_decimals: scale[0].into(),
             quantity_exponent: (scale[1] as i8).into(),
+            base_currency: part(parts, 337).unwrap_or_default().to_vec(),
             quote_currency: part(parts, 338).unwrap_or_default().to_vec(),
         };
         let default = if scale == [4, 0] { 999_999 } else { (1 << 31) - 1 };
@@ -65,7 +67,7 @@ impl Units {
         let (real, unit, most) = match (name, value) {
             ("quantity_max", 999_999) => return quantity_max,
             ("quantity_max", _) => (power(QUANTITY_DECIMALS), self.quantity_unit(), quantity_max),
-            ("price_max", ..1_999_999_900) => (power(8), power(12 - self.price_decimals), 1_999_999_900),
+            ("price_max", _) if value != 1_999_999_900 => (power(8), power(12 - self.price_decimals), 1_999_999_900),
             _ => return value,
         };
         (i128::from(value) * real / unit).min(most.into()) as u64
@@ -97,7 +99,9 @@ impl Oracle {
         let units = &self.instruments[&instrument].units;
         let rate = self.protection.risk.rates.of(units);
         // Without a rate there is no limit to compare it with.
-        rate.unwrap_or(0) * power(NOTIONAL_DECIMALS + units.quantity_exponent - units.price_decimals)
+        let (rate, digits) = (rate.unwrap_or(0), NOTIONAL_DECIMALS + units.quantity_exponent - units.price_decimals);
+        // The flow gives finer scales only to currencies with a whole rate, so the division is exact.
+        if digits < 0 { rate / power(-digits) } else { rate * power(digits) }
     }
 
     fn has_notional_limit(&self) -> bool {

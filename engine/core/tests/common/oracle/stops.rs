@@ -28,6 +28,24 @@ impl Stop {
         }
     }
 
+    /// Returns whether the stop is valid on a grid. A trailing stop's trigger may be beyond the range, away from the market.
+    pub(super) fn fits(&self, buy: bool, grid: &Instrument) -> bool {
+        let followed = self.followed(buy);
+        let is_on_tick = self.price % grid.tick_size == 0 && followed % grid.tick_size == 0;
+        is_on_tick && self.price.max(followed) >= grid.lowest() && self.price.min(followed) <= grid.highest()
+    }
+
+    fn followed(&self, buy: bool) -> i64 {
+        if buy { self.price - self.offset } else { self.price + self.offset }
+    }
+
+    /// A trailing stop that has followed the price `broken` follows `restored` instead.
+    pub(super) fn restart(&mut self, buy: bool, broken: i64, restored: i64) {
+        if self.offset != 0 && self.followed(buy) == broken {
+            self.price += restored - broken;
+        }
+    }
+
     /// A replacement without stop options inherits the original's current trigger.
     pub(super) fn replacement_options(&self, instrument: &Instrument, values: &mut BTreeMap<u16, Vec<u8>>) {
         if instrument.has_price(self.price) {

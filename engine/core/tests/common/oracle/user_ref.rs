@@ -61,6 +61,9 @@ impl Oracle {
         let response = |restatement| {
             Message::AccountQueryResponse(AccountQueryResponse { next, restatement, cancel_only_until: None })
         };
+        if options.asks_for_balances {
+            self.report_balances(session, options);
+        }
         if !options.asks_for_open_orders {
             return self.emit(session, response(None));
         }

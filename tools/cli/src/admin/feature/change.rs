@@ -75,9 +75,13 @@ pub fn show_orders(options: &ClientOptions, wanted: &FeatureValue, node: &mut No
     }
 }
 
-/// Reverts a feature. Prompts first if that cancels orders.
+/// Reverts a feature. Prompts first if that cancels orders or deletes limits.
 pub fn revert(options: &ClientOptions, wanted: RevertFeature, node: &mut NodeConnection<'_>) -> Result<(), Fatal> {
     if !options.yes && wanted.symbol.is_none() && !wanted.planned {
+        if wanted.name == "instrument_limits" {
+            node.disconnect();
+            confirm_effect("it deletes position_max, price_max and order_notional_min from every instrument")?;
+        }
         let name = wanted.name.clone();
         let request = node.view::<FeatureOrders>(Command::ShowFeatureOrders(ShowFeatureOrders { name }));
         // A revert must remain possible when the node is too busy for the preview.

@@ -1,14 +1,14 @@
-//! Prints all details of one entry, and positions and statistics.
+//! Prints all details of one entry, and positions, balances and statistics.
 
 use super::{optional, pairs, yes};
 use lockstep_api::admin::protocol::{
-    FirmDetail, InstrumentDetail, LimitsView, PositionView, ProtectionView, SessionDetail, StatisticsView,
+    AccountView, FirmDetail, InstrumentDetail, LimitsView, PositionView, ProtectionView, SessionDetail, StatisticsView,
 };
 use lockstep_api::config::definition::Expiry;
 use lockstep_api::config::definition::{ScheduleTimes, entries};
 use lockstep_runtime::notation;
-use lockstep_runtime::notation::Table;
 use lockstep_runtime::notation::utc::Utc;
+use lockstep_runtime::notation::{Decimal, Table};
 use serde::Serialize;
 
 pub fn period(ns: u64) -> String {
@@ -170,6 +170,21 @@ pub fn positions(positions: &[PositionView]) -> String {
             p.open_sell.to_string(),
         ]
     }));
+    table.to_string()
+}
+
+pub fn balances(accounts: &[AccountView]) -> String {
+    let mut table = Table::new(["firm", "asset", "total", "held", "available", "last transfer"]).align_numbers();
+    for account in accounts {
+        let mut row = |asset: &str, amounts: [Decimal; 3]| {
+            let names = [account.firm_code.clone(), asset.to_owned()].into_iter();
+            table.row(names.chain(amounts.map(|it| it.to_string())).chain([account.last_transfer_id.to_string()]));
+        };
+        if account.balances.is_empty() {
+            row("-", [Decimal::ZERO; 3]);
+        }
+        account.balances.iter().for_each(|it| row(&it.asset, [it.total, it.held, it.available]));
+    }
     table.to_string()
 }
 

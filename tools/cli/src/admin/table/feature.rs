@@ -5,9 +5,10 @@ use lockstep_api::admin::protocol::{
     FeatureChecked, FeatureGuard, FeatureOperators, FeatureOrders, FeatureTime, FeatureValue, FeatureView,
     NodeCapabilities, PendingAction, PendingChange,
 };
+use lockstep_core::Feature;
 use lockstep_runtime::notation::Table;
 use lockstep_runtime::notation::utc::Utc;
-use lockstep_runtime::notation::{duration, escaped};
+use lockstep_runtime::notation::{duration, escaped, feature_value};
 
 pub fn list(features: &[FeatureView]) -> String {
     let mut table = Table::new(["feature", "value", "active", "description"]).align_numbers();
@@ -26,9 +27,24 @@ pub fn list(features: &[FeatureView]) -> String {
         if !f.instruments.is_empty() {
             active += &format!(", overridden for {} instruments", f.instruments.len());
         }
-        vec![f.name.clone(), f.value.clone(), active, f.description.clone()]
+        let value = if is_no_limit(&f.name, &f.value) { "no limit" } else { &f.value };
+        vec![f.name.clone(), value.to_owned(), active, f.description.clone()]
     }));
     table.to_string()
+}
+
+fn limits_orders(name: &str) -> Option<&'static Feature> {
+    Feature::of_name(name).filter(|feature| feature.limits_orders())
+}
+
+/// Returns whether a value only looks like a limit: it leaves every instrument its own range, which may be wider.
+fn is_no_limit(name: &str, value: &str) -> bool {
+    limits_orders(name).is_some_and(|feature| feature_value(feature, feature.default) == value)
+}
+
+fn annotated(name: &str, value: &str) -> String {
+    let note = if is_no_limit(name, value) { " (no limit)" } else { "" };
+    format!("{}{note}", escaped(value))
 }
 
 fn guard(guard: &FeatureGuard) -> String {
@@ -69,18 +85,20 @@ pub fn one(f: &FeatureView) -> String {
     });
     let pending = f.pending.as_ref().map(pending_change);
     let none = || "none".to_owned();
+    let wider = limits_orders(&f.name)
+        .map_or("", |_| "; an override under instrument_limits: up to the instrument's own range");
     pairs(&[
         ("feature", f.name.clone()),
         ("description", f.description.clone()),
-        ("value", f.value.clone()),
+        ("value", annotated(&f.name, &f.value)),
         ("overrides", if own.is_empty() { none() } else { own.join(", ") }),
         ("active", since),
         ("guards", if guards.is_empty() { none() } else { guards.join(", ") }),
         ("previous value", f.previous.clone().unwrap_or_else(none)),
         ("scheduled", planned.unwrap_or_else(none)),
         ("awaiting confirmation", pending.unwrap_or_else(none)),
-        ("default", f.default.clone()),
-        ("range", format!("{} to {}", f.min, f.max)),
+        ("default", annotated(&f.name, &f.default)),
+        ("range", format!("{} to {}{wider}", f.min, f.max)),
         ("first release", f.release.clone()),
     ])
 }
@@ -172,7 +190,8 @@ pub fn operators(o: &FeatureOperators) -> String {
 }
 
 pub fn checked(c: &FeatureChecked) -> String {
-    let mut text = format!("{}: {} -> {}\n", escaped(&c.name), escaped(&c.before), escaped(&c.after));
+    let [before, after] = [&c.before, &c.after].map(|value| annotated(&c.name, value));
+    let mut text = format!("{}: {before} -> {after}\n", escaped(&c.name));
     for warning in &c.warnings {
         text += &format!("{}\n", escaped(warning));
     }

@@ -41,6 +41,7 @@ pub fn render(reply: &Reply) -> String {
         Reply::Session(view) => detail::session(view),
         Reply::Instrument(view) => detail::instrument(view),
         Reply::Positions(list) => detail::positions(list),
+        Reply::Accounts(list) => detail::balances(list),
         Reply::Statistics(list) => detail::statistics(list),
         Reply::Trade(view) => super::confirm::trade_text(view) + "\n",
         Reply::RestartStatus(status) => {

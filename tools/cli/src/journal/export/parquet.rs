@@ -6,7 +6,7 @@
 use super::super::output::Failure;
 use super::table::{Cell, Column, ColumnType, Table, TableWriter};
 use super::{NewFile, Partial, Written, io_failure};
-use lockstep_record::Scale;
+use lockstep_record::{Amount, Scale};
 use lockstep_runtime::fatal::ExitCode;
 use parquet::basic::Compression;
 use parquet::column::writer::ColumnWriter;
@@ -32,6 +32,7 @@ fn places(holds: ColumnType) -> Option<u8> {
     match holds {
         ColumnType::Price => Some(Scale::PRICE_DECIMALS_MAX),
         ColumnType::Quantity => Some(Scale::QUANTITY_EXPONENT_MAX),
+        ColumnType::Amount => Some(Amount::DECIMALS as u8),
         _ => None,
     }
 }
@@ -138,7 +139,7 @@ fn schema(table: Table) -> String {
         let decimal = format!("DECIMAL({DECIMAL_DIGITS},{places})");
         let (physical, logical) = match column.holds {
             ColumnType::Unsigned => ("int64", "INTEGER(64,false)"),
-            ColumnType::Price | ColumnType::Quantity => ("fixed_len_byte_array(16)", &decimal[..]),
+            ColumnType::Price | ColumnType::Quantity | ColumnType::Amount => ("fixed_len_byte_array(16)", &decimal[..]),
             ColumnType::Time => ("int64", "TIMESTAMP(NANOS,true)"),
             ColumnType::Text => ("binary", "UTF8"),
         };

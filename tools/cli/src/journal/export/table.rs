@@ -29,6 +29,8 @@ pub enum Table {
     Settlements,
     /// One row for each firm's final position in a settled contract
     Positions,
+    /// One row for each change of a balance: opening balance, deposit, withdrawal, trade or fee
+    Ledger,
     /// One row for each operator command: identity, time, command and outcome
     Operator,
 }
@@ -41,6 +43,8 @@ pub enum ColumnType {
     Price,
     /// Like `Price`.
     Quantity,
+    /// A decimal number of an asset, with up to 18 places.
+    Amount,
     /// ns since the Unix epoch, UTC.
     Time,
     Text,
@@ -135,7 +139,7 @@ const fn optional(name: &'static str, holds: ColumnType) -> Column {
     Column { name, holds, optional: true }
 }
 
-use ColumnType::{Price, Quantity, Text, Time, Unsigned};
+use ColumnType::{Amount, Price, Quantity, Text, Time, Unsigned};
 
 /// Defines a table's columns. They follow those in [`LOCATION`], which all tables have.
 macro_rules! columns {
@@ -199,6 +203,8 @@ const EXECUTIONS: &[Column] = columns![
     column("open", Quantity),
     column("client_order_id", Text),
     optional("broken_at", Time),
+    optional("fee", Amount),
+    optional("fee_asset", Text),
 ];
 
 const TRADES: &[Column] = columns![
@@ -286,6 +292,20 @@ const POSITIONS: &[Column] = columns![
     column("quantity", Quantity),
 ];
 
+const LEDGER: &[Column] = columns![
+    // The firm's id, which stays if its code changes; 0 for the fee account.
+    column("account", Unsigned),
+    column("firm", Text),
+    column("asset", Text),
+    column("kind", Text),
+    // Negative for a debit.
+    column("change", Amount),
+    column("balance", Amount),
+    optional("transfer_id", Unsigned),
+    optional("match_number", Unsigned),
+    optional("symbol", Text),
+];
+
 const OPERATOR: &[Column] = columns![
     optional("operator", Text),
     column("command", Text),
@@ -294,7 +314,7 @@ const OPERATOR: &[Column] = columns![
 ];
 
 impl Table {
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Orders,
         Self::Executions,
         Self::Trades,
@@ -304,6 +324,7 @@ impl Table {
         Self::Instruments,
         Self::Settlements,
         Self::Positions,
+        Self::Ledger,
         Self::Operator,
     ];
 
@@ -318,6 +339,7 @@ impl Table {
             Self::Instruments => "instruments",
             Self::Settlements => "settlements",
             Self::Positions => "positions",
+            Self::Ledger => "ledger",
             Self::Operator => "operator",
         }
     }
@@ -333,6 +355,7 @@ impl Table {
             Self::Instruments => INSTRUMENTS,
             Self::Settlements => SETTLEMENTS,
             Self::Positions => POSITIONS,
+            Self::Ledger => LEDGER,
             Self::Operator => OPERATOR,
         }
     }

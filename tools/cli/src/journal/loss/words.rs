@@ -5,14 +5,15 @@ use crate::journal::fields::{self, trimmed};
 use crate::journal::readable::{field, is_market};
 use crate::journal::record_line::{fields_text, value_of_feature};
 use crate::order::{cancel_reason, reject_reason};
+use lockstep_api::admin::protocol::FEE_ACCOUNT;
 use lockstep_core::{Feature, StateMachine};
 use lockstep_feed::ledger::LiveOrder;
 use lockstep_record::command::{
     ActivateFeature, DefineFirm, DefineInstrument, DefineSession, OperatorMassCancel, RevertFeature, SetEntryState,
-    SetInstrumentState,
+    SetInstrumentState, Transfer,
 };
 use lockstep_record::event::{Event, SystemEventCode};
-use lockstep_record::{PartTag, Price, Record, Scale};
+use lockstep_record::{Body, Direction, FirmId, PartTag, Price, Record, Scale, TransferTerms};
 use lockstep_runtime::notation::Decimal;
 use std::collections::HashMap;
 
@@ -66,10 +67,11 @@ impl Names {
         self.find(noun, id).cloned().unwrap_or_else(|| id.to_string())
     }
 
-    /// A change of a trading state or of order entry as the `lockstep admin` command that repeats it, and a mass cancel or a
+    /// A transfer, or a change of a trading state or of order entry, as the `lockstep admin` command that repeats it, and a mass cancel or a
     /// change of a feature in words. Any other record as its kind and its fields, omitting the parts in `without`.
     pub fn command(&self, record: &Record<'_>, scale: Option<Scale>, without: &[PartTag]) -> String {
-        let words = self.emergency_command(record).or_else(|| self.mass_cancel(record));
+        let words =
+            self.emergency_command(record).or_else(|| self.transfer(record)).or_else(|| self.mass_cancel(record));
         if let Some(command) = words.or_else(|| self.feature_change(record, without)) {
             return command;
         }
@@ -88,6 +90,17 @@ impl Names {
         let words: Vec<_> = text.split(' ').map(|word| named(word).unwrap_or_else(|| word.to_owned())).collect();
         let kind = fields::kind_name(record.header().kind).replace('_', " ");
         format!("{kind} {}", words.join(" ")).trim_end().to_owned()
+    }
+
+    fn transfer(&self, record: &Record<'_>) -> Option<String> {
+        let TransferTerms { firm, id, asset, direction, amount } =
+            TransferTerms::read(&Transfer::from_archived(record.body::<Transfer>()?))?;
+        let verb = match direction {
+            Direction::Deposit => "deposit",
+            Direction::Withdrawal => "withdraw",
+        };
+        let firm = if firm == FirmId::FEES { FEE_ACCOUNT.to_owned() } else { self.name("firm", firm.0) };
+        Some(format!("{verb} {firm} {amount} {asset} --id {id}"))
     }
 
     fn mass_cancel(&self, record: &Record<'_>) -> Option<String> {
@@ -165,7 +178,12 @@ pub fn message(event: &Event<'_>, order: Option<&LiveOrder>) -> String {
             format!("{subject} replaced order {}: {}", it.original, terms(order, it.terms.quantity, it.terms.price))
         }
         (Event::Executed(it), Some(order)) => {
-            format!("{subject} executed: {}, match number {}", terms(order, it.quantity, it.price), it.match_number)
+            let fee = match event {
+                Event::ExecutedWithFee(it) => format!(", fee {} {}", it.fee, it.asset),
+                _ => String::new(),
+            };
+            let terms = terms(order, it.quantity, it.price);
+            format!("{subject} executed: {terms}, match number {}{fee}", it.match_number)
         }
         (Event::Canceled(it), Some(order)) => {
             format!(
@@ -203,7 +221,7 @@ fn terms(order: &LiveOrder, quantity: u32, price: Price) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_record::{Body, InstrumentId, Policy, RECORD_LENGTH_MAX, RecordWriter, Source};
+    use lockstep_record::{Currency, InstrumentId, Policy, RECORD_LENGTH_MAX, RecordWriter, Source};
 
     #[repr(align(8))]
     struct Aligned([u8; RECORD_LENGTH_MAX]);
@@ -231,5 +249,14 @@ mod tests {
         assert_eq!(words(&activation, &feature.activation_parts()), expected);
         let revert = RevertFeature { feature: feature.number, instrument: 0 };
         assert_eq!(words(&revert, &[]), "feature revert quantity_max");
+    }
+
+    #[test]
+    fn a_lost_transfer_is_the_command_that_repeats_it() {
+        let (asset, amount) = (Currency::new(b"BTC").unwrap(), "0.25".parse().unwrap());
+        let deposit = TransferTerms { firm: FirmId(1), id: 7, asset, direction: Direction::Deposit, amount };
+        assert_eq!(words(&deposit.body(), &[]), "deposit ALFA 0.25 BTC --id 7");
+        let withdrawal = TransferTerms { firm: FirmId::FEES, direction: Direction::Withdrawal, ..deposit };
+        assert_eq!(words(&withdrawal.body(), &[]), "withdraw fee-account 0.25 BTC --id 7");
     }
 }

@@ -2,6 +2,7 @@
 
 mod audit;
 mod definitions;
+mod postings;
 
 use super::super::event_fields::{event_name, event_user_ref};
 use super::super::output::Failure;
@@ -15,9 +16,10 @@ use definitions::Definitions;
 use lockstep_core::StateMachine;
 use lockstep_feed::ledger::{LIFE_BEFORE, Ledger, LiveOrder};
 use lockstep_journal::BatchHeader;
-use lockstep_record::event::{Control, Delivery, Event, EventSink, Executed};
+use lockstep_record::event::{Control, Delivery, Event, EventSink, Executed, ExecutedWithFee, Posting};
 use lockstep_record::{FirmId, InstrumentId, Locate, Price, Record, Sequence};
 use lockstep_runtime::notation::Decimal;
+use postings::{Cause, Postings, amount_cell};
 use serde_json::{Value, json};
 use std::collections::HashMap;
 
@@ -93,6 +95,7 @@ pub struct Rows {
     ledger: Ledger,
     definitions: Definitions,
     audit: AuditTrail,
+    postings: Postings,
     pending_sides: HashMap<u64, MatchSide>,
     location: Location,
     broken: Broken,
@@ -113,6 +116,7 @@ impl Rows {
             ledger: Ledger::default(),
             definitions: Definitions::default(),
             audit: AuditTrail::default(),
+            postings: Postings::default(),
             pending_sides: HashMap::new(),
             location: Location::default(),
             broken,
@@ -138,11 +142,12 @@ impl Rows {
         writers.map(|writer| writer.finish()).collect()
     }
 
-    /// Begins the tables of definitions when the replay reaches the selection.
+    /// Begins the tables of definitions and the ledger when the replay reaches the selection.
     fn begin_if_selected(&mut self) {
         if !self.has_begun && self.out.selects(&self.location) {
             self.has_begun = true;
             self.definitions.list_all(self.location);
+            self.postings.open(&self.location, &self.definitions, &mut self.out);
         }
     }
 
@@ -215,7 +220,7 @@ impl Rows {
         self.out.row(Table::Orders, &self.location, &cells);
     }
 
-    fn execution_row(&mut self, to: &Delivery, executed: &Executed, order: &LiveOrder) {
+    fn execution_row(&mut self, to: &Delivery, executed: &Executed, fee: Option<&ExecutedWithFee>, order: &LiveOrder) {
         let owner = self.definitions.owner(to.session.0);
         let firm = self.definitions.firm(to.session.0, order.firm);
         let cells = [
@@ -236,6 +241,8 @@ impl Rows {
             quantity_cell(order.open, order),
             (&order.client_order_id).into(),
             self.broken.get(&executed.match_number.0).copied().into(),
+            fee.map(|it| amount_cell(it.fee.0.cast_signed())).into(),
+            fee.map(|it| it.asset.as_str()).into(),
         ];
         self.out.row(Table::Executions, &self.location, &cells);
     }
@@ -253,6 +260,12 @@ impl Rows {
         let position: [Cell<'_>; 2] = [(&firm).into(), Decimal::quantity(net, scale).into()];
         let cells = [&settlement[..], &position].concat();
         self.out.row(Table::Positions, &self.location, &cells);
+    }
+
+    fn post(&mut self, postings: impl IntoIterator<Item = Posting>, cause: &Cause) {
+        for posting in postings {
+            self.postings.post(&posting, cause, &self.location, &self.definitions, &mut self.out);
+        }
     }
 
     /// Writes a trade when its second side arrives.
@@ -321,6 +334,10 @@ impl EventSink for Rows {
     }
 
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
+        let fee = match event {
+            Event::ExecutedWithFee(it) => Some(it),
+            _ => None,
+        };
         let event = event.plain();
         let touched = self.ledger.event(to, &event);
         if !self.out.selects(&self.location) {
@@ -333,7 +350,7 @@ impl EventSink for Rows {
         match (&event, &order) {
             (Event::Executed(executed), Some(order)) => {
                 if self.out.wants(Table::Executions) {
-                    self.execution_row(to, executed, order);
+                    self.execution_row(to, executed, fee, order);
                 }
                 if self.out.wants(Table::Trades) {
                     self.trade(to, executed, order);
@@ -357,6 +374,16 @@ impl EventSink for Rows {
                 self.settlement_price = price;
                 self.settlement_row(instrument, None);
             }
+            Control::TradeSettled(trade) => {
+                let symbol = self.ledger.scales().symbol(trade.instrument);
+                self.post(
+                    trade.postings(),
+                    &Cause { match_number: Some(trade.match_number.0), symbol, transfer_id: None },
+                );
+            }
+            Control::Transferred(transfer) => {
+                self.post([transfer.posting()], &Cause { transfer_id: Some(transfer.terms.id), ..Cause::default() });
+            }
             _ => {}
         }
         self.location.day.follow(control);
@@ -376,6 +403,7 @@ fn is_order_event(event: &Event<'_>) -> bool {
             | Event::AccountQueryResponse(_)
             | Event::OpenOrder(_)
             | Event::TradingTerms(_)
+            | Event::Balance(_)
     )
 }
 
@@ -392,6 +420,7 @@ impl LogSink for Rows {
         };
         self.ledger.begin(machine);
         self.definitions.take(machine);
+        self.postings.take(machine);
         self.begin_if_selected();
         self.definitions.end_batch(machine, &mut self.out);
         self.audit.begin(machine.counters().refused);

@@ -1,0 +1,38 @@
+//! The `[seed]` section.
+
+use super::definition::Requirement;
+use lockstep_core::{Feature, FeatureType};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// How a new venue starts. Later starts and `lockstep admin apply` ignore this section.
+#[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema, PartialEq)]
+#[serde(default, deny_unknown_fields)]
+pub struct SeedConfig {
+    /// The features that are on from the start, such as `reject_reasons` (docs/reference/features.md). Those that the
+    /// file's instruments require need not be listed.
+    pub features: Vec<String>,
+}
+
+impl SeedConfig {
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(super) fn check(&self) -> Result<(), String> {
+        match self.features.iter().find(|name| !is_flag(name)) {
+            None => Ok(()),
+            Some(name) => Err(format!(
+                "seed.features: {name:?} is not a feature that is on or off; docs/reference/features.md lists them"
+            )),
+        }
+    }
+
+    pub(crate) fn required_features(&self) -> impl Iterator<Item = Requirement> {
+        self.features.iter().filter(|name| is_flag(name)).map(|name| Requirement::new("seed.features", name))
+    }
+}
+
+fn is_flag(name: &str) -> bool {
+    Feature::of_name(name).is_some_and(|feature| feature.value_type == FeatureType::Flag)
+}

@@ -1,0 +1,143 @@
+//! The section `Funds`: the assets with their balances, each instrument's funding, and the stored transfers. Holds are
+//! not stored; loading calculates them again.
+
+use super::directory::walk_currency;
+use super::load::Loaded;
+use super::walk::{Reader, Walk, Writer};
+use crate::state::machine::StateMachine;
+use crate::state::risk::ledger::{ASSETS_MAX, TRANSFERS_KEPT, is_fundable};
+use alloc::vec::Vec;
+use lockstep_record::command::Transfer;
+use lockstep_record::{Amount, Currency, FirmId, Funding, Locate};
+
+impl StateMachine {
+    pub(super) fn write_funds(&self, writer: &mut Writer<'_>) {
+        let ledger = &self.risk.ledger;
+        writer.put(ledger.assets().len() as u32);
+        for (mut code, mut supply, balances) in ledger.assets() {
+            walk_currency(writer, &mut code);
+            writer.u128(&mut supply.0);
+            let used = balances.iter().zip(0..).filter(|(balance, _)| balance.total != 0);
+            writer.put(used.clone().count() as u32);
+            for (balance, firm) in used {
+                writer.put(firm);
+                writer.u128(&mut { balance.total });
+            }
+        }
+        for id in self.instruments.defined() {
+            writer.flag(&mut ledger.is_funded(id));
+            self.write_funding(id, writer);
+        }
+        writer.put(ledger.transfers().count() as u32);
+        for terms in ledger.transfers() {
+            walk_transfer(writer, &mut terms.body());
+        }
+    }
+
+    /// Writes nothing unless the instrument is funded.
+    pub(super) fn write_funding(&self, id: Locate, writer: &mut Writer<'_>) {
+        if let Some(funding) = self.risk.ledger.funding(id) {
+            writer.bytes(&mut funding.to_bytes());
+        }
+    }
+
+    /// Writes an account's balances and holds for a page. Writes nothing if it has none.
+    pub(super) fn write_balances(&self, firm: FirmId, writer: &mut Writer<'_>) {
+        for (mut code, mut balance) in self.risk.ledger.balances_of(firm) {
+            walk_currency(writer, &mut code);
+            writer.u128(&mut balance.total);
+            writer.u128(&mut balance.held);
+        }
+    }
+
+    /// The firms and the instruments must have been read. `check_invariants` compares the amounts.
+    pub(super) fn read_funds(&mut self, reader: &mut Reader<'_>) -> Loaded {
+        self.read_assets(reader)?;
+        let instruments: Vec<Locate> = self.instruments.defined().collect();
+        for id in instruments {
+            self.read_funding(id, reader)?;
+        }
+        self.read_transfers(reader)
+    }
+
+    fn read_assets(&mut self, reader: &mut Reader<'_>) -> Loaded {
+        let count = reader.get()? as usize;
+        // Before the first `SetBounds`, not even the fee account exists.
+        if count > ASSETS_MAX || (count != 0 && self.bounds.firms_max == 0) {
+            return Err(reader.invalid("there are too many assets"));
+        }
+        // It sorts before every code.
+        let mut last = Currency::NONE;
+        for _ in 0..count {
+            let (mut code, mut supply, mut totals) = (Currency::NONE, Amount::ZERO, Vec::new());
+            walk_currency(reader, &mut code);
+            reader.u128(&mut supply.0);
+            for _ in 0..reader.get()? {
+                let (firm, mut total) = (FirmId(reader.get()?), Amount::ZERO);
+                reader.u128(&mut total.0);
+                reader.check()?;
+                let is_sorted = totals.last().is_none_or(|(before, _)| *before < firm);
+                if !is_sorted || !self.is_account(firm) || total == Amount::ZERO {
+                    return Err(reader.invalid("a balance is out of order, is 0 or has an undefined firm"));
+                }
+                totals.push((firm, total));
+            }
+            if code <= last {
+                return Err(reader.invalid("assets are not sorted by code"));
+            }
+            self.risk.ledger.load_asset(code, supply, &totals);
+            last = code;
+        }
+        Ok(())
+    }
+
+    fn read_funding(&mut self, id: Locate, reader: &mut Reader<'_>) -> Loaded {
+        let (mut is_funded, mut bytes) = (false, [0; 8]);
+        reader.flag(&mut is_funded);
+        if !is_funded {
+            return reader.check();
+        }
+        reader.bytes(&mut bytes);
+        reader.check()?;
+        let (ledger, data) = (&mut self.risk.ledger, &self.directory.get(id).data);
+        let has_assets = ledger.has_asset(data.base_currency) && ledger.has_asset(data.quote_currency);
+        let is_spot =
+            !self.instruments.get(id).grid().is_signed() && self.instruments.phase(id).contract.expires_at.is_none();
+        let funding = Funding::from_bytes(bytes);
+        if funding.is_none() || !has_assets || !is_spot || !is_fundable(data) {
+            return Err(
+                reader.invalid("a funded instrument has an invalid fee or an unknown asset, or cannot be funded")
+            );
+        }
+        ledger.set_funding((id, self.instruments.id(id)), data, funding, &mut || ());
+        Ok(())
+    }
+
+    fn read_transfers(&mut self, reader: &mut Reader<'_>) -> Loaded {
+        let mut last = (FirmId::FEES, 0);
+        for _ in 0..reader.get()? {
+            let mut body = Transfer { amount: [0; 16], id: 0, asset: [0; 8], firm: 0, direction: 0, _reserved: [0; 3] };
+            walk_transfer(reader, &mut body);
+            reader.check()?;
+            let ledger = &self.risk.ledger;
+            let terms = self.read_transfer(&body).ok().filter(|terms| {
+                let fits = ledger.transfers_of(terms.firm).len() < TRANSFERS_KEPT;
+                fits && (terms.firm, terms.id) > last && ledger.has_asset(terms.asset)
+            });
+            let terms =
+                terms.ok_or_else(|| reader.invalid("a transfer is invalid or out of order, or there are too many"))?;
+            self.risk.ledger.store_transfer(&terms);
+            last = (terms.firm, terms.id);
+        }
+        Ok(())
+    }
+}
+
+fn walk_transfer(walk: &mut impl Walk, body: &mut Transfer) {
+    let Transfer { amount, id, asset, firm, direction, _reserved: _ } = body;
+    walk.u32(firm);
+    walk.u64(id);
+    walk.bytes(asset);
+    walk.u8(direction);
+    walk.bytes(amount);
+}

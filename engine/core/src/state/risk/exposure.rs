@@ -1,0 +1,204 @@
+//! The only interface through which orders and trades change limit totals, positions and balances.
+//!
+//! A rule calls [`Risk::reserve`] when an order becomes live, [`Risk::resize`] when it loses quantity,
+//! [`Risk::release`] when it ends, and [`Risk::fill`] for each trade. It does so unconditionally: what is kept is decided
+//! here. An aggressor that never rests reserves nothing, because it executes within the step that checked it.
+
+use super::amount::Amount;
+use super::counted::Counted;
+use super::ledger::Sale;
+use super::trade::Trade;
+use super::{Exposure, Risk, notional};
+use lockstep_record::event::{Refusal, Settlement};
+use lockstep_record::{FirmId, Locate, MatchNumber, SessionId, Side};
+
+/// Whether the totals of live orders are kept. It cannot influence an outcome, because it is on whenever something reads
+/// them.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Tracking(bool);
+
+/// How a trade came about.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Matching {
+    Continuous,
+    /// Neither side took liquidity.
+    Auction,
+}
+
+impl Risk {
+    /// Describes an order for the calls below. If nothing is tracked, this is their only branch.
+    #[inline(always)]
+    pub fn tracked(&self, order: impl FnOnce() -> Counted) -> Option<Counted> {
+        self.tracking.0.then(order)
+    }
+
+    /// Adds a new live order with this open quantity.
+    #[inline(always)]
+    pub fn reserve(&mut self, order: Option<Counted>, quantity: u32) {
+        let Some(order) = &order else {
+            return;
+        };
+        self.add_notional(order, quantity);
+        for exposure in self.exposures(order) {
+            exposure.open_orders += 1;
+        }
+        if let Some(position) = self.positions.claim(order.firm, order.instrument) {
+            position.opened(order.side, quantity);
+        }
+        self.ledger.hold(order, quantity);
+    }
+
+    /// Subtracts quantity that a live order has lost, by a trade or otherwise.
+    #[inline(always)]
+    pub fn resize(&mut self, order: Option<Counted>, lost: u32) {
+        if let Some(order) = &order
+            && lost != 0
+        {
+            self.subtract(order, lost);
+        }
+    }
+
+    /// Subtracts an order that is no longer live, with its last open quantity.
+    #[inline(always)]
+    pub fn release(&mut self, order: Option<Counted>, quantity: u32) {
+        let Some(order) = &order else {
+            return;
+        };
+        self.subtract(order, quantity);
+        for exposure in self.exposures(order) {
+            exposure.open_orders -= 1;
+        }
+    }
+
+    /// Records a trade in the positions, the stored trades and the balances. The caller must report the settlement, and
+    /// resize or release the live orders: until then a hold may exceed its balance.
+    #[inline(always)]
+    #[must_use]
+    pub fn fill(&mut self, matching: Matching, trade: impl FnOnce() -> Trade) -> Option<Settlement> {
+        if !self.tracking.0 && !self.trades.are_kept() {
+            return None;
+        }
+        let trade = trade();
+        if self.positions.are_kept() {
+            let sides = [(trade.resting.firm, trade.side.opposite()), (trade.aggressor.firm, trade.side)];
+            for (firm, side) in sides {
+                if let Some(position) = self.positions.claim_today(firm, trade.instrument) {
+                    position.traded(side, trade.quantity);
+                }
+            }
+        }
+        if self.trades.are_kept() {
+            self.trades.keep(&Trade { counted: self.positions.are_kept(), ..trade });
+        }
+        if !self.ledger.is_funded(trade.instrument) {
+            return None;
+        }
+        let (aggressor, resting) = (trade.aggressor.firm, trade.resting.firm);
+        let (buyer, seller) = if trade.side == Side::Buy { (aggressor, resting) } else { (resting, aggressor) };
+        self.ledger.settle(&Sale {
+            instrument: trade.instrument,
+            match_number: MatchNumber(trade.match_number),
+            buyer,
+            seller,
+            price: trade.price.0.unsigned_abs().into(),
+            quantity: trade.quantity,
+            taker: (matching == Matching::Continuous).then_some(trade.side),
+        })
+    }
+
+    /// Counts a live order's notional at another price, while an auction is checked. Its hold stays.
+    pub fn revalue(&mut self, from: &Counted, to: &Counted, quantity: u32) {
+        self.subtract_notional(from, quantity);
+        self.add_notional(to, quantity);
+    }
+
+    /// Returns whether limits, positions or balances are in use. If not, no risk check can fail, and a rule may skip it.
+    #[inline(always)]
+    pub fn is_tracking(&self) -> bool {
+        self.tracking.0
+    }
+
+    /// Starts tracking, with all totals and holds at 0. The caller must then reserve every live order.
+    pub fn restart_tracking(&mut self) {
+        self.tracking.0 = true;
+        for session in &mut self.sessions {
+            session.account.exposure = Exposure::default();
+        }
+        for firm in &mut self.firms {
+            firm.account.exposure = Exposure::default();
+        }
+        self.conversion.reset_totals();
+        self.positions.reset_open();
+        self.ledger.reset_holds();
+    }
+
+    /// A trade that can be broken, or why it cannot. `last` is the last match number that was used.
+    pub fn breakable(&self, match_number: u64, last: u64) -> Result<&Trade, Refusal> {
+        let trade = self.trades.find(match_number, last)?;
+        // Its proceeds may have been spent or withdrawn.
+        if self.ledger.is_funded(trade.instrument) { Err(Refusal::TradeFunded) } else { Ok(trade) }
+    }
+
+    #[inline(always)]
+    fn subtract(&mut self, order: &Counted, quantity: u32) {
+        self.subtract_notional(order, quantity);
+        if let Some(position) = self.positions.find_mut(order.firm, order.instrument) {
+            position.closed(order.side, quantity);
+        }
+        self.ledger.release(order, quantity);
+    }
+
+    #[inline(always)]
+    fn add_notional(&mut self, order: &Counted, quantity: u32) {
+        let notional = self.count(order, quantity, Amount::plus);
+        for exposure in self.exposures(order) {
+            exposure.open_notional += notional;
+        }
+    }
+
+    #[inline(always)]
+    fn subtract_notional(&mut self, order: &Counted, quantity: u32) {
+        let notional = self.count(order, quantity, Amount::minus);
+        for exposure in self.exposures(order) {
+            exposure.open_notional -= notional;
+        }
+    }
+
+    /// Returns the notional by which the exposures change. If the instrument is not plain, that is 0, and `change` is
+    /// applied to the totals of its currency instead.
+    #[inline(always)]
+    fn count(&mut self, order: &Counted, quantity: u32, change: fn(Amount, Amount) -> Amount) -> u128 {
+        let notional = notional(order.price, quantity);
+        if self.converts && self.count_converted((order.session, order.firm, order.instrument), notional, change) {
+            return 0;
+        }
+        notional
+    }
+
+    /// Returns false, and changes nothing, if the instrument is plain.
+    #[cold]
+    #[inline(never)]
+    fn count_converted(
+        &mut self,
+        (session, firm, instrument): (SessionId, FirmId, Locate),
+        notional: u128,
+        change: fn(Amount, Amount) -> Amount,
+    ) -> bool {
+        let units = self.conversion.units(instrument);
+        if units.is_plain() {
+            return false;
+        }
+        for totals in self.conversion.totals_mut(session, firm) {
+            units.update(totals, notional, change);
+        }
+        true
+    }
+
+    #[inline(always)]
+    fn exposures(&mut self, order: &Counted) -> [&mut Exposure; 2] {
+        [
+            &mut self.sessions[order.session.0 as usize].account.exposure,
+            &mut self.firms[order.firm.0 as usize].account.exposure,
+        ]
+    }
+}

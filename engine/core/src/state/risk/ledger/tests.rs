@@ -1,0 +1,156 @@
+//! The ledger on its own. `tests/` has the scenarios with orders.
+
+use super::*;
+use crate::state::risk::amount::Amount as Wide;
+use lockstep_record::event::Refusal;
+use lockstep_record::{Direction, Scale, SessionId};
+
+const MARKET: Locate = Locate(2);
+const BUYER: FirmId = FirmId(1);
+const SELLER: FirmId = FirmId(2);
+
+fn code(text: &str) -> Currency {
+    Currency::new(text.as_bytes()).unwrap()
+}
+
+fn amount(text: &str) -> Amount {
+    text.parse().unwrap()
+}
+
+fn pair(price_decimals: u8, quantity_exponent: i8) -> ReferenceData {
+    let scale = Scale::new(price_decimals, quantity_exponent).unwrap();
+    ReferenceData { scale, base_currency: code("BTC"), quote_currency: code("USD"), ..ReferenceData::DEFAULT }
+}
+
+/// Two firms and one market, with a maker fee of 0.1 % and a taker fee of 0.25 %.
+fn ledger(data: &ReferenceData) -> Ledger {
+    let (mut ledger, funding) = (Ledger::default(), Funding { maker_fee: 1_000, taker_fee: 2_500 });
+    ledger.grow(3, &mut || ());
+    ledger.set_funding((MARKET, InstrumentId(7)), data, Some(funding), &mut || ());
+    ledger
+}
+
+fn deposit(firm: FirmId, id: u64, asset: &str, text: &str) -> TransferTerms {
+    TransferTerms { firm, id, asset: code(asset), direction: Direction::Deposit, amount: amount(text) }
+}
+
+fn withdrawal(firm: FirmId, id: u64, asset: &str, text: &str) -> TransferTerms {
+    TransferTerms { direction: Direction::Withdrawal, ..deposit(firm, id, asset, text) }
+}
+
+fn buy(price: u64) -> Counted {
+    Counted { session: SessionId(1), firm: BUYER, instrument: MARKET, side: Side::Buy, price }
+}
+
+fn sale(price: u64, quantity: u32, taker: Option<Side>) -> Sale {
+    Sale { instrument: MARKET, match_number: MatchNumber(1), buyer: BUYER, seller: SELLER, price, quantity, taker }
+}
+
+fn totals(ledger: &Ledger, firm: FirmId) -> Vec<Amount> {
+    ledger.balances_of(firm).map(|(_, balance)| Amount(balance.total)).collect()
+}
+
+#[test]
+fn each_side_pays_its_fee_out_of_what_it_receives() {
+    for (taker, base_fee, quote_fee) in
+        [(Some(Side::Buy), "0.00125", "30"), (Some(Side::Sell), "0.0005", "75"), (None, "0.0005", "30")]
+    {
+        let mut ledger = ledger(&pair(2, -5));
+        ledger.transfer(&deposit(BUYER, 1, "USD", "30000")).unwrap();
+        ledger.transfer(&deposit(SELLER, 1, "BTC", "0.5")).unwrap();
+        ledger.settle(&sale(6_000_000, 50_000, taker)).unwrap();
+        let (base_fee, quote_fee) = (amount(base_fee), amount(quote_fee));
+        assert_eq!(totals(&ledger, BUYER), [Amount(amount("0.5").0 - base_fee.0)]);
+        assert_eq!(totals(&ledger, SELLER), [Amount(amount("30000").0 - quote_fee.0)]);
+        assert_eq!(totals(&ledger, FirmId::FEES), [base_fee, quote_fee]);
+    }
+}
+
+/// An export sums postings in order, so each total must follow from the one before, also if a firm is on both sides.
+#[test]
+fn postings_of_a_self_trade_add_up() {
+    let mut ledger = ledger(&pair(2, -5));
+    let deposits = [deposit(BUYER, 1, "USD", "100"), deposit(BUYER, 2, "BTC", "1")];
+    let deposits = deposits.map(|terms| ledger.transfer(&terms).unwrap().posting());
+    let settlement = ledger.settle(&Sale { seller: BUYER, ..sale(5_000, 100_000, Some(Side::Buy)) }).unwrap();
+    let mut sums = BTreeMap::<_, i128>::new();
+    for posting in deposits.into_iter().chain(settlement.postings()) {
+        let sum = sums.entry((posting.firm, posting.asset)).or_default();
+        *sum += posting.change;
+        assert_eq!(sum.cast_unsigned(), posting.total.0, "{posting:?}");
+    }
+    assert_eq!(totals(&ledger, BUYER), [amount("0.9975"), amount("99.95")]);
+}
+
+#[test]
+fn held_funds_serve_neither_an_order_nor_a_withdrawal() {
+    let mut ledger = ledger(&pair(0, 0));
+    ledger.transfer(&deposit(BUYER, 1, "USD", "100")).unwrap();
+    ledger.hold(&buy(10), 6);
+    assert!(ledger.covers(&buy(10), 4, None) && !ledger.covers(&buy(41), 1, None));
+    assert!(ledger.covers(&buy(20), 5, Some((buy(10), 6))) && !ledger.covers(&buy(101), 1, Some((buy(10), 6))));
+    let all = withdrawal(BUYER, 2, "USD", "100");
+    assert_eq!(ledger.transfer(&all), Err(Refusal::InsufficientFunds));
+    ledger.release(&buy(10), 6);
+    assert_eq!(ledger.transfer(&all).unwrap().total, Amount::ZERO);
+    assert_eq!(ledger.transfer(&all), Err(Refusal::TransferRepeated));
+}
+
+#[test]
+fn the_largest_amounts_do_not_overflow() {
+    let mut ledger = ledger(&pair(0, 9));
+    ledger.transfer(&TransferTerms { amount: Amount::MAX, ..deposit(BUYER, 1, "USD", "1") }).unwrap();
+    for amount in [Amount(1), Amount(u128::MAX)] {
+        let more = TransferTerms { amount, ..deposit(SELLER, 1, "USD", "1") };
+        assert_eq!(ledger.transfer(&more), Err(Refusal::SupplyExceeded));
+    }
+    assert!(!ledger.covers(&buy(1_999_999_900), i32::MAX as u32, None));
+    assert!(ledger.covers(&buy(1_999_999_900), 50, None));
+    ledger.transfer(&deposit(SELLER, 1, "BTC", "50000000000")).unwrap();
+    let quote = ledger.settle(&sale(1_999_999_900, 50, Some(Side::Sell))).unwrap().quote;
+    assert_eq!((quote.amount, quote.fee), (amount("99999995000000000000"), amount("249999987500000000")));
+}
+
+#[test]
+fn no_transfer_id_is_applied_twice() {
+    let mut ledger = ledger(&pair(2, -5));
+    let one = |id| deposit(BUYER, id, "USD", "1");
+    let count = TRANSFERS_KEPT as u64;
+    // Concurrent senders can deliver ids out of order.
+    for id in (1..=count).rev() {
+        ledger.transfer(&one(2 * id)).unwrap();
+    }
+    assert_eq!(ledger.transfer(&one(2)), Err(Refusal::TransferRepeated));
+    for other in [deposit(BUYER, 2, "USD", "2"), deposit(BUYER, 2, "BTC", "1"), withdrawal(BUYER, 2, "USD", "1")] {
+        assert_eq!(ledger.transfer(&other), Err(Refusal::TransferConflict));
+    }
+    assert_eq!(ledger.transfer(&deposit(BUYER, 3, "EUR", "1")), Err(Refusal::AssetUnknown));
+    // It evicts id 2, whose retry can then not be told from a new transfer.
+    ledger.transfer(&one(3)).unwrap();
+    assert_eq!(ledger.transfer(&one(2)), Err(Refusal::TransferIdOld));
+    assert_eq!(totals(&ledger, BUYER), [Amount(u128::from(count + 1) * Amount::ONE.0)]);
+    ledger.transfer(&deposit(SELLER, 2, "USD", "1")).unwrap();
+}
+
+#[test]
+fn only_exact_pairs_of_two_assets_are_fundable() {
+    assert!(is_fundable(&pair(12, -6)) && !is_fundable(&pair(12, -7)));
+    for base_currency in [code("USD"), Currency::NONE] {
+        assert!(!is_fundable(&ReferenceData { base_currency, ..pair(2, 0) }));
+    }
+}
+
+proptest::proptest! {
+    /// The fee has two formulas. Both must equal the product in 256 bits, rounded up.
+    #[test]
+    fn fees_are_rounded_up(
+        price_decimals in 0u8..=12,
+        quantity_exponent in -6i8..=0,
+        units in 0u64..1 << 62,
+        rate in 0..=Funding::FEE_MAX,
+    ) {
+        let leg = ledger(&pair(price_decimals, quantity_exponent)).market(MARKET).unwrap().quote;
+        let (whole, rest) = Wide::new(leg.amount(units)).times(rate.into()).divided(Funding::FEE_UNIT.into());
+        assert_eq!(Wide::new(leg.fee(units, rate)), whole.plus(Wide::new((rest != 0).into())));
+    }
+}

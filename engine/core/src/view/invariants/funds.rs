@@ -1,0 +1,58 @@
+//! Checks that no money was created or lost, and that the holds are those of the live orders.
+
+use crate::state::machine::StateMachine;
+use crate::state::risk::Counted;
+use crate::table::NONE;
+use alloc::collections::BTreeMap;
+use lockstep_record::{Amount, Currency, FirmId, Price, Side};
+
+impl StateMachine {
+    pub(super) fn check_ledger(&self) -> Result<(), &'static str> {
+        if !self.risk.ledger.is_used() {
+            return Ok(());
+        }
+        if !self.features.funds || !self.risk.is_tracking() {
+            return Err("there are assets without the feature `funds`, or orders are not tracked");
+        }
+        let holds = self.holds_of_live_orders()?;
+        for (asset, supply, balances) in self.risk.ledger.assets() {
+            let sum = balances.iter().try_fold(0u128, |sum, balance| sum.checked_add(balance.total));
+            if sum != Some(supply.0) || supply > Amount::MAX {
+                return Err("an asset's balances do not add up to its deposits minus its withdrawals");
+            }
+            for (balance, firm) in balances.iter().zip((0..).map(FirmId)) {
+                if balance.held != holds.get(&(asset, firm)).copied().unwrap_or(0) {
+                    return Err("a hold does not match the firm's live orders");
+                }
+                if balance.held > balance.total {
+                    return Err("a hold exceeds its balance");
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Values each order at its limit, and not at the price at which it is tracked, so that a difference shows.
+    fn holds_of_live_orders(&self) -> Result<BTreeMap<(Currency, FirmId), u128>, &'static str> {
+        let mut holds = BTreeMap::<_, u128>::new();
+        for id in self.sessions.defined() {
+            let mut slot = self.sessions.get(id).first_order;
+            while slot != NONE {
+                let limit = Price(self.limit_of(slot));
+                let order = Counted { price: limit.0.unsigned_abs(), ..self.counted(slot) };
+                if let Some((asset, cost)) = self.risk.ledger.cost(&order, self.open_of(slot)) {
+                    if order.side == Side::Buy && (limit.is_market() || order.price != self.counted(slot).price) {
+                        return Err("a buy in a funded instrument has no limit, or is not tracked at its limit");
+                    }
+                    if !self.directory.is_used(order.instrument) {
+                        return Err("a funded instrument with a live order is not marked as used");
+                    }
+                    let sum = holds.entry((asset, order.firm)).or_default();
+                    *sum = sum.saturating_add(cost);
+                }
+                slot = self.details[slot as usize].next;
+            }
+        }
+        Ok(holds)
+    }
+}

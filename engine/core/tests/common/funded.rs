@@ -1,0 +1,176 @@
+//! Commands about funds, and the random flow on funded instruments. Its balances are so low that orders exhaust them.
+
+use super::flow::{Mix, Step, allocated};
+use super::oracle::Oracle;
+use super::pair::Pair;
+use super::scaled::{set_rates, with_scale};
+use super::*;
+
+/// The flow's assets, each with about the cost of one order.
+const ASSETS: [(&str, u128); 3] = [("BTC", 20 * Amount::ONE.0), ("USD", 300 * Amount::ONE.0), ("EUR", 15_000_000_000)];
+
+pub fn asset(code: &str) -> Currency {
+    Currency::new(code.as_bytes()).unwrap()
+}
+
+pub fn with_currencies(definition: Command, base: &str, quote: &str) -> Command {
+    definition.option(PartTag::BASE_CURRENCY, base).option(PartTag::QUOTE_CURRENCY, quote)
+}
+
+/// Makes a definition that of a funded instrument. The fees are in millionths.
+pub fn with_funding(definition: Command, maker_fee: u32, taker_fee: u32) -> Command {
+    definition.option(PartTag::FUNDING, Funding { maker_fee, taker_fee }.to_bytes())
+}
+
+pub fn deposit(firm: u32, id: u64, code: &str, amount: Amount) -> TransferTerms {
+    TransferTerms { firm: FirmId(firm), id, asset: asset(code), direction: Direction::Deposit, amount }
+}
+
+pub fn withdrawal(firm: u32, id: u64, code: &str, amount: Amount) -> TransferTerms {
+    TransferTerms { direction: Direction::Withdrawal, ..deposit(firm, id, code, amount) }
+}
+
+/// Funds AAAA of the small venue as BTC against USD. Each firm gets 100 BTC and 1,000 USD, with the ids 1 and 2.
+pub fn fund_small_venue(maker_fee: u32, taker_fee: u32) -> Vec<Command> {
+    let definition = with_currencies(define_instrument(1, b"AAAA    ", 100, 1), "BTC", "USD");
+    let mut commands = vec![activate("funds", 1), with_funding(definition, maker_fee, taker_fee)];
+    for firm in [1, 2] {
+        commands.push(operator(deposit(firm, 1, "BTC", Amount(100 * Amount::ONE.0)).body()));
+        commands.push(operator(deposit(firm, 2, "USD", Amount(1_000 * Amount::ONE.0)).body()));
+    }
+    commands
+}
+
+/// One line for each account that has a balance.
+pub fn balance_lines(machine: &StateMachine) -> Vec<String> {
+    let balances: Vec<_> = machine.balances().collect();
+    let text = |it: &lockstep_core::inspect::BalanceView| match it.held {
+        Amount::ZERO => format!("{} {}", it.total, it.asset),
+        held => format!("{} {} ({held} held)", it.total, it.asset),
+    };
+    let accounts = balances.chunk_by(|one, other| one.firm == other.firm);
+    accounts.map(|own| format!("firm {}: {}", own[0].firm.0, Vec::from_iter(own.iter().map(text)).join(", "))).collect()
+}
+
+/// The name under which the coverage counts an event about funds.
+pub(super) fn outcome(output: &Output) -> Option<String> {
+    Some(match output {
+        Output::Control(Control::Transferred(it)) => format!("{:?}", it.terms.direction),
+        Output::Event { message: Message::ExecutedWithFee(it), .. } => match it.executed.liquidity {
+            _ if it.counterparty.is_some() => "fee with a counterparty".into(),
+            b'A' | b'J' | b'R' => format!("fee in {}", it.asset),
+            _ => "fee in an auction".into(),
+        },
+        Output::Event { message: Message::Balance(it), .. } if it.held != Amount::ZERO => "hold reported".into(),
+        Output::Event { message: Message::Rejected(Rejected { reason, .. }), .. }
+            if matches!(reason, RejectReason::InsufficientFunds | RejectReason::LimitRequired) =>
+        {
+            format!("rejected {reason:?}")
+        }
+        _ => return None,
+    })
+}
+
+/// All instruments share their base currency. The prices of BBBB have so many decimals that its fees are rounded.
+fn with_units(definition: Command) -> Command {
+    match definition.request {
+        Request::DefineInstrument(body) if body.symbol == *b"BBBB    " => {
+            with_currencies(with_scale(definition, (12, -2)), "BTC", "EUR")
+        }
+        _ => with_currencies(definition, "BTC", "USD"),
+    }
+}
+
+impl Pair {
+    /// Funds the venue. In every fourth stream BBBB begins without funding, and may get it later.
+    pub fn fund(&mut self, step: &Step, allocation: u16) -> Result<(), String> {
+        let define =
+            |id, symbol, tick, lot| allocated(with_units(define_instrument(id, symbol, tick, lot)), allocation.min(7));
+        let first = with_funding(define(1, b"AAAA    ", 100, 1), 1_000, 2_500);
+        let second = define(2, b"BBBB    ", 5, 10);
+        let second = if step.pick.is_multiple_of(4) { second } else { with_funding(second, 333, 777) };
+        // The first definition is refused, because it precedes the feature.
+        for command in [first.clone(), activate("funds", 1), first, second, set_rates("USD", &[("EUR", 2_000_000_000)])]
+        {
+            self.send(&command)?;
+        }
+        for firm in [1, 2] {
+            for (id, (code, order)) in (1..).zip(ASSETS) {
+                self.send(&operator(deposit(firm, id, code, Amount(8 * order)).body()))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends a step of the funded flow, and compares all balances and books. Events do not show why a transfer is refused,
+    /// so it first compares that with the machine's dry run.
+    pub fn send_funded(&mut self, step: &Step, mix: Mix) -> Result<(), String> {
+        let command = step.funded_command(&self.oracle, mix);
+        if let Request::Transfer(body) = &command.request
+            && let Some(terms) = TransferTerms::read(body)
+        {
+            let (result, wanted) = (self.driver.machine.validate_transfer(&terms), self.oracle.check_transfer(&terms));
+            if result != wanted {
+                return Err(format!("{terms:?}\nmachine: {result:?}\noracle: {wanted:?}"));
+            }
+            if let Err(refusal) = result {
+                *self.coverage.funds.entry(format!("refused {refusal:?}")).or_default() += 1;
+            }
+        }
+        self.send(&command)?;
+        self.compare_books()
+    }
+}
+
+impl Step {
+    /// Like `command_of`, but most definitions are funded, and every tenth command is about funds.
+    pub fn funded_command(&self, oracle: &Oracle, mix: Mix) -> Command {
+        let session = u32::from(self.session) + 1;
+        let query =
+            || command(session, oracle.epoch(session), AccountQuery { _reserved: 0 }).option(PartTag::BALANCES, "Y");
+        let command = match self.variation_value % 211 {
+            0..=15 => return operator(self.transfer(oracle)),
+            16 => return query(),
+            17 => return query().option(PartTag::FIRM, ["ACME", "BEST"][usize::from(self.side % 2)]),
+            18 => return break_trade(oracle.last_match()),
+            19 if self.side == 0 => return revert("funds"),
+            _ => self.command_of(oracle, mix),
+        };
+        if !matches!(command.request, Request::DefineInstrument(_)) {
+            return command;
+        }
+        let rate = |draw: u16| [0, 1, 333, 2_501, 100_000][usize::from(draw % 5)];
+        match self.quantity % 10 {
+            0 => with_units(command),
+            1 => with_funding(command, 0, 0),
+            2 => with_funding(with_units(command), 0, 100_001),
+            _ => with_funding(with_units(command), rate(self.pick), rate(self.variation)),
+        }
+    }
+
+    /// Mostly a deposit. Withdrawals ask for a part of what is available, for all of it, or for one unit more.
+    fn transfer(&self, oracle: &Oracle) -> Transfer {
+        let (code, order) = ASSETS[usize::from(self.pick % 3)];
+        let firm = [0, 1, 1, 1, 2, 2, 2, 2][usize::from(self.side)];
+        let applied = oracle.transfers();
+        // The ids do not always ascend.
+        let id = 10 * applied.len() as u64 + u64::from(self.price);
+        let available = oracle.available_funds(firm, asset(code)).max(0).cast_unsigned();
+        let paid_in = deposit(firm, id, code, Amount(order * u128::from(1 + self.price % 6)));
+        let earlier = applied.get(usize::from(self.pick) % applied.len().max(1)).copied().unwrap_or(paid_in);
+        let terms = match self.quantity {
+            0..=5 => earlier,
+            6..=7 => TransferTerms { amount: Amount(earlier.amount.0 + 1), ..earlier },
+            8..=12 => withdrawal(firm, id, code, Amount(available / 3)),
+            13..=15 => withdrawal(firm, id, code, Amount(available)),
+            16..=20 => withdrawal(firm, id, code, Amount(available + 1)),
+            21 => deposit(firm, id, code, Amount([Amount::MAX.0, u128::MAX][usize::from(self.price % 2)])),
+            22 => TransferTerms { asset: asset("CHF"), ..paid_in },
+            23 => TransferTerms { firm: FirmId([8, u32::MAX][usize::from(self.price % 2)]), ..paid_in },
+            24 => TransferTerms { id: 0, ..paid_in },
+            25 => return Transfer { direction: b'X', ..paid_in.body() },
+            _ => paid_in,
+        };
+        terms.body()
+    }
+}

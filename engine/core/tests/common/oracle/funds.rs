@@ -1,0 +1,222 @@
+//! The oracle's ledger: a map of balances, and a list of transfers.
+//!
+//! It stores no holds. Each check sums them over the live orders, so it cannot miss a release.
+
+use super::*;
+
+type Parts = [(u16, Policy, Vec<u8>)];
+
+#[derive(Clone, Copy)]
+pub(super) struct Funded {
+    base: Currency,
+    quote: Currency,
+    /// The amounts of one unit of a quantity, and of one unit of price times quantity.
+    base_unit: i128,
+    quote_unit: i128,
+    maker_fee: i128,
+    taker_fee: i128,
+}
+
+#[derive(Default)]
+pub(super) struct Ledger {
+    funded: BTreeMap<u32, Funded>,
+    /// The assets of all instruments that were ever funded.
+    assets: BTreeSet<Currency>,
+    /// By account and asset. Only an injected fault makes one negative.
+    totals: BTreeMap<(u32, Currency), i128>,
+    transfers: Vec<TransferTerms>,
+    /// The latest trade in a funded instrument, whose executions report its fees.
+    settled: Option<Settlement>,
+}
+
+impl Ledger {
+    pub fn is_funded(&self, instrument: u32) -> bool {
+        self.funded.contains_key(&instrument)
+    }
+
+    /// Whether a feature can no longer be reverted because of the ledger.
+    pub fn needs(&self, feature: &Feature) -> bool {
+        feature.name == "funds" && !self.assets.is_empty()
+    }
+
+    pub fn define(&mut self, instrument: u32, funded: Option<Funded>) {
+        self.funded.remove(&instrument);
+        if let Some(funded) = funded {
+            self.funded.insert(instrument, funded);
+            self.assets.extend([funded.base, funded.quote]);
+        }
+    }
+
+    /// What a side received in a match, if it was settled.
+    pub fn receipt(&self, number: MatchNumber, buy: bool) -> Option<Payment> {
+        let settled = self.settled.filter(|settled| settled.match_number == number)?;
+        Some(if buy { settled.base } else { settled.quote })
+    }
+
+    fn total(&self, firm: u32, asset: Currency) -> i128 {
+        self.totals.get(&(firm, asset)).copied().unwrap_or(0)
+    }
+
+    /// Returns the new balance.
+    fn add(&mut self, firm: u32, asset: Currency, change: i128) -> Amount {
+        let total = self.totals.entry((firm, asset)).or_default();
+        *total += change;
+        Amount(total.cast_unsigned())
+    }
+}
+
+impl Oracle {
+    /// The funding that a definition gives to an instrument, or why it is refused.
+    pub(super) fn funding_of(&self, id: u32, parts: &Parts) -> Result<Option<Funded>, Refusal> {
+        let part = |tag: u16| parts.iter().find(|part| part.0 == tag).map(|part| &part.2[..]);
+        let Some(fees) = part(420) else {
+            let is_fixed = self.ledger.is_funded(id) && self.instruments[&id].is_used;
+            return if is_fixed { Err(Refusal::FundingFixed) } else { Ok(None) };
+        };
+        let fees = u64::from_le_bytes(fees.try_into().map_err(|_| Refusal::Value)?);
+        let (maker_fee, taker_fee) = (i128::from(fees as u32), i128::from(fees >> 32));
+        if maker_fee.max(taker_fee) > 100_000 {
+            return Err(Refusal::Value);
+        }
+        let currency = |tag| part(tag).and_then(Currency::new).ok_or(Refusal::FundingInvalid);
+        let (base, quote) = (currency(337)?, currency(338)?);
+        let scale = part(335).unwrap_or(&[4, 0]);
+        let base_digits = 18 + i32::from(scale[1] as i8);
+        let quote_digits = base_digits - i32::from(scale[0]);
+        let has_part = |tag: PartTag| part(tag.0).is_some();
+        if base == quote || quote_digits < 0 || has_part(PartTag::PRICE_MIN) || has_part(PartTag::EXPIRES_AT) {
+            return Err(Refusal::FundingInvalid);
+        }
+        if !self.ledger.is_funded(id) && self.orders.iter().any(|order| order.terms.instrument == id) {
+            return Err(Refusal::LiveOrders);
+        }
+        let [base_unit, quote_unit] = [base_digits, quote_digits].map(|digits| 10i128.pow(digits.cast_unsigned()));
+        Ok(Some(Funded { base, quote, base_unit, quote_unit, maker_fee, taker_fee }))
+    }
+
+    /// The most that an order can pay for a quantity, if its instrument is funded.
+    fn cost(&self, terms: &Terms, quantity: u32) -> Option<(Currency, i128)> {
+        let funded = self.ledger.funded.get(&terms.instrument)?;
+        Some(if is_buy(terms.side) {
+            (funded.quote, i128::from(terms.price) * i128::from(quantity) * funded.quote_unit)
+        } else {
+            (funded.base, i128::from(quantity) * funded.base_unit)
+        })
+    }
+
+    fn held(&self, firm: u32, asset: Currency, without: Option<usize>) -> i128 {
+        let quantity = |order: &Order| match self.fault {
+            Fault::ReserveNotHeld if !order.waits() => order.shown(),
+            Fault::StopNotHeld if order.stop.is_some() => 0,
+            _ => order.open,
+        };
+        let own = self.orders.iter().enumerate().filter(|(at, order)| order.firm == firm && Some(*at) != without);
+        let holds = own.filter_map(|(_, order)| self.cost(&order.terms, quantity(order)));
+        holds.filter(|hold| hold.0 == asset).map(|hold| hold.1).sum()
+    }
+
+    /// What a firm's live orders leave of its balance.
+    pub fn available_funds(&self, firm: u32, asset: Currency) -> i128 {
+        self.ledger.total(firm, asset) - self.held(firm, asset, None)
+    }
+
+    /// `without` is the order that this one replaces.
+    pub(super) fn check_funds(&self, firm: u32, terms: &Terms, without: Option<usize>) -> Result<(), RejectReason> {
+        let executed = without.map_or(0, |at| self.orders[at].executed);
+        let Some((asset, cost)) = self.cost(terms, terms.quantity - executed) else {
+            return Ok(());
+        };
+        if is_buy(terms.side) && terms.price >= MARKET {
+            return Err(RejectReason::LimitRequired);
+        }
+        let held = self.held(firm, asset, without.filter(|_| self.fault != Fault::ReplaceHoldsTwice));
+        if held + cost > self.ledger.total(firm, asset) { Err(RejectReason::InsufficientFunds) } else { Ok(()) }
+    }
+
+    /// Settles the latest match. An auction has no taker.
+    pub(super) fn settle_trade(&mut self, maker: &Order, other: &Order, price: i64, quantity: u32, is_auction: bool) {
+        let instrument = maker.terms.instrument;
+        let Some(funded) = self.ledger.funded.get(&instrument).copied() else {
+            return;
+        };
+        let takes = !is_auction || self.fault == Fault::TakerFeeInAuction;
+        let sides =
+            [(maker.firm, funded.maker_fee), (other.firm, if takes { funded.taker_fee } else { funded.maker_fee })];
+        let [buyer, seller] = if is_buy(maker.terms.side) { sides } else { [sides[1], sides[0]] };
+        let round_up = if self.fault == Fault::FeeRoundedDown { 0 } else { 999_999 };
+        let mut pay = |asset, amount: i128, payer, (payee, rate): (u32, i128)| {
+            let fee = (amount * rate + round_up) / 1_000_000;
+            Payment {
+                asset,
+                payer: FirmId(payer),
+                payee: FirmId(payee),
+                amount: Amount(amount.cast_unsigned()),
+                fee: Amount(fee.cast_unsigned()),
+                payer_total: self.ledger.add(payer, asset, -amount),
+                payee_total: self.ledger.add(payee, asset, amount - fee),
+                fees_total: self.ledger.add(0, asset, fee),
+            }
+        };
+        let base = pay(funded.base, i128::from(quantity) * funded.base_unit, seller.0, buyer);
+        let quote = pay(funded.quote, i128::from(price) * i128::from(quantity) * funded.quote_unit, buyer.0, seller);
+        let settled =
+            Settlement { instrument: InstrumentId(instrument), match_number: MatchNumber(self.matches), base, quote };
+        self.ledger.settled = Some(settled);
+        self.output.push(Output::Control(Control::TradeSettled(settled)));
+    }
+
+    pub fn check_transfer(&self, terms: &TransferTerms) -> Result<(), Refusal> {
+        let refuse = |is_bad: bool, refusal| if is_bad { Err(refusal) } else { Ok(()) };
+        let (firm, asset) = (terms.firm.0, terms.asset);
+        refuse(firm != 0 && !self.firms.contains_key(&firm), Refusal::Undefined)?;
+        let earlier = || self.ledger.transfers.iter().filter(|earlier| earlier.firm == terms.firm);
+        refuse(earlier().filter(|earlier| earlier.id > terms.id).count() >= 64, Refusal::TransferIdOld)?;
+        match earlier().find(|earlier| earlier.id == terms.id) {
+            Some(same) if same == terms => refuse(self.fault != Fault::TransferPaysTwice, Refusal::TransferRepeated)?,
+            other => refuse(other.is_some(), Refusal::TransferConflict)?,
+        }
+        refuse(!self.ledger.assets.contains(&asset), Refusal::AssetUnknown)?;
+        let exceeds = |limit: i128| terms.amount.0 > limit.max(0).cast_unsigned();
+        let supply: i128 = self.ledger.totals.iter().filter(|(key, _)| key.1 == asset).map(|(_, total)| total).sum();
+        match terms.direction {
+            Direction::Deposit => refuse(exceeds(10i128.pow(38) - 1 - supply), Refusal::SupplyExceeded),
+            Direction::Withdrawal if self.fault == Fault::HeldFundsWithdrawn => {
+                refuse(exceeds(self.ledger.total(firm, asset)), Refusal::InsufficientFunds)
+            }
+            Direction::Withdrawal => refuse(exceeds(self.available_funds(firm, asset)), Refusal::InsufficientFunds),
+        }
+    }
+
+    pub(super) fn transfer(&mut self, body: &Transfer) {
+        let Some(terms) = TransferTerms::read(body).filter(|terms| self.check_transfer(terms).is_ok()) else {
+            return;
+        };
+        let sign = if terms.direction == Direction::Deposit { 1 } else { -1 };
+        let total = self.ledger.add(terms.firm.0, terms.asset, sign * terms.amount.0.cast_signed());
+        self.ledger.transfers.push(terms);
+        self.output.push(Output::Control(Control::Transferred(Transferred { terms, total })));
+    }
+
+    /// The transfers that were applied, oldest first.
+    pub fn transfers(&self) -> &[TransferTerms] {
+        &self.ledger.transfers
+    }
+
+    /// Account, asset, total and held amount of each balance that is not 0.
+    pub fn balances(&self) -> Vec<(u32, Currency, Amount, Amount)> {
+        let amount = |units: i128| Amount(units.cast_unsigned());
+        let totals = self.ledger.totals.iter().filter(|(_, total)| **total != 0);
+        totals
+            .map(|(&(firm, asset), total)| (firm, asset, amount(*total), amount(self.held(firm, asset, None))))
+            .collect()
+    }
+
+    pub(super) fn report_balances(&mut self, session: u32, options: &Read) {
+        let named = self.firm_named(session, options.values.get(&2).map_or(&b"    "[..], |code| code));
+        for (firm, asset, total, held) in self.balances() {
+            if Some(firm) == named {
+                self.emit(session, Message::Balance(Balance { firm: self.firms[&firm], asset, total, held }));
+            }
+        }
+    }
+}

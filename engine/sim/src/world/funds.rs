@@ -1,0 +1,62 @@
+//! An operator who deposits and withdraws, and repeats transfers, also after a failover.
+//!
+//! A repeat is a new command with its own idempotency key, so only the transfer's id can keep it from paying twice. The
+//! auditor checks that, and its state machine's invariants cover the balances and holds.
+
+use super::World;
+use super::faults::command_node;
+use crate::fault::FaultKind;
+use crate::invariant::Violation;
+use crate::random::Random;
+use lockstep_api::admin::protocol::{Command, TransferFunds};
+use lockstep_record::FirmId;
+use std::time::Duration;
+
+#[derive(Debug, Default)]
+pub(super) struct Transfers {
+    /// Each has its position, from 1, as its id.
+    sent: Vec<Command>,
+    /// The transfer during which the leader was killed, until it is repeated.
+    in_doubt: Option<Command>,
+}
+
+impl World {
+    /// Sends a new transfer, or repeats one.
+    pub(super) fn transfer_funds(&mut self, random: &mut Random) -> Result<(), Violation> {
+        let Some(leader) = self.leader() else {
+            return Ok(());
+        };
+        let sent = &mut self.transfers.sent;
+        if let Some(command) = self.transfers.in_doubt.take() {
+            // It counts only in a venue that has settled a trade.
+            let has_fees = self.auditor.machine().balances_of(FirmId::FEES).next().is_some();
+            command_node(self, leader, command, has_fees.then_some(FaultKind::Funds));
+        } else if !sent.is_empty() && random.happens(25) {
+            let command = random.pick(sent).clone();
+            command_node(self, leader, command, None);
+        } else {
+            let command = some_transfer(sent.len() as u64 + 1, random);
+            sent.push(command.clone());
+            command_node(self, leader, command.clone(), None);
+            if random.happens(10) {
+                self.rush(random.around(Duration::from_millis(2)))?;
+                self.trace.note(format_args!("node {leader} is killed during a transfer"));
+                self.kill(leader);
+                self.transfers.in_doubt = Some(command);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// It is worth a few orders, so that clients exhaust their balances, and some withdrawals exceed what is available.
+fn some_transfer(id: u64, random: &mut Random) -> Command {
+    let (asset, whole_max) = *random.pick(&[("BTC", 5_000), ("USD", 500_000)]);
+    let transfer = TransferFunds {
+        firm: (1 + random.below(2) as u32).into(),
+        amount: format!("{}.{:018}", 1 + random.below(whole_max), random.below(10u64.pow(18))),
+        asset: asset.to_owned(),
+        id,
+    };
+    if random.happens(80) { Command::Deposit(transfer) } else { Command::Withdraw(transfer) }
+}

@@ -1,0 +1,134 @@
+//! What the state machine reports about balances. Every change of a balance is in a [`Settlement`] or a
+//! [`Transferred`].
+
+use super::Executed;
+use crate::{Amount, Currency, Direction, FirmId, InstrumentId, MatchNumber, TransferTerms};
+
+/// One side of a trade in a funded instrument.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ExecutedWithFee {
+    /// The fields of every execution.
+    pub executed: Executed,
+    /// As in [`ExecutedWith`](super::ExecutedWith); `None` if the session's protocol level has no counterparty.
+    pub counterparty: Option<[u8; 4]>,
+    /// Deducted from what the order's firm received. It may be 0.
+    pub fee: Amount,
+    /// The base currency for a buy, the quote currency for a sell.
+    pub asset: Currency,
+}
+
+/// A firm's balance of one asset. Sent at the client's request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Balance {
+    /// The firm code, padded right with spaces.
+    pub firm: [u8; 4],
+    /// What the amounts count.
+    pub asset: Currency,
+    /// Including `held`.
+    pub total: Amount,
+    /// What the firm's live orders could cost.
+    pub held: Amount,
+}
+
+/// The payments of a trade in a funded instrument.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Settlement {
+    /// The funded instrument.
+    pub instrument: InstrumentId,
+    /// The trade's id.
+    pub match_number: MatchNumber,
+    /// The quantity, from the seller to the buyer.
+    pub base: Payment,
+    /// Price times quantity, from the buyer to the seller.
+    pub quote: Payment,
+}
+
+/// One asset's half of a [`Settlement`]. The payer is debited first, which shows in the totals if it is also the payee.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Payment {
+    /// What the amounts count.
+    pub asset: Currency,
+    /// The firm that pays `amount`.
+    pub payer: FirmId,
+    /// The firm that receives `amount` less `fee`.
+    pub payee: FirmId,
+    /// Before the fee.
+    pub amount: Amount,
+    /// The part of `amount` that goes to [`FirmId::FEES`].
+    pub fee: Amount,
+    /// The payer's balance after its debit.
+    pub payer_total: Amount,
+    /// The payee's balance afterwards.
+    pub payee_total: Amount,
+    /// The fee account's balance afterwards.
+    pub fees_total: Amount,
+}
+
+/// A deposit or a withdrawal was applied.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Transferred {
+    /// As in the record.
+    pub terms: TransferTerms,
+    /// The account's balance afterwards.
+    pub total: Amount,
+}
+
+/// One change of one balance: a row of a ledger.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Posting {
+    /// The account: a firm, or [`FirmId::FEES`].
+    pub firm: FirmId,
+    /// What the amounts count.
+    pub asset: Currency,
+    /// The cause of the change.
+    pub kind: PostingKind,
+    /// In the units of [`Amount`]; negative for a debit, and never 0.
+    pub change: i128,
+    /// The balance after this posting.
+    pub total: Amount,
+}
+
+/// The cause of a [`Posting`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum PostingKind {
+    /// A transfer into the account.
+    Deposit,
+    /// A transfer out of the account.
+    Withdrawal,
+    /// What a side of a trade paid or received, before the fee.
+    Trade,
+    /// A fee that a firm paid, or that the fee account received.
+    Fee,
+}
+
+impl Settlement {
+    /// The postings in the order in which they took effect. For each asset they add up to 0.
+    pub fn postings(&self) -> impl Iterator<Item = Posting> + use<> {
+        [self.base, self.quote].into_iter().flat_map(Payment::postings).filter(|posting| posting.change != 0)
+    }
+}
+
+impl Payment {
+    fn postings(self) -> [Posting; 4] {
+        let (amount, fee) = (self.amount.0.cast_signed(), self.fee.0.cast_signed());
+        let posting = |firm, kind, change, total| Posting { firm, asset: self.asset, kind, change, total };
+        [
+            posting(self.payer, PostingKind::Trade, -amount, self.payer_total),
+            posting(self.payee, PostingKind::Trade, amount, Amount(self.payee_total.0 + self.fee.0)),
+            posting(self.payee, PostingKind::Fee, -fee, self.payee_total),
+            posting(FirmId::FEES, PostingKind::Fee, fee, self.fees_total),
+        ]
+    }
+}
+
+impl Transferred {
+    /// The transfer as a row of a ledger.
+    pub const fn posting(&self) -> Posting {
+        let TransferTerms { firm, asset, direction, amount, .. } = self.terms;
+        let (kind, change) = match direction {
+            Direction::Deposit => (PostingKind::Deposit, amount.0.cast_signed()),
+            Direction::Withdrawal => (PostingKind::Withdrawal, -amount.0.cast_signed()),
+        };
+        Posting { firm, asset, kind, change, total: self.total }
+    }
+}

@@ -1,0 +1,188 @@
+//! Amounts of assets, the funding of an instrument, and transfers (`docs/reference/funds.md`).
+
+use crate::command::Transfer;
+use crate::{Currency, FirmId};
+use core::fmt;
+use core::str::FromStr;
+use thiserror::Error;
+
+/// An exact amount of an asset, in units of 10^-18. It is displayed and parsed as a decimal.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+pub struct Amount(pub u128);
+
+impl Amount {
+    /// The decimal places of every asset.
+    pub const DECIMALS: u32 = 18;
+    /// Nothing.
+    pub const ZERO: Self = Self(0);
+    /// One whole unit of an asset.
+    pub const ONE: Self = Self(10u128.pow(Self::DECIMALS));
+    /// The most that all accounts together can have of one asset. Its 38 digits fit an `i128` and an SQL decimal.
+    pub const MAX: Self = Self(10u128.pow(38) - 1);
+}
+
+/// Writes no trailing zeros, and no point after a whole number.
+impl fmt::Display for Amount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (whole, mut fraction, mut places) = (self.0 / Self::ONE.0, self.0 % Self::ONE.0, Self::DECIMALS as usize);
+        if fraction == 0 {
+            return write!(f, "{whole}");
+        }
+        while fraction.is_multiple_of(10) {
+            (fraction, places) = (fraction / 10, places - 1);
+        }
+        write!(f, "{whole}.{fraction:0places$}")
+    }
+}
+
+/// Why text is not an [`Amount`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+pub enum AmountError {
+    /// It has a sign, an exponent or another character, or lacks a digit on one side of the point.
+    #[error("an amount is a decimal number without a sign, such as 1500 or 0.25")]
+    Syntax,
+    /// It would have to be rounded.
+    #[error("an amount has at most 18 decimal places")]
+    TooPrecise,
+    /// It is above [`Amount::MAX`].
+    #[error("an amount has at most 20 digits before the point")]
+    TooLarge,
+}
+
+impl FromStr for Amount {
+    type Err = AmountError;
+
+    fn from_str(text: &str) -> Result<Self, AmountError> {
+        let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
+        let is_number = |digits: &str| !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_digit());
+        if !is_number(whole) || !is_number(fraction) {
+            return Err(AmountError::Syntax);
+        }
+        let fraction = fraction.trim_end_matches('0');
+        let padding = (Self::DECIMALS as usize).checked_sub(fraction.len()).ok_or(AmountError::TooPrecise)?;
+        let mut digits = whole.bytes().chain(fraction.bytes()).chain(core::iter::repeat_n(b'0', padding));
+        let units = digits.try_fold(0u128, |sum, digit| sum.checked_mul(10)?.checked_add(u128::from(digit - b'0')));
+        units.map(Self).filter(|amount| *amount <= Self::MAX).ok_or(AmountError::TooLarge)
+    }
+}
+
+impl FirmId {
+    /// The venue's own account, which receives all fees.
+    pub const FEES: Self = Self(0);
+}
+
+/// The value of the part `FUNDING`, which makes an instrument funded: two u32 fee rates, in millionths of the amount
+/// that a side receives.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Funding {
+    /// The rate of the resting order, and of both sides in an auction.
+    pub maker_fee: u32,
+    /// The rate of the aggressor.
+    pub taker_fee: u32,
+}
+
+impl Funding {
+    /// The rate that would be 100 %.
+    pub const FEE_UNIT: u32 = 1_000_000;
+    /// The highest rate: 10 %.
+    pub const FEE_MAX: u32 = 100_000;
+
+    /// The value of the part.
+    pub const fn to_bytes(self) -> [u8; 8] {
+        ((self.taker_fee as u64) << 32 | self.maker_fee as u64).to_le_bytes()
+    }
+
+    /// The inverse of [`Self::to_bytes`]; `None` if a rate exceeds [`Self::FEE_MAX`].
+    pub fn from_bytes(bytes: [u8; 8]) -> Option<Self> {
+        let both = u64::from_le_bytes(bytes);
+        let (maker_fee, taker_fee) = (both as u32, (both >> 32) as u32);
+        (maker_fee.max(taker_fee) <= Self::FEE_MAX).then_some(Self { maker_fee, taker_fee })
+    }
+}
+
+/// Whether a transfer pays in or out. The value is the letter in the record.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u8)]
+pub enum Direction {
+    /// Raises the balance.
+    Deposit = b'D',
+    /// Lowers the balance.
+    Withdrawal = b'W',
+}
+
+impl Direction {
+    /// Decodes the letter.
+    pub const fn from_u8(letter: u8) -> Option<Self> {
+        match letter {
+            b'D' => Some(Self::Deposit),
+            b'W' => Some(Self::Withdrawal),
+            _ => None,
+        }
+    }
+}
+
+/// A deposit or a withdrawal: the typed form of a [`Transfer`] record.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct TransferTerms {
+    /// The account: a firm, or [`FirmId::FEES`].
+    pub firm: FirmId,
+    /// Identifies the transfer among those of the account; not 0.
+    pub id: u64,
+    /// What is transferred.
+    pub asset: Currency,
+    /// In or out.
+    pub direction: Direction,
+    /// Not 0.
+    pub amount: Amount,
+}
+
+impl TransferTerms {
+    /// `None` if the id or the amount is 0, or if the asset or the direction is not valid.
+    pub fn read(body: &Transfer) -> Option<Self> {
+        let terms = Self {
+            firm: FirmId(body.firm),
+            id: body.id,
+            asset: Currency::from_padded(body.asset)?,
+            direction: Direction::from_u8(body.direction)?,
+            amount: Amount(u128::from_le_bytes(body.amount)),
+        };
+        (terms.id != 0 && terms.asset != Currency::NONE && terms.amount != Amount::ZERO).then_some(terms)
+    }
+
+    /// The body of the record.
+    pub const fn body(&self) -> Transfer {
+        Transfer {
+            amount: self.amount.0.to_le_bytes(),
+            id: self.id,
+            asset: self.asset.padded(),
+            firm: self.firm.0,
+            direction: self.direction as u8,
+            _reserved: [0; 3],
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use alloc::string::ToString;
+
+    #[test]
+    fn amounts_are_parsed_exactly_or_refused() {
+        let largest = "99999999999999999999.999999999999999999";
+        for (text, units) in
+            [("0", 0), ("1500", 1500 * Amount::ONE.0), ("0.000000000000000001", 1), (largest, Amount::MAX.0)]
+        {
+            assert_eq!(text.parse(), Ok(Amount(units)));
+            assert_eq!(Amount(units).to_string(), text);
+        }
+        assert_eq!("01.0500000000000000000".parse::<Amount>().unwrap().to_string(), "1.05");
+        for text in ["", ".5", "5.", "-1", "+1", "1e3", "1.2.3", " 1"] {
+            assert_eq!(text.parse::<Amount>(), Err(AmountError::Syntax), "{text}");
+        }
+        assert_eq!("0.0000000000000000001".parse::<Amount>(), Err(AmountError::TooPrecise));
+        for text in ["100000000000000000000", "1000000000000000000000000000000"] {
+            assert_eq!(text.parse::<Amount>(), Err(AmountError::TooLarge));
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! `lockstep order balances`: the balances of the session's firm, from an Account Query.
+
+use super::link::Link;
+use super::{encoded, is_response_on, reply::asset_text};
+use lockstep_client::request::encode_balances_query;
+use lockstep_record::Amount;
+use lockstep_runtime::fatal::Fatal;
+use lockstep_wire::ouch::Outbound;
+use lockstep_wire::ouch::outbound::Balance;
+use serde::Serialize;
+use serde_json::json;
+
+/// Amounts are strings, because JSON readers round large numbers.
+#[derive(Serialize)]
+struct Row {
+    asset: String,
+    total: String,
+    held: String,
+    available: String,
+}
+
+impl Row {
+    fn new(balance: &Balance) -> Self {
+        Self {
+            asset: asset_text(balance.asset),
+            total: balance.total.to_string(),
+            held: balance.held.to_string(),
+            available: Amount(balance.total.0.saturating_sub(balance.held.0)).to_string(),
+        }
+    }
+}
+
+pub fn show(link: &mut Link, as_json: bool) -> Result<(), Fatal> {
+    let mut rows = Vec::new();
+    link.exchange(&[encoded(encode_balances_query)], |response| {
+        if let Outbound::Balance(balance) = response {
+            rows.push(Row::new(&balance.values()));
+        }
+        is_response_on(0, response)
+    })?;
+    if as_json {
+        return crate::output::print(&format!("{}\n", json!({ "balances": rows })));
+    }
+    if rows.is_empty() {
+        return crate::output::print("the firm has no balances\n");
+    }
+    let line = |it: &Row| format!("{}: total {}, held {}, available {}\n", it.asset, it.total, it.held, it.available);
+    crate::output::print(&rows.iter().map(line).collect::<String>())
+}

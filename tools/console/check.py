@@ -111,7 +111,7 @@ def check_healthy(browser, leader):
     browser.wait_for_text("#role", rf"Leader\s+node {leader.number} leads")
     browser.wait_for_text("#orders b", r"^[1-9]")
     browser.wait_for_text("#p99 b", r"\d [µm]?s")
-    browser.wait_for_text("#sessions .note", "6 of 6 connected")
+    browser.wait_for_text("#sessions .note", "6 of 7 connected")
     see_new_trade(browser)
     wait_for("a book of several levels", lambda: min(len(browser.texts(f"#{side} tr")) for side in ("bids", "asks")) >= 5)
     ladder = browser.texts(".side td:first-child")

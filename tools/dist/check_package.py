@@ -4,7 +4,8 @@ import subprocess
 
 from machines import Machine, check, guide, next_release, run_isolated, wait_until
 
-UNITS = "lockstep.service lockstep-monitor.service lockstep-feed.service lockstep-gateway.service lockstep-gateway-monitor.service"
+UNITS = ("lockstep.service lockstep-monitor.service lockstep-feed.service lockstep-gateway.service lockstep-gateway-monitor.service "
+         "lockstep-fix.service")
 
 
 def verify_units(machine):

@@ -128,6 +128,21 @@ def check_gateway_reload(machine):
         assert (unit(machine, "MainPID", GATEWAY), unit(machine, "ActiveState", GATEWAY)) == (pids[-1], "active")
 
 
+def check_fix(machine):
+    with check("the FIX translator logs a client on in its sandbox, and keeps its state over a restart"):
+        machine.run("systemctl enable --now lockstep-fix")
+        assert machine.run(f"stat -c %U /proc/{unit(machine, 'MainPID', 'lockstep-fix')}") == "lockstep-fix"
+        assert "denied" in machine.run(f"cat {GATEWAY_CONFIG}", user="lockstep-fix", code=1)
+        for number in [1, 2]:
+            body = (f"35=A|34={number}|49=ALFA01|52={time.strftime('%Y%m%d-%H:%M:%S', time.gmtime())}|56=LOCKSTEP|98=0|108=30|"
+                    f"554={machine.passwords['ALFA01']}|")
+            logon = f"8=FIX.4.4|9={len(body)}|{body}".replace("|", "\x01")
+            logon += f"10={sum(logon.encode()) % 256:03}\x01"
+            assert "35=A" in machine.run(f"exec 3<>/dev/tcp/127.0.0.1/9878; printf %s '{logon}' >&3; head -c 30 <&3")
+            machine.run("systemctl restart lockstep-fix")
+        machine.run("systemctl disable --now lockstep-fix")
+
+
 def check_gateway_end(machine):
     # Regression: systemd does not wait for a main process that it has not started, and killed it right after SIGTERM.
     with check("the client is still connected, and an upgraded gateway stops cleanly"):
@@ -289,6 +304,7 @@ def main(packages, scratch):
     check_start(machine)
     check_sandbox(machine)
     check_gateway_reload(machine)
+    check_fix(machine)
     check_upgrade(machine, next_release(deb, scratch))
     check_gateway_end(machine)
     check_restart(machine)

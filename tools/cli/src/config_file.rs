@@ -19,6 +19,9 @@ pub const DEFAULT_PATHS: [&str; 2] = ["./venue.toml", "/etc/lockstep/venue.toml"
 /// As [`DEFAULT_PATHS`], for `lockstep gateway`.
 pub const GATEWAY_PATHS: [&str; 2] = ["./gateway.toml", "/etc/lockstep-gateway/gateway.toml"];
 
+/// As [`DEFAULT_PATHS`], for `lockstep fix`.
+pub const FIX_PATHS: [&str; 2] = ["./fix.toml", "/etc/lockstep-fix/fix.toml"];
+
 /// A command's access to the global `--config`, which `main.rs` declares.
 #[derive(Args, Default)]
 #[group(skip)]
@@ -47,6 +50,11 @@ impl ConfigFile {
     /// The path of a gateway's file.
     pub fn gateway_path(&self) -> Result<PathBuf, Fatal> {
         self.named().map_or_else(|| first_existing(&GATEWAY_PATHS), Ok)
+    }
+
+    /// The path of the FIX translator's file.
+    pub fn fix_path(&self) -> Result<PathBuf, Fatal> {
+        self.named().map_or_else(|| first_existing(&FIX_PATHS), Ok)
     }
 
     /// For commands that serve nodes and gateways: the path of the file if it is a gateway's. Among the default paths, a

@@ -110,13 +110,19 @@ pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
     };
     let mut written = file.to_string();
     if let Some(gateway) = gateways::write_first(&path)? {
-        let gateway = gateway.display();
+        let (fix, gateway) = (gateway.with_file_name("fix.toml"), gateway.display());
         let _ = write!(written, ", and {gateway} with its key");
         next += "and for clients that stay connected through a restart, on port 9002:\n";
         if arguments.system {
             next += system::START_GATEWAY;
         } else {
             let _ = writeln!(next, "  lockstep gateway --config {gateway}");
+        }
+        next += "and in front of that, for FIX clients, on port 9878:\n";
+        if arguments.system {
+            next += system::START_FIX;
+        } else {
+            let _ = writeln!(next, "  lockstep fix --config {}", fix.display());
         }
     }
     let passwords = password_list(&passwords);

@@ -12,6 +12,7 @@ mod convention;
 mod demo;
 mod doctor;
 mod feed;
+mod fix;
 mod gateway;
 mod init;
 mod journal;
@@ -90,6 +91,11 @@ enum Command {
     /// It follows the TCP feed of any live node, and switches nodes without a gap. It reads no configuration file, and
     /// leaves TLS to a reverse proxy (docs/how-to/nginx-feed.conf). SIGTERM stops it cleanly.
     Feed(feed::FeedArguments),
+    /// Serve FIX 4.4 order entry, translated to OUCH
+    ///
+    /// It connects to a gateway as each client. Its default configuration is ./fix.toml, then /etc/lockstep-fix/fix.toml
+    /// (docs/reference/fix-session.md). SIGTERM stops it cleanly, and keeps the clients' sequence numbers.
+    Fix(fix::FixArguments),
     /// Serve a node's Prometheus metrics, health checks and read-only web console
     ///
     /// Run one beside each node, and one beside each gateway. It may start before the node, and keeps running when the node stops or restarts. It
@@ -165,6 +171,7 @@ fn main() -> std::process::ExitCode {
         Command::Gateway(a) => gateway::run(&a),
         Command::Order(a) => order::run(&a),
         Command::Feed(a) => feed::run(&a),
+        Command::Fix(a) => fix::run(&a),
         Command::Monitor(a) => monitor::run(&a),
         Command::Bench(c) => bench(&c),
         Command::Demo(a) => demo::run(&a),

@@ -11,6 +11,7 @@ pub mod bytes;
 pub mod cluster;
 pub mod feed;
 pub mod feed_server;
+pub mod fix;
 pub mod follower;
 pub mod gateway;
 pub mod handover;
@@ -74,6 +75,8 @@ targets! {
     node::metrics_file
     admin::admin_request
     web::web_request
+    fix::fix_frame
+    fix::fix_session
     bypass::bypass_frame
     bypass::bypass_flow
     cluster::peer_link

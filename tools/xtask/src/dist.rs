@@ -13,8 +13,8 @@ use xshell::{Shell, cmd};
 /// Not below `CARGO_TARGET_DIR`, because the assets in tools/cli/Cargo.toml name these paths.
 const OUTPUT: &str = "target/dist";
 const STAGE: &str = "target/dist/stage";
-const UNITS: [&str; 5] =
-    ["lockstep", "lockstep-monitor", "lockstep-feed", "lockstep-gateway", "lockstep-gateway-monitor"];
+const UNITS: [&str; 6] =
+    ["lockstep", "lockstep-monitor", "lockstep-feed", "lockstep-gateway", "lockstep-gateway-monitor", "lockstep-fix"];
 const DOCS: &str = "share/doc/lockstep";
 /// The licence and the notices of the GNU C library that this host links.
 const GLIBC_LICENSES: [&str; 2] = ["/usr/share/common-licenses/LGPL-2.1", "/usr/share/doc/libc6-dev/copyright"];

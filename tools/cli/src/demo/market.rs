@@ -42,9 +42,8 @@ pub struct Market {
 }
 
 impl Market {
-    /// Creates a trader for each session of `directory`. They follow the leader among `nodes`.
-    pub fn new(directory: &VenueDir, nodes: &[SocketAddr], seed: u64) -> Result<Self, FlowError> {
-        let sessions = directory.plan.sessions;
+    /// Creates a trader for each of the first `sessions` of `directory`. They follow the leader among `nodes`.
+    pub fn new(directory: &VenueDir, sessions: u32, nodes: &[SocketAddr], seed: u64) -> Result<Self, FlowError> {
         assert!(u64::from(sessions) > MAKERS, "no session takes liquidity");
         let driver = EpollDriver::new(&Limits { connections_max: sessions * 4, ..Limits::default() })?;
         let limits = TraderLimits { messages_max: 1 << 16, ..TraderLimits::default() };

@@ -1,4 +1,4 @@
-//! `lockstep demo --stay`: a new venue with a moving market, and a console for each node, until Ctrl-C.
+//! `lockstep demo --stay`: a new venue with a moving market, a console for each node and a FIX translator, until Ctrl-C.
 //!
 //! The user may kill any node. The demo restarts it after a while, as a service manager would.
 
@@ -17,6 +17,8 @@ use std::time::{Duration, Instant};
 
 /// Long enough to see a dead node in the consoles.
 const RESTART_DELAY: Duration = Duration::from_secs(20);
+/// The market does not use this session, so that the user can.
+const FIX_SESSION: u32 = SESSIONS + 1;
 
 /// The fields are dropped in this order: the processes before their files.
 struct Node {
@@ -42,7 +44,8 @@ pub fn run(binary: &Path, path: &Path, is_cluster: bool) -> Result<(), DemoError
     }
     let address = |node: &Node| node.directory.plan.listen.parse().expect("an address");
     let addresses: Vec<SocketAddr> = nodes.iter().map(address).collect();
-    let mut market = Market::new(&nodes[0].directory, &addresses, SEED)?;
+    let mut market = Market::new(&nodes[0].directory, SESSIONS, &addresses, SEED)?;
+    let (_translator, fix_address) = start_translator(binary, &path.join("live/fix.toml"), &addresses)?;
     let mut leader = None;
     while !signals::stop_requested() {
         market.step().map_err(DemoError::of_clients)?;
@@ -54,7 +57,7 @@ pub fn run(binary: &Path, path: &Path, is_cluster: bool) -> Result<(), DemoError
             continue;
         };
         match leader.replace(at) {
-            None => print_how_to_watch(binary, &nodes, at, &feeds)?,
+            None => print_how_to_watch(binary, &nodes, at, &feeds, &fix_address)?,
             Some(_) => print_line(&format!("node {} is the new leader", at + 1)),
         }
     }
@@ -75,7 +78,7 @@ fn create(binary: &Path, path: &Path, is_cluster: bool) -> Result<Vec<VenueDir>,
     venue::create_run_dir(Some(path), "live")?;
     let layout = if is_cluster { LAYOUT } else { venue::ONE_THREAD };
     let mut plan = VenueOptions {
-        sessions: SESSIONS,
+        sessions: FIX_SESSION,
         symbols: Vec::new(),
         more: format!("{layout}\n{}", market::instruments()),
         open_orders_max: 10_000,
@@ -104,6 +107,17 @@ fn console_addresses(count: usize) -> Result<Vec<SocketAddr>, VenueError> {
     let usual = Vec::from_iter(usual);
     let is_free = usual.iter().all(|address| TcpListener::bind(address).is_ok());
     Ok(if is_free { usual } else { free_addresses(count)? })
+}
+
+/// Starts `lockstep fix` directly in front of the nodes, on its usual port if that is free. Returns it and its address.
+fn start_translator(binary: &Path, config: &Path, nodes: &[SocketAddr]) -> Result<(Running, String), VenueError> {
+    let usual = lockstep_fix::Config::default().listen;
+    let listen = if TcpListener::bind(usual).is_ok() { usual } else { free_addresses(1)?[0] };
+    let nodes = Vec::from_iter(nodes.iter().map(ToString::to_string));
+    std::fs::write(config, format!("listen = \"{listen}\"\ngateways = {nodes:?}\n"))?;
+    let mut translator = Command::new(binary).args(["fix", "--end-with-parent", "--config"]).arg(config).start()?;
+    let address = translator.wait_for_line("fix: listening on ")?;
+    Ok((translator, address))
 }
 
 impl Node {
@@ -157,7 +171,7 @@ impl Node {
     }
 }
 
-fn print_how_to_watch(binary: &Path, nodes: &[Node], leader: usize, feeds: &str) -> Result<(), VenueError> {
+fn print_how_to_watch(binary: &Path, nodes: &[Node], leader: usize, feeds: &str, fix: &str) -> Result<(), VenueError> {
     let mut consoles = String::new();
     let mut kill = String::new();
     for (at, node) in nodes.iter().enumerate() {
@@ -174,11 +188,14 @@ fn print_how_to_watch(binary: &Path, nodes: &[Node], leader: usize, feeds: &str)
     }
     let config = nodes[leader].directory.config();
     let (binary, config) = (binary.display(), config.display());
+    let (user, password) = (VenueDir::user(FIX_SESSION), &nodes[leader].directory.password);
     print_line(&format!(
         "\na new venue trades until Ctrl-C. In another terminal you can\n\
          see the order book:\n  {binary} admin --config {config} show book AAPL\n\
          change a matching rule:\n  {binary} feature --config {config} activate quantity_max=5000\n\
          serve its ITCH feed as JSON, at http://127.0.0.1:9180/products:\n  {binary} feed --upstream {feeds}\n\
+         trade AAPL with a FIX 4.4 engine (docs/reference/fix.md):\n  \
+         address {fix}, SenderCompID {user}, TargetCompID LOCKSTEP, Password {password}\n\
          kill the leader:\n  {kill}\n{consoles}"
     ));
     Ok(())

@@ -5,7 +5,7 @@ use super::host::{Endpoint, Host};
 use super::node_file::{KEY_NAME, NodeFile, Setting, integer};
 use super::{first_start, io_fatal, random_key, refused, system, write_private};
 use clap::Args;
-use lockstep_api::config::{ClusterNode, Config};
+use lockstep_api::config::{ClusterConfig, ClusterNode, Config};
 use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::notation::Table;
 use std::fs;
@@ -48,7 +48,8 @@ struct Planned {
 /// Writes the nodes' directories into `parent`. Returns the operator's next steps.
 pub fn write(arguments: &ClusterArguments, template: &NodeFile, parent: &Path) -> Result<String, Fatal> {
     let nodes = plan(arguments, template, parent)?;
-    let gateways = plan_gateways(arguments, &nodes[0].config.cluster.nodes, parent)?;
+    let is_service = nodes.iter().all(|node| system::is_service(&node.config));
+    let gateways = plan_gateways(arguments, &nodes[0].config.cluster, is_service, parent)?;
     let key = random_key()?;
     let mut table = Table::new(["directory", "role", "peers connect to", "clients connect to"]);
     for Planned { directory, file, config } in &nodes {
@@ -76,7 +77,6 @@ pub fn write(arguments: &ClusterArguments, template: &NodeFile, parent: &Path) -
         gateway.write(&parent.join(&gateway.name))?;
         table.row([&*gateway.name, "gateway", "", &gateway.listen.to_string()]);
     }
-    let is_service = nodes.iter().all(|node| system::is_service(&node.config));
     let commands: &[&str] = if is_service {
         &[system::INSTALL, system::NEXT]
     } else if nodes.iter().all(|node| has_own_data(&node.config)) {
@@ -93,9 +93,11 @@ pub fn write(arguments: &ClusterArguments, template: &NodeFile, parent: &Path) -
 
 fn plan_gateways(
     arguments: &ClusterArguments,
-    nodes: &[ClusterNode],
+    cluster: &ClusterConfig,
+    is_service: bool,
     parent: &Path,
 ) -> Result<Vec<gateways::Planned>, Fatal> {
+    let nodes = &cluster.nodes;
     let hosts = match &arguments.gateways[..] {
         [] => &[Endpoint::of(&nodes[0].clients)],
         hosts => hosts,

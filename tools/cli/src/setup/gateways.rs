@@ -1,12 +1,12 @@
-//! Writes the files of gateways: a configuration and a new key for each, and the nodes' copies of those keys.
+//! Writes the files of gateways: a configuration, a new key and a FIX translator's configuration for each, and the nodes' copies
+//! of those keys.
 
-use super::host::{Endpoint, GATEWAY_MONITOR_PORT, bound};
-use super::{io_fatal, random_key, refused, system, write_private};
+use super::host::{Endpoint, GATEWAY_MONITOR_PORT, bound, local};
+use super::{fix, io_fatal, random_key, refused, system, write_private};
 use lockstep_api::config::{Config, GATEWAY_PORT, GatewayConfig, HostPort};
 use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::notation::Table;
 use std::fs::{self, DirBuilder};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
@@ -23,6 +23,7 @@ pub struct Planned {
     pub name: String,
     pub listen: HostPort,
     text: String,
+    fix_text: String,
     key: Zeroizing<[[u8; 16]; 2]>,
 }
 
@@ -41,7 +42,8 @@ pub fn plan(
         taken.push(listen.clone());
         let text = text(nodes, &listen, GATEWAY_MONITOR_PORT + (number - 1) % 80);
         GatewayConfig::parse(&text).map_err(|why| refused(format_args!("{CONFIG_NAME} would be invalid: {why}")))?;
-        Ok(Planned { name, listen, text, key: random_key()? })
+        let fix_text = fix::text(&listen, index, is_service, &mut taken)?;
+        Ok(Planned { name, listen, text, fix_text, key: random_key()? })
     };
     hosts.iter().zip(names).map(plan_one).collect()
 }
@@ -49,6 +51,11 @@ pub fn plan(
 fn text(nodes: &[HostPort], listen: &HostPort, monitor_port: u16) -> String {
     let nodes = Vec::from_iter(nodes.iter().map(|node| format!("\"{node}\""))).join(", ");
     let listen = bound(listen);
+    let proxies = fix::proxy_source(listen).map_or(String::new(), |source| {
+        format!("# The address from which this host's FIX translator connects.\nproxies = [\"{source}\"]\n")
+    });
+    // Release 0.1.0 does not know this key.
+    let partition = if partition == 0 { String::new() } else { format!("partition = {partition}\n") };
     format!(
         "# A gateway, written by `lockstep init`. Start it with `lockstep gateway` in this directory (docs/how-to/gateway.md).
 # docs/reference/configuration.md lists all settings.
@@ -62,7 +69,7 @@ key_file = \"{KEY_NAME}\"
 [network]
 # The listen address for clients. The protocol is not encrypted, so use a firewall or a tunnel (docs/how-to/security.md).
 listen = \"{listen}\"
-
+{proxies}
 [monitor]
 listen = \"127.0.0.1:{monitor_port}\"
 "
@@ -72,7 +79,15 @@ listen = \"127.0.0.1:{monitor_port}\"
 impl Planned {
     /// Writes the gateway's own files into a directory, which is created if necessary.
     pub fn write(&self, directory: &Path) -> Result<(), Fatal> {
+        self.write_split(directory, &directory.join(fix::CONFIG_NAME))
+    }
+
+    /// As [`Self::write`], with the translator's configuration elsewhere. An existing one is kept.
+    fn write_split(&self, directory: &Path, fix_file: &Path) -> Result<(), Fatal> {
         fs::create_dir_all(directory).map_err(io_fatal("create", directory))?;
+        if !exists(fix_file) {
+            write_private(fix_file, self.fix_text.as_bytes())?;
+        }
         write_private(&directory.join(KEY_NAME), self.key.as_flattened())?;
         write_private(&directory.join(CONFIG_NAME), self.text.as_bytes()).map(drop)
     }
@@ -100,13 +115,7 @@ fn nodes_of(config: &Config) -> Vec<HostPort> {
     if config.cluster.is_enabled() {
         return Vec::from_iter(config.cluster.nodes.iter().map(|it| it.clients.clone()));
     }
-    let mut listen = config.network.listen;
-    match listen {
-        _ if !listen.ip().is_unspecified() => {}
-        SocketAddr::V4(_) => listen.set_ip(Ipv4Addr::LOCALHOST.into()),
-        SocketAddr::V6(_) => listen.set_ip(Ipv6Addr::LOCALHOST.into()),
-    }
-    vec![listen.into()]
+    vec![local(config.network.listen).into()]
 }
 
 fn plan_for(config: &Config, hosts: &[Endpoint], parent: &Path) -> Result<Vec<Planned>, Fatal> {
@@ -130,13 +139,14 @@ pub fn write_first(node_file: &Path) -> Result<Option<PathBuf>, Fatal> {
     if files.iter().any(|file| exists(file)) {
         return Ok(None);
     }
+    let fix_file = if is_service { system::FIX_CONFIG.into() } else { directory.join(fix::CONFIG_NAME) };
     let host = Endpoint::of(&nodes_of(&config)[0]);
     for gateway in plan_for(&config, &[host], directory)? {
         gateway.authorize(&keys_of(&config))?;
-        gateway.write(directory)?;
+        gateway.write_split(directory, &fix_file)?;
     }
     if is_service {
-        files.iter().try_for_each(|file| system::share(file))?;
+        files.iter().chain([&fix_file]).try_for_each(|file| system::share(file))?;
     }
     Ok(files.into_iter().next())
 }
@@ -207,6 +217,11 @@ mod tests {
         let third = GatewayConfig::load(&at("gateway-3/gateway.toml")).unwrap();
         assert_eq!(third.network.listen.to_string(), "10.0.0.8:9003");
         assert_ne!(third.monitor.listen, first.monitor.listen);
+        let [first_fix, third_fix] =
+            ["fix.toml", "gateway-3/fix.toml"].map(|it| lockstep_fix::Config::load(&at(it)).unwrap());
+        assert_eq!([first_fix.listen.to_string(), third_fix.listen.to_string()], ["127.0.0.1:9878", "10.0.0.8:9879"]);
+        assert_eq!(third_fix.gateways, ["10.0.0.8:9003"]);
+        assert_eq!(third.network.proxies, [third_fix.proxy_source.unwrap().to_string().parse().unwrap()]);
         let own = ["", "gateway-2/", "gateway-3/"].map(|it| read(&format!("{it}gateway.key")));
         let copies = [1, 2, 3].map(|it| read(&format!("gateway-keys/gateway-{it}.key")));
         assert_eq!(own, copies);

@@ -15,6 +15,10 @@ pub const FEED_PORTS: std::ops::Range<u16> = 9100..9180;
 pub const MONITOR_PORTS: std::ops::Range<u16> = MONITOR_PORT..MONITOR_PORT + 80;
 /// The port of the first gateway's monitor. Further gateways get the next ones.
 pub const GATEWAY_MONITOR_PORT: u16 = 9290;
+/// The default port for FIX clients. The next translator on the same host gets the next one.
+pub const FIX_PORT: u16 = 9878;
+/// The metrics port of the first gateway's FIX translator. Those of further gateways get the next ones.
+pub const FIX_METRICS_PORT: u16 = 9390;
 
 /// The addresses of a node, whose ports may still be open.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -134,6 +138,16 @@ pub fn bound(advertised: &HostPort) -> SocketAddr {
         None => wildcard(false),
     };
     SocketAddr::new(ip, advertised.port())
+}
+
+/// The address at which this machine reaches its own listener.
+pub fn local(mut listen: SocketAddr) -> SocketAddr {
+    match listen {
+        _ if !listen.ip().is_unspecified() => {}
+        SocketAddr::V4(_) => listen.set_ip(Ipv4Addr::LOCALHOST.into()),
+        SocketAddr::V6(_) => listen.set_ip(Ipv6Addr::LOCALHOST.into()),
+    }
+    listen
 }
 
 fn wildcard(is_ipv6: bool) -> IpAddr {

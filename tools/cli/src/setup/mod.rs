@@ -3,6 +3,7 @@
 
 pub mod bootstrap;
 pub mod first_start;
+mod fix;
 pub mod gateways;
 pub mod host;
 pub mod join;

@@ -4,7 +4,7 @@
 
 use super::io_fatal;
 use super::node_file::NodeFile;
-use crate::config_file::{DEFAULT_PATHS, GATEWAY_PATHS};
+use crate::config_file::{DEFAULT_PATHS, FIX_PATHS, GATEWAY_PATHS};
 use lockstep_api::config::Config;
 use lockstep_runtime::fatal::Fatal;
 use std::fs::{self, Permissions};
@@ -16,6 +16,9 @@ use toml_edit::Array;
 pub const CONFIG: &str = DEFAULT_PATHS[1];
 /// The file that the gateway's service reads. The gateway's user may not enter the node's directory.
 pub const GATEWAY_CONFIG: &str = GATEWAY_PATHS[1];
+/// The file that the FIX translator's service reads, and the only one that it may write.
+pub const FIX_CONFIG: &str = FIX_PATHS[1];
+pub const FIX_STATE: &str = "/var/lib/lockstep-fix/fix.state";
 /// Outside the data directory, which only the node's user may enter.
 const SOCKET: &str = "/run/lockstep/admin.sock";
 
@@ -29,9 +32,12 @@ pub const INSTALL: &str = "  sudo install -o lockstep -g lockstep -m 640 venue.t
     rm -r venue.toml cluster.key gateway-keys\n";
 /// The command that starts an installed gateway.
 pub const START_GATEWAY: &str = "  sudo systemctl enable --now lockstep-gateway lockstep-gateway-monitor\n";
+/// The command that starts an installed FIX translator.
+pub const START_FIX: &str = "  sudo systemctl enable --now lockstep-fix\n";
 /// The commands that install a gateway from its directory, and start it.
 pub const INSTALL_GATEWAY: &str = "  sudo install -g lockstep-gateway -m 640 gateway.toml gateway.key /etc/lockstep-gateway/\n  \
-    rm gateway.toml gateway.key\n  sudo systemctl enable --now lockstep-gateway lockstep-gateway-monitor\n";
+    sudo install -g lockstep-fix -m 640 fix.toml /etc/lockstep-fix/\n  \
+    rm gateway.toml gateway.key fix.toml\n  sudo systemctl enable --now lockstep-gateway lockstep-gateway-monitor\n";
 
 pub fn configure(file: &mut NodeFile) {
     file.set("data", "directory", "/var/lib/lockstep");

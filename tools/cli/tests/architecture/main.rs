@@ -51,6 +51,7 @@ const CRATES: &[Crate] = &[
     ("bench/suite",           "lockstep-bench",         "*"),
     ("bench/dev",             "lockstep-dev-bench",     "*"),
     ("tools/web",             "lockstep-web",           "record wire net client runtime"),
+    ("tools/fix",             "lockstep-fix",           "random record core testkit-core wire client runtime"),
     ("tools/monitor",         "lockstep-monitor",       "record wire net client runtime web api"),
     ("tools/cli",             "lockstep",               "*"),
     ("tools/xtask",           "xtask",                  ""),

@@ -47,6 +47,12 @@ fn demo_with_stay_shows_a_book_and_stops_cleanly() {
     assert!(book.contains("bid"), "{book}");
     let upstream = text.lines().find_map(|line| line.split_once(" feed --upstream "));
     std::net::TcpStream::connect(upstream.expect("a command for the feed").1).expect("the feed listens");
+    let fix = text.lines().find(|line| line.contains("SenderCompID")).expect("how to connect with FIX");
+    let words: Vec<_> = fix.split([' ', ',']).filter(|word| !word.is_empty()).collect();
+    let mut client = lockstep_fix::testing::Client::connect(words[1].parse().expect("an address"), words[3]);
+    client.log_on(words[7]).assert_has("35=A");
+    client.send("35=H|11=a|55=AAPL|54=1");
+    client.receive().assert_has("35=8|11=a|150=I");
     lockstep_runtime::signals::terminate(demo.id()).expect("signal");
     assert_eq!(demo.finish().expect("an exit").status.code(), Some(0));
     assert!(demo.stdout().contains("stopped cleanly"), "{}", demo.stdout());

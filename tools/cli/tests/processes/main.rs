@@ -29,6 +29,7 @@ mod emergency;
 mod event_log;
 mod feature;
 mod feed_replay;
+mod fix_session;
 mod forwarding;
 mod full_disk;
 mod funds;

@@ -1,0 +1,363 @@
+//! `lockstep fix` as a process: logons, sequence numbers, restarts, TLS, and clients that misbehave.
+
+use crate::admin::good;
+use crate::cluster::free_addresses;
+use crate::common::{Fixture, LAYOUT, TIMEOUT, binary, plan, run, shell, stop_cleanly, succeed, wait_until};
+use crate::raw::{Raw, order};
+use crate::venue::{VenueOptions, VenueProcess};
+use lockstep_fix::testing::{Client, Received, connect};
+use lockstep_fix::time::{Now, format_timestamp};
+use lockstep_record::Side;
+use lockstep_runtime::counters::CounterId;
+use lockstep_runtime::signals;
+use lockstep_testkit::child::{Running, WithDeadline};
+use lockstep_testkit::gateway::GatewayDir;
+use rustix::net::{AddressFamily, SocketType};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use std::fs;
+use std::io::{ErrorKind, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+
+/// The defaults of a gateway could expire on a loaded host.
+const TIMEOUTS: &str = "stale_after = \"1m\"\ngrace = \"2m\"";
+
+/// A translator whose addresses stay the same across restarts.
+pub struct Translator {
+    pub address: SocketAddr,
+    metrics: SocketAddr,
+    config: PathBuf,
+    process: Running,
+}
+
+impl Translator {
+    /// `more` has further lines of the configuration. The default timeouts could expire on a loaded host.
+    pub fn start_with(directory: &Path, gateway: SocketAddr, more: &str) -> Self {
+        let [address, metrics] = free_addresses(2).expect("addresses")[..] else { unreachable!() };
+        let mut text = format!("listen = \"{address}\"\nmetrics_listen = \"{metrics}\"\ngateways = [\"{gateway}\"]\n");
+        for key in ["gateway_timeout", "stall_timeout", "stale_after"].iter().filter(|key| !more.contains(*key)) {
+            text += &format!("{key} = \"10m\"\n");
+        }
+        let config = directory.join("fix.toml");
+        fs::write(&config, text + more).expect("a writable directory");
+        Self { address, metrics, process: spawn(&config), config }
+    }
+
+    pub fn stop(&mut self) {
+        signals::terminate(self.process.id()).expect("a signal");
+        let output = self.process.finish().expect("an exit");
+        assert!(output.status.success(), "{output:?}");
+    }
+
+    pub fn kill(&mut self) {
+        signals::kill(self.process.id()).expect("a signal");
+        self.process.finish().expect("an exit");
+    }
+
+    /// After [`Self::stop`] or [`Self::kill`].
+    pub fn restart(&mut self) {
+        self.process = spawn(&self.config);
+    }
+
+    /// `name` has no prefix. A metric without a sample is 0.
+    fn metric(&self, name: &str) -> u64 {
+        let (mut stream, mut text) = (connect(self.metrics), String::new());
+        stream.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").expect("a request");
+        stream.read_to_string(&mut text).expect("a response");
+        let value = text.lines().find_map(|line| line.strip_prefix(&format!("lockstep_fix_{name} ")));
+        value.map_or(0, |value| value.parse().expect("a number"))
+    }
+}
+
+fn spawn(config: &Path) -> Running {
+    let mut command = Command::new(binary());
+    let mut process = command.args(["fix", "--end-with-parent", "--config"]).arg(config).start().expect("a process");
+    process.wait_for_line("fix: listening on ").expect("it listens");
+    process
+}
+
+/// A single node with a translator directly in front of it.
+struct Setup {
+    translator: Translator,
+    venue: VenueProcess,
+    fixture: Fixture,
+}
+
+impl Setup {
+    fn new(more: &str) -> Self {
+        let (fixture, venue) = Fixture::serving(fixed_address(plan()));
+        Self { translator: Translator::start_with(&fixture.directory.path, venue.address, more), venue, fixture }
+    }
+
+    fn password(&self) -> &str {
+        &self.fixture.directory.password
+    }
+
+    fn connect(&self, user: &str) -> Client {
+        Client::connect(self.translator.address, user)
+    }
+
+    fn log_on(&self, user: &str) -> Client {
+        let mut client = self.connect(user);
+        client.log_on(self.password()).assert_has("35=A|34=1");
+        client
+    }
+
+    fn log_on_again(&self, client: &mut Client) -> Received {
+        client.reconnect(self.translator.address);
+        client.log_on(self.password())
+    }
+
+    /// Fills the order of [`buy`] from an OUCH session.
+    fn sell(&self) {
+        let mut seller = Raw::logged_in(self.venue.address, &self.fixture.directory, 4, 0);
+        seller.message(&order(1, Side::Sell, 10_000));
+        seller.receive_for(b'E', 1);
+    }
+}
+
+fn fixed_address(plan: VenueOptions) -> VenueOptions {
+    VenueOptions { listen: free_addresses(1).expect("an address")[0].to_string(), ..plan }
+}
+
+/// Enters an order for 100 AAPL at 1, and returns its acknowledgement.
+#[track_caller]
+fn buy(client: &mut Client<impl Read + Write>, id: &str) -> Received {
+    let time = format_timestamp(Now::read().unix_ns);
+    client.send(&format!("35=D|11={id}|55=AAPL|54=1|38=100|40=2|44=1|60={}", time.escape_ascii()));
+    client.receive().assert_has(&format!("35=8|150=0|11={id}")).clone()
+}
+
+#[track_caller]
+fn assert_logout(message: &Received, text: &str) {
+    assert!(message.assert_has("35=5").get(58).is_some_and(|it| it.contains(text)), "{message}");
+}
+
+#[test]
+fn refused_logons_change_nothing() {
+    let setup = Setup::new("");
+    assert_logout(&setup.connect("T1").log_on("wrong"), "Password");
+    assert_logout(&setup.connect("T1").log_on("longer-than-any-password"), "Password");
+    let mut client = setup.log_on("T1");
+    buy(&mut client, "a");
+
+    let mut second = setup.connect("t1");
+    second.send(&format!("35=A|98=0|108=30|141=Y|554={}", setup.password()));
+    assert_eq!(second.try_receive(), None);
+    buy(&mut client, "b").assert_has("34=3");
+    client.log_out()[0].assert_has("35=5|34=4");
+
+    assert_logout(&setup.connect("T1").log_on_with_reset("wrong"), "Password");
+    let mut guesser = setup.connect("T1");
+    guesser.next_seq_num = 2;
+    guesser.send("35=A|98=0|108=30|554=wrong");
+    assert_eq!(guesser.try_receive(), None, "it must not learn the expected number");
+    setup.log_on_again(&mut client).assert_has("35=A|34=5");
+    assert_eq!(setup.translator.metric("logons_refused_total{reason=\"credentials\"}"), 4);
+    assert_eq!(setup.translator.metric("logons_refused_total{reason=\"duplicate\"}"), 1);
+}
+
+#[test]
+fn clean_restart_keeps_numbers_reports_and_missed_fills() {
+    let mut setup = Setup::new("");
+    let mut client = setup.log_on("T1");
+    let accepted = buy(&mut client, "a");
+    setup.translator.stop();
+    assert_logout(&client.receive(), "stopping");
+    setup.sell();
+    setup.translator.restart();
+
+    setup.log_on_again(&mut client).assert_has("35=A|34=4");
+    client.receive().assert_has("35=8|34=5|11=a|150=F|32=100|39=2");
+    client.send("35=2|7=1|16=2");
+    client.receive().assert_has("35=4|34=1|123=Y|36=2");
+    assert_eq!(client.receive().to_string(), accepted.to_string().replace("35=8|", "35=8|43=Y|"));
+}
+
+#[test]
+fn crash_requires_a_reset_also_after_an_earlier_clean_stop() {
+    let mut setup = Setup::new("");
+    let mut client = setup.log_on("T1");
+    buy(&mut client, "a");
+    setup.translator.stop();
+    setup.translator.restart();
+    setup.translator.kill();
+    setup.translator.restart();
+
+    // The refusal needs the password, but must not supersede the user's OUCH connection.
+    let mut direct = Raw::logged_in(setup.venue.address, &setup.fixture.directory, 1, 0);
+    assert_logout(&setup.log_on_again(&mut client), "ResetSeqNumFlag");
+    direct.message(&order(100, Side::Buy, 5_000));
+    direct.receive_for(b'A', 100);
+
+    client.reconnect(setup.translator.address);
+    client.log_on_with_reset(setup.password()).assert_has("35=A|34=1|141=Y");
+    client.send("35=H|11=a|55=AAPL|54=1");
+    client.receive().assert_has("35=8|11=a|150=I|151=100");
+}
+
+#[test]
+fn session_follows_the_stream_through_a_close_another_login_and_data_loss() {
+    let setup = Setup::new("");
+    let directory = &setup.fixture.directory;
+    let (mut present, mut absent) = (setup.log_on("T1"), setup.log_on("T2"));
+    buy(&mut absent, "a");
+    absent.log_out();
+    setup.sell();
+    good(directory, &["--yes", "close-day"]);
+    assert_logout(&present.receive(), "no trading day is open");
+    good(directory, &["reopen-day"]);
+    setup.log_on_again(&mut absent).assert_has("35=A|34=4");
+    absent.receive().assert_has("35=8|11=a|150=F");
+    buy(&mut absent, "b");
+
+    let _direct = Raw::logged_in(setup.venue.address, directory, 2, 0);
+    assert_logout(&absent.receive(), "another connection");
+    setup.log_on_again(&mut absent).assert_has("35=A|34=8");
+    buy(&mut absent, "c");
+
+    stop_cleanly(setup.venue);
+    let rebuild = "lockstep journal archive data --out archive; rm data/journal/hard.state; \
+        lockstep journal restore data --archive archive --rebuild";
+    succeed(&mut shell(rebuild, &directory.path));
+    let _venue = setup.fixture.start();
+    assert_logout(&absent.receive(), "data loss");
+    absent.reconnect(setup.translator.address);
+    assert_logout(&absent.log_on(&directory.password), "ResetSeqNumFlag");
+    assert_eq!(setup.translator.metric("states_discarded_total"), 1);
+}
+
+#[test]
+fn gateway_gets_the_clients_address_and_its_crash_is_a_pause() {
+    let more = format!("{LAYOUT}\n[logins]\naddress_failures_max = 2\nfailure_period = \"1h\"\n");
+    let (fixture, _venue) = Fixture::serving(fixed_address(VenueOptions { more, ..plan() }));
+    let (directory, password) = (&fixture.directory, &fixture.directory.password);
+    let gateway = GatewayDir::for_venue(&directory.path.join("gateway"), directory, TIMEOUTS);
+    let gateway = gateway.expect("its files");
+    let text = fs::read_to_string(gateway.config()).expect("its configuration");
+    fs::write(gateway.config(), text.replace("[network]\n", "[network]\nproxies = [\"127.0.0.2\"]\n"))
+        .expect("a write");
+    let process = gateway.start(binary()).expect("the gateway listens");
+    let translator = Translator::start_with(&directory.path, gateway.address, "proxy_source = \"127.0.0.2\"");
+    let from = |host: u8| {
+        let socket =
+            rustix::net::socket_with(AddressFamily::INET, SocketType::STREAM, rustix::net::SocketFlags::CLOEXEC, None);
+        let socket = socket.expect("a socket");
+        rustix::net::bind(&socket, &SocketAddr::from(([127, 0, 0, host], 0))).expect("a loopback address");
+        rustix::net::connect(&socket, &translator.address).expect("the translator listens");
+        let stream = TcpStream::from(socket);
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+        Client::over(stream, "T1")
+    };
+    for password in ["wrong", "wrong", password] {
+        assert_logout(&from(66).log_on(password), "too many failed logons");
+    }
+    wait_until("the throttled login", || fixture.counter(CounterId::LoginsLimited) > 0);
+    let mut stale = from(67);
+    stale.next_seq_num = 9;
+    assert_logout(&stale.log_on(password), "ResetSeqNumFlag");
+    let mut client = from(67);
+    client.log_on(password).assert_has("35=A");
+    buy(&mut client, "a");
+
+    process.kill().expect("an exit");
+    wait_until("the lost connection", || translator.metric("gateway_reconnects_total") > 0);
+    client.send("35=1|112=alive");
+    client.receive().assert_has("35=0|112=alive");
+    let _process = gateway.start(binary()).expect("the gateway listens");
+    buy(&mut client, "b");
+}
+
+#[test]
+fn logon_is_refused_while_no_gateway_answers() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let nobody = free_addresses(1).expect("an address")[0];
+    let translator = Translator::start_with(directory.path(), nobody, "gateway_timeout = \"50ms\"");
+    assert_logout(&Client::connect(translator.address, "T1").log_on("secret"), "not available");
+}
+
+#[test]
+fn misbehaving_clients_harm_only_their_own_connection() {
+    let setup = Setup::new("stall_timeout = \"1s\"");
+    let mut healthy = setup.log_on("T1");
+    for bytes in [&b"GET / HTTP/1.1\r\n\r\n"[..], b"8=FIX.4.4\x019=999999999\x01"] {
+        let mut unauthenticated = setup.connect("T2");
+        unauthenticated.stream.write_all(bytes).expect("an open connection");
+        assert_eq!(unauthenticated.try_receive(), None);
+    }
+
+    let mut garbling = setup.log_on("T2");
+    garbling.stream.write_all(&b"8=FIX garbage ".repeat(20_000)).expect("an open connection");
+    buy(&mut healthy, "a");
+    buy(&mut garbling, "a");
+    garbling.stream.write_all(b"8=FIX.4.4\x019=999999999\x01").expect("an open connection");
+    assert_logout(&garbling.receive(), "BodyLength");
+
+    // It floods without reading, until the translator closes the connection.
+    let mut stalled = setup.log_on("T3");
+    let flood = std::thread::spawn(move || {
+        loop {
+            let request = stalled.encode(&format!("35=1|112={}", "x".repeat(4000)));
+            if let Err(error) = stalled.stream.write_all(&request) {
+                return error.kind();
+            }
+        }
+    });
+    buy(&mut healthy, "b");
+    assert_ne!(flood.join().expect("no panic"), ErrorKind::WouldBlock);
+    assert_eq!(setup.translator.metric("stalled_clients_total"), 1);
+    buy(&mut healthy, "c");
+}
+
+#[test]
+fn unauthenticated_connections_are_limited_per_address() {
+    let setup = Setup::new("logons_per_address_max = 2");
+    let mut sessions = ["T1", "T2", "T3"].map(|user| setup.log_on(user));
+    let mut idle = Vec::new();
+    wait_until("a refusal", || {
+        idle.push(connect(setup.translator.address));
+        setup.translator.metric("logons_refused_total{reason=\"limit\"}") > 0
+    });
+    buy(&mut sessions[0], "a");
+    drop(idle);
+    wait_until("their end", || setup.translator.metric("connections") == 3);
+}
+
+#[test]
+fn client_trades_over_tls() {
+    let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/processes/fix_tls");
+    let (certificate, key) = (files.join("certificate.pem"), files.join("key.pem"));
+    let setup = Setup::new(&format!("[tls]\ncertificate = {certificate:?}\nkey = {key:?}"));
+    let mut plain = setup.connect("T1").stream;
+    plain.write_all(&lockstep_fix::testing::encode("35=A")).expect("an open connection");
+    wait_until("a failed handshake", || setup.translator.metric("logons_refused_total{reason=\"tls\"}") == 1);
+
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(certificate).expect("PEM")).expect("a certificate");
+    let config = rustls::ClientConfig::builder_with_provider(Arc::new(rustls_graviola::default_provider()));
+    let config = config.with_safe_default_protocol_versions().expect("versions").with_root_certificates(roots);
+    let tls = rustls::ClientConnection::new(Arc::new(config.with_no_client_auth()), "localhost".try_into().unwrap());
+    let stream = rustls::StreamOwned::new(tls.expect("a client"), connect(setup.translator.address));
+    let mut client = Client::over(stream, "T1");
+    client.log_on(setup.password()).assert_has("35=A");
+    buy(&mut client, "a");
+    client.log_out()[0].assert_has("35=5");
+}
+
+#[test]
+fn invalid_configuration_is_reported_with_its_key() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("fix.toml");
+    for (text, expected) in [
+        ("gateways = [\"no port\"]", "`gateways`"),
+        ("gateways = [\"127.0.0.1:1\"]\n[tls]\ncertificate = \"missing.pem\"\nkey = \"k\"", "`tls.certificate`"),
+    ] {
+        fs::write(&path, text).expect("a write");
+        let output = run(&["fix", "--check-config", "--config", path.to_str().expect("UTF-8")]);
+        assert_eq!(output.status.code(), Some(10), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains(expected), "{output:?}");
+    }
+}

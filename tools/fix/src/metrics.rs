@@ -1,0 +1,108 @@
+//! Prometheus metrics, and the HTTP endpoint that serves them.
+
+use crate::connection::Input;
+use crate::session::Counts;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::{Metric, Registry};
+use std::io;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+
+#[derive(Debug)]
+pub struct Metrics {
+    pub connections: Gauge,
+    pub sessions: Gauge,
+    pub reconnects: Counter,
+    pub stalled: Counter,
+    pub states_discarded: Counter,
+    refused: Family<[(&'static str, &'static str); 1], Counter>,
+    received: Counter,
+    sent: Counter,
+    resent: Counter,
+    rejected: Counter,
+    garbled_bytes: Counter,
+    registry: Registry,
+}
+
+impl Default for Metrics {
+    fn default() -> Self {
+        fn add<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {
+            let metric = M::default();
+            registry.register(name, help, metric.clone());
+            metric
+        }
+        let mut registry = Registry::with_prefix("lockstep_fix");
+        let all = &mut registry;
+        Self {
+            connections: add(all, "connections", "Open client connections"),
+            sessions: add(all, "sessions", "Sessions that are logged on"),
+            reconnects: add(all, "gateway_reconnects", "OUCH connections that ended under a FIX session"),
+            stalled: add(all, "stalled_clients", "Clients that were disconnected because they stopped reading"),
+            states_discarded: add(all, "states_discarded", "Sessions that must reset because reports were lost"),
+            refused: add(all, "logons_refused", "Connections that were refused"),
+            received: add(all, "messages_received", "Messages from clients after the Logon"),
+            sent: add(all, "messages_sent", "Messages to clients, without resends"),
+            resent: add(all, "messages_resent", "Messages that were sent again on request"),
+            rejected: add(all, "session_rejects", "Session-level Rejects that were sent"),
+            garbled_bytes: add(all, "garbled_bytes", "Bytes that were skipped as garbled"),
+            registry,
+        }
+    }
+}
+
+impl Metrics {
+    pub fn count_refusal(&self, reason: &'static str) {
+        self.refused.get_or_create(&[("reason", reason)]).inc();
+    }
+
+    /// Adds a session's counts, and resets them.
+    pub fn add(&self, counts: &mut Counts) {
+        let Counts { received, sent, resent, rejected, garbled_bytes } = std::mem::take(counts);
+        self.received.inc_by(received);
+        self.sent.inc_by(sent);
+        self.resent.inc_by(resent);
+        self.rejected.inc_by(rejected);
+        self.garbled_bytes.inc_by(garbled_bytes);
+    }
+
+    /// Answers one HTTP request, whatever its path. The caller limits the time.
+    pub async fn serve(&self, mut socket: TcpStream) -> io::Result<()> {
+        let mut request = Input::default();
+        while !request.bytes().ends_with(b"\r\n\r\n") {
+            if request.read(&mut socket).await? == 0 {
+                return Ok(());
+            }
+        }
+        let body = self.text();
+        let header = format!(
+            "HTTP/1.1 200 OK\r\ncontent-type: application/openmetrics-text; version=1.0.0; charset=utf-8\r\n\
+             content-length: {}\r\nconnection: close\r\n\r\n",
+            body.len()
+        );
+        socket.write_all((header + &body).as_bytes()).await
+    }
+
+    fn text(&self) -> String {
+        let mut text = String::new();
+        prometheus_client::encoding::text::encode(&mut text, &self.registry).expect("a string accepts every write");
+        text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reference_page_has_every_metric() {
+        let metrics = Metrics::default();
+        metrics.count_refusal("invalid");
+        let page = include_str!("../../../docs/reference/fix-session.md");
+        for line in metrics.text().lines().filter(|line| !line.starts_with('#')) {
+            let name = line.split([' ', '{']).next().unwrap();
+            assert!(page.contains(&format!("`{name}`")), "{name}");
+        }
+    }
+}

@@ -1,0 +1,356 @@
+//! Handles the first request of the queue: sends it to the venue, answers it from the table, or refuses it.
+
+use super::report::{self, Absent, Change, ExecType, Reason, Refusal, Stamp};
+use super::request::{ClientId, MassRequest, OrderRequest, Request};
+use super::table::{Key, Order, RETIRED_MAX, Status};
+use super::terms::{NAME_LENGTH_MAX, Terms, check_combination, push};
+use super::{Held, Orders, send, tag};
+use crate::Output;
+use lockstep_client::request::{encode_cancel, user_ref_after};
+use lockstep_wire::ouch::inbound::{CancelOrder, EnterOrder, MassCancel, ReplaceOrder};
+use lockstep_wire::ouch::{AppendageBuffer, OptionTag};
+use serde::{Deserialize, Serialize};
+use std::collections::VecDeque;
+
+/// The longest ClOrdID that is accepted, in bytes.
+const ID_LENGTH_MAX: usize = 64;
+
+/// Why a request stays in the queue.
+pub enum Wait {
+    /// For current Trading Terms of this instrument.
+    Terms(String),
+    /// For the end of the previous response to a mass status request.
+    Listing,
+}
+
+/// Why a request was not carried out.
+enum Stop {
+    Wait(Wait),
+    Refused(Refusal),
+}
+
+impl From<Refusal> for Stop {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
+    }
+}
+
+/// The rest of the response to a mass status request. It is sent as fast as the client reads.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Listing {
+    request_id: String,
+    keys: VecDeque<Key>,
+}
+
+fn refuse<T>(reason: Reason, text: impl Into<String>) -> Result<T, Stop> {
+    Err(Refusal::new(reason, text).into())
+}
+
+impl Orders {
+    pub(super) fn forward(&mut self, held: &Held, out: &mut Output) -> Result<(), Wait> {
+        let result = match &held.request {
+            Request::New(order) => self.enter(held, order, out),
+            Request::Replace { original, order } => self.replace(held, original, order, out),
+            Request::Cancel { original, id } => self.cancel(original, id, out),
+            Request::Status { id, request_id, .. } => self.report_status(id, request_id, out),
+            Request::MassStatus(request) => self.begin_listing(held, request, out),
+            Request::MassCancel(request) => self.mass_cancel(held, request, out),
+        };
+        match result {
+            Ok(()) => {}
+            Err(Stop::Wait(wait)) => return Err(wait),
+            Err(Stop::Refused(refusal)) => self.reject(&held.request, &refusal, out),
+        }
+        Ok(())
+    }
+
+    fn enter(&mut self, held: &Held, request: &OrderRequest, out: &mut Output) -> Result<(), Stop> {
+        if request.is_resent && self.table.find(&request.id).is_some() {
+            return self.report_status(&request.id, "", out);
+        }
+        self.check_id(&request.id)?;
+        check_age(held, out)?;
+        check_combination(request, out.now.unix_ns)?;
+        let convert = |terms: &Terms| Ok((terms.convert(request, 0)?, terms.values.symbol, terms.values.scale));
+        let ((quantity, instructions), symbol, scale) = self.with_terms(held, &request.symbol, convert)?;
+        let message = EnterOrder {
+            user_ref_num: self.unused_number()?,
+            side: request.side,
+            quantity,
+            symbol,
+            price: instructions.wire_price(),
+            time_in_force: instructions.wire_time_in_force(),
+            display: b'Y',
+            capacity: request.capacity,
+            intermarket_sweep: b'N',
+            cross_type: b'N',
+            client_order_id: request.id.wire,
+        };
+        send(out, |bytes| message.encode(instructions.options(false).appendage(), bytes));
+        self.advance_number(out);
+        self.table.insert(Order {
+            id: request.id.clone(),
+            user_ref: message.user_ref_num.into(),
+            reference: 0,
+            name: request.symbol.clone(),
+            symbol,
+            scale: Some(scale),
+            side: request.side,
+            instructions,
+            status: Status::PendingNew,
+            quantity,
+            executed: 0,
+            open: quantity,
+            notional: Some(0),
+            replace: None,
+            cancel: None,
+            is_unconfirmed: false,
+        });
+        Ok(())
+    }
+
+    fn replace(
+        &mut self,
+        held: &Held,
+        original: &ClientId,
+        request: &OrderRequest,
+        out: &mut Output,
+    ) -> Result<(), Stop> {
+        let key = self.find_changeable(original, &request.id)?;
+        let order = &self.table[key];
+        if let Some((_, pending)) = &order.replace {
+            return refuse(Reason::Pending, format!("the replace {} is still pending", pending.text));
+        }
+        if original.wire != order.id.wire {
+            return refuse(Reason::Other, format!("OrigClOrdID must be the current ClOrdID, {}", order.id.text));
+        }
+        let Ok(original_number) = u32::try_from(order.user_ref) else {
+            return refuse(Reason::Other, "the order was entered on an OUCH channel, and can only be cancelled");
+        };
+        check_age(held, out)?;
+        check_combination(request, out.now.unix_ns)?;
+        let (quantity, instructions) = self.with_terms(held, &request.symbol, |terms| {
+            if (terms.values.symbol, request.side) != (order.symbol, order.side) {
+                return Err(Refusal::new(Reason::Other, "a replace cannot change Symbol or Side"));
+            }
+            terms.convert(request, order.executed)
+        })?;
+        let message = ReplaceOrder {
+            original_user_ref_num: original_number,
+            user_ref_num: self.unused_number()?,
+            quantity,
+            price: instructions.wire_price(),
+            time_in_force: instructions.wire_time_in_force(),
+            display: b'Y',
+            intermarket_sweep: b'N',
+            client_order_id: request.id.wire,
+        };
+        send(out, |bytes| message.encode(instructions.options(true).appendage(), bytes));
+        self.advance_number(out);
+        self.table[key].name.clone_from(&request.symbol);
+        self.table.begin_replace(key, message.user_ref_num, request.id.clone());
+        Ok(())
+    }
+
+    fn cancel(&mut self, original: &ClientId, id: &ClientId, out: &mut Output) -> Result<(), Stop> {
+        let key = self.find_changeable(original, id)?;
+        let order = &self.table[key];
+        let (channel, number) = ((order.user_ref >> 32) as u8, order.user_ref as u32);
+        if channel == 0 {
+            send(out, |bytes| encode_cancel(number, 0, bytes));
+        } else {
+            let mut options = AppendageBuffer::new();
+            push(&mut options, OptionTag::USER_REF_IDX, channel);
+            send(out, |bytes| CancelOrder { user_ref_num: number, quantity: 0 }.encode(options.appendage(), bytes));
+        }
+        // The outcome of the replace decides which of the two numbers is live. The venue ignores the other.
+        if let Some((replacement, _)) = order.replace {
+            send(out, |bytes| encode_cancel(replacement, 0, bytes));
+        }
+        self.table.begin_cancel(key, id.clone());
+        Ok(())
+    }
+
+    fn mass_cancel(&mut self, held: &Held, request: &MassRequest, out: &mut Output) -> Result<(), Stop> {
+        let symbol = self.symbol_in_scope(held, request)?.unwrap_or([b' '; 8]);
+        let message = MassCancel { user_ref_num: self.unused_number()?, firm: [b' '; 4], symbol };
+        let mut options = AppendageBuffer::new();
+        if let Some(side) = request.side {
+            push(&mut options, OptionTag::SIDE, side);
+        }
+        send(out, |bytes| message.encode(options.appendage(), bytes));
+        self.advance_number(out);
+        self.mass_cancels.push_back((message.user_ref_num, request.clone()));
+        Ok(())
+    }
+
+    fn report_status(&self, id: &ClientId, request_id: &str, out: &mut Output) -> Result<(), Stop> {
+        let order = &self.table[self.find(id)?];
+        report::execution(out, order, ExecType::OrderStatus, Stamp::STATUS, |fields, _| {
+            fields.bytes(tag::ORD_STATUS_REQ_ID, request_id);
+        });
+        Ok(())
+    }
+
+    fn begin_listing(&mut self, held: &Held, request: &MassRequest, out: &mut Output) -> Result<(), Stop> {
+        if self.listing.is_some() {
+            return Err(Stop::Wait(Wait::Listing));
+        }
+        let symbol = self.symbol_in_scope(held, request)?;
+        let keys = self.table.select(|order| {
+            symbol.is_none_or(|symbol| symbol == order.symbol) && request.side.is_none_or(|side| side == order.side)
+        });
+        // The venue restates only symbols. From now on these orders have the client's name for theirs.
+        if let Some(name) = &request.symbol {
+            keys.iter().for_each(|key| self.table[*key].name.clone_from(name));
+        }
+        self.listing = Some(Listing { request_id: request.id.clone(), keys: keys.into() });
+        self.continue_listing(out);
+        Ok(())
+    }
+
+    pub(super) fn continue_listing(&mut self, out: &mut Output) {
+        while let Some(Listing { request_id, keys }) = &mut self.listing
+            && !out.is_congested()
+        {
+            let order = keys.pop_front().and_then(|key| self.table.get(key));
+            let is_last = keys.is_empty();
+            if let Some(order) = order {
+                report::execution(out, order, ExecType::OrderStatus, Stamp::STATUS, |fields, _| {
+                    fields.bytes(tag::MASS_STATUS_REQ_ID, &*request_id);
+                    fields.char(tag::LAST_RPT_REQUESTED, if is_last { b'Y' } else { b'N' });
+                });
+            } else if is_last {
+                end_listing(out, request_id, &Refusal::new(Reason::UnknownOrder, "no further open order matches"));
+            }
+            if is_last {
+                self.listing = None;
+            }
+        }
+    }
+
+    /// Sends the negative answer that fits the type of the request.
+    fn reject(&mut self, request: &Request, refusal: &Refusal, out: &mut Output) {
+        let find = |id| self.table.find(id).map(|key| &self.table[key]);
+        match request {
+            Request::New(request) => {
+                let stamp = self.stamps.next_local(out);
+                // A duplicate's reject has the state of the first order, so that the client does not take that for rejected.
+                if let Some(first) = find(&request.id).filter(|first| first.id.wire == request.id.wire) {
+                    return report::execution(out, first, ExecType::Rejected, stamp, |fields, _| refusal.write(fields));
+                }
+                let order = Absent { id: &request.id.text, symbol: &request.symbol, side: Some(request.side) };
+                report::without_order(out, &order, ExecType::Rejected, stamp, |fields| {
+                    refusal.write(fields.display(tag::ORDER_QTY, request.quantity));
+                });
+            }
+            Request::Replace { original, order } => {
+                report::cancel_reject(out, Change::Replace, [&order.id, original], find(original), refusal);
+            }
+            Request::Cancel { original, id } => {
+                report::cancel_reject(out, Change::Cancel, [id, original], find(original), refusal);
+            }
+            Request::Status { id, symbol, side, request_id } => {
+                let order = Absent { id: &id.text, symbol, side: Some(*side) };
+                report::without_order(out, &order, ExecType::OrderStatus, Stamp::STATUS, |fields| {
+                    refusal.write(fields.bytes(tag::ORD_STATUS_REQ_ID, request_id));
+                });
+            }
+            Request::MassStatus(request) => end_listing(out, &request.id, refusal),
+            Request::MassCancel(request) => report::mass_cancel(out, request, Err(refusal)),
+        }
+    }
+
+    /// Runs `convert` on an instrument's terms. Terms can change at any time, so only those that arrived after the request can
+    /// refuse it. Older ones can accept it once the scale is fixed: the venue checks the rest again.
+    fn with_terms<T>(
+        &self,
+        held: &Held,
+        name: &str,
+        convert: impl FnOnce(&Terms) -> Result<T, Refusal>,
+    ) -> Result<T, Stop> {
+        if held.has_unknown_symbol || name.len() > NAME_LENGTH_MAX || name.trim_ascii_end() != name {
+            return refuse(Reason::UnknownSymbol, format!("no instrument has the symbol or name {name}"));
+        }
+        let query = || Stop::Wait(Wait::Terms(name.to_owned()));
+        match self.terms.get(name) {
+            Some(terms) if terms.number > held.terms_count => Ok(convert(terms)?),
+            Some(terms) if terms.is_scale_fixed => convert(terms).map_err(|_| query()),
+            _ => Err(query()),
+        }
+    }
+
+    /// The OUCH symbol of a mass request; `None` if it is for all instruments.
+    fn symbol_in_scope(&self, held: &Held, request: &MassRequest) -> Result<Option<[u8; 8]>, Stop> {
+        match &request.symbol {
+            Some(name) => self.with_terms(held, name, |terms| Ok(Some(terms.values.symbol))),
+            None if request.scope == MassRequest::ALL => Ok(None),
+            None => refuse(Reason::Unsupported, "the request type must be 1 (one Symbol) or 7 (all orders)"),
+        }
+    }
+
+    fn find(&self, id: &ClientId) -> Result<Key, Refusal> {
+        self.table.find(id).ok_or_else(|| {
+            let text =
+                format!("{} is not an open order, nor among the last {RETIRED_MAX} ClOrdIDs that ended", id.text);
+            Refusal::new(Reason::UnknownOrder, text)
+        })
+    }
+
+    /// The order that the cancel or replace `id` may change.
+    fn find_changeable(&mut self, original: &ClientId, id: &ClientId) -> Result<Key, Stop> {
+        self.check_id(id)?;
+        let key = self.find(original)?;
+        // A restated order has only the hash of a long ClOrdID, until a request names it.
+        if self.table[key].id.wire == original.wire && original.text.len() > self.table[key].id.text.len() {
+            self.table[key].id = original.clone();
+        }
+        let order = &self.table[key];
+        match &order.cancel {
+            _ if !order.is_live() => refuse(Reason::TooLate, "the order has ended"),
+            Some(pending) => refuse(Reason::Pending, format!("the cancel {} is still pending", pending.text)),
+            None => Ok(key),
+        }
+    }
+
+    fn check_id(&self, id: &ClientId) -> Result<(), Stop> {
+        if id.text.len() > ID_LENGTH_MAX {
+            return refuse(Reason::Other, format!("ClOrdID has {} bytes; the limit is {ID_LENGTH_MAX}", id.text.len()));
+        }
+        match self.table.find(id) {
+            Some(_) => refuse(Reason::Duplicate, format!("ClOrdID {} has been used before", id.text)),
+            None => Ok(()),
+        }
+    }
+
+    /// The next UserRefNum. After a wrap-around it skips those of live orders.
+    fn unused_number(&mut self) -> Result<u32, Stop> {
+        while self.table.find_live(self.next_number.into()).is_some() {
+            self.next_number = user_ref_after(self.next_number);
+        }
+        match self.next_number {
+            0 => refuse(Reason::Other, "the session has used its last OUCH UserRefNum of this trading day"),
+            number => Ok(number),
+        }
+    }
+}
+
+/// The gateway rejects an order that it has held for too long. It cannot know how long one waited here, or at the client.
+fn check_age(held: &Held, out: &Output) -> Result<(), Stop> {
+    let age_ns = out.now.unix_ns.saturating_sub(held.since_ns);
+    if age_ns <= out.stale_after_ns {
+        return Ok(());
+    }
+    let [age, limit] = [age_ns, out.stale_after_ns].map(|ns| ns / 1_000_000);
+    refuse(
+        Reason::Stale,
+        format!("the request was delayed for {age} ms, as during a failover; the limit is {limit} ms"),
+    )
+}
+
+/// Sends a last report without an order.
+fn end_listing(out: &mut Output, request_id: &str, refusal: &Refusal) {
+    report::without_order(out, &Absent::default(), ExecType::OrderStatus, Stamp::STATUS, |fields| {
+        refusal.write(fields.bytes(tag::MASS_STATUS_REQ_ID, request_id).char(tag::LAST_RPT_REQUESTED, b'Y'));
+    });
+}

@@ -1,0 +1,302 @@
+//! Writes the application messages to the client. `docs/reference/fix/FIX44-lockstep.xml` must list every field and value.
+
+use super::digits::Digits;
+use super::request::{ClientId, MassRequest, SIDES};
+use super::table::{Order, Status};
+use super::tag;
+use crate::Output;
+use crate::fields::Fields;
+use crate::message::Message;
+use crate::time::SECOND_NS;
+use lockstep_record::Scale;
+use lockstep_record::event::RejectReason;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// AvgPx is the only rounded value. It has this many more decimals than the instrument's prices.
+const AVERAGE_DECIMALS: u8 = 6;
+/// Every time zone's offset is a multiple of it.
+const QUARTER_HOUR_NS: u64 = 15 * 60 * SECOND_NS;
+/// FIX's values for a required OrderID, Symbol or Side that is not known.
+const NO_ORDER_ID: &str = "NONE";
+const NO_SYMBOL: &str = "[N/A]";
+const NO_SIDE: u8 = b'7';
+
+/// The values of ExecType (150).
+#[derive(Clone, Copy, Debug)]
+#[repr(u8)]
+pub enum ExecType {
+    New = b'0',
+    Canceled = b'4',
+    Replaced = b'5',
+    Rejected = b'8',
+    Expired = b'C',
+    Restated = b'D',
+    Trade = b'F',
+    TradeCancel = b'H',
+    OrderStatus = b'I',
+}
+
+/// The values of CxlRejResponseTo (434).
+#[derive(Clone, Copy, Debug)]
+#[repr(u8)]
+pub enum Change {
+    Cancel = b'1',
+    Replace = b'2',
+}
+
+/// The values of OrdRejReason (103). `Pending` exists only as a CxlRejReason.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Reason {
+    UnknownSymbol = 1,
+    Closed = 2,
+    ExceedsLimit = 3,
+    TooLate = 4,
+    UnknownOrder = 5,
+    Duplicate = 6,
+    Stale = 8,
+    Unsupported = 11,
+    Quantity = 13,
+    Other = 99,
+    Pending,
+}
+
+/// Why a request is rejected.
+#[derive(Debug)]
+pub struct Refusal {
+    reason: Reason,
+    text: String,
+}
+
+/// An ExecID (17).
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum ExecId {
+    /// The trading session and sequence number of the OUCH message.
+    Stream([u8; 10], u64),
+    /// A report that no message of the venue caused. The number is about the time, so it is unique after a crash too.
+    Local(u64),
+    /// FIX prescribes 0 for a status report.
+    Status,
+}
+
+/// The ExecID and TransactTime of a report.
+#[derive(Clone, Copy, Debug)]
+pub struct Stamp {
+    pub id: ExecId,
+    time_ns: Option<u64>,
+}
+
+/// The source of [`Stamp`]s.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Stamps {
+    session: [u8; 10],
+    /// The instant from which OUCH timestamps count, if it is known.
+    midnight_ns: Option<u64>,
+    last_local: u64,
+}
+
+impl Stamp {
+    pub const STATUS: Self = Self { id: ExecId::Status, time_ns: None };
+}
+
+impl Stamps {
+    pub fn set_session(&mut self, session: [u8; 10]) {
+        if session != self.session {
+            (self.session, self.midnight_ns) = (session, None);
+        }
+    }
+
+    /// OUCH does not state the venue's time zone, so it is derived from the timestamp of a message that was just sent.
+    pub fn set_midnight(&mut self, timestamp: u64, out: &Output) {
+        let about = out.now.unix_ns.saturating_sub(timestamp);
+        self.midnight_ns = Some((about + QUARTER_HOUR_NS / 2) / QUARTER_HOUR_NS * QUARTER_HOUR_NS);
+    }
+
+    pub fn clear_midnight(&mut self) {
+        self.midnight_ns = None;
+    }
+
+    pub fn of_message(&self, number: u64, timestamp: u64) -> Stamp {
+        let time_ns = self.midnight_ns.and_then(|midnight| midnight.checked_add(timestamp));
+        Stamp { id: ExecId::Stream(self.session, number), time_ns }
+    }
+
+    pub fn next_local(&mut self, out: &Output) -> Stamp {
+        self.last_local = out.now.unix_ns.max(self.last_local + 1);
+        Stamp { id: ExecId::Local(self.last_local), time_ns: Some(out.now.unix_ns) }
+    }
+}
+
+impl fmt::Display for ExecId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Stream(session, number) => write!(f, "{}-{number}", String::from_utf8_lossy(session.trim_ascii())),
+            Self::Local(number) => write!(f, "T{number}"),
+            Self::Status => f.write_str("0"),
+        }
+    }
+}
+
+impl Refusal {
+    pub fn new(reason: Reason, text: impl Into<String>) -> Self {
+        Self { reason, text: text.into() }
+    }
+
+    /// Explains the code of an OUCH Rejected.
+    pub fn of_venue(code: u16) -> Self {
+        use RejectReason::*;
+        let known = RejectReason::from_code(code);
+        let reason = match known {
+            Some(InvalidSymbol) => Reason::UnknownSymbol,
+            Some(DestinationClosed | Halted | CancelOnly) => Reason::Closed,
+            Some(SharesExceedThreshold | ExceedsMaxNotional | RiskAggregateExposure) => Reason::ExceedsLimit,
+            Some(RiskSingleOrderNotional | RiskMaxQuantity | RiskPortMessageRate) => Reason::ExceedsLimit,
+            Some(Stale) => Reason::Stale,
+            Some(InvalidQuantity) => Reason::Quantity,
+            _ => Reason::Other,
+        };
+        Self::new(reason, format!("{} (venue code {code:#04x})", known.map_or("rejected", RejectReason::text)))
+    }
+
+    /// Adds the reason to an ExecutionReport.
+    pub fn write(&self, fields: &mut Fields) {
+        fields.uint(tag::ORD_REJ_REASON, self.reason as u8).bytes(tag::TEXT, &self.text);
+    }
+}
+
+/// Sends an ExecutionReport with the state of an order, unless its scale is unknown. `more` adds the fields of the event.
+pub fn execution(out: &mut Output, order: &Order, kind: ExecType, stamp: Stamp, more: impl FnOnce(&mut Fields, Scale)) {
+    let Some(scale) = order.scale.and_then(Scale::from_bytes) else { return };
+    let instructions = &order.instructions;
+    out.send_fix("8", |fields| {
+        order_id(fields, Some(order));
+        event(fields, &order.id.text, kind, stamp, order.status);
+        fields.bytes(tag::SYMBOL, &order.name).char(tag::SIDE, side(Some(order.side)));
+        fields.char(tag::ORD_TYPE, instructions.order_type()).char(tag::TIME_IN_FORCE, instructions.time_in_force);
+        fields.bytes(tag::ORDER_QTY, Digits::quantity(order.quantity, scale));
+        for (tag, units) in [(tag::PRICE, instructions.price), (tag::STOP_PX, instructions.stop_price)] {
+            if let Some(units) = units {
+                fields.bytes(tag, Digits::price(units, scale));
+            }
+        }
+        if let Some(at) = instructions.expire_ns {
+            fields.timestamp(tag::EXPIRE_TIME, at);
+        }
+        if instructions.max_floor != 0 {
+            fields.bytes(tag::MAX_FLOOR, Digits::quantity(instructions.max_floor, scale));
+        }
+        if instructions.is_post_only {
+            fields.char(tag::EXEC_INST, b'6');
+        }
+        fields.bytes(tag::LEAVES_QTY, Digits::quantity(order.open, scale));
+        fields.bytes(tag::CUM_QTY, Digits::quantity(order.executed, scale));
+        fields.bytes(tag::AVG_PX, average_price(order, scale));
+        more(fields, scale);
+    });
+}
+
+/// What a request or message says about an order that is not in the table. An empty text is unknown.
+#[derive(Default)]
+pub struct Absent<'a> {
+    pub id: &'a str,
+    pub symbol: &'a str,
+    pub side: Option<u8>,
+}
+
+/// Sends an ExecutionReport that has no order's state.
+pub fn without_order(out: &mut Output, order: &Absent, kind: ExecType, stamp: Stamp, more: impl FnOnce(&mut Fields)) {
+    let status = if matches!(kind, ExecType::TradeCancel) { Status::Canceled } else { Status::Rejected };
+    out.send_fix("8", |fields| {
+        order_id(fields, None);
+        event(fields, order.id, kind, stamp, status);
+        fields.bytes(tag::SYMBOL, if order.symbol.is_empty() { NO_SYMBOL } else { order.symbol });
+        fields.char(tag::SIDE, side(order.side));
+        fields.char(tag::LEAVES_QTY, b'0').char(tag::CUM_QTY, b'0').char(tag::AVG_PX, b'0');
+        more(fields);
+    });
+}
+
+/// Sends an OrderCancelReject for the request `id`, which named the order `original`.
+pub fn cancel_reject(
+    out: &mut Output,
+    change: Change,
+    [id, original]: [&ClientId; 2],
+    order: Option<&Order>,
+    refusal: &Refusal,
+) {
+    let reason: u8 = match refusal.reason {
+        Reason::TooLate => 0,
+        Reason::UnknownOrder => 1,
+        Reason::Pending => 3,
+        Reason::Duplicate => 6,
+        _ => 99,
+    };
+    out.send_fix("9", |fields| {
+        order_id(fields, order);
+        fields.bytes(tag::CL_ORD_ID, &id.text).bytes(tag::ORIG_CL_ORD_ID, &original.text);
+        fields.char(tag::ORD_STATUS, order.map_or(Status::Rejected, |order| order.status) as u8);
+        fields.char(tag::CXL_REJ_RESPONSE_TO, change as u8).uint(tag::CXL_REJ_REASON, reason);
+        fields.bytes(tag::TEXT, &refusal.text);
+    });
+}
+
+/// Sends an OrderMassCancelReport. An accepted request has an ExecID, which serves as its OrderID.
+pub fn mass_cancel(out: &mut Output, request: &MassRequest, result: Result<ExecId, &Refusal>) {
+    out.send_fix("r", |fields| {
+        fields.bytes(tag::CL_ORD_ID, &request.id).char(tag::MASS_CANCEL_REQUEST_TYPE, request.scope);
+        fields.bytes(tag::SYMBOL, request.symbol.as_deref().unwrap_or_default());
+        match result {
+            Ok(id) => fields.display(tag::ORDER_ID, id).char(tag::MASS_CANCEL_RESPONSE, request.scope),
+            Err(refusal) => {
+                fields.bytes(tag::ORDER_ID, NO_ORDER_ID).char(tag::MASS_CANCEL_RESPONSE, b'0');
+                // The field is one character in FIX 4.4, so some dictionaries refuse its own value for "other", 99.
+                match refusal.reason {
+                    Reason::Unsupported => _ = fields.char(tag::MASS_CANCEL_REJECT_REASON, b'0'),
+                    Reason::UnknownSymbol => _ = fields.char(tag::MASS_CANCEL_REJECT_REASON, b'1'),
+                    _ => {}
+                }
+                fields.bytes(tag::TEXT, &refusal.text)
+            }
+        };
+    });
+}
+
+/// Sends a BusinessMessageReject, except in response to one: two engines would exchange them for ever.
+pub fn unsupported_message(out: &mut Output, message: &Message) {
+    const UNSUPPORTED_MESSAGE_TYPE: u8 = 3;
+    if message.msg_type() != b"j" {
+        out.send_fix("j", |fields| {
+            fields.uint(tag::REF_SEQ_NUM, message.seq_num()).bytes(tag::REF_MSG_TYPE, message.msg_type());
+            fields.uint(tag::BUSINESS_REJECT_REASON, UNSUPPORTED_MESSAGE_TYPE);
+            fields.bytes(tag::TEXT, "the supported application messages are D, F, G, H, q and AF");
+        });
+    }
+}
+
+/// Rounds half away from zero. 0 if it is not known.
+fn average_price(order: &Order, scale: Scale) -> Digits {
+    let Some(notional) = order.notional.filter(|_| order.executed != 0) else { return Digits::new(0, 0) };
+    let (scaled, executed) = (i128::from(notional) * 10_i128.pow(AVERAGE_DECIMALS.into()), i128::from(order.executed));
+    let units = (2 * scaled + scaled.signum() * executed) / (2 * executed);
+    // A price has at most 32 bits.
+    Digits::new(units as i64, scale.price_exponent() - AVERAGE_DECIMALS as i8)
+}
+
+fn order_id(fields: &mut Fields, order: Option<&Order>) {
+    match order.map(|order| order.reference) {
+        None | Some(0) => fields.bytes(tag::ORDER_ID, NO_ORDER_ID),
+        Some(reference) => fields.uint(tag::ORDER_ID, reference),
+    };
+}
+
+fn event(fields: &mut Fields, id: &str, kind: ExecType, stamp: Stamp, status: Status) {
+    fields.bytes(tag::CL_ORD_ID, id).display(tag::EXEC_ID, stamp.id);
+    fields.char(tag::EXEC_TYPE, kind as u8).char(tag::ORD_STATUS, status as u8);
+    if let Some(time) = stamp.time_ns {
+        fields.timestamp(tag::TRANSACT_TIME, time);
+    }
+}
+
+fn side(letter: Option<u8>) -> u8 {
+    SIDES.iter().find(|side| Some(side.1) == letter).map_or(NO_SIDE, |side| side.0)
+}

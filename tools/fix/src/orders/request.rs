@@ -1,0 +1,199 @@
+//! Parses FIX requests. Only syntax is checked here, which a session-level Reject answers.
+
+use super::tag;
+use crate::message::{Message, Reject};
+use crate::time::parse_timestamp;
+use lockstep_runtime::notation::Decimal;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+/// Fields that change what an order does, and that the venue cannot honour. To ignore one would execute another order.
+const UNSUPPORTED: [(u32, &str); 9] = [
+    (152, "CashOrderQty (152)"),
+    (168, "EffectiveTime (168)"),
+    (210, "MaxShow (210)"),
+    (211, "PegOffsetValue (211)"),
+    (386, "NoTradingSessions (386)"),
+    (388, "DiscretionInst (388)"),
+    (432, "ExpireDate (432)"),
+    (516, "OrderPercent (516)"),
+    (847, "TargetStrategy (847)"),
+];
+
+/// The values of Side (54), and their letters in OUCH.
+pub const SIDES: [(u8, u8); 4] = [(b'1', b'B'), (b'2', b'S'), (b'5', b'T'), (b'6', b'E')];
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Request {
+    New(OrderRequest),
+    Replace { original: ClientId, order: OrderRequest },
+    Cancel { original: ClientId, id: ClientId },
+    Status { id: ClientId, symbol: String, side: u8, request_id: String },
+    MassStatus(MassRequest),
+    MassCancel(MassRequest),
+}
+
+/// The fields of NewOrderSingle and OrderCancelReplaceRequest, in real values.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct OrderRequest {
+    pub id: ClientId,
+    pub symbol: String,
+    /// The OUCH letter.
+    pub side: u8,
+    pub quantity: Decimal,
+    pub order_type: u8,
+    pub price: Option<Decimal>,
+    pub stop_price: Option<Decimal>,
+    pub time_in_force: u8,
+    pub expire_ns: Option<u64>,
+    pub max_floor: Option<Decimal>,
+    pub min_quantity: Option<Decimal>,
+    pub is_post_only: bool,
+    /// The OUCH letter.
+    pub capacity: u8,
+    /// The name of a field that the venue cannot honour.
+    pub unsupported: Option<String>,
+    /// PossResend: the client may have sent it before.
+    pub is_resent: bool,
+}
+
+/// The fields of OrderMassCancelRequest and OrderMassStatusRequest.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct MassRequest {
+    /// ClOrdID or MassStatusReqID.
+    pub id: String,
+    /// MassCancelRequestType or MassStatusReqType.
+    pub scope: u8,
+    /// Present exactly if the scope is [`Self::SECURITY`].
+    pub symbol: Option<String>,
+    /// The OUCH letter.
+    pub side: Option<u8>,
+}
+
+/// A ClOrdID.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ClientId {
+    pub text: String,
+    /// Its form in OUCH, and its identity: the text itself if that fits, else `#` and 78 bits of its hash. The venue keeps this
+    /// form, so a request finds its order by either form after the translator has lost its state.
+    pub wire: [u8; 14],
+}
+
+impl Request {
+    /// `None` if the message type is not supported.
+    pub fn parse(message: &Message) -> Result<Option<Self>, Reject> {
+        let id = |tag| text(message, tag).map(ClientId::new);
+        Ok(Some(match message.msg_type() {
+            b"D" => Self::New(OrderRequest::parse(message)?),
+            b"G" => Self::Replace { original: id(tag::ORIG_CL_ORD_ID)?, order: OrderRequest::parse(message)? },
+            b"F" => Self::Cancel { original: id(tag::ORIG_CL_ORD_ID)?, id: id(tag::CL_ORD_ID)? },
+            b"H" => Self::Status {
+                id: id(tag::CL_ORD_ID)?,
+                symbol: text(message, tag::SYMBOL)?,
+                side: side(message)?.ok_or(Reject::missing(tag::SIDE))?,
+                request_id: message.parse(tag::ORD_STATUS_REQ_ID, utf8)?.unwrap_or_default(),
+            },
+            b"AF" => Self::MassStatus(MassRequest::parse(message, tag::MASS_STATUS_REQ_ID, tag::MASS_STATUS_REQ_TYPE)?),
+            b"q" => Self::MassCancel(MassRequest::parse(message, tag::CL_ORD_ID, tag::MASS_CANCEL_REQUEST_TYPE)?),
+            _ => return Ok(None),
+        }))
+    }
+}
+
+impl OrderRequest {
+    fn parse(message: &Message) -> Result<Self, Reject> {
+        let is_post_only = message.get(tag::EXEC_INST) == Some(b"6");
+        let instruction = message.get(tag::EXEC_INST).filter(|_| !is_post_only).map(|_| "ExecInst (18) other than 6");
+        let field = message.fields().iter().find_map(|field| UNSUPPORTED.iter().find(|it| it.0 == field.0));
+        Ok(Self {
+            id: ClientId::new(text(message, tag::CL_ORD_ID)?),
+            symbol: text(message, tag::SYMBOL)?,
+            side: side(message)?.ok_or(Reject::missing(tag::SIDE))?,
+            quantity: message.parse(tag::ORDER_QTY, decimal)?.ok_or(Reject::missing(tag::ORDER_QTY))?,
+            order_type: message.parse(tag::ORD_TYPE, letter)?.ok_or(Reject::missing(tag::ORD_TYPE))?,
+            price: message.parse(tag::PRICE, decimal)?,
+            stop_price: message.parse(tag::STOP_PX, decimal)?,
+            time_in_force: message.parse(tag::TIME_IN_FORCE, letter)?.unwrap_or(b'0'),
+            expire_ns: message.parse(tag::EXPIRE_TIME, parse_timestamp)?,
+            max_floor: message.parse(tag::MAX_FLOOR, decimal)?,
+            min_quantity: message.parse(tag::MIN_QTY, decimal)?,
+            is_post_only,
+            capacity: match message.parse(tag::ORDER_CAPACITY, letter)? {
+                Some(capacity @ (b'A' | b'P' | b'R')) => capacity,
+                Some(_) => b'O',
+                None => b'P',
+            },
+            unsupported: field.map(|it| it.1).or(instruction).map(str::to_owned),
+            is_resent: message.flag(tag::POSS_RESEND),
+        })
+    }
+}
+
+impl MassRequest {
+    pub const SECURITY: u8 = b'1';
+    pub const ALL: u8 = b'7';
+
+    fn parse(message: &Message, id_tag: u32, scope_tag: u32) -> Result<Self, Reject> {
+        let &[scope @ b'1'..=b'8'] = message.required(scope_tag)? else {
+            return Err(Reject::value(scope_tag));
+        };
+        let symbol = (scope == Self::SECURITY).then(|| text(message, tag::SYMBOL)).transpose()?;
+        Ok(Self { id: text(message, id_tag)?, scope, symbol, side: side(message)? })
+    }
+}
+
+impl ClientId {
+    pub fn new(text: String) -> Self {
+        let mut wire = [b' '; 14];
+        if text.len() <= wire.len() && text.bytes().all(|byte| byte.is_ascii_graphic()) {
+            wire[..text.len()].copy_from_slice(text.as_bytes());
+        } else {
+            let mut hash = [0; 16];
+            data_encoding::BASE64URL_NOPAD.encode_mut(&Sha256::digest(&text)[..12], &mut hash);
+            wire[0] = b'#';
+            wire[1..].copy_from_slice(&hash[..13]);
+        }
+        Self { text, wire }
+    }
+
+    /// The id in a message of the venue. Another OUCH client may have left it blank; it is then named after its number.
+    pub fn from_wire(wire: [u8; 14], user_ref: u64) -> Self {
+        let text =
+            utf8(wire.trim_ascii_end()).filter(|it| !it.is_empty() && it.bytes().all(|it| it.is_ascii_graphic()));
+        Self::new(text.unwrap_or_else(|| format!("#{user_ref}")))
+    }
+}
+
+/// How long the client held a message that it resends. Both times are from its own clock.
+pub fn resend_delay_ns(message: &Message) -> u64 {
+    let time = |tag| message.required_timestamp(tag).ok();
+    let first = time(tag::ORIG_SENDING_TIME).filter(|_| message.flag(tag::POSS_DUP_FLAG));
+    first.and_then(|first| time(tag::SENDING_TIME)?.checked_sub(first)).unwrap_or(0)
+}
+
+fn text(message: &Message, tag: u32) -> Result<String, Reject> {
+    message.parse(tag, utf8)?.ok_or(Reject::missing(tag))
+}
+
+fn utf8(value: &[u8]) -> Option<String> {
+    str::from_utf8(value).ok().map(str::to_owned)
+}
+
+fn letter(value: &[u8]) -> Option<u8> {
+    value.first().copied().filter(|_| value.len() == 1)
+}
+
+fn side(message: &Message) -> Result<Option<u8>, Reject> {
+    let of = |side| SIDES.iter().find(|it| it.0 == side).map(|it| it.1).ok_or(Reject::value(tag::SIDE));
+    message.parse(tag::SIDE, letter)?.map(of).transpose()
+}
+
+/// FIX allows a point without a digit on one of its sides.
+fn decimal(value: &[u8]) -> Option<Decimal> {
+    let text = str::from_utf8(value).ok()?;
+    match text.split_once('.') {
+        Some((whole, "")) => whole.parse().ok(),
+        Some((sign @ ("" | "-"), fraction)) => format!("{sign}0.{fraction}").parse().ok(),
+        _ => text.parse().ok(),
+    }
+}

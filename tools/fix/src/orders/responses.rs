@@ -1,0 +1,405 @@
+//! Applies the venue's stream to the table, and reports each change.
+//!
+//! The stream also has the orders of other OUCH clients of the same user, and after a gap it has messages about unknown orders.
+//! Neither is an error.
+
+use super::digits::Digits;
+use super::report::{self, Absent, Change, ExecId, ExecType, Reason, Refusal, Stamp};
+use super::request::{ClientId, MassRequest};
+use super::table::{Key, Order, Status};
+use super::terms::Instructions;
+use super::{Orders, Phase, tag};
+use crate::Output;
+use crate::fields::Fields;
+use lockstep_record::Scale;
+use lockstep_record::event::{CancelReason, SystemEventCode};
+use lockstep_wire::ouch::outbound::{
+    AcceptedView, BrokenTradeView, ExecutedView, OpenOrderView, PriorityUpdateView, RejectedView, ReplacedView,
+};
+use lockstep_wire::ouch::{Appendage, Outbound};
+use serde::{Deserialize, Serialize};
+
+/// How many executions are kept for the report of a broken trade.
+const TRADES_MAX: usize = 4096;
+/// A value of MiscFeeType (139).
+const EXCHANGE_FEE: u8 = b'4';
+
+/// The Text of an unsolicited cancel.
+const CANCEL_TEXTS: [(CancelReason, &str); 11] = [
+    (CancelReason::Closed, "the trading day or the contract has ended"),
+    (CancelReason::PostOnlyContra, "the post-only order would have traded"),
+    (CancelReason::ImmediateOrCancel, "the rest of the order could not trade immediately"),
+    (CancelReason::MarketCollar, "the rest of the order would have traded beyond a price collar"),
+    (CancelReason::WorkLimit, "the order needs more executions than the venue allows at once"),
+    (CancelReason::NotionalLimit, "the order would have exceeded a notional limit"),
+    (CancelReason::SelfMatch, "self-trade prevention"),
+    (CancelReason::Supervisory, "cancelled by the operator"),
+    (CancelReason::Timeout, "ExpireTime has passed"),
+    (CancelReason::User, "cancelled by a mass cancel, or by a replace that was stale or invalid"),
+    (CancelReason::System, "cancel-on-disconnect, market-maker protection, or no free price level"),
+];
+
+/// The values of ExecRestatementReason (378).
+#[derive(Clone, Copy)]
+enum Restatement {
+    Renewal = 1,
+    Repricing = 3,
+    PartialDecline = 5,
+    ExchangeOption = 8,
+}
+
+/// An execution that was reported.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Trade {
+    key: Key,
+    user_ref: u64,
+    match_number: u64,
+    exec_id: ExecId,
+    quantity: u32,
+    price: i64,
+}
+
+/// The common fields of Accepted and Open Order.
+struct Stated {
+    user_ref: u64,
+    id: ClientId,
+    reference: u64,
+    symbol: [u8; 8],
+    side: u8,
+    instructions: Instructions,
+    executed: u32,
+    open: u32,
+}
+
+macro_rules! stated {
+    ($message:expr, $executed:expr) => {{
+        let (fields, options) = ($message.values(), $message.appendage());
+        let user_ref = user_ref(options, fields.user_ref_num);
+        Stated {
+            user_ref,
+            id: ClientId::from_wire(fields.client_order_id, user_ref),
+            reference: fields.order_reference.0,
+            symbol: fields.symbol,
+            side: fields.side,
+            instructions: Instructions::from_wire(fields.quantity, fields.price, fields.time_in_force, options),
+            executed: $executed,
+            open: fields.quantity,
+        }
+    }};
+}
+
+impl Orders {
+    /// Call this once for each message of the session's stream, in order.
+    pub fn handle_response(&mut self, number: u64, payload: &[u8], out: &mut Output) {
+        // Message types of later releases are sent only on request.
+        let Ok(message) = Outbound::parse(payload) else { return };
+        let timestamp = payload[1..].first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));
+        let stamp = self.stamps.of_message(number, timestamp);
+        let id = |number| user_ref(message.appendage(), number);
+        match &message {
+            Outbound::Accepted(it) => self.handle_accepted(it, stamp, out),
+            Outbound::Replaced(it) => self.handle_replaced(it, stamp, out),
+            Outbound::Executed(it) => self.handle_executed(it, stamp, out),
+            Outbound::Rejected(it) => self.handle_rejected(it, stamp, out),
+            Outbound::Canceled(it) => self.reduce(id(it.user_ref_num()), it.quantity(), it.reason(), stamp, out),
+            Outbound::SelfMatchCanceled(it) => {
+                self.reduce(id(it.user_ref_num()), it.decrement(), it.reason(), stamp, out)
+            }
+            Outbound::Modified(it) => {
+                if let Some(key) = self.table.find_live(id(it.user_ref_num())) {
+                    let order = &mut self.table[key];
+                    order.side = it.side();
+                    order.set_open(order.executed, it.quantity());
+                    restate(out, order, stamp, Restatement::PartialDecline, "modified through OUCH");
+                }
+            }
+            Outbound::PriorityUpdate(it) => self.handle_priority_update(it, stamp, out),
+            Outbound::BrokenTrade(it) => self.handle_broken(it, stamp, out),
+            Outbound::MassCancelResponse(it) => {
+                if let Some(request) = self.take_mass_cancel(id(it.user_ref_num())) {
+                    report::mass_cancel(out, &request, Ok(stamp.id));
+                }
+            }
+            Outbound::OpenOrder(it) if matches!(self.phase, Phase::Restatement) => {
+                self.handle_open_order(it, stamp, out)
+            }
+            Outbound::TradingTerms(it) => self.handle_terms(it),
+            Outbound::AccountQueryResponse(it) => self.handle_query_response(it, out),
+            Outbound::SystemEvent(it) if it.code() == SystemEventCode::StartOfDay as u8 => {
+                self.handle_start_of_day(timestamp, out);
+            }
+            // Restated changes no field of FIX. The orders of a new trading session are reported from its Open Orders instead.
+            _ => {}
+        }
+    }
+
+    fn handle_accepted(&mut self, message: &AcceptedView, stamp: Stamp, out: &mut Output) {
+        let key = self.table.find_live(user_ref(message.appendage(), message.user_ref_num()));
+        let is_ours = |order: &Order| order.status == Status::PendingNew && order.id.wire == message.client_order_id();
+        let Some(key) = key.filter(|key| is_ours(&self.table[*key])) else {
+            return self.adopt(stated!(message, 0), out);
+        };
+        let order = &mut self.table[key];
+        (order.reference, order.status) = (message.order_reference().0, Status::New);
+        report::execution(out, order, ExecType::New, stamp, |_, _| {});
+        self.fix_scale(key);
+    }
+
+    /// The venue has accepted this order, so its instrument's scale can no longer change.
+    fn fix_scale(&mut self, key: Key) {
+        if let Some(terms) = self.terms.get_mut(&self.table[key].name) {
+            terms.is_scale_fixed = true;
+        }
+    }
+
+    fn handle_open_order(&mut self, message: &OpenOrderView, stamp: Stamp, out: &mut Output) {
+        let stated = stated!(message, message.executed());
+        let Some(key) = self.table.find_live(stated.user_ref).filter(|key| self.table[*key].id.wire == stated.id.wire)
+        else {
+            return self.adopt(stated, out);
+        };
+        let order = &mut self.table[key];
+        order.is_unconfirmed = false;
+        order.set_open(stated.executed, stated.open);
+        restate(out, order, stamp, Restatement::Renewal, "the order is open in this trading session");
+    }
+
+    /// Adds an order that was not entered here, or before the state was lost.
+    fn adopt(&mut self, stated: Stated, out: &mut Output) {
+        let Stated { user_ref, id, reference, symbol, side, instructions, executed, open } = stated;
+        self.vacate(user_ref, out);
+        let key = self.table.insert(Order {
+            id,
+            user_ref,
+            reference,
+            name: String::from_utf8_lossy(symbol.trim_ascii_end()).into_owned(),
+            symbol,
+            scale: None,
+            side,
+            instructions,
+            status: Status::New,
+            quantity: 0,
+            executed: 0,
+            open: 0,
+            notional: Some(0),
+            replace: None,
+            cancel: None,
+            is_unconfirmed: false,
+        });
+        self.table[key].set_open(executed, open);
+    }
+
+    fn handle_replaced(&mut self, message: &ReplacedView, stamp: Stamp, out: &mut Output) {
+        let (fields, options) = (message.values(), message.appendage());
+        let Some(key) = self.table.find_live(user_ref(options, fields.original_user_ref_num)) else { return };
+        let user_ref = user_ref(options, fields.user_ref_num);
+        let is_ours = self.table[key].replace.as_ref().is_some_and(|(_, id)| id.wire == fields.client_order_id);
+        let id = if is_ours { self.table.take_replace(key) } else { None };
+        let previous =
+            self.table.rename(key, id.unwrap_or_else(|| ClientId::from_wire(fields.client_order_id, user_ref)));
+        self.vacate(user_ref, out);
+        self.table.renumber(key, user_ref);
+        let order = &mut self.table[key];
+        order.side = fields.side;
+        order.instructions = Instructions::from_wire(fields.quantity, fields.price, fields.time_in_force, options);
+        order.set_open(order.executed, fields.quantity);
+        report::execution(out, order, ExecType::Replaced, stamp, |fields, _| {
+            fields.bytes(tag::ORIG_CL_ORD_ID, &previous.text);
+        });
+        self.fix_scale(key);
+    }
+
+    fn handle_executed(&mut self, message: &ExecutedView, stamp: Stamp, out: &mut Output) {
+        let user_ref = user_ref(message.appendage(), message.user_ref_num());
+        let Some(key) = self.table.find_live(user_ref) else { return };
+        let (quantity, price, match_number) = (message.quantity(), message.price().0, message.match_number().0);
+        let trade = Trade { key, user_ref, match_number, exec_id: stamp.id, quantity, price };
+        let order = &mut self.table[key];
+        (order.executed, order.open) = (order.executed.saturating_add(quantity), order.open.saturating_sub(quantity));
+        order.notional = order.notional.and_then(|sum| sum.checked_add(price.checked_mul(quantity.into())?));
+        order.status = if order.open == 0 { Status::Filled } else { Status::PartiallyFilled };
+        report::execution(out, order, ExecType::Trade, stamp, |fields, scale| {
+            trade.write(fields, scale);
+            match message.liquidity() {
+                b'A' | b'J' => _ = fields.char(tag::LAST_LIQUIDITY_IND, b'1'),
+                b'R' => _ = fields.char(tag::LAST_LIQUIDITY_IND, b'2'),
+                _ => {}
+            }
+            if let Some(fee) = message.fee() {
+                fields.char(tag::NO_MISC_FEES, b'1').display(tag::MISC_FEE_AMT, fee.amount);
+                fields.bytes(tag::MISC_FEE_CURR, fee.asset.trim_ascii_end()).char(tag::MISC_FEE_TYPE, EXCHANGE_FEE);
+            }
+        });
+        if order.open == 0 {
+            self.end(key, "the order was filled", out);
+        }
+        if self.trades.len() == TRADES_MAX {
+            self.trades.pop_front();
+        }
+        self.trades.push_back(trade);
+    }
+
+    fn handle_rejected(&mut self, message: &RejectedView, stamp: Stamp, out: &mut Output) {
+        let (user_ref, refusal) =
+            (user_ref(message.appendage(), message.user_ref_num()), Refusal::of_venue(message.reason()));
+        if let Some(key) = self.table.find_live(user_ref).filter(|key| self.table[*key].status == Status::PendingNew) {
+            self.reject_order(key, &refusal, stamp, out);
+        } else if let Some(key) = u32::try_from(user_ref).ok().and_then(|number| self.table.find_replace(number)) {
+            self.reject_change(key, Change::Replace, &refusal, out);
+        } else if let Some(request) = self.take_mass_cancel(user_ref) {
+            report::mass_cancel(out, &request, Err(&refusal));
+        }
+    }
+
+    /// Handles Canceled and AIQ Canceled. `reason` is a [`CancelReason`] letter.
+    fn reduce(&mut self, user_ref: u64, quantity: u32, reason: u8, stamp: Stamp, out: &mut Output) {
+        let Some(key) = self.table.find_live(user_ref) else { return };
+        let is = |expected: CancelReason| reason == expected as u8;
+        let text = CANCEL_TEXTS.iter().find(|it| is(it.0)).map_or("cancelled by the venue", |it| it.1);
+        let order = &mut self.table[key];
+        if quantity < order.open {
+            order.set_open(order.executed, order.open - quantity);
+            let text = if is(CancelReason::User) { "reduced through OUCH" } else { text };
+            return restate(out, order, stamp, Restatement::PartialDecline, text);
+        }
+        let has_expired = is(CancelReason::Closed) || is(CancelReason::Timeout);
+        let (kind, status) =
+            if has_expired { (ExecType::Expired, Status::Expired) } else { (ExecType::Canceled, Status::Canceled) };
+        (order.open, order.status) = (0, status);
+        let requested = order.cancel.take_if(|_| is(CancelReason::User));
+        let original = requested.map(|id| self.table.rename(key, id));
+        report::execution(out, &self.table[key], kind, stamp, |fields, _| {
+            match &original {
+                Some(original) => fields.bytes(tag::ORIG_CL_ORD_ID, &original.text),
+                None => fields.bytes(tag::TEXT, text),
+            };
+        });
+        self.end(key, text, out);
+    }
+
+    fn handle_priority_update(&mut self, message: &PriorityUpdateView, stamp: Stamp, out: &mut Output) {
+        let Some(key) = self.table.find_live(user_ref(message.appendage(), message.user_ref_num())) else { return };
+        let order = &mut self.table[key];
+        if order.instructions.price.is_some_and(|price| price != message.price().0) {
+            order.instructions.price = Some(message.price().0);
+            restate(out, order, stamp, Restatement::Repricing, "the post-only order was repriced, so as not to trade");
+        } else {
+            restate(out, order, stamp, Restatement::ExchangeOption, "the stop was triggered");
+        }
+    }
+
+    /// As at the venue, the order's quantities do not change.
+    fn handle_broken(&mut self, message: &BrokenTradeView, stamp: Stamp, out: &mut Output) {
+        const TEXT: &str = "the operator has broken the trade";
+        let (user_ref, match_number) =
+            (user_ref(message.appendage(), message.user_ref_num()), message.match_number().0);
+        let trade = self.trades.iter().find(|it| (it.match_number, it.user_ref) == (match_number, user_ref));
+        if let Some((trade, order)) = trade.and_then(|trade| Some((trade, self.table.get(trade.key)?))) {
+            return report::execution(out, order, ExecType::TradeCancel, stamp, |fields, scale| {
+                trade.write(fields.display(tag::EXEC_REF_ID, trade.exec_id).bytes(tag::TEXT, TEXT), scale);
+            });
+        }
+        let id = ClientId::from_wire(message.client_order_id(), user_ref);
+        let order = Absent { id: &id.text, ..Absent::default() };
+        report::without_order(out, &order, ExecType::TradeCancel, stamp, |fields| {
+            fields.uint(tag::SECONDARY_EXEC_ID, match_number).bytes(tag::TEXT, TEXT);
+        });
+    }
+
+    /// Rejects every unanswered request. The venue has handled all that it received on earlier connections.
+    pub(super) fn reject_lost(&mut self, out: &mut Output) {
+        let refusal = lost();
+        for key in
+            self.table.select(|it| it.status == Status::PendingNew || it.cancel.is_some() || it.replace.is_some())
+        {
+            if self.table[key].status == Status::PendingNew {
+                self.end_missing(key, out);
+            } else {
+                self.reject_change(key, Change::Replace, &refusal, out);
+                self.reject_change(key, Change::Cancel, &refusal, out);
+            }
+        }
+        self.mass_cancels.drain(..).for_each(|(_, request)| report::mass_cancel(out, &request, Err(&refusal)));
+    }
+
+    /// Ends the orders that the restatement did not list.
+    pub(super) fn end_unconfirmed(&mut self, out: &mut Output) {
+        self.table.select(|order| order.is_unconfirmed).into_iter().for_each(|key| self.end_missing(key, out));
+    }
+
+    /// The venue has given this number to another order, so the one that has it in the table does not exist.
+    fn vacate(&mut self, user_ref: u64, out: &mut Output) {
+        if let Some(key) = self.table.find_live(user_ref) {
+            self.end_missing(key, out);
+        }
+    }
+
+    /// Ends an order that the venue does not have, without a message of the venue.
+    fn end_missing(&mut self, key: Key, out: &mut Output) {
+        const TEXT: &str = "the order ended in a trading session that this client missed; it may have been filled";
+        let (stamp, order) = (self.stamps.next_local(out), &mut self.table[key]);
+        if order.status == Status::PendingNew {
+            return self.reject_order(key, &lost(), stamp, out);
+        }
+        (order.open, order.status) = (0, Status::Canceled);
+        report::execution(out, order, ExecType::Canceled, stamp, |fields, _| _ = fields.bytes(tag::TEXT, TEXT));
+        self.end(key, TEXT, out);
+    }
+
+    fn reject_order(&mut self, key: Key, refusal: &Refusal, stamp: Stamp, out: &mut Output) {
+        let order = &mut self.table[key];
+        (order.open, order.status) = (0, Status::Rejected);
+        report::execution(out, order, ExecType::Rejected, stamp, |fields, _| refusal.write(fields));
+        self.end(key, "the order was rejected", out);
+    }
+
+    /// Rejects the order's pending request of this kind, if it has one.
+    fn reject_change(&mut self, key: Key, change: Change, refusal: &Refusal, out: &mut Output) {
+        let pending = match change {
+            Change::Replace => self.table.take_replace(key),
+            Change::Cancel => self.table[key].cancel.take(),
+        };
+        if let Some(id) = pending {
+            let order = &self.table[key];
+            report::cancel_reject(out, change, [&id, &order.id], Some(order), refusal);
+            self.table.retire(key, &id);
+        }
+    }
+
+    /// Call this after an order's last report. The venue will ignore the requests about it that are still pending.
+    fn end(&mut self, key: Key, why: &str, out: &mut Output) {
+        let order = &self.table[key];
+        if order.replace.is_some() || order.cancel.is_some() {
+            let refusal = Refusal::new(Reason::TooLate, why);
+            self.reject_change(key, Change::Replace, &refusal, out);
+            self.reject_change(key, Change::Cancel, &refusal, out);
+        }
+        self.table.end(key);
+    }
+
+    fn take_mass_cancel(&mut self, user_ref: u64) -> Option<MassRequest> {
+        let at = self.mass_cancels.iter().position(|(number, _)| u64::from(*number) == user_ref)?;
+        self.mass_cancels.remove(at).map(|(_, request)| request)
+    }
+}
+
+impl Trade {
+    fn write(&self, fields: &mut Fields, scale: Scale) {
+        fields.bytes(tag::LAST_QTY, Digits::quantity(self.quantity, scale));
+        fields.bytes(tag::LAST_PX, Digits::price(self.price, scale)).uint(tag::SECONDARY_EXEC_ID, self.match_number);
+    }
+}
+
+fn restate(out: &mut Output, order: &Order, stamp: Stamp, reason: Restatement, text: &str) {
+    report::execution(out, order, ExecType::Restated, stamp, |fields, _| {
+        fields.uint(tag::EXEC_RESTATEMENT_REASON, reason as u8).bytes(tag::TEXT, text);
+    });
+}
+
+fn lost() -> Refusal {
+    Refusal::new(Reason::Other, "the request was lost with a connection to the venue, and had no effect")
+}
+
+fn user_ref(options: Appendage<'_>, number: u32) -> u64 {
+    (u64::from(options.user_ref_idx()) << 32) | u64::from(number)
+}

@@ -1,0 +1,98 @@
+//! Lost connections, new trading sessions and a lost state.
+
+use super::rig::Rig;
+use super::{BUY, REPLACE};
+use crate::Stream;
+
+const LONG_ID: &str = "8c0e1f0a-5d0b-4c57-9a43-6f1f6d1f3b21";
+
+#[test]
+fn lost_requests_are_rejected_after_what_was_missed() {
+    let mut rig = Rig::new();
+    rig.rest("a", 1, 5, "1");
+    rig.send(&format!("{BUY}|11=b|38=1|40=2|44=0.5")).step_venue();
+    rig.send(&format!("{BUY}|11=c|38=1|40=1")).send(&format!("{REPLACE}|41=a|11=d|38=6|44=1"));
+    rig.send("35=F|41=b|11=e").send("35=q|11=f|530=7").disconnect();
+    rig.script("2 enter #1 S 2 AAAA @10000").script("later 60s").log_in(Stream::Resumed).expect(&[
+        "11=b|150=0",
+        "11=a|150=F|32=2|60=19700101-01:00:00.000",
+        "35=9|11=d|39=1|58=~lost",
+        "35=9|11=e|39=0|58=~lost",
+        "11=c|150=8|58=~lost",
+        "35=r|11=f|531=0|58=~lost",
+    ]);
+    rig.rest("g", 1, 1, "1");
+}
+
+#[test]
+fn a_delayed_order_is_rejected_but_a_delayed_cancel_is_not() {
+    let mut rig = Rig::new();
+    rig.rest("a", 1, 5, "1");
+    rig.disconnect().send(&format!("{BUY}|11=b|38=1|40=1")).send(&format!("{REPLACE}|41=a|11=c|38=6|44=1"));
+    rig.send("35=F|41=a|11=d").script("later 2s").log_in(Stream::Resumed);
+    rig.expect(&["11=b|150=8|103=8|58=~2000 ms", "35=9|11=c|39=0", "11=d|150=4"]);
+    // An engine resends the orders that it could not send, however old they are.
+    let resent = "35=D|43=Y|52=19700101-01:00:02|122=19700101-00:10:00|11=e|55=AAAA|54=1|38=1|40=1";
+    rig.send(resent).expect(&["11=e|150=8|103=8"]);
+}
+
+/// If the translator took the other client's query for its own, it would reuse UserRefNums, which the venue ignores.
+#[test]
+fn another_client_of_the_user_may_trade_between_two_logons() {
+    let mut rig = Rig::new();
+    rig.rest("a", 1, 5, "1");
+    rig.send(&format!("{BUY}|11=lost|38=1|40=1")).disconnect();
+    rig.script("1 login").script("1 query channel=2").script("1 query").script("1 enter #2 S 7 AAAA @30000");
+    rig.script("1 enter #1 S 8 AAAA @30000 channel=9").script("1 cancel #1 4").script("1 replace #1 #3 6 @9000");
+    rig.log_in(Stream::Resumed).expect(&["11=lost|150=8", "11=a|150=D|38=4", "41=a|11=#3|150=5|38=6|44=0.9"]);
+    rig.rest("b", 1, 1, "1");
+    let other = format!("11=#{}|38=8", (9_u64 << 32) + 1);
+    let reports = rig.send("35=AF|584=m|585=7|54=2").expect(&["11=#2|38=7|44=3", &other]);
+    rig.send(&format!("35=F|41={}|11=c", reports[1].get(11))).expect(&["11=c|150=4|38=8"]);
+}
+
+#[test]
+fn after_a_crash_the_open_orders_are_listed_and_found_by_their_long_ids() {
+    let mut rig = Rig::new();
+    rig.send(&format!("35=D|11={LONG_ID}|55=BTC-USD-PERPETUAL|54=1|38=0.5|40=2|44=7|59=1|111=0.25"));
+    rig.expect(&[&format!("11={LONG_ID}|150=0")]);
+    rig.send(&format!("{BUY}|11=stop|38=5|40=3|99=9")).expect(&["150=0"]);
+    rig.script("2 enter #1 S 10000 XBT @700").script("later 1s").log_in(Stream::Unknown).expect(&[]);
+    // The venue refuses a second restatement so soon.
+    rig.log_in(Stream::Unknown).send("35=AF|584=m|585=7").expect(&[]);
+    rig.script("later 1s").expect(&[
+        "11=~#|37=1|150=I|39=1|55=XBT|38=0.5|14=0.1|151=0.4|6=0|44=7|59=1|111=0.25",
+        "11=stop|39=0|40=3|99=9|44=|912=Y",
+    ]);
+    rig.send("35=AF|584=n|585=1|55=BTC-USD-PERPETUAL").expect(&["55=BTC-USD-PERPETUAL"]);
+    rig.send(&format!("35=F|41={LONG_ID}|11=c")).expect(&[&format!("150=4|11=c|41={LONG_ID}")]);
+    rig.rest("new", 1, 1, "1");
+}
+
+#[test]
+fn orders_are_verified_in_a_new_trading_session() {
+    let mut rig = Rig::new();
+    for (id, price) in [(LONG_ID, 1), ("filled", 2)] {
+        rig.send(&format!("{BUY}|11={id}|38=5|40=2|44={price}|59=1")).expect(&["150=0"]);
+    }
+    rig.script("operator close-day").expect(&[]);
+    // The client misses a whole day.
+    rig.disconnect().script("operator open-day 20250102").script("2 login").script("2 enter #1 S 6 AAAA @10000");
+    rig.script("operator close-day").responses.0.clear();
+    rig.session = *b"     DAY03";
+    rig.script("operator open-day 20250103").script("2 login").script("2 enter #1 S 1 AAAA @10000");
+    rig.log_in(Stream::NextSession).expect(&[
+        &format!("11={LONG_ID}|150=F|32=1|17=~DAY03-|60="),
+        &format!("11={LONG_ID}|150=D|378=1|14=2|151=3|6=0"),
+        "11=filled|150=4|58=~missed",
+    ]);
+    rig.rest("a", 1, 1, "1");
+}
+
+/// This venue's UserRefNums do not wrap around, so it would ignore the second order.
+#[test]
+fn an_order_without_a_user_ref_num_is_rejected() {
+    let mut rig = Rig::new();
+    rig.disconnect().script("1 enter #4294967294 B 1 AAAA @10000").log_in(Stream::Resumed).rest("a", 1, 1, "1");
+    rig.send(&format!("{BUY}|11=b|38=1|40=1")).expect(&["150=8|58=~last OUCH UserRefNum"]);
+}

@@ -1,0 +1,42 @@
+//! Everything that [`Orders`](crate::orders::Orders) can do: send to the client, send to the venue, and log the client out.
+
+use crate::fields::Fields;
+use crate::session::Sender;
+use crate::time::Now;
+use lockstep_wire::ouch::INBOUND_LENGTH_MAX;
+use lockstep_wire::soup::{FRAME_HEADER_LENGTH, encode_unsequenced};
+
+/// The outputs of one session, and the time of the input that is being handled.
+#[derive(Debug)]
+pub struct Output<'a> {
+    pub(crate) client: &'a mut Sender,
+    /// SoupBinTCP packets for the venue.
+    pub(crate) requests: &'a mut Vec<u8>,
+    pub now: Now,
+    /// An order that has waited in the translator for longer must be rejected.
+    pub stale_after_ns: u64,
+}
+
+impl Output<'_> {
+    /// Sends an application message. `body` writes the fields after the header. The message is kept for resends.
+    pub fn send_fix(&mut self, msg_type: &str, body: impl FnOnce(&mut Fields)) {
+        self.client.send_application(msg_type, self.now, body);
+    }
+
+    /// Sends one encoded OUCH request. It may be lost if the OUCH connection ends.
+    pub fn send_ouch(&mut self, request: &[u8]) {
+        let mut packet = [0; FRAME_HEADER_LENGTH + INBOUND_LENGTH_MAX];
+        let length = encode_unsequenced(request, &mut packet);
+        self.requests.extend_from_slice(&packet[..length]);
+    }
+
+    /// Sends a Logout with this Text and ends the connection. The session's state is kept.
+    pub fn log_out(&mut self, text: &str) {
+        self.client.log_out(text, self.now);
+    }
+
+    /// Whether the client has yet to read a full buffer. A long series of reports should pause until it has.
+    pub fn is_congested(&self) -> bool {
+        self.client.is_congested()
+    }
+}

@@ -1,0 +1,254 @@
+//! The listeners, the limits on connections, and the clean stop.
+
+use crate::config::Config;
+use crate::connection::{self, CLOSE_TIMEOUT};
+use crate::metrics::Metrics;
+use crate::registry::Registry;
+use crate::session::Settings;
+use crate::time::{Now, SECOND_NS};
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+use std::{fmt, io, thread};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::runtime::{Builder, Runtime};
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsAcceptor;
+
+const THREADS_MAX: usize = 4;
+const LISTEN_BACKLOG: u32 = 4096;
+/// Without a fixed size the kernel would buffer megabytes for each stalled client. Linux doubles the value.
+const SEND_BUFFER_BYTES: u32 = 256 << 10;
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+#[derive(Debug, thiserror::Error)]
+pub enum ServerError {
+    #[error("cannot listen on {address} (`{key}`): {error}")]
+    Listen { key: &'static str, address: SocketAddr, error: io::Error },
+    #[error("cannot use {} (`state_file`): {error}", path.display())]
+    StateFile { path: PathBuf, error: io::Error },
+    #[error("cannot connect from {address} (`proxy_source`): {error}; give an address of this host")]
+    ProxySource { address: IpAddr, error: io::Error },
+    #[error("cannot read {} (`{key}`) as PEM: {error}", path.display())]
+    TlsFile { key: &'static str, path: PathBuf, error: rustls::pki_types::pem::Error },
+    #[error("`tls.certificate` and `tls.key` are not usable: {0}")]
+    Tls(#[from] rustls::Error),
+    #[error(
+        "[tls] needs a processor with AES, AVX2 and ADX (x86-64) or the cryptography extension (ARM); remove the table, \
+         and terminate TLS in a proxy"
+    )]
+    TlsProcessor,
+    #[error("cannot start threads: {0}")]
+    Threads(io::Error),
+}
+
+/// What all connections use.
+pub struct Shared {
+    pub config: Config,
+    pub settings: Settings,
+    pub gateways: Vec<SocketAddr>,
+    /// The index of the gateway that a login tries first.
+    pub last_gateway: AtomicUsize,
+    pub tls: Option<TlsAcceptor>,
+    pub registry: Registry,
+    pub metrics: Metrics,
+    pub is_stopping: AtomicBool,
+    /// The number of unauthenticated connections of each source.
+    logons: Mutex<HashMap<IpAddr, u64>>,
+    next_warning_ns: AtomicU64,
+}
+
+impl Shared {
+    /// Logs at most ten lines a second, because unauthenticated peers can cause them.
+    pub fn warn(&self, text: fmt::Arguments) {
+        let now_ns = Now::read().monotonic_ns;
+        let take = |next_ns| (now_ns >= next_ns).then_some(now_ns + SECOND_NS / 10);
+        if self.next_warning_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok() {
+            tracing::warn!("{text}");
+        }
+    }
+}
+
+/// A running translator, with its own threads.
+pub struct Server {
+    runtime: Runtime,
+    shared: Arc<Shared>,
+    acceptor: JoinHandle<()>,
+    pub address: SocketAddr,
+    pub metrics_address: Option<SocketAddr>,
+}
+
+impl fmt::Debug for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Server({})", self.address)
+    }
+}
+
+impl Server {
+    /// Checks the files that `config` names, except the state file.
+    pub fn check(config: &Config) -> Result<(), ServerError> {
+        config.tls.iter().try_for_each(|tls| crate::tls::acceptor(tls).map(drop))
+    }
+
+    /// `gateways` are the resolved addresses of `config.gateways`, at least one.
+    pub fn start(config: Config, gateways: Vec<SocketAddr>) -> Result<Self, ServerError> {
+        assert!(!gateways.is_empty());
+        let tls = config.tls.as_ref().map(crate::tls::acceptor).transpose()?;
+        if let Some(address) = config.proxy_source {
+            std::net::TcpListener::bind((address, 0)).map_err(|error| ServerError::ProxySource { address, error })?;
+        }
+        let threads = thread::available_parallelism().map_or(1, |count| count.get().min(THREADS_MAX));
+        let runtime = Builder::new_multi_thread().worker_threads(threads).thread_name("fix").enable_all().build();
+        let runtime = runtime.map_err(ServerError::Threads)?;
+        let bind = |key, address| {
+            let _context = runtime.enter();
+            listen(address).map_err(|error| ServerError::Listen { key, address, error })
+        };
+        let (listener, address) = bind("listen", config.listen)?;
+        let (scrapes, metrics_address) =
+            config.metrics_listen.map(|it| bind("metrics_listen", it)).transpose()?.unzip();
+        // Last, because a failure after it would lose the state.
+        let registry = Registry::take_file(&config.state_file).map_err(state_file_error(&config.state_file))?;
+        let shared = Arc::new(Shared {
+            settings: Settings {
+                comp_id: config.comp_id.clone(),
+                resend_buffer_bytes: config.resend_buffer_bytes as usize,
+                stale_after_ns: config.stale_after.as_nanos() as u64,
+            },
+            config,
+            gateways,
+            last_gateway: AtomicUsize::new(0),
+            tls,
+            registry,
+            metrics: Metrics::default(),
+            is_stopping: AtomicBool::new(false),
+            logons: Mutex::default(),
+            next_warning_ns: AtomicU64::new(0),
+        });
+        if let Some(listener) = scrapes {
+            runtime.spawn(serve_metrics(listener, Arc::clone(&shared)));
+        }
+        let acceptor = runtime.spawn(serve_clients(listener, Arc::clone(&shared)));
+        Ok(Self { runtime, shared, acceptor, address, metrics_address })
+    }
+
+    /// Logs every client out and writes the state file. The port stays bound until then, so no successor starts without it.
+    pub fn stop(self) -> Result<(), ServerError> {
+        let shared = &self.shared;
+        shared.is_stopping.store(true, Ordering::Relaxed);
+        while !shared.registry.close() {
+            thread::sleep(STOP_POLL_INTERVAL);
+        }
+        let saved = shared.registry.save(&shared.config.state_file);
+        self.acceptor.abort();
+        let deadline = Instant::now() + CLOSE_TIMEOUT;
+        while shared.metrics.connections.get() > 0 && Instant::now() < deadline {
+            thread::sleep(STOP_POLL_INTERVAL);
+        }
+        drop(self.runtime);
+        saved.map_err(state_file_error(&shared.config.state_file))
+    }
+}
+
+fn state_file_error(path: &Path) -> impl FnOnce(io::Error) -> ServerError {
+    move |error| ServerError::StateFile { path: path.to_owned(), error }
+}
+
+fn listen(address: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    // Accepted sockets inherit both.
+    socket.set_send_buffer_size(SEND_BUFFER_BYTES)?;
+    socket.set_nodelay(true)?;
+    socket.bind(address)?;
+    let address = socket.local_addr()?;
+    Ok((socket.listen(LISTEN_BACKLOG)?, address))
+}
+
+async fn accept(listener: &TcpListener, shared: &Shared) -> (TcpStream, SocketAddr) {
+    loop {
+        match listener.accept().await {
+            Ok(accepted) => return accepted,
+            Err(error) => shared.warn(format_args!("cannot accept a connection: {error}")),
+        }
+        // The error, such as a lack of descriptors, would repeat at once.
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+async fn serve_metrics(listener: TcpListener, shared: Arc<Shared>) {
+    loop {
+        let (socket, _) = accept(&listener, &shared).await;
+        let _ = timeout(SCRAPE_TIMEOUT, shared.metrics.serve(socket)).await;
+    }
+}
+
+async fn serve_clients(listener: TcpListener, shared: Arc<Shared>) {
+    loop {
+        let (socket, address) = accept(&listener, &shared).await;
+        if shared.is_stopping.load(Ordering::Relaxed) {
+            continue;
+        }
+        match Admission::new(&shared, address.ip()) {
+            Ok(admission) => drop(tokio::spawn(connection::serve(socket, address, Arc::clone(&shared), admission))),
+            Err(limit) => {
+                shared.metrics.count_refusal("limit");
+                shared.warn(format_args!("refused a connection from {address}: `{limit}` is reached"));
+            }
+        }
+    }
+}
+
+/// A connection's share of the limits, until it is dropped.
+pub struct Admission {
+    shared: Arc<Shared>,
+    /// Set until the client is authenticated.
+    source: Option<IpAddr>,
+}
+
+impl Admission {
+    /// The error is the key of the limit.
+    fn new(shared: &Arc<Shared>, address: IpAddr) -> Result<Self, &'static str> {
+        if shared.metrics.connections.get() as u64 >= shared.config.connections_max {
+            return Err("connections_max");
+        }
+        // One IPv6 host has a whole /64 network.
+        let source = match address.to_canonical() {
+            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+            address => address,
+        };
+        let mut logons = shared.logons.lock().expect("a panic ends the process");
+        let count = logons.entry(source).or_default();
+        if *count >= shared.config.logons_per_address_max {
+            return Err("logons_per_address_max");
+        }
+        *count += 1;
+        shared.metrics.connections.inc();
+        Ok(Self { shared: Arc::clone(shared), source: Some(source) })
+    }
+
+    pub fn end_logon(&mut self) {
+        let mut logons = self.shared.logons.lock().expect("a panic ends the process");
+        if let Some(source) = self.source.take()
+            && let Entry::Occupied(mut count) = logons.entry(source)
+        {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
+        }
+    }
+}
+
+impl Drop for Admission {
+    fn drop(&mut self) {
+        self.end_logon();
+        self.shared.metrics.connections.dec();
+    }
+}

@@ -1,0 +1,97 @@
+//! The Logon message, and whether its sequence number fits the session's state. The venue checks the password.
+
+use super::{BEGIN_STRING, SEQ_NUM_MAX, SessionState, validate};
+use crate::message::{Message, Reject, tag};
+use crate::time::{Now, SECOND_NS};
+
+const HEARTBEAT_S_MAX: u64 = 300;
+
+#[derive(Clone, Debug)]
+pub struct Logon {
+    pub sender_comp_id: Vec<u8>,
+    pub seq_num: u64,
+    pub heartbeat_s: u64,
+    pub has_reset_flag: bool,
+}
+
+/// Why a Logon is refused. The text is sent to the client.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum LogonError {
+    /// Gets no response: the peer may not speak FIX, or may mean another venue.
+    #[error("the first message is not a FIX.4.4 Logon with the configured comp_id as its TargetCompID")]
+    Misdirected,
+    #[error("{} (tag {})", .0.reason, .0.tag.unwrap_or(0))]
+    Field(Reject),
+    #[error("HeartBtInt (108) is {0}; give 1 to {HEARTBEAT_S_MAX} seconds")]
+    Heartbeat(u64),
+    #[error("SendingTime (52) is more than {} s from the venue's UTC clock", validate::CLOCK_SKEW_S_MAX)]
+    SendingTime,
+    #[error("MsgSeqNum too low, expecting {expected} but received {received}")]
+    TooLow { expected: u64, received: u64 },
+    #[error(
+        "the venue has no sequence numbers for this session: log on with ResetSeqNumFlag (141) = Y, then request \
+         the status of your orders"
+    )]
+    UnknownNumbers,
+}
+
+impl From<Reject> for LogonError {
+    fn from(reject: Reject) -> Self {
+        Self::Field(reject)
+    }
+}
+
+impl Logon {
+    pub fn parse(message: &Message, comp_id: &[u8], now: Now) -> Result<Self, LogonError> {
+        let addressed = (message.get(tag::BEGIN_STRING), message.msg_type(), message.get(tag::TARGET_COMP_ID));
+        if addressed != (Some(BEGIN_STRING), b"A", Some(comp_id)) {
+            return Err(LogonError::Misdirected);
+        }
+        validate::structure(message)?;
+        if !validate::is_recent(message.required_timestamp(tag::SENDING_TIME)?, now) {
+            return Err(LogonError::SendingTime);
+        }
+        if message.required_uint(tag::ENCRYPT_METHOD)? != 0 {
+            return Err(Reject::value(tag::ENCRYPT_METHOD).into());
+        }
+        let this = Self {
+            sender_comp_id: message.required(tag::SENDER_COMP_ID)?.to_vec(),
+            seq_num: message.required_uint(tag::MSG_SEQ_NUM)?,
+            heartbeat_s: message.required_uint(tag::HEART_BT_INT)?,
+            has_reset_flag: message.flag(tag::RESET_SEQ_NUM_FLAG),
+        };
+        if !(1..=HEARTBEAT_S_MAX).contains(&this.heartbeat_s) {
+            return Err(LogonError::Heartbeat(this.heartbeat_s));
+        }
+        let seq_num_max = if this.has_reset_flag { 1 } else { SEQ_NUM_MAX };
+        if !(1..=seq_num_max).contains(&this.seq_num) {
+            return Err(Reject::value(tag::MSG_SEQ_NUM).into());
+        }
+        Ok(this)
+    }
+}
+
+impl SessionState {
+    /// Whether [`Session::accept`](super::Session::accept) would accept this Logon.
+    pub fn check(&self, logon: &Logon, now: Now) -> Result<(), LogonError> {
+        if self.restarts(logon, now) {
+            Ok(())
+        } else if self.first_day.is_none() {
+            // Requesting a resend instead could enter old orders a second time.
+            Err(LogonError::UnknownNumbers)
+        } else if logon.seq_num < self.next_inbound {
+            Err(LogonError::TooLow { expected: self.next_inbound, received: logon.seq_num })
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Engines with a daily schedule begin at 1 without the flag, so that is accepted once per date.
+    pub(super) fn restarts(&self, logon: &Logon, now: Now) -> bool {
+        logon.seq_num == 1 && (logon.has_reset_flag || self.first_day != Some(day(now)))
+    }
+}
+
+pub(super) fn day(now: Now) -> u64 {
+    now.unix_ns / (86_400 * SECOND_NS)
+}

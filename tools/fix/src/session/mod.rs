@@ -1,0 +1,321 @@
+//! The acceptor's side of a FIX 4.4 session, without I/O. docs/reference/fix-session.md has the rules.
+//!
+//! **Invariant:** the application gets each inbound sequence number at most once, and in order. A message that it is not
+//! ready for stays unconsumed, so the client resends it if the connection ends first.
+
+mod logon;
+mod resend;
+mod sender;
+#[cfg(test)]
+mod tests;
+mod validate;
+
+pub use logon::{Logon, LogonError};
+pub use sender::{Counts, Sender};
+
+use crate::message::{BODY_LENGTH_MAX, Frame, Message, Reject, RejectReason, parse_uint, tag};
+use crate::time::{Now, SECOND_NS};
+use resend::ResendBuffer;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+const BEGIN_STRING: &[u8] = b"FIX.4.4";
+/// Limits the messages that wait behind a sequence gap. Further ones are dropped: the ResendRequest covers them too.
+const EARLY_MESSAGES_MAX: usize = 64;
+/// Far above any real number, and low enough that counting on cannot overflow.
+const SEQ_NUM_MAX: u64 = i64::MAX as u64;
+
+/// The consumer of application messages.
+pub trait Application {
+    fn is_ready(&self) -> bool;
+
+    fn handle_message(&mut self, message: &Message, client: &mut Sender, now: Now) -> Result<(), Reject>;
+}
+
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The venue's CompID.
+    pub comp_id: String,
+    pub resend_buffer_bytes: usize,
+    /// For the application: an order that has waited for longer is rejected.
+    pub stale_after_ns: u64,
+}
+
+/// What outlives a connection.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct SessionState {
+    /// The UTC date on which the numbers began at 1, in days since 1970. `None`: the numbers are unknown.
+    first_day: Option<u64>,
+    next_inbound: u64,
+    sent: ResendBuffer,
+}
+
+/// An outstanding ResendRequest.
+#[derive(Clone, Copy, Debug)]
+struct Gap {
+    /// The highest number that has arrived.
+    last: u64,
+    /// The time of the request, or of the latest message that answered it.
+    progress_ns: u64,
+}
+
+/// Whether a message was consumed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Step {
+    Consumed,
+    Held,
+}
+
+/// One connection of a session, from its Logon on.
+#[derive(Debug)]
+pub struct Session {
+    pub sender: Sender,
+    first_day: Option<u64>,
+    next_inbound: u64,
+    /// Messages above `next_inbound`. An empty one has been handled, and only its number remains to be consumed.
+    early: BTreeMap<u64, Vec<u8>>,
+    gap: Option<Gap>,
+    heartbeat_ns: u64,
+    received_ns: u64,
+    /// When the unanswered TestRequest was sent.
+    test_request_ns: Option<u64>,
+}
+
+impl Session {
+    /// Answers the Logon of an authenticated client, with a Logout if [`SessionState::check`] fails.
+    pub fn accept(state: SessionState, logon: &Logon, settings: &Settings, now: Now) -> Self {
+        let (verdict, restarts) = (state.check(logon, now), state.restarts(logon, now));
+        let mut this = Self {
+            sender: Sender::new(settings, &logon.sender_comp_id, state.sent),
+            first_day: state.first_day,
+            next_inbound: state.next_inbound,
+            early: BTreeMap::new(),
+            gap: None,
+            heartbeat_ns: 0,
+            received_ns: now.monotonic_ns,
+            test_request_ns: None,
+        };
+        match verdict {
+            Ok(()) => this.log_on(logon, restarts, now),
+            Err(error) => this.sender.log_out(&error.to_string(), now),
+        }
+        this
+    }
+
+    pub fn into_state(self) -> SessionState {
+        SessionState { first_day: self.first_day, next_inbound: self.next_inbound, sent: self.sender.into_sent() }
+    }
+
+    /// Handles messages from the front of `bytes`, and returns how many bytes it has consumed. Call it also without new bytes
+    /// when the application may have become ready, or congestion has ended.
+    pub fn handle_bytes(&mut self, bytes: &[u8], application: &mut impl Application, now: Now) -> usize {
+        let mut consumed = 0;
+        while self.sender.ending().is_none() {
+            let step = if self.sender.is_congested() {
+                Step::Held
+            } else if let Some(step) = self.handle_early(application, now) {
+                step
+            } else {
+                let (step, length) = match Frame::split(&bytes[consumed..]) {
+                    Frame::Incomplete => break,
+                    Frame::TooLong => {
+                        self.sender.log_out(&format!("BodyLength (9) exceeds the limit of {BODY_LENGTH_MAX}"), now);
+                        break;
+                    }
+                    Frame::Garbled(length) => {
+                        self.sender.counts.garbled_bytes += length as u64;
+                        consumed += length;
+                        continue;
+                    }
+                    Frame::Message(message) => (self.handle_message(&message, application, now), message.frame().len()),
+                };
+                if step == Step::Consumed {
+                    self.sender.counts.received += 1;
+                    consumed += length;
+                }
+                step
+            };
+            // While input is held, the client's heartbeats are held too, so it must not time out.
+            (self.received_ns, self.test_request_ns) = (now.monotonic_ns, None);
+            if step == Step::Held {
+                break;
+            }
+        }
+        consumed
+    }
+
+    /// Sends a Heartbeat or a TestRequest if one is due, and ends the connection of a client that does not answer.
+    pub fn poll_timers(&mut self, now: Now) {
+        let timeout_ns = self.heartbeat_ns + self.heartbeat_ns / 5;
+        let since = |ns: u64| now.monotonic_ns.saturating_sub(ns);
+        if let Some(sent_ns) = self.test_request_ns {
+            if since(sent_ns) >= timeout_ns {
+                self.sender.end("no answer to a TestRequest");
+            }
+        } else if self.sender.ending().is_some() || self.sender.is_congested() {
+            // Nothing may be sent in the middle of a resend.
+        } else if since(self.received_ns) >= timeout_ns {
+            self.test_request_ns = Some(now.monotonic_ns);
+            self.sender.send_admin("1", now, |fields| _ = fields.bytes(tag::TEST_REQ_ID, "TEST"));
+        } else if since(self.sender.sent_ns()) >= self.heartbeat_ns {
+            self.sender.send_admin("0", now, |_| {});
+        }
+    }
+
+    fn log_on(&mut self, logon: &Logon, restarts: bool, now: Now) {
+        if restarts {
+            (self.first_day, self.next_inbound, self.gap) = (Some(logon::day(now)), 1, None);
+            self.early.clear();
+            self.sender.reset();
+        }
+        self.heartbeat_ns = logon.heartbeat_s * SECOND_NS;
+        self.sender.send_admin("A", now, |fields| {
+            fields.char(tag::ENCRYPT_METHOD, b'0').uint(tag::HEART_BT_INT, logon.heartbeat_s);
+            if logon.has_reset_flag {
+                fields.char(tag::RESET_SEQ_NUM_FLAG, b'Y');
+            }
+        });
+        self.consume_handled(logon.seq_num, now);
+    }
+
+    /// Handles the message that has waited behind a gap, if it is next.
+    fn handle_early(&mut self, application: &mut impl Application, now: Now) -> Option<Step> {
+        let (seq_num, frame) = self.early.first_entry().filter(|it| *it.key() <= self.next_inbound)?.remove_entry();
+        if seq_num < self.next_inbound {
+            return Some(Step::Consumed);
+        }
+        let Frame::Message(message) = Frame::split(&frame) else {
+            self.advance_to(seq_num + 1, now);
+            return Some(Step::Consumed);
+        };
+        let step = self.handle_next(&message, application, now);
+        if step == Step::Held {
+            self.early.insert(seq_num, frame);
+        }
+        Some(step)
+    }
+
+    fn handle_message(&mut self, message: &Message, application: &mut impl Application, now: Now) -> Step {
+        if message.get(tag::BEGIN_STRING) != Some(BEGIN_STRING) {
+            return self.log_out("Incorrect BeginString: only FIX.4.4 is supported", now);
+        }
+        let Some(seq_num) = message.get(tag::MSG_SEQ_NUM).and_then(parse_uint).filter(|it| *it <= SEQ_NUM_MAX) else {
+            return self.log_out("MsgSeqNum (34) is missing or invalid", now);
+        };
+        if let Err(reject) = validate::origin(message, self.sender.comp_ids(), now) {
+            self.consume_if_next(seq_num, now);
+            self.sender.reject(message, reject, now);
+            return self.log_out(&reject.reason.to_string(), now);
+        }
+        let outcome = match message.msg_type() {
+            // These four are handled whatever their number. Otherwise a gap on each side would block both.
+            b"5" => {
+                self.consume_if_next(seq_num, now);
+                self.sender.confirm_logout(now);
+                Ok(())
+            }
+            b"4" if !message.flag(tag::GAP_FILL_FLAG) => self.handle_sequence_reset(message, now),
+            b"A" if message.flag(tag::RESET_SEQ_NUM_FLAG) => {
+                match Logon::parse(message, self.sender.comp_ids().0, now) {
+                    Ok(logon) => self.log_on(&logon, true, now),
+                    Err(error) => return self.log_out(&error.to_string(), now),
+                }
+                Ok(())
+            }
+            b"2" if seq_num >= self.next_inbound || !message.flag(tag::POSS_DUP_FLAG) => {
+                // Our own request must come first: nothing may be sent in the middle of a resend.
+                self.consume_handled(seq_num, now);
+                self.handle_resend_request(message, now)
+            }
+            _ if seq_num == self.next_inbound => return self.handle_next(message, application, now),
+            _ if seq_num > self.next_inbound => {
+                self.keep_early(seq_num, message.frame(), now);
+                Ok(())
+            }
+            _ if message.flag(tag::POSS_DUP_FLAG) => validate::possible_duplicate(message),
+            _ => {
+                let error = LogonError::TooLow { expected: self.next_inbound, received: seq_num };
+                return self.log_out(&error.to_string(), now);
+            }
+        };
+        if let Err(reject) = outcome {
+            self.sender.reject(message, reject, now);
+        }
+        Step::Consumed
+    }
+
+    /// Handles the message with the expected number.
+    fn handle_next(&mut self, message: &Message, application: &mut impl Application, now: Now) -> Step {
+        let outcome = match (validate::structure(message), message.msg_type()) {
+            (Err(reject), _) => Err(reject),
+            (_, b"0" | b"3") => Ok(()),
+            (_, b"1") => message.required(tag::TEST_REQ_ID).map(|id| {
+                self.sender.send_admin("0", now, |fields| _ = fields.bytes(tag::TEST_REQ_ID, id));
+            }),
+            (_, b"4") => self.handle_sequence_reset(message, now),
+            (_, b"A") => Err(Reject::new(RejectReason::InvalidMsgType, tag::MSG_TYPE)),
+            _ if !application.is_ready() => return Step::Held,
+            _ => application.handle_message(message, &mut self.sender, now),
+        };
+        self.consume_if_next(message.seq_num(), now);
+        if let Err(reject) = outcome {
+            self.sender.reject(message, reject, now);
+        }
+        Step::Consumed
+    }
+
+    fn handle_sequence_reset(&mut self, message: &Message, now: Now) -> Result<(), Reject> {
+        let next = message.required_uint(tag::NEW_SEQ_NO)?;
+        if !(self.next_inbound..=SEQ_NUM_MAX).contains(&next) {
+            return Err(Reject::value(tag::NEW_SEQ_NO));
+        }
+        self.advance_to(next, now);
+        Ok(())
+    }
+
+    fn handle_resend_request(&mut self, message: &Message, now: Now) -> Result<(), Reject> {
+        self.sender.resend(message.required_uint(tag::BEGIN_SEQ_NO)?, message.required_uint(tag::END_SEQ_NO)?, now)
+    }
+
+    /// Consumes the number of a message that was handled out of turn, now or when the gap before it is filled.
+    fn consume_handled(&mut self, seq_num: u64, now: Now) {
+        if seq_num > self.next_inbound {
+            self.keep_early(seq_num, &[], now);
+        }
+        self.consume_if_next(seq_num, now);
+    }
+
+    fn consume_if_next(&mut self, seq_num: u64, now: Now) {
+        if seq_num == self.next_inbound {
+            self.advance_to(seq_num + 1, now);
+        }
+    }
+
+    fn advance_to(&mut self, next: u64, now: Now) {
+        self.next_inbound = next;
+        self.gap = self.gap.filter(|gap| gap.last >= next).map(|gap| Gap { progress_ns: now.monotonic_ns, ..gap });
+    }
+
+    /// Requests the missing messages once, and again if the resend has stalled, for example because it was garbled too.
+    fn keep_early(&mut self, seq_num: u64, frame: &[u8], now: Now) {
+        if self.early.len() < EARLY_MESSAGES_MAX {
+            self.early.insert(seq_num, frame.to_vec());
+        }
+        match &mut self.gap {
+            Some(gap) if now.monotonic_ns.saturating_sub(gap.progress_ns) < self.heartbeat_ns => {
+                gap.last = gap.last.max(seq_num);
+            }
+            gap => {
+                *gap = Some(Gap { last: seq_num, progress_ns: now.monotonic_ns });
+                self.sender.send_admin("2", now, |fields| {
+                    fields.uint(tag::BEGIN_SEQ_NO, self.next_inbound).char(tag::END_SEQ_NO, b'0');
+                });
+            }
+        }
+    }
+
+    fn log_out(&mut self, text: &str, now: Now) -> Step {
+        self.sender.log_out(text, now);
+        Step::Consumed
+    }
+}

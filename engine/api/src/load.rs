@@ -33,6 +33,17 @@ impl Config {
         Ok(config)
     }
 
+    /// The features with which a venue starts that this file seeds.
+    pub fn seed_features(&self) -> Vec<Requirement> {
+        let partition = Requirement::new("cluster.partition", "partition").with_value(self.cluster.partition.into());
+        let mut required = Vec::from_iter(self.seed.required_features().chain([partition]));
+        // `parse` has reported a definition that cannot be planned.
+        if let Ok(plan) = proposals::plan(&self.definition(), &VenueDefinition::default(), false) {
+            required.extend(plan.required_features());
+        }
+        required
+    }
+
     /// Checks that this file can seed a new venue: the node must have the memory, and the state machine must accept
     /// all records.
     #[expect(clippy::disallowed_methods, reason = "the configuration file is not part of the node's data")]

@@ -71,6 +71,7 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
         }
         let identity = Identity {
             node: NodeId(config.cluster.node),
+            partition: config.cluster.partition,
             cluster_id: meta.cluster_id,
             journal_id: meta.journal_id,
             segment_data_length: meta.segment_data_length,

@@ -161,6 +161,7 @@ pub fn prepare<S: Storage>(
         },
         identity: Identity {
             node: NodeId(this.node),
+            partition: config.cluster.partition,
             cluster_id,
             journal_id: log.meta.journal_id,
             segment_data_length: log.meta.segment_data_length,

@@ -88,6 +88,7 @@ impl Context {
             nonce,
             instance: self.instance,
             stale_after_ns: self.stale_after_ns,
+            partition: self.settings.partition.into(),
         }
     }
 

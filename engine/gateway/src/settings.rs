@@ -19,6 +19,8 @@ const BACKLOG_MIN: u32 = 1_024;
 pub struct Settings {
     /// The order ports of the nodes; 1 to [`NODES_MAX`]. The relay learns further nodes from these.
     pub nodes: Vec<HostPort>,
+    /// The partition of those nodes.
+    pub partition: u8,
     /// The key with which the gateway and the nodes authenticate each other.
     pub key: GatewayKey,
     /// The age from which a request is marked stale, and the silence after which a node is given up.
@@ -42,6 +44,7 @@ impl Settings {
     pub fn new(nodes: Vec<HostPort>, key: GatewayKey) -> Self {
         Self {
             nodes,
+            partition: 0,
             key,
             stale_after: Duration::from_secs(1),
             grace: Duration::from_secs(10),

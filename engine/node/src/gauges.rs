@@ -15,6 +15,7 @@ pub(crate) fn set_identity(config: &Config, counters: &Counters) {
     if config.cluster.is_enabled() {
         counters.counter(CounterId::NodeId).set(config.cluster.node);
     }
+    counters.counter(CounterId::Partition).set(config.cluster.partition.into());
     let has_feed = config.feed.is_some();
     counters.counter(CounterId::FeedEnabled).set(has_feed.into());
 }
@@ -61,6 +62,7 @@ impl Gauges {
                 counter(id).set(1);
             }
         }
+        counters.counter(CounterId::Partition).set(config.cluster.partition.into());
         let has_feed = config.feed.is_some();
         Self {
             status: Arc::clone(status),

@@ -15,6 +15,7 @@ use lockstep_wire::link::{
     self, Departure, GatewayPacket, Hello, LinkError, NodePacket, PACKET_LENGTH_MAX, Refusal, Request, Transcript,
 };
 use lockstep_wire::soup::{self, Frame, ServerSession, State, Timing};
+use std::io::Write as _;
 use std::net::{IpAddr, SocketAddr};
 
 const UNKNOWN_KEY: &str =
@@ -191,6 +192,10 @@ impl<S: StreamSource> OrderEntry<S> {
     /// Responds to a hello.
     fn challenge(&mut self, id: ConnectionId, frame: &Frame<'_>, out: &mut impl Out) -> Result<(), LinkError> {
         let (hello, version) = Hello::parse(frame)?;
+        if hello.partition != u16::from(self.gateways.partition) {
+            self.refuse_partition(id, hello.partition, out);
+            return Ok(());
+        }
         self.refresh_gateway_keys(out);
         let nonce = self.gateways.next_nonce();
         let Some(key) = self.gateways.key(hello.fingerprint) else {
@@ -293,6 +298,22 @@ impl<S: StreamSource> OrderEntry<S> {
         self.counters.resumes_refused.add(1);
         self.log_gateway(id, "resume refused", Some(why.text()));
         self.refuse_link(id, Refusal::Session(why as u8), why.text(), out);
+    }
+
+    #[cold]
+    fn refuse_partition(&mut self, id: ConnectionId, found: u16, out: &mut impl Out) {
+        self.log_gateway(id, "gateway refused", Some("it serves another partition"));
+        let mut text = [0; 128];
+        let unused = {
+            let (mut rest, ours) = (&mut text[..], self.gateways.partition);
+            let _ = write!(
+                rest,
+                "the node belongs to partition {ours}, and this gateway to partition {found}: correct gateway.nodes or gateway.partition"
+            );
+            rest.len()
+        };
+        let text = str::from_utf8(&text[..text.len() - unused]).unwrap_or_default();
+        self.refuse_link(id, Refusal::Other, text, out);
     }
 
     fn refuse_key(&mut self, id: ConnectionId, out: &mut impl Out) {

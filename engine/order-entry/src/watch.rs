@@ -16,6 +16,8 @@ use std::sync::Arc;
 /// What order entry needs to serve gateways.
 #[derive(Debug)]
 pub struct Gateways {
+    /// `cluster.partition`.
+    pub(super) partition: u8,
     keys: GatewayKeys,
     /// A copy of `keys`, with its version.
     known: (u64, Arc<[GatewayKey]>),
@@ -38,8 +40,9 @@ struct Watch {
 
 impl Gateways {
     /// `seed` must be random, and used for nothing else.
-    pub fn new(keys: GatewayKeys, platform: SharedPlatform, seed: [u8; 16]) -> Self {
+    pub fn new(partition: u8, keys: GatewayKeys, platform: SharedPlatform, seed: [u8; 16]) -> Self {
         Self {
+            partition,
             known: (keys.version(), keys.all()),
             keys,
             platform,

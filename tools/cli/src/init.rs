@@ -8,6 +8,7 @@ use crate::tuning::host::Host;
 use clap::{Args, ValueEnum};
 use lockstep_api::config::{Config, HashCost, hash_password};
 use lockstep_journal::random_id;
+use lockstep_record::PARTITION_MAX;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_wire::soup::Password;
 use std::fmt::Write as _;
@@ -51,6 +52,21 @@ pub struct InitArguments {
     /// The kind of venue [default: equities]
     #[arg(long, value_name = "KIND", value_enum, conflicts_with = "template")]
     preset: Option<Preset>,
+    /// The number of this cluster in a venue of several, 1 to 127; it can never change (docs/how-to/partitions.md)
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u8).range(1..=i64::from(PARTITION_MAX)))]
+    partition: Option<u8>,
+}
+
+impl InitArguments {
+    /// Writes the options that concern a new node's file into it.
+    fn configure(&self, file: &mut NodeFile) {
+        if self.system {
+            system::configure(file);
+        }
+        if let Some(partition) = self.partition {
+            file.set("cluster", "partition", i64::from(partition));
+        }
+    }
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
@@ -82,8 +98,8 @@ pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
         return add_gateways(arguments, &path);
     }
     let (host, interface) = (Host::new("/"), arguments.interface.as_deref());
-    // A preset asks for a new file.
-    if arguments.tuned && arguments.preset.is_none() && path.exists() {
+    // A preset or a partition asks for a new file.
+    if arguments.tuned && arguments.preset.is_none() && arguments.partition.is_none() && path.exists() {
         let summary = tuned::tune_file(&host, &path, interface)?;
         let next = format!("next:\n  lockstep doctor --config {}", path.display());
         return crate::output::print(&format!("{summary}\n{next}\n"));
@@ -131,9 +147,9 @@ pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
 
 /// `--gateways` without `--hosts`.
 fn add_gateways(arguments: &InitArguments, path: &Path) -> Result<(), Fatal> {
-    if arguments.tuned || arguments.preset.is_some() || !path.exists() {
+    if arguments.tuned || arguments.preset.is_some() || arguments.partition.is_some() || !path.exists() {
         let what = format!(
-            "--gateways without --hosts only adds gateways to an existing venue: run it without --tuned and --preset, and \
+            "--gateways without --hosts only adds gateways to an existing venue: run it without --tuned, --preset and --partition, and \
              name a node's configuration with --config if it is not {}",
             path.display()
         );

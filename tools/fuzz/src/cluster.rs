@@ -48,6 +48,7 @@ pub mod peer_link {
         let (keys, cluster_id) = (HandshakeKey::all(&Keyring { current, new: None }), ClusterId([1; 16]));
         let identity = Identity {
             node: NodeId(1),
+            partition: 0,
             cluster_id,
             journal_id: JournalId([2; 16]),
             segment_data_length: 1 << 20,

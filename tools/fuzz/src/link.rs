@@ -23,7 +23,7 @@ pub mod gateway_link {
         }
     }
 
-    const HELLO: Hello = Hello { fingerprint: 1, nonce: [2; 16], instance: 3, stale_after_ns: 4 };
+    const HELLO: Hello = Hello { fingerprint: 1, nonce: [2; 16], instance: 3, stale_after_ns: 4, partition: 0 };
 
     fn encoded(encode: impl FnOnce(&mut [u8]) -> usize) -> Vec<u8> {
         let mut out = [0; FRAME_LENGTH_MAX + 4];

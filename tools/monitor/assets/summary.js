@@ -59,7 +59,8 @@ function drawVerdict([className, symbol, headline, lines]) {
 function drawTop(state, node, { data: status, stale }) {
   // A dead node has no id, so the page keeps the last one.
   if (node.up) {
-    const identity = node.id ? `Node ${node.id}` : "Single node";
+    const name = node.id ? `Node ${node.id}` : "Single node";
+    const identity = node.values.partition ? `${name} of partition ${node.values.partition}` : name;
     setText($("#identity"), identity);
     document.title = `${identity} · Lockstep`;
   }

@@ -1,15 +1,22 @@
 //! A product's recent trades, its candles, and its statistics over a rolling window.
 
 use crate::candles::{Candle, Candles, DAY, MINUTE, SECOND_NS};
+use lockstep_record::{MatchNumber, PARTITION_SHIFT};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
 /// The trades that are kept for `/trades`.
 pub(crate) const TRADES_MAX: usize = 1000;
 
+/// A match number without its partition. JavaScript reads only 53 bits of a number, and a product has one partition anyway.
+pub(crate) fn trade_id(match_number: MatchNumber) -> u64 {
+    match_number.0 % (1 << PARTITION_SHIFT)
+}
+
 /// Prices and sizes are in the instrument's units.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Trade {
+    /// See [`trade_id`].
     pub match_number: u64,
     pub price: i64,
     pub size: u64,

@@ -17,6 +17,9 @@ use std::path::PathBuf;
 pub struct ClusterConfig {
     /// The id of this node, which must be listed in `nodes`; 0 for a standalone node.
     pub node: u64,
+    /// The number of this cluster in a venue of several, 0 to 127 ([partitions.md](../how-to/partitions.md)). It is stored in the log
+    /// at the first start, and can never change.
+    pub partition: u8,
     /// This node and its peers; at most 7 voters: `[{ node = 1, address = "node1:9501", clients = "10.1.0.1:9001" }]`. A new cluster
     /// lists all its nodes. After that only this node's own entry must be kept up to date: it learns and stores where its peers are.
     pub nodes: Vec<ClusterNode>,
@@ -61,6 +64,7 @@ impl Default for ClusterConfig {
     fn default() -> Self {
         Self {
             node: 0,
+            partition: 0,
             nodes: Vec::new(),
             standbys: Vec::new(),
             join: None,
@@ -113,6 +117,7 @@ impl ClusterConfig {
     }
 
     pub(super) fn check(&self, policy: AcknowledgementPolicy) -> Result<(), String> {
+        validate::range("cluster.partition", self.partition, 0..=lockstep_record::PARTITION_MAX)?;
         if !self.is_enabled() {
             return match (self.node, policy) {
                 (0, AcknowledgementPolicy::Replicated) => {

@@ -45,6 +45,9 @@ pub struct RelayConfig {
     /// The client addresses (`network.listen`) of the nodes, as `HOST:PORT`. The gateway learns further nodes from the first one
     /// that it reaches, but forgets them when it restarts, so list all.
     pub nodes: Vec<HostPort>,
+    /// The nodes' `cluster.partition`. Nodes of another partition refuse this gateway.
+    #[serde(default)]
+    pub partition: u8,
     /// This gateway's key: 32 random bytes. Every node needs a copy in its directory `logins.gateway_keys`.
     #[serde(default = "defaults::key_file")]
     pub key_file: PathBuf,
@@ -211,6 +214,7 @@ impl RelayConfig {
                 "gateway.nodes has {count} addresses: list 1 to {count_max}, such as [\"10.0.0.1:9001\"]"
             ));
         }
+        validate::range("gateway.partition", self.partition, 0..=lockstep_record::PARTITION_MAX)?;
         validate::unique("gateway.nodes:", self.nodes.iter().map(ToString::to_string))?;
         if let Some(node) = self.nodes.iter().find(|node| node.port() == 0) {
             return Err(format!("gateway.nodes: \"{node}\" has port 0; write the port on which the node listens"));

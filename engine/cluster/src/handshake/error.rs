@@ -1,6 +1,6 @@
 //! The reasons for which a handshake fails.
 
-use super::{LINK_VERSION, LINK_VERSION_OLDEST, PARTITION};
+use super::{LINK_VERSION, LINK_VERSION_OLDEST};
 use crate::fencing::timeline::TimelineRank;
 use lockstep_raft::{NodeId, NodeSet};
 use thiserror::Error;
@@ -24,10 +24,10 @@ pub enum HandshakeError {
     #[error("it has another cluster id and another cluster key")]
     ForeignOpening,
     #[error(
-        "it belongs to partition {0} of the venue, and this node to partition {PARTITION}: `cluster.nodes` must list only nodes of one \
+        "it belongs to partition {found} of the venue, and this node to partition {ours}: `cluster.nodes` must list only nodes of one \
         partition"
     )]
-    OtherPartition(u16),
+    OtherPartition { ours: u16, found: u16 },
     #[error("its segments have {found} bytes and ours {ours}: format all nodes with the same `journal.segment_bytes`")]
     SegmentLength { ours: u64, found: u64 },
     #[error("node {0} is not a member of this cluster. If it is new, run `lockstep cluster add {0}` on a running node")]
@@ -116,7 +116,7 @@ impl HandshakeError {
             Self::Tampered => 15,
             Self::NoRandomness => 16,
             Self::Duplicate => 17,
-            Self::OtherPartition(_) => 18,
+            Self::OtherPartition { .. } => 18,
             Self::ByPeer(number) | Self::Unauthenticated(number) => *number,
             Self::Removed(_) => 5,
         }
@@ -127,6 +127,7 @@ fn unauthenticated_reason(number: u8) -> &'static str {
     match number {
         2 | 8 | 15 => reason(number),
         3 => "it belongs to another cluster: compare the addresses and the keys of both nodes",
+        18 => "it belongs to another partition, which its log names: compare `cluster.partition` and the addresses",
         _ => "it refuses this node, for a reason that a real node would have authenticated",
     }
 }

@@ -1,6 +1,6 @@
 //! The payload of a handshake message, and the checks that decide whether its sender belongs to this cluster.
 
-use super::{HandshakeError, PARTITION, Versions};
+use super::{HandshakeError, Versions};
 use crate::fencing::timeline::TimelineRank;
 use crate::protocol::capabilities::BuildVersion;
 use crate::protocol::members;
@@ -17,6 +17,8 @@ const BLOCK_LENGTH: u64 = 4096;
 #[derive(Clone, Debug)]
 pub struct Identity {
     pub node: NodeId,
+    /// `cluster.partition`.
+    pub partition: u8,
     pub cluster_id: ClusterId,
     pub journal_id: JournalId,
     pub segment_data_length: u64,
@@ -137,7 +139,7 @@ impl Identity {
             allows_cleartext: self.allows_cleartext.into(),
             refusal: 0,
             versions: Versions::SUPPORTED,
-            partition: PARTITION.into(),
+            partition: u16::from(self.partition).into(),
             _unused: [0; 62],
         }
     }
@@ -160,8 +162,8 @@ impl Identity {
         let (from, index) = (hello.sender(), hello.membership_index.get());
         let voters = hello.voters.map(U64::get);
         // Each partition has its own cluster id, so this more specific check comes first.
-        if hello.partition != PARTITION {
-            Err(HandshakeError::OtherPartition(hello.partition.get()))
+        if hello.partition != u16::from(self.partition) {
+            Err(HandshakeError::OtherPartition { ours: self.partition.into(), found: hello.partition.get() })
         } else if hello.cluster_id != self.cluster_id.0 {
             Err(HandshakeError::OtherCluster)
         } else if found != ours {
@@ -223,6 +225,7 @@ pub(super) mod tests {
 
     pub fn identity(node: u64) -> Identity {
         Identity {
+            partition: 0,
             node: NodeId(node),
             cluster_id: ClusterId([7; 16]),
             journal_id: JournalId([node as u8; 16]),
@@ -262,7 +265,7 @@ pub(super) mod tests {
             assert_eq!(identity(2).check(&hello), Err(refused));
         };
         check(|h| h.cluster_id[3] = 1, HandshakeError::OtherCluster);
-        let refused = HandshakeError::OtherPartition(2);
+        let refused = HandshakeError::OtherPartition { ours: 0, found: 2 };
         check(|h| (h.partition, h.cluster_id[3]) = (2.into(), 1), refused);
         let (ours, found) = (1 << 20, 4096);
         let refused = HandshakeError::SegmentLength { ours, found };

@@ -33,8 +33,6 @@ const MAGIC: [u8; 8] = *b"LKSGROUP";
 /// one that both support.
 pub const LINK_VERSION: u8 = 0;
 const LINK_VERSION_OLDEST: u8 = 0;
-/// The partition of the venue's instruments that this cluster matches. This release has only one.
-const PARTITION: u16 = 0;
 
 pub const PREAMBLE_LENGTH: usize = size_of::<Preamble>();
 pub const OPENING_LENGTH: usize = size_of::<Opening>();
@@ -60,7 +58,7 @@ struct Preamble {
     versions: Versions,
     /// If not 0, the responder could not read the opening for this reason, and nothing follows.
     refusal: u8,
-    /// In a response: the index of the offer that it responds to.
+    /// In a response: the index of the offer that it responds to. In an opening: the sender's partition.
     offer: u8,
 }
 
@@ -125,6 +123,17 @@ pub fn refusal(why: &HandshakeError) -> [u8; PREAMBLE_LENGTH] {
     transmute!(Preamble::new(Versions::SUPPORTED, why.number(), 0))
 }
 
+/// Says more exactly why an `opening` was refused, if it claims another partition. Partitions have different keys, so this
+/// cannot be authenticated.
+pub fn explain(why: HandshakeError, opening: &[u8], partition: u8) -> HandshakeError {
+    match (why, Preamble::read(opening)) {
+        (HandshakeError::ForeignOpening, Ok(Some(Preamble { offer: found, .. }))) if found != partition => {
+            HandshakeError::OtherPartition { ours: partition.into(), found: found.into() }
+        }
+        _ => why,
+    }
+}
+
 /// The side that has connected, while it awaits the response.
 #[derive(Debug)]
 pub struct Initiator {
@@ -142,7 +151,7 @@ impl Initiator {
         assert!(keys.len() <= KEYS_MAX, "an opening has no space for {} keys", keys.len());
         let mut opening = Opening::new_zeroed();
         opening.prologue = Prologue {
-            preamble: Preamble::new(ours.versions, 0, 0),
+            preamble: Preamble::new(ours.versions, 0, ours.partition.get() as u8),
             cluster_id: ours.cluster_id,
             fingerprints: std::array::from_fn(|at| Fingerprint::encode(keys.get(at).map(|key| key.fingerprint)).into()),
         };
@@ -308,7 +317,10 @@ impl Session {
         let is_comparable = timeline_id.is_none() || timeline_id == self.theirs.timeline_id();
         match number {
             0 => None,
-            18 => Some(HandshakeError::OtherPartition(self.theirs.partition.get())),
+            18 => Some(HandshakeError::OtherPartition {
+                ours: self.ours.partition.get(),
+                found: self.theirs.partition.get(),
+            }),
             5 if is_comparable => Some(HandshakeError::Removed(self.theirs.membership_index.get())),
             13 if theirs.supersedes(&ours) => Some(HandshakeError::Superseded(theirs)),
             _ => Some(HandshakeError::ByPeer(number)),

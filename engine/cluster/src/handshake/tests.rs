@@ -169,8 +169,8 @@ fn a_refusal_by_another_partition_names_it() {
     let mut other = hello(&identity(1), 2);
     other.partition.set(7);
     let responder = read(&opening, &[1]).unwrap().unwrap();
-    let verdict = Err(HandshakeError::OtherPartition(0));
+    let verdict = Err(HandshakeError::OtherPartition { ours: 7, found: 0 });
     let (_, response) = responder.respond(other, verdict).unwrap();
     let session = initiator.read_response(&response).unwrap().unwrap();
-    assert_eq!(session.refusal(), Some(HandshakeError::OtherPartition(7)));
+    assert_eq!(session.refusal(), Some(HandshakeError::OtherPartition { ours: 0, found: 7 }));
 }

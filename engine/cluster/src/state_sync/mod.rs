@@ -75,6 +75,7 @@ pub fn run(
     let local = LocalNode {
         identity: Identity {
             node: NodeId(node),
+            partition: config.cluster.partition,
             cluster_id: meta.cluster_id,
             journal_id: meta.journal_id,
             segment_data_length: meta.segment_data_length,

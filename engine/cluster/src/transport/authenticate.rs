@@ -89,6 +89,7 @@ impl Peers {
             Ok(Some(responder)) => responder,
             Ok(None) => return (Stage::AwaitingOpening, 0),
             Err(why) => {
+                let why = handshake::explain(why, bytes, self.identity.partition);
                 // A sender that is not a node gets no response.
                 if why != HandshakeError::NotANode {
                     to.send(self.connections[slot].id, &handshake::refusal(&why));

@@ -51,6 +51,7 @@ impl CommandContext {
         let wall_ns = self.platform.wall_ns();
         let addresses = &self.status.addresses;
         let mut view = ClusterView {
+            partition: self.config.cluster.partition,
             node: consensus.node.0,
             role: role(consensus.role),
             term: consensus.term.0,

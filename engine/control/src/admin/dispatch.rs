@@ -264,6 +264,7 @@ impl CommandContext {
             pid: std::process::id(),
             node,
             role,
+            partition: self.config.cluster.partition,
             data_directory: self.config.data.directory.display().to_string(),
             policy: match self.config.acknowledge.policy {
                 // The configuration only sets a new cluster's initial policy.

@@ -81,6 +81,7 @@ pub fn settings(config: &GatewayConfig) -> Result<Settings, Fatal> {
     let key = GatewayKey::read(&gateway.key_file)
         .map_err(|why| Fatal::new(ExitCode::Configuration, format!("gateway.key_file: {why}")))?;
     Ok(Settings {
+        partition: gateway.partition,
         stale_after: Duration::from_millis(gateway.stale_after_ms.into()),
         grace: Duration::from_millis(gateway.grace_ms.into()),
         timing: timing(network),

@@ -389,7 +389,7 @@ impl<'a> Builder<'a> {
             flush_wanted,
             hash: KeyedHash(hash_key),
             redirector: config.cluster.is_enabled().then(redirect),
-            gateways: Gateways::new(gateway_keys, Arc::clone(&self.platform), nonce_key),
+            gateways: Gateways::new(self.config.cluster.partition, gateway_keys, Arc::clone(&self.platform), nonce_key),
         };
         let order_entry = OrderEntry::new(order_entry, self.counters);
         let setup = OrderEntrySetup {

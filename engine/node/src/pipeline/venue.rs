@@ -7,6 +7,7 @@ use lockstep_control::admin::Followed;
 use lockstep_control::admin::seed::warn_if_file_differs;
 use lockstep_control::disk_space::SpaceMonitor;
 use lockstep_control::schedule::Schedule;
+use lockstep_core::StateMachine;
 use lockstep_journal::storage::Storage;
 use lockstep_net::Waker;
 use lockstep_order_entry::passwords::{LoginCache, Passwords, VerifierParts};
@@ -14,7 +15,7 @@ use lockstep_pipeline::logins::SharedLogins;
 use lockstep_record::{LogIndex, Sequence, Timestamp};
 use lockstep_runtime::counters::Counters;
 use lockstep_runtime::event_log::{self};
-use lockstep_runtime::fatal::Fatal;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_storage::recovery::Recovered;
 use std::sync::Arc;
 
@@ -55,6 +56,7 @@ impl Venue {
     ) -> Result<Self, Fatal> {
         let (machine, log) = (&recovered.machine, &recovered.log);
         let (followed, passwords, calendar) = Followed::start(machine);
+        check_partition(config, machine)?;
         if machine.is_seeded() {
             let venue = VenueDefinition::of(machine);
             event_log::name_instruments(venue.symbols());
@@ -119,4 +121,18 @@ fn cache<S: Storage, N>(config: &Config, recovered: &Recovered<S>, parts: &Parts
         let ephemeral = LoginCache::ephemeral(platform());
         ephemeral.map_err(setup_fatal("login cache key"))
     })
+}
+
+/// Refuses the log of another partition, as after a restore from the wrong backup.
+fn check_partition(config: &Config, machine: &StateMachine) -> Result<(), Fatal> {
+    let (configured, stored) = (config.cluster.partition, machine.features().partition);
+    if configured == stored || (stored == 0 && !machine.is_seeded()) {
+        return Ok(());
+    }
+    let what = format!(
+        "cluster.partition = {configured}, but the journal in {} is of partition {stored}, which cannot change: correct \
+         cluster.partition or data.directory",
+        config.data.directory.display()
+    );
+    Err(Fatal::new(ExitCode::Configuration, what))
 }

@@ -75,7 +75,13 @@ impl Harness {
     }
 
     fn hello(&mut self, slot: u64, key: &GatewayKey) -> Hello {
-        let hello = Hello { fingerprint: key.fingerprint(), nonce: [2; 16], instance: 9, stale_after_ns: SECOND_NS };
+        let hello = Hello {
+            fingerprint: key.fingerprint(),
+            nonce: [2; 16],
+            instance: 9,
+            stale_after_ns: SECOND_NS,
+            partition: 0,
+        };
         self.accept(slot);
         let bytes = encoded(|out| hello.encode(out));
         for split in 1..bytes.len() {

@@ -190,6 +190,7 @@ metrics! {
     // The node and its role
     BuildInfo = 200, "build_info", GAUGE.by("version", version), "Always 1; the label is the release of the node";
     NodeId = 201, "node_id", GAUGE, "This node's id; 0 on a single node";
+    Partition = 480, "partition", GAUGE, "The cluster's number in a venue of several clusters; 0 by default";
     Role = 202, "role", GAUGE.among("role", ROLES), "1 for the node's current role; a single node is the leader";
     Term = 203, "term", GAUGE, "Current Raft term";
     LeaderId = 204, "leader_id", GAUGE, "Id of the leader that this node follows or is; 0 if it knows none, and on a single node";

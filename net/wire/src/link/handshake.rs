@@ -35,19 +35,21 @@ pub struct Hello {
     pub instance: u64,
     /// The age from which the gateway marks requests, in ns; not 0. The node closes a connection that is silent for as long.
     pub stale_after_ns: u64,
+    /// The partition that the gateway serves. Release 0.1.0 has no such field, and 0 is not sent.
+    pub partition: u16,
 }
 
 impl Hello {
     /// Writes the packet and returns its length. `out` must hold [`PACKET_LENGTH_MAX`] bytes.
     pub fn encode(&self, out: &mut [u8]) -> usize {
-        Writer::new(kind::HELLO, out)
+        let fields = Writer::new(kind::HELLO, out)
             .u16(VERSION_MIN)
             .u16(VERSION_MAX)
             .u64(self.fingerprint)
             .bytes(&self.nonce)
             .u64(self.instance)
-            .u64(self.stale_after_ns)
-            .finish()
+            .u64(self.stale_after_ns);
+        if self.partition == 0 { fields.finish() } else { fields.u16(self.partition).finish() }
     }
 
     /// Reads a hello. Also returns the newest version that both sides speak.
@@ -66,6 +68,7 @@ impl Hello {
             nonce: fields.array()?,
             instance: fields.u64()?,
             stale_after_ns: fields.positive()?,
+            partition: fields.u16().unwrap_or(0),
         };
         Ok((hello, version))
     }

@@ -24,7 +24,7 @@ impl Key for Checksum {
 }
 
 const KEY: Checksum = Checksum(1);
-const HELLO: Hello = Hello { fingerprint: 1, nonce: [2; 16], instance: 3, stale_after_ns: 4 };
+const HELLO: Hello = Hello { fingerprint: 1, nonce: [2; 16], instance: 3, stale_after_ns: 4, partition: 0 };
 
 fn encoded(encode: impl FnOnce(&mut [u8]) -> usize) -> Vec<u8> {
     let mut bytes = [0; PACKET_LENGTH_MAX];

@@ -106,7 +106,7 @@ fn plan_gateways(
     let peers = nodes.iter().map(|it| it.address.clone());
     let taken = peers.chain(clients.clone()).collect();
     let is_used = |name: &str| gateways::exists(&parent.join(name));
-    gateways::plan(hosts, &clients, taken, is_used)
+    gateways::plan(hosts, &clients, cluster.partition, is_service, taken, is_used)
 }
 
 fn plan(arguments: &ClusterArguments, template: &NodeFile, parent: &Path) -> Result<Vec<Planned>, Fatal> {

@@ -32,6 +32,8 @@ pub struct Planned {
 pub fn plan(
     hosts: &[Endpoint],
     nodes: &[HostPort],
+    partition: u8,
+    is_service: bool,
     mut taken: Vec<HostPort>,
     is_used: impl Fn(&str) -> bool,
 ) -> Result<Vec<Planned>, Fatal> {
@@ -40,7 +42,8 @@ pub fn plan(
     let plan_one = |(host, (number, name)): (&Endpoint, (u16, String))| {
         let listen = host.first_free(GATEWAY_PORT, &taken).map_err(refused)?;
         taken.push(listen.clone());
-        let text = text(nodes, &listen, GATEWAY_MONITOR_PORT + (number - 1) % 80);
+        let index = (number - 1) % 80;
+        let text = text(nodes, partition, &listen, GATEWAY_MONITOR_PORT + index);
         GatewayConfig::parse(&text).map_err(|why| refused(format_args!("{CONFIG_NAME} would be invalid: {why}")))?;
         let fix_text = fix::text(&listen, index, is_service, &mut taken)?;
         Ok(Planned { name, listen, text, fix_text, key: random_key()? })
@@ -48,7 +51,7 @@ pub fn plan(
     hosts.iter().zip(names).map(plan_one).collect()
 }
 
-fn text(nodes: &[HostPort], listen: &HostPort, monitor_port: u16) -> String {
+fn text(nodes: &[HostPort], partition: u8, listen: &HostPort, monitor_port: u16) -> String {
     let nodes = Vec::from_iter(nodes.iter().map(|node| format!("\"{node}\""))).join(", ");
     let listen = bound(listen);
     let proxies = fix::proxy_source(listen).map_or(String::new(), |source| {
@@ -63,7 +66,7 @@ fn text(nodes: &[HostPort], listen: &HostPort, monitor_port: u16) -> String {
 [gateway]
 # The client addresses of all nodes.
 nodes = [{nodes}]
-# Each node has a copy of this key in its directory {KEYS_DIRECTORY}.
+{partition}# Each node has a copy of this key in its directory {KEYS_DIRECTORY}.
 key_file = \"{KEY_NAME}\"
 
 [network]
@@ -121,7 +124,7 @@ fn nodes_of(config: &Config) -> Vec<HostPort> {
 fn plan_for(config: &Config, hosts: &[Endpoint], parent: &Path) -> Result<Vec<Planned>, Fatal> {
     let (nodes, keys) = (nodes_of(config), keys_of(config));
     let is_used = |name: &str| exists(&key_path(&keys, name)) || exists(&parent.join(name));
-    plan(hosts, &nodes, nodes.clone(), is_used)
+    plan(hosts, &nodes, config.cluster.partition, system::is_service(config), nodes.clone(), is_used)
 }
 
 pub fn keys_of(config: &Config) -> PathBuf {

@@ -240,6 +240,95 @@ fn the_blue_green_steps_upgrade_both_sites() {
 }
 
 #[test]
+fn the_clients_of_one_partition_notice_nothing_of_the_other() {
+    const ONE: [&str; 3] = ["partition-1/node-1", "partition-1/node-2", "partition-1/node-3"];
+    const TWO: [&str; 3] = ["partition-2/node-1", "partition-2/node-2", "partition-2/node-3"];
+    const GATEWAYS: [&str; 2] = ["partition-1/gateway-1", "partition-2/gateway-1"];
+    let (binaries, mut machines) = (Binaries::new(), Machines::new());
+    let root = machines.at("");
+    machines.read_password(&succeed(&mut shell("lockstep init --config common.toml", &root)));
+    let sample = fs::read_to_string(machines.at("common.toml")).expect("the sample");
+    let write = |name: &str, text: &str| fs::write(root.join(name), text).expect("a file");
+    write("common.toml", sample.split("[[instrument]]").next().expect("a start"));
+    write("instruments-1.toml", "[[instrument]]\nid = 2\nsymbol = \"MSFT\"\n");
+    write("instruments-2.toml", "[[instrument]]\nid = 1\nsymbol = \"AAPL\"\n");
+    let options = format!("{} {} --template", small_sizes(), sized("--set cluster.election_timeout=1s", ""));
+    let page = machines.page("Create two partitions").replacing("--template", &options);
+    let mut page = page.replacing("/opt/lockstep/new", &binaries.next_release());
+    succeed(&mut page.next_in("any machine", &root));
+    let (serve, gateway) = (page.next_text("each node"), page.next_text("each gateway"));
+    ONE.iter().chain(&TWO).for_each(|name| machines.start(name, &serve));
+    GATEWAYS.iter().for_each(|name| machines.start(name, &gateway));
+    wait_until("a status", || machines.output(TWO[1], "lockstep cluster status").starts_with("partition 2: "));
+    let json =
+        |machines: &Machines, line: &str| serde_json::from_str(&machines.output(TWO[0], line)).unwrap_or(Value::Null);
+    assert_eq!(json(&machines, "lockstep counters --json")["partition"], 2);
+
+    let address = format!("{}.11:9002", machines.network).parse().expect("an address");
+    let mut client = Plain::new(address, &Login::new("ALFA01", &machines.password, 0).expect("a login"));
+    wait_until("an order of partition 2", || {
+        let orders = json(&machines, "lockstep admin show orders ALFA01 --json");
+        orders["orders"][0]["reference"].as_str().is_some_and(|it| it.parse::<u64>().expect("a number") >> 56 == 2)
+    });
+    let kill_switch = page.next_text("an operator's machine");
+    let upgrade = page.next_text("each node of partition 1") + " --duration 0s --probation 0s --allow-idle";
+    let activate = page.next_text("any node of partition 1");
+    page.close();
+    let is_on = |machines: &Machines, name| {
+        let list = machines.output(name, "lockstep feature list");
+        list.lines().any(|line| line.split_whitespace().take(2).eq(["reject_reasons", "on"]))
+    };
+    client.through(|| {
+        ONE.iter().for_each(|name| machines.kill(name));
+        ONE.iter().for_each(|name| machines.start(name, &serve));
+        // The leader refuses until it is the last.
+        let mut old = ONE.to_vec();
+        wait_until("three upgrades", || {
+            old.retain(|name| !shell(&upgrade, &machines.at(name)).output_in_time().expect("bash").status.success());
+            old.is_empty()
+        });
+        wait_until("the activation", || {
+            machines.output(ONE[0], &activate);
+            is_on(&machines, ONE[0])
+        });
+    });
+    assert!(!is_on(&machines, TWO[0]));
+
+    let (network, [one, two]) = (&machines.network, [ONE[0], TWO[0]]);
+    let ssh = format!("ssh() (case $1 in {network}.1) cd {one};; *) cd {two};; esac; shift; \"$@\")\n");
+    wait_until("both kill switches", || !machines.output("", &(ssh.clone() + &kill_switch)).contains("NOT STOPPED"));
+    for name in [one, two] {
+        wait_until("a killed venue", || machines.output(name, "lockstep admin status").contains("killed"));
+    }
+
+    // A gateway, a node and a journal in the wrong partition.
+    let edit = |machines: &Machines, file: &str, from: &str, to: &str| {
+        let text = fs::read_to_string(machines.at(file)).expect("a file");
+        assert!(text.contains(from), "{text}");
+        fs::write(machines.at(file), text.replace(from, to)).expect("a file");
+    };
+    let logs = |machines: &Machines, name: &str, text: &str| wait_until(text, || machines.log(name).contains(text));
+    let [own, other] = ["1", "11"].map(|host| format!("{}.{host}:", machines.network));
+    machines.kill(GATEWAYS[0]);
+    edit(&machines, "partition-1/gateway-1/gateway.toml", &format!("{own}9001"), &format!("{other}9001"));
+    machines.start(GATEWAYS[0], &gateway);
+    logs(&machines, GATEWAYS[0], "the node belongs to partition 2, and this gateway to partition 1");
+    machines.kill(ONE[2]);
+    edit(&machines, "partition-1/node-3/venue.toml", "partition = 1", "partition = 2");
+    let refused = machines.output(ONE[2], "lockstep serve 2>&1");
+    assert!(
+        refused.contains("cluster.partition = 2, but the journal in") && refused.contains("of partition 1"),
+        "{refused}"
+    );
+    let join = format!("lockstep join 9 --peers 1={other}9501 --host {}.9 --set cluster.partition=1", machines.network);
+    fs::create_dir(machines.at("stray")).expect("a machine");
+    fs::copy(machines.at(ONE[0]).join("cluster.key"), machines.at("stray/cluster.key")).expect("the key");
+    let _stray =
+        shell(&format!("exec {join} --cluster-id {}", "12".repeat(32)), &machines.at("stray")).start().expect("bash");
+    logs(&machines, TWO[0], "it belongs to partition 1 of the venue, and this node to partition 2");
+}
+
+#[test]
 fn a_failed_voter_and_a_failed_standby_are_replaced() {
     let mut machines = Machines::bootstrap();
     machines.kill("node-3");

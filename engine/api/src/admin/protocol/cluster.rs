@@ -274,6 +274,9 @@ pub struct PromotionView {
 /// The cluster as seen by one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterView {
+    /// The cluster's number in a venue of several.
+    #[serde(default)]
+    pub partition: u8,
     /// The responding node.
     pub node: u64,
     pub role: NodeRole,

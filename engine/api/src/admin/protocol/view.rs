@@ -16,6 +16,9 @@ pub struct StatusView {
     pub node: u64,
     /// Its role. A single node is the leader.
     pub role: super::NodeRole,
+    /// The cluster's number in a venue of several.
+    #[serde(default)]
+    pub partition: u8,
     pub data_directory: String,
     pub policy: String,
     pub term: u64,

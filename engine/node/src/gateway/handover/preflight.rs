@@ -6,7 +6,6 @@
 use crate::gateway::Host;
 use lockstep_api::config::HostPort;
 use lockstep_gateway::Settings;
-use lockstep_pipeline::gateway_keys::GatewayKey;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::platform::ThisMachine;
 use lockstep_wire::link::{
@@ -57,7 +56,7 @@ impl Upstream {
         }
         let nodes = BTreeSet::from_iter(settings.nodes.iter().chain(&self.nodes));
         let responses = std::thread::scope(|scope| {
-            let spawn = |node| scope.spawn(move || (node, probe(node, key)));
+            let spawn = |node| scope.spawn(move || (node, probe(node, settings)));
             let threads = Vec::from_iter(nodes.into_iter().map(spawn));
             Vec::from_iter(threads.into_iter().map(|it| it.join().expect("a probe does not panic")))
         });
@@ -99,7 +98,7 @@ impl Upstream {
     }
 }
 
-fn probe(node: &HostPort, key: &GatewayKey) -> Response {
+fn probe(node: &HostPort, settings: &Settings) -> Response {
     let addresses = match node.resolve(&*ThisMachine::shared()) {
         Ok(addresses) => addresses,
         Err(error) => return Response::Unreachable(error.to_string()),
@@ -108,7 +107,7 @@ fn probe(node: &HostPort, key: &GatewayKey) -> Response {
     for address in addresses {
         let started = Instant::now();
         loop {
-            match is_accepted(address, key) {
+            match is_accepted(address, settings) {
                 Ok(true) => return Response::Accepted,
                 Ok(false) if started.elapsed() > RELOAD_TIMEOUT => return Response::Refused,
                 Ok(false) => std::thread::sleep(RETRY),
@@ -122,12 +121,14 @@ fn probe(node: &HostPort, key: &GatewayKey) -> Response {
     Response::Unreachable(why)
 }
 
-fn is_accepted(address: SocketAddr, key: &GatewayKey) -> io::Result<bool> {
+fn is_accepted(address: SocketAddr, settings: &Settings) -> io::Result<bool> {
+    let key = &settings.key;
     let hello = Hello {
         fingerprint: key.fingerprint(),
         nonce: ThisMachine::shared().random_id()?,
         instance: 0,
         stale_after_ns: TIMEOUT.as_nanos() as u64,
+        partition: settings.partition.into(),
     };
     let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
@@ -165,6 +166,7 @@ fn is_accepted(address: SocketAddr, key: &GatewayKey) -> io::Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use lockstep_pipeline::gateway_keys::GatewayKey;
 
     /// The old process has key 1, and the nodes `a` and `b`. The responses of `a`, `b` and `c` are `+`, `-`, or none.
     #[test]

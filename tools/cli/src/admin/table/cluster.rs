@@ -90,8 +90,9 @@ fn headline(view: &ClusterView) -> String {
     let majority = voters / 2 + 1;
     let drill = if view.drill { "DRILL, isolated from production: " } else { "" };
     let suspended = if view.suspended { format!("{}\n", StatusView::SUSPENDED) } else { String::new() };
+    let partition = if view.partition == 0 { String::new() } else { format!("partition {}: ", view.partition) };
     format!(
-        "{drill}{leads}\n{suspended}policy {}: an order is acknowledged when it is {medium} on {majority} of {voters} nodes\n\
+        "{drill}{partition}{leads}\n{suspended}policy {}: an order is acknowledged when it is {medium} on {majority} of {voters} nodes\n\
          committed up to batch {}, applied up to {}\n",
         view.policy, view.committed, view.applied
     )
@@ -416,6 +417,7 @@ mod tests {
         (dead.connected, dead.last_contact_ms) = (false, None);
         dead.error = Some("it has another cluster key".to_owned());
         let view = ClusterView {
+            partition: 0,
             node: 1,
             role: NodeRole::Leader,
             term: 7,
@@ -596,6 +598,7 @@ mod tests {
             other.error = Some("it has another cluster key".to_owned());
         }
         let mut view = ClusterView {
+            partition: 0,
             node: 6,
             role: NodeRole::Follower,
             term: 0,

@@ -123,6 +123,7 @@ fn status(s: &StatusView) -> String {
         0 => "single node".to_owned(),
         node => node.to_string(),
     };
+    let node = if s.partition == 0 { node } else { format!("{node}, of partition {}", s.partition) };
     pairs(&[
         ("version", s.version.clone()),
         ("node", node),

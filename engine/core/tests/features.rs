@@ -215,7 +215,8 @@ fn an_image_names_the_features_that_it_needs() {
     }
     let renamed = load(&|bytes| bytes[name] = b'b').unwrap_err();
     assert!(matches!(renamed, LoadError::Feature { number: 4, .. }), "{renamed}");
-    for at in [value, value + 7] {
+    // Regression: the name's padding and the release were ignored, so the loaded state had another image.
+    for at in [value, value + 7, name + 23, name + 24] {
         let error = load(&|bytes| bytes[at] ^= 0x80).unwrap_err();
         assert!(matches!(error, LoadError::Value { .. }), "{error}");
     }

@@ -79,6 +79,20 @@ impl StateMachine {
         }
     }
 
+    /// The registry's entry for a feature in an image. It must match in every byte, or the state would have another image.
+    fn known_feature(
+        &self,
+        reader: &Reader<'_>,
+        named: &Named,
+        since: Sequence,
+    ) -> Result<&'static Feature, LoadError> {
+        let feature = self.capacity.feature(named.number, named.name()).ok_or_else(|| named.lacking(since))?;
+        if *named != Named::of(feature) {
+            return Err(reader.invalid("a feature has another release, or bytes after its name"));
+        }
+        Ok(feature)
+    }
+
     /// Reads the per-instrument overrides. `check_overrides` validates their instruments once
     /// those are loaded.
     fn read_overrides(&mut self, reader: &mut Reader<'_>, rules: &Features) -> Result<(), LoadError> {
@@ -88,9 +102,7 @@ impl StateMachine {
             let (mut named, mut sequence) = (Named::BLANK, Sequence(0));
             walk_named(reader, &mut named, &mut sequence);
             reader.check()?;
-            let Some(feature) = self.capacity.feature(named.number, named.name()) else {
-                return Err(named.lacking(sequence));
-            };
+            let feature = self.known_feature(reader, &named, sequence)?;
             let mut own = Override {
                 feature,
                 instrument: InstrumentId(0),
@@ -140,9 +152,7 @@ impl StateMachine {
                 let (mut named, mut since) = (Named::BLANK, Sequence(0));
                 walk_named(reader, &mut named, &mut since);
                 reader.check()?;
-                let Some(feature) = self.capacity.feature(named.number, named.name()) else {
-                    return Err(named.lacking(since));
-                };
+                let feature = self.known_feature(reader, &named, since)?;
                 let (mut value, mut state) = (feature.default, FeatureState::default());
                 walk_state(reader, &mut value, &mut state);
                 reader.check()?;

@@ -716,6 +716,10 @@ pub mod apply_orders {
     }
 
     pub fn run(data: &[u8]) {
+        play(data);
+    }
+
+    fn play(data: &[u8]) -> Run {
         let (mut run, mut script) = (Run::new(), Script(data));
         let mut clients = Clients { refs: [0; SESSIONS as usize + 1], date: 1 };
         while !script.is_empty() {
@@ -729,11 +733,24 @@ pub mod apply_orders {
             let applied = run.apply(kind, &records, count, 1 + u64::from(batch));
             assert_eq!(applied, Ok(()), "a client or operator stopped the venue");
         }
+        run
     }
 
     pub fn seeds() -> Vec<Vec<u8>> {
         let mut random = crate::bytes::Random(7);
         let mut seed = |length: usize| (0..length).map(|_| random.draw() as u8).collect();
-        vec![vec![0; 40], seed(64), seed(256), seed(1024), seed(2048)]
+        vec![vec![0; 40], funded_trades(), seed(64), seed(256), seed(1024), seed(2048)]
+    }
+
+    /// Deposits, withdrawals and crossing orders in the funded instrument, which random bytes rarely produce.
+    fn funded_trades() -> Vec<u8> {
+        let round = |at: u8| {
+            let order = |side: u8| [0, 0, at + side, (at + side) % 5, 1, side, 1, at % 3, 0, 0, 0, 0, 0, 0, 0];
+            let transfer = [0, 24, 0, 1 + at % 2, 3 + at, 1, 1, at, 9];
+            [&order(0)[..], &order(1), &transfer].concat()
+        };
+        let input: Vec<u8> = (0..24).flat_map(round).collect();
+        assert_eq!(play(&input).machine.balances_of(FirmId::FEES).count(), 2, "the seed settles no trade");
+        input
     }
 }

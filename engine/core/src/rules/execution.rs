@@ -162,7 +162,10 @@ impl<S: EventSink> FillSink for Executions<'_, '_, S> {
         if self.out.sink.wants_book() {
             self.publish(fill);
         }
-        let counted = self.risk.tracked(|| self.resting(fill));
+        let counted = self.risk.tracked(
+            #[inline(always)]
+            || self.resting(fill),
+        );
         self.risk.resize(counted, fill.resting_loss);
         if fill.resting_open != 0 {
             return 0;
@@ -208,6 +211,7 @@ impl<S: EventSink> Executions<'_, '_, S> {
     }
 
     /// The resting order's contribution to the risk totals.
+    #[inline(always)]
     fn resting(&self, fill: &Fill) -> Counted {
         let detail = &self.details[fill.slot as usize];
         // A pegged order counts at its valuation, regardless of its current price.
@@ -271,24 +275,28 @@ impl<S: EventSink> Executions<'_, '_, S> {
                 self.risk.count_execution(first, detail.group_id, (self.instrument, fill.quantity), now);
             }
         }
-        self.risk.fill(Matching::Continuous, || {
-            let side = |owner, number, detail: &Detail| TradeSide {
-                owner,
-                number,
-                firm: detail.firm(),
-                client_order_id: detail.client_order_id,
-            };
-            Trade {
-                match_number: self.last.match_number,
-                instrument: self.instrument,
-                quantity: fill.quantity,
-                price: OptionalPrice::some(self.grid.price(fill.tick)),
-                side: self.side,
-                counted: false,
-                resting: side(fill.owner, fill.number, resting),
-                aggressor: side(self.owner, self.number, self.detail),
-            }
-        })
+        self.risk.fill(
+            Matching::Continuous,
+            #[inline(always)]
+            || {
+                let side = |owner, number, detail: &Detail| TradeSide {
+                    owner,
+                    number,
+                    firm: detail.firm(),
+                    client_order_id: detail.client_order_id,
+                };
+                Trade {
+                    match_number: self.last.match_number,
+                    instrument: self.instrument,
+                    quantity: fill.quantity,
+                    price: OptionalPrice::some(self.grid.price(fill.tick)),
+                    side: self.side,
+                    counted: false,
+                    resting: side(fill.owner, fill.number, resting),
+                    aggressor: side(self.owner, self.number, self.detail),
+                }
+            },
+        )
     }
 
     #[inline(always)]

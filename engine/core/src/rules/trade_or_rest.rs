@@ -112,7 +112,10 @@ impl StateMachine {
         if self.extensions.first.is_kept {
             self.record_initial_quantity(slot);
         }
-        let tracked = self.risk.tracked(|| self.counted_at_rest(slot, order, detail.firm(), tick));
+        let tracked = self.risk.tracked(
+            #[inline(always)]
+            || self.counted_at_rest(slot, order, detail.firm(), tick),
+        );
         self.risk.reserve(tracked, left);
     }
 

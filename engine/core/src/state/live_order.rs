@@ -98,7 +98,10 @@ impl StateMachine {
     /// A live order as the methods of `risk/exposure.rs` take it.
     #[inline(always)]
     pub(crate) fn tracked(&self, slot: u32) -> Option<Counted> {
-        self.risk.tracked(|| self.counted(slot))
+        self.risk.tracked(
+            #[inline(always)]
+            || self.counted(slot),
+        )
     }
 
     pub(crate) fn matches_filter(&self, slot: u32, filter: &OrderFilter) -> bool {

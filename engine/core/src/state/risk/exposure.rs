@@ -29,7 +29,8 @@ impl Risk {
     /// Describes an order for the calls below. If nothing is tracked, this is their only branch.
     #[inline(always)]
     pub fn tracked(&self, order: impl FnOnce() -> Counted) -> Option<Counted> {
-        self.tracking.0.then(order)
+        // `bool::then` would not be inlined. On the order path, mark `order` as `#[inline(always)]` too.
+        if self.tracking.0 { Some(order()) } else { None }
     }
 
     /// Adds a new live order with this open quantity.

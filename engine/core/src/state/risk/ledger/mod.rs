@@ -196,13 +196,15 @@ impl Ledger {
     }
 
     /// Returns whether any instrument has ever been funded.
+    #[inline(always)]
     pub fn is_used(&self) -> bool {
         !self.assets.is_empty()
     }
 
     #[inline(always)]
     pub fn is_funded(&self, instrument: Locate) -> bool {
-        self.market(instrument).is_some()
+        // The first test is the only cost in a venue without funds.
+        self.is_used() && self.market(instrument).is_some()
     }
 
     pub fn funding(&self, instrument: Locate) -> Option<Funding> {

@@ -20,7 +20,7 @@ These conventions hold for every command ([decision 0068](../decisions/0068-one-
   `/etc/lockstep/venue.toml`. An explicit `DIR` or `--socket` takes precedence over it. `gateway` reads `./gateway.toml`
   or `/etc/lockstep-gateway/gateway.toml` by default; `monitor` and `counters` accept either kind of file.
 - A `DURATION` has a unit (`500ms`, `60s`, `5m`), a `PRICE` is a decimal (`101.25`), and a `SIZE` has a unit (`64MiB`).
-- A session is named by its user or its id, a firm by its code or its id. A name of only digits is an id.
+- A session is named by its user or its id, a firm by its code or its id. A number without leading zeros is an id.
 - The options of a command also apply to its subcommands. Exit codes are in [operations](../reference/operations.md#exit-codes).
 ";
 

@@ -1,6 +1,6 @@
 //! Translates the `define_*` commands into records. Fields that a command omits keep their current values.
 
-use super::records::{field, firm_id, malformed, refused, unsigned};
+use super::records::{field, malformed, refused, unambiguous_firm_id, unsigned};
 use super::views;
 use lockstep_api::admin::protocol::{DefineFirm, DefineInstrument, DefineSession, IdOrName, Problem};
 use lockstep_api::config::definition::{
@@ -63,7 +63,7 @@ pub(super) async fn session(define: &DefineSession, known: &impl VenueState) -> 
     let user = define.user.as_ref().map(|user| user.to_ascii_uppercase());
     let user = user.map(|user| field("user", &user)).transpose()?;
     let firm = match &define.firm {
-        Some(firm) => Some(firm_id(firm, known).await?),
+        Some(firm) => Some(unambiguous_firm_id(firm, known).await?),
         None => None,
     };
     let permitted = match &define.permitted_firms {
@@ -99,7 +99,7 @@ async fn permitted(firms: &[IdOrName], known: &impl VenueState) -> Result<Permit
     }
     let mut ids = Vec::new();
     for firm in firms {
-        ids.push(firm_id(firm, known).await?);
+        ids.push(unambiguous_firm_id(firm, known).await?);
     }
     if ids.contains(&0) {
         return Err(malformed("permitted_firms: ids begin at 1"));

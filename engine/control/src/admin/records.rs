@@ -27,6 +27,19 @@ pub(super) async fn firm_id(firm: &IdOrName, known: &impl VenueState) -> Result<
     }
 }
 
+/// Like [`firm_id`], where the wrong firm would get access to money: it refuses an id that is also another firm's code.
+pub(super) async fn unambiguous_firm_id(firm: &IdOrName, known: &impl VenueState) -> Result<u32, Problem> {
+    if let IdOrName::Id(id) = firm
+        && let Some(other) = known.find_firm(&id.to_string()).await.filter(|other| other != id)
+    {
+        return Err(malformed(format!(
+            "firm = {id} is ambiguous, because a number is read as an id: write {other} for the firm whose code is {id}, or the code \
+             of the firm whose id is {id}; nothing was done"
+        )));
+    }
+    firm_id(firm, known).await
+}
+
 /// Text as a field of fixed length. The state machine checks its content.
 pub(super) fn field<const N: usize>(name: &str, value: &str) -> Result<[u8; N], Problem> {
     let graphic = value.bytes().all(|b| b.is_ascii_graphic());

@@ -1,7 +1,7 @@
 //! Runs admin commands on a state machine, and checks their effects and results.
 
 use super::translate;
-use lockstep_api::admin::protocol::{Command, Problem, ProblemCode, Request};
+use lockstep_api::admin::protocol::{Command, IdOrName, Problem, ProblemCode, Request};
 use lockstep_api::config::definition;
 use lockstep_api::proposals::VenueState;
 use lockstep_core::{Capacity, StateMachine};
@@ -604,6 +604,20 @@ fn a_transfer_is_exact_or_refused() {
     let balances: Vec<_> =
         venue.machine.balances().map(|it| format!("{} {} {}", it.firm.0, it.total, it.asset)).collect();
     assert_eq!(balances, ["0 2 USD", "1 0.000000000000000001 USD"]);
+}
+
+/// Regression: a deposit and a new session for the firm `0002` went to the firm with the id 2.
+#[test]
+fn a_code_of_digits_is_not_taken_for_another_firms_id() {
+    let mut venue = Venue::new();
+    venue.accepts(FUNDS_ON);
+    venue.accepts(FUND_AAPL);
+    venue.accepts(r#"{"define_firm":{"id":3,"code":"1"}}"#);
+    assert_eq!("0002".parse(), Ok(IdOrName::Name("0002".to_owned())));
+    for command in [&deposit("1", "1", "USD", 1), r#"{"define_session":{"id":3,"user":"NEW01","firm":1}}"#] {
+        venue.rejects(command, ProblemCode::Malformed, "write 3 for the firm whose code is 1");
+    }
+    venue.accepts(&deposit("3", "1", "USD", 1));
 }
 
 /// Every kind of operator's record needs a command, and every command needs a record.

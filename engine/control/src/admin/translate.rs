@@ -3,7 +3,7 @@
 //! The result depends only on the command and that state. The state machine validates the record, and nothing here may
 //! panic because of a command's content.
 
-use super::records::{firm_id, malformed, refused, unsigned};
+use super::records::{firm_id, malformed, refused, unambiguous_firm_id, unsigned};
 use super::views::{self, not_found};
 use super::{define, feature};
 use lockstep_api::admin::protocol::{
@@ -325,7 +325,8 @@ pub(super) async fn transfer_terms(
     if *id == 0 {
         return Err(malformed("id = 0: the ids of transfers begin at 1"));
     }
-    let firm = if firm.is_fee_account() { FirmId::FEES } else { FirmId(firm_id(firm, known).await?) };
+    let is_named_fees = matches!(firm, IdOrName::Name(_)) && firm.is_fee_account();
+    let firm = if is_named_fees { FirmId::FEES } else { FirmId(unambiguous_firm_id(firm, known).await?) };
     if firm != FirmId::FEES && known.firm(firm.0).await.is_none() {
         return Err(not_found(format!("no firm {}", firm.0)));
     }

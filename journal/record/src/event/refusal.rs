@@ -47,7 +47,7 @@ refusals! {
     /// A field's value is not allowed.
     Value = 7: "a field has an invalid value",
     /// Live orders depend on what it would change.
-    LiveOrders = 8: "live orders depend on this setting; cancel them first. To change tick_size or price_min without that, activate the feature live_prices",
+    LiveOrders = 8: "live orders depend on this setting; cancel them first. Only a change of tick_size or price_min can avoid that, with the feature live_prices",
     /// A day is open.
     DayOpen = 9: "a day is open",
     /// No day is open.
@@ -177,7 +177,7 @@ refusals! {
     /// The feature `funds` would be reverted after an instrument was funded.
     FundsInUse = 91: "an instrument has been funded, so the feature funds can no longer be reverted",
     /// The trade is in a funded instrument.
-    TradeFunded = 92: "a trade in a funded instrument is settled and cannot be broken: correct the balances with transfers",
+    TradeFunded = 92: "no trade of a funded instrument can be broken, even one from before its funding: correct any balances with transfers",
     /// An instrument's `price_max` would be below the limit price of a live order.
     OrdersAbovePriceMax = 100: "the instrument has orders above this price_max: cancel them first, as with `lockstep admin mass-cancel --symbol`",
     /// A live order would be off the new tick size or outside the new price range.

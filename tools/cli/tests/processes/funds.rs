@@ -197,13 +197,13 @@ fn every_command_of_the_guide_works_as_written() {
     }
 
     let mut page = Page::open("Withdraw");
-    let sequence = |text: &str| {
-        let (_, rest) = text.split_once("sequence").expect("a sequence");
-        rest.trim_start().split([')', '\n']).next().and_then(|it| it.parse::<u64>().ok()).expect("a number")
+    succeed(&mut page.next("any node", &primary));
+    let is_safe = page.next_text("the standby");
+    let has_transfer = |id| {
+        let line = is_safe.replace("--transfer 2", &format!("--transfer {id}"));
+        shell(&line, &standby.path).output_in_time().expect("bash").status.success()
     };
-    let withdrawal = sequence(&succeed(&mut page.next("any node", &primary)));
-    let mut status = page.next("the standby", &standby);
-    wait_until("the withdrawal on the standby", || sequence(&succeed(&mut status)) >= withdrawal);
+    wait_until("the withdrawal on the standby", || has_transfer(2));
     page.close();
 
     let mut page = Page::open("Check the balances");
@@ -219,6 +219,8 @@ fn every_command_of_the_guide_works_as_written() {
     cluster.stop(0).expect("an exit");
     cluster.start(at).expect("the node listens");
     promote(&cluster, at);
+    // Regression: the guide compared sequences, which the promoted node uses again.
+    assert!(has_transfer(2) && !has_transfer(3));
     let lost = succeed(loss(&primary.data()).arg("--new").arg(standby.data()));
     assert!(lost.contains(" deposit ALFA 100 USD --id 3, by ") && !lost.contains("withdraw ALFA"), "{lost}");
     let mut page = Page::open("After a forced promotion");

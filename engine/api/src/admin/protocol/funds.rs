@@ -6,6 +6,8 @@ use lockstep_record::FirmId;
 use lockstep_runtime::notation::Decimal;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::num::ParseIntError;
+use std::str::FromStr;
 
 /// Stands for a firm's code in the account that receives all fees, whose id is 0. It is too long for a firm's code.
 pub const FEE_ACCOUNT: &str = "fee-account";
@@ -44,6 +46,27 @@ pub struct ShowBalances {
     /// The firm's code or id, or `fee-account`. Default: all that have a balance or have had a transfer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub firm: Option<IdOrName>,
+    /// Fail unless this node has applied the firm's transfer with this id. On a standby, that shows that a withdrawal is safe to pay out.
+    #[arg(long, value_name = "ID", requires = "firm")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transfer: Option<TransferId>,
+}
+
+/// The id of a deposit or a withdrawal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct TransferId(
+    #[serde(with = "super::id")]
+    #[schemars(with = "String")]
+    pub u64,
+);
+
+impl FromStr for TransferId {
+    type Err = ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, ParseIntError> {
+        text.parse().map(Self)
+    }
 }
 
 /// The balances of a firm or of the fee account, at one moment.

@@ -29,11 +29,10 @@ impl From<u32> for IdOrName {
 impl FromStr for IdOrName {
     type Err = Infallible;
 
-    /// A string of digits is always an id. An id needs no lookup, which minimises the dependencies
+    /// A number without leading zeros is always an id. An id needs no lookup, which minimises the dependencies
     /// of an emergency command.
     fn from_str(text: &str) -> Result<Self, Infallible> {
-        let is_number = text.bytes().all(|b| b.is_ascii_digit());
-        let id = text.parse().ok().filter(|_| is_number);
+        let id = text.parse::<u32>().ok().filter(|id| id.to_string() == text);
         Ok(id.map_or_else(|| Self::Name(text.to_owned()), Self::Id))
     }
 }

@@ -2,8 +2,9 @@
 
 use super::risk::firm_id;
 use super::{PAGE_IDS_MAX, Page, capacity, not_found, text, timed_out};
+use crate::admin::records::malformed;
 use lockstep_api::admin::protocol::{AccountView, BalanceView, ENTRIES_MAX, FEE_ACCOUNT, Problem, ShowBalances};
-use lockstep_core::{ASSETS_MAX, StateMachine, inspect};
+use lockstep_core::{ASSETS_MAX, StateMachine, TRANSFERS_KEPT, inspect};
 use lockstep_pipeline::queries::{EngineQueries, PAGE_ENTRIES, PAGE_SCAN};
 use lockstep_record::{Amount, FirmId};
 use lockstep_runtime::notation::Decimal;
@@ -21,6 +22,18 @@ pub async fn accounts(queries: &EngineQueries, show: &ShowBalances, first: u32) 
         Some(firm) => firm_id(queries, firm).await.map(|id| (id, id))?,
         None => (first, capacity(queries).await?.firms_max),
     };
+    if let Some(transfer) = show.transfer {
+        let firm = show.firm.as_ref().ok_or_else(|| malformed("transfer needs a firm"))?;
+        let has = move |machine: &StateMachine, has: &mut bool| {
+            *has = machine.transfers(FirmId(next)).iter().any(|it| it.id == transfer.0);
+        };
+        if !queries.ask(false, has).await.ok_or_else(timed_out)? {
+            return Err(not_found(format!(
+                "this node has no transfer {} among the {TRANSFERS_KEPT} latest of firm {firm}: it has not arrived, was lost, or is older",
+                transfer.0
+            )));
+        }
+    }
     let page_end = next.saturating_add(PAGE_IDS_MAX).min(last.saturating_add(1));
     let mut rows = Vec::new();
     while next < page_end && rows.len() < ENTRIES_MAX {

@@ -12,7 +12,7 @@
 //! server            listener, TLS, clean stop; `connection` is one task per client; `upstream` logs in to the gateway
 //! registry          the state of every session, and the state file
 //! ```
-//! **Invariant:** the reports of a trading session reach the client without a gap. If one cannot be delivered, the client is
+//! **Invariant:** reports reach the client without a gap, also across trading sessions. If one cannot be delivered, the client is
 //! logged out and has to reset its sequence numbers.
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! Everything that [`Orders`](crate::orders::Orders) can do: send to the client, send to the venue, and log the client out.
+//! Everything that [`Orders`](crate::orders::Orders) can do: send to the client, and send to the venue.
 
 use crate::fields::Fields;
 use crate::session::Sender;
@@ -28,11 +28,6 @@ impl Output<'_> {
         let mut packet = [0; FRAME_HEADER_LENGTH + INBOUND_LENGTH_MAX];
         let length = encode_unsequenced(request, &mut packet);
         self.requests.extend_from_slice(&packet[..length]);
-    }
-
-    /// Sends a Logout with this Text and ends the connection. The session's state is kept.
-    pub fn log_out(&mut self, text: &str) {
-        self.client.log_out(text, self.now);
     }
 
     /// Whether the client has yet to read a full buffer. A long series of reports should pause until it has.

@@ -4,6 +4,9 @@ use crate::bridge::{LoginOutcome, LoginTarget};
 use crate::connection::Input;
 use crate::server::Shared;
 use crate::time::Now;
+use jiff::ToSpan;
+use jiff::civil::Date;
+use lockstep_record::SessionName;
 use lockstep_wire::soup::{
     ClientSession, ClientTiming, LOGIN_REQUEST_FRAME_LENGTH, Login, PermanentRefusal, ServerInput,
 };
@@ -20,6 +23,8 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_millis(250);
+/// Limits the logins with which missed trading sessions are searched.
+const DAYS_BETWEEN_MAX: i32 = 31;
 
 /// An OUCH connection, with the bytes that have followed Login Accepted.
 #[derive(Debug)]
@@ -35,14 +40,50 @@ pub struct Principal {
     pub address: SocketAddr,
 }
 
-/// Tries the gateways in turn until the leader has answered, or `gateway_timeout` has passed.
+/// The venue does not list its trading sessions, so a missed one is found by trying each name that it can have.
 pub async fn log_in(shared: Arc<Shared>, client: Principal, target: LoginTarget) -> (LoginOutcome, Option<Upstream>) {
+    let current = try_gateways(&shared, client, target).await;
+    if let (Some(last), LoginOutcome::Accepted { session, .. }) = (target.after, &current.0) {
+        let Some(names) = names_between(last, *session) else { return (LoginOutcome::Trimmed, None) };
+        for session in names {
+            let missed = try_gateways(&shared, client, LoginTarget { session, ..target }).await;
+            if !matches!(missed.0, LoginOutcome::NotAvailable) {
+                return missed;
+            }
+        }
+    }
+    current
+}
+
+/// The names that the trading session after `last` can have, if it is not `current`; oldest first. `None` if there are too many, or if
+/// a recovery with possible data loss has changed the names.
+fn names_between(last: [u8; 10], current: [u8; 10]) -> Option<Vec<[u8; 10]>> {
+    let (from, to) = (SessionName::parse(&last)?, SessionName::parse(&current)?);
+    let [first_day, last_day] = [from, to].map(|name| name.date.to_string().parse::<Date>().ok());
+    let (first_day, days) = (first_day?, (last_day? - first_day?).get_days());
+    if from.timeline != to.timeline || days > DAYS_BETWEEN_MAX {
+        return None;
+    }
+    let names = first_day.series(1.day()).zip(0..=days).map(|(day, _)| {
+        let date = day.year() as u32 * 10_000 + day.month() as u32 * 100 + day.day() as u32;
+        let text = match from.timeline {
+            0 if date == from.date => format!(" {date}{}", char::from(b'B' + from.ordinal as u8)),
+            0 => format!("  {date}"),
+            timeline => return Some(SessionName::following(&last, date, timeline)),
+        };
+        text.as_bytes().try_into().ok()
+    });
+    names.filter(|name| *name != Some(current)).collect()
+}
+
+/// Tries the gateways in turn until the leader has answered, or `gateway_timeout` has passed.
+async fn try_gateways(shared: &Shared, client: Principal, target: LoginTarget) -> (LoginOutcome, Option<Upstream>) {
     let deadline = Instant::now() + shared.config.gateway_timeout.unsigned_abs();
     let login = Login { session: target.session, number: target.number, ..client.login };
     let (mut index, mut backoff) = (shared.last_gateway.load(Ordering::Relaxed), BACKOFF_MIN);
     loop {
         let gateway = shared.gateways[index];
-        let error = match timeout_at(deadline, attempt(&shared, gateway, client.address, &login)).await {
+        let error = match timeout_at(deadline, attempt(shared, gateway, client.address, &login)).await {
             Ok(Ok(answer)) => {
                 shared.last_gateway.store(index, Ordering::Relaxed);
                 return answer;
@@ -145,6 +186,18 @@ mod tests {
             let expected = ProxyHeader { source: source.parse().ok(), length: header.len() };
             assert_eq!(ProxyHeader::parse(&header), Ok(Some(expected)));
         }
+    }
+
+    #[test]
+    fn every_name_of_a_missed_trading_session_is_tried() {
+        let between = |last: &[u8; 10], current: &[u8; 10]| {
+            names_between(*last, *current).map(|names| String::from_utf8(names.concat()).unwrap())
+        };
+        assert_eq!(between(b"  20260130", b" 20260130B").unwrap(), "");
+        assert_eq!(between(b" 20260130B", b"  20260202").unwrap(), " 20260130C  20260131  20260201");
+        assert_eq!(between(b"  20260130", b" 20260131B").unwrap(), " 20260130B  20260131");
+        assert_eq!(between(b"BZX01K7Q2X", b"BZZ00K7Q2X").unwrap(), "BZX02K7Q2XBZY00K7Q2X");
+        assert_eq!([between(b"  20260130", b"  20260330"), between(b"BZX01K7Q2X", b"BZY0012345")], [None, None]);
     }
 
     #[test]

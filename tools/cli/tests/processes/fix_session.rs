@@ -230,6 +230,25 @@ fn session_follows_the_stream_through_a_close_another_login_and_data_loss() {
     assert_eq!(setup.translator.metric("states_discarded_total"), 1);
 }
 
+/// The fills of a trading session in which the client never logged on were not delivered, and its order was reported as cancelled.
+#[test]
+fn missed_trading_session_is_replayed() {
+    let setup = Setup::new("");
+    let mut client = setup.log_on("T1");
+    client.send("35=D|11=a|55=AAPL|54=1|38=200|40=2|44=1|59=1");
+    client.receive().assert_has("150=0");
+    client.log_out();
+    for _ in 0..2 {
+        good(&setup.fixture.directory, &["--yes", "close-day"]);
+        good(&setup.fixture.directory, &["reopen-day"]);
+        setup.sell();
+    }
+    setup.log_on_again(&mut client).assert_has("35=A|34=4");
+    client.receive().assert_has("11=a|150=F|14=100");
+    client.receive().assert_has("11=a|150=F|14=200|39=2");
+    buy(&mut client, "b");
+}
+
 #[test]
 fn gateway_gets_the_clients_address_and_its_crash_is_a_pause() {
     let more = format!("{LAYOUT}\n[logins]\naddress_failures_max = 2\nfailure_period = \"1h\"\n");

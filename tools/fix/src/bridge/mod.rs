@@ -29,7 +29,7 @@ pub enum Stream {
     Unknown,
     /// It continues without a gap.
     Resumed,
-    /// The previous trading session was read to its end, and the current one follows from its first message.
+    /// The previous trading session was read to its end, and the next one follows from its first message.
     NextSession,
 }
 
@@ -52,8 +52,6 @@ pub enum Position {
         /// The end-of-day System Event has arrived, so an End of Session is the regular one.
         is_closed: bool,
     },
-    /// After the last message of a trading session.
-    Ended,
 }
 
 /// The trading session and the sequence number of a Login Request.
@@ -61,20 +59,21 @@ pub enum Position {
 pub struct LoginTarget {
     pub session: [u8; 10],
     pub number: u64,
+    /// If a trading session lies between this one and the requested one, the login is for that instead.
+    pub after: Option<[u8; 10]>,
 }
 
 impl LoginTarget {
     /// The venue checks the password and then refuses the number. So it neither supersedes a connection nor triggers
     /// cancel-on-disconnect.
-    pub const PASSWORD_CHECK: Self = Self { session: CURRENT_SESSION, number: u64::MAX };
+    pub const PASSWORD_CHECK: Self = Self { session: CURRENT_SESSION, number: u64::MAX, after: None };
 }
 
 impl Position {
     pub fn target(self) -> LoginTarget {
         match self {
-            Self::Unknown => LoginTarget { session: CURRENT_SESSION, number: 0 },
-            Self::At { session, number, .. } => LoginTarget { session, number },
-            Self::Ended => LoginTarget { session: CURRENT_SESSION, number: 1 },
+            Self::Unknown => LoginTarget { session: CURRENT_SESSION, number: 0, after: None },
+            Self::At { session, number, .. } => LoginTarget { session, number, after: None },
         }
     }
 }
@@ -88,7 +87,7 @@ pub enum LoginOutcome {
     },
     /// The password is correct, but the leader does not have the requested session or number.
     NotAvailable,
-    /// The password is correct, but the requested message is older than the retention.
+    /// The password is correct, but the requested message is older than the retention, or its trading session cannot be found.
     Trimmed,
     NotAuthorized,
     /// No gateway reached a leader in time.
@@ -107,6 +106,9 @@ enum Link {
     /// The stream ended before the end of the day, and a login beyond its end finds out why. The venue accepts that only for a
     /// session from before a recovery (docs/reference/wire-protocol.md, rows L3 and L14).
     Probing([u8; 10]),
+    /// This trading session was read to its end. That is not stored: the next connection reads the end again, which shows that the
+    /// venue still retains all later sessions.
+    Ended([u8; 10]),
     Up {
         soup: ClientSession,
         received_ns: u64,
@@ -152,7 +154,8 @@ impl Bridge {
     pub fn wanted_login(&self) -> Option<LoginTarget> {
         match self.link {
             Link::LoggingIn => Some(self.position.target()),
-            Link::Probing(session) => Some(LoginTarget { session, number: u64::MAX }),
+            Link::Probing(session) => Some(LoginTarget { session, number: u64::MAX, after: None }),
+            Link::Ended(session) => Some(LoginTarget { session: CURRENT_SESSION, number: 1, after: Some(session) }),
             Link::Up { .. } => None,
         }
     }
@@ -162,20 +165,21 @@ impl Bridge {
         if self.session.sender.ending().is_some() {
             return;
         }
-        let is_probe = matches!(self.link, Link::Probing(_));
-        let text = match (outcome, self.position) {
-            (LoginOutcome::NotAuthorized, _) => LoginOutcome::NOT_AUTHORIZED,
-            (LoginOutcome::Unreachable, _) => LoginOutcome::UNREACHABLE,
-            (LoginOutcome::Accepted { .. }, _) if is_probe => return self.lose_reports(DATA_LOSS, now),
-            _ if is_probe => "another connection has logged in to the venue as this user",
-            (LoginOutcome::Accepted { soup, .. }, Position::At { number, .. }) if soup.next_number().0 != number => {
+        let text = match (outcome, &self.link, self.position) {
+            (LoginOutcome::NotAuthorized, ..) => LoginOutcome::NOT_AUTHORIZED,
+            (LoginOutcome::Unreachable, ..) => LoginOutcome::UNREACHABLE,
+            (LoginOutcome::Accepted { .. }, Link::Probing(_), _) => return self.lose_reports(DATA_LOSS, now),
+            (_, Link::Probing(_), _) => "another connection has logged in to the venue as this user",
+            (LoginOutcome::Accepted { soup, .. }, Link::LoggingIn, Position::At { number, .. })
+                if soup.next_number().0 != number =>
+            {
                 return self.lose_reports(DATA_LOSS, now);
             }
-            (LoginOutcome::Accepted { soup, session }, _) => return self.follow(soup, session, now),
-            (LoginOutcome::Trimmed, _) | (LoginOutcome::NotAvailable, Position::At { .. }) => {
+            (LoginOutcome::Accepted { soup, session }, ..) => return self.follow(soup, session, now),
+            (LoginOutcome::Trimmed, ..) | (LoginOutcome::NotAvailable, Link::LoggingIn, Position::At { .. }) => {
                 return self.lose_reports("the venue no longer has the reports since your last connection", now);
             }
-            (LoginOutcome::NotAvailable, _) => "no trading day is open",
+            (LoginOutcome::NotAvailable, ..) => "no trading day is open",
         };
         self.session.sender.log_out(text, now);
     }
@@ -253,8 +257,8 @@ impl Bridge {
     fn follow(&mut self, soup: ClientSession, session: [u8; 10], now: Now) {
         let stream = match self.position {
             Position::Unknown => Stream::Unknown,
+            Position::At { .. } if matches!(self.link, Link::Ended(_)) => Stream::NextSession,
             Position::At { .. } => Stream::Resumed,
-            Position::Ended => Stream::NextSession,
         };
         if stream != Stream::Resumed {
             self.position = Position::At { session, number: soup.next_number().0, is_closed: false };
@@ -275,13 +279,15 @@ impl Bridge {
         }
         self.translation
             .call(&mut self.session.sender, now, |orders, out| orders.handle_response(number, payload, out));
+        if self.translation.orders.has_gap {
+            self.lose_reports("some reports since your last connection cannot be delivered", now);
+        }
     }
 
     fn handle_end_of_session(&mut self) {
         self.handle_link_lost();
-        match self.position {
-            Position::At { session, is_closed: false, .. } => self.link = Link::Probing(session),
-            _ => self.position = Position::Ended,
+        if let Position::At { session, is_closed, .. } = self.position {
+            self.link = if is_closed { Link::Ended(session) } else { Link::Probing(session) };
         }
     }
 
@@ -310,6 +316,10 @@ impl Translation {
 impl Application for Translation {
     fn is_ready(&self) -> bool {
         self.requests.len() < REQUESTS_BYTES_MAX && !self.orders.is_holding()
+    }
+
+    fn has_unanswered(&self) -> bool {
+        self.orders.has_unanswered()
     }
 
     fn handle_message(&mut self, message: &Message, client: &mut Sender, now: Now) -> Result<(), Reject> {

@@ -45,7 +45,7 @@ fn silent_venue_gets_heartbeats_and_then_a_login_at_the_next_number() {
     bridge.poll_timers(Now { monotonic_ns: SECOND_NS, ..now() });
     assert_eq!((bridge.requests(), bridge.wanted_login()), (&CLIENT_HEARTBEAT[..], None));
     bridge.poll_timers(Now { monotonic_ns: VENUE_TIMEOUT_NS, ..now() });
-    assert_eq!(bridge.wanted_login(), Some(LoginTarget { session: DAY, number: 8 }));
+    assert_eq!(bridge.wanted_login(), Some(LoginTarget { session: DAY, number: 8, after: None }));
     bridge.handle_login(accepted(DAY, 8), now());
     assert_eq!((bridge.wanted_login(), bridge.session.sender.ending()), (None, None));
 }
@@ -68,11 +68,22 @@ fn state_is_discarded_only_if_reports_are_lost() {
 }
 
 #[test]
+fn gap_that_the_orders_find_discards_the_state() {
+    let mut bridge = after(&[]);
+    bridge.translation.orders.has_gap = true;
+    bridge.handle_venue_bytes(START_OF_DAY, now());
+    let (text, position) = ending(bridge, LoginOutcome::Unreachable);
+    assert!(text.contains("reconcile") && position == Position::Unknown, "{text}");
+}
+
+#[test]
 fn end_of_the_day_leads_to_the_next_trading_session_from_its_start() {
     let closed = || after(&[END_OF_DAY, &END_OF_SESSION]);
-    assert_eq!(ending(closed(), LoginOutcome::NotAvailable), ("no trading day is open".to_owned(), Position::Ended));
+    let end = Position::At { session: DAY, number: 9, is_closed: true };
+    assert_eq!(ending(closed(), LoginOutcome::NotAvailable), ("no trading day is open".to_owned(), end));
+    assert_eq!(ending(closed(), LoginOutcome::Trimmed).1, Position::Unknown);
     let mut bridge = closed();
-    assert_eq!(bridge.wanted_login(), Some(LoginTarget { session: CURRENT_SESSION, number: 1 }));
+    assert_eq!(bridge.wanted_login(), Some(LoginTarget { session: CURRENT_SESSION, number: 1, after: Some(DAY) }));
     bridge.handle_login(accepted(*b"  20260106", 1), now());
     assert_eq!(bridge.position, Position::At { session: *b"  20260106", number: 1, is_closed: false });
 }
@@ -80,7 +91,7 @@ fn end_of_the_day_leads_to_the_next_trading_session_from_its_start() {
 #[test]
 fn early_end_of_session_is_probed_without_superseding_another_login() {
     let ended = || after(&[&END_OF_SESSION]);
-    assert_eq!(ended().wanted_login(), Some(LoginTarget { session: DAY, number: u64::MAX }));
+    assert_eq!(ended().wanted_login(), Some(LoginTarget { session: DAY, number: u64::MAX, after: None }));
     let (text, position) = ending(ended(), LoginOutcome::NotAvailable);
     assert!(text.contains("another connection") && position.target().number == 8, "{text}");
     let (text, position) = ending(ended(), accepted(DAY, 8));

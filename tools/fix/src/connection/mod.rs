@@ -140,7 +140,7 @@ async fn authenticate(
     let duplicate = || Refusal::silent("duplicate", format!("user {:?} has another connection", login.user));
     let now = Now::read();
     let (version, target) = (shared.registry)
-        .inspect(login.user, |state| match state.session.check(&logon, now) {
+        .inspect(&login, |state| match state.session.check(&logon, now) {
             Ok(()) => state.position.target(),
             Err(_) => LoginTarget::PASSWORD_CHECK,
         })
@@ -151,7 +151,7 @@ async fn authenticate(
         LoginOutcome::Unreachable => return Err(Refusal::sent("unavailable", LoginOutcome::UNREACHABLE)),
         LoginOutcome::Accepted { .. } | LoginOutcome::NotAvailable | LoginOutcome::Trimmed => {}
     }
-    let state = shared.registry.claim(login.user, version).ok_or_else(duplicate)?;
+    let state = shared.registry.claim(&login, version).ok_or_else(duplicate)?;
     // The same date as in the check, which must have the same result.
     let now = Now { monotonic_ns: Now::read().monotonic_ns, ..now };
     let mut bridge = Bridge::new(state, &logon, &shared.settings, now);

@@ -65,7 +65,8 @@ impl Orders {
     }
 
     fn enter(&mut self, held: &Held, request: &OrderRequest, out: &mut Output) -> Result<(), Stop> {
-        if request.is_resent && self.table.find(&request.id).is_some() {
+        if held.may_be_repeated {
+            // The table never proves that an order is new: it began empty, perhaps after a crash, and it evicts.
             return self.report_status(&request.id, "", out);
         }
         self.check_id(&request.id)?;
@@ -291,8 +292,11 @@ impl Orders {
 
     fn find(&self, id: &ClientId) -> Result<Key, Refusal> {
         self.table.find(id).ok_or_else(|| {
-            let text =
-                format!("{} is not an open order, nor among the last {RETIRED_MAX} ClOrdIDs that ended", id.text);
+            let text = format!(
+                "{} is not an open order, and this request has no effect. It may have been filled before the FIX service lost \
+                 its state, or more than {RETIRED_MAX} ClOrdIDs ago: reconcile with drop copy",
+                id.text
+            );
             Refusal::new(Reason::UnknownOrder, text)
         })
     }

@@ -32,9 +32,9 @@ use lockstep_client::request::{
 use lockstep_record::event::RestatementMark;
 use lockstep_wire::ouch::OptionTag;
 use lockstep_wire::ouch::outbound::{AccountQueryResponseView, TradingTermsView};
-use report::Stamps;
+use report::{Stamp, Stamps};
 use request::{MassRequest, Request};
-use responses::Trade;
+use responses::{Scales, Trade};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use table::Table;
@@ -57,6 +57,11 @@ pub struct Orders {
     mass_cancels: VecDeque<(u32, MassRequest)>,
     listing: Option<Listing>,
     stamps: Stamps,
+    /// The stream from the first order of another OUCH client on. Its reports need a scale, which arrives only after the barrier.
+    deferred: Vec<(Stamp, Vec<u8>)>,
+    /// Reports are missing, so the state is wrong. The caller must discard it.
+    #[serde(skip)]
+    pub has_gap: bool,
     /// The table may have missed messages.
     needs_restatement: bool,
     /// The UserRefIdx of the last login's first query, from 1 to 127.
@@ -88,7 +93,7 @@ enum Phase {
     /// The end of the restatement.
     Restatement,
     /// The scales, by symbol, of orders that were not entered here.
-    Scales { queries: usize, found: HashMap<[u8; 8], [u8; 2]> },
+    Scales { queries: usize, found: Scales },
     /// The Trading Terms for the first held request.
     Terms { name: String, found: Option<Terms> },
     /// Nothing: requests are forwarded.
@@ -104,6 +109,7 @@ struct Held {
     terms_count: u64,
     /// The venue has no instrument of the name that it uses.
     has_unknown_symbol: bool,
+    may_be_repeated: bool,
 }
 
 impl Orders {
@@ -117,7 +123,6 @@ impl Orders {
         for channel in self.barrier_channels() {
             send(out, |bytes| encode_channel_query(channel, bytes));
         }
-        self.query_number(out);
     }
 
     /// Call this when the OUCH connection has ended. Requests then wait for the next login.
@@ -132,7 +137,8 @@ impl Orders {
             return Ok(());
         };
         let since_ns = out.now.unix_ns.saturating_sub(request::resend_delay_ns(message));
-        self.held.push_back(Held { request, since_ns, terms_count: self.terms_count, has_unknown_symbol: false });
+        let (terms_count, may_be_repeated) = (self.terms_count, out.client.may_be_repeated(message));
+        self.held.push_back(Held { request, since_ns, terms_count, has_unknown_symbol: false, may_be_repeated });
         self.forward_held(out);
         Ok(())
     }
@@ -140,6 +146,12 @@ impl Orders {
     /// Whether the queue is full, so that no further request may be passed.
     pub fn is_holding(&self) -> bool {
         self.held.len() >= HELD_MAX
+    }
+
+    /// Visits every order, so it is not for the order path.
+    pub fn has_unanswered(&self) -> bool {
+        let is_queued = !self.held.is_empty() || !self.mass_cancels.is_empty() || self.listing.is_some();
+        is_queued || self.table.iter().any(|(_, order)| order.has_unanswered())
     }
 
     /// Retries a restatement, and continues the response to a mass status request.
@@ -159,6 +171,7 @@ impl Orders {
 
     fn forward_held(&mut self, out: &mut Output) {
         while matches!(self.phase, Phase::Ready)
+            && !self.has_gap
             && let Some(held) = self.held.pop_front()
         {
             let Err(wait) = self.forward(&held, out) else { continue };
@@ -205,7 +218,7 @@ impl Orders {
         let (channel, [first, second]) = (message.appendage().user_ref_idx(), self.barrier_channels());
         self.phase = match std::mem::take(&mut self.phase) {
             Phase::Restatement if is(RestatementMark::End) => {
-                self.end_unconfirmed(out);
+                self.has_gap |= !self.table.select(|order| order.is_unconfirmed).is_empty();
                 self.needs_restatement = false;
                 self.query_scales(out)
             }
@@ -213,8 +226,7 @@ impl Orders {
             phase if is(RestatementMark::End) => phase,
             Phase::Barrier { has_first: true } if channel == second => {
                 self.stamps.set_midnight(message.timestamp(), out);
-                self.reject_lost(out);
-                Phase::Number
+                if self.deferred.is_empty() { self.end_replay(out) } else { self.query_scales(out) }
             }
             Phase::Barrier { .. } => Phase::Barrier { has_first: channel == first },
             Phase::Number if is(RestatementMark::Limited) => {
@@ -228,6 +240,10 @@ impl Orders {
                 } else {
                     self.query_scales(out)
                 }
+            }
+            Phase::Scales { queries: 1, found } if !self.deferred.is_empty() => {
+                self.apply_deferred(&found, out);
+                self.end_replay(out)
             }
             Phase::Scales { queries: 1, found } => {
                 let orders = self.table.iter_mut().filter(|order| order.scale.is_none());
@@ -249,12 +265,19 @@ impl Orders {
         self.forward_held(out);
     }
 
+    /// Call this when everything that earlier connections caused has been applied. Returns the phase that follows.
+    fn end_replay(&mut self, out: &mut Output) -> Phase {
+        self.reject_lost(out);
+        self.query_number(out);
+        Phase::Number
+    }
+
     /// Returns the phase that follows.
     fn query_scales(&self, out: &mut Output) -> Phase {
         let orders = self.table.iter().filter(|(_, order)| order.scale.is_none());
-        let symbols: BTreeSet<_> = orders.map(|(_, order)| order.symbol).collect();
+        let symbols: BTreeSet<_> = orders.map(|(_, order)| order.symbol).chain(self.deferred_symbols()).collect();
         symbols.iter().for_each(|symbol| query_terms(out, symbol));
-        if symbols.is_empty() { Phase::Ready } else { Phase::Scales { queries: symbols.len(), found: HashMap::new() } }
+        if symbols.is_empty() { Phase::Ready } else { Phase::Scales { queries: symbols.len(), found: Scales::new() } }
     }
 
     fn handle_start_of_day(&mut self, timestamp: u64, out: &Output) {

@@ -80,7 +80,7 @@ pub enum ExecId {
 }
 
 /// The ExecID and TransactTime of a report.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Stamp {
     pub id: ExecId,
     time_ns: Option<u64>,
@@ -155,7 +155,11 @@ impl Refusal {
             Some(InvalidQuantity) => Reason::Quantity,
             _ => Reason::Other,
         };
-        Self::new(reason, format!("{} (venue code {code:#04x})", known.map_or("rejected", RejectReason::text)))
+        let text = match known {
+            Some(Other) => "order entry is disabled, a field is invalid, or the venue is full; ask its operator which",
+            _ => known.map_or("rejected", RejectReason::text),
+        };
+        Self::new(reason, format!("{text} (venue code {code:#04x})"))
     }
 
     /// Adds the reason to an ExecutionReport.

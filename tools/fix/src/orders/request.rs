@@ -53,8 +53,6 @@ pub struct OrderRequest {
     pub capacity: u8,
     /// The name of a field that the venue cannot honour.
     pub unsupported: Option<String>,
-    /// PossResend: the client may have sent it before.
-    pub is_resent: bool,
 }
 
 /// The fields of OrderMassCancelRequest and OrderMassStatusRequest.
@@ -124,7 +122,6 @@ impl OrderRequest {
                 None => b'P',
             },
             unsupported: field.map(|it| it.1).or(instruction).map(str::to_owned),
-            is_resent: message.flag(tag::POSS_RESEND),
         })
     }
 }

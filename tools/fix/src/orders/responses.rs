@@ -18,9 +18,15 @@ use lockstep_wire::ouch::outbound::{
 };
 use lockstep_wire::ouch::{Appendage, Outbound};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// By symbol.
+pub type Scales = BTreeMap<[u8; 8], [u8; 2]>;
 
 /// How many executions are kept for the report of a broken trade.
 const TRADES_MAX: usize = 4096;
+/// How many messages may wait for scales.
+const DEFERRED_MAX: usize = 16_384;
 /// A value of MiscFeeType (139).
 const EXCHANGE_FEE: u8 = b'4';
 
@@ -95,9 +101,38 @@ impl Orders {
         let Ok(message) = Outbound::parse(payload) else { return };
         let timestamp = payload[1..].first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));
         let stamp = self.stamps.of_message(number, timestamp);
-        let id = |number| user_ref(message.appendage(), number);
         match &message {
-            Outbound::Accepted(it) => self.handle_accepted(it, stamp, out),
+            Outbound::TradingTerms(it) => self.handle_terms(it),
+            Outbound::AccountQueryResponse(it) => self.handle_query_response(it, out),
+            Outbound::SystemEvent(it) if it.code() == SystemEventCode::StartOfDay as u8 => {
+                self.handle_start_of_day(timestamp, out);
+            }
+            _ if self.deferred.len() == DEFERRED_MAX => self.has_gap = true,
+            Outbound::Accepted(it) if self.find_pending(it).is_none() => self.deferred.push((stamp, payload.to_vec())),
+            _ if !self.deferred.is_empty() => self.deferred.push((stamp, payload.to_vec())),
+            _ => self.apply(&message, stamp, &Scales::new(), out),
+        }
+    }
+
+    pub(super) fn deferred_symbols(&self) -> impl Iterator<Item = [u8; 8]> {
+        self.deferred.iter().filter_map(|(_, payload)| match Outbound::parse(payload) {
+            Ok(Outbound::Accepted(it)) => Some(it.symbol()),
+            _ => None,
+        })
+    }
+
+    pub(super) fn apply_deferred(&mut self, scales: &Scales, out: &mut Output) {
+        for (stamp, payload) in std::mem::take(&mut self.deferred) {
+            if let Ok(message) = Outbound::parse(&payload) {
+                self.apply(&message, stamp, scales, out);
+            }
+        }
+    }
+
+    fn apply(&mut self, message: &Outbound, stamp: Stamp, scales: &Scales, out: &mut Output) {
+        let id = |number| user_ref(message.appendage(), number);
+        match message {
+            Outbound::Accepted(it) => self.handle_accepted(it, stamp, scales, out),
             Outbound::Replaced(it) => self.handle_replaced(it, stamp, out),
             Outbound::Executed(it) => self.handle_executed(it, stamp, out),
             Outbound::Rejected(it) => self.handle_rejected(it, stamp, out),
@@ -123,21 +158,25 @@ impl Orders {
             Outbound::OpenOrder(it) if matches!(self.phase, Phase::Restatement) => {
                 self.handle_open_order(it, stamp, out)
             }
-            Outbound::TradingTerms(it) => self.handle_terms(it),
-            Outbound::AccountQueryResponse(it) => self.handle_query_response(it, out),
-            Outbound::SystemEvent(it) if it.code() == SystemEventCode::StartOfDay as u8 => {
-                self.handle_start_of_day(timestamp, out);
-            }
             // Restated changes no field of FIX. The orders of a new trading session are reported from its Open Orders instead.
             _ => {}
         }
     }
 
-    fn handle_accepted(&mut self, message: &AcceptedView, stamp: Stamp, out: &mut Output) {
-        let key = self.table.find_live(user_ref(message.appendage(), message.user_ref_num()));
-        let is_ours = |order: &Order| order.status == Status::PendingNew && order.id.wire == message.client_order_id();
-        let Some(key) = key.filter(|key| is_ours(&self.table[*key])) else {
-            return self.adopt(stated!(message, 0), out);
+    /// `None` if another OUCH client has entered the order.
+    fn find_pending(&self, message: &AcceptedView) -> Option<Key> {
+        let key = self.table.find_live(user_ref(message.appendage(), message.user_ref_num()))?;
+        let order = &self.table[key];
+        (order.status == Status::PendingNew && order.id.wire == message.client_order_id()).then_some(key)
+    }
+
+    fn handle_accepted(&mut self, message: &AcceptedView, stamp: Stamp, scales: &Scales, out: &mut Output) {
+        let Some(key) = self.find_pending(message) else {
+            // An instrument that was removed meanwhile has no scale.
+            let scale = scales.get(&message.symbol()).copied();
+            self.has_gap |= scale.is_none();
+            let key = self.adopt(stated!(message, 0), scale, out);
+            return report::execution(out, &self.table[key], ExecType::New, stamp, |_, _| {});
         };
         let order = &mut self.table[key];
         (order.reference, order.status) = (message.order_reference().0, Status::New);
@@ -156,16 +195,21 @@ impl Orders {
         let stated = stated!(message, message.executed());
         let Some(key) = self.table.find_live(stated.user_ref).filter(|key| self.table[*key].id.wire == stated.id.wire)
         else {
-            return self.adopt(stated, out);
+            self.adopt(stated, None, out);
+            return;
         };
         let order = &mut self.table[key];
+        if order.executed != stated.executed {
+            self.has_gap = true;
+            return;
+        }
         order.is_unconfirmed = false;
         order.set_open(stated.executed, stated.open);
         restate(out, order, stamp, Restatement::Renewal, "the order is open in this trading session");
     }
 
     /// Adds an order that was not entered here, or before the state was lost.
-    fn adopt(&mut self, stated: Stated, out: &mut Output) {
+    fn adopt(&mut self, stated: Stated, scale: Option<[u8; 2]>, out: &mut Output) -> Key {
         let Stated { user_ref, id, reference, symbol, side, instructions, executed, open } = stated;
         self.vacate(user_ref, out);
         let key = self.table.insert(Order {
@@ -174,7 +218,7 @@ impl Orders {
             reference,
             name: String::from_utf8_lossy(symbol.trim_ascii_end()).into_owned(),
             symbol,
-            scale: None,
+            scale,
             side,
             instructions,
             status: Status::New,
@@ -187,6 +231,7 @@ impl Orders {
             is_unconfirmed: false,
         });
         self.table[key].set_open(executed, open);
+        key
     }
 
     fn handle_replaced(&mut self, message: &ReplacedView, stamp: Stamp, out: &mut Output) {
@@ -309,11 +354,10 @@ impl Orders {
     /// Rejects every unanswered request. The venue has handled all that it received on earlier connections.
     pub(super) fn reject_lost(&mut self, out: &mut Output) {
         let refusal = lost();
-        for key in
-            self.table.select(|it| it.status == Status::PendingNew || it.cancel.is_some() || it.replace.is_some())
-        {
+        for key in self.table.select(Order::has_unanswered) {
             if self.table[key].status == Status::PendingNew {
-                self.end_missing(key, out);
+                let stamp = self.stamps.next_local(out);
+                self.reject_order(key, &refusal, stamp, out);
             } else {
                 self.reject_change(key, Change::Replace, &refusal, out);
                 self.reject_change(key, Change::Cancel, &refusal, out);
@@ -322,28 +366,15 @@ impl Orders {
         self.mass_cancels.drain(..).for_each(|(_, request)| report::mass_cancel(out, &request, Err(&refusal)));
     }
 
-    /// Ends the orders that the restatement did not list.
-    pub(super) fn end_unconfirmed(&mut self, out: &mut Output) {
-        self.table.select(|order| order.is_unconfirmed).into_iter().for_each(|key| self.end_missing(key, out));
-    }
-
-    /// The venue has given this number to another order, so the one that has it in the table does not exist.
+    /// The venue has given this number to another order. So the one that has it in the table was lost, or its end was missed.
     fn vacate(&mut self, user_ref: u64, out: &mut Output) {
-        if let Some(key) = self.table.find_live(user_ref) {
-            self.end_missing(key, out);
+        let Some(key) = self.table.find_live(user_ref) else { return };
+        if self.table[key].status == Status::PendingNew {
+            let stamp = self.stamps.next_local(out);
+            self.reject_order(key, &lost(), stamp, out);
+        } else {
+            self.has_gap = true;
         }
-    }
-
-    /// Ends an order that the venue does not have, without a message of the venue.
-    fn end_missing(&mut self, key: Key, out: &mut Output) {
-        const TEXT: &str = "the order ended in a trading session that this client missed; it may have been filled";
-        let (stamp, order) = (self.stamps.next_local(out), &mut self.table[key]);
-        if order.status == Status::PendingNew {
-            return self.reject_order(key, &lost(), stamp, out);
-        }
-        (order.open, order.status) = (0, Status::Canceled);
-        report::execution(out, order, ExecType::Canceled, stamp, |fields, _| _ = fields.bytes(tag::TEXT, TEXT));
-        self.end(key, TEXT, out);
     }
 
     fn reject_order(&mut self, key: Key, refusal: &Refusal, stamp: Stamp, out: &mut Output) {

@@ -85,6 +85,10 @@ impl Order {
         matches!(self.status, Status::PendingNew | Status::New | Status::PartiallyFilled)
     }
 
+    pub fn has_unanswered(&self) -> bool {
+        self.status == Status::PendingNew || self.cancel.is_some() || self.replace.is_some()
+    }
+
     /// Takes the quantities of an order that is open at the venue.
     pub fn set_open(&mut self, executed: u32, open: u32) {
         if executed != self.executed {

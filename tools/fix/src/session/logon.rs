@@ -10,6 +10,7 @@ const HEARTBEAT_S_MAX: u64 = 300;
 pub struct Logon {
     pub sender_comp_id: Vec<u8>,
     pub seq_num: u64,
+    pub sending_ns: u64,
     pub heartbeat_s: u64,
     pub has_reset_flag: bool,
 }
@@ -48,7 +49,8 @@ impl Logon {
             return Err(LogonError::Misdirected);
         }
         validate::structure(message)?;
-        if !validate::is_recent(message.required_timestamp(tag::SENDING_TIME)?, now) {
+        let sending_ns = message.required_timestamp(tag::SENDING_TIME)?;
+        if !validate::is_recent(sending_ns, now) {
             return Err(LogonError::SendingTime);
         }
         if message.required_uint(tag::ENCRYPT_METHOD)? != 0 {
@@ -57,6 +59,7 @@ impl Logon {
         let this = Self {
             sender_comp_id: message.required(tag::SENDER_COMP_ID)?.to_vec(),
             seq_num: message.required_uint(tag::MSG_SEQ_NUM)?,
+            sending_ns,
             heartbeat_s: message.required_uint(tag::HEART_BT_INT)?,
             has_reset_flag: message.flag(tag::RESET_SEQ_NUM_FLAG),
         };

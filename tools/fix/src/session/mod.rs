@@ -24,10 +24,17 @@ const BEGIN_STRING: &[u8] = b"FIX.4.4";
 const EARLY_MESSAGES_MAX: usize = 64;
 /// Far above any real number, and low enough that counting on cannot overflow.
 const SEQ_NUM_MAX: u64 = i64::MAX as u64;
+/// How long the confirmation of a Logout waits for the answers to earlier requests.
+const LOGOUT_TIMEOUT_NS: u64 = 10 * SECOND_NS;
 
 /// The consumer of application messages.
 pub trait Application {
     fn is_ready(&self) -> bool;
+
+    /// Whether the answer to a request is still to come.
+    fn has_unanswered(&self) -> bool {
+        false
+    }
 
     fn handle_message(&mut self, message: &Message, client: &mut Sender, now: Now) -> Result<(), Reject>;
 }
@@ -79,6 +86,8 @@ pub struct Session {
     received_ns: u64,
     /// When the unanswered TestRequest was sent.
     test_request_ns: Option<u64>,
+    /// When the client's unconfirmed Logout arrived.
+    logout_ns: Option<u64>,
 }
 
 impl Session {
@@ -94,6 +103,7 @@ impl Session {
             heartbeat_ns: 0,
             received_ns: now.monotonic_ns,
             test_request_ns: None,
+            logout_ns: None,
         };
         match verdict {
             Ok(()) => this.log_on(logon, restarts, now),
@@ -115,6 +125,8 @@ impl Session {
                 Step::Held
             } else if let Some(step) = self.handle_early(application, now) {
                 step
+            } else if self.confirm_logout(application, now) {
+                break;
             } else {
                 let (step, length) = match Frame::split(&bytes[consumed..]) {
                     Frame::Incomplete => break,
@@ -162,11 +174,24 @@ impl Session {
         }
     }
 
+    /// Returns whether the client has logged out, and the time to confirm that has come.
+    fn confirm_logout(&mut self, application: &impl Application, now: Now) -> bool {
+        let text = match self.logout_ns {
+            Some(_) if !application.has_unanswered() => "",
+            Some(since_ns) if now.monotonic_ns.saturating_sub(since_ns) >= LOGOUT_TIMEOUT_NS => {
+                "some requests are unanswered, and may not have taken effect; log on again for their answers"
+            }
+            _ => return false,
+        };
+        self.sender.confirm_logout(text, now);
+        true
+    }
+
     fn log_on(&mut self, logon: &Logon, restarts: bool, now: Now) {
         if restarts {
             (self.first_day, self.next_inbound, self.gap) = (Some(logon::day(now)), 1, None);
             self.early.clear();
-            self.sender.reset();
+            self.sender.reset(logon.sending_ns);
         }
         self.heartbeat_ns = logon.heartbeat_s * SECOND_NS;
         self.sender.send_admin("A", now, |fields| {
@@ -211,7 +236,7 @@ impl Session {
             // These four are handled whatever their number. Otherwise a gap on each side would block both.
             b"5" => {
                 self.consume_if_next(seq_num, now);
-                self.sender.confirm_logout(now);
+                self.logout_ns.get_or_insert(now.monotonic_ns);
                 Ok(())
             }
             b"4" if !message.flag(tag::GAP_FILL_FLAG) => self.handle_sequence_reset(message, now),

@@ -10,12 +10,18 @@ pub struct ResendBuffer {
     pub last: u64,
     /// The number of the latest message that was dropped to stay within the limit.
     pub evicted: u64,
+    /// The SendingTime of the Logon with which the numbers began at 1.
+    pub began_ns: u64,
     /// In the order of their numbers.
     messages: VecDeque<(u64, StoredFrame)>,
     bytes: usize,
 }
 
 impl ResendBuffer {
+    pub fn new(began_ns: u64) -> Self {
+        Self { began_ns, ..Self::default() }
+    }
+
     /// Stores the message with the number `last`.
     pub fn push(&mut self, frame: &[u8], bytes_max: usize) {
         self.messages.push_back((self.last, StoredFrame(frame.into())));

@@ -103,6 +103,13 @@ impl Sender {
         self.unwritten.len() >= CONGESTED_BYTES
     }
 
+    /// Whether a request may have been handled before, although its number is new: it has PossResend, or it is a possible duplicate
+    /// from before the numbers were reset.
+    pub fn may_be_repeated(&self, message: &Message) -> bool {
+        let is_older = || message.required_timestamp(tag::ORIG_SENDING_TIME).is_ok_and(|ns| ns <= self.sent.began_ns);
+        message.flag(tag::POSS_RESEND) || (message.flag(tag::POSS_DUP_FLAG) && is_older())
+    }
+
     /// The next bytes for the socket.
     pub fn unwritten(&self) -> &[u8] {
         self.unwritten.as_slices().0
@@ -136,8 +143,8 @@ impl Sender {
         }
     }
 
-    pub(super) fn confirm_logout(&mut self, now: Now) {
-        self.send_admin("5", now, |_| {});
+    pub(super) fn confirm_logout(&mut self, text: &str, now: Now) {
+        self.send_admin("5", now, |fields| _ = fields.bytes(tag::TEXT, text));
         self.end("the client logged out");
     }
 
@@ -198,8 +205,8 @@ impl Sender {
         }
     }
 
-    pub(super) fn reset(&mut self) {
-        self.sent = ResendBuffer::default();
+    pub(super) fn reset(&mut self, began_ns: u64) {
+        self.sent = ResendBuffer::new(began_ns);
     }
 
     /// The venue's and the client's.

@@ -9,12 +9,17 @@ const LOGON: &str = "35=A|98=0|108=30";
 #[derive(Default)]
 struct Echo {
     is_holding: bool,
+    has_unanswered: bool,
     handled: Vec<u64>,
 }
 
 impl Application for Echo {
     fn is_ready(&self) -> bool {
         !self.is_holding
+    }
+
+    fn has_unanswered(&self) -> bool {
+        self.has_unanswered
     }
 
     fn handle_message(&mut self, message: &Message, client: &mut Sender, now: Now) -> Result<(), Reject> {
@@ -301,6 +306,31 @@ fn report_after_the_logout_is_kept_for_the_next_connection() {
     rig.session.sender.send_application("8", rig.now, |_| {});
     assert_eq!(rig.output(), ["2: 35=5|58=a?b"]);
     assert_eq!(rig.reconnect(2, LOGON).send(3, "35=2|7=3|16=3"), ["4: 35=A|98=0|108=30", "3: 35=8|43=Y"]);
+}
+
+/// A Logout was confirmed at once, so the requests just before it stayed unanswered, and some never reached the venue.
+#[test]
+fn logout_waits_for_the_answers_to_earlier_requests_but_not_for_ever() {
+    let [mut answered, mut stuck] = [Rig::new(), Rig::new()];
+    for rig in [&mut answered, &mut stuck] {
+        rig.echo.has_unanswered = true;
+        assert_eq!([rig.send(2, "35=5"), rig.wait(9)].concat(), NOTHING);
+    }
+    answered.echo.has_unanswered = false;
+    assert_eq!(answered.wait(0), ["2: 35=5"]);
+    assert!(stuck.wait(1)[0].starts_with("2: 35=5|58=some requests are unanswered") && stuck.has_ended());
+}
+
+/// After a crash, an order that was resent under a new number was executed again.
+#[test]
+fn duplicate_from_before_a_reset_may_have_been_handled() {
+    let mut rig = Rig::new();
+    rig.wait(1);
+    let order = rig.message(2, "35=D|DUP|11=a");
+    assert!(!rig.session.sender.may_be_repeated(&decode(&order)));
+    rig.wait(1);
+    let rig = rig.reconnect(1, "35=A|98=0|108=30|141=Y").reconnect(2, LOGON);
+    assert!(rig.session.sender.may_be_repeated(&decode(&order)));
 }
 
 proptest! {

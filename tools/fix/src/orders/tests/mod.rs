@@ -100,6 +100,12 @@ fn an_invalid_order_is_rejected_with_its_limit_and_never_rounded() {
     rig.send("35=j|372=8|380=0").expect(&[]);
 }
 
+/// The Text told the broker about a feature that only the operator can activate.
+#[test]
+fn a_reject_without_a_distinct_reason_says_whom_to_ask() {
+    assert!(format!("{:?}", super::report::Refusal::of_venue(0x0F)).contains("ask its operator"));
+}
+
 #[test]
 fn a_malformed_request_gets_a_session_reject() {
     let mut rig = Rig::new();
@@ -251,5 +257,6 @@ fn the_state_stops_growing() {
     // Only the numbers have become longer.
     assert!(sizes[1] < sizes[0] + sizes[0] / 50, "{sizes:?}");
     rig.send("35=H|11=b10001|55=AAAA|54=1").expect(&["39=8|103=5"]);
+    rig.send("35=D|97=Y|11=b10001|55=AAAA|54=1|38=1|40=1").expect(&["150=8|58=~reconcile"]);
     rig.script("2 enter #1 S 1 AAAA @5000").expect(&["150=F|37=1"]);
 }

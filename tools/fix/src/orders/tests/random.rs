@@ -87,6 +87,8 @@ fn every_request_gets_one_answer_and_the_quantities_equal_the_venues() {
                 _ => _ = rig.step_translator(),
             }
             rig.take_reports().iter().for_each(|report| client.handle(report));
+            assert_eq!(rig.orders.has_unanswered(), !client.unanswered.is_empty());
+            assert!(!rig.orders.has_gap);
             if step % 250 == 0 {
                 rig.settle().iter().for_each(|report| client.handle(report));
                 assert_eq!(client.unanswered, BTreeSet::new());

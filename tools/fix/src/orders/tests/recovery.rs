@@ -44,7 +44,13 @@ fn another_client_of_the_user_may_trade_between_two_logons() {
     rig.send(&format!("{BUY}|11=lost|38=1|40=1")).disconnect();
     rig.script("1 login").script("1 query channel=2").script("1 query").script("1 enter #2 S 7 AAAA @30000");
     rig.script("1 enter #1 S 8 AAAA @30000 channel=9").script("1 cancel #1 4").script("1 replace #1 #3 6 @9000");
-    rig.log_in(Stream::Resumed).expect(&["11=lost|150=8", "11=a|150=D|38=4", "41=a|11=#3|150=5|38=6|44=0.9"]);
+    rig.log_in(Stream::Resumed).expect(&[
+        "11=lost|150=8",
+        "11=#2|150=0",
+        "150=0|38=8",
+        "11=a|150=D|38=4",
+        "41=a|11=#3|150=5|38=6|44=0.9",
+    ]);
     rig.rest("b", 1, 1, "1");
     let other = format!("11=#{}|38=8", (9_u64 << 32) + 1);
     let reports = rig.send("35=AF|584=m|585=7|54=2").expect(&["11=#2|38=7|44=3", &other]);
@@ -69,30 +75,49 @@ fn after_a_crash_the_open_orders_are_listed_and_found_by_their_long_ids() {
     rig.rest("new", 1, 1, "1");
 }
 
+/// The fills of such an order were dropped, because its scale was not known yet.
+#[test]
+fn an_order_that_another_client_entered_and_filled_between_two_logons_is_reported() {
+    let mut rig = Rig::new();
+    rig.rest("a", 1, 5, "1");
+    rig.disconnect().script("1 login").script("1 enter #2 S 30000 XBT @9900").script("2 enter #1 B 30000 XBT @9900");
+    rig.script("2 enter #2 S 5 AAAA @10000").log_in(Stream::Resumed);
+    while rig.step_translator() {}
+    rig.disconnect().log_in(Stream::Resumed);
+    rig.expect(&["11=#2|150=0|38=0.3", "11=#2|150=F|39=2|32=0.3|31=99", "11=a|150=F"]);
+}
+
+/// A filled order was forgotten with the crash, and was executed again when the client resent it.
+#[test]
+fn a_resent_order_that_is_not_known_is_never_executed() {
+    let (mut rig, order) = (Rig::new(), "11=a|55=AAAA|54=1|38=1|40=1");
+    rig.script("2 enter #1 S 5 AAAA @10000").send(&format!("35=D|{order}")).expect(&["150=0", "150=F"]);
+    rig.script("later 1s").log_in(Stream::Unknown).send(&format!("35=D|97=Y|{order}")).send(&format!("35=H|{order}"));
+    rig.expect(&["150=8|103=5|58=~reconcile", "150=I|103=5|58=~may have been filled"]);
+}
+
+/// If the venue could not replay a trading session, an order that was filled in it was reported as cancelled.
 #[test]
 fn orders_are_verified_in_a_new_trading_session() {
-    let mut rig = Rig::new();
-    for (id, price) in [(LONG_ID, 1), ("filled", 2)] {
-        rig.send(&format!("{BUY}|11={id}|38=5|40=2|44={price}|59=1")).expect(&["150=0"]);
+    for missed in [0, 2, 5] {
+        let mut rig = Rig::new();
+        rig.send(&format!("{BUY}|11={LONG_ID}|38=5|40=2|44=1|59=1")).expect(&["150=0"]);
+        rig.script("operator close-day").expect(&[]);
+        rig.disconnect().script("operator open-day 20250102").script("2 login");
+        rig.script(&format!("2 enter #1 S {missed} AAAA @10000")).script("operator close-day").responses.0.clear();
+        rig.session = *b"     DAY03";
+        rig.script("operator open-day 20250103").log_in(Stream::NextSession);
+        let renewal = format!("11={LONG_ID}|150=D|378=1|151=5|17=~DAY03-");
+        rig.expect(&[&*renewal][..usize::from(missed == 0)]);
+        assert_eq!(rig.orders.has_gap, missed > 0);
     }
-    rig.script("operator close-day").expect(&[]);
-    // The client misses a whole day.
-    rig.disconnect().script("operator open-day 20250102").script("2 login").script("2 enter #1 S 6 AAAA @10000");
-    rig.script("operator close-day").responses.0.clear();
-    rig.session = *b"     DAY03";
-    rig.script("operator open-day 20250103").script("2 login").script("2 enter #1 S 1 AAAA @10000");
-    rig.log_in(Stream::NextSession).expect(&[
-        &format!("11={LONG_ID}|150=F|32=1|17=~DAY03-|60="),
-        &format!("11={LONG_ID}|150=D|378=1|14=2|151=3|6=0"),
-        "11=filled|150=4|58=~missed",
-    ]);
-    rig.rest("a", 1, 1, "1");
 }
 
 /// This venue's UserRefNums do not wrap around, so it would ignore the second order.
 #[test]
 fn an_order_without_a_user_ref_num_is_rejected() {
     let mut rig = Rig::new();
-    rig.disconnect().script("1 enter #4294967294 B 1 AAAA @10000").log_in(Stream::Resumed).rest("a", 1, 1, "1");
+    rig.disconnect().script("1 enter #4294967294 B 1 AAAA @10000").log_in(Stream::Resumed).expect(&["150=0"]);
+    rig.rest("a", 1, 1, "1");
     rig.send(&format!("{BUY}|11=b|38=1|40=1")).expect(&["150=8|58=~last OUCH UserRefNum"]);
 }

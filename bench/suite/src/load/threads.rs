@@ -336,9 +336,9 @@ mod tests {
         for _ in 0..20 {
             std::thread::sleep(std::time::Duration::from_micros(50));
         }
-        let touched = vec![1_u8; 16 << 20];
+        // More than a thread's arena holds, so that the allocator cannot reuse memory that another test has touched.
+        std::hint::black_box(vec![1_u8; 80 << 20]);
         sampler.sample_after().expect("own process");
-        assert_eq!(touched.iter().map(|byte| u64::from(*byte)).sum::<u64>(), 16 << 20);
         let report = sampler.finish().expect("two samples");
         let name = std::thread::current().name().unwrap_or_default().to_owned();
         let mine = report.threads.iter().find(|cost| name.starts_with(&cost.name)).expect("this thread");

@@ -228,7 +228,7 @@ fn a_change_that_an_activation_would_refuse_is_refused() {
     for (arguments, text) in [
         (&["speed_bump=1"][..], "no feature speed_bump"),
         (&["quantity_max=many"], "whole number"),
-        (&["quantity_max=0.005"], "set-limits --order-quantity-max"),
+        (&["quantity_max=0.005"], "`--order-quantity-max` of `lockstep admin define instrument` or `set-limits`"),
         (&["quantity_max=0"], "1 to 999999"),
         // BBBB has a lot size of 10.
         (&["quantity_max=9"], "choose a higher value"),

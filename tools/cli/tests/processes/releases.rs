@@ -97,7 +97,7 @@ fn a_release_is_upgraded_to_this_build_and_back() {
 /// The client has one TCP connection for the whole test, never resends, and checks the response to every request.
 #[test]
 #[ignore = "needs the build of a release commit: cargo xtask nightly upgrade"]
-fn a_release_is_compared_upgraded_and_downgraded_behind_a_gateway_without_a_disconnect() {
+fn a_release_is_upgraded_downgraded_and_gets_a_rule_and_funds_behind_a_gateway_without_a_disconnect() {
     let (binaries, temporary) = (Binaries::new(), tempfile::tempdir().expect("temporary directory"));
     let (old, new) = (other_build(&binaries), binaries.install("this", binary()));
     let plan = VenueOptions { feed: Some(String::new()), ..plan() };
@@ -105,7 +105,8 @@ fn a_release_is_compared_upgraded_and_downgraded_behind_a_gateway_without_a_disc
     // The gateway of 0.1.0 exits after a handover, so its successors are not children of the test.
     let _successors = EndGateways(&gateway);
     let downgrade = format!("admin restart {old} --probation 100ms");
-    for (binary, command) in [(&new, "upgrade --duration 1s --probation 100ms"), (&old, &downgrade)] {
+    let upgrade = "upgrade --duration 1s --probation 100ms";
+    for (binary, command) in [(&new, upgrade), (&old, &downgrade), (&new, upgrade)] {
         let mut pending = Vec::from_iter(0..NODES);
         while !pending.is_empty() {
             // The order is decided anew for each attempt, because an unplanned election can refuse one.
@@ -124,6 +125,22 @@ fn a_release_is_compared_upgraded_and_downgraded_behind_a_gateway_without_a_disc
         }
         let handover = format!("gateway upgrade --binary {binary}");
         client.through(|| println!("{}", output(&new, &gateway.config(), &handover).expect("a handover")));
+    }
+    std::fs::write(binaries.path("rule"), "state count: number = 0 next count = count + 1").expect("write");
+    let commands = [
+        "feature activate rules=on --yes",
+        &format!("rule deploy {}", binaries.path("rule")),
+        "feature activate funds=on --yes",
+        "admin define instrument --symbol BTC-USD --base-currency BTC --quote-currency USD --funded",
+        "admin deposit 1 100 USD --id 1",
+    ];
+    let node = &cluster.nodes[0].directory;
+    client
+        .through(|| commands.into_iter().for_each(|command| wait_until(command, || run(&new, node, command).is_ok())));
+    for node in &cluster.nodes {
+        let has = |command| output(&new, &node.directory.config(), command);
+        wait_until("the deposit on every node", || has("admin show balances 1 --transfer 1").is_ok());
+        assert!(has("rule show").expect("the rules").contains("in force"));
     }
     assert_eq!(gateway.counter(CounterId::GatewayDropped), 0);
     cluster.await_converged(TIMEOUT).expect("equal states");

@@ -2,8 +2,9 @@
 
 use super::risk::firm_id;
 use super::{PAGE_IDS_MAX, Page, capacity, not_found, text, timed_out};
-use crate::admin::records::malformed;
-use lockstep_api::admin::protocol::{AccountView, BalanceView, ENTRIES_MAX, FEE_ACCOUNT, Problem, ShowBalances};
+use lockstep_api::admin::protocol::{
+    AccountView, BalanceView, ENTRIES_MAX, FEE_ACCOUNT, Problem, ProblemCode, ShowBalances,
+};
 use lockstep_core::{ASSETS_MAX, StateMachine, TRANSFERS_KEPT, inspect};
 use lockstep_pipeline::queries::{EngineQueries, PAGE_ENTRIES, PAGE_SCAN};
 use lockstep_record::{Amount, FirmId};
@@ -23,7 +24,7 @@ pub async fn accounts(queries: &EngineQueries, show: &ShowBalances, first: u32) 
         None => (first, capacity(queries).await?.firms_max),
     };
     if let Some(transfer) = show.transfer {
-        let firm = show.firm.as_ref().ok_or_else(|| malformed("transfer needs a firm"))?;
+        let firm = show.firm.as_ref().ok_or_else(|| Problem::new(ProblemCode::Malformed, "transfer needs a firm"))?;
         let has = move |machine: &StateMachine, has: &mut bool| {
             *has = machine.transfers(FirmId(next)).iter().any(|it| it.id == transfer.0);
         };

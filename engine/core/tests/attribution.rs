@@ -17,14 +17,6 @@ fn order(session: u32, number: u32, side: u8, shows: Option<&str>) -> Command {
     }
 }
 
-fn refusal(driver: &mut Driver, command: Command) -> Option<Refusal> {
-    let request = command.option(PartTag::OPERATOR_REQUEST, 7u64.to_le_bytes());
-    match driver.send(&[request]).last() {
-        Some(Output::Control(Control::OperatorResult { refusal, .. })) => *refusal,
-        other => panic!("no result: {other:?}"),
-    }
-}
-
 #[test]
 fn level_1_session_receives_contra_firm() {
     let mut driver = venue();

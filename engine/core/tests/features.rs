@@ -17,14 +17,6 @@ fn of_one_firm(counts: Guarded, reason: u16, most: u32, window: u64) -> Guard {
     Guard { firms: 1, ..Guard::new(counts, reason, most, window) }
 }
 
-fn refusal(driver: &mut Driver, command: Command) -> Option<Refusal> {
-    let request = command.option(PartTag::OPERATOR_REQUEST, 7u64.to_le_bytes());
-    match driver.send(&[request]).last() {
-        Some(Output::Control(Control::OperatorResult { refusal, .. })) => *refusal,
-        other => panic!("no result: {other:?}"),
-    }
-}
-
 /// An activation must take effect at one log position, even in the middle of a batch, because
 /// batches are sealed before their predecessors are applied.
 #[test]

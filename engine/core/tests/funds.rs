@@ -6,7 +6,7 @@ use crate::common::*;
 use lockstep_core::{ASSETS_MAX, TRANSFERS_KEPT};
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{EnterOrder, Transfer};
-use lockstep_record::event::{Control, NullSink, Refusal};
+use lockstep_record::event::{NullSink, Refusal};
 use lockstep_record::{Amount, FirmId, PartTag, TransferTerms};
 use lockstep_testkit_alloc::thread_allocations;
 
@@ -18,13 +18,6 @@ fn funded_venue() -> Driver {
     let mut driver = venue();
     driver.send(&fund_small_venue(1_000, 2_000));
     driver
-}
-
-fn refusal(driver: &mut Driver, command: Command) -> Option<Refusal> {
-    match driver.send(&[command.option(PartTag::OPERATOR_REQUEST, 7u64.to_le_bytes())]).last() {
-        Some(Output::Control(Control::OperatorResult { refusal, .. })) => *refusal,
-        other => panic!("no result: {other:?}"),
-    }
 }
 
 fn transfer(driver: &mut Driver, terms: TransferTerms) -> Option<Refusal> {

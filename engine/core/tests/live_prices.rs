@@ -2,7 +2,7 @@
 
 use crate::common::*;
 use lockstep_record::command::CommitDefinition;
-use lockstep_record::event::{Control, Refusal};
+use lockstep_record::event::Refusal;
 use lockstep_record::*;
 
 const AAAA: InstrumentId = InstrumentId(1);
@@ -13,14 +13,6 @@ fn define(tick_size: u32) -> Command {
 
 fn with_floor(price_min: i32) -> Command {
     define(100).option(PartTag::PRICE_MIN, price_min.to_le_bytes())
-}
-
-fn refusal(driver: &mut Driver, command: Command) -> Option<Refusal> {
-    let request = command.option(PartTag::OPERATOR_REQUEST, 7u64.to_le_bytes());
-    match driver.send(&[request]).last() {
-        Some(Output::Control(Control::OperatorResult { refusal, .. })) => *refusal,
-        other => panic!("no result: {other:?}"),
-    }
 }
 
 #[test]

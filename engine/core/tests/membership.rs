@@ -19,14 +19,6 @@ fn report(node: u64, features: [u8; FEATURES_MAX]) -> Command {
     })
 }
 
-fn refusal(driver: &mut Driver, command: Command) -> Option<Refusal> {
-    let request = command.option(PartTag::OPERATOR_REQUEST, 7u64.to_le_bytes());
-    match driver.send(&[request]).last() {
-        Some(Output::Control(Control::OperatorResult { refusal, .. })) => *refusal,
-        other => panic!("no result: {other:?}"),
-    }
-}
-
 /// The features that this binary supports.
 fn known() -> [u8; FEATURES_MAX] {
     supported_features(&Capacity::default())

@@ -2,7 +2,7 @@
 
 use crate::common::*;
 use lockstep_core::inspect::TradingState;
-use lockstep_record::event::{Control, Refusal};
+use lockstep_record::event::Refusal;
 use lockstep_record::*;
 
 const POWER: InstrumentId = InstrumentId(1);
@@ -10,14 +10,6 @@ const MARKET: i64 = 0x7FFF_FFFF;
 
 fn define(price_min: i32) -> Command {
     define_instrument(1, b"AAAA    ", 100, 1).option(PartTag::PRICE_MIN, price_min.to_le_bytes())
-}
-
-fn refusal(driver: &mut Driver, command: Command) -> Option<Refusal> {
-    let request = command.option(PartTag::OPERATOR_REQUEST, 7u64.to_le_bytes());
-    match driver.send(&[request]).last() {
-        Some(Output::Control(Control::OperatorResult { refusal, .. })) => *refusal,
-        other => panic!("no result: {other:?}"),
-    }
 }
 
 /// AAAA has a tick size of 0.01 and trades down to -500.00.

@@ -44,13 +44,6 @@ fn ask(driver: &mut Driver, name: &[u8; 10], number: u64) -> Option<LoginRejectR
     }
 }
 
-fn refusal(driver: &mut Driver, command: Command) -> Option<Refusal> {
-    match driver.send(&[command.option(PartTag::OPERATOR_REQUEST, 7u64.to_le_bytes())]).last() {
-        Some(Output::Control(Control::OperatorResult { refusal, .. })) => *refusal,
-        other => panic!("no result: {other:?}"),
-    }
-}
-
 fn trade(driver: &mut Driver, epoch: u32, user_ref: u32) {
     driver.send(&[
         command(1, epoch, enter(user_ref, b'B', 1, 10_000)),

@@ -162,3 +162,12 @@ impl Driver {
         self.try_apply(BatchKind::TermStartAfterOutage, &Records::default()).unwrap()
     }
 }
+
+/// Sends an operator's command. Returns why it was refused, if it was.
+pub fn refusal(driver: &mut Driver, command: Command) -> Option<Refusal> {
+    let request = command.option(PartTag::OPERATOR_REQUEST, 7u64.to_le_bytes());
+    match driver.send(&[request]).last() {
+        Some(Output::Control(Control::OperatorResult { refusal, .. })) => *refusal,
+        other => panic!("no result: {other:?}"),
+    }
+}

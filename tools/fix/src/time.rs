@@ -8,7 +8,7 @@ use std::time::{Instant, SystemTime};
 
 pub const SECOND_NS: u64 = 1_000_000_000;
 
-/// One reading of both clocks. Timers use the monotonic one, so that a clock step disconnects nobody.
+/// One reading of both clocks. Timers use the monotonic one, so that a clock step disconnects no client.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {
     pub unix_ns: u64,

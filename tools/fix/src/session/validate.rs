@@ -1,4 +1,4 @@
-//! The checks that apply to every inbound message. There is no data dictionary: tags that nobody reads are ignored.
+//! The checks that apply to every inbound message. There is no data dictionary: unknown tags are ignored.
 
 use crate::message::{Message, Reject, RejectReason, tag};
 use crate::time::{Now, SECOND_NS, parse_timestamp};

@@ -58,7 +58,7 @@ pub fn run(sh: &Shell, arguments: &Arguments) -> Result<()> {
 }
 
 fn kill_all(sh: &Shell, budget: &mut Budget, mutants: &[&Mutant]) -> Result<()> {
-    // Built before the copy is made, so that a mutant recompiles only its own crate and those above it.
+    // Built before the copy is made, which reuses the dependencies.
     for mutant in mutants {
         mutant.build(sh)?;
     }
@@ -264,6 +264,8 @@ impl Sandbox {
             let _variables = [
                 sh.push_env("CARGO_TARGET_DIR", self.target()),
                 sh.push_env("CARGO_BUILD_BUILD_DIR", self.target()),
+                // Only the first mutant compiles whole crates. The others differ from it in a function or two.
+                sh.push_env("CARGO_INCREMENTAL", "1"),
                 // Git must not find a repository above the copy.
                 sh.push_env("GIT_CEILING_DIRECTORIES", self.0.path()),
             ];

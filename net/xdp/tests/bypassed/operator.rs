@@ -2,6 +2,8 @@
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -197,10 +199,16 @@ fn two_thousand_clients_come_and_go_while_the_data_path_changes(kind: Kind) {
     const AT_ONCE: usize = 8;
     let mut world = echoing(kind);
     let address = world.address;
+    let has_enough_takeovers = Arc::new(AtomicBool::new(false));
     let start = |seed: usize| {
+        let has_enough_takeovers = Arc::clone(&has_enough_takeovers);
         thread::spawn(move || {
             let mut random = Random::new(seed as u64);
             for _ in 0..CLIENTS / AT_ONCE {
+                visit(address, &mut random);
+            }
+            // A takeover is abandoned if the driver does not run for 2 ms, as happens when all clients share its core.
+            while seed == 1 && !has_enough_takeovers.load(Ordering::Relaxed) {
                 visit(address, &mut random);
             }
         })
@@ -223,6 +231,7 @@ fn two_thousand_clients_come_and_go_while_the_data_path_changes(kind: Kind) {
             driver(world).fall_back(Some(id));
             driver(world).enable_bypass(Some(id));
         }
+        has_enough_takeovers.store(driver(world).bypass_stats().unwrap().taken > 100, Ordering::Relaxed);
         clients.iter().all(thread::JoinHandle::is_finished)
     });
     for client in clients {

@@ -25,13 +25,18 @@ const NO_PANIC: &str = "no-panic";
 /// The limit of one search, unless the patch has a line `Seeds:`.
 const SEEDS_MAX: u64 = 500;
 /// Searches for each mutant, each from where the last one ended.
-const SEARCHES: usize = 5;
+const SEARCHES: u32 = 5;
+/// The simulator instantiates the whole node. In small units, a mutant recompiles only a part of it.
+const SANDBOX_PROFILE: &str = "[profile.sim.package]\nlockstep-sim = { opt-level = 1, codegen-units = 256 }\n";
 
 #[derive(Args)]
 pub struct Arguments {
     /// Patches in engine/sim/mutants, without the extension
     #[arg(required = true)]
     names: Vec<String>,
+    /// How often each must be killed
+    #[arg(long, value_name = "N", default_value_t = SEARCHES, value_parser = clap::value_parser!(u32).range(1..))]
+    searches: u32,
 }
 
 pub fn ci(sh: &Shell) -> Result<()> {
@@ -44,7 +49,7 @@ pub fn ci(sh: &Shell) -> Result<()> {
 
 /// A mutant's own build is part of its unit, because it takes longer than most searches.
 pub fn nightly(sh: &Shell, budget: &mut Budget) -> Result<()> {
-    kill_all(sh, budget, &Vec::from_iter(&Mutant::all(sh)?))
+    kill_all(sh, budget, &Vec::from_iter(&Mutant::all(sh)?), SEARCHES)
 }
 
 pub fn run(sh: &Shell, arguments: &Arguments) -> Result<()> {
@@ -54,10 +59,10 @@ pub fn run(sh: &Shell, arguments: &Arguments) -> Result<()> {
         mutant.with_context(|| format!("there is no {name}.patch in {DIRECTORY}"))
     };
     let chosen: Result<Vec<_>> = arguments.names.iter().map(find).collect();
-    kill_all(sh, &mut Budget::new(Duration::MAX, false), &chosen?)
+    kill_all(sh, &mut Budget::new(Duration::MAX, false), &chosen?, arguments.searches)
 }
 
-fn kill_all(sh: &Shell, budget: &mut Budget, mutants: &[&Mutant]) -> Result<()> {
+fn kill_all(sh: &Shell, budget: &mut Budget, mutants: &[&Mutant], searches: u32) -> Result<()> {
     // Built before the copy is made, which reuses the dependencies.
     for mutant in mutants {
         mutant.build(sh)?;
@@ -66,7 +71,7 @@ fn kill_all(sh: &Shell, budget: &mut Budget, mutants: &[&Mutant]) -> Result<()> 
     budget.run_units("mutants", mutants, |mutant, _| {
         let (original, mutated) = (mutant.build(sh)?, sandbox.build(sh, mutant)?);
         let mut first = 1;
-        for _ in 0..SEARCHES {
+        for _ in 0..searches {
             let kill = mutant.kill(
                 first,
                 |seeds| mutant.simulate(sh, &mutated, seeds),
@@ -240,6 +245,7 @@ impl Sandbox {
                 File::open(to)?.set_modified(from.metadata()?.modified()?)?;
             }
         }
+        sh.write_file(sandbox.0.path().join(".cargo/config.toml"), SANDBOX_PROFILE)?;
         // Build scripts and macros are in the first directory, everything else in the second.
         for parent in ["", &host(sh)?] {
             let from = target_dir(sh).join(parent).join("sim");

@@ -15,9 +15,10 @@ use xshell::{Shell, cmd};
 const FILTER: &str = "bypass reset_watcher";
 /// The demo needs Linux 6.6 to lose packets, and its latency measurement takes too long on one emulated core.
 const EXCLUDED: &str = "the_demo_compares_kernel_and_bypass";
-const TIMEOUT: &str = "30m";
+/// Without KVM, a run takes about 25 minutes of processor time.
+const TIMEOUT: &str = "90m";
 /// Tools that the tests run, and that BusyBox omits or implements only partly.
-const TOOLS: &[&str] = &["ip", "nft", "prlimit", "setpriv", "ss"];
+const TOOLS: &[&str] = &["install", "ip", "nft", "prlimit", "setpriv", "ss"];
 /// The modules that the guest can load, below the package's `kernel` directory.
 const MODULES: &[&str] = &["drivers/net", "lib", "net"];
 /// The test that only older kernels can fail. A full run must include it.

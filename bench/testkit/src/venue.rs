@@ -366,7 +366,12 @@ impl VenueProcess {
 
     /// Waits for `listening on ADDRESS driver DRIVER`.
     pub fn wait_listening(&mut self) -> Result<(), VenueError> {
-        let until = Instant::now() + START_MAX;
+        self.wait_listening_for(START_MAX)
+    }
+
+    /// [`Self::wait_listening`] for a process that is known to start slowly.
+    pub fn wait_listening_for(&mut self, limit: Duration) -> Result<(), VenueError> {
+        let until = Instant::now() + limit;
         loop {
             if let Some((address, driver)) = self.lines().iter().find_map(|l| listening(l)) {
                 (self.address, self.driver) = (address, driver);
@@ -376,7 +381,7 @@ impl VenueProcess {
                 return Err(VenueError::Ended { status, log: self.log_tail() });
             }
             if Instant::now() >= until {
-                return Err(self.timed_out("listen", START_MAX));
+                return Err(self.timed_out("listen", limit));
             }
             std::thread::sleep(Duration::from_millis(2));
         }

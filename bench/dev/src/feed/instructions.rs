@@ -13,7 +13,7 @@ use lockstep_bench::measure::stats::median;
 use lockstep_bench::runner::table::{cells, list, report_table};
 use lockstep_bench::runner::{Report, Target, progress};
 use lockstep_testkit::child::WithDeadline;
-use lockstep_testkit::venue::VenueProcess;
+use lockstep_testkit::venue::{START_MAX, VenueProcess};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -78,7 +78,8 @@ impl Profiled {
             .arg(&venue.binary);
         let mut process = VenueProcess::spawn_command(command, &venue.nodes[0].directory, &[])
             .map_err(|error| anyhow::anyhow!("cannot run valgrind: {error}; install it"))?;
-        process.wait_listening()?;
+        // Under callgrind, a debug binary needs some 15 s of processor time to start.
+        process.wait_listening_for(4 * START_MAX)?;
         let pid = process.id();
         venue.nodes[0].process = Some(process);
         Ok(Self { venue, pid, profiles })

@@ -159,6 +159,8 @@ def check_gateway_end(machine):
 
 
 def check_sandbox(machine):
+    with check("the JSON feed writes its state file"):
+        wait_until("the file exists", lambda: machine.succeeds("test -s /var/lib/lockstep-feed/state"))
     with check("only the node can write to shared memory, and no service to a temporary directory"):
         for service in UNITS:
             root = f"/proc/{unit(machine, 'MainPID', service)}/root"

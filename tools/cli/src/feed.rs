@@ -25,7 +25,7 @@ pub struct FeedArguments {
     /// IP address and port for WebSocket and REST; port 0 picks a free one
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:9180")]
     listen: SocketAddr,
-    /// Keep candles, statistics and recent trades in this file, and fetch what a restart has missed
+    /// Keep candles, statistics and recent trades in this file, and fetch what a restart has missed. Default: `$LOCKSTEP_FEED_STATE_FILE`
     #[arg(long, value_name = "FILE")]
     state_file: Option<PathBuf>,
     /// Maximum number of connections; further ones get status 503
@@ -71,7 +71,9 @@ pub fn run(arguments: &FeedArguments) -> Result<(), Fatal> {
         StateFile::open(path, &hub)
             .map_err(|e| Fatal::new(ExitCode::Setup, format!("cannot use {} (--state-file): {e}", path.display())))
     };
-    let (mut state_file, start) = arguments.state_file.as_ref().map(open).transpose()?.unzip();
+    // The systemd unit sets the variable: it must also start release 0.1.0, which would refuse the option.
+    let path = arguments.state_file.clone().or_else(|| std::env::var_os("LOCKSTEP_FEED_STATE_FILE").map(PathBuf::from));
+    let (mut state_file, start) = path.as_ref().map(open).transpose()?.unzip();
     let mut upstream = Upstream::starting_at(start.unwrap_or(Start::Snapshot), &nodes, &hub)
         .map_err(|e| Fatal::new(ExitCode::Setup, format!("network driver: {e}")))?;
     let server = Server::start(arguments.listen, &hub).map_err(|error| {

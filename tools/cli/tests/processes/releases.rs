@@ -56,6 +56,28 @@ fn takes_trial_section(node: &VenueDir) -> bool {
     file.expect("its header").section(TRIAL_SECTION).is_some()
 }
 
+/// The package's units also start the previous binary: before the new one is activated, and after a rollback.
+/// Regression: the JSON feed's unit had an option that 0.1.0 refuses.
+#[test]
+#[ignore = "needs the build of a release commit: cargo xtask nightly upgrade"]
+fn a_release_accepts_the_command_lines_of_the_units() {
+    let binaries = Binaries::new();
+    let (old, mut checked) = (other_build(&binaries), 0);
+    for unit in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../dist/systemd")).expect("the units") {
+        let text = std::fs::read_to_string(unit.expect("a unit").path()).expect("its text");
+        for (_, line) in text.lines().filter_map(|line| line.split_once("=/usr/bin/lockstep ")) {
+            let words = Vec::from_iter(line.split(' ').filter(|word| !word.starts_with('$')));
+            let help = |words: &[&str]| Command::new(&old).args(words).arg("--help").output_in_time().expect("an exit");
+            // A service that the release lacks is no concern of a rollback.
+            if help(&words[..1]).status.success() {
+                assert!(help(&words).status.success(), "the release refuses `{line}`");
+                checked += 1;
+            }
+        }
+    }
+    assert!(checked >= 6, "only {checked} command lines");
+}
+
 #[test]
 #[ignore = "needs the build of a release commit: cargo xtask nightly upgrade"]
 fn a_release_is_upgraded_to_this_build_and_back() {

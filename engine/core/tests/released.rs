@@ -25,13 +25,13 @@ use crate::common::scenario;
 use crate::common::signed::FLOORS;
 use crate::common::*;
 use crate::scenarios;
-use lockstep_core::{Capacity, Guard, Guarded, StateMachine, supported_features};
+use lockstep_core::{Capacity, Guard, Guarded, REGISTRY, StateMachine, supported_features};
 use lockstep_record::command::{
     ClusterCommand, CommitDefinition, ConfirmFeature, EnterOrder, Handover, ReportMember, SetFeatureOperators,
     SetLimits, SkipRecord,
 };
 use lockstep_record::event::NullSink;
-use lockstep_record::{BatchInfo, InstrumentId, Kind, PartTag, Record};
+use lockstep_record::{BatchInfo, InstrumentId, Kind, PartTag, Record, SessionId};
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use std::collections::{BTreeMap, BTreeSet};
@@ -80,6 +80,20 @@ fn released_days_cover_every_record_kind() {
     let known = (1..=u16::MAX).map(Kind).filter(|kind| kind.name().is_some());
     let lacking: Vec<_> = known.filter(|kind| !kinds.contains(kind)).collect();
     assert!(lacking.is_empty(), "no day has {lacking:?}");
+}
+
+#[test]
+fn released_days_activate_every_feature() {
+    let batches = [logs(false), logs(true)].into_iter().flatten().flatten();
+    let activated = |command: Command| match command.request {
+        Request::ActivateFeature(body) if body.value != body.default_value => Some(body.feature),
+        _ => None,
+    };
+    let numbers: BTreeSet<_> = batches.flat_map(|(_, records)| records.commands()).filter_map(activated).collect();
+    // Release 99 is the trial release of `engine/core/future`.
+    let released = REGISTRY.iter().filter(|feature| !feature.release.starts_with("99."));
+    let lacking: Vec<_> = released.filter(|it| !numbers.contains(&it.number)).map(|it| it.name).collect();
+    assert!(lacking.is_empty(), "no day activates {lacking:?}");
 }
 
 /// Applies the records to the machine and to an oracle with a fault. Returns whether they differ.
@@ -408,6 +422,37 @@ fn continuous() -> Log {
     driver.log.take().unwrap()
 }
 
+/// A day of partition 5 with `market_status`, and trades in two timelines.
+fn partition() -> Log {
+    let trade = |driver: &mut Driver, epoch: u32| {
+        let orders =
+            [(1, b'B'), (2, b'S')].map(|(session, side)| command(session, epoch, enter(epoch, side, 1, 10_000)));
+        let output = lines(&driver.send(&orders)).join("\n");
+        assert!(output.contains("1: executed"), "no trade in\n{output}");
+    };
+    let mut driver = Driver::logging();
+    driver.send(&[activate("partition", 5)]);
+    let mut driver = venue_of(driver);
+    driver.send(&[activate("market_status", 1)]);
+    trade(&mut driver, 1);
+    driver.start_timeline(7, 1 << 50);
+    driver.send(&[login(1, &USERS[0], 1), login(2, &USERS[1], 1)]);
+    trade(&mut driver, 2);
+    assert_eq!((driver.machine.features().partition, driver.machine.features().market_status), (5, true));
+    driver.log.take().unwrap()
+}
+
+/// A day with `reprice_ticks_max`: one post-only order is repriced by a tick, and one that needs two ticks is cancelled.
+fn reprice_limit() -> Log {
+    let post_only = |number, price| command(1, 1, enter(number, b'B', 1, price)).option(PartTag::POST_ONLY, "P");
+    let mut driver = venue_of(Driver::logging());
+    driver.send(&[activate("post_only_reprice", 1)]);
+    driver.send(&[activate("reprice_ticks_max", 1)]);
+    driver.send(&[command(2, 1, enter(1, b'S', 1, 10_000)), post_only(1, 10_000), post_only(2, 10_100)]);
+    assert_eq!([1, 2].map(|session| driver.machine.open_orders(SessionId(session)).count()), [1, 1]);
+    driver.log.take().unwrap()
+}
+
 /// Writes a new file, unless there are no days for it.
 fn write(days: &[Log], name: &str) {
     if days.is_empty() {
@@ -432,7 +477,7 @@ fn generate_release_days() {
     let written = scenarios::all();
     let written = written.iter().map(|(_, one)| scenario::log_of(one));
     let written: Result<Vec<_>, _> = written
-        .chain([rare(), access(), continuous(), order_rules()].map(Ok))
+        .chain([rare(), access(), continuous(), order_rules(), partition(), reprice_limit()].map(Ok))
         .chain(gateway_days().into_iter().map(Ok))
         .collect();
     let mut written = written.unwrap();

@@ -6,7 +6,7 @@ use crate::common::oracle::fault::Fault;
 use crate::common::pair::{BOUNDS, Pair};
 use crate::common::*;
 use lockstep_core::{Capacity, DropCopy, StateMachine};
-use lockstep_feed::{Checkpoint, Feed, FeedDay, StreamId};
+use lockstep_feed::{Checkpoint, Feed, FeedDay, Mark, StreamId};
 use lockstep_record::command::BreakTrade;
 use lockstep_record::event::{ExecutedWith, ExecutedWithFee};
 use lockstep_record::{
@@ -466,4 +466,34 @@ fn every_stream_has_a_settlement_price_under_live_prices() {
     assert_eq!(script.send(&[open_day(20_250_102)]).money(6), ["RAIN settles at 0"]);
     script.send(&[close_day()]);
     assert_eq!(script.send(&[open_day(20_250_103)]).outline(6), "1s");
+}
+
+/// Nodes of different releases must send the same bytes under the same numbers, so a change of this value needs a feature.
+#[test]
+fn the_bytes_of_fees_transfers_balances_and_settlements_are_frozen() {
+    let mut script = funded_script();
+    script.send(&["market_status", "instrument_limits", "live_prices"].map(|name| activate(name, 1)));
+    script.send(&[define_contract(3, b"RAIN    ", script.driver.timestamp + 1_000_000_000)]);
+    script.driver.timestamp += 1_000_000_000;
+    let commands = [
+        moved(1, 1, 500, "USD"),
+        moved(1, 2, 300, "XAU"),
+        order(2, 1, b'S', 200),
+        order(1, 1, b'B', 200),
+        moved(7, 0, -3, "XAU"),
+        settle_instrument(3, -5),
+        close_day(),
+        open_day(20_250_102),
+    ];
+    let sent = Sent(commands.into_iter().flat_map(|command| script.send(&[command]).0).collect());
+    let money = sent.money(5);
+    for wanted in ["#1 [ACME] +500 USD = 500", "fee 4 XAU", "RAIN settles at -5", "[ACME] 300 USD"] {
+        assert!(money.iter().any(|line| line == wanted), "no {wanted:?} in {money:?}");
+    }
+    let found = [5, 6, VENUE].map(|stream| {
+        let mut mark = Mark::default();
+        sent.0.iter().filter(|it| it.0 == stream).for_each(|it| mark.add(&it.2));
+        format!("{} {:016x}", mark.count, mark.checksum)
+    });
+    assert_eq!(found.join(", "), "9 b5e1bf035a980dd5, 9 bf5dccdda4d546f4, 17 702f1ca3ca4968dd");
 }

@@ -155,3 +155,25 @@ fn ends_takeover(mut records: &[u8]) -> bool {
     }
     false
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A leader of a later release must find the markers that this one has written.
+    #[test]
+    fn the_markers_are_frozen() {
+        let halt = halt_record(InstrumentId(7), Some(0x0254));
+        // The kind, the body, and the key with its fingerprint.
+        for (record, kind, body, marker) in [
+            (begin_record(), "5000", "00000000 56 44 0000", "0000000050535553 00000000"),
+            (halted_record(EntryState::Killed), "5000", "00000000 56 4b 0000", "0000000050535553 01000000"),
+            (end_record("recovery"), "5000", "00000000 56 45 0000", "0000000051535553 00000000"),
+            (halt, "4600", "07000000 48 000000", "0700000050535553 54020000"),
+        ] {
+            let header = format!("48000000 {kind} 01 02 00000000 00000000 0000 0000 0800 0000");
+            let parts = format!("0001 0100 08000000 7265636f76657279 4101 0100 0d000000 {marker} 01 000000");
+            assert_eq!(hex::encode(record), format!("{header} {body} {parts}").replace(' ', ""));
+        }
+    }
+}

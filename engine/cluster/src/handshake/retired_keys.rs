@@ -61,3 +61,21 @@ pub fn write<S: Storage>(journal: &S, all: &[(NodeId, HandshakeKey)]) -> Result<
     }
     replace_file(journal, NAME, text.as_bytes())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lockstep_journal::storage::MemoryStorage;
+
+    #[test]
+    fn the_format_is_frozen_and_extensible() {
+        let line = "12 0123456789abcdef 000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
+        let storage = MemoryStorage::new();
+        replace_file(&storage, NAME, format!("{line} later\n").as_bytes()).unwrap();
+        let all = read(&storage).unwrap().get();
+        assert_eq!(all[0].0, NodeId(12));
+        assert!(all[0].1.psk.iter().copied().eq(0..32));
+        write(&storage, &all).unwrap();
+        assert_eq!(String::from_utf8_lossy(&storage.map(NAME).unwrap()), format!("{line}\n"));
+    }
+}

@@ -174,3 +174,13 @@ fn a_refusal_by_another_partition_names_it() {
     let session = initiator.read_response(&response).unwrap().unwrap();
     assert_eq!(session.refusal(), Some(HandshakeError::OtherPartition { ours: 0, found: 7 }));
 }
+
+/// The golden handshake has partition 0, which would hide a change of these offsets.
+#[test]
+fn the_offsets_of_the_partition_are_frozen() {
+    let five = Identity { partition: 5, ..identity(2) };
+    let mut wanted = hello(&identity(2), 1);
+    wanted.as_mut_bytes()[192..194].copy_from_slice(&[5, 0]);
+    assert_eq!(hello(&five, 1), wanted);
+    assert_eq!(open(&five, &[1]).1[11], 5);
+}

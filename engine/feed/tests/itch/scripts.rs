@@ -1,5 +1,6 @@
 //! The exact messages of short scripts. Every batch also passes the checks of `replay.rs`.
 
+use crate::common::funded::fund_small_venue;
 use crate::common::scaled::with_scale;
 use crate::common::script::{Line, parse};
 use crate::common::{
@@ -303,7 +304,7 @@ fn reference_data_has_a_settlement_price_under_live_prices() {
         (messages[2].len(), InstrumentReference::parse(&messages[2]).unwrap().extended.settlement_price.map(|it| it.0))
     };
     let expires_at = venue.driver.timestamp + 1_000_000_000;
-    venue.send(&[risk_bounds(8, 8, 2), define_contract(3, b"RAIN    ", expires_at)]);
+    venue.send(&[define_contract(3, b"RAIN    ", expires_at)]);
     venue.driver.timestamp = expires_at;
     venue.send(&[settle_instrument(3, 10_000)]);
     assert!(venue.send(&[settle_instrument(3, 5_000)]).is_empty());
@@ -353,4 +354,36 @@ fn the_bytes_of_every_message_type_are_frozen() {
     let found =
         format!("{} {:016x} {:016x} {:016x}", stream.count, stream.checksum, checkpoint.checksum(), snapshots.checksum);
     assert_eq!(found, "34 1594f6e25d8ea8c8 d722dcd0b122e211 33a999737c516884");
+}
+
+/// The same for release 0.2.0: a cancel-only period, a roll, and reference data with fees, limits and a settlement price.
+#[test]
+fn the_bytes_under_features_15_to_18_are_frozen() {
+    let mut venue = Venue::new();
+    venue.send(&["market_status", "instrument_limits", "live_prices"].map(|name| activate(name, 1)));
+    venue.send(&fund_small_venue(1_000, 2_500));
+    let mut messages = venue.play(&[
+        "operator instrument 2 BBBB 5 10 price-max=10000 notional-min=100000 position-max=900000",
+        "1 enter #1 S 25 AAAA @10000 tif=1",
+        "2 enter #1 B 17 AAAA @10000",
+    ]);
+    for command in [set_entry_state(b'V', 0, b'D'), set_entry_state(b'V', 0, b'E'), roll_day_at(20_250_102, 2)] {
+        messages.extend(venue.send(&[command]));
+    }
+    let expires_at = venue.driver.timestamp + 1_000_000_000;
+    venue.send(&[define_contract(3, b"RAIN    ", expires_at)]);
+    venue.driver.timestamp = expires_at;
+    messages.extend(venue.send(&[settle_instrument(3, 5_000)]));
+    assert_eq!(venue.driver.machine.counters().refused, 0);
+    for wanted in ["E 1 17 match 1", "H [1] P CXL", "S Q", "R [3]"] {
+        assert!(messages.iter().any(|text| text == wanted), "no {wanted:?} in {messages:?}");
+    }
+    let (node, mut snapshots) = (&venue.replay.node, Mark::default());
+    node.feed.glimpse(node.machine(), |it| snapshots.add(it));
+    node.feed.reference_data(node.machine(), |it| snapshots.add(it));
+    let checkpoint = node.feed.checkpoint();
+    let stream = checkpoint.mark(StreamId::ITCH);
+    let found =
+        format!("{} {:016x} {:016x} {:016x}", stream.count, stream.checksum, checkpoint.checksum(), snapshots.checksum);
+    assert_eq!(found, "26 4a2779aca02ddca9 fa96803f8f0586e6 44256854b036f856");
 }

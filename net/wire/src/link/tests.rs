@@ -108,6 +108,15 @@ fn unknown_types_are_relayed_refused_or_ignored_by_their_range() {
 }
 
 #[test]
+fn a_hello_ends_with_its_partition() {
+    let hello = Hello { partition: 5, ..HELLO };
+    let bytes = hex("002f 80 0001 0001 0000000000000001 02020202020202020202020202020202 \
+        0000000000000003 0000000000000004 0005");
+    assert_eq!(encoded(|out| hello.encode(out)), bytes);
+    assert_eq!(Hello::parse(&frame(&extended(&bytes))), Ok((hello, 1)));
+}
+
+#[test]
 fn the_newest_common_version_is_chosen() {
     let mut hello = extended(&encoded(|out| HELLO.encode(out)));
     hello[6] = 9;

@@ -4,6 +4,7 @@ Usage: LOCKSTEP_PASSWORD=... python market_maker.py USER INSTRUMENT FIRST_PRICE 
 """
 
 import asyncio
+import contextlib
 import os
 import sys
 from decimal import Decimal
@@ -53,4 +54,7 @@ async def main(user: str, name: str, first_price: str, nodes: str = "127.0.0.1:9
 
 
 if __name__ == "__main__":
-    asyncio.run(main(*sys.argv[1:]))
+    if not 4 <= len(sys.argv) <= 6 or "LOCKSTEP_PASSWORD" not in os.environ:
+        sys.exit(__doc__)
+    with contextlib.suppress(KeyboardInterrupt):
+        asyncio.run(main(*sys.argv[1:]))

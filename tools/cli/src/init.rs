@@ -127,7 +127,7 @@ pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
     let mut written = file.to_string();
     if let Some(gateway) = gateways::write_first(&path)? {
         let (fix, gateway) = (gateway.with_file_name("fix.toml"), gateway.display());
-        let _ = write!(written, ", and {gateway} with its key");
+        let _ = write!(written, ", {gateway} with its key, and {}", fix.display());
         next += "and for clients that stay connected through a restart, on port 9002:\n";
         if arguments.system {
             next += system::START_GATEWAY;

@@ -273,7 +273,8 @@ fn stale_reason(cluster: &ClusterView) -> Option<&'static str> {
     let is_lost_leader = |member: &MemberView| member.node == leader && !member.connected;
     if leader != cluster.node && cluster.members.iter().any(is_lost_leader) {
         Some("is not connected to its last known leader")
-    } else if cluster.applied < cluster.committed {
+    } else if cluster.applied < cluster.committed && !cluster.serving {
+        // Under load a serving leader is behind too, but only by batches that it has not acknowledged.
         Some("has not applied all committed batches")
     } else {
         None
@@ -300,6 +301,8 @@ mod tests {
         assert!(stale_reason(&cluster(None, true, 9)).is_some());
         assert!(stale_reason(&cluster(Some(2), false, 9)).is_some());
         assert!(stale_reason(&cluster(Some(2), true, 8)).is_some());
+        // Regression: a leader under load told the operator to query the leader.
+        assert_eq!(stale_reason(&ClusterView { serving: true, ..cluster(Some(1), true, 8) }), None);
     }
 
     #[test]

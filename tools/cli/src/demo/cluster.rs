@@ -32,6 +32,8 @@ pub fn run(binary: &Path, path: &Path, arguments: &DemoArguments) -> Result<(), 
     let mut demo = ClusterDemo::start(binary, path, arguments)?;
     demo.fail_leader()?;
     if !arguments.stay {
+        // The promotion ends the session, and with it the clients' records.
+        demo.verify_streams()?;
         demo.fail_site(binary)?;
     }
     demo.verify()
@@ -182,8 +184,8 @@ impl ClusterDemo {
         if signals::stop_requested() { Err(DemoError::Interrupted) } else { Ok(()) }
     }
 
-    /// Compares the clients' records, the nodes' states and an independent replay.
-    pub fn verify(&mut self) -> Result<(), DemoError> {
+    /// Compares what the clients have recorded in this session with the leader's streams, and buyers with sellers.
+    fn verify_streams(&mut self) -> Result<(), DemoError> {
         super::trade_enough(&mut self.flow)?;
         let leader = self.find_leader()?;
         let recorded = self.flow.totals().acknowledgements;
@@ -199,6 +201,12 @@ impl ClusterDemo {
         let trades = self.flow.check_trades().map_err(DemoError::of_clients)?;
         at_least("trades", trades, TRADES_MIN)?;
         print_line(&format!("  each of {trades} trades was reported to one buyer and one seller with identical terms"));
+        Ok(())
+    }
+
+    /// Compares the clients' records, the nodes' states and an independent replay.
+    pub fn verify(&mut self) -> Result<(), DemoError> {
+        self.verify_streams()?;
         self.flow.log_out(TIMEOUT).map_err(DemoError::of_clients)?;
         // On a busy host, rereading the streams can cause an election.
         self.find_leader()?;

@@ -36,7 +36,8 @@ impl ClusterDemo {
         self.connect()?;
         print_line(&format!(
             "  SIGKILL to all nodes of the first site. `lockstep cluster promote --force --enable-venue` on node {}: promoted at record {sequence}\n  \
-             {disconnects} disconnects, on purpose, because a forced promotion may lose orders; all sessions traded again after {} ms",
+             {disconnects} disconnects, on purpose, because a forced promotion may lose orders; all sessions traded again after {} ms\n  \
+             the streams begin again, and so do the counts",
             standby + 1,
             started.elapsed().as_millis()
         ));

@@ -186,7 +186,9 @@ fn print_how_to_watch(binary: &Path, nodes: &[Node], leader: usize, feeds: &str,
             kill = format!("kill -9 {pid}");
         }
     }
-    let config = nodes[leader].directory.config();
+    // A follower, if there is one, still answers after the leader was killed.
+    let config = nodes[(leader + 1) % nodes.len()].directory.config();
+    let down_s = RESTART_DELAY.as_secs();
     let (binary, config) = (binary.display(), config.display());
     let (user, password) = (VenueDir::user(FIX_SESSION), &nodes[leader].directory.password);
     print_line(&format!(
@@ -196,7 +198,7 @@ fn print_how_to_watch(binary: &Path, nodes: &[Node], leader: usize, feeds: &str,
          serve its ITCH feed as JSON, at http://127.0.0.1:9180/products:\n  {binary} feed --upstream {feeds}\n\
          trade AAPL with a FIX 4.4 engine (docs/reference/fix.md):\n  \
          address {fix}, SenderCompID {user}, TargetCompID LOCKSTEP, Password {password}\n\
-         kill the leader:\n  {kill}\n{consoles}"
+         kill the leader, which restarts after {down_s} s:\n  {kill}\n{consoles}"
     ));
     Ok(())
 }

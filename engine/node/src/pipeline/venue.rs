@@ -130,8 +130,9 @@ fn check_partition(config: &Config, machine: &StateMachine) -> Result<(), Fatal>
         return Ok(());
     }
     let what = format!(
-        "cluster.partition = {configured}, but the journal in {} is of partition {stored}, which cannot change: correct \
-         cluster.partition or data.directory",
+        "cluster.partition = {configured}, but the journal in {} is of partition {stored}, which cannot change. If \
+         data.directory is wrong, correct it. If the wrong backup was restored, move the directory away and restore the backup of \
+         partition {configured}. Change cluster.partition only if this node and its addresses belong to partition {stored}",
         config.data.directory.display()
     );
     Err(Fatal::new(ExitCode::Configuration, what))

@@ -3,6 +3,7 @@
 
 use super::arguments::Directory;
 use super::journal_dir::{self, OpenedJournal};
+use super::origin;
 use super::output::{Failure, row};
 use super::progress::Progress;
 use super::walk::{Break, Location, Visitor, walk};
@@ -19,7 +20,7 @@ use lockstep_journal::directory::{
     begin_restore, end_restore, read_meta, rebuild_metadata,
 };
 use lockstep_journal::seal::{SealError, SealKind, read_seals};
-use lockstep_journal::segment::{SegmentHeader, SegmentSource, segment_number};
+use lockstep_journal::segment::{SegmentSource, segment_number};
 use lockstep_journal::snapshot::snapshot_index;
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
 use lockstep_journal::{BatchView, ClusterId, LogPosition, random_id};
@@ -30,9 +31,6 @@ use serde_json::json;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
-
-/// Suffix of the continuous backup of the open segment.
-const OPEN_SUFFIX: &str = ".open";
 
 #[derive(Args)]
 pub struct ArchiveArguments {
@@ -264,6 +262,9 @@ pub fn restore(arguments: &RestoreArguments, out: &mut impl Write) -> Result<(),
         Archive::open(source).map_err(|e| failure(&e))
     };
     let archive = arguments.archive.as_ref().map(open).transpose()?;
+    if let Some(archive) = &archive {
+        origin::check(&arguments.directory, directory, archive)?;
+    }
     if arguments.drill {
         begin_drill(directory, archive.is_some())?;
     }
@@ -324,18 +325,8 @@ fn later_backups(archive: &Path) -> Vec<String> {
     later
 }
 
-/// The cluster whose log is in this archive; `None` if it has no readable segment.
 fn cluster_of(directory: &Path) -> Option<ClusterId> {
-    let archive = Archive::open(DirectStorage::open(directory).ok()?).ok()?;
-    let names = archive.storage().list().ok()?;
-    let bytes = if let Some(name) = names.iter().find(|name| name.ends_with(OPEN_SUFFIX)) {
-        archive.storage().map(name).ok()?
-    } else {
-        let mut entries = archive.entries().iter();
-        let entry = entries.find(|entry| entry.kind == ArchiveKind::Segment)?;
-        archive.content(entry.kind, entry.number).ok()?
-    };
-    Some(SegmentHeader::decode(&bytes).ok()?.cluster_id)
+    origin::cluster_of(&Archive::open(DirectStorage::open(directory).ok()?).ok()?)
 }
 
 fn is_drill(journal: &DirectStorage) -> Result<bool, Failure> {

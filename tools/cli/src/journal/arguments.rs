@@ -7,7 +7,7 @@ use crate::output::announce_target;
 use clap::Args;
 use lockstep_api::config::{JOURNAL_DIRECTORY, journal_directory};
 use lockstep_runtime::fatal::Fatal;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf, absolute};
 
 #[derive(Args)]
 #[group(skip)]
@@ -37,6 +37,13 @@ impl Directory {
         };
         announce_target(&directory);
         Ok(directory)
+    }
+
+    /// `cluster.partition`, if there is a valid configuration file and `directory` is its data or journal directory.
+    pub fn configured_partition(&self, directory: &Path) -> Option<u8> {
+        let config = self.config.load().ok()?;
+        let (own, directory) = (absolute(journal_directory(&config)).ok()?, absolute(directory).ok()?);
+        (own == directory || own == directory.join(JOURNAL_DIRECTORY)).then_some(config.cluster.partition)
     }
 
     /// The configured admin socket, unless the directory is explicit and so may belong to another node.

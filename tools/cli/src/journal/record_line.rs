@@ -39,7 +39,7 @@ impl RecordLine<'_> {
                 })
             })
             .collect();
-        json!({
+        let mut object = json!({
             "sequence": self.sequence,
             "time": Utc(self.batch.timestamp).to_string(),
             "time_ns": self.batch.timestamp,
@@ -52,14 +52,18 @@ impl RecordLine<'_> {
             "session": header.source.session.0,
             "epoch": header.source.epoch.0,
             "gateway": header.source.gateway.0,
-            "partition": header.partition.0,
             "decimal": record_decimals(self.record, self.scale),
             "fields": known.map(fields::object),
             "body": body,
             "parts": parts,
             "after_break": self.after_break,
             "log_buffer": self.log_buffer,
-        })
+        });
+        // The field is reserved, and 0 in every cluster. It would be mistaken for `cluster.partition`.
+        if header.partition.0 != 0 {
+            object["partition"] = header.partition.0.into();
+        }
+        object
     }
 
     /// `sequence time kind session.epoch field=value … +part=value …`

@@ -2,7 +2,7 @@
 //! removed.
 
 use crate::busy::{Busy, SECOND_DAY};
-use crate::fixture::{BatchLocation, ClosedJournal, begin, fingerprint, run_tool};
+use crate::fixture::{BatchLocation, ClosedJournal, begin, fingerprint, run_tool, stopped};
 use lockstep_record::event::NullSink;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -300,6 +300,50 @@ fn rebuilds_missing_meta_and_hard_state() {
     let until = ["journal", "replay", "{dir}", "--until", "500", "--json"];
     let (there, here) = (tool(fixture.directory.path(), &until), tool(other.path(), &until));
     assert_eq!((there.0, &there.1["state_hash"]), (here.0, &here.1["state_hash"]));
+}
+
+/// Regression: a restore from another cluster's backup copied its snapshots into a healthy journal, and succeeded.
+#[test]
+fn restore_refuses_the_backup_of_another_cluster() {
+    let (fixture, foreign) = (stopped(), two_snapshots());
+    // The archive of a log that is still in its first segment has only snapshots.
+    let young = begin(&mut NullSink).stop();
+    assert_eq!(run_tool(young.directory.path(), &["snapshot", "take", "{dir}"]).code, 0);
+    let before = fingerprint(&fixture.journal());
+    for other in [foreign, young] {
+        let archive = TempDir::new().unwrap();
+        let from = archive.path().to_str().unwrap();
+        assert_eq!(other.run(&["archive", "{dir}", "--out", from]).code, 0);
+        let clusters = [&fixture, &other].map(|journal| format!("cluster {}", journal.meta().cluster_id));
+        for options in ["", "--rebuild", "--drill", "--segment 0 --replace"] {
+            let mut restore = vec!["restore", "{dir}", "--archive", from];
+            restore.extend(options.split_whitespace());
+            let output = fixture.run(&restore);
+            let names_both = clusters.iter().all(|cluster| output.err.contains(cluster));
+            assert!(output.code == 1 && names_both, "{options}: {}", output.err);
+            assert!(fingerprint(&fixture.journal()) == before, "{options} changed the journal");
+        }
+    }
+}
+
+/// Regression: a new host was restored from another partition's backup, and only `serve` refused the result.
+#[test]
+fn restore_refuses_the_backup_of_another_partition() {
+    let (fixture, host) = (stopped(), TempDir::new().unwrap());
+    let [archive, config, data, elsewhere] =
+        ["copy", "venue.toml", "data", "elsewhere"].map(|name| format!("{}/{name}", host.path().display()));
+    assert_eq!(fixture.run(&["archive", "{dir}", "--out", &archive]).code, 0);
+    let restore = |directory: &str, partition: u8| {
+        let settings = "[data]\ndirectory = \"data\"\n[network]\nlisten = \"127.0.0.1:0\"\n";
+        fs::write(&config, format!("{settings}[cluster]\npartition = {partition}\n")).unwrap();
+        fixture.run(&["restore", directory, "--archive", &archive, "--rebuild", "--config", &config])
+    };
+    let output = restore(&data, 2);
+    let names_both = output.err.contains("is of partition 0") && output.err.contains("cluster.partition = 2");
+    assert!(output.code == 1 && names_both, "{}", output.err);
+    assert!(!Path::new(&data).exists());
+    assert_eq!(restore(&elsewhere, 2).code, 0, "the file does not describe this directory");
+    assert_eq!(restore(&data, 0).code, 0);
 }
 
 /// Regression: an archive of a venue's first day contained snapshots but no trades, and was mistaken for

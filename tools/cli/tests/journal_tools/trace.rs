@@ -137,6 +137,8 @@ fn inspect_shows_the_requests_about_an_order() {
     assert_eq!(shown.len(), commands.len());
     for (shown, command) in shown.iter().zip(commands) {
         assert_eq!(shown["sequence"], command["sequence"]);
+        // Regression: a reserved header field appeared as `"partition":0` in the log of every partition.
+        assert!(shown.get("partition").is_none() && command.get("partition").is_none(), "{shown} {command}");
     }
     assert_eq!(fixture.run(&["inspect", "{dir}", "--order", "one"]).code, 2);
 }

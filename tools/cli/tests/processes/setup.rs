@@ -295,8 +295,12 @@ fn the_clients_of_one_partition_notice_nothing_of_the_other() {
     assert!(!is_on(&machines, TWO[0]));
 
     let (network, [one, two]) = (&machines.network, [ONE[0], TWO[0]]);
-    let ssh = format!("ssh() (case $1 in {network}.1) cd {one};; *) cd {two};; esac; shift; \"$@\")\n");
-    wait_until("both kill switches", || !machines.output("", &(ssh.clone() + &kill_switch)).contains("NOT STOPPED"));
+    // Regression: the loop worked only if the login directory was the node's, and its status was 0 when it failed.
+    let kill = |ssh: &str| shell(&format!("ssh() ({ssh})\n{kill_switch}"), &root).output_in_time().expect("bash");
+    let failed = kill("false");
+    assert!(!failed.status.success() && String::from_utf8_lossy(&failed.stdout).matches("NOT STOPPED").count() == 2);
+    let ssh = format!("case $1 in {network}.1) cd partition-1;; *) cd partition-2;; esac; shift; \"$@\"");
+    wait_until("both kill switches", || kill(&ssh).status.success());
     for name in [one, two] {
         wait_until("a killed venue", || machines.output(name, "lockstep admin status").contains("killed"));
     }
@@ -320,6 +324,7 @@ fn the_clients_of_one_partition_notice_nothing_of_the_other() {
         refused.contains("cluster.partition = 2, but the journal in") && refused.contains("of partition 1"),
         "{refused}"
     );
+    assert!(refused.contains("move the directory away and restore the backup of partition 2"), "{refused}");
     let join = format!("lockstep join 9 --peers 1={other}9501 --host {}.9 --set cluster.partition=1", machines.network);
     fs::create_dir(machines.at("stray")).expect("a machine");
     fs::copy(machines.at(ONE[0]).join("cluster.key"), machines.at("stray/cluster.key")).expect("the key");

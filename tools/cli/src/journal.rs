@@ -19,6 +19,7 @@ mod integrity;
 mod journal_dir;
 mod log_buffers;
 pub mod loss;
+mod origin;
 mod output;
 mod progress;
 mod read_ahead;

@@ -1,6 +1,7 @@
 //! The configuration file of `lockstep fix`. docs/reference/fix-session.md describes each key.
 
 use jiff::SignedDuration;
+use lockstep_record::PARTITION_MAX;
 use serde::Deserialize;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -13,6 +14,8 @@ pub struct Config {
     pub listen: SocketAddr,
     /// `host:port` of gateways or nodes.
     pub gateways: Vec<String>,
+    /// The `cluster.partition` of the venue behind them.
+    pub partition: u8,
     pub comp_id: String,
     /// The local address of the OUCH connections. If it is set, they begin with a PROXY header.
     pub proxy_source: Option<IpAddr>,
@@ -41,6 +44,7 @@ impl Default for Config {
         Self {
             listen: ([127, 0, 0, 1], 9878).into(),
             gateways: Vec::new(),
+            partition: 0,
             comp_id: "LOCKSTEP".to_owned(),
             proxy_source: None,
             state_file: "fix.state".into(),
@@ -92,6 +96,7 @@ impl Config {
             return Err(ConfigError::CompId(this.comp_id));
         }
         for (key, value, range) in [
+            ("partition", u64::from(this.partition), 0..=u64::from(PARTITION_MAX)),
             ("connections_max", this.connections_max, 1..=100_000),
             ("logons_per_address_max", this.logons_per_address_max, 1..=100_000),
             ("resend_buffer_bytes", this.resend_buffer_bytes, 64 << 10..=1 << 30),
@@ -117,10 +122,44 @@ impl Config {
 mod tests {
     use super::*;
 
+    /// Every later release must accept this file, with the same meaning (docs/reference/compatibility.md).
+    #[test]
+    fn the_keys_of_0_2_0_are_frozen() {
+        let text = r#"
+            listen = "0.0.0.0:9879"
+            gateways = ["10.1.0.1:9002", "gateway2.example:9002"]
+            partition = 3
+            comp_id = "VENUE"
+            proxy_source = "10.1.0.9"
+            state_file = "state/fix"
+            metrics_listen = "127.0.0.1:9191"
+            connections_max = 100
+            logons_per_address_max = 8
+            resend_buffer_bytes = 65536
+            gateway_timeout = "1m"
+            stall_timeout = "5s"
+            stale_after = "500ms"
+            tls = { certificate = "chain.pem", key = "key.pem" }
+        "#;
+        let it = Config::parse(text).unwrap();
+        assert_eq!(it.listen.to_string(), "0.0.0.0:9879");
+        assert_eq!(it.gateways, ["10.1.0.1:9002", "gateway2.example:9002"]);
+        assert_eq!(it.partition, 3);
+        assert_eq!(it.comp_id, "VENUE");
+        assert_eq!(it.proxy_source.unwrap().to_string(), "10.1.0.9");
+        assert_eq!(it.metrics_listen.unwrap().to_string(), "127.0.0.1:9191");
+        assert_eq!([it.connections_max, it.logons_per_address_max, it.resend_buffer_bytes], [100, 8, 65_536]);
+        let durations = [it.gateway_timeout, it.stall_timeout, it.stale_after];
+        assert_eq!(durations, [60_000, 5_000, 500].map(SignedDuration::from_millis));
+        let tls = it.tls.unwrap();
+        assert_eq!([it.state_file, tls.certificate, tls.key], ["state/fix", "chain.pem", "key.pem"].map(PathBuf::from));
+    }
+
     #[test]
     fn errors_name_the_key_and_the_remedy() {
         for (line, expected) in [
             ("comp_id = \"A B\"", "`comp_id` is \"A B\"; give 1 to 32"),
+            ("partition = 128", "`partition` is 128; give 0 to 127"),
             ("connections_max = 0", "`connections_max` is 0; give 1 to 100000"),
             ("stale_after = \"2h\"", "`stale_after` is 2h; give 1ms to 1h"),
             ("lisen = \"127.0.0.1:1\"", "unknown field `lisen`"),

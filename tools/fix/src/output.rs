@@ -15,6 +15,8 @@ pub struct Output<'a> {
     pub now: Now,
     /// An order that has waited in the translator for longer must be rejected.
     pub stale_after_ns: u64,
+    /// It is a part of each ExecID.
+    pub partition: u8,
 }
 
 impl Output<'_> {

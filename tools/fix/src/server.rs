@@ -120,6 +120,7 @@ impl Server {
                 comp_id: config.comp_id.clone(),
                 resend_buffer_bytes: config.resend_buffer_bytes as usize,
                 stale_after_ns: config.stale_after.as_nanos() as u64,
+                partition: config.partition,
             },
             config,
             gateways,

@@ -45,7 +45,7 @@ pub fn decode(bytes: &[u8]) -> Message<'_> {
 }
 
 pub fn settings() -> Settings {
-    Settings { comp_id: COMP_ID.to_owned(), resend_buffer_bytes: 1 << 20, stale_after_ns: SECOND_NS }
+    Settings { comp_id: COMP_ID.to_owned(), resend_buffer_bytes: 1 << 20, stale_after_ns: SECOND_NS, partition: 0 }
 }
 
 /// A message from the translator. It is displayed without framing, CompIDs, MsgSeqNum and sending times.
@@ -101,13 +101,20 @@ pub struct Harness {
     requests: Vec<u8>,
     pub now: Now,
     pub stale_after_ns: u64,
+    pub partition: u8,
 }
 
 impl Default for Harness {
     /// The time is 2026-01-05 12:00:00 UTC.
     fn default() -> Self {
         let now = Now { unix_ns: 1_767_614_400 * SECOND_NS, monotonic_ns: 0 };
-        Self { client: Sender::fresh(&settings(), b"USER"), requests: Vec::new(), now, stale_after_ns: SECOND_NS }
+        Self {
+            client: Sender::fresh(&settings(), b"USER"),
+            requests: Vec::new(),
+            now,
+            stale_after_ns: SECOND_NS,
+            partition: 0,
+        }
     }
 }
 
@@ -118,6 +125,7 @@ impl Harness {
             requests: &mut self.requests,
             now: self.now,
             stale_after_ns: self.stale_after_ns,
+            partition: self.partition,
         }
     }
 

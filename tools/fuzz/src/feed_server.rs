@@ -106,6 +106,7 @@ fn start(
             retransmit_networks: vec!["10.0.0.0/24".parse().unwrap()],
             ..FeedConfig::new(SERVER)
         },
+        partition: 0,
         network: MemoryHost { network: network.clone(), address: SERVER.ip() },
         store: store.reader(),
         shared: Arc::clone(shared),

@@ -31,6 +31,8 @@ pub(crate) struct Header {
     version: u32,
     /// ns since the Unix epoch.
     pub saved_at: u64,
+    #[serde(default)]
+    pub partition: u8,
     pub position: Position,
     /// By instrument id.
     pub trades: BTreeMap<u32, Trades>,
@@ -44,10 +46,10 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
-    pub(crate) fn new(position: Position, book: &Book, products: &[Product], saved_at: u64) -> Self {
+    pub(crate) fn new(partition: u8, position: Position, book: &Book, products: &[Product], saved_at: u64) -> Self {
         let trades = products.iter().map(|it| (it.definition.reference.instrument, it.trades.clone())).collect();
         let mut checkpoint =
-            Self { header: Header { version: VERSION, saved_at, position, trades }, messages: Vec::new() };
+            Self { header: Header { version: VERSION, saved_at, partition, position, trades }, messages: Vec::new() };
         for product in products {
             checkpoint.push(InstrumentReference::LENGTH, |out| product.definition.reference.encode(out));
         }

@@ -33,6 +33,8 @@ pub enum HubError {
 /// The market, and the subscriptions to it. Call [`Self::poll`] after each batch of input.
 #[derive(Debug, Default)]
 pub struct Hub {
+    /// The partition of the market, from a checkpoint or from the first node that has responded.
+    pub partition: Option<u8>,
     limits: Limits,
     market: Market,
     catalog: Catalog,
@@ -75,13 +77,15 @@ impl Hub {
             Status::Stale if stream.was_in_sync => stream.time().0,
             _ => return None,
         };
-        Some(Checkpoint::new(stream.position()?, &self.market.book, self.catalog.products(), saved_at))
+        let partition = self.partition.unwrap_or(0);
+        Some(Checkpoint::new(partition, stream.position()?, &self.market.book, self.catalog.products(), saved_at))
     }
 
     /// Gives a new hub the market of a checkpoint. Returns where its subscription must begin.
     pub fn restore(&mut self, checkpoint: Checkpoint, now: Now) -> Result<Start, CheckpointError> {
         let (book, instruments) = checkpoint.market()?;
         let position = checkpoint.header.position;
+        self.partition = Some(checkpoint.header.partition);
         (self.market.book, self.market.stream) = (book, Stream::resume(position));
         let cx = self.market.context(now);
         self.catalog.define(instruments, cx);

@@ -16,6 +16,7 @@ pub struct Upstream {
     feed: Subscriber,
     hub: SharedHub,
     is_live: bool,
+    has_logged_partition: bool,
     next_warning_ns: u64,
 }
 
@@ -27,10 +28,12 @@ impl Upstream {
 
     /// `start` is a snapshot, or the position to which the hub was restored.
     pub fn starting_at(start: Start, nodes: &[SocketAddr], hub: &SharedHub) -> Result<Self, NetError> {
+        let partition = hub.lock().partition;
         Ok(Self {
-            feed: Subscriber::open(Subscription { start, ..Subscription::tcp(nodes) })?,
+            feed: Subscriber::open(Subscription { start, partition, ..Subscription::tcp(nodes) })?,
             hub: hub.clone(),
             is_live: false,
+            has_logged_partition: false,
             next_warning_ns: Now::read().monotonic_ns + WARNING_DELAY_NS,
         })
     }
@@ -41,6 +44,7 @@ impl Upstream {
         let (now, probes) = (Now::read(), self.feed.handler().stats().probes);
         let mut failure = None;
         self.feed.poll(|event| failure = hub.handle_event(&event, now).err().or(failure));
+        hub.partition = self.feed.handler().partition();
         if self.feed.handler().stats().probes != probes {
             hub.handle_contact(now);
         }
@@ -56,6 +60,10 @@ impl Upstream {
 
     fn log(&mut self, is_live: bool, now_ns: u64) {
         let handler = self.feed.handler();
+        if let Some(refusal) = handler.other_partition().filter(|_| !self.has_logged_partition) {
+            self.has_logged_partition = true;
+            tracing::error!("refused the node {refusal}; --upstream and --state-file must be of one partition");
+        }
         if is_live {
             if !self.is_live {
                 let session = handler.session().unwrap_or_default();

@@ -282,6 +282,7 @@ impl<'a> Builder<'a> {
         let authenticator = self.add_drop_copy_logins(config, passwords)?;
         self.add_feed_server(FeedServerSetup {
             config: config.clone(),
+            partition: self.config.cluster.partition,
             network: parts.network.for_nodes(),
             store: store.reader(),
             shared,

@@ -33,6 +33,8 @@ const STOP_FLUSH_NS_MAX: u64 = SECOND_NS / 2;
 #[derive(Debug)]
 pub struct FeedServerSetup<S: Storage, N> {
     pub config: FeedConfig,
+    /// `cluster.partition`.
+    pub partition: u8,
     /// Its sockets are always the kernel's: the agent uses [`Network::for_nodes`].
     pub network: N,
     pub store: StoreReader<S>,
@@ -84,7 +86,7 @@ impl<S: Storage, N: Network> FeedServerAgent<S, N> {
         let admission = Admission::new(config);
         let (store, shared) = (setup.store, setup.shared);
         Ok(Self {
-            server: FeedServer::new(admission, store, shared, setup.authenticator, counters),
+            server: FeedServer::new(setup.partition, admission, store, shared, setup.authenticator, counters),
             driver,
             addresses: (public, drop_copy),
             retransmission,

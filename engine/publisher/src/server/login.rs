@@ -27,6 +27,11 @@ enum Refusal {
 impl<S: Storage> FeedServer<S> {
     pub(super) fn handle_login(&mut self, id: ConnectionId, request: &LoginRequest<'_>, out: &mut Connections) {
         out.hold(id);
+        if self.partition != 0
+            && let Some(subscriber) = self.subscribers.get_mut(&id)
+        {
+            subscriber.send_partition(self.partition, self.now_ns, out);
+        }
         if let Err(reason) = self.begin_login(id, request, out)
             && let Some(subscriber) = self.subscribers.get_mut(&id)
         {

@@ -43,6 +43,8 @@ const TIMER_INTERVAL_NS: u64 = SECOND_NS / 50;
 #[derive(Debug)]
 struct FeedServer<S: Storage> {
     subscribers: BTreeMap<ConnectionId, Subscriber>,
+    /// `cluster.partition`.
+    partition: u8,
     admission: Admission,
     store: StoreReader<S>,
     shared: Arc<Shared>,
@@ -87,6 +89,7 @@ impl ServerCounters {
 
 impl<S: Storage> FeedServer<S> {
     fn new(
+        partition: u8,
         admission: Admission,
         store: StoreReader<S>,
         shared: Arc<Shared>,
@@ -95,6 +98,7 @@ impl<S: Storage> FeedServer<S> {
     ) -> Self {
         Self {
             subscribers: BTreeMap::new(),
+            partition,
             admission,
             store,
             shared,

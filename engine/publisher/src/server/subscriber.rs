@@ -147,6 +147,13 @@ impl Subscriber {
         !matches!(self.phase, Phase::SendingSnapshot { .. }) && out.send_pending(self.id) == 0
     }
 
+    /// Precedes the response to a login. Partitions have the same session names, so a subscriber cannot tell them apart otherwise.
+    pub fn send_partition(&mut self, partition: u8, now_ns: u64, out: &mut Connections) {
+        let mut packet = [0; DEBUG_PACKET_LENGTH_MAX];
+        let length = encode_debug(&format_args!("partition {partition}"), &mut packet);
+        self.send(&packet[..length], now_ns, out);
+    }
+
     /// Sends Login Accepted. `number` is that of the first message.
     pub fn accept(&mut self, session: &[u8; 10], number: u64, now_ns: u64, out: &mut Connections) {
         let mut packet = [0; LOGIN_ACCEPTED_FRAME_LENGTH];

@@ -5,7 +5,7 @@ use super::event::{Action, LinkId};
 use lockstep_wire::itch::EndOfSnapshot;
 use lockstep_wire::soup::{
     CLIENT_HEARTBEAT, ClientSession, ClientState, ClientTimerAction, ClientTiming, LOGIN_REQUEST_FRAME_LENGTH, Login,
-    ServerInput,
+    PermanentRefusal, ServerInput,
 };
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -90,6 +90,10 @@ struct Connection {
     soup: ClientSession,
     /// The text of the last Debug packet.
     debug: String,
+    /// From the Debug packet `partition N`, which a node of partition 0 does not send.
+    partition: u8,
+    /// Whether the node has accepted the login, or refused it permanently. An earlier refusal may lack that packet.
+    is_identified: bool,
     snapshot: Snapshot,
 }
 
@@ -134,6 +138,11 @@ impl Link {
         self.connection.is_some()
     }
 
+    /// The partition of the connected node, once it is known.
+    pub fn partition(&self) -> Option<u8> {
+        self.connection.as_ref().filter(|it| it.is_identified).map(|it| it.partition)
+    }
+
     /// When the next connection may be opened; `None` while there is one.
     pub fn retry_ns(&self) -> Option<u64> {
         self.connection.is_none().then_some(self.retry_ns)
@@ -155,6 +164,8 @@ impl Link {
             login: login(),
             soup: ClientSession::new(now_ns, timing),
             debug: String::new(),
+            partition: 0,
+            is_identified: false,
             snapshot: Snapshot::default(),
         });
         self.actions.push_back(Action::Connect(self.id, self.node()));
@@ -236,11 +247,20 @@ impl Connection {
     fn interpret<'a>(&mut self, packet: Option<ServerInput<'a>>, snapshot_bytes_max: usize) -> Option<Input<'a>> {
         let is_stream = self.job == Job::Stream;
         let next_number = self.soup.next_number().0;
+        self.is_identified |= match &packet {
+            Some(ServerInput::LoginAccepted { .. }) => true,
+            Some(ServerInput::LoginRejected(_)) => PermanentRefusal::parse(&self.debug).is_some(),
+            _ => false,
+        };
         Some(match packet {
             None if is_stream && self.soup.state() == ClientState::LoggedIn => Input::Heartbeat,
             None | Some(ServerInput::Unsequenced(_)) => return None,
             Some(ServerInput::Debug(text)) => {
-                self.debug = text.escape_ascii().to_string();
+                let text = text.escape_ascii().to_string();
+                match text.strip_prefix("partition ").and_then(|number| number.parse().ok()) {
+                    Some(partition) => self.partition = partition,
+                    None => self.debug = text,
+                }
                 return None;
             }
             Some(ServerInput::LoginRejected(code)) => Input::Rejected { code, debug: std::mem::take(&mut self.debug) },

@@ -12,6 +12,8 @@ pub struct Subscription {
     pub service: Service,
     /// Applies to the first session. Later sessions are read from their first message.
     pub start: Start,
+    /// Nodes of another partition are refused. `None`: the partition of the first node that responds.
+    pub partition: Option<u8>,
     /// Whether reference data is fetched. Drop copy has none.
     pub wants_reference_data: bool,
     /// Timeouts and buffer sizes.
@@ -57,6 +59,7 @@ impl Subscription {
             nodes: nodes.to_vec(),
             service: Service::Tcp,
             start: Start::Snapshot,
+            partition: None,
             wants_reference_data: true,
             limits: FeedLimits::default(),
         }

@@ -56,6 +56,7 @@ pub struct Node {
     pub group: SocketAddrV4,
     /// Otherwise it refuses logins and sends nothing.
     pub is_live: bool,
+    pub partition: u8,
     pub multicasts: bool,
     pub retransmits: bool,
     /// Older messages are not retained.
@@ -101,6 +102,7 @@ impl Node {
             address,
             group: SocketAddrV4::new([239, 0, 0, id].into(), 9200),
             is_live: true,
+            partition: 0,
             multicasts: false,
             retransmits: true,
             first_available: 1,
@@ -154,6 +156,9 @@ impl Node {
         while let Some(packet) = soup::split_client(&peer.input).unwrap() {
             if let ClientPacket::Login(login) = ClientPacket::from_frame(&packet).unwrap() {
                 (output, peer.cursor) = self.log_in(&login, sessions);
+                if self.partition != 0 {
+                    output = [frame(b'+', format!("partition {}", self.partition).as_bytes()), output].concat();
+                }
             }
             let length = packet.length();
             peer.input.drain(..length);

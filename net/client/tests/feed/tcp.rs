@@ -53,6 +53,39 @@ fn failover_resumes_at_the_exact_number_without_an_event() {
     }
 }
 
+/// Regression: when its node failed, the handler resumed on a node of another partition, and never returned.
+#[test]
+fn node_of_another_partition_is_refused() {
+    for (ours, theirs) in [(1, 2), (0, 2), (1, 0)] {
+        let mut world = World::new(1, Subscription::tcp);
+        (world.nodes[0].partition, world.nodes[1].partition) = (ours, theirs);
+        world.run(1100);
+        assert_eq!(world.seen(), [Reset(FIRST, 11), InSync]);
+        world.nodes[0].is_live = false;
+        miss(&mut world, 5);
+        world.run(5000);
+        assert_eq!((world.seen(), world.application.next_number), (vec![Stale], 11));
+        let refusal = world.subscriber.handler().other_partition().unwrap().to_string();
+        assert!(
+            refusal.ends_with(&format!("partition {theirs}, and this subscription to partition {ours}")),
+            "{refusal}"
+        );
+        world.nodes[0].is_live = true;
+        world.run(2000);
+        world.assert_current();
+        assert_eq!(world.seen(), [InSync]);
+    }
+}
+
+#[test]
+fn subscription_that_names_its_partition_skips_the_others() {
+    let mut world = World::new(1, |nodes| Subscription { partition: Some(2), ..Subscription::tcp(nodes) });
+    (world.nodes[0].partition, world.nodes[1].partition) = (1, 2);
+    world.run(1100);
+    world.assert_current();
+    assert_eq!(world.subscriber.handler().other_partition().unwrap().node, world.nodes[0].address);
+}
+
 #[test]
 fn node_that_lags_repeats_no_message() {
     let mut world = World::joined(Subscription::tcp);

@@ -15,13 +15,20 @@ pub fn proxy_source(listen: SocketAddr) -> Option<Ipv4Addr> {
 }
 
 /// The file for the host's `gateway`, which is number `index` of the venue from 0. Adds its address to `taken`.
-pub fn text(gateway: &HostPort, index: u16, is_service: bool, taken: &mut Vec<HostPort>) -> Result<String, Fatal> {
+pub fn text(
+    gateway: &HostPort,
+    partition: u8,
+    index: u16,
+    is_service: bool,
+    taken: &mut Vec<HostPort>,
+) -> Result<String, Fatal> {
     let listen = Endpoint::of(gateway).first_free(FIX_PORT, taken).map_err(refused)?;
     taken.push(listen.clone());
     let (listen, gateway, metrics_port) = (bound(&listen), local(bound(gateway)), FIX_METRICS_PORT + index);
     let proxy = proxy_source(gateway).map_or(String::new(), |source| {
         format!("# It is in the gateway's `network.proxies`, so that the venue sees each client's address.\nproxy_source = \"{source}\"\n")
     });
+    let partition = if partition == 0 { String::new() } else { format!("partition = {partition}\n") };
     let state_file = if is_service { system::FIX_STATE } else { "fix.state" };
     let text = format!(
         "# The FIX translator of this host's gateway, written by `lockstep init` (docs/how-to/fix.md).
@@ -30,7 +37,7 @@ pub fn text(gateway: &HostPort, index: u16, is_service: bool, taken: &mut Vec<Ho
 # The listen address for FIX clients. Without a [tls] section, nothing is encrypted.
 listen = \"{listen}\"
 gateways = [\"{gateway}\"]
-{proxy}# Keeps sequence numbers and orders from a clean stop to the next start.
+{partition}{proxy}# Keeps sequence numbers and orders from a clean stop to the next start.
 state_file = \"{state_file}\"
 metrics_listen = \"127.0.0.1:{metrics_port}\"
 "

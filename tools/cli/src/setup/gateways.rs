@@ -45,7 +45,7 @@ pub fn plan(
         let index = (number - 1) % 80;
         let text = text(nodes, partition, &listen, GATEWAY_MONITOR_PORT + index);
         GatewayConfig::parse(&text).map_err(|why| refused(format_args!("{CONFIG_NAME} would be invalid: {why}")))?;
-        let fix_text = fix::text(&listen, index, is_service, &mut taken)?;
+        let fix_text = fix::text(&listen, partition, index, is_service, &mut taken)?;
         Ok(Planned { name, listen, text, fix_text, key: random_key()? })
     };
     hosts.iter().zip(names).map(plan_one).collect()
@@ -197,6 +197,13 @@ pub fn missing_keys(config: &Config) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_translator_gets_the_partition() {
+        let (hosts, nodes) = (["10.0.0.8".parse().unwrap()], ["10.0.0.1:9001".parse().unwrap()]);
+        let planned = plan(&hosts, &nodes, 3, false, Vec::new(), |_| false).unwrap();
+        assert_eq!(lockstep_fix::Config::parse(&planned[0].fix_text).unwrap().partition, 3);
+    }
 
     #[test]
     fn each_further_gateway_gets_its_own_name_and_key_and_replaces_nothing() {

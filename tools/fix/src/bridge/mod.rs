@@ -12,6 +12,7 @@ use crate::orders::Orders;
 use crate::output::Output;
 use crate::session::{Application, Logon, Sender, Session, SessionState, Settings};
 use crate::time::{Now, SECOND_NS};
+use lockstep_record::PARTITION_SHIFT;
 use lockstep_wire::ouch::Outbound;
 use lockstep_wire::soup::{CLIENT_HEARTBEAT, ClientSession, ClientTimerAction, LOGOUT_REQUEST, ServerInput};
 use serde::{Deserialize, Serialize};
@@ -134,6 +135,7 @@ impl Bridge {
                 orders: state.orders,
                 requests: Vec::new(),
                 stale_after_ns: settings.stale_after_ns,
+                partition: settings.partition,
             },
             position: state.position,
             link: Link::LoggingIn,
@@ -268,6 +270,12 @@ impl Bridge {
     }
 
     fn handle_response(&mut self, number: u64, payload: &[u8], now: Now) {
+        let ours = self.translation.partition;
+        if let Some(found) = partition_of(payload).filter(|found| *found != ours) {
+            let reason = format!("the gateway belongs to partition {found}, and this FIX service to partition {ours}");
+            tracing::error!("{reason}: correct `gateways` or `partition`");
+            return self.lose_reports(&reason, now);
+        }
         if let Position::At { number: next, is_closed, .. } = &mut self.position {
             *next = number.wrapping_add(1);
             if payload.first() == Some(&b'S')
@@ -298,17 +306,35 @@ impl Bridge {
     }
 }
 
+/// The partition in a message's order reference or match number. Nothing earlier in an OUCH connection states it.
+fn partition_of(payload: &[u8]) -> Option<u8> {
+    let id = match Outbound::parse(payload).ok()? {
+        Outbound::Accepted(it) => it.order_reference().0,
+        Outbound::OpenOrder(it) => it.values().order_reference.0,
+        Outbound::Executed(it) => it.match_number().0,
+        _ => return None,
+    };
+    (id != 0).then_some((id >> PARTITION_SHIFT) as u8)
+}
+
 /// The orders as the session's application.
 #[derive(Debug)]
 struct Translation {
     orders: Orders,
     requests: Vec<u8>,
     stale_after_ns: u64,
+    partition: u8,
 }
 
 impl Translation {
     fn call<T>(&mut self, client: &mut Sender, now: Now, call: impl FnOnce(&mut Orders, &mut Output) -> T) -> T {
-        let out = &mut Output { client, requests: &mut self.requests, now, stale_after_ns: self.stale_after_ns };
+        let out = &mut Output {
+            client,
+            requests: &mut self.requests,
+            now,
+            stale_after_ns: self.stale_after_ns,
+            partition: self.partition,
+        };
         call(&mut self.orders, out)
     }
 }

@@ -2,6 +2,9 @@
 
 use super::*;
 use crate::testing::{Harness, Received, decode, encode_from, settings};
+use lockstep_record::{MatchNumber, Price};
+use lockstep_wire::ouch::outbound::Executed;
+use lockstep_wire::ouch::{AppendageBuffer, OUTBOUND_LENGTH_MAX};
 use lockstep_wire::soup::{self, ClientTiming, END_OF_SESSION, Login};
 
 const DAY: [u8; 10] = *b"  20260105";
@@ -96,4 +99,22 @@ fn early_end_of_session_is_probed_without_superseding_another_login() {
     assert!(text.contains("another connection") && position.target().number == 8, "{text}");
     let (text, position) = ending(ended(), accepted(DAY, 8));
     assert!(text.contains("data loss") && position == Position::Unknown, "{text}");
+}
+
+/// Regression: after a failover to a gateway of another partition, the session continued there and nothing named the cause.
+#[test]
+fn message_of_another_partition_ends_the_session() {
+    let (price, match_number) = (Price(1), MatchNumber((2 << PARTITION_SHIFT) + 1));
+    let executed = Executed { timestamp: 0, user_ref_num: 1, quantity: 5, price, liquidity: b'A', match_number };
+    let mut bytes = [0; OUTBOUND_LENGTH_MAX];
+    let length = executed.encode(AppendageBuffer::new().appendage(), &mut bytes);
+    let mut bridge = after(&[]);
+    bridge.translation.partition = 2;
+    bridge.handle_response(8, &bytes[..length], now());
+    assert_eq!(bridge.session.sender.ending(), None);
+    bridge.translation.partition = 1;
+    bridge.handle_response(9, &bytes[..length], now());
+    let (text, position) = ending(bridge, LoginOutcome::Unreachable);
+    assert!(text.contains("partition 2, and this FIX service to partition 1"), "{text}");
+    assert_eq!(position, Position::Unknown);
 }

@@ -127,12 +127,20 @@ impl Stamps {
     }
 }
 
-impl fmt::Display for ExecId {
+/// An ExecID as it is sent, with its partition. Users, session names and sequence numbers repeat across partitions.
+#[derive(Clone, Copy, Debug)]
+pub struct ExecIdText(pub ExecId, pub u8);
+
+impl fmt::Display for ExecIdText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Stream(session, number) => write!(f, "{}-{number}", String::from_utf8_lossy(session.trim_ascii())),
-            Self::Local(number) => write!(f, "T{number}"),
-            Self::Status => f.write_str("0"),
+        let Self(id, partition) = *self;
+        if partition != 0 && !matches!(id, ExecId::Status) {
+            write!(f, "P{partition}-")?;
+        }
+        match id {
+            ExecId::Stream(session, number) => write!(f, "{}-{number}", String::from_utf8_lossy(session.trim_ascii())),
+            ExecId::Local(number) => write!(f, "T{number}"),
+            ExecId::Status => f.write_str("0"),
         }
     }
 }
@@ -171,10 +179,10 @@ impl Refusal {
 /// Sends an ExecutionReport with the state of an order, unless its scale is unknown. `more` adds the fields of the event.
 pub fn execution(out: &mut Output, order: &Order, kind: ExecType, stamp: Stamp, more: impl FnOnce(&mut Fields, Scale)) {
     let Some(scale) = order.scale.and_then(Scale::from_bytes) else { return };
-    let instructions = &order.instructions;
+    let (instructions, partition) = (&order.instructions, out.partition);
     out.send_fix("8", |fields| {
         order_id(fields, Some(order));
-        event(fields, &order.id.text, kind, stamp, order.status);
+        event(fields, &order.id.text, kind, stamp, order.status, partition);
         fields.bytes(tag::SYMBOL, &order.name).char(tag::SIDE, side(Some(order.side)));
         fields.char(tag::ORD_TYPE, instructions.order_type()).char(tag::TIME_IN_FORCE, instructions.time_in_force);
         fields.bytes(tag::ORDER_QTY, Digits::quantity(order.quantity, scale));
@@ -210,9 +218,10 @@ pub struct Absent<'a> {
 /// Sends an ExecutionReport that has no order's state.
 pub fn without_order(out: &mut Output, order: &Absent, kind: ExecType, stamp: Stamp, more: impl FnOnce(&mut Fields)) {
     let status = if matches!(kind, ExecType::TradeCancel) { Status::Canceled } else { Status::Rejected };
+    let partition = out.partition;
     out.send_fix("8", |fields| {
         order_id(fields, None);
-        event(fields, order.id, kind, stamp, status);
+        event(fields, order.id, kind, stamp, status, partition);
         fields.bytes(tag::SYMBOL, if order.symbol.is_empty() { NO_SYMBOL } else { order.symbol });
         fields.char(tag::SIDE, side(order.side));
         fields.char(tag::LEAVES_QTY, b'0').char(tag::CUM_QTY, b'0').char(tag::AVG_PX, b'0');
@@ -246,6 +255,7 @@ pub fn cancel_reject(
 
 /// Sends an OrderMassCancelReport. An accepted request has an ExecID, which serves as its OrderID.
 pub fn mass_cancel(out: &mut Output, request: &MassRequest, result: Result<ExecId, &Refusal>) {
+    let result = result.map(|id| ExecIdText(id, out.partition));
     out.send_fix("r", |fields| {
         fields.bytes(tag::CL_ORD_ID, &request.id).char(tag::MASS_CANCEL_REQUEST_TYPE, request.scope);
         fields.bytes(tag::SYMBOL, request.symbol.as_deref().unwrap_or_default());
@@ -293,8 +303,8 @@ fn order_id(fields: &mut Fields, order: Option<&Order>) {
     };
 }
 
-fn event(fields: &mut Fields, id: &str, kind: ExecType, stamp: Stamp, status: Status) {
-    fields.bytes(tag::CL_ORD_ID, id).display(tag::EXEC_ID, stamp.id);
+fn event(fields: &mut Fields, id: &str, kind: ExecType, stamp: Stamp, status: Status, partition: u8) {
+    fields.bytes(tag::CL_ORD_ID, id).display(tag::EXEC_ID, ExecIdText(stamp.id, partition));
     fields.char(tag::EXEC_TYPE, kind as u8).char(tag::ORD_STATUS, status as u8);
     if let Some(time) = stamp.time_ns {
         fields.timestamp(tag::TRANSACT_TIME, time);

@@ -4,7 +4,7 @@
 //! Neither is an error.
 
 use super::digits::Digits;
-use super::report::{self, Absent, Change, ExecId, ExecType, Reason, Refusal, Stamp};
+use super::report::{self, Absent, Change, ExecId, ExecIdText, ExecType, Reason, Refusal, Stamp};
 use super::request::{ClientId, MassRequest};
 use super::table::{Key, Order, Status};
 use super::terms::Instructions;
@@ -340,8 +340,9 @@ impl Orders {
             (user_ref(message.appendage(), message.user_ref_num()), message.match_number().0);
         let trade = self.trades.iter().find(|it| (it.match_number, it.user_ref) == (match_number, user_ref));
         if let Some((trade, order)) = trade.and_then(|trade| Some((trade, self.table.get(trade.key)?))) {
+            let broken = ExecIdText(trade.exec_id, out.partition);
             return report::execution(out, order, ExecType::TradeCancel, stamp, |fields, scale| {
-                trade.write(fields.display(tag::EXEC_REF_ID, trade.exec_id).bytes(tag::TEXT, TEXT), scale);
+                trade.write(fields.display(tag::EXEC_REF_ID, broken).bytes(tag::TEXT, TEXT), scale);
             });
         }
         let id = ClientId::from_wire(message.client_order_id(), user_ref);

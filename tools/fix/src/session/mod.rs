@@ -46,6 +46,8 @@ pub struct Settings {
     pub resend_buffer_bytes: usize,
     /// For the application: an order that has waited for longer is rejected.
     pub stale_after_ns: u64,
+    /// For the application: the partition that the translator serves.
+    pub partition: u8,
 }
 
 /// What outlives a connection.

@@ -220,6 +220,15 @@ fn restart(venue: &mut Venue, downtime_ns: u64) -> Start {
     venue.hub.lock().restore(Checkpoint::decode(&bytes).unwrap(), venue.now()).unwrap()
 }
 
+/// The state file of one partition was continued with the stream of another.
+#[test]
+fn a_checkpoint_keeps_its_partition() {
+    let mut venue = Venue::live();
+    venue.hub.lock().partition = Some(2);
+    restart(&mut venue, HOUR);
+    assert_eq!(venue.hub.lock().partition, Some(2));
+}
+
 /// A restart emptied the last price and the 24-hour statistics.
 #[test]
 fn a_restored_hub_continues_the_stream_across_a_roll() {

@@ -111,6 +111,7 @@ impl Harness {
         shared.set_live_until(u64::MAX);
         let setup = FeedServerSetup {
             config,
+            partition: 0,
             network: MemoryHost { network: network.clone(), address: host(1) },
             store: store.reader(),
             shared: Arc::clone(&shared),

@@ -165,3 +165,16 @@ fn drop_copy_names_the_session_after_a_past_one() {
     let next = Seen::Debug(format!("next session {SECOND}"));
     assert_eq!(node.drain(&mut client), [accepted(FIRST, 2), next, EndOfSession, Closed]);
 }
+
+/// Regression: nothing distinguished the nodes of two partitions, so a subscriber failed over from one to the other.
+#[test]
+fn the_partition_precedes_the_response_to_a_login() {
+    let mut node = Harness::new();
+    node.agent.server.partition = 2;
+    node.publish(ITCH, 2);
+    assert_eq!(node.replay("", 1), [Seen::Debug("partition 2".to_owned()), accepted(FIRST, 1), itch(1..3)]);
+    node.shared.set_live_until(0);
+    let seen = node.login("ANY", "", 1).take();
+    assert_eq!(seen[0], Seen::Debug("partition 2".to_owned()));
+    assert!(seen.contains(&Seen::Rejected(b'S')), "{seen:?}");
+}

@@ -72,6 +72,8 @@ pub struct FeedHandler {
     backlog: Backlog,
     requests: VecDeque<Action>,
     last_failure: Option<Failure>,
+    partition: Option<u8>,
+    other_partition: Option<Failure>,
     stats: FeedStats,
 }
 
@@ -108,6 +110,8 @@ impl FeedHandler {
             backlog: Backlog::default(),
             requests: VecDeque::new(),
             last_failure: None,
+            partition: subscription.partition,
+            other_partition: None,
             stats: FeedStats::default(),
             subscription,
         }
@@ -140,6 +144,16 @@ impl FeedHandler {
     /// Why the last connection was given up. Log it when the feed becomes stale.
     pub fn last_failure(&self) -> Option<&Failure> {
         self.last_failure.as_ref()
+    }
+
+    /// The partition that it stays with; `None` until a node has responded.
+    pub fn partition(&self) -> Option<u8> {
+        self.partition
+    }
+
+    /// The last refusal of a node of another partition. Log it: the subscription's nodes are misconfigured.
+    pub fn other_partition(&self) -> Option<&Failure> {
+        self.other_partition.as_ref()
     }
 
     /// Counts since the handler was created.

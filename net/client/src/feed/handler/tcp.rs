@@ -48,7 +48,10 @@ impl FeedHandler {
         loop {
             let (consumed, input) = self.link(link).handle_bytes(&bytes[at..], now_ns);
             at += consumed;
-            if let Some(input) = input
+            if let Err(reason) = self.check_partition(link) {
+                self.fail(link, reason, now_ns);
+                self.other_partition.clone_from(&self.last_failure);
+            } else if let Some(input) = input
                 && let Err(reason) = self.handle_input(link, input, now_ns, emit)
             {
                 self.fail(link, reason, now_ns);
@@ -206,6 +209,17 @@ impl FeedHandler {
         self.reference.handle_success();
         self.reference.pause(now_ns + REFERENCE_INTERVAL_NS);
         emit(FeedEvent::ReferenceData { next_number, instruments: &instruments });
+        Ok(())
+    }
+
+    /// Partitions have the same session names, so the stream of another one would be taken for a continuation.
+    #[inline]
+    fn check_partition(&mut self, link: LinkId) -> Result<(), String> {
+        let Some(theirs) = self.link(link).partition() else { return Ok(()) };
+        let ours = *self.partition.get_or_insert(theirs);
+        if theirs != ours {
+            return Err(format!("it belongs to partition {theirs}, and this subscription to partition {ours}"));
+        }
         Ok(())
     }
 

@@ -32,6 +32,18 @@ fn reports_have_exact_decimals_and_running_totals() {
     rig.script("operator break 2").expect(&["150=H|11=b|527=2|32=0.2|31=65000.02|19=~DAY01-|14=1"]);
 }
 
+/// Regression: a user got the same ExecIDs from each partition, so a firm that merged its reports dropped fills.
+#[test]
+fn exec_ids_name_their_partition() {
+    let mut rig = Rig::new();
+    rig.harness.partition = 2;
+    rig.script("2 enter #1 S 10000 XBT @6500001");
+    let reports =
+        rig.send("35=D|11=a|55=XBT|54=1|38=0.5|40=2|44=65000.02").expect(&["17=~P2-DAY01-", "150=F|17=~P2-DAY01-"]);
+    rig.script("operator break 1").expect(&[&format!("150=H|19={}", reports[1].get(17))]);
+    rig.send("35=H|11=a|55=XBT|54=1").expect(&["150=I|17=0"]);
+}
+
 #[test]
 fn a_fee_is_reported_in_its_own_asset() {
     let mut rig = Rig::new();

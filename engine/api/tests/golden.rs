@@ -236,7 +236,7 @@ fn every_release_is_still_understood() {
         return;
     }
     assert!(
-        env!("CARGO_PKG_VERSION_PRE") == "dev" && std::env::var_os("LOCKSTEP_BLESS").is_some(),
+        env!("CARGO_PKG_VERSION").ends_with("-dev") && std::env::var_os("LOCKSTEP_BLESS").is_some(),
         "{} is stale: unless {THIS_RELEASE} is released, run `LOCKSTEP_BLESS=1 cargo test -p lockstep-api`. Expected:\n{changes}",
         file.display()
     );

@@ -4,6 +4,7 @@ import json
 import os
 import signal
 import subprocess
+import tempfile
 import time
 from datetime import datetime, timezone
 
@@ -31,6 +32,8 @@ class Cluster:
         self.binary, self.directory, self.network = str(binary), directory, network
         self.users, self.policy = users, policy
         self.nodes = {}
+        # A socket's path has at most 107 bytes, which the trial's directory may exceed.
+        self.sockets = tempfile.TemporaryDirectory(prefix="lockstep-trial-")
         (directory / "cluster.key").touch(0o600)
         (directory / "cluster.key").write_bytes(os.urandom(32))
         made = subprocess.run([self.binary, "admin", "hash-password"], input=PASSWORD + "\n",
@@ -81,6 +84,7 @@ class Cluster:
             for n in self.nodes)
         parts = [
             "[data]", 'directory = "data"',
+            "[admin]", f'socket = "{self.sockets.name}/{node.number}.sock"',
             "[acknowledge]", f'policy = "{self.policy}"', "allow_volatile = true",
             "[network]", f'listen = "10.87.2.{node.number}:{PORT}"',
             "[journal]", f"segment_bytes = {4 << 20}", f"log_buffer_bytes = {4 << 20}",

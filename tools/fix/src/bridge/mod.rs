@@ -270,23 +270,27 @@ impl Bridge {
     }
 
     fn handle_response(&mut self, number: u64, payload: &[u8], now: Now) {
+        // Message types of later releases are sent only on request.
+        let message = Outbound::parse(payload).ok();
         let ours = self.translation.partition;
-        if let Some(found) = partition_of(payload).filter(|found| *found != ours) {
+        if let Some(found) = message.as_ref().and_then(partition_of).filter(|found| *found != ours) {
             let reason = format!("the gateway belongs to partition {found}, and this FIX service to partition {ours}");
             tracing::error!("{reason}: correct `gateways` or `partition`");
             return self.lose_reports(&reason, now);
         }
         if let Position::At { number: next, is_closed, .. } = &mut self.position {
             *next = number.wrapping_add(1);
-            if payload.first() == Some(&b'S')
-                && let Ok(Outbound::SystemEvent(event)) = Outbound::parse(payload)
+            if let Some(Outbound::SystemEvent(event)) = &message
                 && matches!(event.code(), b'S' | b'E')
             {
                 *is_closed = event.code() == b'E';
             }
         }
-        self.translation
-            .call(&mut self.session.sender, now, |orders, out| orders.handle_response(number, payload, out));
+        if let Some(message) = &message {
+            self.translation.call(&mut self.session.sender, now, |orders, out| {
+                orders.handle_response(number, message, payload, out)
+            });
+        }
         if self.translation.orders.has_gap {
             self.lose_reports("some reports since your last connection cannot be delivered", now);
         }
@@ -307,8 +311,8 @@ impl Bridge {
 }
 
 /// The partition in a message's order reference or match number. Nothing earlier in an OUCH connection states it.
-fn partition_of(payload: &[u8]) -> Option<u8> {
-    let id = match Outbound::parse(payload).ok()? {
+fn partition_of(message: &Outbound) -> Option<u8> {
+    let id = match message {
         Outbound::Accepted(it) => it.order_reference().0,
         Outbound::OpenOrder(it) => it.values().order_reference.0,
         Outbound::Executed(it) => it.match_number().0,

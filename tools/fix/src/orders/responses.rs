@@ -95,13 +95,11 @@ macro_rules! stated {
 }
 
 impl Orders {
-    /// Call this once for each message of the session's stream, in order.
-    pub fn handle_response(&mut self, number: u64, payload: &[u8], out: &mut Output) {
-        // Message types of later releases are sent only on request.
-        let Ok(message) = Outbound::parse(payload) else { return };
+    /// Call this once for each message of the session's stream, in order. `payload` has its bytes.
+    pub fn handle_response(&mut self, number: u64, message: &Outbound, payload: &[u8], out: &mut Output) {
         let timestamp = payload[1..].first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));
         let stamp = self.stamps.of_message(number, timestamp);
-        match &message {
+        match message {
             Outbound::TradingTerms(it) => self.handle_terms(it),
             Outbound::AccountQueryResponse(it) => self.handle_query_response(it, out),
             Outbound::SystemEvent(it) if it.code() == SystemEventCode::StartOfDay as u8 => {
@@ -110,7 +108,7 @@ impl Orders {
             _ if self.deferred.len() == DEFERRED_MAX => self.has_gap = true,
             Outbound::Accepted(it) if self.find_pending(it).is_none() => self.deferred.push((stamp, payload.to_vec())),
             _ if !self.deferred.is_empty() => self.deferred.push((stamp, payload.to_vec())),
-            _ => self.apply(&message, stamp, &Scales::new(), out),
+            _ => self.apply(message, stamp, &Scales::new(), out),
         }
     }
 

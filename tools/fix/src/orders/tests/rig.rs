@@ -143,7 +143,8 @@ impl Rig {
     /// Delivers one response to the translator. Returns whether there was one.
     pub fn step_translator(&mut self) -> bool {
         let Some((number, payload)) = self.responses.0.pop_front() else { return false };
-        self.orders.handle_response(number, &payload, &mut self.harness.output());
+        let message = lockstep_wire::ouch::Outbound::parse(&payload).expect("a valid message");
+        self.orders.handle_response(number, &message, &payload, &mut self.harness.output());
         true
     }
 

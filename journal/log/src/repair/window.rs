@@ -1,7 +1,7 @@
 //! Reads one file through a buffer, in whole blocks, so that it works with direct I/O.
 
 use crate::position::{BATCH_LENGTH_MAX, BLOCK_LENGTH};
-use crate::storage::{AlignedBuffer, StorageError, StorageFile};
+use crate::storage::{AlignedBuffer, StorageError, StorageFile, read_tolerant};
 use std::collections::BTreeSet;
 
 /// Bytes of a read, unless a longer batch needs more. A write of the journal may have to wait for one.
@@ -20,7 +20,7 @@ pub struct Window<F> {
     is_at_end: bool,
     has_read: bool,
     read_bytes: u64,
-    /// Offsets of the blocks that the disk cannot read. They appear as zeros.
+    /// Offsets of the blocks that the disk cannot read. They appear as [`crate::storage::UNREADABLE_BLOCK`].
     unreadable: BTreeSet<u64>,
 }
 
@@ -79,42 +79,11 @@ impl<F: StorageFile> Window<F> {
         self.begin = u64::MAX;
         let held = match &self.file {
             None => 0,
-            Some(file) => match file.read_at(begin, target) {
-                Err(error) if is_media_error(&error) => read_blocks(file, begin, target, &mut self.unreadable)?,
-                read => read?,
-            },
+            Some(file) => read_tolerant(file, begin, target, |block| _ = self.unreadable.insert(block))?,
         };
         (self.begin, self.held, self.is_at_end) = (begin, held, held < target.len());
         self.has_read |= held != 0;
         self.read_bytes += held as u64;
         Ok(())
     }
-}
-
-/// Reads block by block, so that one bad sector does not hide its neighbours.
-fn read_blocks(
-    file: &impl StorageFile,
-    begin: u64,
-    target: &mut [u8],
-    unreadable: &mut BTreeSet<u64>,
-) -> Result<usize, StorageError> {
-    let mut held = 0;
-    for block in target.chunks_exact_mut(BLOCK) {
-        let offset = begin + held as u64;
-        match file.read_at(offset, block) {
-            Ok(BLOCK) => held += BLOCK,
-            Ok(length) => return Ok(held + length),
-            Err(error) if is_media_error(&error) => {
-                block.fill(0);
-                unreadable.insert(offset);
-                held += BLOCK;
-            }
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(held)
-}
-
-fn is_media_error(error: &StorageError) -> bool {
-    matches!(error, StorageError::Io { code, .. } if *code == libc::EIO)
 }

@@ -102,6 +102,12 @@ impl StorageError {
         matches!(self, Self::Io { code, .. } if [libc::EMFILE, libc::ENFILE].contains(code))
     }
 
+    /// Whether the disk failed at this place, as at a bad sector. Direct I/O reports a medium error as `ENODATA`, and a
+    /// failed integrity check as `EILSEQ`.
+    pub fn is_media_error(&self) -> bool {
+        matches!(self, Self::Io { code, .. } if [libc::EIO, libc::ENODATA, libc::EILSEQ].contains(code))
+    }
+
     /// Classifies an errno.
     pub fn from_code(operation: &'static str, path: &Path, code: i32) -> Self {
         let path = path.display().to_string();

@@ -3,7 +3,7 @@
 //! | storage | for | what a test can do with it |
 //! |---|---|---|
 //! | [`DirectStorage`] | `serve` and tools | |
-//! | [`MemoryStorage`] | tests, the simulator | cut the power, fill the disk, query what was synced |
+//! | [`MemoryStorage`] | tests, the simulator | cut the power, fill the disk, make blocks unreadable, query what was synced |
 //! | [`FaultyStorage`] | tests, the simulator | the same, and inject faults by operation number or by a seed |
 //!
 //! [`Storage`] and [`StorageFile`] block; start-up, shutdown and tools use them. The journal's
@@ -21,6 +21,7 @@ mod file_ops;
 mod lane;
 mod memory;
 mod space;
+mod unreadable;
 mod uring;
 mod volatility;
 mod write_back;
@@ -37,6 +38,8 @@ pub use file_ops::{exists, remove_file, replace_file};
 pub use lane::{BlockingLane, Completion, LogBytes, WriteLane};
 pub use memory::{MemoryFile, MemoryStorage, SyncedFile};
 pub use space::{DiskSpace, DiskSpaceProbe};
+pub use unreadable::UNREADABLE_BLOCK;
+pub(crate) use unreadable::read_tolerant;
 pub use volatility::Volatility;
 pub use write_back::WriteBack;
 

@@ -1,12 +1,14 @@
 //! The bytes of one file in memory: those that a read returns, and those that a power cut may leave.
 
 use super::disk::Disk;
-use std::collections::BTreeMap;
+use crate::storage::UNREADABLE_BLOCK;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
 /// Bytes that a disk writes completely or not at all.
 const SECTOR: usize = 512;
+const BLOCK: usize = crate::BLOCK_LENGTH as usize;
 
 type Sector = Box<[u8; SECTOR]>;
 
@@ -18,6 +20,8 @@ pub(super) struct Content {
     synced_length: usize,
     /// Sectors written since the last sync, by number, with their content on disk; `None` = zeros.
     unsynced: BTreeMap<usize, Option<Sector>>,
+    /// Numbers of the blocks that cannot be read. Their bytes are [`UNREADABLE_BLOCK`].
+    unreadable: BTreeSet<usize>,
     pub modified_ns: u64,
     disk: Arc<Disk>,
     /// Whether the file is linked, so that its bytes use space.
@@ -66,6 +70,7 @@ impl Content {
             synced_length: bytes.len(),
             bytes,
             unsynced: BTreeMap::new(),
+            unreadable: BTreeSet::new(),
             modified_ns,
             disk: Arc::clone(disk),
             is_named: true,
@@ -74,6 +79,34 @@ impl Content {
 
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
+    }
+
+    /// Returns false if the file ends before `offset`.
+    pub fn make_unreadable(&mut self, offset: usize) -> bool {
+        if offset >= self.bytes.len() {
+            return false;
+        }
+        let begin = offset - offset % BLOCK;
+        let end = self.bytes.len().min(begin + BLOCK);
+        self.bytes[begin..end].copy_from_slice(&UNREADABLE_BLOCK[..end - begin]);
+        self.unsynced.retain(|sector, _| !sectors(&(begin..end)).contains(sector));
+        self.unreadable.insert(offset / BLOCK);
+        self.disk.note_write();
+        true
+    }
+
+    /// Gives this file the unreadable blocks of `other`.
+    pub fn with_unreadable_of(mut self, other: &Self) -> Self {
+        for block in &other.unreadable {
+            self.make_unreadable(block * BLOCK);
+        }
+        self
+    }
+
+    /// The unreadable blocks that `range` touches, as ranges of the file.
+    pub fn unreadable_in(&self, range: Range<usize>) -> impl Iterator<Item = Range<usize>> {
+        let blocks = self.unreadable.iter().map(|block| block * BLOCK..self.bytes.len().min((block + 1) * BLOCK));
+        blocks.filter(move |block| block.start.max(range.start) < block.end.min(range.end))
     }
 
     /// Frees the file's space when its last link is removed.
@@ -96,6 +129,7 @@ impl Content {
         }
         // In a debug build, `resize` writes one byte at a time.
         self.bytes.truncate(length);
+        self.unreadable.retain(|block| block * BLOCK < length);
         let mut zeros = vec![0; length - self.bytes.len()];
         self.bytes.append(&mut zeros);
         Ok(())
@@ -108,6 +142,7 @@ impl Content {
         }
         self.note_old(offset..end);
         self.bytes[offset..end].copy_from_slice(bytes);
+        self.unreadable.retain(|block| !(offset..end).contains(&(block * BLOCK)));
         self.modified_ns = self.disk.now_ns();
         self.disk.note_write();
         Ok(())

@@ -172,7 +172,7 @@ impl Directory {
                 Entry::File(content) => {
                     let content = guard(content);
                     let bytes = content.after_power_cut(keep);
-                    Entry::file(Content::synced(disk, bytes, content.modified_ns))
+                    Entry::file(Content::synced(disk, bytes, content.modified_ns).with_unreadable_of(&content))
                 }
                 Entry::Directory(directory) => Entry::directory(guard(directory).after_power_cut(disk, keep)),
             };
@@ -189,7 +189,7 @@ impl Directory {
                 Entry::File(content) => {
                     let content = guard(content);
                     let bytes = content.bytes().to_vec();
-                    Entry::file(Content::synced(disk, bytes, content.modified_ns))
+                    Entry::file(Content::synced(disk, bytes, content.modified_ns).with_unreadable_of(&content))
                 }
                 Entry::Directory(directory) => Entry::directory(guard(directory).copy(disk)),
             };

@@ -112,7 +112,14 @@ impl MemoryStorage {
         guard(&self.directory).put(name, Entry::file(content));
     }
 
-    /// The bytes that a read of `name` returns.
+    /// Turns the block at `offset` into a bad sector, which survives a power cut. Reads and partial writes of it fail
+    /// with `EIO`, a mapping shows [`super::UNREADABLE_BLOCK`], and a write of the whole block heals it. Returns false if
+    /// there is no such block.
+    pub fn make_unreadable(&self, name: &str, offset: u64) -> bool {
+        self.content(name).is_ok_and(|content| guard(&content).make_unreadable(offset as usize))
+    }
+
+    /// The bytes that a mapping of `name` shows.
     pub fn get(&self, name: &str) -> Option<Vec<u8>> {
         let content = self.content(name).ok()?;
         let bytes = guard(&content).bytes().to_vec();
@@ -297,7 +304,9 @@ pub struct MemoryFile {
 impl MemoryFile {
     /// Starts a write. Reads see it, but a power cut keeps any part of it.
     pub(super) fn write_unsynced(&self, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {
-        let written = guard(&self.content).write(offset as usize, bytes);
+        let mut content = guard(&self.content);
+        self.refuse_partial_write(&content, offset, bytes)?;
+        let written = content.write(offset as usize, bytes);
         self.unless_full("write", written)
     }
 
@@ -311,6 +320,15 @@ impl MemoryFile {
 
     pub(super) fn end_sync(&self) {
         guard(&self.content).sync();
+    }
+
+    /// The kernel must read a block before it can change a part of it.
+    fn refuse_partial_write(&self, content: &Content, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {
+        let (begin, end) = (offset as usize, offset as usize + bytes.len());
+        if content.unreadable_in(begin..end).any(|block| block.start < begin || end < block.start + 4096) {
+            return Err(refused("write", &self.name, libc::EIO));
+        }
+        Ok(())
     }
 
     fn unless_full(&self, operation: &'static str, done: Result<(), Full>) -> Result<(), StorageError> {
@@ -333,6 +351,9 @@ impl StorageFile for MemoryFile {
         let content = guard(&self.content);
         let rest = content.bytes().get(offset as usize..).unwrap_or_default();
         let count = rest.len().min(target.len());
+        if content.unreadable_in(offset as usize..offset as usize + count).next().is_some() {
+            return Err(refused("read", &self.name, libc::EIO));
+        }
         target[..count].copy_from_slice(&rest[..count]);
         Ok(count)
     }
@@ -343,6 +364,7 @@ impl StorageFile for MemoryFile {
             return Err(refused("write", &self.name, libc::EINVAL));
         }
         let mut content = guard(&self.content);
+        self.refuse_partial_write(&content, offset, bytes)?;
         let written = match self.mode {
             WriteMode::DirectSync => content.write_synced(offset as usize, bytes),
             WriteMode::Buffered | WriteMode::Direct | WriteMode::DirectShared => content.write(offset as usize, bytes),

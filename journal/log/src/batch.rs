@@ -459,6 +459,25 @@ impl<'a> BatchView<'a> {
         &self.bytes[BATCH_HEADER_LENGTH..end]
     }
 
+    /// Header and records: everything that the checksums cover.
+    #[inline]
+    pub fn content(&self) -> &'a [u8] {
+        &self.bytes[..BATCH_HEADER_LENGTH + self.header.body_length as usize]
+    }
+
+    /// Whether the padding is not zero. The batch is valid nevertheless, and whoever copies it writes zeros instead.
+    #[inline]
+    pub fn has_damaged_padding(&self) -> bool {
+        !crate::bytes::all_zero(&self.bytes[self.content().len()..])
+    }
+
+    /// Appends the batch to `out`, with zeros as its padding.
+    pub fn copy_to(&self, out: &mut Vec<u8>) {
+        let end = out.len() + self.bytes.len();
+        out.extend_from_slice(self.content());
+        out.resize(end, 0);
+    }
+
     /// Header, records and padding, as they are sent to other nodes.
     pub fn bytes(&self) -> &'a [u8] {
         self.bytes

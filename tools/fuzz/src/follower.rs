@@ -106,10 +106,10 @@ pub mod received {
             let before = self.tail();
             let taken = self.deliver(bytes, piece_length);
             if let Ok(published) = &taken {
-                let tail = check_taken(bytes, published, &before);
                 let seen = self.reader.next_published().expect("it is published");
-                assert_eq!(seen.bytes(), bytes);
-                self.log.push((bytes.to_vec(), tail));
+                assert!(bytes.len() == seen.bytes().len() && bytes.starts_with(seen.content()));
+                let tail = check_taken(seen.bytes(), published, &before);
+                self.log.push((seen.bytes().to_vec(), tail));
             }
             assert_eq!(*self.follower.tail(), self.tail());
             taken.map(drop)

@@ -60,9 +60,6 @@ pub enum FollowError {
         /// Bytes received.
         found: u64,
     },
-    /// The padding after the records is not zero.
-    #[error("the batch's padding is not zero")]
-    Padding,
 }
 
 /// The reason why the log cannot be truncated.
@@ -210,7 +207,8 @@ impl Follower {
         Ok(())
     }
 
-    /// Adds the next bytes of the batch.
+    /// Adds the next bytes of the batch. Its padding is stored as zeros, whatever the leader has sent: release 0.2.0 sends damaged
+    /// padding from its disk.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), FollowError> {
         let Some(incoming) = &mut self.incoming else {
             return Err(FollowError::NotActive);
@@ -224,17 +222,13 @@ impl Follower {
             return Err(FollowError::Length { expected, found });
         }
         let body = body_length.saturating_sub(begin).min(bytes.len() as u64);
-        let (body, padding) = bytes.split_at(body as usize);
+        let body = &bytes[..body as usize];
         let at = incoming.header.position;
         if !body.is_empty() {
             self.head.store(at.plus(BATCH_HEADER_LENGTH as u64 + begin), body);
         }
         incoming.received += bytes.len() as u64;
-        if crate::bytes::all_zero(padding) {
-            return Ok(());
-        }
-        self.abandon();
-        Err(FollowError::Padding)
+        Ok(())
     }
 
     /// Makes the batch part of the log, if it is complete and valid.
@@ -301,6 +295,13 @@ impl Follower {
         buffer.truncation().begin(position, first);
         self.truncating = Some(*end);
         Ok(())
+    }
+
+    /// Copies the uncommitted batches after `end`, with the gaps between them. Returns the position of the first byte too.
+    pub fn copy_after(&self, end: &LogTail) -> Option<(LogPosition, Vec<u8>)> {
+        let first = self.first_after(end)?;
+        let bytes = self.head.writer.published_bytes(first, self.head.tail.position.0 - first.0)?;
+        Some((first, bytes.to_vec()))
     }
 
     /// Returns where the batch after `end` begins, if the log has one.

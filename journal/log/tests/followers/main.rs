@@ -26,18 +26,25 @@ fn pair(count: u64) -> (Replica, Replica, Random) {
 fn rejects_and_zeroes_damaged_batch() {
     let (leader, mut replica, _) = pair(3);
     let follower = &mut replica.process().follower;
+    let mut damaged_paddings = 0;
     for entry in &leader.log {
         let before = *follower.tail();
-        for at in 0..entry.bytes.len() {
+        let content = BATCH_HEADER_LENGTH + BatchHeader::decode(&entry.bytes).unwrap().body_length as usize;
+        for at in 0..content {
             let mut damaged = entry.bytes.clone();
             damaged[at] ^= 0x10;
             let refused = follower.append(&damaged);
             assert!(refused.is_err(), "byte {at}: {refused:?}");
             assert_eq!(*follower.tail(), before);
         }
-        let published = follower.append(&entry.bytes).unwrap();
+        // A leader of release 0.2.0 sends damaged padding, which must be stored as zeros.
+        let mut padded = entry.bytes.clone();
+        padded[content..].fill(0x10);
+        damaged_paddings += u32::from(padded != entry.bytes);
+        let published = follower.append(&padded).unwrap();
         assert_eq!(published.end(), entry.end.position);
     }
+    assert!(damaged_paddings > 0);
     replica.read();
     replica.drain();
     assert_eq!(replica.log, leader.log);

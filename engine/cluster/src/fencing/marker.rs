@@ -36,18 +36,22 @@ impl Marker {
     /// Writes the marker, and returns the error with which the node exits. `by`: the timeline that
     /// supersedes this node's.
     pub fn end(&self, node: NodeId, by: TimelineRank) -> Fatal {
-        let what = format!(
-            "node {node} is fenced: an operator has force-promoted another node. Records that only this node has are not lost: \
-            `lockstep cluster loss` lists them. To bring this machine back, run `lockstep cluster rejoin {node}` on the new site (docs/how-to/promote.md, \"Site A is \
-            lost\"). Only if every node of the new timeline is permanently lost: remove the file `{NAME}` from the journal directory, on \
-            each node of this site; everything that the new timeline has acknowledged is then lost"
-        );
+        let what = explanation(node);
         let TimelineRank { timeline_id, records_log2 } = by;
         if let Err(error) = (self.0)(&format!("{what}\n{timeline_id} {records_log2}\n")) {
             tracing::error!(%error, "cluster: cannot write the fencing marker: do not start this node again; `lockstep cluster rejoin` on the new site replaces it");
         }
         Fatal::new(ExitCode::Removed, what)
     }
+}
+
+fn explanation(node: impl fmt::Display) -> String {
+    format!(
+        "node {node} is fenced: an operator has force-promoted another node. Records that only this node has are not lost: \
+        `lockstep cluster loss` lists them. To bring this machine back, run `lockstep cluster rejoin {node}` on the new site (docs/how-to/promote.md, \"Site A is \
+        lost\"). Only if every node of the new timeline is permanently lost: remove the file `{NAME}` from the journal directory, on \
+        each node of this site; everything that the new timeline has acknowledged is then lost"
+    )
 }
 
 /// Returns the timeline that has fenced this node, if any.
@@ -62,6 +66,9 @@ pub fn read<S: Storage>(journal: &S) -> Result<Option<TimelineRank>, Fatal> {
         Some(TimelineRank { timeline_id: numbers.next()?.parse().ok()?, records_log2: numbers.next()?.parse().ok()? })
     })();
     // Without the rank, this node cannot notify its peers, so it exits immediately.
-    let why = || Fatal::new(ExitCode::Removed, text.lines().next().unwrap_or(NAME));
+    let why = || {
+        let what = format!("{}/{NAME} is damaged, but shows that this {}", journal.describe(), explanation("ID"));
+        Fatal::new(ExitCode::Removed, what)
+    };
     timeline_rank.map(Some).ok_or_else(why)
 }

@@ -73,19 +73,24 @@ impl<S: Storage> StreamOwner<S> {
     }
 
     /// Fails if the last process wrote stream files of a newer format. They have no header of their own.
+    ///
+    /// The line has no checksum, so a newer format must also change the word after its version. Otherwise the version is damaged, and
+    /// the files are rewritten because the line matches no run.
     pub fn check_format(&self) -> Result<(), StorageError> {
-        let version = || {
+        let parse = || {
             let text = self.directory.map(NAME).ok()?;
-            let rest = str::from_utf8(&text).ok()?.strip_prefix("format ")?;
-            rest.split(' ').next()?.parse::<u32>().ok()
+            let mut words = str::from_utf8(&text).ok()?.strip_prefix("format ")?.split_whitespace();
+            Some((words.next()?.parse::<u32>().ok()?, words.next() == Some("boot")))
         };
-        match version() {
-            Some(version) if version > u32::from(FORMAT_VERSION) => {
-                let path = format!("{}/{NAME}", self.directory.describe());
-                Err(StorageError::OtherFormat { path, version })
-            }
-            _ => Ok(()),
+        let Some((version, is_damaged)) = parse().filter(|(version, _)| *version > u32::from(FORMAT_VERSION)) else {
+            return Ok(());
+        };
+        let path = format!("{}/{NAME}", self.directory.describe());
+        if !is_damaged {
+            return Err(StorageError::OtherFormat { path, version });
         }
+        tracing::warn!(version, "recovery: the version in {path} is damaged; it and the stream files are rewritten");
+        Ok(())
     }
 
     /// Returns whether the process that `state` describes wrote the stream files, in this boot.

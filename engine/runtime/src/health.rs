@@ -11,6 +11,9 @@ pub const HEARTBEAT_PERIOD: Duration = Duration::from_secs(1);
 /// A node whose last heartbeat is older than this is frozen.
 pub const HEARTBEAT_AGE_MAX: Duration = Duration::from_secs(5);
 
+/// Begins the warning with which a node that cannot start yet reports what it waits for. Tools find it in the metrics file.
+pub const WAITING: &str = "the start is delayed: ";
+
 /// What a node's process is doing. The discriminant is stored in the metrics file, and never gets a second meaning.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]

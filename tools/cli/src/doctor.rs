@@ -119,6 +119,7 @@ pub fn run(arguments: &DoctorArguments) -> Result<(), Fatal> {
     let placement = config.as_ref().map(PlacementPlan::of_venue);
     let mut findings = check(&host, &plan, placement.as_ref());
     findings.extend(config.as_ref().map(backup::check));
+    findings.extend(config.as_ref().and_then(check_startup));
     if arguments.json {
         print(&format!("{}\n", finding::json(&findings)))?;
     } else {
@@ -130,6 +131,13 @@ pub fn run(arguments: &DoctorArguments) -> Result<(), Fatal> {
         return Err(Fatal::new(ExitCode::CheckFailed, message));
     }
     Ok(())
+}
+
+/// `None` unless the node runs, and has not completed its start.
+fn check_startup(config: &Config) -> Option<Finding> {
+    let startup = crate::admin::startup::Startup::read(&lockstep_api::config::counters_file(config))?;
+    let finding = if startup.is_waiting { Finding::fail } else { Finding::warn };
+    Some(finding("node", startup.reason, startup.remedy))
 }
 
 fn check(host: &Host, plan: &Plan, placement: Option<&PlacementPlan>) -> Vec<Finding> {

@@ -149,6 +149,9 @@ pub fn run(
         let is_known = |(known, at): &(String, Instant)| *known == why && at.elapsed() < REMINDER_PERIOD;
         if !reported.as_ref().is_some_and(is_known) {
             report(&format!("cluster: state sync waits: {why}"));
+            if must_copy {
+                tracing::warn!("{}{why}", lockstep_runtime::health::WAITING);
+            }
             reported = Some((why, Instant::now()));
         }
         // Try another peer first.

@@ -92,6 +92,7 @@ struct Status {
 const LEADER_VIEW_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn status(options: &ClientOptions, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
+    connection.connect(true)?;
     let view = connection.view(Command::ShowCluster)?;
     let status = Status { leader_view: leader_view(options, &view), view };
     print(options, &status, || table::cluster::status(&status.view, status.leader_view.as_ref()))?;

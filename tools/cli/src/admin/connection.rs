@@ -1,5 +1,6 @@
 //! The connection to a node, which is opened when it is first needed.
 
+use super::startup::Startup;
 use super::{ClientOptions, LONG_TIMEOUT, TIMEOUT, client_fatal, socket};
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{Command, IdempotencyKey, ProblemCode, Reply, Request, UnexpectedReply};
@@ -26,16 +27,24 @@ impl<'a> NodeConnection<'a> {
         Self { timeout: options.timeout.unwrap_or(LONG_TIMEOUT), ..Self::new(options) }
     }
 
+    /// Connects, unless it is connected. `is_status`: see [`Startup::into_error`].
+    pub fn connect(&mut self, is_status: bool) -> Result<&mut AdminClient, Fatal> {
+        let options = self.options;
+        let failed = |error: ClientError| {
+            let is_absent = matches!(error, ClientError::NoSocket(_) | ClientError::NotRunning(_));
+            let startup = is_absent.then(|| Startup::of(options)).flatten();
+            startup.map_or_else(|| client_fatal(&error), |startup| startup.into_error(options, is_status))
+        };
+        let client = match self.client.take() {
+            Some(client) => client,
+            None => AdminClient::connect_within(&socket::path(options)?, self.timeout).map_err(failed)?,
+        };
+        Ok(self.client.insert(client))
+    }
+
     /// Sends a command with the operator's note, and returns the reply. Retries while the outcome is unknown.
     pub fn execute(&mut self, command: Command) -> Result<Reply, Fatal> {
-        let client = match &mut self.client {
-            Some(client) => client,
-            None => {
-                let path = socket::path(self.options)?;
-                let client = AdminClient::connect_within(&path, self.timeout);
-                self.client.insert(client.map_err(|e| client_fatal(&e))?)
-            }
-        };
+        self.connect(false)?;
         let (has_acted, has_effect) = (&self.options.has_acted, command.has_effect());
         let mut request = Request::new(command);
         request.note.clone_from(&self.options.note);
@@ -50,6 +59,7 @@ impl<'a> NodeConnection<'a> {
             self.options.sent_key.set(Some(key));
         }
         let deadline = Instant::now() + self.timeout;
+        let client = self.connect(false)?;
         let mut result = client.request_with_retries(&request);
         // A change of several steps is not abandoned during a long election. The node waits before each refusal.
         while has_acted.get() && result.as_ref().is_err_and(has_no_leader) && Instant::now() < deadline {

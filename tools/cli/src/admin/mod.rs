@@ -22,6 +22,7 @@ mod restart;
 mod rule;
 mod site;
 mod socket;
+pub mod startup;
 mod upgrade;
 
 pub mod table;
@@ -184,11 +185,16 @@ fn admin(arguments: &AdminArguments) -> Result<(), Fatal> {
         Subcommands::Capture(capture) => capture.run(&mut connection),
         Subcommands::Apply(apply) => apply.run(options, &mut connection),
         Subcommands::Export => apply::export(options, &mut connection),
-        Subcommands::Show(show) => execute(options, show.clone().into(), &mut connection),
-        Subcommands::Status => execute(options, Command::ShowStatus, &mut connection),
+        Subcommands::Show(show) => show_view(options, show.clone().into(), &mut connection),
+        Subcommands::Status => show_view(options, Command::ShowStatus, &mut connection),
         Subcommands::Define(define) => change(options, &define.request()?, &mut connection),
         Subcommands::Protocol(command) => change(options, command, &mut connection),
     }
+}
+
+fn show_view(options: &ClientOptions, command: Command, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
+    connection.connect(matches!(command, Command::ShowStatus | Command::ShowCluster))?;
+    execute(options, command, connection)
 }
 
 fn change(options: &ClientOptions, change: &AdminCommand, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
@@ -267,9 +273,7 @@ fn client_fatal(error: &ClientError) -> Fatal {
         ClientError::InvalidResponse(_) => ExitCode::NewerFormat,
         ClientError::Problem(problem) => problem_code(problem),
     };
-    let is_absent = matches!(error, ClientError::NoSocket(_) | ClientError::NotRunning(_));
-    let hint = if is_absent { ". A node that is still recovering has no admin socket: see its event log" } else { "" };
-    Fatal::new(code, format!("admin: {error}{hint}"))
+    Fatal::new(code, format!("admin: {error}"))
 }
 
 fn problem_code(problem: &Problem) -> ExitCode {

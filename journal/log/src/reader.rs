@@ -12,8 +12,8 @@ pub use terms::{TermAt, oldest_index, terms_before};
 use crate::batch::{BATCH_HEADER_LENGTH, BATCH_MAGIC, BatchError, BatchHeader, OrderError};
 use crate::directory::JournalMeta;
 use crate::position::BLOCK_LENGTH;
-use crate::segment::SegmentSource;
-use crate::storage::{Storage, StorageError};
+use crate::segment::{SegmentSource, segment_name};
+use crate::storage::{Storage, StorageError, unreadable_error};
 use crate::{BatchView, LogPosition, LogTail};
 use thiserror::Error;
 
@@ -81,6 +81,8 @@ pub struct JournalReader<S: Storage> {
     /// The highest commit index that [`Self::next_committed`] was given.
     commit_index: u64,
     end_reason: Option<EndReason>,
+    /// Position of the batch that was returned last, until [`Self::confirm`] has checked it.
+    unconfirmed: Option<LogPosition>,
 }
 
 impl<S: Storage> JournalReader<S> {
@@ -100,7 +102,7 @@ impl<S: Storage> JournalReader<S> {
     }
 
     fn over(source: SegmentSource<S>, meta: &JournalMeta, options: ReadOptions) -> Self {
-        Self { source, meta: *meta, options, tail: options.from, commit_index: 0, end_reason: None }
+        Self { source, meta: *meta, options, tail: options.from, commit_index: 0, end_reason: None, unconfirmed: None }
     }
 
     /// Moves to the batch that holds `sequence`, or to the end if the journal has no such batch yet. It reads the first
@@ -135,6 +137,7 @@ impl<S: Storage> JournalReader<S> {
     /// Returns the next batch, or `None` at the end. If the journal is in use, there may be more later.
     #[inline]
     pub fn next_batch(&mut self) -> Result<Option<BatchView<'_>>, ReadError> {
+        self.confirm()?;
         if self.options.until.is_some_and(|until| self.tail.position >= until) {
             return Ok(None);
         }
@@ -142,8 +145,27 @@ impl<S: Storage> JournalReader<S> {
             return self.ended().map(|()| None);
         };
         self.tail = LogTail::after(&header, position);
+        self.unconfirmed = Some(position);
         let bytes = self.source.log(position)?;
         Ok(Some(BatchView::in_segment(header, bytes, position)))
+    }
+
+    /// Fails if the last batch became unreadable while the caller used it. Whatever was derived from it must then be
+    /// discarded. Each read does this first, so call it only after the last one.
+    #[inline]
+    pub fn confirm(&mut self) -> Result<(), ReadError> {
+        if let Some(position) = self.unconfirmed.take()
+            && self.source.has_failed()
+            && check(self.source.log(position)?, position, true).is_err()
+        {
+            return Err(self.unreadable(position).into());
+        }
+        Ok(())
+    }
+
+    #[cold]
+    fn unreadable(&self, position: LogPosition) -> StorageError {
+        unreadable_error(&segment_name(position.segment(self.meta.segment_data_length)))
     }
 
     /// Returns the next batch if its index is at most `commit_index`. It reads segments, so it pins
@@ -153,6 +175,7 @@ impl<S: Storage> JournalReader<S> {
     /// Bytes that were read before the commit index advanced are read again, because they may have
     /// been truncated since.
     pub fn next_committed(&mut self, commit_index: u64) -> Result<Option<BatchView<'_>>, ReadError> {
+        self.confirm()?;
         if self.tail.index >= commit_index {
             return Ok(None);
         }
@@ -165,6 +188,7 @@ impl<S: Storage> JournalReader<S> {
 
     /// Returns the header of the next batch without consuming it.
     pub fn peek(&mut self) -> Result<Option<BatchHeader>, ReadError> {
+        self.confirm()?;
         if self.options.until.is_some_and(|until| self.tail.position >= until) {
             return Ok(None);
         }
@@ -182,11 +206,16 @@ impl<S: Storage> JournalReader<S> {
             Ok(header) => return Ok(Some((here, header))),
             Err(reason) => reason,
         };
+        let has_failed = self.source.has_failed();
         if here.offset_in_segment(self.meta.segment_data_length) != 0 {
             let next = here.next_segment(self.meta.segment_data_length);
             if let Ok(header) = self.batch_at(next)? {
                 return Ok(Some((next, header)));
             }
+        }
+        // Recovery has just read this batch. After an I/O error the node restarts, and the next recovery repairs it.
+        if !self.options.verify && self.options.until.is_some() && (has_failed || self.source.has_failed()) {
+            return Err(self.unreadable(here));
         }
         self.end_reason = Some(reason);
         Ok(None)
@@ -195,7 +224,13 @@ impl<S: Storage> JournalReader<S> {
     #[inline(always)]
     fn batch_at(&mut self, position: LogPosition) -> Result<Result<BatchHeader, EndReason>, StorageError> {
         let bytes = self.source.log(position)?;
-        let found = check(bytes, position, self.options.verify);
+        let mut found = check(bytes, position, self.options.verify);
+        if let (false, Ok(header)) = (self.options.verify, &found) {
+            touch(&bytes[..header.length() as usize]);
+            if self.source.has_failed() {
+                found = check(self.source.log(position)?, position, true);
+            }
+        }
         Ok(found.and_then(|header| {
             let follows = header.follows(&self.tail, self.meta.cluster_id);
             follows.map(|()| header).map_err(EndReason::DoesNotFollow)
@@ -203,6 +238,8 @@ impl<S: Storage> JournalReader<S> {
     }
 
     fn ended(&mut self) -> Result<(), ReadError> {
+        // The next call reads the file again, because a journal in use grows, and damage gets repaired.
+        self.source.refresh();
         if let (Some(_), Some(reason)) = (self.options.until, self.end_reason) {
             let data_length = self.meta.segment_data_length;
             return Err(ReadError::Damaged {
@@ -212,8 +249,6 @@ impl<S: Storage> JournalReader<S> {
                 reason,
             });
         }
-        // The next call reads the file again, because a journal in use grows.
-        self.source.refresh();
         Ok(())
     }
 
@@ -234,6 +269,14 @@ impl<S: Storage> JournalReader<S> {
             }
         }
         Ok(())
+    }
+}
+
+/// Reads one byte of each block, so that a read error occurs now and not while the batch is applied.
+#[inline(always)]
+fn touch(bytes: &[u8]) {
+    for byte in bytes.iter().step_by(BLOCK_LENGTH as usize).chain(bytes.last()) {
+        std::hint::black_box(*byte);
     }
 }
 

@@ -110,6 +110,7 @@ impl<J: Storage, A: Storage> ContinuousBackup<J, A> {
         }
         match self.journal.map(&name) {
             Ok(bytes) if Hash::from(Sha256::digest(&bytes[..])) != last.hash => {
+                bytes.check_readable(&name)?;
                 Err(ArchiveError::OtherLog { directory, name })
             }
             Ok(_) | Err(StorageError::NotFound { .. }) => {
@@ -281,7 +282,9 @@ fn copy_small<A: Storage, B: Storage>(from: &A, to: &B, name: &str) -> Result<()
     if read(to.map(name))?.is_some_and(|known| known[..] == bytes[..]) {
         return Ok(());
     }
-    replace_file(to, name, &bytes)
+    let copy = bytes.to_vec();
+    bytes.check_readable(name)?;
+    replace_file(to, name, &copy)
 }
 
 /// Restores the open segment, the list of skipped records and the address table, if the journal directory does not
@@ -301,7 +304,8 @@ pub fn restore_open_segment<A: Storage, J: Storage>(
         let preparing = format!("{name}.preparing");
         remove_file(journal, &preparing)?;
         let file = journal.create(&preparing, WriteMode::Buffered)?;
-        let bytes = storage.map(&open_segment_name(number))?;
+        // Writing from the mapping itself would fail at an unreadable block. Recovery finds the pattern in the copy.
+        let bytes = storage.map(&open_segment_name(number))?.to_vec();
         file.write_at(0, &bytes)?;
         // Recovery reports an unreadable header.
         if let Ok(header) = SegmentHeader::decode(&bytes) {

@@ -80,6 +80,8 @@ impl<A: Storage> Archive<A> {
         let name = kind.name(number);
         let original = journal.map(&name)?;
         let hash = Sha256::digest(&original[..]).into();
+        // The file is archived after its repair. A block that fails from here on does not match the hash.
+        original.check_readable(&name)?;
         self.manifest.refresh(&self.storage, kind, number)?;
         if let Some(known) = self.entry(kind, number).copied()
             && self.verify(&known).is_ok()

@@ -98,7 +98,7 @@ fn concurrent_reader_does_not_map_open_segments() {
         while reader.next_batch().unwrap().is_some() {
             let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
             let ours = |number: &u64| {
-                let path = directory.path().join(crate::segment::segment_name(*number));
+                let path = directory.path().join(segment_name(*number));
                 maps.contains(path.to_str().unwrap())
             };
             seen.extend((0..=end).filter(ours));
@@ -117,7 +117,7 @@ fn concurrent_reader_does_not_map_open_segments() {
 #[test]
 fn rereads_partial_write() {
     let harness = journal(150);
-    let name = crate::segment::segment_name(0);
+    let name = segment_name(0);
     let whole = harness.storage.get(&name).unwrap();
     for cut in (64..=whole.len()).step_by(64) {
         let mut begun = vec![0; whole.len()];
@@ -127,7 +127,7 @@ fn rereads_partial_write() {
         file.write_at(0, &begun).unwrap();
         // Without later segments, the reader cannot assume that the first one is full.
         for number in 1..=harness.appender.tail().position.segment(DATA_LENGTH) + 1 {
-            let _ = storage.delete(&crate::segment::segment_name(number));
+            let _ = storage.delete(&segment_name(number));
         }
         let mut reader = JournalReader::concurrent(storage, &harness.meta, ReadOptions::ALL);
         let mut count = 0;
@@ -176,7 +176,7 @@ fn reports_damage_before_known_end() {
     }
     assert_eq!(count, 50);
     let victim = harness.appended[19].0.position;
-    let name = crate::segment::segment_name(victim.segment(DATA_LENGTH));
+    let name = segment_name(victim.segment(DATA_LENGTH));
     let mut bytes = harness.storage.get(&name).unwrap();
     let offset = BLOCK_LENGTH + victim.offset_in_segment(DATA_LENGTH);
     bytes[offset as usize + 100] ^= 1;

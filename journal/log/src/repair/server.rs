@@ -5,7 +5,7 @@ use crate::LogPosition;
 use crate::archive::{Archive, ArchiveError, ArchiveKind, open_segment_name};
 use crate::position::BLOCK_LENGTH;
 use crate::state_sync::{CHUNK_LENGTH, Chunk, ChunkPosition};
-use crate::storage::{AlignedBuffer, Storage, StorageBytes, StorageError, StorageFile};
+use crate::storage::{AlignedBuffer, Storage, StorageBytes, StorageError, StorageFile, read_tolerant};
 
 /// Serves chunks from a node's directories, or from its archive if the file is not there. Reads block.
 #[derive(Debug)]
@@ -87,6 +87,6 @@ impl<S: Storage> FileServer<S> {
 
 fn read_chunk(file: &impl StorageFile, offset: u64) -> Result<Vec<u8>, StorageError> {
     let mut buffer = AlignedBuffer::new(CHUNK_LENGTH);
-    let length = file.read_at(offset, buffer.get_mut())?;
+    let length = read_tolerant(file, offset, buffer.get_mut())?;
     Ok(buffer.get(length).to_vec())
 }

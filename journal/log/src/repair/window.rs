@@ -1,7 +1,7 @@
 //! Reads one file through a buffer, in whole blocks, so that it works with direct I/O.
 
 use crate::position::{BATCH_LENGTH_MAX, BLOCK_LENGTH};
-use crate::storage::{AlignedBuffer, StorageError, StorageFile, read_tolerant};
+use crate::storage::{AlignedBuffer, StorageError, StorageFile, read_blocks};
 use std::collections::BTreeSet;
 
 /// Bytes of a read, unless a longer batch needs more. A write of the journal may have to wait for one.
@@ -79,7 +79,7 @@ impl<F: StorageFile> Window<F> {
         self.begin = u64::MAX;
         let held = match &self.file {
             None => 0,
-            Some(file) => read_tolerant(file, begin, target, |block| _ = self.unreadable.insert(block))?,
+            Some(file) => read_blocks(file, begin, target, |block| _ = self.unreadable.insert(block))?,
         };
         (self.begin, self.held, self.is_at_end) = (begin, held, held < target.len());
         self.has_read |= held != 0;

@@ -8,7 +8,7 @@
 use super::segment_name;
 use crate::batch::{BATCH_HEADER_LENGTH, BATCH_MAGIC, BatchHeader};
 use crate::position::{BATCH_LENGTH_MAX, BLOCK_LENGTH};
-use crate::storage::{AlignedBuffer, Storage, StorageError, StorageFile};
+use crate::storage::{AlignedBuffer, Storage, StorageError, read_tolerant};
 
 /// Length of the first read after the log's end. It doubles with each read as long as there is more.
 const READ_LENGTH_MIN: u64 = 64 << 10;
@@ -98,7 +98,7 @@ impl<S: Storage> OpenEnd<S> {
         self.begin = offset - offset % BLOCK_LENGTH;
         let length = (offset + length - self.begin).next_multiple_of(BLOCK_LENGTH);
         let target = &mut self.bytes.get_mut()[..length.min(CAPACITY) as usize];
-        self.held = file.read_at(self.begin, target)? as u64;
+        self.held = read_tolerant(file, self.begin, target)? as u64;
         Ok(())
     }
 }

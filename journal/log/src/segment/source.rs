@@ -58,6 +58,12 @@ impl<S: Storage> SegmentSource<S> {
         Ok(self.mapped.as_ref().map(|(_, bytes)| &bytes[..]))
     }
 
+    /// Whether a block of the mapped segment could not be read; see [`StorageBytes::has_failed`].
+    #[inline]
+    pub fn has_failed(&self) -> bool {
+        self.mapped.as_ref().is_some_and(|(_, bytes)| bytes.has_failed())
+    }
+
     fn last(&self) -> Result<u64, StorageError> {
         Ok(self.numbers()?.last().copied().unwrap_or(0))
     }

@@ -150,12 +150,18 @@ impl SnapshotFile {
         tags.filter_map(|tag| Some((tag, self.section(tag)?)))
     }
 
+    /// Fails if a block could not be read. That can also happen after [`Self::verify`], so call it after using the sections.
+    pub fn check_readable(&self) -> Result<(), SnapshotError> {
+        Ok(self.bytes.check_readable(&self.name)?)
+    }
+
     /// Checks every byte after the header.
     pub fn verify(&self) -> Result<(), SnapshotError> {
         for section in &self.header.sections {
             let end = (section.offset + section.length) as usize;
             let content = self.bytes.get(section.offset as usize..end);
             if content.is_none_or(|content| Checksum::of(content) != section.checksum) {
+                self.check_readable()?;
                 return Err(SnapshotError::Section {
                     name: self.name.clone(),
                     tag: section.tag,

@@ -5,7 +5,7 @@ use super::{SnapshotError, SnapshotHeader, snapshot_name};
 use crate::Checksum;
 use crate::pace::CHUNK_LENGTH;
 use crate::position::BLOCK_LENGTH;
-use crate::storage::{AlignedBuffer, Storage, StorageFile};
+use crate::storage::{AlignedBuffer, Storage, StorageFile, read_tolerant};
 
 /// Checks that the snapshot with this header is on disk as it was written.
 pub fn read_back<S: Storage>(storage: &S, written: &SnapshotHeader) -> Result<(), SnapshotError> {
@@ -13,7 +13,7 @@ pub fn read_back<S: Storage>(storage: &S, written: &SnapshotHeader) -> Result<()
     let file = storage.open_to_read(&name())?;
     let mut buffer = AlignedBuffer::new(CHUNK_LENGTH);
     let block = &mut buffer.get_mut()[..BLOCK_LENGTH as usize];
-    let held = file.read_at(0, block)?;
+    let held = read_tolerant(&file, 0, block)?;
     let header = SnapshotHeader::decode(&block[..held]);
     let header = header.map_err(|source| SnapshotError::Header { name: name(), source })?;
     if header != *written || file.length()? != written.file_length {
@@ -27,8 +27,8 @@ pub fn read_back<S: Storage>(storage: &S, written: &SnapshotHeader) -> Result<()
             let chunk = &mut buffer.get_mut()[..wanted.min(CHUNK_LENGTH)];
             // A read shorter than a chunk takes so little time that it needs no pause.
             let length = match chunk.len() {
-                CHUNK_LENGTH => S::paced(|| file.read_at(at, chunk))?,
-                _ => file.read_at(at, chunk)?,
+                CHUNK_LENGTH => S::paced(|| read_tolerant(&file, at, chunk))?,
+                _ => read_tolerant(&file, at, chunk)?,
             };
             let (content, padding) = chunk[..length].split_at(length.min((end - at) as usize));
             if !crate::bytes::all_zero(padding) {

@@ -6,7 +6,7 @@ use crate::directory::{HardStateError, HardStateLoad, JournalMeta, SKIPPED_NAME}
 use crate::position::BLOCK_LENGTH;
 use crate::segment::{segment_file_length, segment_number};
 use crate::snapshot::{self, SnapshotFile};
-use crate::storage::{AlignedBuffer, Storage, StorageError, StorageFile};
+use crate::storage::{AlignedBuffer, Storage, StorageError, read_tolerant};
 use crate::stream::StreamDay;
 use crate::{LogBuffer, LogPosition};
 use std::sync::Arc;
@@ -122,7 +122,7 @@ impl<S: Storage> StateSyncSender<S> {
         let end = listed.length.min(wanted.offset + CHUNK_LENGTH as u64);
         let needed = (end - wanted.offset) as usize;
         let target = &mut self.bytes.get_mut()[..needed.next_multiple_of(BLOCK_LENGTH as usize)];
-        let read = file.read_at(wanted.offset, target)?;
+        let read = read_tolerant(file, wanted.offset, target)?;
         if end == listed.length {
             list.open.retain(|(file, _)| *file != wanted.file);
         }

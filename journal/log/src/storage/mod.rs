@@ -20,6 +20,7 @@ mod file_id;
 mod file_ops;
 mod lane;
 mod memory;
+mod sigbus;
 mod space;
 mod unreadable;
 mod uring;
@@ -39,7 +40,7 @@ pub use lane::{BlockingLane, Completion, LogBytes, WriteLane};
 pub use memory::{MemoryFile, MemoryStorage, SyncedFile};
 pub use space::{DiskSpace, DiskSpaceProbe};
 pub use unreadable::UNREADABLE_BLOCK;
-pub(crate) use unreadable::read_tolerant;
+pub(crate) use unreadable::{read_blocks, read_tolerant, unreadable_error, write_tolerant};
 pub use volatility::Volatility;
 pub use write_back::WriteBack;
 
@@ -109,7 +110,7 @@ pub trait Storage: Clone + Send + Sync + std::fmt::Debug + 'static {
     /// Opens an existing file for reading only, without a lock. It bypasses the page cache if the file system can, so
     /// read only whole blocks into block-aligned memory.
     fn open_to_read(&self, name: &str) -> Result<Self::File, StorageError>;
-    /// Maps the whole file, read-only, without a lock.
+    /// Maps the whole file, read-only, without a lock. See [`StorageBytes`] for read errors.
     fn map(&self, name: &str) -> Result<StorageBytes, StorageError>;
     /// Renames a file, replacing `to` if it exists. Durable after [`Self::sync_directory`].
     fn rename(&self, from: &str, to: &str) -> Result<(), StorageError>;

@@ -19,9 +19,19 @@ pub static UNREADABLE_BLOCK: [u8; BLOCK] = {
     block
 };
 
-/// Like [`StorageFile::read_at`], but unreadable blocks appear as [`UNREADABLE_BLOCK`], and `on_unreadable` gets the
-/// offset of each. The caller must verify the bytes, or send them to a node that does.
-pub(crate) fn read_tolerant(
+/// The error for bytes of the file `name` that are needed, but unreadable.
+pub(crate) fn unreadable_error(name: &str) -> StorageError {
+    StorageError::from_code("read", name.as_ref(), libc::EIO)
+}
+
+/// Like [`StorageFile::read_at`], but unreadable blocks appear as [`UNREADABLE_BLOCK`]. The caller must verify the
+/// bytes, or send them to a node that does.
+pub(crate) fn read_tolerant(file: &impl StorageFile, offset: u64, target: &mut [u8]) -> Result<usize, StorageError> {
+    read_blocks(file, offset, target, |_| ())
+}
+
+/// Like [`read_tolerant`], and passes the offset of each unreadable block to `on_unreadable`.
+pub(crate) fn read_blocks(
     file: &impl StorageFile,
     offset: u64,
     target: &mut [u8],
@@ -51,4 +61,36 @@ pub(crate) fn read_tolerant(
         held = end;
     }
     Ok(length)
+}
+
+/// Like [`StorageFile::write_at`] for a buffered file, but also overwrites a part of an unreadable block. The kernel
+/// would have to read that block first, so it is written whole, with the pattern in the rest: those bytes stay invalid.
+pub(crate) fn write_tolerant(file: &impl StorageFile, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {
+    let error = match file.write_at(offset, bytes) {
+        Err(error) if error.is_media_error() => error,
+        written => return written,
+    };
+    let end = offset + bytes.len() as u64;
+    let is_unreadable = |at| file.read_at(at, &mut [0]).is_err_and(|error| error.is_media_error());
+    if bytes.is_empty() || !is_unreadable(offset) && !is_unreadable(end - 1) {
+        return Err(error);
+    }
+    let length = file.length()?.max(end);
+    for begin in (offset - offset % BLOCK_LENGTH..end).step_by(BLOCK) {
+        let at = begin.max(offset);
+        let part = &bytes[(at - offset) as usize..(end.min(begin + BLOCK_LENGTH) - offset) as usize];
+        // A buffered read also fails for the neighbours of a bad sector, so only the write can identify it.
+        match file.write_at(at, part) {
+            Err(error) if error.is_media_error() && is_unreadable(at) => {
+                let mut block = UNREADABLE_BLOCK;
+                block[(at - begin) as usize..][..part.len()].copy_from_slice(part);
+                file.write_at(begin, &block)?;
+                if length < begin + BLOCK_LENGTH {
+                    file.set_length(length)?;
+                }
+            }
+            written => written?,
+        }
+    }
+    Ok(())
 }

@@ -9,7 +9,7 @@ use super::{
     stream_name,
 };
 use crate::repair::{Check, FileName, Remote, RepairError, Step, Window, if_exists};
-use crate::storage::{Storage, StorageError, StorageFile, WriteMode};
+use crate::storage::{Storage, StorageError, StorageFile, WriteMode, read_tolerant, write_tolerant};
 
 /// Verifies and repairs the files of one session.
 #[derive(Debug)]
@@ -73,7 +73,7 @@ impl<S: Storage> StreamCheck<S> {
         if !self.unwritten.is_empty() {
             let offset = self.verified.bytes - self.unwritten.len() as u64;
             let files = create_files(&self.directory, self.session)?;
-            files.stream.write_at(offset, &self.unwritten)?;
+            write_tolerant(&files.stream, offset, &self.unwritten)?;
             self.unwritten.clear();
             self.has_written = true;
         }
@@ -83,12 +83,12 @@ impl<S: Storage> StreamCheck<S> {
     fn finish(&self) -> Result<Step, StorageError> {
         let index = self.directory.open(&index_name(self.session), WriteMode::Buffered);
         let mut found = vec![0; self.index.len()];
-        let length = if_exists(index)?.map_or(Ok(0), |file| file.read_at(0, &mut found))?;
+        let length = if_exists(index)?.map_or(Ok(0), |file| read_tolerant(&file, 0, &mut found))?;
         if !self.has_written && found[..length] == self.index {
             return Ok(Step::Intact);
         }
         let files = create_files(&self.directory, self.session)?;
-        files.index.write_at(0, &self.index)?;
+        write_tolerant(&files.index, 0, &self.index)?;
         files.stream.sync()?;
         files.index.sync()?;
         self.directory.sync_directory()?;

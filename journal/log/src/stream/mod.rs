@@ -25,7 +25,7 @@ pub use progress::{StreamProgress, Written};
 pub use reader::{StreamRead, StreamReader};
 pub use writer::{Appended, Begin, StreamOptions, StreamSlot, StreamWriter};
 
-use crate::storage::{Storage, StorageError, StorageFile, WriteMode};
+use crate::storage::{Storage, StorageError, StorageFile, WriteMode, read_tolerant};
 use prefix::{IndexEntry, Prefix};
 use thiserror::Error;
 
@@ -161,7 +161,7 @@ impl<F: StorageFile> StreamFiles<F> {
     /// Reads an entry of the index. `None` if it is missing or damaged.
     fn index_entry(&self, session: u32, number: u64) -> Result<Option<Prefix>, StorageError> {
         let mut entry = IndexEntry::default();
-        let found = self.index.read_at(number.saturating_mul(INDEX_ENTRY_LENGTH), &mut entry)?;
+        let found = read_tolerant(&self.index, number.saturating_mul(INDEX_ENTRY_LENGTH), &mut entry)?;
         Ok(Prefix::of_index_entry(session, number, &entry).filter(|_| found == entry.len()))
     }
 
@@ -186,7 +186,7 @@ impl<F: StorageFile> StreamFiles<F> {
     ) -> Result<Prefix, StreamError> {
         while prefix.count < count && prefix.bytes < end {
             let limit = scratch.len().min((end - prefix.bytes) as usize);
-            let read = self.stream.read_at(prefix.bytes, &mut scratch[..limit])?;
+            let read = read_tolerant(&self.stream, prefix.bytes, &mut scratch[..limit])?;
             let (first, most) = ((session, prefix.count + 1), count - prefix.count);
             let (packets, length) = whole_packets(first, prefix.bytes, &scratch[..read], most)?;
             if packets == 0 {

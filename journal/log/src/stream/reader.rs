@@ -4,7 +4,7 @@ use super::{
     STREAM_PACKET_LENGTH_MAX, StreamError, StreamFiles, StreamMark, StreamProgress, Written, remove_checksums,
     whole_packets,
 };
-use crate::storage::{Storage, StorageFile};
+use crate::storage::{Storage, StorageFile, read_tolerant};
 use std::sync::Arc;
 
 /// The result of a read: whole packets at the start of the target.
@@ -92,7 +92,7 @@ impl<S: Storage> StreamReader<S> {
             }
         };
         let limit = target.len().min(written.bytes.saturating_sub(offset) as usize);
-        let read = self.files.stream.read_at(offset, &mut target[..limit])?;
+        let read = read_tolerant(&self.files.stream, offset, &mut target[..limit])?;
         let most = written.count - number + 1;
         let first = (self.session, number);
         let (count, length) = whole_packets(first, offset, &target[..read], most)?;

@@ -7,7 +7,7 @@ use super::{
     StreamError, StreamFiles, StreamMark, StreamMarks, StreamProgress, Written, checksum, index_name, packet_length,
     stream_name,
 };
-use crate::storage::{Storage, StorageError, StorageFile, WriteMode};
+use crate::storage::{Storage, StorageError, StorageFile, WriteMode, write_tolerant};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -498,7 +498,7 @@ pub(super) fn repair<F: StorageFile>(files: &StreamFiles<F>, session: u32) -> Re
     files.stream.set_length(verified.bytes)?;
     let kept = start.count / STREAM_INDEX_INTERVAL * INDEX_ENTRY_LENGTH;
     if !entries.is_empty() {
-        files.index.write_at(kept, &entries)?;
+        write_tolerant(&files.index, kept, &entries)?;
     }
     files.index.set_length(kept + entries.len() as u64)?;
     Ok(verified)

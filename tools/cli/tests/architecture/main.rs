@@ -425,6 +425,7 @@ const UNSAFE_MODULES: &[&str] = &[
     "journal/log/src/os.rs",
     "journal/log/src/storage/bytes.rs",
     "journal/log/src/storage/lane.rs",
+    "journal/log/src/storage/sigbus.rs",
     "journal/log/src/storage/uring.rs",
     "journal/testkit-alloc/src/lib.rs",
     "net/io/src/interests.rs",

@@ -253,7 +253,10 @@ impl Storage for MemoryStorage {
     }
 
     fn map(&self, name: &str) -> Result<StorageBytes, StorageError> {
-        Ok(StorageBytes::copy_of(guard(&*self.content(name)?).bytes()))
+        let content = self.content(name)?;
+        let content = guard(&content);
+        let has_failed = content.unreadable_in(0..usize::MAX).next().is_some();
+        Ok(StorageBytes::of_read(content.bytes(), has_failed))
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), StorageError> {

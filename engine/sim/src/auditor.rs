@@ -11,7 +11,7 @@ use crate::gateway::Ledger;
 use crate::invariant::{Invariant, Violation};
 use crate::lifetimes::Lifetimes;
 use crate::machine::Recovery;
-use crate::message::StreamMessage;
+use crate::message::{Key, StreamMessage};
 use crate::summaries::text;
 use lockstep_api::config::JOURNAL_DIRECTORY;
 use lockstep_api::proposals::OPERATOR;
@@ -21,7 +21,7 @@ use lockstep_core::{Capacity, Feature, StateMachine};
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::{MemoryStorage, Storage};
-use lockstep_journal::{BatchView, LogTail};
+use lockstep_journal::{BatchHeader, BatchView, LogTail};
 use lockstep_pipeline::poison::{Exclusions, Skip, mark, read_skips};
 use lockstep_pipeline::status::AppliedDigest;
 use lockstep_record::event::{Control, Delivery, Event, EventSink, FeatureChange, Refusal, Transferred};
@@ -53,6 +53,12 @@ struct Streams {
     /// The account and id of each transfer that was applied.
     transfers: BTreeSet<(u32, u64)>,
     executed_twice: Option<String>,
+    /// The highest order reference so far. A new session restates orders with earlier ones.
+    last_reference: u64,
+    /// Whether the last batch has accepted or executed an order.
+    has_traded: bool,
+    /// Whether the last batch has an operator's command that may enable the venue.
+    has_enabled: bool,
     lifetimes: Lifetimes,
     ledger: Ledger,
 }
@@ -97,6 +103,15 @@ impl EventSink for Streams {
         let payload = &packet[FRAME_HEADER_LENGTH..length];
         let message = StreamMessage::of(self.name, to.session.0, to.number.0, payload);
         stream.push(message.fingerprint);
+        match message.id {
+            Some((Key::MatchNumber(_), _)) => self.has_traded = true,
+            Some((Key::OrderReference(reference), _)) if reference > self.last_reference => {
+                self.last_reference = reference;
+                // A replace that only reduces an order is allowed during a suspension.
+                self.has_traded |= payload[0] == b'A';
+            }
+            _ => {}
+        }
         self.new.push(message);
         self.lifetimes.handle_event(to.session.0, event);
         self.ledger.handle_event(to.session.0, event);
@@ -105,6 +120,9 @@ impl EventSink for Streams {
     fn record(&mut self, sequence: Sequence, record: &Record<'_>) {
         self.ledger.handle_record(sequence, record);
         self.command = Idempotency::of(record);
+        let operator = record.parts().find(PartTag::OPERATOR);
+        self.has_enabled |= record.header().kind == Kind::SET_ENTRY_STATE
+            && operator.is_some_and(|part| part.value != lockstep_pipeline::timeline::IDENTITY.as_bytes());
     }
 
     fn control(&mut self, control: &Control) {
@@ -135,6 +153,14 @@ impl EventSink for Streams {
     }
 }
 
+/// The start of a timeline in the log.
+#[derive(Clone, Copy, Debug)]
+pub struct TimelineStart {
+    pub batch: BatchHeader,
+    /// [`Auditor::traded_ns`] before it.
+    pub traded_ns: u64,
+}
+
 #[derive(Debug)]
 pub struct Auditor {
     replayer: Replayer,
@@ -150,6 +176,13 @@ pub struct Auditor {
     /// The messages that were in `unproven` when a timeline started, since the last
     /// [`Auditor::take_fork_tail`].
     fork_tail: Vec<StreamMessage>,
+    /// The batches that were read.
+    pub batches: Vec<BatchHeader>,
+    pub timelines: Vec<TimelineStart>,
+    /// The timestamp of the last batch that has accepted or executed an order.
+    pub traded_ns: u64,
+    /// Whether no operator has enabled the venue since the last timeline started.
+    awaits_operator: bool,
     pub feed: Reference,
     pub compared_messages: u64,
     pub compared_states: u64,
@@ -167,6 +200,10 @@ impl Default for Auditor {
             received: Vec::new(),
             unproven: Vec::new(),
             fork_tail: Vec::new(),
+            batches: Vec::new(),
+            timelines: Vec::new(),
+            traded_ns: 0,
+            awaits_operator: false,
             compared_messages: 0,
             compared_states: 0,
         }
@@ -214,6 +251,10 @@ impl Auditor {
     /// The last batch that was read.
     pub fn index(&self) -> u64 {
         self.tail.index
+    }
+
+    pub fn tail(&self) -> LogTail {
+        self.tail
     }
 
     /// The number of records applied so far.
@@ -266,6 +307,7 @@ impl Auditor {
                 let what = format!("batch {} starts a timeline, and trading is not suspended", batch.header.index);
                 return Err(Violation::new(Invariant::Consistency, what));
             }
+            self.check_trading(batch.header, is_fork)?;
             if is_fork {
                 let tail = self.unproven.drain(..).map(|(_, message)| message);
                 self.fork_tail.extend(tail);
@@ -287,6 +329,22 @@ impl Auditor {
             Some(gap) => Err(Violation::new(Invariant::Streams, gap)),
             None => self.compare_received(),
         }
+    }
+
+    /// Checks that nothing trades between the start of a timeline and an operator's command.
+    fn check_trading(&mut self, batch: BatchHeader, is_fork: bool) -> Result<(), Violation> {
+        self.batches.push(batch);
+        self.timelines.extend(is_fork.then_some(TimelineStart { batch, traded_ns: self.traded_ns }));
+        let has_enabled = std::mem::take(&mut self.streams.has_enabled);
+        self.awaits_operator = is_fork || self.awaits_operator && !has_enabled;
+        if std::mem::take(&mut self.streams.has_traded) {
+            self.traded_ns = batch.timestamp;
+            if self.awaits_operator {
+                let what = format!("batch {} trades on a new timeline that no operator has enabled", batch.index);
+                return Err(Violation::new(Invariant::DataLoss, what));
+            }
+        }
+        Ok(())
     }
 
     /// Reloads the state from its own image.

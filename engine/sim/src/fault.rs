@@ -16,6 +16,13 @@ pub enum FaultKind {
     DamagedStreams,
     BitRot,
     Blackout,
+    Outage,
+    Unreadable,
+    DroppedWrites,
+    GarbledTail,
+    EmptiedSegment,
+    OldImage,
+    LateBoot,
     FullDisk,
     Clock,
     Network,
@@ -74,6 +81,13 @@ impl FaultKind {
         Self::DamagedStreams,
         Self::BitRot,
         Self::Blackout,
+        Self::Outage,
+        Self::Unreadable,
+        Self::DroppedWrites,
+        Self::GarbledTail,
+        Self::EmptiedSegment,
+        Self::OldImage,
+        Self::LateBoot,
         Self::FullDisk,
         Self::Clock,
         Self::Network,
@@ -139,6 +153,13 @@ impl FaultKind {
             Self::DamagedStreams => "damaged-streams",
             Self::BitRot => "bit-rot",
             Self::Blackout => "blackout",
+            Self::Outage => "outage",
+            Self::Unreadable => "unreadable",
+            Self::DroppedWrites => "dropped-writes",
+            Self::GarbledTail => "garbled-tail",
+            Self::EmptiedSegment => "emptied-segment",
+            Self::OldImage => "old-image",
+            Self::LateBoot => "late-boot",
             Self::FullDisk => "full-disk",
             Self::Clock => "clock",
             Self::Network => "network",
@@ -198,6 +219,13 @@ impl FaultKind {
             Self::DamagedStreams => "the same with writes to the stream files",
             Self::BitRot => "segments, snapshots and stream files at rest get a flipped bit, or are deleted",
             Self::Blackout => "all hosts lose power, and most of them have flipped bits in their newest batches",
+            Self::Outage => "all hosts lose power, also while one lags; the next six faults strike then",
+            Self::Unreadable => "a sector at the end of a log cannot be read",
+            Self::DroppedWrites => "a disk has dropped its last synced writes, so its log ends in zeros",
+            Self::GarbledTail => "one of the last batches has a flipped bit or garbage, perhaps in every copy",
+            Self::EmptiedSegment => "the open segment is empty or deleted",
+            Self::OldImage => "the disk of a voter is replaced by an earlier image",
+            Self::LateBoot => "a host boots late, before or after its peers have stopped waiting",
             Self::FullDisk => "the disk fills up for a while",
             Self::Clock => "the wall clock drifts and steps",
             Self::Network => "links delay, trickle, are cut and reset connections",
@@ -261,8 +289,8 @@ impl FaultKind {
         matches!(self, Disk | SlowDisk | LyingDisk | DamagedStreams | FullDisk)
     }
 
-    /// The mean time between two occurrences; `None` if the disk's fault plan, a start, a roll or a cluster command
-    /// triggers it.
+    /// The mean time between two occurrences; `None` if the disk's fault plan, a start, a roll, an outage or a
+    /// cluster command triggers it.
     pub fn interval(self) -> Option<Duration> {
         let seconds = match self {
             Self::Kill => 9,
@@ -270,6 +298,7 @@ impl FaultKind {
             Self::Stop => 31,
             Self::BitRot => 1,
             Self::Blackout => 4,
+            Self::Outage => 2,
             Self::FullDisk => 37,
             Self::Clock => 7,
             Self::Network => 3,
@@ -304,6 +333,7 @@ impl FaultKind {
             Self::Rules => return Some(Duration::from_millis(400)),
             Self::Funds => return Some(Duration::from_millis(200)),
             Self::RuleCrash => 5,
+            Unreadable | DroppedWrites | GarbledTail | EmptiedSegment | OldImage | LateBoot => return None,
             Self::AimedCrash | Self::AimedPowerLoss | Self::AimedPartition => return None,
             Self::StaleFile | Self::RollOutage | Self::RollStateSync | Self::RuleStateSync => return None,
             Self::RollCrash | Self::RollPowerLoss | Self::RollPartition => return None,

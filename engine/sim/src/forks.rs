@@ -80,6 +80,6 @@ pub fn cut_at_damage(disk: &MemoryStorage) -> Result<(), Box<dyn Error>> {
     let meta = read_meta(&journal)?;
     let mut reader = JournalReader::new(journal.clone(), &meta, ReadOptions::ALL);
     while reader.next_batch()?.is_some() {}
-    cut_at(&journal, &meta, &LogTail::EMPTY, reader.tail().position, 0)?.ok_or("no batch is damaged")?;
+    cut_at(&journal, &meta, &LogTail::EMPTY, reader.tail().position, 0)?;
     Ok(())
 }

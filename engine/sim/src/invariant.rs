@@ -7,6 +7,7 @@ use std::fmt;
 pub enum Invariant {
     TotalOrder,
     Durability,
+    DataLoss,
     Streams,
     Feed,
     Requests,
@@ -27,6 +28,7 @@ impl Invariant {
     pub const ALL: &[Self] = &[
         Self::TotalOrder,
         Self::Durability,
+        Self::DataLoss,
         Self::Streams,
         Self::Feed,
         Self::Requests,
@@ -48,6 +50,7 @@ impl Invariant {
         match self {
             Self::TotalOrder => "total-order",
             Self::Durability => "durability",
+            Self::DataLoss => "data-loss",
             Self::Streams => "streams",
             Self::Feed => "feed",
             Self::Requests => "requests",
@@ -69,6 +72,7 @@ impl Invariant {
         match self {
             Self::TotalOrder => "records have one total order, which never changes",
             Self::Durability => "nothing that was acknowledged is lost or executed twice",
+            Self::DataLoss => "a loss of which a disk holds proof suspends trading, and nothing else does",
             Self::Streams => "each session's stream has no gap and never changes",
             Self::Feed => "market data and drop copy are what the log yields, on every node and for every subscriber",
             Self::Requests => {

@@ -9,7 +9,7 @@
 //! | `run`, `scenario`, `fault`, `aim` | the inputs of a run: seed, faults, and the steps of cluster commands to aim at |
 //! | `world` | the clock, the steps, fault injection, and the fault-free end of a run |
 //! | `machine`, `client`, `operator` | a host with its disk and node; a trading client; random admin commands |
-//! | `auditor`, `forks`, `log_observer`, `message` | the checkers; the stream messages that they compare |
+//! | `auditor`, `forks`, `log_observer`, `survey`, `message` | the checkers; the stream messages that they compare |
 //! | `feed`, `subscriber` | the feed that follows from the log, and its comparison with what was published; a subscriber |
 //! | `gateway` | gateway processes, clients without recovery logic, and the checks of their connections |
 //! | `invariant`, `trace`, `summaries` | what must hold; the events of a run; fingerprints |
@@ -39,6 +39,7 @@ mod scenario;
 mod shrink;
 mod subscriber;
 mod summaries;
+mod survey;
 mod trace;
 mod venue;
 mod world;

@@ -48,6 +48,11 @@ impl LogObserver {
         Arc::clone(&self.buffer)
     }
 
+    /// The last batch that is known to be committed on this node.
+    pub fn committed(&self) -> LogTail {
+        self.committed
+    }
+
     pub fn last(&self) -> LogTail {
         *self.uncommitted.back().unwrap_or(&self.committed)
     }

@@ -76,7 +76,7 @@ pub struct Machine {
     pub keys: ClusterKeys,
     pub rotation_steps: u32,
     pub disk: FaultyStorage,
-    /// The disk of its archive, if the venue never closes. It has no faults.
+    /// The disk of its archive, if the venue never closes or has a continuous backup. It has no faults.
     archive: Option<FaultyStorage>,
     pub binary: Installed,
     /// `None` while the node is down.
@@ -85,7 +85,7 @@ pub struct Machine {
     counters: Option<Counters>,
     /// Whether a start may meet damage. Otherwise that is an exit, which the run must explain.
     pub may_repair: bool,
-    /// Whether the power was cut since the last recovery. A replica may then need its peers to tell a torn write from damage.
+    /// Whether the power was cut since the last recovery. A node may then ask other copies for the end of its log.
     has_lost_power: bool,
     /// Runs instead of the node after its recovery has failed.
     repairing: Option<RepairingNode<FaultyStorage, MemoryDriver>>,
@@ -170,7 +170,7 @@ impl Machine {
         config.file = Some(directory.path().join("venue.toml"));
         let archive = || FaultyStorage::with_plan(MemoryStorage::new(), FaultPlan::default());
         let machine = Self {
-            archive: config.day.never_closes().then(archive),
+            archive: (config.day.never_closes() || config.archive.continuous).then(archive),
             host: config.network.listen.ip(),
             role: Role::Node,
             history: 0,
@@ -239,6 +239,17 @@ impl Machine {
             cluster.join =
                 Some(lockstep_api::config::ClusterIds { cluster_id: meta.cluster_id, timeline_id: meta.timeline_id });
         })
+    }
+
+    /// Replaces the disk of a host that is down by an earlier image of it.
+    pub fn replace_disk(&mut self, image: MemoryStorage) {
+        image.set_now_ns(self.disk.inner().now_ns());
+        self.disk = FaultyStorage::with_plan(image, self.plan.clone());
+    }
+
+    /// Its continuous backup, if it has one.
+    pub fn backup(&self) -> Option<&MemoryStorage> {
+        self.archive.as_ref().filter(|_| self.config.archive.continuous).map(FaultyStorage::inner)
     }
 
     /// The host's names and interfaces.
@@ -327,8 +338,8 @@ impl Machine {
             .map_err(|e| Fatal::new(ExitCode::Setup, format!("counters: {e}")))?;
         let recovered = match parts.try_recover(&self.config, &self.disk) {
             Ok(recovered) => recovered,
-            Err(failure) if self.may_repair || self.has_lost_power && self.config.cluster.is_enabled() => {
-                let files = (&self.disk, None);
+            Err(failure) if self.may_repair || self.has_lost_power => {
+                let files = (&self.disk, self.archive.clone());
                 self.repairing = Some(RepairingNode::new(&self.config, &parts, files, failure, &counters)?);
                 return Ok(None);
             }

@@ -53,6 +53,9 @@ const PLAIN: Scenario = Scenario {
 
 use FaultKind::*;
 
+const LOSS: Scenario =
+    Scenario { essential: &[Outage], kill_interval: Some(Duration::from_secs(20)), feed_every: None, ..PLAIN };
+
 const NODE_FAULTS: &[FaultKind] = &[
     Kill,
     PowerCut,
@@ -176,6 +179,28 @@ pub const SCENARIOS: &[Scenario] = &[
         kill_interval: Some(Duration::from_secs(20)),
         nodes: 3,
         ..PLAIN
+    },
+    Scenario {
+        name: "loss-cluster",
+        about: "three voters, in odd seeds with a standby, lose power and their last writes; no proven loss may be silent",
+        faults: &[Outage, Unreadable, DroppedWrites, GarbledTail, EmptiedSegment, OldImage, LateBoot, Kill, Clients],
+        nodes: 4,
+        standbys: 1,
+        ..LOSS
+    },
+    Scenario {
+        name: "loss-sole",
+        about: "the same with a sole voter and up to two standbys",
+        faults: &[Outage, Unreadable, DroppedWrites, GarbledTail, EmptiedSegment, LateBoot, Kill, Clients],
+        nodes: 3,
+        standbys: 2,
+        ..LOSS
+    },
+    Scenario {
+        name: "loss-alone",
+        about: "the same with a single node",
+        faults: &[Outage, Unreadable, DroppedWrites, GarbledTail, EmptiedSegment, Kill, Clients],
+        ..LOSS
     },
     Scenario {
         name: "poison",
@@ -385,6 +410,12 @@ impl Scenario {
             (!self.is_mixed || is_drawn) && !without.contains(kind)
         };
         self.faults.iter().copied().filter(is_enabled).collect()
+    }
+
+    /// The numbers of voters and of spare hosts in one run. With outages, the seed decides how many standbys there are.
+    pub fn hosts(&self, seed: u64) -> (u8, u8) {
+        let some = (seed % (u64::from(self.standbys) + 1)) as u8;
+        (self.nodes - self.standbys, if self.faults.contains(&Outage) { some } else { self.standbys })
     }
 
     pub fn has_feed(&self, seed: u64) -> bool {

@@ -114,11 +114,11 @@ pub fn member(node: u64, host: u8) -> ClusterNode {
     ClusterNode { node, address: address(host, 9000).into(), clients: address(host, 7000).into() }
 }
 
-/// The configuration of host `number`, if the venue has this number of nodes.
+/// The configuration of host `number`, if the venue begins with this number of voters; 0 = it is no cluster.
 pub fn on_host(number: u8, nodes: u8, policy: AcknowledgementPolicy, config: &Config) -> Config {
     let mut config = config.clone();
     bind_feed(&mut config, number, address(number, 0).ip());
-    if nodes == 1 {
+    if nodes == 0 {
         return config;
     }
     config.acknowledge.policy = policy;

@@ -13,6 +13,8 @@ mod finish;
 mod funds;
 mod gateways;
 mod links;
+mod loss;
+mod outage;
 mod poison;
 mod raft;
 mod releases;
@@ -83,6 +85,8 @@ pub struct World {
     addresses: addresses::Addresses,
     has_lost_power: bool,
     rotten: Vec<rot::Rotten>,
+    outages: outage::Outages,
+    causes: loss::Causes,
     meanings: Meanings,
     /// A power cut under `local` may have lost acknowledged batches, and the log has not grown
     /// beyond this index since.
@@ -116,7 +120,7 @@ impl World {
         trace.note(format_args!("faults: {}", names.join(", ")));
         // In a cluster, `replicated` is safe if no host loses power.
         let has_commands = scenario.faults.contains(&FaultKind::AimedCrash);
-        let power_losses = [FaultKind::PowerCut, FaultKind::RollPowerLoss, FaultKind::Blackout];
+        let power_losses = [FaultKind::PowerCut, FaultKind::RollPowerLoss, FaultKind::Blackout, FaultKind::Outage];
         let loses_power = power_losses.iter().any(|kind| chosen.contains(kind));
         let may_replicate = scenario.nodes > 1 && !loses_power && !has_commands;
         let policy =
@@ -140,6 +144,14 @@ impl World {
         if chosen.contains(&FaultKind::BitRot) {
             (config.journal.scrub_every_seconds, config.journal.scrub_bytes_per_second) = (8, 16 << 20);
         }
+        let has_outages = chosen.contains(&FaultKind::Outage);
+        if has_outages {
+            config.archive.continuous = random.happens(40);
+            // After a loss, a new auditor reads the log from its first batch.
+            config.snapshot.keep_seconds = 3_600;
+            config.snapshot.every_records *= 5;
+        }
+        let (voters, spares) = scenario.hosts(seed);
         let rolls = (scenario.days_min > 0).then(|| {
             venue::never_close(&mut config, *random.pick(&[0, 17]), scenario.nodes > 1);
             rolls::Rolls::new(Random::new(seed, "rolls"), &chosen, scenario.days_min)
@@ -147,10 +159,9 @@ impl World {
         let machine = |number| {
             let mut plan = faults::disk_plan(seed, &chosen, has_power);
             plan.seed ^= u64::from(number - 1) << 32;
-            let clients = scenario.nodes - scenario.standbys;
-            let mut config = venue::on_host(number, clients, policy, &config);
-            if number > clients {
-                config.cluster.node = 0;
+            let mut config = venue::on_host(number, if scenario.nodes > 1 { voters } else { 0 }, policy, &config);
+            if number > voters {
+                (config.cluster.node, config.archive.continuous) = (0, false);
             }
             let random = match number {
                 1 => Random::new(seed, "machine"),
@@ -160,7 +171,7 @@ impl World {
             machine.has_stale_file = chosen.contains(&FaultKind::StaleFile);
             std::io::Result::Ok(machine)
         };
-        let machines: Vec<_> = (1..=scenario.nodes).map(machine).collect::<Result<_, _>>()?;
+        let machines: Vec<_> = (1..=voters + spares).map(machine).collect::<Result<_, _>>()?;
         let client = |session| SimClient::new(session, &network, Random::new(seed, &format!("member {session}")));
         let begin_ns = if random.happens(25) && rolls.is_none() { venue::LATE_NS } else { venue::BEGIN_NS };
         let sites = sites::Sites::new(Random::new(seed, "two sites"), machines.len());
@@ -191,6 +202,8 @@ impl World {
             addresses: addresses::Addresses::default(),
             has_lost_power: false,
             rotten: Vec::new(),
+            outages: outage::Outages::new(&chosen),
+            causes: loss::Causes::default(),
             meanings: Meanings::default(),
             lost_after: None,
             leaders: BTreeMap::new(),
@@ -219,11 +232,11 @@ impl World {
         }
         let mut releases = Random::new(seed, "installed releases");
         for (at, machine) in world.machines.iter_mut().enumerate() {
-            if at as u8 >= scenario.nodes - scenario.standbys {
+            if at as u8 >= voters {
                 machine.role = Role::Free;
             }
             machine.set_wall_ns(begin_ns);
-            machine.may_repair = chosen.contains(&FaultKind::BitRot);
+            machine.may_repair = has_outages || chosen.contains(&FaultKind::BitRot);
             if chosen.contains(&FaultKind::Releases) {
                 machine.binary.release = some_release(&mut releases);
                 machine.install(machine.binary.release);
@@ -267,8 +280,9 @@ impl World {
         }
         self.check_leaders()?;
         self.check_logs()?;
+        self.judge_leader()?;
         self.operate_cluster()?;
-        if self.has_sites {
+        if self.has_sites || self.outages.is_joining {
             // Must run before any client receives a message from a promoted node.
             self.manage_sites()?;
         }
@@ -283,6 +297,9 @@ impl World {
         if self.now_ns >= self.audit_ns {
             self.audit_ns = self.now_ns + AUDIT_NS;
             self.audit()?;
+            self.audit_causes()?;
+            self.end_outage_if_over();
+            self.manage_outage()?;
             self.check_addresses()?;
             self.power_cycle_hung_hosts()?;
             self.skip_poison_record();
@@ -364,7 +381,9 @@ impl World {
         }
         let disk = &self.machines[at].disk;
         let has_blackouts = || self.faults.iter().any(|due| due.kind == FaultKind::Blackout);
-        if !disk.has_power() || disk.inner().write_count() > writes && has_blackouts() && self.random.happens(20) {
+        let is_cut = disk.inner().write_count() > writes
+            && (has_blackouts() && self.random.happens(20) || self.outages.take_second_cut(self.now_ns));
+        if !disk.has_power() || is_cut {
             return self.cut_power(at);
         }
         self.cut_if_site_is_lost(at)
@@ -399,13 +418,14 @@ impl World {
                         None => Ok(()),
                     };
                 }
+                self.judge_recovery(recovery.index)?;
                 if self.lost_after.is_some() {
                     // What clients have received beyond this log is only checked for forks.
                     self.lost_after = Some(recovery.index);
                     self.meanings.check(&mut self.auditor)?;
                     self.collect_logged_facts();
                     self.auditor = Auditor::default();
-                } else {
+                } else if !self.has_outage_lost_data() {
                     self.compare_clients(&recovery)?;
                 }
                 self.auditor.compare_recovered(&disk, &recovery)
@@ -446,6 +466,13 @@ impl World {
         match fatal.code {
             ExitCode::Io | ExitCode::DiskFull if self.has_disk_faults => Ok(()),
             ExitCode::Removed if self.is_being_removed(at) => Ok(()),
+            ExitCode::Removed if self.may_have_applied_lost_batches(at) => {
+                self.machines[at].role = Role::Free;
+                Ok(())
+            }
+            ExitCode::JournalDamaged | ExitCode::JournalMissing if self.outages.current.is_some() => {
+                self.cut_log_after_outage(at)
+            }
             ExitCode::Clock if self.has_clock_faults => {
                 self.trace.note("the operator sets the clock right");
                 let true_ns = self.true_ns();
@@ -484,6 +511,7 @@ impl World {
         }
         let cut = self.machines[at].cut_power();
         cut.map_err(|e| Violation::new(Invariant::ExpectedExit, format!("the simulator's own memory: {e}")))?;
+        self.inspect_disk(at);
         self.start_ns[at] = self.now_ns + self.random.around(Duration::from_secs(1));
         Ok(())
     }
@@ -535,7 +563,9 @@ impl World {
             // After a second promotion the venue no longer records which session names the first
             // one lost.
             may_lose_days: self.has_lost_power || self.has_disk_faults || self.sites.history > 1,
-            may_lose_data: self.sites.history > 0 || (self.has_lost_power && self.is_local()),
+            may_lose_data: self.sites.history > 0
+                || self.causes.has_lost_data
+                || (self.has_lost_power && self.is_local()),
         };
         let (mut work, mut failures) = (0, Vec::new());
         for (at, client) in self.clients.iter_mut().enumerate() {
@@ -579,6 +609,7 @@ impl World {
         }
         let index = self.auditor.index();
         self.lost_after.take_if(|after| index > *after);
+        self.check_suspension()?;
         self.meanings.check(&mut self.auditor)?;
         self.check_before()?;
         self.audit_gateways()?;

@@ -113,6 +113,18 @@ fn rotten_files_are_restored() {
     }
 }
 
+/// A sole copy loses its last writes in each way. `cargo xtask ci sim` runs the scenarios with several hosts.
+#[test]
+fn proven_losses_suspend_a_single_node() {
+    let mut missing = Scenario::named("loss-alone").unwrap().faults.to_vec();
+    let has_all = (1..=20).any(|seed| {
+        let fired = run(seed, "loss-alone", 20_000).fired;
+        missing.retain(|kind| !fired.contains_key(kind));
+        missing.is_empty()
+    });
+    assert!(has_all, "{missing:?} never fired");
+}
+
 /// Capacities grow under load and across crashes, until the nodes could not hold more. A node that exits because it is
 /// too small is a violation.
 #[test]

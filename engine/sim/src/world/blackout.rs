@@ -16,14 +16,14 @@ use lockstep_journal::{BATCH_HEADER_LENGTH, BLOCK_LENGTH, BatchHeader, LogTail};
 use std::time::Duration;
 
 /// How many batches follow a damaged one. Only the last few lack a later batch that proves their commit.
-const DISTANCES: &[usize] = &[0, 0, 1, 1, 2, 3, 5, 10, 30];
+pub(super) const DISTANCES: &[usize] = &[0, 0, 1, 1, 2, 3, 5, 10, 30];
 
-fn journal(machine: &Machine) -> Option<MemoryStorage> {
+pub(super) fn journal(machine: &Machine) -> Option<MemoryStorage> {
     machine.disk.inner().open_directory(JOURNAL_DIRECTORY).ok()
 }
 
 /// The batches that every recovery reads: those after the newest snapshot.
-fn newest_batches(journal: &MemoryStorage) -> Option<Vec<BatchHeader>> {
+pub(super) fn newest_batches(journal: &MemoryStorage) -> Option<Vec<BatchHeader>> {
     let meta = read_meta(journal).ok()?;
     let from = match snapshot::list(journal).ok()?.last() {
         Some(index) => SnapshotFile::open(journal, *index, meta.cluster_id).ok()?.header().info.tail,
@@ -60,6 +60,7 @@ impl World {
                 let batch = batches.iter().rev().nth(*random.pick(DISTANCES));
                 is_damaged |= batch.and_then(|batch| self.damage_batch(at, batch, random)).is_some();
             }
+            self.inspect_disk(at);
             damaged_hosts += usize::from(is_damaged);
         }
         if damaged_hosts > self.machines.len() / 2 {

@@ -8,7 +8,7 @@ use lockstep_pipeline::status::Status;
 
 impl World {
     pub(crate) fn is_cluster(&self) -> bool {
-        self.machines.len() > 1
+        self.machines[0].config.cluster.is_enabled()
     }
 
     /// The node that serves clients. A single node always leads.

@@ -132,7 +132,7 @@ impl World {
 
     /// Clients do not connect to a host that has left the cluster. It may stay switched off, so each attempt would take a timeout.
     pub(super) fn avoid_free_hosts(&mut self) {
-        if self.cluster_operator.is_none() {
+        if self.cluster_operator.is_none() && !self.causes.has_lost_data {
             return;
         }
         for client in &mut self.clients {

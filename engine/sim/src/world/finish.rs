@@ -15,6 +15,12 @@ impl World {
     pub(super) fn end(&mut self) -> Result<(), Violation> {
         self.trace.note("faults end");
         faults::end(self);
+        let until_ns = self.now_ns + SERVES_WITHIN.as_nanos() as u64;
+        let has_recovered = |world: &Self| !world.outages.is_joining && world.outages.current.is_none();
+        self.step_until(until_ns, "all nodes have recovered from the outage", has_recovered)?;
+        if self.is_over {
+            return Ok(());
+        }
         if self.has_sites {
             let until_ns = self.now_ns + SERVES_WITHIN.as_nanos() as u64;
             let what = "every host has a node of the cluster";

@@ -13,6 +13,8 @@ use std::collections::BTreeMap;
 pub(super) struct RaftChecker {
     /// Every batch that any node has had, by timeline, term and index.
     appended: BTreeMap<([u8; 16], u64, u64), Checksum>,
+    /// The same batches by their checksum, with that of their predecessor.
+    chain: BTreeMap<[u8; 16], (LogTail, Checksum)>,
     /// By history and index.
     committed: BTreeMap<(u32, u64), LogTail>,
     /// The last batch that the leader of a term has committed, by history and term.
@@ -20,9 +22,27 @@ pub(super) struct RaftChecker {
 }
 
 impl RaftChecker {
+    pub fn last_committed(&self) -> Option<&LogTail> {
+        self.committed.values().next_back()
+    }
+
+    /// The log that ends with `last`, backwards.
+    pub fn ancestors(&self, last: LogTail) -> impl Iterator<Item = LogTail> {
+        let first = self.chain.get(&last.header_checksum.0);
+        std::iter::successors(first, |(_, previous)| self.chain.get(&previous.0)).map(|(batch, _)| *batch)
+    }
+
+    /// Accepts that the committed batches after `index` are lost.
+    pub fn forget_after(&mut self, index: u64) {
+        self.committed.retain(|_, batch| batch.index <= index);
+        self.last_committed.retain(|_, batch| batch.index <= index);
+    }
+
     /// Log matching: batches with the same term and index are equal, and so are all before them.
     fn check_appended(&mut self, at: usize, header: &BatchHeader) -> Result<(), Violation> {
         let (term, index) = (header.term, header.index);
+        self.chain
+            .insert(header.header_checksum.0, (LogTail::after(header, header.position), header.previous_checksum));
         let known = self.appended.entry((header.timeline_id.0, term, index));
         if *known.or_insert(header.header_checksum) != header.header_checksum {
             let what =
@@ -89,11 +109,15 @@ impl World {
             if !has_history {
                 continue;
             }
-            while let Some(batch) = log.poll_committed(status.commit_index().0) {
-                let leader_term = status.leader_history.leader_term();
+            let batches: Vec<_> = std::iter::from_fn(|| log.poll_committed(status.commit_index().0)).collect();
+            let (leader_term, leading) = (status.leader_history.leader_term(), status.leading());
+            if self.is_in_doubt(at) {
+                continue;
+            }
+            for batch in batches {
                 self.raft.check_committed(who, batch, leader_term)?;
             }
-            if let Some(term) = status.leading() {
+            if let Some((term, log)) = leading.zip(self.machines[at].log.as_ref()) {
                 self.raft.check_leader(who, term.0, log)?;
             }
         }

@@ -32,8 +32,8 @@ const SETTLED_NS: u64 = 1_000_000_000;
 /// Time until a connection attempt to a partitioned host is given up.
 const PROBE_NS: u64 = 1_000_000_000;
 
-/// How long the operator lets a node wait for peers that are lost.
-const REPAIR_NS: u64 = 5_000_000_000;
+/// How long the operator lets a node wait for peers that are lost. By itself it waits for `cluster.peer_wait`, which is 10 s.
+const REPAIR_NS: u64 = 12_000_000_000;
 
 /// What the operator is doing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -131,10 +131,10 @@ impl Sites {
 }
 
 impl World {
-    /// The auditor of a node's history; `None` during its promotion, when that is not yet known.
+    /// The auditor of a node's history; `None` during its promotion or after an outage, when that is not yet known.
     pub(super) fn auditor_of(&mut self, at: usize) -> Option<&mut Auditor> {
         match self.machines[at].history == self.sites.history {
-            _ if self.is_promoted(at) => None,
+            _ if self.is_promoted(at) || self.is_in_doubt(at) => None,
             true => Some(&mut self.auditor),
             false => Some(self.sites.before()),
         }
@@ -154,6 +154,7 @@ impl World {
         }
         self.trace.note(format_args!("the operator cuts the log of host {at} at the damage"));
         self.kill(at);
+        self.note_lost_writes(at);
         let cut = crate::forks::cut_at_damage(self.machines[at].disk.inner());
         cut.map_err(|e| Violation::new(Invariant::ExpectedExit, format!("no cut: {e}")))
     }
@@ -521,6 +522,7 @@ impl World {
         let older = self.sites.before.replace((before, false));
         self.sites.older.extend(older.map(|(auditor, _)| auditor));
         self.sites.history += 1;
+        self.note_cause();
         self.trace.count_fault(FaultKind::Sites);
         self.machines[at].history = self.sites.history;
         let next = self.left().into_iter().find(|other| *other != at);

@@ -1,0 +1,368 @@
+//! The invariant `data-loss`: a loss of which a disk holds proof suspends trading, and nothing else does.
+//!
+//! The verdicts follow from the injected faults, from the bytes on the disks ([`Survey`]) and from the committed log, never from what
+//! a node has concluded.
+
+use super::World;
+use super::blackout::journal;
+use crate::auditor::Auditor;
+use crate::forks::Meanings;
+use crate::invariant::{Invariant, Violation};
+use crate::machine::{Machine, Role};
+use crate::survey::Survey;
+use lockstep_journal::directory::AcknowledgementPolicy;
+use lockstep_journal::storage::MemoryStorage;
+use lockstep_journal::{BatchHeader, LogPosition, LogTail, snapshot};
+use std::collections::BTreeMap;
+
+/// The time in which a proof must reach the leader after its node has started.
+const GRACE_NS: u64 = 2_000_000_000;
+/// A node that repairs its log counts as connected after this time. `cluster.peer_wait` is 10 s.
+const REPAIR_NS: u64 = 12_000_000_000;
+
+/// What may explain a new timeline, in any scenario.
+#[derive(Debug, Default)]
+pub(super) struct Causes {
+    /// The hosts that may have lost acknowledged batches and have not caught up since, with the last index that they had.
+    suspects: BTreeMap<usize, u64>,
+    /// No timeline may start in a later term.
+    until_term: u64,
+    /// The last committed batch at the previous audit.
+    audited_index: u64,
+    /// Whether an outage has destroyed committed batches.
+    pub has_lost_data: bool,
+}
+
+/// What an outage has left on the disks.
+#[derive(Debug)]
+pub(super) struct Loss {
+    /// The true time of the power loss.
+    cut_ns: u64,
+    /// The batches that were committed before it, from the first one.
+    committed: Vec<BatchHeader>,
+    /// A disk that has them. A node may continue from a snapshot without the log before it.
+    intact: MemoryStorage,
+    /// So many of them have an intact copy on a timely host, or in the backup of one.
+    recoverable: usize,
+    voters: Vec<usize>,
+    disks: Vec<Disk>,
+    verdict: Verdict,
+}
+
+#[derive(Debug)]
+struct Disk {
+    survey: Survey,
+    is_timely: bool,
+    /// Pairs of a term and an index that was committed by then.
+    commits: Vec<(u64, u64)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum Verdict {
+    /// No node has served since the outage.
+    Pending,
+    /// The log has the first `kept` committed batches, and a disk proves that there were more. Nothing may trade after the true
+    /// time `due_ns`, which is unknown until such a disk has connected.
+    Owed { kept: usize, due_ns: Option<u64> },
+    /// Nothing is lost, no disk holds proof, or the timeline has changed.
+    Settled { kept: usize },
+}
+
+impl Loss {
+    /// Whether the disk of host `at` shows that more than `kept` batches were committed.
+    fn proves(&self, at: usize, kept: usize) -> bool {
+        let covers =
+            |lost: &BatchHeader| self.disks[at].commits.iter().any(|it| it.0 >= lost.term && it.1 >= lost.index);
+        self.committed.get(kept).is_some_and(covers)
+    }
+
+    fn kept(&self) -> Option<usize> {
+        match self.verdict {
+            Verdict::Pending => None,
+            Verdict::Owed { kept, .. } | Verdict::Settled { kept } => Some(kept),
+        }
+    }
+
+    fn has_copy(&self, batch: &LogTail) -> bool {
+        let mut all = self.disks.iter().flat_map(|disk| &disk.survey.batches);
+        all.any(|own| own.header_checksum == batch.header_checksum)
+    }
+
+    fn was_committed(&self, batch: &LogTail) -> bool {
+        let own = batch.index.checked_sub(1).and_then(|at| self.committed.get(at as usize));
+        own.is_some_and(|own| own.header_checksum == batch.header_checksum)
+    }
+}
+
+fn violation(what: String) -> Result<(), Violation> {
+    Err(Violation::new(Invariant::DataLoss, what))
+}
+
+impl World {
+    /// Records a cause of a new timeline. It is valid until the venue has recovered.
+    pub(super) fn note_cause(&mut self) {
+        self.causes.until_term = u64::MAX;
+    }
+
+    /// Records that a host has lost writes which it may have acknowledged.
+    pub(super) fn note_lost_writes(&mut self, at: usize) {
+        let last = Survey::of_disk(self.machines[at].disk.inner()).last_index();
+        self.causes.suspects.insert(at, last.max(self.auditor.index()));
+        self.note_suspect_quorum();
+    }
+
+    /// Checks whether a power loss has left a host in doubt about the end of its log.
+    pub(super) fn inspect_disk(&mut self, at: usize) {
+        let (machine, end) = (&self.machines[at], self.auditor.tail().position);
+        let stored = machine.hard_state();
+        let is_volatile =
+            stored.membership.is_replicated || stored.policy.is_some_and(|it| it != AcknowledgementPolicy::Durable);
+        if is_volatile || Survey::of_disk(machine.disk.inner()).is_doubtful_after(end) {
+            self.note_lost_writes(at);
+        }
+    }
+
+    fn note_suspect_quorum(&mut self) {
+        let is_suspect = |node: &&u64| self.host_of(**node).is_some_and(|at| self.causes.suspects.contains_key(&at));
+        let is_quorum = |voters: &[u64]| {
+            voters.iter().filter(is_suspect).count() > voters.iter().filter(|node| **node != 0).count() / 2
+        };
+        let mut memberships = self.machines.iter().map(|machine| machine.hard_state().membership);
+        if !self.is_cluster() || memberships.any(|it| is_quorum(&it.voters) || is_quorum(&it.leaving_voters)) {
+            self.note_cause();
+        }
+    }
+
+    /// Checks that each timeline has a cause. Then lets the causes expire from which the venue has recovered.
+    pub(super) fn audit_causes(&mut self) -> Result<(), Violation> {
+        let last = self.auditor.timelines.last().filter(|last| last.batch.term > self.causes.until_term);
+        if let Some(last) = last.filter(|_| self.machines.iter().all(|machine| machine.silent_corruptions() == 0)) {
+            let BatchHeader { index, term, .. } = last.batch;
+            return violation(format!("batch {index} of term {term} suspends trading without cause"));
+        }
+        let audited = std::mem::replace(&mut self.causes.audited_index, self.auditor.index());
+        if self.leader().is_none() || self.outages.current.is_some() {
+            return Ok(());
+        }
+        self.causes.suspects.retain(|at, last| {
+            let applied = self.machines[*at].node.as_ref().map_or(0, |node| node.status.applied().index.0);
+            self.machines[*at].role != Role::Free && applied <= audited.max(*last)
+        });
+        if !self.causes.suspects.is_empty() {
+            self.note_suspect_quorum();
+        } else if self.causes.until_term == u64::MAX && (!self.has_sites || self.is_whole()) {
+            self.causes.until_term = self.machines.iter().map(|it| it.hard_state().term).max().unwrap_or(0);
+        }
+        Ok(())
+    }
+
+    /// The index of the last batch that any node has committed.
+    pub(super) fn last_committed(&self) -> u64 {
+        let nodes = self.machines.iter().filter_map(|machine| machine.node.as_ref());
+        let indices = nodes.map(|node| node.status.commit_index().0);
+        indices.chain(self.raft.last_committed().map(|batch| batch.index)).max().unwrap_or(0)
+    }
+
+    /// Lets the auditor read all committed batches while the nodes are down. The leader's disk may lack the last ones.
+    ///
+    /// Returns a copy of the disk that has them.
+    pub(super) fn read_log_from_disks(&mut self, index: u64) -> Result<MemoryStorage, Violation> {
+        let last = self.raft.last_committed().map(|batch| batch.header_checksum);
+        let is_last = |batch: &BatchHeader| batch.index == index && last.is_none_or(|it| it == batch.header_checksum);
+        let mut disks = self.machines.iter().map(|machine| machine.disk.inner());
+        let Some(disk) = disks.find(|disk| Survey::of_disk(disk).batches.iter().any(is_last)) else {
+            let what = format!("batch {index} was committed, but no disk has it after a power loss");
+            return Err(Violation::new(Invariant::Durability, what));
+        };
+        self.auditor.follow(disk, index)?;
+        Ok(disk.copy())
+    }
+
+    /// Records the copies and the proofs that the disks hold, before any node starts.
+    pub(super) fn assess(&self, voters: &[usize], is_timely: &[bool], intact: MemoryStorage) -> Loss {
+        let (mut disks, mut backups) = (Vec::new(), Vec::new());
+        for (machine, &is_timely) in self.machines.iter().zip(is_timely) {
+            let (survey, stored) = (Survey::of_disk(machine.disk.inner()), machine.hard_state());
+            let backup = machine.backup().map(Survey::of_backup).unwrap_or_default();
+            let snapshots = journal(machine).and_then(|journal| snapshot::list(&journal).ok()).unwrap_or_default();
+            let peers = self.machines.iter().map(|peer| stored.members.acknowledged(peer.config.cluster.node));
+            let own = snapshots.into_iter().chain([stored.commit_index]).map(|index| (stored.term, index));
+            let commits = own
+                .chain(peers.map(|batch| (batch.term, batch.index)))
+                .chain(survey.batches.iter().map(|batch| (batch.term, batch.commit_index)))
+                .chain(backup.batches.iter().map(|batch| (batch.term, batch.index)));
+            disks.push(Disk { commits: commits.collect(), survey, is_timely });
+            backups.extend(is_timely.then_some(backup));
+        }
+        let copies = || disks.iter().filter(|disk| disk.is_timely).map(|disk| &disk.survey).chain(&backups);
+        let committed = self.auditor.batches.clone();
+        let recoverable = committed.iter().take_while(|batch| copies().any(|copy| copy.has(batch))).count();
+        self.trace.note(format_args!("{recoverable} of {} committed batches have a timely copy", committed.len()));
+        let voters = voters.to_vec();
+        Loss { cut_ns: self.true_ns(), committed, intact, recoverable, voters, disks, verdict: Verdict::Pending }
+    }
+
+    /// Whether the log of a node may belong to a history that an outage has ended. It is then not compared with the auditor's.
+    pub(super) fn is_in_doubt(&self, at: usize) -> bool {
+        let Some(loss) = &self.outages.current else {
+            return false;
+        };
+        let applied = self.machines[at].log.as_ref().map(|log| log.committed());
+        loss.kept().is_none_or(|kept| applied.is_some_and(|it| it.index > kept as u64 && loss.was_committed(&it)))
+    }
+
+    /// Whether the current outage has destroyed committed batches.
+    pub(super) fn has_outage_lost_data(&self) -> bool {
+        self.outages.current.as_ref().is_some_and(|loss| loss.kept() < Some(loss.committed.len()))
+    }
+
+    /// Compares the log of the first leader after an outage with what was committed.
+    pub(super) fn judge_leader(&mut self) -> Result<(), Violation> {
+        let pending = self.outages.current.as_ref().filter(|loss| loss.verdict == Verdict::Pending);
+        let Some((loss, log)) = pending.and_then(|loss| Some((loss, self.machines[self.leader()?].log.as_ref()?)))
+        else {
+            return Ok(());
+        };
+        let old = || self.raft.ancestors(log.last()).filter(|batch| loss.was_committed(batch) || loss.has_copy(batch));
+        let kept = old().find(|batch| loss.was_committed(batch)).map_or(0, |batch| batch.index);
+        let end = old().next().unwrap_or(LogTail::EMPTY).position;
+        self.judge(kept as usize, end)
+    }
+
+    /// The same for a single node that has recovered up to batch `index`.
+    pub(super) fn judge_recovery(&mut self, index: u64) -> Result<(), Violation> {
+        let Some(loss) = self.outages.current.as_ref().filter(|loss| loss.verdict == Verdict::Pending) else {
+            return Ok(());
+        };
+        let kept = loss.committed.len().min(index as usize);
+        let end = loss.committed[..kept].last().map_or(LogPosition(0), |last| last.position.plus(last.length()));
+        self.judge(kept, end)
+    }
+
+    /// `end`: where the log that continues had ended before its new term.
+    fn judge(&mut self, kept: usize, end: LogPosition) -> Result<(), Violation> {
+        let loss = self.outages.current.as_mut().expect("a verdict is pending");
+        loss.verdict = Verdict::Settled { kept };
+        if kept == loss.committed.len() {
+            return Ok(());
+        }
+        if kept < loss.recoverable {
+            return violation(format!("batch {} is lost, although a timely host or its backup had it", kept + 1));
+        }
+        let doubtful = loss.voters.iter().filter(|at| loss.disks[**at].survey.is_doubtful_after(end));
+        let is_present = |at: &&usize| loss.disks[**at].is_timely && self.machines[**at].node.is_some();
+        let is_known = doubtful.count() > loss.voters.len() / 2
+            || loss.voters.iter().filter(is_present).any(|at| loss.proves(*at, kept));
+        if is_known || (0..loss.disks.len()).any(|at| loss.proves(at, kept)) {
+            loss.verdict = Verdict::Owed { kept, due_ns: is_known.then_some(loss.cut_ns) };
+        }
+        self.trace.note(format_args!("the batches from {} on are lost: {:?}", kept + 1, loss.verdict));
+        self.meanings.check(&mut self.auditor)?;
+        self.auditor = Auditor::default();
+        self.auditor.follow(&loss.intact, kept as u64)?;
+        self.note_cause();
+        self.causes.has_lost_data = true;
+        self.raft.forget_after(kept as u64);
+        if !is_known {
+            // The venue cannot know of the loss yet, so clients would see a fork.
+            self.meanings = Meanings::default();
+            self.clients.iter_mut().for_each(|client| client.abandon_session(&self.trace));
+        }
+        Ok(())
+    }
+
+    /// Checks that a proven loss has started a timeline, before which nothing has traded.
+    pub(super) fn check_suspension(&mut self) -> Result<(), Violation> {
+        let (now_ns, true_ns, has_leader) = (self.now_ns, self.true_ns(), self.leader().is_some());
+        let Some(loss @ &mut Loss { verdict: Verdict::Owed { kept, due_ns }, .. }) = self.outages.current.as_mut()
+        else {
+            return Ok(());
+        };
+        let start = self.auditor.timelines.iter().find(|start| start.batch.index > kept as u64);
+        let traded_ns = start.map_or(self.auditor.traded_ns, |start| start.traded_ns);
+        let lost = format!("a disk proves the loss of batch {}", kept + 1);
+        if due_ns.is_some_and(|due_ns| traded_ns > due_ns) {
+            return violation(format!("{lost}, but the venue has traded on the same timeline"));
+        }
+        let is_connected = |machine: &Machine| {
+            machine.role == Role::Free
+                || machine.node.is_some()
+                || machine.is_repairing() && now_ns > machine.since_ns + REPAIR_NS
+        };
+        let mut holders = self.machines.iter().enumerate().filter(|(at, _)| loss.proves(*at, kept));
+        if start.is_some() {
+            loss.verdict = Verdict::Settled { kept };
+        } else if due_ns.is_none() && has_leader && holders.any(|(_, machine)| is_connected(machine)) {
+            loss.verdict = Verdict::Owed { kept, due_ns: Some(true_ns + GRACE_NS) };
+        }
+        Ok(())
+    }
+
+    /// Ends the outage once all nodes follow the log that has continued.
+    pub(super) fn end_outage_if_over(&mut self) {
+        let Some(Loss { verdict: Verdict::Settled { kept }, .. }) = self.outages.current else {
+            return;
+        };
+        let has_caught_up = |(at, machine): (usize, &Machine)| {
+            let applied = machine.node.as_ref().map_or(0, |node| node.status.applied().index.0);
+            machine.role == Role::Free || applied > kept as u64 && !self.is_in_doubt(at)
+        };
+        if self.machines.iter().enumerate().all(has_caught_up) {
+            self.trace.note("the outage is over");
+            self.outages.current = None;
+        }
+    }
+
+    /// Fails if the operator must help a node although every committed batch had a timely copy.
+    pub(super) fn check_help_is_needed(&self, at: usize) -> Result<(), Violation> {
+        if self.outages.current.as_ref().is_some_and(|loss| loss.recoverable == loss.committed.len()) {
+            let what = format!("node {at} needs an operator, although every committed batch has an intact copy");
+            return Err(Violation::new(Invariant::Liveness, what));
+        }
+        Ok(())
+    }
+
+    /// Whether a node may have applied batches that an outage has destroyed, so that it must be replaced.
+    pub(super) fn may_have_applied_lost_batches(&self, at: usize) -> bool {
+        let loss = self.outages.current.as_ref();
+        loss.is_some_and(|loss| loss.proves(at, loss.kept().unwrap_or(loss.recoverable)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fault::FaultKind;
+    use crate::scenario::Scenario;
+    use crate::trace::Trace;
+
+    /// Runs a single node through outages, and calls `falsify` before each step. Returns the resulting violation.
+    fn failure_with(damage: FaultKind, falsify: impl Fn(&mut World)) -> String {
+        let scenario = Scenario::named("loss-alone").unwrap();
+        let mut without = scenario.faults.to_vec();
+        without.retain(|kind| ![FaultKind::Outage, damage].contains(kind));
+        let mut world = World::new(1, scenario, &without, &Trace::default()).unwrap();
+        while world.now_ns < 60_000_000_000 {
+            falsify(&mut world);
+            if let Err(violation) = world.run_with_faults(world.now_ns + 1) {
+                assert_eq!(violation.invariant, Invariant::DataLoss, "{violation}");
+                return violation.what;
+            }
+        }
+        panic!("no violation: {:#?}", world.trace.last_events());
+    }
+
+    #[test]
+    fn each_check_of_data_loss_can_fail() {
+        let what = failure_with(FaultKind::GarbledTail, |world| world.causes = Causes::default());
+        assert!(what.ends_with("without cause"), "{what}");
+        let what = failure_with(FaultKind::DroppedWrites, |world| {
+            world.outages.current.iter_mut().for_each(|loss| loss.recoverable = loss.committed.len());
+        });
+        assert!(what.contains("although a timely host"), "{what}");
+        let what = failure_with(FaultKind::DroppedWrites, |world| {
+            world.outages.current.iter_mut().for_each(|loss| loss.disks[0].commits = vec![(u64::MAX, u64::MAX)]);
+        });
+        assert!(what.ends_with("has traded on the same timeline"), "{what}");
+    }
+}

@@ -1,0 +1,267 @@
+//! A power loss of all hosts, after which disks have lost or damaged their last writes, and hosts boot late. Unlike in a blackout,
+//! every copy of a batch may be gone. `loss.rs` checks what the venue then does.
+
+use super::World;
+use super::blackout::{DISTANCES, journal, newest_batches};
+use super::loss::Loss;
+use crate::fault::FaultKind::{self, DroppedWrites, EmptiedSegment, GarbledTail, LateBoot, OldImage, Unreadable};
+use crate::invariant::{Invariant, Violation};
+use crate::machine::{Machine, Role, SEGMENT_BYTES};
+use crate::random::Random;
+use crate::survey::Survey;
+use lockstep_journal::segment::segment_name;
+use lockstep_journal::storage::{MemoryStorage, Storage, StorageFile, WriteMode};
+use lockstep_journal::{BATCH_HEADER_LENGTH, BLOCK_LENGTH, BatchHeader, LogPosition, snapshot};
+use std::time::Duration;
+
+/// A host that boots within this time after the first voter must be awaited. `cluster.peer_wait` is 10 s.
+const TIMELY_NS: u64 = 7_000_000_000;
+/// The operator acts if the venue has not recovered this long after the last boot, or after the last intervention.
+const INTERVENTION_NS: u64 = 18_000_000_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Outages {
+    /// The enabled kinds of damage.
+    damages: Vec<FaultKind>,
+    has_late_boots: bool,
+    /// Whether standbys are still being added. The first outage follows that.
+    pub is_joining: bool,
+    /// The outage from which the venue has not yet recovered.
+    pub current: Option<Loss>,
+    /// When the operator next intervenes.
+    intervention_ns: u64,
+    /// Until then, one host may lose power again during its repair, and still be timely.
+    second_cut_until_ns: u64,
+}
+
+impl Outages {
+    pub fn new(chosen: &[FaultKind]) -> Self {
+        let all = [Unreadable, DroppedWrites, GarbledTail, EmptiedSegment, OldImage];
+        Self {
+            damages: all.into_iter().filter(|kind| chosen.contains(kind)).collect(),
+            has_late_boots: chosen.contains(&LateBoot),
+            is_joining: chosen.contains(&FaultKind::Outage),
+            ..Self::default()
+        }
+    }
+
+    /// Whether a host that has just written during its repair loses power again.
+    pub fn take_second_cut(&mut self, now_ns: u64) -> bool {
+        now_ns < std::mem::take(&mut self.second_cut_until_ns)
+    }
+}
+
+impl World {
+    pub(super) fn begin_outage(&mut self, random: &mut Random) -> Result<(), Violation> {
+        let is_up = |machine: &Machine| machine.node.as_ref().is_some_and(|it| !it.status.suspension.is_suspended());
+        let is_ready = !self.outages.is_joining && self.outages.current.is_none() && self.machines.iter().all(is_up);
+        let Some(leader) = self.leader().filter(|_| is_ready) else {
+            return Ok(());
+        };
+        // After a loss the auditor reads the log from its first batch, which a node that continued from a snapshot may lack.
+        if !self.machines.iter().all(|machine| Survey::of_disk(machine.disk.inner()).is_whole()) {
+            return Ok(());
+        }
+        let voters = self.machines[leader].voters();
+        let mut voters: Vec<_> = voters.iter().filter_map(|node| self.host_of(*node)).collect();
+        if voters.is_empty() {
+            voters.push(leader);
+        }
+        let image_of = *random.pick(&voters);
+        let image = (image_of, self.machines[image_of].disk.inner().power_cut(|| true));
+        self.let_one_lag(&voters, random)?;
+        if random.happens(50) {
+            // A long rush brings the end of the segment nearer.
+            let mean = Duration::from_millis(*random.pick(&[1, 1, 1, 10]));
+            self.rush(random.around(mean))?;
+        }
+        self.read_log()?;
+        let committed = self.last_committed();
+        for at in 0..self.machines.len() {
+            self.cut_power(at)?;
+        }
+        self.network.heal_all();
+        let intact = self.read_log_from_disks(committed)?;
+        // The hardest case: the other hosts drop writes without a trace, and only this one, which boots late, holds proof.
+        let witness = random.below(self.machines.len() as u64) as usize;
+        let is_aimed = voters != [witness] && self.outages.damages.contains(&DroppedWrites) && random.happens(35);
+        let victims = self.damage_disks(&voters, is_aimed.then_some(witness), image, random);
+        for at in (0..self.machines.len()).filter(|_| self.outages.has_late_boots) {
+            if is_aimed && at == witness || !is_aimed && random.happens(if victims.contains(&at) { 10 } else { 45 }) {
+                let seconds = *random.pick(&[2, 4, 14, 16]);
+                self.trace.note(format_args!("host {at} boots {seconds} s late"));
+                self.trace.count_fault(LateBoot);
+                self.start_ns[at] += seconds * 1_000_000_000;
+            }
+        }
+        let first_ns = voters.iter().map(|at| self.start_ns[*at]).min().expect("there is a voter");
+        let is_timely: Vec<_> = self.start_ns.iter().map(|boot_ns| *boot_ns <= first_ns + TIMELY_NS).collect();
+        self.outages.second_cut_until_ns = if random.happens(25) { first_ns + TIMELY_NS - 2_000_000_000 } else { 0 };
+        self.outages.intervention_ns = self.start_ns.iter().max().expect("there is a host") + INTERVENTION_NS;
+        self.outages.current = Some(self.assess(&voters, &is_timely, intact));
+        self.trace.count_fault(FaultKind::Outage);
+        Ok(())
+    }
+
+    /// Trades for a moment, mostly while one node is down or partitioned.
+    fn let_one_lag(&mut self, voters: &[usize], random: &mut Random) -> Result<(), Violation> {
+        let at = random.below(self.machines.len() as u64) as usize;
+        let mean = Duration::from_millis(*random.pick(&[50, 800]));
+        let until_ns = self.now_ns + random.around(mean);
+        if voters != [at] && random.happens(70) {
+            self.trace.note(format_args!("host {at} lags"));
+            if random.happens(50) {
+                self.kill(at);
+                self.start_ns[at] = u64::MAX;
+            } else {
+                let others: Vec<_> = self.others(&[at]).iter().map(|other| self.machines[*other].host).collect();
+                self.network.partition(&[self.machines[at].host], &others);
+            }
+        }
+        while self.now_ns < until_ns {
+            self.step()?;
+            self.make_requests();
+        }
+        Ok(())
+    }
+
+    /// Damages the disks of no voter, one, a quorum, all, or also those of the standbys; with a `witness`, all but
+    /// its own. Returns their hosts.
+    fn damage_disks(
+        &mut self,
+        voters: &[usize],
+        witness: Option<usize>,
+        image: (usize, MemoryStorage),
+        random: &mut Random,
+    ) -> Vec<usize> {
+        let (damages, mut hosts) = (self.outages.damages.clone(), voters.to_vec());
+        if damages.is_empty() {
+            return Vec::new();
+        }
+        hosts.rotate_left(random.below(voters.len() as u64) as usize);
+        hosts.extend(self.others(voters));
+        hosts.truncate(*random.pick(&[0, 1, 1, 1, voters.len() / 2 + 1, voters.len(), voters.len(), hosts.len()]));
+        let mut plan = (*random.pick(&damages), *random.pick(DISTANCES));
+        if let Some(witness) = witness {
+            (hosts, plan.0) = (self.others(&[witness]), DroppedWrites);
+        }
+        hosts.retain(|&at| {
+            if witness.is_none() && random.happens(25) {
+                plan = (*random.pick(&damages), *random.pick(DISTANCES));
+            }
+            let what = match plan {
+                (OldImage, _) => (at == image.0).then(|| {
+                    self.machines[at].replace_disk(image.1.clone());
+                    "is an old image".to_owned()
+                }),
+                (kind, distance) => damage(&self.machines[at], kind, distance, random),
+            };
+            let Some(what) = what else {
+                return false;
+            };
+            self.trace.note(format_args!("the disk of host {at} {what}"));
+            self.trace.count_fault(plan.0);
+            if matches!(plan.0, DroppedWrites | EmptiedSegment | OldImage) {
+                self.note_lost_writes(at);
+            }
+            self.inspect_disk(at);
+            true
+        });
+        hosts
+    }
+
+    /// The operator cuts the logs of nodes that wait for a copy, and restarts the others if none leads.
+    pub(super) fn manage_outage(&mut self) -> Result<(), Violation> {
+        self.outages.is_joining &= !self.is_whole();
+        if self.outages.current.is_none() || self.now_ns < self.outages.intervention_ns {
+            return Ok(());
+        }
+        self.outages.intervention_ns = self.now_ns + INTERVENTION_NS;
+        let has_leader = self.leader().is_some();
+        for at in 0..self.machines.len() {
+            if self.machines[at].is_repairing() {
+                self.cut_log_after_outage(at)?;
+            } else if !has_leader && self.machines[at].role == Role::Node {
+                self.check_help_is_needed(at)?;
+                self.trace.note(format_args!("the operator restarts node {at}"));
+                self.kill(at);
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives up the batches that a node knows to be committed, but of which it finds no copy.
+    pub(super) fn cut_log_after_outage(&mut self, at: usize) -> Result<(), Violation> {
+        self.check_help_is_needed(at)?;
+        self.kill(at);
+        let disk = self.machines[at].disk.inner();
+        let snapshots = journal(&self.machines[at]).and_then(|journal| snapshot::list(&journal).ok());
+        let survey = Survey::of_disk(disk);
+        if survey.lacks_segment || snapshots.is_some_and(|all| all.last() > Some(&survey.last_index())) {
+            self.trace.note(format_args!("node {at} refuses to start, and only a restore can help: the run ends"));
+            self.is_over = true;
+            return Ok(());
+        }
+        self.trace.note(format_args!("the operator cuts the log of host {at} at the damage"));
+        let cut = crate::forks::cut_at_damage(disk);
+        self.note_lost_writes(at);
+        cut.map_err(|e| Violation::new(Invariant::ExpectedExit, format!("no cut: {e}")))
+    }
+}
+
+/// Damages the batch that `distance` others follow. Returns what has happened to the disk.
+fn damage(machine: &Machine, kind: FaultKind, distance: usize, random: &mut Random) -> Option<String> {
+    let journal = journal(machine)?;
+    // Recovery does not read the batches before these. Their damage is the subject of `rot.rs`.
+    let batches = newest_batches(&journal)?;
+    let at = batches.len().checked_sub(distance + 1)?;
+    let (batch, last) = (&batches[at], batches.last()?);
+    let inside = batch.position.plus(random.below(BATCH_HEADER_LENGTH as u64 + u64::from(batch.body_length)));
+    let what = match kind {
+        DroppedWrites => {
+            let zero = |batch: &BatchHeader| change(&journal, batch.position, batch.length(), |_| 0);
+            batches[at..].iter().try_for_each(zero)?;
+            "has dropped its writes from"
+        }
+        GarbledTail if random.happens(60) => {
+            change(&journal, inside, 1, |byte| byte ^ 1 << random.below(8))?;
+            "has a flipped bit in"
+        }
+        GarbledTail => {
+            let length = *random.pick(&[batch.length(), BLOCK_LENGTH]);
+            change(&journal, batch.position, length, |_| random.next() as u8)?;
+            "has garbage from"
+        }
+        Unreadable => {
+            let is_unused = random.happens(15);
+            let position = if is_unused { last.position.plus(last.length() + 3 * BLOCK_LENGTH) } else { inside };
+            let (name, offset) = locate(position);
+            (position.block_floor() >= batches[0].position && journal.make_unreadable(&name, offset)).then_some(())?;
+            if is_unused { "has a bad sector in the unused space, after" } else { "has a bad sector in" }
+        }
+        _ => {
+            let name = locate(last.position).0;
+            if random.happens(40) {
+                journal.delete(&name).and_then(|()| journal.sync_directory()).ok()?;
+                return Some(format!("has lost {name}"));
+            }
+            let file = journal.open(&name, WriteMode::Buffered).ok()?;
+            file.set_length(0).and_then(|()| file.sync()).ok()?;
+            return Some(format!("has an empty {name}"));
+        }
+    };
+    Some(format!("{what} batch {} of {}", batch.index, last.index))
+}
+
+fn locate(position: LogPosition) -> (String, u64) {
+    (segment_name(position.segment(SEGMENT_BYTES)), BLOCK_LENGTH + position.offset_in_segment(SEGMENT_BYTES))
+}
+
+/// Replaces each byte of a range, as far as that is in one segment.
+fn change(journal: &MemoryStorage, from: LogPosition, length: u64, new: impl FnMut(u8) -> u8) -> Option<()> {
+    let (name, offset) = locate(from);
+    let old = journal.get(&name)?;
+    let bytes: Vec<_> = old.get(offset as usize..)?.iter().copied().take(length as usize).map(new).collect();
+    let file = journal.open(&name, WriteMode::Buffered).ok()?;
+    file.write_at(offset, &bytes).and_then(|()| file.sync()).ok()
+}

@@ -6,6 +6,7 @@
 
 mod gateway;
 mod promotion;
+mod rolling;
 
 use crate::measure::latency::{Latency, Summary};
 use crate::measure::setting::Setting;
@@ -67,6 +68,8 @@ enum Event {
     Promote,
     /// Nothing: the gateway of a single node hands its connections over to a new process
     Upgrade,
+    /// It loses the leadership to a node that `lockstep upgrade` puts on probation; only that node uses --dir
+    UpgradeNode,
 }
 
 impl Event {
@@ -79,6 +82,7 @@ impl Event {
             Self::Transfer => (10, None),
             Self::Promote => (50, Some(50)),
             Self::Upgrade => (50, None),
+            Self::UpgradeNode => (100, Some(100)),
         }
     }
 }
@@ -142,6 +146,9 @@ fn measure(arguments: &FailoverArgs, path: &Path) -> Result<FailoverReport> {
         default_log_buffer: true,
         ..VenueOptions::default()
     };
+    if arguments.event == Event::UpgradeNode {
+        return measure_upgrades(arguments, &binary, path, &plan);
+    }
     let nodes = match arguments.event {
         Event::Promote | Event::Upgrade => 1,
         _ => NODES,
@@ -194,6 +201,33 @@ fn measure(arguments: &FailoverArgs, path: &Path) -> Result<FailoverReport> {
         run.cluster.stop((leader + after) % nodes)?;
     }
     Ok(run.report(arguments, plan.policy, has_gateway))
+}
+
+fn measure_upgrades(
+    arguments: &FailoverArgs,
+    binary: &Path,
+    path: &Path,
+    plan: &VenueOptions,
+) -> Result<FailoverReport> {
+    lockstep_node::descriptors::raise(u64::from(arguments.sessions) + 256)?;
+    let (slowest, disconnects) = rolling::measure(binary, path, plan, arguments.rounds)?;
+    let layout = "three nodes, of which two in memory, a gateway and the clients on one machine, parked threads";
+    let none = || Latency::new().summary();
+    Ok(FailoverReport {
+        setting: Setting::new("epoll", plan.policy, layout),
+        event: arguments.event,
+        sessions: arguments.sessions,
+        gateway: true,
+        disconnects,
+        retry_pause_us: 0,
+        first_disconnect: none(),
+        first: none(),
+        gap: none(),
+        session_recovery: none(),
+        handover: none(),
+        slowest_response: slowest.summary(),
+        passwords_hashed: 0,
+    })
 }
 
 struct Run {
@@ -332,7 +366,7 @@ impl Report for FailoverReport {
         };
         let (name, judged) = match self.event {
             Event::Transfer => ("acknowledgement gap", &self.gap),
-            Event::Upgrade => ("slowest response", &self.slowest_response),
+            Event::Upgrade | Event::UpgradeNode => ("slowest response", &self.slowest_response),
             Event::Kill | Event::Freeze | Event::Promote => ("first acknowledgement", &self.first),
         };
         let mut targets = Vec::new();
@@ -356,11 +390,12 @@ impl fmt::Display for FailoverReport {
             Event::Transfer => "leadership transferred",
             Event::Promote => "site lost and standby promoted, timed from the command",
             Event::Upgrade => "gateway upgraded",
+            Event::UpgradeNode => "node upgraded and passed as the leader",
         };
         writeln!(
             f,
             "{event}, {} times; {} sessions, {} disconnects",
-            self.first.count + self.handover.count,
+            self.first.count + self.slowest_response.count,
             self.sessions,
             self.disconnects
         )?;

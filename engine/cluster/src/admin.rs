@@ -6,7 +6,7 @@ use crate::health::peer_reports::PeerReport;
 use crate::keys::{Fingerprint, Fingerprints};
 use crate::mailbox::Requester;
 use crate::membership::change::{ChangeProgress, JoinRequest, SwitchProgress, SwitchRequest};
-use crate::membership::loss::{LossRefused, PromotionPreview};
+use crate::membership::loss::{ElectionWait, LossRefused, PromotionPreview};
 use crate::membership::promotion::{PromotionRefused, PromotionRequest};
 use crate::protocol::control::{DamageReport, LogReport};
 use crate::replication::log::Lag;
@@ -103,6 +103,7 @@ pub struct ClusterStatus {
     pub is_bootstrapping: bool,
     /// The journal was restored for a drill.
     pub is_drill: bool,
+    pub election_wait: Option<ElectionWait>,
     /// The clock of `consensus.peers[].last_contact_ns`.
     pub now_ns: u64,
     /// A peer that is silent for longer does not count as alive.

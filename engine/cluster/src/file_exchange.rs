@@ -12,10 +12,10 @@ use crate::replication::catch_up::read_file;
 use crate::startup::{listen_address, peers};
 use crate::transport::{self, Callbacks, LinkCounters, LocalKeys, PeerEvent, Peers};
 use lockstep_api::config::{Config, HostPort};
-use lockstep_journal::LogPosition;
-use lockstep_journal::directory::{HardStateLoad, NodeStart, PeerJournals};
+use lockstep_journal::directory::{HardStateLoad, NodeStart};
 use lockstep_journal::repair::FileServer;
 use lockstep_journal::storage::Storage;
+use lockstep_journal::{LogPosition, LogTail};
 use lockstep_net::{Driver, Limits};
 use lockstep_pipeline::journal::storage_fatal;
 use lockstep_pipeline::repairs::Repairs;
@@ -42,11 +42,14 @@ pub struct FileExchange<S: Storage, D> {
     files: FileServer<S>,
     /// The hard state's commit index. Later batches are served too, but prove nothing by themselves.
     commit_index: u64,
+    loss_term: u64,
     holders: Holders,
     /// The index of the stored membership, if this node is in it.
     membership_index: Option<u64>,
     repairs: Arc<Repairs>,
     has_new_peer: bool,
+    /// Whether a peer has reported that another node leads.
+    has_leader: bool,
     warnings: Warnings,
 }
 
@@ -95,10 +98,10 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
         let addresses = addresses.map(|(node, address)| (NodeId(node), address));
         let (names, resolver) = Names::new(Arc::clone(&platform));
         let (keys, counters) = (LocalKeys::new(keys, Arc::default(), None), LinkCounters::new(counters));
-        let journals = PeerJournals::default();
+        let journals = stored.members;
         let (archive, length) = (parts.archive.clone(), meta.segment_data_length);
         let node = NodeId(config.cluster.node);
-        let has_log = |peer: &NodeId| stored.members.acknowledged(peer.0).index != 0;
+        let has_log = |peer: &NodeId| membership.is_voter(node) && stored.members.get(peer.0).is_some();
         let standbys = membership.learners.iter().filter(has_log).collect();
         let mut exchange = Self {
             holders: Holders { node, membership, standbys },
@@ -110,10 +113,18 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
             driver,
             files: FileServer::new(Some(journal.clone()), None, archive, length),
             commit_index: stored.commit_index,
+            loss_term: stored.loss_term,
             repairs: Arc::clone(&parts.repairs),
             has_new_peer: false,
+            has_leader: false,
             warnings: Warnings::default(),
         };
+        if exchange.is_sole_voter() {
+            // Whatever a standby has reported as committed was on this disk first.
+            let reported = nodes.iter().map(|peer| stored.members.acknowledged(peer.0));
+            exchange.peers.seen_acknowledged =
+                reported.map(|batch| (batch.term, batch.index)).max().unwrap_or_default();
+        }
         exchange.update_routes();
         Ok(Some(exchange))
     }
@@ -142,9 +153,13 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
         self.resolver.do_work(now);
         let connections = self.driver.connections();
         for event in events {
+            if let PeerEvent::Control(_, ControlMessage::LogReport(position)) = event {
+                self.has_leader |= ![0, self.holders.node.0].contains(&position.leader);
+            }
             if matches!(event, PeerEvent::Connection(node) if self.peers.is_up(node)) {
                 self.has_new_peer = true;
-                let report = ControlMessage::Damage(DamageReport { damaged_files: 1, ..DamageReport::default() });
+                let report = DamageReport { damaged_files: 1, is_repairing: true, ..DamageReport::default() };
+                let report = ControlMessage::Damage(report);
                 self.peers.send_control(connections, |_| Some(report));
             }
         }
@@ -157,16 +172,28 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
         work
     }
 
-    /// Whether every peer that may have this node's last batches is among `asked`.
-    pub fn has_asked_all(&self, asked: &[u64]) -> bool {
-        let Holders { node, membership, standbys } = &self.holders;
-        let mut all = membership.voters.iter().chain(membership.leaving_voters.iter()).chain(standbys.iter().copied());
-        all.all(|other| other == *node || asked.contains(&other.0))
+    /// Whether this node may accept the end of its log, because the peers `asked` have no more. `may_wait`: absent standbys still have time
+    /// to connect.
+    pub fn has_asked_enough(&self, asked: &[u64], has_later_batch: bool, may_wait: bool) -> bool {
+        self.holders.is_enough(asked, has_later_batch, may_wait)
     }
 
-    /// Whether this node may give up the end of its log, because the peers `asked` have no copy of it.
-    pub fn has_asked_enough(&self, asked: &[u64], has_later_batch: bool) -> bool {
-        self.holders.is_enough(asked, has_later_batch)
+    /// Whether the cluster has gone on without this node. It then learns the end of the log through Raft, or learns that it was removed
+    /// or fenced.
+    pub fn has_cluster_moved_on(&self) -> bool {
+        self.has_leader || self.check_removed().is_err()
+    }
+
+    /// Whether a peer has seen this node acknowledge a batch after `tail`, whose loss no timeline covers.
+    pub fn has_acknowledged_after(&self, tail: &LogTail) -> bool {
+        let seen = self.peers.seen_acknowledged;
+        seen > (tail.term, tail.index) && seen.0 >= self.loss_term
+    }
+
+    /// Whether this node commits without any other.
+    pub fn is_sole_voter(&self) -> bool {
+        let Holders { node, membership, .. } = &self.holders;
+        membership.voters.as_slice() == [*node] && !membership.is_joint()
     }
 
     /// Fails if a peer has a later membership without this node. Such a peer serves it no files.
@@ -191,17 +218,16 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
 struct Holders {
     node: NodeId,
     membership: Membership,
-    /// The learners that have acknowledged a batch. One that is still joining has no log, and cannot get one without a leader.
+    /// The learners that have ever connected, if this node is a voter. An election finds a longer log only among the voters.
     standbys: Vec<NodeId>,
 }
 
 impl Holders {
-    fn is_enough(&self, asked: &[u64], has_later_batch: bool) -> bool {
+    fn is_enough(&self, asked: &[u64], has_later_batch: bool, may_wait: bool) -> bool {
         let was_asked = |node: &NodeId| asked.contains(&node.0);
         let Membership { voters, leaving_voters, .. } = self.membership;
-        // A sole voter elects itself, so nothing else keeps it from replacing a batch that a standby has.
-        if voters.as_slice() == [self.node] && leaving_voters.is_empty() {
-            return self.standbys.is_empty() || self.standbys.iter().any(was_asked);
+        if may_wait && !self.standbys.iter().all(was_asked) {
+            return false;
         }
         // This node and the absent voters may have committed the batch among themselves.
         let may_be_committed = |set: NodeSet| {
@@ -227,14 +253,16 @@ mod tests {
             (&[1, 2, 3, 4, 5], &[], &[2, 3, 4], true, true),
             (&[2, 3, 4], &[1], &[2], true, false),
             (&[2, 3, 4], &[1], &[2, 3], true, true),
-            (&[1], &[2, 3], &[], false, false),
+            (&[1], &[2, 3], &[], false, true),
             (&[1], &[2, 3], &[3], true, true),
             (&[1], &[], &[], true, true),
         ] {
             let ids = |nodes: &[u64]| nodes.iter().copied().map(NodeId).collect::<Vec<_>>();
             let membership = Membership::with_voters(&ids(voters)).unwrap();
             let holders = Holders { node: NodeId(1), membership, standbys: ids(standbys) };
-            assert_eq!(holders.is_enough(asked, has_later_batch), is_enough, "{voters:?}, {asked:?}");
+            assert_eq!(holders.is_enough(asked, has_later_batch, false), is_enough, "{voters:?}, {asked:?}");
+            let has_asked_standbys = standbys.iter().all(|standby| asked.contains(standby));
+            assert_eq!(holders.is_enough(asked, has_later_batch, true), is_enough && has_asked_standbys);
         }
     }
 }

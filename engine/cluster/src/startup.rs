@@ -16,7 +16,7 @@ use crate::replication::catch_up::CatchUpReader;
 use crate::replication::hard_state::{HardStateWriter, PersistentState};
 use crate::transport::{LinkCounters, LocalKeys};
 use lockstep_api::config::{Config, HostPort};
-use lockstep_journal::directory::{AcknowledgementPolicy, JournalMeta, LOSS_TERM_NEXT, NodeStart, OWED_UNKNOWN};
+use lockstep_journal::directory::{self, AcknowledgementPolicy, JournalMeta, LOSS_TERM_NEXT, NodeStart};
 use lockstep_journal::reader::{JournalReader, ReadError, ReadOptions, oldest_index};
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::{Storage, StorageError, Volatility};
@@ -128,9 +128,9 @@ pub fn prepare<S: Storage>(
     // Batches that a node has although it never connected to a peer, and that name no cluster, were written by a single node.
     let was_single =
         !stored.membership.is_cluster() && logged.is_empty() && stored.members.highest() == 0 && ends.tail.index != 0;
-    let is_only_copy = was_single || membership.nodes() == [NodeId(this.node)];
-    let loss_term = resolve_loss(&mut recovered, ends.tail.term, is_only_copy);
-    let state = log_state((changed_at, membership), &recovered, ends, log)?;
+    let evidence = if was_single { stored.judged_alone(&ends.tail) } else { stored };
+    let loss_term = if evidence.loss_term == LOSS_TERM_NEXT { 0 } else { evidence.loss_term };
+    let state = log_state((changed_at, membership), &recovered, restriction(&evidence), ends, log)?;
     recovered.follower.set_timeline(timeline_id);
     let fenced = FencedNodes::read(&log.storage).map_err(|e| storage_fatal(&e))?;
     let retired = retired_keys::read(&log.storage).map_err(|e| storage_fatal(&e))?;
@@ -150,6 +150,7 @@ pub fn prepare<S: Storage>(
     let (names, resolver) = Names::new(Arc::clone(&platform));
     let addresses = AddressBook::new(&config.cluster, &known, Arc::clone(&status), names);
     let current = members::to_stored(changed_at, &membership);
+    let peer_wait_ns = config.cluster.peer_wait_ms.saturating_mul(1_000_000);
     let election_timeout_ns = config.cluster.election_timeout_ms * 1_000_000;
     let mut workers: Vec<Box<dyn Worker>> = vec![Box::new(writer), Box::new(reader), Box::new(resolver)];
     workers.extend(keys.watcher().map(|watcher| Box::new(watcher) as _));
@@ -206,6 +207,10 @@ pub fn prepare<S: Storage>(
             clean_inputs: None,
         },
         log: state,
+        truncated_end: evidence.truncated_end,
+        voter_wait_ns: (!recovered.is_end_proven).then_some(peer_wait_ns),
+        // The recovery of a restored node has asked no standby, because only its log names them.
+        standby_wait_ns: if stored.membership.is_cluster() { 0 } else { peer_wait_ns },
         membership: MembershipState {
             current,
             may_bootstrap: config.cluster.join.is_none(),
@@ -229,21 +234,14 @@ pub fn prepare<S: Storage>(
     Ok(Prepared { parts, workers, requests })
 }
 
-/// Returns the loss term to start with (decision 0054). After possible data loss, the only copy of a log starts a new timeline. A replica
-/// is restricted instead: it either catches up, or an operator runs `recover` or `promote`, which start a timeline themselves.
-///
-/// The evidence stays in the hard state until consensus replaces it by the result, in one write.
-fn resolve_loss<S: Storage>(recovered: &mut ReplicaLog<S>, log_term: u64, is_only_copy: bool) -> u64 {
-    let stored = recovered.hard_state.state();
-    let has_lost_data = recovered.owed_index == OWED_UNKNOWN;
-    if is_only_copy && stored.needs_new_loss_term(log_term, has_lost_data) {
-        stored.next_loss_term(log_term)
-    } else if stored.loss_term == LOSS_TERM_NEXT {
-        recovered.owed_index = OWED_UNKNOWN;
-        0
-    } else {
-        stored.loss_term
+/// The evidence stays in the hard state until consensus replaces it, in one write: by nothing once the node has caught up, or by a
+/// loss term.
+fn restriction(stored: &directory::HardState) -> Option<Restriction> {
+    if stored.evidence().has_lost_writes {
+        return Some(Restriction::DataLoss);
     }
+    let is_truncated = stored.has_truncated_tail || stored.owed_index != 0 || stored.truncated_end != 0;
+    is_truncated.then_some(Restriction::TruncatedTail)
 }
 
 fn halves(id: [u8; 16]) -> [u64; 2] {
@@ -339,25 +337,10 @@ fn membership_of(kind: u8, records: &[u8]) -> Result<Option<Membership>, Fatal> 
 fn log_state<S: Storage>(
     (changed_at, membership): (u64, Membership),
     recovered: &ReplicaLog<S>,
+    restriction: Option<Restriction>,
     ends: LogEnds,
     log: &LogFiles<S>,
 ) -> Result<LogState, Fatal> {
-    // A sole member is never restricted: no peer has its batches or relies on them, so it continues
-    // with what it has, like a single node. Standbys and learners may have more than a sole voter.
-    let has_no_peers = membership.nodes().len() == 1;
-    // A truncated batch that a later one calls committed may have been committed without this node, unless this is the only voter.
-    let has_lost_data = match recovered.owed_index {
-        0 => false,
-        OWED_UNKNOWN => true,
-        _ => membership.voters.len() == 1,
-    };
-    let restriction = if has_no_peers {
-        None
-    } else if has_lost_data {
-        Some(Restriction::DataLoss)
-    } else {
-        (recovered.has_truncated_tail || recovered.owed_index != 0).then_some(Restriction::TruncatedTail)
-    };
     let terms = recovered.terms.iter();
     let (tail, committed_membership) = tail((changed_at, membership), ends, log)?;
     Ok(LogState {

@@ -1,6 +1,7 @@
 //! Runs a node as a process: recovers, builds the [`Pipeline`], starts its threads, and stops them cleanly.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+pub mod answered;
 pub mod descriptors;
 pub mod feed;
 pub mod gateway;
@@ -195,6 +196,7 @@ impl Node {
                 "no reset watcher: if this process is killed, bypassed clients notice it only at their next request or heartbeat"
             );
         }
+        let answered = answered::last_answered(&counters_file(config), config.cluster.node);
         let counters = create_counters(config)?;
         let health = HealthReporter::start(&counters, &platform).map_err(|e| thread_fatal("health", &e))?;
         let mut parts = Parts {
@@ -208,6 +210,7 @@ impl Node {
             gateway_keys: None,
         };
         let data = DirectStorage::at(&config.data.directory);
+        parts.repair_meta(&data)?;
         if let Some(key) = &parts.cluster_key {
             let begin = || health.set_state(NodeState::StateSync);
             lockstep_cluster::state_sync::run(config, &data, key, &platform, report, begin)?;
@@ -215,6 +218,7 @@ impl Node {
         lockstep_cluster::state_sync::refuse_incomplete(&data)?;
         let mut recovered = recover_and_repair(config, &mut parts, &data, &counters, &health)?;
         health.set_state(NodeState::Starting);
+        recovered.log.expect_digest(answered);
         recovered.streams.keep_open(descriptors.open_writers_max);
         if let Err(error) = mlock::prefault_binary() {
             tracing::warn!(%error, "cannot prefault the binary; its code is paged in on first use");

@@ -142,7 +142,8 @@ impl<S: Storage> OrderPath<S> {
             Arc::clone(&queries),
             counters,
         )
-        .with_hold(log.hold);
+        .with_hold(log.hold)
+        .with_digests(log.digests);
         let is_forked = log.member.is_none() && log.tail.term < log.loss_term;
         let timeline = is_forked.then(|| lockstep_pipeline::timeline::start(&**platform));
         Ok(Self {

@@ -1,20 +1,22 @@
 //! Repairs the files of a node whose recovery has failed, so that it can try again.
 //!
 //! A single node has only its archive, and gives up if that does not help. A cluster node waits for a peer with an intact copy, and
-//! meanwhile serves its own intact parts: all nodes may be in this state at once. A tail that may merely be torn is truncated once
-//! enough peers have been asked for it (decision 0108).
+//! meanwhile serves its own intact parts: all nodes may be in this state at once. An end of the log that may be the true one is accepted once
+//! enough copies have been asked for more (decisions 0108 and 0126).
 
 use crate::pipeline::Parts;
 use lockstep_api::config::{Config, JOURNAL_DIRECTORY};
 use lockstep_cluster::FileExchange;
-use lockstep_journal::directory::{LOCK_NAME, read_meta};
+use lockstep_journal::OpenError;
+use lockstep_journal::directory::{HardStateError, LOCK_NAME, read_meta};
 use lockstep_journal::storage::Storage;
 use lockstep_net::Driver;
 use lockstep_order_entry::Network;
-use lockstep_pipeline::journal::{directory_fatal, storage_fatal};
+use lockstep_pipeline::journal::{directory_fatal, open_fatal, storage_fatal};
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::counters::{CounterId, Counters};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::health::WAITING;
 use lockstep_storage::recovery::RecoveryFailure;
 use lockstep_storage::repair::{Missing, RepairParts, RepairProgress, StartupRepair};
 use std::sync::Arc;
@@ -22,7 +24,7 @@ use std::time::Duration;
 
 /// The pause after a failed attempt doubles from the first of these to the second. A new connection ends it.
 const RETRY_NS: [u64; 2] = [500_000_000, 30_000_000_000];
-/// How long peers get to connect before this node does without them, or reports that none has a copy.
+/// How long peers get to connect before this node reports that none has a copy.
 const QUIET_NS: u64 = 3_000_000_000;
 /// The longest sleep, so that connections are opened and kept alive.
 const WAIT_MAX: Duration = Duration::from_millis(20);
@@ -40,8 +42,11 @@ pub struct RepairingNode<S: Storage, D> {
     pause_ns: u64,
     retry_ns: u64,
     report_ns: u64,
-    /// Until then, every peer is awaited.
+    /// Until then, no peer is taken to be absent.
     quiet_until_ns: u64,
+    /// Until then, every standby is awaited. `None` once that time has passed.
+    standbys_until_ns: Option<u64>,
+    has_recorded_lost_writes: bool,
     _lock: S::Lock,
 }
 
@@ -82,14 +87,20 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
         };
         files.is_clustered = peers.is_some();
         counters.counter(CounterId::DamagedFiles).set(1);
-        if matches!(missing, Missing::Tail(_)) {
+        if matches!(&missing, Missing::Tail(tail) if tail.cut.is_none()) {
+            (parts.report)("recovery: nothing proves where the log ended; asking the backup and the standbys for more");
+        } else if matches!(missing, Missing::Tail(_)) {
             (parts.report)("recovery: the end of the log is torn or damaged; looking for an intact copy");
         } else if files.is_clustered || files.archive.is_some() {
             (parts.report)("recovery: the journal is damaged; looking for an intact copy");
         }
         let quiet_until_ns = parts.platform.monotonic_ns() + QUIET_NS;
+        let peer_wait_ns = config.cluster.peer_wait_ms.saturating_mul(1_000_000);
+        let is_sole_voter = peers.as_ref().is_none_or(FileExchange::is_sole_voter);
         Ok(Self {
-            repair: StartupRepair::new(files, missing),
+            repair: StartupRepair::new(files, missing, is_sole_voter),
+            standbys_until_ns: Some(parts.platform.monotonic_ns().saturating_add(peer_wait_ns)),
+            has_recorded_lost_writes: false,
             peers,
             cause: failure.fatal,
             report: parts.report,
@@ -106,17 +117,7 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
     /// Runs one step. When the repair is over, returns the number of repaired files; then drop this value, and recover again.
     pub fn do_work(&mut self, now: Now) -> Result<Option<u64>, Fatal> {
         let now_ns = now.monotonic_ns;
-        let progress = if now_ns < self.retry_ns {
-            RepairProgress::Waiting
-        } else {
-            let is_enough = |asked: &[u64], has_later_batch| {
-                self.peers.as_ref().is_none_or(|peers| {
-                    peers.has_asked_all(asked)
-                        || now_ns >= self.quiet_until_ns && peers.has_asked_enough(asked, has_later_batch)
-                })
-            };
-            self.repair.step(&is_enough).map_err(|e| storage_fatal(&e))?
-        };
+        let progress = self.step(now_ns).map_err(|e| open_fatal(&OpenError::HardState(e)))?;
         self.is_idle = progress == RepairProgress::Waiting;
         match progress {
             RepairProgress::Busy | RepairProgress::Waiting => {}
@@ -128,10 +129,7 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
                 return Err(Fatal::new(self.cause.code, self.cause.message.clone()));
             }
             RepairProgress::Done => return Ok(Some(self.repaired_files)),
-            RepairProgress::Truncated(finding) => {
-                (self.report)(&format!("recovery: no other copy continues the log; {finding}"));
-                return Ok(Some(0));
-            }
+            RepairProgress::NoContinuation => return Ok(Some(self.repaired_files)),
             RepairProgress::Failed(why) => self.handle_failure(&why, now_ns)?,
         }
         if let Some(peers) = &mut self.peers {
@@ -141,6 +139,30 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
             }
         }
         Ok(None)
+    }
+
+    fn step(&mut self, now_ns: u64) -> Result<RepairProgress, HardStateError> {
+        if let (Some(peers), Some(tail)) = (&self.peers, self.repair.ambiguous_tail()) {
+            // A repair would hide this from the check that a running node makes at each handshake.
+            if tail.cut.is_none() && !self.has_recorded_lost_writes && peers.has_acknowledged_after(&tail.tail) {
+                self.repair.record_lost_writes()?;
+                self.has_recorded_lost_writes = true;
+            }
+            if !tail.has_later_batch && peers.has_cluster_moved_on() {
+                return self.repair.stop_asking();
+            }
+        }
+        let has_timed_out = self.standbys_until_ns.take_if(|until_ns| now_ns >= *until_ns).is_some();
+        if has_timed_out {
+            self.retry_ns = 0;
+        }
+        if now_ns < self.retry_ns {
+            return Ok(RepairProgress::Waiting);
+        }
+        let may_wait = self.standbys_until_ns.is_some();
+        self.repair.step(&|asked, has_later_batch| {
+            self.peers.as_ref().is_none_or(|peers| peers.has_asked_enough(asked, has_later_batch, may_wait))
+        })
     }
 
     fn handle_failure(&mut self, why: &str, now_ns: u64) -> Result<(), Fatal> {
@@ -153,6 +175,7 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
         }
         if now_ns >= self.report_ns {
             self.report_ns = now_ns + RETRY_NS[1];
+            tracing::warn!("{WAITING}no intact copy of {why}");
             (self.report)(&format!(
                 "recovery: cannot restore {why}. This node waits for a peer with an intact copy: start all nodes. If none has one, stop \
                  this node and follow this message: {cause}"

@@ -15,9 +15,9 @@ use lockstep_testkit_long::sized;
 use std::time::Duration;
 
 /// Longer than any election, and than the time until peers have stored an acknowledgement.
-const LONG: Duration = Duration::from_secs(2);
+pub const LONG: Duration = Duration::from_secs(2);
 
-fn trading(mut cluster: Cluster) -> (Cluster, [Client; 2], [usize; 3]) {
+pub fn trading(mut cluster: Cluster) -> (Cluster, [Client; 2], [usize; 3]) {
     let mut clients = cluster.log_in(Default::default());
     cluster.trade(&mut clients, 1);
     cluster.await_convergence();
@@ -104,7 +104,7 @@ fn a_node_that_is_behind_its_acknowledgements_does_not_vote() {
 }
 
 #[test]
-fn a_power_loss_with_torn_tails_and_new_device_numbers_needs_no_operator() {
+fn a_power_loss_with_torn_tails_and_new_device_numbers_loses_nothing_and_suspends_only_for_a_quorum() {
     for torn in 1..=3 {
         let (mut cluster, clients, nodes) = trading(Cluster::new());
         cluster.run_for(LONG);
@@ -119,6 +119,8 @@ fn a_power_loss_with_torn_tails_and_new_device_numbers_needs_no_operator() {
         cluster.nodes[nodes[0]].start();
         assert!(has_problem(&mut cluster, nodes[0], MemberView::TRUNCATED_TAIL));
         nodes[1..].iter().for_each(|at| cluster.nodes[*at].start());
+        let leader = cluster.await_leader();
+        assert_eq!(cluster.view(leader).suspended, torn > 1);
         assert_resumes(&mut cluster, clients, 2);
     }
 }
@@ -141,7 +143,7 @@ fn accepting_loss_recovers_without_lost_voter() {
 /// Regression: `cluster recover` lifted all restrictions at once. The two short logs elected one of themselves, and the intact node
 /// had to exit with its acknowledged orders.
 #[test]
-fn accepting_loss_continues_from_the_longest_log() {
+fn a_quorum_with_data_loss_continues_from_the_longest_log() {
     let all = (0..3).flat_map(|at| [(at, false), (at, true)]).collect();
     for (longest, is_interrupted) in sized(vec![(0, true), (1, false), (2, true)], all) {
         let (mut cluster, mut clients, _) = trading(Cluster::new());
@@ -158,20 +160,14 @@ fn accepting_loss_continues_from_the_longest_log() {
         }
         // A leader that is still in office would repair them.
         cluster.run_for(LONG);
+        cluster.nodes[longest].hanging_worker = is_interrupted.then_some("hard-state");
         short.iter().for_each(|at| cluster.nodes[*at].start());
-        cluster.run_for(LONG);
-        for at in short {
-            assert!(has_problem(&mut cluster, at, MemberView::DATA_LOSS));
-            assert!(cluster.view(at).committed < committed);
-        }
-        let accept = |cluster: &mut Cluster| {
+        if is_interrupted {
+            // It cannot store its vote, so the others have every chance to win, also after an operator's command and a restart.
+            cluster.run_for(LONG);
+            assert!(short.into_iter().all(|at| has_problem(&mut cluster, at, MemberView::DATA_LOSS)));
             let accepted = cluster.command(longest, ACCEPT_ANY_LOSS);
             assert!(matches!(accepted, Outcome::Ok(_)), "{accepted:?}");
-        };
-        if is_interrupted {
-            // It cannot store its vote, so the others have every chance to win, also after a restart.
-            cluster.nodes[longest].hanging_worker = Some("hard-state");
-            accept(&mut cluster);
             for _ in 0..2 {
                 cluster.run_for(LONG);
                 assert_eq!(cluster.leader(), None, "longest: {longest}");
@@ -181,10 +177,9 @@ fn accepting_loss_continues_from_the_longest_log() {
                 }
             }
             cluster.nodes[longest].hanging_worker = None;
-            cluster.run_for(LONG);
         }
-        accept(&mut cluster);
         assert_eq!(cluster.await_leader(), longest);
+        assert!(cluster.nodes[longest].status().unwrap().suspension.is_suspended());
         // A node that exits fails the test.
         cluster.run_for(LONG);
         cluster.await_convergence();
@@ -212,22 +207,22 @@ fn a_kill_with_unsynced_acknowledgements_restricts_no_vote() {
 }
 
 /// The headers of the node's batches, the last one first.
-fn newest_batches(node: &Node) -> Vec<BatchHeader> {
+pub fn newest_batches(node: &Node) -> Vec<BatchHeader> {
     let journal = node.disk.open_directory(JOURNAL_DIRECTORY).unwrap();
     let mut reader = JournalReader::new(journal.clone(), &read_meta(&journal).unwrap(), ReadOptions::ALL);
     let batches: Vec<_> = std::iter::from_fn(|| Some(reader.next_batch().unwrap()?.header)).collect();
     batches.into_iter().rev().collect()
 }
 
-fn first_segment(node: &Node) -> Vec<u8> {
+pub fn first_segment(node: &Node) -> Vec<u8> {
     node.disk.open_directory(JOURNAL_DIRECTORY).unwrap().get(&segment_name(0)).unwrap()
 }
 
-const HEADER: usize = 20;
-const RECORDS: usize = BATCH_HEADER_LENGTH;
+pub const HEADER: usize = 20;
+pub const RECORDS: usize = BATCH_HEADER_LENGTH;
 
 /// Cuts the power, and flips a bit at `offset` of the batch that `later` batches follow.
-fn lose_power_and_damage(node: &mut Node, later: usize, offset: usize) {
+pub fn lose_power_and_damage(node: &mut Node, later: usize, offset: usize) {
     node.lose_power();
     let (batch, mut bytes) = (newest_batches(node)[later], first_segment(node));
     bytes[(BLOCK_LENGTH + batch.position.0) as usize + offset] ^= 1;
@@ -304,9 +299,9 @@ fn a_torn_write_with_an_intact_batch_after_it_needs_no_operator() {
     assert_resumes(&mut cluster, clients, 2);
 }
 
-/// Without an intact copy, a node keeps the batches after the damage. If there are none, it reports the loss.
+/// Without an intact copy, a node keeps the batches after the damage. If there are none, the cluster suspends trading.
 #[test]
-fn a_committed_batch_that_is_damaged_on_every_disk_stops_the_cluster() {
+fn a_committed_batch_that_is_damaged_on_every_disk_stops_trading() {
     for later in [0, 2] {
         let (mut cluster, mut clients, nodes) = trading(Cluster::new());
         (2..=3).for_each(|trades| cluster.trade(&mut clients, trades));
@@ -315,10 +310,10 @@ fn a_committed_batch_that_is_damaged_on_every_disk_stops_the_cluster() {
         let damaged = cluster.nodes.iter().map(first_segment).collect::<Vec<_>>();
         cluster.nodes.iter_mut().for_each(Node::start);
         cluster.run_for(LATE);
-        assert_eq!(cluster.leader(), None);
+        assert_eq!(cluster.leader().is_some(), later == 0);
         for at in nodes {
             match later {
-                0 => assert!(has_problem(&mut cluster, at, MemberView::DATA_LOSS)),
+                0 => assert!(cluster.nodes[at].status().unwrap().suspension.is_suspended()),
                 _ => assert!(first_segment(&cluster.nodes[at]) == damaged[at], "the log was truncated"),
             }
         }

@@ -151,6 +151,7 @@ fn a_promotion_probes_configured_nodes_that_joined_after_the_backup() {
     // The copy has connected to node 5 and seen a later membership, so it would wait to catch up.
     cluster.nodes[copy].running = None;
     cluster.nodes[copy].start();
+    cluster.run("the end of its wait for the standbys", |cluster| cluster.nodes[copy].running.is_some());
     promote(cluster, copy, AcceptedLoss::Unknown).unwrap();
     leads(cluster, copy);
 }

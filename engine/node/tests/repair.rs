@@ -5,6 +5,8 @@ use super::harness::{Cluster, Node};
 use super::stepped::Client;
 use lockstep_api::admin::protocol::MemberView;
 use lockstep_api::config::{JOURNAL_DIRECTORY, STREAM_DIRECTORY};
+use lockstep_journal::directory::read_meta;
+use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::segment::segment_name;
 use lockstep_journal::storage::{MemoryStorage, Storage, StorageFile, WriteMode};
 use lockstep_runtime::counters::CounterId;
@@ -70,6 +72,76 @@ fn a_leader_repairs_a_batch_that_it_cannot_send() {
     assert!(journal(&cluster.nodes[leader]).get(&name) == intact);
     let view = cluster.view(leader);
     assert_eq!((view.damage.len(), view.members[leader].repaired_files), (0, 1));
+}
+
+/// Regression: one bit had flipped in the padding of an old batch. The leader sent it, and the follower refused it for ever.
+#[test]
+fn damaged_padding_does_not_block_a_follower() {
+    let (mut cluster, [leader, _, absent]) = with_absent_node();
+    let (files, name) = (journal(&cluster.nodes[leader]), segment_name(0));
+    let intact = files.get(&name).unwrap();
+    let mut reader = JournalReader::new(files.clone(), &read_meta(&files).unwrap(), ReadOptions::ALL);
+    let mut flipped = 0;
+    while let Some(batch) = reader.next_batch().unwrap().filter(|batch| batch.end().0 < 1 << 20) {
+        if batch.header.body_length % 64 != 0 {
+            flip(&files, &name, 4096 + batch.end().0 as usize - 1);
+            flipped += 1;
+        }
+    }
+    assert!(flipped > 0);
+    cluster.nodes[absent].start();
+    cluster.await_convergence();
+    assert_eq!(cluster.leader(), Some(leader));
+    cluster.stop(absent);
+    assert!(journal(&cluster.nodes[absent]).get(&name).unwrap()[4096..] == intact[4096..]);
+}
+
+/// Regression: a node that could not recover looked like a running one with a damaged file.
+#[test]
+fn peers_show_a_node_that_repairs_instead_of_running() {
+    let mut cluster = without_scrub();
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
+    cluster.await_convergence();
+    let leader = cluster.leader().unwrap();
+    let at = (leader + 1) % 3;
+    cluster.stop(at);
+    cluster.nodes.iter().for_each(|node| flip(&journal(node), &segment_name(0), 4096 + 100));
+    cluster.nodes[at].start();
+    cluster.run_for(Duration::from_secs(1));
+    assert!(cluster.nodes[at].repairing.is_some());
+    let problems = &cluster.view(leader).members[at].problems;
+    assert!(problems.iter().any(|problem| problem == "repairing"), "{problems:?}");
+}
+
+/// Regression: the leader died of SIGBUS when a returning follower needed a batch in a bad sector.
+#[test]
+fn a_leader_repairs_a_block_that_it_cannot_read() {
+    let (mut cluster, [leader, follower, absent]) = with_absent_node();
+    let name = segment_name(0);
+    let intact = journal(&cluster.nodes[leader]).get(&name);
+    assert!(journal(&cluster.nodes[leader]).make_unreadable(&name, 300_000));
+    assert!(journal(&cluster.nodes[follower]).make_unreadable(&name, 4096));
+    cluster.nodes[absent].start();
+    cluster.await_convergence();
+    assert_eq!(cluster.leader(), Some(leader));
+    assert!(journal(&cluster.nodes[leader]).get(&name) == intact);
+}
+
+/// Regression: two nodes with one bad sector each died at every start, so there was no leader.
+#[test]
+fn stopped_nodes_repair_unreadable_blocks() {
+    let (mut cluster, [leader, follower, _]) = with_absent_node();
+    let name = segment_name(0);
+    let intact = [leader, follower].map(|at| journal(&cluster.nodes[at]).get(&name));
+    for (at, offset) in [(leader, 100_000), (follower, 900_000)] {
+        cluster.stop(at);
+        assert!(journal(&cluster.nodes[at]).make_unreadable(&name, offset));
+    }
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.await_leader();
+    cluster.await_convergence();
+    assert!([leader, follower].map(|at| journal(&cluster.nodes[at]).get(&name)) == intact);
 }
 
 /// Regression: the leader had joined from a snapshot. A node that needed older batches never caught up, although a follower had them.

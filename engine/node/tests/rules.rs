@@ -9,7 +9,7 @@ use lockstep_record::Kind;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-const ENABLE: &str = r#"{"activate_feature":{"name":"rules","value":"on"}}"#;
+pub const ENABLE: &str = r#"{"activate_feature":{"name":"rules","value":"on"}}"#;
 const COUNTER: &str = "state count: number = 0
 next count = count + 1";
 const WITH_RESET: &str = "upgrades 1
@@ -28,14 +28,14 @@ fn define(source: &str) -> Command {
 }
 
 #[track_caller]
-fn apply(cluster: &mut Cluster, at: usize, command: &str) -> Value {
+pub fn apply(cluster: &mut Cluster, at: usize, command: &str) -> Value {
     let result = cluster.admin(at, command);
     assert_eq!(result["records"][0]["outcome"], "applied", "{command}: {result}");
     result
 }
 
 #[track_caller]
-fn deploy(cluster: &mut Cluster, at: usize, source: &str) {
+pub fn deploy(cluster: &mut Cluster, at: usize, source: &str) {
     let number = &apply(cluster, at, &json!(define(source)).to_string())["rule"];
     apply(cluster, at, &format!(r#"{{"activate_feature":{{"name":"order_rule","value":"{number}"}}}}"#));
 }
@@ -49,7 +49,7 @@ fn refusal(cluster: &mut Cluster, at: usize, command: Command) -> String {
 }
 
 /// Enters an order. Returns the type of the response.
-fn order(cluster: &mut Cluster, client: &mut Client, quantity: u32) -> char {
+pub fn order(cluster: &mut Cluster, client: &mut Client, quantity: u32) -> char {
     let responses = |client: &mut Client| Vec::from_iter(client.poll().into_iter().filter(|kind| b"AJ".contains(kind)));
     let count = responses(client).len();
     client.quantity = quantity;

@@ -107,11 +107,15 @@ impl<S: Storage> Environment<'_, S> {
             cluster_key,
             gateway_keys: Some(Default::default()),
         };
-        let counters = Counters::create(&self.memory.path().join("counters")).unwrap();
+        let metrics = self.memory.path().join("counters");
+        let answered = lockstep_node::answered::last_answered(&metrics, self.config.cluster.node);
+        let counters = Counters::create(&metrics).unwrap();
+        counters.counter(lockstep_runtime::counters::CounterId::NodeId).set(self.config.cluster.node);
         let mut recovered = parts.try_recover(self.config, self.disk).map_err(|failure| {
             let files = (self.disk, self.archive.clone());
             Box::new(RepairingNode::new(self.config, &parts, files, failure, &counters).unwrap())
         })?;
+        recovered.log.expect_digest(answered);
         recovered.machine = change(recovered.machine);
         let mut workers = WorkerParts::none();
         workers.archiver.archive.clone_from(&self.archive);

@@ -310,7 +310,7 @@ fn accept_loss(cluster: &mut Cluster) {
 }
 
 #[test]
-fn a_restored_sole_voter_starts_a_timeline_and_needs_recover_if_it_has_standbys() {
+fn a_restored_sole_voter_starts_a_timeline_after_it_has_waited_for_its_standbys() {
     let mut cluster = Cluster::of(&[1], |_| ());
     let old = session(&mut cluster);
     restore(&mut cluster, 0);
@@ -326,8 +326,7 @@ fn a_restored_sole_voter_starts_a_timeline_and_needs_recover_if_it_has_standbys(
     cluster.run_for(2 * LONG);
     let refused = recovery::promote(&mut cluster, STANDBY, AcceptedLoss::Unknown).unwrap_err();
     assert!(refused.contains("cluster recover"), "{refused}");
-    let accepted = cluster.command(STANDBY, ACCEPT_ANY_LOSS);
-    assert!(matches!(accepted, Outcome::Ok(_)), "{accepted:?}");
+    assert_eq!(cluster.leader(), None);
     assert_ne!(session(&mut cluster), old);
 }
 

@@ -103,6 +103,8 @@ impl<S: StreamSource> OrderEntry<S> {
         payload: &[u8],
         out: &mut impl Out,
     ) -> Option<bool> {
+        #[cfg(debug_assertions)]
+        let payload = &*crate::injected::misread(payload);
         let message = match Inbound::parse(payload) {
             Ok(message) => message,
             Err(error) => {

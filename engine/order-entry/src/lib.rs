@@ -13,6 +13,8 @@ mod counters;
 mod delivery;
 pub mod eviction;
 mod history;
+#[cfg(debug_assertions)]
+pub mod injected;
 mod intake;
 mod latency;
 mod link;

@@ -4,6 +4,7 @@
 //! egress ring, it applies no further batch. It pauses before a record that aborted the previous run
 //! ([`crate::poison`]).
 
+use crate::digests::DigestCheck;
 use crate::pages::StatePages;
 use crate::poison::{Decision, Hold, apply_skips, mark, skip_in};
 use crate::queries::QuerySlot;
@@ -35,6 +36,8 @@ struct EngineCounters {
     events: Counter,
     egress_full: Counter,
     open_orders: Counter,
+    answered_term: Counter,
+    answered_index: Counter,
 }
 
 pub struct EngineAgent {
@@ -48,6 +51,10 @@ pub struct EngineAgent {
     pages: Arc<StatePages>,
     /// Set only while a poison record is unresolved.
     hold: Option<Hold>,
+    /// `None` on a single node, whose log has only its own digests.
+    digests: Option<DigestCheck>,
+    /// The last term with clients, and whether this node led it.
+    served: (u64, bool),
     counters: EngineCounters,
     trading: TradingMetrics,
 }
@@ -68,7 +75,7 @@ impl EngineAgent {
         queries: Arc<QuerySlot>,
         counters: &Counters,
     ) -> Self {
-        let agent = Self {
+        let mut agent = Self {
             trading: TradingMetrics::new(&machine, counters),
             machine,
             log,
@@ -78,12 +85,16 @@ impl EngineAgent {
             queries,
             pages: Arc::default(),
             hold: None,
+            digests: None,
+            served: (0, false),
             counters: EngineCounters {
                 index: counters.counter(CounterId::AppliedIndex),
                 sequence: counters.counter(CounterId::AppliedSequence),
                 events: counters.counter(CounterId::Events),
                 egress_full: counters.counter(CounterId::EgressFull),
                 open_orders: counters.counter(CounterId::OpenOrders),
+                answered_term: counters.counter(CounterId::AnsweredTerm),
+                answered_index: counters.counter(CounterId::AnsweredIndex),
             },
         };
         // A restarted node shows the recovered state before it applies its next batch.
@@ -108,6 +119,13 @@ impl EngineAgent {
             self.status.set_held(hold.sequence, LogIndex(0));
         }
         self.hold = hold;
+        self
+    }
+
+    /// Continues the check that recovery has begun.
+    pub fn with_digests(mut self, digests: Option<DigestCheck>) -> Self {
+        digests.iter().for_each(|digests| self.status.served.publish(digests));
+        self.digests = digests;
         self
     }
 
@@ -155,6 +173,9 @@ impl EngineAgent {
         hold.persist(Decision::Skip(&skip))?;
         if let Some(batch) = self.log.next_committed() {
             let info = batch_info(&batch.header)?;
+            if let Some(digests) = &mut self.digests {
+                digests.handle_batch(&batch);
+            }
             let body = apply_skips(batch.body(), info.first_sequence, std::slice::from_ref(&skip));
             let body = body.map_err(|e| {
                 let what = format!("batch {}: {e}", info.index);
@@ -177,10 +198,26 @@ impl EngineAgent {
     }
 
     #[inline]
-    fn record_batch(&self) {
+    fn record_batch(&mut self) {
         let (status, index) = (&*self.status, self.machine.last_index().0);
         status.digests.record(index, self.machine.digest());
         status.streams.batch_ends.record(index, self.sink.frames());
+        let Some(digests) = &mut self.digests else {
+            return;
+        };
+        digests.handle_applied(&self.machine);
+        status.served.publish(digests);
+        let Some(term) = digests.served_term() else {
+            return;
+        };
+        if self.served.0 != term {
+            self.served = (term, status.leading() == Some(Term(term)));
+        }
+        if self.served.1 {
+            status.served.set_answered(term, index);
+            self.counters.answered_term.set(term);
+            self.counters.answered_index.set(index);
+        }
     }
 
     fn publish_trading(&mut self, now: Now) {
@@ -230,6 +267,9 @@ impl Agent for EngineAgent {
                 break;
             };
             let info = batch_info(&batch.header)?;
+            if let Some(digests) = &mut self.digests {
+                digests.handle_batch(&batch);
+            }
             self.trading.handle_batch(info.term, &mut self.sink.tally, &self.status);
             let mut sink = YieldingSink { sink: &mut self.sink, status: &self.status, yield_now: &mut *yield_now };
             self.machine.apply_for(&info, batch.body(), &[], &mut sink).map_err(|e| apply_fatal(&e))?;

@@ -6,6 +6,7 @@ pub mod audit;
 pub mod batch_times;
 pub mod consensus;
 pub mod consensus_agent;
+pub mod digests;
 pub mod egress;
 pub mod engine;
 pub mod feed_status;

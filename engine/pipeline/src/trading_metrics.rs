@@ -82,6 +82,8 @@ pub(crate) struct TradingMetrics {
     canceled: Counter,
     trades: Counter,
     rejected: Vec<Counter>,
+    /// Accepted and rejected under any leader, as the baseline of a probation.
+    applied: [Counter; 2],
     feature_changes: Counter,
     features: Vec<Counter>,
     day_open: Counter,
@@ -107,6 +109,7 @@ impl TradingMetrics {
             canceled: counters.counter(CounterId::OrdersCanceled),
             trades: counters.counter(CounterId::Trades),
             rejected: counters.family(CounterId::OrdersRejected),
+            applied: ["accepted", "rejected"].map(|result| counters.labelled(CounterId::OrdersApplied, result)),
             feature_changes: counters.counter(CounterId::FeatureChanges),
             features: counters.family(CounterId::FeatureActive),
             day_open: counters.counter(CounterId::DayOpen),
@@ -149,6 +152,8 @@ impl TradingMetrics {
     fn publish_tally(&mut self, tally: &mut Tally, status: &Status) {
         let tally = std::mem::replace(tally, Tally::EMPTY);
         self.feature_changes.add(tally.feature_changes);
+        self.applied[0].add(tally.accepted + tally.replaced);
+        self.applied[1].add(tally.rejected.iter().sum());
         self.has_led |= status.leading() == Some(self.term);
         if !self.has_led {
             return;

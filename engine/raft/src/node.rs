@@ -19,7 +19,7 @@ use follower::{IncomingBatches, Recovery};
 use leader::Peer;
 pub use leader::TransferRefused;
 use raft::{Raft, StateRole};
-use restriction::Ballot;
+use restriction::{Ballot, Doubts};
 use std::collections::VecDeque;
 use thiserror::Error;
 
@@ -150,6 +150,8 @@ pub struct RaftNode {
     /// How many fast campaign retries are left after the leader's connection was reset.
     quick_attempts: u32,
     ballot: Ballot,
+    doubts: Doubts,
+
     // Used while following.
     matched: u64,
     leader_commit: u64,
@@ -205,6 +207,7 @@ impl RaftNode {
             skipped_elections: 0,
             quick_attempts: 0,
             ballot: Ballot::with_capacity(2 * crate::VOTERS_MAX),
+            doubts: Doubts::default(),
             matched: log.committed.index.0,
             leader_commit: 0,
             incoming: None,
@@ -473,6 +476,7 @@ impl RaftNode {
     /// operator accepts the possible data loss if it affects a quorum (`cluster recover
     /// --accept-loss`). Only for the node with the longest log: its peers call [`Self::accept_loss_at`].
     pub fn accept_loss(&mut self) {
+        self.stop_awaiting_voters();
         self.recovery = None;
         self.reply_stale = true;
     }

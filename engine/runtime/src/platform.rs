@@ -172,6 +172,7 @@ pub struct SimulatedMachine {
     memory_directory: PathBuf,
     must_stop: AtomicBool,
     features_max: AtomicU32,
+    ignores_order_rule: AtomicBool,
     state_bytes_max: AtomicU64,
     network: Mutex<SimulatedHost>,
 }
@@ -196,6 +197,7 @@ impl SimulatedMachine {
             memory_directory: memory_directory.to_owned(),
             must_stop: AtomicBool::new(false),
             features_max: AtomicU32::new(Capacity::default().features_max),
+            ignores_order_rule: AtomicBool::new(false),
             state_bytes_max: AtomicU64::new(u64::MAX),
             network: Mutex::default(),
         };
@@ -213,6 +215,11 @@ impl SimulatedMachine {
     /// Installs a release whose last feature has this number. The next start runs it.
     pub fn install(&self, features_max: u32) {
         self.features_max.store(features_max, Ordering::Relaxed);
+    }
+
+    /// Installs a wrong release, or the correct one again: see [`Capacity::ignores_order_rule`]. The next start runs it.
+    pub fn set_ignores_order_rule(&self, ignores: bool) {
+        self.ignores_order_rule.store(ignores, Ordering::Relaxed);
     }
 
     /// Sets the memory that the state may take from the next start on.
@@ -293,6 +300,7 @@ impl Platform for SimulatedMachine {
     fn capacity(&self) -> Capacity {
         Capacity {
             features_max: self.features_max.load(Ordering::Relaxed),
+            ignores_order_rule: self.ignores_order_rule.load(Ordering::Relaxed),
             state_bytes_max: self.state_bytes_max.load(Ordering::Relaxed),
         }
     }

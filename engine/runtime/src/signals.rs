@@ -97,6 +97,39 @@ pub fn end_with_parent() -> io::Result<()> {
     Ok(rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?)
 }
 
+/// A timer that makes the kernel kill this process, even if it is stopped or no thread runs. Dropping it disarms it.
+#[derive(Debug)]
+pub struct KillTimer(libc::timer_t);
+
+impl KillTimer {
+    /// It is not armed yet.
+    pub fn new() -> io::Result<Self> {
+        // SAFETY: `sigevent` is a C struct, for which all zeros are valid.
+        let mut event: libc::sigevent = unsafe { std::mem::zeroed() };
+        (event.sigev_notify, event.sigev_signo) = (libc::SIGEV_SIGNAL, libc::SIGKILL);
+        let mut timer = std::ptr::null_mut();
+        // SAFETY: both pointers are to locals that outlive the call.
+        let result = unsafe { libc::timer_create(libc::CLOCK_MONOTONIC, &raw mut event, &raw mut timer) };
+        if result == 0 { Ok(Self(timer)) } else { Err(io::Error::last_os_error()) }
+    }
+
+    /// Arms it to expire after the whole seconds of `delay`, in place of an earlier time.
+    pub fn set(&self, delay: std::time::Duration) {
+        // SAFETY: `itimerspec` is a C struct, for which all zeros are valid.
+        let mut time: libc::itimerspec = unsafe { std::mem::zeroed() };
+        time.it_value.tv_sec = i32::try_from(delay.as_secs()).unwrap_or(i32::MAX).into();
+        // SAFETY: the timer exists until `self` is dropped, and `time` outlives the call. With these the call cannot fail.
+        unsafe { libc::timer_settime(self.0, 0, &raw const time, std::ptr::null_mut()) };
+    }
+}
+
+impl Drop for KillTimer {
+    fn drop(&mut self) {
+        // SAFETY: `new` has created the timer, and only this call deletes it.
+        unsafe { libc::timer_delete(self.0) };
+    }
+}
+
 /// Size of a memory page in bytes.
 pub fn page_bytes() -> u64 {
     rustix::param::page_size() as u64

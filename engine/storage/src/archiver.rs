@@ -12,8 +12,8 @@ use lockstep_api::config::{ARCHIVE_DIRECTORY, Config, default_archive_directory,
 use lockstep_journal::archive::retention::Retention;
 use lockstep_journal::archive::{Archive, ArchiveError, Archiver, archive_location, set_archive_location};
 use lockstep_journal::directory::JournalMeta;
-use lockstep_journal::seal::{SealKey, Sealer};
-use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
+use lockstep_journal::seal::{SealKey, SealKind, Sealer};
+use lockstep_journal::storage::{DirectStorage, Storage, StorageError, exists};
 use lockstep_journal::{BootId, LogBuffer, LogPosition};
 use lockstep_pipeline::journal::storage_fatal;
 use lockstep_runtime::agent::Now;
@@ -111,7 +111,7 @@ impl<S: Storage> ArchiverWorker<S> {
         platform: SharedPlatform,
         (streams, boot_id): (S, BootId),
     ) -> Result<Self, Fatal> {
-        let sealer = if config.seal.enabled { Some(sealer(parts.key, storage, meta)?) } else { None };
+        let sealer = config.seal.enabled.then(|| sealer(parts.key, storage, meta, &buffer));
         let archive = parts.archive.filter(|_| parts.default_parent.is_none());
         Ok(Self {
             sealer,
@@ -149,7 +149,11 @@ impl<S: Storage> ArchiverWorker<S> {
         };
         let committed = self.buffer.commit_position();
         let committed = committed.min(self.buffer.durable_position());
-        match sealer.do_work(LogPosition(committed.0)) {
+        let worked = sealer.do_work(LogPosition(committed.0));
+        for loss in sealer.take_losses() {
+            tracing::error!("seals: {loss}");
+        }
+        match worked {
             // Reset the backoff only when everything is sealed, because an error may recur at the
             // end of a long file.
             Ok(0) => backoff.on_success(),
@@ -259,8 +263,15 @@ impl<S: Storage> ArchiverWorker<S> {
     }
 }
 
-fn sealer<S: Storage>(key: Option<SealKey>, storage: &S, meta: &JournalMeta) -> Result<Sealer<S>, Fatal> {
-    Sealer::new(storage, meta, key).map_err(|e| Fatal::new(ExitCode::JournalDamaged, format!("seals: {e}")))
+fn sealer<S: Storage>(key: Option<SealKey>, storage: &S, meta: &JournalMeta, buffer: &LogBuffer) -> Sealer<S> {
+    let is_new = SealKind::ALL.iter().all(|kind| exists(storage, kind.file_name()) == Ok(false));
+    if is_new && buffer.commit_position().segment(meta.segment_data_length) > 0 {
+        tracing::warn!(
+            "the journal has finished segments but no seals, so they are sealed as they are now. Unless this node is new, was \
+             restored, or `[seal]` was just enabled, the seals were deleted: run `lockstep journal verify --anchors FILE`"
+        );
+    }
+    Sealer::new(storage, meta, key)
 }
 
 /// Reads the key for seals from a file.

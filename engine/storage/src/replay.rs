@@ -1,51 +1,30 @@
 //! Replays a journal through the state machine, for recovery, `journal replay` and tests.
 //!
 //! It compares every digest in the log with the calculated one. A state machine that disagrees with
-//! its own log must not trade. In a cluster the logged digests are those of the leaders, any of
-//! which may have been wrong, so a mismatch is only recorded here and the nodes compare their
-//! states with each other.
+//! its own log must not trade. In a cluster the logged digests are those of the leaders, so a
+//! mismatch is only recorded here, and consensus decides what follows from it (decision 0127).
 
 use lockstep_core::{ApplyError, StateMachine};
-use lockstep_journal::{BatchHeader, BatchView};
+use lockstep_journal::BatchView;
+use lockstep_pipeline::digests::{DigestCheck, DigestMismatch, LoggedDigest};
 use lockstep_pipeline::engine::{apply_fatal, batch_info};
 use lockstep_pipeline::poison::{Body, Exclusions, apply_skips, mark};
 use lockstep_record::event::EventSink;
 use lockstep_record::{BatchInfo, Sequence};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use thiserror::Error;
-
-/// Number of digests retained, by batch index. A logged digest of an older batch is counted but not
-/// compared.
-const DIGESTS_MAX: usize = 1 << 14;
-
-/// A digest in the log that differs from the calculated one.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-#[error(
-    "batch {logged_in} records the digest after batch {index} as {logged:016x} with feature set {logged_set:x}, replay gives \
-     {calculated:016x} with {calculated_set:x}"
-)]
-pub struct DigestMismatch {
-    pub index: u64,
-    pub logged_in: u64,
-    pub logged: u64,
-    pub calculated: u64,
-    pub logged_set: u64,
-    pub calculated_set: u64,
-}
 
 /// Applies batches in order, and checks the digests in the log.
 #[derive(Debug)]
 pub struct Replayer {
     pub machine: StateMachine,
-    /// Index, digest and feature set.
-    digests: Vec<(u64, u64, u64)>,
+    pub digests: DigestCheck,
     pub batches: u64,
     pub records: u64,
     pub digests_compared: u64,
     pub digests_too_old: u64,
     /// Whether the digests in the log come from several nodes.
     is_clustered: bool,
-    /// Set if the last compared digest did not match.
+    /// See [`Self::difference`].
     difference: Option<DigestMismatch>,
     exclusions: Exclusions,
     /// The next excluded record; `u64::MAX` = none.
@@ -55,8 +34,8 @@ pub struct Replayer {
 impl Replayer {
     pub fn new(machine: StateMachine) -> Self {
         Self {
+            digests: DigestCheck::new(&machine),
             machine,
-            digests: vec![(0, 0, 0); DIGESTS_MAX],
             batches: 0,
             records: 0,
             digests_compared: 0,
@@ -86,17 +65,15 @@ impl Replayer {
         self
     }
 
-    /// Cluster only: the mismatch that makes the current state suspect. Diverged states never
-    /// converge, so a later matching digest shows that an earlier leader was wrong.
+    /// Cluster only: the mismatch that makes the current state suspect. A later matching digest ends it, unless clients
+    /// were told what the mismatching one stands for.
     pub fn difference(&self) -> Option<&DigestMismatch> {
         self.difference.as_ref()
     }
 
     /// Continues after a snapshot. The log may contain the snapshot's digest.
     pub fn after_snapshot(machine: StateMachine) -> Self {
-        let mut replayer = Self::new(machine);
-        replayer.keep_digest();
-        replayer
+        Self::new(machine)
     }
 
     /// Applies one batch.
@@ -118,7 +95,7 @@ impl Replayer {
         batch: &BatchView<'_>,
         apply: impl FnOnce(&mut StateMachine, &BatchInfo, &[u8]) -> Result<(), ApplyError>,
     ) -> Result<(), Fatal> {
-        self.check_digest(&batch.header)?;
+        self.check_digest(batch)?;
         let info = batch_info(&batch.header)?;
         let body;
         let records = if batch.header.next_sequence() <= self.next_excluded {
@@ -129,7 +106,7 @@ impl Replayer {
         };
         apply(&mut self.machine, &info, records).map_err(|e| apply_fatal(&e))?;
         mark::end();
-        self.keep_digest();
+        self.digests.handle_applied(&self.machine);
         self.batches += 1;
         self.records += u64::from(batch.header.record_count);
         Ok(())
@@ -152,31 +129,21 @@ impl Replayer {
         })
     }
 
-    #[inline(always)]
-    fn keep_digest(&mut self) {
-        let (index, set) = (self.machine.last_index().0, self.machine.features().set_version);
-        self.digests[(index as usize) % DIGESTS_MAX] = (index, self.machine.digest(), set);
-    }
-
-    fn check_digest(&mut self, header: &BatchHeader) -> Result<(), Fatal> {
-        if header.digest_index == 0 {
-            return Ok(());
-        }
-        let (index, digest, set) = self.digests[(header.digest_index as usize) % DIGESTS_MAX];
-        if index != header.digest_index {
-            self.digests_too_old += 1;
-            return Ok(());
-        }
+    fn check_digest(&mut self, batch: &BatchView<'_>) -> Result<(), Fatal> {
+        let was_contradicted = self.digests.contradiction().is_some();
+        let mismatch = match self.digests.handle_batch(batch) {
+            LoggedDigest::Absent => return Ok(()),
+            LoggedDigest::TooOld => {
+                self.digests_too_old += 1;
+                return Ok(());
+            }
+            LoggedDigest::Same => None,
+            LoggedDigest::Different(mismatch) => Some(mismatch),
+        };
         self.digests_compared += 1;
-        let differs = digest != header.digest || set != header.feature_set_version;
-        self.difference = differs.then_some(DigestMismatch {
-            index,
-            logged_in: header.index,
-            logged: header.digest,
-            calculated: digest,
-            logged_set: header.feature_set_version,
-            calculated_set: set,
-        });
+        if !was_contradicted {
+            self.difference = mismatch;
+        }
         if let Some(difference) = self.difference.filter(|_| !self.is_clustered) {
             let what = format!("replay diverged: {difference}; keep the journal, do not trade on it, and report it");
             return Err(Fatal::new(ExitCode::Diverged, what));

@@ -5,13 +5,14 @@ mod leftover;
 pub use leftover::{TakeError, own_log_buffer, take_log_buffer};
 
 use crate::directory::{
-    AcknowledgementPolicy, DirectoryError, HARD_STATE_NAME, HardState, HardStateError, HardStateFile, HardStateLoad,
-    JournalDirectory, JournalMeta, OWED_UNKNOWN, OpenOptions,
+    AcknowledgementPolicy, DirectoryError, Evidence, HARD_STATE_NAME, HardState, HardStateError, HardStateFile,
+    HardStateLoad, JournalDirectory, OWED_UNKNOWN, OpenOptions,
 };
 use crate::log_buffer::{DEFAULT_DIRECTORY, Owner, PreviousLogBuffer};
 use crate::reader::{JournalReader, ReadOptions};
 use crate::recovery::{
-    AmbiguousTail, Applied, CommitMode, Recovery, RecoveryError, RecoveryOptions, read_log, recover_with_progress,
+    AmbiguousTail, Applied, CommitMode, Finding, Recovery, RecoveryError, RecoveryOptions, read_log,
+    recover_with_progress,
 };
 use crate::segment::{SegmentPreparer, SegmentSupply};
 use crate::storage::{FileId, Storage, StorageError};
@@ -156,7 +157,8 @@ pub enum OpenError {
     /// Recovery rejected the log.
     #[error(transparent)]
     Recovery(#[from] RecoveryError),
-    /// The log is unchanged, because a peer or the backup may have an intact copy. Repair or truncate it, and start again.
+    /// The log is unchanged, because a peer or the backup may continue it. Ask them, store [`HardState::has_asked_copies`], and start
+    /// again.
     #[error(transparent)]
     AmbiguousTail(Box<AmbiguousTail>),
     /// The hard state could not be read or stored.
@@ -264,6 +266,7 @@ impl<S: Storage> Journal<S> {
             log_buffer_id,
             boot_id,
             stopped_index: 0,
+            has_asked_copies: false,
             policy: Some(options.open.policy),
             ..*hard_state.state()
         })?;
@@ -309,11 +312,13 @@ impl<S: Storage> Journal<S> {
         Ok(term)
     }
 
-    /// Stores that acknowledged batches may be lost, so that the next term starts a new timeline. Call it before [`Self::begin_term`].
-    pub fn note_data_loss(&mut self) -> Result<(), StorageError> {
-        let state = *self.hard_state.state();
-        let loss_term = state.next_loss_term(self.recovery.tail.term);
-        self.hard_state.store(&HardState { loss_term, ..state })
+    /// Stores that the log has lost writes ([`Evidence::has_lost_writes`]). Call it before [`Self::begin_term`].
+    pub fn record_lost_writes(&mut self, commit_mode: CommitMode) -> Result<(), StorageError> {
+        let mut state = HardState { owed_index: OWED_UNKNOWN, ..*self.hard_state.state() };
+        if commit_mode == CommitMode::SingleNode {
+            state = state.judged_alone(&self.recovery.tail);
+        }
+        self.hard_state.store(&state)
     }
 
     /// Removes the log buffer, which is not needed after [`Self::stopped`]. A failure only wastes
@@ -392,18 +397,27 @@ fn recover_and_apply<S: Storage>(
     // and the original has advanced since.
     let has_lost_memory = policy != AcknowledgementPolicy::Durable && recovery.has_lost_log_buffer;
     let is_copy = load.as_ref().is_some_and(|load| load.is_copy);
-    if options.commit_mode == CommitMode::Cluster && (has_lost_memory || is_copy) {
+    if has_lost_memory || is_copy {
         recovery.owed_index = OWED_UNKNOWN;
     }
-    // A replica decides on a new timeline later, once its membership is known: its peers may have
-    // what it has lost.
-    let mut loss_term = recovery.hard_state.loss_term;
-    if options.commit_mode == CommitMode::SingleNode {
-        let (stored, log_term) = (recovery.hard_state, recovery.tail.term);
-        // An earlier start in a cluster may have left the loss to peers.
-        let is_owed = recovery.owed_index == OWED_UNKNOWN;
-        if stored.needs_new_loss_term(log_term, has_lost_memory || is_copy || is_owed) {
-            (loss_term, recovery.owed_index) = (stored.next_loss_term(log_term), 0);
+    let mut state = HardState {
+        owed_index: recovery.owed_index,
+        has_truncated_tail: recovery.has_truncated_tail,
+        truncated_end: recovery.truncated_end,
+        ..recovery.hard_state
+    };
+    let ambiguous = (!recovery.is_end_proven || state.evidence() != Evidence::default()).then(|| AmbiguousTail {
+        directory: storage.describe(),
+        tail: recovery.tail,
+        cut: recovery.cut().copied(),
+        has_later_batch: recovery.has_later_batch,
+    });
+    let ambiguous = ambiguous.filter(|tail| tail.needs_copies(&state, options.has_backup));
+    // In a cluster the next election judges the evidence, because other voters may have what this one has lost.
+    if ambiguous.is_none() && options.commit_mode == CommitMode::SingleNode {
+        state = state.judged_alone(&recovery.tail);
+        if state.loss_term != recovery.hard_state.loss_term {
+            recovery.findings.push(Finding::PossibleDataLoss { sequence: recovery.tail.next_sequence });
         }
     }
     let has_features = |batch: BatchHeader| batch.feature_set_version != 0;
@@ -411,33 +425,16 @@ fn recover_and_apply<S: Storage>(
         verified.await_applied()?;
     }
     directory.remove_unfinished()?;
-    record_loss(storage, meta, &recovery, loss_term)?;
-    let has_other_copy = |tail: &mut AmbiguousTail| options.has_backup || tail.needs_peers(&recovery.hard_state);
-    if let Some(tail) = recovery.ambiguous_tail.take_if(has_other_copy) {
+    // This must be the first write of a start, because later ones erase the evidence.
+    if state != recovery.hard_state {
+        HardStateFile::open(storage, meta)?.store(&state)?;
+    }
+    if let Some(tail) = ambiguous {
         return Err(OpenError::AmbiguousTail(Box::new(tail)));
     }
     let applied = recovery.apply(storage, meta, log_buffer)?;
     let used = previous.map(|previous| previous.path().to_owned());
     Ok((recovery, applied, used))
-}
-
-/// Records possible data loss in the hard state, before recovery truncates batches that peers may
-/// rely on, and whether a new timeline is due. This must be the first write of a start: later ones
-/// erase the evidence.
-fn record_loss<S: Storage>(
-    storage: &S,
-    meta: &JournalMeta,
-    recovery: &Recovery,
-    loss_term: u64,
-) -> Result<(), OpenError> {
-    let (owed_index, has_truncated_tail) = (recovery.owed_index, recovery.has_truncated_tail);
-    let stored = &recovery.hard_state;
-    if (owed_index, has_truncated_tail, loss_term) != (stored.owed_index, stored.has_truncated_tail, stored.loss_term) {
-        let mut hard_state = HardStateFile::open(storage, meta)?;
-        let state = *hard_state.state();
-        hard_state.store(&HardState { owed_index, has_truncated_tail, loss_term, ..state })?;
-    }
-    Ok(())
 }
 
 /// Removes the last run's log buffer, whose batches are in the segments now. The hard state stops naming it first, so

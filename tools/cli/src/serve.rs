@@ -156,6 +156,8 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
     event_log::start(&config.log)?;
     let _ = JOURNAL.set(config::journal_directory(&config));
     abort_on_panic();
+    #[cfg(debug_assertions)]
+    lockstep_order_entry::injected::select(&std::env::args_os().next().unwrap_or_default().to_string_lossy());
     event_log::print(&format!("configuration {file}"));
     if let Some(warning) = config.redirect_warning() {
         event_log::print(&format!("warning: {warning}"));

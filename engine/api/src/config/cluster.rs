@@ -47,6 +47,10 @@ pub struct ClusterConfig {
     /// three heartbeats.
     #[serde(rename = "election_timeout", with = "Milliseconds")]
     pub election_timeout_ms: u64,
+    /// After a power loss, how long a node waits for absent standbys, and then for absent voters, in case a disk has dropped writes that
+    /// only they have. Set it to the time by which your hosts' boots can differ.
+    #[serde(rename = "peer_wait", with = "Milliseconds")]
+    pub peer_wait_ms: u64,
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
@@ -74,6 +78,7 @@ impl Default for ClusterConfig {
             encryption: true,
             heartbeat_ms: 10,
             election_timeout_ms: 100,
+            peer_wait_ms: 10_000,
         }
     }
 }

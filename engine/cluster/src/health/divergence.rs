@@ -66,8 +66,8 @@ impl Comparison {
         }
     }
 
-    /// The error with which `node` must halt. It names the batch, so it waits for the binary search.
-    pub fn failure(&self, node: NodeId, reports: &PeerReports) -> Option<Fatal> {
+    /// The error with which `node` must halt, and the last batch that was the same. So it waits for the binary search.
+    pub fn failure(&self, node: NodeId, reports: &PeerReports) -> Option<(Fatal, u64)> {
         if self.verdict != Verdict::InMinority || reports.is_searching() {
             return None;
         }
@@ -78,7 +78,7 @@ impl Comparison {
             log (docs/reference/cluster.md, \"A node has diverged\")",
             self.subject
         );
-        Some(Fatal::new(ExitCode::Diverged, what))
+        Some((Fatal::new(ExitCode::Diverged, what), same))
     }
 
     #[cold]

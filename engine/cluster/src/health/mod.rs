@@ -6,3 +6,4 @@ mod divergence;
 pub mod feed;
 pub mod monitor;
 pub mod peer_reports;
+mod reference;

@@ -7,6 +7,7 @@ use super::cluster_time::ClusterTime;
 use super::divergence::Comparison;
 use super::feed::FeedComparison;
 use super::peer_reports::{PeerReports, Verdict};
+use super::reference::Reference;
 use crate::protocol::control::{ControlMessage, LogReport};
 use crate::replication::log::ReplicatedLog;
 use crate::transport::{PeerEvent, Peers};
@@ -49,6 +50,9 @@ pub struct HealthMonitor {
     pub stream_reports: PeerReports,
     state: Comparison,
     streams: Comparison,
+    pub reference: Reference,
+    /// Whether output to clients is suppressed.
+    is_suspect: bool,
     pub feed: FeedComparison,
     pub time: ClusterTime,
     health_check: HealthCheck,
@@ -105,6 +109,8 @@ impl HealthMonitor {
             state: Comparison::new("state", ControlMessage::State),
             streams: Comparison::new("output to clients", ControlMessage::StreamChecksum),
             peer_reports: PeerReports::new(parts.peer_reports.into_iter()),
+            reference: Reference::default(),
+            is_suspect: false,
             time: parts.time,
             health_check: HealthCheck::new(parts.election_timeout_ns, now.monotonic_ns),
             status: parts.status,
@@ -240,7 +246,7 @@ impl HealthMonitor {
         if !log.raft.stalled_peers().eq(self.stalled.iter().copied()) {
             self.log_stalled_peers(log);
         }
-        self.check_divergence(voters, applied)?;
+        self.check_divergence(log, voters, applied)?;
         if self.held_end.is_some_and(|end| self.status.commit_index().0 >= end) {
             self.status.permit_held();
         }
@@ -248,14 +254,15 @@ impl HealthMonitor {
         self.status.feed.set_leader_index(self.leader_index(log, applied), now.monotonic_ns);
         let (published, durable) = log.positions();
         let is_start_stored = self.is_start_stored(now, log.raft.membership());
-        if is_start_stored {
-            let (leads, log_ns) = (log.raft.is_leader(), log.last_tail().timestamp);
-            // In a site switch, the new voters may not have applied the change yet. Then only the
-            // old ones can establish cluster time.
-            let leaving = log.raft.membership().leaving_voters;
-            let is_leaving = leaving.contains(self.node) && !voters.contains(&self.node);
-            let quorum_of = if is_leaving { leaving.as_slice() } else { voters };
-            self.time.check(self.node, quorum_of, leads, log_ns);
+        // In a site switch, the new voters may not have applied the change yet. Then only the
+        // old ones can establish cluster time.
+        let leaving = log.raft.membership().leaving_voters;
+        let is_leaving = leaving.contains(self.node) && !voters.contains(&self.node);
+        let quorum_of = if is_leaving { leaving.as_slice() } else { voters };
+        // No peer stores the incarnation of a node that has lost data, and all voters may have. Such a node needs only the clock
+        // reports of a quorum.
+        if is_start_stored || log.raft.is_recovering() && quorum_of.len() > 1 {
+            self.time.check(self.node, quorum_of, log.raft.is_leader(), log.last_tail().timestamp);
         }
         let health = self.health_check.check(&Sample {
             now_ns: now.monotonic_ns,
@@ -319,28 +326,34 @@ impl HealthMonitor {
         }
     }
 
-    fn check_divergence(&mut self, voters: &[NodeId], applied: u64) -> Result<(), Fatal> {
+    fn check_divergence(&mut self, log: &ReplicatedLog, voters: &[NodeId], applied: u64) -> Result<(), Fatal> {
         let status = &self.status;
         let (state, streams) = (&mut self.peer_reports, &mut self.stream_reports);
         let stored = status.streams.index();
         state.compare(&status.digests, applied);
         streams.compare(&status.streams.checksums, stored);
         let verdicts = [state.verdict(voters), streams.verdict(voters)];
-        if verdicts != [self.state.verdict, self.streams.verdict] {
-            // This comes first, because a wrong response to a client cannot be retracted.
-            status.set_silent(verdicts.iter().any(|verdict| verdict.is_suspect()));
-            self.state.set_verdict(verdicts[0], state);
-            self.streams.set_verdict(verdicts[1], streams);
+        if let Some(leader) = log.raft.leader() {
+            self.reference.check_leader((leader, log.raft.term().0), [state, streams], &status.served);
         }
-        let confirmed = state.confirmed_index(voters, applied);
-        status.set_confirmed_index(confirmed.min(streams.confirmed_index(voters, stored)));
+        self.reference.check(voters.contains(&self.node).then_some(voters), [state, streams], &status.served);
+        let is_suspect = self.reference.is_suspect() || verdicts.iter().any(|verdict| verdict.is_suspect());
+        if std::mem::replace(&mut self.is_suspect, is_suspect) != is_suspect {
+            // This comes first, because a wrong response to a client cannot be retracted.
+            status.set_silent(is_suspect);
+        }
+        self.state.set_verdict(verdicts[0], state);
+        self.streams.set_verdict(verdicts[1], streams);
+        let confirmed = state.confirmed_index(voters, applied).min(streams.confirmed_index(voters, stored));
+        status.set_confirmed_index(confirmed);
+        self.reference.handle_confirmed(confirmed);
         // Different streams may be only the consequence of different states.
         let failure = if verdicts[0] == Verdict::InMinority {
             self.state.failure(self.node, state)
         } else {
             self.streams.failure(self.node, streams)
         };
-        let Some(fatal) = failure else {
+        let Some(fatal) = self.reference.poll_exit(failure, &status.served) else {
             return Ok(());
         };
         status.streams.discard_files();

@@ -230,14 +230,24 @@ impl PeerReports {
             return Verdict::Same;
         };
         let majority = voters.len() / 2 + 1;
-        let is_same = |other: &&PeerReport| other.other_index == 0 && other.same_index >= first;
         if differing.count() >= majority {
             Verdict::InMinority
-        } else if 1 + voting().filter(is_same).count() >= majority {
+        } else if self.has_quorum_at(voters, first) {
             Verdict::InMajority
         } else {
             Verdict::Undecided
         }
+    }
+
+    /// Whether a quorum, including this node, has the same state after batch `index`.
+    pub fn has_quorum_at(&self, voters: &[NodeId], index: u64) -> bool {
+        let is_same = |other: &&PeerReport| other.other_index == 0 && other.same_index >= index;
+        self.peers.iter().filter(is_same).filter(|other| voters.contains(&other.node)).count() >= voters.len() / 2
+    }
+
+    /// A batch after which `node` has another state.
+    pub fn difference_from(&self, node: NodeId) -> Option<u64> {
+        self.peers.iter().find(|other| other.node == node).map(|other| other.other_index).filter(|index| *index != 0)
     }
 
     /// The last batch after which a quorum, including this node, had the same digest.

@@ -33,6 +33,26 @@ pub struct PromotionPreview {
     pub becomes_durable: bool,
 }
 
+/// Why a node that is not restricted itself holds an election back, so that no acknowledged batch is given up.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+pub enum ElectionWait {
+    #[error(
+        "after a power loss this node waits for all voters, in case a disk has dropped writes. It votes without them when \
+         `cluster.peer_wait` has passed"
+    )]
+    PowerLoss,
+    #[error(
+        "batch {0} is committed, and no connected voter has it. Start the missing voters. If one never returns, run \
+         `lockstep cluster recover --accept-loss unknown` on the node with the longest log"
+    )]
+    MissingBatch(u64),
+    #[error(
+        "the voters have lost records that standby {0} may have. Start it if it is down, and restart this node, which then fetches them. \
+         If it cannot, stop the voters and promote that standby"
+    )]
+    LongerStandby(NodeId),
+}
+
 /// Why a forced recovery is refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum LossRefused {
@@ -45,8 +65,8 @@ pub enum LossRefused {
     #[error("node {0} has a longer log: run the command there, so that less is lost")]
     PeerHasLongerLog(NodeId),
     #[error(
-        "node {0} has a longer log, but no vote: if no voter with an intact log can be started, stop the voters, and run `lockstep cluster promote --force` \
-        on node {0}, so that less is lost"
+        "node {0} has a longer log, but no vote: restart this node, which then fetches that log. If it cannot, stop the voters, and run \
+         `lockstep cluster promote --force` on node {0}, so that less is lost"
     )]
     StandbyHasLongerLog(NodeId),
     #[error("this node has no vote: run the command on a voter")]
@@ -89,7 +109,7 @@ impl LossExceeded {
 pub fn is_known(raft: &RaftNode, connected: &[(NodeId, LogReport)]) -> bool {
     let is_intact = |node: NodeId| {
         if node == raft.node() {
-            return !raft.is_recovering() && raft.health().counts();
+            return !raft.is_recovering() && raft.health().counts() && raft.missing_commit().is_none();
         }
         let mut peers = connected.iter();
         peers.any(|(other, position)| *other == node && position.restriction.is_none())
@@ -121,7 +141,7 @@ pub fn check_recovery(health: &HealthMonitor, log: &ReplicatedLog) -> Result<(),
     }
     let own = health.position(log);
     let mut positions = voting.map(|(_, position)| position).chain([&own]);
-    if positions.all(|position| position.restriction.is_none()) {
+    if positions.all(|position| position.restriction.is_none()) && log.raft.missing_commit().is_none() {
         return Err(LossRefused::NoDataLoss);
     }
     let longest = reports.iter().max_by_key(|(_, position)| position.order());

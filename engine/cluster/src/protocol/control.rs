@@ -81,6 +81,17 @@ pub enum ControlMessage {
     GatewayKeys(GatewayKeysFragment),
     /// The key of a gateway that is connected to the sender, if there is one.
     Gateway(Option<Fingerprint>),
+    LossEvidence(LossEvidence),
+}
+
+/// What a candidate needs to know of the sender, beside its vote, to decide whether acknowledged batches may be lost.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LossEvidence {
+    /// See [`lockstep_journal::directory::Evidence::truncated_end`].
+    pub truncated_end: u64,
+    /// See [`lockstep_raft::RaftNode::known_commit`].
+    pub commit_term: u64,
+    pub commit_index: u64,
 }
 
 /// Part of the list of the gateway keys that the sender accepts. The first fragment that is not full ends the list.
@@ -104,6 +115,8 @@ pub struct DamageReport {
     pub repaired_files: u64,
     /// See [`lockstep_raft::Health::control_is_stalled`].
     pub control_is_stalled: bool,
+    /// The sender cannot recover, and only exchanges files.
+    pub is_repairing: bool,
 }
 
 /// The header that precedes the bytes of a chunk.
@@ -243,6 +256,7 @@ enum Kind {
     FeedChecksum = 180,
     StreamChecksum = 181,
     Gateway = FIRST_IGNORABLE_KIND,
+    LossEvidence = 193,
 }
 
 /// A control message on the wire. The meaning of `flags`, `extra` and `body` depends on the kind.
@@ -333,9 +347,13 @@ impl ControlMessage {
             }
             Self::Ping(number) => Layout::of_numbers(Kind::Ping, &[number]),
             Self::Pong(number) => Layout::of_numbers(Kind::Pong, &[number]),
+            Self::LossEvidence(it) => {
+                Layout::of_numbers(Kind::LossEvidence, &[it.truncated_end, it.commit_term, it.commit_index])
+            }
             Self::Acknowledged(a) => Layout::of_numbers(Kind::Acknowledged, &[a.term, a.index]),
             Self::Damage(d) => {
-                Layout::of_numbers(Kind::Damage, &[d.damaged_files, d.repaired_files, d.control_is_stalled.into()])
+                let numbers = [d.damaged_files, d.repaired_files, d.control_is_stalled.into(), d.is_repairing.into()];
+                Layout::of_numbers(Kind::Damage, &numbers)
             }
             Self::Unreached(nodes) => Layout::of_numbers(Kind::Unreached, &nodes),
             Self::SyncProgress(TransferProgress { done, all }) => Layout::of_numbers(Kind::SyncProgress, &[done, all]),
@@ -440,11 +458,16 @@ impl ControlMessage {
             }
             Kind::Ping => Self::Ping(words[0]),
             Kind::Pong => Self::Pong(words[0]),
+            Kind::LossEvidence => {
+                let [truncated_end, commit_term, commit_index, ..] = words;
+                Self::LossEvidence(LossEvidence { truncated_end, commit_term, commit_index })
+            }
             Kind::Acknowledged => Self::Acknowledged(Acknowledged { term: words[0], index: words[1] }),
             Kind::Damage => Self::Damage(DamageReport {
                 damaged_files: words[0],
                 repaired_files: words[1],
                 control_is_stalled: words[2] != 0,
+                is_repairing: words[3] != 0,
             }),
             Kind::Unreached => Self::Unreached(words),
             Kind::SyncProgress => Self::SyncProgress(TransferProgress { done: words[0], all: words[1] }),
@@ -529,7 +552,7 @@ pub(crate) mod tests {
             ControlMessage::ChunkRequest(at),
             ControlMessage::Chunk(ChunkHeader { at, list_length: 4, checksum: 5, leads: true }),
             ControlMessage::FeedChecksum(StateDigest::of_numbers([1, 2, 3, 4, 0, 0, 0])),
-            ControlMessage::Damage(DamageReport { damaged_files: 1, repaired_files: 2, control_is_stalled: false }),
+            ControlMessage::Damage(DamageReport { damaged_files: 1, repaired_files: 2, ..DamageReport::default() }),
             ControlMessage::Keys([1, 2].map(Fingerprint::decode)),
             ControlMessage::StreamChecksum(StateDigest::of_numbers([1, 2, 3, 4, 0, 0, 0])),
             ControlMessage::GatewayKeys(GatewayKeysFragment {

@@ -26,10 +26,8 @@ impl<D: Driver> Replica<D> {
         LossExceeded::check(accepted, &known.preview())?;
         tracing::warn!("cluster: an operator accepts the cluster's possible data loss");
         // A quorum is connected, so one of these nodes has seen the term of the last leader.
-        let terms = known.connected.iter().map(|(_, position)| position.term);
-        let term = terms.fold(self.log.raft.term().0, u64::max);
-        self.peers.loss_term = self.peers.loss_term.max(term + 1);
-        self.send_loss_term();
+        self.peers.loss_term = self.next_loss_term();
+        self.check_loss();
         self.log.raft.accept_loss();
         self.send_audit_entry();
         let connections = self.driver.connections();
@@ -174,6 +172,7 @@ impl<D: Driver> Replica<D> {
                 },
                 segment_bytes: self.membership.meta.segment_data_length,
                 is_drill: self.peers.is_drill,
+                election_wait: self.election_wait(),
                 feed_suspects: self.health.feed.suspects(&self.host.status.feed),
                 damage: [&self.repairs.reports[..], &[(self.node, self.damage_report())]].concat(),
                 now_ns: now.monotonic_ns,

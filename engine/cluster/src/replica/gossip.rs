@@ -43,13 +43,6 @@ impl<D: Driver> Replica<D> {
         }
     }
 
-    /// Sends the loss term to all peers, if a loss was ever possible.
-    pub(super) fn send_loss_term(&mut self) {
-        let term = self.peers.loss_term;
-        let control = (term != 0).then_some(ControlMessage::LossTerm(term));
-        self.peers.send_control(self.driver.connections(), |_| control);
-    }
-
     /// Handles control messages, and connections that were established or lost.
     pub(super) fn handle_peer_events(&mut self) -> Result<(), Fatal> {
         for event in self.peers.take_events() {
@@ -63,7 +56,6 @@ impl<D: Driver> Replica<D> {
                 }
                 PeerEvent::Control(node, ControlMessage::Ping(number)) => self.respond_to_ping(node, number),
                 PeerEvent::Control(node, ControlMessage::Pong(number)) => self.peers.handle_pong(node, number),
-                PeerEvent::Control(_, ControlMessage::LossTerm(_)) => self.send_loss_term(),
                 PeerEvent::Control(_, ControlMessage::LoginMac(login)) => self.host.logins.handle(login),
                 PeerEvent::Control(node, ControlMessage::Report(report)) => self.peers.set_report(node, report),
                 PeerEvent::Admin(node, header, bytes) => {
@@ -73,7 +65,7 @@ impl<D: Driver> Replica<D> {
                 PeerEvent::Connection(node) => {
                     self.admin.relay.handle_connection(node);
                     self.admin.waker.wake();
-                    self.send_loss_term();
+                    self.send_loss_evidence();
                     self.health.handle(&event);
                     self.log.limit_uncommitted(self.peers.shortest_ring());
                     self.send_initial_gossip(node);

@@ -5,6 +5,7 @@ mod commands;
 mod fence;
 mod gateways;
 mod gossip;
+mod loss;
 mod metrics;
 pub mod parts;
 mod persist;
@@ -54,6 +55,7 @@ pub struct Replica<D> {
     membership: MembershipState,
     fencing: Fencing,
     health: HealthMonitor,
+    loss: loss::LossState,
     gateway_loss: gateways::GatewayLoss,
     metrics: ReplicaMetrics,
     repairs: repairs::RepairState,
@@ -82,6 +84,15 @@ impl<D: Driver> Replica<D> {
         assert!(raft.term() >= stored.hard_state.term, "the term decreased at the start");
         raft.set_acks_from_memory(stored.has_unsynced_acks);
         raft.set_volatile(parts.is_volatile);
+        raft.handle_loss_term(Term(stored.loss_term));
+        // What a former member has reported may belong to a timeline that a promotion has ended.
+        for node in raft.membership().nodes() {
+            let acknowledged = stored.journals.acknowledged(node.0);
+            raft.handle_known_commit((Term(acknowledged.term), LogIndex(acknowledged.index)));
+        }
+        if let Some(wait_ns) = parts.voter_wait_ns {
+            raft.await_voters(now.monotonic_ns.saturating_add(wait_ns));
+        }
         // The node must not vote before its first health check.
         raft.set_health(Health { is_bootstrapping: raft.membership().nodes() != [config.node], ..Health::default() });
         let monitor = MonitorParts {
@@ -108,6 +119,11 @@ impl<D: Driver> Replica<D> {
             ),
             committed: LogEnd { index: LogIndex(parts.committed.index), position: parts.committed.position.0 },
             has_appended: false,
+            loss: loss::LossState::new(
+                parts.truncated_end,
+                stored.loss_term,
+                now.monotonic_ns.saturating_add(parts.standby_wait_ns),
+            ),
             gateway_loss: gateways::GatewayLoss::default(),
             repairs: repairs::RepairState::default(),
             metrics: ReplicaMetrics::new(parts.counters.role.clone()),
@@ -167,6 +183,7 @@ impl<D: Driver> Replica<D> {
 
     fn check_health(&mut self, now: Now) -> Result<(), Fatal> {
         self.update_timeline_rank();
+        self.update_loss_evidence(now.monotonic_ns);
         self.peers.checkpoint_acknowledged_if_due();
         self.poll_addresses(now.monotonic_ns);
         self.exchange_gateway_keys();
@@ -178,25 +195,29 @@ impl<D: Driver> Replica<D> {
         self.health.check(now, &mut self.log, is_bootstrapping, is_joining, is_refused)?;
         // The members that this node knows may all have been replaced.
         if self.health.poll_leaderless(now, &self.peers) {
+            if let Some(wait) = self.election_wait() {
+                tracing::warn!("cluster: no leader: {wait}");
+            }
             self.dial_later_nodes();
         }
         Ok(())
     }
 
-    /// Stops this node if it was absent during `cluster recover`, and has applied batches that the cluster has given up.
+    /// Stops this node if it was absent when the cluster lost batches that it has applied.
     /// It can never follow again, and if its state differs, that is no bug. `failed`: the result of the health check.
     fn check_accepted_loss(&self, failed: Option<&Fatal>) -> Result<(), Fatal> {
         let has_diverged = failed.is_some_and(|why| why.code == ExitCode::Diverged);
         let loss_term = self.peers.loss_term;
-        let has_missed_recovery = self.log.last_tail().term < loss_term && loss_term <= self.log.raft.term().0;
-        if !has_missed_recovery || !(has_diverged || self.log.is_ahead_of_leader()) {
+        // The leader of an earlier term may not know of the loss yet.
+        let is_contradicted = self.log.contradicted_commit().is_some() && loss_term <= self.log.raft.term().0;
+        if self.log.last_tail().term >= loss_term || !(has_diverged || is_contradicted) {
             return Ok(());
         }
         let node = self.node;
         let what = format!(
-            "node {node} has applied records that its cluster has lost: an operator ran `lockstep cluster recover` while this node was \
-            absent. `lockstep cluster loss` lists them. To bring this machine back, run `lockstep cluster replace {node}` on the cluster \
-            (docs/how-to/no-leader.md, \"A node is ahead of a recovered cluster\")"
+            "node {node} has applied records that its cluster has lost: the other nodes continued without them, after a disk fault or \
+             `lockstep cluster recover`. `lockstep cluster loss` lists them. To bring this machine back, run `lockstep cluster replace \
+             {node}` on the cluster (docs/how-to/no-leader.md, \"A node is ahead of a recovered cluster\")"
         );
         Err(Fatal::new(ExitCode::Removed, what))
     }
@@ -291,11 +312,17 @@ impl<D: Driver> Consensus for Replica<D> {
         self.handle_peer_events()?;
         if self.health.is_due(now) {
             let checked = self.check_health(now);
+            if checked.is_err() {
+                // This node may have the only proof of a loss, which its peers must get before it exits.
+                self.check_loss();
+                self.send();
+            }
             self.check_accepted_loss(checked.as_ref().err())?;
             checked?;
         }
         self.poll_metrics(now);
         self.log.raft.tick(now.monotonic_ns);
+        self.check_loss();
         self.log.request_archived_terms();
         self.persist()?;
         self.check_removed(now)?;
@@ -304,9 +331,10 @@ impl<D: Driver> Consensus for Replica<D> {
         match self.log.poll_read() {
             Some(ReadResponse::Batches(found)) => self.handle_batches_read(found),
             Some(ReadResponse::Chunk(read)) => self.peers.handle_chunk(read),
-            Some(ReadResponse::Terms(_)) | None => {}
+            Some(ReadResponse::Terms(_) | ReadResponse::Kept) | None => {}
         }
         let work = self.send_admin_fragments() + self.poll_network();
+        self.check_loss();
         self.poll_repairs(now);
         if self.lifecycle.is_awaiting_peers() && self.is_peer_wait_over(now) {
             self.lifecycle.finish_waiting();

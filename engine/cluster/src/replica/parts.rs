@@ -42,6 +42,12 @@ pub struct ReplicaParts {
     /// The timeline that has fenced this node in an earlier run.
     pub(crate) superseded_by: Option<TimelineRank>,
     pub(crate) log: LogState,
+    /// See [`lockstep_journal::directory::Evidence::truncated_end`].
+    pub(crate) truncated_end: u64,
+    /// How long to wait for all voters, if the host has lost power.
+    pub(crate) voter_wait_ns: Option<u64>,
+    /// How long to wait for the standbys before a loss is accepted; 0 if recovery has waited for them.
+    pub(crate) standby_wait_ns: u64,
     /// The end of the log at `log.committed`.
     pub(crate) committed: LogTail,
     /// Later batches belong to a forced promotion of this node that a crash has undone.

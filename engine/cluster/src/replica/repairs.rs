@@ -74,6 +74,7 @@ impl<D: Driver> Replica<D> {
             damaged_files: repairs.damaged_files(),
             repaired_files: repairs.repaired_files(),
             control_is_stalled: self.log.raft.health().control_is_stalled,
+            is_repairing: false,
         }
     }
 

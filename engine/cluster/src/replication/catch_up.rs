@@ -53,8 +53,33 @@ impl ReadBatches {
     }
 }
 
+/// Uncommitted batches that a leader is about to replace.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ReplacedBatches {
+    pub position: LogPosition,
+    pub bytes: Vec<u8>,
+    /// The sequence numbers of their records.
+    pub records: std::ops::Range<u64>,
+}
+
+impl ReplacedBatches {
+    /// Saves and reports them. A failure does not stop the node, which could otherwise never follow its leader.
+    fn keep<S: Storage>(&self, storage: &S) {
+        let kept = match lockstep_journal::recovery::keep_replaced(storage, self.position, &self.bytes) {
+            Ok(Some(name)) => format!("they are saved in {}/{name}", storage.describe()),
+            Ok(None) => "there is no space to save them".to_owned(),
+            Err(error) => format!("they cannot be saved: {error}"),
+        };
+        tracing::warn!(
+            "cluster: the leader replaces records {} to {}, which are not known to be committed; {kept}",
+            self.records.start,
+            self.records.end - 1
+        );
+    }
+}
+
 /// A request to the catch-up reader.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ReadRequest {
     Batches(BatchRange),
     /// The terms of the batches from `needed` to `known`, also of those in the archive. The archive may hold years, and no
@@ -65,6 +90,8 @@ pub enum ReadRequest {
     },
     /// A chunk of a file, for a peer.
     Chunk(usize, ChunkPosition),
+    /// The only write: it saves the batches in a `.cut` file.
+    Keep(ReplacedBatches),
 }
 
 #[derive(Debug)]
@@ -73,6 +100,7 @@ pub enum ReadResponse {
     /// The first batch of each term, from the oldest one that can be read. Empty: there are none.
     Terms(Vec<TermAt>),
     Chunk(ReadChunk),
+    Kept,
 }
 
 /// A state sync chunk that was read for a peer.
@@ -214,7 +242,7 @@ impl<S: Storage> CatchUpReader<S> {
             let next = wanted.first + found.ends.len() as u64;
             match reader.next_batch()? {
                 Some(batch) if batch.header.index == next => {
-                    found.bytes.extend_from_slice(batch.bytes());
+                    batch.copy_to(&mut found.bytes);
                     found.ends.push(found.bytes.len());
                 }
                 // Older batches were removed, or this one is not written yet.
@@ -231,6 +259,10 @@ impl<S: Storage> CatchUpReader<S> {
     fn serve(&mut self, request: &ReadRequest, now: Now) -> ReadResponse {
         let now_ns = now.monotonic_ns;
         match request {
+            ReadRequest::Keep(batches) => {
+                batches.keep(&self.storage);
+                ReadResponse::Kept
+            }
             ReadRequest::Batches(wanted) => ReadResponse::Batches(self.find(wanted, now_ns).unwrap_or_else(|error| {
                 let batch = wanted.first;
                 self.warnings.warn(now_ns, format_args!("cannot serve a lagging peer from batch {batch}: {error}"));

@@ -105,6 +105,7 @@ impl<S: Storage> HardStateWriter<S> {
             vote: state.hard_state.vote.map_or(0, |node| node.0),
             owed_index,
             has_truncated_tail: state.restriction == Some(Restriction::TruncatedTail),
+            truncated_end: if state.restriction.is_some() { before.truncated_end } else { 0 },
             loss_term: state.loss_term,
             members: state.journals,
             membership: state.membership,

@@ -1,9 +1,10 @@
 //! The replicated log: carries out in the log buffer what the Raft core decides.
 
-use super::catch_up::{BatchRange, ReadRequest, ReadResponse};
+use super::catch_up::{BatchRange, ReadRequest, ReadResponse, ReplacedBatches};
 use super::window::Window;
 use crate::mailbox::Requester;
 use crate::protocol::members::{self, Unreadable};
+use lockstep_journal::batch::OrderError;
 use lockstep_journal::state_sync::ChunkPosition;
 use lockstep_journal::{
     BATCH_HEADER_LENGTH, BatchError, BatchHeader, BatchView, FollowError, Follower, LogBuffer, LogTail, TimelineId,
@@ -71,6 +72,8 @@ pub struct ReplicatedLog {
     /// Whether another node may write to this log, through `follower`.
     is_following: bool,
     is_truncating: bool,
+    /// The first steps of a truncation, which save its batches. `None` once it has begun in the log buffer.
+    keeping: Option<Keeping>,
     /// Batches after this one belong to a forced promotion that a crash has undone, and are still to be truncated.
     truncate_after: Option<LogIndex>,
     /// Whether the node stops or is fenced, so that the journal writes no new batches.
@@ -88,6 +91,14 @@ pub struct ReplicatedLog {
     /// The end of the last committed batch, and of each later one.
     tails: VecDeque<LogTail>,
     changes: Changes,
+}
+
+/// The batches that a truncation removes were never committed, unless a disk has lost writes. Nothing may prove that, so they are saved
+/// first. Both variants hold the end of the log that remains.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Keeping {
+    Wanted(LogTail),
+    Requested(LogTail),
 }
 
 /// Whether this leader has read the terms in the archive, for a peer that needs older batches than
@@ -152,6 +163,7 @@ impl ReplicatedLog {
             follower,
             is_following: true,
             is_truncating: false,
+            keeping: None,
             truncate_after,
             is_stopping: false,
             contradicted_in: None,
@@ -355,9 +367,28 @@ impl ReplicatedLog {
         if self.is_stopping && !batches.is_empty() {
             return Ok(MessageOutcome::Whole);
         }
-        if self.contradicts_commit(message) {
+        let contradicts = self.contradicts_commit(message);
+        let outcome = self.follow(from, message, batches, now_ns);
+        // Raft has matched index and term before the chain is checked, so a broken chain shows that disks have lost a whole term.
+        let conflicts = matches!(
+            outcome,
+            Err(MessageRefused::RaftNode(Refused::ConflictsWithCommitted { .. })
+                | MessageRefused::Follow(FollowError::Order(OrderError::Chain)))
+        );
+        if contradicts || conflicts {
             self.contradicted_in = self.contradicted_in.max(Some(message.term));
         }
+        outcome
+    }
+
+    #[inline]
+    fn follow(
+        &mut self,
+        from: NodeId,
+        message: &Message,
+        batches: &[u8],
+        now_ns: u64,
+    ) -> Result<MessageOutcome, MessageRefused> {
         let wanted = self.raft.handle_message(from, message, now_ns)?;
         let (Some(wanted), Body::Append(append)) = (wanted, message.body) else {
             return Ok(MessageOutcome::Whole);
@@ -403,15 +434,16 @@ impl ReplicatedLog {
         })
     }
 
-    /// Whether a peer acknowledges a batch after the end of this log.
+    /// Term and index of the last batch that is committed here, if the current term's leader lacks it.
     #[inline]
-    pub fn is_acknowledged_beyond_end(&self, message: &Message) -> bool {
-        matches!(message.body, Body::AppendReply(reply) if reply.buffered > self.raft.last_index())
+    pub fn contradicted_commit(&self) -> Option<(Term, LogIndex)> {
+        self.contradicted_in.filter(|term| *term == self.raft.term())?;
+        self.tails.front().map(|committed| (Term(committed.term), LogIndex(committed.index)))
     }
 
-    /// Whether the current term's leader lacks a batch that is committed here.
-    pub fn is_ahead_of_leader(&self) -> bool {
-        self.contradicted_in == Some(self.raft.term())
+    /// Whether this node leads, and has decided what the first batch of its term holds.
+    pub fn has_begun_leading(&self) -> bool {
+        self.raft.is_leader() && (!self.is_following || self.last_tail().term == self.raft.term().0)
     }
 
     pub fn buffer_space(&mut self) -> BufferSpace {
@@ -457,6 +489,13 @@ impl ReplicatedLog {
                 if let ArchivedTerms::Requested(needed) = self.archived_terms {
                     self.archived_terms = ArchivedTerms::Known(needed);
                 }
+                None
+            }
+            ReadResponse::Kept => {
+                let Some(Keeping::Requested(end)) = self.keeping else {
+                    unreachable!("only a truncation saves batches");
+                };
+                self.truncate_buffer(&end);
                 None
             }
             found => Some(found),
@@ -515,7 +554,13 @@ impl ReplicatedLog {
             self.begin_truncation(after);
             work += 1;
         }
-        if self.is_truncating && self.follower.poll_truncated() {
+        if let Some(Keeping::Wanted(end)) = self.keeping
+            && !self.catch_up.is_waiting()
+        {
+            self.keep_tail(end);
+            work += 1;
+        }
+        if self.is_truncating && self.keeping.is_none() && self.follower.poll_truncated() {
             self.is_truncating = false;
             let tail = self.follower.tail();
             assert_eq!(tail.index, self.raft.last_index().0, "the log buffer was truncated elsewhere than Raft's log");
@@ -545,9 +590,26 @@ impl ReplicatedLog {
         let Some(end) = self.tails.back().filter(|tail| tail.index == after.0) else {
             unreachable!("the end of batch {after} is kept, because no later batch is committed");
         };
+        self.keeping = Some(Keeping::Wanted(*end));
+        self.is_truncating = true;
+    }
+
+    #[cold]
+    fn keep_tail(&mut self, end: LogTail) {
+        let records = end.next_sequence..self.follower.tail().next_sequence;
+        match self.follower.copy_after(&end).filter(|_| !records.is_empty()) {
+            Some((position, bytes)) => {
+                self.keeping = Some(Keeping::Requested(end));
+                self.catch_up.send(ReadRequest::Keep(ReplacedBatches { position, bytes, records }));
+            }
+            None => self.truncate_buffer(&end),
+        }
+    }
+
+    fn truncate_buffer(&mut self, end: &LogTail) {
+        self.keeping = None;
         let begun = self.follower.truncate(end);
         begun.unwrap_or_else(|error| unreachable!("Raft truncates at the end of a batch: {error}"));
-        self.is_truncating = true;
     }
 
     pub fn poll_commit(&mut self) -> LogEnd {

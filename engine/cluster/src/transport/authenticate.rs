@@ -14,7 +14,7 @@ use crate::replication::outbox::Outbox;
 use crate::replication::wire::Wire;
 use lockstep_journal::JournalId;
 use lockstep_net::{Close, ConnectionId, Connections, Driver};
-use lockstep_raft::{LogIndex, NodeId, Term};
+use lockstep_raft::{LogIndex, NodeId, Restriction, Term};
 
 /// In the functions here, `slot` is an index in [`Peers::connections`], and `at` one in [`Peers::peers`].
 impl Peers {
@@ -333,6 +333,8 @@ impl Peers {
             self.log_refusal(format_args!("node {node}"), why);
             return Stage::Closing;
         }
+        let [term, index] = theirs.acknowledged.map(|number| number.get());
+        self.seen_acknowledged = self.seen_acknowledged.max((term, index));
         if let Some(log) = log {
             self.check_rollback(&theirs, log);
         }
@@ -345,9 +347,13 @@ impl Peers {
         (peer.is_paused, peer.has_other_key, peer.last_error) = (false, false, None);
         (peer.membership_index, peer.start) = (membership_index, theirs.start());
         peer.ring_length = theirs.ring_length();
+        peer.truncated_end = 0;
         peer.outbox.begin(self.now_ns);
         self.counters.up.set(self.up_count() as u64);
         tracing::info!(%node, %address, %key, encrypted = is_encrypted, release = %theirs.version(), protocol, "cluster: connected");
+        // This comes first on every connection. A peer that has missed a loss would otherwise take any message for proof of a new one.
+        let loss_term = (self.loss_term != 0).then_some(ControlMessage::LossTerm(self.loss_term));
+        self.send_control(to, |other| loss_term.filter(|_| other == node));
         // Messages on the old connection may be lost.
         if let Some(log) = log {
             log.raft.handle_messages_lost(node);
@@ -375,8 +381,7 @@ impl Peers {
     /// Compares this node's disk with what the peer has seen of it.
     fn check_rollback(&self, theirs: &Hello, log: &mut ReplicatedLog) {
         let [term, index] = theirs.acknowledged.map(|number| number.get());
-        // A peer that was absent during `cluster recover` reports the rollback that the operator has accepted. Acting on it would
-        // stop the recovered cluster again.
+        // A peer that was absent when a new timeline began reports the loss that caused it. Acting on it would start another one.
         if (1..self.loss_term).contains(&term) && self.loss_term <= log.last_tail().term {
             return;
         }
@@ -389,6 +394,7 @@ impl Peers {
             );
             log.raft.handle_disk_rollback();
         }
+        log.raft.handle_known_commit((Term(term), LogIndex(index)));
         if log.raft.is_behind((Term(term), LogIndex(index))) {
             tracing::error!(
                 "cluster: node {} saw this node acknowledge batch {index} of term {term}, but the log here (last batch {}) does not \
@@ -397,7 +403,10 @@ impl Peers {
                 theirs.sender(),
                 log.raft.last_index()
             );
-            log.raft.handle_lost_batch((Term(term), LogIndex(index)));
+            // Truncated bytes explain the missing batch, and limit the loss.
+            if log.raft.restriction() != Some(Restriction::TruncatedTail) {
+                log.raft.handle_disk_rollback();
+            }
         }
     }
 

@@ -139,17 +139,7 @@ impl Peers {
         let outcome = match frame.content {
             Content::Keepalive => None,
             Content::Message(message) => {
-                // A peer that was absent during `cluster recover` may acknowledge batches that the cluster has given up. A sole voter
-                // would take that for another rollback of its disk, and stop serving. The peer exits at the next heartbeat.
-                let (loss_term, journals) = (self.loss_term, &self.journals);
-                let is_obsolete = |log: &ReplicatedLog| {
-                    let stored = || journals.acknowledged(node.0);
-                    log.is_acknowledged_beyond_end(&message)
-                        && peer.acknowledged.unwrap_or_else(stored).term < loss_term
-                        && loss_term <= log.last_tail().term
-                };
-                let log = log.as_mut().filter(|log| !is_obsolete(log));
-                log.map(|log| log.handle_message(node, &message, frame.batches, now_ns))
+                log.as_mut().map(|log| log.handle_message(node, &message, frame.batches, now_ns))
             }
             Content::Control(ControlMessage::Chunk(header)) => {
                 self.handle_fetched(node, &header, frame.batches);
@@ -188,15 +178,22 @@ impl Peers {
                 // itself.
                 let (term, index) = (Term(acknowledged.term), LogIndex(acknowledged.index));
                 if let Some(log) = log {
-                    log.raft.handle_committed_at_peer((term, index));
+                    log.raft.handle_known_commit((term, index));
+                }
+                None
+            }
+            Content::Control(ControlMessage::LossEvidence(evidence)) => {
+                peer.truncated_end = evidence.truncated_end;
+                if let Some(log) = log {
+                    log.raft.handle_known_commit((Term(evidence.commit_term), LogIndex(evidence.commit_index)));
                 }
                 None
             }
             // It takes effect at once: a vote in the same read may make this node the leader.
-            Content::Control(control @ ControlMessage::LossTerm(term)) => {
-                if term > self.loss_term {
-                    self.loss_term = term;
-                    self.events.push(PeerEvent::Control(node, control));
+            Content::Control(ControlMessage::LossTerm(term)) => {
+                self.loss_term = self.loss_term.max(term);
+                if let Some(log) = log {
+                    log.raft.handle_loss_term(Term(self.loss_term));
                 }
                 None
             }

@@ -151,6 +151,8 @@ struct Peer {
     start: NodeStart,
     /// Its latest report. [`Peers::journals`] has it after the next checkpoint.
     acknowledged: Option<Acknowledged>,
+    /// What it has reported in [`crate::protocol::control::LossEvidence`] on this connection; 0 if nothing.
+    truncated_end: u64,
     /// The length of its log buffer, if its hello had one.
     ring_length: Option<u64>,
     received_ns: u64,
@@ -215,6 +217,8 @@ pub struct Peers {
     pub is_drill: bool,
     /// The highest [`crate::replication::hard_state::PersistentState::loss_term`] of this node and its peers.
     pub loss_term: u64,
+    /// Term and index of the last batch that a peer has seen this node acknowledge, according to the hellos.
+    pub seen_acknowledged: (u64, u64),
     /// This node is force-promoted, and that is not on its disk yet. Until then no peer may see the
     /// new timeline: it would exit as fenced, although a crash could undo the promotion.
     is_isolated: bool,
@@ -280,6 +284,7 @@ impl Peer {
             membership_index: 0,
             start: NodeStart::default(),
             acknowledged: None,
+            truncated_end: 0,
             ring_length: None,
             received_ns: 0,
             is_paused: false,
@@ -316,6 +321,7 @@ impl Peers {
             superseded_by: None,
             is_drill: false,
             loss_term: 0,
+            seen_acknowledged: (0, 0),
             is_isolated: false,
             is_duplicate: false,
             events: Vec::new(),
@@ -427,6 +433,11 @@ impl Peers {
 
     fn index_of(&self, node: NodeId) -> Option<usize> {
         self.peers.iter().position(|peer| peer.node == node)
+    }
+
+    /// See [`lockstep_journal::directory::Evidence::truncated_end`].
+    pub fn truncated_end(&self, node: NodeId) -> u64 {
+        self.index_of(node).map_or(0, |at| self.peers[at].truncated_end)
     }
 
     /// Records a peer's capabilities.

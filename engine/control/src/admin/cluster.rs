@@ -62,6 +62,7 @@ impl CommandContext {
             serving: self.status.is_serving(),
             suspended: self.status.suspension.is_suspended(),
             drill: status.is_drill,
+            waiting: status.election_wait.map(|wait| wait.to_string()),
             promotion: (consensus.role != Role::Leader).then(|| promotion_view(&status.preview)),
             switch_refused: status
                 .switch_refused
@@ -439,7 +440,9 @@ fn member_view(
     let names = |keys: Fingerprints| keys.iter().flatten().map(ToString::to_string).collect();
     if let Some((_, report)) = status.damage.iter().find(|(other, _)| *other == node) {
         view.repaired_files = report.repaired_files;
-        if report.damaged_files != 0 {
+        if report.is_repairing {
+            view.problems.push(MemberView::REPAIRING.to_owned());
+        } else if report.damaged_files != 0 {
             view.problems.push(MemberView::DAMAGED_FILES.to_owned());
         }
         if report.control_is_stalled {

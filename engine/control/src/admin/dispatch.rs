@@ -122,7 +122,7 @@ impl CommandContext {
             }
             Command::ShowSnapshot(show) => self.snapshot(show.ticket)?.into(),
             Command::RestartNode(restart) => self.restart_node(restart, identity)?.into(),
-            Command::ShowRestart => self.show_restart().await?.into(),
+            Command::ShowRestart | Command::ShowLeaderRestart => self.show_restart().await?.into(),
             Command::TakeRestartTurn(turn) => Reply::Empty(self.take_restart_turn(turn, identity).await?),
             Command::ReturnRestartTurn(turn) => Reply::Empty(self.return_restart_turn(turn.node).await?),
             Command::SetBypass(set) => self.set_bypass(set, identity).await?.into(),

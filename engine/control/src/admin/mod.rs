@@ -57,7 +57,7 @@ pub use identity::identity;
 pub use members::members_in;
 pub use monitor::ClusterMonitor;
 pub use os::own_uid;
-pub use restart_state::{Restarter, Restarts};
+pub use restart_state::{ProbationState, Restarter, Restarts};
 pub use rule::{rule_state_in, rules_in};
 pub use server::AdminServer;
 pub use uploads::Uploads;

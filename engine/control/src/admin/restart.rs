@@ -6,7 +6,7 @@
 use super::context::CommandContext;
 use super::gateway_keys;
 use super::records::malformed;
-use super::restart_state::Turns;
+use super::restart_state::{ProbationState, Turns};
 use lockstep_api::admin::protocol::{
     Problem, ProblemCode, RESTART_WAIT_MS_MAX, RestartNode, RestartState, RestartStatus, RestartView, TakeRestartTurn,
     TransferLeadership,
@@ -96,10 +96,12 @@ impl Turns {
                 [] => "add a voter first".to_owned(),
                 _ => format!("first bring back {names}"),
             };
-            return Err(format!(
-                "the cluster would lose its quorum: it needs {needed} voters, and has {} without node {node}; {remedy}",
+            let why = format!(
+                "the cluster would lose its quorum: it needs {needed} voters, and has {} without node {node}; {remedy}. Otherwise it \
+                 has no leader",
                 present.len()
-            ));
+            );
+            return check_downtime(&why, request);
         }
         let until_ns = self.since_ns + INHERITED_TURN_NS;
         if !absent.is_empty() && now_ns < until_ns {
@@ -151,8 +153,12 @@ impl CommandContext {
 
     pub(super) async fn show_restart(&mut self) -> Result<RestartStatus, Problem> {
         let has_rejoined = self.cluster.is_none() || self.has_rejoined().await?;
+        let rejoined = has_rejoined && self.status.listening().is_some();
+        let probation = self.restarts.restarter.as_ref().map(|it| it.probation()).unwrap_or_default();
         Ok(RestartStatus {
-            ready: has_rejoined && self.status.listening().is_some(),
+            ready: rejoined && probation != ProbationState::Pending,
+            rejoined,
+            probation: if let ProbationState::Passed(verdict) = probation { Some(verdict) } else { None },
             last: self.restarts.restarter.as_ref().and_then(|it| it.last()),
         })
     }

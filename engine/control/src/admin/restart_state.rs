@@ -1,14 +1,25 @@
 //! What the control worker keeps for the commands in `restart`.
 
-use lockstep_api::admin::protocol::{RestartNode, RestartView};
+use lockstep_api::admin::protocol::{ProbationView, RestartNode, RestartView};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Replaces the node's process. Only `lockstep serve` has one. Neither method blocks.
+/// Replaces the node's process. Only `lockstep serve` has one. No method blocks.
 pub trait Restarter: std::fmt::Debug + Send + Sync {
     /// Begins a restart. The error is the reason why it is refused.
     fn begin(&self, request: &RestartNode, identity: &str) -> Result<RestartView, String>;
     fn last(&self) -> Option<RestartView>;
+    fn probation(&self) -> ProbationState;
+}
+
+/// The progress of this process's probation as the leader (decision 0128).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ProbationState {
+    #[default]
+    NotNeeded,
+    /// The node is not ready, so that its supervisor can still roll it back.
+    Pending,
+    Passed(ProbationView),
 }
 
 /// The control worker's state for restarts.

@@ -25,7 +25,7 @@ impl StateMachine {
         request: &OrderRequest,
         digest: &mut Digest,
     ) -> Result<(), RejectReason> {
-        let Some(index) = self.order_rules.in_force else {
+        let Some(index) = self.order_rules.in_force.filter(|_| !self.capacity.ignores_order_rule) else {
             return Ok(());
         };
         let inputs = self.rule_inputs(index, (firm, id), request);

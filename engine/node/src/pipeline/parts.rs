@@ -1,14 +1,16 @@
 //! The dependencies that the caller injects into a node, and recovery with them.
 
-use lockstep_api::config::Config;
+use lockstep_api::config::{Config, JOURNAL_DIRECTORY};
 use lockstep_cluster::keys::ClusterKeys;
 use lockstep_cluster::membership::bootstrap;
 use lockstep_control::admin::AdminServer;
+use lockstep_journal::directory::{META_NAME, repair_meta};
 use lockstep_journal::recovery::CommitMode;
 use lockstep_journal::storage::Storage;
 use lockstep_net::NetError;
 use lockstep_order_entry::Network;
 use lockstep_pipeline::gateway_keys::GatewayKey;
+use lockstep_pipeline::journal::storage_fatal;
 use lockstep_runtime::clock::compare_with_log;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::platform::SharedPlatform;
@@ -46,6 +48,7 @@ impl<N: Network> Parts<N> {
 
     /// Like [`Self::recover`]. Pass a failure to [`RepairingNode::new`](crate::repair::RepairingNode::new).
     pub fn try_recover<S: Storage>(&mut self, config: &Config, data: &S) -> Result<Recovered<S>, RecoveryFailure> {
+        self.repair_meta(data)?;
         if !config.cluster.is_enabled() {
             bootstrap::refuse_single_node_start(data)?;
         }
@@ -85,6 +88,17 @@ impl<N: Network> Parts<N> {
             self.check_clock(log_ns)?;
         }
         Ok(recovered)
+    }
+
+    /// Rebuilds `journal.meta` if necessary. It precedes every check that is skipped for a journal without an identity.
+    pub(crate) fn repair_meta<S: Storage>(&self, data: &S) -> Result<(), Fatal> {
+        // Recovery reports a directory that cannot be opened.
+        if let Ok(journal) = data.open_directory(JOURNAL_DIRECTORY)
+            && let Some(defect) = repair_meta(&journal).map_err(|e| storage_fatal(&e))?
+        {
+            (self.report)(&format!("recovery: rebuilt {META_NAME} from a segment header: {defect}"));
+        }
+        Ok(())
     }
 
     /// The platform, network and key for connections to peers.

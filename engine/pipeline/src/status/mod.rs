@@ -11,6 +11,7 @@ pub use engine::{AppliedDigest, FinalState};
 use crate::addresses::Addresses;
 use crate::audit::PendingAudit;
 use crate::batch_times::BatchTimes;
+use crate::digests::ServedStatus;
 use crate::feed_status::FeedStatus;
 use crate::gateway_keys::GatewayKeys;
 use crate::leader_history::LeaderHistory;
@@ -53,6 +54,8 @@ pub struct Status {
     /// The engine's digest after recent batches.
     pub digests: ChecksumHistory,
     pub streams: StreamStatus,
+    /// Cluster only: how the state compares with what clients were told.
+    pub served: CachePadded<ServedStatus>,
     /// The suspension of trading after possible data loss.
     pub suspension: SuspensionStatus,
     /// Only with `[feed]`. Padded, because the publisher writes it in every duty cycle.
@@ -81,6 +84,7 @@ impl Status {
             control_pulse: Arc::default(),
             digests: ChecksumHistory::default(),
             streams: StreamStatus::default(),
+            served: CachePadded::default(),
             suspension: SuspensionStatus::default(),
             feed: CachePadded::default(),
             batch_times: BatchTimes::new(None),

@@ -87,6 +87,8 @@ impl RaftNode {
         next.policy = self.policy_after_promotion();
         self.apply_membership(next);
         self.recovery = None;
+        // What other nodes have committed belongs to the timeline that ends here.
+        self.doubts = Default::default();
         self.incoming = None;
         self.health = Health::default();
         self.raft.leader_id = 0;

@@ -122,6 +122,7 @@ impl RaftNode {
         self.raft.promotable()
             && self.takes_part_in_elections()
             && !self.health.lacks_cluster_time
+            && !self.doubts.defers_to_learner
             && !self.is_stopping
             && !self.sequencer_runs
             && self.truncating.is_none()
@@ -175,7 +176,8 @@ impl RaftNode {
         match message.body {
             Body::PreVote(request) | Body::Vote(request) => {
                 self.learn_commit(request.commit.0, request.commit_term.0);
-                if self.takes_part_in_elections() && !self.refuses_candidate(from, &request) {
+                if self.takes_part_in_elections() {
+                    self.compare_candidate(&request);
                     self.step_request(from, message, &request);
                     self.store_vote_after_pre_vote(from, message);
                 }
@@ -316,11 +318,10 @@ impl RaftNode {
             return;
         }
         let before = std::mem::replace(&mut self.known, now);
-        self.ballot.clear();
         if now.0 == StateRole::Leader {
-            // A restricted node wins only unanimously, so no voter has a log from which it could catch up.
-            self.recovery = None;
+            self.handle_victory();
         }
+        self.ballot.clear();
         if before.1 != now.1 {
             self.begin_term();
         }
@@ -349,6 +350,7 @@ impl RaftNode {
         self.raft.set_randomized_election_timeout(timeout.min(2 * least - 1));
         if self.raft.leader_id != 0 {
             (self.quick_attempts, self.skipped_elections) = (0, 0);
+            self.stop_awaiting_voters();
         }
     }
 

@@ -3,7 +3,7 @@
 use super::elections::raft_message;
 use super::{Batches, RaftNode, Refused, Restriction};
 use crate::message::{Append, AppendReply, Body, Heartbeat, Message, Mismatch};
-use crate::{LogEntry, LogIndex, NodeId, NodeSet, Term};
+use crate::{LogEntry, LogIndex, NodeId, Term};
 use raft::eraftpb::MessageType;
 
 /// The batches of the leader's last message, while the node writes them.
@@ -21,18 +21,13 @@ pub(super) struct Recovery {
     pub restriction: Restriction,
     /// See [`RaftNode::accept_loss_at`].
     pub chosen: Option<NodeId>,
-    /// The last committed batch that this node is known to lack. It votes for no log that ends before it.
-    pub missing: (Term, LogIndex),
-    /// The voters that have campaigned with such a log.
-    pub also_missing: NodeSet,
     /// The index to reach, if it is known in the current term.
     until: Option<u64>,
 }
 
 impl Recovery {
     pub fn new(restriction: Restriction) -> Self {
-        let missing = (Term(0), LogIndex(0));
-        Self { restriction, chosen: None, missing, also_missing: NodeSet::default(), until: None }
+        Self { restriction, chosen: None, until: None }
     }
 }
 

@@ -192,11 +192,6 @@ impl RaftNode {
     fn handle_append_reply(&mut self, at: usize, reply: &AppendReply) -> Result<(), Refused> {
         let last = self.log().last();
         if reply.buffered.0 > last {
-            if self.membership.voters.as_slice() == [self.config.node] {
-                // A sole voter elects itself without consulting its learners. The batches missing
-                // here were committed, and this peer has them.
-                self.handle_disk_rollback();
-            }
             let (index, last) = (reply.buffered, LogIndex(last));
             return Err(Refused::BeyondLog { index, last });
         }

@@ -1,18 +1,40 @@
-//! Elections with nodes that may have lost acknowledged batches (decision 0056).
+//! Elections with nodes that may have lost acknowledged batches (decisions 0056 and 0126).
 //!
 //! Raft assumes that a voter still has what it acknowledged. A node that cannot be sure of this is *restricted* until it has caught
 //! up: its acknowledgements do not count, and its vote counts only in a unanimous election. The winner of such an election has a log
-//! at least as up to date as that of every voter, so it has each committed batch of which one copy is left.
+//! at least as up to date as that of every voter, so it has each committed batch of which a voter has a copy. The caller then decides
+//! from the [`Ballot`] whether that log may be incomplete.
+//!
+//! A vote is also restricted for a while after a power loss, and if the candidate lacks a batch that is known to be committed.
 
 use super::RaftNode;
-use super::follower::Recovery;
 use crate::message::{Body, RestrictedVote, VoteReply, VoteRequest};
-use crate::{LogIndex, NodeId, NodeSet, Restriction, Term};
+use crate::{LogIndex, NodeId, Restriction, Term};
 use raft::StateRole;
 use raft::eraftpb::MessageType;
 
-/// The votes that a candidate has received in its current role and term, with the restriction of each voter.
-pub(super) type Ballot = Vec<(NodeId, Option<Restriction>)>;
+/// The votes that a candidate has received in one role and term, with the restriction of each voter.
+pub type Ballot = Vec<(NodeId, Option<Restriction>)>;
+
+/// The most terms for which a commit position waits to be compared with the log.
+const COMMITS_MAX: usize = 64;
+
+/// What a node knows that can restrict its vote, although it may have lost nothing itself.
+#[derive(Debug, Default)]
+pub(super) struct Doubts {
+    /// Commit positions of other nodes that this node's committed log has not confirmed: the highest one of each term.
+    commits: Vec<(Term, LogIndex)>,
+    /// The loss of batches of earlier terms is accepted.
+    loss_term: Term,
+    /// See [`RaftNode::await_voters`].
+    voters_until_ns: Option<u64>,
+    /// The candidate whose request is being handled lacks one of `commits`.
+    is_candidate_behind: bool,
+    /// See [`RaftNode::set_defers_to_learner`].
+    pub defers_to_learner: bool,
+    /// See [`RaftNode::take_unanimous_ballot`].
+    won_with: Option<Ballot>,
+}
 
 impl RaftNode {
     /// Why this node may have lost acknowledged batches. The caller must keep this on stable
@@ -21,54 +43,102 @@ impl RaftNode {
         self.recovery.map(|recovery| recovery.restriction)
     }
 
-    /// Handles the last batch that a peer has stored as committed. If this node has truncated its tail, no leader may be elected
-    /// without that batch.
-    pub fn handle_committed_at_peer(&mut self, batch: (Term, LogIndex)) {
-        if self.restriction() == Some(Restriction::TruncatedTail) && self.is_behind(batch) {
-            self.handle_lost_batch(batch);
+    /// Restricts this node's vote until `until_ns`, or until it has a leader. After a power loss a disk may have dropped writes without
+    /// a trace, and only a unanimous election then finds the voter that still has them.
+    pub fn await_voters(&mut self, until_ns: u64) {
+        self.doubts.voters_until_ns = Some(until_ns);
+    }
+
+    /// Whether the wait of [`Self::await_voters`] goes on.
+    pub fn awaits_voters(&self) -> bool {
+        self.doubts.voters_until_ns.is_some_and(|until_ns| self.now_ns < until_ns)
+    }
+
+    pub(super) fn stop_awaiting_voters(&mut self) {
+        self.doubts.voters_until_ns = None;
+    }
+
+    /// While it is set, this node does not campaign: it would give up batches that a learner has.
+    pub fn set_defers_to_learner(&mut self, defers: bool) {
+        self.doubts.defers_to_learner = defers;
+    }
+
+    /// Handles the term and index of a batch that some node of this timeline has reported as committed, now or before this start.
+    pub fn handle_known_commit(&mut self, (term, index): (Term, LogIndex)) {
+        let commits = &mut self.doubts.commits;
+        if let Some((_, known)) = commits.iter_mut().find(|(known, _)| *known == term) {
+            *known = index.max(*known);
+        } else if index.0 != 0 && term >= self.doubts.loss_term && commits.len() < COMMITS_MAX {
+            commits.push((term, index));
         }
     }
 
-    /// Reports a committed batch that this node has lost. If a truncated tail explains that, another voter's copy is enough
-    /// (decision 0108). A sole voter has no other, and its own vote is unanimous.
-    pub fn handle_lost_batch(&mut self, batch: (Term, LogIndex)) {
-        assert!(self.is_behind(batch), "the log has the batch");
-        let is_sole_voter = self.membership.voters.as_slice() == [self.config.node] && !self.membership.is_joint();
-        match &mut self.recovery {
-            Some(recovery) if recovery.restriction == Restriction::TruncatedTail && !is_sole_voter => {
-                recovery.missing = recovery.missing.max(batch);
-            }
-            _ => self.handle_disk_rollback(),
-        }
+    /// Reports that a timeline starts in `loss_term` or later, so that commit positions of earlier terms no longer bind any log.
+    pub fn handle_loss_term(&mut self, loss_term: Term) {
+        self.doubts.loss_term = loss_term;
+        self.doubts.commits.retain(|(term, _)| *term >= loss_term);
     }
 
-    /// Whether `candidate` lacks a committed batch that this node has lost. Once all voters do, the loss needs an operator.
-    pub(super) fn refuses_candidate(&mut self, candidate: NodeId, request: &VoteRequest) -> bool {
-        let last = (request.last_term, request.last_index);
-        let is_refused = |recovery: &&mut Recovery| last < recovery.missing && recovery.chosen != Some(candidate);
-        let Some(recovery) = self.recovery.as_mut().filter(is_refused) else {
-            return false;
+    /// The highest commit position that this node knows, from its own log or from others.
+    pub fn known_commit(&self) -> (Term, LogIndex) {
+        let index = self.raft.raft_log.committed;
+        let own = (Term(self.log().term(index).unwrap_or(0)), LogIndex(index));
+        self.doubts.commits.iter().copied().fold(own, Ord::max)
+    }
+
+    /// A batch that is known to be committed, and that this log does not have. If this node leads, the batch is lost.
+    pub fn missing_commit(&self) -> Option<(Term, LogIndex)> {
+        let is_missing = |(term, index): &(Term, LogIndex)| {
+            index.0 > self.log().last() || self.log().term(index.0).is_some_and(|own| own != term.0)
         };
-        let _ = recovery.also_missing.insert(candidate);
-        let Recovery { missing, also_missing, chosen, .. } = *recovery;
-        let is_missing = |voter| voter == self.config.node || also_missing.contains(voter);
-        if chosen.is_none() && self.is_behind(missing) && self.membership.voters.iter().all(is_missing) {
-            self.handle_disk_rollback();
+        self.doubts.commits.iter().copied().filter(is_missing).max()
+    }
+
+    /// A batch that is known to be committed, and that no log can have together with this node's committed batches. Raft excludes that,
+    /// so it proves that a history was lost: the one of the earlier term, which is returned.
+    /// Positions that the log has confirmed are dropped.
+    #[inline]
+    pub fn poll_conflicting_commit(&mut self) -> Option<(Term, LogIndex)> {
+        if self.doubts.commits.is_empty() {
+            return None;
         }
-        true
+        let log = &self.raft.raft_log.store.log;
+        let committed = self.raft.raft_log.committed;
+        let conflicts = |(term, index): &(Term, LogIndex)| {
+            if index.0 <= committed {
+                log.term(index.0).is_some_and(|own| own != term.0)
+            } else {
+                log.term(committed).is_some_and(|own| own > term.0)
+            }
+        };
+        self.doubts.commits.retain(|commit| commit.1.0 > committed || conflicts(commit));
+        let (term, index) = self.doubts.commits.iter().copied().find(conflicts)?;
+        let own = log.term(index.0).filter(|_| index.0 <= committed);
+        Some((own.map_or(term, |own| term.min(Term(own))), index))
+    }
+
+    /// Returns the votes, with its own, once after this node has won an election in which one of them was restricted. Call it before
+    /// [`Self::poll_hard_state`] and [`Self::poll_message`]: the victory has ended this node's restriction, and ends those of its peers.
+    #[inline]
+    pub fn take_unanimous_ballot(&mut self) -> Option<Ballot> {
+        self.doubts.won_with.take()
+    }
+
+    /// Ends the current term, and the leadership in it. The next election is for a term after `term`.
+    pub fn skip_to_term(&mut self, term: Term) {
+        assert!(term.0 > self.raft.term, "the term does not increase");
+        self.raft.become_follower(term.0, 0);
+        self.advance();
     }
 
     /// Reports that an operator has accepted the possible data loss at `chosen`, which has the longest log. This node's vote for it
     /// counts in full. Otherwise this node stays restricted until it has caught up, so that shorter logs cannot form a quorum.
     /// A restart forgets the choice.
     pub fn accept_loss_at(&mut self, chosen: NodeId) {
+        self.stop_awaiting_voters();
         if let Some(recovery) = &mut self.recovery {
             recovery.chosen = Some(chosen);
         }
-    }
-
-    fn chosen(&self) -> Option<NodeId> {
-        self.recovery?.chosen
     }
 
     /// Whether this node responds to vote requests and may campaign.
@@ -77,17 +147,31 @@ impl RaftNode {
             None | Some(Restriction::TruncatedTail) => self.health.counts(),
             // Peers do not store the incarnation of such a node, so `is_bootstrapping` stays set
             // until it has caught up.
-            Some(Restriction::DataLoss) => {
-                let may_count = self.chosen().is_some() || self.tolerates_loss(|node| node == self.config.node);
-                !self.health.is_catching_up && may_count
-            }
+            Some(Restriction::DataLoss) => !self.health.is_catching_up,
         }
+    }
+
+    /// The restriction of this node's vote for a candidate. A doubt is sent as the mildest restriction that every release knows.
+    fn vote_restriction(&self, is_candidate_behind: bool) -> Option<Restriction> {
+        let has_doubt = is_candidate_behind || self.awaits_voters();
+        self.restriction().or(has_doubt.then_some(Restriction::TruncatedTail))
+    }
+
+    fn own_vote(&self) -> (NodeId, Option<Restriction>) {
+        (self.config.node, self.vote_restriction(self.missing_commit().is_some()))
+    }
+
+    /// Call it before `raft` handles `request`.
+    pub(super) fn compare_candidate(&mut self, request: &VoteRequest) {
+        let last = (request.last_term, request.last_index);
+        self.doubts.is_candidate_behind = self.doubts.commits.iter().any(|commit| last < *commit);
     }
 
     /// Translates the response of `raft` to a vote request of `candidate`.
     pub(super) fn vote_reply(&self, candidate: NodeId, reply: VoteReply, is_pre_vote: bool) -> Body {
-        let is_restricted = reply.granted && self.chosen() != Some(candidate);
-        match self.restriction().filter(|_| is_restricted) {
+        let is_chosen = self.recovery.is_some_and(|recovery| recovery.chosen == Some(candidate));
+        let restriction = self.vote_restriction(self.doubts.is_candidate_behind);
+        match restriction.filter(|_| reply.granted && !is_chosen) {
             Some(restriction) => Body::RestrictedVote(RestrictedVote {
                 is_pre_vote,
                 restriction,
@@ -115,7 +199,7 @@ impl RaftNode {
             (MessageType::MsgRequestVoteResponse, (StateRole::Candidate, self.raft.term))
         };
         let is_current = (self.raft.state, term) == election && self.membership.is_voter(from);
-        if !reply.granted || restriction.or(self.restriction()).is_none() {
+        if !reply.granted || restriction.or(self.own_vote().1).is_none() {
             self.step_reply(from, term, kind, reply);
         }
         if !reply.granted || !is_current || self.raft.state != election.0 {
@@ -131,18 +215,18 @@ impl RaftNode {
     }
 
     fn is_unanimous(&self) -> bool {
-        let own = (self.config.node, self.restriction());
-        let votes = || self.ballot.iter().chain([&own]);
-        let (voters, leaving) = (self.membership.voters, self.membership.leaving_voters);
-        let mut all = voters.iter().chain(leaving.iter());
-        let has_loss = |node| votes().any(|vote| *vote == (node, Some(Restriction::DataLoss)));
-        let is_complete = self.recovery.is_none_or(|recovery| !self.is_behind(recovery.missing));
-        is_complete && all.all(|voter| votes().any(|(node, _)| *node == voter)) && self.tolerates_loss(has_loss)
+        let has_voted = |voter| voter == self.config.node || self.ballot.iter().any(|(node, _)| *node == voter);
+        self.membership.voters.iter().chain(self.membership.leaving_voters.iter()).all(has_voted)
     }
 
-    /// Whether every quorum has a node without data loss.
-    fn tolerates_loss(&self, has_loss: impl Fn(NodeId) -> bool) -> bool {
-        let is_no_quorum = |set: &NodeSet| set.iter().filter(|node| has_loss(*node)).count() <= set.len() / 2;
-        is_no_quorum(&self.membership.voters) && is_no_quorum(&self.membership.leaving_voters)
+    /// Call it when this node has won, before the ballot is cleared.
+    pub(super) fn handle_victory(&mut self) {
+        let own = self.own_vote();
+        let is_restricted = self.ballot.iter().chain([&own]).any(|(_, restriction)| restriction.is_some());
+        if is_restricted && self.is_unanimous() {
+            self.doubts.won_with = Some([&self.ballot[..], &[own]].concat());
+        }
+        // A restricted node wins only unanimously, so no voter has a log from which it could catch up.
+        self.recovery = None;
     }
 }

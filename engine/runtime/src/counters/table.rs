@@ -207,6 +207,7 @@ metrics! {
     OrdersRejected = 213, "orders_rejected_total", COUNTER.by("reason", reject_reasons), "Requests rejected while this node was the leader, by OUCH reject reason";
     Trades = 214, "trades_total", COUNTER, "Trades while this node was the leader";
     // The state of the venue, on every node
+    OrdersApplied = 520, "orders_applied_total", COUNTER.among("result", &["accepted", "rejected"]), "Orders and replacements that this process has applied since recovery, under any leader";
     DayOpen = 215, "day_open", GAUGE, "1 if a trading day is open";
     CancelOnlyWindow = 290, "cancel_only_window", GAUGE, "1 during a cancel-only window (`admin disable --venue --duration`)";
     TradingSuspended = 440, "trading_suspended", GAUGE, "1 while the venue is cancel-only after possible data loss, until `admin enable --venue`";
@@ -264,6 +265,8 @@ metrics! {
     CommitIndex = 30, "commit_index", GAUGE, "Highest committed batch index";
     AppliedIndex = 50, "applied_index", GAUGE, "Index of the last batch applied by the engine";
     AppliedSequence = 51, "applied_sequence", GAUGE, "Sequence number of the last record applied by the engine";
+    AnsweredIndex = 540, "answered_index", GAUGE, "Index of the last batch that this process has applied as a cluster's leader with clients";
+    AnsweredTerm = 541, "answered_term", GAUGE, "Term of that batch";
     Events = 52, "events_total", COUNTER, "Events emitted by the engine";
     // Replication
     Voters = 250, "cluster_voters", GAUGE, "Voters of the cluster; 1 on a single node";

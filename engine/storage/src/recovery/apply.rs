@@ -11,6 +11,7 @@ use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::recovery::RecoveryError;
 use lockstep_journal::storage::Storage;
 use lockstep_journal::{BatchView, LogPosition, LogTail};
+use lockstep_pipeline::digests::DigestCheck;
 use lockstep_pipeline::journal::{open_fatal, read_fatal};
 use lockstep_record::batch::BatchKind;
 use lockstep_runtime::fatal::Fatal;
@@ -28,6 +29,7 @@ type Opened<S> = Result<Journal<S>, OpenError>;
 pub(super) struct Replayed<S: Storage> {
     pub journal: Journal<S>,
     pub machine: StateMachine,
+    pub digests: DigestCheck,
     /// Index and term of the first batch of each term that was applied. The first entry is the batch where the replay began.
     pub terms: Vec<(u64, u64)>,
     pub members: Option<MembersRecord>,
@@ -156,7 +158,7 @@ impl<'a, T: StreamStore> Replay<'a, T> {
                 None => break,
             }
         }
-        Ok(())
+        reader.confirm().map_err(|e| read_fatal(&e))
     }
 
     fn apply(&mut self, batch: &BatchView<'_>) -> Result<(), Fatal> {
@@ -178,9 +180,13 @@ impl<'a, T: StreamStore> Replay<'a, T> {
         self.sink.flush()?;
         let replayer = self.replayer;
         if let Some(difference) = replayer.difference() {
-            (self.report)(&format!(
-                "recovery: {difference}; comparing digests with the peers will show which state is correct"
-            ));
+            let consequence = if replayer.digests.contradiction().is_some() {
+                "clients were told otherwise, so this node serves none. If a quorum has its state, a new timeline starts. To lose \
+                 nothing, start the release that served them (docs/how-to/wrong-release.md)"
+            } else {
+                "comparing digests with the peers will show which state is correct"
+            };
+            (self.report)(&format!("recovery: {difference}; {consequence}"));
         }
         (self.report)(&format!(
             "recovered {} records in {} batches in {} ms (of them {snapshot_ms} ms until the snapshot was \
@@ -190,7 +196,13 @@ impl<'a, T: StreamStore> Replay<'a, T> {
             self.progress.begun.elapsed_ms(),
             replayer.digests_compared
         ));
-        Ok(Replayed { journal, machine: replayer.machine, terms: self.terms, members: self.members })
+        Ok(Replayed {
+            journal,
+            machine: replayer.machine,
+            digests: replayer.digests,
+            terms: self.terms,
+            members: self.members,
+        })
     }
 }
 

@@ -18,11 +18,11 @@ use lockstep_api::config::{Config, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_core::StateMachine;
 use lockstep_core::inspect::SessionView;
 use lockstep_journal::directory::{
-    AcknowledgementPolicy, HardStateFile, HardStateLoad, JournalDirectory, JournalMeta, OpenOptions, StoredMembership,
-    read_meta, refuse_unfinished,
+    AcknowledgementPolicy, HardState, HardStateFile, HardStateLoad, JournalDirectory, JournalMeta, OpenOptions,
+    StoredMembership, read_meta, refuse_unfinished,
 };
 use lockstep_journal::journal::{Host, Journal, OpenError, StartOptions};
-use lockstep_journal::reader::terms_before;
+use lockstep_journal::reader::{JournalReader, ReadOptions, terms_before};
 use lockstep_journal::recovery::{CommitMode, RecoveryError};
 use lockstep_journal::segment::{SegmentPreparer, segment_name};
 use lockstep_journal::storage::{DirectStorage, Storage, exists};
@@ -30,11 +30,13 @@ use lockstep_journal::writer::JournalWriter;
 use lockstep_journal::{Appender, Follower, LogBuffer, LogBufferId, LogBufferReader, LogTail, TimelineId};
 use lockstep_journal::{LogPosition, repair};
 use lockstep_pipeline::consensus::LogEnd;
+use lockstep_pipeline::digests::{BatchDigest, DigestCheck};
 use lockstep_pipeline::journal::{
     deleted_segment_fatal, directory_fatal, log_buffer_fatal, open_fatal, read_fatal, storage_fatal,
 };
 use lockstep_pipeline::poison::Hold;
 use lockstep_record::LogIndex;
+use lockstep_record::batch::BatchKind;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::platform::{SharedPlatform, Stopwatch, ThisMachine};
 pub use poison::{Unlogged, skip_while_stopped};
@@ -82,6 +84,8 @@ pub struct OpenLog<S: Storage = DirectStorage> {
     pub member: Option<ReplicaLog<S>>,
     /// Holds the engine before a record that aborted the last run.
     pub hold: Option<Hold>,
+    /// The replay's check, which the engine continues. `None` on a standalone node.
+    pub digests: Option<DigestCheck>,
 }
 
 /// The additional parts of a cluster node's log.
@@ -98,14 +102,19 @@ pub struct ReplicaLog<S: Storage = DirectStorage> {
     /// The last membership change that was replayed. The hard state may have a later one, or lack
     /// this one.
     pub members: Option<MembersRecord>,
-    /// If not 0, this node may have lost acknowledged batches up to this index. It is restricted
-    /// until it has caught up (decision 0056), and consensus then stores 0.
-    pub owed_index: u64,
-    /// Whether recovery has truncated the log since this node last caught up.
-    pub has_truncated_tail: bool,
+    /// False after a power loss: a disk may have dropped writes, and nothing on it would show that.
+    pub is_end_proven: bool,
 }
 
 impl<S: Storage> OpenLog<S> {
+    /// See [`DigestCheck::expect`]. A batch beyond the end of the log is lost, and another one may get its term and index.
+    pub fn expect_digest(&mut self, answered: Option<BatchDigest>) {
+        let answered = answered.filter(|answered| answered.index <= self.tail.index);
+        if let Some((digests, answered)) = self.digests.as_mut().zip(answered) {
+            digests.expect(answered);
+        }
+    }
+
     /// The end of the committed and applied batches.
     pub fn end(&self) -> LogEnd {
         LogEnd { index: LogIndex(self.committed.index), position: self.committed.position.0 }
@@ -280,11 +289,16 @@ pub fn try_recover<S: Storage>(
     if load.as_ref().is_ok_and(|load| load.is_copy && load.state.policy.is_some()) {
         report(COPIED);
     }
+    let stored = load.as_ref().map(|load| load.state).unwrap_or_default();
+    let has_lost_power = stored.stopped_index == 0 && stored.boot_id != host.boot_id;
+    let is_sole_voter =
+        context.commit_mode == CommitMode::Cluster && stored.membership.is_sole_voter(config.cluster.node);
     if load.is_ok_and(wrote_last) && !poison::may_have_left_messages(&storage) {
         streams.continue_files();
     }
-    // A replica's streams may be ahead of its known commit index, and its peers detect a rollback.
-    let extent = (context.commit_mode == CommitMode::SingleNode).then(|| owner.keep_extent(streams.root()));
+    // With several voters, the streams may be ahead of this node's log, because its peers commit without it.
+    let extent =
+        (context.commit_mode == CommitMode::SingleNode || is_sole_voter).then(|| owner.keep_extent(streams.root()));
     let extent = extent.transpose().map_err(|e| storage_fatal(&e))?;
     let capacity = context.platform.capacity();
     let begin = start_point::choose(&storage, directory.meta(), &mut streams, capacity, &report);
@@ -310,6 +324,7 @@ pub fn try_recover<S: Storage>(
         snapshot_ms,
         "recovery: replaying the log"
     );
+    let committed_alone = (is_sole_voter && has_lost_power).then(|| committed_alone(&directory, &stored)).flatten();
     let options = StartOptions {
         open,
         host: Some(host),
@@ -317,12 +332,14 @@ pub fn try_recover<S: Storage>(
         ring_length: config.journal.log_buffer_bytes,
         ring_length_min: config.journal.log_buffer_bytes_min(),
         from: begin.from,
-        witness_index: begin.witness_index,
+        witness_index: begin.witness_index.max(committed_alone.unwrap_or(0)),
         commit_mode: context.commit_mode,
         held_sequence: (exclusions.poison.as_ref()).map_or(u64::MAX, |poison| poison.sequence),
         has_backup: config.archive.continuous,
     };
-    let replayed = if context.uses_one_thread {
+    // A start that ends by asking other copies would discard a concurrent replay.
+    let has_copies = options.has_backup || stored.membership.learners[0] != 0;
+    let replayed = if context.uses_one_thread || has_lost_power && has_copies && !stored.has_asked_copies {
         let replay = Replay::new(begin.replayer, &mut streams, report, begun);
         replay.run_sequential(directory, &options, snapshot_ms)?
     } else if streams.is_continuing() {
@@ -341,7 +358,7 @@ pub fn try_recover<S: Storage>(
             }
         })?
     };
-    let Replayed { mut journal, machine, terms, members } = replayed;
+    let Replayed { mut journal, machine, digests, terms, members } = replayed;
     let sent = |session: SessionView| (session.session.0, session.next_outbound.0 - 1);
     streams.settle(machine.sessions().map(sent))?;
     streams.remove_later_days()?;
@@ -349,9 +366,10 @@ pub fn try_recover<S: Storage>(
     if let Some(extent) = extent {
         let replayed = StreamExtent::of(streams.root(), streams.day().directory());
         // Only committed batches reach the stream files, so no crash leaves them ahead of a log that has lost nothing.
-        if extent > replayed.map_err(|e| storage_fatal(&e))? {
+        let has_applied_all = journal.recovery.committed == journal.recovery.tail;
+        if has_applied_all && extent > replayed.map_err(|e| storage_fatal(&e))? {
             report(ROLLED_BACK);
-            journal.note_data_loss().map_err(|e| storage_fatal(&e))?;
+            journal.record_lost_writes(context.commit_mode).map_err(|e| storage_fatal(&e))?;
         }
         owner.clear_extent();
     }
@@ -360,6 +378,7 @@ pub fn try_recover<S: Storage>(
     let reader = streams.readers();
     let mut log = open_log(&mut journal, context.commit_mode, (terms, members))?;
     log.hold = poison::hold(&storage, &exclusions);
+    log.digests = log.member.is_some().then_some(digests);
     tracing::debug!(
         last_index = log.tail.index,
         commit_index = log.committed.index,
@@ -377,6 +396,24 @@ pub fn try_recover<S: Storage>(
         unlogged,
         repaired_files: 0,
     })
+}
+
+/// The last batch on the disk of a sole voter. No other node can replace it, so it is as good as committed, and the replay includes it.
+/// `None` if an uncommitted batch changes the membership, or the log cannot be read.
+fn committed_alone<S: Storage>(directory: &JournalDirectory<S>, stored: &HardState) -> Option<u64> {
+    let from = |index| {
+        let reader = JournalReader::new(directory.storage().clone(), directory.meta(), ReadOptions::ALL);
+        reader.seek_index(index).ok()
+    };
+    let last = from(u64::MAX)?.tail().index;
+    let commit_index = from(last)?.peek().ok()??.commit_index;
+    let mut uncommitted = from(commit_index.max(stored.membership.index) + 1)?;
+    while let Some(batch) = uncommitted.next_batch().ok()? {
+        if batch.header.kind == BatchKind::Membership as u8 {
+            return None;
+        }
+    }
+    (uncommitted.tail().index == last).then_some(last)
 }
 
 /// The acknowledgement policy in effect. A cluster keeps its policy in the log, and each node
@@ -464,6 +501,7 @@ fn open_log<S: Storage>(
         meta: *journal.directory.meta(),
         member,
         hold: None,
+        digests: None,
     })
 }
 
@@ -490,8 +528,7 @@ fn member_log<S: Storage>(
         hard_state: hard_state.map_err(|e| open_fatal(&OpenError::HardState(e)))?,
         terms,
         members,
-        owed_index: journal.recovery.owed_index,
-        has_truncated_tail: journal.recovery.has_truncated_tail,
+        is_end_proven: journal.recovery.is_end_proven,
     })
 }
 

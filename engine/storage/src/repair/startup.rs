@@ -2,7 +2,9 @@
 
 use super::RepairParts;
 use super::job::{Job, Outcome};
-use lockstep_journal::recovery::{AmbiguousTail, Finding};
+use lockstep_journal::directory::{HardState, HardStateError, HardStateFile};
+use lockstep_journal::reader::{JournalReader, ReadOptions};
+use lockstep_journal::recovery::AmbiguousTail;
 use lockstep_journal::repair::{FileName, LogEnd, SegmentCheck, SnapshotCheck, Window};
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::{LogPosition, snapshot};
@@ -12,7 +14,7 @@ use lockstep_journal::{LogPosition, snapshot};
 pub enum Missing {
     /// Batches between this segment and `end`.
     Log { segment: u64, end: LogEnd },
-    /// Perhaps nothing: the tail is truncated if no source can continue it.
+    /// Perhaps nothing: if no source can continue the log, it ends here.
     Tail(Box<AmbiguousTail>),
     /// A snapshot with the log after it, or the whole log.
     StartPoint,
@@ -28,8 +30,8 @@ pub enum RepairProgress {
     Repaired(FileName, String),
     /// There is nothing more to repair.
     Done,
-    /// There was nothing to repair, and the tail was truncated.
-    Truncated(Finding),
+    /// No source that is worth waiting for continues the log. The next recovery accepts its end.
+    NoContinuation,
     /// No source has what this text describes. The next step tries again.
     Failed(String),
 }
@@ -64,11 +66,14 @@ pub struct StartupRepair<S: Storage> {
     /// See [`SegmentCheck::accepting_uncommitted`]. It lasts for one attempt.
     is_last_resort: bool,
     has_repaired: bool,
+    /// See [`SegmentCheck::continuing`].
+    is_sole_voter: bool,
 }
 
 impl<S: Storage> StartupRepair<S> {
-    pub fn new(parts: RepairParts<S>, missing: Missing) -> Self {
+    pub fn new(parts: RepairParts<S>, missing: Missing, is_sole_voter: bool) -> Self {
         Self {
+            is_sole_voter,
             parts,
             missing,
             window: Window::default(),
@@ -79,11 +84,32 @@ impl<S: Storage> StartupRepair<S> {
         }
     }
 
+    /// The end of the log, if nothing more is known to be missing.
+    pub fn ambiguous_tail(&self) -> Option<&AmbiguousTail> {
+        match &self.missing {
+            Missing::Tail(tail) => Some(tail),
+            Missing::Log { .. } | Missing::StartPoint => None,
+        }
+    }
+
+    /// Stores that a peer has seen this node acknowledge a batch of which its disk has no trace.
+    pub fn record_lost_writes(&self) -> Result<(), HardStateError> {
+        HardStateFile::update(&self.parts.journal, &self.parts.meta, HardState::with_lost_writes)
+    }
+
+    /// Ends the search for a continuation of the log.
+    pub fn stop_asking(&self) -> Result<RepairProgress, HardStateError> {
+        assert!(self.ambiguous_tail().is_some(), "only an operator gives up a batch that is known to be committed");
+        let asked = |state| HardState { has_asked_copies: true, ..state };
+        HardStateFile::update(&self.parts.journal, &self.parts.meta, asked)?;
+        Ok(RepairProgress::NoContinuation)
+    }
+
     /// `is_enough` gets the peers that have no copy of the log's end, and whether intact batches follow the damage. It returns whether
     /// the remaining peers need not be awaited.
-    pub fn step(&mut self, is_enough: &dyn Fn(&[u64], bool) -> bool) -> Result<RepairProgress, StorageError> {
+    pub fn step(&mut self, is_enough: &dyn Fn(&[u64], bool) -> bool) -> Result<RepairProgress, HardStateError> {
         let Some(mut job) = self.job.take() else {
-            return self.begin_job();
+            return Ok(self.begin_job()?);
         };
         let outcome = job.step(&self.parts, &mut self.window);
         let progress = match &outcome {
@@ -128,11 +154,13 @@ impl<S: Storage> StartupRepair<S> {
         &mut self,
         asked: Option<Vec<u64>>,
         is_enough: &dyn Fn(&[u64], bool) -> bool,
-    ) -> Result<Option<RepairProgress>, StorageError> {
+    ) -> Result<Option<RepairProgress>, HardStateError> {
         let was_last_resort = std::mem::take(&mut self.is_last_resort);
         let has_later_batch = match &self.missing {
-            // Recovery decides again, because the tail may have moved.
-            Missing::Tail(_) if self.has_repaired => return Ok(Some(RepairProgress::Done)),
+            // The tail may have moved.
+            Missing::Tail(_) if self.has_repaired => {
+                return Ok(Some(if self.advance_tail() { RepairProgress::Busy } else { RepairProgress::Done }));
+            }
             Missing::Tail(tail) => tail.has_later_batch,
             Missing::Log { end: LogEnd::Unknown { .. }, .. } => true,
             Missing::Log { .. } | Missing::StartPoint => return Ok(None),
@@ -144,15 +172,32 @@ impl<S: Storage> StartupRepair<S> {
             self.is_last_resort = true;
             return Ok(Some(RepairProgress::Busy));
         }
-        // A batch that is known to be committed is given up only by an operator.
-        let Missing::Tail(tail) = &self.missing else {
-            return Ok(None);
+        self.ambiguous_tail().map(|_| self.stop_asking()).transpose()
+    }
+
+    /// Moves an ambiguous tail to the end of what was fetched, so that the sources are asked for more without another recovery and
+    /// another wait. Returns false if recovery must look first, because intact batches followed the damage.
+    fn advance_tail(&mut self) -> bool {
+        let Missing::Tail(ambiguous) = &mut self.missing else {
+            return false;
         };
-        tail.truncate(&self.parts.journal, &self.parts.meta)?;
-        Ok(Some(RepairProgress::Truncated(Finding::TailCut(tail.cut))))
+        let options = ReadOptions { from: ambiguous.tail, ..ReadOptions::ALL };
+        let mut reader = JournalReader::new(self.parts.journal.clone(), &self.parts.meta, options);
+        while let Ok(Some(_)) = reader.next_batch() {}
+        if ambiguous.has_later_batch || *reader.tail() == ambiguous.tail {
+            return false;
+        }
+        ambiguous.tail = *reader.tail();
+        self.plan = None;
+        self.is_last_resort = false;
+        self.has_repaired = false;
+        true
     }
 
     fn begin_job(&mut self) -> Result<RepairProgress, StorageError> {
+        if matches!(self.plan, Some(Plan::Done)) && self.advance_tail() {
+            return Ok(RepairProgress::Busy);
+        }
         let (parts, window) = (&self.parts, &mut self.window);
         let plan = match (&mut self.plan, &self.missing) {
             (Some(plan), _) => plan,
@@ -182,7 +227,10 @@ impl<S: Storage> StartupRepair<S> {
             }
         };
         let check = SegmentCheck::new(&parts.journal, &parts.meta, number, end, window)?;
-        let check = if self.is_last_resort { check.accepting_uncommitted() } else { check };
+        let mut check = if self.is_last_resort { check.accepting_uncommitted() } else { check };
+        if let Missing::Tail(tail) = &self.missing {
+            check = check.continuing(tail, self.is_sole_voter);
+        }
         self.job = Some(Job::new(parts, FileName::Segment(number), check, 0));
         Ok(RepairProgress::Busy)
     }

@@ -1,5 +1,6 @@
 //! The content of a snapshot: the sections of the state image, the length of each outbound stream, and the feed's checkpoint.
 
+use super::coverage::MessageTypes;
 use crate::stream_agent::begun_day;
 use lockstep_core::image::{IMAGE_VERSION, ImageHash, ImageSink, LoadError, Section};
 use lockstep_core::{Capacity, Counted, Part, StateMachine};
@@ -13,6 +14,7 @@ use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{Record, Sequence};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_wire::ouch::{SEQUENCED_LENGTH_MAX, encode_sequenced};
+use lockstep_wire::soup::FRAME_HEADER_LENGTH;
 use thiserror::Error;
 
 /// Tag of the section for streams. The sections of the state image have lower tags.
@@ -28,6 +30,8 @@ pub struct StreamMarkSink {
     pub stream_index: u64,
     /// Index of the batch that is being applied.
     pub index: u64,
+    /// The types of the messages that this sink has encoded on that day.
+    pub types: MessageTypes,
 }
 
 impl EventSink for StreamMarkSink {
@@ -40,6 +44,7 @@ impl EventSink for StreamMarkSink {
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
         let mut packet = [0; SEQUENCED_LENGTH_MAX];
         let length = encode_sequenced(to, &event, &mut packet);
+        self.types.insert(packet[FRAME_HEADER_LENGTH]);
         if let Some(mark) = self.marks.of(to.session.0) {
             mark.append(to.session.0, &packet[..length]);
         }
@@ -50,6 +55,7 @@ impl EventSink for StreamMarkSink {
         if let Some(day) = begun_day(control) {
             self.marks.begin_day(day);
             self.stream_index = self.index;
+            self.types = MessageTypes::default();
         }
     }
 }
@@ -193,13 +199,21 @@ pub fn load(file: &SnapshotFile, capacity: Capacity) -> Result<LoadedSnapshot, U
     };
     let checkpoint = read_checkpoint(file).filter(|checkpoint| is_of_day(checkpoint, &machine));
     let checkpoint = checkpoint.ok_or_else(|| Unusable::Feed { name: name() })?;
-    let streams = StreamMarkSink { marks, stream_index: header.info.stream_index, index: header.info.tail.index };
+    file.check_readable()?;
+    let streams = StreamMarkSink {
+        marks,
+        stream_index: header.info.stream_index,
+        index: header.info.tail.index,
+        types: MessageTypes::default(),
+    };
     Ok(LoadedSnapshot { machine, streams, checkpoint, header })
 }
 
 /// The feed's checkpoint in a snapshot, without loading its state. `None` if it is missing or damaged.
 pub fn read_checkpoint(file: &SnapshotFile) -> Option<Checkpoint> {
-    Checkpoint::decode(file.verified_section(FEED_TAG)?).ok()
+    // The copy is made first, because a mapped block can become unreadable after its verification.
+    let copy = file.section(FEED_TAG)?.to_vec();
+    Checkpoint::decode(&copy).ok().filter(|_| file.verified_section(FEED_TAG) == Some(&copy))
 }
 
 fn is_of_day(checkpoint: &Checkpoint, machine: &StateMachine) -> bool {

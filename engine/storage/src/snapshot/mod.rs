@@ -6,6 +6,7 @@
 mod agent;
 mod backoff;
 mod content;
+mod coverage;
 mod gauges;
 mod process;
 mod roll;
@@ -19,6 +20,7 @@ pub use backoff::Backoff;
 pub use content::{
     FEED_TAG, LoadedSnapshot, STREAMS_TAG, StreamMarkSink, Unusable, load, open_newest, read_checkpoint, save,
 };
+pub use coverage::{EndedDay, MessageTypes};
 pub use process::{FollowOptions, follow, take};
 pub(super) use roll::RollSnapshots;
 pub use shadow::Shadow;

@@ -82,6 +82,12 @@ impl<S: Storage> CommitWatch<S> {
     }
 }
 
+/// A cluster's log may have the digests of an outvoted leader.
+fn start_shadow<S: Storage>(storage: &S, meta: &JournalMeta, report: &mut dyn FnMut(&str)) -> Result<Shadow<S>, Fatal> {
+    let is_clustered = HardStateLoad::read(storage, meta).is_ok_and(|load| load.state.membership.is_cluster());
+    Ok(Shadow::start(storage, meta, Capacity::default(), report)?.clustered(is_clustered))
+}
+
 /// Takes one snapshot of everything that is known to be committed. `None` if the newest snapshot already has it.
 pub fn take<S: Storage>(
     storage: &S,
@@ -89,7 +95,7 @@ pub fn take<S: Storage>(
     report: &mut dyn FnMut(&str),
 ) -> Result<Option<SnapshotHeader>, Fatal> {
     let meta = read_meta(storage).map_err(|e| directory_fatal(&e))?;
-    let mut shadow = Shadow::start(storage, &meta, Capacity::default(), report)?;
+    let mut shadow = start_shadow(storage, &meta, report)?;
     let mut watch = CommitWatch::new(storage, &meta, log_buffer, *shadow.tail());
     let commit_index = watch.poll()?;
     while shadow.follow(commit_index, BATCHES_MAX)? > 0 {}
@@ -108,7 +114,7 @@ pub fn follow<S: Storage>(
     stop: &dyn Fn() -> bool,
 ) -> Result<(), Fatal> {
     let meta = read_meta(storage).map_err(|e| directory_fatal(&e))?;
-    let mut shadow = Shadow::start(storage, &meta, Capacity::default(), report)?;
+    let mut shadow = start_shadow(storage, &meta, report)?;
     let log_buffer = options.log_buffer.clone();
     let mut watch = CommitWatch::new(storage, &meta, log_buffer, *shadow.tail());
     let (begun, mut backoff) = (Instant::now(), Backoff::default());

@@ -18,6 +18,7 @@ use lockstep_journal::{LogTail, TimelineId};
 use lockstep_pipeline::journal::{read_fatal, storage_fatal};
 use lockstep_pipeline::poison::Exclusions;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
+use std::cmp::Reverse;
 
 #[derive(Debug)]
 pub struct Shadow<S: Storage> {
@@ -48,14 +49,21 @@ impl<S: Storage> Shadow<S> {
         Self::after(storage, meta, capacity, newest)
     }
 
-    /// Starts as early as the segments allow: at the beginning of the log, or else from the oldest usable snapshot.
-    pub fn start_earliest(storage: &S, meta: &JournalMeta, capacity: Capacity) -> Result<Self, Fatal> {
+    /// Starts as early as the segments allow, but not before the log time `since_ns`: at the beginning of the log, or else from
+    /// the oldest usable snapshot. If all of those are before `since_ns`, it starts from the latest of them.
+    pub fn start_since(storage: &S, meta: &JournalMeta, capacity: Capacity, since_ns: u64) -> Result<Self, Fatal> {
         let first = first_segment(storage)?;
-        if first == 0 {
+        if first == 0 && begins_since(storage, meta, since_ns)? {
             return Self::after(storage, meta, capacity, None);
         }
         let mut what = format!("the log is trimmed to segment {first}, and no snapshot from there on is usable");
-        for index in snapshot::list(storage).map_err(|e| storage_fatal(&e))? {
+        let mut indexes = snapshot::list(storage).map_err(|e| storage_fatal(&e))?;
+        let is_earlier = |index: u64| {
+            SnapshotFile::open(storage, index, meta.cluster_id)
+                .is_ok_and(|file| file.header().info.tail.timestamp < since_ns)
+        };
+        indexes.sort_by_cached_key(|&index| is_earlier(index).then_some(Reverse(index)));
+        for index in indexes {
             let loaded = match SnapshotFile::open(storage, index, meta.cluster_id) {
                 Ok(file) if file.header().info.tail.position.segment(meta.segment_data_length) < first => continue,
                 Ok(file) => load(&file, capacity),
@@ -69,7 +77,11 @@ impl<S: Storage> Shadow<S> {
                 }
             }
         }
-        Err(Fatal::new(ExitCode::Incomplete, what))
+        if first == 0 {
+            Self::after(storage, meta, capacity, None)
+        } else {
+            Err(Fatal::new(ExitCode::Incomplete, what))
+        }
     }
 
     fn after(
@@ -198,6 +210,14 @@ impl<S: Storage> Shadow<S> {
         self.synced = last;
         Ok(())
     }
+}
+
+/// Whether the log has no batch before the time `since_ns`. Its first segment must exist.
+fn begins_since(storage: &impl Storage, meta: &JournalMeta, since_ns: u64) -> Result<bool, Fatal> {
+    let options = ReadOptions { from: LogTail::EMPTY, until: None, verify: true };
+    let mut reader = JournalReader::concurrent(storage.clone(), meta, options);
+    let first = reader.next_committed(1).map_err(|e| read_fatal(&e))?;
+    Ok(first.is_none_or(|batch| batch.header.timestamp >= since_ns))
 }
 
 /// The number of the oldest segment; 0 if there is none.

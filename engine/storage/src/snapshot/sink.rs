@@ -1,9 +1,11 @@
 //! Derives from the events of a replay what a snapshot holds besides the state: the stream marks and the feed's checkpoint.
 
 use super::content::StreamMarkSink;
+use super::coverage::{EndedDay, ItchTypes, MessageTypes};
 use crate::replay::Replayer;
+use crate::stream_agent::begun_day;
 use lockstep_core::StateMachine;
-use lockstep_feed::{Checkpoint, Discard, Feed};
+use lockstep_feed::{Checkpoint, Feed};
 use lockstep_journal::BatchView;
 use lockstep_record::event::{BookEvent, Control, Delivery, Event, EventSink};
 use lockstep_record::{FirmId, InstrumentId, Locate, Record, Sequence};
@@ -16,18 +18,21 @@ pub struct SnapshotSink {
     pub streams: StreamMarkSink,
     /// The number of orders that were accepted since this sink was created.
     pub orders: u64,
-    feed: Feed<Discard>,
+    /// The days that the last batch has ended.
+    pub ended: Vec<EndedDay>,
+    feed: Feed<ItchTypes>,
 }
 
 impl SnapshotSink {
     /// Continues after a snapshot of `machine`. For an empty log, pass the defaults.
     pub fn new(machine: &StateMachine, streams: StreamMarkSink, checkpoint: Checkpoint) -> Self {
-        let feed = Feed::resume(machine, checkpoint, Discard);
-        Self { streams, orders: 0, feed }
+        let feed = Feed::resume(machine, checkpoint, ItchTypes::default());
+        Self { streams, orders: 0, ended: Vec::new(), feed }
     }
 
     /// Applies the next batch to `replayer`.
     pub fn apply(&mut self, replayer: &mut Replayer, batch: &BatchView<'_>) -> Result<(), Fatal> {
+        self.ended.clear();
         self.streams.index = batch.header.index;
         self.feed.batch(batch.header.timestamp);
         replayer.apply(batch, self)?;
@@ -37,6 +42,11 @@ impl SnapshotSink {
 
     pub fn checkpoint(&self) -> &Checkpoint {
         self.feed.checkpoint()
+    }
+
+    /// The types of the ITCH messages that this sink has encoded in the current trading session.
+    pub fn itch_types(&self) -> MessageTypes {
+        self.feed.output().0
     }
 }
 
@@ -75,6 +85,9 @@ impl EventSink for SnapshotSink {
     }
 
     fn control(&mut self, control: &Control) {
+        if begun_day(control).is_some() && self.streams.marks.day().session_name != [0; 10] {
+            self.ended.push(EndedDay { marks: self.streams.marks.clone(), types: self.streams.types });
+        }
         self.streams.control(control);
         self.feed.control(control);
     }

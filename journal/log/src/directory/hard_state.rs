@@ -55,6 +55,11 @@ pub struct HardState {
     /// Whether recovery has truncated the log since this replica last caught up. A torn write is
     /// indistinguishable from damage to an acknowledged batch, so its vote is restricted.
     pub has_truncated_tail: bool,
+    /// The log position at which the invalid bytes ended that recovery has found after the log; 0 = none. They may have been
+    /// acknowledged batches, unless an intact copy of the log reaches this position. It is cleared with `has_truncated_tail`.
+    pub truncated_end: u64,
+    /// The other copies were asked for the end of the log, or an operator has chosen that end. The next start does not ask them.
+    pub has_asked_copies: bool,
     /// Acknowledged batches of terms before this one may have been lost; 0 = never. A leader whose log has no batch of this term or
     /// a later one must start a new timeline. The value never decreases, so no crash can drop the obligation.
     pub loss_term: u64,
@@ -84,24 +89,6 @@ impl HardState {
         let nodes = [membership.voters, membership.leaving_voters, membership.learners];
         nodes.iter().flatten().filter(|node| **node != 0).count() <= 1
     }
-
-    /// The `loss_term` for a loss that is detected now: the highest known term plus one. `log_term`: the term of the log's last batch.
-    pub fn next_loss_term(&self, log_term: u64) -> u64 {
-        self.term.max(log_term) + 1
-    }
-
-    /// Whether the only copy of a log must continue with [`Self::next_loss_term`]: a tool has
-    /// truncated or restored it, or it may have lost data. Before the first term nothing was
-    /// acknowledged, so nothing can be lost.
-    pub fn needs_new_loss_term(&self, log_term: u64, has_lost_data: bool) -> bool {
-        self.loss_term == LOSS_TERM_NEXT || has_lost_data && self.term.max(log_term) != 0
-    }
-
-    /// The `loss_term` after a tool has truncated or restored the log. A replica recovers the lost
-    /// batches from its cluster.
-    pub(crate) fn loss_term_after_repair(&self) -> u64 {
-        if self.is_only_copy() { LOSS_TERM_NEXT } else { self.loss_term }
-    }
 }
 
 /// An error while reading or storing the hard state.
@@ -110,7 +97,7 @@ pub enum HardStateError {
     /// Neither slot is valid.
     #[error(
         "both slots of {HARD_STATE_NAME} are damaged (first: {first}; second: {second}); on a single node, \
-         restore it from a copy; a node of a cluster must join again"
+         run `lockstep journal restore --rebuild`; in a cluster, run `lockstep cluster replace NODE` on a running node"
     )]
     Damaged {
         /// The error of slot 0.
@@ -188,6 +175,16 @@ impl<S: Storage> HardStateFile<S> {
         })
     }
 
+    /// Replaces the stored state by the result of `change`. The caller holds the journal's lock, and no node runs.
+    pub fn update(
+        storage: &S,
+        meta: &JournalMeta,
+        change: impl FnOnce(HardState) -> HardState,
+    ) -> Result<(), HardStateError> {
+        let mut file = Self::open(storage, meta)?;
+        Ok(file.store(&change(file.state))?)
+    }
+
     /// Like [`Self::open`], but creates the file if it is missing. Only recovery may allow this.
     pub fn open_or_create(storage: &S, meta: &JournalMeta) -> Result<Self, HardStateError> {
         if !storage.list()?.iter().any(|name| name == HARD_STATE_NAME) {
@@ -204,7 +201,7 @@ impl<S: Storage> HardStateFile<S> {
             return Ok(());
         }
         let mut bytes = vec![0; 2 * SLOT_LENGTH];
-        self.file.read_at(0, &mut bytes)?;
+        crate::storage::read_tolerant(&self.file, 0, &mut bytes)?;
         let slots = bytes.chunks(SLOT_LENGTH).filter_map(|slot| decode(slot, &self.meta).ok());
         let Some(slot) = slots.max_by_key(|slot| slot.generation) else {
             return Ok(());
@@ -345,7 +342,9 @@ struct RawSlot {
     path_length: U16,
     path: [u8; PATH_LENGTH_MAX],
     loss_term: U64,
-    _reserved: [u8; 1_968],
+    truncated_end: U64,
+    has_asked_copies: u8,
+    _reserved: [u8; 1_959],
     acknowledged: [RawAcknowledged; MEMBERS_MAX],
     history: RawHistory,
     starts: [RawStart; MEMBERS_MAX],
@@ -383,6 +382,8 @@ fn encode(
         stopped_index: state.stopped_index.into(),
         owed_index: state.owed_index.into(),
         loss_term: state.loss_term.into(),
+        truncated_end: state.truncated_end.into(),
+        has_asked_copies: state.has_asked_copies.into(),
         acknowledged,
         history,
         starts,
@@ -420,6 +421,8 @@ fn decode(bytes: &[u8], meta: &JournalMeta) -> Result<Slot, HeaderBlockError> {
         stopped_index: raw.stopped_index.get(),
         owed_index: raw.owed_index.get(),
         has_truncated_tail: raw.has_truncated_tail != 0,
+        truncated_end: raw.truncated_end.get(),
+        has_asked_copies: raw.has_asked_copies != 0,
         loss_term: raw.loss_term.get(),
         policy: match raw.policy {
             0 => None,

@@ -42,6 +42,11 @@ impl StoredMembership {
         self.voters[0] != 0
     }
 
+    /// Whether `node` commits without any other node.
+    pub fn is_sole_voter(&self, node: u64) -> bool {
+        self.voters[..2] == [node, 0] && self.leaving_voters[0] == 0
+    }
+
     pub(crate) fn encode(&self) -> (RawNodeSets, RawClusterFlags, RawHistory) {
         let sets = RawNodeSets {
             index: self.index.into(),

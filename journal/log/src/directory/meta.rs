@@ -91,6 +91,13 @@ impl JournalMeta {
         }
     }
 
+    /// The identity of the journal that prepared a segment. The time of formatting is unknown. `None`: the segment's length is invalid.
+    pub fn of_segment(header: &SegmentHeader) -> Option<Self> {
+        let SegmentHeader { cluster_id, journal_id, timeline_id, data_length, .. } = *header;
+        let meta = Self { cluster_id, journal_id, timeline_id, segment_data_length: data_length, created: 0 };
+        Self::decode(&meta.encode()).ok()
+    }
+
     /// Returns the header that segment `number` gets when it is prepared.
     pub fn segment_header(&self, number: u64) -> SegmentHeader {
         SegmentHeader {

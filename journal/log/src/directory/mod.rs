@@ -3,10 +3,12 @@
 //! Each reason to reject a directory has its own error variant, so that a command can name the
 //! remedy. Batches are validated by recovery, not here.
 
+mod evidence;
 mod hard_state;
 mod membership;
 mod meta;
 
+pub use evidence::{Evidence, is_possible_data_loss};
 pub use hard_state::{
     HardState, HardStateError, HardStateFile, HardStateLoad, LOSS_TERM_NEXT, NamedLogBuffer, OWED_UNKNOWN,
 };
@@ -17,7 +19,7 @@ pub use meta::{FormatOptions, JournalMeta};
 use crate::header_block::HeaderBlockError;
 use crate::position::BLOCK_LENGTH;
 use crate::position::{SEGMENT_DATA_LENGTH_MAX, SEGMENT_DATA_LENGTH_MIN};
-use crate::segment::{is_preparing_name, segment_number};
+use crate::segment::{SegmentHeader, is_preparing_name, segment_number};
 use crate::storage::{Storage, StorageError, StorageFile, Volatility, WriteMode, exists, remove_file, replace_file};
 use thiserror::Error;
 
@@ -124,7 +126,9 @@ pub fn refuse_unfinished<S: Storage>(storage: &S) -> Result<(), DirectoryError> 
 fn meta_remedy(error: &HeaderBlockError) -> &'static str {
     match error {
         HeaderBlockError::OtherFormat { .. } => "",
-        _ => "; restore it from a copy",
+        _ => {
+            "; a start rebuilds it from a segment and hard.state. Without both, run `lockstep journal restore --rebuild`"
+        }
     }
 }
 
@@ -224,22 +228,51 @@ pub fn rebuild_metadata<S: Storage>(storage: &S, meta: &JournalMeta) -> Result<V
     if !HardStateLoad::read(storage, meta)?.is_copy {
         let mut file = HardStateFile::open(storage, meta)?;
         let state = *file.state();
-        file.store(&HardState { loss_term: state.loss_term_after_repair(), ..state })?;
+        file.store(&HardState { has_asked_copies: true, ..state.with_lost_writes() })?;
     }
     match read_meta(storage) {
         Ok(_) => {}
         Err(DirectoryError::Storage(error)) => return Err(error.into()),
-        Err(error) => {
-            if matches!(error, DirectoryError::Meta { .. }) {
-                move_aside(storage, META_NAME)?;
-            }
-            // Left by an interrupted attempt.
-            remove_file(storage, META_PREPARING_NAME)?;
-            write_meta(storage, meta)?;
+        Err(_) => {
+            replace_meta(storage, meta)?;
             made.push(META_NAME);
         }
     }
     Ok(made)
+}
+
+/// Rebuilds a damaged or missing `journal.meta` from the header of a segment whose ids the hard state confirms (row R13). Nothing is
+/// lost by that. Returns what was wrong with the file, or `None` if nothing was changed; [`JournalDirectory::open`] reports the rest.
+pub fn repair_meta<S: Storage>(storage: &S) -> Result<Option<String>, StorageError> {
+    let defect = match read_meta(storage) {
+        Err(DirectoryError::NotAJournal { .. }) => "it was missing".to_owned(),
+        Err(DirectoryError::Meta { source, .. }) if !source.is_other_format() => {
+            format!("{source}; the damaged file is kept as {META_NAME}.replaced")
+        }
+        _ => return Ok(None),
+    };
+    let of_segment = |name: &String| {
+        let mut block = [0; BLOCK_LENGTH as usize];
+        storage.open(name, WriteMode::Buffered).ok()?.read_at(0, &mut block).ok()?;
+        let meta = JournalMeta::of_segment(&SegmentHeader::decode(&block).ok()?)?;
+        HardStateLoad::read(storage, &meta).is_ok().then_some(meta)
+    };
+    let names = storage.list()?;
+    let Some(meta) = names.iter().filter(|name| segment_number(name).is_some()).find_map(of_segment) else {
+        return Ok(None);
+    };
+    let _lock = storage.lock(LOCK_NAME)?;
+    replace_meta(storage, &meta)?;
+    Ok(Some(defect))
+}
+
+fn replace_meta<S: Storage>(storage: &S, meta: &JournalMeta) -> Result<(), StorageError> {
+    if exists(storage, META_NAME)? {
+        move_aside(storage, META_NAME)?;
+    }
+    // Left by an interrupted attempt.
+    remove_file(storage, META_PREPARING_NAME)?;
+    write_meta(storage, meta)
 }
 
 fn move_aside<S: Storage>(storage: &S, name: &str) -> Result<(), StorageError> {

@@ -2,6 +2,7 @@
 //! any point.
 
 use super::Recovery;
+use super::remains::SEARCH_LENGTH;
 use super::ring::Ring;
 use crate::LogPosition;
 use crate::directory::JournalMeta;
@@ -9,7 +10,7 @@ use crate::log_buffer::LogBufferImage;
 use crate::position::BLOCK_LENGTH;
 use crate::segment::segment_number;
 use crate::segment::{prepare_now, segment_file_length, segment_name};
-use crate::storage::{Storage, StorageError, StorageFile, WriteMode};
+use crate::storage::{AlignedBuffer, Storage, StorageError, StorageFile, WriteMode, read_tolerant, write_tolerant};
 
 const COPY_LENGTH: u64 = 256 << 10;
 /// Maximum number of `.cut` files per position. Beyond that, truncated bytes are not saved.
@@ -46,7 +47,10 @@ impl Recovery {
         let cut_file = match &self.cut {
             Some(cut) => {
                 let name = keep(storage, meta, cut.position, cut.length)?;
-                for_each_segment(storage, meta, cut.position, cut.length, zero)?;
+                // The next start may search only near the tail. So that part is zeroed last, when the rest is synced.
+                let near = self.tail.position.plus(SEARCH_LENGTH).0.saturating_sub(cut.position.0).min(cut.length);
+                for_each_segment(storage, meta, cut.position.plus(near), cut.length - near, zero)?;
+                for_each_segment(storage, meta, cut.position, near, zero)?;
                 name
             }
             None => None,
@@ -103,7 +107,7 @@ impl Recovery {
         let ring = Ring { image };
         for rewrite in &self.rewrites {
             for_each_segment(storage, meta, rewrite.position, rewrite.length, |file, piece| {
-                file.write_at(piece.offset, &ring.bytes(piece.position, piece.length))
+                write_tolerant(file, piece.offset, &ring.bytes(piece.position, piece.length))
             })?;
         }
         Ok(())
@@ -120,10 +124,30 @@ pub(crate) fn read_log<S: Storage>(
     let mut bytes = vec![0; (end.0 - begin.0) as usize];
     for_each_segment(storage, meta, begin, end.0 - begin.0, |file, piece| {
         let at = (piece.position.0 - begin.0) as usize;
-        let read = file.read_at(piece.offset, &mut bytes[at..at + piece.length as usize]);
-        read.map(drop)
+        read(storage, meta, file, piece, &mut bytes[at..at + piece.length as usize])
     })?;
     Ok(bytes)
+}
+
+/// Reads `piece` of its segment `file` into `target`. Unreadable blocks appear as their pattern.
+fn read<S: Storage>(
+    storage: &S,
+    meta: &JournalMeta,
+    file: &S::File,
+    piece: Piece,
+    target: &mut [u8],
+) -> Result<(), StorageError> {
+    match file.read_at(piece.offset, target) {
+        Err(error) if error.is_media_error() => {}
+        read => return read.map(drop),
+    }
+    // Through the page cache, the intact neighbours of a bad sector may fail too.
+    let direct = storage.open_to_read(&segment_name(piece.position.segment(meta.segment_data_length)))?;
+    let skip = (piece.offset % BLOCK_LENGTH) as usize;
+    let mut blocks = AlignedBuffer::new((skip + target.len()).next_multiple_of(BLOCK_LENGTH as usize));
+    read_tolerant(&direct, piece.offset - skip as u64, blocks.get_mut())?;
+    target.copy_from_slice(&blocks.get_mut()[skip..][..target.len()]);
+    Ok(())
 }
 
 /// A range of the log within one segment.
@@ -167,7 +191,7 @@ pub(super) fn for_each_segment<S: Storage>(
 }
 
 pub(super) fn zero<F: StorageFile>(file: &F, piece: Piece) -> Result<(), StorageError> {
-    file.write_at(piece.offset, &vec![0; piece.length as usize])
+    write_tolerant(file, piece.offset, &vec![0; piece.length as usize])
 }
 
 /// Saves the bytes that will be zeroed to a `.cut` file and returns its name. A full disk must not
@@ -178,6 +202,21 @@ pub(super) fn keep<S: Storage>(
     position: LogPosition,
     length: u64,
 ) -> Result<Option<String>, StorageError> {
+    create_cut_file(storage, position, |target| {
+        for_each_segment(storage, meta, position, length, |file, piece| {
+            let mut bytes = vec![0; piece.length as usize];
+            read(storage, meta, file, piece, &mut bytes)?;
+            target.write_at(piece.position.0 - position.0, &bytes)
+        })
+    })
+}
+
+/// Creates the next `.cut` file for `position`, has `fill` write it, and syncs it. `None`: there is no space for it.
+pub(super) fn create_cut_file<S: Storage>(
+    storage: &S,
+    position: LogPosition,
+    fill: impl FnOnce(&S::File) -> Result<(), StorageError>,
+) -> Result<Option<String>, StorageError> {
     for number in 0..CUT_FILES_MAX {
         let name = format!("{:020}.{number}.cut", position.0);
         let target = match storage.create(&name, WriteMode::Buffered) {
@@ -185,12 +224,7 @@ pub(super) fn keep<S: Storage>(
             Err(StorageError::NoSpace { .. }) => return Ok(None),
             other => other?,
         };
-        let copied = for_each_segment(storage, meta, position, length, |file, piece| {
-            let mut bytes = vec![0; piece.length as usize];
-            file.read_at(piece.offset, &mut bytes)?;
-            target.write_at(piece.position.0 - position.0, &bytes)
-        });
-        return match copied.and_then(|()| target.sync()) {
+        return match fill(&target).and_then(|()| target.sync()) {
             Ok(()) => Ok(Some(name)),
             Err(StorageError::NoSpace { .. }) => storage.delete(&name).map(|()| None),
             Err(error) => Err(error),

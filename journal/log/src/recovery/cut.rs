@@ -1,50 +1,68 @@
-//! Truncates the log where recovery does not: at an operator's command, or after no other copy could continue it.
+//! The end of a log that another copy may continue, and truncations that recovery does not make.
 
 use super::Cut;
-use super::apply::{for_each_segment, keep, zero};
+use super::apply::{create_cut_file, for_each_segment, keep, zero};
 use super::remains::Remains;
 use super::walk::Walk;
-use crate::directory::{HardState, HardStateError, HardStateFile, JournalMeta, OWED_UNKNOWN};
+use crate::directory::{HardState, HardStateError, HardStateFile, JournalMeta};
 use crate::segment::SegmentSource;
-use crate::storage::{Storage, StorageError};
+use crate::storage::{Storage, StorageError, StorageFile};
 use crate::{LogBufferId, LogPosition, LogTail};
 use thiserror::Error;
 
-/// Invalid bytes after the last intact batch, of which nothing on this disk shows whether they are a torn write or damage to
-/// acknowledged batches (row R4, decision 0108).
+/// The end of a log, of which nothing on this disk proves that it is where the acknowledged batches ended (row R4, decisions 0108 and
+/// 0126). Invalid bytes after it may be a torn write or damage, and zeros may be writes that the disk has dropped.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
-#[error(
-    "the log has invalid bytes at segment {} offset {} ({}): a torn write, or damage to acknowledged batches. If the nodes that may \
-     have a copy are lost, give up the rest of the log with `lockstep journal repair {directory} --cut-at {}`",
-    .cut.segment, .cut.offset, .cut.reason, .tail.next_sequence
-)]
+#[error("{}", self.describe())]
 pub struct AmbiguousTail {
     /// Path of the journal directory.
     pub directory: String,
     /// The end of the intact log.
     pub tail: LogTail,
-    /// The bytes after it.
-    pub cut: Cut,
+    /// The invalid bytes after it.
+    pub cut: Option<Cut>,
     /// Whether they include an intact batch that may belong to the log. This disk may have its only copy.
     pub has_later_batch: bool,
 }
 
 impl AmbiguousTail {
-    /// Whether a copy on another node could prevent a loss that consensus cannot. An election covers a last batch that another voter
-    /// has (decision 0056), but neither the intact batches that a truncation destroys, nor those that only a standby has.
-    pub(crate) fn needs_peers(&self, stored: &HardState) -> bool {
-        self.has_later_batch && !stored.is_only_copy() || stored.membership.learners[0] != 0
+    fn describe(&self) -> String {
+        let sequence = self.tail.next_sequence;
+        let Some(cut) = &self.cut else {
+            return format!(
+                "the backup or a standby may have records from {sequence} on; a start of the node asks them"
+            );
+        };
+        format!(
+            "the log has invalid bytes at segment {} offset {} ({}): a torn write, or damage to acknowledged batches. If the nodes that may \
+             have a copy are lost, give up the rest of the log with `lockstep journal repair {} --cut-at {sequence}`",
+            cut.segment, cut.offset, cut.reason, self.directory
+        )
     }
 
-    /// Saves the bytes in a `.cut` file, and zeroes them. The log must be unchanged since the start that returned this value, which has
-    /// already restricted the node.
-    pub fn truncate<S: Storage>(&self, storage: &S, meta: &JournalMeta) -> Result<(), StorageError> {
-        let Cut { position, length, .. } = self.cut;
-        assert!(position >= self.tail.position, "a truncation of intact batches");
-        keep(storage, meta, position, length)?;
-        storage.sync_directory()?;
-        for_each_segment(storage, meta, position, length, zero)
+    /// Whether another copy could prevent a loss that an election cannot. An election covers a last batch that another voter has
+    /// (decision 0056), but neither the intact batches that a truncation destroys, nor those that only a standby or the backup has.
+    pub(crate) fn needs_copies(&self, stored: &HardState, has_backup: bool) -> bool {
+        let has_standby = stored.membership.learners[0] != 0;
+        !stored.has_asked_copies && (has_backup || has_standby || self.has_later_batch && !stored.is_only_copy())
     }
+
+    /// Where this disk's bytes end, valid or not.
+    pub fn written_end(&self) -> LogPosition {
+        self.cut.map_or(self.tail.position, |cut| cut.position.plus(cut.length))
+    }
+}
+
+/// Saves `bytes`, the batches from `position` on that a leader is about to replace, in a `.cut` file. Returns its name once it is
+/// durable, or `None` if the disk has no space for it.
+pub fn keep_replaced<S: Storage>(
+    storage: &S,
+    position: LogPosition,
+    bytes: &[u8],
+) -> Result<Option<String>, StorageError> {
+    let name = create_cut_file(storage, position, |file| file.write_at(0, bytes))?;
+    storage.sync_directory()?;
+    Ok(name)
 }
 
 /// Truncates the log at `position`, at an operator's command, after recovery has failed with
@@ -71,7 +89,7 @@ pub fn cut_at<S: Storage>(
     let numbers = source.numbers()?;
     let remains = Remains::scan(&mut source, meta, &tail, &numbers)?;
     let mut hard_state = HardStateFile::open(storage, meta)?;
-    let mut state = *hard_state.state();
+    let state = HardState { has_asked_copies: true, ..hard_state.state().with_lost_writes() };
     let commit_index = state.commit_index.min(tail.index);
     let mut name = None;
     if let Some((begin, end)) = remains.range {
@@ -83,10 +101,6 @@ pub fn cut_at<S: Storage>(
     }
     // Stored before any batch is zeroed: after a crash in between, the log is shorter and appears
     // complete.
-    state.loss_term = state.loss_term_after_repair();
-    if state.membership.is_cluster() {
-        state.owed_index = OWED_UNKNOWN;
-    }
     hard_state.store(&state)?;
     if let Some((begin, end)) = remains.range {
         let length = end.0 - begin.0;

@@ -95,6 +95,18 @@ pub enum Finding {
         /// Why it does not continue the log.
         order: OrderError,
     },
+    /// Blocks after the end of the log are unreadable, and are zeroed (R33).
+    #[error(
+        "segment {segment} offset {offset}: {blocks} unreadable blocks after the end of the log zeroed; check the disk"
+    )]
+    UnusedUnreadable {
+        /// Number of the segment with the first such block.
+        segment: u64,
+        /// Offset of that block in the segment's file.
+        offset: u64,
+        /// The number of blocks.
+        blocks: u64,
+    },
     /// A segment's header block is damaged and is rewritten (R11).
     #[error("segment {segment}: header block rewritten: {error}")]
     SegmentHeaderDamaged {
@@ -102,6 +114,22 @@ pub enum Finding {
         segment: u64,
         /// The decoding error.
         error: HeaderBlockError,
+    },
+    /// A segment has the header block of another segment of this journal, which is rewritten (R20).
+    #[error("segment {segment}: header block rewritten: it was that of segment {found}")]
+    SegmentHeaderMisdirected {
+        /// Number of the segment.
+        segment: u64,
+        /// The number in the header block.
+        found: u64,
+    },
+    /// The padding of a valid batch is not zero, and is zeroed (R19).
+    #[error("segment {segment}: the padding of batch {index} was damaged; zeroed")]
+    PaddingDamaged {
+        /// Number of the segment.
+        segment: u64,
+        /// Index of the batch.
+        index: u64,
     },
     /// A full segment was copied here from another node, and gets this journal's header block (R20).
     #[error("segment {segment}: copied from another node; header block rewritten")]
@@ -156,6 +184,14 @@ pub enum Finding {
     HardStateSlotDamaged {
         /// The error of the damaged slot.
         error: HeaderBlockError,
+    },
+    /// No copy shows that the log of a single node is complete (decision 0126).
+    #[error(
+        "records from {sequence} on may have been acknowledged, and no copy has them: a new timeline starts, with trading suspended"
+    )]
+    PossibleDataLoss {
+        /// Sequence of the first record that the log does not have.
+        sequence: u64,
     },
     /// The hard state's term is lower than the log's (R18).
     #[error(

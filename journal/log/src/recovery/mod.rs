@@ -15,18 +15,18 @@ mod walk;
 
 pub use apply::Applied;
 pub(crate) use apply::read_log;
-pub use cut::{AmbiguousTail, CutError, cut_at};
+pub use cut::{AmbiguousTail, CutError, cut_at, keep_replaced};
 pub use finding::{Cut, Damage, Finding, RecoveryError, Witness};
 
-use crate::directory::{HARD_STATE_NAME, HardState, HardStateError, HardStateLoad, JournalMeta};
+use crate::directory::{HARD_STATE_NAME, HardState, HardStateError, HardStateLoad, JournalMeta, OWED_UNKNOWN};
 use crate::header_block::HeaderBlockError;
 use crate::journal::VerifiedPosition;
 use crate::log_buffer::LogBufferImage;
-use crate::position::BLOCK_LENGTH;
+use crate::position::{BATCH_LENGTH_MAX, BLOCK_LENGTH};
 use crate::reader::EndReason;
 use crate::segment::{SegmentHeader, SegmentSource, is_full, segment_file_length};
 use crate::storage::{Storage, StorageError};
-use crate::{BatchError, BatchHeader, BootId, LogBufferId, LogPosition, LogTail};
+use crate::{BATCH_HEADER_LENGTH, BatchError, BatchHeader, BootId, LogBufferId, LogPosition, LogTail};
 use remains::Remains;
 use ring::Ring;
 use walk::{Stop, Walk};
@@ -87,8 +87,12 @@ pub struct Recovery {
     pub owed_index: u64,
     /// See [`HardState::has_truncated_tail`]. It includes what this recovery truncates.
     pub has_truncated_tail: bool,
-    /// Set if the bytes that this recovery truncates may hold acknowledged batches.
-    pub ambiguous_tail: Option<AmbiguousTail>,
+    /// See [`HardState::truncated_end`]. It includes what this recovery truncates.
+    pub truncated_end: u64,
+    /// Whether the log buffer or a clean stop proves where the log ended, or no node has run on it. False after a power loss.
+    pub is_end_proven: bool,
+    /// See [`AmbiguousTail::has_later_batch`].
+    pub(crate) has_later_batch: bool,
     /// The last run did not stop cleanly, and its log buffer is gone. Batches that only the log buffer had are lost.
     pub has_lost_log_buffer: bool,
     /// All findings, in the order of their discovery. After a clean stop without incidents there is only
@@ -97,7 +101,7 @@ pub struct Recovery {
     /// The number of batches that only the log buffer has. [`Recovery::apply`] writes them.
     pub pending_batches: u64,
     rewrites: Vec<Rewrite>,
-    /// Gaps at the ends of segments that are not zero.
+    /// Gaps at the ends of segments that are not zero, and unreadable blocks after the end of the log.
     gaps: Vec<Rewrite>,
     cut: Option<Cut>,
     /// Segments whose header block or length must be repaired.
@@ -164,7 +168,16 @@ pub(crate) fn recover_with_progress<S: Storage>(
         }
     }
     let (stop, mut recovery) = walk.finish(findings);
-    let remains = Remains::scan(&mut source, meta, &recovery.tail, &numbers)?;
+    // Without a proof that the log ends here, any later byte may be evidence of damage, so all unused space is read.
+    let is_at_proven_end = match &ring {
+        Some(ring) => ring.image.published_position == recovery.tail.position,
+        None => hard_state.is_some_and(|state| state.stopped_index != 0 && state.stopped_index == recovery.tail.index),
+    };
+    let remains = if is_at_proven_end && Remains::are_absent(&mut source, recovery.tail.position)? {
+        Remains::default()
+    } else {
+        Remains::scan(&mut source, meta, &recovery.tail, &numbers)?
+    };
     let hard_state = hard_state_or_default(hard_state, &recovery, &remains)?;
     recovery.hard_state = hard_state;
     recovery.has_lost_log_buffer = had_log_buffer && ring.is_none();
@@ -194,12 +207,14 @@ pub(crate) fn recover_with_progress<S: Storage>(
         || options.commit_mode == CommitMode::Cluster && recovery.cut.is_some() && !is_end_proven;
     // No damage yields a valid batch. If a stale one is at the tail, the next batch was never written.
     let is_unwritten = stop.position == recovery.tail.position && matches!(stop.reason, EndReason::DoesNotFollow(_));
-    recovery.ambiguous_tail = recovery.cut.filter(|_| !is_end_proven && !is_unwritten).map(|cut| AmbiguousTail {
-        directory: storage.describe(),
-        tail: recovery.tail,
-        cut,
-        has_later_batch: remains.has_later_batch,
-    });
+    let ambiguous = recovery.cut.filter(|_| !is_end_proven && !is_unwritten);
+    let truncated_end = ambiguous.map_or(0, |cut| cut.position.0 + cut.length);
+    recovery.truncated_end = hard_state.truncated_end.max(truncated_end);
+    recovery.has_later_batch = ambiguous.is_some() && remains.has_later_batch;
+    recovery.is_end_proven = is_end_proven || hard_state.policy.is_none() && ambiguous.is_none();
+    if !recovery.is_end_proven && is_end_missing(&mut source, meta, &recovery)? {
+        recovery.owed_index = OWED_UNKNOWN;
+    }
     // In a cluster, a new leader's batch can reach the disk before its term does.
     let (stored, log) = (recovery.hard_state.term, recovery.tail.term);
     if options.commit_mode == CommitMode::SingleNode && stored < log {
@@ -208,6 +223,29 @@ pub(crate) fn recover_with_progress<S: Storage>(
     }
     recovery.segments_to_repair = segments_to_repair;
     Ok(recovery)
+}
+
+/// Whether a file that would hold the batch after the tail is short or missing. No crash causes that, because a segment gets its name
+/// only when its whole length is on disk.
+fn is_end_missing<S: Storage>(
+    source: &mut SegmentSource<S>,
+    meta: &JournalMeta,
+    recovery: &Recovery,
+) -> Result<bool, StorageError> {
+    let data_length = meta.segment_data_length;
+    let tail = recovery.tail.position;
+    let next = tail.next_segment(data_length);
+    let mut is_short = |position: LogPosition| {
+        let (segment, offset) = locate(position, meta);
+        // After invalid bytes, nothing shows where in the file the log ended.
+        let needed = if recovery.cut.is_some() { u64::MAX } else { offset + BATCH_HEADER_LENGTH as u64 };
+        Ok(match source.file(segment)? {
+            Some(file) => (file.len() as u64) < needed.min(segment_file_length(data_length)),
+            // A segment that the log has not reached may not have been prepared yet.
+            None => offset != BLOCK_LENGTH || segment == 0,
+        })
+    };
+    Ok(is_short(tail)? || next.0 - tail.0 <= BATCH_LENGTH_MAX && is_short(next)?)
 }
 
 /// Returns evidence that the batch after the tail was complete, if there is any. On a replica, it
@@ -254,6 +292,11 @@ fn decide(
     }
     if let EndReason::DoesNotFollow(order) = stop.reason {
         recovery.findings.push(Finding::StaleRemains { position: stop.position, order });
+    }
+    if let Some(&first) = remains.unreadable.first() {
+        let (segment, offset) = locate(first, meta);
+        recovery.findings.push(Finding::UnusedUnreadable { segment, offset, blocks: remains.unreadable.len() as u64 });
+        recovery.gaps.extend(remains.unreadable.iter().map(|&position| Rewrite { position, length: BLOCK_LENGTH }));
     }
     if let Some(range) = remains.range {
         recovery.cut_tail(range, remains.valid_batches, stop.reason, meta);
@@ -381,6 +424,10 @@ fn check_headers<S: Storage>(
                     && SegmentHeader { journal_id: meta.journal_id, ..header } == meta.segment_header(segment) =>
             {
                 findings.push(Finding::SegmentOfPeer { segment });
+                segments_to_repair.push(segment);
+            }
+            Ok(header) if header.is_misdirected(&meta.segment_header(segment), file) => {
+                findings.push(Finding::SegmentHeaderMisdirected { segment, found: header.number });
                 segments_to_repair.push(segment);
             }
             Ok(_) => return Err(RecoveryError::ForeignSegment { segment }),

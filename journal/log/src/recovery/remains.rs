@@ -3,17 +3,27 @@
 
 use super::Witness;
 use crate::batch::BATCH_MAGIC;
+use crate::bytes::all_zero;
 use crate::directory::JournalMeta;
-use crate::position::{BATCH_ALIGNMENT, BATCH_LENGTH_MAX};
+use crate::position::{BATCH_ALIGNMENT, BATCH_LENGTH_MAX, BLOCK_LENGTH};
 use crate::segment::SegmentSource;
-use crate::storage::{LANE_DEPTH_MAX, Storage, StorageError};
+use crate::storage::{LANE_DEPTH_MAX, Storage, StorageError, UNREADABLE_BLOCK};
 use crate::writer::WRITE_LENGTH_MAX;
 use crate::{BatchView, LogPosition, LogTail};
+
+/// How far after a proven end of the log its remains can begin. They are batches that consensus has truncated, and those are
+/// contiguous. The longest run of zeros among them is a zeroed header block, the rest of that batch, and a gap.
+pub(super) const SEARCH_LENGTH: u64 = 4 << 20;
+const _: () = assert!(SEARCH_LENGTH > BLOCK_LENGTH + 2 * BATCH_LENGTH_MAX);
+/// Bytes that a scan reads between two pauses.
+const PACED_LENGTH: usize = 4 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Remains {
     /// From the first to the last byte that is not zero, extended to the alignment of batches.
     pub(super) range: Option<(LogPosition, LogPosition)>,
+    /// Unreadable blocks that cannot hide a batch of the log. Empty if `range` is set, which then includes them.
+    pub(super) unreadable: Vec<LogPosition>,
     /// The number of valid batches of this cluster at any position, including stale ones.
     pub(super) valid_batches: u64,
     /// The highest index of these batches.
@@ -28,6 +38,24 @@ pub(super) struct Remains {
 }
 
 impl Remains {
+    /// Whether the [`SEARCH_LENGTH`] bytes after `end` are zero. If the log is proven to end there, it then has no remains.
+    pub(super) fn are_absent<S: Storage>(
+        source: &mut SegmentSource<S>,
+        end: LogPosition,
+    ) -> Result<bool, StorageError> {
+        let limit = end.plus(SEARCH_LENGTH);
+        let last = source.numbers()?.last().copied().unwrap_or(0);
+        let mut position = end;
+        while position < limit && position.segment(source.data_length()) <= last {
+            let bytes = source.log(position)?;
+            if !all_zero(&bytes[..bytes.len().min((limit.0 - position.0) as usize)]) {
+                return Ok(false);
+            }
+            position = position.next_segment(source.data_length());
+        }
+        Ok(true)
+    }
+
     /// Checks every multiple of 64 from the tail to the end of the last segment.
     pub(super) fn scan<S: Storage>(
         source: &mut SegmentSource<S>,
@@ -43,9 +71,30 @@ impl Remains {
             let bytes = source.log(begin)?;
             let batch = BatchView::verified(bytes, begin);
             remains.has_later_segment |= begin > tail.position && batch.is_ok_and(|b| b.header.index > tail.index + 1);
-            remains.scan_segment(bytes, begin, meta, tail, &mut proven_index);
+            for offset in (0..bytes.len()).step_by(PACED_LENGTH) {
+                S::paced(|| {
+                    remains.scan_piece(&bytes[offset..], begin.plus(offset as u64), meta, tail, &mut proven_index)
+                });
+            }
         }
+        remains.classify_unreadable(meta, tail);
         Ok(remains)
+    }
+
+    /// If all readable bytes are zero, and they include each place where the next batch can begin, then the log ends at
+    /// `tail`. Otherwise unreadable blocks count like any other invalid bytes.
+    fn classify_unreadable(&mut self, meta: &JournalMeta, tail: &LogTail) {
+        let (Some(&first), Some(&last)) = (self.unreadable.first(), self.unreadable.last()) else {
+            return;
+        };
+        let next = tail.position.next_segment(meta.segment_data_length);
+        let may_be_gap = tail.position.offset_in_segment(meta.segment_data_length) != 0
+            && next.0 - tail.position.0 < BATCH_LENGTH_MAX;
+        if self.range.is_some() || first == tail.position || may_be_gap && self.unreadable.contains(&next) {
+            let (begin, end) = self.range.unwrap_or((first, last));
+            self.range = Some((begin.min(first), end.max(last.plus(BLOCK_LENGTH))));
+            self.unreadable.clear();
+        }
     }
 
     /// Whether the bytes at `tail` were written completely before the later ones, so that they cannot be a torn write. The writer has a
@@ -56,7 +105,8 @@ impl Remains {
         is_far || self.has_later_segment
     }
 
-    fn scan_segment(
+    /// Checks the first [`PACED_LENGTH`] of `bytes`. A batch that begins there may end later.
+    fn scan_piece(
         &mut self,
         bytes: &[u8],
         begin: LogPosition,
@@ -64,12 +114,18 @@ impl Remains {
         tail: &LogTail,
         proven_index: &mut u64,
     ) {
-        for (at, line) in bytes.chunks(BATCH_ALIGNMENT as usize).enumerate() {
+        for (at, line) in bytes[..bytes.len().min(PACED_LENGTH)].chunks(BATCH_ALIGNMENT as usize).enumerate() {
             if line.iter().fold(0, |sum, byte| sum | byte) == 0 {
                 continue;
             }
             let offset = at * BATCH_ALIGNMENT as usize;
             let position = begin.plus(offset as u64);
+            if position == position.block_floor() && bytes[offset..].starts_with(&UNREADABLE_BLOCK) {
+                self.unreadable.push(position);
+            }
+            if self.unreadable.last() == Some(&position.block_floor()) {
+                continue;
+            }
             let begin = self.range.map_or(position, |(begin, _)| begin);
             self.range = Some((begin, position.plus(BATCH_ALIGNMENT)));
             if line.starts_with(&BATCH_MAGIC)

@@ -14,6 +14,8 @@ mod every_byte;
 mod faults;
 mod files;
 mod garbage;
+mod unreadable;
+mod unused;
 
 pub(super) const DATA: u64 = 8192;
 /// The kind of all batches here.

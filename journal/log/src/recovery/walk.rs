@@ -5,13 +5,14 @@
 
 use super::ring::Ring;
 use super::{Finding, Recovery, Rewrite};
+use crate::batch::BATCH_HEADER_LENGTH;
 use crate::directory::{HardState, JournalMeta};
 use crate::journal::VerifiedPosition;
 use crate::position::BLOCK_LENGTH;
 use crate::reader::{EndReason, check};
 use crate::segment::SegmentSource;
 use crate::storage::{Storage, StorageError};
-use crate::{BatchHeader, LogPosition, LogTail};
+use crate::{BatchHeader, BatchView, LogPosition, LogTail};
 use std::collections::VecDeque;
 
 /// Maximum number of repairs that are reported individually. Further ones are only counted.
@@ -191,7 +192,9 @@ impl<'a, S: Storage> Walk<'a, S> {
             hard_state: HardState::default(),
             owed_index: 0,
             has_truncated_tail: false,
-            ambiguous_tail: None,
+            truncated_end: 0,
+            is_end_proven: false,
+            has_later_batch: false,
             has_lost_log_buffer: false,
             findings,
             pending_batches: self.taken,
@@ -204,11 +207,32 @@ impl<'a, S: Storage> Walk<'a, S> {
     }
 
     fn on_disk(&mut self, position: LogPosition) -> Result<Result<BatchHeader, EndReason>, StorageError> {
-        let found = check(self.source.log(position)?, position, true);
-        Ok(found.and_then(|header| {
+        let bytes = self.source.log(position)?;
+        let found = check(bytes, position, true).and_then(|header| {
             let follows = header.follows(&self.tail, self.meta.cluster_id);
             follows.map(|()| header).map_err(EndReason::DoesNotFollow)
-        }))
+        });
+        if let Ok(header) = found
+            && BatchView::in_segment(header, bytes, position).has_damaged_padding()
+        {
+            self.zero_padding(&header);
+        }
+        Ok(found)
+    }
+
+    /// Row R19. The padding is zeroed like a gap. Returns the length of the batch without it.
+    #[cold]
+    fn zero_padding(&mut self, header: &BatchHeader) -> u64 {
+        let content = BATCH_HEADER_LENGTH as u64 + u64::from(header.body_length);
+        let padding = Rewrite { position: header.position.plus(content), length: header.length() - content };
+        if self.gaps.last() != Some(&padding) {
+            self.gaps.push(padding);
+            if self.repairs.len() < REPAIRS_REPORTED_MAX {
+                let segment = header.position.segment(self.meta.segment_data_length);
+                self.repairs.push(Finding::PaddingDamaged { segment, index: header.index });
+            }
+        }
+        content
     }
 
     fn in_ring(&self, position: LogPosition) -> Option<BatchHeader> {
@@ -254,7 +278,9 @@ impl<'a, S: Storage> Walk<'a, S> {
         }
         self.first_taken.get_or_insert(header.index);
         self.taken += 1;
-        let length = header.length();
+        let bytes = self.ring.map(|ring| ring.bytes(position, header.length()));
+        let is_damaged = bytes.is_some_and(|it| BatchView::in_segment(*header, &it, position).has_damaged_padding());
+        let length = if is_damaged { self.zero_padding(header) } else { header.length() };
         match self.rewrites.last_mut() {
             Some(last) if last.position.plus(last.length) == position => last.length += length,
             _ => self.rewrites.push(Rewrite { position, length }),

@@ -37,6 +37,11 @@ impl Remote {
         self.commit_index
     }
 
+    /// Whether the source is this node's archive, which reports every batch as committed.
+    pub(crate) fn is_archive(&self) -> bool {
+        self.commit_index == u64::MAX
+    }
+
     /// Adds the response to a [`super::Step::Fetch`]. A chunk that is short, or is not the requested one, ends the source's copy.
     pub fn handle_chunk(&mut self, chunk: &Chunk) {
         let is_requested = self.file.map(|file| file.at(self.end())) == Some(chunk.at);

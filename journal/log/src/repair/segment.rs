@@ -10,8 +10,9 @@ mod search;
 use super::{Check, FileName, NO_COPY, Remote, RepairError, Step, Window, if_exists};
 use crate::batch::{BATCH_HEADER_LENGTH, BatchHeader};
 use crate::bytes::all_zero;
-use crate::directory::{HardState, HardStateFile, JournalMeta, OWED_UNKNOWN};
+use crate::directory::{HardState, HardStateFile, JournalMeta};
 use crate::position::{BATCH_LENGTH_MAX, BLOCK_LENGTH};
+use crate::recovery::AmbiguousTail;
 use crate::segment::{segment_file_length, segment_name, segment_number};
 use crate::state_sync::ChunkPosition;
 use crate::storage::{AlignedBuffer, Storage, StorageError, StorageFile};
@@ -87,6 +88,18 @@ pub struct SegmentCheck<S: Storage> {
     /// The current source has no batch after `tail` in this segment.
     is_source_at_gap: bool,
     accepts_uncommitted: bool,
+    continuation: Option<Continuation>,
+}
+
+/// The state of a check that continues an [`AmbiguousTail`].
+#[derive(Clone, Copy, Debug)]
+struct Continuation {
+    /// See [`AmbiguousTail::written_end`].
+    written_end: LogPosition,
+    /// No batch is committed before this disk has it.
+    is_sole_voter: bool,
+    /// A source has shown that this disk once had a batch after `written_end`.
+    has_lost_writes: bool,
 }
 
 impl<S: Storage> SegmentCheck<S> {
@@ -119,7 +132,15 @@ impl<S: Storage> SegmentCheck<S> {
             next: None,
             is_source_at_gap: false,
             accepts_uncommitted: false,
+            continuation: None,
         })
+    }
+
+    /// Continues the log after `tail`, whose evidence recovery has stored. If a source shows that this disk has dropped a write, that is
+    /// stored too, before the repair hides it: no asynchronous copy can show that it has all that was dropped.
+    pub fn continuing(self, tail: &AmbiguousTail, is_sole_voter: bool) -> Self {
+        let continuation = Continuation { written_end: tail.written_end(), is_sole_voter, has_lost_writes: false };
+        Self { continuation: Some(continuation), ..self }
     }
 
     /// Takes any batch that continues the log, without a proof: after a power loss, no node knows that its last batches are committed.
@@ -186,7 +207,7 @@ impl<S: Storage> SegmentCheck<S> {
         };
         let bytes = window.get(offset, header.length() as usize)?;
         let batch = BatchView::verified(bytes, header.position).ok();
-        Ok(batch.map(|batch| (header, all_zero(padding(&batch)))))
+        Ok(batch.map(|batch| (header, !batch.has_damaged_padding())))
     }
 
     /// Returns the source's batch at the cursor, if it is intact and continues the log.
@@ -198,8 +219,11 @@ impl<S: Storage> SegmentCheck<S> {
         };
         let bytes = remote.get(name, offset, header.length() as usize)?;
         let batch = BatchView::verified(bytes, header.position).ok();
-        let batch = batch.filter(|batch| all_zero(padding(batch)));
-        Ok(batch.map(|batch| (header, batch.bytes().to_vec())))
+        Ok(batch.map(|batch| {
+            let mut bytes = Vec::new();
+            batch.copy_to(&mut bytes);
+            (header, bytes)
+        }))
     }
 
     fn cursor(&self) -> Cursor {
@@ -256,6 +280,12 @@ impl<S: Storage> SegmentCheck<S> {
                     self.tail = Some(LogTail::after(&header, header.position));
                     if header.index <= self.trusted_index(remote) {
                         self.proven = self.cursor();
+                    }
+                    if let Some(continuation) = &mut self.continuation {
+                        // The backup is copied from this disk. Peers can commit without it, unless it is the sole voter's.
+                        let was_here =
+                            remote.is_archive() || continuation.is_sole_voter && header.index <= remote.commit_index();
+                        continuation.has_lost_writes |= was_here && header.position >= continuation.written_end;
                     }
                     return Ok(None);
                 }
@@ -333,17 +363,17 @@ impl<S: Storage> SegmentCheck<S> {
             LogEnd::Running(end) if end < self.next_position() => self.offset(end.block_floor()),
             _ => length,
         };
-        if self.may_be_short() {
-            self.record_possible_loss()?;
-        } else if self.accepts_uncommitted {
-            let mut file = HardStateFile::open(&self.journal, &self.meta)?;
-            let state = *file.state();
-            file.store(&HardState { has_truncated_tail: true, ..state })?;
+        let has_lost_writes = self.continuation.is_some_and(|continuation| continuation.has_lost_writes);
+        if has_lost_writes || self.may_be_short() && !self.has_later_segment()? {
+            HardStateFile::update(&self.journal, &self.meta, HardState::with_lost_writes)?;
+        } else if self.accepts_uncommitted && self.continuation.is_none() {
+            HardStateFile::update(&self.journal, &self.meta, |state| HardState { has_truncated_tail: true, ..state })?;
         }
         let name = segment_name(self.number);
         match self.length {
             Some(found) if found == length || writable == length => {
-                (self.patches).apply(&self.journal, &name, (writable, length), window)?
+                let is_running = matches!(self.end, LogEnd::Running(_));
+                (self.patches).apply(&self.journal, &name, (writable, length), is_running, window)?
             }
             None if writable == length => (self.patches).create(&self.journal, &name, length, window)?,
             // The writer would continue in the deleted file. After a power failure, the new one would look like a complete log.
@@ -357,22 +387,15 @@ impl<S: Storage> SegmentCheck<S> {
         self.end.is_open() && self.tail != self.local.tail
     }
 
-    /// If the repaired batches end the log, it will look complete, although later ones may have been acknowledged. The node is then
-    /// treated as after a truncation by an operator.
-    fn record_possible_loss(&self) -> Result<(), RepairError> {
-        let (journal, meta) = (&self.journal, &self.meta);
-        for number in journal.list()?.iter().filter_map(|name| segment_number(name)) {
-            if number > self.number && first_header(journal, meta, number)?.is_some() {
-                return Ok(());
+    /// Whether the log continues after this segment. If not, it looks complete after the repair, although the damage may have taken
+    /// further acknowledged batches.
+    fn has_later_segment(&self) -> Result<bool, StorageError> {
+        for number in self.journal.list()?.iter().filter_map(|name| segment_number(name)) {
+            if number > self.number && first_header(&self.journal, &self.meta, number)?.is_some() {
+                return Ok(true);
             }
         }
-        let mut file = HardStateFile::open(journal, meta)?;
-        let mut state = *file.state();
-        state.loss_term = state.loss_term_after_repair();
-        if state.membership.is_cluster() {
-            state.owed_index = OWED_UNKNOWN;
-        }
-        Ok(file.store(&state)?)
+        Ok(false)
     }
 }
 
@@ -425,10 +448,6 @@ impl<S: Storage> Check<S> for SegmentCheck<S> {
         let (begin, end) = (self.offset(self.position()), self.offset(end));
         format!("the log is missing from {from} to {to}, at offsets {begin} to {end}")
     }
-}
-
-fn padding<'a>(batch: &BatchView<'a>) -> &'a [u8] {
-    &batch.bytes()[BATCH_HEADER_LENGTH + batch.body().len()..]
 }
 
 /// The header of the first batch in segment `number`; `None` if it is missing or damaged.

@@ -125,6 +125,15 @@ fn a_missing_or_short_segment_is_assembled_from_two_damaged_copies() {
 }
 
 #[test]
+fn a_source_with_damaged_padding_still_has_the_batch() {
+    let (log, name) = (Log::new(ALL), segment_name(1));
+    let own = flipped(&log.storage, &name, 6_100);
+    let source = flipped(&log.storage, &name, 7_551);
+    assert_eq!(log.repair(&own, (1, log.end()), &[(&source, ALL)]), Ok(Step::Repaired));
+    assert!(own.get(&name) == log.storage.get(&name));
+}
+
+#[test]
 fn without_an_intact_copy_nothing_is_written_and_the_range_is_named() {
     let (log, name) = (Log::new(ALL), segment_name(1));
     let own = flipped(&log.storage, &name, 6_100);
@@ -195,7 +204,7 @@ fn only_a_later_term_overwrites_intact_batches() {
 #[test]
 fn a_segment_that_does_not_match_its_seal_is_refused() {
     let (log, other) = (Log::new(ALL), Log::new(11));
-    let mut sealer = Sealer::new(&log.storage, &log.meta, None).unwrap();
+    let mut sealer = Sealer::new(&log.storage, &log.meta, None);
     while sealer.do_work(log.tail.position).unwrap() != 0 {}
     let own = without(&without(&log.storage, 1), 2);
     let refused = log.repair(&own, (1, log.end()), &[(&other.storage, ALL)]);
@@ -290,6 +299,14 @@ fn a_stream_and_its_index_are_repaired_in_place() {
         }
         assert!(own.get(name) == directory.get(name), "{name}");
     }
+    for (name, offset) in [("7.stream", 0), ("7.stream", 65_536), ("7.stream", 133_999), ("7.index", 0)] {
+        let own = root.copy().open_directory("20261217").unwrap();
+        assert!(own.make_unreadable(name, offset));
+        let mut window = Window::default();
+        let check = StreamCheck::new(own.clone(), (day, session), end, false, &mut window);
+        assert_eq!(run(check.unwrap(), window, &[(&root, 0)]), Ok(Step::Repaired), "{name} {offset}");
+        assert!(own.get(name) == directory.get(name), "{name} {offset}");
+    }
 }
 
 #[test]
@@ -322,4 +339,23 @@ fn golden_positions() {
     }
     let later = ChunkPosition { list: 11 << 60, ..ChunkPosition::default() };
     assert_eq!(FileName::of(later), None);
+}
+
+/// Regression: the block with the end of the log could not be repaired, and a source served nothing near its own bad sector.
+#[test]
+fn an_unreadable_block_anywhere_in_the_log_is_repaired() {
+    let log = Log::new(ALL);
+    let last = log.tail.position.segment(DATA_LENGTH);
+    let stopped = LogEnd::Stopped { index: log.tail.index, position: log.tail.position, is_final: true };
+    for (number, end) in [(1, log.end()), (last, stopped)] {
+        let name = segment_name(number);
+        let used = 4096 + DATA_LENGTH.min(log.tail.position.0 - number * DATA_LENGTH) as usize;
+        for offset in (0..used as u64).step_by(4096) {
+            let (own, source) = (log.storage.copy(), log.storage.copy());
+            assert!(own.make_unreadable(&name, offset));
+            assert!(source.make_unreadable(&name, if offset == 0 { 4096 } else { 0 }));
+            assert_eq!(log.repair(&own, (number, end), &[(&source, ALL)]), Ok(Step::Repaired), "{name} {offset}");
+            assert!(own.get(&name).unwrap()[..used] == log.storage.get(&name).unwrap()[..used], "{name} {offset}");
+        }
+    }
 }

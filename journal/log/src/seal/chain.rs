@@ -1,5 +1,6 @@
 //! The file that holds a chain of seals: many readers, one writer.
 
+use super::loss::{ChainState, store_last};
 use super::{Hash, SEAL_LENGTH, Seal, SealError, SealKey, SealKind};
 use crate::ClusterId;
 use crate::directory::JournalMeta;
@@ -8,43 +9,19 @@ use crate::storage::{Storage, StorageError, StorageFile, WriteMode};
 /// Reads all complete entries. An incomplete last entry is torn and is ignored.
 pub fn read_seals<S: Storage>(storage: &S, kind: SealKind) -> Result<Vec<Seal>, SealError> {
     let mut seals = Vec::new();
-    scan(storage, kind, |_| 0, |seal| seals.push(seal))?;
+    scan(storage, kind, |seal| seals.push(seal))?;
     Ok(seals)
 }
 
-/// Fails where [`read_seals`] does, but keeps nothing in memory.
-pub(super) fn check_seals<S: Storage>(storage: &S, kind: SealKind) -> Result<(), SealError> {
-    scan(storage, kind, |_| 0, |_| ())
-}
-
-/// Reads only the last two entries, so that a start does not take longer as the chain grows.
-fn read_last_seal<S: Storage>(storage: &S, kind: SealKind) -> Result<Option<Seal>, SealError> {
-    let last_but_one = |bytes: &[u8]| {
-        let mut entries = bytes.chunks(SEAL_LENGTH);
-        let last = entries.rposition(|entry| !crate::bytes::all_zero(entry));
-        last.unwrap_or(0).saturating_sub(1)
-    };
-    let mut last = None;
-    scan(storage, kind, last_but_one, |seal| last = Some(seal))?;
-    Ok(last)
-}
-
-/// Visits the entries from the ordinal that `first` finds in the file's bytes.
-fn scan<S: Storage>(
-    storage: &S,
-    kind: SealKind,
-    first: impl FnOnce(&[u8]) -> usize,
-    mut visit: impl FnMut(Seal),
-) -> Result<(), SealError> {
+/// Visits the entries up to the first one that is damaged, and keeps none in memory.
+pub(super) fn scan<S: Storage>(storage: &S, kind: SealKind, mut visit: impl FnMut(Seal)) -> Result<(), SealError> {
     let bytes = match storage.map(kind.file_name()) {
         Err(StorageError::NotFound { .. }) => return Ok(()),
         other => other?,
     };
     let file = kind.file_name();
-    let first = first(&bytes[..]);
-    let bytes = &bytes[first * SEAL_LENGTH..];
     let mut torn = None;
-    for (ordinal, entry) in (first as u64..).zip(bytes.chunks(SEAL_LENGTH)) {
+    for (ordinal, entry) in (0..).zip(bytes.chunks(SEAL_LENGTH)) {
         match Seal::decode(entry, kind) {
             Some(Ok(seal)) if torn.is_none() && seal.ordinal == ordinal => visit(seal),
             Some(Err(version)) if torn.is_none() => {
@@ -65,7 +42,8 @@ fn scan<S: Storage>(
 
 /// A chain of seals that is open for appending.
 #[derive(Debug)]
-pub struct SealChain<S: Storage> {
+pub(super) struct SealChain<S: Storage> {
+    storage: S,
     kind: SealKind,
     cluster_id: ClusterId,
     key: Option<SealKey>,
@@ -74,13 +52,10 @@ pub struct SealChain<S: Storage> {
 }
 
 impl<S: Storage> SealChain<S> {
-    /// Opens the chain, or creates it. There may be only one writer.
-    pub fn open(storage: &S, meta: &JournalMeta, kind: SealKind, key: Option<SealKey>) -> Result<Self, SealError> {
-        let last = read_last_seal(storage, kind)?;
-        if last.is_some_and(|last| last.cluster_id != meta.cluster_id) {
-            let file = kind.file_name();
-            return Err(SealError::OtherCluster { file });
-        }
+    /// Opens the chain, or creates it. There may be only one writer. A chain with a defect is kept aside, and its intact
+    /// entries are continued.
+    pub fn open(storage: &S, meta: &JournalMeta, state: &ChainState, key: Option<SealKey>) -> Result<Self, SealError> {
+        let (kind, last) = (state.kind, state.repair(storage)?);
         let file = match storage.create(kind.file_name(), WriteMode::Buffered) {
             Ok(file) => {
                 storage.sync_directory()?;
@@ -89,7 +64,16 @@ impl<S: Storage> SealChain<S> {
             Err(StorageError::Exists { .. }) => storage.open(kind.file_name(), WriteMode::Buffered)?,
             Err(error) => return Err(error.into()),
         };
-        Ok(Self { kind, cluster_id: meta.cluster_id, key, file, last })
+        Ok(Self { storage: storage.clone(), kind, cluster_id: meta.cluster_id, key, file, last })
+    }
+
+    /// Whether the file was deleted or truncated since it was opened.
+    pub fn is_shortened(&self) -> bool {
+        let length = self.last.map_or(0, |last| (last.ordinal + 1) * SEAL_LENGTH as u64);
+        match self.storage.stat(self.kind.file_name()) {
+            Ok(info) => info.length < length,
+            Err(error) => matches!(error, StorageError::NotFound { .. }),
+        }
     }
 
     /// The newest seal, if there is one.
@@ -123,6 +107,7 @@ impl<S: Storage> SealChain<S> {
         self.file.write_at(offset, &seal.encode())?;
         self.file.sync()?;
         self.last = Some(seal);
+        store_last(&self.storage, self.kind, Some(&seal))?;
         Ok(seal)
     }
 }

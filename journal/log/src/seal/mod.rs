@@ -6,11 +6,13 @@
 
 mod chain;
 mod key;
+mod loss;
 mod sealer;
 mod verify;
 
-pub use chain::{SealChain, read_seals};
+pub use chain::read_seals;
 pub use key::SealKey;
+pub use loss::find_losses;
 pub use sealer::Sealer;
 pub use verify::{SealFault, SealFinding, SealReport, verify_seals};
 
@@ -67,12 +69,35 @@ impl SealKind {
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum SealError {
     /// An entry before the last one is invalid.
-    #[error("{file}: seal {ordinal} is damaged and others follow it; restore the file from a copy")]
+    #[error("{file}: seal {ordinal} is damaged and others follow it")]
     Damaged {
         /// Name of the chain's file.
         file: &'static str,
         /// Number of the entry, from 0.
         ordinal: u64,
+    },
+    /// The chain lacks the newest seal that was written to it.
+    #[error("{file} was deleted, truncated or damaged: it lacks the seal `{last}`")]
+    Truncated {
+        /// Name of the chain's file.
+        file: &'static str,
+        /// The exported line of that seal.
+        last: String,
+    },
+    /// The chain's file does not exist, but the other chain shows that it did.
+    #[error("{file} was deleted")]
+    Deleted {
+        /// Name of the chain's file.
+        file: &'static str,
+    },
+    /// A chain had lost seals, and was continued from the files as they were then.
+    #[error(
+        "seals were lost and calculated again, which can hide tampering; {kept} has what was left of the chain. Compare the \
+         journal with another node or with exported seals (`lockstep journal verify --anchors`), then remove that file"
+    )]
+    Resealed {
+        /// Name of the file with the former chain.
+        kept: String,
     },
     /// An entry has another format version.
     #[error("{file}: the format version {version} of seal {ordinal} {}", remedy(*.version))]

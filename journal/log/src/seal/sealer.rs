@@ -1,7 +1,8 @@
 //! Seals finished segments and snapshots, one bounded chunk per step.
 
-use super::chain::check_seals;
-use super::{SealChain, SealError, SealKey, SealKind};
+use super::chain::SealChain;
+use super::loss::{ChainState, earlier_losses};
+use super::{SealError, SealKey, SealKind};
 use crate::LogPosition;
 use crate::directory::JournalMeta;
 use crate::position::BLOCK_LENGTH;
@@ -31,51 +32,59 @@ pub struct Sealer<S: Storage> {
     storage: S,
     meta: JournalMeta,
     key: Option<SealKey>,
-    segments: SealChain<S>,
-    snapshots: SealChain<S>,
-    /// Whether all entries of both chains were read without damage. Opening reads only their ends.
-    is_checked: bool,
+    /// `None` until a step has read both chains. That takes longer as they grow, so a start does not wait for it.
+    chains: Option<Chains<S>>,
+    losses: Vec<SealError>,
     hashing: Option<Hashing<S::File>>,
     buffer: Vec<u8>,
 }
 
+#[derive(Debug)]
+struct Chains<S: Storage> {
+    segments: SealChain<S>,
+    snapshots: SealChain<S>,
+}
+
 impl<S: Storage> Sealer<S> {
-    /// Opens or creates both chains. With a `key`, new seals carry a MAC.
-    pub fn new(storage: &S, meta: &JournalMeta, key: Option<SealKey>) -> Result<Self, SealError> {
-        Ok(Self {
-            storage: storage.clone(),
-            meta: *meta,
-            segments: SealChain::open(storage, meta, SealKind::Segment, key.clone())?,
-            snapshots: SealChain::open(storage, meta, SealKind::Snapshot, key.clone())?,
-            key,
-            is_checked: false,
-            hashing: None,
-            buffer: vec![0; CHUNK_LENGTH],
-        })
+    /// With a `key`, new seals carry a MAC.
+    pub fn new(storage: &S, meta: &JournalMeta, key: Option<SealKey>) -> Self {
+        let buffer = vec![0; CHUNK_LENGTH];
+        Self { storage: storage.clone(), meta: *meta, key, chains: None, losses: Vec::new(), hashing: None, buffer }
     }
 
-    /// Segments below this number are sealed. 0 until the chains have been checked.
+    /// Segments below this number are sealed. 0 until the chains have been read.
     pub fn sealed_segments(&self) -> u64 {
-        let last = self.segments.last().filter(|_| self.is_checked);
+        let last = self.chains.as_ref().and_then(|chains| chains.segments.last());
         last.map_or(0, |last| last.number + 1)
     }
 
-    /// Snapshots up to this index are sealed. 0 until the chains have been checked.
+    /// Snapshots up to this index are sealed. 0 until the chains have been read.
     pub fn sealed_snapshots(&self) -> u64 {
-        let last = self.snapshots.last().filter(|_| self.is_checked);
+        let last = self.chains.as_ref().and_then(|chains| chains.snapshots.last());
         last.map_or(0, |last| last.number)
     }
 
+    /// The signs of lost seals that were found since the last call. The caller must report them, because they may be tampering.
+    pub fn take_losses(&mut self) -> Vec<SealError> {
+        std::mem::take(&mut self.losses)
+    }
+
+    fn open(&mut self, kind: SealKind) -> Result<SealChain<S>, SealError> {
+        let state = ChainState::read(&self.storage, &self.meta, kind)?;
+        self.losses.extend(state.defect.clone());
+        let chain = SealChain::open(&self.storage, &self.meta, &state, self.key.clone())?;
+        self.losses.extend(earlier_losses(&self.storage, kind)?);
+        Ok(chain)
+    }
+
     /// Does one unit of work. Returns 0 if everything is sealed. All batches before `committed`
-    /// must be committed and in the segments. The first call reads both chains, so that a damaged one is never continued.
+    /// must be committed and in the segments.
     pub fn do_work(&mut self, committed: LogPosition) -> Result<usize, SealError> {
-        if !self.is_checked {
-            for kind in SealKind::ALL {
-                check_seals(&self.storage, kind)?;
-            }
-            // The operator may have replaced a damaged file since it was opened.
-            *self = Self::new(&self.storage, &self.meta, self.key.clone())?;
-            self.is_checked = true;
+        let is_whole = |chains: &Chains<S>| !chains.segments.is_shortened() && !chains.snapshots.is_shortened();
+        if !self.chains.as_ref().is_some_and(is_whole) {
+            (self.chains, self.hashing) = (None, None);
+            let segments = self.open(SealKind::Segment)?;
+            self.chains = Some(Chains { segments, snapshots: self.open(SealKind::Snapshot)? });
         }
         match self.hashing.take() {
             Some(hashing) => self.hash(hashing)?,
@@ -90,7 +99,7 @@ impl<S: Storage> Sealer<S> {
     fn next(&self, committed: LogPosition) -> Result<Option<Hashing<S::File>>, SealError> {
         let names = self.storage.list()?;
         let finished = committed.segment(self.meta.segment_data_length);
-        let wanted = self.segments.last().map(|last| last.number + 1);
+        let wanted = Some(self.sealed_segments()).filter(|number| *number != 0);
         let first = names.iter().filter_map(|name| segment_number(name)).min();
         // A new chain starts with the first segment that exists. After that, no segment may be left out.
         if let Some(number) = wanted.or(first).filter(|number| *number < finished) {
@@ -98,7 +107,7 @@ impl<S: Storage> Sealer<S> {
             let (kind, name) = (SealKind::Segment, segment_name(number));
             return Ok(Some(self.begin(kind, number, &name, BLOCK_LENGTH, end)?));
         }
-        let last = self.snapshots.last().map_or(0, |last| last.number);
+        let last = self.sealed_snapshots();
         let mut snapshots = snapshot::list(&self.storage)?.into_iter();
         let Some(index) = snapshots.find(|index| *index > last) else {
             return Ok(None);
@@ -141,9 +150,10 @@ impl<S: Storage> Sealer<S> {
         }
         let content = hashing.hash.finalize().into();
         let length = hashing.end - hashing.begin;
+        let chains = self.chains.as_mut().expect("the chains are opened before a file is hashed");
         let chain = match hashing.kind {
-            SealKind::Segment => &mut self.segments,
-            SealKind::Snapshot => &mut self.snapshots,
+            SealKind::Segment => &mut chains.segments,
+            SealKind::Snapshot => &mut chains.snapshots,
         };
         chain.append(hashing.number, content, length)?;
         Ok(())

@@ -26,7 +26,7 @@ fn seal_all<S: Storage>(
     committed: u64,
     key: Option<SealKey>,
 ) -> Result<Sealer<S>, SealError> {
-    let mut sealer = Sealer::new(storage, meta, key)?;
+    let mut sealer = Sealer::new(storage, meta, key);
     while sealer.do_work(crate::LogPosition(committed))? > 0 {}
     Ok(sealer)
 }
@@ -126,29 +126,6 @@ fn every_damaged_byte_of_the_chain_is_found() {
     assert_eq!(faults(storage, meta, Some(&key())), []);
 }
 
-#[test]
-fn a_chain_is_opened_by_its_last_two_entries() {
-    let harness = journal();
-    let (storage, kind) = (&harness.storage, SealKind::Segment);
-    let open = || SealChain::open(storage, &harness.meta, kind, None);
-    let mut chain = open().unwrap();
-    for number in 0..4 {
-        chain.append(number, [7; 32], 1).unwrap();
-    }
-    drop(chain);
-    let file = kind.file_name();
-    let good = storage.get(file).unwrap();
-    let damaged = SealError::Damaged { file, ordinal: 2 };
-    for zeros in [0, 10, 3 * SEAL_LENGTH] {
-        for (entry, expected) in [(1, Ok(3)), (2, Err(damaged.clone())), (3, Ok(2))] {
-            let mut bad = [good.clone(), vec![0; zeros]].concat();
-            bad[entry * SEAL_LENGTH + 40] ^= 1;
-            storage.put(file, &bad);
-            assert_eq!(open().map(|chain| chain.last().unwrap().number), expected);
-        }
-    }
-}
-
 /// A fault occurs at any operation. The result must be an error, or a chain that continues where it was, but never a
 /// wrong seal that verifies.
 #[test]
@@ -173,22 +150,57 @@ fn faults_while_sealing_leave_a_chain_that_can_be_continued() {
     assert!(errors > 20);
 }
 
-/// Regression: after the operator had restored a damaged chain, the sealer continued the one that it had opened before.
+/// Regression: a damaged chain stopped the node, and a deleted or truncated one was calculated again without a word.
 #[test]
-fn a_chain_that_is_restored_while_the_sealer_waits_is_continued() {
+fn lost_seals_are_calculated_again_and_stay_evident() {
+    type Damage = fn(&MemoryStorage, &str, Vec<u8>);
+    let flip = |mut bytes: Vec<u8>, entry: usize| {
+        bytes[entry * SEAL_LENGTH + 64] ^= 1;
+        bytes
+    };
+    let shortened: [Damage; 3] = [
+        |storage, file, _| storage.delete(file).unwrap(),
+        |storage, file, _| storage.put(file, &[]),
+        |storage, file, good| storage.put(file, &good[..SEAL_LENGTH]),
+    ];
+    let (kind, committed) = (SealKind::Segment, 3 * DATA_LENGTH + 100);
+    for case in 0..7 {
+        let harness = journal();
+        let (storage, meta, file) = (&harness.storage, &harness.meta, kind.file_name());
+        let mut sealer = seal_all(storage, meta, committed, Some(key())).unwrap();
+        assert_eq!((sealer.take_losses(), find_losses(storage, meta, kind).unwrap()), (vec![], vec![]));
+        let good = storage.get(file).unwrap();
+        match case {
+            0..3 => shortened[case](storage, file, good.clone()),
+            3..6 => storage.put(file, &flip(good.clone(), case - 3)),
+            // Release 0.2.0 kept no copy of the newest seal.
+            _ => ["segments.seals.last", file].iter().for_each(|name| storage.delete(name).unwrap()),
+        }
+        let damaged = storage.get(file).unwrap_or_default();
+        let found = find_losses(storage, meta, kind).unwrap();
+        assert_eq!(found.len(), 1, "case {case}");
+        // A running sealer notices only a shorter file.
+        if (3..6).contains(&case) {
+            sealer = Sealer::new(storage, meta, Some(key()));
+        }
+        while sealer.do_work(crate::LogPosition(committed)).unwrap() > 0 {}
+        assert!(storage.get(file).unwrap() == good, "case {case}");
+        let evidence = find_losses(storage, meta, kind).unwrap();
+        let [SealError::Resealed { kept }] = &evidence[..] else {
+            panic!("case {case}: {evidence:?}");
+        };
+        assert_eq!(storage.get(kept), Some(damaged));
+        assert_eq!(sealer.take_losses(), [found, evidence].concat());
+    }
+}
+
+#[test]
+fn a_chain_begins_anew_if_the_segments_of_its_lost_seals_are_gone() {
     let harness = journal();
-    let (storage, meta) = (&harness.storage, &harness.meta);
-    let (file, committed) = (SealKind::Segment.file_name(), 3 * DATA_LENGTH + 100);
-    seal_all(storage, meta, committed, None).unwrap();
-    let good = storage.get(file).unwrap();
-    let mut damaged = good.clone();
-    damaged[40] ^= 1;
-    storage.put(file, &damaged);
-    let mut sealer = Sealer::new(storage, meta, None).unwrap();
-    assert!(sealer.do_work(crate::LogPosition(committed)).is_err());
-    let sealed_while_damaged = sealer.sealed_segments();
-    storage.put(file, &good[..SEAL_LENGTH]);
-    while sealer.do_work(crate::LogPosition(committed)).unwrap() > 0 {}
-    assert!(storage.get(file).unwrap() == good);
-    assert_eq!((sealed_while_damaged, sealer.sealed_segments()), (0, 3));
+    let (storage, meta, file) = (&harness.storage, &harness.meta, SealKind::Segment.file_name());
+    seal_all(storage, meta, 3 * DATA_LENGTH, None).unwrap();
+    storage.put(file, &storage.get(file).unwrap()[..SEAL_LENGTH]);
+    (0..2).for_each(|number| storage.delete(&segment_name(number)).unwrap());
+    assert_eq!(seal_all(storage, meta, 3 * DATA_LENGTH, None).unwrap().sealed_segments(), 3);
+    assert_eq!(faults(storage, meta, None), []);
 }

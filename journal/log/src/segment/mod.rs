@@ -11,7 +11,7 @@ use crate::header_block::{self, HeaderBlockError, Prefix};
 use crate::position::BLOCK_LENGTH;
 use crate::storage::{Storage, StorageBytes, StorageError};
 use crate::writer::SEGMENTS_AHEAD;
-use crate::{BatchView, Checksum, ClusterId, JournalId, LogPosition, TimelineId};
+use crate::{BatchHeader, BatchView, Checksum, ClusterId, JournalId, LogPosition, TimelineId};
 use std::mem::offset_of;
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -131,6 +131,17 @@ impl SegmentHeader {
     /// Log position of its first data byte.
     pub fn first_position(&self) -> LogPosition {
         LogPosition(self.number * self.data_length)
+    }
+
+    /// Whether this header block alone was misdirected to `file`, which should have `expected`. Otherwise the whole file may be a copy
+    /// of another segment, and hide the loss of its batches.
+    pub(crate) fn is_misdirected(&self, expected: &Self, file: &[u8]) -> bool {
+        let is_own = match BatchHeader::decode(&file[BLOCK_LENGTH as usize..]) {
+            Ok(first) => first.position == expected.first_position(),
+            // A copy of an earlier segment would have batches; one of a later segment need not.
+            Err(_) => self.number < expected.number,
+        };
+        is_own && Self { number: expected.number, ..*self } == *expected
     }
 
     /// Encodes the header block with its checksum.

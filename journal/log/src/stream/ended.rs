@@ -9,7 +9,7 @@ use super::prefix::Prefix;
 use super::{StreamError, StreamMark, StreamMarks, index_name, stream_name, truncate_to_mark, whole_packets};
 use crate::BootId;
 use crate::header_block::FORMAT_VERSION;
-use crate::storage::{Storage, StorageError, StorageFile, WriteMode, remove_file};
+use crate::storage::{Storage, StorageError, StorageFile, WriteMode, read_tolerant, remove_file};
 use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -120,7 +120,7 @@ impl DayEnd {
             return Ok(None);
         }
         let mut bytes = vec![0; length as usize];
-        let read = file.read_at(0, &mut bytes)?;
+        let read = read_tolerant(&file, 0, &mut bytes)?;
         Self::decode(&bytes[..read])
             .map_err(|version| StorageError::OtherFormat { path: format!("{}/{name}", directory.describe()), version })
     }
@@ -230,6 +230,11 @@ impl StreamScan {
         Self { session, expected, has_checksum, done: Prefix::default() }
     }
 
+    /// The checksum of the packets that were verified so far.
+    pub fn checksum(&self) -> u32 {
+        self.done.sum
+    }
+
     /// Reads as much as `buffer` holds, at least one packet. Returns true at the end. Damage is an error.
     pub fn advance<S: Storage>(&mut self, directory: &S, buffer: &mut [u8]) -> Result<bool, StreamError> {
         let (session, offset) = (self.session, self.done.bytes);
@@ -237,7 +242,7 @@ impl StreamScan {
         if offset < end {
             let file = directory.open(&stream_name(session), WriteMode::Buffered)?;
             let limit = (buffer.len() as u64).min(end - offset) as usize;
-            let read = file.read_at(offset, &mut buffer[..limit])?;
+            let read = read_tolerant(&file, offset, &mut buffer[..limit])?;
             let first = (session, self.done.count + 1);
             match whole_packets(first, offset, &buffer[..read], u64::MAX) {
                 Ok((1.., length)) => self.done.extend(&buffer[..length]),

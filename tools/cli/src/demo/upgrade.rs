@@ -28,7 +28,8 @@ const STEPS: &[Step] = &[
     (
         "Replace the nodes, one at a time",
         "The new binary first runs as a shadow: it replays the node's log, and must compute the same results as the running\n\
-         binary. Only then does the node restart, while the other two continue. The leader goes last, so that it changes once.",
+         binary. Only then does the node restart, while the other two continue. The first one takes the leadership on\n\
+         probation: if it crashed or rejected far more orders, it would be rolled back. It keeps it, so the leader changes once.",
         upgrade_nodes,
     ),
     ("Replace the gateway", "The old process passes its open connections to the new one.", upgrade_gateway),
@@ -111,7 +112,7 @@ fn upgrade_nodes(operator: &mut Operator) -> Result<(), DemoError> {
     while !remaining.is_empty() {
         let leader = operator.demo.find_leader()?;
         remaining.sort_by_key(|at| *at == leader);
-        match operator.run(Host::Node(remaining[0]), "upgrade --duration 1s --probation 1s") {
+        match operator.run(Host::Node(remaining[0]), "upgrade --duration 1s --probation 200ms --leader-probation 1s") {
             Ok(()) => remaining = remaining.split_off(1),
             Err(DemoError::Command { output, .. }) if !blames_binary(&output) && retries.next().is_some() => {
                 operator.trade(RETRY_INTERVAL)?;

@@ -5,14 +5,18 @@ use super::journal_dir::OpenedJournal;
 use super::output::Failure;
 use clap::Args;
 use lockstep_core::Capacity;
-use lockstep_journal::seal::{Hash, Seal, SealError, SealKey, SealKind, SealReport, verify_seals};
+use lockstep_journal::seal::{Hash, Seal, SealError, SealKey, SealKind, SealReport, find_losses, verify_seals};
 use lockstep_journal::snapshot::SnapshotFile;
+use lockstep_journal::storage::exists;
 use lockstep_pipeline::journal::storage_code;
 use lockstep_runtime::fatal::ExitCode;
 use lockstep_storage::snapshot::{Unusable, load};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
+
+/// The label of the lines that `verify` prints and `--anchors` reads.
+pub const LAST_SEAL: &str = "last seal";
 
 #[derive(Args)]
 pub struct SealArguments {
@@ -64,7 +68,20 @@ impl Integrity {
         let key = arguments.key.as_deref().map(read_key).transpose()?;
         let anchors = arguments.anchors.as_deref().map(read_anchors);
         let anchors = anchors.transpose()?.unwrap_or_default();
+        let is_missing = |kind: &SealKind| exists(opened.storage.journal(), kind.file_name()) == Ok(false);
+        if key.is_some() && SealKind::ALL.iter().all(is_missing) {
+            let message =
+                "--key was given, but the journal has no seals: they were deleted, or `[seal]` is not enabled";
+            self.findings.push(Finding::damage("seal", message));
+        }
         for kind in SealKind::ALL {
+            // `verify_seals` reports a chain that cannot be read, or has a damaged or foreign entry.
+            let losses = find_losses(opened.storage.journal(), &opened.meta, kind).unwrap_or_default();
+            for loss in losses {
+                if !matches!(loss, SealError::Damaged { .. } | SealError::OtherCluster { .. }) {
+                    self.findings.push(Finding::damage("seal", loss.to_string()));
+                }
+            }
             let of_kind = |anchor: &&(SealKind, u64, Hash)| anchor.0 == kind;
             let mut expected: Vec<Option<(u64, Hash)>> =
                 anchors.iter().filter(of_kind).map(|a| Some((a.1, a.2))).collect();
@@ -136,7 +153,7 @@ fn read_anchors(path: &Path) -> Result<Vec<(SealKind, u64, Hash)>, Failure> {
     let lines = text.lines().filter(|line| !line.trim().is_empty());
     lines
         .map(|line| {
-            let parsed = Seal::parse_line(line.trim());
+            let parsed = Seal::parse_line(line.trim().trim_start_matches(LAST_SEAL));
             let (kind, ordinal, _, chain, _) = parsed.ok_or_else(|| wrong(format!("invalid seal line `{line}`")))?;
             Ok((kind, ordinal, chain))
         })

@@ -12,9 +12,7 @@ use lockstep_journal::recovery::CommitMode;
 use lockstep_journal::segment::{SegmentHeader, SegmentSource, segment_number};
 use lockstep_journal::snapshot::{self, SnapshotFile, SnapshotInfo};
 use lockstep_journal::storage::{DirectStorage, StorageError};
-use lockstep_journal::{
-    BatchHeader, BootId, HeaderBlockError, LogPosition, LogTail, SEGMENT_DATA_LENGTH_MAX, SEGMENT_DATA_LENGTH_MIN,
-};
+use lockstep_journal::{BatchHeader, BootId, HeaderBlockError, LogPosition, LogTail, SEGMENT_DATA_LENGTH_MIN};
 use lockstep_pipeline::journal::{directory_fatal, storage_code};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::io::ErrorKind;
@@ -414,22 +412,14 @@ fn meta(storage: &LayeredStorage, segments: &[u64], findings: &mut Vec<Finding>)
         return Err(fatal.into());
     }
     let mut source = SegmentSource::new(storage.clone(), SEGMENT_DATA_LENGTH_MIN);
-    let bounds = SEGMENT_DATA_LENGTH_MIN..=SEGMENT_DATA_LENGTH_MAX;
     for &number in segments {
         let file = source.file(number).ok().flatten().unwrap_or_default();
         if let Ok(header) = SegmentHeader::decode(file)
-            && bounds.contains(&header.data_length)
-            && header.data_length.is_multiple_of(4096)
+            && let Some(meta) = JournalMeta::of_segment(&header)
         {
             let message = format!("{error}; the identity is taken from segment {number}");
             findings.push(Finding::damage("meta", message).row("R13"));
-            return Ok(JournalMeta {
-                cluster_id: header.cluster_id,
-                journal_id: header.journal_id,
-                timeline_id: header.timeline_id,
-                segment_data_length: header.data_length,
-                created: 0,
-            });
+            return Ok(meta);
         }
     }
     Err(fatal.into())

@@ -3,7 +3,7 @@
 
 use super::arguments::JournalArguments;
 use super::finding::{Finding, Severity};
-use super::integrity::{Integrity, SealArguments};
+use super::integrity::{Integrity, LAST_SEAL, SealArguments};
 use super::journal_dir::{ArchiveArguments, OpenedJournal};
 use super::log_end::{self, LogEnd, Outcome};
 use super::output::{Failure, per_second, row};
@@ -242,7 +242,7 @@ impl Check {
         let seals: u64 = self.integrity.seals.iter().map(|s| s.seal_count).sum();
         row(out, "seals", seals)?;
         for seal in self.integrity.last_seals() {
-            row(out, "last seal", seal)?;
+            row(out, LAST_SEAL, seal)?;
         }
         let speed = per_second(self.bytes, elapsed) >> 20;
         row(out, "speed", format!("{speed} MiB/s"))?;
@@ -330,15 +330,21 @@ impl Visitor for Check {
     }
 
     fn not_zero(&mut self, location: &Location, tail: &LogTail, padding: bool) -> Result<(), Failure> {
-        let (kind, message) = if padding {
-            ("padding", "padding after the batch's records is not zero")
+        // A crash can leave bytes in a gap, but not in the padding of a valid batch.
+        let finding = if padding {
+            Finding::damage("padding", "padding after the batch's records is not zero; the node's scrub repairs it")
         } else {
-            ("gap", "the gap before the next segment is not zero")
+            Finding::note("gap", "the gap before the next segment is not zero")
         };
-        let finding = Finding::note(kind, message).row("R19");
+        let finding = finding.row("R19");
         let index = tail.index + u64::from(padding);
         self.find(finding.at(location.segment, location.offset).batch(index, tail.next_sequence));
         Ok(())
+    }
+
+    fn unreadable(&mut self, segment: u64, offset: u64) {
+        let finding = Finding::damage("unreadable", "the block is unreadable: the disk reports an I/O error");
+        self.find(finding.row("R33").at(segment, offset));
     }
 
     fn broken(&mut self, found: &Break) -> Result<(), Failure> {

@@ -10,7 +10,7 @@ use lockstep_journal::batch::{BATCH_MAGIC, OrderError};
 use lockstep_journal::directory::JournalMeta;
 use lockstep_journal::reader::EndReason;
 use lockstep_journal::segment::{SegmentHeader, map_segment, segment_file_length};
-use lockstep_journal::storage::{Storage, StorageBytes, StorageError};
+use lockstep_journal::storage::{Storage, StorageBytes, StorageError, UNREADABLE_BLOCK};
 use lockstep_journal::{
     BATCH_ALIGNMENT, BATCH_HEADER_LENGTH, BLOCK_LENGTH, BatchError, BatchHeader, BatchView, HeaderBlockError,
     LogPosition, LogTail,
@@ -76,6 +76,8 @@ pub trait Visitor {
     fn not_zero(&mut self, _place: &Location, _tail: &LogTail, _padding: bool) -> Result<(), Failure> {
         Ok(())
     }
+    /// Reports a block that the disk cannot read, by its offset in the segment's file.
+    fn unreadable(&mut self, _segment: u64, _offset: u64) {}
     fn broken(&mut self, _: &Break) -> Result<(), Failure> {
         Ok(())
     }
@@ -178,6 +180,12 @@ impl<S: Storage> Walk<'_, S> {
         let end = bytes.len().min(BLOCK_LENGTH as usize + self.meta.segment_data_length as usize);
         let data = bytes.get(BLOCK_LENGTH as usize..end).unwrap_or_default();
         let used = self.data(number, first, data, visitor)?;
+        if mapped.as_ref().is_some_and(StorageBytes::has_failed) {
+            let blocks = (0..).step_by(UNREADABLE_BLOCK.len()).zip(bytes.chunks(UNREADABLE_BLOCK.len()));
+            for (offset, _) in blocks.filter(|(_, block)| *block == UNREADABLE_BLOCK) {
+                visitor.unreadable(number, offset);
+            }
+        }
         visitor.segment_end(number, BLOCK_LENGTH + used as u64)
     }
 
@@ -226,8 +234,7 @@ impl<S: Storage> Walk<'_, S> {
     fn take(&mut self, batch: &BatchView<'_>, location: Location, visitor: &mut impl Visitor) -> Result<(), Failure> {
         self.adopt = false;
         self.close(Some(batch.header), visitor)?;
-        let padding = &batch.bytes()[BATCH_HEADER_LENGTH + batch.header.body_length as usize..];
-        if padding.iter().any(|byte| *byte != 0) {
+        if batch.has_damaged_padding() {
             visitor.not_zero(&location, &self.tail, true)?;
         }
         visitor.batch(batch, &location)?;

@@ -3,14 +3,17 @@
 //! ```text
 //! node        checks the binary, takes its turn, stops cleanly, and executes its own binary as the supervisor   request.rs
 //! supervisor  starts the new binary as its child; if that fails, executes its own binary as the node again     supervisor.rs
+//! new binary  in an upgrade, leads on probation before it is ready, and exits if clients fare worse            probation.rs
 //! ```
 //! The process id never changes, so a restart works under every service manager. What a supervisor and a node of different
 //! releases expect of each other is frozen: docs/reference/compatibility.md, "Restart".
 
 mod binary;
+pub mod probation;
 mod record;
 mod request;
 mod supervisor;
+mod verdict;
 
 pub use binary::{Binary, shown};
 pub use request::NodeRestarter;

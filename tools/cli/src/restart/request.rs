@@ -3,17 +3,20 @@
 //! Both run on a thread of their own, as clients of the node's admin socket, so the control worker never waits for them.
 
 use super::binary::{Binary, shown};
+use super::probation;
 use super::{CANDIDATE_VARIABLE, PRIVILEGED, SUPERVISOR_VARIABLE, record};
 use crate::journal::snapshots::await_snapshot;
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{
     Command, Reply, RestartNode, RestartState, RestartStatus, RestartView, ReturnRestartTurn, TakeRestartTurn,
 };
-use lockstep_api::config::Config;
-use lockstep_control::admin::Restarter;
+use lockstep_api::config::{AgentName, Config, JOURNAL_DIRECTORY};
+use lockstep_control::admin::{ProbationState, Restarter};
+use lockstep_journal::storage::DirectStorage;
 use lockstep_net::Waker;
 use lockstep_runtime::event_log;
 use lockstep_runtime::platform::system_time_ns;
+use lockstep_storage::snapshot;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -36,8 +39,11 @@ pub struct NodeRestarter {
     data: PathBuf,
     socket: PathBuf,
     node: u64,
+    has_snapshot_agent: bool,
+    log_buffer: Option<PathBuf>,
     /// It has an outcome only after the turn was returned, so that the caller can go on to the next node.
     last: Mutex<Option<RestartView>>,
+    probation: Mutex<ProbationState>,
     is_due: AtomicBool,
     main_thread: OnceLock<Waker>,
 }
@@ -73,6 +79,10 @@ impl Restarter for NodeRestarter {
     fn last(&self) -> Option<RestartView> {
         self.lock().clone()
     }
+
+    fn probation(&self) -> ProbationState {
+        *self.probation.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl NodeRestarter {
@@ -90,13 +100,18 @@ impl NodeRestarter {
         if let Some(restart) = last.as_mut().filter(|it| it.state == RestartState::Starting && !is_candidate) {
             restart.reason = Some("the node was stopped or killed".to_owned());
         }
+        let is_requested = |it: &RestartView| it.state == RestartState::Starting && probation::requested(it).is_some();
+        let is_pending = is_candidate && config.cluster.is_enabled() && last.as_ref().is_some_and(is_requested);
         Arc::new_cyclic(|this| Self {
             this: this.clone(),
             config: path.to_owned(),
             data: data.clone(),
             socket: config.admin.socket_path(data),
             node: config.cluster.node,
+            has_snapshot_agent: config.threads.iter().any(|thread| thread.agents.contains(&AgentName::Snapshot)),
+            log_buffer: config.data.log_buffer.clone(),
             last: Mutex::new(last),
+            probation: Mutex::new(if is_pending { ProbationState::Pending } else { ProbationState::NotNeeded }),
             is_due: AtomicBool::new(false),
             main_thread: OnceLock::new(),
         })
@@ -180,8 +195,13 @@ impl NodeRestarter {
     }
 
     /// An older binary stops at the activation of a feature that it lacks, even if a revert follows. It can only start from a
-    /// snapshot after the revert.
+    /// snapshot after the revert. A binary that matches differently must not replay what this one has answered either.
     fn take_snapshot(&self) -> Result<(), String> {
+        if !self.has_snapshot_agent {
+            let journal = DirectStorage::open(&self.data.join(JOURNAL_DIRECTORY)).map_err(|error| error.to_string())?;
+            let taken = snapshot::take(&journal, self.log_buffer.clone(), &mut event_log::print);
+            return taken.map(drop).map_err(|fatal| fatal.message);
+        }
         let mut client = AdminClient::connect_within(&self.socket, TURN_TIMEOUT).map_err(|error| error.to_string())?;
         let view = client.ask(Command::TakeSnapshot, Some("restart")).map_err(|error| error.to_string())?;
         await_snapshot(&mut client, view, SNAPSHOT_TIMEOUT).map(drop).map_err(|why| why.to_string())
@@ -213,9 +233,22 @@ impl NodeRestarter {
         }
     }
 
+    /// Returns only if the node has passed, or needs no probation.
+    fn serve_probation(&self, restart: &RestartView) {
+        let is_pending = self.probation() == ProbationState::Pending;
+        let Some(duration) = probation::requested(restart).filter(|_| is_pending) else { return };
+        let verdict = probation::run(&self.config, &self.socket, self.node, duration);
+        if let Some(verdict) = &verdict {
+            event_log::print(&format!("restart: {}", crate::admin::table::probation(verdict)));
+        }
+        let state = verdict.map_or(ProbationState::NotNeeded, ProbationState::Passed);
+        *self.probation.lock().unwrap_or_else(PoisonError::into_inner) = state;
+    }
+
     /// Waits for the outcome, and returns the turn.
     fn conclude(&self, mut restart: RestartView) {
         if std::env::var_os(CANDIDATE_VARIABLE).is_some() {
+            self.serve_probation(&restart);
             while !restart.state.is_outcome() {
                 std::thread::sleep(POLL_INTERVAL);
                 restart = record::read(&self.data).unwrap_or(restart);

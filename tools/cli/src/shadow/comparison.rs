@@ -3,7 +3,8 @@
 //! The node's rings hold only recent batches, advance independently, and omit some batches. So samples are queued until the replay
 //! reaches them, and the replay never passes the slowest ring. Every batch in a ring is committed.
 
-use super::report::{Compared, Report, title};
+use super::days::PastDays;
+use super::report::{Compared, Coverage, Report, title};
 use lockstep_core::Capacity;
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::storage::DirectStorage;
@@ -11,7 +12,7 @@ use lockstep_pipeline::journal::{directory_fatal, storage_fatal};
 use lockstep_runtime::counters::{ChecksumKind, CounterId, CountersView};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::escaped;
-use lockstep_storage::snapshot::Shadow;
+use lockstep_storage::snapshot::{MessageTypes, Shadow};
 use std::collections::VecDeque;
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -38,6 +39,7 @@ pub struct Comparison {
     has_feed: bool,
     /// In the order of [`ChecksumKind::ALL`].
     checks: [Check; 3],
+    past_days: PastDays,
     from_index: u64,
     /// The last batch to compare, once the comparison is ending.
     goal: Option<u64>,
@@ -53,19 +55,28 @@ struct Check {
     /// Accepted orders that the next sample covers.
     pending_orders: u64,
     orders: u64,
+    /// The types of the OUCH or ITCH messages that were compared.
+    types: MessageTypes,
     samples: u64,
     last_index: u64,
 }
 
 impl Comparison {
-    /// `node` is the file at `metrics`.
-    pub fn start(journal: &Path, metrics: PathBuf, node: CountersView) -> Result<Self, Fatal> {
+    /// `node` is the file at `metrics`. The replay omits as much as it can of the log before the time `since_ns`.
+    pub fn start(
+        journal: &Path,
+        streams: PathBuf,
+        metrics: PathBuf,
+        node: CountersView,
+        since_ns: u64,
+    ) -> Result<Self, Fatal> {
         let storage = DirectStorage::open(journal).map_err(|e| storage_fatal(&e))?;
         let meta = read_meta(&storage).map_err(|e| directory_fatal(&e))?;
         // The node's digests decide. Those in the log may be of an earlier leader that was wrong.
-        let shadow = Shadow::start_earliest(&storage, &meta, Capacity::default())?.clustered(true);
+        let shadow = Shadow::start_since(&storage, &meta, Capacity::default(), since_ns)?.clustered(true);
         Ok(Self {
             from_index: shadow.tail().index,
+            past_days: PastDays::new(streams, &shadow.sink().streams.marks),
             shadow,
             metrics,
             releases: vec![release(&node)],
@@ -143,11 +154,17 @@ impl Comparison {
             let not_compared = (samples == 0).then(|| why.to_owned());
             Compared { name: name(kind).to_owned(), is_enabled, samples, last_index, orders, not_compared }
         };
+        let types = |kind: ChecksumKind| self.checks[kind as usize].types;
         Report {
             from_index: self.from_index,
             to_index: self.index(),
             releases: self.releases.clone(),
             checksums: ChecksumKind::ALL.map(compared).into(),
+            coverage: Some(Coverage::new(
+                self.past_days.report(),
+                types(ChecksumKind::Streams),
+                types(ChecksumKind::Feed),
+            )),
         }
     }
 
@@ -192,6 +209,15 @@ impl Comparison {
         if self.shadow.follow(commit_index, 1)? == 0 {
             return Ok(false);
         }
+        // The node has recorded the end of these days, because its stream checksum has reached this batch.
+        let streams = &mut self.checks[ChecksumKind::Streams as usize];
+        for day in &self.shadow.sink().ended {
+            let orders = std::mem::take(&mut streams.pending_orders);
+            if self.past_days.compare(&day.marks)? {
+                streams.orders += orders;
+                streams.types |= day.types;
+            }
+        }
         let begins_day = self.shadow.sink().streams.stream_index == self.index();
         for (kind, check) in ChecksumKind::ALL.into_iter().zip(&mut self.checks) {
             check.pending_orders += self.shadow.sink().orders - before;
@@ -226,6 +252,11 @@ impl Comparison {
                 return Err(Fatal::new(ExitCode::CheckFailed, what));
             }
             check.queue.pop_front();
+            match kind {
+                ChecksumKind::Digest => {}
+                ChecksumKind::Streams => check.types |= self.shadow.sink().streams.types,
+                ChecksumKind::Feed => check.types |= self.shadow.sink().itch_types(),
+            }
             check.orders += std::mem::take(&mut check.pending_orders);
             (check.samples, check.last_index) = (check.samples + 1, index);
         }

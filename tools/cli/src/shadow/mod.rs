@@ -1,8 +1,9 @@
 //! `lockstep shadow`: compares this binary's replay of a node's log with the checksums of the running node (decision 0114).
 //!
-//! It only reads the segments and the metrics file. It sends the node no request, and holds nothing that the node waits for.
+//! It only reads the segments, the stream files and the metrics file. It sends the node no request, and holds nothing that the node waits for.
 
 mod comparison;
+mod days;
 mod report;
 #[cfg(test)]
 mod tests;
@@ -15,14 +16,14 @@ use crate::restart::shown;
 use clap::Args;
 use comparison::{Comparison, Step};
 use lockstep_api::admin::protocol::parse;
-use lockstep_api::config::{Config, counters_file, journal_directory};
+use lockstep_api::config::{Config, counters_file, journal_directory, stream_directory};
 use lockstep_runtime::counters::CountersView;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::health::Health;
 use lockstep_runtime::{affinity, signals};
 use std::io::ErrorKind;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -45,6 +46,9 @@ pub struct ShadowOptions {
     /// Compare everything that the node commits until this long after the start; the replay may take longer
     #[arg(long = "duration", value_name = "DURATION", value_parser = parse::milliseconds::<u32>, default_value = "10s")]
     pub duration_ms: u32,
+    /// Replay at most this much of the past, as far as the snapshots allow [default: the whole retained log]
+    #[arg(long = "history", value_name = "DURATION", value_parser = parse::milliseconds::<u64>)]
+    pub history_ms: Option<u64>,
     /// Pass although a checksum covers no order, as on a new trading day
     #[arg(long)]
     pub allow_idle: bool,
@@ -71,7 +75,15 @@ fn shadow(arguments: &ShadowArguments) -> Result<Report, Fatal> {
     yield_to_node(&config);
     let metrics = counters_file(&config);
     let node = open_metrics(&config.data.directory, &metrics)?;
-    let mut comparison = Comparison::start(&journal_directory(&config), metrics.clone(), node)?;
+    let history = options.history_ms.map_or(Duration::MAX, Duration::from_millis);
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().saturating_sub(history);
+    let mut comparison = Comparison::start(
+        &journal_directory(&config),
+        stream_directory(&config),
+        metrics.clone(),
+        node,
+        since.as_nanos() as u64,
+    )?;
     let (mut progressed, mut reported, mut is_following) = (Instant::now(), Instant::now(), false);
     loop {
         let (now, is_stopped) = (Instant::now(), signals::stop_requested());

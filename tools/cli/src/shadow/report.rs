@@ -1,6 +1,9 @@
 //! What a shadow has compared, and whether that is enough to pass. `upgrade` reads its JSON, also from another release.
 
 use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_storage::snapshot::MessageTypes;
+use lockstep_wire::itch;
+use lockstep_wire::ouch::outbound;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -13,6 +16,28 @@ pub struct Report {
     /// Those that the node ran meanwhile.
     pub releases: Vec<String>,
     pub checksums: Vec<Compared>,
+    /// `None` from release 0.2.0, which compares the OUCH output of the current day only.
+    pub coverage: Option<Coverage>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Coverage {
+    /// The trading days that have ended, oldest first. The stream checksum covers the current one.
+    pub past_days: Vec<Days>,
+    /// The message types that the venue can send, but that are in none of the compared output.
+    pub unseen_ouch: Vec<String>,
+    pub unseen_itch: Vec<String>,
+}
+
+/// Consecutive trading days with the same outcome, by the names of their stream directories.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Days {
+    pub first: String,
+    pub last: String,
+    pub count: u64,
+    /// The OUCH messages that this binary has encoded, and that were compared.
+    pub messages: u64,
+    pub not_compared: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -24,7 +49,7 @@ pub struct Compared {
     /// The number of batches after which it was compared, and the last of them.
     pub samples: u64,
     pub last_index: u64,
-    /// The accepted orders that those samples cover. A checksum that begins again on a new day covers no earlier order.
+    /// The accepted orders that those samples cover. For the stream checksum, those of the compared past days count too.
     pub orders: u64,
     /// Why there is no sample.
     pub not_compared: Option<String>,
@@ -53,6 +78,49 @@ impl Report {
     }
 }
 
+impl Coverage {
+    /// The arguments after `past_days` are the types that were compared.
+    pub(super) fn new(past_days: Vec<Days>, ouch: MessageTypes, itch: MessageTypes) -> Self {
+        let unseen = |names: &[(u8, &str)], seen: MessageTypes| {
+            Vec::from_iter(names.iter().filter(|it| !seen.contains(it.0)).map(|it| it.1.to_owned()))
+        };
+        Self { past_days, unseen_ouch: unseen(OUCH_SENT, ouch), unseen_itch: unseen(ITCH_SENT, itch) }
+    }
+}
+
+/// Lists the type and the name of each message.
+macro_rules! named {
+    ($module:ident: $($name:ident)*) => { &[$( ($module::$name::TYPE, stringify!($name)), )*] };
+}
+
+/// The messages that the venue can send. The protocols define more.
+pub(super) const OUCH_SENT: &[(u8, &str)] = named!(outbound:
+    SystemEvent Accepted Replaced Canceled SelfMatchCanceled Executed BrokenTrade Rejected PriorityUpdate Modified Restated
+    MassCancelResponse DisableResponse EnableResponse AccountQueryResponse OpenOrder TradingTerms Balance
+);
+const ITCH_SENT: &[(u8, &str)] = named!(itch:
+    SystemEvent StockDirectory TradingAction AddOrder OrderExecuted OrderExecutedWithPrice OrderCancel OrderDelete
+    OrderReplace Trade CrossTrade BrokenTrade NetOrderImbalance
+);
+
+impl fmt::Display for Coverage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for Days { first, last, count, messages, not_compared } in &self.past_days {
+            let days = if *count == 1 { first.clone() } else { format!("{first} to {last} ({count} days)") };
+            match not_compared {
+                Some(why) => writeln!(f, "past OUCH        NOT COMPARED on {days}: {why}")?,
+                None => writeln!(f, "past OUCH        equal for {messages} messages on {days}")?,
+            }
+        }
+        for (protocol, unseen) in [("OUCH", &self.unseen_ouch), ("ITCH", &self.unseen_itch)] {
+            if !unseen.is_empty() {
+                writeln!(f, "unseen {protocol}      {}", unseen.join(", "))?;
+            }
+        }
+        Ok(())
+    }
+}
+
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for Compared { name, samples, last_index, orders, not_compared, .. } in &self.checksums {
@@ -62,12 +130,22 @@ impl fmt::Display for Report {
                 None => writeln!(f, "equal for {orders} orders, in {samples} samples up to batch {last_index}")?,
             }
         }
+        match &self.coverage {
+            Some(coverage) => coverage.fmt(f)?,
+            None => writeln!(f, "past OUCH        NOT COMPARED: this binary's shadow compares only the current day")?,
+        }
         let (from, to, releases) = (self.from_index, self.to_index, self.releases.join(", "));
         write!(f, "passed: no difference from release {releases} between batches {from} and {to}")?;
-        match self.titles(|it| it.orders == 0) {
-            idle if idle.is_empty() => writeln!(f),
-            idle => writeln!(f, ", but no order was compared for the {idle}"),
+        let days = self.coverage.iter().flat_map(|it| &it.past_days);
+        let missed: u64 = days.filter(|it| it.not_compared.is_some()).map(|it| it.count).sum();
+        let idle = self.titles(|it| it.orders == 0);
+        if !idle.is_empty() {
+            write!(f, ", but no order was compared for the {idle}")?;
         }
+        if missed != 0 {
+            write!(f, "; past days not compared: {missed}")?;
+        }
+        writeln!(f)
     }
 }
 

@@ -1,19 +1,25 @@
 //! Compares the golden journal with a node that exists only as its metrics file.
 
 use super::comparison::{Comparison, Step, checksum};
+use super::report::{OUCH_SENT, Report};
 use lockstep_core::Capacity;
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::segment::segment_name;
-use lockstep_journal::snapshot::snapshot_name;
+use lockstep_journal::snapshot::{SnapshotFile, snapshot_name};
 use lockstep_journal::storage::DirectStorage;
+use lockstep_journal::stream::DayEnd;
 use lockstep_runtime::counters::ChecksumKind::{self, Digest, Feed, Streams};
 use lockstep_runtime::counters::{CounterId, Counters, CountersView};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_storage::snapshot::Shadow;
+use lockstep_wire::ouch::{Outbound, outbound};
 use std::fs;
 use tempfile::TempDir;
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/version-2/journal");
+const STREAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/version-2/written/streams");
+/// The only past day that has stream files there. It is not sealed.
+const YESTERDAY: &str = "20260103";
 /// The batch of its only snapshot.
 const SNAPSHOT: u64 = 53;
 
@@ -32,7 +38,7 @@ impl Node {
             fs::copy(file.path(), directory.path().join(file.file_name())).unwrap();
         }
         let storage = DirectStorage::open(directory.path()).unwrap();
-        let mut shadow = Shadow::start_earliest(&storage, &read_meta(&storage).unwrap(), Capacity::default()).unwrap();
+        let mut shadow = Shadow::start_since(&storage, &read_meta(&storage).unwrap(), Capacity::default(), 0).unwrap();
         let mut values = Vec::new();
         while shadow.follow(u64::MAX, 1).unwrap() == 1 {
             values.push(ChecksumKind::ALL.map(|kind| checksum(&shadow, kind)));
@@ -49,8 +55,31 @@ impl Node {
     }
 
     fn compare(&self) -> Result<Comparison, Fatal> {
-        let metrics = self.directory.path().join("metrics");
-        Comparison::start(self.directory.path(), metrics.clone(), CountersView::open(&metrics).unwrap())
+        self.compare_since(0)
+    }
+
+    fn compare_since(&self, since_ns: u64) -> Result<Comparison, Fatal> {
+        let path = self.directory.path();
+        let metrics = path.join("metrics");
+        Comparison::start(path, path.join("streams"), metrics.clone(), CountersView::open(&metrics).unwrap(), since_ns)
+    }
+
+    /// The report of a shadow that has only the checksums of the last batch.
+    fn report(&self, since_ns: u64) -> Result<Report, Fatal> {
+        self.publish(&ChecksumKind::ALL, self.last);
+        let mut comparison = self.compare_since(since_ns)?;
+        assert_eq!(end(&mut comparison)?, Step::Done);
+        Ok(comparison.report())
+    }
+
+    /// Copies the stream files of [`YESTERDAY`], and returns their directory.
+    fn retain_yesterday(&self) -> std::path::PathBuf {
+        let day = self.directory.path().join("streams").join(YESTERDAY);
+        fs::create_dir_all(&day).unwrap();
+        for file in fs::read_dir(format!("{STREAMS}/{YESTERDAY}")).unwrap().map(Result::unwrap) {
+            fs::copy(file.path(), day.join(file.file_name())).unwrap();
+        }
+        day
     }
 
     fn remove(&self, name: &str) {
@@ -107,7 +136,7 @@ fn a_feed_without_a_sample_passes_only_as_idle_and_is_named() {
     let why = comparison.report().passed(false).unwrap_err().message;
     assert!(why.contains("no order was compared for the feed checksum,"), "{why}");
     let text = comparison.report().passed(true).unwrap().to_string();
-    assert!(text.contains("feed checksum    NOT COMPARED") && text.ends_with("for the feed checksum\n"), "{text}");
+    assert!(text.contains("feed checksum    NOT COMPARED") && text.contains("for the feed checksum;"), "{text}");
 }
 
 #[test]
@@ -125,4 +154,70 @@ fn a_trimmed_log_is_replayed_from_a_snapshot_or_refused() {
 
     node.remove(&snapshot_name(SNAPSHOT));
     assert!(node.compare().is_err_and(|why| is_refusal(why, "trimmed to segment 2")));
+}
+
+#[test]
+fn a_past_day_counts_only_if_its_files_are_retained_and_intact() {
+    let node = Node::new();
+    let without = node.report(0).unwrap();
+    let expired = "NOT COMPARED on 20260102 to 20260103 (2 days): the node does not retain";
+    assert!(without.to_string().contains(expired), "{without}");
+
+    let day = node.retain_yesterday();
+    let with = node.report(0).unwrap();
+    let storage = DirectStorage::open(&day).unwrap();
+    let mut end = DayEnd::read(&storage).unwrap().unwrap();
+    let messages: u64 = end.marks().iter().map(|(_, mark)| mark.packets).sum();
+    let equal = format!("equal for {messages} messages on {YESTERDAY}");
+    assert!(with.to_string().contains(&equal) && with.to_string().ends_with("not compared: 1\n"), "{with}");
+    assert!(with.checksums[1].orders > without.checksums[1].orders);
+    let unseen = |report: &Report| report.coverage.as_ref().unwrap().unseen_ouch.len();
+    assert!(unseen(&with) < unseen(&without), "{with}{without}");
+
+    let itch = &with.coverage.as_ref().unwrap().unseen_itch;
+    assert!(itch.contains(&"BrokenTrade".to_owned()) && !itch.contains(&"AddOrder".to_owned()), "{with}");
+
+    for name in ["1.stream", "ended"] {
+        let intact = fs::read(day.join(name)).unwrap();
+        let mut flipped = intact.clone();
+        flipped[40] ^= 1;
+        for damaged in [&flipped[..], &intact[..intact.len() - 1]] {
+            fs::write(day.join(name), damaged).unwrap();
+            let report = node.report(0).unwrap();
+            assert!(report.to_string().contains("on 20260103: the node's stream files are damaged"), "{report}");
+            assert_eq!(unseen(&report), unseen(&without));
+        }
+        fs::write(day.join(name), intact).unwrap();
+    }
+
+    // A sealed day has its checksums in `ended`, so its stream files are not read.
+    let mut progress = Default::default();
+    while !end.seal(&storage, &mut progress, &mut [0; 4096]).unwrap() {}
+    fs::remove_file(day.join("1.stream")).unwrap();
+    assert!(node.report(0).unwrap().to_string().contains(&equal));
+}
+
+#[test]
+fn the_replay_starts_within_the_history_or_else_as_late_as_it_can() {
+    let node = Node::new();
+    let storage = DirectStorage::open(node.directory.path()).unwrap();
+    let snapshot = SnapshotFile::open(&storage, SNAPSHOT, read_meta(&storage).unwrap().cluster_id).unwrap();
+    let snapshot_ns = snapshot.header().info.tail.timestamp;
+    let from = |since_ns| node.report(since_ns).unwrap().from_index;
+    assert_eq!([0, 1, snapshot_ns, u64::MAX].map(from), [0, 0, SNAPSHOT, SNAPSHOT]);
+    node.remove(&snapshot_name(SNAPSHOT));
+    assert_eq!(from(u64::MAX), 0);
+}
+
+#[test]
+fn every_ouch_message_is_listed_or_never_sent() {
+    let listed = |message_type: &u8| OUCH_SENT.iter().any(|it| it.0 == *message_type);
+    let others = Vec::from_iter(Outbound::MESSAGES.iter().map(|it| it.0).filter(|it| !listed(it)));
+    assert_eq!(others, [outbound::CancelPending::TYPE, outbound::CancelReject::TYPE]);
+}
+
+#[test]
+fn the_report_of_release_0_2_0_is_accepted_and_its_limit_is_named() {
+    let report: Report = serde_json::from_str(r#"{"from_index":0,"to_index":9,"releases":[],"checksums":[]}"#).unwrap();
+    assert!(report.to_string().contains("compares only the current day"), "{report}");
 }

@@ -154,9 +154,9 @@ fn segment_files_are_checked_as_files() {
     assert_eq!((code, &finding["segment"]), (1, &1.into()));
 }
 
-/// Bytes outside the log are reported, but do not affect the outcome (R19).
+/// Bytes outside the log are reported, but do not prevent a replay (R19).
 #[test]
-fn padding_and_gaps_are_noted() {
+fn padding_is_damage_and_a_gap_is_noted() {
     let fixture = stopped();
     let batches = fixture.batches();
     let padded = |at: &&BatchLocation| at.header.length() > 192 + u64::from(at.header.body_length);
@@ -165,7 +165,7 @@ fn padding_and_gaps_are_noted() {
         file[at.offset as usize + at.header.length() as usize - 1] = 1;
     });
     let (code, finding, _) = found(&fixture, "padding");
-    assert_eq!(code, 0);
+    assert_eq!(code, 1);
     assert_location(&finding, &at);
     assert_eq!(fixture.run(&["replay", "{dir}"]).code, 0);
 

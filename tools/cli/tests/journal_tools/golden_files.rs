@@ -145,7 +145,7 @@ pub fn bless(target: &Path) {
 fn write_all(target: &Path) {
     let (source, data) = (Source::new(), DirectStorage::create(target).unwrap());
     let end = *each_batch(&source.journal, |_| ()).last().unwrap();
-    let mut sealer = Sealer::new(&source.journal, &source.meta, Some(key())).unwrap();
+    let mut sealer = Sealer::new(&source.journal, &source.meta, Some(key()));
     while sealer.do_work(end.position).unwrap() > 0 {}
     for name in SealKind::ALL.map(SealKind::file_name) {
         fs::copy(source.path(name), target.join(name)).unwrap();
@@ -238,6 +238,8 @@ fn hard_state() -> HardState {
         stopped_index: 15,
         owed_index: 16,
         has_truncated_tail: true,
+        truncated_end: 0,
+        has_asked_copies: false,
         loss_term: 17,
         policy: Some(AcknowledgementPolicy::Replicated),
         membership: StoredMembership {

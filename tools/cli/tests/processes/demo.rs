@@ -129,6 +129,7 @@ fn upgrade_demo_replaces_every_binary_on_the_same_connections() {
         "a copy of the running one",
         "$ lockstep feature rehearse",
         "the node runs",
+        "passed its probation as the leader",
         "the node runs",
         "the node runs",
         "took over",

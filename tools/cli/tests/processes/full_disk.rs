@@ -14,26 +14,32 @@ use std::process::{Command, Stdio};
 const DISK_MIB: u32 = 64;
 
 /// A process that holds a mount namespace with the small disk. It is killed on drop.
-struct SmallDisk {
+pub struct SmallDisk {
     holder: Running,
-    wrapper: PathBuf,
+    /// Runs the binary in the namespace.
+    pub wrapper: PathBuf,
 }
 
 impl SmallDisk {
     /// Mounts the disk at `point`, with a file of `ballast_mib` in it. If this machine does not permit it, prints the reason
     /// and returns `None`.
     fn mount(directory: &Path, point: &Path, ballast_mib: u32) -> Option<Self> {
-        std::fs::create_dir_all(point).expect("mount point");
         let image = directory.join("disk.image");
         let script = format!(
             "truncate -s {DISK_MIB}M {image:?} && mkfs.ext4 -q -F -O ^has_journal {image:?} && \
              mount -o loop {image:?} {point:?} && fallocate -l {ballast_mib}M {point:?}/ballast && \
              echo mounted && exec cat"
         );
+        Self::mount_with(directory, point, &script, Stdio::piped())
+    }
+
+    /// Like [`Self::mount`], with a `script` that prints `mounted` and then keeps running.
+    pub fn mount_with(directory: &Path, point: &Path, script: &str, stdin: Stdio) -> Option<Self> {
+        std::fs::create_dir_all(point).expect("mount point");
         let holder = Running::spawn(
             Command::new("unshare")
-                .args(["--mount", "--propagation", "private", "--", "/bin/sh", "-c", &script])
-                .stdin(Stdio::piped())
+                .args(["--mount", "--propagation", "private", "--", "/bin/sh", "-c", script])
+                .stdin(stdin)
                 .stdout(Stdio::piped())
                 .stderr(Stdio::piped()),
         );
@@ -53,6 +59,11 @@ impl SmallDisk {
         let enter = format!("nsenter --mount=/proc/{}/ns/mnt --", disk.holder.id());
         write_script(&disk.wrapper, &format!("exec {enter} {:?} \"$@\"", binary()));
         Some(disk)
+    }
+
+    /// The path under which this process sees `path` of the namespace.
+    pub fn outside(&self, path: &Path) -> PathBuf {
+        format!("/proc/{}/root{}", self.holder.id(), path.display()).into()
     }
 
     /// Runs a shell command in the namespace. It may fail.

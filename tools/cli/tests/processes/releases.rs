@@ -127,9 +127,9 @@ fn a_release_is_upgraded_downgraded_and_gets_a_rule_and_funds_behind_a_gateway_w
     // The gateway of 0.1.0 exits after a handover, so its successors are not children of the test.
     let _successors = EndGateways(&gateway);
     let downgrade = format!("admin restart {old} --probation 100ms");
-    let upgrade = "upgrade --duration 1s --probation 100ms";
+    let upgrade = "upgrade --duration 1s --probation 100ms --leader-probation 1s";
     for (binary, command) in [(&new, upgrade), (&old, &downgrade), (&new, upgrade)] {
-        let mut pending = Vec::from_iter(0..NODES);
+        let (mut pending, mut has_led) = (Vec::from_iter(0..NODES), false);
         while !pending.is_empty() {
             // The order is decided anew for each attempt, because an unplanned election can refuse one.
             wait_until(command, || {
@@ -141,10 +141,12 @@ fn a_release_is_upgraded_downgraded_and_gets_a_rule_and_funds_behind_a_gateway_w
                 let (Ok(text) | Err(text)) = &result;
                 println!("{text}");
                 assert!(!text.contains("differs") && !text.contains("NOT COMPARED"), "{text}");
+                has_led |= text.contains("passed its probation as the leader");
                 result.is_ok() && executable(node) == Path::new(binary)
             });
             pending.pop();
         }
+        assert_eq!(has_led, command == upgrade);
         let handover = format!("gateway upgrade --binary {binary}");
         client.through(|| println!("{}", output(&new, &gateway.config(), &handover).expect("a handover")));
     }

@@ -288,6 +288,7 @@ fn a_promotion_beside_a_waiting_peer_is_refused_before_the_command_ends() {
     spawn(&mut cluster, stale);
     let lines = || cluster.nodes[damaged].process.as_ref().expect("a process").lines();
     wait_until("the node waits for a copy", || lines().iter().any(|line| line.contains("cannot restore")));
+    assert_reports_repair(&cluster.nodes[damaged].directory);
     let run = |arguments: &[&str]| {
         cluster_command(&cluster.nodes[stale].directory, arguments).output_in_time().expect("the command ends")
     };
@@ -296,4 +297,22 @@ fn a_promotion_beside_a_waiting_peer_is_refused_before_the_command_ends() {
     let output = run(&["promote", "--force", "--yes", "--fenced-by", "test", "--accept-loss", "unknown"]);
     let message = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.code() == Some(1) && message.contains("nothing was done"), "{output:?}");
+}
+
+/// Regression: the tools reported a node that waited for a copy as not running, with exit code 24.
+fn assert_reports_repair(directory: &VenueDir) {
+    let status = |flags: &[&str]| cluster_command(directory, flags).output_in_time().expect("the command ends");
+    wait_until("the reason", || {
+        let output = status(&["status", "--json"]);
+        let shown: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+        assert_eq!((output.status.code(), &shown["state"]), (Some(1), &"repairing".into()));
+        shown["reason"].as_str().expect("a reason").contains("0000000000000001.segment")
+    });
+    let admin = |arguments: &[&str]| crate::admin::admin(directory, arguments);
+    for (output, code) in [(status(&["status"]), 1), (admin(&["status"]), 1), (admin(&["show", "day"]), 24)] {
+        let message = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(code) && message.contains("Start all nodes"), "{output:?}");
+    }
+    let doctor = crate::common::run(&["doctor", "--config", directory.config().to_str().expect("UTF-8")]);
+    assert!(String::from_utf8_lossy(&doctor.stdout).contains("is repairing its journal"), "{doctor:?}");
 }

@@ -464,5 +464,5 @@ fn a_turn_needs_a_quorum_and_does_not_outlive_its_lease() {
         let output = crate::admin::admin(trading.node(second), &dry_run);
         String::from_utf8_lossy(&output.stderr).contains(&remedy)
     });
-    bad(trading.node(second), &restart(&release, &AT_ONCE), 1, "would lose its quorum");
+    bad(trading.node(second), &restart(&release, &[]), 1, "would lose its quorum");
 }

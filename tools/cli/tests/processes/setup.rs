@@ -271,7 +271,8 @@ fn the_clients_of_one_partition_notice_nothing_of_the_other() {
         orders["orders"][0]["reference"].as_str().is_some_and(|it| it.parse::<u64>().expect("a number") >> 56 == 2)
     });
     let kill_switch = page.next_text("an operator's machine");
-    let upgrade = page.next_text("each node of partition 1") + " --duration 0s --probation 0s --allow-idle";
+    let upgrade =
+        page.next_text("each node of partition 1") + " --duration 0s --probation 0s --leader-probation 1s --allow-idle";
     let activate = page.next_text("any node of partition 1");
     page.close();
     let is_on = |machines: &Machines, name| {

@@ -3,10 +3,13 @@
 use crate::admin::{admin, good};
 use crate::common::{Fixture, binary, plan, stop_cleanly, succeed, wait_until};
 use crate::continuous::{continuous, roll};
-use crate::raw::{Raw, bid};
+use crate::raw::{Raw, bid, cancel};
 use crate::replace::cluster_command;
 use crate::restart::{Binaries, Trading, executable, node_process};
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
+use lockstep_journal::BootId;
+use lockstep_journal::storage::DirectStorage;
+use lockstep_journal::stream::{DayEnd, stream_name};
 use lockstep_runtime::counters::{CHECKSUM_SLOTS, ChecksumKind, CounterId};
 use lockstep_runtime::signals::{self, Signal};
 use lockstep_testkit::child::{Running, WithDeadline};
@@ -16,7 +19,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::Command;
 
-const UPGRADE: &str = "upgrade --duration 0s --probation 0s --allow-downtime";
+const UPGRADE: &str = "upgrade --duration 0s --probation 0s --leader-probation 1s --allow-downtime";
 
 fn lockstep(binary: impl AsRef<Path>, node: &VenueDir, arguments: &str) -> Command {
     let mut command = Command::new(binary.as_ref());
@@ -102,6 +105,69 @@ fn an_upgrade_is_refused_until_all_three_checksums_are_equal_for_some_orders() {
     assert_eq!(outcome["restart"]["state"], "done");
     assert_eq!(executable(node), Path::new(&new));
     stop_cleanly(venue);
+}
+
+/// Rewrites a stream of a past day as a release would have written it whose messages of one type differ in their last bit
+/// (docs/reference/journal-format.md, "Stream files"). The shadow cannot tell which of two releases is the wrong one.
+fn encode_differently(day: &Path, session: u32, message_type: u8) {
+    let path = day.join(stream_name(session));
+    let mut bytes = fs::read(&path).expect("the stream file");
+    let mut rest = &mut bytes[..];
+    let mut number = 0;
+    let mut changed = 0;
+    while let [high, low, ..] = *rest {
+        number += 1;
+        let (packet, after) = rest.split_at_mut(2 + usize::from(u16::from_be_bytes([high, low])));
+        if packet[3] == message_type {
+            packet[packet.len() - 1] ^= 1;
+            changed += 1;
+        }
+        let crc = crc32c::crc32c_append(session.wrapping_mul(0x9E37_79B9) ^ number, packet);
+        after[..4].copy_from_slice(&crc.to_le_bytes());
+        rest = &mut after[4..];
+    }
+    assert_eq!(changed, 1);
+    fs::write(path, bytes).expect("write");
+}
+
+/// Regression: a release with a wrong encoder passed if the message had occurred only before the last roll.
+#[test]
+fn a_release_that_encodes_a_message_of_yesterday_differently_is_refused() {
+    let binaries = Binaries::new();
+    let (fixture, venue) = Fixture::serving(continuous(plan()));
+    let node = &fixture.directory;
+    let new = binaries.next_release();
+    let mut client = Raw::logged_in(venue.address, node, 1, 0);
+    client.message(&bid(1));
+    client.message(&cancel(1));
+    client.receive_for(b'C', 1);
+    roll(node);
+    enter_order(&venue, node, 2);
+    let streams = node.data().join("streams");
+    let yesterday = fs::read_dir(streams).expect("the days").map(|it| it.expect("a day").path()).min().expect("a day");
+    let name = yesterday.file_name().expect("a name").display();
+    let storage = DirectStorage::open(&yesterday).expect("the day");
+    let read_end = || DayEnd::read(&storage).expect("read");
+    wait_until("the node seals the day", || read_end().is_some_and(|end| end.is_sealed()));
+    let unseen = |report: &str| report.lines().any(|it| it.starts_with("unseen OUCH") && it.contains(" Canceled"));
+    let report = succeed(&mut lockstep(&new, node, "shadow --duration 0s"));
+    assert!(report.contains(&format!(" messages on {name}\n")) && !unseen(&report), "{report}");
+
+    // The node's samples still equal the shadow's, so only the comparison of past days can refuse the release.
+    encode_differently(&yesterday, 1, b'C');
+    let why = format!("the OUCH stream of session 1 differs on day {name}");
+    let mut end = DayEnd::unsealed(BootId([1; 16]), read_end().expect("the day's end").marks().clone());
+    end.write(&storage).expect("write");
+    refused(&mut lockstep(&new, node, UPGRADE), 1, &why);
+    let mut progress = Default::default();
+    while !end.seal(&storage, &mut progress, &mut [0; 4096]).expect("intact packets") {}
+    refused(&mut lockstep(&new, node, UPGRADE), 1, &why);
+    assert_eq!(node_process(node), venue.id());
+
+    succeed(&mut lockstep(binary(), node, "snapshot take"));
+    enter_order(&venue, node, 3);
+    let report = succeed(&mut lockstep(&new, node, &format!("{UPGRADE} --dry-run --history 0s")));
+    assert!(report.contains(&format!("NOT COMPARED on {name}: before the start")) && unseen(&report), "{report}");
 }
 
 #[test]

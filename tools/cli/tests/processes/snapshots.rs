@@ -273,27 +273,37 @@ fn seals_verify_with_key_and_anchors() {
     assert_eq!(sealed.verify(Some(&sealed.key), true).0, 0);
 }
 
-/// Only an anchor reveals that the newest seals, or all seals, were removed.
+/// Regression: `verify --key` passed without seals, and the node sealed the old segments again without a word.
 #[test]
-fn anchor_detects_removed_seals() {
+fn removed_seals_are_detected() {
     let sealed = sealed();
-    let path = sealed.seal_files();
+    let (path, journal) = (sealed.seal_files(), sealed.fixture.directory.journal());
     let good = fs::read(&path).expect("seals");
-    fs::write(&path, &good[..256]).expect("seals");
-    assert_eq!(sealed.verify(Some(&sealed.key), false).0, 0);
-    let (code, report) = sealed.verify(Some(&sealed.key), true);
-    assert_eq!(code, 1, "{report}");
-    fs::remove_file(&path).expect("seals");
-    assert_eq!(sealed.verify(Some(&sealed.key), true).0, 1);
-    fs::write(&path, &good).expect("seals");
+    let printed = run(&["journal", "verify", journal.to_str().expect("UTF-8")]).stdout;
+    let printed = String::from_utf8_lossy(&printed);
+    let line = printed.lines().find(|line| line.starts_with("last seal")).expect("a seal");
+    fs::write(&sealed.anchors, line).expect("anchors");
     assert_eq!(sealed.verify(Some(&sealed.key), true).0, 0);
-    // If seals are missing at start-up, the node seals the segments after the last seal again.
+
     fs::write(&path, &good[..256]).expect("seals");
+    assert_eq!(sealed.verify(Some(&sealed.key), false).0, 1);
     let venue = sealed.fixture.start();
-    wait_until("all seals again", || {
-        let again = fs::read(&path).expect("seals");
-        again.len() >= good.len()
-    });
-    stop_cleanly(venue);
+    wait_until("all seals again", || fs::read(&path).expect("seals").starts_with(&good));
+    let log = stop_cleanly(venue).log;
+    assert!(log.contains("segments.seals was deleted, truncated or damaged"), "{log}");
+    assert_eq!(sealed.verify(Some(&sealed.key), true).0, 1, "the loss stays evident");
+    let remove = |suffixes: &[&str]| {
+        let paths = fs::read_dir(&journal).expect("a journal").map(|entry| entry.expect("an entry").path());
+        let paths = paths.filter(|path| suffixes.iter().any(|suffix| path.extension().is_some_and(|it| it == *suffix)));
+        paths.for_each(|path| fs::remove_file(path).expect("a removal"));
+    };
+    remove(&["damaged"]);
     assert_eq!(sealed.verify(Some(&sealed.key), true).0, 0);
+
+    // Without the copy of the newest seal, only an anchor reveals a truncation.
+    remove(&["last"]);
+    fs::write(&path, &good[..256]).expect("seals");
+    assert_eq!([false, true].map(|anchors| sealed.verify(Some(&sealed.key), anchors).0), [0, 1]);
+    remove(&["seals"]);
+    assert_eq!(sealed.verify(Some(&sealed.key), false).0, 1);
 }

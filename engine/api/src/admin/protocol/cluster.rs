@@ -304,6 +304,9 @@ pub struct ClusterView {
     /// Why `switch_site` would be refused now. Only on the leader of a cluster with standbys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub switch_refused: Option<String>,
+    /// Why this node holds an election back, and the remedy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waiting: Option<String>,
     /// All nodes of the cluster, including this one.
     pub members: Vec<MemberView>,
     /// The nodes of a fenced site, until an operator rejoins or removes them.
@@ -438,7 +441,7 @@ pub struct MemberView {
     pub last_contact_ms: Option<u64>,
     /// Failed health checks, such as `engine lagging`, `disk stalled`, `disk nearly full`, `client interface down`, `no progress`,
     /// `control thread stalled`, `clock skew`, `no cluster time`, `catching up`, `waiting for peers`,
-    /// `bootstrapping`, `possible data loss`, `log tail truncated`, `damaged files`, `feed differs`, `behind the leader's oldest batch`,
+    /// `bootstrapping`, `possible data loss`, `log tail truncated`, `damaged files`, `repairing`, `feed differs`, `behind the leader's oldest batch`,
     /// or `lacks gateway key` with the fingerprints.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<String>,
@@ -482,6 +485,8 @@ impl MemberView {
     pub const UNRESOLVED: &str = "host name does not resolve";
     /// The node needs batches that the leader must first fetch from another node.
     pub const BEHIND_RETENTION: &str = "behind the leader's oldest batch";
+    /// The node cannot recover until it has an intact copy of a part of its log. It neither votes nor replicates.
+    pub const REPAIRING: &str = "repairing";
     /// The node has files that it has not repaired yet.
     pub const DAMAGED_FILES: &str = "damaged files";
     /// The node's market data differs from another node's, and no majority shows that it is right.

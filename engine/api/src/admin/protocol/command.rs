@@ -307,6 +307,10 @@ commands! {
         #[command(skip)]
         ShowLeaderView -> ClusterView, Attributes { is_forwarded: true, ..VIEW };
 
+        /// `show_restart` of the leader, which has the verdict of its probation.
+        #[command(skip)]
+        ShowLeaderRestart -> RestartStatus, Attributes { is_forwarded: true, ..VIEW };
+
         /// Transfer leadership, for example before maintenance.
         ///
         /// Responds when another node is the leader.

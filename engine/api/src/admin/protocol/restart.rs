@@ -24,7 +24,7 @@ pub struct RestartNode {
     /// How long it must then keep running before the restart is final; at most one hour.
     #[arg(long = "probation", value_name = "DURATION", value_parser = parse::milliseconds::<u32>, default_value = "2s")]
     pub probation_ms: u32,
-    /// Restart a single node or the only voter, although trading stops meanwhile.
+    /// Restart a single node, or a voter that the quorum cannot spare, although trading stops meanwhile.
     #[arg(long)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_downtime: bool,
@@ -50,7 +50,7 @@ pub struct TakeRestartTurn {
     pub node: u64,
     /// The turn expires after this time; at most four hours.
     pub lease_ms: u32,
-    /// Grant the turn to the only voter too.
+    /// Grant the turn even if that costs the quorum.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_downtime: bool,
     /// Only check whether the turn would be granted.
@@ -69,10 +69,34 @@ pub struct ReturnRestartTurn {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RestartStatus {
     /// The node has recovered and listens. In a cluster it has also caught up with the leader, and a quorum has the same digest.
+    /// During an upgrade it has also passed its probation as the leader, or needs none.
     pub ready: bool,
+    /// The same, but regardless of a probation. Absent before release 0.3.0.
+    #[serde(default)]
+    pub rejoined: bool,
+    /// Present if this process has passed a probation as the leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub probation: Option<ProbationView>,
     /// Absent if it was never restarted by `restart_node`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<RestartView>,
+}
+
+/// The evidence on which a new binary has passed its probation as the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ProbationView {
+    /// While it led.
+    pub leader: OrderTally,
+    /// While it followed the previous leader.
+    pub previous: OrderTally,
+}
+
+/// A number of orders and replacements.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OrderTally {
+    pub orders: u64,
+    /// Those that were rejected. On the leader, a session that it has disconnected for a fault counts as one more failed order.
+    pub failed: u64,
 }
 
 /// One restart.

@@ -161,7 +161,7 @@ fn tidy<S: Storage>(storage: &S, tail: &LogTail) -> Result<(), String> {
             shadow.save().map_err(|e| e.to_string())?;
         }
     }
-    let mut sealer = Sealer::new(storage, &meta, None).map_err(|e| e.to_string())?;
+    let mut sealer = Sealer::new(storage, &meta, None);
     while sealer.do_work(tail.position).map_err(|e| e.to_string())? > 0 {}
     Ok(())
 }

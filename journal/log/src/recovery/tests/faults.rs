@@ -177,7 +177,8 @@ fn an_interrupted_recovery_is_repeated() {
         for operation in 1..=count.operation_count() {
             for fault in [Fault::PowerCut, Fault::Torn, Fault::Fail, Fault::ShortWrite] {
                 let storage = FaultyStorage::new(crashed.storage.copy(), fault, operation);
-                work(&storage).unwrap_err();
+                // A failed read is repeated block by block, and succeeds then.
+                assert!(work(&storage).is_err() || storage.hits()[0].what == "read", "{fault:?} at {operation}");
                 let mut random = Random(operation);
                 let disk = storage.inner().power_cut(|| random.below(2) == 0);
                 let again = Crashed {

@@ -200,15 +200,45 @@ fn r19_bytes_in_a_gap_are_not_part_of_the_log() {
     }
 }
 
+/// Regression: recovery kept damaged padding, and followers refused the batch for ever.
 #[test]
-fn r20_a_segment_of_another_journal_is_refused() {
-    let crashed = Crashed::new(5, 0, 1, false);
-    let other = JournalMeta { journal_id: crate::JournalId([8; 16]), ..crashed.meta };
-    let good = crashed.storage.get(&segment_name(1)).unwrap();
-    for header in [other.segment_header(1), crashed.meta.segment_header(2)] {
-        let mut bytes = good.clone();
-        bytes[..4096].copy_from_slice(&header.encode());
-        crashed.storage.put(&segment_name(1), &bytes);
+fn r19_padding_is_zeroed_on_disk_and_in_batches_from_the_log_buffer() {
+    for undrained in [0, 1] {
+        let crashed = Crashed::new(4, undrained, 1, false);
+        let intact = Crashed::new(4, 0, 1, false).storage.get(&segment_name(0)).unwrap();
+        let last = LogPosition(crashed.appended[3].0.end().0 - 1);
+        let mut ring = crashed.ring.clone();
+        if undrained == 0 {
+            crashed.damage(last, |_| 1);
+        } else {
+            let start = ring.len() - LogBufferImage::of_file(&ring).unwrap().ring.len();
+            ring[start + last.0 as usize] = 1;
+        }
+        let recovery = crashed.recover_and_apply(Some(&ring));
+        assert!(recovery.findings.contains(&Finding::PaddingDamaged { segment: 0, index: 4 }), "{recovery:?}");
+        assert_eq!((recovery.tail.index, recovery.cut()), (4, None));
+        assert!(crashed.storage.get(&segment_name(0)).unwrap() == intact);
+    }
+}
+
+#[test]
+fn r20_a_misdirected_header_is_rewritten_but_another_segment_is_refused() {
+    let crashed = Crashed::new(12, 0, 1, false);
+    let (name, meta) = (segment_name(1), &crashed.meta);
+    let good = crashed.storage.get(&name).unwrap();
+    let with = |header: SegmentHeader, data: &[u8]| [&header.encode(), data].concat();
+    for found in [0, 7] {
+        crashed.storage.put(&name, &with(meta.segment_header(found), &good[4096..]));
+        let recovery = crashed.recover_and_apply(None);
+        assert!(recovery.findings.contains(&Finding::SegmentHeaderMisdirected { segment: 1, found }));
+        assert_eq!(recovery.tail.index, 12);
+        assert!(crashed.storage.get(&name).unwrap() == good);
+    }
+    let other = JournalMeta { journal_id: crate::JournalId([8; 16]), ..*meta };
+    let earlier = crashed.storage.get(&segment_name(0)).unwrap();
+    let prepared = with(meta.segment_header(2), &vec![0; DATA as usize]);
+    for bytes in [with(other.segment_header(1), &good[4096..]), earlier, prepared] {
+        crashed.storage.put(&name, &bytes);
         assert_eq!(crashed.recover(None), Err(RecoveryError::ForeignSegment { segment: 1 }));
     }
 }

@@ -6,7 +6,7 @@ use crate::position::BLOCK_LENGTH;
 use crate::repair::{RepairError, Window};
 use crate::seal::{Hash, SealKind, read_seals};
 use crate::segment::segment_file_length;
-use crate::storage::{AlignedBuffer, Storage, StorageError, StorageFile, WriteMode, remove_file};
+use crate::storage::{AlignedBuffer, Storage, StorageError, StorageFile, WriteMode, remove_file, unreadable_error};
 use sha2::{Digest, Sha256};
 
 /// Bytes with their offsets in the file, ascending and without overlap. They are in memory until the whole segment has verified.
@@ -94,19 +94,21 @@ impl Patches {
     }
 
     /// Patches the file in place, below the offset `writable`, and gives it its `length`. A torn write does no harm, because the intact
-    /// bytes of each block are written unchanged.
+    /// bytes of each block are written unchanged. The unpatched rest of an unreadable block gets its pattern, which the next recovery
+    /// finds invalid. No recovery follows if the journal `is_running`, so such a block is refused then.
     pub fn apply<S: Storage>(
         &self,
         journal: &S,
         name: &str,
         (writable, length): (u64, u64),
+        is_running: bool,
         window: &mut Window<S::File>,
     ) -> Result<(), RepairError> {
         let file = journal.open(name, WriteMode::DirectShared)?;
         if file.length()? != length {
             file.set_length(length)?;
         }
-        let written = self.write::<S>(&file, name, writable, window);
+        let written = self.write::<S>(&file, name, writable, is_running, window);
         file.sync()?;
         written
     }
@@ -126,7 +128,7 @@ impl Patches {
         let mut fill = || {
             file.reserve(length)?;
             file.set_length(length)?;
-            self.write::<S>(&file, name, length, window)?;
+            self.write::<S>(&file, name, length, false, window)?;
             Ok(file.sync()?)
         };
         let filled: Result<(), RepairError> = fill();
@@ -144,6 +146,7 @@ impl Patches {
         file: &S::File,
         name: &str,
         writable: u64,
+        is_running: bool,
         window: &mut Window<S::File>,
     ) -> Result<(), RepairError> {
         let (mut buffer, mut found) = (AlignedBuffer::new(CHUNK_LENGTH), vec![0; CHUNK_LENGTH]);
@@ -155,8 +158,9 @@ impl Patches {
             let offsets = (begin..).step_by(BLOCK_LENGTH as usize);
             for (offset, block) in offsets.zip(chunk.chunks_exact_mut(BLOCK_LENGTH as usize)) {
                 // The rest of the block may hold intact batches that only this read has failed to return.
-                if self.overlay(offset, block) < BLOCK_LENGTH && window.is_unreadable(offset, offset + 1) {
-                    return Err(StorageError::from_code("read", name.as_ref(), libc::EIO).into());
+                let is_partial = self.overlay(offset, block) < BLOCK_LENGTH;
+                if is_running && is_partial && offset < writable && window.is_unreadable(offset, offset + 1) {
+                    return Err(unreadable_error(name).into());
                 }
             }
             let own = (writable.clamp(begin, end) - begin) as usize;

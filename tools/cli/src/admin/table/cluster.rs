@@ -296,16 +296,17 @@ fn restriction_hints(view: &ClusterView) -> Vec<String> {
     }
     let recovery = "run `lockstep cluster recover --accept-loss unknown` on the node with the longest log, which loses an \
                     unknown number of acknowledged records";
-    let is_absent = |member: &MemberView| member.standby && !member.connected;
-    hints.push(if !voters().all(|member| member.connected) {
+    hints.push(if voters().all(|member| member.connected) {
+        // Only release 0.2.0 and earlier leave this to an operator.
+        format!(
+            "All voters are connected, so they elect the longest log, and suspend trading if records may be lost. If they do not: \
+             {recovery}."
+        )
+    } else {
         format!(
             "A missing voter may have the only copy, so the cluster waits until all voters are present. Start it. If one never \
             returns, {recovery}."
         )
-    } else if view.members.iter().any(is_absent) {
-        format!("All voters are connected, but a missing standby may have a longer log: start it first. If it never returns, {recovery}.")
-    } else {
-        format!("All voters are connected. If they elect no leader, a quorum may have lost data: {recovery}.")
     });
     hints
 }
@@ -349,6 +350,7 @@ fn hint(view: &ClusterView) -> String {
         format!("Node {node} becomes a voter only while `lockstep cluster add` or `replace` runs: if that was interrupted, repeat it.")
     }));
     hints.extend(restriction_hints(view));
+    hints.extend(view.waiting.iter().map(|why| format!("Node {}: {why}.", view.node)));
     if view.is_isolated() {
         hints.push(format!("Node {}: {}.", view.node, ClusterView::ISOLATED));
     } else if view.leader.is_none() {
@@ -430,6 +432,7 @@ mod tests {
             drill: false,
             promotion: None,
             switch_refused: None,
+            waiting: None,
             members: vec![member(1, false), member(2, false), dead],
             damage: Vec::new(),
             fenced: Vec::new(),
@@ -611,6 +614,7 @@ mod tests {
             drill: false,
             promotion: None,
             switch_refused: None,
+            waiting: None,
             members,
             damage: Vec::new(),
             fenced: Vec::new(),

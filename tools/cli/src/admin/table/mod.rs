@@ -9,7 +9,8 @@ pub mod site;
 
 use lockstep_api::admin::protocol::{
     BookView, CapacityView, CommandResult, CounterView, DayView, FeedState, FeedView, FirmView, InstrumentView,
-    LevelView, OrderView, RecordOutcome, Reply, RestartState, RestartView, SessionView, StatusView, TransferView,
+    LevelView, OrderView, ProbationView, RecordOutcome, Reply, RestartState, RestartView, SessionView, StatusView,
+    TransferView,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::Table;
@@ -50,6 +51,7 @@ pub fn render(reply: &Reply) -> String {
             let requested =
                 |it: &RestartView| format!("{} by {}", Utc(it.id.saturating_mul(1_000_000)), escaped(&it.by));
             rows.extend(status.last.as_ref().map(|it| ("requested", requested(it))));
+            rows.extend(status.probation.as_ref().map(|it| ("probation", probation(it))));
             pairs(&rows)
         }
         Reply::Bypass(view) => bypass::status(view),
@@ -93,6 +95,14 @@ pub fn restart(restart: &RestartView) -> String {
             "the node was stopped or killed during its restart with {binary}, and runs the binary with which it was started since"
         ),
     }
+}
+
+/// The verdict of a probation as the leader, on one line.
+pub fn probation(ProbationView { leader, previous }: &ProbationView) -> String {
+    format!(
+        "the new binary has passed its probation as the leader: the verdict rests on {} orders, of which {} failed ({} of {} before)",
+        leader.orders, leader.failed, previous.failed, previous.orders
+    )
 }
 
 /// Like [`restart`], but an outcome does not claim what runs now: the service may have started another binary since.

@@ -9,6 +9,7 @@ use lockstep_testkit::child::WithDeadline;
 use lockstep_testkit::flow::Response;
 use lockstep_testkit::venue::VenueError;
 use std::fs::{self, File, Permissions};
+use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -34,8 +35,11 @@ impl NewBinary {
             let this = Self(tempfile::Builder::new().prefix("lockstep-demo-").permissions(private.clone()).tempdir()?);
             fs::copy(binary, this.path())?;
             fs::set_permissions(this.path(), private)?;
+            // A binary that is already leading would need no probation, so the copy gets another hash.
+            let mut file = File::options().append(true).open(this.path())?;
+            file.write_all(&[0])?;
             // A later writeback would delay the journals on the same disk.
-            File::open(this.path())?.sync_all().map(|()| this)
+            file.sync_all().map(|()| this)
         };
         let what = "cannot copy the binary to $TMPDIR,";
         install().map_err(|error| DemoError::Directory { what, path: std::env::temp_dir(), error })

@@ -1,0 +1,85 @@
+//! `--event upgrade-node`: `lockstep upgrade` with its default probation, under load through a gateway.
+//!
+//! Only the upgraded node stores its data in `--dir`. The others use memory, as if each had a disk of its own. They keep their binary,
+//! so every round is the first step of a rolling upgrade, which has the change of leader.
+
+use super::gateway::Gateway;
+use super::{NODES, TIMEOUT};
+use crate::measure::latency::Latency;
+use crate::runner::progress;
+use anyhow::{Result, ensure};
+use lockstep_api::admin::client::AdminClient;
+use lockstep_api::admin::protocol::{Command as Admin, TransferLeadership};
+use lockstep_runtime::counters::CounterId;
+use lockstep_testkit::child::WithDeadline;
+use lockstep_testkit::cluster::Cluster;
+use lockstep_testkit::flow::Flow;
+use lockstep_testkit::venue::{self, VenueOptions};
+use std::fs::{self, File, Permissions};
+use std::io::Write;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+const RATE_PER_SESSION: u64 = 100;
+const POLL: Duration = Duration::from_millis(50);
+/// The trading time before an upgrade, which is not measured.
+const CALM: Duration = Duration::from_secs(1);
+
+/// Returns the slowest response of each upgrade, and the number of disconnects. Fails if an upgrade is refused or rolled back.
+pub(super) fn measure(binary: &Path, disk: &Path, plan: &VenueOptions, rounds: u32) -> Result<(Latency, u64)> {
+    let mut private = tempfile::Builder::new();
+    private.permissions(Permissions::from_mode(0o700));
+    let (memory, binaries) = (private.tempdir_in("/dev/shm")?, private.tempdir()?);
+    // Writing a binary later would delay the journal.
+    let releases = Vec::from_iter((0..2).map(|number| binaries.path().join(format!("lockstep-{number}"))));
+    for (number, release) in releases.iter().enumerate() {
+        fs::copy(binary, release)?;
+        let mut file = File::options().append(true).open(release)?;
+        write!(file, "{number}")?;
+        file.set_permissions(Permissions::from_mode(0o700))?;
+        file.sync_all()?;
+    }
+    let plan = VenueOptions { allow_volatile: true, ..plan.clone() };
+    let mut cluster = Cluster::create(binary, memory.path(), NODES, &plan, "")?;
+    let data = cluster.nodes[0].directory.data();
+    fs::remove_dir_all(&data)?;
+    symlink(fs::canonicalize(disk)?, &data)?;
+    venue::format(binary, &cluster.nodes[0].directory)?;
+    let gateway = Gateway::start(binary, memory.path(), &cluster)?;
+    (0..NODES).try_for_each(|at| cluster.start(at))?;
+    gateway.directory.await_leader()?;
+
+    let node = &cluster.nodes[0].directory;
+    let (mut flow, rate) = (Flow::new(node, 1)?, RATE_PER_SESSION * u64::from(plan.sessions));
+    flow.find_leader(&[gateway.directory.address], TIMEOUT)?;
+    let (mut slowest, disconnects) = (Latency::new(), flow.totals().disconnects);
+    for round in progress::track("rounds", 0..rounds) {
+        let until = Instant::now() + TIMEOUT;
+        while gateway.directory.counter(CounterId::GatewayLeaderId) < 2 {
+            ensure!(Instant::now() < until, "node 1 did not transfer the leadership within {TIMEOUT:?}");
+            let transfer = Admin::TransferLeadership(TransferLeadership { to: Some(2), force: false });
+            // A refusal leads to another attempt.
+            let _ = AdminClient::connect(&node.admin_socket())?.execute(transfer, None);
+            flow.trade(POLL, rate, &mut |_| true)?;
+        }
+        flow.trade(CALM, rate, &mut |_| true)?;
+        flow.take_responses();
+        let mut command = Command::new(&releases[round as usize % releases.len()]);
+        let mut command = command.args(["upgrade", "--duration", "1s", "--config"]).arg(node.config()).start()?;
+        while !command.has_ended()? {
+            flow.trade(POLL, rate, &mut |_| true)?;
+        }
+        let output = command.finish()?;
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        ensure!(output.status.success() && text.contains("passed its probation"), "upgrade {}: {text}", round + 1);
+        let took = flow.take_responses().iter().map(|response| response.took).max();
+        slowest.record(took.unwrap_or_default().as_nanos() as u64);
+    }
+    flow.settle(TIMEOUT)?;
+    let disconnects = flow.totals().disconnects - disconnects;
+    // A clean shutdown removes the log buffers.
+    (0..NODES).try_for_each(|at| cluster.stop(at).map(drop))?;
+    Ok((slowest, disconnects))
+}

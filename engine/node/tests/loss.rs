@@ -1,0 +1,297 @@
+//! The rule for possible data loss (decision 0126): after a power loss and a disk fault, a venue either has every acknowledged order, or
+//! it is suspended on a new timeline.
+
+use super::disks::{HEADER, LONG, RECORDS, first_segment, lose_power_and_damage, newest_batches, trading};
+use super::harness::{Cluster, Node};
+use super::recovery::switch_to;
+use super::site::{STANDBY, Venue};
+use super::stepped::Client;
+use lockstep_api::admin::protocol::Outcome;
+use lockstep_api::config::{AgentName, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
+use lockstep_journal::BLOCK_LENGTH;
+use lockstep_journal::segment::segment_name;
+use lockstep_journal::storage::{MemoryStorage, Storage};
+use lockstep_runtime::fatal::ExitCode;
+use std::time::Duration;
+
+/// Shorter than the default of `cluster.peer_wait`.
+const IN_TIME: Duration = Duration::from_secs(5);
+
+fn journal(node: &Node) -> MemoryStorage {
+    node.disk.open_directory(JOURNAL_DIRECTORY).unwrap()
+}
+
+/// The bytes of the node's last batch.
+fn last_batch(node: &Node) -> Vec<u8> {
+    let last = newest_batches(node)[0];
+    let begin = (BLOCK_LENGTH + last.position.0) as usize;
+    first_segment(node)[begin..begin + last.length() as usize].to_vec()
+}
+
+fn has_in(node: &Node, suffix: &str, bytes: &[u8]) -> bool {
+    let journal = journal(node);
+    let mut names = journal.list().unwrap().into_iter().filter(|name| name.ends_with(suffix));
+    names.any(|name| journal.get(&name).unwrap().windows(bytes.len()).any(|window| window == bytes))
+}
+
+/// Cuts the power of a node whose stream files were not synced, so that only its journal shows what it has acknowledged.
+fn lose_power_and_streams(node: &mut Node) {
+    node.lose_power();
+    node.disk.remove_directory(STREAM_DIRECTORY).unwrap();
+}
+
+/// Replaces the node's last `count` batches by zeros, as a disk does that has dropped their writes.
+fn drop_writes(node: &Node, count: usize) {
+    let first = newest_batches(node)[count - 1];
+    let mut bytes = first_segment(node);
+    bytes[(BLOCK_LENGTH + first.position.0) as usize..].fill(0);
+    journal(node).put(&segment_name(0), &bytes);
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Trading {
+    Continues,
+    Suspended,
+}
+
+/// Waits for a leader, and returns what it does. Also returns whether its log has `batch`.
+#[track_caller]
+fn outcome(cluster: &mut Cluster, batch: &[u8]) -> (Trading, bool) {
+    cluster.await_leader();
+    cluster.run_for(LONG);
+    let leader = cluster.await_leader();
+    let leader = &cluster.nodes[leader];
+    let is_suspended = leader.status().unwrap().suspension.is_suspended();
+    (if is_suspended { Trading::Suspended } else { Trading::Continues }, has_in(leader, ".segment", batch))
+}
+
+/// A cluster of one node, which has a continuous backup if `has_backup`. Returns its last batch too.
+fn sole_copy(has_backup: bool) -> (Cluster, Vec<u8>) {
+    let mut cluster = Cluster::of(&[1], |config| config.archive.continuous = has_backup);
+    cluster.nodes[0].running = None;
+    cluster.nodes[0].archive = has_backup.then(MemoryStorage::new);
+    cluster.nodes[0].start();
+    let (mut cluster, _connected_clients, _) = trading(cluster);
+    cluster.run_for(LONG);
+    let last = last_batch(&cluster.nodes[0]);
+    (cluster, last)
+}
+
+/// Regression: on a promoted standby, one flipped bit let a cancelled order trade, and an emptied segment lost all orders.
+#[test]
+fn a_sole_copy_that_may_have_lost_its_end_is_suspended() {
+    let flipped_bit: fn(&mut Node) = |node| lose_power_and_damage(node, 0, RECORDS);
+    let emptied_segment: fn(&mut Node) = |node| journal(node).put(&segment_name(0), &[]);
+    for (damage, is_cut) in [(flipped_bit, true), (emptied_segment, false)] {
+        let (mut cluster, last) = sole_copy(false);
+        lose_power_and_streams(&mut cluster.nodes[0]);
+        damage(&mut cluster.nodes[0]);
+        cluster.nodes[0].start();
+        assert_eq!(outcome(&mut cluster, &last), (Trading::Suspended, false));
+        assert_eq!(has_in(&cluster.nodes[0], ".cut", &last[..RECORDS]), is_cut);
+
+        // The evidence is used up.
+        cluster.resume_trading();
+        cluster.run_for(LONG);
+        cluster.nodes[0].lose_power();
+        cluster.nodes[0].start();
+        assert_eq!(outcome(&mut cluster, &last).0, Trading::Continues);
+    }
+}
+
+#[test]
+fn the_stream_files_of_a_sole_voter_expose_a_dropped_write() {
+    let (mut cluster, last) = sole_copy(false);
+    cluster.nodes[0].lose_power();
+    drop_writes(&cluster.nodes[0], 1);
+    cluster.nodes[0].start();
+    assert_eq!(outcome(&mut cluster, &last), (Trading::Suspended, false));
+}
+
+/// Regression: a log that ended in zeros was trusted, and eight orders were lost that the backup had. The backup is asynchronous, so it
+/// cannot show that nothing else was dropped.
+#[test]
+fn the_backup_is_asked_after_every_power_loss() {
+    let flipped_bit: fn(&mut Node) = |node| lose_power_and_damage(node, 0, HEADER);
+    let dropped_write: fn(&mut Node) = |node| drop_writes(node, 1);
+    let nothing: fn(&mut Node) = |_| ();
+    for (damage, trading) in
+        [(dropped_write, Trading::Suspended), (flipped_bit, Trading::Continues), (nothing, Trading::Continues)]
+    {
+        let (mut cluster, last) = sole_copy(true);
+        lose_power_and_streams(&mut cluster.nodes[0]);
+        damage(&mut cluster.nodes[0]);
+        cluster.nodes[0].start();
+        assert_eq!(outcome(&mut cluster, &last), (trading, true));
+    }
+}
+
+/// After a site switch, node 4 is the sole voter. Standby 1 has missed its last batch, which is returned. All hosts have lost power.
+fn sole_voter_with_a_lagging_standby() -> (Cluster, Vec<u8>) {
+    let mut venue = Venue::with_standby();
+    let leader = venue.cluster.leader().unwrap();
+    assert!(matches!(venue.cluster.command(leader, switch_to(4)), Outcome::Ok(_)));
+    venue.await_standby();
+    venue.log_in_at(STANDBY);
+    venue.cluster.run_for(LONG);
+    venue.cluster.nodes[0].lose_power();
+    venue.trade();
+    let mut cluster = venue.cluster;
+    cluster.run_for(LONG);
+    let last = last_batch(&cluster.nodes[STANDBY]);
+    cluster.nodes.iter_mut().for_each(lose_power_and_streams);
+    (cluster, last)
+}
+
+/// Regression: the voter believed the first standby, truncated its damaged batch, and the other two overwrote their copies.
+#[test]
+fn a_sole_voter_asks_all_its_standbys() {
+    let (mut cluster, last) = sole_voter_with_a_lagging_standby();
+    lose_power_and_damage(&mut cluster.nodes[STANDBY], 0, RECORDS);
+    [0, STANDBY].into_iter().for_each(|at| cluster.nodes[at].start());
+    cluster.run_for(IN_TIME);
+    [1, 2].into_iter().for_each(|at| cluster.nodes[at].start());
+    assert_eq!(outcome(&mut cluster, &last), (Trading::Continues, true));
+}
+
+/// Regression: it stopped although its connected standbys had the missing write.
+#[test]
+fn a_sole_voter_fetches_dropped_writes_from_a_standby() {
+    let (mut cluster, last) = sole_voter_with_a_lagging_standby();
+    drop_writes(&cluster.nodes[STANDBY], 1);
+    cluster.nodes.iter_mut().for_each(Node::start);
+    assert_eq!(outcome(&mut cluster, &last), (Trading::Suspended, true));
+}
+
+/// Regression: after a torn write it waited for ever.
+#[test]
+fn a_sole_voter_waits_for_its_standbys_only_for_a_while() {
+    for is_damaged in [true, false] {
+        let (mut cluster, last) = sole_voter_with_a_lagging_standby();
+        if is_damaged {
+            lose_power_and_damage(&mut cluster.nodes[STANDBY], 0, RECORDS);
+        }
+        cluster.nodes[STANDBY].start();
+        let trading = if is_damaged { Trading::Suspended } else { Trading::Continues };
+        assert_eq!(outcome(&mut cluster, &last), (trading, !is_damaged));
+    }
+}
+
+/// Two nodes acknowledge `orders` orders while the third is down. Then the power fails, and the follower's disk has dropped their writes.
+/// `has_stored_commit` tells for the leader and the follower whether they had the time to store the other's commit position. Returns the
+/// last batch, and the leader, the follower and the third node.
+fn lose_a_followers_writes(orders: u32, has_stored_commit: [bool; 2]) -> (Cluster, Vec<u8>, [usize; 3]) {
+    let (mut cluster, [mut buyer, _], nodes @ [leader, follower, behind]): (_, [Client; 2], _) =
+        trading(Cluster::new());
+    cluster.run_for(LONG);
+    cluster.stop(behind);
+    for (at, has_stored) in [leader, follower].into_iter().zip(has_stored_commit) {
+        cluster.nodes[at].hanging_worker = (!has_stored).then_some("hard-state");
+    }
+    let before = newest_batches(&cluster.nodes[leader]).len();
+    for number in 2..2 + orders {
+        buyer.order(number, b'B');
+        cluster.run("an acknowledgement", |_| {
+            buyer.poll().iter().filter(|kind| **kind == b'A').count() == number as usize
+        });
+    }
+    cluster.run_for(LONG);
+    let last = last_batch(&cluster.nodes[leader]);
+    for node in &mut cluster.nodes {
+        lose_power_and_streams(node);
+        (node.hanging_worker, node.may_exit) = (None, true);
+    }
+    drop_writes(&cluster.nodes[follower], newest_batches(&cluster.nodes[leader]).len() - before);
+    (cluster, last, nodes)
+}
+
+/// Regression: the two short logs elected a leader, and the third node overwrote the only copy of an order.
+#[test]
+fn after_a_power_loss_the_voters_wait_for_each_other() {
+    let (mut cluster, last, [intact, short, behind]) = lose_a_followers_writes(1, [false, false]);
+    [short, behind].into_iter().for_each(|at| cluster.nodes[at].start());
+    cluster.run_for(IN_TIME);
+    assert_eq!(cluster.leader(), None);
+    assert!(cluster.admin(short, "\"show_cluster\"")["waiting"].as_str().unwrap().contains("cluster.peer_wait"));
+    cluster.nodes[intact].start();
+    assert_eq!(outcome(&mut cluster, &last), (Trading::Continues, true));
+}
+
+#[test]
+fn a_voter_that_knows_of_a_missing_batch_waits_for_its_copy() {
+    let (mut cluster, last, [intact, short, behind]) = lose_a_followers_writes(1, [true, true]);
+    [short, behind].into_iter().for_each(|at| cluster.nodes[at].start());
+    cluster.run_for(3 * IN_TIME);
+    assert_eq!(cluster.leader(), None);
+    cluster.nodes[intact].start();
+    assert_eq!(outcome(&mut cluster, &last), (Trading::Continues, true));
+}
+
+/// Regression: the cluster kept trading after it had seen the proof, and the late node overwrote the order or "diverged".
+#[test]
+fn a_late_node_suspends_trading_only_with_proof_and_keeps_its_batches() {
+    // With five orders, the later batches show that the earlier ones are committed, so the node applies them at its start.
+    for (orders, has_stored_commit, trading, exit) in [
+        (1, true, Trading::Suspended, None),
+        (5, false, Trading::Suspended, Some(ExitCode::Removed)),
+        (1, false, Trading::Continues, None),
+    ] {
+        let (mut cluster, last, [late, short, behind]) = lose_a_followers_writes(orders, [has_stored_commit, false]);
+        [short, behind].into_iter().for_each(|at| cluster.nodes[at].start());
+        assert_eq!(outcome(&mut cluster, &last), (Trading::Continues, false));
+        cluster.nodes[late].start();
+        assert_eq!(outcome(&mut cluster, &last), (trading, false), "{orders} orders");
+        let late = &cluster.nodes[late];
+        assert_eq!(late.exit.as_ref().map(|fatal| fatal.code), exit);
+        assert!(has_in(late, if exit.is_some() { ".segment" } else { ".cut" }, &last));
+    }
+}
+
+/// Regression: no leader was elected although one node was complete. It cannot prove that, because the other two are a quorum.
+#[test]
+fn two_short_logs_are_repaired_from_the_third() {
+    let dropped_write: fn(&Node) = |node| drop_writes(node, 1);
+    let deleted_segment: fn(&Node) = |node| journal(node).delete(&segment_name(0)).unwrap();
+    for damage in [dropped_write, deleted_segment] {
+        let (mut cluster, _, _) = trading(Cluster::new());
+        cluster.run_for(LONG);
+        let last = last_batch(&cluster.nodes[2]);
+        cluster.nodes.iter_mut().for_each(Node::lose_power);
+        cluster.nodes[..2].iter().for_each(damage);
+        cluster.nodes.iter_mut().for_each(Node::start);
+        assert_eq!(outcome(&mut cluster, &last), (Trading::Suspended, true));
+        assert!(cluster.nodes.iter().all(|node| has_in(node, ".segment", &last)));
+    }
+}
+
+/// Nothing on any disk shows that the batch was committed.
+#[test]
+fn a_last_batch_that_is_damaged_on_a_quorum_needs_an_intact_copy() {
+    for has_copy in [false, true] {
+        let (mut cluster, mut clients, [leader, follower, third]) = trading(Cluster::new());
+        cluster.run_for(LONG);
+        cluster.nodes.iter_mut().for_each(|node| node.hanging_worker = Some("hard-state"));
+        cluster.nodes[third].hanging = (!has_copy).then_some(AgentName::Journal);
+        clients[0].order(2, b'B');
+        cluster.run("an acknowledgement", |_| clients[0].poll().iter().filter(|kind| **kind == b'A').count() == 2);
+        cluster.run_for(Duration::from_millis(10));
+        let last = last_batch(&cluster.nodes[leader]);
+        for node in &mut cluster.nodes {
+            lose_power_and_streams(node);
+            (node.hanging, node.hanging_worker) = (None, None);
+        }
+        [leader, follower].into_iter().for_each(|at| lose_power_and_damage(&mut cluster.nodes[at], 0, HEADER));
+        cluster.nodes.iter_mut().for_each(Node::start);
+        let trading = if has_copy { Trading::Continues } else { Trading::Suspended };
+        assert_eq!(outcome(&mut cluster, &last), (trading, has_copy));
+    }
+}
+
+#[test]
+fn a_power_loss_that_damaged_nothing_needs_no_operator_although_a_voter_is_gone() {
+    let (mut cluster, _, _) = trading(Cluster::new());
+    let last = last_batch(&cluster.nodes[0]);
+    cluster.nodes.iter_mut().for_each(Node::lose_power);
+    cluster.nodes[1..].iter_mut().for_each(Node::start);
+    assert_eq!(outcome(&mut cluster, &last), (Trading::Continues, true));
+}

@@ -1,4 +1,4 @@
-//! Applies the order rule in force to a new order or a replacement. `deployment.rs` puts a rule in force.
+//! Applies the order rule in force to a new or changed order. `deployment.rs` puts a rule in force.
 //!
 //! **Invariant:** the rule is the last check, so it can only tighten the others, and its state advances only for an order
 //! that is accepted. It reads no hidden order, because a reject would reveal it.
@@ -25,7 +25,8 @@ impl StateMachine {
         request: &OrderRequest,
         digest: &mut Digest,
     ) -> Result<(), RejectReason> {
-        let Some(index) = self.order_rules.in_force.filter(|_| !self.capacity.ignores_order_rule) else {
+        let is_ignored = cfg!(debug_assertions) && self.capacity.ignores_order_rule;
+        let Some(index) = self.order_rules.in_force.filter(|_| !is_ignored) else {
             return Ok(());
         };
         let inputs = self.rule_inputs(index, (firm, id), request);

@@ -25,7 +25,7 @@ pub struct Capacity {
     /// Number of the last feature that the binary supports. Only the simulator lowers it, to model
     /// earlier releases.
     pub features_max: u32,
-    /// Only tests set it, to model a release that matches differently once an order rule is deployed.
+    /// Only tests set it, to model a release that matches differently once an order rule is deployed. A release build ignores it.
     pub ignores_order_rule: bool,
 }
 
@@ -35,7 +35,7 @@ static WRONG_RELEASE: [u8; 28] = *b"lockstep:ignore-order-rule=0";
 impl Default for Capacity {
     /// No memory limit. The capacity itself allocates nothing: memory is allocated for the log's [`Bounds`].
     fn default() -> Self {
-        let ignores_order_rule = core::hint::black_box(&WRONG_RELEASE).ends_with(b"1");
+        let ignores_order_rule = cfg!(debug_assertions) && core::hint::black_box(&WRONG_RELEASE).ends_with(b"1");
         Self { state_bytes_max: u64::MAX, features_max: REGISTRY.len() as u32, ignores_order_rule }
     }
 }

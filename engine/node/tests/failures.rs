@@ -70,7 +70,7 @@ fn bootstrap_waits_for_all_nodes() {
 }
 
 /// A power loss on all nodes loses the unsynced acknowledgements, and the cluster must not hide
-/// that.
+/// that. A voter that does not return may have had more.
 #[test]
 fn possible_data_loss_blocks_election_until_accepted() {
     let mut cluster = Cluster::with(|config| {
@@ -89,18 +89,16 @@ fn possible_data_loss_blocks_election_until_accepted() {
     run_steps(&mut cluster, 200 * MS);
     assert_eq!(cluster.view(one).role, NodeRole::Follower);
 
-    cluster.nodes.iter_mut().for_each(|node| {
-        node.lose_power();
-        node.start();
-    });
+    cluster.nodes.iter_mut().for_each(|node| node.lose_power());
+    cluster.nodes[..2].iter_mut().for_each(|node| node.start());
     run_steps(&mut cluster, 4_000 * MS);
     assert_eq!(cluster.leader(), None);
     let view = cluster.view(0);
     let has_data_loss = |problems: &Vec<String>| problems.iter().any(|name| name == "possible data loss");
-    assert!(view.members.iter().all(|member| has_data_loss(&member.problems)), "{view:?}");
+    assert!(view.members[..2].iter().all(|member| has_data_loss(&member.problems)), "{view:?}");
     let last = |at: usize| view.members[at].last.unwrap();
-    let longest = (0..3).max_by_key(|at| last(*at)).unwrap();
-    for shorter in (0..3).filter(|at| last(*at) < last(longest)) {
+    let longest = (0..2).max_by_key(|at| last(*at)).unwrap();
+    for shorter in (0..2).filter(|at| last(*at) < last(longest)) {
         let Outcome::Error(refused) = cluster.command(shorter, ACCEPT_ANY_LOSS) else {
             panic!("more was lost than necessary");
         };

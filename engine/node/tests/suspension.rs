@@ -1,7 +1,7 @@
 //! After possible data loss nothing trades until an operator enables the venue.
 
 use super::harness::Cluster;
-use super::recovery::{ACCEPT_ANY_LOSS, promote, restored};
+use super::recovery::{promote, restored};
 use super::stepped::Client;
 use super::timeline::log_in;
 use lockstep_api::admin::protocol::{AcceptedLoss, Outcome};
@@ -121,10 +121,6 @@ fn an_overdue_auction_does_not_trade_even_if_the_takeover_is_interrupted() {
         admin(cluster, r#"{"start_auction":{"symbol":"AAAA","auction":"volatility","duration_ms":5000}}"#);
         cross(cluster, b'0');
         restore_all(cluster, Duration::from_secs(10));
-        if members.len() > 1 {
-            cluster.run_for(LONG);
-            assert!((0..3).any(|at| matches!(cluster.command(at, ACCEPT_ANY_LOSS), Outcome::Ok(_))));
-        }
         if is_interrupted {
             cluster.nodes.iter_mut().for_each(|node| node.hanging_worker = Some("operator"));
             cluster.run_for(LONG);

@@ -161,13 +161,12 @@ fn accepted_loss_starts_timeline_and_failover_does_not() {
         let mut clients = cluster.log_in(Default::default());
         cluster.trade(&mut clients, 1);
         cluster.run_for(Duration::from_millis(300));
-        cluster.nodes.iter_mut().for_each(|node| {
-            node.lose_power();
-            node.start();
-        });
+        cluster.nodes.iter_mut().for_each(|node| node.lose_power());
+        cluster.nodes[..2].iter_mut().for_each(|node| node.start());
         cluster.run_for(LONG);
         let accepts = |at: &usize| matches!(cluster.command(*at, ACCEPT_ANY_LOSS), Outcome::Ok(_));
-        let accepting = (0..3).find(accepts).expect("one has the longest log");
+        let accepting = (0..2).find(accepts).expect("one has the longest log");
+        cluster.nodes[2].start();
         (0..steps).for_each(|_| cluster.step());
         for at in (0..3).filter(|at| all_fail || *at == accepting) {
             cluster.nodes[at].running = None;
@@ -178,10 +177,12 @@ fn accepted_loss_starts_timeline_and_failover_does_not() {
         cluster.run_for(LONG);
         if cluster.leader().is_none() {
             // The others had not caught up, so they are still restricted, and the operator repeats the command.
-            assert!(steps < 600, "a completed recovery survives a failover");
-            let mut running = (0..3).filter(|at| all_fail || *at != accepting);
+            assert!(
+                steps < 600 && !all_fail,
+                "a completed recovery survives a failover, and all voters need no operator"
+            );
             let accepts = |at| matches!(cluster.command(at, ACCEPT_ANY_LOSS), Outcome::Ok(_));
-            assert!(running.any(accepts), "{steps} steps");
+            assert!((0..3).filter(|at| *at != accepting).any(accepts), "{steps} steps");
         }
         let leader = cluster.await_leader();
         let new = name(&log_in(&mut cluster, leader, "BOB", (BLANK, 1)));
@@ -271,11 +272,11 @@ fn a_restored_follower_keeps_the_session() {
 /// must start a new session.
 #[test]
 fn restored_nodes_without_an_intact_peer_always_start_a_timeline() {
-    for way in ["recover", "promote", "edit the members", "single node"] {
+    for way in ["all voters", "recover", "promote", "edit the members", "single node"] {
         let mut cluster = Cluster::new();
         let old = session(&mut cluster);
         (0..3).for_each(|at| restore(&mut cluster, at));
-        let started = if way == "recover" { 3 } else { 1 };
+        let started = if matches!(way, "all voters" | "recover") { 2 } else { 1 };
         (0..started).for_each(|at| cluster.nodes[at].start());
         cluster.run_for(LONG);
         assert_eq!(cluster.leader(), None, "{way}");
@@ -288,6 +289,7 @@ fn restored_nodes_without_an_intact_peer_always_start_a_timeline() {
         cluster.nodes[0].start();
         cluster.run_for(LONG);
         match way {
+            "all voters" => cluster.nodes[2].start(),
             "recover" => accept_loss(&mut cluster),
             "promote" => {
                 recovery::promote(&mut cluster, 0, AcceptedLoss::Unknown).unwrap();
@@ -306,7 +308,7 @@ fn restored_nodes_without_an_intact_peer_always_start_a_timeline() {
 
 fn accept_loss(cluster: &mut Cluster) {
     let accepts = |at| matches!(cluster.command(at, ACCEPT_ANY_LOSS), Outcome::Ok(_));
-    assert!((0..3).any(accepts), "one has the longest log");
+    assert!((0..2).any(accepts), "one has the longest log");
 }
 
 #[test]
@@ -362,7 +364,7 @@ fn a_promotion_covers_a_loss_term_from_a_later_term() {
     cluster.stop(STANDBY);
     session_after_failover(&mut cluster);
     (0..STANDBY).for_each(|at| restore(&mut cluster, at));
-    cluster.nodes.iter_mut().for_each(|node| node.start());
+    [0, 1, STANDBY].into_iter().for_each(|at| cluster.nodes[at].start());
     cluster.run_for(LONG);
     // No voter can store a vote, so the standby learns no new term.
     (0..STANDBY).for_each(|at| cluster.nodes[at].hanging_worker = Some("hard-state"));

@@ -461,7 +461,7 @@ fn a_turn_needs_a_quorum_and_does_not_outlive_its_lease() {
     trading.cluster.kill(first).expect("an exit");
     let remedy = format!("first bring back node {}", first + 1);
     wait_until("the leader misses the node", || {
-        let output = crate::admin::admin(trading.node(second), &dry_run);
+        let output = crate::admin::admin(trading.node(second), &restart(&release, &["--dry-run"]));
         String::from_utf8_lossy(&output.stderr).contains(&remedy)
     });
     bad(trading.node(second), &restart(&release, &[]), 1, "would lose its quorum");

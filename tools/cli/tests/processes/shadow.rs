@@ -164,7 +164,9 @@ fn a_release_that_encodes_a_message_of_yesterday_differently_is_refused() {
     refused(&mut lockstep(&new, node, UPGRADE), 1, &why);
     assert_eq!(node_process(node), venue.id());
 
-    succeed(&mut lockstep(binary(), node, "snapshot take"));
+    // The node may still be writing the snapshot of the roll.
+    let take_snapshot = || lockstep(binary(), node, "snapshot take").output().expect("a process").status.success();
+    wait_until("a snapshot", take_snapshot);
     enter_order(&venue, node, 3);
     let report = succeed(&mut lockstep(&new, node, &format!("{UPGRADE} --dry-run --history 0s")));
     assert!(report.contains(&format!("NOT COMPARED on {name}: before the start")) && unseen(&report), "{report}");

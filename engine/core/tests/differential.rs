@@ -6,7 +6,9 @@
 //! fail: it injects one fault at a time into the oracle and expects a difference.
 
 use crate::common::flow::{Mix, Step, step};
-use crate::common::oracle::fault::{BATCH_FAULTS, EXPIRY_FAULTS, FAULTS, FUNDS_FAULTS, Fault, SIGNED_FAULTS};
+use crate::common::oracle::fault::{
+    BATCH_FAULTS, EXPIRY_FAULTS, FAULTS, FUNDS_FAULTS, Fault, MARKET_BUY_FAULTS, SIGNED_FAULTS,
+};
 use crate::common::pair::{BOUNDS, Coverage, Pair};
 use crate::common::scaled::{SCALINGS, set_rates};
 use crate::common::signed::FLOORS;
@@ -278,10 +280,51 @@ fn matches_oracle_with_instrument_limits() {
     assert!(rejects.iter().chain(&reached).all(|count| count * 5_000 > total.commands), "{rejects:?} {total:?}");
 }
 
+#[test]
+fn matches_oracle_with_recentred_collars_and_checked_reductions() {
+    use crate::common::{define_instrument, revert, set_state};
+    use lockstep_record::PartTag;
+    let mut counts = [0; 3];
+    let mut runner = runner(1, b"lockstep differential stream 129");
+    let streams = proptest::collection::vec(step(), STREAM_LENGTH);
+    for mix in [Mix::All, Mix::Stops, Mix::Auctions, Mix::Auctions, Mix::Pegs] {
+        for _ in 0..operations().div_ceil(STREAM_LENGTH * 4) {
+            let steps = streams.new_tree(&mut runner).unwrap().current();
+            let mut pair = pair_for(&steps, mix, Fault::None);
+            pair.send(&activate("instrument_limits", 1)).unwrap();
+            for (at, step) in steps.iter().enumerate() {
+                let command = match at % 250 {
+                    0 => activate("corrections_0_3", 1),
+                    240 => revert("corrections_0_3"),
+                    _ if at % 50 == 10 => set_state(1, b'T'),
+                    _ if at % 50 == 11 => {
+                        let collar = [PartTag::STATIC_COLLAR, PartTag::DYNAMIC_COLLAR][usize::from(step.side % 2)];
+                        define_instrument(1, b"AAAA    ", 100, 1)
+                            .option(collar, u32::from(1 + step.price).to_le_bytes())
+                            .option(PartTag::AUCTION_DURATION, u32::from(step.side).to_le_bytes())
+                            .option(PartTag::COLLAR_ACTION, "V")
+                    }
+                    _ => step.instrument_limits_command(&pair.oracle, mix),
+                };
+                let played = between_batches(&mut pair, step)
+                    .and_then(|()| pair.send(&command))
+                    .and_then(|()| pair.compare_books());
+                played.unwrap_or_else(|why| panic!("{mix:?}: {why}"));
+            }
+            counts = std::array::from_fn(|at| counts[at] + pair.oracle.corrected[at].get());
+        }
+    }
+    println!("collars moved, market orders rejected, reductions refused: {counts:?}");
+    assert!(counts.iter().all(|count| *count >= 3), "{counts:?}");
+}
+
 /// Applies the steps to funded instruments. Some streams have a low work limit, deep books or frequent rolls.
-fn run_funded(steps: &[Step], mix: Mix, fault: Fault) -> Result<Coverage, String> {
+fn run_funded(steps: &[Step], mix: Mix, fault: Fault, has_market_buys: bool) -> Result<Coverage, String> {
     let mut pair = venue_for(steps, mix, |bounds, allocation| {
         let mut pair = Pair::new(fault, bounds, allocation);
+        if has_market_buys {
+            pair.send(&activate("corrections_0_3", 1)).unwrap();
+        }
         pair.fund(&steps[2], allocation).unwrap();
         pair
     });
@@ -302,18 +345,31 @@ fn run_funded(steps: &[Step], mix: Mix, fault: Fault) -> Result<Coverage, String
 }
 
 #[test]
-fn matches_oracle_with_funds() {
+fn matches_oracle_with_market_buys() {
+    let total = compare_funded(true);
+    for name in ["accepted by amount", "budget spent", "buyer's fee in USD", "fee in BTC"] {
+        assert!(total.funds.get(name).is_some_and(|count| count * 2_000 > total.commands), "{name}: {total:?}");
+    }
+}
+
+fn compare_funded(has_market_buys: bool) -> Coverage {
     let mut total = Coverage::default();
     for mix in [Mix::All, Mix::Stops, Mix::Auctions, Mix::Allocations, Mix::Pegs] {
         let mut runner = runner(1, b"lockstep differential stream 259");
         let streams = proptest::collection::vec(step(), STREAM_LENGTH);
         for stream in 0..operations().div_ceil(STREAM_LENGTH * 4) {
             let steps = streams.new_tree(&mut runner).unwrap().current();
-            let one = run_funded(&steps, mix, Fault::None);
+            let one = run_funded(&steps, mix, Fault::None, has_market_buys);
             total.add(&one.unwrap_or_else(|why| panic!("{mix:?}, stream {stream}: {why}")));
         }
     }
     println!("with funds: {total:?}");
+    total
+}
+
+#[test]
+fn matches_oracle_with_funds() {
+    let total = compare_funded(false);
     for name in [
         "Deposit",
         "Withdrawal",
@@ -340,11 +396,13 @@ fn matches_oracle_with_funds() {
 
 #[test]
 fn detects_each_injected_fault_of_funds() {
-    for fault in FUNDS_FAULTS {
+    for fault in FUNDS_FAULTS.into_iter().chain(MARKET_BUY_FAULTS) {
+        let has_market_buys = MARKET_BUY_FAULTS.contains(&fault);
         let mut runner = runner(1, b"lockstep differential stream 260");
         let streams = proptest::collection::vec(step(), STREAM_LENGTH);
         let mut streams = (0..100).map(|_| streams.new_tree(&mut runner).unwrap().current());
-        assert!(streams.any(|steps| run_funded(&steps, Mix::All, fault).is_err()), "{fault:?} was not detected");
+        let is_detected = streams.any(|steps| run_funded(&steps, Mix::All, fault, has_market_buys).is_err());
+        assert!(is_detected, "{fault:?} was not detected");
     }
 }
 

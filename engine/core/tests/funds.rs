@@ -6,9 +6,10 @@ use crate::common::*;
 use lockstep_core::{ASSETS_MAX, TRANSFERS_KEPT};
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{EnterOrder, Transfer};
-use lockstep_record::event::{NullSink, Refusal};
+use lockstep_record::event::{CancelReason, Control, NullSink, Refusal};
 use lockstep_record::{Amount, FirmId, PartTag, TransferTerms};
 use lockstep_testkit_alloc::thread_allocations;
+use proptest::prelude::*;
 
 fn amount(text: &str) -> Amount {
     text.parse().unwrap()
@@ -231,4 +232,103 @@ fn funded_orders_do_not_allocate() {
     });
     assert_eq!(allocations, 0);
     assert_eq!(balance_lines(&driver.machine)[1], "firm 1: 9.99 ETH, 900 EUR (50 held)");
+}
+
+/// Regression: with dust in 100 assets, each query of 9 bytes wrote 6,245 bytes to the stream files, without any limit.
+#[test]
+fn balance_queries_are_limited_by_the_balances_that_they_return() {
+    let mut driver = funded_venue();
+    driver.send(&[activate("corrections_0_3", 1), with_funding(coin((4, 0)), 0, 0)]);
+    assert_eq!(transfer(&mut driver, deposit(1, 3, "EUR", amount("1"))), None);
+    assert_eq!(transfer(&mut driver, deposit(1, 4, "ETH", amount("1"))), None);
+    // Returns how many of 1,000 queries got their balances. Each of the others must be marked.
+    let served = |driver: &mut Driver, session: u32, balances: usize| {
+        let query = command(session, 1, lockstep_record::command::AccountQuery { _reserved: 0 });
+        let output = driver.send(&vec![query.option(PartTag::BALANCES, "Y"); 1_000]);
+        let is_served = |it: &&Output| matches!(it, Output::Event { message: Message::AccountQueryResponse(response), .. } if !response.withholds_balances);
+        let served = output.iter().filter(is_served).count();
+        assert_eq!(output.len(), 1_000 + served * balances);
+        served
+    };
+    assert_eq!(served(&mut driver, 1, 4), 501);
+    assert_eq!(served(&mut driver, 3, 2), 1_000, "two balances are free");
+    driver.reload().unwrap();
+    driver.timestamp += 101_000_000;
+    assert_eq!(served(&mut driver, 1, 4), 50);
+    driver.send(&[revert("corrections_0_3")]);
+    assert_eq!(served(&mut driver, 1, 4), 1_000);
+}
+
+#[test]
+fn quote_fee_max_bounds_the_fees_and_is_fixed_while_orders_hold_it() {
+    let mut driver = venue();
+    driver.send(&fund_small_venue(0, 0));
+    assert_eq!(refusal(&mut driver, collared_pair(0, 0, 1)), Some(Refusal::UnknownPart));
+    driver.send(&[activate("corrections_0_3", 1), collared_pair(0, 0, 5_000)]);
+    driver.send(&[command(1, 1, enter(1, b'B', 10, 100_000))]);
+    driver.reload().unwrap();
+    let in_quote = |scale| with_funding(coin(scale), 0, 0).option(PartTag::QUOTE_FEE_MAX, 1u32.to_le_bytes());
+    for (command, wanted) in [
+        (collared_pair(5_000, 5_000, 5_000), None),
+        (collared_pair(0, 5_001, 5_000), Some(Refusal::Value)),
+        (collared_pair(0, 0, 100_001), Some(Refusal::Value)),
+        (collared_pair(0, 0, 5_001), Some(Refusal::QuoteFeeFixed)),
+        (collared_pair(0, 0, 0), Some(Refusal::QuoteFeeFixed)),
+        (in_quote((8, -5)), Some(Refusal::FundingInvalid)),
+        (revert("corrections_0_3"), Some(Refusal::QuoteFeesInUse)),
+    ] {
+        assert_eq!(refusal(&mut driver, command.clone()), wanted, "{command:?}");
+    }
+    driver.send(&[command(1, 1, cancel(1, 0))]);
+    assert_eq!(refusal(&mut driver, collared_pair(0, 0, 0)), None);
+    assert_eq!(refusal(&mut driver, revert("corrections_0_3")), None);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
+
+    /// It judges only by the payments and the offers that are left, and so does not share the oracle's algorithm.
+    #[test]
+    fn a_market_buy_keeps_its_budget_and_could_not_buy_another_lot(
+        offers in proptest::collection::vec((0..40i64, 1..8u32, any::<bool>()), 1..12),
+        budget in 20 * Amount::ONE.0..700 * Amount::ONE.0,
+        quote_fee_max in prop_oneof![Just(0), Just(5_000)],
+        is_by_amount: bool,
+    ) {
+        let mut driver = venue();
+        driver.send(&allow_market_buys(1_000, 2_501, quote_fee_max));
+        let mut units = Vec::new();
+        for (number, (step, quantity, is_iceberg)) in (1..).zip(offers) {
+            let price = 100_000 + 500 * step;
+            let offer = command(2, 1, enter(number, b'S', quantity, price));
+            driver.send(&[if is_iceberg { offer.option(PartTag::MAX_FLOOR, 1u32.to_le_bytes()) } else { offer }]);
+            units.extend(std::iter::repeat_n(price, quantity as usize));
+        }
+        units.sort_unstable();
+        let rate = if quote_fee_max == 0 { 0 } else { 2_501 };
+        let cost = |price: i64| u128::from(price.cast_unsigned()) * 100_000_000 * (1_000_000 + rate);
+        let order = if is_by_amount {
+            command(1, 1, enter(1, b'B', 0, 0x7FFF_FFFF)).option(PartTag::CASH_ORDER_QUANTITY, budget.to_le_bytes())
+        } else {
+            transfer(&mut driver, withdrawal(1, 3, "USD", Amount(1_000 * Amount::ONE.0 - budget)));
+            command(1, 1, enter(1, b'B', (budget / cost(units[0])) as u32, 0x7FFF_FFFF))
+        };
+        let (mut spent, mut bought, mut reason) = (0, 0, None);
+        for output in driver.send(&[order]) {
+            match output {
+                Output::Control(Control::TradeSettled(it)) => {
+                    spent += it.quote.amount.0 + it.quote_fee.unwrap_or_default().0;
+                    bought += (it.base.amount.0 / Amount::ONE.0) as usize;
+                }
+                Output::Event { message: Message::Canceled(it), .. } => reason = Some(it.reason),
+                _ => {}
+            }
+        }
+        prop_assert!(bought > 0 && spent <= budget, "{spent} of {budget}");
+        prop_assert_eq!(spent, units[..bought].iter().map(|price| cost(*price)).sum::<u128>());
+        if let Some(next) = units.get(bought) {
+            prop_assert!(spent + cost(*next) > budget, "{spent} of {budget} leaves a lot at {next}");
+            prop_assert!(matches!(reason, None | Some(CancelReason::BudgetSpent)), "{reason:?}");
+        }
+    }
 }

@@ -421,7 +421,7 @@ fn funded_script() -> Script {
     let funded = define_instrument(1, b"AAAA    ", 100, 1)
         .option(PartTag::BASE_CURRENCY, "XAU")
         .option(PartTag::QUOTE_CURRENCY, "USD")
-        .option(PartTag::FUNDING, Funding { maker_fee: 10_000, taker_fee: 20_000 }.to_bytes());
+        .option(PartTag::FUNDING, Funding { maker_fee: 10_000, taker_fee: 20_000, quote_fee_max: 0 }.to_bytes());
     script.send(&[activate("funds", 1), funded, define_drop_copy(VENUE, b'V', &[1])]);
     script
 }

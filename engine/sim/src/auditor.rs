@@ -6,6 +6,7 @@
 //! When a feature is reverted, the auditor reloads its state from an image, as a restarting node
 //! would. That exposes anything the feature left behind in the tables of running nodes.
 
+use crate::budgets::Budgets;
 use crate::feed::Reference;
 use crate::gateway::Ledger;
 use crate::invariant::{Invariant, Violation};
@@ -60,6 +61,7 @@ struct Streams {
     /// Whether the last batch has an operator's command that may enable the venue.
     has_enabled: bool,
     lifetimes: Lifetimes,
+    budgets: Budgets,
     ledger: Ledger,
 }
 
@@ -114,6 +116,7 @@ impl EventSink for Streams {
         }
         self.new.push(message);
         self.lifetimes.handle_event(to.session.0, event);
+        self.budgets.handle_event(to.session.0, event);
         self.ledger.handle_event(to.session.0, event);
     }
 
@@ -127,6 +130,7 @@ impl EventSink for Streams {
 
     fn control(&mut self, control: &Control) {
         self.lifetimes.handle_control(control);
+        self.budgets.handle_control(control);
         self.ledger.handle_control(control);
         if let (Control::OperatorResult { sequence, refusal, .. }, Some(command)) = (control, self.command) {
             if *refusal != Some(Refusal::Duplicate) && self.executed.contains(&command.key) {
@@ -222,6 +226,10 @@ impl Auditor {
     /// How often one order rule has replaced another in the log.
     pub fn rule_swaps(&self) -> u64 {
         self.streams.rule_swaps
+    }
+
+    pub fn has_traded_by_amount(&self) -> bool {
+        self.streams.budgets.executions != 0
     }
 
     pub fn lifetimes(&self) -> &Lifetimes {
@@ -321,6 +329,9 @@ impl Auditor {
         }
         if let Some(what) = self.streams.executed_twice.take() {
             return Err(Violation::new(Invariant::Durability, what));
+        }
+        if let Some(what) = self.streams.budgets.violation.take() {
+            return Err(Violation::new(Invariant::Consistency, what));
         }
         if let Some(what) = self.streams.lifetimes.violation.take() {
             return Err(Violation::new(Invariant::Expiry, what));

@@ -13,7 +13,7 @@ use lockstep_client::{
     Change, Client, Listener, OrderId, Phase, SessionEnd, TimeSource, Trader, TraderError, TraderLimits,
 };
 use lockstep_net::{Limits, MemoryDriver, MemoryNetwork};
-use lockstep_record::{Price, SessionName, StreamNumber};
+use lockstep_record::{Amount, Price, SessionName, StreamNumber};
 use lockstep_wire::ouch::inbound::EnterOrder;
 use lockstep_wire::ouch::{AppendageBuffer, OptionTag, Outbound};
 use lockstep_wire::soup::Login;
@@ -47,8 +47,8 @@ const LIMITS: Limits = Limits {
     prefaults: false,
 };
 const TRADER_LIMITS: TraderLimits = TraderLimits { orders_max: 1 << 20, messages_max: 1 << 22, requests_max: 256 };
-/// An Enter Order message with the option MaxFloor.
-const ORDER_LENGTH_MAX: usize = REQUEST_LENGTH_MAX + 6;
+/// An Enter Order message with the options MaxFloor and CashOrderQty.
+const ORDER_LENGTH_MAX: usize = REQUEST_LENGTH_MAX + 6 + 18;
 /// A client cancels a GTC order after it has entered this many later ones, which takes several days.
 const GTC_ORDERS_MAX: usize = 30;
 /// The ClOrdID that aborts a node (`lockstep_pipeline::poison::mark`).
@@ -107,6 +107,8 @@ pub struct SimClient {
     is_poisonous: bool,
     /// The UserRefNums of its latest GTC orders, oldest first; `None` if it enters none.
     pub gtc_orders: Option<VecDeque<u32>>,
+    /// Whether some of its buys of the first instrument are market orders.
+    pub buys_at_market: bool,
     pub requests: u64,
     pub logins: u32,
 }
@@ -208,6 +210,7 @@ impl SimClient {
             random,
             is_poisonous: false,
             gtc_orders: None,
+            buys_at_market: false,
             requests: 0,
             logins: 0,
         }
@@ -497,7 +500,7 @@ impl SimClient {
         }
         let name: &&str = self.random.pick(&venue::SYMBOLS);
         let is_poisonous = std::mem::take(&mut self.is_poisonous);
-        let order = EnterOrder {
+        let mut order = EnterOrder {
             user_ref_num: user_ref,
             side: *self.random.pick(b"BS"),
             quantity: 100 * (1 + self.random.below(9) as u32),
@@ -510,6 +513,17 @@ impl SimClient {
             cross_type: b'N',
             client_order_id: if is_poisonous { *POISON } else { [b' '; 14] },
         };
+        if self.buys_at_market && *name == venue::SYMBOLS[0] && order.side == b'B' && self.random.happens(25) {
+            order.price = Price::MARKET;
+            options.clear();
+            if self.random.happens(60) {
+                // About what the quantity costs, so that either can end the order.
+                let amount =
+                    Amount(Amount::ONE.0 * u128::from(order.quantity) * u128::from(50 + self.random.below(100)));
+                options.push(OptionTag::CASH_ORDER_QUANTITY, amount).expect("one option fits");
+                order.quantity *= u32::from(self.random.happens(50));
+            }
+        }
         order.encode(options.appendage(), message)
     }
 

@@ -18,6 +18,7 @@
 
 mod aim;
 mod auditor;
+mod budgets;
 pub mod cli;
 mod client;
 mod fault;

@@ -647,7 +647,7 @@ mod tests {
     /// violated no invariant.
     #[test]
     fn only_the_injected_panic_counts_as_a_poison_record() {
-        let config = venue::config(AcknowledgementPolicy::Durable, false, false);
+        let config = venue::config(AcknowledgementPolicy::Durable, false, None);
         let (network, random) = (MemoryNetwork::new(1), Random::new(1, "machine"));
         let machine = Machine::new(1, config, &network, FaultPlan::default(), random).unwrap();
         let record = skip_record(1, "any record");

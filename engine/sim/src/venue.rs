@@ -137,8 +137,9 @@ pub fn on_host(number: u8, nodes: u8, policy: AcknowledgementPolicy, config: &Co
     config
 }
 
-/// The configuration of a venue with one node, in the form that an operator writes.
-pub fn config(policy: AcknowledgementPolicy, has_feed: bool, is_funded: bool) -> Config {
+/// The configuration of a venue with one node, in the form that an operator writes. With `quote_fee_max`, its first
+/// instrument is funded and takes market buys.
+pub fn config(policy: AcknowledgementPolicy, has_feed: bool, quote_fee_max: Option<&str>) -> Config {
     let policy = match policy {
         AcknowledgementPolicy::Local => "local",
         // `replicated` needs a cluster: see `on_host`.
@@ -177,10 +178,16 @@ pub fn config(policy: AcknowledgementPolicy, has_feed: bool, is_funded: bool) ->
     }
     for (id, symbol) in (1..).zip(SYMBOLS) {
         text += &format!("[[instrument]]\nid = {id}\nsymbol = \"{symbol}\"\n");
-        if is_funded && id == 1 {
+        if let Some(rate) = quote_fee_max
+            && id == 1
+        {
             text += "base_currency = \"BTC\"\nquote_currency = \"USD\"\nfunded = true\n\
                      maker_fee = \"0.1%\"\ntaker_fee = \"0.25%\"\n";
+            text += &format!("quote_fee_max = \"{rate}\"\ndynamic_collar = \"50%\"\n");
         }
+    }
+    if quote_fee_max.is_some() {
+        text += "[seed]\nfeatures = [\"corrections_0_3\"]\n";
     }
     match Config::parse(&text) {
         Ok(config) => config,

@@ -126,7 +126,9 @@ impl World {
         let policy =
             if may_replicate && random.happens(50) { AcknowledgementPolicy::Replicated } else { scenario.policy };
         let has_power = policy != AcknowledgementPolicy::Durable;
-        let mut config = venue::config(scenario.policy, scenario.has_feed(seed), chosen.contains(&FaultKind::Funds));
+        let is_funded = chosen.contains(&FaultKind::Funds);
+        let quote_fee_max = is_funded.then_some(if seed.is_multiple_of(3) { "0%" } else { "0.5%" });
+        let mut config = venue::config(scenario.policy, scenario.has_feed(seed), quote_fee_max);
         let mut first_direct = 1;
         if scenario.has_gateways {
             first_direct += venue::GATEWAY_CLIENTS;
@@ -222,6 +224,9 @@ impl World {
         if has_commands {
             // Most logins are refused here, so long pauses after them would leave few orders in flight.
             world.clients.iter_mut().for_each(|m| m.end_faults(0));
+        }
+        for client in &mut world.clients {
+            client.buys_at_market = is_funded;
         }
         if world.rolls.is_some() {
             for client in &mut world.clients {

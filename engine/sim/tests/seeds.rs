@@ -161,11 +161,14 @@ fn order_rules_are_swapped_during_crashes_and_state_syncs() {
     assert!(has_all, "{missing:?} never fired");
 }
 
-/// The fault counts only after a settled trade. The nodes of these seeds also publish drop copy.
+/// The fault counts only after a settled market buy. The nodes of these seeds also publish drop copy, and a buyer pays its fee
+/// in the base currency if the seed is a multiple of 3.
 #[test]
 fn transfers_that_are_repeated_after_a_failover_pay_once() {
-    let has_fired = (1..=6).any(|seed| run(4 * seed, "funds", 12_000).fired.contains_key(&FaultKind::Funds));
-    assert!(has_fired, "no transfer was repeated after a failover");
+    for seeds in [[4, 8, 16, 20, 28, 32], [12, 24, 36, 48, 60, 72]] {
+        let has_fired = seeds.into_iter().any(|seed| run(seed, "funds", 12_000).fired.contains_key(&FaultKind::Funds));
+        assert!(has_fired, "no transfer was repeated after a failover with the seeds {seeds:?}");
+    }
 }
 
 /// Relays, their tokens and their handovers follow from the seed alone. `cargo xtask ci sim` runs the other scenarios.

@@ -147,6 +147,9 @@ impl PartTag {
     /// In Account Query only: `Y` requests the balances of the session's firm, or of the one in [`Self::FIRM`].
     /// Requires the feature `funds`.
     pub const BALANCES: Self = Self(212);
+    /// u128 [`Amount`](crate::Amount) of the quote currency: the most that a market buy in a funded instrument may spend.
+    /// Requires the feature `corrections_0_3`.
+    pub const CASH_ORDER_QUANTITY: Self = Self(215);
     // Internal tags
     /// UTF-8 text that identifies the operator who gave the command.
     pub const OPERATOR: Self = Self(256);
@@ -270,6 +273,9 @@ impl PartTag {
     /// u8 1 in a `DayOpen`, `DayRoll` or `DayClose` that was due while the venue was down. An auction that
     /// would trade is not uncrossed, and its instrument is halted.
     pub const AFTER_OUTAGE: Self = Self(264);
+    /// In `SetDayTimes` and `DayRoll`: times of day that have another origin, because the clocks change. The u32 begin and
+    /// exclusive end in ms, then the u64 origin in ns since the Unix epoch. Requires the feature `corrections_0_3`.
+    pub const CLOCK_CHANGE: Self = Self(460);
 
     /// In a session's definition: its argon2id password hash as a PHC string. Absent = the session cannot log in.
     /// **No tool may print this value.**
@@ -295,6 +301,9 @@ impl PartTag {
     /// In an instrument's definition: see [`crate::Funding`]. Requires the feature `funds`. Its policy must be
     /// [`Policy::Reject`], so that a binary without the feature does not halt.
     pub const FUNDING: Self = Self(420);
+    /// u32 beside [`Self::FUNDING`]: see [`crate::Funding::quote_fee_max`]. Requires the feature `corrections_0_3`, and has
+    /// the same policy.
+    pub const QUOTE_FEE_MAX: Self = Self(421);
 
     // Parts of an instrument's definition under the feature `instrument_limits`; 0 or absent = no limit
     /// u32: its highest price.

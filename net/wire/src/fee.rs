@@ -3,10 +3,10 @@
 use crate::Field;
 use lockstep_record::Amount;
 
-/// What one side of a trade on a funded instrument paid. It was deducted from what that side received.
+/// What one side of a trade on a funded instrument paid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fee {
-    /// The base currency for a buy, the quote currency for a sell; padded right with spaces.
+    /// The quote currency, except for a buy in an instrument without `quote_fee_max`; padded right with spaces.
     pub asset: [u8; 8],
     /// It may be 0.
     pub amount: Amount,

@@ -7,7 +7,7 @@ use lockstep_api::config::{DayConfig, definition};
 use lockstep_core::{ApplyError, Bounds, Capacity, Feature, StateMachine};
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::*;
-use lockstep_record::event::{Control, Delivery, Event, EventSink, Posting};
+use lockstep_record::event::{Control, Delivery, Event, EventSink, Posting, UserRef};
 use lockstep_record::*;
 use lockstep_wire::ouch::{Inbound, Outbound, SEQUENCED_LENGTH_MAX, encode_sequenced};
 use lockstep_wire::soup::split_server;
@@ -57,30 +57,40 @@ fn day_open(date: u32) -> Vec<u8> {
     record(&body, Source::default())
 }
 
-/// A funded instrument whose fees are rounded, and balances that a few orders exhaust.
-fn funds() -> Vec<Vec<u8>> {
-    fn with_parts<B: Body>(body: &B, parts: &[(PartTag, &[u8])]) -> Vec<u8> {
-        let mut out = vec![0; RECORD_LENGTH_MAX];
-        let mut writer = RecordWriter::new(&mut out, Source::default(), body);
-        for (tag, value) in parts {
-            writer.part(*tag, Policy::Reject, value);
-        }
-        let length = writer.finish();
-        out.truncate(length);
-        out
+fn with_parts<B: Body>(body: &B, parts: &[(PartTag, &[u8])]) -> Vec<u8> {
+    let mut out = vec![0; RECORD_LENGTH_MAX];
+    let mut writer = RecordWriter::new(&mut out, Source::default(), body);
+    for (tag, value) in parts {
+        writer.part(*tag, Policy::Reject, value);
     }
-    let feature = Feature::of_name("funds").expect("a feature");
+    let length = writer.finish();
+    out.truncate(length);
+    out
+}
+
+fn activation(name: &str) -> Vec<u8> {
+    let feature = Feature::of_name(name).expect("a feature");
+    with_parts(&feature.activation(1), &feature.activation_parts())
+}
+
+/// The definition of the funded instrument. Its prices and its quantities each have this many decimals.
+fn funded_instrument(decimals: u8, more: &[(PartTag, &[u8])]) -> Vec<u8> {
     let body =
         DefineInstrument { symbol: FUNDED_SYMBOL, instrument: 3, tick_size: TICK, lot_size: 1, _reserved: [0; 12] };
-    let fees = Funding { maker_fee: 333, taker_fee: 777 }.to_bytes();
+    let fees = Funding { maker_fee: 333, taker_fee: 777, quote_fee_max: 0 }.to_bytes();
     let parts: [(PartTag, &[u8]); 4] = [
-        // A price times a quantity is an amount in units of 10^-18.
-        (PartTag::SCALE, &[9, (-9i8).cast_unsigned()]),
+        (PartTag::SCALE, &[decimals, decimals.wrapping_neg()]),
         (PartTag::BASE_CURRENCY, b"BTC"),
         (PartTag::QUOTE_CURRENCY, b"USD"),
         (PartTag::FUNDING, &fees),
     ];
-    let mut all = vec![with_parts(&feature.activation(1), &feature.activation_parts()), with_parts(&body, &parts)];
+    with_parts(&body, &[&parts[..], more].concat())
+}
+
+/// A funded instrument whose fees are rounded, and balances that a few orders exhaust.
+fn funds() -> Vec<Vec<u8>> {
+    // A price times a quantity is an amount in units of 10^-18.
+    let mut all = vec![activation("funds"), funded_instrument(9, &[])];
     for firm in [1, 2] {
         all.push(transfer(firm, 1, b"BTC     ", b'D', 200_000_000_000));
         all.push(transfer(firm, 2, b"USD     ", b'D', 200_000_000));
@@ -152,8 +162,8 @@ pub fn prelude_records() -> Vec<Vec<u8>> {
     all
 }
 
-/// Checks all events: message numbers have no gaps, messages decode, trades have two sides, and postings add up
-/// to the balances that they report.
+/// Checks all events: message numbers have no gaps, messages decode, trades have two sides, postings add up
+/// to the balances that they report, and no order spends more than its amount.
 #[derive(Default)]
 struct Checker {
     numbers: BTreeMap<u32, u64>,
@@ -161,9 +171,29 @@ struct Checker {
     trades: BTreeMap<u64, (u32, u32, i64)>,
     epochs: [u32; SESSIONS as usize + 1],
     balances: BTreeMap<(u32, Currency), u128>,
+    /// The latest order if it has an amount, and what is left of that.
+    budget: Option<((SessionId, UserRef), u128)>,
+    /// What the buyer of the latest trade has paid in the quote currency.
+    paid: u128,
+    executions_by_amount: u32,
 }
 
 impl Checker {
+    fn check_budget(&mut self, session: SessionId, event: Event<'_>) {
+        match (event, &mut self.budget) {
+            (Event::Accepted(accepted), budget) => {
+                let amount = accepted.terms.options.find(PartTag::CASH_ORDER_QUANTITY).and_then(|part| part.alpha());
+                *budget = amount.map(|bytes| ((session, accepted.terms.user_ref), u128::from_le_bytes(bytes)));
+            }
+            (Event::Replaced(_), budget) => *budget = None,
+            (Event::ExecutedWithFee(it), Some((order, left))) if *order == (session, it.executed.user_ref) => {
+                *left = left.checked_sub(self.paid).expect("a market buy has spent more than its amount");
+                self.executions_by_amount += 1;
+            }
+            _ => {}
+        }
+    }
+
     fn post(&mut self, posting: Posting) {
         let total = self.balances.entry((posting.firm.0, posting.asset)).or_default();
         assert_eq!(total.checked_add_signed(posting.change), Some(posting.total.0), "{posting:?}");
@@ -176,6 +206,7 @@ impl EventSink for Checker {
         let last = self.numbers.entry(to.session.0).or_default();
         assert_eq!(to.number.0, *last + 1, "a gap on the stream of {:?}", to.session);
         *last = to.number.0;
+        self.check_budget(to.session, event);
         if let Event::Executed(trade) = event.plain() {
             let seen = (trade.quantity, trade.price.0);
             let entry = self.trades.entry(trade.match_number.0);
@@ -195,7 +226,10 @@ impl EventSink for Checker {
     fn control(&mut self, control: &Control) {
         match control {
             Control::DayOpened { .. } => self.numbers.clear(),
-            Control::TradeSettled(settlement) => settlement.postings().for_each(|posting| self.post(posting)),
+            Control::TradeSettled(settlement) => {
+                self.paid = settlement.quote.amount.0 + settlement.quote_fee.unwrap_or_default().0;
+                settlement.postings().for_each(|posting| self.post(posting));
+            }
             Control::Transferred(transferred) => self.post(transferred.posting()),
             Control::LoginAccepted { session, epoch, .. } | Control::Resumed { session, epoch, .. } => {
                 if let Some(known) = self.epochs.get_mut(session.0 as usize) {
@@ -554,6 +588,28 @@ pub mod apply_orders {
                     };
                     order.encode(options(script, quantity).appendage(), &mut out)
                 }
+                26 | 27 => {
+                    let order = inbound::EnterOrder {
+                        user_ref_num: self.next(session, script),
+                        side: b'B',
+                        quantity,
+                        symbol: FUNDED_SYMBOL,
+                        price: Price::MARKET,
+                        time_in_force: b'3',
+                        display: b'Y',
+                        capacity: b'P',
+                        intermarket_sweep: b'N',
+                        cross_type: b'N',
+                        client_order_id: [b'm'; 14],
+                    };
+                    let mut options = options(script, quantity);
+                    if kind == 27 {
+                        let unit = script.pick(&[1_000_000, 1_000_000_000_000, 1, 1 << 64]);
+                        let budget = Amount(u128::from(amount(script)) * unit);
+                        options.push(OptionTag::CASH_ORDER_QUANTITY, budget).expect("a few options fit");
+                    }
+                    order.encode(options.appendage(), &mut out)
+                }
                 6 | 7 => {
                     let order = inbound::ReplaceOrder {
                         original_user_ref_num: self.known(session, script),
@@ -590,7 +646,7 @@ pub mod apply_orders {
 
         /// Returns one record of a client or of the operator.
         fn record(&mut self, run: &Run, script: &mut Script<'_>) -> Vec<u8> {
-            let kind = script.u8() % 25;
+            let kind = script.u8() % 28;
             let session = 1 + u32::from(script.u8()) % SESSIONS;
             let from = source(session, run.checker.epochs[session as usize]);
             let connection = u64::from(session);
@@ -672,6 +728,19 @@ pub mod apply_orders {
                     let unit = script.pick(&[1, 10_000_000, 10_000_000_000, 1 << 62, 1 << 64]);
                     transfer(firm, id, asset, script.pick(b"DDWW?"), u128::from(amount(script)) * unit)
                 }
+                25 => match script.u8() % 4 {
+                    0 => activation("corrections_0_3"),
+                    _ => {
+                        let quote_fee_max = script.pick(&[0u32, 777, 100_000, 776]).to_le_bytes();
+                        let collar = script.pick(&[5_000u32, 10, 0]).to_le_bytes();
+                        let parts: [(PartTag, &[u8]); 3] = [
+                            (PartTag::QUOTE_FEE_MAX, &quote_fee_max),
+                            (PartTag::DYNAMIC_COLLAR, &collar),
+                            (PartTag::COLLAR_ACTION, script.pick(&[b"R", b"V"])),
+                        ];
+                        funded_instrument(script.pick(&[9, 6]), &parts)
+                    }
+                },
                 _ => {
                     let message = self.message(session, kind, script);
                     let parsed = Inbound::parse(&message).expect("our own message");
@@ -740,7 +809,33 @@ pub mod apply_orders {
     pub fn seeds() -> Vec<Vec<u8>> {
         let mut random = crate::bytes::Random(7);
         let mut seed = |length: usize| (0..length).map(|_| random.draw() as u8).collect();
-        vec![vec![0; 40], funded_trades(), seed(64), seed(256), seed(1024), seed(2048)]
+        vec![
+            vec![0; 40],
+            funded_trades(),
+            market_buys(false),
+            market_buys(true),
+            seed(64),
+            seed(256),
+            seed(1024),
+            seed(2048),
+        ]
+    }
+
+    /// Offers, and market buys by quantity and by amount.
+    fn market_buys(has_quote_fees: bool) -> Vec<u8> {
+        let mode = u8::from(has_quote_fees);
+        let definition = [0, 25, 0, 0, 0, 25, 0, 1, mode, 0, 0, mode];
+        let deposit = |firm: u8, asset: u8| [0, 24, 0, firm, 3 + asset, asset, 3, 0, 40];
+        let deposits = [deposit(1, 0), deposit(1, 1), deposit(2, 0), deposit(2, 1)].concat();
+        let round = |at: u8| {
+            let offer = [0, 0, 0, 1, 1, 1, 1, at, 0, 0, 0, 0, 0, 0, 0];
+            [&offer[..], &[0, 26, 1, 0, 1, 0, 0], &[0, 27, 1, 7, 1, 0, mode, 2 + at, 0]].concat()
+        };
+        let input: Vec<u8> = definition.into_iter().chain(deposits).chain((0..12).flat_map(round)).collect();
+        let run = play(&input);
+        assert_ne!(run.checker.executions_by_amount, 0, "the seed executes no order by amount");
+        assert_eq!(run.machine.funding(InstrumentId(3)).map(|it| it.quote_fee_max != 0), Some(has_quote_fees));
+        input
     }
 
     /// Deposits, withdrawals and crossing orders in the funded instrument, which random bytes rarely produce.

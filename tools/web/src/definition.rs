@@ -4,7 +4,7 @@ use lockstep_client::feed::InstrumentBook;
 use lockstep_record::Price;
 use lockstep_runtime::notation::Decimal;
 use lockstep_runtime::notation::utc::Utc;
-use lockstep_wire::itch::{ExtendedTerms, InstrumentReference};
+use lockstep_wire::itch::{Collars, ExtendedTerms, InstrumentReference};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
@@ -59,6 +59,7 @@ pub(crate) struct Status {
     /// At the market's price.
     pub tick_size: u32,
     pub settlement_price: Option<Price>,
+    pub collars: Option<Collars>,
 }
 
 impl Definition {
@@ -109,7 +110,7 @@ impl Definition {
     /// The response of `/products/{id}`.
     pub fn json(&self, status: Status) -> Value {
         let (reference, units) = (&self.reference, self.units());
-        let Status { state, is_cancel_only, is_retired, tick_size, settlement_price } = status;
+        let Status { state, is_cancel_only, is_retired, tick_size, settlement_price, collars } = status;
         let [base, quote] = self.currencies();
         let bands = reference.tick_bands.0.iter().take_while(|band| band.1 != 0);
         let bands: Vec<_> = bands.map(|&(from, tick)| [units.price(from), units.price(tick)]).collect();
@@ -139,13 +140,29 @@ impl Definition {
             "tick_bands": bands,
             "expires_at": (reference.expires_at != 0).then_some(Time(reference.expires_at)),
             "settlement_price": settlement_price.map(|price| units.price(price.0)),
+            "price_collar": collars.map(|collars| collar_json(collars, units)),
             "funded": funding.is_some(),
             "maker_fee_rate": funding.map(|it| rate(it.maker_fee)),
             "taker_fee_rate": funding.map(|it| rate(it.taker_fee)),
+            "quote_fee_max": funding.filter(|it| it.quote_fee_max != 0).map(|it| rate(it.quote_fee_max)),
             "position_max": (position_max != 0).then(|| units.size(position_max)),
             "min_market_funds": (order_notional_min != 0).then(|| units.notional(order_notional_min)),
         })
     }
+}
+
+/// The centre of the dynamic collar is left out, because reference data is not fetched again after a trade.
+fn collar_json(collars: Collars, units: Units) -> Value {
+    let (low, high) = collars.static_band.unzip();
+    let price = |price: Option<i32>| price.map(|price| units.price(price));
+    json!({
+        "action": if collars.starts_auction { "auction" } else { "reject" },
+        "reference_price": price(collars.reference_price),
+        "low": price(low),
+        "high": price(high),
+        "dynamic_rate": (collars.dynamic_width != 0).then(|| Decimal::new(collars.dynamic_width.into(), -4)),
+        "dynamic_ticks": (collars.dynamic_ticks != 0).then_some(collars.dynamic_ticks),
+    })
 }
 
 /// An entry of `/currencies`.

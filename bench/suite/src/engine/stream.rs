@@ -340,7 +340,7 @@ impl StreamBuilder {
     fn fund(&mut self, arguments: &EngineArgs) -> Result<(), ApplyError> {
         let (system, funds) = (Source::default(), Feature::of_name("funds").expect("a feature"));
         self.put(system, &funds.activation(1), &funds.activation_parts())?;
-        let fees = Funding { maker_fee: 1_000, taker_fee: 2_000 }.to_bytes();
+        let fees = Funding { maker_fee: 1_000, taker_fee: 2_000, quote_fee_max: 0 }.to_bytes();
         for instrument in 1..=arguments.instruments {
             let base = symbol(instrument % BASE_CURRENCIES);
             let parts = [

@@ -56,7 +56,7 @@ impl StateMachine {
         match record.header().kind {
             Kind::REPLACE_ORDER => self.client::<ReplaceOrder, S>(record, out, Self::replace_order),
             Kind::MODIFY_ORDER => self.client::<ModifyOrder, S>(record, out, Self::modify_order),
-            Kind::ENTER_ORDER => self.client::<EnterOrder, S>(record, out, Self::enter_order),
+            Kind::ENTER_ORDER => self.client::<EnterOrder, S>(record, out, Self::enter_with_options),
             Kind::CANCEL_ORDER => self.client::<CancelOrder, S>(record, out, Self::cancel_order),
             _ => self.apply_rare(record, out),
         }

@@ -3,7 +3,7 @@
 
 use super::directory::walk_currency;
 use super::load::Loaded;
-use super::walk::{Reader, Walk, Writer};
+use super::walk::{Reader, Walk, Writer, walk_flags};
 use crate::state::machine::StateMachine;
 use crate::state::risk::ledger::{ASSETS_MAX, TRANSFERS_KEPT, is_fundable};
 use alloc::vec::Vec;
@@ -25,7 +25,7 @@ impl StateMachine {
             }
         }
         for id in self.instruments.defined() {
-            writer.flag(&mut ledger.is_funded(id));
+            walk_flags(writer, [&mut ledger.is_funded(id), &mut self.has_quote_fees(id)]);
             self.write_funding(id, writer);
         }
         writer.put(ledger.transfers().count() as u32);
@@ -38,6 +38,9 @@ impl StateMachine {
     pub(super) fn write_funding(&self, id: Locate, writer: &mut Writer<'_>) {
         if let Some(funding) = self.risk.ledger.funding(id) {
             writer.bytes(&mut funding.to_bytes());
+            if funding.quote_fee_max != 0 {
+                writer.put(funding.quote_fee_max);
+            }
         }
     }
 
@@ -93,18 +96,23 @@ impl StateMachine {
 
     fn read_funding(&mut self, id: Locate, reader: &mut Reader<'_>) -> Loaded {
         let (mut is_funded, mut bytes) = (false, [0; 8]);
-        reader.flag(&mut is_funded);
-        if !is_funded {
+        let mut has_quote_fees = false;
+        walk_flags(reader, [&mut is_funded, &mut has_quote_fees]);
+        if !is_funded && !has_quote_fees {
             return reader.check();
         }
         reader.bytes(&mut bytes);
+        let quote_fee_max = if has_quote_fees { reader.get()? } else { 0 };
         reader.check()?;
+        if has_quote_fees && (!is_funded || quote_fee_max == 0 || !self.features.corrections_0_3) {
+            return Err(reader.invalid("quote_fee_max is 0, or lacks its feature or a funded instrument"));
+        }
         let (ledger, data) = (&mut self.risk.ledger, &self.directory.get(id).data);
         let has_assets = ledger.has_asset(data.base_currency) && ledger.has_asset(data.quote_currency);
         let is_spot =
             !self.instruments.get(id).grid().is_signed() && self.instruments.phase(id).contract.expires_at.is_none();
-        let funding = Funding::from_bytes(bytes);
-        if funding.is_none() || !has_assets || !is_spot || !is_fundable(data) {
+        let funding = Funding::from_bytes(bytes, quote_fee_max).filter(|funding| is_fundable(data, funding));
+        if funding.is_none() || !has_assets || !is_spot {
             return Err(
                 reader.invalid("a funded instrument has an invalid fee or an unknown asset, or cannot be funded")
             );

@@ -99,6 +99,9 @@ impl StateMachine {
         }
         // There is no branch on the side, because it would be unpredictable.
         let side = select_unpredictable(buys, Side::Buy, Side::Sell);
+        if options.has(PartTag::CASH_ORDER_QUANTITY) {
+            self.check_amount(id, request.price, buys && !request.replaces, options)?;
+        }
         let lot = instrument.lot_size;
         let in_range = (1..=self.features.fast_quantity_max).contains(&request.quantity)
             || self.takes_quantity(id, request.quantity);
@@ -133,6 +136,9 @@ impl StateMachine {
             }
             (tick.filter(|_| !immediate), BookKind::Continuous)
         } else {
+            if tick.is_none() && !stop && request.cross_type == cross::CONTINUOUS && self.evades_collar(id) {
+                return Err(RejectReason::InvalidPrice);
+            }
             // A market order without a tick waits for the auction.
             let tick = tick.unwrap_or(market_tick(side));
             (Some(tick), auction_book(instrument.state, request, limit))

@@ -4,11 +4,10 @@
 
 use crate::book::Limit;
 use crate::rules::execution::{Aggressor, Outcome};
+use crate::rules::market_buy::Budget;
 use crate::rules::outbox::Outbox;
-use crate::state::instrument::Instrument;
 use crate::state::machine::StateMachine;
 use crate::state::order::Detail;
-use crate::state::schedule::Phase;
 use crate::state::trading_state::TradingState;
 use lockstep_record::event::{CancelReason, EventSink};
 use lockstep_record::{Locate, Side};
@@ -16,42 +15,54 @@ use lockstep_record::{Locate, Side};
 /// A percentage collar's width is in units of 1/10,000.
 const WHOLE: i64 = 10_000;
 
-/// The worst tick at which an order of a side may trade; `None` = any.
-pub(crate) fn collar_tick(instrument: &Instrument, phase: &Phase, side: Side) -> Option<u32> {
-    let (grid, rules, reference) = (instrument.grid(), &phase.rules, phase.reference_price);
-    let last = instrument.statistics.last_price.or(reference);
-    let collars = [
-        (reference, rules.static_collar, rules.static_collar_ticks),
-        (last, rules.dynamic_collar, rules.dynamic_collar_ticks),
-    ];
-    let ticks = collars.into_iter().filter_map(|(around, fraction, ticks)| {
-        // A price from before `price_min` was raised centres no collar.
-        let around = around.get().filter(|&price| price > grid.price(0))?;
-        let relative = (fraction != 0).then(|| around * i64::from(fraction) / WHOLE);
-        let absolute = (ticks != 0).then(|| i64::from(ticks) * i64::from(grid.tick_size));
-        let distance = relative.into_iter().chain(absolute).min()?;
-        Some(match side {
-            Side::Buy => grid.tick(around + distance),
-            Side::Sell => grid.tick_up(around - distance),
-        })
-    });
-    match side {
-        Side::Buy => ticks.min(),
-        Side::Sell => ticks.max(),
-    }
-}
-
 impl StateMachine {
+    /// The worst tick at which an order of a side may trade, by the static and by the dynamic collar; `None` = any.
+    pub(crate) fn collar_ticks(&self, id: Locate, side: Side) -> [Option<u32>; 2] {
+        let (grid, rules) = (self.instruments.get(id).grid(), &self.instruments.phase(id).rules);
+        let [static_centre, dynamic_centre] = self.collar_centres(id);
+        // A percentage of a low price can be less than a tick, and such a collar would allow no move at all.
+        let distance_min = if self.features.corrections_0_3 { grid.tick_size.into() } else { 0 };
+        let collars = [
+            (static_centre, rules.static_collar, rules.static_collar_ticks),
+            (dynamic_centre, rules.dynamic_collar, rules.dynamic_collar_ticks),
+        ];
+        collars.map(|(centre, fraction, ticks)| {
+            let centre = centre?;
+            let relative = (fraction != 0).then(|| centre * i64::from(fraction) / WHOLE);
+            let absolute = (ticks != 0).then(|| i64::from(ticks) * i64::from(grid.tick_size));
+            let distance = relative.into_iter().chain(absolute).min()?.max(distance_min);
+            Some(match side {
+                Side::Buy => grid.tick(centre + distance),
+                Side::Sell => grid.tick_up(centre - distance),
+            })
+        })
+    }
+
+    /// The narrower of [`Self::collar_ticks`].
+    pub(crate) fn collar_tick(&self, id: Locate, side: Side) -> Option<u32> {
+        let ticks = self.collar_ticks(id, side).into_iter().flatten();
+        match side {
+            Side::Buy => ticks.min(),
+            Side::Sell => ticks.max(),
+        }
+    }
+
     /// Returns whether a limit price is outside a collar whose action is to reject.
     #[cold]
     pub(crate) fn breaks_collar(&self, id: Locate, side: Side, tick: u32) -> bool {
-        let (instrument, phase) = (self.instruments.get(id), self.instruments.phase(id));
-        let collar = collar_tick(instrument, phase, side);
-        phase.rules.collar_action == b'R'
-            && collar.is_some_and(|collar| match side {
+        self.instruments.phase(id).rules.collar_action == b'R'
+            && self.collar_tick(id, side).is_some_and(|collar| match side {
                 Side::Buy => tick > collar,
                 Side::Sell => tick < collar,
             })
+    }
+
+    /// Returns whether a market order that expects continuous trading must be rejected. In a volatility auction no collar
+    /// would bound it, so repeating the order that a collar has just stopped would trade at any price.
+    #[cold]
+    pub(crate) fn evades_collar(&self, id: Locate) -> bool {
+        let instrument = self.instruments.get(id);
+        self.features.corrections_0_3 && instrument.collared && instrument.state == TradingState::VolatilityAuction
     }
 
     /// Executes an order within the collars. Also returns what happens to the remainder.
@@ -59,23 +70,28 @@ impl StateMachine {
     pub(crate) fn execute_in_collar<S: EventSink>(
         &mut self,
         order: &Aggressor,
+        mut budget: Option<&mut Budget>,
         detail: &Detail,
         out: &mut Outbox<'_, S>,
     ) -> (Outcome, Remainder) {
         let id = order.instrument;
         let side = order.admitted.side;
-        let (instrument, phase) = (self.instruments.get(id), self.instruments.phase(id));
-        let volatility = phase.rules.collar_action == b'V';
-        let Some(collar) = collar_tick(instrument, phase, side) else {
-            return (self.execute(order, detail, out), Remainder::Normal);
-        };
+        let volatility = self.instruments.phase(id).rules.collar_action == b'V';
+        let collar = self.collar_tick(id, side);
         let mut bounded = *order;
-        bounded.admitted.limit = match (side, order.admitted.limit) {
-            (_, Limit::Market) => Limit::Tick(collar),
-            (Side::Buy, Limit::Tick(tick)) => Limit::Tick(tick.min(collar)),
-            (Side::Sell, Limit::Tick(tick)) => Limit::Tick(tick.max(collar)),
+        bounded.admitted.limit = match (side, order.admitted.limit, collar) {
+            (_, own, None) => own,
+            (_, Limit::Market, Some(collar)) => Limit::Tick(collar),
+            (Side::Buy, Limit::Tick(tick), Some(collar)) => Limit::Tick(tick.min(collar)),
+            (Side::Sell, Limit::Tick(tick), Some(collar)) => Limit::Tick(tick.max(collar)),
         };
-        let outcome = self.execute(&bounded, detail, out);
+        let outcome = self.execute(&bounded, budget.as_deref_mut(), detail, out);
+        if budget.is_some_and(|budget| self.is_spent(budget, order, &outcome)) {
+            return (outcome, Remainder::Canceled(CancelReason::BudgetSpent));
+        }
+        let Some(collar) = collar else {
+            return (outcome, Remainder::Normal);
+        };
         let minimum_missed = order.min_quantity != 0 && outcome.traded == 0;
         let stopped = outcome.left != 0 && !minimum_missed && !outcome.limited && self.would_take(order);
         let left = match (stopped, volatility) {
@@ -83,6 +99,9 @@ impl StateMachine {
             (true, false) => Remainder::Canceled(CancelReason::MarketCollar),
             (true, true) => Remainder::Auction,
         };
+        if left == Remainder::Auction && order.admitted.rests_at.is_none() {
+            self.follow_breach(id, collar, out);
+        }
         (outcome, left)
     }
 

@@ -2,6 +2,7 @@
 //!
 //! The first check that fails determines the reject reason (`docs/reference/matching.md`, "Order entry").
 
+use crate::book::Limit;
 use crate::rules::admission::{Admitted, OrderRequest};
 use crate::rules::execution::Aggressor;
 use crate::rules::options::{ECHO_LENGTH_MAX, Options};
@@ -16,9 +17,28 @@ use crate::state::trading_state::TradingState;
 use lockstep_prefetch::prefetch;
 use lockstep_record::command::ArchivedEnterOrder;
 use lockstep_record::event::{Accepted, Event, EventSink, OrderState, OrderTerms, RejectReason};
-use lockstep_record::{FirmId, Locate, OrderReference, PartTag, Parts, Price, SessionId};
+use lockstep_record::{FirmId, Locate, OrderReference, PartTag, Parts, Price, SessionId, Side};
 
 impl StateMachine {
+    /// An order by amount first gets its quantity, so that every check sees the order that would execute.
+    #[inline(always)]
+    pub(crate) fn enter_with_options<S: EventSink>(
+        &mut self,
+        session: SessionId,
+        body: &ArchivedEnterOrder,
+        options: &Options,
+        out: &mut Outbox<'_, S>,
+    ) {
+        let sized;
+        let body = if options.has(PartTag::CASH_ORDER_QUANTITY) {
+            sized = ArchivedEnterOrder { quantity: self.quantity_for_amount(body, options).into(), ..*body };
+            &sized
+        } else {
+            body
+        };
+        self.enter_order(session, body, options, out);
+    }
+
     #[inline(always)]
     pub(crate) fn enter_order<S: EventSink>(
         &mut self,
@@ -198,6 +218,9 @@ impl StateMachine {
             min_quantity: options.min_quantity,
             self_trade: self.self_trade_of(owner, options.self_trade_prevention),
         };
+        if admitted.limit == Limit::Market && admitted.side == Side::Buy && self.risk.ledger.is_funded(instrument) {
+            return self.buy_at_market(aggressor, detail, options, out);
+        }
         self.execute_or_hold(&aggressor, request.price, &detail, options, out);
     }
 

@@ -6,11 +6,12 @@
 
 use crate::book::Limit;
 use crate::book::allocation::{Allocation, AllocationRule};
-use crate::book::pool::{Order, OrderPool};
+use crate::book::pool::{Book, Order, OrderPool};
 use crate::book::take::{Fill, FillSink, MatchAction};
 use crate::rules::admission::Admitted;
 use crate::rules::attribution::deliver_execution;
 use crate::rules::funds::deliver_with_fee;
+use crate::rules::market_buy::Budget;
 use crate::rules::outbox::Outbox;
 use crate::state::extension::{Draw, Extensions};
 use crate::state::firm::Firms;
@@ -18,7 +19,7 @@ use crate::state::guard::Guarded;
 use crate::state::machine::{LastNumbers, StateMachine};
 use crate::state::order::Detail;
 use crate::state::ouch::self_trade;
-use crate::state::peg::{Pegs, PricedPeg};
+use crate::state::peg::{PegInputs, Pegs, PricedPeg};
 use crate::state::price::{Grid, OptionalPrice};
 use crate::state::risk::exposure::Matching;
 use crate::state::risk::trade::{Trade, TradeSide};
@@ -127,9 +128,20 @@ struct Executions<'a, 'b, S> {
     self_trade: u8,
     traded: u32,
     executions_left: u32,
+    /// The part of the aggressor's open quantity that its budget does not pay for at the current price.
+    withheld: u32,
     /// Ticks of the first and the last trade.
     first_tick: u32,
     last_tick: u32,
+}
+
+/// The orders that an aggressor can match.
+struct Against<'a> {
+    pool: &'a mut OrderPool,
+    book: &'a mut Book,
+    rule: AllocationRule,
+    /// The quote before the aggressor, if the instrument has pegged orders.
+    peg_inputs: Option<PegInputs>,
 }
 
 impl<S: EventSink> FillSink for Executions<'_, '_, S> {
@@ -188,6 +200,59 @@ impl<S: EventSink> FillSink for Executions<'_, '_, S> {
 }
 
 impl<S: EventSink> Executions<'_, '_, S> {
+    /// Matches a quantity up to a limit, and returns what is left of it.
+    #[inline(always)]
+    fn take(&mut self, against: &mut Against<'_>, limit: Limit, mut open: u32) -> u32 {
+        let Against { pool, book, rule, peg_inputs } = against;
+        let side = self.side;
+        loop {
+            // A pegged order comes after all other orders of its price.
+            let peg = peg_inputs.as_ref().and_then(|peg_inputs| {
+                let first = self.pegs.first(self.instrument.0, peg_inputs)?;
+                limit.allows(side, first.tick).then_some(first)
+            });
+            let until = peg.map_or(limit, |priced| Limit::Tick(priced.tick));
+            open = if rule.allocation == Allocation::PriceTime {
+                pool.take(book, side, until, open, self)
+            } else {
+                pool.take_allocated(book, side, until, open, rule, self)
+            };
+            match peg {
+                Some(priced) if open != 0 && self.executions_left != 0 => {
+                    if self.risk.is_tracking() && self.cancel_over_notional(pool, &priced) {
+                        continue;
+                    }
+                    open = pool.take_held(priced.slot, priced.tick, open, self);
+                }
+                _ => return open,
+            }
+        }
+    }
+
+    /// Like [`Self::take`], for a buy with a budget. It takes one price at a time, because the quantity cannot be
+    /// calculated in advance: self-trade prevention removes offers, and icebergs add them.
+    #[cold]
+    #[inline(never)]
+    fn take_within(&mut self, budget: &mut Budget, mut against: Against<'_>, limit: Limit, mut open: u32) -> u32 {
+        while self.executions_left != 0 {
+            let peg = against.peg_inputs.as_ref().and_then(|inputs| self.pegs.first(self.instrument.0, inputs));
+            let offers = against.book.best_of_all(Side::Sell).into_iter().chain(peg.map(|priced| priced.tick));
+            let Some(tick) = offers.min().filter(|&tick| limit.allows(Side::Buy, tick)) else {
+                break;
+            };
+            let price = self.grid.magnitude(tick);
+            let slice = open.min(budget.quantity_at(price));
+            if slice == 0 {
+                break;
+            }
+            let traded_before = self.traded;
+            self.withheld = open - slice;
+            open = self.take(&mut against, Limit::Tick(tick), slice) + self.withheld;
+            budget.spend(price, self.traded - traded_before);
+        }
+        open
+    }
+
     #[inline(always)]
     fn price(&self, fill: &Fill) -> Price {
         Price(self.grid.price(fill.tick))
@@ -398,7 +463,9 @@ impl<S: EventSink> Executions<'_, '_, S> {
             self.extensions.first.lose(fill.slot, resting_loss);
         }
         let resting = (fill.owner, fill.number, resting_loss, ADDED);
-        let aggressor = (self.owner, self.number, fill.aggressor_loss, REMOVED);
+        let ends = matches!(fill.action, MatchAction::CancelAggressor | MatchAction::CancelBoth);
+        let withheld = if ends { core::mem::take(&mut self.withheld) } else { 0 };
+        let aggressor = (self.owner, self.number, fill.aggressor_loss + withheld, REMOVED);
         for (owner, number, decrement, liquidity) in [resting, aggressor] {
             if decrement == 0 {
                 continue;
@@ -418,11 +485,12 @@ impl<S: EventSink> Executions<'_, '_, S> {
 }
 
 impl StateMachine {
-    /// Matches an order as far as possible, in at most `work_max` executions.
+    /// Matches an order as far as possible, in at most `work_max` executions. Only a market buy has a budget.
     #[inline(always)]
     pub(crate) fn execute<S: EventSink>(
         &mut self,
         order: &Aggressor,
+        budget: Option<&mut Budget>,
         detail: &Detail,
         out: &mut Outbox<'_, S>,
     ) -> Outcome {
@@ -430,7 +498,7 @@ impl StateMachine {
             && self.would_take(order)
             && let Some(cap) = self.binding_cap(order, detail)
         {
-            return self.execute_capped(order, cap, detail, out);
+            return self.execute_capped(order, cap, budget, detail, out);
         }
         if order.min_quantity != 0
             && let Some(outcome) = self.miss_minimum(order)
@@ -465,34 +533,15 @@ impl StateMachine {
             self_trade: order.self_trade,
             traded: 0,
             executions_left: self.features.work_max,
+            withheld: 0,
             first_tick: 0,
             last_tick: 0,
         };
         let rule = AllocationRule { allocation: instrument.allocation, lot_size: instrument.lot_size };
-        let book = &mut instrument.book;
-        let pool = &mut self.pool;
-        let mut open = order.open;
-        let left = loop {
-            // A pegged order comes after all other orders of its price.
-            let peg = peg_inputs.as_ref().and_then(|peg_inputs| {
-                let first = executions.pegs.first(order.instrument.0, peg_inputs)?;
-                limit.allows(side, first.tick).then_some(first)
-            });
-            let until = peg.map_or(limit, |priced| Limit::Tick(priced.tick));
-            open = if rule.allocation == Allocation::PriceTime {
-                pool.take(book, side, until, open, &mut executions)
-            } else {
-                pool.take_allocated(book, side, until, open, &rule, &mut executions)
-            };
-            match peg {
-                Some(priced) if open != 0 && executions.executions_left != 0 => {
-                    if executions.risk.is_tracking() && executions.cancel_over_notional(pool, &priced) {
-                        continue;
-                    }
-                    open = pool.take_held(priced.slot, priced.tick, open, &mut executions);
-                }
-                _ => break open,
-            }
+        let mut against = Against { pool: &mut self.pool, book: &mut instrument.book, rule, peg_inputs };
+        let left = match budget {
+            None => executions.take(&mut against, limit, order.open),
+            Some(budget) => executions.take_within(budget, against, limit, order.open),
         };
         let (traded, first, last) = (executions.traded, executions.first_tick, executions.last_tick);
         let executions_left = executions.executions_left;

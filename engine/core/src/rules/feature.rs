@@ -10,7 +10,7 @@ use crate::state::active::{AT_DAY_OPEN, Active, FeatureState, OVERRIDES_MAX, Ove
 use crate::state::guard::Guards;
 use crate::state::initial_quantity::PREPARATION;
 use crate::state::machine::StateMachine;
-use crate::state::registry::{FUNDS, Feature, INSTRUMENT_LIMITS, ORDER_RULE, PARTITION, REGISTRY};
+use crate::state::registry::{CORRECTIONS_0_3, FUNDS, Feature, INSTRUMENT_LIMITS, ORDER_RULE, PARTITION, REGISTRY};
 use lockstep_record::command::{ArchivedActivateFeature, ArchivedFinaliseFeature};
 use lockstep_record::event::{Control, EventSink, FeatureChange, Refusal};
 use lockstep_record::{InstrumentId, Locate, PartTag, Record, Timestamp};
@@ -452,8 +452,14 @@ impl StateMachine {
             refusal: None,
         });
         self.follow_rule_feature(feature, out);
+        if feature.number == CORRECTIONS_0_3 && after == 0 {
+            self.remove_corrections_state();
+        }
         if feature.number == FUNDS && after == 0 {
             self.remove_funds_refusals();
+        }
+        if feature.number == CORRECTIONS_0_3 && after != before {
+            self.follow_collar_rules(out);
         }
         if feature.number == INSTRUMENT_LIMITS && after == 0 {
             self.delete_instrument_limits(out);

@@ -3,6 +3,7 @@
 
 use crate::rules::attribution::counterparty_for;
 use crate::rules::limits::IncomingOrder;
+use crate::rules::options::Options;
 use crate::rules::outbox::Outbox;
 use crate::rules::staging::Pending;
 use crate::state::firm::Firms;
@@ -35,13 +36,19 @@ impl StateMachine {
         let Some(part) = record.parts().find(PartTag::FUNDING).filter(|_| self.features.funds) else {
             return if is_funded && self.directory.is_used(id) { Err(Refusal::FundingFixed) } else { Ok(None) };
         };
-        let funding = part.alpha().and_then(Funding::from_bytes).ok_or(Refusal::Value)?;
+        let quote_fee_max = record.parts().find(PartTag::QUOTE_FEE_MAX).filter(|_| self.features.corrections_0_3);
+        let quote_fee_max = quote_fee_max.map_or(Some(0), |part| part.u32()).ok_or(Refusal::Value)?;
+        let funding = part.alpha().and_then(|fees| Funding::from_bytes(fees, quote_fee_max)).ok_or(Refusal::Value)?;
         let has = |tag| record.parts().find(tag).is_some();
-        if !is_fundable(data) || has(PartTag::PRICE_MIN) || has(PartTag::EXPIRES_AT) {
+        if !is_fundable(data, &funding) || has(PartTag::PRICE_MIN) || has(PartTag::EXPIRES_AT) {
             return Err(Refusal::FundingInvalid);
         }
         if is_defined && !is_funded && self.has_orders(id) {
             return Err(Refusal::LiveOrders);
+        }
+        if is_funded && ledger.funding(id).is_some_and(|now| now.quote_fee_max != quote_fee_max) && self.has_orders(id)
+        {
+            return Err(Refusal::QuoteFeeFixed);
         }
         let staged = &pending.units.assets;
         let own = [data.base_currency, data.quote_currency].into_iter().filter(|code| !staged.contains(code));
@@ -67,11 +74,12 @@ impl StateMachine {
         &self,
         incoming: &IncomingOrder,
         is_market: bool,
+        options: &Options,
         replaced: Option<u32>,
     ) -> Result<(), RejectReason> {
         let IncomingOrder { session, firm, instrument, side, price, open, .. } = *incoming;
         if is_market && side == Side::Buy {
-            return Err(RejectReason::LimitRequired);
+            return self.check_market_buy(incoming, options, replaced.is_some());
         }
         let replaced = replaced.map(|slot| (self.counted(slot), self.open_of(slot)));
         let is_covered = self.risk.ledger.covers(&Counted { session, firm, instrument, side, price }, open, replaced);
@@ -116,16 +124,30 @@ impl StateMachine {
         }
     }
 
+    /// Returns whether a buyer of this instrument pays its fee in the quote currency.
+    pub(crate) fn has_quote_fees(&self, id: Locate) -> bool {
+        self.risk.ledger.funding(id).is_some_and(|funding| funding.quote_fee_max != 0)
+    }
+
     /// Sends the balances of the firm with this code, if the session may trade for it. A blank code means its own.
-    pub(crate) fn report_balances<S: EventSink>(&mut self, session: SessionId, code: [u8; 4], out: &mut Outbox<'_, S>) {
+    /// Returns their number.
+    pub(crate) fn report_balances<S: EventSink>(
+        &mut self,
+        session: SessionId,
+        code: [u8; 4],
+        out: &mut Outbox<'_, S>,
+    ) -> usize {
         let Some(id) = self.named_firm(session, code) else {
-            return;
+            return 0;
         };
+        let mut count = 0;
         let firm = self.firms.code(id);
         for (asset, balance) in self.risk.ledger.balances_of(id) {
             let balance = Balance { firm, asset, total: Amount(balance.total), held: Amount(balance.held) };
             out.deliver(&mut self.sessions, session, Event::Balance(&balance));
+            count += 1;
         }
+        count
     }
 }
 
@@ -139,8 +161,8 @@ pub(crate) fn deliver_with_fee<S: EventSink>(
     settlement: &Settlement,
     out: &mut Outbox<'_, S>,
 ) {
-    let received = if side == Side::Buy { &settlement.base } else { &settlement.quote };
+    let (fee, asset) = settlement.fee_of(side);
     let counterparty = counterparty_for(sessions, firms, session, other);
-    let executed = ExecutedWithFee { executed: *executed, counterparty, fee: received.fee, asset: received.asset };
+    let executed = ExecutedWithFee { executed: *executed, counterparty, fee, asset };
     out.deliver(sessions, session, Event::ExecutedWithFee(&executed));
 }

@@ -207,7 +207,7 @@ impl StateMachine {
             Some(slot) => self.check_replacing(&incoming, slot),
         }?;
         if self.risk.ledger.is_funded(instrument) {
-            return self.check_funds(&incoming, admitted.limit == Limit::Market, replaced);
+            return self.check_funds(&incoming, admitted.limit == Limit::Market, options, replaced);
         }
         Ok(())
     }

@@ -4,6 +4,7 @@
 
 pub(crate) mod account_query;
 pub(crate) mod admission;
+pub(crate) mod amendment;
 pub(crate) mod attribution;
 pub(crate) mod auction;
 pub(crate) mod calendar;
@@ -33,6 +34,7 @@ pub(crate) mod handover;
 mod instrument_limits;
 mod last_price;
 pub(crate) mod limits;
+mod market_buy;
 pub(crate) mod market_data;
 mod mass_cancel;
 pub(crate) mod member;
@@ -51,10 +53,12 @@ pub(crate) mod positions;
 pub(crate) mod post_only;
 pub(crate) mod protection;
 pub(crate) mod reduction;
+pub(crate) mod reference_price;
 mod regrid;
 pub(crate) mod rehearsal;
 pub(crate) mod reject;
 pub(crate) mod replace;
+mod reserved;
 mod resume;
 pub(crate) mod retire;
 pub(crate) mod revert;

@@ -11,6 +11,7 @@ use crate::book::ladder::market_tick;
 use crate::book::pool::{LANES, side_of};
 use crate::rules::admission::Admitted;
 use crate::rules::execution::{Aggressor, Outcome, live_cap};
+use crate::rules::market_buy::Budget;
 use crate::rules::outbox::Outbox;
 use crate::state::book_kind::BookKind;
 use crate::state::machine::StateMachine;
@@ -96,7 +97,7 @@ impl StateMachine {
     }
 
     /// The price of an aggressor's next trade, in ticks.
-    fn next_tick(&self, order: &Aggressor) -> Option<u32> {
+    pub(crate) fn next_tick(&self, order: &Aggressor) -> Option<u32> {
         let (id, Admitted { side, limit, .. }) = (order.instrument, order.admitted);
         let resting = self.instruments.get(id).book.best_of_all(side.opposite());
         let resting = resting.filter(|&tick| limit.allows(side, tick));
@@ -118,6 +119,7 @@ impl StateMachine {
         &mut self,
         order: &Aggressor,
         cap: u64,
+        budget: Option<&mut Budget>,
         detail: &Detail,
         out: &mut Outbox<'_, S>,
     ) -> Outcome {
@@ -134,7 +136,7 @@ impl StateMachine {
             let mut capped = *order;
             capped.admitted.limit = Limit::Tick(limit);
             // The cap does not bind this copy, so `execute` does not recurse further.
-            outcome = self.execute(&capped, detail, out);
+            outcome = self.execute(&capped, budget, detail, out);
             let minimum_missed = order.min_quantity != 0 && outcome.traded == 0;
             let is_stopped = next(self).is_some_and(|price| price.abs() > cap);
             if outcome.left == 0 || minimum_missed || !is_stopped {

@@ -1,7 +1,7 @@
 //! The extension parts that an operator's record may carry.
 
 use crate::state::machine::StateMachine;
-use crate::state::registry::{FUNDS, Feature, INSTRUMENT_LIMITS};
+use crate::state::registry::{CORRECTIONS_0_3, FUNDS, Feature, INSTRUMENT_LIMITS};
 use crate::state::schedule::AuctionRules;
 use lockstep_record::PartTag;
 
@@ -19,6 +19,8 @@ impl Feature {
                 Some(Self::get(INSTRUMENT_LIMITS))
             }
             PartTag::FUNDING => Some(Self::get(FUNDS)),
+            PartTag::QUOTE_FEE_MAX => Some(Self::get(CORRECTIONS_0_3)),
+            PartTag::CLOCK_CHANGE => Some(Self::get(CORRECTIONS_0_3)),
             _ => None,
         }
     }

@@ -15,7 +15,7 @@ use crate::state::price::Grid;
 use lockstep_record::{Part, PartTag, Parts, Policy, Timestamp, write_part};
 
 /// Maximum length of echoed options: every known option once, with part header and padding.
-pub(crate) const ECHO_LENGTH_MAX: usize = 26 * 16;
+pub(crate) const ECHO_LENGTH_MAX: usize = 26 * 16 + 24;
 
 macro_rules! options {
     ($( $field:ident: $type:ty = $default:expr, $tag:ident, $read:ident; )*) => {
@@ -87,6 +87,7 @@ options! {
     self_trade_prevention: u8 = 0, SELF_TRADE_PREVENTION, u8;
     expire_date_time: u64 = 0, EXPIRE_DATE_TIME, u64;
     attributed: u8 = flag::NO, ATTRIBUTED, u8;
+    cash_order_quantity: [u8; 16] = [0; 16], CASH_ORDER_QUANTITY, alpha;
 }
 
 trait ToPart {
@@ -107,9 +108,9 @@ macro_rules! to_part {
 
 to_part! { u8 => 1; u16 => 2; u32 => 4; i32 => 4; u64 => 8; i64 => 8; }
 
-impl ToPart for [u8; 4] {
-    type Bytes = [u8; 4];
-    fn to_part(&self) -> [u8; 4] {
+impl<const N: usize> ToPart for [u8; N] {
+    type Bytes = [u8; N];
+    fn to_part(&self) -> [u8; N] {
         *self
     }
 }
@@ -118,12 +119,12 @@ impl ToPart for [u8; 4] {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Halt(pub PartTag);
 
-/// OUCH's own tags end at 28, the venue's are 200 to 205.
+/// OUCH's own tags end at 28, the venue's are 200 to 215.
 const fn bit(tag: PartTag) -> u64 {
     1 << (if tag.0 < 32 { tag.0 } else { tag.0 - 200 + 32 })
 }
 
-const _: () = assert!(PartTag::USER_REF_IDX.0 < 32 && PartTag::ATTRIBUTED.0 - 200 < 32);
+const _: () = assert!(PartTag::USER_REF_IDX.0 < 32 && PartTag::CASH_ORDER_QUANTITY.0 - 200 < 32);
 
 impl Options {
     /// Reads the options of a record that has any. An option of a feature that is not active is unknown.
@@ -131,7 +132,11 @@ impl Options {
     pub fn parse(parts: Parts<'_>, features: &Features) -> Result<Self, Halt> {
         let mut options = Self::NONE;
         for part in parts {
-            let exists = part.tag != PartTag::ATTRIBUTED || features.attribution;
+            let exists = match part.tag {
+                PartTag::ATTRIBUTED => features.attribution,
+                PartTag::CASH_ORDER_QUANTITY => features.corrections_0_3,
+                _ => true,
+            };
             if exists && Self::is_known(part.tag) {
                 let bit = bit(part.tag);
                 // If an option is repeated, the first one counts, so that the channel is known.

@@ -103,7 +103,7 @@ impl StateMachine {
         if let Some(tick) = self.peg_tick(id, side, &peg) {
             let mut order = *order;
             order.admitted.limit = Limit::Tick(tick);
-            let outcome = self.execute(&order, detail, out);
+            let outcome = self.execute(&order, None, detail, out);
             if outcome.limited {
                 return self.cancel_remainder(&order, outcome.left, CancelReason::WorkLimit, out);
             }

@@ -6,12 +6,14 @@
 use crate::rules::feature::planned_for;
 use crate::rules::outbox::Outbox;
 use crate::state::active::{FeatureState, Override, PreviousValue};
+use crate::state::day::ClockChange;
 use crate::state::guard::Guards;
 use crate::state::machine::StateMachine;
-use crate::state::registry::{FUNDS, Feature};
+use crate::state::registry::{CORRECTIONS_0_3, FUNDS, Feature};
+use crate::state::reserved::Reserved;
 use lockstep_record::command::ArchivedRevertFeature;
 use lockstep_record::event::{EventSink, FeatureChange, Refusal};
-use lockstep_record::{InstrumentId, PartTag, Record, Timestamp};
+use lockstep_record::{InstrumentId, Locate, PartTag, Record, Timestamp};
 
 /// For this time after a change takes effect, one operator can undo it: 24 hours, in ns of log time.
 pub const UNDO_TIME: u64 = 86_400_000_000_000;
@@ -149,9 +151,29 @@ impl StateMachine {
             Err(Refusal::FeatureNeeded)
         } else if feature.number == FUNDS && self.risk.ledger.is_used() {
             Err(Refusal::FundsInUse)
+        } else if feature.number == CORRECTIONS_0_3 && self.instruments.defined().any(|id| self.has_quote_fees(id)) {
+            Err(Refusal::QuoteFeesInUse)
         } else {
             Ok(())
         }
+    }
+
+    /// Called after a revert of `corrections_0_3`. Images then omit this state, so that an earlier release can load them.
+    pub(super) fn remove_corrections_state(&mut self) {
+        self.reserved = Reserved::default();
+        self.sessions.balances_paid_at.fill(Timestamp(0));
+        if core::mem::replace(&mut self.day.times.clock_change, ClockChange::NONE) != ClockChange::NONE {
+            (1..self.instruments.id_end()).for_each(|id| self.arm(Locate(id)));
+        }
+        for refusal in self.executions.0.iter_mut().filter_map(|execution| execution.refusal.as_mut()) {
+            *refusal = match *refusal {
+                Refusal::NameReserved | Refusal::CodeReserved => Refusal::Taken,
+                Refusal::QuoteFeeFixed | Refusal::QuoteFeesInUse => Refusal::Unspecified,
+                other => other,
+            };
+        }
+        // They may have the part `QUOTE_FEE_MAX`.
+        self.discard_staged();
     }
 
     fn validate_override_revert(

@@ -152,7 +152,7 @@ impl StateMachine {
         let detail = self.details[priced.slot as usize];
         let aggressor = self.aggressor_from_peg(priced, id);
         // An order that reaches the work limit here stays: it was resting, and continues with the backlog.
-        let Outcome { left, traded, .. } = self.execute(&aggressor, &detail, out);
+        let Outcome { left, traded, .. } = self.execute(&aggressor, None, &detail, out);
         if left == 0 {
             self.remove_live(priced.slot);
             return;

@@ -4,6 +4,7 @@ use crate::book::pool::NewOrder;
 use crate::rules::admission::Admitted;
 use crate::rules::collar::Remainder;
 use crate::rules::execution::{Aggressor, Outcome};
+use crate::rules::market_buy::Budget;
 use crate::rules::outbox::Outbox;
 use crate::state::extension::Extension;
 use crate::state::guard::Guarded;
@@ -31,15 +32,22 @@ impl StateMachine {
             return self.handle_post_only(order, detail, out);
         }
         if self.instruments.get(order.instrument).collared {
-            return self.trade_in_collar(order, detail, out);
+            return self.trade_in_collar(order, None, detail, out);
         }
-        let outcome = self.execute(order, detail, out);
+        let outcome = self.execute(order, None, detail, out);
         self.rest_remainder(order, outcome, CancelReason::ImmediateOrCancel, detail, out);
     }
 
     #[cold]
-    fn trade_in_collar<S: EventSink>(&mut self, order: &Aggressor, detail: &Detail, out: &mut Outbox<'_, S>) {
-        let (outcome, left) = self.execute_in_collar(order, detail, out);
+    pub(crate) fn trade_in_collar<S: EventSink>(
+        &mut self,
+        order: &Aggressor,
+        budget: Option<&mut Budget>,
+        detail: &Detail,
+        out: &mut Outbox<'_, S>,
+    ) {
+        let (outcome, left) = self.execute_in_collar(order, budget, detail, out);
+        self.ensure_reference_price(order.instrument, out);
         match left {
             Remainder::Normal => {
                 self.rest_remainder(order, outcome, CancelReason::ImmediateOrCancel, detail, out);

@@ -172,8 +172,9 @@ impl Digest {
             Control::InstrumentSettled { instrument, price } => {
                 (66, fold([u64::from(instrument.0), price.0.cast_unsigned()]))
             }
-            Control::TradeSettled(Settlement { instrument, match_number, base, quote }) => {
-                (100, fold([u64::from(instrument.0), match_number.0, payment(base), payment(quote)]))
+            Control::TradeSettled(Settlement { instrument, match_number, base, quote, quote_fee }) => {
+                let paid = fold([u64::from(instrument.0), match_number.0, payment(base), payment(quote)]);
+                (100, quote_fee.map(halves).map_or(paid, |[low, high]| fold([paid, low, high, 0])))
             }
             Control::Transferred(Transferred { terms, total }) => {
                 let TransferTerms { firm, id, asset, direction, amount } = *terms;
@@ -311,7 +312,7 @@ fn rare_event(event: &Event<'_>) -> (u64, u64) {
         Event::DisableResponse(e) => (15, fold([user_ref(e.user_ref), u64::from(u32::from_le_bytes(e.firm))])),
         Event::EnableResponse(e) => (16, fold([user_ref(e.user_ref), u64::from(u32::from_le_bytes(e.firm))])),
         Event::AccountQueryResponse(a) => {
-            let mark = a.restatement.map_or(0, |mark| mark as u64);
+            let mark = a.restatement.map_or(0, |mark| mark as u64) | u64::from(a.withholds_balances) << 8;
             let next = user_ref(a.next);
             match a.cancel_only_until {
                 None => (17, fold([next, mark])),

@@ -19,7 +19,7 @@ pub fn with_currencies(definition: Command, base: &str, quote: &str) -> Command 
 
 /// Makes a definition that of a funded instrument. The fees are in millionths.
 pub fn with_funding(definition: Command, maker_fee: u32, taker_fee: u32) -> Command {
-    definition.option(PartTag::FUNDING, Funding { maker_fee, taker_fee }.to_bytes())
+    definition.option(PartTag::FUNDING, Funding { maker_fee, taker_fee, quote_fee_max: 0 }.to_bytes())
 }
 
 pub fn deposit(firm: u32, id: u64, code: &str, amount: Amount) -> TransferTerms {
@@ -39,6 +39,24 @@ pub fn fund_small_venue(maker_fee: u32, taker_fee: u32) -> Vec<Command> {
         commands.push(operator(deposit(firm, 2, "USD", Amount(1_000 * Amount::ONE.0)).body()));
     }
     commands
+}
+
+/// The definition of AAAA for market buys: funded, with a dynamic collar of 25 % that starts a volatility auction.
+pub fn collared_pair(maker_fee: u32, taker_fee: u32, quote_fee_max: u32) -> Command {
+    let definition = with_currencies(define_instrument(1, b"AAAA    ", 100, 1), "BTC", "USD");
+    let definition = with_funding(definition, maker_fee, taker_fee);
+    with_collar(definition, 2_500, "V", 1_000).option(PartTag::QUOTE_FEE_MAX, quote_fee_max.to_le_bytes())
+}
+
+/// Like [`fund_small_venue`], with [`collared_pair`].
+pub fn allow_market_buys(maker_fee: u32, taker_fee: u32, quote_fee_max: u32) -> Vec<Command> {
+    let more = [activate("corrections_0_3", 1), collared_pair(maker_fee, taker_fee, quote_fee_max)];
+    fund_small_venue(maker_fee, taker_fee).into_iter().chain(more).collect()
+}
+
+fn with_collar(definition: Command, width: u32, action: &str, auction_ms: u32) -> Command {
+    let definition = definition.option(PartTag::DYNAMIC_COLLAR, width.to_le_bytes());
+    definition.option(PartTag::COLLAR_ACTION, action).option(PartTag::AUCTION_DURATION, auction_ms.to_le_bytes())
 }
 
 /// One line for each account that has a balance.
@@ -61,6 +79,13 @@ pub(super) fn outcome(output: &Output) -> Option<String> {
             b'A' | b'J' | b'R' => format!("fee in {}", it.asset),
             _ => "fee in an auction".into(),
         },
+        Output::Control(Control::TradeSettled(it)) if it.quote_fee.is_some() => "buyer's fee in USD".into(),
+        Output::Event { message: Message::Accepted(it), .. } if it.options.iter().any(|option| option.0 == 215) => {
+            "accepted by amount".into()
+        }
+        Output::Event { message: Message::Canceled(it), .. } if it.reason == CancelReason::BudgetSpent => {
+            "budget spent".into()
+        }
         Output::Event { message: Message::Balance(it), .. } if it.held != Amount::ZERO => "hold reported".into(),
         Output::Event { message: Message::Rejected(Rejected { reason, .. }), .. }
             if matches!(reason, RejectReason::InsufficientFunds | RejectReason::LimitRequired) =>
@@ -89,6 +114,7 @@ impl Pair {
         let first = with_funding(define(1, b"AAAA    ", 100, 1), 1_000, 2_500);
         let second = define(2, b"BBBB    ", 5, 10);
         let second = if step.pick.is_multiple_of(4) { second } else { with_funding(second, 333, 777) };
+        let [first, second] = [first, second].map(|definition| step.with_market_buys(definition, &self.oracle));
         // The first definition is refused, because it precedes the feature.
         for command in [first.clone(), activate("funds", 1), first, second, set_rates("USD", &[("EUR", 2_000_000_000)])]
         {
@@ -137,14 +163,53 @@ impl Step {
             _ => self.command_of(oracle, mix),
         };
         if !matches!(command.request, Request::DefineInstrument(_)) {
-            return command;
+            return self.with_market_buys(command, oracle);
         }
         let rate = |draw: u16| [0, 1, 333, 2_501, 100_000][usize::from(draw % 5)];
-        match self.quantity % 10 {
+        let definition = match self.quantity % 10 {
             0 => with_units(command),
             1 => with_funding(command, 0, 0),
             2 => with_funding(with_units(command), 0, 100_001),
             _ => with_funding(with_units(command), rate(self.pick), rate(self.variation)),
+        };
+        self.with_market_buys(definition, oracle)
+    }
+
+    /// While their feature is active, gives most definitions a collar and fees in the quote currency, and turns every third
+    /// buy into a market buy. A few other requests get an amount too, also without the feature.
+    fn with_market_buys(&self, mut command: Command, oracle: &Oracle) -> Command {
+        let draw = self.variation_value / 211;
+        let with_amount = |command: Command, amount: u128| {
+            command.option(PartTag::CASH_ORDER_QUANTITY, (amount + u128::from(draw / 16 % 2)).to_le_bytes())
+        };
+        let has_collar = command.parts.iter().any(|part| part.0 == PartTag::DYNAMIC_COLLAR.0);
+        match &mut command.request {
+            Request::EnterOrder(_) | Request::ReplaceOrder(_) if draw % 97 == 1 => with_amount(command, ASSETS[1].1),
+            _ if !oracle.has_feature("corrections_0_3") => command,
+            Request::DefineInstrument(body) => {
+                // BBBB has too many decimals for fees in the quote currency.
+                let rates = if body.symbol == *b"BBBB    " {
+                    [0, 0, 0, 0, 0, 2_501]
+                } else {
+                    [0, 0, 2_501, 2_501, 100_000, 100_000]
+                };
+                let command = command.option(PartTag::QUOTE_FEE_MAX, u32::to_le_bytes(rates[draw as usize % 6]));
+                let (width, action) = [(100, "V"), (100, "R"), (5_000, "R"), (5_000, "V")][draw as usize / 6 % 4];
+                if has_collar { command } else { with_collar(command, width, action, 1) }
+            }
+            Request::EnterOrder(body) if body.side == b'B' && draw.is_multiple_of(3) => {
+                let amount = oracle.cost_at_offer(&body.symbol, body.quantity).unwrap_or(0);
+                body.price = 0x7FFF_FFFF;
+                body.quantity = body.quantity.saturating_mul([0, 0, 0, 1, 3][draw as usize / 3 % 5]);
+                if draw / 3 % 5 < 4 { with_amount(command, amount) } else { command }
+            }
+            // Small offers make a market buy trade at several prices.
+            Request::EnterOrder(body) if body.side != b'B' && !draw.is_multiple_of(4) => {
+                let lot = if body.symbol == *b"BBBB    " { 10 } else { 1 };
+                body.quantity = lot * (1 + body.quantity / lot / 6);
+                command
+            }
+            _ => command,
         }
     }
 

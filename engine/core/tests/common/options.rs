@@ -2,7 +2,7 @@
 //!
 //! An option that is not in the table is written as `partTAG`, with its value in hexadecimal digits, two for each byte.
 
-use lockstep_record::PartTag;
+use lockstep_record::{Amount, PartTag};
 
 /// How an option's value is written in text and in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -13,8 +13,10 @@ pub enum Form {
     Signed(usize),
     /// Letters, padded with spaces to this length.
     Letters(usize),
+    /// A decimal amount, in 16 bytes.
+    Money,
 }
-use Form::{Letters, Signed, Unsigned};
+use Form::{Letters, Money, Signed, Unsigned};
 
 /// Name, tag, form.
 pub const OPTIONS: &[(&str, PartTag, Form)] = &[
@@ -45,6 +47,7 @@ pub const OPTIONS: &[(&str, PartTag, Form)] = &[
     ("until", PartTag::EXPIRE_DATE_TIME, Unsigned(8)),
     ("attributed", PartTag::ATTRIBUTED, Letters(1)),
     ("balances", PartTag::BALANCES, Letters(1)),
+    ("amount", PartTag::CASH_ORDER_QUANTITY, Money),
     // Options of definitions.
     ("permitted", PartTag::PERMITTED_FIRM, Unsigned(4)),
     ("stp-group", PartTag::SELF_TRADE_GROUP, Unsigned(4)),
@@ -57,6 +60,9 @@ pub const OPTIONS: &[(&str, PartTag, Form)] = &[
     ("price-max", PartTag::PRICE_MAX, Unsigned(4)),
     ("position-max", PartTag::POSITION_MAX, Unsigned(8)),
     ("notional-min", PartTag::ORDER_NOTIONAL_MIN, Unsigned(8)),
+    ("static", PartTag::STATIC_COLLAR, Unsigned(4)),
+    ("collar-action", PartTag::COLLAR_ACTION, Letters(1)),
+    ("auction-ms", PartTag::AUCTION_DURATION, Unsigned(4)),
     ("static-ticks", PartTag::STATIC_COLLAR_TICKS, Unsigned(4)),
     ("dynamic-ticks", PartTag::DYNAMIC_COLLAR_TICKS, Unsigned(4)),
     ("seed", PartTag::RANDOM_SEED, Unsigned(8)),
@@ -83,6 +89,7 @@ pub fn read(name: &str, value: &str) -> Result<(PartTag, Vec<u8>), String> {
             bytes
         }
         Letters(_) => return Err(wrong()),
+        Money => value.parse::<Amount>().map_err(|_| wrong())?.0.to_le_bytes().to_vec(),
         Unsigned(count) => {
             let number: u64 = value.parse().map_err(|_| wrong())?;
             if count < 8 && number >> (8 * count) != 0 {
@@ -112,6 +119,7 @@ pub fn write(tag: u16, value: &[u8]) -> String {
                 bytes[..count].copy_from_slice(value);
                 u64::from_le_bytes(bytes).to_string()
             }
+            Money => Amount(u128::from_le_bytes(value.try_into().ok()?)).to_string(),
             Signed(4) if value.len() == 4 => i32::from_le_bytes(value.try_into().unwrap()).to_string(),
             Signed(8) if value.len() == 8 => i64::from_le_bytes(value.try_into().unwrap()).to_string(),
             _ => return None,

@@ -62,6 +62,10 @@ impl Stage {
                 self.driver.send(&funded::fund_small_venue(maker_fee, taker_fee));
                 Ok(Vec::new())
             }
+            Line::MarketBuys(maker_fee, taker_fee, quote_fee_max) => {
+                self.driver.send(&funded::allow_market_buys(maker_fee, taker_fee, quote_fee_max));
+                Ok(Vec::new())
+            }
             Line::Balances => Ok(funded::balance_lines(&self.driver.machine)),
         }
     }

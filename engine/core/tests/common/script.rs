@@ -22,6 +22,8 @@ pub enum Line {
     Book([u8; 8]),
     /// Funds AAAA with a maker fee and a taker fee, and gives each firm a balance. Prints nothing.
     Funded(u32, u32),
+    /// Like `Funded`, with market buys, and with this `quote_fee_max`.
+    MarketBuys(u32, u32, u32),
     /// Prints the balances of all accounts.
     Balances,
 }
@@ -190,6 +192,8 @@ fn parse_operator(words: &[&str]) -> Parsed<Command> {
         ["state", instrument, state] => Ok(set_state(number(instrument)?, letter(state)?)),
         ["open-day", date] => Ok(open_day(number(date)?)),
         ["close-day"] => Ok(close_day()),
+        ["roll-day", date] => Ok(roll_day(number(date)?)),
+        ["reference", instrument, at] => Ok(set_reference(number(instrument)?, price(at)?)),
         ["break", match_number] => Ok(break_trade(number(match_number)?)),
         ["activate", feature, value] => Ok(activate(feature, number(value)?)),
         ["entry", scope, id, state] => Ok(set_entry_state(letter(scope)?, number(id)?, letter(state)?)),
@@ -251,6 +255,7 @@ pub fn parse(line: &str) -> Parsed<Line> {
         ["term"] => Ok(Line::Term),
         ["book", symbol] => padded(symbol).map(Line::Book),
         ["funded", maker, taker] => Ok(Line::Funded(number(maker)?, number(taker)?)),
+        ["market-buys", maker, taker, most] => Ok(Line::MarketBuys(number(maker)?, number(taker)?, number(most)?)),
         ["balances"] => Ok(Line::Balances),
         ["operator", ref rest @ ..] => parse_operator(rest).map(Line::Command),
         [session, ref rest @ ..] => parse_client(number(session)?, rest).map(Line::Command),

@@ -9,7 +9,6 @@ use crate::fault::FaultKind;
 use crate::invariant::Violation;
 use crate::random::Random;
 use lockstep_api::admin::protocol::{Command, TransferFunds};
-use lockstep_record::FirmId;
 use std::time::Duration;
 
 #[derive(Debug, Default)]
@@ -28,9 +27,9 @@ impl World {
         };
         let sent = &mut self.transfers.sent;
         if let Some(command) = self.transfers.in_doubt.take() {
-            // It counts only in a venue that has settled a trade.
-            let has_fees = self.auditor.machine().balances_of(FirmId::FEES).next().is_some();
-            command_node(self, leader, command, has_fees.then_some(FaultKind::Funds));
+            // It counts only in a venue that has settled a market buy by amount.
+            let has_traded = self.auditor.has_traded_by_amount();
+            command_node(self, leader, command, has_traded.then_some(FaultKind::Funds));
         } else if !sent.is_empty() && random.happens(25) {
             let command = random.pick(sent).clone();
             command_node(self, leader, command, None);

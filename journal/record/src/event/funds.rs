@@ -2,7 +2,7 @@
 //! [`Transferred`].
 
 use super::Executed;
-use crate::{Amount, Currency, Direction, FirmId, InstrumentId, MatchNumber, TransferTerms};
+use crate::{Amount, Currency, Direction, FirmId, InstrumentId, MatchNumber, Side, TransferTerms};
 
 /// One side of a trade in a funded instrument.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -11,9 +11,9 @@ pub struct ExecutedWithFee {
     pub executed: Executed,
     /// As in [`ExecutedWith`](super::ExecutedWith); `None` if the session's protocol level has no counterparty.
     pub counterparty: Option<[u8; 4]>,
-    /// Deducted from what the order's firm received. It may be 0.
+    /// What the order's firm paid to the venue. It may be 0.
     pub fee: Amount,
-    /// The base currency for a buy, the quote currency for a sell.
+    /// The quote currency, except for a buy in an instrument without `quote_fee_max`.
     pub asset: Currency,
 }
 
@@ -41,6 +41,9 @@ pub struct Settlement {
     pub base: Payment,
     /// Price times quantity, from the buyer to the seller.
     pub quote: Payment,
+    /// The buyer's fee if the instrument takes it in the quote currency. It is paid last, so the totals of `quote` are
+    /// those before it.
+    pub quote_fee: Option<Amount>,
 }
 
 /// One asset's half of a [`Settlement`]. The payer is debited first, which shows in the totals if it is also the payee.
@@ -104,7 +107,19 @@ pub enum PostingKind {
 impl Settlement {
     /// The postings in the order in which they took effect. For each asset they add up to 0.
     pub fn postings(&self) -> impl Iterator<Item = Posting> + use<> {
-        [self.base, self.quote].into_iter().flat_map(Payment::postings).filter(|posting| posting.change != 0)
+        let payments = [self.base, self.quote].into_iter().flat_map(Payment::postings);
+        let quote_fee = self.quote_fee.map(|fee| self.quote.payer_fee_postings(fee));
+        payments.chain(quote_fee.into_iter().flatten()).filter(|posting| posting.change != 0)
+    }
+
+    /// The fee that a side paid, and its asset.
+    #[inline]
+    pub fn fee_of(&self, side: Side) -> (Amount, Currency) {
+        match (side, self.quote_fee) {
+            (Side::Buy, Some(fee)) => (fee, self.quote.asset),
+            (Side::Buy, None) => (self.base.fee, self.base.asset),
+            (Side::Sell, _) => (self.quote.fee, self.quote.asset),
+        }
     }
 }
 
@@ -117,6 +132,16 @@ impl Payment {
             posting(self.payee, PostingKind::Trade, amount, Amount(self.payee_total.0 + self.fee.0)),
             posting(self.payee, PostingKind::Fee, -fee, self.payee_total),
             posting(FirmId::FEES, PostingKind::Fee, fee, self.fees_total),
+        ]
+    }
+
+    /// The postings of a fee that the payer pays after this payment.
+    fn payer_fee_postings(self, Amount(fee): Amount) -> [Posting; 2] {
+        let posting = |firm, change, total| Posting { firm, asset: self.asset, kind: PostingKind::Fee, change, total };
+        let before = if self.payer == self.payee { self.payee_total } else { self.payer_total };
+        [
+            posting(self.payer, -fee.cast_signed(), Amount(before.0 - fee)),
+            posting(FirmId::FEES, fee.cast_signed(), Amount(self.fees_total.0 + fee)),
         ]
     }
 }

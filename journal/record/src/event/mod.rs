@@ -126,6 +126,8 @@ pub struct OpenOrder<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum CancelReason {
+    /// Venue extension: what is left of a market buy's budget does not pay for one lot at the next offer.
+    BudgetSpent = b'B',
     /// A regulatory restriction. Not sent by this venue.
     Regulatory = b'D',
     /// The trading day closed, or the order's auction ended without an uncrossing.
@@ -332,6 +334,8 @@ pub struct AccountQueryResponse {
     pub restatement: Option<RestatementMark>,
     /// Set if the query asked for it: the end of the cancel-only window in ns since the Unix epoch, or 0 if there is none.
     pub cancel_only_until: Option<u64>,
+    /// True if the query asked for the balances, and a limit withheld them. The client may ask again later.
+    pub withholds_balances: bool,
 }
 
 /// The option OpenOrders of an Account Query Response. The value is the letter on the wire.

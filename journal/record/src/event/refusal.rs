@@ -157,7 +157,7 @@ refusals! {
     /// The order rule upgrades a rule that is not in force.
     RuleUpgrade = 81: "the rule upgrades a rule that is not in force: correct its `upgrades` line, or remove it to start with a fresh state",
     /// A funded instrument lacks a currency, has prices that are not positive, expires, or has too fine a scale.
-    FundingInvalid = 82: "a funded instrument needs two different currencies, no price_min, no expires_at, and at most 18 decimal places in price times quantity",
+    FundingInvalid = 82: "a funded instrument needs two different currencies, no price_min, no expires_at, and at most 18 decimal places in price times quantity, or 12 with quote_fee_max",
     /// An instrument would stop being funded after it was used.
     FundingFixed = 83: "the instrument has had an order or a position, so it stays funded: list a new instrument",
     /// The limit of assets is reached.
@@ -184,4 +184,12 @@ refusals! {
     OrdersOffGrid = 110: "a live order's price, trigger or offset would be off the new tick_size or outside the new price range, whose top falls with price_min: choose a tick_size that divides the current one, or cancel that order",
     /// The venue has a definition, and so can no longer get a partition.
     PartitionFixed = 120: "only a new venue can get a partition, with `lockstep init --partition`; this one can serve as partition 0",
+    /// Another instrument had this symbol or name earlier on the open day.
+    NameReserved = 160: "another instrument had this symbol or name today, and clients may still mean that one: choose another, or wait for the close or the next roll",
+    /// Another firm had this code.
+    CodeReserved = 161: "another firm had this code, and a repeated transfer may still mean that one: choose another code",
+    /// `quote_fee_max` would change while the instrument has live orders.
+    QuoteFeeFixed = 140: "the holds of live orders depend on quote_fee_max: cancel the instrument's orders first",
+    /// The feature that permits `quote_fee_max` would be reverted while an instrument has it.
+    QuoteFeesInUse = 141: "an instrument takes its fees in the quote currency: first set its quote_fee_max to 0%",
 }

@@ -152,7 +152,7 @@ reject_reasons! {
     /// The instrument is funded, and the order could cost more than the firm has available.
     InsufficientFunds = 0x115, "the firm's available balance does not cover the order";
     /// The instrument is funded, and the order is a buy without a limit price.
-    LimitRequired = 0x116, "a buy in a funded instrument needs a limit price; use an IOC limit order";
+    LimitRequired = 0x116, "the funded instrument takes no market buy of this type or at this time; use a limit order";
     /// The limit price or the stop price is above the `price_max` in the instrument's definition.
     PriceAboveMax = 0x119, "the price is above the instrument's highest price";
     /// Price times quantity is below the instrument's `order_notional_min`.

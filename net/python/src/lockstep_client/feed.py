@@ -161,12 +161,16 @@ def _instrument(message: bytes) -> Instrument:
     scale = Scale(price_decimals, quantity_exponent)
     tick_bands = tuple((scale.price(start), scale.price(size)) for start, size in iter_unpack(">II", bands) if size)
     # These fields are absent unless one of them is set.
-    funded, maker, taker, settled, settlement, position_max, notional_min = unpack_from(
-        ">cIIcqQQ", message.ljust(321, b"\0"), 287)
+    funded, maker, taker, settled, settlement, position_max, notional_min, quote_fee_max = unpack_from(
+        ">cIIcqQQI", message.ljust(325, b"\0"), 287)
+    no_price = -2**31
+    band = unpack_from(">ii", message, 330) if len(message) >= 350 else (no_price, no_price)
     return Instrument(text(symbol), scale, scale.price(tick), scale.quantity(lot), scale.price(low), scale.price(high),
                       scale.quantity(quantity_max), text(name), text(base), text(quote), tick_bands, expires_at,
                       maker_fee=Decimal(f"{maker}e-6") if funded == b"Y" else None,
                       taker_fee=Decimal(f"{taker}e-6") if funded == b"Y" else None,
+                      quote_fee_max=Decimal(f"{quote_fee_max}e-6") or None,
+                      price_band=None if no_price in band else (scale.price(band[0]), scale.price(band[1])),
                       settlement_price=scale.price(settlement) if settled == b"Y" else None,
                       position_max=scale.quantity(position_max) if position_max else None,
                       order_notional_min=Decimal(f"{notional_min}e{quantity_exponent - price_decimals}") or None)

@@ -50,7 +50,7 @@ class Instrument:
     tick_bands: tuple[tuple[Decimal, Decimal], ...] = ()
     #: In ns since the Unix epoch; 0 = never.
     expires_at: int = 0
-    #: As fractions of what a side receives: 0.001 is 0.1 %. None unless the instrument is funded.
+    #: As fractions: 0.001 is 0.1 %. None unless the instrument is funded.
     maker_fee: Decimal | None = None
     taker_fee: Decimal | None = None
     #: None until a contract is settled.
@@ -58,6 +58,10 @@ class Instrument:
     #: The largest net position of a firm, and the smallest price times quantity of an order. None = no limit.
     position_max: Decimal | None = None
     order_notional_min: Decimal | None = None
+    #: If set, a buyer pays its fee in the quote currency, and a buy holds a fee at this rate. Otherwise it pays in the base currency.
+    quote_fee_max: Decimal | None = None
+    #: The lowest and the highest price of the static collar. It moves with each Stock Directory message. None = there is none.
+    price_band: tuple[Decimal, Decimal] | None = None
 
     def price_units(self, price: Number) -> int:
         """Raises ValueError if the price is out of range or finer than the scale. The venue checks the tick size."""

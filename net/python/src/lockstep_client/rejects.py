@@ -61,7 +61,7 @@ REJECT_TEXTS = {
     "0x0113": "the venue's capacity for positions is reached",
     "0x0114": "too many mass cancels are in progress",
     "0x0115": "the firm's available balance does not cover the order",
-    "0x0116": "a buy in a funded instrument needs a limit price; use an IOC limit order",
+    "0x0116": "the funded instrument takes no market buy of this type or at this time; use a limit order",
     "0x0119": "the price is above the instrument's highest price",
     "0x011A": "price times quantity is below the instrument's minimum",
     "0x011B": "it would exceed the instrument's position limit",

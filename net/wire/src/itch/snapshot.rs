@@ -91,38 +91,94 @@ pub struct ExtendedTerms {
 }
 
 /// ```text
-/// funded `Y` or `N` | u32 maker fee | u32 taker fee | settled `Y` or `N` | i64 price | u64 position | u64 notional
+/// funded `Y` or `N` | u32 maker fee | u32 taker fee | settled `Y` or `N` | i64 price | u64 position | u64 notional |
+/// u32 `quote_fee_max`, which is omitted while it is 0
 /// ```
 impl Field for ExtendedTerms {
-    const WIDTH: usize = 34;
+    const WIDTH: usize = 38;
 
     fn read(bytes: &[u8]) -> Self {
-        let funding = Funding { maker_fee: Field::read(&bytes[1..5]), taker_fee: Field::read(&bytes[5..9]) };
+        let funding = Funding {
+            maker_fee: Field::read(&bytes[1..5]),
+            taker_fee: Field::read(&bytes[5..9]),
+            quote_fee_max: Field::read(&bytes[34..]),
+        };
         Self {
             funding: (bytes[0] == b'Y').then_some(funding),
             settlement_price: (bytes[9] == b'Y').then(|| Field::read(&bytes[10..18])),
             position_max: Field::read(&bytes[18..26]),
-            order_notional_min: Field::read(&bytes[26..]),
+            order_notional_min: Field::read(&bytes[26..34]),
         }
     }
 
     fn write(self, out: &mut [u8]) {
         let letter = |is_set| if is_set { b'Y' } else { b'N' };
-        let Funding { maker_fee, taker_fee } = self.funding.unwrap_or_default();
+        let Funding { maker_fee, taker_fee, quote_fee_max } = self.funding.unwrap_or_default();
         out[0] = letter(self.funding.is_some());
         maker_fee.write(&mut out[1..5]);
         taker_fee.write(&mut out[5..9]);
         out[9] = letter(self.settlement_price.is_some());
         self.settlement_price.unwrap_or(Price(0)).write(&mut out[10..18]);
         self.position_max.write(&mut out[18..26]);
-        self.order_notional_min.write(&mut out[26..]);
+        self.order_notional_min.write(&mut out[26..34]);
+        quote_fee_max.write(&mut out[34..]);
+    }
+}
+
+/// An instrument's price collars at the time of the snapshot. Only a venue with the feature `corrections_0_3` sends them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Collars {
+    /// True if a breach starts a volatility auction. Otherwise the order is rejected.
+    pub starts_auction: bool,
+    /// The centre of the static collar.
+    pub reference_price: Option<i32>,
+    /// The lowest price to which the static collar lets a sell trade, and the highest for a buy.
+    pub static_band: Option<(i32, i32)>,
+    /// The centre of the dynamic collar. Each later trade replaces it.
+    pub dynamic_centre: Option<i32>,
+    /// The width of the dynamic collar in 1/10,000 of its centre; 0 = none.
+    pub dynamic_width: u32,
+    /// The width of the dynamic collar in ticks; 0 = none. The narrower width applies.
+    pub dynamic_ticks: u32,
+}
+
+/// ```text
+/// action `R` or `V` | i32 reference | i32 low | i32 high | i32 centre | u32 width | u32 ticks; no price = `i32::MIN`
+/// ```
+impl Field for Option<Collars> {
+    const WIDTH: usize = 25;
+
+    fn read(bytes: &[u8]) -> Self {
+        let word = |n: usize| u32::read(&bytes[1 + 4 * n..][..4]);
+        let price = |n| Some(word(n).cast_signed()).filter(|price| *price != i32::MIN);
+        matches!(bytes[0], b'R' | b'V').then(|| Collars {
+            starts_auction: bytes[0] == b'V',
+            reference_price: price(0),
+            static_band: price(1).zip(price(2)),
+            dynamic_centre: price(3),
+            dynamic_width: word(4),
+            dynamic_ticks: word(5),
+        })
+    }
+
+    fn write(self, out: &mut [u8]) {
+        let Some(collars) = self else {
+            return out.fill(0);
+        };
+        out[0] = if collars.starts_auction { b'V' } else { b'R' };
+        let (low, high) = collars.static_band.unzip();
+        let prices = [collars.reference_price, low, high, collars.dynamic_centre];
+        let prices = prices.map(|price| price.unwrap_or(i32::MIN).cast_unsigned());
+        for (n, word) in prices.into_iter().chain([collars.dynamic_width, collars.dynamic_ticks]).enumerate() {
+            word.write(&mut out[1 + 4 * n..][..4]);
+        }
     }
 }
 
 layout! {
     /// `r`: an instrument's reference data, a venue extension. Text is padded right with spaces, and is all spaces if
     /// it is not stated. Prices and quantities are in the instrument's units. Later releases may append fields.
-    InstrumentReference / InstrumentReferenceView = b'r', 321, {
+    InstrumentReference / InstrumentReferenceView = b'r', 350, {
         /// Has the instrument's locate code of this day.
         1 header: Header,
         /// The id, which is never reused.
@@ -162,6 +218,7 @@ layout! {
         119 midnight: u64,
         127 tick_bands: TickBands,
         287 extended: ExtendedTerms,
+        325 collars: Option<Collars>,
     }
 }
 
@@ -175,13 +232,24 @@ impl InstrumentReference {
     /// Bytes of the fields that this release knows.
     pub const LENGTH: usize = Self::FIELDS_LENGTH;
     /// Bytes of a message without [`ExtendedTerms`].
-    pub const LENGTH_MIN: usize = Self::LENGTH - ExtendedTerms::WIDTH;
+    pub const LENGTH_MIN: usize = Self::LENGTH_WITHOUT_COLLARS - ExtendedTerms::WIDTH;
+    const LENGTH_WITHOUT_COLLARS: usize = Self::LENGTH - Option::<Collars>::WIDTH;
+    /// Bytes of a message with [`ExtendedTerms`] but no `quote_fee_max`, as in release 0.2.0.
+    const LENGTH_WITHOUT_QUOTE_FEE: usize = 321;
 
     /// Writes the message into `out` and returns its length. Panics if `out` is too short.
     pub fn encode(&self, out: &mut [u8]) -> usize {
         let mut all = [0; Self::LENGTH];
         self.write_fields(&mut all);
-        let length = if self.extended == ExtendedTerms::default() { Self::LENGTH_MIN } else { Self::LENGTH };
+        let length = if self.collars.is_some() {
+            Self::LENGTH
+        } else if self.extended == ExtendedTerms::default() {
+            Self::LENGTH_MIN
+        } else if self.extended.funding.is_none_or(|funding| funding.quote_fee_max == 0) {
+            Self::LENGTH_WITHOUT_QUOTE_FEE
+        } else {
+            Self::LENGTH_WITHOUT_COLLARS
+        };
         out[..length].copy_from_slice(&all[..length]);
         length
     }
@@ -189,7 +257,8 @@ impl InstrumentReference {
     /// Parses one message. Bytes after the known fields are ignored.
     pub fn parse(bytes: &[u8]) -> Result<Self, ItchError> {
         let too_short = check_type(bytes, Self::TYPE, Self::LENGTH_MIN)?;
-        let known = bytes.get(..Self::LENGTH).or(bytes.get(..Self::LENGTH_MIN)).ok_or(too_short)?;
+        let lengths = [Self::LENGTH, Self::LENGTH_WITHOUT_COLLARS, Self::LENGTH_WITHOUT_QUOTE_FEE, Self::LENGTH_MIN];
+        let known = lengths.into_iter().find_map(|length| bytes.get(..length)).ok_or(too_short)?;
         let mut all = [0; Self::LENGTH];
         all[..known.len()].copy_from_slice(known);
         Ok(InstrumentReferenceView { fixed: &all }.values())

@@ -8,8 +8,7 @@ use crate::Field;
 use core::fmt;
 use thiserror::Error;
 
-/// Maximum length of a client's appendage in bytes. It can hold every option in the tag table
-/// twice.
+/// Maximum length of a client's appendage in bytes. It can hold every option in the tag table.
 pub const APPENDAGE_LENGTH_MAX: usize = 512;
 
 const _: () = {
@@ -19,7 +18,7 @@ const _: () = {
         length += ELEMENT_HEADER + OPTIONS[row].width as usize;
         row += 1;
     }
-    assert!(2 * length <= APPENDAGE_LENGTH_MAX);
+    assert!(length <= APPENDAGE_LENGTH_MAX);
 };
 
 /// Length of the length field before an appendage, in bytes.

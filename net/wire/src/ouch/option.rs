@@ -97,6 +97,7 @@ options! {
     212 BALANCES "Balances" 1 Text Venue;
     213 FEE "Fee" 16 Integer Venue;
     214 FEE_ASSET "FeeAsset" 8 Text Venue;
+    215 CASH_ORDER_QUANTITY "CashOrderQty" 16 Integer Client;
 }
 
 /// From this tag on, a reader must not ignore unknown tags.
@@ -191,6 +192,7 @@ mod tests {
             (OptionTag::SELF_TRADE_PREVENTION, PartTag::SELF_TRADE_PREVENTION),
             (OptionTag::EXPIRE_DATE_TIME, PartTag::EXPIRE_DATE_TIME),
             (OptionTag::ATTRIBUTED, PartTag::ATTRIBUTED),
+            (OptionTag::CASH_ORDER_QUANTITY, PartTag::CASH_ORDER_QUANTITY),
         ];
         let client = OPTIONS.iter().filter(|spec| !spec.venue_only).count();
         assert_eq!(pairs.len(), client);

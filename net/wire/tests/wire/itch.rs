@@ -77,14 +77,36 @@ fn extended_terms_follow_the_tick_table() {
     let bytes = [vec![b'r'; 287], terms.concat()].concat();
     let reference = InstrumentReference::parse(&bytes).unwrap();
     let expected = lockstep_wire::itch::ExtendedTerms {
-        funding: Some(lockstep_record::Funding { maker_fee: 1, taker_fee: 2 }),
+        funding: Some(lockstep_record::Funding { maker_fee: 1, taker_fee: 2, quote_fee_max: 0 }),
         settlement_price: Some(lockstep_record::Price(-1)),
         position_max: 3,
         order_notional_min: 4,
     };
     assert_eq!(reference.extended, expected);
     let mut out = [0; InstrumentReference::LENGTH];
-    assert_eq!((reference.encode(&mut out), &out[..]), (321, &bytes[..]));
+    assert_eq!((reference.encode(&mut out), &out[..321]), (321, &bytes[..]));
+    let longer = [&bytes[..], &[0, 0, 0, 5]].concat();
+    let reference = InstrumentReference::parse(&longer).unwrap();
+    assert_eq!(reference.extended.funding.map(|funding| funding.quote_fee_max), Some(5));
+    assert_eq!((reference.encode(&mut out), &out[..325]), (325, &longer[..]));
+}
+
+#[test]
+fn collars_follow_the_extended_terms() {
+    let words = [100, -5, 105, i32::MIN, 250, 7].map(i32::to_be_bytes).concat();
+    let bytes = [&[b'r'; 287][..], b"N\0\0\0\0\0\0\0\0N", &[0; 28], b"V", &words].concat();
+    let reference = InstrumentReference::parse(&bytes).unwrap();
+    let expected = lockstep_wire::itch::Collars {
+        starts_auction: true,
+        reference_price: Some(100),
+        static_band: Some((-5, 105)),
+        dynamic_centre: None,
+        dynamic_width: 250,
+        dynamic_ticks: 7,
+    };
+    assert_eq!(reference.collars, Some(expected));
+    let mut out = [0; InstrumentReference::LENGTH];
+    assert_eq!((reference.encode(&mut out), &out[..]), (350, &bytes[..]));
 }
 
 proptest! {

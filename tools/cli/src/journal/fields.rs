@@ -7,7 +7,7 @@ use lockstep_api::config::units::{FeeRate, Unit};
 use lockstep_record::command::visit_fields;
 use lockstep_record::field::FieldValue;
 use lockstep_record::{Kind, Part, PartTag, Policy, Record};
-use lockstep_runtime::notation::Decimal;
+use lockstep_runtime::notation::{Decimal, WITHHELD};
 use serde_json::{Map, Value};
 use std::fmt::Write;
 use std::net::Ipv6Addr;
@@ -88,7 +88,10 @@ fn json(value: FieldValue<'_>) -> Value {
 /// The fields of a record's body. `None` if this build does not support the kind, the version or the length.
 pub fn body(record: &Record<'_>) -> Option<Fields> {
     let mut fields = Fields::new();
-    visit_fields(record, &mut |name, value| fields.push((name, json(value))))?;
+    visit_fields(record, &mut |name, value| {
+        // With a token and a gateway's key, a reader could take over the connection.
+        fields.push((name, if name == "token" { WITHHELD.into() } else { json(value) }));
+    })?;
     Some(fields)
 }
 
@@ -122,7 +125,11 @@ enum PartValue {
     Rate,
     /// The maker fee and the taker fee.
     Fees,
-    /// A token and a grace period in ns.
+    /// One fee rate.
+    Fee,
+    /// A u128 with 18 decimal places.
+    Amount,
+    /// A token, which is never shown, and a grace period in ns.
     Gateway,
     /// No value: the part is present or not.
     Flag,
@@ -171,6 +178,7 @@ fn part_known(tag: PartTag) -> Option<(&'static str, PartValue)> {
         PartTag::ALLOCATION_MINIMUM => ("allocation_minimum", Integer),
         PartTag::RANDOM_SEED => ("random_seed", Integer),
         PartTag::AFTER_OUTAGE => ("after_outage", Integer),
+        PartTag::CLOCK_CHANGE => ("clock_change", PartValue::Flag),
         PartTag::PASSWORD_HASH => ("password_hash", Secret),
         PartTag::CREDENTIAL_SEQUENCE => ("credential_sequence", Integer),
         PartTag::GATEWAY_LOGIN => ("gateway_login", PartValue::Gateway),
@@ -217,6 +225,8 @@ fn part_known(tag: PartTag) -> Option<(&'static str, PartValue)> {
         PartTag::FENCING => ("fencing", Text),
         PartTag::BALANCES => ("balances", Text),
         PartTag::FUNDING => ("funding", PartValue::Fees),
+        PartTag::QUOTE_FEE_MAX => ("quote_fee_max", PartValue::Fee),
+        PartTag::CASH_ORDER_QUANTITY => ("cash_order_quantity", PartValue::Amount),
         PartTag::RULE_SOURCE => ("rule_source", Text),
         _ => (InstrumentFields::part_key(tag)?, Integer),
     })
@@ -245,6 +255,10 @@ pub fn part_value(part: &Part<'_>) -> Value {
             }
             _ => hex(),
         },
+        Some((_, PartValue::Fee)) => part.u32().map_or_else(hex, |rate| FeeRate::format(rate.into()).into()),
+        Some((_, PartValue::Amount)) => part
+            .alpha()
+            .map_or_else(hex, |bytes| lockstep_record::Amount(u128::from_le_bytes(bytes)).to_string().into()),
         Some((_, PartValue::Fees)) => part.u64().map_or_else(hex, |fees| {
             format!("maker:{},taker:{}", FeeRate::format(fees & 0xFFFF_FFFF), FeeRate::format(fees >> 32)).into()
         }),
@@ -271,9 +285,9 @@ pub fn part_value(part: &Part<'_>) -> Value {
             _ => hex(),
         },
         Some((_, PartValue::Gateway)) => lockstep_record::GatewayLogin::decode(part.value)
-            .map_or_else(hex, |login| format!("{}:{}", login.token, login.grace_ns).into()),
+            .map_or(WITHHELD.into(), |login| format!("{WITHHELD}:{}", login.grace_ns).into()),
         Some((_, PartValue::Flag)) => 1.into(),
-        Some((_, PartValue::Secret)) => lockstep_runtime::notation::WITHHELD.into(),
+        Some((_, PartValue::Secret)) => WITHHELD.into(),
         None => hex(),
     }
 }

@@ -317,7 +317,7 @@ fn a_product_has_its_settlement_price_fees_and_limits() {
     let mut venue = Venue::live();
     let mut client = venue.subscriber(&["status"]);
     venue.instruments[0].extended = itch::ExtendedTerms {
-        funding: Some(lockstep_record::Funding { maker_fee: 0, taker_fee: 2_500 }),
+        funding: Some(lockstep_record::Funding { maker_fee: 0, taker_fee: 2_500, quote_fee_max: 3_000 }),
         settlement_price: Some(lockstep_record::Price(-525)),
         position_max: 9_000,
         order_notional_min: 150_000,
@@ -329,4 +329,27 @@ fn a_product_has_its_settlement_price_fees_and_limits() {
     let fields = ["settlement_price", "maker_fee_rate", "taker_fee_rate", "position_max", "min_market_funds"];
     assert_eq!(fields.map(|name| text(&product[name])), ["-5.25", "0.000000", "0.002500", "9.000", "1.50000"]);
     assert_eq!(product["funded"], true);
+    assert_eq!(product["quote_fee_max"], "0.003000");
+}
+
+#[test]
+fn a_move_of_the_collar_is_sent_as_a_status() {
+    let mut venue = Venue::live();
+    let mut client = venue.subscriber(&["status"]);
+    venue.instruments[0].collars = Some(itch::Collars {
+        starts_auction: true,
+        reference_price: Some(10_000),
+        static_band: Some((9_500, 10_500)),
+        dynamic_centre: Some(10_000),
+        dynamic_width: 200,
+        dynamic_ticks: 0,
+    });
+    venue.list(0);
+    venue.reference_data();
+    venue.tick();
+    let expected = json!({
+        "action": "auction", "reference_price": "100.00", "low": "95.00", "high": "105.00",
+        "dynamic_rate": "0.0200", "dynamic_ticks": null,
+    });
+    assert_eq!(client.read()[0]["products"][0]["price_collar"], expected);
 }

@@ -23,16 +23,34 @@ impl InstrumentDefinition {
         let funding = Funding {
             maker_fee: rate("maker_fee", fields.maker_fee, current.maker_fee)?,
             taker_fee: rate("taker_fee", fields.taker_fee, current.taker_fee)?,
+            quote_fee_max: rate("quote_fee_max", fields.quote_fee_max, current.quote_fee_max)?,
         };
         self.funding = is_funded.then_some(funding);
         Ok(())
     }
 
+    /// Returns whether it is an unfunded instrument that is not a contract and has no `price_min`. On a venue with
+    /// funds, that is probably an oversight, unless the operator has said so.
+    pub fn is_unfunded_spot(&self) -> bool {
+        self.funding.is_none() && self.expires_at.is_none() && self.price_min.is_none()
+    }
+
+    /// Returns whether it [is unfunded](Self::is_unfunded_spot), although it has both currencies.
+    pub fn is_unfunded_pair(&self) -> bool {
+        let data = &self.entry.data;
+        self.is_unfunded_spot() && data.base_currency != Currency::NONE && data.quote_currency != Currency::NONE
+    }
+
+    /// `None` unless a buyer pays its fee in the quote currency.
+    pub(super) fn quote_fee_max(&self) -> Option<u32> {
+        self.funding.map(|it| it.quote_fee_max).filter(|rate| *rate != 0)
+    }
+
     /// Checks a funded instrument as the state machine will.
     pub(super) fn check_funding(&self) -> Result<(), String> {
-        if self.funding.is_none() {
+        let Some(funding) = self.funding else {
             return Ok(());
-        }
+        };
         let (base, quote) = (self.entry.data.base_currency, self.entry.data.quote_currency);
         let places = -i32::from(self.scale().notional_exponent());
         let why = if base == Currency::NONE || quote == Currency::NONE {
@@ -49,10 +67,30 @@ impl InstrumentDefinition {
                 Amount::DECIMALS
             )
         } else {
-            return Ok(());
+            return check_quote_fee(funding, places);
         };
         Err(format!("funded = true: {why}"))
     }
+}
+
+/// `places`: the decimal places of price times quantity.
+fn check_quote_fee(Funding { maker_fee, taker_fee, quote_fee_max }: Funding, places: i32) -> Result<(), String> {
+    let percent = Value::<FeeRate>::from;
+    let (key, highest) = if maker_fee > taker_fee { ("maker_fee", maker_fee) } else { ("taker_fee", taker_fee) };
+    let places_max = Funding::QUOTE_FEE_DECIMALS_MAX.cast_signed();
+    let why = if quote_fee_max == 0 {
+        return Ok(());
+    } else if highest > quote_fee_max {
+        format!("{key} is {}; lower it, or raise quote_fee_max while the instrument has no orders", percent(highest))
+    } else if places > places_max {
+        format!(
+            "price_decimals and quantity_decimals add up to {places}, but fees in the quote currency allow {places_max}; \
+             lower one of them, or set quote_fee_max to 0%"
+        )
+    } else {
+        return Ok(());
+    };
+    Err(format!("quote_fee_max = {}: {why}", percent(quote_fee_max)))
 }
 
 #[cfg(test)]
@@ -71,11 +109,14 @@ mod tests {
     #[test]
     fn fees_are_exact_and_an_omitted_one_is_kept() {
         let pair = defined(&defined(&NEW, PAIR).unwrap(), "maker_fee = '0.0075%'").unwrap();
-        assert_eq!(pair.funding, Some(Funding { maker_fee: 75, taker_fee: 1_000 }));
+        assert_eq!(pair.funding, Some(Funding { maker_fee: 75, taker_fee: 1_000, quote_fee_max: 0 }));
         let text = toml::to_string(&pair.fields()).unwrap();
         assert!(text.contains("funded = true\nmaker_fee = \"0.0075%\"\ntaker_fee = \"0.1%\"\n"), "{text}");
         assert_eq!(NEW.with(&pair.fields()), Ok(pair));
         assert_eq!(pair.with(&NEW.fields()), Ok(NEW));
+        let in_quote = defined(&pair, "quote_fee_max = '0.1%'").unwrap();
+        assert_eq!(in_quote.required_features().len(), pair.required_features().len() + 1);
+        assert_eq!((pair.with(&in_quote.fields()), in_quote.with(&pair.fields())), (Ok(in_quote), Ok(pair)));
     }
 
     #[test]
@@ -88,6 +129,8 @@ mod tests {
             ("maker_fee = 10", "a percentage such as \"0.1%\""),
             ("taker_fee = '10.0001%'", "taker_fee = 10.0001%: must be 0% to 10%"),
             ("funded = false\ntaker_fee = '1%'", "taker_fee = 1%: only a funded instrument has fees"),
+            ("quote_fee_max = '0.05%'", "quote_fee_max = 0.05%: taker_fee is 0.1%; lower it"),
+            ("quote_fee_max = '1%'\nprice_decimals = 8\nquantity_decimals = 5", "add up to 13, but fees in the quote"),
             ("base_currency = 'none'", "set base_currency and quote_currency"),
             ("base_currency = 'USD'", "are both USD"),
             ("price_min = 0", "remove price_min"),

@@ -100,6 +100,7 @@ impl InstrumentDefinition {
     pub fn required_features(&self) -> Vec<Requirement> {
         let mut required = Vec::new();
         required.extend(self.funding.map(|_| Requirement::new("funded", "funds")));
+        required.extend(self.quote_fee_max().map(|_| Requirement::new("quote_fee_max", "corrections_0_3")));
         required.extend(self.limits_requirement());
         required
     }
@@ -249,6 +250,7 @@ impl InstrumentDefinition {
             funded: Some(self.funding.is_some()),
             maker_fee: self.funding.map(|it| it.maker_fee.into()),
             taker_fee: self.funding.map(|it| it.taker_fee.into()),
+            quote_fee_max: self.funding.map(|it| it.quote_fee_max.into()),
             ..InstrumentFields::from_parts(|tag| self.rules.get(tag)).with_reference_data(&self.entry.data)
         })
     }
@@ -373,6 +375,7 @@ impl InstrumentDefinition {
         let expiry = |at: Timestamp| (PartTag::EXPIRES_AT, at.0.to_le_bytes().to_vec());
         parts.extend(self.expires_at.map(expiry));
         parts.extend(self.funding.map(|it| (PartTag::FUNDING, it.to_bytes().to_vec())));
+        parts.extend(self.quote_fee_max().map(|rate| (PartTag::QUOTE_FEE_MAX, rate.to_le_bytes().to_vec())));
         record(&body, &parts, operator)
     }
 }

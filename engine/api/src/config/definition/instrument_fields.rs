@@ -145,7 +145,7 @@ pub struct InstrumentFields {
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub funded: Option<bool>,
     /// On a funded instrument, the fee of the resting order and of both sides in an auction, such as 0.1%: at most 10%, with
-    /// up to 4 decimal places. It is deducted from what the side receives. The default is 0%.
+    /// up to 4 decimal places. The default is 0%.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "PERCENT")]
     pub maker_fee: Option<Value<FeeRate>>,
@@ -153,12 +153,19 @@ pub struct InstrumentFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "PERCENT")]
     pub taker_fee: Option<Value<FeeRate>>,
+    /// Makes a buyer pay its fee in the quote currency, on top of the price, so that it receives the whole quantity. A buy
+    /// holds a fee at this rate, and neither fee may exceed it. It requires the feature `corrections_0_3`, and cannot change
+    /// while the instrument has live orders. With the default, 0%, each side pays out of what it receives.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "PERCENT")]
+    pub quote_fee_max: Option<Value<FeeRate>>,
 }
 
 impl InstrumentFields {
     /// Omits the keys of inactive features, which an earlier release could not read.
     pub(crate) fn omit_inactive(&mut self, features: &Features) {
         self.funded.take_if(|_| !features.funds);
+        self.quote_fee_max.take_if(|_| !features.corrections_0_3);
         if !features.instrument_limits {
             for limit in [&mut self.price_max, &mut self.order_notional_min, &mut self.position_max] {
                 limit.take_if(|it| it.0.is_none());

@@ -92,6 +92,7 @@ impl Oracle {
             let has_orders = self.orders.iter().any(|order| order.terms.instrument == id);
             if it.retired && is_settled && !has_orders {
                 self.instruments.remove(&id);
+                self.ledger.define(id, None);
                 self.deleted.insert(id);
             }
         }

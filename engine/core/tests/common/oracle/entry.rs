@@ -12,7 +12,7 @@ impl Oracle {
         if self.is_in_use(session, user_ref) {
             return self.reject(session, user_ref, RejectReason::UserRefInUse, body.client_order_id);
         }
-        let terms = Terms {
+        let mut terms = Terms {
             instrument: self.instrument_of(&body.symbol).unwrap_or(0),
             user_ref,
             side: body.side,
@@ -29,6 +29,7 @@ impl Oracle {
             client_order_id: body.client_order_id,
             options: options.echo(),
         };
+        terms.quantity = self.quantity_for_amount(&terms, options);
         match self.may_enter(session, &terms, options) {
             Ok(firm) => {
                 let deadline = self.deadline(&terms, options, None).unwrap();
@@ -36,10 +37,10 @@ impl Oracle {
                 let peg = pegs::peg_of(options);
                 let mut order = Order {
                     valuation: self.valuation(&terms, options),
+                    open: terms.quantity,
                     terms,
                     session,
                     firm,
-                    open: body.quantity,
                     executed: 0,
                     first: 0,
                     floor: options.integer(5) as u32,
@@ -58,7 +59,9 @@ impl Oracle {
                 self.references += 1;
                 order.terms.order_reference = self.references;
                 self.emit(session, Message::Accepted(order.terms.clone()));
+                self.budget = self.budget_of(&order, options);
                 self.act_or_wait(order, options.integer(3) as u32);
+                self.budget = None;
             }
             Err(reason) => {
                 if self.fault == Fault::RejectConsumesNothing {
@@ -110,7 +113,7 @@ impl Oracle {
         self.check_values(terms, options, None, false)?;
         let waits = self.stop_of(terms, options).is_some() || pegs::peg_of(options).is_some();
         self.check_limits(session, firm, terms, options, None)?;
-        self.check_funds(firm, terms, None)?;
+        self.check_funds(firm, terms, options, None)?;
         let slack = usize::from(self.fault == Fault::BoundOffByOne);
         if waits {
             let full = self.orders.len() >= self.bounds[0] as usize + slack;
@@ -186,6 +189,7 @@ impl Oracle {
         let instrument = &self.instruments[&terms.instrument];
         let fail = |bad: bool, reason| if bad { Err(reason) } else { Ok(()) };
         fail(!b"BSTE".contains(&terms.side), RejectReason::InvalidSide)?;
+        self.check_amount(terms, options, replaces)?;
         let lot = instrument.lot_size;
         let quantity = terms.quantity;
         let slack = |fault| u64::from(self.fault == fault);
@@ -244,6 +248,12 @@ impl Oracle {
         let stop = self.stop_of(terms, options).is_some();
         let beyond = takes && self.beyond_collar(terms.instrument, is_buy(terms.side), price);
         let plain = !stop && pegs::peg_of(options).is_none();
+        let rules = instrument.rules;
+        let is_collared =
+            [rules.static_collar, rules.dynamic_collar, rules.static_ticks, rules.dynamic_ticks] != [0; 4];
+        let evades = self.is_corrected() && is_collared && state == b'V' && is_market && !cross && !stop;
+        self.corrected[1].update(|count| count + usize::from(evades));
+        fail(evades, RejectReason::InvalidPrice)?;
         fail(beyond && plain, RejectReason::InvalidPrice)
     }
 
@@ -383,7 +393,7 @@ impl Oracle {
             return;
         }
         let limits = self.check_limits(session, original.firm, &terms, &merged, Some(at));
-        if let Err(reason) = limits.and_then(|()| self.check_funds(original.firm, &terms, Some(at))) {
+        if let Err(reason) = limits.and_then(|()| self.check_funds(original.firm, &terms, &merged, Some(at))) {
             self.reject(session, user_ref, reason, body.client_order_id);
             return;
         }

@@ -236,6 +236,16 @@ pub enum Fault {
     HeldFundsWithdrawn,
     /// A trade in a funded instrument can be broken.
     FundedTradeBroken,
+    /// A buy holds the current taker fee instead of `quote_fee_max`.
+    OnlyTakerFeeHeld,
+    /// A market buy takes a part of a lot.
+    BudgetNotInLots,
+    /// The fees that a market buy has paid do not reduce its budget.
+    BudgetIgnoresFee,
+    /// The remainder of a market buy whose budget is spent is treated like any other, so it breaches a collar.
+    SpentBudgetIgnored,
+    /// Self-trade prevention cancels only what a market buy could pay for at the current price.
+    SelfTradeEndsOnlySlice,
 }
 
 pub const FAULTS: [Fault; 88] = [
@@ -358,6 +368,15 @@ pub const FUNDS_FAULTS: [Fault; 8] = [
     Fault::TransferPaysTwice,
     Fault::HeldFundsWithdrawn,
     Fault::FundedTradeBroken,
+];
+
+/// Faults that need market buys or fees in the quote currency.
+pub const MARKET_BUY_FAULTS: [Fault; 5] = [
+    Fault::OnlyTakerFeeHeld,
+    Fault::BudgetNotInLots,
+    Fault::BudgetIgnoresFee,
+    Fault::SpentBudgetIgnored,
+    Fault::SelfTradeEndsOnlySlice,
 ];
 
 /// Faults that the random streams of a normal run may miss. The days in `tests/released` were

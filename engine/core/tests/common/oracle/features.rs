@@ -333,7 +333,8 @@ impl Oracle {
             Some(_) if !self.has_needed(feature, 0) => Refusal::FeatureNeeds,
             Some(_) if feature.name == "price_max" => Refusal::FeatureTick,
             Some(_) => Refusal::FeatureLot,
-            None if self.ledger.needs(feature) => Refusal::FundsInUse,
+            None if self.ledger.needs(feature) && feature.name == "funds" => Refusal::FundsInUse,
+            None if self.ledger.needs(feature) => Refusal::QuoteFeesInUse,
             None if self.is_needed(feature.number, None) => Refusal::FeatureNeeded,
             None => Refusal::FeatureInactive,
         };
@@ -368,6 +369,11 @@ impl Oracle {
             _ => self.features.earlier.remove(&number),
         };
         self.emit_feature_change(feature, value.unwrap_or(feature.default), 0, why);
+        if feature.name == "corrections_0_3" && value.is_none() {
+            self.reserved_symbols.clear();
+            self.reserved_codes.clear();
+            self.balances_paid_at.clear();
+        }
         self.features.guards.remove(&number);
         if feature.name == "reduced_percent_min" && self.feature(feature.name) == 0 {
             for order in &mut self.orders {
@@ -384,6 +390,9 @@ impl Oracle {
         }
         if self.feature("live_prices") == 0 {
             self.live_prices.by_match.clear();
+        }
+        if !self.is_corrected() {
+            self.instruments.values_mut().for_each(|instrument| instrument.is_recentred = false);
         }
         if self.feature("attribution") == 0 {
             self.sessions.values_mut().for_each(|session| session.level = 0);

@@ -15,6 +15,7 @@ pub(super) struct Funded {
     quote_unit: i128,
     maker_fee: i128,
     taker_fee: i128,
+    quote_fee_max: i128,
 }
 
 #[derive(Default)]
@@ -37,6 +38,7 @@ impl Ledger {
     /// Whether a feature can no longer be reverted because of the ledger.
     pub fn needs(&self, feature: &Feature) -> bool {
         feature.name == "funds" && !self.assets.is_empty()
+            || feature.name == "corrections_0_3" && self.funded.values().any(|it| it.quote_fee_max != 0)
     }
 
     pub fn define(&mut self, instrument: u32, funded: Option<Funded>) {
@@ -47,10 +49,19 @@ impl Ledger {
         }
     }
 
-    /// What a side received in a match, if it was settled.
-    pub fn receipt(&self, number: MatchNumber, buy: bool) -> Option<Payment> {
+    /// The fee of a side in a match, if it was settled.
+    pub fn fee(&self, number: MatchNumber, buy: bool) -> Option<(Amount, Currency)> {
         let settled = self.settled.filter(|settled| settled.match_number == number)?;
-        Some(if buy { settled.base } else { settled.quote })
+        let received = if buy { settled.base } else { settled.quote };
+        Some(settled.quote_fee.filter(|_| buy).map_or((received.fee, received.asset), |fee| (fee, settled.quote.asset)))
+    }
+
+    /// The asset and the amount that an aggressor would pay for a quantity, with its fee.
+    pub fn taking_cost(&self, instrument: u32, price: i64, quantity: u32) -> (Currency, i128) {
+        let funded = self.funded[&instrument];
+        let amount = i128::from(price) * i128::from(quantity) * funded.quote_unit;
+        let rate = if funded.quote_fee_max == 0 { 0 } else { funded.taker_fee };
+        (funded.quote, amount + amount * rate / 1_000_000)
     }
 
     fn total(&self, firm: u32, asset: Currency) -> i128 {
@@ -75,7 +86,10 @@ impl Oracle {
         };
         let fees = u64::from_le_bytes(fees.try_into().map_err(|_| Refusal::Value)?);
         let (maker_fee, taker_fee) = (i128::from(fees as u32), i128::from(fees >> 32));
-        if maker_fee.max(taker_fee) > 100_000 {
+        let quote_fee_max = part(421).filter(|_| self.has_feature("corrections_0_3")).unwrap_or(&[0; 4]);
+        let quote_fee_max = i128::from(u32::from_le_bytes(quote_fee_max.try_into().map_err(|_| Refusal::Value)?));
+        let highest = maker_fee.max(taker_fee);
+        if highest.max(quote_fee_max) > 100_000 || (1..highest).contains(&quote_fee_max) {
             return Err(Refusal::Value);
         }
         let currency = |tag| part(tag).and_then(Currency::new).ok_or(Refusal::FundingInvalid);
@@ -84,21 +98,29 @@ impl Oracle {
         let base_digits = 18 + i32::from(scale[1] as i8);
         let quote_digits = base_digits - i32::from(scale[0]);
         let has_part = |tag: PartTag| part(tag.0).is_some();
-        if base == quote || quote_digits < 0 || has_part(PartTag::PRICE_MIN) || has_part(PartTag::EXPIRES_AT) {
+        let digits_min = if quote_fee_max == 0 { 0 } else { 6 };
+        if base == quote || quote_digits < digits_min || has_part(PartTag::PRICE_MIN) || has_part(PartTag::EXPIRES_AT) {
             return Err(Refusal::FundingInvalid);
         }
-        if !self.ledger.is_funded(id) && self.orders.iter().any(|order| order.terms.instrument == id) {
+        let holds_change = self.ledger.funded.get(&id).is_none_or(|now| now.quote_fee_max != quote_fee_max);
+        if holds_change && self.orders.iter().any(|order| order.terms.instrument == id) {
             return Err(Refusal::LiveOrders);
         }
         let [base_unit, quote_unit] = [base_digits, quote_digits].map(|digits| 10i128.pow(digits.cast_unsigned()));
-        Ok(Some(Funded { base, quote, base_unit, quote_unit, maker_fee, taker_fee }))
+        Ok(Some(Funded { base, quote, base_unit, quote_unit, maker_fee, taker_fee, quote_fee_max }))
     }
 
     /// The most that an order can pay for a quantity, if its instrument is funded.
     fn cost(&self, terms: &Terms, quantity: u32) -> Option<(Currency, i128)> {
         let funded = self.ledger.funded.get(&terms.instrument)?;
         Some(if is_buy(terms.side) {
-            (funded.quote, i128::from(terms.price) * i128::from(quantity) * funded.quote_unit)
+            let amount = i128::from(terms.price) * i128::from(quantity) * funded.quote_unit;
+            let rate = if self.fault == Fault::OnlyTakerFeeHeld {
+                funded.taker_fee.min(funded.quote_fee_max)
+            } else {
+                funded.quote_fee_max
+            };
+            (funded.quote, amount + amount / 1_000_000 * rate)
         } else {
             (funded.base, i128::from(quantity) * funded.base_unit)
         })
@@ -121,13 +143,19 @@ impl Oracle {
     }
 
     /// `without` is the order that this one replaces.
-    pub(super) fn check_funds(&self, firm: u32, terms: &Terms, without: Option<usize>) -> Result<(), RejectReason> {
+    pub(super) fn check_funds(
+        &self,
+        firm: u32,
+        terms: &Terms,
+        options: &Read,
+        without: Option<usize>,
+    ) -> Result<(), RejectReason> {
         let executed = without.map_or(0, |at| self.orders[at].executed);
         let Some((asset, cost)) = self.cost(terms, terms.quantity - executed) else {
             return Ok(());
         };
         if is_buy(terms.side) && terms.price >= MARKET {
-            return Err(RejectReason::LimitRequired);
+            return self.check_market_buy(firm, terms, options, without.is_some());
         }
         let held = self.held(firm, asset, without.filter(|_| self.fault != Fault::ReplaceHoldsTwice));
         if held + cost > self.ledger.total(firm, asset) { Err(RejectReason::InsufficientFunds) } else { Ok(()) }
@@ -157,10 +185,23 @@ impl Oracle {
                 fees_total: self.ledger.add(0, asset, fee),
             }
         };
-        let base = pay(funded.base, i128::from(quantity) * funded.base_unit, seller.0, buyer);
-        let quote = pay(funded.quote, i128::from(price) * i128::from(quantity) * funded.quote_unit, buyer.0, seller);
-        let settled =
-            Settlement { instrument: InstrumentId(instrument), match_number: MatchNumber(self.matches), base, quote };
+        let is_in_quote = funded.quote_fee_max != 0;
+        let base_rate = if is_in_quote { 0 } else { buyer.1 };
+        let notional = i128::from(price) * i128::from(quantity) * funded.quote_unit;
+        let base = pay(funded.base, i128::from(quantity) * funded.base_unit, seller.0, (buyer.0, base_rate));
+        let quote = pay(funded.quote, notional, buyer.0, seller);
+        let on_top = if is_in_quote { (notional * buyer.1 + 999_999) / 1_000_000 } else { 0 };
+        self.ledger.add(buyer.0, funded.quote, -on_top);
+        self.ledger.add(0, funded.quote, on_top);
+        self.spend(notional, on_top);
+        let quote_fee = is_in_quote.then_some(Amount(on_top.cast_unsigned()));
+        let settled = Settlement {
+            instrument: InstrumentId(instrument),
+            match_number: MatchNumber(self.matches),
+            base,
+            quote,
+            quote_fee,
+        };
         self.ledger.settled = Some(settled);
         self.output.push(Output::Control(Control::TradeSettled(settled)));
     }
@@ -213,6 +254,11 @@ impl Oracle {
 
     pub(super) fn report_balances(&mut self, session: u32, options: &Read) {
         let named = self.firm_named(session, options.values.get(&2).map_or(&b"    "[..], |code| code));
+        if self.feature("corrections_0_3") == 1 {
+            let charged = self.balances().into_iter().filter(|balance| Some(balance.0) == named).skip(2).count();
+            let paid_at = self.balances_paid_at.entry(session).or_default();
+            *paid_at = self.now.max(*paid_at) + 1_000_000 * charged as u64;
+        }
         for (firm, asset, total, held) in self.balances() {
             if Some(firm) == named {
                 self.emit(session, Message::Balance(Balance { firm: self.firms[&firm], asset, total, held }));

@@ -121,7 +121,7 @@ impl Oracle {
         any
     }
 
-    fn best_within(&self, order: &Order, collar: Option<i64>) -> Option<usize> {
+    pub(super) fn best_within(&self, order: &Order, collar: Option<i64>) -> Option<usize> {
         let buy = is_buy(order.terms.side);
         self.best_against(order).filter(|at| {
             let price = self.orders[*at].price();
@@ -147,14 +147,18 @@ impl Oracle {
         self.prices.clear();
         self.executions_left = self.feature("work_max") + u64::from(self.fault == Fault::WorkLimitOffByOne);
         let quantity = order.open + order.executed;
-        self.take_at(order, collar);
+        if self.budget.is_some() {
+            self.take_within_budget(order, collar);
+        } else {
+            self.take_at(order, collar);
+        }
         if self.prices.first() != self.prices.last() {
             self.count_trade_through(order, quantity);
         }
         self.unprice_pegs(order.terms.instrument);
     }
 
-    fn take_at(&mut self, order: &mut Order, collar: Option<i64>) {
+    pub(super) fn take_at(&mut self, order: &mut Order, collar: Option<i64>) {
         while order.open > 0
             && self.executions_left > 0
             && let Some(at) = self.best_within(order, collar)
@@ -203,11 +207,15 @@ impl Oracle {
             };
         }
         let enough = self.take_within_cap(&mut order, collar, minimum);
+        self.ensure_reference(id);
         if self.limited {
             return self.cancel_entering(&order, CancelReason::WorkLimit);
         }
         if order.open == 0 {
             return;
+        }
+        if self.is_spent(&order) {
+            return self.cancel_entering(&order, CancelReason::BudgetSpent);
         }
         let stopped = collar.is_some() && enough && self.would_take(&order);
         if stopped && self.instruments[&id].rules.calls {
@@ -215,6 +223,7 @@ impl Oracle {
                 order.shown = order.floor.min(order.open);
                 self.rest_remainder(order);
             } else {
+                self.follow_breach(id, is_buy(order.terms.side), collar.unwrap());
                 self.cancel_entering(&order, CancelReason::MarketCollar);
             }
             return self.call_volatility_auction(id);
@@ -253,6 +262,9 @@ impl Oracle {
             if self.on_tick(&self.instruments[&id], price) {
                 let ticks = price.abs_diff(order.terms.price) / tick.unsigned_abs();
                 if ticks > self.feature_for("reprice_ticks_max", id) {
+                    return None;
+                }
+                if self.is_dust(id, price.unsigned_abs(), order.open + order.executed) {
                     return None;
                 }
                 other.price = price;
@@ -310,6 +322,9 @@ impl Oracle {
     }
 
     pub(super) fn prevent_quantity(&mut self, order: &mut Order, at: usize, quantity_prevented: u32, strategy: u8) {
+        if b"NB".contains(&strategy) && self.fault != Fault::SelfTradeEndsOnlySlice {
+            order.open += self.take_withheld();
+        }
         let resting = &mut self.orders[at];
         let (resting_loss, own_loss) = match strategy {
             b'N' => (0, order.open),

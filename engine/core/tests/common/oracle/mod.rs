@@ -16,6 +16,7 @@ mod funds;
 mod gateway;
 mod instrument_limits;
 mod live_prices;
+mod market_buy;
 mod matching;
 mod minimum;
 mod notional;
@@ -95,6 +96,8 @@ struct Instrument {
     rules: Rules,
     /// 0 = none.
     reference: Option<i64>,
+    /// An operator or a breach has set the reference price since the last trade.
+    is_recentred: bool,
     prices: Prices,
     /// (lowest price, tick size from this price up), by price.
     bands: Vec<(u32, u32)>,
@@ -186,6 +189,10 @@ pub struct Oracle {
     window: Option<u64>,
     /// When each session may have its orders restated again.
     restate_from: BTreeMap<u32, u64>,
+    balances_paid_at: BTreeMap<u32, u64>,
+    /// Former symbols of the open day and former firm codes, each with its last holder.
+    reserved_symbols: BTreeMap<[u8; 8], u32>,
+    reserved_codes: BTreeMap<[u8; 4], u32>,
     references: u64,
     seed: u64,
     matches: u64,
@@ -208,8 +215,12 @@ pub struct Oracle {
     pub pegged: usize,
     protection: Protection,
     ledger: funds::Ledger,
+    /// That of the market buy which is executing.
+    budget: Option<market_buy::Budget>,
     pub expiry: expiry::Expiry,
     pub live_prices: live_prices::LivePrices,
+    /// Breaches that moved a collar, market orders kept out of an auction, and reductions that cancelled an order.
+    pub corrected: [std::cell::Cell<usize>; 3],
     /// Prices at which the current order has traded.
     prices: Vec<i64>,
     output: Vec<Output>,
@@ -288,6 +299,9 @@ impl Oracle {
             never_closes: false,
             window: None,
             restate_from: BTreeMap::new(),
+            balances_paid_at: BTreeMap::new(),
+            reserved_symbols: BTreeMap::new(),
+            reserved_codes: BTreeMap::new(),
             references: 0,
             seed: 0,
             matches: 0,
@@ -302,8 +316,10 @@ impl Oracle {
             pegged: 0,
             protection: Protection::default(),
             ledger: Default::default(),
+            budget: None,
             expiry: Default::default(),
             live_prices: Default::default(),
+            corrected: Default::default(),
             prices: Vec::new(),
             output: Vec::new(),
         }
@@ -336,7 +352,7 @@ impl Oracle {
         }
         self.protection.risk.over_rate = false;
         (self.work, self.triggers) = (0, 0);
-        let options = read(&command.parts, self.feature("attribution") == 1);
+        let options = read(&command.parts, self.feature("attribution") == 1, self.has_feature("corrections_0_3"));
         if command.session == 0 {
             self.operate(command);
         } else if let Request::Login(body) = &command.request {
@@ -521,8 +537,8 @@ impl Oracle {
         let shows = other.terms.options.contains(&(205, b"Y".to_vec()));
         let counterparty =
             if shows || self.fault == Fault::FirmAlwaysShown { self.firms[&other.firm] } else { *b"    " };
-        let message = match self.ledger.receipt(executed.match_number, !is_buy(other.terms.side)) {
-            Some(Payment { fee, asset, .. }) => {
+        let message = match self.ledger.fee(executed.match_number, !is_buy(other.terms.side)) {
+            Some((fee, asset)) => {
                 let counterparty = has_level.then_some(counterparty);
                 Message::ExecutedWithFee(ExecutedWithFee { executed, counterparty, fee, asset })
             }

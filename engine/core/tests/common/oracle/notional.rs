@@ -104,7 +104,7 @@ impl Oracle {
     }
 
     /// The price at which an order would trade next within its limit and the collar.
-    fn next_price(&mut self, order: &Order, collar: Option<i64>) -> Option<i64> {
+    pub(super) fn next_price(&mut self, order: &Order, collar: Option<i64>) -> Option<i64> {
         self.price_pegs(order.terms.instrument);
         let price = self.best_against(order).map(|at| self.orders[at].price());
         self.unprice_pegs(order.terms.instrument);

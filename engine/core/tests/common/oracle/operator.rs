@@ -15,6 +15,7 @@ impl Oracle {
                 || (330..=332).contains(&tag)
                 || (335..=342).contains(&tag)
                 || (tag == 420 && self.has_feature("funds"))
+                || (tag == 421 && self.has_feature("corrections_0_3"))
                 || (430..=432).contains(&tag) && self.feature("instrument_limits") == 1
                 || [280, 290, 291, 292, 293, 294, 300, 310, 350, 366].contains(&tag)
         };
@@ -77,8 +78,10 @@ impl Oracle {
 
     pub(super) fn define_firm(&mut self, body: &DefineFirm) {
         let taken = self.firms.iter().any(|(id, code)| *id != body.firm && *code == body.code);
-        if (1..=self.bounds[3]).contains(&body.firm) && body.code != *b"    " && !taken {
-            self.firms.insert(body.firm, body.code);
+        let is_reserved = self.reserved_codes.get(&body.code).is_some_and(|holder| *holder != body.firm);
+        if (1..=self.bounds[3]).contains(&body.firm) && body.code != *b"    " && !taken && !is_reserved {
+            let before = self.firms.insert(body.firm, body.code).filter(|_| self.feature("corrections_0_3") == 1);
+            self.reserved_codes.extend(before.map(|code| (code, body.firm)));
         }
     }
 
@@ -200,6 +203,7 @@ impl Oracle {
             || u64::from(body.lot_size) > limit("quantity_max")
             || u64::from(body.tick_size).min(1_999_999_900) > limit("price_max")
             || others.any(|(_, instrument)| instrument.symbol == body.symbol)
+            || self.reserved_symbols.get(&body.symbol).is_some_and(|holder| *holder != id)
         {
             return;
         }
@@ -258,6 +262,10 @@ impl Oracle {
             return;
         };
         self.ledger.define(id, funded);
+        if self.day_open && self.feature("corrections_0_3") == 1 {
+            let before = self.instruments.get(&id).map(|now| now.symbol).filter(|symbol| *symbol != body.symbol);
+            self.reserved_symbols.extend(before.map(|symbol| (symbol, id)));
+        }
         // A change of the tick size or the lowest price clears the last trade price, with `live_prices` only if it is off the grid.
         self.live_prices.applied += usize::from(is_regrid);
         let last = match self.instruments.get(&id) {
@@ -283,6 +291,7 @@ impl Oracle {
             indicates: None,
             rules,
             reference: None,
+            is_recentred: false,
             prices: Prices::default(),
             last,
             allocation,
@@ -298,7 +307,7 @@ impl Oracle {
         instrument.price_min = price_min;
         instrument.lot_size = body.lot_size;
         if instrument.units != units {
-            instrument.reference = None;
+            (instrument.reference, instrument.is_recentred) = (None, false);
         }
         (instrument.units, instrument.quantity_max) = (units, quantity_max);
         instrument.limits = limits;
@@ -380,6 +389,7 @@ impl Oracle {
         self.end_instruments_day_by_roll();
         self.after_outage = false;
         self.end_day_orders();
+        self.reserved_symbols.clear();
         self.has_rolled = true;
         self.date = body.date;
         self.midnight = body.midnight;
@@ -465,6 +475,7 @@ impl Oracle {
             self.close_waiting();
         }
         self.broadcast(SystemEventCode::EndOfDay);
+        self.reserved_symbols.clear();
         self.day_open = false;
         for id in self.sessions.keys().copied().collect::<Vec<_>>() {
             self.void(id, ResumeRefusal::DayClosed);

@@ -11,9 +11,10 @@ pub struct Read {
     pub is_marked_stale: bool,
 }
 
-fn width(tag: u16, attribution: bool) -> Option<usize> {
+fn width(tag: u16, attribution: bool, amounts: bool) -> Option<usize> {
     Some(match tag {
         205 if attribution => 1,
+        215 if amounts => 16,
         2 | 3 | 5 | 7 | 11 | 13 | 14 | 15 | 26 | 202 => 4,
         4 | 6 | 10 | 12 | 16 | 17 | 25 | 27 | 28 | 201 | 203 => 1,
         9 | 200 | 204 => 8,
@@ -22,8 +23,8 @@ fn width(tag: u16, attribution: bool) -> Option<usize> {
     })
 }
 
-/// `attribution`: whether the feature that defines option 205 is active.
-pub fn read(parts: &[(u16, Policy, Vec<u8>)], attribution: bool) -> Read {
+/// `attribution`, `amounts`: whether the features that define the options 205 and 215 are active.
+pub fn read(parts: &[(u16, Policy, Vec<u8>)], attribution: bool, amounts: bool) -> Read {
     let mut options = Read {
         values: BTreeMap::new(),
         faulty: false,
@@ -32,7 +33,7 @@ pub fn read(parts: &[(u16, Policy, Vec<u8>)], attribution: bool) -> Read {
         asks_for_open_orders: parts.iter().any(|part| part.0 == 208 && part.2 == b"Y"),
     };
     for (tag, policy, value) in parts {
-        match width(*tag, attribution) {
+        match width(*tag, attribution, amounts) {
             Some(width) if width == value.len() && !options.values.contains_key(tag) => {
                 options.values.insert(*tag, value.clone());
             }

@@ -3,10 +3,12 @@
 use core::hint::select_unpredictable;
 use lockstep_record::{Amount, Currency, Funding, InstrumentId, ReferenceData, Scale, Side};
 
-/// Returns whether an instrument has two assets, of which each of its trades moves an exact amount.
-pub(crate) fn is_fundable(data: &ReferenceData) -> bool {
+/// Returns whether an instrument has two assets, of which each of its trades moves an exact amount. A fee that
+/// a buy holds must be exact too.
+pub(crate) fn is_fundable(data: &ReferenceData, funding: &Funding) -> bool {
     let (base, quote) = (data.base_currency, data.quote_currency);
-    let is_exact = Amount::DECIMALS.checked_add_signed(data.scale.notional_exponent().into()).is_some();
+    let decimals_max = if funding.quote_fee_max == 0 { Amount::DECIMALS } else { Funding::QUOTE_FEE_DECIMALS_MAX };
+    let is_exact = decimals_max.checked_add_signed(data.scale.notional_exponent().into()).is_some();
     base != Currency::NONE && quote != Currency::NONE && base != quote && is_exact
 }
 
@@ -19,19 +21,28 @@ pub(super) struct Market {
     pub base: Leg,
     /// Its unit is that of a price times a quantity.
     pub quote: Leg,
+    /// Like `quote`, with the highest fee that a buyer can pay on top.
+    held: Leg,
 }
 
 impl Market {
     pub fn new(instrument: InstrumentId, [base, quote]: [usize; 2], scale: Scale, funding: Funding) -> Self {
         let (base, quote) = (Leg::new(base, scale.quantity_exponent()), Leg::new(quote, scale.notional_exponent()));
-        Self { instrument, funding, base, quote }
+        Self { instrument, funding, base, quote, held: quote.with_fee(funding.quote_fee_max) }
+    }
+
+    /// The highest sum of prices times quantities for which an aggressor pays at most `amount`, with its fee.
+    pub fn notional_for(&self, amount: u128) -> u64 {
+        let rate = if self.funding.quote_fee_max == 0 { 0 } else { self.funding.taker_fee };
+        // No order's notional reaches this bound.
+        u64::try_from(amount / self.quote.with_fee(rate).unit).unwrap_or(u64::MAX)
     }
 
     /// The asset that an order pays with, and the most that it can pay. If that overflows, the result is above every
     /// balance.
     #[inline(always)]
     pub fn cost(&self, side: Side, limit: u64, quantity: u32) -> (usize, u128) {
-        let (leg, factor) = select_unpredictable(side == Side::Buy, (&self.quote, limit), (&self.base, 1));
+        let (leg, factor) = select_unpredictable(side == Side::Buy, (&self.held, limit), (&self.base, 1));
         (leg.asset, leg.amount(factor.saturating_mul(quantity.into())))
     }
 }
@@ -41,7 +52,7 @@ impl Market {
 pub(super) struct Leg {
     /// Its index in the ledger.
     pub asset: usize,
-    /// The amount that one unit is worth: a power of ten, at most 10^27.
+    /// The amount that one unit is worth: a power of ten, at most 10^27, plus the fee of [`Self::with_fee`].
     unit: u128,
     /// A millionth of `unit`; 0 if that is not a whole number.
     millionth: u128,
@@ -52,6 +63,11 @@ impl Leg {
         let digits = Amount::DECIMALS.checked_add_signed(exponent.into());
         let unit = 10u128.pow(digits.expect("the instrument is fundable"));
         Self { asset, unit, millionth: unit / u128::from(Funding::FEE_UNIT) }
+    }
+
+    /// A leg whose amounts include a fee. Unless `rate` is 0, a millionth of the unit must be a whole number.
+    fn with_fee(self, rate: u32) -> Self {
+        Self { unit: self.unit + self.millionth * u128::from(rate), ..self }
     }
 
     #[inline(always)]

@@ -80,7 +80,7 @@ impl Ledger {
     }
 
     /// Funds an instrument, changes its fees, or ends its funding. Its reference data must be [fundable](is_fundable), and
-    /// only the fees may change while it has live orders.
+    /// only the maker and taker fee may change while it has live orders.
     pub fn set_funding(
         &mut self,
         (locate, instrument): (Locate, InstrumentId),
@@ -131,6 +131,18 @@ impl Ledger {
             let Balance { total, held } = self.assets[asset].balances[order.firm.0 as usize];
             cost <= total - held + freed
         })
+    }
+
+    /// What a firm's live orders leave of its balance of a funded instrument's quote currency.
+    pub fn available_to_buy(&self, firm: FirmId, instrument: Locate) -> Amount {
+        let balance = self.market(instrument).map(|market| self.assets[market.quote.asset].balances[firm.0 as usize]);
+        Amount(balance.map_or(0, |Balance { total, held }| total - held))
+    }
+
+    /// The highest sum of prices times quantities that an aggressor can buy for an amount. 0 if the instrument is not
+    /// funded.
+    pub fn notional_for(&self, instrument: Locate, amount: Amount) -> u64 {
+        self.market(instrument).map_or(0, |market| market.notional_for(amount.0))
     }
 
     /// Holds what this quantity of an order could cost, if its instrument is funded.
@@ -184,14 +196,22 @@ impl Ledger {
     /// Moves both assets of a trade and the fees. `None` if the instrument is not funded.
     #[inline(never)]
     pub(super) fn settle(&mut self, sale: &Sale) -> Option<Settlement> {
-        let Market { instrument, funding, base, quote } = self.markets.get(sale.instrument.0 as usize)?.as_ref()?;
+        let Market { instrument, funding, base, quote, .. } = self.markets.get(sale.instrument.0 as usize)?.as_ref()?;
         let rate = |side| if sale.taker == Some(side) { funding.taker_fee } else { funding.maker_fee };
         let (buyer, seller, quantity) = (sale.buyer, sale.seller, u64::from(sale.quantity));
+        let notional = sale.price * quantity;
+        let pays_in_quote = funding.quote_fee_max != 0;
+        let base_rate = if pays_in_quote { 0 } else { rate(Side::Buy) };
         Some(Settlement {
             instrument: *instrument,
             match_number: sale.match_number,
-            base: self.assets[base.asset].pay([seller, buyer], base, quantity, rate(Side::Buy)),
-            quote: self.assets[quote.asset].pay([buyer, seller], quote, sale.price * quantity, rate(Side::Sell)),
+            base: self.assets[base.asset].pay([seller, buyer], base, quantity, base_rate),
+            quote: self.assets[quote.asset].pay([buyer, seller], quote, notional, rate(Side::Sell)),
+            quote_fee: if pays_in_quote {
+                Some(self.assets[quote.asset].charge(buyer, quote.fee(notional, rate(Side::Buy))))
+            } else {
+                None
+            },
         })
     }
 
@@ -255,5 +275,13 @@ impl Asset {
         let (payee_total, fees_total) = (credit(payee, amount - fee), credit(FirmId::FEES, fee));
         let (asset, amount, fee) = (self.code, Amount(amount), Amount(fee));
         Payment { asset, payer, payee, amount, fee, payer_total, payee_total, fees_total }
+    }
+
+    /// Moves a fee from a firm to the fee account.
+    fn charge(&mut self, firm: FirmId, fee: u128) -> Amount {
+        let total = &mut self.balances[firm.0 as usize].total;
+        *total = total.checked_sub(fee).expect("a buy's hold or budget includes its fee");
+        self.balances[FirmId::FEES.0 as usize].total += fee;
+        Amount(fee)
     }
 }

@@ -24,7 +24,7 @@ fn pair(price_decimals: u8, quantity_exponent: i8) -> ReferenceData {
 
 /// Two firms and one market, with a maker fee of 0.1 % and a taker fee of 0.25 %.
 fn ledger(data: &ReferenceData) -> Ledger {
-    let (mut ledger, funding) = (Ledger::default(), Funding { maker_fee: 1_000, taker_fee: 2_500 });
+    let (mut ledger, funding) = (Ledger::default(), Funding { maker_fee: 1_000, taker_fee: 2_500, quote_fee_max: 0 });
     ledger.grow(3, &mut || ());
     ledger.set_funding((MARKET, InstrumentId(7)), data, Some(funding), &mut || ());
     ledger
@@ -134,6 +134,9 @@ fn no_transfer_id_is_applied_twice() {
 
 #[test]
 fn only_exact_pairs_of_two_assets_are_fundable() {
+    let in_quote = Funding { quote_fee_max: 1, ..Funding::default() };
+    assert!(is_fundable(&pair(8, -4), &in_quote) && !is_fundable(&pair(8, -5), &in_quote));
+    let is_fundable = |data: &ReferenceData| is_fundable(data, &Funding::default());
     assert!(is_fundable(&pair(12, -6)) && !is_fundable(&pair(12, -7)));
     for base_currency in [code("USD"), Currency::NONE] {
         assert!(!is_fundable(&ReferenceData { base_currency, ..pair(2, 0) }));

@@ -2,6 +2,7 @@
 //! the event log. It has no trading logic.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+pub mod address_list;
 pub mod affinity;
 pub mod agent;
 pub mod allocation;

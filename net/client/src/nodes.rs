@@ -1,6 +1,6 @@
 //! Chooses the node of a cluster to which sessions connect, from redirects and failures (docs/reference/wire-protocol.md).
 
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 
 /// Redirects add addresses up to this number. Beyond it, they replace the last one.
 const NODES_MAX: usize = 64;
@@ -48,7 +48,7 @@ impl Nodes {
     fn resolve(&mut self, text: &str) -> Option<SocketAddr> {
         if self.resolved.as_ref().is_none_or(|(last, _)| last != text) {
             let (_, address) = text.split_once(" leads: ")?;
-            let found = address.trim().to_socket_addrs().ok()?;
+            let found = lockstep_net::resolve_address(address.trim()).ok()?.into_iter();
             let best = found.min_by_key(|it| (!self.all.contains(it), it.is_ipv6()))?;
             self.resolved = Some((text.to_owned(), best));
         }

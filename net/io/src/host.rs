@@ -1,6 +1,6 @@
 //! Reads properties of the host: kernel release, limits, whether io_uring is allowed. Also resolves host names. No agent calls it.
 
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::{fs, io};
 
 use rustix::process::{Resource, getrlimit};
@@ -47,9 +47,17 @@ fn resource_limit(resource: Resource) -> ResourceLimit {
 /// # Errors
 /// The error of `getaddrinfo`.
 pub fn resolve(name: &str) -> io::Result<Vec<IpAddr>> {
+    Ok(resolve_address((name, 0))?.iter().map(SocketAddr::ip).collect())
+}
+
+/// Like [`resolve`], for `HOST:PORT`.
+///
+/// # Errors
+/// The error of `getaddrinfo`, or `InvalidInput` without a port.
+#[expect(clippy::disallowed_methods, reason = "the name services are restricted first")]
+pub fn resolve_address(address: impl ToSocketAddrs) -> io::Result<Vec<SocketAddr>> {
     crate::sockopt::use_built_in_name_services();
-    let found = (name, 0).to_socket_addrs()?;
-    Ok(found.map(|address| address.ip()).collect())
+    Ok(address.to_socket_addrs()?.collect())
 }
 
 #[cfg(test)]

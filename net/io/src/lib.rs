@@ -102,7 +102,7 @@ pub use driver::{Close, CloseReason, ConnectionId, Driver, DriverStats, Handler,
 pub use epoll::EpollDriver;
 pub use error::NetError;
 pub use handover::{Handover, Released, Sockets, Stage};
-pub use host::resolve;
+pub use host::{resolve, resolve_address};
 pub use interests::Interests;
 pub use limits::Limits;
 pub use memory::{DatagramStats, Link, MemoryDriver, MemoryListener, MemoryNetwork, MemoryStream};

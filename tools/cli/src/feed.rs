@@ -3,23 +3,26 @@
 use clap::Args;
 use lockstep_api::config::units::{Bytes, Unit};
 use lockstep_client::feed::Start;
+use lockstep_runtime::address_list::AddressList;
 use lockstep_runtime::event_log::{self, LogConfig};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::host_port::HostPort;
-use lockstep_runtime::platform::ThisMachine;
 use lockstep_runtime::signals;
 use lockstep_web::{Limits, Server, SharedHub, StateFile, Upstream};
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// Descriptors other than the subscribers': standard streams, the listener, upstream connections, the runtime's.
 const DESCRIPTORS_RESERVED: u32 = 32;
 /// A queue must hold at least the longest response to a request.
 const SIZE_MIN: u64 = 64 << 10;
+/// How often the process checks for an address or a signal while no name has resolved.
+const UNRESOLVED_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
 pub struct FeedArguments {
-    /// `feed.listen` of one or more nodes, separated by commas; names are resolved once, at the start
+    /// `feed.listen` of one or more nodes, separated by commas; names are resolved again every few seconds
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',', default_value = "127.0.0.1:9100")]
     upstream: Vec<HostPort>,
     /// IP address and port for WebSocket and REST; port 0 picks a free one
@@ -28,7 +31,7 @@ pub struct FeedArguments {
     /// Keep candles, statistics and recent trades in this file, and fetch what a restart has missed. Default: `$LOCKSTEP_FEED_STATE_FILE`
     #[arg(long, value_name = "FILE")]
     state_file: Option<PathBuf>,
-    /// Maximum number of connections; further ones get status 503
+    /// Maximum number of connections; WebSockets leave up to 32 of them for REST and health checks
     #[arg(
         long,
         value_name = "N",
@@ -58,7 +61,6 @@ fn parse_size(text: &str) -> Result<usize, String> {
 
 /// Runs until SIGTERM or SIGINT. The calling thread follows the upstream feed.
 pub fn run(arguments: &FeedArguments) -> Result<(), Fatal> {
-    let nodes = resolve(&arguments.upstream)?;
     signals::install().map_err(|e| Fatal::new(ExitCode::Setup, format!("signal handlers: {e}")))?;
     event_log::start(&LogConfig::default())?;
     crate::serve::abort_on_panic();
@@ -74,8 +76,8 @@ pub fn run(arguments: &FeedArguments) -> Result<(), Fatal> {
     // The systemd unit sets the variable: it must also start release 0.1.0, which would refuse the option.
     let path = arguments.state_file.clone().or_else(|| std::env::var_os("LOCKSTEP_FEED_STATE_FILE").map(PathBuf::from));
     let (mut state_file, start) = path.as_ref().map(open).transpose()?.unzip();
-    let mut upstream = Upstream::starting_at(start.unwrap_or(Start::Snapshot), &nodes, &hub)
-        .map_err(|e| Fatal::new(ExitCode::Setup, format!("network driver: {e}")))?;
+    let nodes = AddressList::start("--upstream", &arguments.upstream)
+        .map_err(|e| Fatal::new(ExitCode::Setup, format!("cannot start the resolver's thread: {e}")))?;
     let server = Server::start(arguments.listen, &hub).map_err(|error| {
         let what = format!("cannot listen on {} (--listen): {error}", arguments.listen);
         Fatal::new(ExitCode::Bind, what)
@@ -84,8 +86,20 @@ pub fn run(arguments: &FeedArguments) -> Result<(), Fatal> {
     if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
         event_log::print(&format!("warning: cannot notify the service manager at NOTIFY_SOCKET: {error}"));
     }
+    let mut upstream: Option<Upstream> = None;
     while !signals::stop_requested() {
-        upstream.poll();
+        let nodes = nodes.current();
+        match &mut upstream {
+            Some(upstream) => {
+                upstream.set_nodes(&nodes);
+                upstream.poll();
+            }
+            None if nodes.is_empty() => std::thread::sleep(UNRESOLVED_POLL_INTERVAL),
+            None => {
+                let opened = Upstream::starting_at(start.unwrap_or(Start::Snapshot), &nodes, &hub);
+                upstream = Some(opened.map_err(|e| Fatal::new(ExitCode::Setup, format!("network driver: {e}")))?);
+            }
+        }
         if let Some(file) = &mut state_file {
             file.poll();
         }
@@ -97,18 +111,6 @@ pub fn run(arguments: &FeedArguments) -> Result<(), Fatal> {
     event_log::print("stopped cleanly");
     event_log::finish(event_log::FLUSH_TIMEOUT);
     Ok(())
-}
-
-pub fn resolve(names: &[HostPort]) -> Result<Vec<SocketAddr>, Fatal> {
-    let platform = ThisMachine::shared();
-    let mut nodes = Vec::new();
-    for name in names {
-        nodes
-            .extend(name.resolve(&*platform).map_err(|error| {
-                Fatal::new(ExitCode::Usage, format!("cannot resolve {name} (--upstream): {error}"))
-            })?);
-    }
-    Ok(nodes)
 }
 
 /// Raises the limit of open files. Returns how many connections it allows, so that they cannot displace the upstream's.

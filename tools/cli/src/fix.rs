@@ -3,12 +3,12 @@
 use crate::config_file::ConfigFile;
 use clap::Args;
 use lockstep_fix::{Config, Server, ServerError};
+use lockstep_runtime::address_list::AddressList;
 use lockstep_runtime::event_log::{self, LogConfig};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::host_port::HostPort;
 use lockstep_runtime::platform::ThisMachine;
 use lockstep_runtime::signals;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Descriptors other than the two of each session: standard streams, listeners, the runtime's, the state file.
@@ -33,12 +33,15 @@ pub fn run(arguments: &FixArguments) -> Result<(), Fatal> {
     let invalid =
         |error: &dyn std::fmt::Display| Fatal::new(ExitCode::Configuration, format!("{}: {error}", path.display()));
     let mut config = Config::load(&path).map_err(|error| invalid(&error))?;
-    let mut gateways = Vec::new();
-    for name in &config.gateways {
-        gateways.extend(resolve(name).map_err(|error| invalid(&format_args!("`gateways`: {name}: {error}")))?);
-    }
+    let gateways: Result<Vec<HostPort>, _> = config.gateways.iter().map(|name| name.parse()).collect();
+    let gateways = gateways.map_err(|error| invalid(&format_args!("`gateways`: {error}")))?;
     if arguments.check_config {
         Server::check(&config).map_err(|error| fatal(&error))?;
+        for name in &gateways {
+            if let Err(error) = name.resolve(&*ThisMachine::shared()) {
+                crate::output::print_error(&format!("warning: cannot resolve {name} (`gateways`): {error}"));
+            }
+        }
         return crate::output::print(&format!("{} is valid\n", path.display()));
     }
     let setup = |what: &str, error: std::io::Error| Fatal::new(ExitCode::Setup, format!("{what}: {error}"));
@@ -65,6 +68,7 @@ pub fn run(arguments: &FixArguments) -> Result<(), Fatal> {
         );
     }
 
+    let gateways = AddressList::start("`gateways`", &gateways).map_err(|error| setup("resolver thread", error))?;
     let server = Server::start(config, gateways).map_err(|error| fatal(&error))?;
     if let Some(address) = server.metrics_address {
         event_log::print(&format!("fix: metrics on {address}"));
@@ -80,10 +84,6 @@ pub fn run(arguments: &FixArguments) -> Result<(), Fatal> {
     event_log::print("stopped cleanly");
     event_log::finish(event_log::FLUSH_TIMEOUT);
     Ok(())
-}
-
-fn resolve(name: &str) -> std::io::Result<Vec<SocketAddr>> {
-    name.parse::<HostPort>().map_err(std::io::Error::other)?.resolve(&*ThisMachine::shared())
 }
 
 fn fatal(error: &ServerError) -> Fatal {

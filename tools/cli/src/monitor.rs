@@ -93,7 +93,7 @@ impl MonitorArguments {
         sources.metrics_file = self.metrics.clone().unwrap_or(sources.metrics_file);
         sources.admin_socket = self.socket.clone().or(sources.admin_socket);
         if !self.upstream.is_empty() {
-            sources.feeds = crate::feed::resolve(&self.upstream)?;
+            sources.feeds.clone_from(&self.upstream);
         }
         Ok((settings, sources))
     }
@@ -106,6 +106,6 @@ fn sources_of(config: &Config) -> Sources {
         metrics_file: counters_file(config),
         admin_socket: config.admin.enabled.then(socket),
         // Only the node knows which port the kernel has chosen.
-        feeds: feeds.filter(|address| address.port() != 0).collect(),
+        feeds: feeds.filter(|address| address.port() != 0).map(HostPort::from).collect(),
     }
 }

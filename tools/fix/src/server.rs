@@ -6,6 +6,7 @@ use crate::metrics::Metrics;
 use crate::registry::Registry;
 use crate::session::Settings;
 use crate::time::{Now, SECOND_NS};
+use lockstep_runtime::address_list::AddressList;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -52,7 +53,7 @@ pub enum ServerError {
 pub struct Shared {
     pub config: Config,
     pub settings: Settings,
-    pub gateways: Vec<SocketAddr>,
+    pub gateways: AddressList,
     /// The index of the gateway that a login tries first.
     pub last_gateway: AtomicUsize,
     pub tls: Option<TlsAcceptor>,
@@ -96,9 +97,8 @@ impl Server {
         config.tls.iter().try_for_each(|tls| crate::tls::acceptor(tls).map(drop))
     }
 
-    /// `gateways` are the resolved addresses of `config.gateways`, at least one.
-    pub fn start(config: Config, gateways: Vec<SocketAddr>) -> Result<Self, ServerError> {
-        assert!(!gateways.is_empty());
+    /// `gateways` has the addresses of `config.gateways`.
+    pub fn start(config: Config, gateways: AddressList) -> Result<Self, ServerError> {
         let tls = config.tls.as_ref().map(crate::tls::acceptor).transpose()?;
         if let Some(address) = config.proxy_source {
             std::net::TcpListener::bind((address, 0)).map_err(|error| ServerError::ProxySource { address, error })?;

@@ -82,7 +82,12 @@ async fn try_gateways(shared: &Shared, client: Principal, target: LoginTarget) -
     let login = Login { session: target.session, number: target.number, ..client.login };
     let (mut index, mut backoff) = (shared.last_gateway.load(Ordering::Relaxed), BACKOFF_MIN);
     loop {
-        let gateway = shared.gateways[index];
+        let gateways = shared.gateways.current();
+        if gateways.is_empty() {
+            shared.warn(format_args!("cannot log in: no name in `gateways` has resolved yet"));
+            return (LoginOutcome::Unreachable, None);
+        }
+        let gateway = gateways[index % gateways.len()];
         let error = match timeout_at(deadline, attempt(shared, gateway, client.address, &login)).await {
             Ok(Ok(answer)) => {
                 shared.last_gateway.store(index, Ordering::Relaxed);
@@ -91,7 +96,7 @@ async fn try_gateways(shared: &Shared, client: Principal, target: LoginTarget) -
             Ok(Err(error)) => error,
             Err(elapsed) => elapsed.into(),
         };
-        index = (index + 1) % shared.gateways.len();
+        index = (index + 1) % gateways.len();
         if Instant::now() + backoff >= deadline {
             // A gateway that accepts connections and never answers must not get the next login too.
             shared.last_gateway.store(index, Ordering::Relaxed);

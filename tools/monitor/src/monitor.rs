@@ -6,7 +6,9 @@ use crate::poller::{Poller, status_pause};
 use crate::routes::{self, Caches};
 use crate::sampler;
 use lockstep_api::config::MonitorConfig;
+use lockstep_runtime::address_list::AddressList;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::host_port::HostPort;
 use lockstep_web::{Limits, Server, SharedHub, Upstream};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
@@ -28,7 +30,7 @@ pub struct Sources {
     pub admin_socket: Option<PathBuf>,
     /// `feed.listen` of one or more nodes. If it is empty, the monitor follows the address that the node reports on the admin
     /// socket, from the first console on.
-    pub feeds: Vec<SocketAddr>,
+    pub feeds: Vec<HostPort>,
 }
 
 /// A running monitor.
@@ -36,7 +38,8 @@ pub struct Sources {
 pub struct Monitor {
     server: Server,
     caches: Arc<Caches>,
-    configured_feeds: Vec<SocketAddr>,
+    /// `None` if the monitor follows the address that the node reports.
+    configured_feeds: Option<AddressList>,
     /// The subscription, and its addresses.
     upstream: Option<(Upstream, Vec<SocketAddr>)>,
 }
@@ -62,7 +65,11 @@ impl Monitor {
             let what = format!("cannot listen on {} (monitor.listen or --listen): {error}", config.listen);
             Fatal::new(ExitCode::Bind, what)
         })?;
-        Ok(Self { server, caches, configured_feeds: sources.feeds, upstream: None })
+        let configured_feeds = (!sources.feeds.is_empty())
+            .then(|| AddressList::start("--upstream", &sources.feeds))
+            .transpose()
+            .map_err(|e| Fatal::new(ExitCode::Setup, format!("cannot start the resolver's thread: {e}")))?;
+        Ok(Self { server, caches, configured_feeds, upstream: None })
     }
 
     pub fn address(&self) -> SocketAddr {
@@ -95,8 +102,8 @@ impl Monitor {
     }
 
     fn feeds(&self) -> Vec<SocketAddr> {
-        if !self.configured_feeds.is_empty() {
-            return self.configured_feeds.iter().copied().map(reachable).collect();
+        if let Some(feeds) = &self.configured_feeds {
+            return feeds.current().iter().copied().map(reachable).collect();
         }
         let views = lock(&self.caches.views);
         let feed = views.status.data().and_then(|status| status.feed.as_ref());

@@ -32,6 +32,8 @@ const HTTP_LIFETIME: Duration = Duration::from_secs(30);
 /// Without a fixed size the kernel would buffer megabytes for each stalled subscriber. Linux doubles the value.
 const SEND_BUFFER_BYTES: u32 = 128 << 10;
 const LISTEN_BACKLOG: u32 = 4096;
+/// The connections that WebSockets leave for health checks and REST, unless that is more than an eighth of the limit.
+const HTTP_RESERVED_MAX: u32 = 32;
 /// How long a stop waits for the subscribers' Close frames.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 const OVERLOADED: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\n\
@@ -47,26 +49,21 @@ pub struct Server {
     acceptor: JoinHandle<()>,
 }
 
-/// What a new connection gets when the limit is reached.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Overload {
-    Refuse,
-    /// The slot of a connection that is not a WebSocket; see [`victim`].
-    Evict,
-}
-
 impl Server {
     /// Listens on `address`, and serves `hub` within its limits.
+    ///
+    /// Clients that hold connections cannot keep a health check out: WebSockets do not get the whole limit, and at the limit
+    /// the source address with the most other connections loses its oldest.
     pub fn start(address: SocketAddr, hub: &SharedHub) -> io::Result<Self> {
-        let router = rest::router(hub, hub.connections_max());
+        let connections_max = hub.connections_max();
+        let router = rest::router(hub, connections_max - HTTP_RESERVED_MAX.min(connections_max / 8));
         let runtime = &mut Builder::new_multi_thread();
-        Self::launch(runtime, address, hub, router, Overload::Refuse)
+        Self::launch(runtime, address, hub, router)
     }
 
     /// Serves another application on two threads. `application` gets the routes of `hub`, and returns all routes.
     ///
-    /// Clients that hold connections cannot keep a new one out: WebSockets get a quarter of the limit, and at the limit the
-    /// source address with the most other connections loses its oldest.
+    /// WebSockets get a quarter of the limit.
     pub fn start_application(
         address: SocketAddr,
         hub: &SharedHub,
@@ -74,21 +71,15 @@ impl Server {
     ) -> io::Result<Self> {
         let router = application(rest::router(hub, hub.connections_max() / 4));
         let mut runtime = Builder::new_multi_thread();
-        Self::launch(runtime.worker_threads(2), address, hub, router, Overload::Evict)
+        Self::launch(runtime.worker_threads(2), address, hub, router)
     }
 
-    fn launch(
-        runtime: &mut Builder,
-        address: SocketAddr,
-        hub: &SharedHub,
-        router: Router,
-        overload: Overload,
-    ) -> io::Result<Self> {
+    fn launch(runtime: &mut Builder, address: SocketAddr, hub: &SharedHub, router: Router) -> io::Result<Self> {
         let runtime = runtime.thread_name("web").enable_all().build()?;
         let listener = runtime.block_on(async { listen(address) })?;
         let address = listener.local_addr()?;
         let permits = Arc::new(Semaphore::new(hub.connections_max() as usize));
-        let acceptor = runtime.spawn(accept(listener, router, Arc::clone(&permits), overload));
+        let acceptor = runtime.spawn(accept(listener, router, Arc::clone(&permits)));
         Ok(Self { runtime, address, hub: hub.clone(), permits, acceptor })
     }
 
@@ -120,7 +111,7 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(LISTEN_BACKLOG)
 }
 
-async fn accept(listener: TcpListener, router: Router, permits: Arc<Semaphore>, overload: Overload) {
+async fn accept(listener: TcpListener, router: Router, permits: Arc<Semaphore>) {
     let mut evictable = VecDeque::new();
     let mut warnings = Bucket::new(1, 10_000_000_000);
     let mut warn = |what: &dyn std::fmt::Display| {
@@ -140,9 +131,7 @@ async fn accept(listener: TcpListener, router: Router, permits: Arc<Semaphore>, 
         };
         if let Some(permit) = acquire(&permits, &mut evictable).await {
             let task = tokio::spawn(serve(stream, router.clone(), Arc::new(permit)));
-            if overload == Overload::Evict {
-                evictable.push_back((peer.ip(), task));
-            }
+            evictable.push_back((peer.ip(), task));
         } else {
             warn(&"--connections-max is reached");
             // The socket is non-blocking, and its buffer is empty.

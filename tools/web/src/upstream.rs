@@ -38,6 +38,11 @@ impl Upstream {
         })
     }
 
+    /// Replaces the nodes, without interrupting the stream.
+    pub fn set_nodes(&mut self, nodes: &[SocketAddr]) {
+        self.feed.set_nodes(nodes);
+    }
+
     /// Runs one duty cycle, then waits for input for a few milliseconds at most. Call it in a loop.
     pub fn poll(&mut self) {
         let mut hub = self.hub.lock();

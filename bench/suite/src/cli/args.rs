@@ -281,8 +281,8 @@ impl OrderArgs {
 
 /// Resolves `HOST:PORT`, preferably to an IPv4 address.
 fn parse_address(text: &str) -> Result<SocketAddr, String> {
-    let found = std::net::ToSocketAddrs::to_socket_addrs(text).map_err(|e| e.to_string())?;
-    let address = found.min_by_key(SocketAddr::is_ipv6);
+    let found = lockstep_net::resolve_address(text).map_err(|e| e.to_string())?;
+    let address = found.into_iter().min_by_key(SocketAddr::is_ipv6);
     address.ok_or_else(|| "the host has no address".to_owned())
 }
 

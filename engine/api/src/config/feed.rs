@@ -18,6 +18,11 @@ pub struct FeedConfig {
     /// Addresses or networks (`"10.0.0.5"`, `"10.0.0.0/24"`) that may connect to `listen`. Empty allows all.
     #[serde(default)]
     pub networks: Vec<AddressRange>,
+    /// Addresses or networks of the venue's own subscribers, such as `lockstep feed` and monitors. Together with
+    /// `127.0.0.1`, `::1` and the address of `listen`, they share 16 connections beyond `connections_max`, which the
+    /// public cannot take.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reserved_networks: Vec<AddressRange>,
     /// Addresses or networks whose MoldUDP64 retransmission requests are answered. Empty disables the retransmission
     /// server. A response is much larger than its request, so list only networks in which addresses cannot be forged.
     #[serde(default)]
@@ -53,6 +58,7 @@ impl FeedConfig {
         Self {
             listen,
             networks: Vec::new(),
+            reserved_networks: Vec::new(),
             retransmit_networks: Vec::new(),
             multicast: None,
             multicast_interface: None,

@@ -57,7 +57,7 @@ impl<S: Storage> FeedServer<S> {
             BLANK_SESSION => current,
             named => named,
         };
-        let itch_limit = (self.admission).check_itch_limit(&self.subscribers, self.now_ns);
+        let itch_limit = (self.admission).check_itch_limit(id, &self.subscribers, self.now_ns);
         let subscriber = self.subscribers.get_mut(&id).expect("it sent the login");
         let snapshot = match request.user().as_bytes() {
             b"GLIMPS" => Some(SnapshotKind::Glimpse),

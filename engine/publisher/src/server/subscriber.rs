@@ -90,6 +90,8 @@ pub(super) struct Subscriber {
     pub phase: Phase,
     /// False if it was refused, so that it does not count against the limits.
     pub is_admitted: bool,
+    /// Whether it has one of the slots that are reserved for the venue's own subscribers.
+    pub is_reserved: bool,
     /// Whether it has logged in for the ITCH stream. It stays set while the connection reads the end of its session.
     pub is_itch: bool,
     /// When the phase began or, while messages are sent, when the send buffer last had space for them.
@@ -107,6 +109,7 @@ impl Subscriber {
             soup: ServerSession::new(now_ns, TIMING),
             phase: Phase::AwaitingLogin,
             is_admitted: false,
+            is_reserved: false,
             is_itch: false,
             progress_ns: now_ns,
             last_chunk: 0,

@@ -171,6 +171,8 @@ impl Storage for DirectStorage {
         for entry in fs::read_dir(&self.directory).map_err(failed)? {
             names.push(entry.map_err(failed)?.file_name().to_string_lossy().into_owned());
         }
+        // At the root of a file system, this directory belongs to `fsck`, and only root can read it.
+        names.retain(|name| name != "lost+found");
         names.sort_unstable();
         Ok(names)
     }

@@ -98,7 +98,7 @@ pub trait Storage: Clone + Send + Sync + std::fmt::Debug + 'static {
     fn create_directory_unsynced(&self, name: &str) -> Result<Self, StorageError>;
     /// Removes a subdirectory recursively. Durable after [`Self::sync_directory`].
     fn remove_directory(&self, name: &str) -> Result<(), StorageError>;
-    /// Names of all files and subdirectories, sorted.
+    /// Names of all files and subdirectories, sorted. The file system's own `lost+found` is not among them.
     fn list(&self) -> Result<Vec<String>, StorageError>;
     /// Returns a file's length and modification time. [`StorageError::NotFound`] if it does not
     /// exist.

@@ -134,6 +134,12 @@ impl Link {
         self.nodes[self.node]
     }
 
+    /// Keeps the connection, and the place in the rotation if its node remains.
+    pub fn set_nodes(&mut self, nodes: &[SocketAddr]) {
+        self.node = nodes.iter().position(|node| *node == self.node()).unwrap_or(0);
+        self.nodes = nodes.to_vec();
+    }
+
     pub fn is_open(&self) -> bool {
         self.connection.is_some()
     }

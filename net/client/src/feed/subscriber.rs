@@ -123,6 +123,11 @@ impl<D: Driver, C: TimeSource> Subscriber<D, C> {
         self.handler.status() == Status::InSync
     }
 
+    /// See [`FeedHandler::set_nodes`].
+    pub fn set_nodes(&mut self, nodes: &[SocketAddr]) {
+        self.handler.set_nodes(nodes);
+    }
+
     /// See [`FeedHandler::resync`].
     pub fn resync(&mut self) {
         self.handler.resync();

@@ -3,6 +3,7 @@
 use super::finding::Finding;
 use super::host::Host;
 use lockstep_net::probe;
+use std::path::Path;
 
 /// The first version with deferred task work and everything else that the io_uring driver needs.
 const KERNEL_MIN: (u32, u32) = (6, 1);
@@ -96,18 +97,33 @@ fn virtualization(host: &Host) -> Finding {
 }
 
 fn cpu_quota(host: &Host) -> Finding {
-    let quota = host.text("/sys/fs/cgroup/cpu.max").or_else(|| host.text("/sys/fs/cgroup/cpu/cpu.cfs_quota_us"));
-    match quota.as_deref() {
-        Some(quota) if quota.starts_with("max") || quota.starts_with('-') => Finding::pass("cpu quota", "none"),
-        Some(quota) => Finding::fail(
+    match find_cpu_quota(host) {
+        Some((file, quota)) => Finding::fail(
             "cpu quota",
-            format!("{quota}: a spinning thread is throttled when the quota is exhausted"),
+            format!("{quota} in {file}: a spinning thread is throttled when the quota is exhausted"),
             "run without a CPU limit (systemd: CPUQuota=; containers: no --cpus, use --cpuset-cpus)",
         ),
-        // The root cgroup has no such file.
-        None if host.exists("/sys/fs/cgroup") => Finding::pass("cpu quota", "none (root cgroup)"),
+        None if host.exists("/sys/fs/cgroup") => Finding::pass("cpu quota", "none in this process's cgroups"),
         None => Finding::unknown("cpu quota", "cgroups are not mounted"),
     }
+}
+
+/// The file and the value of a quota of this process's cgroup (version 1 or 2), or of an ancestor.
+fn find_cpu_quota(host: &Host) -> Option<(String, String)> {
+    let cgroups = host.text("/proc/self/cgroup").unwrap_or_else(|| "0::/\n1:cpu:/".to_owned());
+    cgroups.lines().find_map(|line| {
+        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
+        let (mount, file) = match controllers {
+            "" => ("/sys/fs/cgroup", "cpu.max"),
+            _ if controllers.split(',').any(|name| name == "cpu") => ("/sys/fs/cgroup/cpu", "cpu.cfs_quota_us"),
+            _ => return None,
+        };
+        Path::new(group.trim_start_matches('/')).ancestors().find_map(|group| {
+            let file = Path::new(mount).join(group).join(file).display().to_string();
+            let quota = host.text(&file).filter(|quota| !quota.starts_with("max") && !quota.starts_with('-'))?;
+            Some((file, quota))
+        })
+    })
 }
 
 fn watchdog(host: &Host) -> Finding {
@@ -151,6 +167,25 @@ mod tests {
         ] {
             let (_directory, host) = fake(&[(path, text)]);
             assert_eq!(cpu_quota(&host).status, status, "{text}");
+        }
+    }
+
+    /// Regression: only the root cgroup was read, so systemd's `CPUQuota=` passed.
+    #[test]
+    fn finds_the_quota_of_the_own_cgroup_and_of_its_ancestors() {
+        for (cgroup, status) in [
+            ("0::/slice/limited", Status::Fail),
+            ("0::/slice/limited/child", Status::Fail),
+            ("0::/slice/other", Status::Pass),
+            ("5:cpuset:/\n4:cpu,cpuacct:/old\n0::/", Status::Fail),
+        ] {
+            let (_directory, host) = fake(&[
+                ("/proc/self/cgroup", cgroup),
+                ("/sys/fs/cgroup/slice/limited/cpu.max", "50000 100000"),
+                ("/sys/fs/cgroup/slice/limited/child/cpu.max", "max 100000"),
+                ("/sys/fs/cgroup/cpu/old/cpu.cfs_quota_us", "5000"),
+            ]);
+            assert_eq!(cpu_quota(&host).status, status, "{cgroup}");
         }
     }
 

@@ -2,7 +2,7 @@
 
 use lockstep_api::config::{ClusterNode, HostPort, MONITOR_PORT};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::str::FromStr;
 
 /// The default port for peers. The next node on the same host gets the next one.
@@ -60,7 +60,7 @@ impl Host {
     /// This machine's address on the route to `peer`. If the peer runs on this machine, its host is used.
     pub fn towards(peer: &HostPort) -> io::Result<Self> {
         let text = peer.to_string();
-        let remote = text.to_socket_addrs()?.next();
+        let remote = lockstep_net::resolve_address(&text)?.first().copied();
         let remote = remote.ok_or(io::ErrorKind::NotFound)?;
         // Connecting a UDP socket selects a route, and sends nothing.
         let socket = UdpSocket::bind((wildcard(remote.is_ipv6()), 0))?;

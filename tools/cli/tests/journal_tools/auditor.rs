@@ -149,7 +149,7 @@ fn resumes_stale_requests_and_windows_are_exported_and_listed() {
     ends_with("logins", "reason", &["gateway link lost", ResumeRefusal::NewerLogin.text(), ""]);
     ends_with("rejects", "reason_name", &["Stale", "CancelOnly"]);
     let listed = fixture.run(&["inspect", "{dir}", "--show=records"]).out;
-    for words in ["gateway_login=77:1000000000", "token=78", "stale=1", "start_cancel_only"] {
+    for words in ["gateway_login=(withheld):1000000000", "token=(withheld)", "stale=1", "start_cancel_only"] {
         assert!(listed.contains(words), "{words} in {listed}");
     }
 }

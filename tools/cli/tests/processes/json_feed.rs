@@ -32,7 +32,9 @@ struct Gateway {
 
 impl Gateway {
     fn start(upstream: &[SocketAddr]) -> Self {
-        let upstream: Vec<_> = upstream.iter().map(ToString::to_string).collect();
+        // Regression: a name that did not resolve stopped the start.
+        let dead = "stopped-node.invalid:9100".to_owned();
+        let upstream: Vec<_> = upstream.iter().map(ToString::to_string).chain([dead]).collect();
         let mut command = Command::new(binary());
         command.args(["feed", "--listen", "127.0.0.1:0", "--upstream", &upstream.join(",")]);
         let mut process = command.start().expect("the binary runs");

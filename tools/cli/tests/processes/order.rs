@@ -66,7 +66,9 @@ lockstep journal export --format parquet --out export
 #[test]
 fn preset_shows_its_address_and_backup_and_takes_a_load_in_its_scale() {
     // Whether the measurement is valid depends on the host.
+    // Regression: `format` refused a fresh file system because of its `lost+found`.
     let script = "lockstep init --preset continuous
+mkdir -p data/journal/lost+found
 lockstep format
 lockstep serve > serve.log 2> events.log &
 head serve.log | grep 'listening on'
@@ -85,6 +87,31 @@ kill %1 && wait %1";
     for expected in [" 95000.00 ", "--price 95000.001 is not valid for BTC-USD: use a multiple of 0.01 from"] {
         assert!(printed.contains(expected), "no {expected:?} in\n{printed}");
     }
+}
+
+/// Regression: on the preset, a market sell gave 9.995 BTC away at a cent each, and no command said that corrections were off.
+#[test]
+fn preset_stops_a_market_sell_and_names_a_correction_that_is_off() {
+    let script = r#"lockstep init --preset continuous
+lockstep doctor | grep '^pass  *corrections'
+lockstep format
+lockstep serve > serve.log 2> events.log &
+alfa() { LOCKSTEP_PASSWORD=PASSWORD_OF_ALFA01 lockstep order --user ALFA01 "$@"; }
+beta() { LOCKSTEP_PASSWORD=PASSWORD_OF_BETA01 lockstep order --user BETA01 "$@"; }
+lockstep admin deposit ALFA 1000 USD --id 1
+lockstep admin deposit BETA 11 BTC --id 1
+alfa buy 0.01 BTC-USD 95000
+beta sell 0.005 BTC-USD 95000
+alfa buy 100 BTC-USD 0.01
+beta sell 10 BTC-USD --market || true
+lockstep doctor | grep '^pass  *corrections'
+lockstep feature revert market_status --yes
+lockstep feature list | grep 'corrections that are off: market_status$'
+lockstep doctor | grep '^WARN  *corrections.*off: market_status$'
+kill %1 && wait %1"#;
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let printed = run_as_written(&[script], directory.path(), &free_port());
+    assert!(printed.contains("cancelled: 9.995 BTC-USD, a price collar stopped it"), "{printed}");
 }
 
 /// Some columns of a Parquet file, a line for each row. Decimals have no trailing zeros.

@@ -224,6 +224,16 @@ fn a_websocket_counts_towards_the_connection_limit_until_it_ends() {
     }
 }
 
+/// Regression: idle connections kept `/ready` at 503, which makes a load balancer remove the feed.
+#[test]
+fn idle_clients_cannot_keep_out_a_health_check() {
+    let (_venue, server) = start(Limits { connections_max: 8, ..Limits::default() });
+    let _websockets = [(); 7].map(|()| Socket::open(&server));
+    assert!(tungstenite::client("ws://test/", connect(&server)).is_err());
+    let _idle = [(); 8].map(|()| connect(&server));
+    assert_eq!(get(&server, "/time").0, 200);
+}
+
 #[test]
 fn stalled_subscribers_are_closed_and_the_others_miss_nothing() {
     const BACKLOG_BYTES: usize = 64 << 10;

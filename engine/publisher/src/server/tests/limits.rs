@@ -91,6 +91,28 @@ fn itch_streams_leave_connections_for_snapshots() {
     assert_eq!(node.login("REFDAT", "", 1).take(), [accepted(FIRST, 1)]);
 }
 
+/// Regression: anonymous clients held every connection, and `lockstep feed` never became ready.
+#[test]
+fn the_public_cannot_lock_out_the_venues_own_subscribers() {
+    let mut node = Harness::with(|config| {
+        config.connections_max = 2;
+        config.reserved_networks = vec!["10.0.0.9".parse().unwrap()];
+    });
+    let mut public = [(); 2].map(|()| node.login("ANY", "", 1));
+    // Host 1 is the node's.
+    let _own = Vec::from_iter([1, 9].repeat(8).into_iter().map(|host| {
+        let mut own = node.connect(host, PUBLIC);
+        own.send(&login_packet("ANY", "", "1"));
+        assert_eq!(node.drain(&mut own), [accepted(FIRST, 1)]);
+        own
+    }));
+    assert_refused(&node.connect(9, PUBLIC).take(), "feed.connections_max (2)");
+    node.publish(ITCH, 1);
+    for client in &mut public {
+        assert_eq!(node.drain(client), [accepted(FIRST, 1), itch(1..2)]);
+    }
+}
+
 #[test]
 fn silent_clients_time_out() {
     let mut node = Harness::new();

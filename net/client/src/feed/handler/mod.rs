@@ -17,6 +17,7 @@ use lockstep_record::SessionName;
 use lockstep_wire::itch::{StockDirectory, SystemEvent};
 use lockstep_wire::soup::Login;
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 use tcp::Gone;
 
 /// The longest time between two calls of [`FeedHandler::handle_timers`].
@@ -120,6 +121,15 @@ impl FeedHandler {
     /// What it subscribes to.
     pub fn subscription(&self) -> &Subscription {
         &self.subscription
+    }
+
+    /// Replaces the subscription's nodes, as after a DNS change. Open connections stay. An empty list is ignored.
+    pub fn set_nodes(&mut self, nodes: &[SocketAddr]) {
+        if !nodes.is_empty() && nodes != self.subscription.nodes {
+            self.subscription.nodes = nodes.to_vec();
+            self.main.set_nodes(nodes);
+            self.reference.set_nodes(nodes);
+        }
     }
 
     /// Whether the application's state is current.

@@ -51,7 +51,8 @@
       <field name="ClOrdID" required="Y"/>
       <field name="Symbol" required="Y"/>
       <field name="Side" required="Y"/>
-      <field name="OrderQty" required="Y"/>
+      <field name="OrderQty" required="N"/>
+      <field name="CashOrderQty" required="N"/>
       <field name="OrdType" required="Y"/>
       <field name="Price" required="N"/>
       <field name="StopPx" required="N"/>
@@ -120,6 +121,7 @@
       <field name="OrdType" required="N"/>
       <field name="TimeInForce" required="N"/>
       <field name="OrderQty" required="N"/>
+      <field name="CashOrderQty" required="N"/>
       <field name="Price" required="N"/>
       <field name="StopPx" required="N"/>
       <field name="ExpireTime" required="N"/>
@@ -280,6 +282,7 @@
       <value enum="I" description="ORDER_STATUS"/>
     </field>
     <field number="151" name="LeavesQty" type="QTY"/>
+    <field number="152" name="CashOrderQty" type="QTY"/>
     <field number="371" name="RefTagID" type="INT"/>
     <field number="372" name="RefMsgType" type="STRING"/>
     <field number="373" name="SessionRejectReason" type="INT"/>

@@ -4,7 +4,7 @@
 //! The protocol logic is sans-I/O and takes bytes and time as arguments:
 //! ```text
 //! session     one session across connections: login, framing, heartbeats, sequence numbers
-//! request     encoders for requests without options
+//! request     encoders for the common requests
 //! orders      order state, derived from the venue's responses
 //! history     a fingerprint of every message, by sequence number
 //! outbox      unacknowledged requests
@@ -38,7 +38,7 @@ pub use client::{Client, Listener, SESSIONS_MAX, SendError};
 pub use clock::{Clock, TimeSource};
 pub use history::{Receipt, StreamError, StreamHistory};
 pub use lockstep_record::event::RejectReason;
-pub use lockstep_record::{Price, Side};
+pub use lockstep_record::{Amount, Price, Side};
 pub use lockstep_wire::soup::Login;
 pub use orders::{Cause, Change, Order, OrderId, OrderStateError, Orders, Tally};
 pub use outbox::{Outbox, OutboxError};

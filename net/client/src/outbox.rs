@@ -10,8 +10,8 @@ use lockstep_wire::ouch::{Inbound, Outbound};
 use std::collections::VecDeque;
 use thiserror::Error;
 
-/// Maximum length of a stored request. All requests without options fit.
-pub const MESSAGE_LENGTH_MAX: usize = 64;
+/// Maximum length of a stored request. Everything that [`request`](crate::request) writes fits.
+pub const MESSAGE_LENGTH_MAX: usize = crate::request::SPEND_LENGTH;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Kind {
@@ -48,7 +48,7 @@ pub enum OutboxError {
         /// The capacity in requests.
         requests_max: usize,
     },
-    /// The request is malformed, longer than 64 bytes, or of an unsupported type.
+    /// The request is malformed, too long, or of an unsupported type.
     #[error("only plain O, U, X and Q requests of at most {MESSAGE_LENGTH_MAX} bytes can be resent")]
     Kind,
 }

@@ -80,7 +80,7 @@ fn a_query_settles_everything_before_it() {
 fn rejects_unsupported_requests_and_overflow() {
     let mut outbox = Outbox::new(1);
     assert_eq!(outbox.push(b"?"), Err(OutboxError::Kind));
-    assert_eq!(outbox.push(&[b'O'; 65]), Err(OutboxError::Kind));
+    assert_eq!(outbox.push(&[b'O'; MESSAGE_LENGTH_MAX + 1]), Err(OutboxError::Kind));
     push(&mut outbox, enter(1));
     let mut message = [0; 64];
     let length = enter(2)(&mut message);

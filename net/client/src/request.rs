@@ -1,12 +1,14 @@
-//! Encodes OUCH requests without options; the remaining fields have fixed values. The encoders
-//! panic if `out` is too short; [`REQUEST_LENGTH_MAX`] bytes always suffice.
+//! Encodes the common OUCH requests; the remaining fields have fixed values. The encoders panic if `out` is too
+//! short; [`REQUEST_LENGTH_MAX`] bytes suffice for all but [`encode_spend`].
 
-use lockstep_record::{Price, Side};
+use lockstep_record::{Amount, Price, Side};
 use lockstep_wire::ouch::inbound::{AccountQuery, CancelOrder, EnterOrder, ReplaceOrder};
 use lockstep_wire::ouch::{Appendage, AppendageBuffer, OptionTag};
 
-/// Length of the longest request that this module writes.
+/// Length of the longest request that this module writes, except for [`encode_spend`].
 pub const REQUEST_LENGTH_MAX: usize = EnterOrder::FIXED_LENGTH;
+/// Length of what [`encode_spend`] writes: an option has a length, a tag and its value.
+pub const SPEND_LENGTH: usize = EnterOrder::FIXED_LENGTH + 2 + size_of::<Amount>();
 
 /// The wire form of a symbol, padded right with spaces; `None` unless it is 1 to 8 printable ASCII
 /// characters without spaces.
@@ -49,7 +51,7 @@ pub struct LimitOrder {
     pub quantity: u32,
     /// Padded right with spaces; see [`symbol`].
     pub symbol: [u8; 8],
-    /// A multiple of the instrument's tick size.
+    /// A multiple of the instrument's tick size, or [`Price::MARKET`].
     pub price: Price,
     /// How long the order lives.
     pub time_in_force: TimeInForce,
@@ -57,7 +59,27 @@ pub struct LimitOrder {
 
 /// Writes `O`; returns its length, 47.
 pub fn encode_enter(order: &LimitOrder, out: &mut [u8]) -> usize {
-    let message = EnterOrder {
+    enter_order(order).encode(Appendage::EMPTY, out)
+}
+
+/// Writes `O` for a market buy that spends at most `amount` of a funded instrument's quote currency. Accepted has its
+/// quantity. Returns its length, [`SPEND_LENGTH`].
+pub fn encode_spend(user_ref: u32, symbol: [u8; 8], amount: Amount, out: &mut [u8]) -> usize {
+    let order = LimitOrder {
+        user_ref,
+        side: Side::Buy,
+        quantity: 0,
+        symbol,
+        price: Price::MARKET,
+        time_in_force: TimeInForce::Ioc,
+    };
+    let mut options = AppendageBuffer::new();
+    let pushed = options.push(OptionTag::CASH_ORDER_QUANTITY, amount);
+    enter_order(&order).encode(pushed.expect("one option fits").appendage(), out)
+}
+
+fn enter_order(order: &LimitOrder) -> EnterOrder {
+    EnterOrder {
         user_ref_num: order.user_ref,
         side: match order.side {
             Side::Buy => b'B',
@@ -72,8 +94,7 @@ pub fn encode_enter(order: &LimitOrder, out: &mut [u8]) -> usize {
         intermarket_sweep: b'N',
         cross_type: b'N',
         client_order_id: [b' '; 14],
-    };
-    message.encode(Appendage::EMPTY, out)
+    }
 }
 
 /// Writes `X` and returns its length, 9. `new_total` is the total of the chain, including the

@@ -4,12 +4,13 @@ use crate::client::{Client, Listener, SendError};
 use crate::clock::{Clock, TimeSource};
 use crate::orders::Change;
 use crate::request::{
-    LimitOrder, REQUEST_LENGTH_MAX, TimeInForce, encode_account_query, encode_cancel, encode_enter, encode_replace,
+    LimitOrder, REQUEST_LENGTH_MAX, SPEND_LENGTH, TimeInForce, encode_account_query, encode_cancel, encode_enter,
+    encode_replace, encode_spend,
 };
 use crate::session::{CURRENT_SESSION, SessionEnd};
 use crate::trader::{Phase, Trader, TraderError, TraderLimits};
 use lockstep_net::{Driver, EpollDriver, Limits, NetError};
-use lockstep_record::{Price, Side, StreamNumber};
+use lockstep_record::{Amount, Price, Side, StreamNumber};
 use lockstep_wire::soup::Login;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -46,7 +47,7 @@ pub struct NewOrder {
     pub quantity: u32,
     /// Padded right with spaces; see [`symbol`](crate::request::symbol).
     pub symbol: [u8; 8],
-    /// A multiple of the instrument's tick size.
+    /// A multiple of the instrument's tick size, or [`Price::MARKET`].
     pub price: Price,
     /// How long the order lives.
     pub time_in_force: TimeInForce,
@@ -208,6 +209,16 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
             time_in_force: order.time_in_force,
         };
         let length = encode_enter(&order, &mut message);
+        self.send(trader, &message[..length])?;
+        Ok(self.traders[trader].take_user_ref())
+    }
+
+    /// Sends a market buy that spends at most `amount` of a funded instrument's quote currency, including a fee in that
+    /// currency. Returns its UserRefNum.
+    pub fn spend(&mut self, trader: usize, symbol: [u8; 8], amount: Amount) -> Result<u32, RequestError> {
+        let user_ref = self.ready(trader)?.next_user_ref();
+        let mut message = [0; SPEND_LENGTH];
+        let length = encode_spend(user_ref, symbol, amount, &mut message);
         self.send(trader, &message[..length])?;
         Ok(self.traders[trader].take_user_ref())
     }

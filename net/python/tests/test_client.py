@@ -9,6 +9,7 @@ from unittest.mock import patch
 
 from lockstep_client import (REJECTED_CANCEL_ONLY, Balance, DropCopy, Feed, Instrument, MessagesLost, NotAuthorized, Orders,
                              Position, Scale, SessionEnded, Unavailable, soup)
+from lockstep_client.orders import _amount_units
 
 
 def packet(payload):
@@ -42,6 +43,12 @@ class Decimals(unittest.TestCase):
         self.assertEqual(self.TERMS.scale.price(-17), Decimal("-0.00000017"))
         self.assertEqual(self.TERMS.quantity_units(5000), 5)
         self.assertEqual(str(self.TERMS.scale.quantity(5)), "5000")
+
+    def test_amounts_of_money_are_exact(self):
+        self.assertEqual(_amount_units("9" * 20 + "." + "9" * 18), 10**38 - 1)
+        for money in [0, -1, 10**20, "1." + "0" * 18 + "1", "NaN", "Infinity", "one"]:
+            self.assertRaises(ValueError, _amount_units, money)
+        self.assertRaises(TypeError, _amount_units, 0.5)
 
     def test_nothing_is_rounded_or_becomes_a_market_order(self):
         for price in ["0.000000001", "1." + "0" * 40 + "1", "21.47483647", "-1.1", "NaN", "Infinity", "one"]:
@@ -158,6 +165,18 @@ class Resending(unittest.IsolatedAsyncioTestCase):
         await reader.readexactly(49)
         writer.write(accepted(number, *messages))
         return reader, writer
+
+    async def test_withheld_balances_are_requested_again(self):
+        login = asyncio.create_task(self.login(1, query_response(208, b"B"), query_response(208, b"E")))
+        async with asyncio.timeout(60), Orders(self.address, "U", "P") as orders:
+            reader, writer = await login
+            balances = asyncio.create_task(orders.balances())
+            usd = ouch(b"L", "4s8s16s16sH", b"ACME", b"USD     ", (10**18).to_bytes(16), bytes(16), 0)
+            for responses in [query_response(212, b"L")], [usd, ouch(b"Q", "I", 1)]:
+                while not (await request(reader)).endswith(b"\xd4Y"):
+                    pass
+                writer.write(b"".join(packet(b"S" + response) for response in responses))
+            self.assertEqual((await balances)["USD"].total, 1)
 
     async def test_each_balances_query_gets_its_own_response_across_a_reconnect(self):
         def balance(total, held):

@@ -8,7 +8,8 @@ import asyncio
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from decimal import Decimal
+from decimal import Decimal, InvalidOperation
+from fractions import Fraction
 from struct import pack, unpack_from
 from typing import Literal, Self
 
@@ -30,7 +31,7 @@ RULE_REJECTS = {"0x0006": "fat_finger", "0x0022": "restricted", "0x0023": "short
 # Option tags.
 MAX_FLOOR, POST_ONLY, CHANNEL = 5, 12, 28
 STOP_PRICE, STOP_KIND, OPEN_ORDERS, INSTRUMENT = 200, 201, 208, 209
-BALANCES, FEE, FEE_ASSET = 212, 213, 214
+BALANCES, FEE, FEE_ASSET, CASH_ORDER_QUANTITY = 212, 213, 214, 215
 #: The offset of the options' length field, in the messages that are decoded here.
 OPTIONS_AT = {"A": 62, "U": 66, "O": 64, "E": 34, "C": 18, "D": 32, "M": 18, "T": 30, "J": 29, "B": 36, "Q": 13}
 #: The offset of the symbol, in the messages that describe a whole order.
@@ -113,7 +114,7 @@ class Orders:
         self._is_catching_up = False
         self._events: asyncio.Queue[Event | Exception] = asyncio.Queue()
         #: One for each balances query without a response, oldest first; and the balances so far of the oldest.
-        self._queries: deque[asyncio.Future[dict[str, Balance]]] = deque()
+        self._queries: deque[asyncio.Future[dict[str, Balance] | None]] = deque()
         self._balances: dict[str, Balance] = {}
 
     async def __aenter__(self) -> Self:
@@ -147,11 +148,9 @@ class Orders:
 
         Raises ValueError or TypeError, and sends nothing, if a value does not fit the instrument.
         """
-        if instrument not in self.instruments:
-            raise ValueError(f"the instrument {instrument} was not looked up: add it to `instruments`")
+        terms = self._instrument(instrument)
         if side not in SIDES or time_in_force not in TIMES_IN_FORCE:
             raise ValueError(f"{side!r} must be one of {list(SIDES)}, and {time_in_force!r} of {list(TIMES_IN_FORCE)}")
-        terms = self.instruments[instrument]
         options = {POST_ONLY: b"P"} if post_only else {}
         if display_quantity is not None:
             options[MAX_FLOOR] = pack(">I", terms.quantity_units(display_quantity))
@@ -160,6 +159,16 @@ class Orders:
         fields = pack(">cI8sqcc", SIDES[side], terms.quantity_units(quantity), padded("symbol", terms.symbol, 8),
                       MARKET_PRICE if price is None else terms.price_units(price), TIMES_IN_FORCE[time_in_force],
                       b"N" if hidden else b"Y")
+        return self._request(b"O", fields + b"PNN" + NO_CLIENT_ORDER_ID + _encode_options(options))
+
+    def spend(self, money: Number, instrument: str) -> int:
+        """Sends a market buy that spends at most `money` of a funded instrument's quote currency, and returns its UserRefNum.
+
+        The `accepted` event has the quantity. Raises ValueError or TypeError, and sends nothing, if the amount is not valid.
+        """
+        symbol = padded("symbol", self._instrument(instrument).symbol, 8)
+        fields = pack(">cI8sqcc", SIDES["buy"], 0, symbol, MARKET_PRICE, TIMES_IN_FORCE["ioc"], b"Y")
+        options = {CASH_ORDER_QUANTITY: _amount_units(money).to_bytes(16)}
         return self._request(b"O", fields + b"PNN" + NO_CLIENT_ORDER_ID + _encode_options(options))
 
     def replace(self, order: Order, quantity: Number, price: Number) -> int:
@@ -180,11 +189,20 @@ class Orders:
     async def balances(self) -> dict[str, Balance]:
         """Returns the balances of the session's firm by asset, as they are after all earlier requests of the session.
 
-        An asset that is missing has the balance 0. Raises `VenueError` if the session ends first.
+        An asset that is missing has the balance 0. Waits while the venue limits the session's queries. Raises `VenueError` if the
+        session ends first.
         """
-        self._send(0, b"Q" + _encode_options({BALANCES: b"Y"}))
-        self._queries.append(asyncio.get_running_loop().create_future())
-        return await self._queries[-1]
+        while True:
+            self._send(0, b"Q" + _encode_options({BALANCES: b"Y"}))
+            self._queries.append(asyncio.get_running_loop().create_future())
+            if (balances := await self._queries[-1]) is not None:
+                return balances
+            await asyncio.sleep(0.05)
+
+    def _instrument(self, name: str) -> Instrument:
+        if name not in self.instruments:
+            raise ValueError(f"the instrument {name} was not looked up: add it to `instruments`")
+        return self.instruments[name]
 
     def _fail_queries(self, error: Exception) -> None:
         while self._queries:
@@ -196,11 +214,11 @@ class Orders:
         if kind == "L":
             total, held = int.from_bytes(message[21:37]), int.from_bytes(message[37:53])
             self._balances[text(message[13:21])] = Balance(amount(total), amount(held), amount(total - held))
-        elif not _decode_options(message):
+        elif (options := _decode_options(message)).keys() <= {BALANCES}:
             while self._in_doubt.popleft()[1][:1] != b"Q":
                 pass
             if not (query := self._queries.popleft()).cancelled():
-                query.set_result(self._balances)
+                query.set_result(None if options else self._balances)
             self._balances = {}
 
     def _request(self, head: bytes, tail: bytes) -> int:
@@ -335,6 +353,18 @@ class Orders:
 def limit_price(scale: Scale, units: int) -> Decimal | None:
     """Returns None for a market order. Both market prices are at least 2,000,000,000, and no limit price is."""
     return None if units >= 2_000_000_000 else scale.price(units)
+
+
+def _amount_units(given: Number) -> int:
+    if isinstance(given, float):
+        raise TypeError(f"amount {given} is a float: pass a Decimal or a string")
+    try:
+        is_in_range = Decimal("1e-18") <= Decimal(given) < 10**20
+    except InvalidOperation:
+        raise ValueError(f"amount {given!r} is not a decimal number") from None
+    if not is_in_range or (units := Fraction(Decimal(given)) * 10**18).denominator != 1:
+        raise ValueError(f"amount {given} must be above 0, with at most 20 digits before the point and 18 after it")
+    return int(units)
 
 
 def _symbol(message: bytes) -> str:

@@ -16,15 +16,15 @@ use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use link::Link;
 use lockstep_client::CURRENT_SESSION;
-use lockstep_client::request::{TimeInForce, encode_cancel, encode_open_orders_query};
-use lockstep_record::Price;
+use lockstep_client::request::{TimeInForce, encode_cancel, encode_open_orders_query, encode_spend};
+use lockstep_record::{Amount, Price};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::{Decimal, utc};
 use lockstep_wire::ouch::inbound::{AccountQuery, EnterOrder};
 use lockstep_wire::ouch::{AppendageBuffer, INBOUND_LENGTH_MAX, OptionTag, Outbound};
 use lockstep_wire::soup::{Login, Password, User};
 use reply::Reply;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::time::Duration;
 use terms::Terms;
 
@@ -58,6 +58,15 @@ enum Request {
     Buy(NewOrder),
     /// Send a sell order
     Sell(NewOrder),
+    /// Send a market buy for an amount of money, on a funded instrument
+    Spend {
+        /// The most to spend in the quote currency, including a fee in that currency, such as 100
+        #[arg(value_name = "AMOUNT", value_parser = parse_amount)]
+        amount: Amount,
+        /// The instrument's symbol or name
+        #[arg(value_name = "SYMBOL")]
+        symbol: String,
+    },
     /// Cancel an open order of the session
     Cancel {
         /// The order's UserRefNum, as `buy` and `sell` print it
@@ -106,6 +115,13 @@ fn time_in_force_parser() -> impl TypedValueParser<Value = TimeInForce> {
     })
 }
 
+fn parse_amount(text: &str) -> Result<Amount, String> {
+    match text.parse::<Amount>() {
+        Ok(Amount::ZERO) => Err("the amount must be above 0".to_owned()),
+        parsed => parsed.map_err(|error| error.to_string()),
+    }
+}
+
 /// A request that is ready to be sent.
 struct Prepared {
     terms: Terms,
@@ -125,6 +141,7 @@ fn execute(arguments: &OrderArguments, link: &mut Link) -> Result<(), Fatal> {
     let prepared = match &arguments.request {
         Request::Buy(order) => prepare_order(b'B', order, link),
         Request::Sell(order) => prepare_order(b'S', order, link),
+        Request::Spend { amount, symbol } => prepare_spend(*amount, symbol, link),
         Request::Cancel { number } => prepare_cancel(*number, link),
         Request::Balances => return balances::show(link, arguments.json),
     };
@@ -154,13 +171,14 @@ fn execute(arguments: &OrderArguments, link: &mut Link) -> Result<(), Fatal> {
     }))
 }
 
+fn prepare_spend(amount: Amount, symbol: &str, link: &mut Link) -> Result<Prepared, Fatal> {
+    let (terms, user_ref) = ask_terms_for_order(symbol, link)?;
+    let message = encoded(|out| encode_spend(user_ref, terms.symbol(), amount, out));
+    Ok(Prepared { terms, user_ref, message })
+}
+
 fn prepare_order(side: u8, order: &NewOrder, link: &mut Link) -> Result<Prepared, Fatal> {
-    let (terms, user_ref) = ask_terms(&order.symbol, link)?;
-    if user_ref == 0 {
-        return Err(failed(
-            "the session has used its last UserRefNum; the next day restarts above the numbers of its live orders, so cancel those",
-        ));
-    }
+    let (terms, user_ref) = ask_terms_for_order(&order.symbol, link)?;
     let mut options = AppendageBuffer::new();
     if let Some(time) = order.good_till {
         let pushed = options.push(OptionTag::EXPIRE_DATE_TIME, time.0);
@@ -207,6 +225,16 @@ fn prepare_cancel(user_ref: u32, link: &mut Link) -> Result<Prepared, Fatal> {
     let (terms, _) = ask_terms(String::from_utf8_lossy(&symbol).trim_end(), link)?;
     let message = encoded(|out| encode_cancel(user_ref, 0, out));
     Ok(Prepared { terms, user_ref, message })
+}
+
+/// Like [`ask_terms`], but the UserRefNum is usable.
+fn ask_terms_for_order(name: &str, link: &mut Link) -> Result<(Terms, u32), Fatal> {
+    match ask_terms(name, link)? {
+        (_, 0) => Err(failed(
+            "the session has used its last UserRefNum; the next day restarts above the numbers of its live orders, so cancel those",
+        )),
+        found => Ok(found),
+    }
 }
 
 /// Returns an instrument's terms and the next UserRefNum.
@@ -269,7 +297,7 @@ fn addresses(arguments: &OrderArguments) -> Result<Vec<SocketAddr>, Fatal> {
         names.push(config.network.listen.to_string());
         names.extend(config.cluster.nodes.iter().map(|node| node.clients.to_string()));
     }
-    let resolve = |name: &String| name.to_socket_addrs().ok()?.min_by_key(SocketAddr::is_ipv6);
+    let resolve = |name: &String| lockstep_net::resolve_address(name).ok()?.into_iter().min_by_key(SocketAddr::is_ipv6);
     let addresses: Vec<_> = names.iter().filter_map(resolve).collect();
     if addresses.is_empty() {
         return Err(usage(format!("cannot resolve {}: an address is HOST:PORT", names.join(", "))));

@@ -145,6 +145,7 @@ pub fn cancel_reason(letter: u8) -> &'static str {
     match letter {
         b'U' => "as requested",
         b'I' => "no further quantity could trade immediately",
+        b'B' => "the remaining money does not buy another lot",
         b'K' => "a price collar stopped it",
         b'L' => "it reached the work limit",
         b'N' => "it would exceed a notional limit",

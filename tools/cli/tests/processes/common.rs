@@ -99,10 +99,16 @@ impl Fixture {
     /// Creates a directory with the configuration of `lockstep init` and an empty journal. Returns the logins of ALFA01
     /// and BETA01.
     pub fn initialized() -> (Self, [Login; 2]) {
+        let (fixture, users) = Self::initialized_with(&[]);
+        (fixture, users.map(|(user, password)| Login::new(user, &password, 1).expect("login")))
+    }
+
+    /// The same with further options of `init`. Returns the users with their passwords.
+    pub fn initialized_with(options: &[&str]) -> (Self, [(&'static str, String); 2]) {
         let fixture = Self::new(plan());
         let file = fixture.directory.config();
         std::fs::remove_file(&file).expect("remove");
-        let printed = succeed(Command::new(binary()).args(["init", "--config"]).arg(&file));
+        let printed = succeed(Command::new(binary()).args(["init", "--config"]).arg(&file).args(options));
         // Only host-specific settings are changed: ports, disk, shared memory and cores.
         let log_buffer = format!("[data]\nlog_buffer = {:?}", fixture.directory.log_buffer());
         let text = std::fs::read_to_string(&file)
@@ -113,11 +119,11 @@ impl Fixture {
             .replace("[data]", &log_buffer);
         std::fs::write(&file, format!("{text}\n{LAYOUT}")).expect("write");
         succeed(Command::new(binary()).args(["format", "--config"]).arg(&file));
-        let logins = ["ALFA01", "BETA01"].map(|user| {
+        let users = ["ALFA01", "BETA01"].map(|user| {
             let mut words = printed.split_whitespace().skip_while(|word| *word != user);
-            Login::new(user, words.nth(1).expect("a password"), 1).expect("login")
+            (user, words.nth(1).expect("a password").to_owned())
         });
-        (fixture, logins)
+        (fixture, users)
     }
 
     /// Creates a directory with an empty journal and starts a venue on it.

@@ -41,6 +41,7 @@ mod key_rotation;
 mod kill_loop;
 mod login_storm;
 mod logins;
+mod market_buy;
 mod market_maker;
 #[path = "../market_replay.rs"]
 mod market_replay;

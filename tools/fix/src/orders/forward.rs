@@ -125,6 +125,9 @@ impl Orders {
         if original.wire != order.id.wire {
             return refuse(Reason::Other, format!("OrigClOrdID must be the current ClOrdID, {}", order.id.text));
         }
+        if request.cash.is_some() {
+            return refuse(Reason::Unsupported, "a replace cannot have CashOrderQty (152)");
+        }
         let Ok(original_number) = u32::try_from(order.user_ref) else {
             return refuse(Reason::Other, "the order was entered on an OUCH channel, and can only be cancelled");
         };
@@ -242,7 +245,12 @@ impl Orders {
                 }
                 let order = Absent { id: &request.id.text, symbol: &request.symbol, side: Some(request.side) };
                 report::without_order(out, &order, ExecType::Rejected, stamp, |fields| {
-                    refusal.write(fields.display(tag::ORDER_QTY, request.quantity));
+                    for (tag, value) in [(tag::ORDER_QTY, request.quantity), (tag::CASH_ORDER_QTY, request.cash)] {
+                        if let Some(value) = value {
+                            fields.display(tag, value);
+                        }
+                    }
+                    refusal.write(fields);
                 });
             }
             Request::Replace { original, order } => {

@@ -8,8 +8,8 @@ use crate::Output;
 use crate::fields::Fields;
 use crate::message::Message;
 use crate::time::SECOND_NS;
-use lockstep_record::Scale;
 use lockstep_record::event::RejectReason;
+use lockstep_record::{Amount, Scale};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -185,7 +185,13 @@ pub fn execution(out: &mut Output, order: &Order, kind: ExecType, stamp: Stamp, 
         event(fields, &order.id.text, kind, stamp, order.status, partition);
         fields.bytes(tag::SYMBOL, &order.name).char(tag::SIDE, side(Some(order.side)));
         fields.char(tag::ORD_TYPE, instructions.order_type()).char(tag::TIME_IN_FORCE, instructions.time_in_force);
-        fields.bytes(tag::ORDER_QTY, Digits::quantity(order.quantity, scale));
+        // An order for an amount of money may have no quantity until the venue has accepted it.
+        if order.quantity != 0 {
+            fields.bytes(tag::ORDER_QTY, Digits::quantity(order.quantity, scale));
+        }
+        if let Some(units) = instructions.cash {
+            fields.display(tag::CASH_ORDER_QTY, Amount(units));
+        }
         for (tag, units) in [(tag::PRICE, instructions.price), (tag::STOP_PX, instructions.stop_price)] {
             if let Some(units) = units {
                 fields.bytes(tag, Digits::price(units, scale));

@@ -8,8 +8,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 /// Fields that change what an order does, and that the venue cannot honour. To ignore one would execute another order.
-const UNSUPPORTED: [(u32, &str); 9] = [
-    (152, "CashOrderQty (152)"),
+const UNSUPPORTED: [(u32, &str); 8] = [
     (168, "EffectiveTime (168)"),
     (210, "MaxShow (210)"),
     (211, "PegOffsetValue (211)"),
@@ -40,7 +39,11 @@ pub struct OrderRequest {
     pub symbol: String,
     /// The OUCH letter.
     pub side: u8,
-    pub quantity: Decimal,
+    /// With `cash`, it is an upper bound and may be absent.
+    pub quantity: Option<Decimal>,
+    /// The most that a market buy may spend, in the quote currency.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cash: Option<Decimal>,
     pub order_type: u8,
     pub price: Option<Decimal>,
     pub stop_price: Option<Decimal>,
@@ -103,11 +106,16 @@ impl OrderRequest {
         let is_post_only = message.get(tag::EXEC_INST) == Some(b"6");
         let instruction = message.get(tag::EXEC_INST).filter(|_| !is_post_only).map(|_| "ExecInst (18) other than 6");
         let field = message.fields().iter().find_map(|field| UNSUPPORTED.iter().find(|it| it.0 == field.0));
+        let cash = message.parse(tag::CASH_ORDER_QTY, decimal)?;
         Ok(Self {
             id: ClientId::new(text(message, tag::CL_ORD_ID)?),
             symbol: text(message, tag::SYMBOL)?,
             side: side(message)?.ok_or(Reject::missing(tag::SIDE))?,
-            quantity: message.parse(tag::ORDER_QTY, decimal)?.ok_or(Reject::missing(tag::ORDER_QTY))?,
+            quantity: match message.parse(tag::ORDER_QTY, decimal)? {
+                None if cash.is_none() => return Err(Reject::missing(tag::ORDER_QTY)),
+                quantity => quantity,
+            },
+            cash,
             order_type: message.parse(tag::ORD_TYPE, letter)?.ok_or(Reject::missing(tag::ORD_TYPE))?,
             price: message.parse(tag::PRICE, decimal)?,
             stop_price: message.parse(tag::STOP_PX, decimal)?,

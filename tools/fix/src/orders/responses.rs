@@ -31,7 +31,8 @@ const DEFERRED_MAX: usize = 16_384;
 const EXCHANGE_FEE: u8 = b'4';
 
 /// The Text of an unsolicited cancel.
-const CANCEL_TEXTS: [(CancelReason, &str); 11] = [
+const CANCEL_TEXTS: [(CancelReason, &str); 12] = [
+    (CancelReason::BudgetSpent, "the rest of CashOrderQty or of the available balance does not buy another lot"),
     (CancelReason::Closed, "the trading day or the contract has ended"),
     (CancelReason::PostOnlyContra, "the post-only order would have traded"),
     (CancelReason::ImmediateOrCancel, "the rest of the order could not trade immediately"),
@@ -177,7 +178,9 @@ impl Orders {
             return report::execution(out, &self.table[key], ExecType::New, stamp, |_, _| {});
         };
         let order = &mut self.table[key];
-        (order.reference, order.status) = (message.order_reference().0, Status::New);
+        order.reference = message.order_reference().0;
+        // The venue cuts the quantity of an order with CashOrderQty.
+        order.set_open(0, message.quantity());
         report::execution(out, order, ExecType::New, stamp, |_, _| {});
         self.fix_scale(key);
     }

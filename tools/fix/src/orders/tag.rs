@@ -32,6 +32,7 @@ pub const MISC_FEE_CURR: u32 = 138;
 pub const MISC_FEE_TYPE: u32 = 139;
 pub const EXEC_TYPE: u32 = 150;
 pub const LEAVES_QTY: u32 = 151;
+pub const CASH_ORDER_QTY: u32 = 152;
 pub const EXEC_RESTATEMENT_REASON: u32 = 378;
 pub const BUSINESS_REJECT_REASON: u32 = 380;
 pub const CXL_REJ_RESPONSE_TO: u32 = 434;

@@ -7,7 +7,7 @@ use super::report::{Reason, Refusal};
 use super::request::OrderRequest;
 use super::send;
 use crate::Output;
-use lockstep_record::{Price, Scale};
+use lockstep_record::{Amount, Price, Scale};
 use lockstep_runtime::notation::Decimal;
 use lockstep_wire::Field;
 use lockstep_wire::ouch::inbound::AccountQuery;
@@ -59,6 +59,9 @@ pub struct Instructions {
     pub max_floor: u32,
     pub min_quantity: u32,
     pub is_post_only: bool,
+    /// CashOrderQty, in the units of [`Amount`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cash: Option<u128>,
 }
 
 /// Requests the Trading Terms of a symbol or name of at most [`NAME_LENGTH_MAX`] bytes.
@@ -104,6 +107,14 @@ pub fn check_combination(order: &OrderRequest, now_ns: u64) -> Result<(), Refusa
         (may_rest || !order.is_post_only, "a post-only order needs a limit price, and cannot be IOC or FOK"),
         (may_rest || order.max_floor.is_none(), "an iceberg order needs a limit price, and cannot be IOC or FOK"),
         (lifetime == tif::IOC || order.min_quantity.is_none(), "MinQty (110) is allowed only with TimeInForce 3"),
+        (
+            order.cash.is_none() || (order.side, kind) == (b'B', MARKET),
+            "CashOrderQty (152) is allowed only with Side 1 and OrdType 1",
+        ),
+        (
+            order.cash.is_none() || (lifetime != tif::FOK && order.min_quantity.is_none()),
+            "an order with CashOrderQty (152) cannot be FOK or have MinQty (110)",
+        ),
     ];
     rules.iter().find(|rule| !rule.0).map_or(Ok(()), |rule| Err(Refusal::new(Reason::Unsupported, rule.1)))
 }
@@ -114,19 +125,21 @@ impl Terms {
         Some(Self { values, scale: Scale::from_bytes(values.scale)?, number, is_scale_fixed: false })
     }
 
-    /// Returns the total quantity and the instructions of an order whose chain has `executed` so far.
+    /// Returns the total quantity and the instructions of an order whose chain has `executed` so far. The quantity is 0
+    /// if only CashOrderQty limits it.
     pub fn convert(&self, order: &OrderRequest, executed: u32) -> Result<(u32, Instructions), Refusal> {
         let real = |units: u32| Decimal::quantity(units, self.scale).trimmed();
-        let total = self.quantity("OrderQty", order.quantity, self.values.quantity_max)?;
-        if total <= executed {
-            let text = format!("OrderQty {} must be above CumQty {}", order.quantity, real(executed));
+        let total = order.quantity.map(|it| self.quantity("OrderQty", it, self.values.quantity_max)).transpose()?;
+        if let Some(total) = total.filter(|total| *total <= executed) {
+            let text = format!("OrderQty {} must be above CumQty {}", real(total), real(executed));
             return Err(Refusal::new(Reason::TooLate, text));
         }
-        let open = total - executed;
+        let total = total.unwrap_or(0);
+        let open = total.saturating_sub(executed);
         let max_floor =
             order.max_floor.map(|it| self.quantity("MaxFloor", it, self.values.quantity_max)).transpose()?;
         if let Some(floor) = max_floor.filter(|floor| u64::from(*floor) * 100 < u64::from(total)) {
-            let text = format!("MaxFloor {} must be at least a hundredth of OrderQty {}", real(floor), order.quantity);
+            let text = format!("MaxFloor {} must be at least a hundredth of OrderQty {}", real(floor), real(total));
             return Err(Refusal::new(Reason::Quantity, text));
         }
         let min_quantity = order.min_quantity.map(|it| self.quantity("MinQty", it, open)).transpose()?;
@@ -138,6 +151,7 @@ impl Terms {
             max_floor: max_floor.unwrap_or(0),
             min_quantity: if order.time_in_force == tif::FOK { open } else { min_quantity.unwrap_or(0) },
             is_post_only: order.is_post_only,
+            cash: order.cash.map(cash_units).transpose()?,
         };
         Ok((total, instructions))
     }
@@ -164,6 +178,15 @@ impl Terms {
     }
 }
 
+fn cash_units(value: Decimal) -> Result<u128, Refusal> {
+    let units = value.to_units(-(Amount::DECIMALS as i8)).ok();
+    units.filter(|units| (1..=Amount::MAX.0).contains(units)).ok_or_else(|| {
+        let text =
+            format!("CashOrderQty {value} must be above 0, with at most 20 digits before the point and 18 after it");
+        Refusal::new(Reason::Quantity, text)
+    })
+}
+
 impl Instructions {
     /// Reads an order as the venue states it.
     pub fn from_wire(open: u32, price: Price, time_in_force: u8, options: Appendage<'_>) -> Self {
@@ -177,6 +200,7 @@ impl Instructions {
             max_floor: options.value(OptionTag::MAX_FLOOR).unwrap_or(0),
             min_quantity,
             is_post_only: options.value(OptionTag::POST_ONLY) == Some(b'P'),
+            cash: options.value::<Amount>(OptionTag::CASH_ORDER_QUANTITY).map(|amount| amount.0),
         }
     }
 
@@ -214,6 +238,9 @@ impl Instructions {
             push(&mut options, OptionTag::STOP_KIND, b'S');
         } else if is_replace {
             push(&mut options, OptionTag::STOP_KIND, b'N');
+        }
+        if let Some(units) = self.cash {
+            push(&mut options, OptionTag::CASH_ORDER_QUANTITY, Amount(units));
         }
         if let Some(at) = self.expire_ns {
             push(&mut options, OptionTag::EXPIRE_DATE_TIME, at);

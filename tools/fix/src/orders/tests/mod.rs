@@ -58,6 +58,19 @@ fn a_fee_is_reported_in_its_own_asset() {
     rig.expect(&["150=F|17=DAY01-99|136=1|137=0.0000000000000015|138=BTC|139=4"]);
 }
 
+/// To ignore the amount would buy up to OrderQty. The venue refuses it here, because AAAA is not funded.
+#[test]
+fn cash_order_quantity_is_never_ignored() {
+    let mut rig = Rig::new();
+    rig.script("2 enter #1 S 30 AAAA @20000");
+    rig.send(&format!("{BUY}|11=b|152=2.50|38=30|40=1")).expect(&["150=8|38=30|152=2.5|14=0|58=~venue code"]);
+    rig.send(&format!("{BUY}|11=c|152=2.50|40=1")).expect(&["150=8|38=|152=2.5"]);
+    rig.rest("d", 1, 5, "1");
+    rig.send("35=G|41=d|11=e|55=AAAA|54=1|152=2|40=1").expect(&["35=9|58=~CashOrderQty"]);
+    // The saved state has the amount.
+    rig.disconnect();
+}
+
 #[test]
 fn each_order_type_and_time_in_force_has_its_effect() {
     let mut rig = Rig::new();
@@ -97,6 +110,10 @@ fn an_invalid_order_is_rejected_with_its_limit_and_never_rounded() {
         ("55=AAAA|38=101|40=2|44=1|111=1", "58=~a hundredth"),
         ("55=CCCC|38=1|40=1", "103=1|55=CCCC"),
         ("55=A-NAME-OF-MORE-THAN-32-CHARACTERS|38=1|40=1", "103=1"),
+        ("55=AAAA|152=5|40=2|44=1", "103=11|38=|152=5|58=~CashOrderQty (152) is allowed only"),
+        ("55=AAAA|152=5|40=1|59=4", "103=11|58=~cannot be FOK"),
+        ("55=AAAA|152=0|40=1", "103=13|58=~CashOrderQty 0 must be above 0"),
+        ("55=AAAA|152=-1|38=1|40=1", "103=13|38=1|152=-1"),
         ("55=AAAA|38=1|40=P", "103=11|58=~OrdType"),
         ("55=AAAA|38=1|40=1|44=1", "58=~Price (44)"),
         ("55=AAAA|38=1|40=2|44=1|59=2", "58=~TimeInForce"),

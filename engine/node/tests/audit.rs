@@ -130,17 +130,16 @@ fn promotion_records_its_operator() {
 /// election, before it has written the record.
 #[test]
 fn next_leader_records_accepted_loss_once() {
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster::of(&[1, 2, 3, 4, 5], |_| ());
     let leader = cluster.await_leader();
     assert!(execute(&mut cluster, leader, REPLICATED));
     cluster.run_for(LONG);
-    for node in &mut cluster.nodes {
-        node.lose_power();
-        node.start();
-    }
+    cluster.nodes.iter_mut().for_each(|node| node.lose_power());
+    // With all voters, the cluster would need no operator.
+    cluster.nodes[..4].iter_mut().for_each(|node| node.start());
     cluster.run_for(2 * LONG);
     assert_eq!(cluster.leader(), None);
-    let accepting = (0..3).find(|at| execute(&mut cluster, *at, r#"{"accept_loss":{"records":"unknown"}}"#)).unwrap();
+    let accepting = (0..4).find(|at| execute(&mut cluster, *at, r#"{"accept_loss":{"records":"unknown"}}"#)).unwrap();
     cluster.nodes[accepting].hanging_worker = Some("operator");
     cluster.run_for(LONG);
     assert!(cluster.nodes[accepting].status().unwrap().leading().is_some());
@@ -150,8 +149,8 @@ fn next_leader_records_accepted_loss_once() {
     let first = cluster.await_leader();
     cluster.nodes[accepting].start();
     cluster.run_for(LONG);
-    // The other node that has the entry becomes leader later, and does not record it again.
-    let second = 3 - accepting - first;
+    // Another node that has the entry becomes leader later, and does not record it again.
+    let second = (0..4).find(|at| ![accepting, first].contains(at)).unwrap();
     let transfer = format!(r#"{{"transfer_leadership":{{"to":{}}}}}"#, second + 1);
     assert!(execute(&mut cluster, first, &transfer));
     let mut found = recorded(&mut cluster, second, Kind::CLUSTER_COMMAND);

@@ -121,7 +121,7 @@ fn a_follower_that_needs_removed_batches_gets_a_state_sync() {
     assert!(world.committed(stopped) + 10 > world.committed(leader));
 }
 
-/// With the policy `replicated`, all nodes lost power. The loss is unknown, so the cluster waits
+/// With the policy `replicated`, all nodes lost power. The loss is unknown, so a cluster that lacks a voter waits
 /// until an operator accepts it.
 #[test]
 fn a_cluster_whose_quorum_lost_data_waits_for_an_operator() {
@@ -129,22 +129,23 @@ fn a_cluster_whose_quorum_lost_data_waits_for_an_operator() {
     for node in 1..=3 {
         world.cut_power(NodeId(node));
     }
-    (1..=3).for_each(|node| world.start(NodeId(node)));
+    (1..=2).for_each(|node| world.start(NodeId(node)));
     world.run_for(1_000 * MS);
     assert_eq!(world.leader(), None);
-    for node in 1..=3 {
+    for node in 1..=2 {
         assert_eq!(world.raft(NodeId(node)).status().role, Role::Recovering);
     }
     // Two nodes accept the loss. That is enough, because they are a quorum.
-    let longest = (1..=3).map(NodeId).max_by_key(|node| world.node(*node).disk.last());
+    let longest = (1..=2).map(NodeId).max_by_key(|node| world.node(*node).disk.last());
     let longest = longest.unwrap();
-    let second = NodeId(longest.0 % 3 + 1);
+    let second = NodeId(3 - longest.0);
     world.invariants.accept_loss(&world.nodes, longest);
     world.with_raft(longest, |raft| raft.accept_loss());
     world.with_raft(second, |raft| raft.accept_loss_at(longest));
     world.run_until_serving(1_000 * MS);
-    world.run_for(100 * MS);
-    let third = NodeId(6 - longest.0 - second.0);
+    let third = NodeId(3);
+    world.start(third);
+    world.run_for(300 * MS);
     assert_eq!(world.raft(third).status().role, Role::Follower, "it has caught up");
 }
 

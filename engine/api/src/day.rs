@@ -2,15 +2,18 @@
 //!
 //! Days are compared by date, because the date of a timestamp depends on the time zone.
 
+use crate::config::definition::record;
 use crate::config::{DayConfig, TimeOfDay, Weekday, date_of, number_of};
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ToSpan};
+use lockstep_core::ClockChange;
 use lockstep_record::PartTag;
 use lockstep_record::command::{DayOpen, DayRoll, SetDayTimes};
 use lockstep_runtime::platform::SharedPlatform;
+use std::ops::Range;
 
-const HALF_DAY_NS: u64 = 43_200 * 1_000_000_000;
+const DAY_MS: u32 = 86_400_000;
 
 /// The date and the times of a trading day, calculated from the calendar.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -27,6 +30,20 @@ pub struct VenueDay {
     pub close_ns: Option<u64>,
     /// Maps the times of day in instrument schedules to timestamps.
     pub times: SetDayTimes,
+    /// Set only if the day begins on the evening before its date, and the clocks change during it.
+    pub clock_change: Option<ClockChange>,
+}
+
+impl VenueDay {
+    /// The record that sets the day's times.
+    pub fn times_record(&self, operator: &str) -> Vec<u8> {
+        record(&self.times, &self.time_parts(), operator)
+    }
+
+    /// The parts that complete [`Self::times`], in its record and in a roll.
+    pub fn time_parts(&self) -> Vec<(PartTag, Vec<u8>)> {
+        Vec::from_iter(self.clock_change.map(|change| (PartTag::CLOCK_CHANGE, change.to_bytes().to_vec())))
+    }
 }
 
 /// The trading day of a date, even if the calendar has none. `None` if the date is invalid or a
@@ -46,6 +63,19 @@ pub fn venue_day(config: &DayConfig, date: u32) -> Option<VenueDay> {
         instant(on.tomorrow().ok()?, TimeOfDay::MIDNIGHT, &zone)?
     };
     let early_ms = config.close_time().zip(close_at);
+    let (times_from, evening_ms, evening_times_from, clock_change) = if is_evening {
+        let open_ms = config.open_at.ms();
+        let (from, change) = origins(on, 0..open_ms.max(1), &zone)?;
+        let (evening_from, evening_change) = origins(first, open_ms..DAY_MS, &zone)?;
+        (from, open_ms, evening_from, change.or(evening_change))
+    } else {
+        // The day has no evening, so that origin is free for the times after a change. Every release applies it.
+        match origins(on, 0..DAY_MS, &zone)? {
+            (from, None) => (from, u32::MAX, from, None),
+            (after, Some(before)) if before.begin_ms == 0 => (before.from, before.end_ms, after, None),
+            (before, Some(after)) => (before, after.begin_ms, after.from, None),
+        }
+    };
     Some(VenueDay {
         date,
         midnight_ns: instant(first, TimeOfDay::MIDNIGHT, &zone)?,
@@ -53,13 +83,14 @@ pub fn venue_day(config: &DayConfig, date: u32) -> Option<VenueDay> {
         ends_ns: close_ns.unwrap_or(next),
         close_ns,
         times: SetDayTimes {
-            times_from: clock_zero(on, &zone)?,
-            evening_times_from: clock_zero(first, &zone)?,
+            times_from,
+            evening_times_from,
             date,
-            evening_ms: if is_evening { config.open_at.ms() } else { u32::MAX },
+            evening_ms,
             early_ms: early_ms.map_or(0, |(usual, today)| usual.ms().saturating_sub(today.ms())),
             _reserved: 0,
         },
+        clock_change,
     })
 }
 
@@ -123,11 +154,28 @@ fn instant(date: Date, at: TimeOfDay, zone: &TimeZone) -> Option<u64> {
     u64::try_from(zoned.timestamp().as_nanosecond()).ok()
 }
 
-/// The origin of times of day: 12 hours before noon, so that 09:00 is 09:00 local time even on the
-/// day of a DST transition. On other days this is midnight.
-fn clock_zero(date: Date, zone: &TimeZone) -> Option<u64> {
-    let noon = TimeOfDay::from_ms(43_200_000)?;
-    instant(date, noon, zone)?.checked_sub(HALF_DAY_NS)
+/// The timestamp from which the times of day in `times_ms` count: that of the one nearest to noon. If the clocks change
+/// among them, also the times on the other side of the change.
+fn origins(date: Date, times_ms: Range<u32>, zone: &TimeZone) -> Option<(u64, Option<ClockChange>)> {
+    let origin = |ms: u32| instant(date, TimeOfDay::from_ms(ms)?, zone)?.checked_sub(u64::from(ms) * 1_000_000);
+    let (mut low, mut high) = (times_ms.start, times_ms.end - 1);
+    let (before, after) = (origin(low)?, origin(high)?);
+    if before == after {
+        return Some((before, None));
+    }
+    while high - low > 1 {
+        let middle = low.midpoint(high);
+        if origin(middle)? == before {
+            low = middle;
+        } else {
+            high = middle;
+        }
+    }
+    Some(if high <= DAY_MS / 2 {
+        (after, Some(ClockChange { begin_ms: times_ms.start, end_ms: high, from: before }))
+    } else {
+        (before, Some(ClockChange { begin_ms: high, end_ms: times_ms.end, from: after }))
+    })
 }
 
 /// The DayOpen part that seeds the day's random iceberg display quantities, so that participants
@@ -217,8 +265,41 @@ mod tests {
         ];
         for (date, nine, hours) in cases {
             let day = venue_day(&zurich, date).unwrap();
-            assert_eq!(day.times.times_from + 9 * HOUR, ns(nine), "{date}");
+            assert_eq!(scheduled(&day, 9 * 3_600_000), ns(nine), "{date}");
             assert_eq!(day.ends_ns - day.midnight_ns, hours * HOUR, "{date}");
+        }
+    }
+
+    /// When the state machine enters a state that is scheduled for this time of day.
+    fn scheduled(day: &VenueDay, ms: u32) -> u64 {
+        let usual = if ms >= day.times.evening_ms { day.times.evening_times_from } else { day.times.times_from };
+        let change = day.clock_change.filter(|change| (change.begin_ms..change.end_ms).contains(&ms));
+        change.map_or(usual, |change| change.from) + u64::from(ms) * 1_000_000
+    }
+
+    /// Regression: all times of a date had the offset of its noon, so in New York `closed = "00:45"` was an hour off twice
+    /// a year. The other zones change at midnight, in the evening, and by half an hour.
+    #[test]
+    fn every_scheduled_time_is_on_the_wall_clock() {
+        for name in ["America/New_York", "America/Santiago", "America/Nuuk", "Australia/Lord_Howe"] {
+            for open_at in ["00:00", "01:00", "17:00"] {
+                let config = config(&format!("time_zone = '{name}'\nopen_at = '{open_at}'\nclose_at = 'never'"));
+                let zone = config.time_zone.zone();
+                let mut changes = 0;
+                for date in dates_from(20_270_101).take(365) {
+                    let day = venue_day(&config, date).unwrap();
+                    let on = date_of(date).unwrap();
+                    changes += usize::from(day.ends_ns - day.opens_ns != 24 * HOUR);
+                    assert!(day.clock_change.is_none() || open_at != "00:00", "only an evening needs the feature");
+                    for ms in (0..DAY_MS).step_by(1_800_000).flat_map(|ms| [ms, ms + 1_799_999]) {
+                        let is_evening = open_at != "00:00" && ms >= config.open_at.ms();
+                        let on = if is_evening { on.yesterday().unwrap() } else { on };
+                        let wanted = instant(on, TimeOfDay::from_ms(ms).unwrap(), &zone);
+                        assert_eq!(Some(scheduled(&day, ms)), wanted, "{name} from {open_at}: {date}, {ms} ms");
+                    }
+                }
+                assert_eq!(changes, 2, "{name} from {open_at}");
+            }
         }
     }
 

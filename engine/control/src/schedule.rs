@@ -288,12 +288,12 @@ impl Schedule {
     /// The records that open a day. Its times come first, because schedules begin with the opening.
     pub fn opening(&self, day: &VenueDay, parts: &[(PartTag, Vec<u8>)], identity: &str) -> [Vec<u8>; 2] {
         let parts = [day::random_seed(&self.platform), parts.to_vec()].concat();
-        [record(&day.times, &[], identity), record(&day::day_open(day), &parts, identity)]
+        [day.times_record(identity), record(&day::day_open(day), &parts, identity)]
     }
 
     /// The record that rolls the open day to `day`.
     pub fn roll(&self, day: &VenueDay, parts: &[(PartTag, Vec<u8>)], identity: &str) -> Vec<u8> {
-        let parts = [day::random_seed(&self.platform), parts.to_vec()].concat();
+        let parts = [day::random_seed(&self.platform), day.time_parts(), parts.to_vec()].concat();
         record(&day::day_roll(day), &parts, identity)
     }
 

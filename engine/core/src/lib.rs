@@ -55,6 +55,7 @@ pub use state::bounds::{Bounds, Capacity, SESSIONS_MAX, state_bytes};
 pub use state::calendar::{Calendar, HALF_DAYS_MAX, HOLIDAYS_MAX, TIME_ZONE_MAX};
 pub use state::confirmation::UnconfirmedChange;
 pub use state::credential::{Access, Credential, PASSWORD_HASH_MAX, PasswordHash};
+pub use state::day::ClockChange;
 pub use state::directory::{DirectoryEntry, FeatureLimits};
 pub use state::drop_copy::{DROP_COPY_SESSIONS_MAX, DropCopy};
 pub use state::executions::{EXECUTIONS_MAX, Execution};

@@ -2,8 +2,11 @@
 //! `docs/reference/matching.md`.
 
 use crate::common::*;
+use lockstep_core::ClockChange;
 use lockstep_core::inspect::TradingState;
-use lockstep_record::command::{DayOpen, Handover, SetDayTimes};
+use lockstep_record::batch::BatchKind;
+use lockstep_record::command::{DayOpen, Handover, SetBounds, SetDayTimes};
+use lockstep_record::event::NullSink;
 use lockstep_record::*;
 
 const MS: u64 = 1_000_000;
@@ -146,6 +149,73 @@ fn an_evening_session_has_its_evening_before_its_morning() {
     driver.send(&[day_times(20_250_102, 800, 0), open_day(20_250_102)]);
     let wanted = [(900, Trading), (1_400, ClosingAuction), (1_500, Closed), (1_500, Closed)];
     assert_eq!(changes(&mut driver)[..3], wanted[..3]);
+}
+
+/// Regression: a day that began in the evening had no origin for the hours between midnight and a daylight saving change.
+#[test]
+fn times_before_a_clock_change_have_their_own_origin() {
+    use TradingState::{Closed, Trading};
+    let with_change = |mut command: Command| {
+        let change = ClockChange { begin_ms: 0, end_ms: 200, from: 1_060 * MS };
+        command.parts.push((PartTag::CLOCK_CHANGE.0, Policy::Ignore, change.to_bytes().to_vec()));
+        command
+    };
+    let opening = [close_day(), with_change(day_times(20_250_102, 800, 0)), open_day(20_250_102)];
+    let roll = [with_change(roll_day_at(20_250_102, 1_000 * MS))];
+    for (begin, begins_ms) in [(&opening[..], 10), (&roll, 1_000)] {
+        let mut driver = venue();
+        driver.send(&[set_schedule(1, [0, 0, 199, 0, 300], 0)]);
+        driver.timestamp = begins_ms * MS;
+        let mut without = driver.copy();
+        driver.send(&[activate("corrections_0_3", 1)]);
+        driver.send(begin);
+        without.send(begin);
+        driver.reload().unwrap();
+        let mut reverted = driver.copy();
+        reverted.send(&[revert("corrections_0_3")]);
+        assert_eq!(changes(&mut driver)[..2], [(1_259, Trading), (1_300, Closed)]);
+        for driver in [&mut without, &mut reverted] {
+            assert_eq!(changes(driver)[..2], [(1_199, Trading), (1_300, Closed)]);
+        }
+    }
+}
+
+/// Regression: each instrument that began to trade searched the list of all of them, which took 643 ms for 40,000.
+#[test]
+#[allow(clippy::disallowed_methods)] // a comparison of two measurements
+fn opening_many_instruments_costs_about_as_much_as_their_pre_open() {
+    const COUNT: u32 = 30_000;
+    let mut driver = Driver::default();
+    let bounds = SetBounds {
+        open_orders_max: 8,
+        instruments_max: COUNT,
+        sessions_max: 1,
+        firms_max: 1,
+        price_levels_max: 8,
+        _reserved: [0; 12],
+    };
+    let mut commands = vec![operator(bounds)];
+    for id in 1..=COUNT {
+        let symbol = format!("{id:<8}").into_bytes().try_into().unwrap();
+        commands.extend([define_instrument(id, &symbol, 1, 1), set_schedule(id, [100, 0, 200, 0, 0], 0)]);
+    }
+    commands.push(open_day(20_250_102));
+    driver.send(&commands);
+    // Another process may delay one attempt.
+    let is_cheap = (0..5).any(|_| {
+        let mut driver = driver.copy();
+        let [pre_open, trading] = [(100, TradingState::PreOpen), (200, TradingState::Trading)].map(|(ms, wanted)| {
+            driver.timestamp = ms * MS;
+            let batch = driver.batch(BatchKind::Commands, 0);
+            let start = std::time::Instant::now();
+            driver.machine.apply(&batch, &[], &mut NullSink).unwrap();
+            let elapsed = start.elapsed();
+            assert!(driver.machine.instruments().all(|instrument| instrument.state == wanted));
+            elapsed
+        });
+        trading < 8 * pre_open
+    });
+    assert!(is_cheap);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use crate::common::*;
 use lockstep_core::inspect::TradingState;
 use lockstep_record::command::*;
+use lockstep_record::event::Refusal;
 use lockstep_record::*;
 
 #[test]
@@ -92,4 +93,44 @@ fn cancels_work_while_an_instrument_is_halted_or_closed() {
     }
     let output = driver.send(&[command(1, 1, cancel(1, 0)), command(1, 1, cancel(2, 0))]);
     assert_eq!(lines(&output), ["1: canceled #1 5 U", "1: canceled #2 3 U"]);
+}
+
+fn named(id: u32, symbol: &[u8; 8], name: &str) -> Command {
+    define_instrument(id, symbol, 100, 1).option(PartTag::INSTRUMENT_NAME, name)
+}
+
+/// Regression: a symbol was relisted with other decimals, and a connected FIX client sold at a hundredth of its limit.
+#[test]
+fn a_former_symbol_or_name_is_reserved_until_the_day_ends() {
+    for end in [roll_day(20_250_102), close_day(), revert("corrections_0_3")] {
+        let mut driver = venue();
+        driver.send(&[
+            activate("corrections_0_3", 1),
+            named(1, b"AAAA    ", "A-USD"),
+            named(1, b"OLD     ", "OLD-USD"),
+        ]);
+        driver.reload().unwrap();
+        for (symbol, name) in [(b"AAAA    ", "X"), (b"X       ", "A-USD"), (b"A-USD   ", "X"), (b"X       ", "AAAA")] {
+            for id in [2, 3] {
+                assert_eq!(refusal(&mut driver, named(id, symbol, name)), Some(Refusal::NameReserved), "{name}");
+            }
+        }
+        assert_eq!(refusal(&mut driver.copy(), named(1, b"AAAA    ", "A-USD")), None);
+        driver.send(&[end]);
+        assert_eq!(refusal(&mut driver, named(3, b"AAAA    ", "A-USD")), None);
+    }
+}
+
+/// Regression: a code moved to another firm, and the retry of a deposit paid that firm too.
+#[test]
+fn a_former_firm_code_stays_reserved() {
+    let mut driver = venue();
+    driver.send(&[activate("corrections_0_3", 1), define_firm(1, b"OLD "), roll_day(20_250_102), close_day()]);
+    driver.reload().unwrap();
+    for firm in [2, 3] {
+        assert_eq!(refusal(&mut driver, define_firm(firm, b"ACME")), Some(Refusal::CodeReserved));
+    }
+    assert_eq!(refusal(&mut driver, define_firm(1, b"ACME")), None);
+    driver.send(&[revert("corrections_0_3"), define_firm(1, b"NEW ")]);
+    assert_eq!(refusal(&mut driver, define_firm(3, b"ACME")), None);
 }

@@ -23,6 +23,15 @@ pub struct DefinitionFile {
     /// The file may be a whole configuration.
     #[serde(flatten)]
     node_settings: BTreeMap<String, IgnoredAny>,
+    cluster: ClusterSection,
+}
+
+/// The keys of `[cluster]` that show to which partition a file belongs.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct ClusterSection {
+    node: u64,
+    partition: Option<u8>,
 }
 
 impl DefinitionFile {
@@ -39,6 +48,18 @@ impl DefinitionFile {
                 escaped(name)
             ))
             .in_text(text)),
+        }
+    }
+
+    /// Refuses the file of another partition, whose instruments would get a second book here. A node's file without the
+    /// key belongs to partition 0; any other file without it fits every partition.
+    pub fn check_partition(&self, venue: u8) -> Result<(), String> {
+        match self.cluster.partition.or((self.cluster.node != 0).then_some(0)) {
+            Some(file) if file != venue => Err(format!(
+                "cluster.partition: the file belongs to partition {file}, but this is partition {venue}; apply it there, or \
+                 remove its [cluster] section and that partition's instruments"
+            )),
+            _ => Ok(()),
         }
     }
 
@@ -60,6 +81,7 @@ impl Config {
             sessions: self.sessions.clone(),
             instruments: self.instruments.clone(),
             node_settings: BTreeMap::new(),
+            cluster: ClusterSection::default(),
         }
     }
 }

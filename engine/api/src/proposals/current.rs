@@ -189,6 +189,9 @@ impl VenueDefinition {
             "# The venue's definition at revision {}. Password hashes are omitted: sessions keep theirs.\n",
             settings.revision
         );
+        if settings.features.partition != 0 {
+            let _ = writeln!(text, "\n[cluster]\npartition = {}", settings.features.partition);
+        }
         let capacity = capacity_fields(&settings.bounds, &settings.risk_bounds);
         write_table(&mut text, "[capacity]", &capacity);
         if let Some(calendar) = settings.calendar() {

@@ -139,6 +139,7 @@ impl Plan {
             instrument_ids: Some(venue.settings.instrument_ids),
             defined: current.iter().map(symbol).collect(),
         };
+        let mut unfunded = Vec::new();
         let listed = self.without_ended(configs, venue).into_iter();
         for (entry, id) in names.resolve(listed.map(|(at, it)| (at, (it.id, it.symbol.clone()))))? {
             let before = current.remove(&id);
@@ -155,12 +156,25 @@ impl Plan {
                 let unmet = required.filter(|it| !it.is_met(&venue.settings.features));
                 self.unmet.extend(unmet.map(|it| (entry.clone(), it)));
             }
+            let is_new =
+                before.is_none_or(|it| !it.definition.is_unfunded_pair() && after.definition.is_unfunded_pair());
+            if is_new && after.definition.is_unfunded_spot() && configs[entry.index].fields.funded.is_none() {
+                unfunded.push(entry.name.clone());
+            }
             let range = |it: &Instrument| it.definition.range_text(it.feature_limits);
             if !records.is_empty() && before.map(range) != Some(range(&after)) {
                 self.ranges.insert(id, range(&after));
             }
             let fields = |before: &Instrument| differences(&before.config(), &after.config());
             self.define(entry, id, records, || before.map(fields));
+        }
+        if venue.settings.features.funds && !unfunded.is_empty() {
+            let count = unfunded.len();
+            let first = unfunded[..count.min(10)].join(" ");
+            self.warning = Some(format!(
+                "new instruments that are NOT FUNDED, so firms can trade them without a balance: {count}, first {first}; \
+                 set funded = true, or funded = false if that is intended"
+            ));
         }
         let mut removals = Vec::new();
         for (instrument, omitted) in current.into_iter().filter(|(_, it)| !it.is_retired) {

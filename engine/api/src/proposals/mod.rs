@@ -36,6 +36,8 @@ pub struct Plan {
     pub risk_bounds: RiskBounds,
     /// What the file does not change although the operator may expect it.
     pub notes: Vec<String>,
+    /// What the file does although the operator may not want it.
+    pub warning: Option<String>,
     /// By id, for each instrument that is new or gets another range: the prices and quantities that it can carry.
     pub ranges: BTreeMap<u32, String>,
     /// The features that the changed entries require and the venue lacks.
@@ -59,11 +61,13 @@ struct Step {
 /// their password.
 pub fn plan(file: &DefinitionFile, venue: &VenueDefinition, prune: bool) -> Result<Plan, Invalid> {
     let settings = &venue.settings;
+    file.check_partition(settings.features.partition)?;
     let mut plan = Plan {
         revision: settings.revision,
         bounds: settings.bounds,
         risk_bounds: settings.risk_bounds,
         notes: Vec::new(),
+        warning: None,
         ranges: BTreeMap::new(),
         unmet: Vec::new(),
         steps: Vec::new(),
@@ -183,8 +187,8 @@ impl Plan {
         let fields = differences(&settings.calendar().unwrap_or_default(), calendar);
         self.change_section("day", fields, vec![calendar.record(OPERATOR)]);
         self.day_times = settings.day_times.and_then(|before| {
-            let times = day::venue_day(calendar, before.date)?.times;
-            (times != before).then(|| record(&times, &[], OPERATOR))
+            let day = day::venue_day(calendar, before.date)?;
+            (day.times != before || day.clock_change.is_some()).then(|| day.times_record(OPERATOR))
         });
         Ok(())
     }

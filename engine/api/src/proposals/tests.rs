@@ -118,6 +118,39 @@ fn a_new_venue_starts_with_the_features_that_its_file_needs() {
     assert!(error.contains("\"work_max\" is not a feature that is on or off"), "{error}");
 }
 
+/// Regression: a pair without `funded` was listed silently, and two empty accounts traded 300,000 USD.
+#[test]
+fn a_new_instrument_that_does_not_say_whether_it_is_funded_gets_a_warning() {
+    let pair = "[[instrument]]\nsymbol = 'E'\nbase_currency = 'ETH'\nquote_currency = 'USD'\n";
+    let warning = |venue: &Venue, text: &str| venue.plan(text, false).unwrap().warning;
+    let mut venue = Venue::seeded(FUNDED);
+    assert!(warning(&venue, pair).unwrap().contains("without a balance: 1, first E"));
+    assert!(warning(&venue, "[[instrument]]\nsymbol = 'E'").is_some());
+    for funded in [true, false] {
+        assert_eq!(warning(&venue, &format!("{pair}funded = {funded}")), None);
+    }
+    assert_eq!(warning(&Venue::seeded(""), pair), None);
+    venue.apply(pair, false);
+    assert_eq!(warning(&venue, pair), None);
+}
+
+/// Regression: partition 1 listed the instruments in the file of partition 2, which then had two books.
+#[test]
+fn the_file_of_another_partition_is_refused() {
+    let of = |partition| {
+        let mut venue = Venue::new().definition();
+        venue.settings.features.partition = partition;
+        venue
+    };
+    let plan = |text: &str, partition| plan(&DefinitionFile::parse(text).unwrap(), &of(partition), false);
+    for (text, own) in [("[cluster]\npartition = 2", 2), ("[cluster]\nnode = 1", 0), (&of(2).export(), 2)] {
+        let error = plan(text, 1).unwrap_err().to_string();
+        assert!(error.contains(&format!("belongs to partition {own}, but this is partition 1")), "{error}");
+        assert!(plan(text, own).is_ok());
+    }
+    assert!(plan("[cluster]\nelection_timeout = '1s'", 1).is_ok());
+}
+
 #[test]
 fn an_existing_venue_needs_the_feature_first_and_exports_no_key_of_it() {
     let venue = Venue::new();

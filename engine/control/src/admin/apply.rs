@@ -59,6 +59,7 @@ impl CommandContext {
             let more = plan.ranges.len() - LOGGED_MAX;
             result.notes.push(format!("`lockstep admin show instrument` has the ranges of {more} more instruments"));
         }
+        result.notes.extend(plan.warning.clone());
         if !request.dry_run && !plan.is_empty() {
             // The state machine decides whether the operator's revision is stale.
             plan.revision = request.revision.map_or(plan.revision, Sequence);
@@ -116,6 +117,9 @@ fn changed_instruments(plan: &Plan) -> Vec<u32> {
 /// Reports an applied plan in the event log, and registers its symbols there.
 pub(super) async fn log_changes(queries: &EngineQueries, plan: &Plan, sequence: u64) {
     views::name_in_event_log(queries, &changed_instruments(plan)).await;
+    if let Some(warning) = &plan.warning {
+        tracing::warn!(sequence, "{warning}");
+    }
     for change in plan.changes().take(LOGGED_MAX) {
         let (kind, fields) = (views::lower(change.kind), change.fields.join(", "));
         let instrument = change.id.filter(|_| change.section == "instrument");

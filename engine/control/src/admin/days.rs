@@ -131,7 +131,7 @@ impl CommandContext {
             )));
         }
         self.renew_suspension().await?;
-        let records = [record(&day.times, &[], identity), record(&open, &day::random_seed(&self.platform), identity)];
+        let records = [day.times_record(identity), record(&open, &day::random_seed(&self.platform), identity)];
         // The times of a day that is not going to open must not take effect. The log still records the refusal.
         let is_refused = last.open || (!is_reopening && day.date <= last.date);
         let records = &records[usize::from(is_refused)..];

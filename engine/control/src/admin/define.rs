@@ -17,6 +17,11 @@ pub(super) async fn firm(define: &DefineFirm, known: &impl VenueState) -> Result
     let id = id_of(Table::Firm, define.id.or(named), known).await?;
     let current = known.firm(id).await.map(|firm| firm.code);
     check_name("firm", id, current.zip(Some(code)), define.rename)?;
+    // Commands find a firm whatever the case, so `acme` would take over the meaning of a reserved `ACME`.
+    if current != Some(code) && code.iter().any(u8::is_ascii_lowercase) && known.active_features().await.corrections_0_3
+    {
+        return Err(malformed(format!("code {:?}: must be in upper case", define.code)));
+    }
     Ok(unsigned(&body::DefineFirm { firm: id, code }))
 }
 
@@ -130,6 +135,12 @@ pub(super) async fn instrument(define: &DefineInstrument, known: &impl VenueStat
     let definition = definition.map_err(malformed)?;
     let active = known.active_features().await;
     definition.required_features().iter().try_for_each(|it| it.check(&active)).map_err(refused)?;
+    if active.funds && define.fields.funded.is_none() && definition.is_unfunded_pair() && !current.is_unfunded_pair() {
+        return Err(refused(format!(
+            "{} is a new pair on a venue with funds: add --funded, or --funded=false to let firms trade it without a balance",
+            trimmed(&symbol)
+        )));
+    }
     // The state machine's refusal would name neither the field nor its limit in this scale.
     definition.check(FeatureLimits::NONE).map_err(malformed)?;
     Ok(definition.record(""))

@@ -209,6 +209,11 @@ impl CommandContext {
                 && let Some((definition, limits)) = views::definition(&self.queries, id).await
             {
                 result.notes.push(definition.range_text(limits));
+                if definition.is_unfunded_spot()
+                    && super::apply::read_settings(&self.queries).await.is_ok_and(|it| it.features.funds)
+                {
+                    result.notes.push("it is not funded: firms can trade it without a balance".to_owned());
+                }
             }
             let warning = views::collar_warning(&self.queries, Vec::from_iter(id)).await;
             result.notes.extend(warning);

@@ -700,3 +700,19 @@ fn the_longest_command_fits_a_record() {
         assert!(record.len() > 200 && record.len() <= lockstep_record::RECORD_LENGTH_MAX);
     }
 }
+
+/// Regression: a pair that was listed without `--funded` needed no money, and nothing said so.
+#[test]
+fn a_new_pair_on_a_venue_with_funds_must_say_whether_it_is_funded() {
+    let define = |id: u32, more: &str| {
+        format!(r#"{{"define_instrument":{{"id":{id},"base_currency":"ETH","quote_currency":"USD"{more}}}}}"#)
+    };
+    let mut venue = Venue::new();
+    venue.accepts(&define(1, ""));
+    venue.accepts(FUNDS_ON);
+    venue.accepts(&define(1, r#","lot_size":"2""#));
+    venue.rejects(&define(2, ""), ProblemCode::Refused, "MSFT is a new pair");
+    venue.rejects(&define(3, r#","symbol":"E""#), ProblemCode::Refused, "--funded=false");
+    venue.accepts(&define(3, r#","symbol":"E","funded":false"#));
+    venue.accepts(&define(4, r#","symbol":"F","funded":true"#));
+}

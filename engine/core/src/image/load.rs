@@ -108,6 +108,9 @@ impl StateMachine {
         self.read_staged(reader)?;
         reader.section(Section::Sessions)?;
         self.read_sessions(reader)?;
+        if self.features.corrections_0_3 {
+            self.read_corrections(reader)?;
+        }
         if self.access_sequence() > self.position.sequence {
             return Err(reader.invalid("a credential or the calendar is newer than the state"));
         }

@@ -13,6 +13,7 @@
 //! then stay readable, and older journals keep their state hashes.
 
 mod access;
+mod corrections;
 mod directory;
 mod executions;
 mod features;
@@ -204,6 +205,7 @@ impl StateMachine {
             risk: _,        // written by write_risk (image/risk.rs)
             ticks: _,       // written book by book
             directory: _,   // written book by book
+            reserved: _,    // written by write_corrections
             order_rules: _, // written by write_rules
             random_seed,
             last,
@@ -235,6 +237,9 @@ impl StateMachine {
         self.write_staged(writer);
         writer.section(Section::Sessions);
         self.write_sessions(writer);
+        if features.corrections_0_3 {
+            self.write_corrections(writer);
+        }
         writer.section(Section::Books);
         self.write_books(writer);
         writer.section(Section::Risk);

@@ -54,6 +54,7 @@ pub(super) fn walk_features(walk: &mut impl Walk, features: &mut Features) {
         instrument_limits: _,
         live_prices: _,
         partition: _,
+        corrections_0_3: _,
         #[cfg(feature = "future")]
             orders_max: _,
         fast_quantity_max: _, // calculated
@@ -129,7 +130,14 @@ pub(super) fn walk_handover(walk: &mut impl Walk, handover: &mut Handover) {
 }
 
 pub(super) fn walk_day_times(walk: &mut impl Walk, times: &mut DayTimes) {
-    let DayTimes { date, from, evening_from, evening_ms, early_ms } = times;
+    let DayTimes {
+        date,
+        from,
+        evening_from,
+        evening_ms,
+        early_ms,
+        clock_change: _, // written by write_corrections
+    } = times;
     walk.u32(date);
     walk.u64(from);
     walk.u64(evening_from);

@@ -21,6 +21,13 @@ use lockstep_record::{InstrumentName, PartTag, Parts, SessionId, Timestamp};
 /// So queries make it receive at most 10,000 orders a second on average.
 const WAIT_PER_ORDER_NS: u64 = 100_000;
 
+/// So many balances take about as much space as the response to an order, and cost nothing.
+const BALANCES_FREE: usize = 2;
+/// The cost of each further balance. So queries make a session receive at most 1,000 of them a second on average.
+const COST_PER_BALANCE_NS: u64 = 1_000_000;
+/// A session gets its balances while its unpaid cost is at most this.
+const BALANCES_CREDIT_NS: u64 = 1_000_000_000;
+
 impl StateMachine {
     /// `parts` are those of the record. OpenOrders, Instrument, Balances and CancelOnlyUntil are not among `options`, because
     /// they are invalid in every other request.
@@ -36,23 +43,40 @@ impl StateMachine {
             out.deliver(&mut self.sessions, session, Event::TradingTerms(&terms));
         }
         // Without the feature `funds` there are no balances, so the option is ignored.
-        if parts.find(PartTag::BALANCES).and_then(|part| part.u8()) == Some(flag::YES) {
-            self.report_balances(session, options.firm, out);
+        let asks_for_balances = parts.find(PartTag::BALANCES).and_then(|part| part.u8()) == Some(flag::YES);
+        let withholds_balances = asks_for_balances && !self.may_report_balances(session, out.timestamp);
+        if asks_for_balances && !withholds_balances {
+            let count = self.report_balances(session, options.firm, out);
+            self.charge_balances(session, count, out.timestamp);
         }
         let asked = parts.find(PartTag::CANCEL_ONLY_UNTIL);
         let until = (asked.and_then(|part| part.u64())).map(|_| self.cancel_only_until().map_or(0, |until| until.0));
+        let response =
+            AccountQueryResponse { cancel_only_until: until, withholds_balances, ..self.query_response(owner) };
         if parts.find(PartTag::OPEN_ORDERS).and_then(|part| part.u8()) != Some(flag::YES) {
-            return self.respond_to_query(owner, None, until, out);
+            return self.respond_to_query(session, None, response, out);
         }
         if !self.may_restate(session, out.timestamp) {
-            return self.respond_to_query(owner, Some(RestatementMark::Limited), until, out);
+            return self.respond_to_query(session, Some(RestatementMark::Limited), response, out);
         }
+        self.respond_to_query(session, Some(RestatementMark::Begin), response, out);
         let session = self.sessions.get_mut(session);
         let wait = u64::from(session.open_orders) * WAIT_PER_ORDER_NS;
         session.restate_from = Timestamp(out.timestamp.0.saturating_add(wait));
         let slot = session.first_order;
-        self.respond_to_query(owner, Some(RestatementMark::Begin), until, out);
         self.restate_some(Restatement { owner, slot }, self.features.sweep_first, out);
+    }
+
+    fn may_report_balances(&self, id: SessionId, now: Timestamp) -> bool {
+        self.sessions.balances_paid_at[id.0 as usize].0 <= now.0.saturating_add(BALANCES_CREDIT_NS)
+    }
+
+    fn charge_balances(&mut self, id: SessionId, count: usize, now: Timestamp) {
+        if self.features.corrections_0_3 {
+            let cost = count.saturating_sub(BALANCES_FREE) as u64 * COST_PER_BALANCE_NS;
+            let paid_at = &mut self.sessions.balances_paid_at[id.0 as usize];
+            paid_at.0 = paid_at.0.max(now.0).saturating_add(cost);
+        }
     }
 
     /// The terms of the instrument that a query names, if there is one.
@@ -111,7 +135,7 @@ impl StateMachine {
             slot = self.details[slot as usize].next;
         }
         if slot == NONE {
-            self.respond_to_query(owner, Some(RestatementMark::End), None, out);
+            self.respond_to_query(owner_session(owner), Some(RestatementMark::End), self.query_response(owner), out);
         } else {
             let restatements = &mut self.sessions.sweeps.restatements;
             restatements.push_back(Restatement { owner, slot });
@@ -136,16 +160,20 @@ impl StateMachine {
         out.deliver(&mut self.sessions, session, Event::OpenOrder(&open));
     }
 
+    /// The response without options.
+    fn query_response(&self, owner: u32) -> AccountQueryResponse {
+        let next = owner_ref(owner, self.next_number(owner));
+        AccountQueryResponse { next, restatement: None, cancel_only_until: None, withholds_balances: false }
+    }
+
     fn respond_to_query<S: EventSink>(
         &mut self,
-        owner: u32,
+        session: SessionId,
         restatement: Option<RestatementMark>,
-        cancel_only_until: Option<u64>,
+        response: AccountQueryResponse,
         out: &mut Outbox<'_, S>,
     ) {
-        let response =
-            AccountQueryResponse { next: owner_ref(owner, self.next_number(owner)), restatement, cancel_only_until };
-        let event = Event::AccountQueryResponse(&response);
-        out.deliver(&mut self.sessions, owner_session(owner), event);
+        let response = AccountQueryResponse { restatement, ..response };
+        out.deliver(&mut self.sessions, session, Event::AccountQueryResponse(&response));
     }
 }

@@ -5,7 +5,7 @@
 
 use crate::rules::connection::trim;
 use crate::rules::outbox::Outbox;
-use crate::state::day::{Day, DayTimes};
+use crate::state::day::{ClockChange, Day, DayTimes};
 use crate::state::machine::StateMachine;
 use crate::state::ouch::restated;
 use crate::state::session::owner_ref;
@@ -92,6 +92,7 @@ impl StateMachine {
             evening_from: body.evening_times_from.to_native(),
             evening_ms: body.evening_ms.to_native(),
             early_ms: 0,
+            clock_change: self.clock_change_of(record)?,
         };
         if !self.day.open {
             return Err(Refusal::NoDay);
@@ -124,11 +125,20 @@ impl StateMachine {
         }
     }
 
+    /// The leader always writes the part, with the policy `Ignore`. So it reaches this rule even without its feature.
+    fn clock_change_of(&self, record: &Record<'_>) -> Result<ClockChange, Refusal> {
+        match record.parts().find(PartTag::CLOCK_CHANGE).filter(|_| self.features.corrections_0_3) {
+            Some(part) => part.alpha().map(ClockChange::from_bytes).ok_or(Refusal::Value),
+            None => Ok(ClockChange::NONE),
+        }
+    }
+
     /// Begins `self.day`, after an opening or a roll. `is_next` is false if the same date is opened again.
     fn begin_day<S: EventSink>(&mut self, begun: &Control, is_next: bool, out: &mut Outbox<'_, S>) {
         self.random.0 ^= out.timestamp.0;
         self.random.next();
         self.remove_retired();
+        self.reserved.names.clear();
         self.begin_risk_day();
         out.set_midnight(self.day.midnight);
         out.control(begun);
@@ -163,6 +173,7 @@ impl StateMachine {
         self.expire_waiting(out);
         self.broadcast_system_event(SystemEventCode::EndOfDay, out);
         self.day.open = false;
+        self.reserved.names.clear();
         for id in (1..self.instruments.id_end()).map(Locate) {
             self.arm(id);
         }
@@ -197,16 +208,6 @@ impl StateMachine {
             }
         }
         out.after_outage = false;
-    }
-
-    /// Resets an instrument's daily statistics. The previous close becomes its reference price.
-    fn begin_statistics(&mut self, id: Locate) {
-        let statistics = &mut self.instruments.get_mut(id).statistics;
-        statistics.begin_day();
-        if statistics.previous_close_price.get().is_some() {
-            let close = statistics.previous_close_price;
-            self.instruments.phase_mut(id).reference_price = close;
-        }
     }
 
     /// Restates all live orders at the beginning of a trading session, by session, oldest order reference first. Marks their
@@ -252,11 +253,11 @@ impl StateMachine {
     /// Sets the times of the open day or of the next one. Times that have passed have no effect.
     pub(crate) fn set_day_times<S: EventSink>(
         &mut self,
-        _: &Record<'_>,
+        record: &Record<'_>,
         body: &ArchivedSetDayTimes,
         out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
-        let times = self.check_day_times(body)?;
+        let times = self.check_day_times(record, body)?;
         self.day.times = times;
         if self.day.open {
             for id in (1..self.instruments.id_end()).map(Locate) {
@@ -267,13 +268,14 @@ impl StateMachine {
         Ok(())
     }
 
-    pub(crate) fn check_day_times(&self, body: &ArchivedSetDayTimes) -> Result<DayTimes, Refusal> {
+    pub(crate) fn check_day_times(&self, record: &Record<'_>, body: &ArchivedSetDayTimes) -> Result<DayTimes, Refusal> {
         let times = DayTimes {
             date: body.date.to_native(),
             from: body.times_from.to_native(),
             evening_from: body.evening_times_from.to_native(),
             evening_ms: body.evening_ms.to_native(),
             early_ms: body.early_ms.to_native(),
+            clock_change: self.clock_change_of(record)?,
         };
         if times.date < self.day.date || (self.day.open && times.date != self.day.date) {
             return Err(Refusal::Date);

@@ -31,7 +31,9 @@ impl StateMachine {
         _: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
         self.check_firm(body, &self.nothing_pending())?;
-        *self.firms.code_mut(FirmId(body.firm.to_native())) = body.code;
+        let firm = FirmId(body.firm.to_native());
+        self.reserve_code(firm, body.code);
+        *self.firms.code_mut(firm) = body.code;
         Ok(())
     }
 
@@ -45,7 +47,7 @@ impl StateMachine {
         if self.firms.defined().any(taken) || pending.firms.is_taken(body.code, firm.0) {
             return Err(Refusal::Taken);
         }
-        Ok(())
+        self.check_reserved_code(firm, body.code)
     }
 
     pub(crate) fn check_session_definition(
@@ -194,6 +196,7 @@ impl StateMachine {
             Locate(0) => self.list_instrument(InstrumentId(body.instrument.to_native()), out),
             locate => locate,
         };
+        self.reserve_names(id, body.symbol, entry.data.name);
         self.set_allocation(id, allocation);
         if self.instruments.get(id).grid() != grid {
             if self.has_orders(id) {
@@ -211,7 +214,7 @@ impl StateMachine {
         self.instruments.get_mut(id).collared = rules.collars();
         if !self.directory.get(id).has_same_units(&entry) {
             // It would be another price in the new units.
-            self.instruments.phase_mut(id).reference_price = OptionalPrice::NONE;
+            self.instruments.phase_mut(id).clear_reference_price();
         }
         self.prepare_limits(id, &entry.limits);
         self.set_directory_entry(id, entry);

@@ -49,6 +49,7 @@ impl StateMachine {
         if names_of(body.symbol, &entry).any(is_taken) {
             return Err(Refusal::Taken);
         }
+        self.check_reserved_names(id, body.symbol, entry.data.name)?;
         let locate = self.instruments.locate(id);
         if self.instruments.is_defined(locate)
             && self.directory.is_used(locate)

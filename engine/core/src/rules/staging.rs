@@ -261,7 +261,7 @@ impl StateMachine {
         } else if let Some(body) = record.body::<SetCalendar>() {
             self.check_calendar(record, body)?;
         } else if let Some(body) = record.body::<SetDayTimes>() {
-            self.check_day_times(body)?;
+            self.check_day_times(record, body)?;
         } else {
             return Err(Refusal::UnknownKind);
         }

@@ -49,7 +49,7 @@ pub fn state_bytes(bounds: &Bounds, risk: &RiskBounds) -> u64 {
         (bounds.open_orders_max, 190),
         (bounds.price_levels_max, 540),
         (bounds.instruments_max, 1_600),
-        (bounds.sessions_max, 2_120),
+        (bounds.sessions_max, 2_128),
         (bounds.firms_max, 660),
         (risk.trades_max, 80),
         (risk.protections_max, 96),

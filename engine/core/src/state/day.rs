@@ -12,6 +12,31 @@ const NS_PER_MS: u64 = 1_000_000;
 /// Index of the first scheduled time that an early close moves.
 const CLOSING: usize = 3;
 
+/// The times of day on one side of a daylight saving change, for which a day's two origins do not suffice.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ClockChange {
+    pub begin_ms: u32,
+    /// Exclusive.
+    pub end_ms: u32,
+    /// Start of these times of day, in ns since the Unix epoch.
+    pub from: u64,
+}
+
+impl ClockChange {
+    /// It covers no time of day.
+    pub const NONE: Self = Self { begin_ms: 0, end_ms: 0, from: 0 };
+
+    /// The value of its record part.
+    pub fn to_bytes(self) -> [u8; 16] {
+        (u128::from(self.begin_ms) | u128::from(self.end_ms) << 32 | u128::from(self.from) << 64).to_le_bytes()
+    }
+
+    pub(crate) fn from_bytes(bytes: [u8; 16]) -> Self {
+        let all = u128::from_le_bytes(bytes);
+        Self { begin_ms: all as u32, end_ms: (all >> 32) as u32, from: (all >> 64) as u64 }
+    }
+}
+
 /// The times of the trading day `date`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct DayTimes {
@@ -25,12 +50,20 @@ pub(crate) struct DayTimes {
     pub evening_ms: u32,
     /// How much earlier the closing auction and the close take place.
     pub early_ms: u32,
+    pub clock_change: ClockChange,
 }
 
 impl DayTimes {
     /// Times of a day without `SetDayTimes`: times of day count from its midnight.
     pub const fn of_midnight(date: u32, midnight: u64) -> Self {
-        Self { date, from: midnight, evening_from: midnight, evening_ms: u32::MAX, early_ms: 0 }
+        Self {
+            date,
+            from: midnight,
+            evening_from: midnight,
+            evening_ms: u32::MAX,
+            early_ms: 0,
+            clock_change: ClockChange::NONE,
+        }
     }
 
     pub fn is_legal(&self) -> bool {
@@ -40,7 +73,14 @@ impl DayTimes {
 
     /// When the scheduled time at `index` is due.
     pub fn instant(&self, index: usize, time_ms: u32) -> Timestamp {
-        let from = if time_ms >= self.evening_ms { self.evening_from } else { self.from };
+        let change = &self.clock_change;
+        let from = if (change.begin_ms..change.end_ms).contains(&time_ms) {
+            change.from
+        } else if time_ms >= self.evening_ms {
+            self.evening_from
+        } else {
+            self.from
+        };
         let early_ms = if index >= CLOSING { self.early_ms } else { 0 };
         let at = from.saturating_add(u64::from(time_ms) * NS_PER_MS);
         Timestamp(at.saturating_sub(u64::from(early_ms) * NS_PER_MS))

@@ -20,6 +20,7 @@ use crate::state::order::{Detail, FREE_DETAIL};
 use crate::state::order_counts::OrderCounts;
 use crate::state::order_rule::OrderRules;
 use crate::state::peg::Pegs;
+use crate::state::reserved::Reserved;
 use crate::state::risk::Risk;
 use crate::state::session::Sessions;
 use crate::state::staging::Staging;
@@ -156,6 +157,7 @@ pub struct StateMachine {
     pub(crate) risk: Risk,
     pub(crate) ticks: TickTables,
     pub(crate) directory: Directory,
+    pub(crate) reserved: Reserved,
     pub(crate) order_rules: OrderRules,
     /// Seed for the random refresh sizes of reserve orders. It comes from the record that opens the
     /// day.
@@ -209,6 +211,7 @@ impl StateMachine {
             risk: Risk::new(),
             ticks: TickTables::new(),
             directory: Directory::default(),
+            reserved: Reserved::default(),
             order_rules: OrderRules::default(),
             random_seed: 0,
             last: LastNumbers::default(),

@@ -37,6 +37,7 @@ pub(crate) mod ouch;
 pub(crate) mod peg;
 pub(crate) mod price;
 pub(crate) mod registry;
+pub(crate) mod reserved;
 pub(crate) mod risk;
 pub(crate) mod schedule;
 pub(crate) mod session;

@@ -176,6 +176,8 @@ pub(crate) struct Sessions {
     /// Last user reference number of each owner (session and channel); 0 = none yet. Channel 0
     /// is here only once it has wrapped.
     numbers: Vec<u32>,
+    /// By session id: when the cost of its earlier balance queries is paid off (`rules/account_query.rs`).
+    pub balances_paid_at: Vec<Timestamp>,
     /// Incremental mass cancels in progress.
     pub sweeps: Sweeps,
     /// Counts the orders in the sessions' lists.
@@ -209,6 +211,7 @@ impl Sessions {
         Self {
             table: Vec::new(),
             numbers: Vec::new(),
+            balances_paid_at: Vec::new(),
             sweeps: Sweeps::new(),
             order_counts: OrderCounts::new(),
             with_level: 0,
@@ -238,6 +241,7 @@ impl Sessions {
     pub fn grow(&mut self, sessions_max: u32, progress: Progress<'_>) {
         let length = sessions_max as usize + 1;
         grow_in_steps(&mut self.table, length, UNDEFINED, progress);
+        self.balances_paid_at.resize(self.table.len(), Timestamp(0));
         grow_in_steps(&mut self.numbers, length * CHANNELS, 0, progress);
     }
 

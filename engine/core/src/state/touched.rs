@@ -2,18 +2,21 @@
 //! work limit was reached.
 
 use crate::table::grow_table;
+use alloc::collections::BinaryHeap;
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 
 /// Instruments whose orders have changed, each once, by locate.
 #[derive(Debug)]
 pub(crate) struct Touched {
-    ids: Vec<u32>,
+    /// A heap, because an opening queues every instrument at once.
+    ids: BinaryHeap<Reverse<u32>>,
     marked: Vec<bool>,
 }
 
 impl Touched {
     pub fn new() -> Self {
-        Self { ids: Vec::new(), marked: Vec::new() }
+        Self { ids: BinaryHeap::new(), marked: Vec::new() }
     }
 
     pub fn grow(&mut self, instruments_max: u32) {
@@ -32,21 +35,20 @@ impl Touched {
 
     /// The ids, in no particular order.
     pub fn iter(&self) -> impl Iterator<Item = u32> + '_ {
-        self.ids.iter().copied()
+        self.ids.iter().map(|id| id.0)
     }
 
     pub fn add(&mut self, instrument: u32) {
         let marked = &mut self.marked[instrument as usize];
         if !*marked {
             *marked = true;
-            self.ids.push(instrument);
+            self.ids.push(Reverse(instrument));
         }
     }
 
     /// Removes and returns the lowest locate.
     pub fn take(&mut self) -> Option<u32> {
-        let (at, &id) = self.ids.iter().enumerate().min_by_key(|(_, id)| **id)?;
-        self.ids.swap_remove(at);
+        let Reverse(id) = self.ids.pop()?;
         self.marked[id as usize] = false;
         Some(id)
     }

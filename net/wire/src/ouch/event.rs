@@ -249,7 +249,7 @@ fn encode_rare(timestamp: u64, event: &Event<'_>, out: &mut [u8]) -> usize {
             let next_user_ref_num = response.next.number;
             let message = outbound::AccountQueryResponse { timestamp, next_user_ref_num };
             let length = message.write_fields(out);
-            if response.restatement.is_none() && response.cancel_only_until.is_none() {
+            if response.restatement.is_none() && response.cancel_only_until.is_none() && !response.withholds_balances {
                 let block = outbound::AccountQueryResponse::BLOCK;
                 return finish(length, block, response.next, out);
             }
@@ -259,6 +259,9 @@ fn encode_rare(timestamp: u64, event: &Event<'_>, out: &mut [u8]) -> usize {
             }
             if let Some(until) = response.cancel_only_until {
                 options.push(OptionTag::CANCEL_ONLY_UNTIL, until);
+            }
+            if response.withholds_balances {
+                options.push(OptionTag::BALANCES, b'L');
             }
             options.push_user_ref_idx(response.next);
             options.finish()

@@ -247,6 +247,7 @@ fn mass_cancel_entry_and_query_responses() {
             next,
             restatement: None,
             cancel_only_until: None,
+            withholds_balances: false,
         }))
     });
 }
@@ -257,8 +258,9 @@ fn the_end_of_the_window_is_between_the_mark_and_the_channel() {
         next: UserRef { number: 7, index: 3 },
         restatement: Some(RestatementMark::Begin),
         cancel_only_until: Some(0x0102),
+        withholds_balances: true,
     }));
-    let options = b"\0\x10\x02\xD0B\x09\xD3\0\0\0\0\0\0\x01\x02\x02\x1C\x03";
+    let options = b"\0\x13\x02\xD0B\x09\xD3\0\0\0\0\0\0\x01\x02\x02\xD4L\x02\x1C\x03";
     assert_eq!(response[13..], *options);
 }
 
@@ -266,8 +268,12 @@ fn the_end_of_the_window_is_between_the_mark_and_the_channel() {
 fn open_orders_and_their_marks() {
     let next = UserRef { number: 7, index: 0 };
     let restatement = Some(RestatementMark::End);
-    let response =
-        encoded(&Event::AccountQueryResponse(&AccountQueryResponse { next, restatement, cancel_only_until: None }));
+    let response = encoded(&Event::AccountQueryResponse(&AccountQueryResponse {
+        next,
+        restatement,
+        cancel_only_until: None,
+        withholds_balances: false,
+    }));
     assert_eq!(response[9..], *b"\0\0\0\x07\0\x03\x02\xD0E");
     let terms = OrderTerms {
         user_ref: next,

@@ -140,6 +140,7 @@ pub fn event_fields(event: &Event<'_>) -> Fields {
             fields.extend(e.restatement.map(|mark| ("open_orders", letter(mark as u8))));
             let until = e.cancel_only_until;
             fields.extend(until.map(|until| ("cancel_only_until", until.into())));
+            fields.extend(e.withholds_balances.then(|| ("balances", letter(b'L'))));
         }
         Event::TradingTerms(e) => fields.push(("symbol", trimmed(&e.symbol).into())),
         Event::OpenOrder(e) => {

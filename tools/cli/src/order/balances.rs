@@ -5,10 +5,14 @@ use super::{encoded, is_response_on, reply::asset_text};
 use lockstep_client::request::encode_balances_query;
 use lockstep_record::Amount;
 use lockstep_runtime::fatal::Fatal;
-use lockstep_wire::ouch::Outbound;
 use lockstep_wire::ouch::outbound::Balance;
+use lockstep_wire::ouch::{OptionTag, Outbound};
 use serde::Serialize;
 use serde_json::json;
+use std::time::Duration;
+
+/// The pause before a query is repeated whose balances the venue withheld.
+const BACKOFF: Duration = Duration::from_millis(50);
 
 /// Amounts are strings, because JSON readers round large numbers.
 #[derive(Serialize)]
@@ -32,12 +36,20 @@ impl Row {
 
 pub fn show(link: &mut Link, as_json: bool) -> Result<(), Fatal> {
     let mut rows = Vec::new();
-    link.exchange(&[encoded(encode_balances_query)], |response| {
-        if let Outbound::Balance(balance) = response {
-            rows.push(Row::new(&balance.values()));
+    loop {
+        let mut is_withheld = false;
+        link.exchange(&[encoded(encode_balances_query)], |response| {
+            if let Outbound::Balance(balance) = response {
+                rows.push(Row::new(&balance.values()));
+            }
+            is_withheld = response.appendage().find(OptionTag::BALANCES).is_some();
+            is_response_on(0, response)
+        })?;
+        if !is_withheld {
+            break;
         }
-        is_response_on(0, response)
-    })?;
+        std::thread::sleep(BACKOFF);
+    }
     if as_json {
         return crate::output::print(&format!("{}\n", json!({ "balances": rows })));
     }

@@ -338,6 +338,9 @@ pub struct InstrumentView {
     pub expires_at: Expiry,
     /// Null until it is settled.
     pub settlement_price: Option<Decimal>,
+    /// Whether its orders need a balance. Absent on a venue without the feature `funds`, and in release 0.2.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub funded: Option<bool>,
 }
 
 /// Price levels of an order book.

@@ -11,7 +11,12 @@ pub fn record<B: Body>(body: &B, parts: &[(PartTag, Vec<u8>)], operator: &str) -
     let mut out = vec![0; RECORD_LENGTH_MAX];
     let mut writer = RecordWriter::new(&mut out, Source::default(), body);
     for (tag, value) in parts {
-        let policy = if Feature::of_part(*tag).is_some() { Policy::Reject } else { Policy::Halt };
+        let policy = match *tag {
+            // A day must begin even if the feature of this part is not active.
+            PartTag::CLOCK_CHANGE => Policy::Ignore,
+            tag if Feature::of_part(tag).is_some() => Policy::Reject,
+            _ => Policy::Halt,
+        };
         writer.part(*tag, policy, value);
     }
     writer.part(PartTag::OPERATOR, Policy::Ignore, operator.as_bytes());

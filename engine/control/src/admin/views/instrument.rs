@@ -18,8 +18,12 @@ use std::collections::BTreeMap;
 
 pub async fn instruments(queries: &EngineQueries, after: u32) -> Result<Page<InstrumentView>, Problem> {
     let last = capacity(queries).await?.instruments_max;
-    let instruments = by_id(queries, (after, last), instrument_at).await?;
-    let view = |instrument: &inspect::InstrumentView| InstrumentView {
+    let read = |machine: &StateMachine, locate| {
+        let instrument = instrument_at(machine, locate)?;
+        Some((instrument, machine.features().funds.then(|| machine.funding(instrument.instrument).is_some())))
+    };
+    let instruments = by_id(queries, (after, last), read).await?;
+    let view = |(instrument, funded): &(inspect::InstrumentView, Option<bool>)| InstrumentView {
         id: instrument.instrument.0,
         symbol: text(&instrument.symbol),
         name: instrument.name.get().map(str::to_owned),
@@ -30,6 +34,7 @@ pub async fn instruments(queries: &EngineQueries, after: u32) -> Result<Page<Ins
         retired: instrument.retired,
         expires_at: Expiry(instrument.expires_at),
         settlement_price: settlement_price(instrument),
+        funded: *funded,
     };
     Ok(instruments.map(view))
 }
@@ -88,9 +93,7 @@ fn details(machine: &StateMachine, id: InstrumentId) -> Option<Details> {
 pub async fn collar_warning(queries: &EngineQueries, ids: Vec<u32>) -> Option<String> {
     let visit = |machine: &StateMachine, id, (count, first): &mut (u32, Option<[u8; 8]>)| {
         let id = InstrumentId(id);
-        let has_collar =
-            machine.auction_rules(id).is_some_and(|it| it.static_collar != 0 || it.static_collar_ticks != 0);
-        if has_collar && machine.auction(id).is_some_and(|it| it.reference_price.is_none()) {
+        if machine.collars(id).is_some_and(|it| it.rules.has_static_collar() && it.static_band.is_none()) {
             *count += 1;
             *first = first.or(machine.instrument(id).map(|it| it.symbol));
         }

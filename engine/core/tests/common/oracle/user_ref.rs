@@ -58,10 +58,17 @@ impl Oracle {
             _ => number.unwrap_or(0),
         };
         let next = UserRef { number, index };
+        let is_in_debt = self.balances_paid_at.get(&session).is_some_and(|at| *at > self.now + 1_000_000_000);
+        let withholds_balances = options.asks_for_balances && is_in_debt;
         let response = |restatement| {
-            Message::AccountQueryResponse(AccountQueryResponse { next, restatement, cancel_only_until: None })
+            Message::AccountQueryResponse(AccountQueryResponse {
+                next,
+                restatement,
+                cancel_only_until: None,
+                withholds_balances,
+            })
         };
-        if options.asks_for_balances {
+        if options.asks_for_balances && !withholds_balances {
             self.report_balances(session, options);
         }
         if !options.asks_for_open_orders {

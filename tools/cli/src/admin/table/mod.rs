@@ -351,7 +351,7 @@ fn instruments_line(status: &StatusView) -> String {
 }
 
 fn instruments(instruments: &[InstrumentView]) -> String {
-    let mut table = Table::new(["id", "symbol", "name", "tick", "lot", "state"]).align_numbers();
+    let mut table = Table::new(["id", "symbol", "name", "tick", "lot", "funded", "state"]).align_numbers();
     table.extend(instruments.iter().map(|i| {
         vec![
             i.id.to_string(),
@@ -359,6 +359,7 @@ fn instruments(instruments: &[InstrumentView]) -> String {
             i.name.clone().unwrap_or_default(),
             i.tick_size.to_string(),
             i.lot_size.to_string(),
+            i.funded.map_or("-", |funded| if funded { "yes" } else { "no" }).to_owned(),
             detail::life_cycle(&i.state, i.retired, i.expires_at, i.settlement_price.as_ref()),
         ]
     }));

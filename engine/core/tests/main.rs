@@ -7,6 +7,7 @@
 mod capacity;
 
 mod access;
+mod amendments;
 mod attribution;
 mod auctions;
 mod book;

@@ -6,7 +6,7 @@ use lockstep_core::inspect::InstrumentView;
 use lockstep_core::{StateMachine, TICK_BANDS_MAX};
 use lockstep_record::Side;
 use lockstep_record::event::BookEvent;
-use lockstep_wire::itch::{EndOfSnapshot, ExtendedTerms, Header, InstrumentReference, TICK_BANDS, TickBands};
+use lockstep_wire::itch::{Collars, EndOfSnapshot, ExtendedTerms, Header, InstrumentReference, TICK_BANDS, TickBands};
 
 const _: () = assert!(TICK_BANDS == TICK_BANDS_MAX);
 
@@ -97,6 +97,7 @@ fn reference(machine: &StateMachine, view: &InstrumentView, header: Header) -> I
         midnight: day.midnight,
         tick_bands,
         extended: extended_terms(machine, view),
+        collars: collars(machine, view),
     }
 }
 
@@ -108,4 +109,16 @@ fn extended_terms(machine: &StateMachine, view: &InstrumentView) -> ExtendedTerm
         position_max: limits.map_or(0, |limits| limits.position_max),
         order_notional_min: limits.map_or(0, |limits| limits.order_notional_min),
     }
+}
+
+fn collars(machine: &StateMachine, view: &InstrumentView) -> Option<Collars> {
+    let collars = machine.collars(view.instrument).filter(|_| machine.features().corrections_0_3)?;
+    Some(Collars {
+        starts_auction: collars.rules.collar_action == b'V',
+        reference_price: collars.reference_price.map(narrow),
+        static_band: collars.static_band.map(|(low, high)| (narrow(low), narrow(high))),
+        dynamic_centre: collars.dynamic_centre.map(narrow),
+        dynamic_width: collars.rules.dynamic_collar,
+        dynamic_ticks: collars.rules.dynamic_collar_ticks,
+    })
 }

@@ -7,6 +7,7 @@
 mod backup;
 mod bypass;
 mod cluster;
+mod corrections;
 mod cpu;
 mod disk;
 mod finding;
@@ -119,6 +120,7 @@ pub fn run(arguments: &DoctorArguments) -> Result<(), Fatal> {
     let placement = config.as_ref().map(PlacementPlan::of_venue);
     let mut findings = check(&host, &plan, placement.as_ref());
     findings.extend(config.as_ref().map(backup::check));
+    findings.extend(config.as_ref().map(corrections::check));
     findings.extend(config.as_ref().and_then(check_startup));
     if arguments.json {
         print(&format!("{}\n", finding::json(&findings)))?;

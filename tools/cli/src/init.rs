@@ -60,6 +60,7 @@ pub struct InitArguments {
 impl InitArguments {
     /// Writes the options that concern a new node's file into it.
     fn configure(&self, file: &mut NodeFile) {
+        file.seed_corrections();
         if self.system {
             system::configure(file);
         }
@@ -257,6 +258,32 @@ mod tests {
         assert!(config.day.never_closes() && !text.contains("test-only"), "{text}");
         assert_eq!((config.instruments.len(), passwords.len()), (3, 2));
         assert_eq!(config.archive.keep_days, 0);
+    }
+
+    /// Regression: the presets left corrections off, so a new venue rejected orders without a reason.
+    #[test]
+    fn a_new_venue_has_every_correction_unless_its_template_says_otherwise() {
+        let corrections = Vec::from_iter(lockstep_core::Feature::corrections().map(|feature| feature.name));
+        for preset in Preset::value_variants() {
+            assert_eq!(Config::parse(preset.example()).unwrap().seed.features, corrections);
+        }
+        let seeded = |template: &str| {
+            let mut file = NodeFile::parse(template).unwrap();
+            file.seed_corrections();
+            file.config().unwrap().seed.features
+        };
+        assert_eq!(seeded(MINIMAL), corrections);
+        assert_eq!(seeded(&format!("{MINIMAL}\n[seed]\nfeatures = [\"rules\"]")), ["rules"]);
+    }
+
+    /// Regression: one market sell gave away 9.995 BTC at a cent each.
+    #[test]
+    fn every_pair_of_the_continuous_preset_has_a_collar_that_starts_an_auction() {
+        let document: DocumentMut = Preset::Continuous.example().parse().unwrap();
+        for pair in document["instrument"].as_array_of_tables().unwrap() {
+            assert!(pair.contains_key("static_collar") && pair.contains_key("auction_duration"), "{pair}");
+            assert_eq!(pair["collar_action"].as_str(), Some("auction"));
+        }
     }
 
     /// Regression: one session's orders filled the table of price levels, and the orders of all other firms were rejected.

@@ -85,6 +85,7 @@ impl Product {
             is_retired: self.definition.reference.retired == b'Y',
             tick_size: self.definition.tick_size_at(price.unwrap_or(0)),
             settlement_price: self.definition.reference.extended.settlement_price,
+            collars: self.definition.reference.collars,
         }
     }
 

@@ -9,6 +9,9 @@ use crate::state::tick::{TICK_BANDS_MAX, TickBand, TickTable};
 use crate::state::trading_state::TradingState;
 use lockstep_record::{Price, Timestamp};
 
+/// Set in the byte of `Phase::next_scheduled` if `Phase::recentred_at` follows, which needs the feature `corrections_0_3`.
+const IS_RECENTRED: u8 = 0x80;
+
 pub(super) fn walk_instrument(walk: &mut impl Walk, instrument: &mut Instrument) {
     let Instrument {
         symbol,
@@ -93,6 +96,7 @@ pub(super) fn walk_phase(walk: &mut impl Walk, phase: &mut Phase) {
         indicates,
         rules,
         reference_price,
+        recentred_at,
         contract,
         call: _, // written level by level after the instrument's own book
         close: _,
@@ -101,7 +105,13 @@ pub(super) fn walk_phase(walk: &mut impl Walk, phase: &mut Phase) {
         walk.u32(time);
     }
     walk.u32(schedule_random_end_ms);
-    walk.u8(next_scheduled);
+    let mut packed = *next_scheduled | if recentred_at.is_some() { IS_RECENTRED } else { 0 };
+    walk.u8(&mut packed);
+    *next_scheduled = packed & !IS_RECENTRED;
+    *recentred_at = (packed & IS_RECENTRED != 0).then(|| recentred_at.unwrap_or(0));
+    if let Some(trade_count) = recentred_at {
+        walk.u32(trade_count);
+    }
     walk.u64(&mut call_ends.0);
     let mut letter = *next_state as u8;
     walk.u8(&mut letter);

@@ -99,6 +99,7 @@ impl StateMachine {
         let trades = (self.last.match_number - first_match) as u32;
         self.auction_traded(id, state, price, equilibrium.quantity, trades);
         self.traded_at(id, price.0, price.0);
+        self.publish_collars(id, out);
         out.control(&Control::Uncrossed {
             instrument: self.instruments.id(id),
             price,

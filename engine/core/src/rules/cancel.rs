@@ -69,9 +69,10 @@ impl StateMachine {
     }
 
     /// The open quantity if the total of the replace chain becomes `total`. `None` if that is not a
-    /// reduction or not a multiple of the lot size. An expired order has none left.
+    /// reduction or not a multiple of the lot size. An expired order has none left, and neither has one that may not
+    /// be so small.
     #[inline(always)]
-    pub(crate) fn new_open(&self, slot: u32, total: u32) -> Option<u32> {
+    pub(crate) fn new_open(&mut self, slot: u32, total: u32) -> Option<u32> {
         let order = self.pool.order(slot);
         if total <= order.executed || self.is_expired(slot) {
             return Some(0);
@@ -81,7 +82,8 @@ impl StateMachine {
         if open >= self.open_of(slot) || !total.is_multiple_of(lot) {
             return None;
         }
-        let too_far = self.features.reduced_percent_min != 0 && self.is_reduced_too_far(slot, total);
+        let too_far = (self.features.reduced_percent_min != 0 && self.is_reduced_too_far(slot, total))
+            || (self.features.corrections_0_3 && self.is_reduction_refused(slot, total));
         Some(if too_far { 0 } else { open })
     }
 

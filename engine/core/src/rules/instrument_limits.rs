@@ -17,7 +17,6 @@ use crate::state::instrument_limits::InstrumentLimits;
 use crate::state::machine::StateMachine;
 use crate::state::price::Grid;
 use crate::state::registry::{Feature, PRICE_MAX, QUANTITY_MAX};
-use crate::state::risk::notional;
 use crate::state::risk::position::FREE_POSITION;
 use alloc::vec::Vec;
 use core::iter::successors;
@@ -41,7 +40,7 @@ impl StateMachine {
         // at its valuation, which is 0 while the instrument has no price.
         let has_own_price = !prices.is_pegged && !Price(prices.limit).is_market();
         let price = if has_own_price { prices.limit.unsigned_abs() } else { order.price };
-        if price != 0 && notional(price, order.total) < limits.order_notional_min.into() {
+        if self.is_below_notional_min(order.instrument, price, order.total) {
             return Err(RejectReason::NotionalBelowMin);
         }
         if limits.position_max != 0 {

@@ -38,8 +38,12 @@ impl StateMachine {
                 return;
             }
         };
+        let is_checked = changes_side && self.features.corrections_0_3;
+        let open = new_open.unwrap_or_else(|| self.open_of(slot));
+        if open == 0 || (is_checked && !self.admit_sell_type(slot, body.side, open, out)) {
+            return self.cancel_live(slot, CancelReason::User, out);
+        }
         match new_open {
-            Some(0) => return self.cancel_live(slot, CancelReason::User, out),
             Some(open) => self.lower(slot, open, out),
             None if changes_side => {}
             None => {

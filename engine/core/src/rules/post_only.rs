@@ -26,7 +26,12 @@ impl StateMachine {
         let grid = self.instruments.get(order.instrument).grid();
         // Repricing can raise the absolute price, and so the notional.
         let fits = |tick: &u32| !self.risk.is_tracking() || grid.magnitude(*tick) <= self.cap(order, detail);
-        let Some(tick) = tick.filter(fits) else {
+        let total = order.open + order.executed;
+        let is_large_enough = |tick: &u32| {
+            !(self.features.corrections_0_3
+                && self.is_below_notional_min(order.instrument, grid.magnitude(*tick), total))
+        };
+        let Some(tick) = tick.filter(fits).filter(is_large_enough) else {
             return self.cancel_remainder(order, order.open, reason, out);
         };
         let update = PriorityUpdate {

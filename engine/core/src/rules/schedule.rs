@@ -6,12 +6,11 @@
 use crate::rules::outbox::Outbox;
 use crate::rules::staging::Pending;
 use crate::state::machine::StateMachine;
-use crate::state::price::OptionalPrice;
 use crate::state::schedule::{NEVER, Phase, SCHEDULED, Schedule};
 use crate::state::trading_state::TradingState;
-use lockstep_record::command::{ArchivedSetReferencePrice, ArchivedSetSchedule};
+use lockstep_record::command::ArchivedSetSchedule;
 use lockstep_record::event::{EventSink, Refusal};
-use lockstep_record::{InstrumentId, Locate, Price, Record, Timestamp};
+use lockstep_record::{InstrumentId, Locate, Record, Timestamp};
 
 impl StateMachine {
     pub(crate) fn set_schedule<S: EventSink>(
@@ -35,27 +34,6 @@ impl StateMachine {
             return Err(Refusal::Undefined);
         }
         Schedule::of(body).ok_or(Refusal::Value)
-    }
-
-    pub(crate) fn set_reference_price<S: EventSink>(
-        &mut self,
-        _: &Record<'_>,
-        body: &ArchivedSetReferencePrice,
-        _: &mut Outbox<'_, S>,
-    ) -> Result<(), Refusal> {
-        let id = self.locate(body.instrument.to_native());
-        let price = body.price.to_native();
-        if !self.instruments.is_live(id) {
-            return Err(Refusal::Undefined);
-        }
-        self.instruments.phase_mut(id).reference_price = if price == Price::NONE.0 {
-            OptionalPrice::NONE
-        } else if self.is_valid_price(self.instruments.get(id), price) && !self.is_above_price_max(id, price) {
-            OptionalPrice::some(price)
-        } else {
-            return Err(Refusal::Value);
-        };
-        Ok(())
     }
 
     /// Handles the earliest event of an instrument: the end of its call phase, then its schedule, then its expiry,

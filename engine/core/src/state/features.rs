@@ -70,6 +70,8 @@ pub struct Features {
     pub live_prices: bool,
     /// The top 8 bits of order references and match numbers (`rules/partition.rs`); 0 = the venue is one cluster.
     pub partition: u8,
+    /// All changes of matching in release 0.3.0 (decision 0129).
+    pub corrections_0_3: bool,
     #[cfg(feature = "future")]
     pub orders_max: u32,
     /// Derived fast-path limits: at most the limit of any instrument, in its units. An order
@@ -114,6 +116,7 @@ impl Default for Features {
             instrument_limits: false,
             live_prices: false,
             partition: 0,
+            corrections_0_3: false,
             #[cfg(feature = "future")]
             orders_max: u32::MAX,
             fast_quantity_max: OUCH_QUANTITY_MAX,

@@ -76,13 +76,14 @@ pub(crate) const FUNDS: u32 = 16;
 pub(crate) const INSTRUMENT_LIMITS: u32 = 17;
 pub(crate) const LIVE_PRICES: u32 = 18;
 pub(crate) const PARTITION: u32 = 19;
+pub(crate) const CORRECTIONS_0_3: u32 = 20;
 
 /// Features up to this number have a fixed field in every image. Later ones appear only in the list
 /// of active features.
 pub(crate) const LAST_IN_RULES: u32 = LOOKS_MAX;
 
 /// All features, by number.
-pub const REGISTRY: [Feature; 19 + cfg!(feature = "future") as usize] = [
+pub const REGISTRY: [Feature; 20 + cfg!(feature = "future") as usize] = [
     Feature {
         number: QUANTITY_MAX,
         name: "quantity_max",
@@ -244,10 +245,17 @@ pub const REGISTRY: [Feature; 19 + cfg!(feature = "future") as usize] = [
         release: "0.2.0",
         ..PLAIN
     },
+    Feature {
+        number: CORRECTIONS_0_3,
+        name: "corrections_0_3",
+        text: "funded market buys, fees in the quote currency, collars that recentre, and checks of reductions and modifies",
+        release: "0.3.0",
+        ..PLAIN
+    },
     // No release has it: see `engine/core/future`.
     #[cfg(feature = "future")]
     Feature {
-        number: 20,
+        number: 21,
         name: "orders_max",
         text: "most orders that the venue takes after the activation",
         value_type: FeatureType::Number,
@@ -295,6 +303,12 @@ impl Feature {
     /// Returns whether release 0.1.0 has the feature, so that no node can lack it.
     pub fn is_in_every_release(&self) -> bool {
         self.number <= WORK_MAX
+    }
+
+    /// The features that every venue should have on. They are features only so that old logs replay unchanged. A release
+    /// adds at most one (decision 0129).
+    pub fn corrections() -> impl Iterator<Item = &'static Self> {
+        [REJECT_REASONS, MARKET_STATUS, LIVE_PRICES, CORRECTIONS_0_3].into_iter().map(Self::get)
     }
 
     /// Returns whether it is `price_max` or `quantity_max`. Their default means no limit, whatever its number is.
@@ -369,8 +383,9 @@ impl Features {
             INSTRUMENT_LIMITS => u64::from(self.instrument_limits),
             LIVE_PRICES => u64::from(self.live_prices),
             PARTITION => u64::from(self.partition),
+            CORRECTIONS_0_3 => u64::from(self.corrections_0_3),
             #[cfg(feature = "future")]
-            20 => u64::from(self.orders_max),
+            21 => u64::from(self.orders_max),
             _ => unreachable!("the registry has no other feature"),
         }
     }
@@ -400,8 +415,9 @@ impl Features {
             INSTRUMENT_LIMITS => self.instrument_limits = value == 1,
             LIVE_PRICES => self.live_prices = value == 1,
             PARTITION => self.partition = value as u8,
+            CORRECTIONS_0_3 => self.corrections_0_3 = value == 1,
             #[cfg(feature = "future")]
-            20 => self.orders_max = small,
+            21 => self.orders_max = small,
             _ => unreachable!("the registry has no other feature"),
         }
     }

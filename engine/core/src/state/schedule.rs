@@ -206,6 +206,11 @@ impl AuctionRules {
         self.has_percent_collar() || self.static_collar_ticks != 0 || self.dynamic_collar_ticks != 0
     }
 
+    /// Returns whether a collar lies around the reference price.
+    pub fn has_static_collar(&self) -> bool {
+        self.static_collar != 0 || self.static_collar_ticks != 0
+    }
+
     /// Returns whether a collar is a fraction of its price. Such a collar needs positive prices.
     pub fn has_percent_collar(&self) -> bool {
         self.static_collar != 0 || self.dynamic_collar != 0
@@ -245,6 +250,9 @@ pub(crate) struct Phase {
     pub indicates: Timestamp,
     pub rules: AuctionRules,
     pub reference_price: OptionalPrice,
+    /// The day's number of trades when the reference price was set by an operator or a breach. Until the next trade that
+    /// price outranks the last one (`rules/reference_price.rs`). A flag would have to be cleared on the order path.
+    pub recentred_at: Option<u32>,
     pub contract: Contract,
     /// Auction-only orders for the current or the next auction.
     pub call: Book,
@@ -264,10 +272,15 @@ impl Phase {
             indicates: Timestamp(0),
             rules: AuctionRules::NONE,
             reference_price: OptionalPrice::NONE,
+            recentred_at: None,
             contract: Contract { expires_at: None, settlement_price: None },
             call: Book::new(BookKind::Call.book_id(id)),
             close: Book::new(BookKind::Close.book_id(id)),
         }
+    }
+
+    pub fn clear_reference_price(&mut self) {
+        (self.reference_price, self.recentred_at) = (OptionalPrice::NONE, None);
     }
 
     /// Returns whether these values are reachable through definitions and the daily schedule.

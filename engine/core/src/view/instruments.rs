@@ -49,6 +49,17 @@ pub struct OrderLimits {
     pub quantity_max: u32,
 }
 
+/// The current position of an instrument's collars.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CollarView {
+    pub rules: AuctionRules,
+    pub reference_price: Option<Price>,
+    /// The lowest price to which the static collar lets a sell trade, and the highest for a buy.
+    pub static_band: Option<(Price, Price)>,
+    /// The price around which a dynamic collar would lie.
+    pub dynamic_centre: Option<Price>,
+}
+
 /// The current trading state of an instrument and its auction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AuctionView {
@@ -230,6 +241,23 @@ impl StateMachine {
         let id = self.instruments.locate(id);
         let defined = self.instruments.is_defined(id);
         defined.then(|| self.instruments.phase(id).rules)
+    }
+
+    /// Where a defined instrument's collars are now. `None` if it has none.
+    pub fn collars(&self, id: InstrumentId) -> Option<CollarView> {
+        let id = self.instruments.locate(id);
+        if !self.instruments.is_defined(id) || !self.instruments.get(id).collared {
+            return None;
+        }
+        let (grid, phase) = (self.instruments.get(id).grid(), self.instruments.phase(id));
+        let edge =
+            |side| self.collar_ticks(id, side)[0].map(|tick| Price(grid.price(tick.min(self.tick_max(id)).max(1))));
+        Some(CollarView {
+            rules: phase.rules,
+            reference_price: phase.reference_price.get().map(Price),
+            static_band: edge(Side::Sell).zip(edge(Side::Buy)),
+            dynamic_centre: self.collar_centres(id)[1].map(Price),
+        })
     }
 
     pub fn schedule(&self, id: InstrumentId) -> Option<Schedule> {

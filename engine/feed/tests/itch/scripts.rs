@@ -314,6 +314,31 @@ fn reference_data_has_a_settlement_price_under_live_prices() {
     assert_eq!(contract(&venue), (321, Some(0)));
 }
 
+/// Participants could not learn the prices at which a collar would stop their orders.
+#[test]
+fn every_move_of_a_static_collar_is_announced_and_in_reference_data() {
+    let mut venue = Venue::new();
+    let band = |venue: &Venue| {
+        let (node, mut messages) = (&venue.replay.node, Vec::new());
+        node.feed.reference_data(node.machine(), |it| messages.push(it.to_vec()));
+        InstrumentReference::parse(&messages[0]).unwrap().collars.map(|it| it.static_band)
+    };
+    venue.play(&["operator instrument 1 AAAA 100 1 static=500 collar-action=V auction-ms=1000"]);
+    assert_eq!(band(&venue), None);
+    let steps: [(&[&str], _); 5] = [
+        (&["operator activate corrections_0_3 1"], None),
+        (&["1 enter #1 S 1 AAAA @10000", "2 enter #1 B 1 AAAA @10000"], Some((9_500, 10_500))),
+        (&["operator reference 1 @20000"], Some((19_000, 21_000))),
+        (&["1 enter #2 S 1 AAAA @40000", "2 enter #2 B 1 AAAA @market"], Some((20_000, 22_000))),
+        (&["2 enter #3 B 1 AAAA @40000", "operator state 1 T"], Some((38_000, 42_000))),
+    ];
+    for (script, wanted) in steps {
+        let messages = venue.play(script);
+        assert!(messages.iter().any(|text| text == "R [1]"), "{script:?}: {messages:?}");
+        assert_eq!(band(&venue), Some(wanted), "{script:?}");
+    }
+}
+
 #[test]
 fn a_truncated_or_extended_checkpoint_is_refused() {
     let bytes = Venue::new().replay.node.feed.checkpoint().encode();

@@ -26,7 +26,9 @@ mod snapshot;
 
 pub use header::Header;
 pub use messages::*;
-pub use snapshot::{EndOfSnapshot, ExtendedTerms, InstrumentReference, InstrumentReferenceView, TICK_BANDS, TickBands};
+pub use snapshot::{
+    Collars, EndOfSnapshot, ExtendedTerms, InstrumentReference, InstrumentReferenceView, TICK_BANDS, TickBands,
+};
 
 use lockstep_record::Scale;
 use thiserror::Error;

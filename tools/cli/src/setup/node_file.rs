@@ -77,6 +77,14 @@ impl NodeFile {
         section[key] = toml_edit::value(value);
     }
 
+    /// Makes a new venue start with every correction, unless the file has chosen its features.
+    pub fn seed_corrections(&mut self) {
+        if !self.0.contains_key("seed") {
+            let names = lockstep_core::Feature::corrections().map(|feature| feature.name);
+            self.set("seed", "features", Array::from_iter(names));
+        }
+    }
+
     pub fn apply(&mut self, settings: &[Setting]) {
         for setting in settings {
             self.set(&setting.section, &setting.key, setting.value.clone());

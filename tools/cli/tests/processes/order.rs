@@ -191,7 +191,7 @@ fn orders_reach_the_leader_from_the_files_of_any_node() {
         trap 'kill -9 $(jobs -p)' EXIT
         for node in 1 2 3; do (cd node-$node; exec lockstep serve > serve.log 2>&1) & done
         for i in $(seq 600); do lockstep admin --config node-1/venue.toml show instruments | grep -q trading && break; sleep 0.1; done
-        for i in $(seq 60); do lockstep admin --config node-1/venue.toml deposit ALFA 3 USD --id 1 && break; done
+        for i in $(seq 60); do lockstep admin --config node-1/venue.toml deposit ALFA 4 USD --id 1 && break; done
         for node in 1 2 3; do lockstep order --config node-$node/venue.toml --user ALFA01 buy 1 BTC-USD 1; done
         kill $(jobs -p); wait; trap - EXIT"#,
         hosts[..3].join(","),

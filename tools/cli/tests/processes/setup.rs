@@ -277,7 +277,7 @@ fn the_clients_of_one_partition_notice_nothing_of_the_other() {
     page.close();
     let is_on = |machines: &Machines, name| {
         let list = machines.output(name, "lockstep feature list");
-        list.lines().any(|line| line.split_whitespace().take(2).eq(["reject_reasons", "on"]))
+        list.lines().any(|line| line.split_whitespace().take(2).eq(["post_only_reprice", "on"]))
     };
     client.through(|| {
         ONE.iter().for_each(|name| machines.kill(name));

@@ -53,6 +53,7 @@ pub fn instrument(id: u16, symbol: &str) -> InstrumentReference {
         midnight: MIDNIGHT,
         tick_bands: TickBands::default(),
         extended: itch::ExtendedTerms::default(),
+        collars: None,
     }
 }
 

@@ -251,6 +251,7 @@ fn every_field_changes_the_hash() {
         |m| phase(m).rules.random_end_ms += 1,
         |m| phase(m).rules.indication_interval_ms += 1,
         |m| phase(m).reference_price.0 += 1,
+        |m| phase(m).recentred_at = Some(0),
         |m| instrument(m).origin -= 100,
         |m| phase(m).rules.static_collar_ticks += 1,
         |m| phase(m).rules.dynamic_collar_ticks += 1,

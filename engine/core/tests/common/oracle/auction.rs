@@ -197,6 +197,7 @@ impl Oracle {
         if self.feature("live_prices") == 1 {
             self.live_prices.by_match.insert(self.matches, price);
         }
+        self.instruments.get_mut(&id).unwrap().is_recentred = false;
         let prices = &mut self.instruments.get_mut(&id).unwrap().prices;
         prices.open_price = prices.open_price.or(OptionalPrice::some(price));
         prices.trade_count += 1;
@@ -264,7 +265,8 @@ impl Oracle {
     pub(super) fn collar(&self, id: u32, buy: bool) -> Option<i64> {
         let instrument = &self.instruments[&id];
         let (rules, reference) = (instrument.rules, instrument.reference);
-        let last = instrument.prices.last_price.get().or(reference);
+        let last = instrument.prices.last_price.get().filter(|_| !instrument.is_recentred).or(reference);
+        let reference = reference.or(last.filter(|_| self.is_corrected()));
         let mut bounds = Vec::new();
         for (around, width, ticks) in
             [(reference, rules.static_collar, rules.static_ticks), (last, rules.dynamic_collar, rules.dynamic_ticks)]
@@ -274,7 +276,8 @@ impl Oracle {
             };
             let sign = if buy { 1 } else { -1 };
             if width != 0 {
-                bounds.push(price + sign * (price * i64::from(width) / 10_000));
+                let least = if self.is_corrected() { instrument.tick_size } else { 0 };
+                bounds.push(price + sign * least.max(price * i64::from(width) / 10_000));
             }
             if ticks != 0 {
                 let ticks = i64::from(ticks) + i64::from(self.fault == Fault::CollarTicksOffByOne);
@@ -283,6 +286,31 @@ impl Oracle {
         }
         let bounds = bounds.into_iter();
         if buy { bounds.min() } else { bounds.max() }
+    }
+
+    pub(super) fn is_corrected(&self) -> bool {
+        self.feature("corrections_0_3") == 1
+    }
+
+    /// An order has traded within the collars. A static collar without a reference price gets one.
+    pub(super) fn ensure_reference(&mut self, id: u32) {
+        let is_corrected = self.is_corrected();
+        let instrument = self.instruments.get_mut(&id).unwrap();
+        if is_corrected && (instrument.rules.static_collar != 0 || instrument.rules.static_ticks != 0) {
+            instrument.reference = instrument.reference.or(instrument.prices.last_price.get());
+        }
+    }
+
+    /// An order that cannot rest has started a volatility auction at `collar`.
+    pub(super) fn follow_breach(&mut self, id: u32, buy: bool, collar: i64) {
+        let is_corrected = self.is_corrected();
+        let instrument = self.instruments.get_mut(&id).unwrap();
+        let tick = instrument.tick_size;
+        let price = if buy { collar - collar.rem_euclid(tick) } else { collar + (-collar).rem_euclid(tick) };
+        if is_corrected && instrument.has_price(price) {
+            (instrument.reference, instrument.is_recentred) = (Some(price), true);
+            self.corrected[0].update(|count| count + 1);
+        }
     }
 
     pub(super) fn beyond_collar(&self, id: u32, buy: bool, price: i64) -> bool {

@@ -93,6 +93,24 @@ impl Oracle {
         if reached > most { Err(RejectReason::InstrumentPositionLimit) } else { Ok(()) }
     }
 
+    /// Returns whether a changed order is below the minimum notional.
+    pub(super) fn is_dust(&self, id: u32, price: u64, total: u32) -> bool {
+        let is_below = |least| i128::from(price) * i128::from(total) < least;
+        self.is_corrected() && price != 0 && self.instruments[&id].limits.notional_min.is_some_and(is_below)
+    }
+
+    pub(super) fn is_reduced_to_dust(&self, order: &Order, total: u32) -> bool {
+        let instrument = &self.instruments[&order.terms.instrument];
+        let price = match order.counted_price() {
+            _ if order.terms.price < MARKET && order.peg.is_none() => order.terms.price.unsigned_abs(),
+            0 => instrument.last.or(instrument.reference).map_or(0, i64::unsigned_abs),
+            price => price,
+        };
+        let is_dust = self.is_dust(order.terms.instrument, price, total);
+        self.corrected[2].update(|count| count + usize::from(is_dust));
+        is_dust
+    }
+
     /// The highest value of an instrument's override.
     pub(super) fn override_max(&self, feature: &Feature, id: u32) -> u64 {
         let scale = self.instruments[&id].units.scale();

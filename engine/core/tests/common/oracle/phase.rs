@@ -152,12 +152,14 @@ impl Oracle {
 
     pub(super) fn set_reference(&mut self, body: &SetReferencePrice) {
         let price_max = self.feature_for("price_max", body.instrument);
+        let recentres = self.is_corrected() && body.price != i64::MIN;
         if let Some(instrument) = self.instruments.get_mut(&body.instrument)
             && !instrument.retired
             && !instrument.is_above_price_max(body.price)
             && (body.price == i64::MIN || instrument.has_price(body.price) && body.price <= price_max.cast_signed())
         {
             instrument.reference = (body.price != i64::MIN).then_some(body.price);
+            instrument.is_recentred = recentres;
         }
     }
 
@@ -314,7 +316,7 @@ impl Oracle {
             if self.fault != Fault::DailyPricesNotReset {
                 instrument.prices = Prices { previous_close_price: close, ..Prices::default() };
             }
-            instrument.reference = close.get().or(instrument.reference);
+            instrument.reference = close.get().filter(|_| !instrument.is_recentred).or(instrument.reference);
             let passed = instrument.plan(&self.times, self.now);
             let interrupted = instrument.interrupted;
             let state = instrument.state;

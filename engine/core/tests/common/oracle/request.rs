@@ -153,7 +153,8 @@ impl Oracle {
         let increases = self.fault == Fault::CancelIncreases && open > order.open;
         let least = u64::from(order.first) * self.feature("reduced_percent_min");
         let slack = u64::from(self.fault == Fault::ReducedTooFarByOne && least != 0);
-        let too_far = u64::from(total) * 100 < least + slack;
+        let is_reduced = open != 0 && open < order.open && total.is_multiple_of(lot);
+        let too_far = u64::from(total) * 100 < least + slack || is_reduced && self.is_reduced_to_dust(order, total);
         if open == 0 || self.is_expired(order) || (too_far && open < order.open && total.is_multiple_of(lot)) {
             Some(0)
         } else if (open < order.open || increases) && total.is_multiple_of(lot) {

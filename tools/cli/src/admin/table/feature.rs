@@ -30,7 +30,18 @@ pub fn list(features: &[FeatureView]) -> String {
         let value = if is_no_limit(&f.name, &f.value) { "no limit" } else { &f.value };
         vec![f.name.clone(), value.to_owned(), active, f.description.clone()]
     }));
-    table.to_string()
+    match &corrections_off(features)[..] {
+        [] => table.to_string(),
+        off => format!("{table}\ncorrections that are off: {}\n{CORRECTIONS_REMEDY}\n", off.join(", ")),
+    }
+}
+
+pub const CORRECTIONS_REMEDY: &str = "notify participants, then run `lockstep feature activate NAME=on` for each (docs/reference/features.md, \"Corrections\")";
+
+/// The corrections of this release that are off. A node of an earlier release does not list them all.
+pub fn corrections_off(features: &[FeatureView]) -> Vec<&'static str> {
+    let is_on = |it: &Feature| features.iter().any(|view| view.name == it.name && view.value == feature_value(it, 1));
+    Feature::corrections().filter(|it| !is_on(it)).map(|it| it.name).collect()
 }
 
 fn limits_orders(name: &str) -> Option<&'static Feature> {

@@ -2,7 +2,7 @@
 //! may be lost.
 
 use super::harness::Cluster;
-use lockstep_api::admin::protocol::{NodeRole, Outcome};
+use lockstep_api::admin::protocol::NodeRole;
 use lockstep_api::config::{AcknowledgementPolicy, AgentName};
 use std::time::Duration;
 

@@ -4,7 +4,7 @@ use super::harness::Cluster;
 use super::recovery::{promote, restored};
 use super::stepped::Client;
 use super::timeline::log_in;
-use lockstep_api::admin::protocol::{AcceptedLoss, Outcome};
+use lockstep_api::admin::protocol::AcceptedLoss;
 use lockstep_record::Price;
 use lockstep_runtime::counters::CounterId;
 use lockstep_wire::ouch::{AppendageBuffer, OptionTag};

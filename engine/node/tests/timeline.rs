@@ -272,11 +272,11 @@ fn a_restored_follower_keeps_the_session() {
 /// must start a new session.
 #[test]
 fn restored_nodes_without_an_intact_peer_always_start_a_timeline() {
-    for way in ["all voters", "recover", "promote", "edit the members", "single node"] {
+    for way in ["all voters", "promote", "edit the members", "single node"] {
         let mut cluster = Cluster::new();
         let old = session(&mut cluster);
         (0..3).for_each(|at| restore(&mut cluster, at));
-        let started = if matches!(way, "all voters" | "recover") { 2 } else { 1 };
+        let started = if way == "all voters" { 2 } else { 1 };
         (0..started).for_each(|at| cluster.nodes[at].start());
         cluster.run_for(LONG);
         assert_eq!(cluster.leader(), None, "{way}");
@@ -290,7 +290,6 @@ fn restored_nodes_without_an_intact_peer_always_start_a_timeline() {
         cluster.run_for(LONG);
         match way {
             "all voters" => cluster.nodes[2].start(),
-            "recover" => accept_loss(&mut cluster),
             "promote" => {
                 recovery::promote(&mut cluster, 0, AcceptedLoss::Unknown).unwrap();
             }

@@ -560,6 +560,7 @@ pub(crate) mod tests {
                 keys: [1, 2, 3, 4, 5, 6, 7].map(Fingerprint::decode),
             }),
             ControlMessage::Gateway(Fingerprint::decode(1)),
+            ControlMessage::LossEvidence(LossEvidence { truncated_end: 1, commit_term: 2, commit_index: 3 }),
         ]
     }
 
@@ -571,8 +572,8 @@ pub(crate) mod tests {
             assert_eq!(decode(bytes), Ok(Some(control)));
             // The samples have no zero in a field, so what follows the last number is unused.
             let last = bytes.iter().rposition(|byte| *byte != 0).unwrap();
-            // The samples are those of release 0.1.0, and a number was added to this one since.
-            let last = last + 8 * usize::from(matches!(control, ControlMessage::Damage(_)));
+            // The samples are those of release 0.1.0, and two numbers were added to this one since.
+            let last = last + 16 * usize::from(matches!(control, ControlMessage::Damage(_)));
             for at in 0..bytes.len() {
                 let mut changed = bytes;
                 changed[at] ^= 1;

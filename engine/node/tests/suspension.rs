@@ -4,7 +4,7 @@ use super::harness::Cluster;
 use super::recovery::{promote, restored};
 use super::stepped::Client;
 use super::timeline::log_in;
-use lockstep_api::admin::protocol::AcceptedLoss;
+use lockstep_api::admin::protocol::{AcceptedLoss, Outcome};
 use lockstep_record::Price;
 use lockstep_runtime::counters::CounterId;
 use lockstep_wire::ouch::{AppendageBuffer, OptionTag};
@@ -135,6 +135,11 @@ fn an_overdue_auction_does_not_trade_even_if_the_takeover_is_interrupted() {
         }
         cluster.run_for(LONG);
         assert_eq!((open_orders(cluster), &*state(cluster)), (2, "halted"), "{members:?}");
+        // Regression: a script that resumed every instrument uncrossed the book.
+        let leader = cluster.await_leader();
+        let resume = serde_json::from_str(r#"{"resume":{"all":true}}"#).unwrap();
+        let refusal = cluster.command(leader, resume);
+        assert!(matches!(&refusal, Outcome::Error(it) if it.message.contains("enable --venue")), "{refusal:?}");
 
         admin(cluster, r#"{"enable":{"venue":true}}"#);
         assert_eq!((open_orders(cluster), &*state(cluster)), (2, "volatility_auction"));

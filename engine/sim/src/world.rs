@@ -313,10 +313,14 @@ impl World {
         Ok(())
     }
 
+    fn suspended_leader(&self) -> Option<usize> {
+        self.leader()
+            .filter(|&at| self.machines[at].node.as_ref().is_some_and(|it| it.status.suspension.is_suspended()))
+    }
+
     /// Enables the venue some time after possible data loss, so that faults also hit the suspension.
     fn resume_trading(&mut self) {
-        let leader = self.leader().and_then(|at| self.machines[at].node.as_ref());
-        if let Some(node) = leader.filter(|node| node.status.suspension.is_suspended())
+        if let Some(node) = self.suspended_leader().and_then(|at| self.machines[at].node.as_ref())
             && self.random.happens(70)
         {
             self.operator.enable_venue(&node.commands, &self.trace);

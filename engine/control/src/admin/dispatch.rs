@@ -70,6 +70,7 @@ impl CommandContext {
     async fn reply(&mut self, command: &Command, identity: &str) -> Result<Reply, Problem> {
         self.check_own_support(command)?;
         self.audit(command, identity).await?;
+        self.check_suspension(command)?;
         let queries = &self.queries;
         Ok(match command {
             Command::ShowStatus => self.status().await?.into(),

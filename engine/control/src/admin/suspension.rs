@@ -4,8 +4,9 @@
 //! pegged order. So the instruments that have such orders are halted, each with a marker of the state that it had.
 
 use super::context::CommandContext;
+use super::translate::state_change;
 use super::views;
-use lockstep_api::admin::protocol::{Problem, StatusView};
+use lockstep_api::admin::protocol::{Command, Problem, ProblemCode, SetState, State, StatusView};
 use lockstep_api::config::AgentName;
 use lockstep_api::config::definition::record;
 use lockstep_core::inspect::{PhaseView, TradingState};
@@ -72,6 +73,16 @@ impl CommandContext {
         let records: Vec<_> = resumed.chain([end_record(identity)]).collect();
         self.submitter.push(&records);
         Ok(true)
+    }
+
+    /// Refuses a command that would let resting orders trade in a suspended venue.
+    pub(super) fn check_suspension(&self, command: &Command) -> Result<(), Problem> {
+        let opens = |set: SetState| !matches!(set.state, State::Halted | State::Closed);
+        let may_trade = matches!(command, Command::StartAuction(_)) || state_change(command).is_some_and(opens);
+        if may_trade && self.status.suspension.is_suspended() {
+            return Err(Problem::new(ProblemCode::Refused, StatusView::SUSPENDED));
+        }
+        Ok(())
     }
 
     /// What the operator must know after [`Self::end_suspension`].

@@ -72,6 +72,7 @@ impl World {
             let mut nodes = world.machines.iter().filter(|m| m.role != Role::Free);
             nodes.all(listens) && world.leader().is_some()
         })?;
+        self.step_until(until_ns, "the venue is enabled", |world| world.suspended_leader().is_none())?;
         // An earlier command may still close the day.
         self.step_until(until_ns, "earlier commands are done", |world| !world.operator.is_waiting())?;
         self.audit()?;
@@ -79,7 +80,7 @@ impl World {
         // close of the day late.
         let state = |world: &Self| {
             let day = world.auditor.day();
-            (world.starts, world.leader(), day.open, day.date)
+            (world.starts, world.leader(), world.suspended_leader(), day.open, day.date)
         };
         let before = state(self);
         faults::open_for_all(self);

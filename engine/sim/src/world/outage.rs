@@ -85,7 +85,7 @@ impl World {
         // The hardest case: the other hosts drop writes without a trace, and only this one, which boots late, holds proof.
         let witness = random.below(self.machines.len() as u64) as usize;
         let is_aimed = voters != [witness] && self.outages.damages.contains(&DroppedWrites) && random.happens(35);
-        let victims = self.damage_disks(&voters, is_aimed.then_some(witness), image, random);
+        let victims = self.damage_disks(&voters, is_aimed.then_some(witness), &image, random);
         for at in (0..self.machines.len()).filter(|_| self.outages.has_late_boots) {
             if is_aimed && at == witness || !is_aimed && random.happens(if victims.contains(&at) { 10 } else { 45 }) {
                 let seconds = *random.pick(&[2, 4, 14, 16]);
@@ -131,7 +131,7 @@ impl World {
         &mut self,
         voters: &[usize],
         witness: Option<usize>,
-        image: (usize, MemoryStorage),
+        image: &(usize, MemoryStorage),
         random: &mut Random,
     ) -> Vec<usize> {
         let (damages, mut hosts) = (self.outages.damages.clone(), voters.to_vec());

@@ -170,11 +170,11 @@ fn lost_seals_are_calculated_again_and_stay_evident() {
         let mut sealer = seal_all(storage, meta, committed, Some(key())).unwrap();
         assert_eq!((sealer.take_losses(), find_losses(storage, meta, kind).unwrap()), (vec![], vec![]));
         let good = storage.get(file).unwrap();
-        match case {
-            0..3 => shortened[case](storage, file, good.clone()),
-            3..6 => storage.put(file, &flip(good.clone(), case - 3)),
+        match shortened.get(case) {
+            Some(shorten) => shorten(storage, file, good.clone()),
+            None if case < 6 => storage.put(file, &flip(good.clone(), case - 3)),
             // Release 0.2.0 kept no copy of the newest seal.
-            _ => ["segments.seals.last", file].iter().for_each(|name| storage.delete(name).unwrap()),
+            None => ["segments.seals.last", file].iter().for_each(|name| storage.delete(name).unwrap()),
         }
         let damaged = storage.get(file).unwrap_or_default();
         let found = find_losses(storage, meta, kind).unwrap();

@@ -196,6 +196,7 @@ pub fn prepare<S: Storage>(
                     vote: (stored.vote != 0).then_some(NodeId(stored.vote)),
                 },
                 restriction: state.restriction,
+                awaits_voters: stored.awaits_voters,
                 has_unsynced_acks: stored.policy != Some(AcknowledgementPolicy::Durable),
                 loss_term,
                 journals: stored.members,
@@ -208,7 +209,7 @@ pub fn prepare<S: Storage>(
         },
         log: state,
         truncated_end: evidence.truncated_end,
-        voter_wait_ns: (!recovered.is_end_proven).then_some(peer_wait_ns),
+        voter_wait_ns: stored.awaits_voters.then_some(peer_wait_ns),
         // The recovery of a restored node has asked no standby, because only its log names them.
         standby_wait_ns: if stored.membership.is_cluster() { 0 } else { peer_wait_ns },
         membership: MembershipState {

@@ -144,7 +144,8 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
     fn step(&mut self, now_ns: u64) -> Result<RepairProgress, HardStateError> {
         if let (Some(peers), Some(tail)) = (&self.peers, self.repair.ambiguous_tail()) {
             // A repair would hide this from the check that a running node makes at each handshake.
-            if tail.cut.is_none() && !self.has_recorded_lost_writes && peers.has_acknowledged_after(&tail.tail) {
+            let ends_cleanly = tail.written_end() == tail.tail.position;
+            if ends_cleanly && !self.has_recorded_lost_writes && peers.has_acknowledged_after(&tail.tail) {
                 self.repair.record_lost_writes()?;
                 self.has_recorded_lost_writes = true;
             }

@@ -205,13 +205,19 @@ fn lose_a_followers_writes(orders: u32, has_stored_commit: [bool; 2]) -> (Cluste
     (cluster, last, nodes)
 }
 
-/// Regression: the two short logs elected a leader, and the third node overwrote the only copy of an order.
+/// Regression: the two short logs elected a leader, and the third node overwrote the only copy of an order. Later a restart during the
+/// wait ended it, because the new log buffer seemed to prove the end of the log.
 #[test]
 fn after_a_power_loss_the_voters_wait_for_each_other() {
     let (mut cluster, last, [intact, short, behind]) = lose_a_followers_writes(1, [false, false]);
-    [short, behind].into_iter().for_each(|at| cluster.nodes[at].start());
-    cluster.run_for(IN_TIME);
-    assert_eq!(cluster.leader(), None);
+    for _ in 0..2 {
+        for at in [short, behind] {
+            cluster.nodes[at].running = None;
+            cluster.nodes[at].start();
+        }
+        cluster.run_for(IN_TIME);
+        assert_eq!(cluster.leader(), None);
+    }
     assert!(cluster.admin(short, "\"show_cluster\"")["waiting"].as_str().unwrap().contains("cluster.peer_wait"));
     cluster.nodes[intact].start();
     assert_eq!(outcome(&mut cluster, &last), (Trading::Continues, true));

@@ -404,12 +404,15 @@ fn recover_and_apply<S: Storage>(
         owed_index: recovery.owed_index,
         has_truncated_tail: recovery.has_truncated_tail,
         truncated_end: recovery.truncated_end,
+        awaits_voters: options.commit_mode == CommitMode::Cluster
+            && (recovery.hard_state.awaits_voters || !recovery.is_end_proven),
         ..recovery.hard_state
     };
     let ambiguous = (!recovery.is_end_proven || state.evidence() != Evidence::default()).then(|| AmbiguousTail {
         directory: storage.describe(),
         tail: recovery.tail,
         cut: recovery.cut().copied(),
+        truncated_end: recovery.truncated_end,
         has_later_batch: recovery.has_later_batch,
     });
     let ambiguous = ambiguous.filter(|tail| tail.needs_copies(&state, options.has_backup));

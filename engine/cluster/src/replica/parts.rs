@@ -94,6 +94,7 @@ pub(crate) struct PersistInputs {
     /// The batch with the membership is on this node's disk.
     pub is_membership_synced: bool,
     pub restriction: Option<Restriction>,
+    pub awaits_voters: bool,
     pub has_unsynced_acks: bool,
     pub loss_term: u64,
 }

@@ -36,6 +36,7 @@ impl<D: Driver> Replica<D> {
             membership_index,
             is_membership_synced: raft.stored_index().0 >= membership_index,
             restriction: raft.restriction(),
+            awaits_voters: raft.awaits_voters(),
             has_unsynced_acks: raft.has_unsynced_acks(),
             loss_term: self.peers.loss_term,
         };
@@ -116,6 +117,7 @@ impl<D: Driver> Replica<D> {
         PersistentState {
             hard_state: next.unwrap_or(stored.hard_state),
             restriction,
+            awaits_voters: inputs.awaits_voters,
             has_unsynced_acks: inputs.has_unsynced_acks,
             loss_term: inputs.loss_term,
             journals,

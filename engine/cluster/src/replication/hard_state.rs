@@ -18,6 +18,8 @@ pub struct PersistentState {
     pub hard_state: HardState,
     /// Why this node may have lost acknowledged batches.
     pub restriction: Option<Restriction>,
+    /// See [`directory::HardState::awaits_voters`].
+    pub awaits_voters: bool,
     /// Whether peers may rely on batches that are only in this node's log buffer.
     pub has_unsynced_acks: bool,
     /// See [`directory::HardState::loss_term`]. A node that accepts a loss stores it in the same write as the end of its `restriction`.
@@ -106,6 +108,7 @@ impl<S: Storage> HardStateWriter<S> {
             owed_index,
             has_truncated_tail: state.restriction == Some(Restriction::TruncatedTail),
             truncated_end: if state.restriction.is_some() { before.truncated_end } else { 0 },
+            awaits_voters: state.awaits_voters,
             loss_term: state.loss_term,
             members: state.journals,
             membership: state.membership,

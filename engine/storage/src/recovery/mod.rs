@@ -102,8 +102,6 @@ pub struct ReplicaLog<S: Storage = DirectStorage> {
     /// The last membership change that was replayed. The hard state may have a later one, or lack
     /// this one.
     pub members: Option<MembersRecord>,
-    /// False after a power loss: a disk may have dropped writes, and nothing on it would show that.
-    pub is_end_proven: bool,
 }
 
 impl<S: Storage> OpenLog<S> {
@@ -367,11 +365,16 @@ pub fn try_recover<S: Storage>(
         let replayed = StreamExtent::of(streams.root(), streams.day().directory());
         // Only committed batches reach the stream files, so no crash leaves them ahead of a log that has lost nothing.
         let has_applied_all = journal.recovery.committed == journal.recovery.tail;
-        if has_applied_all && extent > replayed.map_err(|e| storage_fatal(&e))? {
+        let is_ahead = has_applied_all && extent > replayed.map_err(|e| storage_fatal(&e))?;
+        if is_ahead {
             report(ROLLED_BACK);
             journal.record_lost_writes(context.commit_mode).map_err(|e| storage_fatal(&e))?;
         }
         owner.clear_extent();
+        if is_ahead {
+            // A power loss could restore the removed days and their extent, which would then suspend trading a second time.
+            streams.root().sync_directory().and_then(|()| data.sync_directory()).map_err(|e| storage_fatal(&e))?;
+        }
     }
     // If this fails, the next start takes longer.
     let _ = owner.begin(journal.buffer.identity().log_buffer_id);
@@ -528,7 +531,6 @@ fn member_log<S: Storage>(
         hard_state: hard_state.map_err(|e| open_fatal(&OpenError::HardState(e)))?,
         terms,
         members,
-        is_end_proven: journal.recovery.is_end_proven,
     })
 }
 

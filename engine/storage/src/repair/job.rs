@@ -101,6 +101,11 @@ impl<S: Storage> Job<S> {
         self.is_exhausted.then_some(self.asked)
     }
 
+    /// After [`Outcome::Failed`]: see [`Check::salvage`]. A failure to write leaves the file as damaged as it was.
+    pub fn salvage(&mut self, window: &mut Window<S::File>) -> bool {
+        self.is_exhausted && self.check.salvage(window) == Ok(true)
+    }
+
     /// See [`Check::has_reached_end`].
     pub fn has_reached_end(&self) -> bool {
         self.check.has_reached_end()

@@ -6,7 +6,7 @@ use lockstep_journal::directory::{HardState, HardStateError, HardStateFile};
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::recovery::AmbiguousTail;
 use lockstep_journal::repair::{FileName, LogEnd, SegmentCheck, SnapshotCheck, Window};
-use lockstep_journal::storage::{Storage, StorageError};
+use lockstep_journal::storage::{Storage, StorageError, exists};
 use lockstep_journal::{LogPosition, snapshot};
 
 /// What a failed recovery lacks.
@@ -122,6 +122,11 @@ impl<S: Storage> StartupRepair<S> {
             Outcome::Failed(_) if matches!(job.file, FileName::Snapshot(_)) => {
                 return Ok(RepairProgress::Busy);
             }
+            // Recovery then names the first batch that is still missing.
+            Outcome::Failed(_) if self.is_salvageable(job.file) && job.salvage(&mut self.window) => {
+                self.plan = Some(Plan::Done);
+                return Ok(RepairProgress::Repaired(job.file, "other copies, as far as they reach".to_owned()));
+            }
             Outcome::Failed(why) => {
                 // A peer's uncommitted batch may have made the previous segment look complete, so the next attempt starts over.
                 self.plan = None;
@@ -147,6 +152,13 @@ impl<S: Storage> StartupRepair<S> {
             _ => {}
         }
         Ok(progress)
+    }
+
+    /// Whether a partial repair of `file` is safe: a partly restored segment could look complete, and an uncommitted batch would block the
+    /// repair with the right one.
+    fn is_salvageable(&self, file: FileName) -> bool {
+        let exists = exists(&self.parts.journal, &file.to_string()) == Ok(true);
+        exists && matches!(self.missing, Missing::Log { .. }) && !self.is_last_resort
     }
 
     /// Decides what follows a failed attempt at a log whose end is unknown. `None`: another attempt, later.

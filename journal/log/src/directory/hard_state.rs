@@ -60,6 +60,8 @@ pub struct HardState {
     pub truncated_end: u64,
     /// The other copies were asked for the end of the log, or an operator has chosen that end. The next start does not ask them.
     pub has_asked_copies: bool,
+    /// The host of this replica has lost power, and it has neither had a leader since, nor waited its full time for all voters.
+    pub awaits_voters: bool,
     /// Acknowledged batches of terms before this one may have been lost; 0 = never. A leader whose log has no batch of this term or
     /// a later one must start a new timeline. The value never decreases, so no crash can drop the obligation.
     pub loss_term: u64,
@@ -344,7 +346,8 @@ struct RawSlot {
     loss_term: U64,
     truncated_end: U64,
     has_asked_copies: u8,
-    _reserved: [u8; 1_959],
+    awaits_voters: u8,
+    _reserved: [u8; 1_958],
     acknowledged: [RawAcknowledged; MEMBERS_MAX],
     history: RawHistory,
     starts: [RawStart; MEMBERS_MAX],
@@ -384,6 +387,7 @@ fn encode(
         loss_term: state.loss_term.into(),
         truncated_end: state.truncated_end.into(),
         has_asked_copies: state.has_asked_copies.into(),
+        awaits_voters: state.awaits_voters.into(),
         acknowledged,
         history,
         starts,
@@ -423,6 +427,7 @@ fn decode(bytes: &[u8], meta: &JournalMeta) -> Result<Slot, HeaderBlockError> {
         has_truncated_tail: raw.has_truncated_tail != 0,
         truncated_end: raw.truncated_end.get(),
         has_asked_copies: raw.has_asked_copies != 0,
+        awaits_voters: raw.awaits_voters != 0,
         loss_term: raw.loss_term.get(),
         policy: match raw.policy {
             0 => None,

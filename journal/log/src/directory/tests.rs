@@ -180,6 +180,7 @@ fn hard_state_survives_every_damaged_byte_of_one_slot() {
         has_truncated_tail: term % 2 == 0,
         truncated_end: term * 64,
         has_asked_copies: term % 2 == 1,
+        awaits_voters: term % 3 == 1,
         loss_term: term * 40,
         policy: Some(AcknowledgementPolicy::Replicated),
         membership: StoredMembership {

@@ -21,6 +21,8 @@ pub struct AmbiguousTail {
     pub tail: LogTail,
     /// The invalid bytes after it.
     pub cut: Option<Cut>,
+    /// See [`HardState::truncated_end`]. It also covers bytes that an earlier start has truncated.
+    pub truncated_end: u64,
     /// Whether they include an intact batch that may belong to the log. This disk may have its only copy.
     pub has_later_batch: bool,
 }
@@ -47,9 +49,9 @@ impl AmbiguousTail {
         !stored.has_asked_copies && (has_backup || has_standby || self.has_later_batch && !stored.is_only_copy())
     }
 
-    /// Where this disk's bytes end, valid or not.
+    /// Where this disk's bytes ended, valid or not. A batch from here on that it is known to have had was dropped without a trace.
     pub fn written_end(&self) -> LogPosition {
-        self.cut.map_or(self.tail.position, |cut| cut.position.plus(cut.length))
+        self.tail.position.max(LogPosition(self.truncated_end))
     }
 }
 

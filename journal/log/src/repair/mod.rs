@@ -136,6 +136,12 @@ pub trait Check<S: Storage>: Send + fmt::Debug {
     /// Describes what is missing at [`Self::progress`]. It may read the rest of the file.
     fn missing(&mut self, window: &mut Window<S::File>) -> String;
 
+    /// Writes the verified part of a repair that no source can finish, so that less is lost if an operator gives up the rest. Returns
+    /// whether there was such a part.
+    fn salvage(&mut self, _window: &mut Window<S::File>) -> Result<bool, RepairError> {
+        Ok(false)
+    }
+
     /// False if the file is a segment, and the log must continue in the next one.
     fn has_reached_end(&self) -> bool {
         true

@@ -423,6 +423,12 @@ impl<S: Storage> Check<S> for SegmentCheck<S> {
         }
     }
 
+    fn salvage(&mut self, window: &mut Window<S::File>) -> Result<bool, RepairError> {
+        // A source that has disconnected may have left unproven batches.
+        self.fail(self.proven, NO_COPY);
+        Ok(self.patches.has_batches() && self.write(window)? == Step::Repaired)
+    }
+
     fn has_reached_end(&self) -> bool {
         let proven = self.tail.filter(|_| self.tail == self.proven.tail);
         proven.is_some_and(|tail| self.end.is_reached(tail.index, tail.position))

@@ -240,6 +240,7 @@ fn hard_state() -> HardState {
         has_truncated_tail: true,
         truncated_end: 0,
         has_asked_copies: false,
+        awaits_voters: false,
         loss_term: 17,
         policy: Some(AcknowledgementPolicy::Replicated),
         membership: StoredMembership {

@@ -22,6 +22,11 @@ impl Patches {
         self.0.is_empty()
     }
 
+    /// Whether any patch lies after the header block.
+    pub fn has_batches(&self) -> bool {
+        self.0.last().is_some_and(|patch| patch.0 >= BLOCK_LENGTH)
+    }
+
     pub fn push(&mut self, offset: u64, bytes: Vec<u8>) {
         assert!(self.0.last().map_or(0, end_of) <= offset, "patches overlap");
         self.0.push((offset, bytes));
@@ -71,7 +76,7 @@ impl Patches {
         number: u64,
         window: &mut Window<S::File>,
     ) -> Result<bool, StorageError> {
-        if self.0.last().is_none_or(|patch| patch.0 < BLOCK_LENGTH) {
+        if !self.has_batches() {
             return Ok(false);
         }
         // A damaged chain of seals must not prevent the repair of the log.

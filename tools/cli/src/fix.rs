@@ -39,7 +39,7 @@ pub fn run(arguments: &FixArguments) -> Result<(), Fatal> {
         Server::check(&config).map_err(|error| fatal(&error))?;
         for name in &gateways {
             if let Err(error) = name.resolve(&*ThisMachine::shared()) {
-                crate::output::print_error(&format!("warning: cannot resolve {name} (`gateways`): {error}"));
+                crate::output::print_error(format!("warning: cannot resolve {name} (`gateways`): {error}"));
             }
         }
         return crate::output::print(&format!("{} is valid\n", path.display()));

@@ -227,7 +227,7 @@ impl Probation<'_> {
     }
 }
 
-fn unreadable(error: std::io::Error) -> String {
+fn unreadable(error: impl std::fmt::Display) -> String {
     format!("cannot read its metrics file: {error}")
 }
 

@@ -32,6 +32,7 @@ use lockstep_runtime::counters::Counters;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::sleeper::Sleeper;
 use lockstep_runtime::worker::Worker;
+use lockstep_storage::backup::check_backup;
 use lockstep_storage::recovery::{Finish, Recovered};
 use lockstep_storage::snapshot::SnapshotRequest;
 use parts::setup_fatal;
@@ -88,7 +89,12 @@ impl<S: Storage> Pipeline<S> {
         let sleeper = Sleeper::new().map_err(setup_fatal("eventfd of the control worker"))?;
         let operator_waker = sleeper.waker();
         let cluster = time.map(|time| ClusterEnds::new(&recovered, &mut parts, time, venue.logins, sleeper.waker()));
-        let Recovered { machine, data, log, streams, reader, finish, unlogged, repaired_files } = recovered;
+        let Recovered { machine, data, mut log, streams, reader, finish, unlogged, repaired_files } = recovered;
+        let backup = worker_parts.archiver.archive.clone().filter(|_| config.archive.continuous);
+        if let Some(backup) = backup.as_ref().filter(|_| log.member.is_none()) {
+            check_backup(&mut log, backup)?;
+        }
+        let terms = (log.term, log.loss_term);
 
         let mut path = OrderPath::new(config, machine, log, 2, wakers, &platform, counters)?;
         let gauges = Gauges::new(config, &path.ends.status, &path.log.buffer, path.ends.depths, counters);
@@ -109,7 +115,9 @@ impl<S: Storage> Pipeline<S> {
         };
         node.add_snapshots(&path.log, Arc::clone(path.engine.pages()));
         node.add_archiver(&path.log, archiver, streams.root().clone())?;
-        node.add_backup(&path.log);
+        if let Some(backup) = backup {
+            node.add_backup(&path.log, backup, terms);
+        }
         node.add_feed(&path.log, &data, &parts, &venue.control.passwords)?;
         node.add_repair(&path.log, streams.live(), repaired_files);
         node.add_worker(SegmentWorker::new(path.log.preparer, worker_parts.segments_nice));
@@ -177,7 +185,9 @@ fn usable_archive<S: Storage>(journal: &S, archive: Option<S>) -> Result<Option<
         Ok(()) => Ok(Some(archive)),
         Err(ArchiveError::Storage(error)) => Err(storage_fatal(&error)),
         Err(error) => {
-            tracing::error!("archive: {error}. Until the next start, nothing is archived or trimmed");
+            tracing::error!(
+                "archive: {error}. Until the next start, nothing is trimmed, and only a continuous backup resumes"
+            );
             Ok(None)
         }
     }

@@ -8,6 +8,7 @@ use crate::pipeline::Parts;
 use lockstep_api::config::{Config, JOURNAL_DIRECTORY};
 use lockstep_cluster::FileExchange;
 use lockstep_journal::OpenError;
+use lockstep_journal::archive::is_archive_absent;
 use lockstep_journal::directory::{HardStateError, LOCK_NAME, read_meta};
 use lockstep_journal::storage::Storage;
 use lockstep_net::Driver;
@@ -44,8 +45,10 @@ pub struct RepairingNode<S: Storage, D> {
     report_ns: u64,
     /// Until then, no peer is taken to be absent.
     quiet_until_ns: u64,
-    /// Until then, every standby is awaited. `None` once that time has passed.
+    /// Until then, the backup and every standby are awaited. `None` once that time has passed.
     standbys_until_ns: Option<u64>,
+    /// The journal and its continuous backup, while the backup's disk is awaited.
+    absent_backup: Option<(S, S)>,
     has_recorded_lost_writes: bool,
     _lock: S::Lock,
 }
@@ -94,10 +97,23 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
         } else if files.is_clustered || files.archive.is_some() {
             (parts.report)("recovery: the journal is damaged; looking for an intact copy");
         }
+        // A peer can supply whatever is known to be missing.
+        let needs_backup = config.archive.continuous && (matches!(missing, Missing::Tail(_)) || !files.is_clustered);
+        let absent = files.archive.clone().filter(|archive| needs_backup && is_archive_absent(&files.journal, archive));
+        if let Some(archive) = &absent {
+            let what = format!(
+                "the backup in {} is not there: is its disk mounted? This node waits for it up to `cluster.peer_wait` ({} ms)",
+                archive.describe(),
+                config.cluster.peer_wait_ms
+            );
+            tracing::warn!("{WAITING}{what}");
+            (parts.report)(&format!("recovery: {what}"));
+        }
         let quiet_until_ns = parts.platform.monotonic_ns() + QUIET_NS;
         let peer_wait_ns = config.cluster.peer_wait_ms.saturating_mul(1_000_000);
         let is_sole_voter = peers.as_ref().is_none_or(FileExchange::is_sole_voter);
         Ok(Self {
+            absent_backup: absent.map(|archive| (files.journal.clone(), archive)),
             repair: StartupRepair::new(files, missing, is_sole_voter),
             standbys_until_ns: Some(parts.platform.monotonic_ns().saturating_add(peer_wait_ns)),
             has_recorded_lost_writes: false,
@@ -157,7 +173,8 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
         if has_timed_out {
             self.retry_ns = 0;
         }
-        if now_ns < self.retry_ns {
+        self.absent_backup.take_if(|(journal, archive)| has_timed_out || !is_archive_absent(journal, archive));
+        if now_ns < self.retry_ns || self.absent_backup.is_some() {
             return Ok(RepairProgress::Waiting);
         }
         let may_wait = self.standbys_until_ns.is_some();
@@ -194,8 +211,10 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
 
     /// Blocks until there may be work.
     pub fn wait(&mut self) {
-        if let Some(peers) = self.peers.as_mut().filter(|_| self.is_idle) {
-            peers.wait(WAIT_MAX);
+        match &mut self.peers {
+            _ if !self.is_idle => {}
+            Some(peers) => peers.wait(WAIT_MAX),
+            None => std::thread::park_timeout(WAIT_MAX),
         }
     }
 }

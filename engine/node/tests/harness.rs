@@ -151,7 +151,8 @@ impl Node {
             memory: &self.memory,
             archive: self.archive.clone(),
         };
-        let started = AssertUnwindSafe(|| environment.try_start(Some(self.keys.clone()), change));
+        let keys = self.config.cluster.is_enabled().then(|| self.keys.clone());
+        let started = AssertUnwindSafe(|| environment.try_start(keys, change));
         (self.running, self.repairing) = match catch_unwind(started) {
             Ok(Ok(running)) => (Some(running), None),
             Ok(Err(repairing)) => (None, Some(repairing)),

@@ -301,3 +301,140 @@ fn a_power_loss_that_damaged_nothing_needs_no_operator_although_a_voter_is_gone(
     cluster.nodes[1..].iter_mut().for_each(Node::start);
     assert_eq!(outcome(&mut cluster, &last), (Trading::Continues, true));
 }
+
+/// A sole voter, or a single node, whose disk has dropped a write that its backup has. The power is off. Returns that batch too.
+fn sole_copy_behind_its_backup(is_single: bool) -> (Cluster, Vec<u8>) {
+    let mut cluster = backed_up(is_single);
+    let last = last_batch(&cluster.nodes[0]);
+    lose_power_and_streams(&mut cluster.nodes[0]);
+    drop_writes(&cluster.nodes[0], 1);
+    (cluster, last)
+}
+
+/// A sole voter, or a single node, that has traded and has a complete backup.
+fn backed_up(is_single: bool) -> Cluster {
+    let mut cluster = Cluster::of(&[1], |config| {
+        config.archive.continuous = true;
+        if is_single {
+            config.cluster = Default::default();
+        }
+    });
+    cluster.nodes[0].running = None;
+    cluster.nodes[0].archive = Some(MemoryStorage::new());
+    cluster.nodes[0].start();
+    cluster.run_for(LONG);
+    let mut clients = cluster.log_in_at(0, Default::default());
+    cluster.trade(&mut clients, 1);
+    cluster.run_for(LONG);
+    cluster
+}
+
+type Files = Vec<(String, Vec<u8>)>;
+
+fn files(directory: &MemoryStorage) -> Files {
+    directory.list().unwrap().into_iter().map(|name| (name.clone(), directory.get(&name).unwrap())).collect()
+}
+
+/// Empties the node's archive directory, and returns what it had.
+fn unmount(node: &Node) -> Files {
+    let archive = node.archive.as_ref().unwrap();
+    let files = files(archive);
+    files.iter().for_each(|(name, _)| archive.delete(name).unwrap());
+    files
+}
+
+fn mount(node: &Node, files: &Files) {
+    files.iter().for_each(|(name, bytes)| node.archive.as_ref().unwrap().put(name, bytes));
+}
+
+/// Runs the only node for a while, and returns what it does then.
+#[track_caller]
+fn trading_after(cluster: &mut Cluster, time: Duration) -> Trading {
+    cluster.run_for(time);
+    let running = cluster.nodes[0].running.as_ref().expect("the node runs");
+    assert!(!running.stop.is_requested(), "the node stops");
+    if running.status.suspension.is_suspended() { Trading::Suspended } else { Trading::Continues }
+}
+
+/// Regression: the backup's disk was mounted a moment after the start, and the node had already continued without its orders.
+#[test]
+fn a_start_waits_for_a_backup_that_is_not_mounted() {
+    for is_single in [false, true] {
+        let (mut cluster, last) = sole_copy_behind_its_backup(is_single);
+        let backup = unmount(&cluster.nodes[0]);
+        cluster.nodes[0].start();
+        cluster.run_for(IN_TIME);
+        assert!(cluster.nodes[0].running.is_none());
+        mount(&cluster.nodes[0], &backup);
+        assert_eq!(trading_after(&mut cluster, LONG), Trading::Suspended);
+        assert!(has_in(&cluster.nodes[0], ".segment", &last));
+    }
+}
+
+/// Regression: the node only logged that the backup belonged to another log, and kept trading.
+#[test]
+fn a_late_backup_that_proves_a_loss_suspends_trading_once_and_is_kept() {
+    for (is_single, is_restarted) in [(false, false), (false, true), (true, false), (true, true)] {
+        let (mut cluster, _) = sole_copy_behind_its_backup(is_single);
+        let backup = unmount(&cluster.nodes[0]);
+        cluster.nodes[0].start();
+        assert_eq!(trading_after(&mut cluster, 3 * IN_TIME), Trading::Continues);
+        if is_restarted {
+            cluster.stop(0);
+        }
+        mount(&cluster.nodes[0], &backup);
+        if is_single && !is_restarted {
+            cluster.run("the node to stop", |cluster| cluster.nodes[0].running.as_ref().unwrap().is_stopped());
+            let fatal = cluster.nodes[0].running.take().unwrap().finish().unwrap_err();
+            assert!(!fatal.code.needs_operator(), "{fatal}");
+        }
+        if cluster.nodes[0].running.is_none() {
+            cluster.nodes[0].start();
+        }
+        assert_eq!(trading_after(&mut cluster, LONG), Trading::Suspended, "{is_single} {is_restarted}");
+
+        cluster.resume_trading();
+        assert_eq!(trading_after(&mut cluster, LONG), Trading::Continues);
+        cluster.nodes[0].lose_power();
+        cluster.nodes[0].start();
+        assert_eq!(trading_after(&mut cluster, LONG), Trading::Continues);
+        assert!(files(cluster.nodes[0].archive.as_ref().unwrap()) == backup, "the backup has changed");
+    }
+}
+
+#[test]
+fn a_late_backup_that_the_log_continues_is_resumed() {
+    for is_single in [false, true] {
+        let mut cluster = backed_up(is_single);
+        cluster.nodes[0].lose_power();
+        let backup = unmount(&cluster.nodes[0]);
+        cluster.nodes[0].start();
+        cluster.run_for(3 * IN_TIME);
+        mount(&cluster.nodes[0], &backup);
+        assert_eq!(trading_after(&mut cluster, LONG), Trading::Continues);
+        assert!(files(cluster.nodes[0].archive.as_ref().unwrap()) != backup, "the backup is stalled");
+    }
+}
+
+/// Both directories have the same journal id, and their next runs have the same term.
+#[test]
+fn a_copied_directory_that_shares_the_archive_proves_no_loss() {
+    for (is_single, is_copy_first) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut cluster = backed_up(is_single);
+        cluster.stop(0);
+        let copy = cluster.nodes[0].disk.backup();
+        let mut disks = [(cluster.nodes[0].disk.clone(), Trading::Continues), (copy, Trading::Suspended)];
+        disks.rotate_left(usize::from(is_copy_first));
+        for (disk, at_first) in disks {
+            cluster.nodes[0].disk = disk;
+            for trading in [at_first, Trading::Continues] {
+                cluster.nodes[0].lose_power();
+                cluster.nodes[0].start();
+                assert_eq!(trading_after(&mut cluster, LONG), trading, "{is_single} {is_copy_first}");
+                cluster.resume_trading();
+                assert_eq!(trading_after(&mut cluster, LONG), Trading::Continues);
+                cluster.stop(0);
+            }
+        }
+    }
+}

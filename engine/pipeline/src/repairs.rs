@@ -61,6 +61,7 @@ pub struct Repairs {
     log_version: AtomicU64,
     is_history_missing: AtomicBool,
     deleted_segment: OnceLock<u64>,
+    lost_batch: OnceLock<(u64, u64)>,
     worker: OnceLock<Thread>,
     consensus: OnceLock<Waker>,
 }
@@ -176,6 +177,16 @@ impl Repairs {
     #[inline]
     pub fn deleted_segment(&self) -> Option<u64> {
         self.deleted_segment.get().copied()
+    }
+
+    /// Reports that the backup has another committed batch at `index` than the log. `term` is that of the last batch that both have.
+    pub fn report_lost_batch(&self, term: u64, index: u64) {
+        let _ = self.lost_batch.set((term, index));
+    }
+
+    /// See [`Self::report_lost_batch`].
+    pub fn lost_batch(&self) -> Option<(u64, u64)> {
+        self.lost_batch.get().copied()
     }
 
     /// Changes whenever batches have become readable that were not before.

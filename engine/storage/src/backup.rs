@@ -3,14 +3,24 @@
 //!
 //! The archive's disk may be remote, slow or temporarily unavailable. This worker therefore has its
 //! own thread, and an error only delays it.
+//!
+//! A backup that was absent at the start may prove later that the log has lost committed batches (decision 0126). It is then never
+//! written again, because it may be their only copy.
 
-use lockstep_journal::LogBuffer;
-use lockstep_journal::archive::{Archive, ArchiveError, ContinuousBackup};
-use lockstep_journal::directory::JournalMeta;
+use crate::recovery::OpenLog;
+use lockstep_journal::archive::{Archive, ArchiveError, ContinuousBackup, Fork, find_fork, set_archive_location};
+use lockstep_journal::directory::{HardState, HardStateFile, JournalMeta};
+use lockstep_journal::segment::segment_name;
 use lockstep_journal::storage::Storage;
-use lockstep_runtime::agent::Now;
+use lockstep_journal::{LogBuffer, OpenError};
+use lockstep_pipeline::journal::open_fatal;
+use lockstep_pipeline::status::Status;
+use lockstep_record::{Kind, Record};
+use lockstep_runtime::agent::{Now, Stop};
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::worker::{Wake, Worker};
+use std::mem::{Discriminant, discriminant};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +37,49 @@ const AHEAD_MAX: u32 = 20;
 /// Most steps spent on completing the backup at shutdown. The next start copies the rest.
 const LAST_STEPS_MAX: usize = 1_000;
 
+/// What acts on a backup that proves a loss.
+#[derive(Debug)]
+pub enum LossHandler {
+    /// Consensus decides, and starts the term of the new timeline.
+    Cluster(Arc<Status>),
+    /// A single node starts a term only at its start, so it stores the loss term and stops.
+    SingleNode { term: u64, loss_term: u64, stop: Arc<Stop> },
+}
+
+/// Makes the term of a starting single node begin a timeline if its backup proves a loss. This saves the worker's restart.
+pub fn check_backup<S: Storage>(log: &mut OpenLog<S>, archive: &S) -> Result<(), Fatal> {
+    // The worker reports a backup that cannot be read, and tries again.
+    let fork = find_fork(&log.storage, &log.meta, archive, log.committed.index).ok().flatten();
+    if let Some(fork) = fork.filter(|fork| is_loss(fork) && fork.common_term >= log.loss_term) {
+        tracing::error!("archive: {}", describe_loss(&fork, archive));
+        store_loss_term(&log.storage, &log.meta, log.term)?;
+        log.loss_term = log.term;
+    }
+    Ok(())
+}
+
+/// Whether the backup's batch belongs to the log's timeline, unless the log has begun one since [`Fork::common_term`]. A copy of the data
+/// directory has the same journal id, but its first own batch starts a timeline.
+fn is_loss(fork: &Fork) -> bool {
+    let starts_timeline = Record::parse(&fork.body).is_ok_and(|(first, _)| first.header().kind == Kind::START_TIMELINE);
+    !starts_timeline && !fork.is_other_timeline
+}
+
+fn describe_loss<S: Storage>(fork: &Fork, archive: &S) -> String {
+    format!(
+        "data loss: the backup in {} has committed records from sequence {} on that this journal has lost. Keep it: it may be their \
+         only copy (docs/reference/recovery.md, \"The backup is ahead of the journal\")",
+        archive.describe(),
+        fork.header.first_sequence
+    )
+}
+
+/// Nothing else writes the hard state of a single node between its recovery and the end of its workers.
+fn store_loss_term<S: Storage>(journal: &S, meta: &JournalMeta, loss_term: u64) -> Result<(), Fatal> {
+    HardStateFile::update(journal, meta, |state| HardState { loss_term, ..state })
+        .map_err(|e| open_fatal(&OpenError::HardState(e)))
+}
+
 /// The continuous backup worker.
 #[derive(Debug)]
 pub struct BackupWorker<S: Storage> {
@@ -36,14 +89,27 @@ pub struct BackupWorker<S: Storage> {
     buffer: Arc<LogBuffer>,
     /// `None` before the first step and after an error.
     copy: Option<ContinuousBackup<S, S>>,
-    has_failed: bool,
+    /// Whether the last step has shown that the backup is a prefix of the log.
+    is_prefix: bool,
+    /// The commit index at the last search for a fork. A backup that is ahead is searched again only when the log has grown.
+    searched_index: Option<u64>,
+    loss_handler: LossHandler,
+    /// The kind of the error that was logged last, until a step succeeds.
+    failure: Option<Discriminant<ArchiveError>>,
     /// Consecutive steps in which the backup was ahead of this node.
     was_ahead: u32,
     copied: Counter,
 }
 
 impl<S: Storage> BackupWorker<S> {
-    pub fn new(journal: &S, meta: &JournalMeta, archive: S, buffer: Arc<LogBuffer>, counters: &Counters) -> Self {
+    pub fn new(
+        journal: &S,
+        meta: &JournalMeta,
+        archive: S,
+        buffer: Arc<LogBuffer>,
+        loss_handler: LossHandler,
+        counters: &Counters,
+    ) -> Self {
         let copied = counters.counter(CounterId::BackupSequence);
         // The series must exist even if no step ever succeeds.
         copied.set(0);
@@ -53,7 +119,10 @@ impl<S: Storage> BackupWorker<S> {
             archive,
             buffer,
             copy: None,
-            has_failed: false,
+            is_prefix: false,
+            searched_index: None,
+            loss_handler,
+            failure: None,
             was_ahead: 0,
             copied,
         }
@@ -61,6 +130,16 @@ impl<S: Storage> BackupWorker<S> {
 
     /// Returns whether more work is pending.
     fn step(&mut self) -> Result<bool, ArchiveError> {
+        let commit_index = self.buffer.commit_index();
+        if !std::mem::take(&mut self.is_prefix) && self.searched_index.replace(commit_index) != Some(commit_index) {
+            set_archive_location(&self.journal, &self.archive)?;
+            // This comes first: a step would delete the backup of a segment that the log has finished since.
+            if let Some(fork) = find_fork(&self.journal, &self.meta, &self.archive, commit_index)? {
+                self.handle_fork(&fork);
+                let name = segment_name(fork.header.position.segment(self.meta.segment_data_length));
+                return Err(ArchiveError::OtherLog { directory: self.archive.describe(), name });
+            }
+        }
         let copy = match &mut self.copy {
             Some(copy) => copy,
             None => {
@@ -69,21 +148,33 @@ impl<S: Storage> BackupWorker<S> {
                 self.copy.insert(copy)
             }
         };
-        let copied = copy.step(self.buffer.commit_index())?;
-        self.was_ahead = 0;
+        let copied = copy.step(commit_index)?;
+        (self.is_prefix, self.was_ahead) = (true, 0);
         self.copied.set(copied.tail.next_sequence.saturating_sub(1));
-        if std::mem::take(&mut self.has_failed) {
+        if self.failure.take().is_some() {
             tracing::info!("archive: continuous backup resumed");
         }
         Ok(copied.has_more)
     }
 
+    fn handle_fork(&self, fork: &Fork) {
+        match &self.loss_handler {
+            _ if !is_loss(fork) => {}
+            LossHandler::Cluster(status) => status.repairs.report_lost_batch(fork.common_term, fork.header.index),
+            LossHandler::SingleNode { loss_term, .. } if fork.common_term < *loss_term => {}
+            LossHandler::SingleNode { term, stop, .. } => {
+                let loss = describe_loss(fork, &self.archive);
+                let what = format!("{loss}. Start the node again: it begins a new timeline, with trading suspended");
+                let failure = store_loss_term(&self.journal, &self.meta, term + 1).err();
+                stop.request_with(failure.unwrap_or(Fatal::new(ExitCode::Io, what)));
+            }
+        }
+    }
+
     fn fail(&mut self, error: &ArchiveError) {
-        self.copy = None;
-        if !std::mem::replace(&mut self.has_failed, true) {
-            tracing::error!(
-                "archive: continuous backup is stalled and its lag is growing: {error}; trading continues, retrying"
-            );
+        (self.copy, self.searched_index) = (None, None);
+        if self.failure.replace(discriminant(error)) != Some(discriminant(error)) {
+            tracing::error!("archive: continuous backup is stalled and its lag is growing: {error}; retrying");
         }
     }
 }
@@ -109,6 +200,7 @@ impl<S: Storage> Worker for BackupWorker<S> {
                 self.fail(&error);
                 match error {
                     ArchiveError::OtherLog { .. } => Wake::After(OTHER_LOG_RETRY),
+                    ArchiveError::NotMounted { .. } => Wake::After(PERIOD),
                     _ => Wake::After(RETRY),
                 }
             }

@@ -92,8 +92,8 @@ impl<D: Driver> Replica<D> {
     fn handle_proof(&mut self, (term, index): (Term, LogIndex)) {
         if self.knows_leader() && term.0 >= self.peers.loss_term {
             tracing::error!(
-                "cluster: data loss: the nodes disagree on committed batch {index} of term {term}, so a disk has lost acknowledged \
-                 records. Keep the journals of all nodes: `lockstep cluster loss` lists those records"
+                "cluster: data loss: the nodes or their backups disagree on committed batch {index} of term {term}, so a disk has lost acknowledged \
+                 records. Keep the journals and backups of all nodes: `lockstep cluster loss` lists those records"
             );
             self.peers.loss_term = self.next_loss_term();
         }
@@ -154,8 +154,12 @@ impl<D: Driver> Replica<D> {
         self.peers.send_control(self.driver.connections(), |_| Some(ControlMessage::LossEvidence(evidence)));
     }
 
-    /// Withdraws this node's evidence once it has caught up, and keeps it from leading while a standby has more.
+    /// Withdraws this node's evidence once it has caught up, and keeps it from leading while a standby has more. Adds the backup's.
     pub(super) fn update_loss_evidence(&mut self, now_ns: u64) {
+        // The last common term stands for the batch's own, because only a timeline that began after the fork covers the loss.
+        if let Some((term, index)) = self.host.status.repairs.lost_batch() {
+            self.log.raft.handle_known_commit((Term(term), LogIndex(index)));
+        }
         if self.loss.truncated_end != 0 && self.log.raft.restriction().is_none() {
             self.loss.truncated_end = 0;
             self.send_loss_evidence();

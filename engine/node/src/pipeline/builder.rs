@@ -52,7 +52,7 @@ use lockstep_runtime::sleeper::Sleeper;
 use lockstep_runtime::task::Steps;
 use lockstep_runtime::worker::Worker;
 use lockstep_storage::archiver::{ArchiverParts, ArchiverWorker};
-use lockstep_storage::backup::BackupWorker;
+use lockstep_storage::backup::{BackupWorker, LossHandler};
 use lockstep_storage::drill::Drill;
 use lockstep_storage::recovery::{Recovered, ReplicaLog};
 use lockstep_storage::repair::{RepairParts, RepairWorker, RunFiles};
@@ -194,12 +194,15 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
-    /// Adds the continuous backup, if it is configured.
-    pub fn add_backup<S: Storage>(&mut self, log: &LogAccess<S>) {
-        if let Some(archive) = log.archive.clone().filter(|_| self.config.archive.continuous) {
-            let buffer = Arc::clone(&log.buffer);
-            self.add_worker(BackupWorker::new(&log.storage, &log.meta, archive, buffer, self.counters));
-        }
+    /// Adds the continuous backup, whose disk may be mounted later. `term` and `loss_term` are those of the recovered log.
+    pub fn add_backup<S: Storage>(&mut self, log: &LogAccess<S>, archive: S, (term, loss_term): (u64, u64)) {
+        let handler = if self.config.cluster.is_enabled() {
+            LossHandler::Cluster(Arc::clone(&self.status))
+        } else {
+            LossHandler::SingleNode { term, loss_term, stop: Arc::clone(&self.stop) }
+        };
+        let buffer = Arc::clone(&log.buffer);
+        self.add_worker(BackupWorker::new(&log.storage, &log.meta, archive, buffer, handler, self.counters));
     }
 
     /// Adds the worker that scrubs and repairs files. `repaired_files`: how many the start has repaired.

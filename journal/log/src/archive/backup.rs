@@ -265,7 +265,8 @@ pub(crate) fn open_segment_name(number: u64) -> String {
     segment_name(number) + OPEN
 }
 
-fn ends<A: Storage>(archive: &A) -> Result<Vec<u64>, StorageError> {
+/// The numbers of the segments that have a growing copy.
+pub(super) fn ends<A: Storage>(archive: &A) -> Result<Vec<u64>, StorageError> {
     let names = archive.list()?;
     let ends = names.iter().filter_map(|name| name.strip_suffix(OPEN));
     Ok(ends.filter_map(segment_number).collect())

@@ -39,6 +39,13 @@ pub fn set_archive_location<S: Storage>(journal: &S, archive: &S) -> Result<(), 
     Ok(replace_file(journal, ARCHIVE_LOCATION_NAME, line.as_bytes())?)
 }
 
+/// Whether the journal is known to have an archive in this directory, but its disk is not mounted or cannot be read.
+pub fn is_archive_absent<S: Storage>(journal: &S, archive: &S) -> bool {
+    let is_here = |known| archive.location().ok().is_none_or(|path| path == known);
+    archive_location(journal).is_ok_and(|known| known.is_some_and(is_here))
+        && exists(archive, ARCHIVE_MARK_NAME) != Ok(true)
+}
+
 /// Returns the archive's path, if the journal directory records one.
 pub fn archive_location<S: Storage>(journal: &S) -> Result<Option<PathBuf>, StorageError> {
     let text = match journal.map(ARCHIVE_LOCATION_NAME) {

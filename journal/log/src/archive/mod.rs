@@ -6,6 +6,7 @@
 
 mod archiver;
 mod backup;
+mod fork;
 mod layered;
 mod manifest;
 pub mod retention;
@@ -14,7 +15,8 @@ mod store;
 pub use archiver::{Archiver, Removed};
 pub(crate) use backup::open_segment_name;
 pub use backup::{BackupProgress, ContinuousBackup, restore_open_segment};
-pub use layered::{ARCHIVE_LOCATION_NAME, LayeredStorage, archive_location, set_archive_location};
+pub use fork::{Fork, find_fork};
+pub use layered::{ARCHIVE_LOCATION_NAME, LayeredStorage, archive_location, is_archive_absent, set_archive_location};
 pub use manifest::{ArchiveEntry, ArchiveKind, MANIFEST_NAME};
 pub use store::Archive;
 
@@ -49,8 +51,8 @@ pub enum ArchiveError {
     },
     /// The archive holds a different file of this name, from a diverged log.
     #[error(
-        "{directory} has another {name}: it belongs to another log, perhaps to a copy of this directory, or this log was \
-         truncated since; give this directory an archive of its own"
+        "{directory} has another {name}: it belongs to another log, perhaps to a copy of this directory, or this log has lost \
+         records. Keep it: it may be their only copy. See docs/reference/recovery.md, \"The backup is ahead of the journal\""
     )]
     OtherLog {
         /// Path of the archive.

@@ -284,7 +284,7 @@ fn matches_oracle_with_instrument_limits() {
 fn matches_oracle_with_recentred_collars_and_checked_reductions() {
     use crate::common::{define_instrument, revert, set_state};
     use lockstep_record::PartTag;
-    let mut counts = [0; 3];
+    let mut counts = [0; 4];
     let mut runner = runner(1, b"lockstep differential stream 129");
     let streams = proptest::collection::vec(step(), STREAM_LENGTH);
     for mix in [Mix::All, Mix::Stops, Mix::Auctions, Mix::Auctions, Mix::Pegs] {
@@ -314,7 +314,7 @@ fn matches_oracle_with_recentred_collars_and_checked_reductions() {
             counts = std::array::from_fn(|at| counts[at] + pair.oracle.corrected[at].get());
         }
     }
-    println!("collars moved, market orders rejected, reductions refused: {counts:?}");
+    println!("collars moved, market orders rejected, reductions refused, auctions extended: {counts:?}");
     assert!(counts.iter().all(|count| *count >= 3), "{counts:?}");
 }
 

@@ -3,8 +3,8 @@
 //! Collars limit only trades; a resting order may have any price. Both collars are calculated before the order trades.
 
 use crate::book::Limit;
+use crate::rules::budget::Budget;
 use crate::rules::execution::{Aggressor, Outcome};
-use crate::rules::market_buy::Budget;
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
 use crate::state::order::Detail;
@@ -112,6 +112,36 @@ impl StateMachine {
         let (duration_ms, random_end_ms) = (rules.duration_ms, rules.random_end_ms);
         let next = TradingState::Trading;
         self.time_call(id, duration_ms, random_end_ms, next, out.timestamp);
+    }
+
+    /// Call it when an auction is due. If a volatility auction's price is beyond the collar, the collar follows by one width.
+    /// If it is beyond that one too, the auction is extended, so that one small trade cannot set any price. Returns whether
+    /// it was.
+    pub(crate) fn extend_auction<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) -> bool {
+        let rules = self.instruments.phase(id).rules;
+        let state = self.instruments.get(id).state;
+        let applies = self.features.corrections_0_3 && state == TradingState::VolatilityAuction;
+        if !applies || rules.collar_action != b'V' || out.after_outage {
+            return false;
+        }
+        if self.expiry.is_pending {
+            self.clear_auction(id, state, u32::MAX, out);
+        }
+        let has_moved = self.edge_before_auction_price(id).is_some_and(|edge| self.follow_breach(id, edge, out));
+        if !has_moved || self.edge_before_auction_price(id).is_none() {
+            return false;
+        }
+        // An extension of no length would be due again in the same batch.
+        self.time_call(id, rules.duration_ms.max(1), rules.random_end_ms, TradingState::Trading, out.timestamp);
+        self.indicate(id, out);
+        true
+    }
+
+    /// The edge of the collar beyond which a volatility auction would trade.
+    fn edge_before_auction_price(&self, id: Locate) -> Option<u32> {
+        let tick = self.equilibrium(id, TradingState::VolatilityAuction)?.tick;
+        let upper = self.collar_tick(id, Side::Buy).filter(|&edge| tick > edge);
+        upper.or_else(|| self.collar_tick(id, Side::Sell).filter(|&edge| tick < edge))
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! **Invariant:** a market buy never rests or waits. It executes in the step that checked its budget, so it needs no hold.
 
+use crate::rules::budget::Budget;
 use crate::rules::execution::{Aggressor, Outcome};
 use crate::rules::limits::IncomingOrder;
 use crate::rules::options::Options;
@@ -12,26 +13,6 @@ use crate::state::risk::notional;
 use lockstep_record::command::ArchivedEnterOrder;
 use lockstep_record::event::{CancelReason, EventSink, RejectReason};
 use lockstep_record::{Amount, FirmId, Locate, PartTag, Price, Side};
-
-/// What a market buy may still spend, as a sum of prices times quantities. Its fee is already set aside.
-#[derive(Debug)]
-pub(crate) struct Budget {
-    notional: u64,
-    lot_size: u32,
-}
-
-impl Budget {
-    /// The largest quantity in whole lots that it pays for. Every price of a funded instrument is positive.
-    pub fn quantity_at(&self, price: u64) -> u32 {
-        let quantity = u32::try_from(self.notional / price).unwrap_or(u32::MAX);
-        quantity - quantity % self.lot_size
-    }
-
-    pub fn spend(&mut self, price: u64, quantity: u32) {
-        let left = self.notional.checked_sub(price * u64::from(quantity));
-        self.notional = left.expect("a market buy takes at most the quantity that its budget pays for");
-    }
-}
 
 impl Options {
     fn amount(&self) -> Option<Amount> {

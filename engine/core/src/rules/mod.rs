@@ -7,6 +7,7 @@ pub(crate) mod admission;
 pub(crate) mod amendment;
 pub(crate) mod attribution;
 pub(crate) mod auction;
+mod budget;
 pub(crate) mod calendar;
 pub(crate) mod call;
 pub(crate) mod cancel;

@@ -56,13 +56,15 @@ impl StateMachine {
         [fixed, last].map(|centre| centre.get().filter(|&price| price > instrument.grid().price(0)))
     }
 
-    /// Moves the collars to the tick at which they stopped an order that cannot take part in the auction. That auction
-    /// may not trade, and a market in which all takers use IOC or market orders would then never reach the new price.
-    pub(crate) fn follow_breach<S: EventSink>(&mut self, id: Locate, tick: u32, out: &mut Outbox<'_, S>) {
+    /// Centres the collars on the edge at which they stopped an auction, or an order that cannot take part in one. Otherwise a
+    /// market in which all takers use IOC or market orders would never reach the new price. Returns whether they have moved.
+    pub(crate) fn follow_breach<S: EventSink>(&mut self, id: Locate, tick: u32, out: &mut Outbox<'_, S>) -> bool {
         let grid = self.instruments.get(id).grid();
-        if self.features.corrections_0_3 && grid.contains(grid.price(tick)) {
+        let moves = self.features.corrections_0_3 && grid.contains(grid.price(tick));
+        if moves {
             self.recentre(id, grid.price(tick), out);
         }
+        moves
     }
 
     /// Gives a static collar without a reference price the last trade's, so that it does not follow later trades.

@@ -44,7 +44,9 @@ impl StateMachine {
         let scheduled = phase.scheduled(&self.day.times);
         if time == Some(phase.call_ends) {
             let next = phase.next_state;
-            self.enter_state(id, next, out);
+            if next != TradingState::Trading || !self.extend_auction(id, out) {
+                self.enter_state(id, next, out);
+            }
         } else if let Some((at, state)) = scheduled
             && time == Some(at)
         {

@@ -2,9 +2,9 @@
 
 use crate::book::pool::NewOrder;
 use crate::rules::admission::Admitted;
+use crate::rules::budget::Budget;
 use crate::rules::collar::Remainder;
 use crate::rules::execution::{Aggressor, Outcome};
-use crate::rules::market_buy::Budget;
 use crate::rules::outbox::Outbox;
 use crate::state::extension::Extension;
 use crate::state::guard::Guarded;

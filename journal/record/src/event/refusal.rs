@@ -185,11 +185,11 @@ refusals! {
     /// The venue has a definition, and so can no longer get a partition.
     PartitionFixed = 120: "only a new venue can get a partition, with `lockstep init --partition`; this one can serve as partition 0",
     /// Another instrument had this symbol or name earlier on the open day.
-    NameReserved = 160: "another instrument had this symbol or name today, and clients may still mean that one: choose another, or wait for the close or the next roll",
+    NameReserved = 121: "another instrument had this symbol or name today, and clients may still mean that one: choose another, or wait for the close or the next roll",
     /// Another firm had this code.
-    CodeReserved = 161: "another firm had this code, and a repeated transfer may still mean that one: choose another code",
+    CodeReserved = 122: "another firm had this code, and a repeated transfer may still mean that one: choose another code",
     /// `quote_fee_max` would change while the instrument has live orders.
-    QuoteFeeFixed = 140: "the holds of live orders depend on quote_fee_max: cancel the instrument's orders first",
+    QuoteFeeFixed = 123: "the holds of live orders depend on quote_fee_max: cancel the instrument's orders first",
     /// The feature that permits `quote_fee_max` would be reverted while an instrument has it.
-    QuoteFeesInUse = 141: "an instrument takes its fees in the quote currency: first set its quote_fee_max to 0%",
+    QuoteFeesInUse = 124: "an instrument takes its fees in the quote currency: first set its quote_fee_max to 0%",
 }

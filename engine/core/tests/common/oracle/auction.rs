@@ -301,16 +301,18 @@ impl Oracle {
         }
     }
 
-    /// An order that cannot rest has started a volatility auction at `collar`.
-    pub(super) fn follow_breach(&mut self, id: u32, buy: bool, collar: i64) {
+    /// An order that cannot rest, or an auction, would have traded beyond `collar`. Returns whether the collar has moved.
+    pub(super) fn follow_breach(&mut self, id: u32, buy: bool, collar: i64) -> bool {
         let is_corrected = self.is_corrected();
         let instrument = self.instruments.get_mut(&id).unwrap();
         let tick = instrument.tick_size;
         let price = if buy { collar - collar.rem_euclid(tick) } else { collar + (-collar).rem_euclid(tick) };
-        if is_corrected && instrument.has_price(price) {
+        let moves = is_corrected && instrument.has_price(price);
+        if moves {
             (instrument.reference, instrument.is_recentred) = (Some(price), true);
             self.corrected[0].update(|count| count + 1);
         }
+        moves
     }
 
     pub(super) fn beyond_collar(&self, id: u32, buy: bool, price: i64) -> bool {

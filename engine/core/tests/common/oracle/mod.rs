@@ -219,8 +219,8 @@ pub struct Oracle {
     budget: Option<market_buy::Budget>,
     pub expiry: expiry::Expiry,
     pub live_prices: live_prices::LivePrices,
-    /// Breaches that moved a collar, market orders kept out of an auction, and reductions that cancelled an order.
-    pub corrected: [std::cell::Cell<usize>; 3],
+    /// Moves of a collar, market orders kept out of an auction, reductions that cancelled an order, and extended auctions.
+    pub corrected: [std::cell::Cell<usize>; 4],
     /// Prices at which the current order has traded.
     prices: Vec<i64>,
     output: Vec<Output>,

@@ -279,7 +279,10 @@ impl Oracle {
         match kind {
             0 => {
                 let (_, next) = instrument.call_ends.unwrap();
-                self.enter_state(id, next);
+                let may_extend = (instrument.state, next) == (b'V', b'T') && instrument.rules.calls;
+                if !may_extend || !self.extend_auction(id) {
+                    self.enter_state(id, next);
+                }
             }
             1 => {
                 let (time, to) = instrument.planned.remove(0);
@@ -292,6 +295,30 @@ impl Oracle {
                 self.indicate(id);
             }
         }
+    }
+
+    fn extend_auction(&mut self, id: u32) -> bool {
+        if !self.is_corrected() || self.after_outage {
+            return false;
+        }
+        self.clear_auction(id, b'V', u64::MAX);
+        let breach = |oracle: &Self| {
+            let (price, ..) = oracle.outcome(id, b'V')?;
+            [true, false].into_iter().find(|&buy| oracle.beyond_collar(id, buy, price))
+        };
+        let Some(buy) = breach(self) else {
+            return false;
+        };
+        if !self.follow_breach(id, buy, self.collar(id, buy).unwrap()) || breach(self).is_none() {
+            return false;
+        }
+        let rules = self.instruments[&id].rules;
+        let duration_ms = rules.duration_ms.max(1);
+        self.end_call_after(id, self.now + u64::from(duration_ms) * MS, rules.random_end_ms, b'T');
+        self.instruments.get_mut(&id).unwrap().call_ms = Some(duration_ms);
+        self.indicate(id);
+        self.corrected[3].update(|count| count + 1);
+        true
     }
 
     fn enter_planned(&mut self, id: u32, time: u64, to: u8) {

@@ -1,0 +1,21 @@
+//! The budget of a market buy. `market_buy.rs` sets it, and `execution.rs` spends it.
+
+/// What a market buy may still spend, as a sum of prices times quantities. Its fee is already set aside.
+#[derive(Debug)]
+pub(crate) struct Budget {
+    pub notional: u64,
+    pub lot_size: u32,
+}
+
+impl Budget {
+    /// The largest quantity in whole lots that it pays for. Every price of a funded instrument is positive.
+    pub fn quantity_at(&self, price: u64) -> u32 {
+        let quantity = u32::try_from(self.notional / price).unwrap_or(u32::MAX);
+        quantity - quantity % self.lot_size
+    }
+
+    pub fn spend(&mut self, price: u64, quantity: u32) {
+        let left = self.notional.checked_sub(price * u64::from(quantity));
+        self.notional = left.expect("a market buy takes at most the quantity that its budget pays for");
+    }
+}

@@ -359,22 +359,22 @@ pub fn try_recover<S: Storage>(
     let Replayed { mut journal, machine, digests, terms, members } = replayed;
     let sent = |session: SessionView| (session.session.0, session.next_outbound.0 - 1);
     streams.settle(machine.sessions().map(sent))?;
-    streams.remove_later_days()?;
+    let replayed = extent.is_some().then(|| StreamExtent::of(streams.root(), streams.day().directory()));
+    let replayed = replayed.transpose().map_err(|e| storage_fatal(&e))?;
+    // Only committed batches reach the stream files, so no crash leaves them ahead of a log that has lost nothing.
+    let is_ahead = journal.recovery.committed == journal.recovery.tail && extent > replayed;
+    streams.remove_later_days(is_ahead)?;
     streams.clear_damage();
-    if let Some(extent) = extent {
-        let replayed = StreamExtent::of(streams.root(), streams.day().directory());
-        // Only committed batches reach the stream files, so no crash leaves them ahead of a log that has lost nothing.
-        let has_applied_all = journal.recovery.committed == journal.recovery.tail;
-        let is_ahead = has_applied_all && extent > replayed.map_err(|e| storage_fatal(&e))?;
-        if is_ahead {
-            report(ROLLED_BACK);
-            journal.record_lost_writes(context.commit_mode).map_err(|e| storage_fatal(&e))?;
-        }
+    if is_ahead {
+        report(ROLLED_BACK);
+        journal.record_lost_writes(context.commit_mode).map_err(|e| storage_fatal(&e))?;
+    }
+    if extent.is_some() {
         owner.clear_extent();
-        if is_ahead {
-            // A power loss could restore the removed days and their extent, which would then suspend trading a second time.
-            streams.root().sync_directory().and_then(|()| data.sync_directory()).map_err(|e| storage_fatal(&e))?;
-        }
+    }
+    if is_ahead {
+        // A power loss could restore the removed days and their extent, which would then suspend trading a second time.
+        streams.root().sync_directory().and_then(|()| data.sync_directory()).map_err(|e| storage_fatal(&e))?;
     }
     // If this fails, the next start takes longer.
     let _ = owner.begin(journal.buffer.identity().log_buffer_id);

@@ -35,16 +35,13 @@ impl<S: Storage> DayStreams<S> {
 
     /// Ends a replay. Removes the directories of trading days after the current one, which are not in
     /// the log and would be mistaken for the current one. If the log was only lagging, they are
-    /// rewritten later.
-    pub fn remove_later_days(&self) -> Result<(), Fatal> {
+    /// rewritten later. A log without a day removes nothing, unless it `has_lost_days`.
+    pub fn remove_later_days(&self, has_lost_days: bool) -> Result<(), Fatal> {
         let current = self.day.directory();
         let days = days(&self.root).map_err(|e| storage_fatal(&e))?;
-        let mut later = days.iter().filter(|day| **day > current);
-        match date_of(&current) {
-            Some(_) => later.try_for_each(|day| self.root.remove_directory(day)),
-            None => Ok(()),
-        }
-        .map_err(|e| storage_fatal(&e))
+        let is_dated = date_of(&current).is_some();
+        let mut later = days.iter().filter(|day| if is_dated { **day > current } else { has_lost_days });
+        later.try_for_each(|day| self.root.remove_directory(day)).map_err(|e| storage_fatal(&e))
     }
 
     /// Returns the days before `current` whose files a crash has left incomplete, oldest first. Call it before a replay.

@@ -5,7 +5,7 @@ use crate::log_observer::LogObserver;
 use crate::random::Random;
 use crate::release::Installed;
 use crate::venue;
-use lockstep_api::config::{AgentName, Config, JOURNAL_DIRECTORY};
+use lockstep_api::config::{AgentName, Config, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_cluster::address;
 use lockstep_cluster::keys::ClusterKeys;
 use lockstep_journal::directory::{self, FormatOptions, HardState, HardStateLoad, StoredMembership, read_meta};
@@ -465,6 +465,13 @@ impl Machine {
     pub fn silent_corruptions(&self) -> usize {
         let silent_corruptions = [Fault::Flip, Fault::Misdirect, Fault::Lost];
         self.count(|hit| silent_corruptions.contains(&hit.fault) && hit.path.starts_with(JOURNAL_DIRECTORY))
+    }
+
+    /// Whether the disk has lied in a way that looks like lost writes. A misdirected write lengthens a stream file, which
+    /// then reaches beyond the log.
+    pub fn has_feigned_loss(&self) -> bool {
+        let lengthened = self.count(|hit| hit.fault == Fault::Misdirect && hit.path.starts_with(STREAM_DIRECTORY));
+        self.silent_corruptions() + lengthened != 0
     }
 
     /// Records that recovery has compared the disk with the log buffer.

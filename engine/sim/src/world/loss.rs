@@ -136,7 +136,7 @@ impl World {
     /// Checks that each timeline has a cause. Then lets the causes expire from which the venue has recovered.
     pub(super) fn audit_causes(&mut self) -> Result<(), Violation> {
         let last = self.auditor.timelines.last().filter(|last| last.batch.term > self.causes.until_term);
-        if let Some(last) = last.filter(|_| self.machines.iter().all(|machine| machine.silent_corruptions() == 0)) {
+        if let Some(last) = last.filter(|_| !self.machines.iter().any(Machine::has_feigned_loss)) {
             let BatchHeader { index, term, .. } = last.batch;
             return violation(format!("batch {index} of term {term} suspends trading without cause"));
         }

@@ -83,13 +83,14 @@ fn subscribers_follow_a_cluster_through_datagram_faults_repeatably() {
         let chosen = scenario.choose(*seed, &[]);
         FaultKind::FEED.iter().all(|kind| chosen.contains(kind))
     };
-    let seed = (1..).find(has_all).unwrap();
-    let [first, second] = [(); 2].map(|()| run(seed, "feed", 20_000));
+    // A quiet run may have no two datagrams close enough to be reordered.
+    let mut runs = (1..).filter(has_all).take(4).map(|seed| (seed, run(seed, "feed", 20_000)));
+    let fired = runs.find(|(_, summary)| FaultKind::FEED.iter().all(|kind| summary.fired.contains_key(kind)));
+    let (seed, first) = fired.expect("a run in which every fault fires");
+    let second = run(seed, "feed", 20_000);
     assert_eq!(first.digest, second.digest);
     assert_eq!(first.feed_messages, second.feed_messages);
     assert!(first.feed_messages > 1_000, "{first:?}");
-    let has_fired = |kind| first.fired.contains_key(kind);
-    assert!(FaultKind::FEED.iter().all(has_fired), "{first:?}");
 }
 
 #[test]

@@ -178,7 +178,7 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
         self.holders.is_enough(asked, has_later_batch, may_wait)
     }
 
-    /// Whether the cluster has gone on without this node. It then learns the end of the log through Raft, or learns that it was removed
+    /// Whether the cluster continued without this node. It then learns the end of the log through Raft, or learns that it was removed
     /// or fenced.
     pub fn has_cluster_moved_on(&self) -> bool {
         self.has_leader || self.check_removed().is_err()

@@ -465,7 +465,7 @@ impl<'a> BatchView<'a> {
         &self.bytes[..BATCH_HEADER_LENGTH + self.header.body_length as usize]
     }
 
-    /// Whether the padding is not zero. The batch is valid nevertheless, and whoever copies it writes zeros instead.
+    /// Whether the padding is not zero. The batch is valid nevertheless, and a copy of it has zeros instead.
     #[inline]
     pub fn has_damaged_padding(&self) -> bool {
         !crate::bytes::all_zero(&self.bytes[self.content().len()..])

@@ -1,6 +1,6 @@
 //! Detects a chain that has lost seals, and keeps the evidence when it is continued.
 //!
-//! A chain alone cannot show that its end is missing, so a second file has a copy of its newest entry. Whoever can remove both can
+//! A chain alone cannot show that its end is missing, so a second file has a copy of its newest entry. An attacker who removes both can
 //! only be detected with exported seals.
 
 use super::chain::scan;

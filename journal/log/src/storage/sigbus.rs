@@ -64,7 +64,7 @@ impl Slot {
         // SAFETY: `whole` bytes were just mapped, and nothing else refers to them.
         let target = unsafe { std::slice::from_raw_parts_mut(pages.cast(), whole) };
         if !read_blocks(self.descriptor.load(SeqCst), offset, length, target) {
-            // Set before the pages are visible, so that whoever sees the pattern also sees the flag.
+            // Set before the pages are visible, so that a thread that sees the pattern also sees the flag.
             self.has_failed.store(true, SeqCst);
         }
         let (flags, at) = (libc::MREMAP_MAYMOVE | libc::MREMAP_FIXED, (begin + offset) as *mut c_void);

@@ -140,6 +140,7 @@ fn generate() -> String {
         let attributes = command.declaration.attributes;
         let role = match attributes.role {
             Role::View => "view",
+            Role::Transfer => "transfer",
             Role::Operate => "operate",
         };
         let nodes = if attributes.is_forwarded {

@@ -7,7 +7,7 @@
 
 use crate::common::flow::{Mix, Step, step};
 use crate::common::oracle::fault::{
-    BATCH_FAULTS, EXPIRY_FAULTS, FAULTS, FUNDS_FAULTS, Fault, MARKET_BUY_FAULTS, SIGNED_FAULTS,
+    BATCH_FAULTS, CORRECTED_FUNDS_FAULTS, EXPIRY_FAULTS, FAULTS, FUNDS_FAULTS, Fault, SIGNED_FAULTS,
 };
 use crate::common::pair::{BOUNDS, Coverage, Pair};
 use crate::common::scaled::{SCALINGS, set_rates};
@@ -347,7 +347,10 @@ fn run_funded(steps: &[Step], mix: Mix, fault: Fault, has_market_buys: bool) -> 
 #[test]
 fn matches_oracle_with_market_buys() {
     let total = compare_funded(true);
-    for name in ["accepted by amount", "budget spent", "buyer's fee in USD", "fee in BTC"] {
+    assert!(total.funds.contains_key("between firms"), "{total:?}");
+    for name in
+        ["accepted by amount", "budget spent", "buyer's fee in USD", "fee in BTC", "final refusal", "in a series"]
+    {
         assert!(total.funds.get(name).is_some_and(|count| count * 2_000 > total.commands), "{name}: {total:?}");
     }
 }
@@ -396,8 +399,8 @@ fn matches_oracle_with_funds() {
 
 #[test]
 fn detects_each_injected_fault_of_funds() {
-    for fault in FUNDS_FAULTS.into_iter().chain(MARKET_BUY_FAULTS) {
-        let has_market_buys = MARKET_BUY_FAULTS.contains(&fault);
+    for fault in FUNDS_FAULTS.into_iter().chain(CORRECTED_FUNDS_FAULTS) {
+        let has_market_buys = CORRECTED_FUNDS_FAULTS.contains(&fault);
         let mut runner = runner(1, b"lockstep differential stream 260");
         let streams = proptest::collection::vec(step(), STREAM_LENGTH);
         let mut streams = (0..100).map(|_| streams.new_tree(&mut runner).unwrap().current());

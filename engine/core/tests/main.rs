@@ -53,3 +53,4 @@ mod views;
 mod wrap_around;
 
 use lockstep_testkit_core as common;
+mod transfers;

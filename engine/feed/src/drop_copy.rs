@@ -14,10 +14,12 @@ mod report;
 use crate::{FeedDay, Output, Streams};
 use directory::Directory;
 use entitlements::{Entitlement, Entitlements};
-use lockstep_core::StateMachine;
 use lockstep_core::inspect::OrderView;
+use lockstep_core::{Feature, StateMachine};
 use lockstep_record::command::DefineSession;
-use lockstep_record::event::{Broken, CancelReason, Event, Replaced, SystemEventCode, Transferred, UserRef};
+use lockstep_record::event::{
+    Broken, CancelReason, Control, Event, FeatureChange, Replaced, SystemEventCode, Transferred, UserRef,
+};
 use lockstep_record::{InstrumentId, OrderReference, PartTag, Price, Record, SessionId, Side};
 use lockstep_wire::Fee;
 use lockstep_wire::drop_copy::{Report, event};
@@ -31,8 +33,8 @@ pub(crate) struct DropCopies {
     active: Option<Box<Active>>,
     /// True if the current batch has defined a drop copy session.
     is_redefined: bool,
-    /// True if a trading session began in the current batch, and had streams then.
-    has_new_session: bool,
+    /// True if the current batch has begun a trading session or rolled a day, and must end with the balances.
+    has_balances_due: bool,
     /// Of the current batch, in ns since the Unix epoch.
     timestamp: u64,
 }
@@ -64,15 +66,15 @@ impl DropCopies {
     /// Call it after a day has begun on `streams`.
     ///
     /// No stream exists between sessions. So a new session repeats the settlement prices, before its day deletes their
-    /// contracts, and lists the balances after the batch.
+    /// contracts, and lists the balances after the batch. A roll lists them too, because earlier days are trimmed.
     pub fn begin_day(&mut self, day: &FeedDay, streams: &mut Streams<impl Output>) {
         self.broadcast(SystemEventCode::StartOfDay, streams);
         let Some(active) = &mut self.active else {
             return;
         };
         active.has_new_day = true;
+        self.has_balances_due |= !day.is_rolled || active.directory.has_corrections;
         if !day.is_rolled {
-            self.has_new_session = true;
             let mut out = Sender::new(self.timestamp, streams);
             for (instrument, price) in active.directory.settlement_prices() {
                 active.publish_settlement(instrument, price, &mut out);
@@ -83,8 +85,19 @@ impl DropCopies {
     #[cold]
     pub fn transferred(&self, transferred: &Transferred, streams: &mut Streams<impl Output>) {
         if let Some(active) = &self.active {
-            let recipients = active.entitlements.covering(transferred.terms.firm);
-            Sender::new(self.timestamp, streams).transfer(&active.directory, recipients, transferred);
+            Sender::new(self.timestamp, streams).transfer(&active.directory, &active.entitlements, transferred);
+        }
+    }
+
+    /// Follows the feature `corrections_0_3` within a batch.
+    #[cold]
+    pub fn feature_changed(&mut self, control: &Control) {
+        if let Some(active) = &mut self.active
+            && let Control::FeatureChanged { feature, after, why, .. } = *control
+            && matches!(why, FeatureChange::Activated | FeatureChange::Reverted | FeatureChange::Guarded)
+            && Feature::of_number(feature).is_some_and(|it| it.name == "corrections_0_3")
+        {
+            active.directory.has_corrections = after != 0;
         }
     }
 
@@ -128,14 +141,14 @@ impl DropCopies {
                 (active.directory, active.has_new_day) = (Directory::read(machine), false);
             }
         }
-        if self.has_new_session {
+        if self.has_balances_due {
             self.list_balances(machine, streams);
         }
     }
 
     #[cold]
     fn list_balances(&mut self, machine: &StateMachine, streams: &mut Streams<impl Output>) {
-        self.has_new_session = false;
+        self.has_balances_due = false;
         if let Some(active) = &self.active {
             let mut out = Sender::new(self.timestamp, streams);
             for balance in machine.balances() {

@@ -151,7 +151,11 @@ impl<O: Output> EventSink for Feed<O> {
                 is_rolled: matches!(control, Control::DayRolled { .. }),
             }),
             Control::DayClosed { .. } => self.end_session(),
-            Control::Transferred(ref transferred) => self.drop_copies.transferred(transferred, &mut self.streams),
+            // Between sessions no stream exists, and the state machine repeats the outcome later.
+            Control::Transferred(ref outcome) | Control::TransferReported(ref outcome) => {
+                self.drop_copies.transferred(outcome, &mut self.streams);
+            }
+            Control::FeatureChanged { .. } => self.drop_copies.feature_changed(control),
             Control::InstrumentSettled { instrument, price } => {
                 self.drop_copies.settled(instrument, price, &mut self.streams);
             }

@@ -56,6 +56,7 @@ impl Sent {
             drop_copy::Message::Report(view) => view.event(),
             drop_copy::Message::SystemEvent(view) => view.code().to_ascii_lowercase(),
             drop_copy::Message::Transfer(_) => b't',
+            drop_copy::Message::Outcome(_) => b'n',
             drop_copy::Message::Balance(_) => b'l',
             drop_copy::Message::Settlement(_) => b'p',
             drop_copy::Message::Unknown(letter) => panic!("type {letter}"),
@@ -388,10 +389,18 @@ impl Sent {
     /// The fees, transfers, balances and settlement prices of a stream.
     fn money(&self, stream: u32) -> Vec<String> {
         let line = |(_, message)| match message {
-            drop_copy::Message::Report(it) => it.fee().map(|fee| format!("fee {} {}", fee.amount, text(&fee.asset))),
+            drop_copy::Message::Report(it) => it.fee().map(|fee| {
+                let pair = it.assets().map(|[base, quote]| format!(" on {}/{}", text(&base), text(&quote)));
+                format!("fee {} {}{}", fee.amount, text(&fee.asset), pair.unwrap_or_default())
+            }),
             drop_copy::Message::Transfer(it) => {
                 let (firm, asset, whole) = (text(&it.firm()), text(&it.asset()), it.amount() / 10i128.pow(18));
                 Some(format!("#{} [{firm}] {whole:+} {asset} = {}", it.id(), it.total()))
+            }
+            drop_copy::Message::Outcome(it) => {
+                let (firm, asset, whole) = (text(&it.firm()), text(&it.asset()), it.amount() / 10i128.pow(18));
+                let key = format!("{}/{} {}{}", it.series(), it.id(), char::from(it.kind()), it.firm_id());
+                Some(format!("{key} [{firm}] {whole:+} {asset} = {}, reason {}", it.total(), it.reason()))
             }
             drop_copy::Message::Balance(it) => {
                 Some(format!("[{}] {} {}", text(&it.firm()), it.total(), text(&it.asset())))
@@ -405,14 +414,19 @@ impl Sent {
 
 /// A deposit, or a withdrawal if `whole` is negative.
 fn moved(id: u64, firm: u32, whole: i32, asset: &str) -> Command {
-    let terms = TransferTerms {
+    operator(terms(id, firm, whole, asset).body())
+}
+
+fn terms(id: u64, firm: u32, whole: i32, asset: &str) -> TransferTerms {
+    TransferTerms {
         firm: FirmId(firm),
+        series: 0,
+        payee: None,
         id,
         asset: Currency::new(asset.as_bytes()).unwrap(),
         direction: if whole < 0 { Direction::Withdrawal } else { Direction::Deposit },
         amount: Amount(u128::from(whole.unsigned_abs()) * Amount::ONE.0),
-    };
-    operator(terms.body())
+    }
 }
 
 /// AAAA is gold for dollars, with fees of 1 % for the maker and 2 % for the taker.
@@ -449,6 +463,38 @@ fn balances_are_listed_when_a_session_or_an_entitlement_begins() {
     let sent = script.send(&[open_day(20_250_103)]);
     assert_eq!([sent.money(5), sent.money(6)], [["[ACME] 400 USD"], ["[BEST] 300 XAU"]]);
     assert_eq!(script.send(&[define_drop_copy(5, b'F', &[1, 2])]).money(5), ["[BEST] 300 XAU"]);
+}
+
+/// Drop copy had no refusal, no transfer at night, no assets of a trade, and no balances after the first day of a 24/7 venue.
+#[test]
+fn corrections_make_the_stream_enough_to_keep_books() {
+    let mut script = funded_script();
+    let sent = script.send(&[activate("corrections_0_3", 1), moved(1, 1, 500, "USD"), moved(1, 2, 300, "XAU")]);
+    assert_eq!(sent.money(5), ["0/1 D1 [ACME] +500 USD = 500, reason 0"]);
+    let sent = script.send(&[order(2, 1, b'S', 200), order(1, 1, b'B', 200)]);
+    assert_eq!(sent.money(5), ["fee 4 XAU on XAU/USD"]);
+    let numbered = |id, firm, whole, payee: Option<u32>| {
+        funded::transfer_command(&TransferTerms {
+            series: 2,
+            payee: payee.map(FirmId),
+            ..terms(id, firm, whole, "USD")
+        })
+    };
+    // `Script::send` expects no refusal.
+    let send = |script: &mut Script, commands: &[Command]| {
+        script.driver.send(commands);
+        script.follow()
+    };
+    let sent =
+        send(&mut script, &[numbered(1, 1, -30, Some(2)), numbered(2, 1, -900, Some(2)), numbered(3, 77, 5, None)]);
+    assert_eq!(sent.money(5), ["2/1 P1 [ACME] -30 USD = 270, reason 0", "2/2 P1 [ACME] -900 USD = 0, reason 86"]);
+    assert_eq!(sent.money(6), ["2/1 R2 [BEST] +30 USD = 228, reason 0"]);
+    assert_eq!(sent.money(VENUE).last().unwrap(), "2/3 D77 [] +5 USD = 0, reason 128");
+    assert_eq!(send(&mut script, &[roll_day(20_250_102)]).money(5), ["[ACME] 270 USD", "[ACME] 196 XAU"]);
+    send(&mut script, &[close_day()]);
+    assert_eq!(send(&mut script, &[moved(2, 1, -100, "USD")]), Sent::default());
+    let sent = send(&mut script, &[open_day(20_250_103)]);
+    assert_eq!(sent.money(5), ["0/2 W1 [ACME] -100 USD = 170, reason 0", "[ACME] 170 USD", "[ACME] 196 XAU"]);
 }
 
 /// A contract's settlement price reached only the operator's export.

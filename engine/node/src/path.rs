@@ -109,6 +109,9 @@ impl<S: Storage> OrderPath<S> {
         });
         let policy = config.acknowledge.policy;
         status.set_may_defer_writes(policy != AcknowledgementPolicy::Durable);
+        if log.member.is_none() && policy == AcknowledgementPolicy::Durable {
+            status.set_durability(lockstep_api::admin::protocol::Durability::Disk);
+        }
         let batch_limits = BatchLimits {
             records_max: config.journal.batch_records_max,
             // The journal may have been formatted with smaller segments than are configured now.

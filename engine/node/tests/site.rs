@@ -1,14 +1,15 @@
 //! A standby at a second site: it adds no latency, can be promoted when the cluster is lost, and
 //! supports a switchover in both directions.
 
-use super::harness::Cluster;
+use super::harness::{Cluster, Node};
 use super::recovery::{ACCEPT_ANY_LOSS, promote, switch_to};
 use super::replacement::{step, trade_until};
 use super::stepped::Client;
 use lockstep_api::admin::protocol::{
-    AcceptedLoss, AddNode, ChangeState, Command, NodeRole, Outcome, PromoteNode, PromotionView, RemoveNode, SwitchView,
+    AcceptedLoss, AddNode, ChangeState, Command, Durability, NodeRole, Outcome, PromoteNode, PromotionView, RemoveNode,
+    SwitchView,
 };
-use lockstep_api::config::{Config, JOURNAL_DIRECTORY};
+use lockstep_api::config::{AcknowledgementPolicy, Config, JOURNAL_DIRECTORY};
 use lockstep_cluster::address;
 use lockstep_journal::storage::Storage;
 use lockstep_runtime::counters::{CounterId, CountersView};
@@ -571,4 +572,22 @@ fn a_node_is_not_promoted_while_it_has_no_address_for_a_member() {
     cluster.run_for(2 * LONG);
     let refused = promote(&mut cluster, 0, AcceptedLoss::Unknown).unwrap_err();
     assert!(refused.contains("no address for node 4"), "{refused}");
+}
+
+/// Under `replicated`, a standby confirmed a withdrawal from memory. A power loss at both sites and a promotion undid it.
+#[test]
+fn what_a_standby_has_applied_survives_a_power_loss_at_both_sites() {
+    let mut venue = Venue::with_standby_and(|config| config.acknowledge.policy = AcknowledgementPolicy::Replicated);
+    let leader = venue.cluster.leader().unwrap();
+    let durability = |cluster: &Cluster, at: usize| cluster.nodes[at].status().unwrap().durability();
+    assert_eq!([leader, STANDBY].map(|at| durability(&venue.cluster, at)), [Durability::Memory, Durability::Standby]);
+    venue.trade();
+    let applied = |cluster: &Cluster, at: usize| cluster.nodes[at].status().unwrap().applied_index().0;
+    let traded = applied(&venue.cluster, leader);
+    venue.cluster.run("the trade on the standby", |cluster| applied(cluster, STANDBY) >= traded);
+    venue.cluster.nodes.iter_mut().for_each(Node::lose_power);
+    venue.cluster.nodes[STANDBY].start();
+    venue.cluster.run_for(LONG);
+    let kept = venue.cluster.view(STANDBY).members[STANDBY].last;
+    assert!(kept >= Some(traded), "the standby has {kept:?} of {traded} batches");
 }

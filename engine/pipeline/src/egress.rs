@@ -154,7 +154,9 @@ fn flatten(control: &Control) -> Flat {
             flatten_link(control)
         }
         Control::CancelOnly { until } => Flat { kind: 30, wide: until.0, ..Flat::default() },
-        Control::TradeSettled(_) | Control::Transferred(_) => unreachable!("the sink drops {control:?}"),
+        Control::TradeSettled(_) | Control::Transferred(_) | Control::TransferReported(_) => {
+            unreachable!("the sink drops {control:?}")
+        }
     }
 }
 

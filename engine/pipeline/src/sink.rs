@@ -187,7 +187,7 @@ impl EventSink for EgressSink {
     fn control(&mut self, control: &Control) {
         self.events += 1;
         self.tally.count_control(control);
-        if let Control::TradeSettled(_) | Control::Transferred(_) = control {
+        if let Control::TradeSettled(_) | Control::Transferred(_) | Control::TransferReported(_) = control {
             // No reader of the ring acts on balances, and their amounts do not fit a frame.
             return;
         }

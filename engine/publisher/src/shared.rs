@@ -2,16 +2,20 @@
 //!
 //! Neither agent waits for the other: a lock here is held only to move a value.
 
+use lockstep_api::admin::protocol::Durability;
+use lockstep_api::config::AgentName;
 use lockstep_net::Waker;
+use lockstep_pipeline::status::Status;
 use lockstep_wire::soup::{FRAME_HEADER_LENGTH, encode_sequenced_header};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
-/// One for each node, in an `Arc`. The default has no wakers, for agents that do not park.
+/// One for each node, in an `Arc`. The default has no wakers and no node, for tests.
 #[derive(Debug, Default)]
 pub struct Shared {
     publisher: Option<Waker>,
     server: Option<Waker>,
+    status: Option<Arc<Status>>,
     live_until_ns: AtomicU64,
     snapshots: [SnapshotSlot; SnapshotKind::ALL.len()],
 }
@@ -48,9 +52,18 @@ struct SnapshotSlot {
 }
 
 impl Shared {
-    /// Takes the wakers of the two agents' threads; `None` for a thread that does not park.
-    pub fn new(publisher: Option<Waker>, server: Option<Waker>) -> Self {
-        Self { publisher, server, ..Self::default() }
+    pub fn new(status: Arc<Status>) -> Self {
+        Self {
+            publisher: status.wakers.of(AgentName::Publisher),
+            server: status.wakers.of(AgentName::FeedServer),
+            status: Some(status),
+            ..Self::default()
+        }
+    }
+
+    /// See [`Status::durability`].
+    pub fn durability(&self) -> Option<Durability> {
+        self.status.as_ref().map(|status| status.durability())
     }
 
     /// Whether the node has a leader and the publisher has caught up. False at the start.

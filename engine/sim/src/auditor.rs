@@ -51,8 +51,8 @@ struct Streams {
     command: Option<Idempotency>,
     /// The keys of all commands whose last record was executed.
     executed: BTreeSet<u64>,
-    /// The account and id of each transfer that was applied.
-    transfers: BTreeSet<(u32, u64)>,
+    /// The series, the account (0 in a series) and the id of each transfer that was decided.
+    transfers: BTreeSet<(u8, u32, u64)>,
     executed_twice: Option<String>,
     /// The highest order reference so far. A new session restates orders with earlier ones.
     last_reference: u64,
@@ -140,10 +140,10 @@ impl EventSink for Streams {
             self.executed.extend(command.is_last.then_some(command.key));
         }
         if let Control::Transferred(Transferred { terms, .. }) = control
-            && !self.transfers.insert((terms.firm.0, terms.id))
+            && !self.transfers.insert((terms.series, if terms.series == 0 { terms.firm.0 } else { 0 }, terms.id))
         {
             self.executed_twice
-                .get_or_insert(format!("transfer {} of firm {} is applied again", terms.id, terms.firm.0));
+                .get_or_insert(format!("transfer {} of firm {} is decided again", terms.id, terms.firm.0));
         }
         if let Control::FeatureChanged { feature, before, after, why, .. } = control {
             self.has_reverted |= matches!(why, FeatureChange::Reverted | FeatureChange::Guarded);

@@ -665,12 +665,12 @@ bodies! {
         6 _reserved: [u8; 2],
     }
 
-    /// Deposits or withdraws an asset, once for each id. [`TransferTerms`](crate::TransferTerms) is its typed form.
+    /// Moves an asset into or out of an account, once for each id. [`TransferTerms`](crate::TransferTerms) is its typed form.
     /// Requires the feature `funds`.
     Transfer / ArchivedTransfer = TRANSFER(131, "transfer") v 1 Reject, 40 bytes {
-        /// A little-endian u128, in 10^-18 of the asset; not 0.
+        /// A little-endian u128, in 10^-18 of the asset.
         0 amount: [u8; 16] => amount,
-        /// Identifies the transfer among those of the account; not 0.
+        /// Identifies the transfer among those of the account or of its series; not 0.
         16 id: u64 => id,
         /// Padded right with spaces.
         24 asset: [u8; 8],
@@ -679,6 +679,15 @@ bodies! {
         /// `D` deposit, `W` withdrawal.
         36 direction: u8 => letter,
         37 _reserved: [u8; 3],
+    }
+
+    /// Limits the decimal places of an asset's deposits and withdrawals. Requires the features `funds` and `corrections_0_3`.
+    SetPrecision / ArchivedSetPrecision = SET_PRECISION(132, "set_precision") v 1 Reject, 16 bytes {
+        /// Padded right with spaces. It need not exist yet.
+        0 asset: [u8; 8],
+        /// 0 to 18; 18 removes the limit.
+        8 decimals: u8,
+        9 _reserved: [u8; 7],
     }
 
     /// The cluster's membership and acknowledgement policy. Only Raft reads it. It is the only

@@ -1,7 +1,8 @@
 //! Amounts of assets, the funding of an instrument, and transfers (`docs/reference/funds.md`).
 
 use crate::command::Transfer;
-use crate::{Currency, FirmId};
+use crate::{Currency, FirmId, PartTag, Parts};
+
 use core::fmt;
 use core::str::FromStr;
 use thiserror::Error;
@@ -19,6 +20,11 @@ impl Amount {
     pub const ONE: Self = Self(10u128.pow(Self::DECIMALS));
     /// The most that all accounts together can have of one asset. Its 38 digits fit an `i128` and an SQL decimal.
     pub const MAX: Self = Self(10u128.pow(38) - 1);
+
+    /// Returns whether it can be written with this many decimal places.
+    pub const fn has_at_most(self, decimals: u8) -> bool {
+        self.0.is_multiple_of(10u128.pow(Self::DECIMALS.saturating_sub(decimals as u32)))
+    }
 }
 
 /// Writes no trailing zeros, and no point after a whole number.
@@ -128,32 +134,64 @@ impl Direction {
     }
 }
 
-/// A deposit or a withdrawal: the typed form of a [`Transfer`] record.
+/// The highest series of transfers.
+pub const SERIES_MAX: u8 = 16;
+
+/// A deposit, a withdrawal or a transfer between two accounts: the typed form of a [`Transfer`] record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TransferTerms {
     /// The account: a firm, or [`FirmId::FEES`].
     pub firm: FirmId,
-    /// Identifies the transfer among those of the account; not 0.
+    /// 1 to [`SERIES_MAX`], or 0 for a manual transfer.
+    pub series: u8,
+    /// Its number in the series, or for a manual transfer its id among those of the account; not 0.
     pub id: u64,
     /// What is transferred.
     pub asset: Currency,
     /// In or out.
     pub direction: Direction,
-    /// Not 0.
+    /// In a series, 0 only uses up the number. Otherwise not 0.
     pub amount: Amount,
+    /// Another account, which receives a withdrawal. `None` if the money leaves or enters the venue.
+    pub payee: Option<FirmId>,
 }
 
 impl TransferTerms {
-    /// `None` if the id or the amount is 0, or if the asset or the direction is not valid.
-    pub fn read(body: &Transfer) -> Option<Self> {
+    /// A deposit or a withdrawal outside any series.
+    pub const fn manual(firm: FirmId, id: u64, asset: Currency, direction: Direction, amount: Amount) -> Self {
+        Self { firm, series: 0, id, asset, direction, amount, payee: None }
+    }
+
+    /// `None` if a field or a part is not valid.
+    pub fn read(body: &Transfer, parts: Parts<'_>) -> Option<Self> {
         let terms = Self {
             firm: FirmId(body.firm),
+            series: parts.find(PartTag::TRANSFER_SERIES).map_or(Some(0), |part| part.u8())?,
             id: body.id,
             asset: Currency::from_padded(body.asset)?,
             direction: Direction::from_u8(body.direction)?,
             amount: Amount(u128::from_le_bytes(body.amount)),
+            payee: match parts.find(PartTag::TRANSFER_PAYEE) {
+                Some(part) => Some(FirmId(part.u32()?)),
+                None => None,
+            },
         };
-        (terms.id != 0 && terms.asset != Currency::NONE && terms.amount != Amount::ZERO).then_some(terms)
+        terms.is_valid().then_some(terms)
+    }
+
+    /// Returns whether a record may have these terms.
+    pub fn is_valid(&self) -> bool {
+        let has_id = self.id != 0 && self.series <= SERIES_MAX;
+        let has_amount = self.amount != Amount::ZERO || self.series != 0;
+        let is_payee_valid = |payee| payee != self.firm && self.direction == Direction::Withdrawal;
+        has_id && has_amount && self.asset != Currency::NONE && self.payee.is_none_or(is_payee_valid)
+    }
+
+    /// The parts of the record, with their values in a container such as `Vec<u8>`.
+    pub fn parts<V: for<'a> From<&'a [u8]>>(&self) -> impl Iterator<Item = (PartTag, V)> + use<V> {
+        let series = (self.series != 0).then(|| (PartTag::TRANSFER_SERIES, V::from(&[self.series])));
+        let payee = self.payee.map(|payee| (PartTag::TRANSFER_PAYEE, V::from(&payee.0.to_le_bytes())));
+        series.into_iter().chain(payee)
     }
 
     /// The body of the record.

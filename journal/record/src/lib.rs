@@ -25,7 +25,7 @@ pub mod reference_data;
 pub mod session_name;
 
 pub use batch::BatchInfo;
-pub use funds::{Amount, AmountError, Direction, Funding, TransferTerms};
+pub use funds::{Amount, AmountError, Direction, Funding, SERIES_MAX, TransferTerms};
 pub use gateway::{CONFIRM_INTERVAL, GatewayLogin, ResumeRefusal, STALE_PART_LENGTH, mark_stale};
 pub use idempotency::Idempotency;
 pub use ids::*;

@@ -304,6 +304,10 @@ impl PartTag {
     /// u32 beside [`Self::FUNDING`]: see [`crate::Funding::quote_fee_max`]. Requires the feature `corrections_0_3`, and has
     /// the same policy.
     pub const QUOTE_FEE_MAX: Self = Self(421);
+    /// u8 in a `Transfer`: see [`crate::TransferTerms::series`]. Requires the feature `corrections_0_3`, and has the same policy.
+    pub const TRANSFER_SERIES: Self = Self(422);
+    /// u32 in a `Transfer`: see [`crate::TransferTerms::payee`]. It has the same feature and policy.
+    pub const TRANSFER_PAYEE: Self = Self(423);
 
     // Parts of an instrument's definition under the feature `instrument_limits`; 0 or absent = no limit
     /// u32: its highest price.

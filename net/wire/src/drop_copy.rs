@@ -6,7 +6,7 @@
 
 use crate::table::layout;
 use crate::{Fee, Field};
-use lockstep_record::{Amount, MatchNumber, OrderReference, Price};
+use lockstep_record::{Amount, FirmId, MatchNumber, OrderReference, Price};
 use thiserror::Error;
 
 /// The values of [`Report::event`].
@@ -118,7 +118,50 @@ layout! {
 }
 
 layout! {
-    /// A balance, listed because a trading session began or the entitlement now covers its firm.
+    /// The outcome of a transfer, for one of its accounts. With the feature `corrections_0_3` it takes the place of
+    /// [`Transfer`], whose fields it begins with. A refusal has the type [`Outcome::REFUSED`], which an earlier reader skips.
+    Outcome / OutcomeView = b'T', 73, {
+        /// ns since the Unix epoch.
+        1 timestamp: u64,
+        /// The trading day, YYYYMMDD.
+        9 date: u32,
+        /// The firm; spaces for the venue's fee account, and for a firm that is not defined.
+        13 firm: [u8; 4],
+        /// What was to be transferred.
+        17 asset: [u8; 8],
+        /// The number in its series, or the id of a manual transfer.
+        25 id: u64,
+        /// In the units of [`Amount`]; negative if the firm pays.
+        33 amount: i128,
+        /// The balance after the transfer, including what orders hold; 0 in a refusal.
+        49 total: Amount,
+        /// The firm's id.
+        65 firm_id: u32,
+        /// 0 for a manual transfer.
+        69 series: u8,
+        /// `D` deposit, `W` withdrawal, `P` paid to another account, `R` received from one.
+        70 kind: u8,
+        /// The number of a [`Refusal`](lockstep_record::event::Refusal); 0 if the transfer was applied.
+        71 reason: u16,
+    }
+}
+
+impl Outcome {
+    /// The type of the message if the transfer was refused.
+    pub const REFUSED: u8 = b'N';
+
+    /// The message's bytes, with the type that its reason implies.
+    pub fn encode_typed(&self) -> [u8; Self::LENGTH] {
+        let mut out = self.encode();
+        if self.reason != 0 {
+            out[0] = Self::REFUSED;
+        }
+        out
+    }
+}
+
+layout! {
+    /// A balance, listed because a trading session or day began, or the entitlement now covers its firm.
     Balance / BalanceView = b'L', 41, {
         /// ns since the Unix epoch.
         1 timestamp: u64,
@@ -162,6 +205,26 @@ impl Report {
         fee.write(&mut out[Self::LENGTH..]);
         out
     }
+
+    /// The same with the feature `corrections_0_3`, which appends the instrument's base and quote currency and the firm's id.
+    pub fn encode_with_assets(&self, fee: Fee, assets: [[u8; 8]; 2], firm: FirmId) -> [u8; Self::LENGTH_WITH_FEE + 20] {
+        let mut out = [0; Self::LENGTH_WITH_FEE + 20];
+        let (report, rest) = out.split_at_mut(Self::LENGTH_WITH_FEE);
+        report.copy_from_slice(&self.encode_with_fee(fee));
+        rest[..16].copy_from_slice(assets.as_flattened());
+        rest[16..].copy_from_slice(&firm.0.to_be_bytes());
+        out
+    }
+}
+
+impl Balance {
+    /// The bytes with the feature `corrections_0_3`, which appends the firm's id. Unlike its code, that never changes.
+    pub fn encode_with_id(&self, firm: FirmId) -> [u8; Self::LENGTH + 4] {
+        let mut out = [0; Self::LENGTH + 4];
+        self.write_fields(&mut out);
+        out[Self::LENGTH..].copy_from_slice(&firm.0.to_be_bytes());
+        out
+    }
 }
 
 /// Zero-copy view of a [`Report`].
@@ -175,6 +238,12 @@ impl ReportView<'_> {
     /// `None` unless it reports an execution on a funded instrument.
     pub fn fee(&self) -> Option<Fee> {
         self.rest.get(..Fee::WIDTH).map(Fee::read).filter(|fee| fee.asset != [b' '; 8])
+    }
+
+    /// The base and the quote currency, if the report has them.
+    pub fn assets(&self) -> Option<[[u8; 8]; 2]> {
+        let (base, rest) = self.rest.get(Fee::WIDTH..)?.split_first_chunk()?;
+        Some([*base, *rest.first_chunk()?])
     }
 }
 
@@ -205,7 +274,8 @@ macro_rules! messages {
 }
 
 messages! {
-    SystemEvent / SystemEventView, Report, Transfer / TransferView, Balance / BalanceView, Settlement / SettlementView
+    SystemEvent / SystemEventView, Report, Transfer / TransferView, Balance / BalanceView, Settlement / SettlementView,
+    Outcome / OutcomeView
 }
 
 /// A validated drop copy message. It is long enough for its type; field values are not validated.
@@ -215,8 +285,10 @@ pub enum Message<'a> {
     SystemEvent(SystemEventView<'a>),
     /// Type `X`.
     Report(ReportView<'a>),
-    /// Type `T`.
+    /// Type `T`, without the fields of the feature `corrections_0_3`.
     Transfer(TransferView<'a>),
+    /// Type `T` with those fields, or `N`.
+    Outcome(OutcomeView<'a>),
     /// Type `L`.
     Balance(BalanceView<'a>),
     /// Type `P`.
@@ -231,7 +303,8 @@ impl<'a> Message<'a> {
         Ok(match *bytes.first().ok_or(DropCopyError::Empty)? {
             SystemEvent::TYPE => Self::SystemEvent(SystemEventView { fixed: fixed(bytes)? }),
             Report::TYPE => Self::Report(ReportView { fixed: fixed(bytes)?, rest: &bytes[Report::LENGTH..] }),
-            Transfer::TYPE => Self::Transfer(TransferView { fixed: fixed(bytes)? }),
+            Transfer::TYPE if bytes.len() < Outcome::LENGTH => Self::Transfer(TransferView { fixed: fixed(bytes)? }),
+            Outcome::TYPE | Outcome::REFUSED => Self::Outcome(OutcomeView { fixed: fixed(bytes)? }),
             Balance::TYPE => Self::Balance(BalanceView { fixed: fixed(bytes)? }),
             Settlement::TYPE => Self::Settlement(SettlementView { fixed: fixed(bytes)? }),
             other => Self::Unknown(other),

@@ -121,6 +121,7 @@ pub fn run(arguments: &DoctorArguments) -> Result<(), Fatal> {
     let mut findings = check(&host, &plan, placement.as_ref());
     findings.extend(config.as_ref().map(backup::check));
     findings.extend(config.as_ref().map(corrections::check));
+    findings.extend(config.as_ref().and_then(corrections::check_funds));
     findings.extend(config.as_ref().and_then(check_startup));
     if arguments.json {
         print(&format!("{}\n", finding::json(&findings)))?;

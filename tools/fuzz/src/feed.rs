@@ -50,6 +50,7 @@ pub mod drop_copy_message {
             },
             Ok(Message::Transfer(view)) => assert!(data.starts_with(&view.values().encode())),
             Ok(Message::Balance(view)) => assert!(data.starts_with(&view.values().encode())),
+            Ok(Message::Outcome(view)) => assert!(data[1..].starts_with(&view.values().encode()[1..])),
             Ok(Message::Settlement(view)) => assert!(data.starts_with(&view.values().encode())),
             Ok(Message::SystemEvent(view)) => assert!(data.starts_with(&view.values().encode())),
             Ok(Message::Unknown(letter)) => assert_eq!(letter, data[0]),

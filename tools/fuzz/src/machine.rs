@@ -230,7 +230,7 @@ impl EventSink for Checker {
                 self.paid = settlement.quote.amount.0 + settlement.quote_fee.unwrap_or_default().0;
                 settlement.postings().for_each(|posting| self.post(posting));
             }
-            Control::Transferred(transferred) => self.post(transferred.posting()),
+            Control::Transferred(transferred) => transferred.postings().for_each(|posting| self.post(posting)),
             Control::LoginAccepted { session, epoch, .. } | Control::Resumed { session, epoch, .. } => {
                 if let Some(known) = self.epochs.get_mut(session.0 as usize) {
                     *known = epoch.0;

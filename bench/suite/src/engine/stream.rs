@@ -354,11 +354,7 @@ impl StreamBuilder {
         let amount = Amount(Amount::MAX.0 / u128::from(arguments.firms()));
         for firm in (1..=arguments.firms()).map(FirmId) {
             for (id, &asset) in (1..).zip(&assets) {
-                self.put(
-                    system,
-                    &TransferTerms { firm, id, asset, direction: Direction::Deposit, amount }.body(),
-                    &[],
-                )?;
+                self.put(system, &TransferTerms::manual(firm, id, asset, Direction::Deposit, amount).body(), &[])?;
             }
         }
         Ok(())

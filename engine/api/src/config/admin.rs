@@ -3,6 +3,7 @@
 use super::validate;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// The admin socket and its access control.
@@ -19,6 +20,12 @@ pub struct AdminConfig {
     pub view_gids: Vec<u32>,
     /// Groups with read-only access, by their names in `/etc/group`, which is read at start-up.
     pub view_groups: Vec<String>,
+    /// Users that may send batches of transfers, and nothing else.
+    pub transfer_uids: Vec<u32>,
+    /// Groups that may send batches of transfers.
+    pub transfer_gids: Vec<u32>,
+    /// Groups that may send batches of transfers, by their names in `/etc/group`.
+    pub transfer_groups: Vec<String>,
     /// Users that may run all commands. The user that runs the node always may.
     pub operate_uids: Vec<u32>,
     /// Groups that may run all commands.
@@ -58,6 +65,9 @@ impl Default for AdminConfig {
             socket: None,
             view_uids: Vec::new(),
             view_gids: Vec::new(),
+            transfer_uids: Vec::new(),
+            transfer_gids: Vec::new(),
+            transfer_groups: Vec::new(),
             operate_uids: Vec::new(),
             operate_gids: Vec::new(),
             view_groups: Vec::new(),
@@ -92,6 +102,7 @@ impl AdminConfig {
     pub fn resolve_groups(&mut self, group_file: &str) -> Result<(), String> {
         for (role, names, gids) in [
             ("view", &self.view_groups, &mut self.view_gids),
+            ("transfer", &self.transfer_groups, &mut self.transfer_gids),
             ("operate", &self.operate_groups, &mut self.operate_gids),
         ] {
             for name in names {
@@ -112,28 +123,32 @@ impl AdminConfig {
 
     /// Returns whether only the user that runs the node may connect. Named groups count once they are resolved.
     pub fn is_private(&self) -> bool {
-        self.view_uids.is_empty()
-            && self.view_gids.is_empty()
-            && self.operate_uids.is_empty()
-            && self.operate_gids.is_empty()
+        self.lists().iter().all(|(_, uids, gids)| uids.is_empty() && gids.is_empty())
     }
 
-    /// The peer's role, or `None` if it has no access. `owner` is the user that runs the node.
-    pub fn role(&self, peer: &Peer, owner: u32) -> Option<Role> {
-        let among = |gids: &[u32]| peer.gids.iter().any(|gid| gids.contains(gid));
-        let operates = peer.uid == owner || self.operate_uids.contains(&peer.uid) || among(&self.operate_gids);
-        if operates {
-            return Some(Role::Operate);
-        }
-        let views = self.view_uids.contains(&peer.uid) || among(&self.view_gids);
-        views.then_some(Role::View)
+    /// The roles for which the peer is listed. `owner`, the user that runs the node, is an operator.
+    pub fn roles(&self, peer: &Peer, owner: u32) -> BTreeSet<Role> {
+        let is_listed =
+            |uids: &[u32], gids: &[u32]| uids.contains(&peer.uid) || peer.gids.iter().any(|gid| gids.contains(gid));
+        let listed = self.lists().into_iter().filter(|(_, uids, gids)| is_listed(uids, gids));
+        listed.map(|(role, ..)| role).chain((peer.uid == owner).then_some(Role::Operate)).collect()
+    }
+
+    /// The users and the groups of each role.
+    fn lists(&self) -> [(Role, &[u32], &[u32]); 3] {
+        [
+            (Role::View, &self.view_uids, &self.view_gids),
+            (Role::Transfer, &self.transfer_uids, &self.transfer_gids),
+            (Role::Operate, &self.operate_uids, &self.operate_gids),
+        ]
     }
 }
 
-/// An access level. `Operate` includes `View`.
+/// A set of commands. `Operate` includes the others. They are in ascending order of their claim to a connection.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Role {
     View,
+    Transfer,
     Operate,
 }
 
@@ -149,6 +164,12 @@ pub struct Peer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl AdminConfig {
+        fn role(&self, peer: &Peer, owner: u32) -> Option<Role> {
+            self.roles(peer, owner).pop_last()
+        }
+    }
 
     fn peer(uid: u32, gids: &[u32]) -> Peer {
         Peer { pid: 1, uid, gids: gids.to_vec() }

@@ -1,7 +1,7 @@
 //! A venue's definition as a file: what `lockstep admin apply` reads, and the part of a configuration that seeds a venue.
 
 use super::{Config, DayConfig, FirmConfig, InstrumentConfig, Invalid, SessionConfig, explain};
-use super::{NotionalConfig, SetCapacity, capacity_fields};
+use super::{NotionalConfig, PrecisionConfig, SetCapacity, capacity_fields};
 use lockstep_runtime::notation::{escaped, without_hashes};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -14,6 +14,7 @@ pub struct DefinitionFile {
     pub capacity: SetCapacity,
     pub day: Option<DayConfig>,
     pub notional: Option<NotionalConfig>,
+    pub precision: PrecisionConfig,
     #[serde(rename = "firm")]
     pub firms: Vec<FirmConfig>,
     #[serde(rename = "session")]
@@ -44,7 +45,7 @@ impl DefinitionFile {
         match file.node_settings.keys().find(|name| !is_known(name)) {
             None => Ok(file),
             Some(name) => Err(Invalid::from(format!(
-                "{}: unknown section; a definition has [capacity], [day], [notional], [[firm]], [[session]] and [[instrument]]",
+                "{}: unknown section; a definition has [capacity], [day], [notional], [precision], [[firm]], [[session]] and [[instrument]]",
                 escaped(name)
             ))
             .in_text(text)),
@@ -77,6 +78,7 @@ impl Config {
             capacity: capacity_fields(&bounds, &risk),
             day: Some(self.day.clone()),
             notional: Some(self.notional.clone()).filter(|it| *it != NotionalConfig::default()),
+            precision: self.precision.clone(),
             firms: self.firms.clone(),
             sessions: self.sessions.clone(),
             instruments: self.instruments.clone(),

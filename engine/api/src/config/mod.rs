@@ -25,6 +25,7 @@ mod notional;
 mod participant;
 mod password;
 mod paths;
+mod precision;
 mod proxies;
 pub mod real;
 mod seed;
@@ -60,6 +61,7 @@ pub use paths::{
     ARCHIVE_DIRECTORY, FEED_DIRECTORY, JOURNAL_DIRECTORY, STREAM_DIRECTORY, counters_file, default_archive_directory,
     feed_directory, journal_directory, stream_directory,
 };
+pub use precision::PrecisionConfig;
 pub use proxies::AddressRange;
 use schemars::JsonSchema;
 pub use seed::SeedConfig;
@@ -101,6 +103,8 @@ pub struct Config {
     pub day: DayConfig,
     #[serde(default)]
     pub notional: NotionalConfig,
+    #[serde(default, skip_serializing_if = "PrecisionConfig::is_empty")]
+    pub precision: PrecisionConfig,
     #[serde(default, skip_serializing_if = "SeedConfig::is_empty")]
     pub seed: SeedConfig,
     #[serde(default)]
@@ -246,3 +250,7 @@ fn valid_keys<T: JsonSchema>() -> String {
 mod reference;
 #[cfg(test)]
 mod tests;
+
+/// The warning for a venue that has funds and the acknowledgement policy `local`.
+pub const FUNDED_UNDER_LOCAL: &str = "the venue has funded instruments and acknowledge.policy = \"local\", so a power loss can undo \
+    deposits, trades and withdrawals that were paid out; set the policy to \"durable\"";

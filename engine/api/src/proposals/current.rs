@@ -6,12 +6,13 @@ use super::ids::InstrumentIds;
 use crate::config::capacity_fields;
 use crate::config::definition::{InstrumentDefinition, SessionDefinition, trimmed};
 use crate::config::{
-    DayConfig, FirmConfig, InstrumentConfig, LimitsConfig, NotionalConfig, SessionConfig, ThrottleConfig,
+    DayConfig, FirmConfig, InstrumentConfig, LimitsConfig, NotionalConfig, PrecisionConfig, SessionConfig,
+    ThrottleConfig,
 };
 use lockstep_core::inspect::Schedule;
 use lockstep_core::{Bounds, Calendar, FeatureLimits, Features, Rates, RiskBounds, StateMachine};
 use lockstep_record::command::SetDayTimes;
-use lockstep_record::{FirmId, InstrumentId, Locate, Sequence, SessionId, Timestamp};
+use lockstep_record::{Currency, FirmId, InstrumentId, Locate, Sequence, SessionId, Timestamp};
 use serde::Serialize;
 use std::collections::HashMap;
 use std::fmt::Write;
@@ -20,6 +21,8 @@ use std::fmt::Write;
 #[derive(Clone, Debug, Default)]
 pub struct VenueDefinition {
     pub settings: Settings,
+    /// In ascending order of asset.
+    pub precisions: Vec<(Currency, u8)>,
     pub firms: Vec<Firm>,
     pub sessions: Vec<Session>,
     pub instruments: Vec<Instrument>,
@@ -164,6 +167,7 @@ impl VenueDefinition {
         let instruments = machine.instruments().map(|it| it.locate.0);
         Self {
             settings: Settings::of(machine),
+            precisions: machine.precisions().collect(),
             firms: firms.filter_map(|id| Firm::of(machine, id)).collect(),
             sessions: sessions.filter_map(|id| Session::of(machine, id)).collect(),
             instruments: instruments.filter_map(|locate| Instrument::at(machine, locate)).collect(),
@@ -198,6 +202,10 @@ impl VenueDefinition {
             write_table(&mut text, "[day]", &calendar);
         }
         write_table(&mut text, "[notional]", &NotionalConfig::from(settings.rates));
+        if !self.precisions.is_empty() {
+            let decimals = self.precisions.iter().map(|(asset, decimals)| (asset.to_string(), *decimals)).collect();
+            write_table(&mut text, "[precision]", &PrecisionConfig { decimals });
+        }
         for firm in &self.firms {
             write_table(&mut text, "[[firm]]", &firm.config());
         }

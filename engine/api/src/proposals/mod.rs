@@ -12,13 +12,13 @@ mod venue_state;
 use crate::admin::protocol::{Change, ChangeKind, SetCapacity};
 use crate::config::capacity_fields;
 use crate::config::definition::{self, Requirement, record};
-use crate::config::{DayConfig, DefinitionFile, Entry, Invalid, NotionalConfig};
+use crate::config::{DayConfig, DefinitionFile, Entry, Invalid, NotionalConfig, PrecisionConfig};
 use crate::day;
 pub use current::{Firm, Instrument, Session, Settings, VenueDefinition};
 pub use ids::{InstrumentIds, free_ids};
 use lockstep_core::{Bounds, Features, RiskBounds};
-use lockstep_record::Sequence;
 use lockstep_record::command::{CommitDefinition, SetBounds, SetRiskBounds};
+use lockstep_record::{Amount, Sequence};
 use serde::Serialize;
 use std::collections::BTreeMap;
 pub use venue_state::{Table, VenueState, instrument_named, set_schedule};
@@ -42,6 +42,8 @@ pub struct Plan {
     pub ranges: BTreeMap<u32, String>,
     /// The features that the changed entries require and the venue lacks.
     unmet: Vec<(Entry, Requirement)>,
+    /// The same for the changed sections.
+    unmet_by_sections: Vec<Requirement>,
     /// In dependency order.
     steps: Vec<Step>,
     /// New times for the open day, if the calendar changes them. Other days get their times when they open.
@@ -70,6 +72,7 @@ pub fn plan(file: &DefinitionFile, venue: &VenueDefinition, prune: bool) -> Resu
         warning: None,
         ranges: BTreeMap::new(),
         unmet: Vec::new(),
+        unmet_by_sections: Vec::new(),
         steps: Vec::new(),
         day_times: None,
     };
@@ -84,6 +87,7 @@ pub fn plan(file: &DefinitionFile, venue: &VenueDefinition, prune: bool) -> Resu
     if let Some(wanted) = file.notional.as_ref().filter(|wanted| **wanted != rates) {
         plan.change_section("notional", differences(&rates, wanted), vec![wanted.record(OPERATOR)?]);
     }
+    plan.set_precisions(&file.precision, venue)?;
     let firms = plan.define_firms(&file.firms, venue)?;
     plan.define_sessions(&file.sessions, venue, &firms, prune)?;
     let calendar = (&calendar, new_calendar.is_some());
@@ -102,12 +106,13 @@ impl Plan {
 
     /// Refuses a plan that requires a feature which the venue lacks.
     pub fn check_features(&self, features: &Features) -> Result<(), Invalid> {
+        self.unmet_by_sections.iter().try_for_each(|required| required.check(features))?;
         self.unmet.iter().try_for_each(|(entry, required)| required.check(features).map_err(|why| entry.invalid(why)))
     }
 
     /// The features that must be activated before [`Self::records`].
     pub fn required_features(&self) -> impl Iterator<Item = Requirement> {
-        self.unmet.iter().map(|(_, required)| *required)
+        self.unmet.iter().map(|(_, required)| required).chain(&self.unmet_by_sections).copied()
     }
 
     /// Leaves the open day's times as they are. New ones could move its close into the past, so that its closing
@@ -190,6 +195,24 @@ impl Plan {
             let day = day::venue_day(calendar, before.date)?;
             (day.times != before || day.clock_change.is_some()).then(|| day.times_record(OPERATOR))
         });
+        Ok(())
+    }
+
+    fn set_precisions(&mut self, wanted: &PrecisionConfig, venue: &VenueDefinition) -> Result<(), Invalid> {
+        for (asset, &decimals) in &wanted.decimals {
+            let record = PrecisionConfig::record(asset, decimals, OPERATOR)?;
+            let before = venue.precisions.iter().find(|(known, _)| known.as_str() == asset);
+            let before = before.map_or(Amount::DECIMALS, |(_, decimals)| u32::from(*decimals));
+            if before != u32::from(decimals) {
+                self.change_section(
+                    "precision",
+                    vec![format!("decimals.{asset} {before} -> {decimals}")],
+                    vec![record],
+                );
+                self.unmet_by_sections = PrecisionConfig::requirements().into();
+            }
+        }
+        self.unmet_by_sections.retain(|required| !required.is_met(&venue.settings.features));
         Ok(())
     }
 

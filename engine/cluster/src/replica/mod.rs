@@ -2,6 +2,7 @@
 
 mod addresses;
 mod commands;
+mod durability;
 mod fence;
 mod gateways;
 mod gossip;
@@ -44,6 +45,8 @@ pub struct Replica<D> {
     log: ReplicatedLog,
     /// The end of what this node may apply. It lags Raft's commit index while [`Self::poll_commit`] holds it back.
     committed: LogEnd,
+    /// On a standby: a commit that is applied once it is on the disk.
+    awaited_commit: LogEnd,
     /// The log buffer has batches that were not sent to the peers yet.
     has_appended: bool,
     peers: Peers,
@@ -118,6 +121,7 @@ impl<D: Driver> Replica<D> {
                 parts.catch_up,
             ),
             committed: LogEnd { index: LogIndex(parts.committed.index), position: parts.committed.position.0 },
+            awaited_commit: LogEnd { index: LogIndex(0), position: 0 },
             has_appended: false,
             loss: loss::LossState::new(
                 parts.truncated_end,
@@ -395,7 +399,11 @@ impl<D: Driver> Consensus for Replica<D> {
     }
 
     fn poll_commit(&mut self) -> LogEnd {
-        let committed = self.log.poll_commit();
+        let is_standby = self.log.raft.membership().standbys.contains(self.node);
+        let mut committed = self.log.poll_commit();
+        if is_standby {
+            committed = self.stored_part_of(committed);
+        }
         // A snapshot has no membership, so nothing after a membership change is applied before the hard state has it.
         let is_membership_stored = self.log.raft.membership_index().0 <= self.persistence.stored.membership.index;
         if self.lifecycle.may_commit() && is_membership_stored {
@@ -403,6 +411,7 @@ impl<D: Driver> Consensus for Replica<D> {
             assert!(committed.position >= self.committed.position, "the commit position decreased");
             self.committed = committed;
         }
+        self.publish_durability(is_standby);
         self.committed
     }
 

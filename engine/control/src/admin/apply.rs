@@ -139,8 +139,11 @@ pub(super) async fn log_changes(queries: &EngineQueries, plan: &Plan, sequence: 
 pub(super) async fn read_definition(queries: &EngineQueries) -> Result<VenueDefinition, Problem> {
     let settings = read_settings(queries).await?;
     let bounds = settings.bounds;
+    let read = |machine: &StateMachine, all: &mut Vec<_>| all.extend(machine.precisions());
+    let precisions = queries.ask(Vec::with_capacity(lockstep_core::ASSETS_MAX), read).await;
     let mut venue = VenueDefinition {
         settings,
+        precisions: precisions.ok_or_else(views::timed_out)?,
         firms: read_all(queries, bounds.firms_max, Firm::of).await?,
         sessions: read_all(queries, bounds.sessions_max, Session::of).await?,
         instruments: read_all(queries, bounds.instruments_max, Instrument::at).await?,

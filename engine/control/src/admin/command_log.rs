@@ -34,6 +34,8 @@ fn text(command: &Command) -> Option<String> {
         Command::UploadDefinition(_) | Command::ApplyDefinition(_) if !command.has_effect() => {
             return None;
         }
+        // A wallet may send many requests a second. The journal and drop copy have each transfer.
+        Command::Transfers(_) => return None,
         // The changes are logged instead of the file.
         Command::ApplyDefinition(apply) => return Some(format!("apply {}", apply.file)),
         _ => command.clone(),

@@ -14,8 +14,8 @@ use lockstep_api::config;
 use lockstep_api::config::AcknowledgementPolicy;
 use lockstep_core::{StateMachine, inspect};
 use lockstep_pipeline::queries;
+use lockstep_record::Kind;
 use lockstep_record::event::Refusal;
-use lockstep_record::{Direction, Kind};
 use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::{counters, event_log};
 use lockstep_storage::snapshot::SnapshotRequest;
@@ -44,11 +44,19 @@ impl CommandContext {
         }
         let queries = &self.queries;
         Ok(match command {
+            Command::ShowBalances(show) => {
+                let transfer = self.named_transfer(show).await?;
+                let mut page = views::accounts(&self.queries, show, after).await?;
+                if let Some(account) = page.entries.first_mut() {
+                    account.transfer = transfer;
+                }
+                listed(page)
+            }
             Command::ShowFirms => listed(views::firms(queries, after).await?),
             Command::ShowSessions => listed(views::sessions(queries, after).await?),
             Command::ShowInstruments => listed(views::instruments(queries, after).await?),
             Command::ShowPositions(show) => listed(views::positions(queries, show, after).await?),
-            Command::ShowBalances(show) => listed(views::accounts(queries, show, after).await?),
+
             Command::ShowStatistics(show) => listed(views::statistics(queries, show, after).await?),
             Command::ShowRuleState(show) => listed(rule::state(queries, show, after).await?),
             Command::ExportDefinition => {
@@ -60,7 +68,13 @@ impl CommandContext {
                 (status.into(), next)
             }
             _ => {
-                let reply = self.reply(command, identity).await;
+                let mut reply = self.reply(command, identity).await;
+                if let Ok(Reply::Records(result)) = &mut reply
+                    && (result.transfer.is_some()
+                        || matches!(command, Command::DefineInstrument(_) | Command::ApplyDefinition(_)))
+                {
+                    result.notes.extend(self.warn_if_funds_are_volatile().await);
+                }
                 self.unfinished.handle_reply(command, identity, reply.as_ref().ok());
                 (reply?, None)
             }
@@ -106,8 +120,11 @@ impl CommandContext {
                 }
                 result.into()
             }
-            Command::Deposit(transfer) => self.transfer_funds(transfer, Direction::Deposit, identity).await?.into(),
-            Command::Withdraw(transfer) => self.transfer_funds(transfer, Direction::Withdrawal, identity).await?.into(),
+            Command::Deposit(_) | Command::Withdraw(_) | Command::TransferBetween(_) => {
+                self.transfer_funds(command, identity).await?.into()
+            }
+            Command::Transfers(batch) => self.transfer_batch(batch, identity).await?.into(),
+            Command::ShowWithdrawal(wanted) => self.show_withdrawal(wanted).await?.into(),
             Command::OpenDay(open) => self.open_day(open, identity).await?.into(),
             Command::ReopenDay => self.reopen_day(identity).await?.into(),
             Command::CloseDay => self.close_day(identity).await?.into(),

@@ -8,6 +8,8 @@ use lockstep_api::config::{AdminConfig, Config, is_operator_name};
 /// An upper bound of an identity's length, in bytes.
 pub(super) const IDENTITY_LENGTH_MAX: usize = 256;
 
+const TRANSFER_ROLE: &str = " (role transfer, ";
+
 /// The name in `admin.operators`, or else the login name, or else `uid N`.
 #[expect(clippy::disallowed_methods, reason = "the simulator passes identities itself")]
 pub(super) fn operator_name(access: &AdminConfig, uid: u32) -> String {
@@ -48,6 +50,15 @@ fn format_identity(
     Ok(format!("{name} (uid {uid}, pid {pid}{node}){note}"))
 }
 
+/// Marks the identity of a user who is listed for the role *transfer*. It precedes the details, which no name or note can.
+pub(super) fn with_transfer_role(identity: &str) -> String {
+    identity.replacen(" (", TRANSFER_ROLE, 1)
+}
+
+pub(super) fn has_transfer_role(identity: &str) -> bool {
+    identity.find(" (").is_some_and(|at| identity[at..].starts_with(TRANSFER_ROLE))
+}
+
 /// Checks an identity that a peer has sent.
 pub(super) fn validated(bytes: &[u8]) -> Option<&str> {
     let is_valid = |text: &&str| text.len() <= IDENTITY_LENGTH_MAX && !text.chars().any(char::is_control);
@@ -78,6 +89,8 @@ mod tests {
         assert!(anna(None, Some(&note)).is_err());
         let name = "n".repeat(OPERATOR_NAME_MAX);
         let longest = format_identity(&name, (u32::MAX, i32::MIN), Some(u64::MAX), Some(&note[1..])).unwrap();
+        let longest = with_transfer_role(&longest);
+        assert!(has_transfer_role(&longest) && !has_transfer_role(&anna(None, Some(TRANSFER_ROLE)).unwrap()));
         assert_eq!(validated(longest.as_bytes()), Some(&*longest));
         assert_eq!(validated(longest.repeat(2).as_bytes()), None);
     }

@@ -4,7 +4,7 @@ use super::views;
 use lockstep_api::admin::protocol::{IdOrName, Problem, ProblemCode};
 use lockstep_api::config::definition::{self, padded};
 use lockstep_api::proposals::VenueState;
-use lockstep_record::Kind;
+use lockstep_record::{Kind, TransferTerms};
 
 pub(super) fn malformed(what: impl Into<String>) -> Problem {
     Problem::new(ProblemCode::Malformed, what)
@@ -17,6 +17,11 @@ pub(super) fn refused(what: impl Into<String>) -> Problem {
 /// A record without an operator. The identity is added when the record is sent to the log.
 pub(super) fn unsigned<B: lockstep_record::Body>(body: &B) -> Vec<u8> {
     definition::record(body, &[], "")
+}
+
+/// The record of a transfer, without an operator.
+pub(super) fn transfer_record(terms: &TransferTerms) -> Vec<u8> {
+    definition::record(&terms.body(), &Vec::from_iter(terms.parts()), "")
 }
 
 /// Resolves a firm code to its id.

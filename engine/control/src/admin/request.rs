@@ -93,7 +93,7 @@ impl CommandContext {
             rule,
             ..CommandResult::default()
         };
-        transfer::accept_repetition(&mut result, earlier.refusal);
+        transfer::set_outcome(&mut result, earlier.refusal);
         Some(Outcome::Ok(result.into()))
     }
 }

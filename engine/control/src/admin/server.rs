@@ -7,7 +7,7 @@
 
 use super::context::CommandContext;
 use super::forwarder::{Call, Ticket};
-use super::identity::identity;
+use super::identity::{identity, with_transfer_role};
 use super::restart_state::Restarter;
 use super::{command_log, os, response};
 use lockstep_api::admin::client::has_listener;
@@ -16,6 +16,7 @@ use lockstep_api::admin::protocol::{Command, Envelope, Problem, ProblemCode, Req
 use lockstep_api::config::{AdminConfig, Config, Peer, Role, SOCKET_PATH_MAX};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::sleeper::SharedInterests;
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Read, Write};
 use std::os::fd::AsRawFd;
@@ -41,7 +42,7 @@ const READ_BYTES: usize = 16 << 10;
 struct Connection {
     stream: UnixStream,
     peer: Peer,
-    role: Option<Role>,
+    roles: BTreeSet<Role>,
     reader: FrameReader,
     out: Vec<u8>,
     sent: usize,
@@ -171,14 +172,14 @@ impl AdminServer {
 
     /// Frees a slot for a new connection with this role, because idle connections must not block an
     /// operator. Returns false if all existing connections have a higher role.
-    fn free_slot(&mut self, role: Option<Role>) -> bool {
+    fn free_slot(&mut self, role: Option<&Role>) -> bool {
         if self.connections.len() < CONNECTIONS_MAX {
             return true;
         }
         let connections = self.connections.iter().enumerate();
-        let least = connections.min_by_key(|(_, c)| (c.role, c.last_active));
+        let least = connections.min_by_key(|(_, c)| (c.roles.last(), c.last_active));
         match least {
-            Some((at, connection)) if connection.role <= role => {
+            Some((at, connection)) if connection.roles.last() <= role => {
                 self.connections.swap_remove(at);
                 true
             }
@@ -198,14 +199,14 @@ impl AdminServer {
             if stream.set_nonblocking(true).is_err() {
                 continue;
             }
-            let role = self.access.role(&peer, self.owner);
-            if !self.free_slot(role) {
+            let roles = self.access.roles(&peer, self.owner);
+            if !self.free_slot(roles.last()) {
                 continue;
             }
             self.connections.push(Connection {
                 stream,
                 peer,
-                role,
+                roles,
                 reader: FrameReader::new(REQUEST_LENGTH_MAX),
                 out: Vec::new(),
                 sent: 0,
@@ -332,14 +333,14 @@ impl Connection {
             Ok(request) => (request.id, request.command.attributes().role, request.note.clone()),
             Err((id, problem)) => match Envelope::parse(&content) {
                 // A version is refused by this node, so that the client falls back to one that this node serves.
-                Some(envelope) if self.role == Some(Role::Operate) && (0..=VERSION).contains(&envelope.version) => {
+                Some(envelope) if self.roles.contains(&Role::Operate) && (0..=VERSION).contains(&envelope.version) => {
                     (*id, Role::Operate, envelope.note)
                 }
                 _ => return Err((*id, problem.clone())),
             },
         };
         let Peer { uid, pid, .. } = self.peer;
-        if self.role < Some(role) {
+        if !self.roles.contains(&role) && !self.roles.contains(&Role::Operate) {
             let what = format!("user {uid} is not permitted to run this command; see `[admin]` in the configuration");
             return Err((id, Problem::new(ProblemCode::NotPermitted, what)));
         }
@@ -353,7 +354,8 @@ impl Connection {
         }
         let identity = identity(config, uid, pid, note.as_deref())
             .map_err(|what| (id, Problem::new(ProblemCode::Malformed, what)))?;
-        Ok(Call { content, request, identity })
+        let is_wallet = role == Role::Transfer && self.roles.contains(&role);
+        Ok(Call { content, request, identity: if is_wallet { with_transfer_role(&identity) } else { identity } })
     }
 
     /// Sends pending bytes. Returns false if the connection is closed.
@@ -451,7 +453,7 @@ mod tests {
             let connection = Connection {
                 stream: UnixStream::pair().unwrap().0,
                 peer: Peer { uid, ..Peer::default() },
-                role: Some(Role::Operate),
+                roles: [Role::Operate].into(),
                 reader: FrameReader::new(0),
                 out: Vec::new(),
                 sent: 0,
@@ -473,14 +475,14 @@ mod tests {
     }
 
     #[test]
-    fn only_an_operator_may_send_a_command_of_a_later_release() {
+    fn each_role_has_its_commands_and_only_an_operator_those_of_a_later_release() {
         let directory = tempfile::tempdir().unwrap();
         let config = config(directory.path(), "");
         let admit = |role, command: &str| {
             let connection = Connection {
                 stream: UnixStream::pair().unwrap().0,
                 peer: Peer::default(),
-                role: Some(role),
+                roles: [role].into(),
                 reader: FrameReader::new(0),
                 out: Vec::new(),
                 sent: 0,
@@ -499,6 +501,13 @@ mod tests {
             assert!(admit(Role::View, later).is_err());
         }
         assert!(admit(Role::Operate, r#"{"halt":"#).is_err());
+        let batch = r#"{"transfers":{"series":1,"first":"1","transfers":[]}}"#;
+        let marks = |role| admit(role, batch).map(|call| call.identity.contains("(role transfer, uid ")).ok();
+        assert_eq!([Role::View, Role::Transfer, Role::Operate].map(marks), [None, Some(true), Some(false)]);
+        let deposit = r#"{"deposit":{"firm":1,"amount":"1","asset":"USD","id":"1"}}"#;
+        for other in [deposit, r#""show_status""#, r#""close_day""#, r#""settle""#] {
+            assert!(admit(Role::Transfer, other).is_err(), "{other}");
+        }
         let denied = admit(Role::View, r#""close_day""#).unwrap_err();
         assert_eq!(denied.1.code, ProblemCode::NotPermitted);
     }

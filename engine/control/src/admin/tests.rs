@@ -520,6 +520,8 @@ fn commands() -> impl Strategy<Value = String> {
         r#"{"define_instrument":{"id":2,"base_currency":"B","quote_currency":"USD","funded":true,"taker_fee":"OTHER_PERCENT"}}"#,
         r#"{"deposit":{"firm":NUMBER,"amount":"OTHER_PRICE","asset":"USD","id":OTHER}}"#,
         r#"{"withdraw":{"firm":"WORD","amount":"NUMBER","asset":"WORD","id":OTHER}}"#,
+        r#"{"transfer_between":{"from":NUMBER,"to":OTHER,"amount":"NUMBER","asset":"WORD","id":OTHER}}"#,
+        r#"{"set_precision":{"asset":"WORD","decimals":2}}"#,
         r#"{"set_protocol_level":{"session":NUMBER,"level":1}}"#,
         r#"{"activate_feature":{"name":"quantity_max","value":"NUMBER"}}"#,
         r#"{"activate_feature":{"name":"price_max","value":"WORD"}}"#,
@@ -654,6 +656,8 @@ fn every_operators_kind_has_a_command() {
         r#"{"revert_feature":{"name":"price_max"}}"#,
         r#"{"finalise_feature":{"name":"price_max"}}"#,
         r#"{"deposit":{"firm":1,"amount":"1","asset":"USD","id":1}}"#,
+        r#"{"activate_feature":{"name":"corrections_0_3","value":"on"}}"#,
+        r#"{"set_precision":{"asset":"USD","decimals":2}}"#,
         r#"{"set_feature_operators":{"operators":2}}"#,
         r#"{"confirm_feature":{"name":"price_max"}}"#,
     ];

@@ -1,32 +1,27 @@
-//! Executes deposits and withdrawals, and explains their results.
+//! Executes manual transfers, and explains their results.
 //!
 //! **Invariant:** only the state machine decides whether a transfer is a repetition. One is logged too, so that its result is
 //! committed, and a standby that has its sequence also has the original.
 
 use super::context::CommandContext;
 use super::engine_state::EngineState;
-use super::translate::transfer_terms;
-use super::views;
-use lockstep_api::admin::protocol::{CommandResult, Problem, RecordOutcome, TransferFunds};
-use lockstep_api::config::definition::record;
-use lockstep_core::{ASSETS_MAX, StateMachine, inspect};
+use super::records::transfer_record;
+use super::translate::manual_transfer;
+use super::{payout, views};
+use lockstep_api::admin::protocol::{Command, CommandResult, Problem, RecordOutcome, TransferOutcome};
+use lockstep_core::{ASSETS_MAX, StateMachine, StoredTransfer, TransferState, inspect};
 use lockstep_record::event::Refusal;
-use lockstep_record::{Amount, Currency, Direction, TransferTerms};
+use lockstep_record::{Amount, Currency, Kind, TransferTerms};
 
 impl CommandContext {
-    pub(super) async fn transfer_funds(
-        &mut self,
-        transfer: &TransferFunds,
-        direction: Direction,
-        identity: &str,
-    ) -> Result<CommandResult, Problem> {
+    pub(super) async fn transfer_funds(&mut self, command: &Command, identity: &str) -> Result<CommandResult, Problem> {
         let state = EngineState::new(&self.queries);
-        let terms = transfer_terms(transfer, direction, &state).await;
+        let terms = manual_transfer(command, &state).await;
         if state.has_failed() {
             return Err(views::timed_out());
         }
         let terms = terms?;
-        let records = self.apply_with_refusals(&[record(&terms.body(), &[], "")], identity).await;
+        let records = self.apply_with_refusals(&[transfer_record(&terms)], identity).await;
         let (mut record, refusal) = records.into_iter().next().expect("each record has a result");
         // Even if this query times out, the result of the record is known.
         let read = move |machine: &StateMachine, after: &mut After| after.read(machine, &terms);
@@ -35,15 +30,22 @@ impl CommandContext {
             record.reason = Some(reason);
         }
         let mut result = CommandResult::from(vec![record]);
-        accept_repetition(&mut result, refusal);
+        set_outcome(&mut result, refusal);
         let balance = after.and_then(|after| after.balance).filter(|_| result.count(RecordOutcome::Applied) != 0);
         result.balance = balance.as_ref().map(views::balance_view);
         Ok(result)
     }
 }
 
-/// The state machine refuses a repeated transfer, but its sender has the result that it wanted.
-pub(super) fn accept_repetition(result: &mut CommandResult, refusal: Option<Refusal>) {
+/// Adds the code to the result of a transfer's record, and changes no other result. The state machine refuses a repeated
+/// transfer, but its sender has the result that it wanted.
+pub(super) fn set_outcome(result: &mut CommandResult, refusal: Option<Refusal>) {
+    let Some(record) = result.records.first().filter(|record| Some(&*record.kind) == Kind::TRANSFER.name()) else {
+        return;
+    };
+    let is_known = record.outcome != RecordOutcome::Unknown;
+    result.transfer = Some(if is_known { TransferOutcome::of(refusal) } else { TransferOutcome::Unknown });
+    result.pending = refusal == Some(Refusal::TransferUnconfirmed);
     if refusal == Some(Refusal::TransferRepeated) {
         result.repeated = true;
         for record in &mut result.records {
@@ -56,7 +58,8 @@ pub(super) fn accept_repetition(result: &mut CommandResult, refusal: Option<Refu
 struct After {
     balance: Option<inspect::BalanceView>,
     /// The stored transfer with the same id.
-    stored: Option<TransferTerms>,
+    stored: Option<StoredTransfer>,
+    precision: Option<u8>,
     lowest_id: u64,
     supply: Amount,
     assets: Vec<Currency>,
@@ -64,15 +67,22 @@ struct After {
 
 impl After {
     fn new() -> Self {
-        Self { balance: None, stored: None, lowest_id: 0, supply: Amount::ZERO, assets: Vec::with_capacity(ASSETS_MAX) }
+        Self {
+            balance: None,
+            stored: None,
+            precision: None,
+            lowest_id: 0,
+            supply: Amount::ZERO,
+            assets: Vec::with_capacity(ASSETS_MAX),
+        }
     }
 
     /// Runs on the engine's thread, and does not allocate.
     fn read(&mut self, machine: &StateMachine, terms: &TransferTerms) {
-        let transfers = machine.transfers(terms.firm);
         self.balance = Some(machine.balance(terms.firm, terms.asset));
-        self.stored = transfers.iter().find(|it| it.id == terms.id).copied();
-        self.lowest_id = transfers.first().map_or(0, |it| it.id);
+        self.stored = machine.stored_transfer(terms.firm, terms.id);
+        self.precision = machine.precision(terms.asset);
+        self.lowest_id = machine.transfers(terms.firm).first().map_or(0, |it| it.terms.id);
         self.supply = machine.assets().find(|it| it.asset == terms.asset).map_or(Amount::ZERO, |it| it.supply);
         self.assets.extend(machine.assets().map(|it| it.asset));
     }
@@ -94,13 +104,17 @@ impl After {
                 let left = Amount(Amount::MAX.0 - self.supply.0);
                 format!("amount {amount} {asset}; deposit at most {left}")
             }
-            Refusal::TransferConflict => {
-                let stored = self.stored?;
-                format!("id {id} is a {} of {} {}", views::lower(stored.direction), stored.amount, stored.asset)
-            }
+            Refusal::TransferTooPrecise => format!("amount {amount} {asset}; the limit is {}", self.precision?),
+            Refusal::TransferConflict => format!("it has {}", payout::describe(&self.stored?.terms, "the account")),
             Refusal::TransferIdOld => format!("id {id}; the lowest stored one is {}", self.lowest_id),
             _ => return None,
         };
-        Some(format!("{} ({values})", why.text()))
+        let is_final = self.stored.is_some_and(|it| it.state == TransferState::Refused(why));
+        let remedy = if is_final {
+            format!(". This is final: id {id} never pays, so try again with a new id")
+        } else {
+            String::new()
+        };
+        Some(format!("{} ({values}){remedy}", why.text()))
     }
 }

@@ -3,17 +3,19 @@
 //! The result depends only on the command and that state. The state machine validates the record, and nothing here may
 //! panic because of a command's content.
 
-use super::records::{firm_id, malformed, refused, unambiguous_firm_id, unsigned};
+use super::records::{firm_id, malformed, refused, transfer_record, unambiguous_firm_id, unsigned};
 use super::views::{self, not_found};
 use super::{define, feature};
 use lockstep_api::admin::protocol::{
     Auction, Command, Disable, IdOrName, MassCancel, NextState, Problem, Scope, SetLimits, SetSchedule, SetState,
     SettleInstrument, StartAuction, State,
 };
-use lockstep_api::admin::protocol::{SetPosition, SetProtection, SetRate, SetReferencePrice, TransferFunds};
+use lockstep_api::admin::protocol::{
+    SetPosition, SetProtection, SetRate, SetReferencePrice, TransferBetween, TransferFunds,
+};
 use lockstep_api::config::definition::{InstrumentDefinition, Requirement, record};
 use lockstep_api::config::real::{common_exponent, exponent_part, units};
-use lockstep_api::config::{LimitsConfig, NotionalConfig};
+use lockstep_api::config::{LimitsConfig, NotionalConfig, PrecisionConfig};
 use lockstep_api::proposals::{self, VenueState};
 use lockstep_record::command as body;
 use lockstep_record::{Amount, Currency, Direction, FirmId, Price, Scale, TransferTerms};
@@ -91,8 +93,14 @@ pub async fn records(command: &Command, known: &impl VenueState) -> Result<Optio
             level: set.level,
             _reserved: [0; 3],
         }),
-        Command::Deposit(transfer) => unsigned(&transfer_terms(transfer, Direction::Deposit, known).await?.body()),
-        Command::Withdraw(transfer) => unsigned(&transfer_terms(transfer, Direction::Withdrawal, known).await?.body()),
+        Command::Deposit(_) | Command::Withdraw(_) | Command::TransferBetween(_) => {
+            transfer_record(&manual_transfer(command, known).await?)
+        }
+        Command::SetPrecision(set) => {
+            let features = known.active_features().await;
+            PrecisionConfig::requirements().iter().try_for_each(|it| it.check(&features)).map_err(refused)?;
+            PrecisionConfig::record(&set.asset.to_ascii_uppercase(), set.decimals, "").map_err(malformed)?
+        }
         Command::ActivateFeature(wanted) => {
             feature::activate(wanted, instrument_or_all(wanted.symbol.as_ref(), known).await?)?
         }
@@ -304,6 +312,27 @@ async fn set_reference_price(set: &SetReferencePrice, known: &impl VenueState) -
     Ok(unsigned(&body::SetReferencePrice { price, instrument: definition.id, _reserved: 0 }))
 }
 
+/// The terms of `deposit`, `withdraw` or `transfer_between`.
+pub(super) async fn manual_transfer(command: &Command, known: &impl VenueState) -> Result<TransferTerms, Problem> {
+    match command {
+        Command::Deposit(transfer) => transfer_terms(transfer, Direction::Deposit, known).await,
+        Command::Withdraw(transfer) => transfer_terms(transfer, Direction::Withdrawal, known).await,
+        Command::TransferBetween(transfer) => {
+            let TransferBetween { from, to, amount, asset, id } = transfer.clone();
+            let debit = TransferFunds { firm: from, amount, asset, id };
+            let terms = transfer_terms(&debit, Direction::Withdrawal, known).await?;
+            let payee = account(&to, known).await?;
+            if payee == terms.firm {
+                return Err(malformed(format!("to = {to}: this is the firm that pays; nothing was done")));
+            }
+            let required = Requirement::new("a transfer between firms", "corrections_0_3");
+            required.check(&known.active_features().await).map_err(refused)?;
+            Ok(TransferTerms { payee: Some(payee), ..terms })
+        }
+        _ => Err(malformed("the command is no transfer")),
+    }
+}
+
 /// The state machine checks the asset, the id and the balance.
 pub(super) async fn transfer_terms(
     transfer: &TransferFunds,
@@ -320,18 +349,27 @@ pub(super) async fn transfer_terms(
         }
         Err(why) => return Err(invalid(&why.to_string())),
     };
-    let asset = Currency::new(asset.to_ascii_uppercase().as_bytes())
-        .ok_or_else(|| malformed(format!("asset = {asset:?}: must be 1 to 8 letters or digits, such as USD")))?;
+    let asset = parse_asset(asset).map_err(malformed)?;
     if *id == 0 {
         return Err(malformed("id = 0: the ids of transfers begin at 1"));
     }
+    let firm = account(firm, known).await?;
+    Requirement::new("a transfer", "funds").check(&known.active_features().await).map_err(refused)?;
+    Ok(TransferTerms::manual(firm, *id, asset, direction, amount))
+}
+
+pub(super) fn parse_asset(asset: &str) -> Result<Currency, String> {
+    let code = Currency::new(asset.to_ascii_uppercase().as_bytes());
+    code.ok_or_else(|| format!("asset = {asset:?}: must be 1 to 8 letters or digits, such as USD"))
+}
+
+async fn account(firm: &IdOrName, known: &impl VenueState) -> Result<FirmId, Problem> {
     let is_named_fees = matches!(firm, IdOrName::Name(_)) && firm.is_fee_account();
     let firm = if is_named_fees { FirmId::FEES } else { FirmId(unambiguous_firm_id(firm, known).await?) };
     if firm != FirmId::FEES && known.firm(firm.0).await.is_none() {
         return Err(not_found(format!("no firm {}", firm.0)));
     }
-    Requirement::new("a transfer", "funds").check(&known.active_features().await).map_err(refused)?;
-    Ok(TransferTerms { firm, id: *id, asset, direction, amount })
+    Ok(firm)
 }
 
 /// Every valid price fits 32 bits, and no such value is [`Price::NONE`].

@@ -13,8 +13,8 @@ use lockstep_record::command::{
     EnterOrder, FinaliseFeature, Handover, Login, Logout, MassCancel, ModifyOrder, OperatorCancel, OperatorDisconnect,
     OperatorMassCancel, ReplaceOrder, ReportMember, ResetProtection, Resume, RetireInstrument, RevertFeature,
     SetBounds, SetCalendar, SetDayTimes, SetEntryState, SetFeatureOperators, SetGrace, SetInstrumentState, SetLimits,
-    SetMembers, SetPosition, SetProtection, SetProtocolLevel, SetRates, SetReferencePrice, SetRiskBounds, SetSchedule,
-    SetThrottle, SettleInstrument, SkipRecord, StartAuction, StartCancelOnly, StartTimeline, Transfer,
+    SetMembers, SetPosition, SetPrecision, SetProtection, SetProtocolLevel, SetRates, SetReferencePrice, SetRiskBounds,
+    SetSchedule, SetThrottle, SettleInstrument, SkipRecord, StartAuction, StartCancelOnly, StartTimeline, Transfer,
 };
 use lockstep_record::event::{Control, EventSink, Refusal, RejectReason};
 use lockstep_record::{Body, Idempotency, Kind, PartTag, Partition, Policy, Record, SessionId};
@@ -73,7 +73,8 @@ impl StateMachine {
             return Ok(());
         }
         let kind = record.header().kind;
-        if (is_definition(record) || kind == Kind::SET_DAY_TIMES) && is_staged(record) {
+        let is_known = kind != Kind::SET_PRECISION || self.has_precisions();
+        if (is_definition(record) || kind == Kind::SET_DAY_TIMES) && is_staged(record) && is_known {
             return self.apply_staged(record, out);
         }
         match kind {
@@ -159,6 +160,9 @@ impl StateMachine {
                 self.operator::<SetProtocolLevel, S>(record, out, Self::set_protocol_level)
             }
             Kind::TRANSFER if self.features.funds => self.operator::<Transfer, S>(record, out, Self::transfer),
+            Kind::SET_PRECISION if self.has_precisions() => {
+                self.operator::<SetPrecision, S>(record, out, Self::set_precision)
+            }
             Kind::DEFINE_RULE if self.features.rules => {
                 // In any other record the source is unknown, as it is to a binary without rules.
                 let is_known = |tag| tag == PartTag::RULE_SOURCE || is_operator_part(tag);

@@ -1,9 +1,10 @@
 //! The recent admin commands. They end the section `Position`, and are absent if there are none.
 
+use super::transfers::walk_refusal;
 use super::walk::{Reader, Walk, Writer};
 use super::{LoadError, StateMachine};
 use crate::state::executions::{EXECUTIONS_MAX, Execution};
-use lockstep_record::event::Refusal;
+
 use lockstep_record::{Kind, Sequence};
 
 /// The bytes that `walk_execution` covers.
@@ -45,10 +46,5 @@ fn walk_execution(walk: &mut impl Walk, execution: &mut Execution) {
     walk.flag(is_complete);
     walk.u64(&mut sequence.0);
     walk.u16(&mut kind.0);
-    let mut number = refusal.map_or(0, |why| why as u16);
-    walk.u16(&mut number);
-    *refusal = Refusal::from_u16(number);
-    if refusal.is_none() && number != 0 {
-        walk.refuse("a command has an unknown refusal");
-    }
+    walk_refusal(walk, refusal);
 }

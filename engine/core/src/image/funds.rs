@@ -5,9 +5,9 @@ use super::directory::walk_currency;
 use super::load::Loaded;
 use super::walk::{Reader, Walk, Writer, walk_flags};
 use crate::state::machine::StateMachine;
-use crate::state::risk::ledger::{ASSETS_MAX, TRANSFERS_KEPT, is_fundable};
+use crate::state::risk::ledger::{ASSETS_MAX, is_fundable};
 use alloc::vec::Vec;
-use lockstep_record::command::Transfer;
+
 use lockstep_record::{Amount, Currency, FirmId, Funding, Locate};
 
 impl StateMachine {
@@ -28,10 +28,7 @@ impl StateMachine {
             walk_flags(writer, [&mut ledger.is_funded(id), &mut self.has_quote_fees(id)]);
             self.write_funding(id, writer);
         }
-        writer.put(ledger.transfers().count() as u32);
-        for terms in ledger.transfers() {
-            walk_transfer(writer, &mut terms.body());
-        }
+        self.write_transfers(writer);
     }
 
     /// Writes nothing unless the instrument is funded.
@@ -120,32 +117,4 @@ impl StateMachine {
         ledger.set_funding((id, self.instruments.id(id)), data, funding, &mut || ());
         Ok(())
     }
-
-    fn read_transfers(&mut self, reader: &mut Reader<'_>) -> Loaded {
-        let mut last = (FirmId::FEES, 0);
-        for _ in 0..reader.get()? {
-            let mut body = Transfer { amount: [0; 16], id: 0, asset: [0; 8], firm: 0, direction: 0, _reserved: [0; 3] };
-            walk_transfer(reader, &mut body);
-            reader.check()?;
-            let ledger = &self.risk.ledger;
-            let terms = self.read_transfer(&body).ok().filter(|terms| {
-                let fits = ledger.transfers_of(terms.firm).len() < TRANSFERS_KEPT;
-                fits && (terms.firm, terms.id) > last && ledger.has_asset(terms.asset)
-            });
-            let terms =
-                terms.ok_or_else(|| reader.invalid("a transfer is invalid or out of order, or there are too many"))?;
-            self.risk.ledger.store_transfer(&terms);
-            last = (terms.firm, terms.id);
-        }
-        Ok(())
-    }
-}
-
-fn walk_transfer(walk: &mut impl Walk, body: &mut Transfer) {
-    let Transfer { amount, id, asset, firm, direction, _reserved: _ } = body;
-    walk.u32(firm);
-    walk.u64(id);
-    walk.bytes(asset);
-    walk.u8(direction);
-    walk.bytes(amount);
 }

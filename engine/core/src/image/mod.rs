@@ -27,6 +27,7 @@ mod page;
 mod risk;
 mod session;
 mod staging;
+mod transfers;
 mod venue;
 mod walk;
 

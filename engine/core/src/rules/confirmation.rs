@@ -156,7 +156,7 @@ fn target_of(record: &Record<'_>) -> (u32, u32) {
 }
 
 /// The operator's name, which begins an identity: `anna (uid 1001, pid 7, node 2): note`.
-fn user<'a>(record: &Record<'a>) -> &'a [u8] {
+pub(super) fn user<'a>(record: &Record<'a>) -> &'a [u8] {
     let operator = record.parts().find(PartTag::OPERATOR);
     let text = operator.map_or(&[][..], |part| part.value);
     let ends = [&b" ("[..], b": "];

@@ -54,6 +54,7 @@ impl StateMachine {
         self.risk.protections.reset_all();
         let opened = Control::DayOpened { date, midnight, session_name };
         self.begin_day(&opened, is_next, out);
+        self.report_earlier_transfers(out);
         self.expire_overdue_contracts(out);
         self.expire(out);
         self.cancel_killed(out);

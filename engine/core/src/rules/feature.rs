@@ -456,7 +456,7 @@ impl StateMachine {
             self.remove_corrections_state();
         }
         if feature.number == FUNDS && after == 0 {
-            self.remove_funds_refusals();
+            self.remove_funds_state();
         }
         if feature.number == CORRECTIONS_0_3 && after != before {
             self.follow_collar_rules(out);

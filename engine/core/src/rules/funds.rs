@@ -1,4 +1,4 @@
-//! The feature `funds`: funded instruments, the check of an order's cost, transfers, and the reports of fees and
+//! The feature `funds`: funded instruments, the check of an order's cost, and the reports of fees and
 //! balances (`docs/reference/funds.md`). The amounts are in `state/risk/ledger`.
 
 use crate::rules::attribution::counterparty_for;
@@ -12,13 +12,9 @@ use crate::state::order::Detail;
 use crate::state::risk::Counted;
 use crate::state::risk::ledger::{ASSETS_MAX, is_fundable};
 use crate::state::session::Sessions;
-use lockstep_record::command::{ArchivedDefineInstrument, ArchivedTransfer, Transfer};
-use lockstep_record::event::{
-    Balance, Control, Event, EventSink, Executed, ExecutedWithFee, Refusal, RejectReason, Settlement,
-};
-use lockstep_record::{
-    Amount, Body, FirmId, Funding, Locate, PartTag, Record, ReferenceData, SessionId, Side, TransferTerms,
-};
+use lockstep_record::command::ArchivedDefineInstrument;
+use lockstep_record::event::{Balance, Event, EventSink, Executed, ExecutedWithFee, Refusal, RejectReason, Settlement};
+use lockstep_record::{Amount, Funding, Locate, PartTag, Record, ReferenceData, SessionId, Side};
 
 impl StateMachine {
     /// Returns the funding in an instrument's definition, whose other parts have been checked.
@@ -86,37 +82,14 @@ impl StateMachine {
         if is_covered { Ok(()) } else { Err(RejectReason::InsufficientFunds) }
     }
 
-    /// Checks a transfer exactly as applying its record would.
-    pub fn validate_transfer(&self, terms: &TransferTerms) -> Result<(), Refusal> {
-        if !self.features.funds {
-            return Err(Refusal::UnknownKind);
-        }
-        self.risk.ledger.check_transfer(&self.read_transfer(&terms.body())?)
-    }
-
-    pub(crate) fn transfer<S: EventSink>(
-        &mut self,
-        _: &Record<'_>,
-        body: &ArchivedTransfer,
-        out: &mut Outbox<'_, S>,
-    ) -> Result<(), Refusal> {
-        let terms = self.read_transfer(&Transfer::from_archived(body))?;
-        out.control(&Control::Transferred(self.risk.ledger.transfer(&terms)?));
-        Ok(())
-    }
-
-    pub(crate) fn read_transfer(&self, body: &Transfer) -> Result<TransferTerms, Refusal> {
-        let terms = TransferTerms::read(body).ok_or(Refusal::Value)?;
-        if self.is_account(terms.firm) { Ok(terms) } else { Err(Refusal::Undefined) }
-    }
-
-    pub(crate) fn is_account(&self, firm: FirmId) -> bool {
-        firm == FirmId::FEES || self.firms.is_defined(firm)
-    }
-
     /// Called after a revert, so that an earlier release can load the image. A revert is possible only while there is no
     /// asset, so no other refusal of the feature can be stored.
-    pub(super) fn remove_funds_refusals(&mut self) {
+    pub(super) fn remove_funds_state(&mut self) {
+        self.risk.ledger.transfers.precisions.clear();
+        // They may set a precision.
+        if self.features.corrections_0_3 {
+            self.discard_staged();
+        }
         for refusal in self.executions.0.iter_mut().filter_map(|execution| execution.refusal.as_mut()) {
             if matches!(refusal, Refusal::FundingInvalid | Refusal::AssetCapacity | Refusal::AssetUnknown) {
                 *refusal = Refusal::Unspecified;

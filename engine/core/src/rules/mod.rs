@@ -75,5 +75,6 @@ pub(crate) mod sweep;
 pub(crate) mod timeline;
 pub(crate) mod trade_or_rest;
 pub(crate) mod trading_state;
+pub(crate) mod transfer;
 pub(crate) mod user_ref;
 pub(crate) mod withdrawal;

@@ -11,7 +11,7 @@ pub(crate) fn is_operator_part(tag: PartTag) -> bool {
 }
 
 impl Feature {
-    /// The feature that introduced a part of a definition. Such a part must have the policy `Reject`, so that a release
+    /// The feature that introduced a part. Such a part must have the policy `Reject`, so that a release
     /// without the feature refuses its record instead of halting.
     pub fn of_part(tag: PartTag) -> Option<&'static Self> {
         match tag {
@@ -19,8 +19,9 @@ impl Feature {
                 Some(Self::get(INSTRUMENT_LIMITS))
             }
             PartTag::FUNDING => Some(Self::get(FUNDS)),
-            PartTag::QUOTE_FEE_MAX => Some(Self::get(CORRECTIONS_0_3)),
-            PartTag::CLOCK_CHANGE => Some(Self::get(CORRECTIONS_0_3)),
+            PartTag::QUOTE_FEE_MAX | PartTag::CLOCK_CHANGE | PartTag::TRANSFER_SERIES | PartTag::TRANSFER_PAYEE => {
+                Some(Self::get(CORRECTIONS_0_3))
+            }
             _ => None,
         }
     }

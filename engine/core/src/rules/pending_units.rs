@@ -15,6 +15,8 @@ pub(crate) struct PendingUnits {
     pub quote_currencies: BTreeSet<Currency>,
     /// The currencies of funded instruments.
     pub assets: BTreeSet<Currency>,
+    /// The number of precisions for assets that have none.
+    pub new_precisions: usize,
     /// Names and symbols, with the ids of their instruments.
     pub names: BTreeMap<InstrumentName, u32>,
 }

@@ -153,6 +153,8 @@ impl StateMachine {
             Err(Refusal::FundsInUse)
         } else if feature.number == CORRECTIONS_0_3 && self.instruments.defined().any(|id| self.has_quote_fees(id)) {
             Err(Refusal::QuoteFeesInUse)
+        } else if feature.number == CORRECTIONS_0_3 && self.risk.ledger.transfers.has_used_series() {
+            Err(Refusal::SeriesInUse)
         } else {
             Ok(())
         }
@@ -161,6 +163,7 @@ impl StateMachine {
     /// Called after a revert of `corrections_0_3`. Images then omit this state, so that an earlier release can load them.
     pub(super) fn remove_corrections_state(&mut self) {
         self.reserved = Reserved::default();
+        self.risk.ledger.remove_corrections_state();
         self.sessions.balances_paid_at.fill(Timestamp(0));
         if core::mem::replace(&mut self.day.times.clock_change, ClockChange::NONE) != ClockChange::NONE {
             (1..self.instruments.id_end()).for_each(|id| self.arm(Locate(id)));
@@ -168,11 +171,12 @@ impl StateMachine {
         for refusal in self.executions.0.iter_mut().filter_map(|execution| execution.refusal.as_mut()) {
             *refusal = match *refusal {
                 Refusal::NameReserved | Refusal::CodeReserved => Refusal::Taken,
-                Refusal::QuoteFeeFixed | Refusal::QuoteFeesInUse => Refusal::Unspecified,
+                // Release 0.2.0 has none of these.
+                later if later as u16 >= Refusal::QuoteFeeFixed as u16 => Refusal::Unspecified,
                 other => other,
             };
         }
-        // They may have the part `QUOTE_FEE_MAX`.
+        // They may have the part `QUOTE_FEE_MAX`, or set a precision.
         self.discard_staged();
     }
 

@@ -17,7 +17,7 @@ use crate::state::staging::{RecordBuffer, StagedRecords};
 use alloc::collections::{BTreeMap, BTreeSet};
 use lockstep_record::command::{
     ArchivedCommitDefinition, DefineFirm, DefineInstrument, DefineSession, RetireInstrument, SetBounds, SetCalendar,
-    SetDayTimes, SetLimits, SetRates, SetRiskBounds, SetSchedule, SetThrottle,
+    SetDayTimes, SetLimits, SetPrecision, SetRates, SetRiskBounds, SetSchedule, SetThrottle,
 };
 use lockstep_record::event::{EventSink, Refusal};
 use lockstep_record::{
@@ -38,6 +38,7 @@ pub(crate) fn is_definition(record: &Record<'_>) -> bool {
             | Kind::SET_CALENDAR
             | Kind::SET_LIMITS
             | Kind::SET_RATES
+            | Kind::SET_PRECISION
             | Kind::SET_THROTTLE
     )
 }
@@ -256,6 +257,9 @@ impl StateMachine {
             pending.units.has_notional_limit |= limits.limits_notional();
         } else if let Some(body) = record.body::<SetRates>() {
             pending.units.rates = Some(self.check_rates(record, body, pending)?);
+        } else if let Some(body) = record.body::<SetPrecision>().filter(|_| self.has_precisions()) {
+            let asset = self.check_precision(body, pending.units.new_precisions)?;
+            pending.units.new_precisions += usize::from(self.precision(asset).is_none());
         } else if let Some(body) = record.body::<SetThrottle>() {
             self.check_throttle(body, pending)?;
         } else if let Some(body) = record.body::<SetCalendar>() {

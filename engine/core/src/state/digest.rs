@@ -176,11 +176,8 @@ impl Digest {
                 let paid = fold([u64::from(instrument.0), match_number.0, payment(base), payment(quote)]);
                 (100, quote_fee.map(halves).map_or(paid, |[low, high]| fold([paid, low, high, 0])))
             }
-            Control::Transferred(Transferred { terms, total }) => {
-                let TransferTerms { firm, id, asset, direction, amount } = *terms;
-                let ([a, b], [c, d]) = (halves(amount), halves(*total));
-                (101, fold([u64::from(firm.0), id, code(asset), direction as u64, a, b, c, d]))
-            }
+            Control::Transferred(outcome) => (101, transfer(outcome)),
+            Control::TransferReported(outcome) => (102, transfer(outcome)),
             Control::Indication { instrument, price, quantity, imbalance, imbalance_side } => {
                 let which = u64::from(instrument.0) << 8 | u64::from(*imbalance_side);
                 (39, fold([which, price.0.cast_unsigned(), *quantity, *imbalance]))
@@ -221,6 +218,19 @@ fn payment(payment: &Payment) -> u64 {
     let ([a, b], [c, d], [e, f]) = (halves(amount), halves(fee), halves(payer_total));
     let ([g, h], [i, j]) = (halves(payee_total), halves(fees_total));
     fold([code(asset), u64::from(payer.0) << 32 | u64::from(payee.0), a, b, c, d, e, f, g, h, i, j])
+}
+
+fn transfer(outcome: &Transferred) -> u64 {
+    let Transferred { terms, refusal, total, payee_total } = *outcome;
+    let TransferTerms { firm, series, id, asset, direction, amount, payee } = terms;
+    let ([a, b], [c, d]) = (halves(amount), halves(total));
+    let released = fold([u64::from(firm.0), id, code(asset), direction as u64, a, b, c, d]);
+    if series == 0 && payee.is_none() && refusal.is_none() {
+        return released;
+    }
+    let [e, f] = halves(payee_total);
+    let payee = payee.map_or(u64::MAX, |payee| payee.0.into());
+    fold([released, series.into(), refusal.map_or(0, |why| why as u64), payee, e, f])
 }
 
 /// Packs gateway, session and epoch into 16 + 24 + 24 bits. An epoch's upper bits overlap the session's.

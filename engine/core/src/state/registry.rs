@@ -248,7 +248,7 @@ pub const REGISTRY: [Feature; 20 + cfg!(feature = "future") as usize] = [
     Feature {
         number: CORRECTIONS_0_3,
         name: "corrections_0_3",
-        text: "funded market buys, fees in the quote currency, collars that recentre, and checks of reductions and modifies",
+        text: "market buys, fees in the quote currency, final transfers, session terms, collars that recentre, checks of modifies",
         release: "0.3.0",
         ..PLAIN
     },

@@ -1,7 +1,8 @@
 //! Views of balances, assets and transfers.
 
 use crate::state::machine::StateMachine;
-use lockstep_record::{Amount, Currency, FirmId, Funding, InstrumentId, TransferTerms};
+use crate::state::risk::ledger::StoredTransfer;
+use lockstep_record::{Amount, Currency, FirmId, Funding, InstrumentId};
 
 /// What an account has of an asset.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,8 +53,29 @@ impl StateMachine {
         found.unwrap_or(BalanceView { firm, asset, total: Amount::ZERO, held: Amount::ZERO })
     }
 
-    /// An account's applied transfers with the [`TRANSFERS_KEPT`](crate::TRANSFERS_KEPT) highest ids, in ascending order.
-    pub fn transfers(&self, firm: FirmId) -> &[TransferTerms] {
-        self.risk.ledger.transfers_of(firm)
+    /// An account's manual transfers with the [highest ids](Self::transfers_kept), in ascending order.
+    pub fn transfers(&self, firm: FirmId) -> &[StoredTransfer] {
+        self.risk.ledger.transfers.of(firm)
+    }
+
+    /// The one of them with this id.
+    pub fn stored_transfer(&self, firm: FirmId, id: u64) -> Option<StoredTransfer> {
+        self.risk.ledger.transfers.find(firm, id)
+    }
+
+    /// The number that the next transfer of a series must have. `None` if there is no such series.
+    pub fn next_transfer(&self, series: u8) -> Option<u64> {
+        let last = self.risk.ledger.transfers.last_numbers.get(usize::from(series.checked_sub(1)?))?;
+        Some(last.saturating_add(1))
+    }
+
+    /// The most decimal places of an asset's deposits and withdrawals. `None` if only [`Amount`] limits them.
+    pub fn precision(&self, asset: Currency) -> Option<u8> {
+        self.risk.ledger.transfers.precisions.get(&asset).copied()
+    }
+
+    /// All precisions, in ascending order of asset. There are at most [`ASSETS_MAX`](crate::ASSETS_MAX).
+    pub fn precisions(&self) -> impl Iterator<Item = (Currency, u8)> + '_ {
+        self.risk.ledger.transfers.precisions.iter().map(|(asset, decimals)| (*asset, *decimals))
     }
 }

@@ -23,7 +23,16 @@ pub fn with_funding(definition: Command, maker_fee: u32, taker_fee: u32) -> Comm
 }
 
 pub fn deposit(firm: u32, id: u64, code: &str, amount: Amount) -> TransferTerms {
-    TransferTerms { firm: FirmId(firm), id, asset: asset(code), direction: Direction::Deposit, amount }
+    TransferTerms::manual(FirmId(firm), id, asset(code), Direction::Deposit, amount)
+}
+
+/// The record of a transfer, with its parts.
+pub fn transfer_command(terms: &TransferTerms) -> Command {
+    terms.parts::<Vec<u8>>().fold(operator(terms.body()), |command, (tag, value)| command.option(tag, value))
+}
+
+pub fn set_precision(code: &str, decimals: u8) -> Command {
+    operator(SetPrecision { asset: asset(code).padded(), decimals, _reserved: [0; 7] })
 }
 
 pub fn withdrawal(firm: u32, id: u64, code: &str, amount: Amount) -> TransferTerms {
@@ -73,6 +82,9 @@ pub fn balance_lines(machine: &StateMachine) -> Vec<String> {
 /// The name under which the coverage counts an event about funds.
 pub(super) fn outcome(output: &Output) -> Option<String> {
     Some(match output {
+        Output::Control(Control::Transferred(it)) if it.refusal.is_some() => "final refusal".into(),
+        Output::Control(Control::Transferred(it)) if it.terms.payee.is_some() => "between firms".into(),
+        Output::Control(Control::Transferred(it)) if it.terms.series != 0 => "in a series".into(),
         Output::Control(Control::Transferred(it)) => format!("{:?}", it.terms.direction),
         Output::Event { message: Message::ExecutedWithFee(it), .. } => match it.executed.liquidity {
             _ if it.counterparty.is_some() => "fee with a counterparty".into(),
@@ -133,7 +145,8 @@ impl Pair {
     pub fn send_funded(&mut self, step: &Step, mix: Mix) -> Result<(), String> {
         let command = step.funded_command(&self.oracle, mix);
         if let Request::Transfer(body) = &command.request
-            && let Some(terms) = TransferTerms::read(body)
+            && command.parts.is_empty()
+            && let Some(terms) = TransferTerms::read(body, Parts::NONE)
         {
             let (result, wanted) = (self.driver.machine.validate_transfer(&terms), self.oracle.check_transfer(&terms));
             if result != wanted {
@@ -155,11 +168,14 @@ impl Step {
         let query =
             || command(session, oracle.epoch(session), AccountQuery { _reserved: 0 }).option(PartTag::BALANCES, "Y");
         let command = match self.variation_value % 211 {
-            0..=15 => return operator(self.transfer(oracle)),
+            0..=15 => return self.with_transfer_parts(self.transfer(oracle), oracle),
             16 => return query(),
             17 => return query().option(PartTag::FIRM, ["ACME", "BEST"][usize::from(self.side % 2)]),
             18 => return break_trade(oracle.last_match()),
             19 if self.side == 0 => return revert("funds"),
+            20 if self.side < 2 => {
+                return set_precision(ASSETS[usize::from(self.pick % 3)].0, [0, 9, 18, 19][self.price as usize % 4]);
+            }
             _ => self.command_of(oracle, mix),
         };
         if !matches!(command.request, Request::DefineInstrument(_)) {
@@ -213,6 +229,25 @@ impl Step {
         }
     }
 
+    /// Puts some transfers into a series, mostly with its next number, and gives some withdrawals a payee. Without their
+    /// feature, few get either.
+    fn with_transfer_parts(&self, mut body: Transfer, oracle: &Oracle) -> Command {
+        let draw = self.variation_value / 211;
+        if !oracle.has_feature("corrections_0_3") && !draw.is_multiple_of(13) {
+            return operator(body);
+        }
+        // A used series prevents a revert, so only an eighth of the transfers has one.
+        let series = draw.is_multiple_of(8).then(|| [1, 1, 16, 17][draw as usize / 8 % 4]);
+        if let Some(series) = series {
+            body.id = oracle.last_transfer(series) + [1, 1, 1, 1, 0, 2][usize::from(self.pick % 6)];
+            body.amount = if self.quantity % 7 == 6 { [0; 16] } else { body.amount };
+        }
+        let payee = (body.direction == b'W' && draw % 3 == 1).then(|| [0u32, 1, 2, 9][draw as usize / 3 % 4]);
+        let command =
+            series.into_iter().fold(operator(body), |it, series| it.option(PartTag::TRANSFER_SERIES, [series]));
+        payee.into_iter().fold(command, |it, payee| it.option(PartTag::TRANSFER_PAYEE, payee.to_le_bytes()))
+    }
+
     /// Mostly a deposit. Withdrawals ask for a part of what is available, for all of it, or for one unit more.
     fn transfer(&self, oracle: &Oracle) -> Transfer {
         let (code, order) = ASSETS[usize::from(self.pick % 3)];
@@ -222,7 +257,7 @@ impl Step {
         let id = 10 * applied.len() as u64 + u64::from(self.price);
         let available = oracle.available_funds(firm, asset(code)).max(0).cast_unsigned();
         let paid_in = deposit(firm, id, code, Amount(order * u128::from(1 + self.price % 6)));
-        let earlier = applied.get(usize::from(self.pick) % applied.len().max(1)).copied().unwrap_or(paid_in);
+        let earlier = applied.get(usize::from(self.pick) % applied.len().max(1)).map_or(paid_in, |it| it.0);
         let terms = match self.quantity {
             0..=5 => earlier,
             6..=7 => TransferTerms { amount: Amount(earlier.amount.0 + 1), ..earlier },

@@ -66,7 +66,11 @@ fn control_line(control: &Control) -> String {
             let pays = |it: &Payment| format!("firm {} pays {} {}", it.payer.0, it.amount, it.asset);
             format!("match {match_number}: {}, {}", pays(base), pays(quote))
         }
-        Control::Transferred(Transferred { terms, total }) => {
+        Control::TransferReported(Transferred { terms, .. }) => format!("transfer {} is reported", terms.id),
+        Control::Transferred(Transferred { terms, refusal: Some(why), .. }) => {
+            format!("transfer {} is refused: {why:?}", terms.id)
+        }
+        Control::Transferred(Transferred { terms, total, .. }) => {
             format!("transfer {} leaves firm {} with {total} {}", terms.id, terms.firm.0, terms.asset)
         }
         Control::Uncrossed { instrument, price, quantity, cross_type, scale: _ } => {

@@ -21,12 +21,16 @@ pub(super) struct Directory {
     /// By session id.
     owners: Vec<Owner>,
     instruments: BTreeMap<InstrumentId, ([u8; 8], Scale)>,
+    /// The base and the quote currency of each instrument.
+    assets: BTreeMap<InstrumentId, [[u8; 8]; 2]>,
+    /// Whether the feature `corrections_0_3` is active, which adds messages and fields.
+    pub has_corrections: bool,
     settlement_prices: BTreeMap<InstrumentId, Price>,
 }
 
 impl Directory {
     pub fn read(machine: &StateMachine) -> Self {
-        let mut directory = Self::default();
+        let mut directory = Self { has_corrections: machine.features().corrections_0_3, ..Self::default() };
         for firm in machine.firms() {
             directory.set_firm(firm.firm, firm.code);
         }
@@ -35,7 +39,8 @@ impl Directory {
             *entry(&mut directory.owners, session.session.0) = Owner { user, firm };
         }
         for view in machine.instruments() {
-            directory.instruments.insert(view.instrument, (view.symbol, view.scale));
+            let data = machine.reference_data(view.instrument).unwrap_or_default();
+            directory.set_instrument(view.instrument, view.symbol, &data);
             directory.settlement_prices.extend(view.settlement_price.map(|price| (view.instrument, price)));
         }
         directory
@@ -50,10 +55,19 @@ impl Directory {
                 firm: FirmId(body.firm.to_native()),
             };
         } else if let Some(body) = record.body::<DefineInstrument>() {
-            let scale = ReferenceData::read(record.parts()).unwrap_or_default().scale;
-            let id = InstrumentId(body.instrument.to_native());
-            self.instruments.insert(id, (body.symbol, scale));
+            let data = ReferenceData::read(record.parts()).unwrap_or_default();
+            self.set_instrument(InstrumentId(body.instrument.to_native()), body.symbol, &data);
         }
+    }
+
+    fn set_instrument(&mut self, id: InstrumentId, symbol: [u8; 8], data: &ReferenceData) {
+        self.instruments.insert(id, (symbol, data.scale));
+        self.assets.insert(id, [data.base_currency.padded(), data.quote_currency.padded()]);
+    }
+
+    /// The currencies that the execution of a funded instrument states.
+    pub fn assets(&self, id: InstrumentId) -> Option<[[u8; 8]; 2]> {
+        self.has_corrections.then(|| self.assets[&id])
     }
 
     /// Returns the previous settlement price.
@@ -80,12 +94,9 @@ impl Directory {
         named.copied().unwrap_or(self.session(session).firm)
     }
 
-    /// Spaces for the fee account.
+    /// Spaces for the fee account, and for a firm that is not defined.
     pub fn code(&self, firm: FirmId) -> [u8; 4] {
-        if firm == FirmId::FEES {
-            return [b' '; 4];
-        }
-        self.codes.get(firm.0 as usize).copied().unwrap_or_default()
+        self.codes.get(firm.0 as usize).copied().filter(|code| *code != [0; 4]).unwrap_or([b' '; 4])
     }
 
     pub fn session(&self, session: SessionId) -> Owner {

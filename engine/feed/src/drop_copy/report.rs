@@ -1,13 +1,13 @@
 //! The copy of a live order, and the encoding of all messages.
 
 use super::directory::Directory;
-use super::entitlements::Entitlement;
+use super::entitlements::{Entitlement, Entitlements};
 use crate::{Output, Streams};
 use lockstep_core::inspect::{BalanceView, OrderView};
 use lockstep_record::event::{Event, OrderState, OrderTerms, SystemEventCode, Transferred, UserRef};
-use lockstep_record::{FirmId, InstrumentId, MatchNumber, OrderReference, Price, SessionId};
+use lockstep_record::{Direction, FirmId, InstrumentId, MatchNumber, OrderReference, Price, SessionId};
 use lockstep_wire::Fee;
-use lockstep_wire::drop_copy::{Balance, Report, Settlement, SystemEvent, Transfer};
+use lockstep_wire::drop_copy::{Balance, Outcome, Report, Settlement, SystemEvent, Transfer};
 
 /// What every report states about its order.
 #[derive(Clone, Copy, Debug)]
@@ -101,24 +101,43 @@ impl<'a, O: Output> Sender<'a, O> {
         self.streams.send(to.stream, &message.encode());
     }
 
-    pub fn transfer<'e>(&mut self, directory: &Directory, to: impl Recipients<'e>, transferred: &Transferred) {
-        let posting = transferred.posting();
-        let message = Transfer {
+    /// Sends one message for each account whose balance has changed, or a refusal for the first account.
+    pub fn transfer(&mut self, directory: &Directory, entitlements: &Entitlements, transferred: &Transferred) {
+        let Transferred { terms, refusal, total, payee_total } = *transferred;
+        // A refused amount may exceed every balance.
+        let amount = i128::try_from(terms.amount.0).unwrap_or(i128::MAX);
+        let (kind, signed) = match (terms.direction, terms.payee) {
+            (Direction::Deposit, _) => (b'D', amount),
+            (Direction::Withdrawal, None) => (b'W', -amount),
+            (Direction::Withdrawal, Some(_)) => (b'P', -amount),
+        };
+        let own = Outcome {
             timestamp: self.timestamp,
             date: self.date,
-            firm: directory.code(posting.firm),
-            asset: posting.asset.padded(),
-            id: transferred.terms.id,
-            amount: posting.change,
-            total: posting.total,
+            firm: directory.code(terms.firm),
+            asset: terms.asset.padded(),
+            id: terms.id,
+            amount: signed,
+            total,
+            firm_id: terms.firm.0,
+            series: terms.series,
+            kind,
+            reason: refusal.map_or(0, |why| why as u16),
         };
-        self.send_to_each(to, &message.encode());
+        let length = if directory.has_corrections { Outcome::LENGTH } else { Transfer::LENGTH };
+        self.send_to_each(entitlements.covering(terms.firm), &own.encode_typed()[..length]);
+        if let Some(payee) = terms.payee.filter(|_| refusal.is_none()) {
+            let firm = directory.code(payee);
+            let other = Outcome { firm, amount, total: payee_total, firm_id: payee.0, kind: b'R', ..own };
+            self.send_to_each(entitlements.covering(payee), &other.encode());
+        }
     }
 
     pub fn balance<'e>(&mut self, directory: &Directory, to: impl Recipients<'e>, balance: &BalanceView) {
         let (firm, asset) = (directory.code(balance.firm), balance.asset.padded());
         let message = Balance { timestamp: self.timestamp, date: self.date, firm, asset, total: balance.total };
-        self.send_to_each(to, &message.encode());
+        let message = message.encode_with_id(balance.firm);
+        self.send_to_each(to, if directory.has_corrections { &message } else { &message[..Balance::LENGTH] });
     }
 
     pub fn settlement<'e>(&mut self, directory: &Directory, to: impl Recipients<'e>, id: InstrumentId, price: Price) {
@@ -183,7 +202,10 @@ impl<'a, O: Output> Sender<'a, O> {
             let shown = if is_named { report } else { Report { session: 0, user: [b' '; 6], ..report } };
             match fee {
                 None => self.streams.send(to.stream, &shown.encode()),
-                Some(fee) => self.streams.send(to.stream, &shown.encode_with_fee(fee)),
+                Some(fee) => match directory.assets(order.instrument) {
+                    Some(assets) => self.streams.send(to.stream, &shown.encode_with_assets(fee, assets, order.firm)),
+                    None => self.streams.send(to.stream, &shown.encode_with_fee(fee)),
+                },
             }
         }
     }

@@ -267,8 +267,7 @@ impl<'a> Builder<'a> {
                 "feed: without [snapshot], each start derives the feed from the whole log; set snapshot.every",
             );
         }
-        let wakers = &self.status.wakers;
-        let shared = Arc::new(Shared::new(wakers.of(AgentName::Publisher), wakers.of(AgentName::FeedServer)));
+        let shared = Arc::new(Shared::new(Arc::clone(&self.status)));
         let store = FeedStore::new(data, self.platform.boot_id().map_err(setup_fatal("boot id"))?);
         let levels = Levels::new(&self.config.disk, log.meta.segment_data_length);
         let publisher = PublisherParts {

@@ -1,9 +1,10 @@
 //! The values that consensus writes. Nothing else may call the setters of this file.
 
 use super::Status;
+use lockstep_api::admin::protocol::Durability;
 use lockstep_record::LogIndex;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 #[derive(Debug, Default)]
@@ -21,6 +22,8 @@ pub(super) struct ConsensusStatus {
     /// Batches are acknowledged before they are on disk, so the journal may defer and coalesce
     /// writes.
     may_defer_writes: AtomicBool,
+    /// A [`Durability`].
+    durability: AtomicU8,
     /// Cluster only: the known leader has sent nothing for a while.
     is_leader_silent: AtomicBool,
     /// A majority of the peers has applied that record.
@@ -109,6 +112,17 @@ impl Status {
     #[inline]
     pub fn may_defer_writes(&self) -> bool {
         self.consensus.may_defer_writes.load(Ordering::Relaxed)
+    }
+
+    /// Call it before publishing a commit that is less durable, and only once everything committed is more durable.
+    pub fn set_durability(&self, durability: Durability) {
+        self.consensus.durability.store(durability as u8, Ordering::Release);
+    }
+
+    /// Holds for all data that the caller has read from this node before the call.
+    pub fn durability(&self) -> Durability {
+        let all = [Durability::Memory, Durability::Disk, Durability::Standby];
+        all[usize::from(self.consensus.durability.load(Ordering::Acquire))]
     }
 
     #[inline]

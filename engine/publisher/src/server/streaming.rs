@@ -5,7 +5,8 @@
 
 use super::FeedServer;
 use super::reason::Reason;
-use super::subscriber::{Phase, Subscriber};
+use super::subscriber::{Phase, Port, Subscriber};
+use crate::shared::Shared;
 use crate::store::{Cursor, ReadError, StoreReader};
 use lockstep_journal::storage::Storage;
 use lockstep_journal::stream::STREAM_PACKET_LENGTH_MAX;
@@ -25,7 +26,7 @@ impl<S: Storage> FeedServer<S> {
             match subscriber.phase {
                 Phase::Following(cursor) if has_capacity => {
                     subscriber.progress_ns = self.now_ns;
-                    match send_chunk(&mut self.store, subscriber, cursor, self.now_ns, out) {
+                    match send_chunk(&mut self.store, &self.shared, subscriber, cursor, self.now_ns, out) {
                         Ok(count) => work += count,
                         Err(error) => failure = Some((subscriber.id, error)),
                     }
@@ -56,7 +57,7 @@ impl<S: Storage> FeedServer<S> {
         subscriber.last_chunk = self.replay_chunks;
         match &mut subscriber.phase {
             &mut Phase::Replaying(cursor) => {
-                send_chunk(&mut self.store, subscriber, cursor, self.now_ns, out)?;
+                send_chunk(&mut self.store, &self.shared, subscriber, cursor, self.now_ns, out)?;
             }
             Phase::SendingSnapshot { snapshot, sent, .. } => {
                 let rest = &snapshot.packets()[*sent..];
@@ -97,17 +98,24 @@ impl<S: Storage> FeedServer<S> {
 /// a chunk. Returns the number of reads that sent something.
 fn send_chunk<S: Storage>(
     store: &mut StoreReader<S>,
+    shared: &Shared,
     subscriber: &mut Subscriber,
     mut cursor: Cursor,
     now_ns: u64,
     out: &mut Connections,
 ) -> Result<usize, ReadError> {
     let (mut budget, mut reads) = (CHUNK_BYTES, 0);
-    while budget >= STREAM_PACKET_LENGTH_MAX {
-        let packets = store.read(&cursor, budget)?;
+    let is_drop_copy = subscriber.port == Port::DropCopy;
+    let reserved = if is_drop_copy { DEBUG_PACKET_LENGTH_MAX } else { 0 };
+    while budget >= STREAM_PACKET_LENGTH_MAX + reserved {
+        let packets = store.read(&cursor, budget - reserved)?;
         if packets.count == 0 && !packets.is_end {
             subscriber.phase = Phase::Following(cursor);
             break;
+        }
+        // Read after the messages, so that it holds for them.
+        if is_drop_copy && let Some(durability) = shared.durability() {
+            budget -= subscriber.send_durability(durability, now_ns, out);
         }
         subscriber.send(packets.bytes, now_ns, out);
         budget -= packets.bytes.len();

@@ -3,6 +3,7 @@
 use super::reason::Reason;
 use crate::shared::{Snapshot, Ticket};
 use crate::store::Cursor;
+use lockstep_api::admin::protocol::Durability;
 use lockstep_net::{Close, ConnectionId, Connections, ListenerId};
 use lockstep_record::StreamNumber;
 use lockstep_record::event::LoginRejectReason;
@@ -98,6 +99,8 @@ pub(super) struct Subscriber {
     pub progress_ns: u64,
     /// The number of the last replay chunk that it received.
     pub last_chunk: u64,
+    /// What was last announced to a drop copy subscriber.
+    durability: Option<Durability>,
 }
 
 impl Subscriber {
@@ -113,6 +116,7 @@ impl Subscriber {
             is_itch: false,
             progress_ns: now_ns,
             last_chunk: 0,
+            durability: None,
         }
     }
 
@@ -155,6 +159,17 @@ impl Subscriber {
         let mut packet = [0; DEBUG_PACKET_LENGTH_MAX];
         let length = encode_debug(&format_args!("partition {partition}"), &mut packet);
         self.send(&packet[..length], now_ns, out);
+    }
+
+    /// Announces where the following messages are stored, unless that is unchanged. Returns the number of bytes sent.
+    pub fn send_durability(&mut self, durability: Durability, now_ns: u64, out: &mut Connections) -> usize {
+        if self.durability.replace(durability) == Some(durability) {
+            return 0;
+        }
+        let mut packet = [0; DEBUG_PACKET_LENGTH_MAX];
+        let length = encode_debug(&format_args!("durability {}", durability.name()), &mut packet);
+        self.send(&packet[..length], now_ns, out);
+        length
     }
 
     /// Sends Login Accepted. `number` is that of the first message.

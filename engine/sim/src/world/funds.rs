@@ -8,13 +8,15 @@ use super::faults::command_node;
 use crate::fault::FaultKind;
 use crate::invariant::Violation;
 use crate::random::Random;
-use lockstep_api::admin::protocol::{Command, TransferFunds};
+use lockstep_api::admin::protocol::{BatchTransfer, Command, TransferBatch, TransferFunds};
 use std::time::Duration;
 
 #[derive(Debug, Default)]
 pub(super) struct Transfers {
-    /// Each has its position, from 1, as its id.
+    /// A manual one has its position, from 1, as its id.
     sent: Vec<Command>,
+    /// The number of transfers that were sent in batches.
+    numbered: u64,
     /// The transfer during which the leader was killed, until it is repeated.
     in_doubt: Option<Command>,
 }
@@ -34,7 +36,11 @@ impl World {
             let command = random.pick(sent).clone();
             command_node(self, leader, command, None);
         } else {
-            let command = some_transfer(sent.len() as u64 + 1, random);
+            let command = if random.happens(30) {
+                some_batch(&mut self.transfers.numbered, random)
+            } else {
+                some_transfer(sent.len() as u64 + 1, random)
+            };
             sent.push(command.clone());
             command_node(self, leader, command.clone(), None);
             if random.happens(10) {
@@ -58,4 +64,15 @@ fn some_transfer(id: u64, random: &mut Random) -> Command {
         id,
     };
     if random.happens(80) { Command::Deposit(transfer) } else { Command::Withdraw(transfer) }
+}
+
+/// Transfers of all three kinds, from an earlier or the next number on.
+fn some_batch(numbered: &mut u64, random: &mut Random) -> Command {
+    let first = 1 + random.below(*numbered + 1).max(numbered.saturating_sub(2));
+    let transfer = |_| {
+        let (from, to) = *random.pick(&[(None, Some(1)), (Some(2), None), (Some(1), Some(2))]);
+        BatchTransfer { from, to, amount: random.below(500_000).to_string(), asset: "USD".to_owned() }
+    };
+    *numbered = first + 4;
+    Command::Transfers(TransferBatch { series: 1, first, transfers: (0..5).map(transfer).collect() })
 }

@@ -1,7 +1,7 @@
 //! A second state machine, which follows the committed log in the segments.
 //!
 //! It never applies an uncommitted batch, and its snapshots never cover more than what is durable. It compares its
-//! digests with those in the log, and writes no snapshot if they differ.
+//! digests with those in the log, and writes no snapshot if they differ, or if the ledger does not conserve its assets.
 
 use super::content::{LoadedSnapshot, StreamMarkSink, Unusable, load, open_newest, save};
 use super::sink::SnapshotSink;
@@ -180,6 +180,14 @@ impl<S: Storage> Shadow<S> {
     pub fn save(&mut self) -> Result<SnapshotHeader, Fatal> {
         if let Some(difference) = self.replayer.difference() {
             let what = format!("the state does not match the log: {difference}");
+            return Err(Fatal::new(ExitCode::CheckFailed, what));
+        }
+        if let Err(violation) = self.replayer.machine.check_ledger() {
+            let what = format!(
+                "the ledger is inconsistent after batch {}: {violation}. Stop all withdrawals, keep the journal, and report this \
+                 as a bug",
+                self.tail().index
+            );
             return Err(Fatal::new(ExitCode::CheckFailed, what));
         }
         self.sync_log().map_err(|e| storage_fatal(&e))?;

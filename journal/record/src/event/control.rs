@@ -227,8 +227,10 @@ pub enum Control {
     },
     /// A trade in a funded instrument has moved balances. Its two executions follow.
     TradeSettled(Settlement),
-    /// A deposit or a withdrawal has changed a balance.
+    /// A transfer has its outcome.
     Transferred(Transferred),
+    /// Repeats an outcome from between two trading sessions, for the streams of the one that has begun. It changes nothing.
+    TransferReported(Transferred),
     /// The indicative price and imbalance of an auction in its call phase.
     Indication {
         /// The instrument in auction.

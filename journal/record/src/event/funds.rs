@@ -1,7 +1,7 @@
 //! What the state machine reports about balances. Every change of a balance is in a [`Settlement`] or a
 //! [`Transferred`].
 
-use super::Executed;
+use super::{Executed, Refusal};
 use crate::{Amount, Currency, Direction, FirmId, InstrumentId, MatchNumber, Side, TransferTerms};
 
 /// One side of a trade in a funded instrument.
@@ -67,13 +67,17 @@ pub struct Payment {
     pub fees_total: Amount,
 }
 
-/// A deposit or a withdrawal was applied.
+/// The outcome of a transfer. Only the feature `corrections_0_3` reports a refusal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Transferred {
     /// As in the record.
     pub terms: TransferTerms,
-    /// The account's balance afterwards.
+    /// `None` if it was applied.
+    pub refusal: Option<Refusal>,
+    /// The account's balance afterwards; 0 after a refusal.
     pub total: Amount,
+    /// The same for the payee; 0 without one.
+    pub payee_total: Amount,
 }
 
 /// One change of one balance: a row of a ledger.
@@ -94,10 +98,12 @@ pub struct Posting {
 /// The cause of a [`Posting`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PostingKind {
-    /// A transfer into the account.
+    /// A transfer into the venue.
     Deposit,
-    /// A transfer out of the account.
+    /// A transfer out of the venue.
     Withdrawal,
+    /// One side of a transfer between two accounts.
+    Transfer,
     /// What a side of a trade paid or received, before the fee.
     Trade,
     /// A fee that a firm paid, or that the fee account received.
@@ -147,13 +153,23 @@ impl Payment {
 }
 
 impl Transferred {
-    /// The transfer as a row of a ledger.
-    pub const fn posting(&self) -> Posting {
-        let TransferTerms { firm, asset, direction, amount, .. } = self.terms;
-        let (kind, change) = match direction {
-            Direction::Deposit => (PostingKind::Deposit, amount.0.cast_signed()),
-            Direction::Withdrawal => (PostingKind::Withdrawal, -amount.0.cast_signed()),
+    /// A transfer that has used its id, and moved nothing.
+    pub const fn refused(terms: TransferTerms, why: Refusal) -> Self {
+        Self { terms, refusal: Some(why), total: Amount::ZERO, payee_total: Amount::ZERO }
+    }
+
+    /// The transfer as rows of a ledger, the payee's last. A refusal has none.
+    pub fn postings(&self) -> impl Iterator<Item = Posting> + use<> {
+        let TransferTerms { firm, asset, direction, amount, payee, .. } = self.terms;
+        let amount = amount.0.cast_signed();
+        let (kind, change) = match (direction, payee) {
+            (Direction::Deposit, _) => (PostingKind::Deposit, amount),
+            (Direction::Withdrawal, None) => (PostingKind::Withdrawal, amount.wrapping_neg()),
+            (Direction::Withdrawal, Some(_)) => (PostingKind::Transfer, amount.wrapping_neg()),
         };
-        Posting { firm, asset, kind, change, total: self.total }
+        let own = Posting { firm, asset, kind, change, total: self.total };
+        let other = payee.map(|firm| Posting { firm, asset, kind, change: amount, total: self.payee_total });
+        let is_applied = self.refusal.is_none();
+        [Some(own), other].into_iter().flatten().filter(move |_| is_applied)
     }
 }

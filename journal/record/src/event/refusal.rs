@@ -173,7 +173,7 @@ refusals! {
     /// A transfer with this id and other terms was applied before.
     TransferConflict = 89: "the account has a transfer with this id and another asset, amount or direction: use a new id",
     /// The id is below those that are stored, so the transfer may or may not have been applied.
-    TransferIdOld = 90: "the id is below the account's 64 highest, so the venue cannot tell whether it was applied: look it up in the exported ledger, and use a higher id only if it is not there",
+    TransferIdOld = 90: "the id is below all that the account stores, so the venue cannot tell whether it was applied: look it up in drop copy or the exported ledger, and use a higher id only if it is not there",
     /// The feature `funds` would be reverted after an instrument was funded.
     FundsInUse = 91: "an instrument has been funded, so the feature funds can no longer be reverted",
     /// The trade is in a funded instrument.
@@ -192,4 +192,20 @@ refusals! {
     QuoteFeeFixed = 123: "the holds of live orders depend on quote_fee_max: cancel the instrument's orders first",
     /// The feature that permits `quote_fee_max` would be reverted while an instrument has it.
     QuoteFeesInUse = 124: "an instrument takes its fees in the quote currency: first set its quote_fee_max to 0%",
+    /// The number is not above the last one of its series.
+    TransferDecided = 125: "this number of the series has its outcome already: read it from drop copy",
+    /// The number is above the next one of its series.
+    TransferGap = 126: "the series has not reached this number: send the transfers before it first",
+    /// A transfer of a series has the amount 0.
+    TransferVoid = 127: "the amount is 0, so only the number is used",
+    /// The firm or the payee of a transfer is not defined.
+    TransferFirmUnknown = 128: "a firm of the transfer is not defined",
+    /// The amount is finer than the asset's precision.
+    TransferTooPrecise = 129: "the amount has more decimal places than the asset's precision",
+    /// The two-operator rule holds a manual transfer.
+    TransferUnconfirmed = 130: "the venue requires two operators: no money moves until another user runs the same command",
+    /// Too many outcomes wait for a trading session.
+    TransfersUnreported = 131: "100,000 transfers wait for drop copy to report them: repeat this one after the next trading day has opened",
+    /// The feature that has the series would be reverted, and their numbers would pay again.
+    SeriesInUse = 132: "a series of transfers has been used, so the feature corrections_0_3 can no longer be reverted",
 }

@@ -2,7 +2,7 @@
 
 use lockstep_record::Amount;
 use lockstep_wire::Fee;
-use lockstep_wire::drop_copy::{Balance, DropCopyError, Message, Report, Settlement, SystemEvent, Transfer};
+use lockstep_wire::drop_copy::{Balance, DropCopyError, Message, Outcome, Report, Settlement, SystemEvent, Transfer};
 
 const GUIDE: &str = include_str!("../../../../docs/reference/drop-copy.md");
 
@@ -26,6 +26,7 @@ fn values(bytes: &[u8]) -> String {
         Message::SystemEvent(view) => format!("{:?}", view.values()),
         Message::Transfer(view) => format!("{:?}", view.values()),
         Message::Balance(view) => format!("{:?}", view.values()),
+        Message::Outcome(view) => format!("{:?}", view.values()),
         Message::Settlement(view) => format!("{:?}", view.values()),
         Message::Unknown(letter) => panic!("type {letter}"),
     }
@@ -36,7 +37,7 @@ fn each_byte_belongs_to_the_documented_field() {
     for (heading, letter, length) in [
         ("Report", Report::TYPE, Report::LENGTH),
         ("System Event", SystemEvent::TYPE, SystemEvent::LENGTH),
-        ("Transfer", Transfer::TYPE, Transfer::LENGTH),
+        ("Transfer", Outcome::TYPE, Outcome::LENGTH),
         ("Balance", Balance::TYPE, Balance::LENGTH),
         ("Settlement", Settlement::TYPE, Settlement::LENGTH),
     ] {
@@ -64,6 +65,8 @@ fn longer_and_unknown_messages_are_accepted_and_shorter_ones_are_not() {
     assert_eq!(values(&bytes), values(&bytes[..Report::LENGTH]));
     assert!(matches!(Message::parse(b"?"), Ok(Message::Unknown(b'?'))));
     assert_eq!(Message::parse(b"").unwrap_err(), DropCopyError::Empty);
+    assert!(matches!(Message::parse(&[Transfer::TYPE; Transfer::LENGTH]), Ok(Message::Transfer(_))));
+    assert!(matches!(Message::parse(&[Outcome::REFUSED; Outcome::LENGTH]), Ok(Message::Outcome(_))));
     let short = Message::parse(&bytes[..Report::LENGTH - 1]).unwrap_err();
     assert_eq!(short.to_string(), "drop copy message 'X' of 120 bytes; it must have at least 121");
 }

@@ -176,11 +176,26 @@ impl<N: Names> Effect<'_, N> {
             }
             C::Deposit(transfer) => self.transfer("deposit", transfer, "credited to"),
             C::Withdraw(transfer) => self.transfer("withdrawal", transfer, "debited from"),
+            C::TransferBetween(it) => {
+                let (from, to) = (self.account(&it.from), self.account(&it.to));
+                self.moved(
+                    &format!("transfer {}: {} {}", it.id, it.amount, upper(&it.asset)),
+                    &format!("moved from {from} to {to}"),
+                )
+            }
+            C::SetPrecision(set) => {
+                format!(
+                    "deposits and withdrawals of {} have at most {} decimal places",
+                    upper(&set.asset),
+                    set.decimals
+                )
+            }
             C::SetGrace(set) if set.grace_ns == 0 => "the grace period lasts until the next day opens".to_owned(),
             C::SetGrace(set) => format!("the grace period is {}", duration(set.grace_ns)),
             C::SetCapacity(set) => format!("the capacities are set{}", listed(&settings(set))),
             C::SetProtocolLevel(set) => format!("{} has protocol level {}", self.session(&set.session), set.level),
             C::ApplyDefinition(_)
+            | C::Transfers(_)
             | C::UploadDefinition(_)
             | C::ExportDefinition
             | C::SetBypass(_)
@@ -212,15 +227,21 @@ impl<N: Names> Effect<'_, N> {
     }
 
     fn transfer(&mut self, noun: &str, transfer: &TransferFunds, verb: &str) -> String {
-        let account = match &transfer.firm {
-            firm if firm.is_fee_account() => "the fee account".to_owned(),
-            firm => self.firm(firm),
-        };
+        let account = self.account(&transfer.firm);
         let what = format!("{noun} {}: {} {}", transfer.id, transfer.amount, upper(&transfer.asset));
+        self.moved(&what, &format!("{verb} {account}"))
+    }
+
+    fn moved(&self, what: &str, how: &str) -> String {
         if self.is_repeated {
-            return format!("{what} was already {verb} {account}; nothing was changed");
+            format!("{what} was already {how}; nothing was changed")
+        } else {
+            format!("{what} is {how}")
         }
-        format!("{what} is {verb} {account}")
+    }
+
+    fn account(&mut self, firm: &IdOrName) -> String {
+        if firm.is_fee_account() { "the fee account".to_owned() } else { self.firm(firm) }
     }
 
     fn day(&self) -> String {

@@ -1,10 +1,10 @@
-//! Checks that the venue has every correction of matching.
+//! Checks that the venue has every correction of matching, and a policy that suits its funds.
 
 use super::finding::Finding;
 use crate::admin::table::feature::{CORRECTIONS_REMEDY, corrections_off};
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{Command, FeatureView};
-use lockstep_api::config::{Config, JOURNAL_DIRECTORY};
+use lockstep_api::config::{AcknowledgementPolicy, Config, JOURNAL_DIRECTORY};
 use lockstep_core::Feature;
 use std::time::Duration;
 
@@ -27,6 +27,20 @@ pub fn check(config: &Config) -> Finding {
             finding(&off, "for a new venue, add them to `features` in the section [seed] before its first start")
         }
     }
+}
+
+/// `None` unless the policy is `local` and the venue has the feature `funds`. Without a running node, the file decides.
+pub fn check_funds(config: &Config) -> Option<Finding> {
+    if config.acknowledge.policy != AcknowledgementPolicy::Local {
+        return None;
+    }
+    let client = AdminClient::connect_within(&config.admin.socket_path(&config.data.directory), TIMEOUT);
+    let has_funds = match client.and_then(|mut node| node.ask::<Vec<FeatureView>>(Command::ShowFeatures, None)) {
+        Ok(features) => features.iter().any(|it| it.name == "funds" && it.value == "on"),
+        Err(_) => config.seed_features().iter().any(|it| it.feature_name() == "funds"),
+    };
+    let what = "under the policy local, a power loss can undo deposits, trades and withdrawals that were paid out";
+    has_funds.then(|| Finding::warn("funds", what, "set acknowledge.policy = \"durable\""))
 }
 
 fn finding(off: &[&str], remedy: &str) -> Finding {

@@ -226,6 +226,8 @@ fn part_known(tag: PartTag) -> Option<(&'static str, PartValue)> {
         PartTag::BALANCES => ("balances", Text),
         PartTag::FUNDING => ("funding", PartValue::Fees),
         PartTag::QUOTE_FEE_MAX => ("quote_fee_max", PartValue::Fee),
+        PartTag::TRANSFER_SERIES => ("transfer_series", Integer),
+        PartTag::TRANSFER_PAYEE => ("transfer_payee", Integer),
         PartTag::CASH_ORDER_QUANTITY => ("cash_order_quantity", PartValue::Amount),
         PartTag::RULE_SOURCE => ("rule_source", Text),
         _ => (InstrumentFields::part_key(tag)?, Integer),

@@ -8,6 +8,7 @@ use crate::replace::{CLUSTER, NODES, await_leader};
 use crate::site::loss;
 use crate::snapshots::take_on_all;
 use crate::standbys::{add_standby, promote};
+use crate::tutorial::{free_port, run_as_written};
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_api::admin::protocol::{AccountView, CommandResult};
 use lockstep_api::config::{HashCost, hash_password};
@@ -186,10 +187,12 @@ fn every_command_of_the_guide_works_as_written() {
     assert!(printed.contains("was already credited to firm ALFA; nothing was changed"), "{printed}");
     page.close();
     for (line, values) in [
-        ("deposit ALFA 1 UDS --id 2", "(asset UDS; the venue has BTC, USD)"),
-        ("withdraw ALFA 1 USD --id 1", "(id 1 is a deposit of 25000.5 USD)"),
-        ("withdraw ALFA 25001 USD --id 2", "(amount 25001 USD; 25000.5 available, 0 held)"),
-        ("deposit ALFA 99999999999999999999 USD --id 2", "deposit at most 99999999999999974999.499999999999999999)"),
+        ("deposit ALFA 1 UDS --id 8", "(asset UDS; the venue has BTC, USD)"),
+        ("withdraw ALFA 1 USD --id 1", "(it has deposit 1 of 25000.5 USD to the account)"),
+        ("withdraw ALFA 0.001 USD --id 7", "(amount 0.001 USD; the limit is 2)"),
+        ("withdraw ALFA 25001 USD --id 9", "(amount 25001 USD; 25000.5 available, 0 held). This is final"),
+        ("withdraw ALFA 25001 USD --id 9 --json", r#""transfer":"insufficient_funds""#),
+        ("deposit ALFA 99999999999999999999 USD --id 10", "deposit at most 99999999999999974999.499999999999999999)"),
         ("show balances 9", "no firm 9"),
     ] {
         let printed = refused(&primary, line);
@@ -199,35 +202,77 @@ fn every_command_of_the_guide_works_as_written() {
     let mut page = Page::open("Withdraw");
     succeed(&mut page.next("any node", &primary));
     let is_safe = page.next_text("the standby");
-    let has_transfer = |id| {
-        let line = is_safe.replace("--transfer 2", &format!("--transfer {id}"));
-        shell(&line, &standby.path).output_in_time().expect("bash").status.success()
+    let approves = |node: &VenueDir, terms: &str| {
+        let line = is_safe.replace("5000 USD --id 2", terms);
+        shell(&line, &node.path).output_in_time().expect("bash").status.success()
     };
-    wait_until("the withdrawal on the standby", || has_transfer(2));
+    wait_until("the withdrawal on the standby", || approves(&standby, "5000 USD --id 2"));
+    page.close();
+    // Regression: the check compared only the id, and succeeded on the leader.
+    for terms in ["500 USD --id 2", "5000 BTC --id 2", "25000.50 USD --id 1", "25001 USD --id 9"] {
+        assert!(!approves(&standby, terms), "{terms}");
+    }
+    assert!(refused(&primary, "show withdrawal ALFA 5000 USD --id 2").contains("run the command on a standby"));
+    let has_transfer = |id: &str| admin(&standby, &["show", "balances", "ALFA", "--transfer", id]).status.success();
+
+    let mut page = Page::open("Correct a trade");
+    let printed = succeed(&mut page.next("any node", &primary));
+    assert!(printed.contains("0.25 USD is moved from firm ALFA to the fee account"), "{printed}");
+    good(&primary, &["transfer", "fee-account", "ALFA", "0.25", "USD", "--id", "1"]);
     page.close();
 
     let mut page = Page::open("Check the balances");
     let printed = succeed(&mut page.next("any node", &primary));
     let table =
-        "firm  asset    total  held  available  last transfer\nALFA  USD    20000.5     0    20000.5              2\n";
+        "firm  asset    total  held  available  last transfer\nALFA  USD    20000.5     0    20000.5             10\n";
     assert!(printed.starts_with(table), "{printed}");
     page.close();
 
+    wait_until("the corrections on the standby", || shown_balances(&standby) == shown_balances(&primary));
     // The site is lost with a deposit that the standby has not received.
     cluster.stop(at).expect("an exit");
-    good(&primary, &["deposit", "ALFA", "100", "USD", "--id", "3"]);
+    good(&primary, &["deposit", "ALFA", "100", "USD", "--id", "4"]);
     cluster.stop(0).expect("an exit");
     cluster.start(at).expect("the node listens");
     promote(&cluster, at);
     // Regression: the guide compared sequences, which the promoted node uses again.
-    assert!(has_transfer(2) && !has_transfer(3));
+    assert!(has_transfer("2") && !has_transfer("4"));
     let lost = succeed(loss(&primary.data()).arg("--new").arg(standby.data()));
-    assert!(lost.contains(" deposit ALFA 100 USD --id 3, by ") && !lost.contains("withdraw ALFA"), "{lost}");
+    assert!(lost.contains(" deposit ALFA 100 USD --id 4, by ") && !lost.contains("withdraw ALFA"), "{lost}");
     let mut page = Page::open("After a forced promotion");
     let printed = succeed(&mut page.next("the promoted node", &standby));
     page.close();
-    for expected in ["withdrawal 2: 5000 USD was already debited", "deposit 3: 100 USD is credited"] {
+    for expected in ["withdrawal 2: 5000 USD was already debited", "deposit 4: 100 USD is credited"] {
         assert!(printed.contains(expected), "{printed}");
     }
     assert_eq!(shown_balances(&standby), [(("ALFA".to_owned(), "USD".to_owned()), units("20100.5"))].into());
+}
+
+#[test]
+fn funds_under_the_policy_local_get_warnings_and_no_payout() {
+    const SCRIPT: &str = r#"
+lockstep init --preset continuous
+sed -i 's/^policy = .*/policy = "local"/' venue.toml
+lockstep doctor || true
+lockstep format
+lockstep serve > serve.log 2>&1 &
+until lockstep admin show instruments | grep -q BTC-USD; do sleep 0.2; done
+lockstep admin deposit ALFA 5 USD --id 1
+lockstep admin withdraw ALFA 5 USD --id 2
+lockstep admin show withdrawal ALFA 5 USD --id 2 2>&1 || echo "not approved"
+kill %1 && wait %1
+grep -c 'has funded instruments' serve.log
+"#;
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let printed = run_as_written(&[SCRIPT], directory.path(), &free_port());
+    for expected in [
+        "under the policy local, a power loss can undo deposits",
+        "\nwarning: the venue has funded instruments",
+        "may be only in memory",
+        "not approved\n",
+        // At the start, and with each transfer.
+        "\n3\n",
+    ] {
+        assert!(printed.contains(expected), "no {expected:?} in\n{printed}");
+    }
 }

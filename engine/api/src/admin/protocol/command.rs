@@ -5,6 +5,7 @@
 
 use super::declare::{OPERATE, VIEW, commands};
 use super::*;
+use crate::config::Role;
 use crate::config::definition::ScheduleTimes;
 use crate::config::real::OrNone;
 use crate::config::units::{Price, Unit};
@@ -149,9 +150,23 @@ commands! {
 
         /// Debit a firm's available balance. It takes effect once for each id, so it is safe to repeat.
         ///
-        /// Pay out only when the standby has the reply's sequence (docs/how-to/funds.md).
+        /// Pay out only when `admin show withdrawal` succeeds with the same arguments.
         #[command(name = "withdraw")]
         Withdraw(TransferFunds) -> CommandResult, OPERATE.verify("admin show balances");
+
+        /// Move an amount from one firm's available balance to another firm, in one step. It is safe to repeat.
+        #[command(name = "transfer")]
+        TransferBetween(TransferBetween) -> CommandResult, OPERATE.verify("admin show balances");
+
+        /// Execute a program's transfers in the order of their numbers. Each number takes effect once, so it is safe to repeat.
+        ///
+        /// Book and pay out only what drop copy reports (docs/how-to/wallet.md).
+        #[command(skip)]
+        Transfers(TransferBatch) -> BatchResult, Attributes { role: Role::Transfer, ..OPERATE };
+
+        /// Limit the decimal places of an asset's deposits and withdrawals.
+        #[command(name = "set-precision")]
+        SetPrecision(SetPrecision) -> CommandResult, OPERATE.verify("admin export");
 
         /// Set how long a session may stay disconnected after a failover or a day's start before its orders are cancelled.
         #[command(name = "set-grace")]
@@ -273,6 +288,13 @@ commands! {
         /// The total, held and available balances of one firm or all, and the collected fees.
         #[command(name = "balances")]
         ShowBalances(ShowBalances) -> Vec<AccountView>, VIEW;
+
+        /// Succeed only if a manual withdrawal with exactly these terms is safe to pay out.
+        ///
+        /// Run it on a standby: it proves that the withdrawal is applied, and on that node's disk. If the venue has no standby, it
+        /// proves only that it is on a disk at this site, and says so.
+        #[command(name = "withdrawal")]
+        ShowWithdrawal(TransferFunds) -> StoredTransferView, VIEW;
 
         /// The day's prices and volume, for one instrument or all.
         #[command(name = "statistics")]

@@ -3,6 +3,7 @@
 use super::IdOrName;
 use clap::Args;
 use lockstep_record::FirmId;
+use lockstep_record::event::Refusal;
 use lockstep_runtime::notation::Decimal;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -32,8 +33,26 @@ pub struct TransferFunds {
     pub amount: String,
     /// The base or quote currency of a funded instrument, such as USD.
     pub asset: String,
-    /// Identifies the transfer among the firm's deposits and withdrawals. Use increasing numbers from 1, and the same one in a
-    /// retry: the venue stores each firm's 64 highest.
+    /// Identifies the transfer among the firm's manual ones. Use increasing numbers from 1, and the same one in a retry.
+    #[arg(long, value_name = "ID")]
+    #[serde(with = "super::id")]
+    #[schemars(with = "String")]
+    pub id: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[serde(deny_unknown_fields)]
+pub struct TransferBetween {
+    /// The firm that pays: its code or id, or `fee-account`.
+    pub from: IdOrName,
+    /// The firm that receives.
+    pub to: IdOrName,
+    /// A decimal above 0. It may be finer than the asset's precision.
+    #[arg(allow_negative_numbers = true)]
+    pub amount: String,
+    /// The base or quote currency of a funded instrument.
+    pub asset: String,
+    /// Identifies the transfer among the paying firm's manual ones.
     #[arg(long, value_name = "ID")]
     #[serde(with = "super::id")]
     #[schemars(with = "String")]
@@ -46,7 +65,8 @@ pub struct ShowBalances {
     /// The firm's code or id, or `fee-account`. Default: all that have a balance or have had a transfer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub firm: Option<IdOrName>,
-    /// Fail unless this node has applied the firm's transfer with this id. On a standby, that shows that a withdrawal is safe to pay out.
+    /// Also show the firm's manual transfer with this id, and fail unless it is applied and stored as `show withdrawal` requires.
+    /// It compares no terms, so it is no check before a payout.
     #[arg(long, value_name = "ID", requires = "firm")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transfer: Option<TransferId>,
@@ -76,12 +96,15 @@ pub struct AccountView {
     pub firm: u32,
     /// `fee-account` for the fee account.
     pub firm_code: String,
-    /// The highest id of its deposits and withdrawals; 0 before the first.
+    /// The highest id of its manual transfers; 0 before the first.
     #[serde(with = "super::id")]
     #[schemars(with = "String")]
     pub last_transfer_id: u64,
     /// Those above 0, by asset.
     pub balances: Vec<BalanceView>,
+    /// The transfer that the request has named.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transfer: Option<StoredTransferView>,
 }
 
 /// An account's balance of one asset.
@@ -93,4 +116,139 @@ pub struct BalanceView {
     pub held: Decimal,
     /// `total` less `held`: what new orders and withdrawals can use.
     pub available: Decimal,
+}
+
+/// The most transfers in one request.
+pub const BATCH_TRANSFERS_MAX: usize = 500;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TransferBatch {
+    /// 1 to 16. Each program has its own.
+    pub series: u8,
+    /// The number of the first transfer; the others follow without a gap. A series begins at 1.
+    #[serde(with = "super::id")]
+    #[schemars(with = "String")]
+    pub first: u64,
+    /// At most 500. Each has its own outcome. Without any, the reply only has the next number.
+    pub transfers: Vec<BatchTransfer>,
+}
+
+/// A deposit has only `to`, a withdrawal only `from`, and a transfer within the venue both.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BatchTransfer {
+    /// The id of the firm that pays; 0 is the fee account.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<u32>,
+    /// The id of the firm that receives.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to: Option<u32>,
+    /// A decimal without a sign. `0` only uses up the number.
+    pub amount: String,
+    pub asset: String,
+}
+
+/// The result of a batch of transfers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BatchResult {
+    /// The lowest number of the series that had no outcome when the request ended.
+    #[serde(with = "super::id")]
+    #[schemars(with = "String")]
+    pub next: u64,
+    /// One for each transfer of the request.
+    pub outcomes: Vec<TransferOutcome>,
+}
+
+/// What became of a transfer. With the feature `corrections_0_3`, those up to `void` are final.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum TransferOutcome {
+    /// The money has moved.
+    Applied,
+    /// Refused: the amount exceeds the available balance.
+    InsufficientFunds,
+    /// Refused: no funded instrument has the asset.
+    UnknownAsset,
+    /// Refused: a firm is not defined.
+    UnknownFirm,
+    /// Refused: the amount is finer than the asset's precision.
+    TooPrecise,
+    /// Refused: the asset's balances would add up to 10^20.
+    SupplyExceeded,
+    /// The amount was 0.
+    Void,
+    /// The id or the number was used earlier, and drop copy has its outcome. This request has changed nothing.
+    DecidedEarlier,
+    /// The id belongs to a manual transfer with other terms. This request has changed nothing.
+    Conflict,
+    /// A manual transfer awaits a second operator.
+    Unconfirmed,
+    /// Nothing was decided, as after a gap in the numbers. The transfer can be sent again.
+    NotExecuted,
+    /// There was no result in time; repeat the request. It also stands for any outcome of a later release.
+    #[serde(other)]
+    Unknown,
+}
+
+impl TransferOutcome {
+    /// The outcome of a record that the state machine has applied or refused.
+    pub fn of(refusal: Option<Refusal>) -> Self {
+        match refusal {
+            None | Some(Refusal::TransferRepeated) => Self::Applied,
+            Some(Refusal::InsufficientFunds) => Self::InsufficientFunds,
+            Some(Refusal::AssetUnknown) => Self::UnknownAsset,
+            Some(Refusal::TransferFirmUnknown) => Self::UnknownFirm,
+            Some(Refusal::TransferTooPrecise) => Self::TooPrecise,
+            Some(Refusal::SupplyExceeded) => Self::SupplyExceeded,
+            Some(Refusal::TransferVoid) => Self::Void,
+            Some(Refusal::TransferDecided | Refusal::TransferIdOld) => Self::DecidedEarlier,
+            Some(Refusal::TransferConflict) => Self::Conflict,
+            Some(Refusal::TransferUnconfirmed) => Self::Unconfirmed,
+            // A revert of `corrections_0_3` has erased the reason, or an earlier attempt has the result.
+            Some(Refusal::Unspecified | Refusal::Duplicate) => Self::Unknown,
+            Some(_) => Self::NotExecuted,
+        }
+    }
+}
+
+/// Where everything is stored that a node has applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Durability {
+    /// Perhaps only in memory. A power loss can undo it.
+    Memory,
+    /// On disk at the primary site. The loss of that site can undo it.
+    Disk,
+    /// Committed at the primary site, and on the disk of this standby.
+    Standby,
+}
+
+impl Durability {
+    /// The name in JSON and in drop copy.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Memory => "memory",
+            Self::Disk => "disk",
+            Self::Standby => "standby",
+        }
+    }
+}
+
+/// A manual transfer that the responding node has applied.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StoredTransferView {
+    /// Its terms, such as `withdrawal 2 of 5000 USD from firm ALFA`.
+    pub transfer: String,
+    /// `standby`, or `disk` if the venue has no standby.
+    pub durability: Durability,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[serde(deny_unknown_fields)]
+pub struct SetPrecision {
+    /// A currency, such as USD.
+    pub asset: String,
+    /// The most decimal places; 18 removes the limit.
+    pub decimals: u8,
 }

@@ -58,6 +58,8 @@ replies! {
     Orders(OrdersView),
     Positions(Vec<PositionView>),
     Accounts(Vec<AccountView>),
+    Batch(BatchResult),
+    StoredTransfer(StoredTransferView),
     Statistics(Vec<StatisticsView>),
     Trade(TradeView),
     Snapshot(SnapshotView),
@@ -134,11 +136,14 @@ pub struct CommandResult {
     /// For `define_rule`: the number of the stored rule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rule: Option<u32>,
-    /// For `deposit` and `withdraw`: the transfer was applied earlier, and this command has changed nothing. Its record counts
+    /// For a manual transfer: its outcome as a code.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transfer: Option<TransferOutcome>,
+    /// For a manual transfer: it was applied earlier, and this command has changed nothing. Its record counts
     /// as applied, and follows the earlier one in the log.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub repeated: bool,
-    /// For `deposit` and `withdraw`: the balance shortly after the transfer, unless the query timed out or the request was a retry.
+    /// For a manual transfer: the first firm's balance shortly after the transfer, unless the query timed out or the request was a retry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub balance: Option<BalanceView>,
 }

@@ -29,6 +29,10 @@ impl Requirement {
         Self { value, ..self }
     }
 
+    pub fn feature_name(&self) -> &'static str {
+        self.feature.name
+    }
+
     pub fn is_met(&self, features: &Features) -> bool {
         features.value(self.feature) == self.value
     }

@@ -2,10 +2,8 @@
 
 use super::risk::firm_id;
 use super::{PAGE_IDS_MAX, Page, capacity, not_found, text, timed_out};
-use lockstep_api::admin::protocol::{
-    AccountView, BalanceView, ENTRIES_MAX, FEE_ACCOUNT, Problem, ProblemCode, ShowBalances,
-};
-use lockstep_core::{ASSETS_MAX, StateMachine, TRANSFERS_KEPT, inspect};
+use lockstep_api::admin::protocol::{AccountView, BalanceView, ENTRIES_MAX, FEE_ACCOUNT, Problem, ShowBalances};
+use lockstep_core::{ASSETS_MAX, StateMachine, inspect};
 use lockstep_pipeline::queries::{EngineQueries, PAGE_ENTRIES, PAGE_SCAN};
 use lockstep_record::{Amount, FirmId};
 use lockstep_runtime::notation::Decimal;
@@ -23,18 +21,7 @@ pub async fn accounts(queries: &EngineQueries, show: &ShowBalances, first: u32) 
         Some(firm) => firm_id(queries, firm).await.map(|id| (id, id))?,
         None => (first, capacity(queries).await?.firms_max),
     };
-    if let Some(transfer) = show.transfer {
-        let firm = show.firm.as_ref().ok_or_else(|| Problem::new(ProblemCode::Malformed, "transfer needs a firm"))?;
-        let has = move |machine: &StateMachine, has: &mut bool| {
-            *has = machine.transfers(FirmId(next)).iter().any(|it| it.id == transfer.0);
-        };
-        if !queries.ask(false, has).await.ok_or_else(timed_out)? {
-            return Err(not_found(format!(
-                "this node has no transfer {} among the {TRANSFERS_KEPT} latest of firm {firm}: it has not arrived, was lost, or is older",
-                transfer.0
-            )));
-        }
-    }
+
     let page_end = next.saturating_add(PAGE_IDS_MAX).min(last.saturating_add(1));
     let mut rows = Vec::new();
     while next < page_end && rows.len() < ENTRIES_MAX {
@@ -64,7 +51,7 @@ pub async fn accounts(queries: &EngineQueries, show: &ShowBalances, first: u32) 
 fn copy_account(machine: &StateMachine, firm: FirmId, rows: &mut Vec<Row>) {
     let code = machine.firm_of(firm.0).map(|it| it.code);
     if code.is_some() || firm == FirmId::FEES {
-        let last_transfer_id = machine.transfers(firm).last().map_or(0, |it| it.id);
+        let last_transfer_id = machine.transfers(firm).last().map_or(0, |it| it.terms.id);
         rows.push(Row::Account { firm, code, last_transfer_id });
         rows.extend(machine.balances_of(firm).map(Row::Balance));
     }
@@ -79,6 +66,7 @@ fn account_views(rows: &[Row]) -> Vec<AccountView> {
                 firm_code: code.map_or_else(|| FEE_ACCOUNT.to_owned(), |code| text(&code)),
                 last_transfer_id: *last_transfer_id,
                 balances: Vec::new(),
+                transfer: None,
             }),
             Row::Balance(balance) => {
                 accounts.last_mut().expect("an account precedes its balances").balances.push(balance_view(balance));

@@ -232,6 +232,8 @@ pub enum Fault {
     TakerFeeInAuction,
     /// A repeated transfer is applied again.
     TransferPaysTwice,
+    /// The retry of a refused transfer is checked again, and may pay.
+    RefusalLeavesIdFree,
     /// A withdrawal may take what orders hold.
     HeldFundsWithdrawn,
     /// A trade in a funded instrument can be broken.
@@ -370,8 +372,9 @@ pub const FUNDS_FAULTS: [Fault; 8] = [
     Fault::FundedTradeBroken,
 ];
 
-/// Faults that need market buys or fees in the quote currency.
-pub const MARKET_BUY_FAULTS: [Fault; 5] = [
+/// Faults of funds that need the feature `corrections_0_3`.
+pub const CORRECTED_FUNDS_FAULTS: [Fault; 6] = [
+    Fault::RefusalLeavesIdFree,
     Fault::OnlyTakerFeeHeld,
     Fault::BudgetNotInLots,
     Fault::BudgetIgnoresFee,

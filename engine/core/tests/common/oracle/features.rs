@@ -369,6 +369,9 @@ impl Oracle {
             _ => self.features.earlier.remove(&number),
         };
         self.emit_feature_change(feature, value.unwrap_or(feature.default), 0, why);
+        if value.is_none() {
+            self.ledger.reverted(feature);
+        }
         if feature.name == "corrections_0_3" && value.is_none() {
             self.reserved_symbols.clear();
             self.reserved_codes.clear();

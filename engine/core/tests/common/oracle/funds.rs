@@ -6,6 +6,10 @@ use super::*;
 
 type Parts = [(u16, Policy, Vec<u8>)];
 
+fn refuse(is_bad: bool, refusal: Refusal) -> Result<(), Refusal> {
+    if is_bad { Err(refusal) } else { Ok(()) }
+}
+
 #[derive(Clone, Copy)]
 pub(super) struct Funded {
     base: Currency,
@@ -25,7 +29,12 @@ pub(super) struct Ledger {
     assets: BTreeSet<Currency>,
     /// By account and asset. Only an injected fault makes one negative.
     totals: BTreeMap<(u32, Currency), i128>,
-    transfers: Vec<TransferTerms>,
+    /// Every manual transfer that has used its id, with its refusal.
+    transfers: Vec<(TransferTerms, Option<Refusal>)>,
+    /// The series of each transfer that has used a number.
+    numbered: Vec<u8>,
+    precisions: BTreeMap<Currency, u8>,
+    unreported: Vec<Transferred>,
     /// The latest trade in a funded instrument, whose executions report its fees.
     settled: Option<Settlement>,
 }
@@ -39,6 +48,22 @@ impl Ledger {
     pub fn needs(&self, feature: &Feature) -> bool {
         feature.name == "funds" && !self.assets.is_empty()
             || feature.name == "corrections_0_3" && self.funded.values().any(|it| it.quote_fee_max != 0)
+            || feature.name == "corrections_0_3" && !self.numbered.is_empty()
+    }
+
+    /// Follows the revert of a feature.
+    pub fn reverted(&mut self, feature: &Feature) {
+        if matches!(feature.name, "funds" | "corrections_0_3") {
+            self.precisions.clear();
+        }
+        if feature.name == "corrections_0_3" {
+            self.unreported.clear();
+            for entry in self.transfers.iter_mut().filter(|(terms, refusal)| refusal.is_some() || terms.payee.is_some())
+            {
+                let asset = *self.assets.first().unwrap();
+                *entry = (TransferTerms { asset, amount: Amount(u128::MAX), payee: None, ..entry.0 }, None);
+            }
+        }
     }
 
     pub fn define(&mut self, instrument: u32, funded: Option<Funded>) {
@@ -207,16 +232,45 @@ impl Oracle {
     }
 
     pub fn check_transfer(&self, terms: &TransferTerms) -> Result<(), Refusal> {
-        let refuse = |is_bad: bool, refusal| if is_bad { Err(refusal) } else { Ok(()) };
-        let (firm, asset) = (terms.firm.0, terms.asset);
-        refuse(firm != 0 && !self.firms.contains_key(&firm), Refusal::Undefined)?;
-        let earlier = || self.ledger.transfers.iter().filter(|earlier| earlier.firm == terms.firm);
-        refuse(earlier().filter(|earlier| earlier.id > terms.id).count() >= 64, Refusal::TransferIdOld)?;
-        match earlier().find(|earlier| earlier.id == terms.id) {
-            Some(same) if same == terms => refuse(self.fault != Fault::TransferPaysTwice, Refusal::TransferRepeated)?,
-            other => refuse(other.is_some(), Refusal::TransferConflict)?,
+        self.check_transfer_id(terms).and_then(|()| self.check_transfer_terms(terms))
+    }
+
+    pub fn last_transfer(&self, series: u8) -> u64 {
+        self.ledger.numbered.iter().filter(|it| **it == series).count() as u64
+    }
+
+    fn is_account(&self, firm: FirmId) -> bool {
+        firm.0 == 0 || self.firms.contains_key(&firm.0)
+    }
+
+    fn check_transfer_id(&self, terms: &TransferTerms) -> Result<(), Refusal> {
+        if terms.series != 0 {
+            refuse(terms.id <= self.last_transfer(terms.series), Refusal::TransferDecided)?;
+            return refuse(terms.id > self.last_transfer(terms.series) + 1, Refusal::TransferGap);
         }
+        refuse(!self.is_account(terms.firm), Refusal::Undefined)?;
+        let earlier = || self.ledger.transfers.iter().filter(|(earlier, _)| earlier.firm == terms.firm);
+        refuse(earlier().filter(|(earlier, _)| earlier.id > terms.id).count() >= 64, Refusal::TransferIdOld)?;
+        match earlier().find(|(earlier, _)| earlier.id == terms.id) {
+            Some((same, None)) if same == terms => {
+                refuse(self.fault != Fault::TransferPaysTwice, Refusal::TransferRepeated)
+            }
+            Some((same, Some(why))) if same == terms => refuse(self.fault != Fault::RefusalLeavesIdFree, *why),
+            other => refuse(other.is_some(), Refusal::TransferConflict),
+        }
+    }
+
+    fn check_transfer_terms(&self, terms: &TransferTerms) -> Result<(), Refusal> {
+        let (firm, asset) = (terms.firm.0, terms.asset);
+        refuse(terms.amount.0 == 0, Refusal::TransferVoid)?;
+        refuse(
+            ![terms.firm].into_iter().chain(terms.payee).all(|it| self.is_account(it)),
+            Refusal::TransferFirmUnknown,
+        )?;
         refuse(!self.ledger.assets.contains(&asset), Refusal::AssetUnknown)?;
+        let decimals = terms.amount.to_string().split_once('.').map_or(0, |(_, fraction)| fraction.len());
+        let is_finer = self.ledger.precisions.get(&asset).is_some_and(|most| decimals > usize::from(*most));
+        refuse(is_finer && terms.payee.is_none(), Refusal::TransferTooPrecise)?;
         let exceeds = |limit: i128| terms.amount.0 > limit.max(0).cast_unsigned();
         let supply: i128 = self.ledger.totals.iter().filter(|(key, _)| key.1 == asset).map(|(_, total)| total).sum();
         match terms.direction {
@@ -228,18 +282,57 @@ impl Oracle {
         }
     }
 
-    pub(super) fn transfer(&mut self, body: &Transfer) {
-        let Some(terms) = TransferTerms::read(body).filter(|terms| self.check_transfer(terms).is_ok()) else {
+    pub(super) fn transfer(&mut self, body: &Transfer, parts: &Parts) {
+        let part = |tag: PartTag| parts.iter().find(|part| part.0 == tag.0).map(|part| &part.2[..]);
+        let series = part(PartTag::TRANSFER_SERIES).map_or(0, |value| value[0]);
+        let payee = part(PartTag::TRANSFER_PAYEE).map(|value| FirmId(u32::from_le_bytes(value.try_into().unwrap())));
+        let is_corrected = self.feature("corrections_0_3") == 1;
+        let amount = Amount(u128::from_le_bytes(body.amount));
+        let is_invalid = series > 16 || (series == 0 && amount.0 == 0) || payee == Some(FirmId(body.firm));
+        if is_invalid || (!is_corrected && (series != 0 || payee.is_some())) {
+            return;
+        }
+        let plain = TransferTerms::read(&Transfer { amount: [1; 16], ..*body }, lockstep_record::Parts::NONE);
+        let terms = plain.map(|plain| TransferTerms { series, payee, amount, ..plain });
+        let Some(terms) = terms.filter(|terms| self.check_transfer_id(terms).is_ok()) else {
             return;
         };
-        let sign = if terms.direction == Direction::Deposit { 1 } else { -1 };
-        let total = self.ledger.add(terms.firm.0, terms.asset, sign * terms.amount.0.cast_signed());
-        self.ledger.transfers.push(terms);
-        self.output.push(Output::Control(Control::Transferred(Transferred { terms, total })));
+        let refusal = self.check_transfer_terms(&terms).err();
+        let is_final = is_corrected && !self.ledger.assets.is_empty();
+        let mut outcome = Transferred { terms, refusal, total: Amount::ZERO, payee_total: Amount::ZERO };
+        if refusal.is_none() {
+            let sign = if terms.direction == Direction::Deposit { 1 } else { -1 };
+            outcome.total = self.ledger.add(terms.firm.0, terms.asset, sign * amount.0.cast_signed());
+            if let Some(payee) = payee {
+                outcome.payee_total = self.ledger.add(payee.0, terms.asset, amount.0.cast_signed());
+            }
+        } else if !is_final {
+            return;
+        }
+        if series == 0 {
+            self.ledger.transfers.push((terms, refusal));
+        } else {
+            self.ledger.numbered.push(series);
+        }
+        if is_final && !self.day_open {
+            self.ledger.unreported.push(outcome);
+        }
+        self.output.push(Output::Control(Control::Transferred(outcome)));
     }
 
-    /// The transfers that were applied, oldest first.
-    pub fn transfers(&self) -> &[TransferTerms] {
+    pub(super) fn report_transfers(&mut self) {
+        let outcomes = self.ledger.unreported.drain(..);
+        self.output.extend(outcomes.map(|outcome| Output::Control(Control::TransferReported(outcome))));
+    }
+
+    pub(super) fn set_precision(&mut self, body: &SetPrecision) {
+        if self.feature("corrections_0_3") == 1 && self.feature("funds") == 1 && body.decimals <= 18 {
+            self.ledger.precisions.insert(Currency::from_padded(body.asset).unwrap(), body.decimals);
+        }
+    }
+
+    /// The manual transfers that have used their ids, oldest first.
+    pub fn transfers(&self) -> &[(TransferTerms, Option<Refusal>)] {
         &self.ledger.transfers
     }
 

@@ -15,7 +15,7 @@ impl Oracle {
                 || (330..=332).contains(&tag)
                 || (335..=342).contains(&tag)
                 || (tag == 420 && self.has_feature("funds"))
-                || (tag == 421 && self.has_feature("corrections_0_3"))
+                || ((421..=423).contains(&tag) && self.has_feature("corrections_0_3"))
                 || (430..=432).contains(&tag) && self.feature("instrument_limits") == 1
                 || [280, 290, 291, 292, 293, 294, 300, 310, 350, 366].contains(&tag)
         };
@@ -61,7 +61,8 @@ impl Oracle {
             Request::RevertFeature(body) => {
                 self.command_feature(body.feature, None, &command.parts);
             }
-            Request::Transfer(body) => self.transfer(body),
+            Request::Transfer(body) => self.transfer(body, &command.parts),
+            Request::SetPrecision(body) => self.set_precision(body),
             Request::SetRates(body) => self.set_rates(body, &command.parts),
             Request::SetLimits(body) => self.set_limits(body, &command.parts),
             Request::SetProtection(body) => self.set_protection(body, &command.parts),
@@ -360,6 +361,7 @@ impl Oracle {
         }
         self.broadcast(SystemEventCode::StartOfDay);
         self.begin_grace_of_day();
+        self.report_transfers();
         self.expire_overdue_contracts();
         self.expire_orders();
         self.cancel_killed();

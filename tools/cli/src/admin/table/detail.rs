@@ -2,7 +2,8 @@
 
 use super::{optional, pairs, yes};
 use lockstep_api::admin::protocol::{
-    AccountView, FirmDetail, InstrumentDetail, LimitsView, PositionView, ProtectionView, SessionDetail, StatisticsView,
+    AccountView, Durability, FirmDetail, InstrumentDetail, LimitsView, PositionView, ProtectionView, SessionDetail,
+    StatisticsView, StoredTransferView,
 };
 use lockstep_api::config::definition::Expiry;
 use lockstep_api::config::definition::{ScheduleTimes, entries};
@@ -185,7 +186,19 @@ pub fn balances(accounts: &[AccountView]) -> String {
         }
         account.balances.iter().for_each(|it| row(&it.asset, [it.total, it.held, it.available]));
     }
-    table.to_string()
+    let named = accounts.iter().filter_map(|account| account.transfer.as_ref());
+    table.to_string() + &named.map(stored_transfer).collect::<String>()
+}
+
+pub fn stored_transfer(view: &StoredTransferView) -> String {
+    let place = match view.durability {
+        Durability::Standby => "on the disk of this standby",
+        Durability::Disk => {
+            "on disk, but only at this site: the venue has no standby, so the loss of the site can undo it"
+        }
+        Durability::Memory => "perhaps only in memory",
+    };
+    format!("{} is applied, and {place}\n", view.transfer)
 }
 
 pub fn statistics(days: &[StatisticsView]) -> String {

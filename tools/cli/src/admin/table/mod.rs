@@ -43,6 +43,7 @@ pub fn render(reply: &Reply) -> String {
         Reply::Instrument(view) => detail::instrument(view),
         Reply::Positions(list) => detail::positions(list),
         Reply::Accounts(list) => detail::balances(list),
+        Reply::StoredTransfer(view) => detail::stored_transfer(view),
         Reply::Statistics(list) => detail::statistics(list),
         Reply::Trade(view) => super::confirm::trade_text(view) + "\n",
         Reply::RestartStatus(status) => {

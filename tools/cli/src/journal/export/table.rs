@@ -304,6 +304,8 @@ const LEDGER: &[Column] = columns![
     optional("transfer_id", Unsigned),
     optional("match_number", Unsigned),
     optional("symbol", Text),
+    // 0 for a manual transfer.
+    optional("transfer_series", Unsigned),
 ];
 
 const OPERATOR: &[Column] = columns![

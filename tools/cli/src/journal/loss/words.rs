@@ -93,14 +93,21 @@ impl Names {
     }
 
     fn transfer(&self, record: &Record<'_>) -> Option<String> {
-        let TransferTerms { firm, id, asset, direction, amount } =
-            TransferTerms::read(&Transfer::from_archived(record.body::<Transfer>()?))?;
-        let verb = match direction {
-            Direction::Deposit => "deposit",
-            Direction::Withdrawal => "withdraw",
+        let TransferTerms { firm, series, id, asset, direction, amount, payee } =
+            TransferTerms::read(&Transfer::from_archived(record.body::<Transfer>()?), record.parts())?;
+        let account =
+            |firm: FirmId| if firm == FirmId::FEES { FEE_ACCOUNT.to_owned() } else { self.name("firm", firm.0) };
+        let action = match (direction, payee) {
+            (Direction::Deposit, _) => format!("deposit {}", account(firm)),
+            (Direction::Withdrawal, None) => format!("withdraw {}", account(firm)),
+            (Direction::Withdrawal, Some(payee)) => format!("transfer {} {}", account(firm), account(payee)),
         };
-        let firm = if firm == FirmId::FEES { FEE_ACCOUNT.to_owned() } else { self.name("firm", firm.0) };
-        Some(format!("{verb} {firm} {amount} {asset} --id {id}"))
+        // Only its wallet may repeat the transfer of a series, so that one must not read as a command.
+        Some(if series == 0 {
+            format!("{action} {amount} {asset} --id {id}")
+        } else {
+            format!("number {id} of the wallet's series {series} ({action} {amount} {asset})")
+        })
     }
 
     fn mass_cancel(&self, record: &Record<'_>) -> Option<String> {
@@ -254,7 +261,7 @@ mod tests {
     #[test]
     fn a_lost_transfer_is_the_command_that_repeats_it() {
         let (asset, amount) = (Currency::new(b"BTC").unwrap(), "0.25".parse().unwrap());
-        let deposit = TransferTerms { firm: FirmId(1), id: 7, asset, direction: Direction::Deposit, amount };
+        let deposit = TransferTerms::manual(FirmId(1), 7, asset, Direction::Deposit, amount);
         assert_eq!(words(&deposit.body(), &[]), "deposit ALFA 0.25 BTC --id 7");
         let withdrawal = TransferTerms { firm: FirmId::FEES, direction: Direction::Withdrawal, ..deposit };
         assert_eq!(words(&withdrawal.body(), &[]), "withdraw fee-account 0.25 BTC --id 7");

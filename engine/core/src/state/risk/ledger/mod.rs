@@ -1,7 +1,8 @@
 //! The balances of all accounts, and the holds on them (`docs/reference/funds.md`, decision 0120).
 //!
 //! **Invariant:** the balances of an asset add up to its supply, which is at most [`Amount::MAX`]. Every amount that
-//! moves is part of a balance, so no settlement can overflow.
+//! moves is part of a balance, so no settlement can overflow. The arithmetic is checked all the same: after a bug, the node
+//! aborts instead of wrapping to unlimited funds.
 //!
 //! The ledger knows nothing of orders or books. Holds and settlements are reachable only through `exposure.rs`. It
 //! allocates only for an operator's record.
@@ -16,12 +17,11 @@ use crate::table::{Progress, grow_in_steps};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use lockstep_record::event::{Payment, Settlement};
-use lockstep_record::{
-    Amount, Currency, FirmId, Funding, InstrumentId, Locate, MatchNumber, ReferenceData, Side, TransferTerms,
-};
+use lockstep_record::{Amount, Currency, FirmId, Funding, InstrumentId, Locate, MatchNumber, ReferenceData, Side};
 pub(crate) use market::is_fundable;
 use market::{Leg, Market};
-pub use transfer::TRANSFERS_KEPT;
+use transfer::Transfers;
+pub use transfer::{StoredTransfer, TRANSFERS_KEPT, TRANSFERS_KEPT_MAX, TransferState};
 
 /// The most assets that a venue's funded instruments can ever have.
 pub const ASSETS_MAX: usize = 256;
@@ -34,8 +34,7 @@ pub(crate) struct Ledger {
     indices: BTreeMap<Currency, usize>,
     /// By locate, up to the highest that was funded. The entry of a deleted instrument stays until its locate is reused.
     markets: Vec<Option<Market>>,
-    /// Each account's applied transfers with the highest ids, in ascending order.
-    transfers: BTreeMap<FirmId, Vec<TransferTerms>>,
+    pub transfers: Transfers,
     /// The highest firm id plus one.
     account_count: usize,
 }
@@ -55,6 +54,13 @@ pub(crate) struct Balance {
     pub total: u128,
     /// The part of `total` that live orders could cost.
     pub held: u128,
+}
+
+impl Balance {
+    #[inline(always)]
+    fn available(self) -> u128 {
+        self.total.checked_sub(self.held).expect("a hold is part of its balance")
+    }
 }
 
 /// A trade to settle.
@@ -128,15 +134,14 @@ impl Ledger {
         self.market(order.instrument).is_none_or(|market| {
             let (asset, cost) = market.cost(order.side, order.price, quantity);
             let freed = replaced.map_or(0, |(old, open)| market.cost(old.side, old.price, open).1);
-            let Balance { total, held } = self.assets[asset].balances[order.firm.0 as usize];
-            cost <= total - held + freed
+            cost <= self.assets[asset].balances[order.firm.0 as usize].available().strict_add(freed)
         })
     }
 
     /// What a firm's live orders leave of its balance of a funded instrument's quote currency.
     pub fn available_to_buy(&self, firm: FirmId, instrument: Locate) -> Amount {
         let balance = self.market(instrument).map(|market| self.assets[market.quote.asset].balances[firm.0 as usize]);
-        Amount(balance.map_or(0, |Balance { total, held }| total - held))
+        Amount(balance.map_or(0, Balance::available))
     }
 
     /// The highest sum of prices times quantities that an aggressor can buy for an amount. 0 if the instrument is not
@@ -264,24 +269,33 @@ impl Asset {
     #[inline(always)]
     fn pay(&mut self, [payer, payee]: [FirmId; 2], leg: &Leg, units: u64, rate: u32) -> Payment {
         let (amount, fee) = (leg.amount(units), leg.fee(units, rate));
-        let total = &mut self.balances[payer.0 as usize].total;
-        *total = total.checked_sub(amount).expect("an order's funds were checked at entry");
-        let payer_total = Amount(*total);
-        let mut credit = |firm: FirmId, amount| {
-            let total = &mut self.balances[firm.0 as usize].total;
-            *total += amount;
-            Amount(*total)
-        };
-        let (payee_total, fees_total) = (credit(payee, amount - fee), credit(FirmId::FEES, fee));
+        let payer_total = self.debit(payer, amount);
+        let payee_total = self.credit(payee, amount.strict_sub(fee));
+        let fees_total = self.credit(FirmId::FEES, fee);
         let (asset, amount, fee) = (self.code, Amount(amount), Amount(fee));
         Payment { asset, payer, payee, amount, fee, payer_total, payee_total, fees_total }
     }
 
     /// Moves a fee from a firm to the fee account.
     fn charge(&mut self, firm: FirmId, fee: u128) -> Amount {
-        let total = &mut self.balances[firm.0 as usize].total;
-        *total = total.checked_sub(fee).expect("a buy's hold or budget includes its fee");
-        self.balances[FirmId::FEES.0 as usize].total += fee;
+        self.debit(firm, fee);
+        self.credit(FirmId::FEES, fee);
         Amount(fee)
+    }
+
+    /// Returns the balance afterwards.
+    #[inline(always)]
+    fn debit(&mut self, firm: FirmId, amount: u128) -> Amount {
+        let total = &mut self.balances[firm.0 as usize].total;
+        *total = total.checked_sub(amount).expect("a payment is covered by a hold, a budget or a check");
+        Amount(*total)
+    }
+
+    /// Returns the balance afterwards.
+    #[inline(always)]
+    fn credit(&mut self, firm: FirmId, amount: u128) -> Amount {
+        let total = &mut self.balances[firm.0 as usize].total;
+        *total = total.strict_add(amount);
+        Amount(*total)
     }
 }

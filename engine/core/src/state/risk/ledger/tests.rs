@@ -2,12 +2,22 @@
 
 use super::*;
 use crate::state::risk::amount::Amount as Wide;
-use lockstep_record::event::Refusal;
-use lockstep_record::{Direction, Scale, SessionId};
+use lockstep_record::event::{Refusal, Transferred};
+use lockstep_record::{Direction, Scale, SessionId, TransferTerms};
 
 const MARKET: Locate = Locate(2);
 const BUYER: FirmId = FirmId(1);
 const SELLER: FirmId = FirmId(2);
+
+impl Ledger {
+    /// The steps of the rule without the feature `corrections_0_3`.
+    fn decide(&mut self, terms: &TransferTerms) -> Result<Transferred, Refusal> {
+        self.transfers.check_id(terms)?;
+        self.check_transfer(terms)?;
+        self.transfers.store(StoredTransfer { terms: *terms, state: TransferState::Applied }, TRANSFERS_KEPT);
+        Ok(self.transfer(terms))
+    }
+}
 
 fn code(text: &str) -> Currency {
     Currency::new(text.as_bytes()).unwrap()
@@ -31,7 +41,7 @@ fn ledger(data: &ReferenceData) -> Ledger {
 }
 
 fn deposit(firm: FirmId, id: u64, asset: &str, text: &str) -> TransferTerms {
-    TransferTerms { firm, id, asset: code(asset), direction: Direction::Deposit, amount: amount(text) }
+    TransferTerms::manual(firm, id, code(asset), Direction::Deposit, amount(text))
 }
 
 fn withdrawal(firm: FirmId, id: u64, asset: &str, text: &str) -> TransferTerms {
@@ -56,8 +66,8 @@ fn each_side_pays_its_fee_out_of_what_it_receives() {
         [(Some(Side::Buy), "0.00125", "30"), (Some(Side::Sell), "0.0005", "75"), (None, "0.0005", "30")]
     {
         let mut ledger = ledger(&pair(2, -5));
-        ledger.transfer(&deposit(BUYER, 1, "USD", "30000")).unwrap();
-        ledger.transfer(&deposit(SELLER, 1, "BTC", "0.5")).unwrap();
+        ledger.decide(&deposit(BUYER, 1, "USD", "30000")).unwrap();
+        ledger.decide(&deposit(SELLER, 1, "BTC", "0.5")).unwrap();
         ledger.settle(&sale(6_000_000, 50_000, taker)).unwrap();
         let (base_fee, quote_fee) = (amount(base_fee), amount(quote_fee));
         assert_eq!(totals(&ledger, BUYER), [Amount(amount("0.5").0 - base_fee.0)]);
@@ -71,10 +81,10 @@ fn each_side_pays_its_fee_out_of_what_it_receives() {
 fn postings_of_a_self_trade_add_up() {
     let mut ledger = ledger(&pair(2, -5));
     let deposits = [deposit(BUYER, 1, "USD", "100"), deposit(BUYER, 2, "BTC", "1")];
-    let deposits = deposits.map(|terms| ledger.transfer(&terms).unwrap().posting());
+    let deposits = deposits.map(|terms| ledger.decide(&terms).unwrap().postings());
     let settlement = ledger.settle(&Sale { seller: BUYER, ..sale(5_000, 100_000, Some(Side::Buy)) }).unwrap();
     let mut sums = BTreeMap::<_, i128>::new();
-    for posting in deposits.into_iter().chain(settlement.postings()) {
+    for posting in deposits.into_iter().flatten().chain(settlement.postings()) {
         let sum = sums.entry((posting.firm, posting.asset)).or_default();
         *sum += posting.change;
         assert_eq!(sum.cast_unsigned(), posting.total.0, "{posting:?}");
@@ -85,28 +95,37 @@ fn postings_of_a_self_trade_add_up() {
 #[test]
 fn held_funds_serve_neither_an_order_nor_a_withdrawal() {
     let mut ledger = ledger(&pair(0, 0));
-    ledger.transfer(&deposit(BUYER, 1, "USD", "100")).unwrap();
+    ledger.decide(&deposit(BUYER, 1, "USD", "100")).unwrap();
     ledger.hold(&buy(10), 6);
     assert!(ledger.covers(&buy(10), 4, None) && !ledger.covers(&buy(41), 1, None));
     assert!(ledger.covers(&buy(20), 5, Some((buy(10), 6))) && !ledger.covers(&buy(101), 1, Some((buy(10), 6))));
     let all = withdrawal(BUYER, 2, "USD", "100");
-    assert_eq!(ledger.transfer(&all), Err(Refusal::InsufficientFunds));
+    assert_eq!(ledger.decide(&all), Err(Refusal::InsufficientFunds));
     ledger.release(&buy(10), 6);
-    assert_eq!(ledger.transfer(&all).unwrap().total, Amount::ZERO);
-    assert_eq!(ledger.transfer(&all), Err(Refusal::TransferRepeated));
+    assert_eq!(ledger.decide(&all).unwrap().total, Amount::ZERO);
+    assert_eq!(ledger.decide(&all), Err(Refusal::TransferRepeated));
+}
+
+/// In a release build, a leaked hold wrapped the available balance to nearly 2^128.
+#[test]
+#[should_panic(expected = "a hold is part of its balance")]
+fn a_hold_above_its_balance_funds_nothing() {
+    let mut ledger = ledger(&pair(0, 0));
+    ledger.hold(&buy(10), 1);
+    ledger.covers(&buy(10), 1, None);
 }
 
 #[test]
 fn the_largest_amounts_do_not_overflow() {
     let mut ledger = ledger(&pair(0, 9));
-    ledger.transfer(&TransferTerms { amount: Amount::MAX, ..deposit(BUYER, 1, "USD", "1") }).unwrap();
+    ledger.decide(&TransferTerms { amount: Amount::MAX, ..deposit(BUYER, 1, "USD", "1") }).unwrap();
     for amount in [Amount(1), Amount(u128::MAX)] {
         let more = TransferTerms { amount, ..deposit(SELLER, 1, "USD", "1") };
-        assert_eq!(ledger.transfer(&more), Err(Refusal::SupplyExceeded));
+        assert_eq!(ledger.decide(&more), Err(Refusal::SupplyExceeded));
     }
     assert!(!ledger.covers(&buy(1_999_999_900), i32::MAX as u32, None));
     assert!(ledger.covers(&buy(1_999_999_900), 50, None));
-    ledger.transfer(&deposit(SELLER, 1, "BTC", "50000000000")).unwrap();
+    ledger.decide(&deposit(SELLER, 1, "BTC", "50000000000")).unwrap();
     let quote = ledger.settle(&sale(1_999_999_900, 50, Some(Side::Sell))).unwrap().quote;
     assert_eq!((quote.amount, quote.fee), (amount("99999995000000000000"), amount("249999987500000000")));
 }
@@ -118,18 +137,18 @@ fn no_transfer_id_is_applied_twice() {
     let count = TRANSFERS_KEPT as u64;
     // Concurrent senders can deliver ids out of order.
     for id in (1..=count).rev() {
-        ledger.transfer(&one(2 * id)).unwrap();
+        ledger.decide(&one(2 * id)).unwrap();
     }
-    assert_eq!(ledger.transfer(&one(2)), Err(Refusal::TransferRepeated));
+    assert_eq!(ledger.decide(&one(2)), Err(Refusal::TransferRepeated));
     for other in [deposit(BUYER, 2, "USD", "2"), deposit(BUYER, 2, "BTC", "1"), withdrawal(BUYER, 2, "USD", "1")] {
-        assert_eq!(ledger.transfer(&other), Err(Refusal::TransferConflict));
+        assert_eq!(ledger.decide(&other), Err(Refusal::TransferConflict));
     }
-    assert_eq!(ledger.transfer(&deposit(BUYER, 3, "EUR", "1")), Err(Refusal::AssetUnknown));
+    assert_eq!(ledger.decide(&deposit(BUYER, 3, "EUR", "1")), Err(Refusal::AssetUnknown));
     // It evicts id 2, whose retry can then not be told from a new transfer.
-    ledger.transfer(&one(3)).unwrap();
-    assert_eq!(ledger.transfer(&one(2)), Err(Refusal::TransferIdOld));
+    ledger.decide(&one(3)).unwrap();
+    assert_eq!(ledger.decide(&one(2)), Err(Refusal::TransferIdOld));
     assert_eq!(totals(&ledger, BUYER), [Amount(u128::from(count + 1) * Amount::ONE.0)]);
-    ledger.transfer(&deposit(SELLER, 2, "USD", "1")).unwrap();
+    ledger.decide(&deposit(SELLER, 2, "USD", "1")).unwrap();
 }
 
 #[test]

@@ -1,66 +1,155 @@
-//! Deposits and withdrawals, each applied at most once.
+//! Transfers, each decided at most once.
 //!
-//! An account stores its [`TRANSFERS_KEPT`] transfers with the highest ids. An id that was evicted is below all of them,
-//! and such ids are refused, so no id is ever applied twice. Above that, ids may arrive in any order.
+//! A series stores only its last number, because its numbers have no gaps. For manual transfers, an account stores those
+//! with the highest ids. An id that was evicted is below all of them, and such ids are refused. Above that, ids may arrive
+//! in any order.
 
-use super::{Balance, Ledger};
+use super::Ledger;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 use lockstep_record::event::{Refusal, Transferred};
-use lockstep_record::{Amount, Direction, FirmId, TransferTerms};
+use lockstep_record::{Amount, Currency, Direction, FirmId, SERIES_MAX, TransferTerms};
 
-/// The number of transfers that each account stores, to recognise a retry.
+/// The number of manual transfers that each account stores without the feature `corrections_0_3`. An account with so many
+/// may have evicted some.
 pub const TRANSFERS_KEPT: usize = 64;
+/// The same with the feature.
+pub const TRANSFERS_KEPT_MAX: usize = 10_000;
+
+/// A manual transfer whose id is used.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct StoredTransfer {
+    pub terms: TransferTerms,
+    pub state: TransferState,
+}
+
+/// Without the feature `corrections_0_3`, only applied transfers are stored.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TransferState {
+    Applied,
+    Refused(Refusal),
+    /// It awaits a second operator. The value is a hash of the first one's name.
+    Unconfirmed(u64),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Transfers {
+    /// By account, in ascending order of id.
+    manual: BTreeMap<FirmId, Vec<StoredTransfer>>,
+    /// The last decided number of each series, from series 1 on.
+    pub last_numbers: [u64; SERIES_MAX as usize],
+    /// The most decimal places of a deposit or a withdrawal, for the assets with fewer than [`Amount::DECIMALS`].
+    pub precisions: BTreeMap<Currency, u8>,
+    /// The outcomes since the last trading session ended, which no drop copy stream has yet.
+    pub unreported: Vec<Transferred>,
+}
+
+impl Transfers {
+    /// Refuses a transfer whose id or number is decided already, or is not due. Its series must be in range.
+    pub fn check_id(&self, terms: &TransferTerms) -> Result<(), Refusal> {
+        if let Some(index) = terms.series.checked_sub(1) {
+            return match terms.id.checked_sub(self.last_numbers[usize::from(index)]) {
+                Some(1) => Ok(()),
+                None | Some(0) => Err(Refusal::TransferDecided),
+                Some(_) => Err(Refusal::TransferGap),
+            };
+        }
+        let stored = self.of(terms.firm);
+        match stored.binary_search_by_key(&terms.id, |other| other.terms.id).map(|at| stored[at]) {
+            Ok(other) if other.terms != *terms => Err(Refusal::TransferConflict),
+            Ok(StoredTransfer { state: TransferState::Applied, .. }) => Err(Refusal::TransferRepeated),
+            Ok(StoredTransfer { state: TransferState::Refused(why), .. }) => Err(why),
+            Err(0) if stored.len() >= TRANSFERS_KEPT => Err(Refusal::TransferIdOld),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Uses up the id or the number of a transfer that [`Self::check_id`] accepts. An account stores at most `kept`.
+    pub fn store(&mut self, transfer: StoredTransfer, kept: usize) {
+        let TransferTerms { firm, id, series, .. } = transfer.terms;
+        if let Some(index) = series.checked_sub(1) {
+            self.last_numbers[usize::from(index)] = id;
+            return;
+        }
+        let stored = self.manual.entry(firm).or_default();
+        match stored.binary_search_by_key(&id, |other| other.terms.id) {
+            Ok(at) => stored[at] = transfer,
+            Err(at) => stored.insert(at, transfer),
+        }
+        stored.drain(..stored.len().saturating_sub(kept));
+    }
+
+    /// An account's manual transfers, by id.
+    pub fn of(&self, firm: FirmId) -> &[StoredTransfer] {
+        self.manual.get(&firm).map_or(&[], |stored| stored)
+    }
+
+    /// The account's manual transfer with this id.
+    pub fn find(&self, firm: FirmId, id: u64) -> Option<StoredTransfer> {
+        let stored = self.of(firm);
+        stored.binary_search_by_key(&id, |it| it.terms.id).ok().map(|at| stored[at])
+    }
+
+    /// All manual transfers, by firm, then by id.
+    pub fn all(&self) -> impl Iterator<Item = &StoredTransfer> {
+        self.manual.values().flatten()
+    }
+
+    pub fn has_used_series(&self) -> bool {
+        self.last_numbers.iter().any(|last| *last != 0)
+    }
+}
 
 impl Ledger {
-    /// Checks a transfer whose firm is in range. A retry is recognised first, because the balance may have changed since.
+    /// Checks the asset and the amount of a transfer whose firms are in range.
     pub fn check_transfer(&self, terms: &TransferTerms) -> Result<(), Refusal> {
-        let stored = self.transfers_of(terms.firm);
-        match stored.binary_search_by_key(&terms.id, |other| other.id) {
-            Ok(at) if stored[at] == *terms => return Err(Refusal::TransferRepeated),
-            Ok(_) => return Err(Refusal::TransferConflict),
-            Err(0) if stored.len() == TRANSFERS_KEPT => return Err(Refusal::TransferIdOld),
-            Err(_) => {}
-        }
         let asset = &self.assets[*self.indices.get(&terms.asset).ok_or(Refusal::AssetUnknown)?];
-        let Balance { total, held } = asset.balances[terms.firm.0 as usize];
-        match terms.direction {
-            Direction::Deposit if terms.amount.0 > Amount::MAX.0 - asset.supply => Err(Refusal::SupplyExceeded),
-            Direction::Withdrawal if terms.amount.0 > total - held => Err(Refusal::InsufficientFunds),
-            _ => Ok(()),
+        // Trades and fees leave finer amounts, which a transfer within the venue must be able to correct.
+        let precision = self.transfers.precisions.get(&terms.asset).filter(|_| terms.payee.is_none());
+        if precision.is_some_and(|decimals| !terms.amount.has_at_most(*decimals)) {
+            return Err(Refusal::TransferTooPrecise);
         }
+        let (limit, refusal) = match terms.direction {
+            Direction::Deposit => (Amount::MAX.0.strict_sub(asset.supply), Refusal::SupplyExceeded),
+            Direction::Withdrawal => (asset.balances[terms.firm.0 as usize].available(), Refusal::InsufficientFunds),
+        };
+        if terms.amount.0 > limit { Err(refusal) } else { Ok(()) }
     }
 
-    /// Applies a transfer whose firm is in range. If it is refused, its id stays free.
-    pub fn transfer(&mut self, terms: &TransferTerms) -> Result<Transferred, Refusal> {
-        self.check_transfer(terms)?;
+    /// Moves the amount of a transfer that [`Self::check_transfer`] accepts.
+    pub fn transfer(&mut self, terms: &TransferTerms) -> Transferred {
         let asset = &mut self.assets[self.indices[&terms.asset]];
-        let total = &mut asset.balances[terms.firm.0 as usize].total;
-        for amount in [&mut asset.supply, &mut *total] {
-            match terms.direction {
-                Direction::Deposit => *amount += terms.amount.0,
-                Direction::Withdrawal => *amount -= terms.amount.0,
+        let amount = terms.amount.0;
+        let mut payee_total = Amount::ZERO;
+        let total = match (terms.direction, terms.payee) {
+            (Direction::Deposit, _) => {
+                asset.supply = asset.supply.strict_add(amount);
+                asset.credit(terms.firm, amount)
+            }
+            (Direction::Withdrawal, None) => {
+                asset.supply = asset.supply.strict_sub(amount);
+                asset.debit(terms.firm, amount)
+            }
+            (Direction::Withdrawal, Some(payee)) => {
+                payee_total = asset.credit(payee, amount);
+                asset.debit(terms.firm, amount)
+            }
+        };
+        Transferred { terms: *terms, refusal: None, total, payee_total }
+    }
+
+    /// Keeps only what a release without the feature `corrections_0_3` can store. An id that it cannot describe gets terms
+    /// that no transfer can have, so that a retry is refused as a conflict and never pays.
+    pub fn remove_corrections_state(&mut self) {
+        self.transfers.precisions.clear();
+        self.transfers.unreported.clear();
+        for stored in self.transfers.manual.values_mut() {
+            stored.drain(..stored.len().saturating_sub(TRANSFERS_KEPT));
+            for other in stored.iter_mut().filter(|it| it.state != TransferState::Applied || it.terms.payee.is_some()) {
+                let asset = *self.indices.keys().next().expect("a transfer is stored only in a ledger with assets");
+                other.terms = TransferTerms { asset, amount: Amount(u128::MAX), payee: None, ..other.terms };
+                other.state = TransferState::Applied;
             }
         }
-        let total = Amount(*total);
-        self.store_transfer(terms);
-        Ok(Transferred { terms: *terms, total })
-    }
-
-    /// Stores a transfer that has been applied, and whose id is not stored.
-    pub fn store_transfer(&mut self, terms: &TransferTerms) {
-        let stored = self.transfers.entry(terms.firm).or_default();
-        if stored.len() == TRANSFERS_KEPT {
-            stored.remove(0);
-        }
-        stored.insert(stored.partition_point(|other| other.id < terms.id), *terms);
-    }
-
-    /// An account's stored transfers, by id.
-    pub fn transfers_of(&self, firm: FirmId) -> &[TransferTerms] {
-        self.transfers.get(&firm).map_or(&[], |stored| stored)
-    }
-
-    /// All stored transfers, by firm, then by id.
-    pub fn transfers(&self) -> impl Iterator<Item = &TransferTerms> {
-        self.transfers.values().flatten()
     }
 }

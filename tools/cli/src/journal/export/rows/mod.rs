@@ -378,11 +378,11 @@ impl EventSink for Rows {
                 let symbol = self.ledger.scales().symbol(trade.instrument);
                 self.post(
                     trade.postings(),
-                    &Cause { match_number: Some(trade.match_number.0), symbol, transfer_id: None },
+                    &Cause { match_number: Some(trade.match_number.0), symbol, transfer: None },
                 );
             }
             Control::Transferred(transfer) => {
-                self.post([transfer.posting()], &Cause { transfer_id: Some(transfer.terms.id), ..Cause::default() });
+                self.post(transfer.postings(), &Cause { transfer: Some(transfer.terms), ..Cause::default() });
             }
             _ => {}
         }

@@ -6,14 +6,14 @@ use super::{Location, Out};
 use lockstep_api::admin::protocol::FEE_ACCOUNT;
 use lockstep_core::StateMachine;
 use lockstep_record::event::{Posting, PostingKind};
-use lockstep_record::{Amount, Currency, FirmId};
+use lockstep_record::{Amount, Currency, FirmId, TransferTerms};
 use lockstep_runtime::notation::Decimal;
 use std::collections::BTreeMap;
 
 /// The cause of a row.
 #[derive(Clone, Copy, Default)]
 pub struct Cause {
-    pub transfer_id: Option<u64>,
+    pub transfer: Option<TransferTerms>,
     pub match_number: Option<u64>,
     pub symbol: Option<[u8; 8]>,
 }
@@ -56,6 +56,7 @@ impl Postings {
         let kind = match posting.kind {
             PostingKind::Deposit => "deposit",
             PostingKind::Withdrawal => "withdrawal",
+            PostingKind::Transfer => "transfer",
             PostingKind::Trade => "trade",
             PostingKind::Fee => "fee",
         };
@@ -72,9 +73,10 @@ fn row(kind: &str, posting: &Posting, cause: &Cause, location: &Location, defini
         kind.into(),
         amount_cell(posting.change),
         amount_cell(posting.total.0.cast_signed()),
-        cause.transfer_id.into(),
+        cause.transfer.map(|terms| terms.id).into(),
         cause.match_number.into(),
         cause.symbol.as_ref().into(),
+        cause.transfer.map(|terms| u64::from(terms.series)).into(),
     ];
     out.row(Table::Ledger, location, &cells);
 }

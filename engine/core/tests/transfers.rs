@@ -1,0 +1,153 @@
+//! Transfers under the feature `corrections_0_3`: final outcomes, series, payees, precisions and the two-operator rule.
+
+use crate::common::funded::*;
+use crate::common::*;
+use lockstep_core::{TRANSFERS_KEPT, TRANSFERS_KEPT_MAX, UNREPORTED_MAX};
+use lockstep_record::command::SetFeatureOperators;
+use lockstep_record::event::{Control, Refusal};
+use lockstep_record::{Amount, FirmId, PartTag, TransferTerms};
+
+fn amount(text: &str) -> Amount {
+    text.parse().unwrap()
+}
+
+/// Each firm has 100 BTC and 1,000 USD, and has used the ids 1 and 2.
+fn corrected(driver: Driver) -> Driver {
+    let mut driver = venue_of(driver);
+    driver.send(&fund_small_venue(0, 0));
+    driver.send(&[activate("corrections_0_3", 1)]);
+    driver
+}
+
+fn send(driver: &mut Driver, terms: TransferTerms) -> Option<Refusal> {
+    refusal(driver, transfer_command(&terms))
+}
+
+fn numbered(id: u64, terms: TransferTerms) -> TransferTerms {
+    TransferTerms { series: 3, id, ..terms }
+}
+
+fn usd(driver: &Driver) -> [String; 2] {
+    [1, 2].map(|firm| driver.machine.balance(FirmId(firm), asset("USD")).total.to_string())
+}
+
+/// A withdrawal timed out, its retry was refused, and then the first attempt arrived and debited the firm.
+#[test]
+fn a_refused_transfer_never_pays_later() {
+    let manual = withdrawal(1, 3, "USD", amount("1500"));
+    for terms in [manual, numbered(1, manual)] {
+        let mut driver = corrected(Driver::default());
+        assert_eq!(send(&mut driver, terms), Some(Refusal::InsufficientFunds));
+        assert_eq!(send(&mut driver, deposit(1, 4, "USD", amount("1000"))), None);
+        driver.reload().unwrap();
+        let again = if terms.series == 0 { Refusal::InsufficientFunds } else { Refusal::TransferDecided };
+        assert_eq!(send(&mut driver, terms), Some(again));
+        assert_eq!(usd(&driver), ["2000", "1000"]);
+    }
+}
+
+/// After 64 deposits, no node could say whether the withdrawal before them was applied.
+#[test]
+fn a_manual_transfer_is_stored_until_ten_thousand_follow_and_never_pays_again() {
+    let mut driver = corrected(Driver::default());
+    let first = withdrawal(1, 3, "USD", amount("100"));
+    assert_eq!(send(&mut driver, first), None);
+    let more = |id| transfer_command(&deposit(1, id, "BTC", Amount::ONE));
+    driver.send(&Vec::from_iter((4..).take(TRANSFERS_KEPT_MAX - 1).map(more)));
+    driver.reload().unwrap();
+    assert_eq!(send(&mut driver, first), Some(Refusal::TransferRepeated));
+    driver.send(&[more(1 << 40)]);
+    assert_eq!(send(&mut driver, first), Some(Refusal::TransferIdOld));
+    assert_eq!(usd(&driver), ["900", "1000"]);
+}
+
+/// Returns the driver, so that `released.rs` can keep the day.
+pub fn series_day(driver: Driver) -> Driver {
+    let mut driver = corrected(driver);
+    driver.send(&[set_precision("USD", 2)]);
+    let paid = |text| TransferTerms { payee: Some(FirmId(2)), ..withdrawal(1, 0, "USD", amount(text)) };
+    for (id, terms, outcome) in [
+        (2, deposit(1, 0, "USD", amount("5")), Some(Refusal::TransferGap)),
+        (1, deposit(1, 0, "USD", amount("5.25")), None),
+        (1, deposit(1, 0, "USD", amount("7")), Some(Refusal::TransferDecided)),
+        (2, withdrawal(1, 0, "USD", amount("0.001")), Some(Refusal::TransferTooPrecise)),
+        (3, withdrawal(1, 0, "USD", Amount::ZERO), Some(Refusal::TransferVoid)),
+        (4, deposit(9, 0, "USD", Amount::ONE), Some(Refusal::TransferFirmUnknown)),
+        (5, deposit(1, 0, "CHF", Amount::ONE), Some(Refusal::AssetUnknown)),
+        (6, TransferTerms { payee: Some(FirmId(9)), ..paid("1") }, Some(Refusal::TransferFirmUnknown)),
+        (7, paid("1005.250001"), Some(Refusal::InsufficientFunds)),
+        (8, paid("0.000001"), None),
+    ] {
+        assert_eq!(send(&mut driver, numbered(id, terms)), outcome, "{id}");
+    }
+    assert_eq!(usd(&driver), ["1005.249999", "1000.000001"]);
+    assert_eq!([3, 4].map(|series| driver.machine.next_transfer(series)), [Some(9), Some(1)]);
+    assert_eq!(refusal(&mut driver, revert("corrections_0_3")), Some(Refusal::SeriesInUse));
+    driver.send(&[close_day(), transfer_command(&TransferTerms { id: 3, ..paid("2000") })]);
+    driver
+}
+
+#[test]
+fn a_series_has_no_gaps_and_each_outcome_uses_its_number() {
+    let mut driver = series_day(Driver::default());
+    driver.reload().unwrap();
+    assert_eq!(driver.machine.next_transfer(3), Some(9));
+    assert_eq!(driver.machine.precision(asset("USD")), Some(2));
+}
+
+#[test]
+fn outcomes_between_sessions_are_reported_once_and_their_number_is_bounded() {
+    let mut driver = corrected(Driver::default());
+    driver.send(&[close_day()]);
+    let terms = |id| numbered(id, deposit(1, 0, "USD", Amount::ONE));
+    driver.send(&Vec::from_iter((1..=UNREPORTED_MAX as u64).map(|id| transfer_command(&terms(id)))));
+    let next = terms(UNREPORTED_MAX as u64 + 1);
+    assert_eq!(send(&mut driver, next), Some(Refusal::TransfersUnreported));
+    driver.reload().unwrap();
+    let reported = |output: Vec<Output>| {
+        output.iter().filter(|it| matches!(it, Output::Control(Control::TransferReported(_)))).count()
+    };
+    assert_eq!(reported(driver.send(&[open_day(20_250_103)])), UNREPORTED_MAX);
+    assert_eq!(send(&mut driver, next), None);
+    assert_eq!(reported(driver.send(&[close_day(), open_day(20_250_104)])), 0);
+}
+
+/// With the rule on, one operator deposited a billion dollars.
+#[test]
+fn a_manual_transfer_needs_the_same_terms_from_two_operators() {
+    let mut driver = corrected(Driver::default());
+    driver.send(&[operator(SetFeatureOperators { operators: 2, _reserved: [0; 7] })]);
+    let terms = deposit(1, 3, "USD", amount("5"));
+    for (who, terms, outcome) in [
+        ("anna (uid 1, pid 1)", terms, Some(Refusal::TransferUnconfirmed)),
+        ("anna (uid 1, pid 2): again", terms, Some(Refusal::TransferUnconfirmed)),
+        ("ben (uid 2, pid 3)", TransferTerms { amount: amount("50"), ..terms }, Some(Refusal::TransferConflict)),
+        ("ben (uid 2, pid 4)", terms, None),
+        ("carl (uid 3, pid 5)", terms, Some(Refusal::TransferRepeated)),
+        ("wallet (uid 4, pid 6)", numbered(1, deposit(2, 0, "USD", Amount::ONE)), None),
+    ] {
+        assert_eq!(refusal(&mut driver, transfer_command(&terms).option(PartTag::OPERATOR, who)), outcome, "{who}");
+        driver.reload().unwrap();
+    }
+    assert_eq!(usd(&driver), ["1005", "1001"]);
+}
+
+#[test]
+fn no_used_id_pays_after_a_revert() {
+    let mut driver = corrected(Driver::default());
+    let early = deposit(1, 3, "USD", Amount::ONE);
+    let refused = withdrawal(1, 1_000, "USD", amount("1500"));
+    let paid = TransferTerms { payee: Some(FirmId(2)), ..withdrawal(1, 1_001, "USD", Amount::ONE) };
+    let more = (4..).take(TRANSFERS_KEPT).map(|id| deposit(1, id, "USD", amount("100")));
+    driver.send(&Vec::from_iter([early, refused, paid].into_iter().chain(more).map(|it| transfer_command(&it))));
+    driver.send(&[set_precision("USD", 0), revert("corrections_0_3")]);
+    driver.reload().unwrap();
+    assert_eq!(send(&mut driver, early), Some(Refusal::TransferIdOld));
+    assert_eq!(send(&mut driver, refused), Some(Refusal::TransferConflict));
+    assert_eq!(send(&mut driver, paid), Some(Refusal::UnknownPart));
+    assert_eq!(send(&mut driver, numbered(1, early)), Some(Refusal::UnknownPart));
+    assert_eq!(refusal(&mut driver, set_precision("USD", 2)), Some(Refusal::UnknownKind));
+    driver.send(&[activate("corrections_0_3", 1)]);
+    assert_eq!(send(&mut driver, paid), Some(Refusal::TransferConflict));
+    assert_eq!(usd(&driver), ["7400", "1001"]);
+}

@@ -478,7 +478,10 @@ fn generate_release_days() {
     let written = written.iter().map(|(_, one)| scenario::log_of(one));
     let written: Result<Vec<_>, _> = written
         .chain([rare(), access(), continuous(), order_rules(), partition(), reprice_limit()].map(Ok))
-        .chain([Ok(crate::transfers::series_day(Driver::logging()).log.take().unwrap())])
+        .chain(
+            [crate::transfers::series_day, crate::restatement::session_terms_day]
+                .map(|day| Ok(day(Driver::logging()).log.take().unwrap())),
+        )
         .chain(gateway_days().into_iter().map(Ok))
         .collect();
     let mut written = written.unwrap();

@@ -2,6 +2,7 @@
 //! the restated orders; these tests cover the slices and the limits.
 
 use crate::common::*;
+use lockstep_record::command::AccountQuery;
 use lockstep_record::event::{RestatementMark, TradingTerms, UserRef};
 use lockstep_record::*;
 use std::collections::BTreeMap;
@@ -191,4 +192,39 @@ fn the_last_order_is_restated_after_it_has_moved_to_the_end_again() {
     assert!(messages(&output, 1).any(is_trigger));
     output.extend(idle(&mut driver));
     assert_eq!(view(&output).get(&1_400), Some(&2));
+}
+
+/// Returns the driver, so that `released.rs` can keep the day.
+pub fn session_terms_day(driver: Driver) -> Driver {
+    let mut driver = venue_of(driver);
+    let query = |epoch, value| command(1, epoch, AccountQuery { _reserved: 0 }).option(PartTag::SESSION_TERMS, value);
+    // The position of each Session Terms among the messages of its session, with its timeline and date.
+    let terms = |output: Vec<Output>| {
+        assert!(!messages(&output, 2).any(|it| matches!(it, Message::SessionTerms(_))), "session 2 has not asked");
+        let numbered = messages(&output, 1).enumerate();
+        let found = numbered.filter_map(|(at, message)| match message {
+            Message::SessionTerms(terms) => Some((at, terms.timeline, terms.date)),
+            _ => None,
+        });
+        found.collect::<Vec<_>>()
+    };
+    assert_eq!(terms(driver.send(&[query(1, "Y")])), []);
+    let today = driver.machine.day().date;
+    assert_eq!(terms(driver.send(&[activate("corrections_0_3", 1), query(1, "Y")])), [(0, 0, today)]);
+    assert_eq!(terms(driver.send(&[roll_day(20_250_102)])), [(1, 0, 20_250_102)]);
+    assert_eq!(terms(driver.start_timeline(7, 1 << 50)), [(0, 7, 20_250_102)]);
+    driver.send(&[close_day()]);
+    assert_eq!(terms(driver.send(&[open_day(20_250_103)])), [(1, 7, 20_250_103)]);
+    driver
+}
+
+#[test]
+fn session_terms_are_repeated_for_each_day_and_timeline_until_the_client_declines() {
+    let mut driver = session_terms_day(Driver::default());
+    driver.reload().unwrap();
+    let has_terms = |output: Vec<Output>| messages(&output, 1).any(|it| matches!(it, Message::SessionTerms(_)));
+    assert!(has_terms(driver.send(&[roll_day(20_250_104)])));
+    driver.send(&[login(1, &USERS[0], 1)]);
+    let decline = command(1, 2, AccountQuery { _reserved: 0 }).option(PartTag::SESSION_TERMS, "N");
+    assert!(!has_terms(driver.send(&[decline, roll_day(20_250_105)])));
 }

@@ -109,10 +109,12 @@ fn a_client_does_not_resume_across_a_lossy_promotion() {
         assert!(beyond.has_ended && beyond.messages.is_empty());
         let rest = log_in(&mut cluster, STANDBY, "ALICE", (old, 2));
         assert!(rest.has_ended && rest.messages == alice.messages[1..kept as usize]);
+        assert_eq!(rest.text, format!("data loss, next session {}", name(&bob).escape_ascii()));
         assert_eq!(log_in(&mut cluster, STANDBY, "ALICE", (BLANK, 2)).text, "S");
     }
     let lost = log_in(&mut cluster, STANDBY, "ALICE", (*b"  20261218", 5));
     assert!(lost.has_ended && lost.accepted == Some((*b"  20261218", 1)));
+    assert_eq!(lost.text, "data loss");
     let mut alice = log_in(&mut cluster, STANDBY, "ALICE", (BLANK, 1));
     assert!(name(&alice) != old && name(&alice) == name(&bob));
     assert_eq!(kinds(&mut alice), "RE");

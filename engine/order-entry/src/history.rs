@@ -11,7 +11,7 @@ use lockstep_net::ConnectionId;
 use lockstep_record::event::LoginRejectReason;
 use lockstep_record::{SessionId, StreamNumber};
 use lockstep_runtime::event_log::LoginRefusal;
-use lockstep_storage::streams::{Response, StreamCursor, StreamHistory, Unavailable};
+use lockstep_storage::streams::{Response, Sequel, StreamCursor, StreamHistory, Unavailable};
 use lockstep_wire::soup;
 use std::collections::VecDeque;
 
@@ -19,7 +19,7 @@ use std::collections::VecDeque;
 const CHUNK_LENGTH: usize = 32 << 10;
 /// Free send buffer space needed to send: the longest packet that a stream can have.
 const SEND_CAPACITY_MIN: usize = 4096;
-/// Send buffer space reserved for heartbeats and `Z`.
+/// Send buffer space reserved for heartbeats, and for `Z` with its Debug packet.
 const SEND_RESERVE: usize = 256;
 
 #[derive(Debug)]
@@ -29,6 +29,7 @@ struct Reader {
     day: [u8; 10],
     /// `None` until the stream is found.
     cursor: Option<StreamCursor>,
+    sequel: Sequel,
     /// `None` while the worker has it.
     buffer: Option<Box<[u8]>>,
     /// When the client last read something.
@@ -98,6 +99,7 @@ impl<S: StreamSource> OrderEntry<S> {
             session,
             day,
             cursor: None,
+            sequel: Sequel::default(),
             buffer: Some(vec![0; CHUNK_LENGTH].into_boxed_slice()),
             progress_ns: self.now_ns,
         });
@@ -120,6 +122,17 @@ impl<S: StreamSource> OrderEntry<S> {
             end: Some(1),
         };
         self.begin_earlier_day(id, cursor, out);
+        self.end_earlier_day(id, Sequel { next_session: None, has_data_loss: true }, out);
+    }
+
+    /// Sends End of Session, and before it what follows. A blank name means the current session, so a client could not find
+    /// those in between otherwise.
+    fn end_earlier_day(&mut self, id: ConnectionId, sequel: Sequel, out: &mut impl Out) {
+        if sequel != Sequel::default() && self.connection(id).is_some() {
+            let mut packet = [0; soup::DEBUG_PACKET_LENGTH_MAX];
+            let length = soup::encode_debug(&sequel, &mut packet);
+            out.send_all(id, &packet[..length]);
+        }
         self.end_connection(id, true, out);
     }
 
@@ -129,7 +142,10 @@ impl<S: StreamSource> OrderEntry<S> {
         while let Some(response) = self.earlier.streams.poll() {
             work += 1;
             match response {
-                Response::Found { reader, cursor } => {
+                Response::Found { reader, cursor, sequel } => {
+                    if let Some(found) = self.earlier.of(reader) {
+                        found.sequel = sequel;
+                    }
                     self.begin_earlier_day(ConnectionId(reader), cursor, out);
                 }
                 Response::First { reader, cursor } => {
@@ -265,7 +281,8 @@ impl<S: StreamSource> OrderEntry<S> {
             return !is_stalled;
         }
         if cursor.end == Some(cursor.number) {
-            self.end_connection(id, true, out);
+            let sequel = reader.sequel;
+            self.end_earlier_day(id, sequel, out);
             return false;
         }
         let capacity = (capacity - SEND_RESERVE).min(CHUNK_LENGTH);

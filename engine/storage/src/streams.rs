@@ -9,7 +9,7 @@ mod readers;
 mod retained;
 mod retention;
 
-pub use history::{HistoryWorker, Response, StreamHistory, Unavailable};
+pub use history::{HistoryWorker, Response, Sequel, StreamHistory, Unavailable};
 pub use live::LiveStreams;
 pub use lockstep_journal::stream::StreamDay;
 pub use owner::{StreamExtent, StreamOwner};

@@ -150,6 +150,9 @@ impl PartTag {
     /// u128 [`Amount`](crate::Amount) of the quote currency: the most that a market buy in a funded instrument may spend.
     /// Requires the feature `corrections_0_3`.
     pub const CASH_ORDER_QUANTITY: Self = Self(215);
+    /// In an Account Query: `Y` requests the session's terms, now and whenever they change, and `N` ends that. Ignored without
+    /// the feature `corrections_0_3`.
+    pub const SESSION_TERMS: Self = Self(216);
     // Internal tags
     /// UTF-8 text that identifies the operator who gave the command.
     pub const OPERATOR: Self = Self(256);

@@ -14,6 +14,7 @@ impl StateMachine {
         write_reserved(writer, &self.reserved.codes);
         for id in self.sessions.defined() {
             writer.u64(&mut self.sessions.balances_paid_at[id.0 as usize].0.clone());
+            writer.flag(&mut self.sessions.wants_terms[id.0 as usize].clone());
         }
     }
 
@@ -26,6 +27,7 @@ impl StateMachine {
         for id in (1..self.sessions.id_end()).map(SessionId) {
             if self.sessions.get(id).defined {
                 reader.u64(&mut self.sessions.balances_paid_at[id.0 as usize].0);
+                reader.flag(&mut self.sessions.wants_terms[id.0 as usize]);
             }
         }
         reader.check()

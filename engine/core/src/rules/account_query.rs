@@ -1,5 +1,5 @@
 //! Account Query: returns the next user reference number that a client may use, and on request
-//! an instrument's trading terms, a firm's balances, the end of the cancel-only window or the session's open orders
+//! the session's terms, an instrument's trading terms, a firm's balances, the end of the cancel-only window or the session's open orders
 //! (`docs/reference/matching.md`, "Account Query").
 //!
 //! A restatement walks the session's list of orders in slices, like a sweep. It ends at the end of
@@ -14,7 +14,9 @@ use crate::state::ouch::flag;
 use crate::state::session::{owner, owner_ref, owner_session};
 use crate::state::sweep::{RESTATEMENTS_MAX, Restatement};
 use crate::table::NONE;
-use lockstep_record::event::{AccountQueryResponse, Event, EventSink, OpenOrder, RestatementMark, TradingTerms};
+use lockstep_record::event::{
+    AccountQueryResponse, Event, EventSink, OpenOrder, RestatementMark, SessionTerms, TradingTerms,
+};
 use lockstep_record::{InstrumentName, PartTag, Parts, SessionId, Timestamp};
 
 /// How long a session waits for its next restatement, for each order that it had at the last one.
@@ -29,8 +31,8 @@ const COST_PER_BALANCE_NS: u64 = 1_000_000;
 const BALANCES_CREDIT_NS: u64 = 1_000_000_000;
 
 impl StateMachine {
-    /// `parts` are those of the record. OpenOrders, Instrument, Balances and CancelOnlyUntil are not among `options`, because
-    /// they are invalid in every other request.
+    /// `parts` are those of the record. The options that only this request takes are not among `options`, because they are
+    /// invalid in every other one.
     pub(crate) fn account_query<S: EventSink>(
         &mut self,
         session: SessionId,
@@ -39,6 +41,10 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) {
         let owner = owner(session, options.user_ref_idx);
+        if let Some(part) = parts.find(PartTag::SESSION_TERMS).filter(|_| self.features.corrections_0_3) {
+            self.sessions.wants_terms[session.0 as usize] = part.u8() == Some(flag::YES);
+            self.report_session_terms(session, out);
+        }
         if let Some(terms) = self.trading_terms(session, parts) {
             out.deliver(&mut self.sessions, session, Event::TradingTerms(&terms));
         }
@@ -65,6 +71,21 @@ impl StateMachine {
         session.restate_from = Timestamp(out.timestamp.0.saturating_add(wait));
         let slot = session.first_order;
         self.restate_some(Restatement { owner, slot }, self.features.sweep_first, out);
+    }
+
+    /// Sends nothing unless the session has asked for its terms.
+    pub(super) fn report_session_terms<S: EventSink>(&mut self, session: SessionId, out: &mut Outbox<'_, S>) {
+        if self.sessions.wants_terms[session.0 as usize] {
+            let terms = SessionTerms {
+                session,
+                firm: self.firms.code(self.sessions.get(session).firm),
+                partition: self.features.partition,
+                timeline: self.day.timeline,
+                date: self.day.date,
+                midnight: self.day.midnight,
+            };
+            out.deliver(&mut self.sessions, session, Event::SessionTerms(&terms));
+        }
     }
 
     fn may_report_balances(&self, id: SessionId, now: Timestamp) -> bool {

@@ -191,6 +191,9 @@ impl StateMachine {
             let session = self.sessions.get(SessionId(id));
             if session.defined && session.drop_copy.is_none() {
                 out.deliver(&mut self.sessions, SessionId(id), Event::System(code));
+                if code == SystemEventCode::StartOfDay {
+                    self.report_session_terms(SessionId(id), out);
+                }
             }
         }
     }

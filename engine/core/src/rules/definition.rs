@@ -132,8 +132,9 @@ impl StateMachine {
         let disabled = session.firms().zip(0u32..).filter(|(firm, _)| before.is_disabled(*firm));
         session.disabled = disabled.fold(0, |mask, (_, at)| mask | 1 << at);
         if is_other_user && before.level != 0 {
-            // The new user's client may not support the fields of that level.
+            // The new user's client may not support the fields of that level, or Session Terms.
             self.sessions.set_level(id, 0);
+            self.sessions.wants_terms[id.0 as usize] = false;
         }
         if let Some(DropCopySession { scope, .. }) = drop_copy {
             if before.drop_copy.map(DropCopy::has_stream) != Some(scope.has_stream()) {

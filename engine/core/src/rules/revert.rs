@@ -165,6 +165,7 @@ impl StateMachine {
         self.reserved = Reserved::default();
         self.risk.ledger.remove_corrections_state();
         self.sessions.balances_paid_at.fill(Timestamp(0));
+        self.sessions.wants_terms.fill(false);
         if core::mem::replace(&mut self.day.times.clock_change, ClockChange::NONE) != ClockChange::NONE {
             (1..self.instruments.id_end()).for_each(|id| self.arm(Locate(id)));
         }

@@ -8,7 +8,7 @@ use crate::state::machine::StateMachine;
 use lockstep_record::command::ArchivedStartTimeline;
 use lockstep_record::event::{Control, EventSink, Refusal};
 use lockstep_record::session_name::TIMELINE_MAX;
-use lockstep_record::{FIRST_NUMBER_MAX, Record, ResumeRefusal, SessionName};
+use lockstep_record::{FIRST_NUMBER_MAX, Record, ResumeRefusal, SessionId, SessionName};
 
 impl StateMachine {
     /// Starts the timeline. The term has just begun, so no session is connected.
@@ -39,6 +39,9 @@ impl StateMachine {
             self.publish_books(out);
             self.publish_opened(out);
             self.sessions.begin_streams();
+            for id in 1..self.sessions.id_end() {
+                self.report_session_terms(SessionId(id), out);
+            }
             self.carry_orders(out);
         }
         Ok(())

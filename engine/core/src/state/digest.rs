@@ -341,6 +341,10 @@ fn rare_event(event: &Event<'_>) -> (u64, u64) {
             ];
             (20, fold(words))
         }
+        Event::SessionTerms(t) => {
+            let who = u64::from(t.session.0) << 32 | u64::from(u32::from_le_bytes(t.firm));
+            (23, fold([who, u64::from(t.timeline) << 8 | u64::from(t.partition), t.date.into(), t.midnight]))
+        }
         Event::OpenOrder(o) => (19, terms(u64::from(o.instrument.0), u64::from(o.executed), &o.terms)),
         Event::ExecutedWith(e) => {
             let (e, other) = (&e.executed, u32::from_le_bytes(e.counterparty));

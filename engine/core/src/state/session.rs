@@ -178,6 +178,8 @@ pub(crate) struct Sessions {
     numbers: Vec<u32>,
     /// By session id: when the cost of its earlier balance queries is paid off (`rules/account_query.rs`).
     pub balances_paid_at: Vec<Timestamp>,
+    /// By session id: whether it gets Session Terms at the start of each day and timeline.
+    pub wants_terms: Vec<bool>,
     /// Incremental mass cancels in progress.
     pub sweeps: Sweeps,
     /// Counts the orders in the sessions' lists.
@@ -212,6 +214,7 @@ impl Sessions {
             table: Vec::new(),
             numbers: Vec::new(),
             balances_paid_at: Vec::new(),
+            wants_terms: Vec::new(),
             sweeps: Sweeps::new(),
             order_counts: OrderCounts::new(),
             with_level: 0,
@@ -242,6 +245,7 @@ impl Sessions {
         let length = sessions_max as usize + 1;
         grow_in_steps(&mut self.table, length, UNDEFINED, progress);
         self.balances_paid_at.resize(self.table.len(), Timestamp(0));
+        self.wants_terms.resize(self.table.len(), false);
         grow_in_steps(&mut self.numbers, length * CHANNELS, 0, progress);
     }
 

@@ -40,6 +40,7 @@ pub enum Message {
     ExecutedWithFee(ExecutedWithFee),
     Broken(Broken),
     Rejected(Rejected),
+    SessionTerms(SessionTerms),
     CancelPending(UserRef),
     CancelReject(UserRef),
     PriorityUpdate(PriorityUpdate),
@@ -102,6 +103,7 @@ impl EventSink for Recorder {
             Event::DisableResponse(e) => Message::DisableResponse(*e),
             Event::EnableResponse(e) => Message::EnableResponse(*e),
             Event::AccountQueryResponse(e) => Message::AccountQueryResponse(*e),
+            Event::SessionTerms(e) => Message::SessionTerms(*e),
             Event::TradingTerms(e) => Message::TradingTerms(*e),
             Event::OpenOrder(e) => Message::OpenOrder(e.executed, terms(e.instrument, &e.terms)),
         };

@@ -130,6 +130,14 @@ impl fmt::Display for Message {
                 write!(f, "{} fee {} {}", Message::Executed(e.executed), e.fee, e.asset)?;
                 e.counterparty.map_or(Ok(()), |other| write!(f, " with '{}'", text(&other)))
             }
+            Message::SessionTerms(t) => {
+                let (session, firm) = (t.session.0, text(&t.firm));
+                write!(
+                    f,
+                    "session {session} of {firm}, partition {}, timeline {}, {} from {}",
+                    t.partition, t.timeline, t.date, t.midnight
+                )
+            }
             Message::Balance(b) => write!(f, "balance {} {} {}, {} held", text(&b.firm), b.total, b.asset, b.held),
             Message::Rejected(r) => {
                 write!(f, "rejected {} 0x{:02X}", user_ref(r.user_ref), r.reason as u16)

@@ -15,6 +15,7 @@ use lockstep_journal::repair::FileName;
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::stream::{DayEnd, SealProgress, StreamDay, StreamError, StreamReader, StreamScan};
 use lockstep_pipeline::status::Status;
+use lockstep_record::SessionName;
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::worker::{Wake, Worker};
 use std::collections::{BTreeSet, VecDeque};
@@ -53,6 +54,24 @@ pub enum Unavailable {
     Unreadable,
 }
 
+/// What follows an earlier trading session. It is displayed as the text of the Debug packet before End of Session.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Sequel {
+    /// `None` if no later session has begun.
+    pub next_session: Option<[u8; 10]>,
+    /// Whether a recovery with possible data loss lies between the two.
+    pub has_data_loss: bool,
+}
+
+impl std::fmt::Display for Sequel {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        if self.has_data_loss {
+            f.write_str(if self.next_session.is_some() { "data loss, " } else { "data loss" })?;
+        }
+        self.next_session.map_or(Ok(()), |next| write!(f, "next session {}", next.trim_ascii().escape_ascii()))
+    }
+}
+
 /// The response to one query of `reader`.
 #[derive(Debug)]
 pub enum Response {
@@ -65,6 +84,7 @@ pub enum Response {
     Found {
         reader: u64,
         cursor: StreamCursor,
+        sequel: Sequel,
     },
     NotFound {
         reader: u64,
@@ -336,10 +356,21 @@ impl<S: Storage> HistoryWorker<S> {
         let found = self.search_on(&mut search, now);
         let (reader, cursor) = (search.reader, search.cursor);
         match found {
-            Ok(true) => self.respond(Response::Found { reader, cursor }),
+            Ok(true) => self.respond(match self.sequel(&search) {
+                Ok(sequel) => Response::Found { reader, cursor, sequel },
+                Err(_) => Response::NotFound { reader, cursor, why: Unavailable::Unreadable },
+            }),
             Ok(false) => self.searches.push_back(search),
             Err(why) => self.respond(Response::NotFound { reader, cursor, why }),
         }
+    }
+
+    fn sequel(&self, search: &Search) -> Result<Sequel, StorageError> {
+        let own = &search.cursor.session_name;
+        let next_session = self.past.session_after(own)?;
+        let timeline = |name: &[u8; 10]| SessionName::parse(name).map(|name| name.timeline);
+        let has_data_loss = next_session.map_or(search.is_forked, |next| timeline(&next) != timeline(own));
+        Ok(Sequel { next_session, has_data_loss })
     }
 
     /// Locates the stream, or verifies one chunk. Returns true when the cursor is ready.

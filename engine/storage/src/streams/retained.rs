@@ -99,6 +99,16 @@ impl<S: Storage> PastDays<S> {
         Ok(first.zip(end).map(|(first, end)| Retained { first, end, files, is_open }))
     }
 
+    /// The earliest trading session after this one that has a directory, or is open.
+    pub fn session_after(&self, name: &[u8; 10]) -> Result<Option<[u8; 10]>, StorageError> {
+        let open = self.open.lock().1.day();
+        let names = days(&self.root)?;
+        let sessions = names.iter().filter_map(|name| StreamDay::parse(name)).chain([open]).map(|day| day.session_name);
+        // Within one log, names sort in the order in which their sessions began.
+        let later = sessions.filter(|other| other.trim_ascii() > name.trim_ascii());
+        Ok(later.min_by(|one, other| one.trim_ascii().cmp(other.trim_ascii())))
+    }
+
     fn end_of(&mut self, name: &str) -> Result<Option<&DayEnd>, StorageError> {
         if !self.ends.contains_key(name) {
             let end = match self.root.open_directory(name) {

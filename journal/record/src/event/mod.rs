@@ -371,6 +371,23 @@ pub struct TradingTerms {
     pub cancel_on_disconnect: bool,
 }
 
+/// Whose stream this is, and how to date its messages. Sent at the client's request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SessionTerms {
+    /// Unlike the user, it stays the same for the life of the stream.
+    pub session: SessionId,
+    /// The code of the session's firm, padded right with spaces.
+    pub firm: [u8; 4],
+    /// The cluster's number in a venue of several.
+    pub partition: u8,
+    /// 0 until the first recovery with possible data loss.
+    pub timeline: u32,
+    /// The trading day, YYYYMMDD.
+    pub date: u32,
+    /// The origin of that day's timestamps, in ns since the Unix epoch.
+    pub midnight: u64,
+}
+
 /// The event code of a System Event message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
@@ -430,6 +447,8 @@ pub enum Event<'a> {
     OpenOrder(&'a OpenOrder<'a>),
     /// `N` Trading Terms, a venue extension.
     TradingTerms(&'a TradingTerms),
+    /// `V` Session Terms, a venue extension.
+    SessionTerms(&'a SessionTerms),
     /// Balance, a venue extension.
     Balance(&'a Balance),
 }

@@ -280,6 +280,11 @@ fn encode_rare(timestamp: u64, event: &Event<'_>, out: &mut [u8]) -> usize {
             };
             Options::after(message.write_fields(out), out).finish()
         }
+        Event::SessionTerms(&event::SessionTerms { session, firm, partition, timeline, date, midnight }) => {
+            let message =
+                outbound::SessionTerms { timestamp, session_id: session.0, firm, partition, timeline, date, midnight };
+            Options::after(message.write_fields(out), out).finish()
+        }
         Event::OpenOrder(open) => encode_open_order(timestamp, open, out),
         Event::Balance(&event::Balance { firm, asset, total, held }) => {
             let message = outbound::Balance { timestamp, firm, asset: asset.padded(), total, held };

@@ -98,6 +98,7 @@ options! {
     213 FEE "Fee" 16 Integer Venue;
     214 FEE_ASSET "FeeAsset" 8 Text Venue;
     215 CASH_ORDER_QUANTITY "CashOrderQty" 16 Integer Client;
+    216 SESSION_TERMS "SessionTerms" 1 Text Venue;
 }
 
 /// From this tag on, a reader must not ignore unknown tags.

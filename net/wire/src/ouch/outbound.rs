@@ -226,6 +226,20 @@ messages! {
         47 cancel_on_disconnect: u8,
     }
 
+    /// `V`: whose stream this is, and how to date its messages. A venue extension, sent only after an Account Query with
+    /// SessionTerms.
+    SessionTerms / SessionTermsView = b'V', 36 bytes, Always appendage {
+        1 timestamp: u64,
+        9 session_id: u32,
+        13 firm: [u8; 4],
+        17 partition: u8,
+        18 timeline: u32,
+        /// The trading day, YYYYMMDD.
+        22 date: u32,
+        /// The origin of that day's timestamps, in ns since the Unix epoch.
+        26 midnight: u64,
+    }
+
     /// `L`: what a firm has of one asset. A venue extension, sent only after an Account Query with Balances.
     Balance / BalanceView = b'L', 55 bytes, Always appendage {
         1 timestamp: u64,
@@ -269,5 +283,6 @@ direction! {
     AccountQueryResponse / AccountQueryResponseView
     OpenOrder / OpenOrderView
     TradingTerms / TradingTermsView
+    SessionTerms / SessionTermsView
     Balance / BalanceView
 }

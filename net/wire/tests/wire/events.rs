@@ -432,6 +432,14 @@ fn the_fee_is_between_the_counterparty_and_the_channel() {
 }
 
 #[test]
+fn session_terms() {
+    let session = SessionId(7);
+    let terms = SessionTerms { session, firm: *b"ACME", partition: 3, timeline: 258, date: 4, midnight: 1 << 56 };
+    let expected = concat(&[b"V", &TIME, &[0, 0, 0, 7], b"ACME", &[3, 0, 0, 1, 2, 0, 0, 0, 4, 1], &[0; 7], &[0, 0]]);
+    assert_eq!(encoded(&Event::SessionTerms(&terms)), expected);
+}
+
+#[test]
 fn balance() {
     let asset = Currency::new(b"USD").unwrap();
     let balance = Balance { firm: *b"ACME", asset, total: Amount(1 << 120), held: Amount(258) };

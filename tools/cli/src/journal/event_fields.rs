@@ -26,6 +26,7 @@ pub fn event_name(event: &Event<'_>) -> &'static str {
         Event::AccountQueryResponse(_) => "account_query_response",
         Event::OpenOrder(_) => "open_order",
         Event::TradingTerms(_) => "trading_terms",
+        Event::SessionTerms(_) => "session_terms",
         Event::Balance(_) => "balance",
     }
 }
@@ -33,7 +34,7 @@ pub fn event_name(event: &Event<'_>) -> &'static str {
 /// The order or request to which an event belongs.
 pub fn event_user_ref(event: &Event<'_>) -> Option<UserRef> {
     Some(match event {
-        Event::System(_) | Event::TradingTerms(_) | Event::Balance(_) => return None,
+        Event::System(_) | Event::TradingTerms(_) | Event::SessionTerms(_) | Event::Balance(_) => return None,
         Event::Accepted(e) => e.terms.user_ref,
         Event::Replaced(e) => e.terms.user_ref,
         Event::Canceled(e) => e.user_ref,
@@ -142,6 +143,7 @@ pub fn event_fields(event: &Event<'_>) -> Fields {
             fields.extend(until.map(|until| ("cancel_only_until", until.into())));
             fields.extend(e.withholds_balances.then(|| ("balances", letter(b'L'))));
         }
+        Event::SessionTerms(e) => fields.push(("date", u64::from(e.date).into())),
         Event::TradingTerms(e) => fields.push(("symbol", trimmed(&e.symbol).into())),
         Event::OpenOrder(e) => {
             terms(&mut fields, &e.terms);

@@ -224,6 +224,7 @@ fn part_known(tag: PartTag) -> Option<(&'static str, PartValue)> {
         PartTag::DYNAMIC_COLLAR_TICKS => ("dynamic_collar_ticks", Integer),
         PartTag::FENCING => ("fencing", Text),
         PartTag::BALANCES => ("balances", Text),
+        PartTag::SESSION_TERMS => ("session_terms", Text),
         PartTag::FUNDING => ("funding", PartValue::Fees),
         PartTag::QUOTE_FEE_MAX => ("quote_fee_max", PartValue::Fee),
         PartTag::TRANSFER_SERIES => ("transfer_series", Integer),

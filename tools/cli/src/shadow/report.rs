@@ -96,7 +96,7 @@ macro_rules! named {
 /// The messages that the venue can send. The protocols define more.
 pub(super) const OUCH_SENT: &[(u8, &str)] = named!(outbound:
     SystemEvent Accepted Replaced Canceled SelfMatchCanceled Executed BrokenTrade Rejected PriorityUpdate Modified Restated
-    MassCancelResponse DisableResponse EnableResponse AccountQueryResponse OpenOrder TradingTerms Balance
+    MassCancelResponse DisableResponse EnableResponse AccountQueryResponse OpenOrder TradingTerms SessionTerms Balance
 );
 const ITCH_SENT: &[(u8, &str)] = named!(itch:
     SystemEvent StockDirectory TradingAction AddOrder OrderExecuted OrderExecutedWithPrice OrderCancel OrderDelete

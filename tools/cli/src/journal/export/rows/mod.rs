@@ -403,6 +403,7 @@ fn is_order_event(event: &Event<'_>) -> bool {
             | Event::AccountQueryResponse(_)
             | Event::OpenOrder(_)
             | Event::TradingTerms(_)
+            | Event::SessionTerms(_)
             | Event::Balance(_)
     )
 }

@@ -30,6 +30,9 @@ sys.path.insert(0, str(Path(__file__).parent.parent / "interop"))
 import book  # noqa: E402
 import ouch50  # noqa: E402
 
+# The venue's options in a funded execution. ledger.py checks fees from drop copy, so their high bytes are skipped.
+ouch50.OPTIONS |= {213: ("fee", "8xQ"), 214: ("fee_asset", "8s")}
+
 
 class Violation(Exception):
     """The venue violated a guarantee."""

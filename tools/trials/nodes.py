@@ -2,16 +2,23 @@
 
 import json
 import os
+import re
 import signal
+import string
 import subprocess
 import tempfile
 import time
 from datetime import datetime, timezone
+from itertools import product
 
 PASSWORD = "Secret1"
 SYMBOLS = ["AAAA", "BBBB"]
 FIRMS = ["ALFA", "BRVO"]
+#: Of a funded cluster. Each symbol is its instrument's base currency.
+ASSETS = [*SYMBOLS, "USD"]
 PORT = 9001
+DROP_COPY_PORT = 9200
+DROP_COPY_USER = "BOOKS"
 WAIT_SECONDS_MAX = 30
 
 
@@ -28,19 +35,12 @@ class Node:
 
 
 class Cluster:
-    def __init__(self, binary, directory, network, count, users, policy="durable", disk_mib=0):
-        self.binary, self.directory, self.network = str(binary), directory, network
+    def __init__(self, binary, directory, network, count, users, policy="durable", disk_mib=0, is_funded=False):
+        self._prepare(binary, directory, network)
         self.users, self.policy = users, policy
-        self.nodes = {}
-        # A socket's path has at most 107 bytes, which the trial's directory may exceed.
-        self.sockets = tempfile.TemporaryDirectory(prefix="lockstep-trial-")
+        self.is_funded = is_funded
         (directory / "cluster.key").touch(0o600)
         (directory / "cluster.key").write_bytes(os.urandom(32))
-        made = subprocess.run([self.binary, "admin", "hash-password"], input=PASSWORD + "\n",
-                              text=True, capture_output=True, check=True)
-        self.password_hash = made.stdout.strip()
-        # The venue's midnight was half a day ago, so that no midnight comes during a run.
-        self.zone = datetime.now(timezone.utc).hour - 12
         # The client address of every node that ever existed. Clients share this list, so it only grows.
         self.addresses = []
         for number in range(1, count + 1):
@@ -53,6 +53,20 @@ class Cluster:
         self._configure()
         for node in self.nodes.values():
             self._command(node, "format")
+
+    def _prepare(self, binary, directory, network):
+        self.binary, self.directory, self.network = str(binary), directory, network
+        self.nodes = {}
+        # A socket's path has at most 107 bytes, which the trial's directory may exceed.
+        self.sockets = tempfile.TemporaryDirectory(prefix="lockstep-trial-")
+        made = subprocess.run([self.binary, "admin", "hash-password"], input=PASSWORD + "\n",
+                              text=True, capture_output=True, check=True)
+        self.password_hash = made.stdout.strip()
+        # The venue's midnight was half a day ago, so that no midnight comes during a run.
+        self.zone = datetime.now(timezone.utc).hour - 12
+
+    def socket(self, number):
+        return f"{self.sockets.name}/{number}.sock"
 
     def _create(self, number):
         node = self.nodes[number] = Node(number, self.directory / f"node-{number}")
@@ -84,7 +98,7 @@ class Cluster:
             for n in self.nodes)
         parts = [
             "[data]", 'directory = "data"',
-            "[admin]", f'socket = "{self.sockets.name}/{node.number}.sock"',
+            "[admin]", f'socket = "{self.socket(node.number)}"',
             "[acknowledge]", f'policy = "{self.policy}"', "allow_volatile = true",
             "[network]", f'listen = "10.87.2.{node.number}:{PORT}"',
             "[journal]", f"segment_bytes = {4 << 20}", f"log_buffer_bytes = {4 << 20}",
@@ -105,11 +119,30 @@ class Cluster:
                       f'firm = "{FIRMS[number % 2]}"', f'password_argon2id = "{self.password_hash}"']
         for number, symbol in enumerate(SYMBOLS, 1):
             parts += ["[[instrument]]", f"id = {number}", f'symbol = "{symbol}"']
+            if self.is_funded:
+                parts += [f'base_currency = "{symbol}"', 'quote_currency = "USD"', "funded = true",
+                          'maker_fee = "0.0013%"', 'taker_fee = "0.27%"']
+                # A buyer pays its fee in the quote currency on the first instrument, and in the base currency on the other.
+                parts += ['quote_fee_max = "0.3%"'] * (number == 1)
+        if self.is_funded:
+            parts += ["[seed]", 'features = ["corrections_0_3"]',
+                      "[feed]", f'listen = "10.87.2.{node.number}:9100"',
+                      f'drop_copy_listen = "10.87.2.{node.number}:{DROP_COPY_PORT}"', self._drop_copy_session()]
         return "\n".join(parts) + "\n"
+
+    def _drop_copy_session(self):
+        return (f'[[session]]\nid = 16\nuser = "{DROP_COPY_USER}"\nfirm = "ALFA"\ndrop_copy = "venue"\n'
+                f'password_argon2id = "{self.password_hash}"\n')
 
     def _command(self, node, *words):
         words = [self.binary, *words, "--config", str(node.config)]
         return subprocess.run(words, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
+
+    def run(self, number, *words):
+        """Returns the output of a command that must succeed."""
+        done = self._command(self.nodes[number], *words)
+        assert done.returncode == 0, f"{' '.join(words)} on node {number}: {done.stdout}{done.stderr}"
+        return done.stdout
 
     def start(self, number):
         node = self.nodes[number]
@@ -133,14 +166,14 @@ class Cluster:
         assert code == 0, f"node {number} exited with {code}:\n" + "\n".join(lines[-20:])
         return next(line for line in reversed(lines) if line.startswith("state hash"))
 
-    def orders(self, number):
-        """Exports the table of order events from the log of a stopped node."""
+    def export(self, number, table):
+        """Exports a table from the log of a stopped node."""
         node = self.nodes[number]
-        out = node.directory / "export"
-        words = [self.binary, "journal", "export", node.directory / "data", "--format", "csv", "--table", "orders",
+        out = node.directory / f"export-{table}"
+        words = [self.binary, "journal", "export", node.directory / "data", "--format", "csv", "--table", table,
                  "--out", out]
         subprocess.run(words, capture_output=True, check=True, timeout=WAIT_SECONDS_MAX)
-        return out / "orders.csv"
+        return out / f"{table}.csv"
 
     def freeze(self, number):
         self.nodes[number].process.send_signal(signal.SIGSTOP)
@@ -190,3 +223,33 @@ class Cluster:
             if node.runs:
                 node.process.kill()
                 node.process.wait()
+
+
+class PresetCluster(Cluster):
+    """What `lockstep init --preset continuous` writes, with a drop copy user, known passwords and `firms` firms."""
+
+    def __init__(self, binary, directory, network, voters, standbys, firms=2, prefix="10.87"):
+        self._prepare(binary, directory, network)
+        template = directory / "template.toml"
+        self._init("--preset", "continuous", "--config", template)
+        text = re.sub(r'password_argon2id = ".*"', f'password_argon2id = "{self.password_hash}"', template.read_text())
+        text = text.replace('time_zone = "UTC"', f'time_zone = "Etc/GMT{self.zone:+d}"')
+        if firms > 2:
+            text = text.replace("[capacity]\n", f"[capacity]\nfirms_max = {firms}\n")
+        # The preset's codes begin with A and B.
+        for number, code in zip(range(3, firms + 1), product("CDEF", *[string.ascii_uppercase] * 3)):
+            text += f'[[firm]]\nid = {number}\ncode = "{"".join(code)}"\n'
+        template.write_text(text + self._drop_copy_session())
+        roles = [word for option, numbers in (("--hosts", voters), ("--standbys", standbys)) for n in numbers
+                 for word in (option, f"{prefix}.1.{n}/{prefix}.2.{n}")]
+        # One host runs all nodes, so a healthy leader may be descheduled for a while.
+        self._init("--template", template, *roles, "--set", "cluster.election_timeout=1s", "--set", "admin.socket=SOCKET")
+        for number in [*voters, *standbys]:
+            node = self.nodes[number] = Node(number, directory / f"node-{number}")
+            text = node.config.read_text().replace('"SOCKET"', f'"{self.socket(number)}"')
+            feed = f'[feed]\ndrop_copy_listen = "{prefix}.2.{number}:{DROP_COPY_PORT}"\nlisten = "{prefix}.2.{number}:9100"'
+            node.config.write_text(re.sub(r"\[feed]\nlisten = .*", feed, text))
+
+    def _init(self, *words):
+        done = subprocess.run([self.binary, "init", *words], cwd=self.directory, capture_output=True, text=True)
+        assert done.returncode == 0, done.stderr

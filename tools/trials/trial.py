@@ -6,7 +6,7 @@ journals, logs and histories.
 
 The names are those of published fault injection trials: isolated events, parallel events, changing variables, partition in
 halves, stop and start. After each trial all nodes must have the same state and log, and `checker.py` must find the clients'
-history linearizable.
+history linearizable. A funded trial also has transfers, which `ledger.py` checks. `wallet.py` describes its own trial.
 Exit code 0 only if nothing failed.
 """
 
@@ -20,6 +20,7 @@ import subprocess
 import sys
 import time
 import traceback
+from contextlib import closing
 from pathlib import Path
 
 from checker import check_history
@@ -27,6 +28,8 @@ from network import Network
 from nodes import PASSWORD, Cluster
 from operations import operator_commands
 from traders import History, Trader
+from treasurer import Treasurer
+from wallet import WalletTrial, wallet
 
 USERS = ["ALICE", "BOB", "CAROL", "DAVE"]
 MESSAGES_MIN = 200
@@ -39,33 +42,37 @@ TRIAL_SECONDS_MAX = 600
 class Trial:
     """One cluster with its clients."""
 
-    def __init__(self, binary, directory, seed, nodes, policy="durable", disk_mib=0):
+    def __init__(self, binary, directory, seed, nodes, policy="durable", disk_mib=0, is_funded=False):
         self.directory = directory
         directory.mkdir()
         self.network = Network(range(1, nodes + 1))
-        self.cluster = Cluster(binary, directory, self.network, nodes, USERS, policy, disk_mib)
+        self.cluster = Cluster(binary, directory, self.network, nodes, USERS, policy, disk_mib, is_funded)
         self.random = random.Random(f"{seed} {directory.name}")
+        self.treasurer = Treasurer(self.cluster, seed) if is_funded else None
 
-    def __enter__(self):
+    def start(self):
         for number in self.cluster.nodes:
             self.cluster.start(number)
         self.cluster.leader()
         self.history = History(self.directory / "history.jsonl")
         self.traders = [Trader(user, PASSWORD, self.cluster.addresses, self.history, seed)
                         for seed, user in enumerate(USERS)]
-        for trader in self.traders:
-            trader.start()
+        self.clients = [*self.traders]
+        if self.treasurer:
+            self.treasurer.fund()
+            self.clients.append(self.treasurer)
+        for client in self.clients:
+            client.start()
         self.trade()
-        return self
 
     def trade(self, orders=15):
         """Waits until every client has `orders` more responses. Fails after 60 s."""
         goals = [len(trader.acknowledged) + orders for trader in self.traders]
         until = time.monotonic() + 60
         while any(len(trader.acknowledged) < goal for trader, goal in zip(self.traders, goals)):
-            for trader in self.traders:
-                if trader.failure:
-                    raise trader.failure
+            for client in self.clients:
+                if client.failure:
+                    raise client.failure
             assert time.monotonic() < until, "clients get no responses:\n" + self.cluster.tails()
             time.sleep(0.01)
 
@@ -79,31 +86,35 @@ class Trial:
             if not node.runs:
                 self.cluster.start(number)
         self.trade()
-        for trader in self.traders:
-            trader.stopping.set()
-        for trader in self.traders:
-            trader.join(60)
-            if trader.failure:
-                raise trader.failure
-            assert not trader.is_alive(), f"{trader.user} still waits for a response"
+        for client in self.clients:
+            client.stopping.set()
+        for client in self.clients:
+            client.join(60)
+            if client.failure:
+                raise client.failure
+            assert not client.is_alive(), f"{client.name} still waits for a response"
         # Only now are the streams complete: a client's last order may trade with another client's resting order.
         for trader in self.traders:
             trader.read_again()
         self.history.close()
+        if self.treasurer:
+            self.treasurer.read_drop_copy()
         self.cluster.await_converged()
         leader = self.cluster.leader()
         # The leader stops last. Otherwise it would transfer leadership, and its successor would begin a new term.
         ends = {self.cluster.stop(number) for number in [*self.others(leader), leader]}
         assert len(ends) == 1, f"the nodes have ended with different states: {ends}"
-        logs = [self.cluster.orders(number) for number in self.cluster.nodes]
+        logs = [self.cluster.export(number, "orders") for number in self.cluster.nodes]
         assert all(filecmp.cmp(logs[0], log, shallow=False) for log in logs), f"the logs differ: {logs}"
         counts = check_history(self.directory / "history.jsonl", logs[0])
         assert counts["messages"] >= MESSAGES_MIN, f"too few messages for a meaningful check: {counts}"
+        if self.treasurer:
+            counts |= self.treasurer.check(self.cluster.export(leader, "ledger"))
         return counts
 
-    def __exit__(self, *_):
-        for trader in getattr(self, "traders", []):
-            trader.stopping.set()
+    def close(self):
+        for client in getattr(self, "clients", []):
+            client.stopping.set()
         self.cluster.close()
         self.network.close()
 
@@ -263,8 +274,8 @@ TRIALS = {
     "isolated_events": (isolated_events, {"nodes": 3}),
     "isolated_events_replicated": (isolated_events, {"nodes": 3, "policy": "replicated"}),
     "parallel_events": (parallel_events, {"nodes": 5}),
-    "changing_variables": (changing_variables, {"nodes": 3}),
-    "changing_variables_replicated": (changing_variables, {"nodes": 5, "policy": "replicated"}),
+    "changing_variables": (changing_variables, {"nodes": 3, "is_funded": True}),
+    "changing_variables_replicated": (changing_variables, {"nodes": 5, "policy": "replicated", "is_funded": True}),
     "links_in_one_direction": (links_in_one_direction, {"nodes": 3}),
     "links_in_one_direction_five": (links_in_one_direction, {"nodes": 5}),
     "halves_leader_in_minority": (halves_leader_in_minority, {"nodes": 5}),
@@ -274,6 +285,7 @@ TRIALS = {
     "operator_commands_replicated": (operator_commands, {"nodes": 3, "policy": "replicated"}),
     # A file system of its own for each node.
     "full_disk": (full_disk, {"nodes": 3, "disk_mib": 96}),
+    "wallet": (wallet, {"nodes": 4}),
 }
 
 
@@ -291,7 +303,9 @@ def run(binary, directory, chosen, seed):
         # It repeats, because the clean-up may hang too.
         signal.setitimer(signal.ITIMER_REAL, TRIAL_SECONDS_MAX, 60)
         try:
-            with Trial(binary, directory / name, seed, **cluster) as trial:
+            kind = WalletTrial if scenario is wallet else Trial
+            with closing(kind(binary, directory / name, seed, **cluster)) as trial:
+                trial.start()
                 scenario(trial)
                 counts = trial.finish()
         except Exception as failure:    # a trial may fail in any way; the rest still run
@@ -321,6 +335,8 @@ def main():
             return 0
         words = ["unshare", "--net", "--mount", sys.executable, __file__, "--inside"]
         return subprocess.run([*words, *sys.argv[1:]]).returncode
+    # Killed nodes leave their log buffers behind. This file system disappears with the namespace.
+    subprocess.run(["mount", "-t", "tmpfs", "none", "/dev/shm"], check=True)
     shutil.rmtree(arguments.directory, ignore_errors=True)
     arguments.directory.mkdir(parents=True)
     return 1 if run(arguments.binary.absolute(), arguments.directory.absolute(), arguments.trials, arguments.seed) else 0

@@ -204,6 +204,7 @@ fn interop(sh: &Shell) -> Result<()> {
     let cache = target_dir(sh).join("interop-python/mypy-cache");
     cmd!(sh, "{python} -m mypy --strict --cache-dir {cache} net/python/src net/python/examples").run()?;
     cmd!(sh, "timeout 5m {python} net/python/tests/test_client.py").run()?;
+    cmd!(sh, "timeout 5m {python} net/python/tests/test_wallet.py").run()?;
     run_interop(sh, &python, "interop", &[])?;
     run_interop(sh, &python, "market_data", &[])?;
     run_interop(sh, &python, "public_data", &[])?;
@@ -227,7 +228,8 @@ fn monitoring(sh: &Shell) -> Result<()> {
 
 fn trials(sh: &Shell) -> Result<()> {
     cmd!(sh, "python3 tools/trials/checker_test.py").run()?;
-    run_trial(sh, "stop_and_start", 0)
+    cmd!(sh, "python3 tools/trials/ledger_test.py").run()?;
+    ["stop_and_start", "changing_variables", "wallet"].into_iter().try_for_each(|name| run_trial(sh, name, 0))
 }
 
 /// The script empties its directory, so each trial has its own: the files of a failed one remain.

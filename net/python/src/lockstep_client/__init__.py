@@ -1,4 +1,4 @@
-"""Order entry, market data and drop copy for a Lockstep venue, on asyncio."""
+"""Order entry, market data, drop copy and transfers for a Lockstep venue, on asyncio."""
 
 from .book import Book, Level, RestingOrder
 from .drop_copy import DropCopy, Report, Settlement, Transfer
@@ -7,10 +7,11 @@ from .instrument import Fee, Instrument, Scale, Side
 from .orders import REJECTED_CANCEL_ONLY, REJECTED_STALE, RULE_REJECTS, Balance, Event, Order, Orders
 from .rejects import REJECT_TEXTS
 from .soup import MessagesLost, NotAuthorized, Position, SessionEnded, Unavailable, VenueError
+from .wallet import BooksDiffer, Change, TransferRequest, Wallet, balance_changes
 
 __all__ = [
     "Balance", "Book", "DropCopy", "Event", "Fee", "Feed", "Instrument", "Level", "MessagesLost", "NotAuthorized", "Order",
     "Orders", "Position", "Report", "RestingOrder", "Scale", "SessionEnded", "Settlement", "Side", "Transfer", "Unavailable",
-    "Update", "VenueError",
+    "Update", "VenueError", "BooksDiffer", "Change", "TransferRequest", "Wallet", "balance_changes",
     "REJECT_TEXTS", "REJECTED_CANCEL_ONLY", "REJECTED_STALE", "RULE_REJECTS", "reference_data",
 ]

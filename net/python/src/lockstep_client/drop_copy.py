@@ -12,6 +12,10 @@ from .soup import Login, Position, Stream
 
 EVENTS = {"A": "accepted", "U": "replaced", "M": "modified", "R": "restated", "O": "open", "C": "canceled",
           "E": "executed", "B": "broken"}
+DIRECTIONS = {"D": "deposit", "W": "withdrawal", "P": "paid", "R": "received"}
+#: The reasons of a transfer, with their names in the admin protocol.
+OUTCOMES = {0: "applied", 85: "unknown_asset", 86: "insufficient_funds", 87: "supply_exceeded", 127: "void",
+            128: "unknown_firm", 129: "too_precise"}
 
 
 @dataclass(frozen=True)
@@ -45,24 +49,36 @@ class Report:
     reason: str
     #: Of an execution on a funded instrument.
     fee: Fee | None = None
+    #: This field and the following ones are set in such an execution, with the feature `corrections_0_3`.
+    base_currency: str = ""
+    quote_currency: str = ""
+    firm_id: int | None = None
 
 
 @dataclass(frozen=True)
 class Transfer:
-    """A deposit or a withdrawal; or, as the kind `balance`, a balance at the start of a session or of an entitlement."""
+    """An applied transfer for one of its accounts, a refused one, or a restated balance."""
 
-    kind: Literal["transfer", "balance"]
+    kind: Literal["transfer", "refusal", "balance"]
     timestamp: int
     date: int
     #: Empty for the venue's fee account.
     firm: str
     asset: str
-    #: The balance afterwards, including what orders hold.
+    #: The balance afterwards, including what orders hold. 0 in a refusal.
     total: Decimal
-    #: Negative for a withdrawal.
+    #: Negative if the firm pays.
     amount: Decimal = Decimal(0)
-    #: The id that the operator gave the transfer.
+    #: The number in its series, or the id of a manual transfer.
     id: int = 0
+    #: This field and the following ones require the feature `corrections_0_3`.
+    firm_id: int | None = None
+    #: 0 for a manual transfer.
+    series: int = 0
+    #: A value of `DIRECTIONS`. A transfer between two accounts has two messages, `paid` and then `received`.
+    direction: str = ""
+    #: A value of `OUTCOMES`, or `refused` for a reason of a later release.
+    outcome: str = ""
 
 
 @dataclass(frozen=True)
@@ -102,27 +118,38 @@ class DropCopy:
         return self
 
     async def __anext__(self) -> Report | Transfer | Settlement:
-        while (decoded := _decode(await self._stream.receive())) is None:
+        while (decoded := decode(await self._stream.receive())) is None:
             pass
         return decoded
 
 
-def _decode(message: bytes) -> Report | Transfer | Settlement | None:
+def decode(message: bytes) -> Report | Transfer | Settlement | None:
     """Returns None for a System Event, and for a type of a later release."""
     match message[:1]:
         case b"X":
             return _report(message)
-        case b"T":
-            timestamp, date, firm, asset, id, change, total = unpack_from(">QI4s8sQ16s16s", message, 1)
-            return Transfer("transfer", timestamp, date, text(firm), text(asset), amount(int.from_bytes(total)),
-                            amount(int.from_bytes(change, signed=True)), id)
+        case b"T" | b"N":
+            return _transfer(message)
         case b"L":
             timestamp, date, firm, asset, total = unpack_from(">QI4s8s16s", message, 1)
-            return Transfer("balance", timestamp, date, text(firm), text(asset), amount(int.from_bytes(total)))
+            return Transfer("balance", timestamp, date, text(firm), text(asset), amount(int.from_bytes(total)),
+                            firm_id=_firm_id(message[41:45]))
         case b"P":
             timestamp, date, symbol, price_decimals, quantity_exponent, price = unpack_from(">QI4x8sBbq", message, 1)
             return Settlement("settlement", timestamp, date, text(symbol), Scale(price_decimals, quantity_exponent).price(price))
     return None
+
+
+def _firm_id(field: bytes) -> int | None:
+    return int.from_bytes(field) if field else None
+
+
+def _transfer(message: bytes) -> Transfer:
+    timestamp, date, firm, asset, id, change, total = unpack_from(">QI4s8sQ16s16s", message, 1)
+    firm_id, series, kind, reason = unpack_from(">IBcH", message, 65) if len(message) >= 73 else (None, 0, b"", None)
+    return Transfer("transfer" if message[:1] == b"T" else "refusal", timestamp, date, text(firm), text(asset),
+                    amount(int.from_bytes(total)), amount(int.from_bytes(change, signed=True)), id, firm_id, series,
+                    DIRECTIONS.get(text(kind), text(kind)), "" if reason is None else OUTCOMES.get(reason, "refused"))
 
 
 def _report(message: bytes) -> Report:
@@ -134,4 +161,5 @@ def _report(message: bytes) -> Report:
                   "buy" if side == b"B" else "sell", reference, previous_reference, ref, text(client_order_id),
                   limit_price(scale, order_price), scale.quantity(quantity), scale.quantity(open_quantity),
                   scale.price(price), match_number, text(liquidity), text(reason),
-                  Fee(fee_asset, amount(int.from_bytes(message[129:145]))) if fee_asset else None)
+                  Fee(fee_asset, amount(int.from_bytes(message[129:145]))) if fee_asset else None,
+                  text(message[145:153]), text(message[153:161]), _firm_id(message[161:165]))

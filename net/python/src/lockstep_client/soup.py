@@ -24,11 +24,11 @@ class VenueError(Exception):
 
 
 class NotAuthorized(VenueError):
-    """The user or the password is wrong."""
+    """The user or the password is wrong, or a `Wallet` lacks its role."""
 
 
 class Unavailable(VenueError):
-    """No node accepted the login within `retry_seconds`."""
+    """No node accepted the login, or served a `Wallet`, within `retry_seconds`."""
 
 
 class SessionEnded(VenueError):
@@ -58,6 +58,8 @@ class Connection:
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, position: Position) -> None:
         self.position = position
+        #: Drop copy: where the node has said that the last packet is stored. Empty if it has not.
+        self.durability = ""
         self._reader, self._writer = reader, writer
         self._buffer = bytearray()
         self._debug = ""
@@ -132,7 +134,9 @@ class Connection:
                 continue
             packet = bytes(self._buffer[2:end])
             del self._buffer[:end]
-            if packet[:1] == b"+":
+            if packet.startswith(b"+durability "):
+                self.durability = text(packet.partition(b" ")[2])
+            elif packet[:1] == b"+":
                 self._debug = packet[1:].decode("ascii", "replace")
             elif packet != b"H":
                 return packet[:1], packet[1:]
@@ -151,6 +155,11 @@ class Login:
         if not self._nodes:
             raise ValueError("the list of nodes is empty")
         self._user, self._password, self._retry_seconds = user, password, retry_seconds
+
+    @property
+    def node(self) -> str:
+        """The node that was tried last, or is tried next after `rotate`."""
+        return self._nodes[0]
 
     def rotate(self) -> None:
         """Moves the node that was tried last to the end of the list."""

@@ -1,0 +1,51 @@
+"""Usage: LOCKSTEP_PASSWORD=... python3 wallet.py ADMIN_SOCKETS DROP_COPY_NODES USER [standby|disk]"""
+
+import asyncio, os, sqlite3, sys
+from pathlib import Path
+
+from lockstep_client import Position, Transfer, TransferRequest, Wallet, balance_changes
+
+db = sqlite3.connect("wallet.db")
+db.executescript("""PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL;
+    CREATE TABLE IF NOT EXISTS transfers (number INTEGER PRIMARY KEY, payer INT, payee INT, amount TEXT, asset TEXT, outcome TEXT);
+    CREATE TABLE IF NOT EXISTS balances (firm INT, asset TEXT, total TEXT, PRIMARY KEY (firm, asset));
+    CREATE TABLE IF NOT EXISTS due (number INTEGER PRIMARY KEY);
+    CREATE TABLE IF NOT EXISTS cursor AS SELECT '' AS session, 1 AS number, 0 AS booked;""")
+REQUESTS = "SELECT payer, payee, amount, asset FROM transfers WHERE number >= ? ORDER BY number LIMIT ?"
+
+def pay_out() -> None:
+    for number, *terms in db.execute("SELECT number, payer, amount, asset FROM due JOIN transfers USING (number)").fetchall():
+        # Call your bank here, with the number as the idempotency key: a crash repeats this call.
+        Path(f"payout-{number}").write_text(" ".join(map(str, terms)))
+        with db:
+            db.execute("DELETE FROM due WHERE number = ?", [number])
+
+async def send(wallet: Wallet) -> None:
+    while True:
+        if rows := db.execute(REQUESTS, [wallet.booked + 1, 500]).fetchall():
+            await wallet.send(wallet.booked + 1, [TransferRequest(*row) for row in rows])
+        await asyncio.sleep(0.1)
+
+async def book(wallet: Wallet) -> None:
+    pay_out()
+    async for message in wallet:
+        with db:
+            for change in balance_changes(message):
+                key = [change.firm_id, change.asset]
+                [before] = db.execute("SELECT total FROM balances WHERE firm = ? AND asset = ?", key).fetchone() or [None]
+                db.execute("REPLACE INTO balances VALUES (?, ?, ?)", [*key, f"{change.apply(before):f}"])
+            if isinstance(message, Transfer) and wallet.is_outcome(message):
+                TransferRequest(*db.execute(REQUESTS, [message.id, 1]).fetchone()).check(message)
+                db.execute("UPDATE transfers SET outcome = ? WHERE number = ?", [message.outcome, message.id])
+                if (message.direction, message.outcome) == ("withdrawal", "applied"):
+                    db.execute("INSERT INTO due VALUES (?)", [message.id])
+            db.execute("UPDATE cursor SET session = ?, number = ?, booked = ?", [*wallet.position, wallet.booked])
+        pay_out()
+
+async def main(sockets: str, nodes: str, user: str, durability: str = "standby") -> None:
+    session, number, booked = db.execute("SELECT * FROM cursor").fetchone()
+    password = os.environ["LOCKSTEP_PASSWORD"]
+    async with Wallet(sockets, nodes, user, password, Position(session, number), booked, durability=durability) as wallet:
+        await asyncio.gather(send(wallet), book(wallet))
+
+asyncio.run(main(*sys.argv[1:]))

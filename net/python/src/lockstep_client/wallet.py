@@ -1,0 +1,271 @@
+"""Transfers: batches go to the admin socket, and their outcomes come from drop copy (docs/how-to/wallet.md).
+
+Invariant: no message is yielded, and the position does not move, under a weaker durability than the required one.
+"""
+
+import asyncio
+import json
+from collections.abc import Sequence
+from contextlib import closing
+from dataclasses import dataclass
+from decimal import Context, Decimal, Inexact, InvalidOperation
+from typing import Any, Self
+
+from .drop_copy import Report, Settlement, Transfer, decode
+from .instrument import Number
+from .soup import (BACKOFF_SECONDS_MAX, BACKOFF_SECONDS_MIN, Connection, Login, NotAuthorized, Position, SessionEnded,
+                   Stream, Unavailable, VenueError)
+
+BATCH_TRANSFERS_MAX = 500
+FEE_ACCOUNT = 0
+#: A node waits 3 s for a leader, which then needs time of its own.
+RESPONSE_SECONDS_MAX = 10.0
+#: The durabilities that satisfy each requirement.
+SUFFICIENT = {"standby": ("standby",), "disk": ("standby", "disk")}
+#: An amount has up to 38 digits, and the default context rounds to 28.
+EXACT = Context(prec=80, traps=[Inexact, InvalidOperation])
+
+
+class BooksDiffer(VenueError):
+    """The venue contradicts what was booked or requested. Pay nothing out until they are reconciled."""
+
+
+@dataclass(frozen=True)
+class TransferRequest:
+    """A deposit has no payer, and a withdrawal no payee. Both are firm ids; 0 is the fee account."""
+
+    payer: int | None
+    payee: int | None
+    #: 0 only uses up the number.
+    amount: Number
+    asset: str
+
+    def check(self, outcome: Transfer) -> None:
+        """Raises `BooksDiffer` unless firm, direction, asset and amount are this request's."""
+        amount = _decimal(self.amount)
+        if self.payer is None or outcome.direction == "received":
+            terms = (self.payee, "deposit" if self.payer is None else "received", amount)
+        else:
+            terms = (self.payer, "withdrawal" if self.payee is None else "paid", amount.copy_negate())
+        if (outcome.firm_id, outcome.direction, outcome.amount) != terms or outcome.asset != self.asset:
+            raise BooksDiffer(f"transfer {outcome.id} was requested as {self}, but the venue has {outcome}")
+
+
+@dataclass(frozen=True)
+class Change:
+    """The effect of a message on one balance."""
+
+    #: The firm's id, which stays if its code changes; 0 is the fee account.
+    firm_id: int
+    asset: str
+    amount: Decimal
+    #: The balance afterwards, if the message states it.
+    total: Decimal | None = None
+
+    def apply(self, before: Number | None) -> Decimal:
+        """Returns the new balance, exactly. `before` is None if the books have none yet.
+
+        Raises `BooksDiffer` if the message states another total.
+        """
+        if before is None:
+            return self.amount if self.total is None else self.total
+        after = EXACT.add(_decimal(before), self.amount)
+        if self.total is not None and after != self.total:
+            raise BooksDiffer(f"firm {self.firm_id} has {after:f} {self.asset} in the books, "
+                              f"but {self.total:f} at the venue")
+        return after
+
+
+def balance_changes(message: Report | Transfer | Settlement) -> list[Change]:
+    """All effects of a drop copy message on balances. That of a restated balance has the amount 0."""
+    if isinstance(message, Transfer) and message.kind != "refusal":
+        return [Change(_account(message), message.asset, message.amount, message.total)]
+    if not isinstance(message, Report) or not message.fee:
+        return []
+    firm = _account(message)
+    bought = message.quantity if message.side == "buy" else message.quantity.copy_negate()
+    return [Change(firm, message.base_currency, bought),
+            Change(firm, message.quote_currency, EXACT.multiply(bought, message.price).copy_negate()),
+            Change(firm, message.fee.asset, message.fee.amount.copy_negate()),
+            Change(FEE_ACCOUNT, message.fee.asset, message.fee.amount)]
+
+
+def _account(message: Report | Transfer) -> int:
+    if message.firm_id is None:
+        raise VenueError(f"{message} has no firm id: activate the feature corrections_0_3, then use a new drop copy user")
+    return message.firm_id
+
+
+class Wallet:
+    """One series of transfers, as an async context manager and an iterator of drop copy messages.
+
+    `sockets` are paths of admin sockets, and `nodes` drop copy addresses. `user` must have `drop_copy = "venue"`.
+    Store `position` and `booked` together with the effects of each message, and pass them in again after a restart.
+    `durability` is `standby`, or `disk` if the venue has none: the loss of the site can then undo what was yielded.
+    """
+
+    def __init__(self, sockets: str | Sequence[str], nodes: str | Sequence[str], user: str, password: str,
+                 position: Position = Position(), booked: int = 0, *, series: int = 1, durability: str = "standby",
+                 retry_seconds: float = 30) -> None:
+        if durability not in SUFFICIENT:
+            raise ValueError(f"the durability {durability!r} must be one of {list(SUFFICIENT)}")
+        self._sockets = sockets.split(",") if isinstance(sockets, str) else list(sockets)
+        if not self._sockets:
+            raise ValueError("the list of sockets is empty")
+        #: The message after the last one that was yielded.
+        self.position = position
+        #: The highest number of the series whose outcome was yielded.
+        self.booked = booked
+        self._series, self._durability, self._retry_seconds = series, durability, retry_seconds
+        self._login = Login(nodes, user, password, retry_seconds)
+        self._stream = Stream(self._login, position, on_connect=self._remember)
+        #: The nodes whose durability was too weak since the last message, and since when.
+        self._weak: dict[str, float] = {}
+        #: The earliest time of the next login.
+        self._login_at = 0.0
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self._stream.close()
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Report | Transfer | Settlement:
+        """Raises `BooksDiffer` if the outcomes do not continue at `booked`. Cancelling it loses nothing."""
+        try:
+            while (message := decode(await self._receive())) is None:
+                self.position = self._stream.position
+            if isinstance(message, Transfer) and self.is_outcome(message):
+                if message.id != self.booked + 1:
+                    raise BooksDiffer(f"series {self._series} is booked up to {self.booked}, but drop copy continues with "
+                                      f"{message.id}: see docs/how-to/wallet.md")
+                self.booked = message.id
+        except VenueError:
+            self._stream.close()
+            raise
+        self.position = self._stream.position
+        return message
+
+    def is_outcome(self, message: Transfer) -> bool:
+        """True for exactly one message of each number of this series."""
+        return message.series == self._series and message.direction != "received"
+
+    async def send(self, first: int, requests: Sequence[TransferRequest]) -> int:
+        """Sends transfers with the numbers from `first` on, retries until all are decided, and returns the next number.
+
+        That proves no outcome, and a promotion may lose them: store each request first, and resend it unchanged until
+        its outcome is yielded. If the result is below `first`, nothing was done: send the earlier numbers again.
+        Raises `BooksDiffer` if the venue has lost numbers up to `booked`.
+        """
+        entries = [{"from": it.payer, "to": it.payee, "amount": f"{_decimal(it.amount):f}", "asset": it.asset}
+                   for it in requests]
+        try:
+            for at in range(0, len(entries) or 1, BATCH_TRANSFERS_MAX):
+                next_number = await self._send_batch(first + at, entries[at:at + BATCH_TRANSFERS_MAX])
+                if next_number < first + at:
+                    break
+        except VenueError:
+            self._stream.close()
+            raise
+        return next_number
+
+    async def _send_batch(self, first: int, entries: list[dict[str, Any]]) -> int:
+        command = {"transfers": {"series": self._series, "first": str(first), "transfers": entries}}
+        clock = asyncio.get_running_loop().time
+        deadline = clock() + self._retry_seconds
+        backoff = BACKOFF_SECONDS_MIN
+        # Read before the request, because the iterator may overtake the response.
+        booked = self.booked
+        while True:
+            failures: dict[str, str] = {}
+            rewound = None
+            for path in list(self._sockets):
+                try:
+                    next_number = int((await _call(path, command))["next"])
+                except (OSError, EOFError) as failure:
+                    failures[path] = str(failure) or "timed out"
+                else:
+                    if next_number <= booked:       # not final yet: a deposed leader responds from an old state
+                        rewound = next_number
+                    elif not first <= next_number < first + len(entries):
+                        return next_number
+                    failures[path] = f"transfer {next_number} is not decided; is a trading day open?"
+                self._sockets.append(self._sockets.pop(0))
+            if clock() >= deadline:
+                if rewound is not None:
+                    raise BooksDiffer(f"series {self._series} is booked up to {booked}, but the venue has lost the numbers "
+                                      f"from {rewound} on: see docs/how-to/wallet.md")
+                raise Unavailable("; ".join(f"{path}: {why}" for path, why in failures.items()))
+            await asyncio.sleep(backoff)
+            backoff = min(2 * backoff, BACKOFF_SECONDS_MAX)
+
+    async def _remember(self, connection: Connection) -> None:
+        self._connection = connection
+
+    async def _receive(self) -> bytes:
+        """Returns the next message that is durable enough, from any node and in any session."""
+        clock = asyncio.get_running_loop().time
+        while True:
+            # It always yields to the event loop, or a backlog would delay the heartbeats and `send`.
+            await asyncio.sleep(max(self._login_at - clock(), 0))
+            try:
+                received: bytes | SessionEnded = await self._stream.receive()
+            except SessionEnded as ended:
+                received = ended
+            if self._connection.durability not in SUFFICIENT[self._durability]:
+                self._leave_weak_node(clock())
+            elif isinstance(received, bytes):
+                self._weak.clear()
+                return received
+            else:
+                self._weak.clear()
+                if received.next_session:
+                    self.position = Position(received.next_session)
+                self._reconnect(clock() + (0 if received.next_session else BACKOFF_SECONDS_MAX))
+
+    def _leave_weak_node(self, now: float) -> None:
+        node = self._login.node
+        is_repeated = node in self._weak
+        if is_repeated and now >= self._weak[node] + self._retry_seconds:
+            raise Unavailable(f"no node offers the durability {self._durability}; {node} has "
+                              f"{self._connection.durability or 'none, because its release is too old'}. List and start a "
+                              "standby. If the venue has none, use the policy durable and pass durability=\"disk\"")
+        self._weak.setdefault(node, now)
+        self._login.rotate()
+        self._reconnect(now + (BACKOFF_SECONDS_MAX if is_repeated else 0))
+
+    def _reconnect(self, at: float) -> None:
+        self._stream.close()
+        self._stream = Stream(self._login, self.position, on_connect=self._remember)
+        self._login_at = at
+
+
+async def _call(path: str, command: object) -> Any:
+    """Returns the reply to an admin command. Raises OSError or EOFError if a retry may succeed."""
+    request = json.dumps({"version": 0, "command": command}, separators=(",", ":")).encode()
+    async with asyncio.timeout(RESPONSE_SECONDS_MAX):
+        reader, writer = await asyncio.open_unix_connection(path)
+        with closing(writer):
+            writer.write(len(request).to_bytes(4, "little") + request)
+            response = json.loads(await reader.readexactly(int.from_bytes(await reader.readexactly(4), "little")))
+    match response.get("error"):
+        case None:
+            return response["ok"]
+        case {"code": "not_permitted", "message": why}:
+            raise NotAuthorized(f"{path}: {why}")
+        case {"code": "malformed", "message": why}:
+            raise ValueError(f"{path}: {why}")
+        case error:
+            raise ConnectionError(error["message"])
+
+
+def _decimal(given: Number) -> Decimal:
+    if isinstance(given, float):
+        raise TypeError(f"the amount {given} is a float: pass a Decimal or a string")
+    try:
+        return Decimal(given)
+    except InvalidOperation:
+        raise ValueError(f"the amount {given!r} is not a decimal number") from None

@@ -29,7 +29,7 @@ from nodes import PASSWORD, Cluster
 from operations import operator_commands
 from traders import History, Trader
 from treasurer import Treasurer
-from wallet import WalletTrial, wallet
+from wallet import WalletTrial, wallet, wallet_on_disk
 
 USERS = ["ALICE", "BOB", "CAROL", "DAVE"]
 MESSAGES_MIN = 200
@@ -286,6 +286,7 @@ TRIALS = {
     # A file system of its own for each node.
     "full_disk": (full_disk, {"nodes": 3, "disk_mib": 96}),
     "wallet": (wallet, {"nodes": 4}),
+    "wallet_on_disk": (wallet_on_disk, {"nodes": 4}),
 }
 
 
@@ -303,7 +304,7 @@ def run(binary, directory, chosen, seed):
         # It repeats, because the clean-up may hang too.
         signal.setitimer(signal.ITIMER_REAL, TRIAL_SECONDS_MAX, 60)
         try:
-            kind = WalletTrial if scenario is wallet else Trial
+            kind = WalletTrial if scenario in (wallet, wallet_on_disk) else Trial
             with closing(kind(binary, directory / name, seed, **cluster)) as trial:
                 trial.start()
                 scenario(trial)

@@ -7,6 +7,7 @@ Then the wallet's books must equal the exported ledger, and its payouts the ledg
 import asyncio
 import os
 import random
+import re
 import sqlite3
 import subprocess
 import sys
@@ -25,6 +26,7 @@ PACKAGE = Path(__file__).absolute().parents[2] / "net/python"
 sys.path.insert(0, str(PACKAGE / "src"))
 from lockstep_client import Orders, VenueError, Wallet  # noqa: E402
 
+GUIDE = PACKAGE / "../../docs/how-to/wallet.md"
 VOTERS = [1, 2, 3]
 STANDBY = 4
 
@@ -145,7 +147,7 @@ class WalletTrial:
         debited = Counter({row: count for row, count in transfers.items() if row[3] == "withdrawal"})
         check(paid == debited, f"paid out and not debited: {paid - debited}; debited and not paid out: {debited - paid}")
         applied = {number for number, in self.db.execute("SELECT number FROM transfers WHERE outcome = 'applied'")}
-        check(applied == {row[1] for row in transfers}, "the wallet and the ledger have different transfers")
+        check(applied == {row[1] for row in transfers if row[0] == 1}, "the wallet and the ledger have different transfers")
         return {"transfers": self.one("booked FROM cursor"), "payouts": len(paid), "executions": self.executions, **self.counts}
 
 
@@ -197,3 +199,30 @@ def lose_the_site(trial):
     refused = trial.one(f"count(*) FROM transfers WHERE number >= {first} AND outcome = 'insufficient_funds'")
     check(refused == 10, f"the wallet has booked only {refused} of the 10 lost withdrawals as refused")
     cluster.run(STANDBY, "admin", "enable", "--venue")
+
+
+def wallet_on_disk(trial):
+    """A wallet that trusts the voters has booked transfers that a promotion loses. The guide's steps repair its books."""
+    cluster = trial.cluster
+    first = trial.one("booked FROM cursor") + 1
+    trial.network.partition([STANDBY])
+    trial.start_wallet("disk", node=cluster.leader())
+    # The withdrawal of ETH is refused, but would be applied if it were repeated after the deposit below.
+    trial.request([(1, None, "1", "ETH"), (None, 2, "50", "usd"), (1, None, "60", "USD")])
+    trial.settle()
+    trial.kill_wallet()
+    for number in VOTERS:
+        cluster.kill(number)
+    cluster.run(STANDBY, "cluster", "promote", "--force", "--yes", "--fenced-by", "killed", "--accept-loss", "unknown")
+    check(trial.next_number(STANDBY) == first, "the promotion has not lost the transfers")
+    cluster.run(STANDBY, "admin", "deposit", "ALFA", "10", "ETH", "--id", "1")
+    trial.start_wallet("disk")
+    check(trial.wallet.wait(60) != 0, "the wallet has not noticed the loss")
+    session = re.search(r"open, session (\w+)", cluster.run(STANDBY, "admin", "status"))[1]
+    rewind = re.search(r'sqlite3 wallet.db "(UPDATE.*?)"', GUIDE.read_text(), re.DOTALL)[1]
+    trial.db.executescript(rewind.replace("$LOST", str(first)).replace("$SESSION", session))
+    trial.start_wallet("disk")
+    trial.settle()
+    check(trial.one(f"outcome FROM transfers WHERE number = {first}") == "void", "a refused transfer was repeated")
+    cluster.run(STANDBY, "admin", "enable", "--venue")
+    trial.await_trades()

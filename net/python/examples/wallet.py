@@ -7,7 +7,8 @@ from lockstep_client import Position, Transfer, TransferRequest, Wallet, balance
 
 db = sqlite3.connect("wallet.db")
 db.executescript("""PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL;
-    CREATE TABLE IF NOT EXISTS transfers (number INTEGER PRIMARY KEY, payer INT, payee INT, amount TEXT, asset TEXT, outcome TEXT);
+    CREATE TABLE IF NOT EXISTS transfers (number INTEGER PRIMARY KEY, payer INT, payee INT, amount TEXT, asset TEXT, outcome TEXT,
+                                          CHECK (payer IS NOT payee));
     CREATE TABLE IF NOT EXISTS balances (firm INT, asset TEXT, total TEXT, PRIMARY KEY (firm, asset));
     CREATE TABLE IF NOT EXISTS due (number INTEGER PRIMARY KEY);
     CREATE TABLE IF NOT EXISTS cursor AS SELECT '' AS session, 1 AS number, 0 AS booked;""")

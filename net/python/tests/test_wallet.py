@@ -52,6 +52,7 @@ class Books(unittest.TestCase):
     def test_every_term_must_match(self):
         withdrawal = decode(outcome(1)[1:])
         REQUEST.check(withdrawal)
+        replace(REQUEST, asset="usd").check(withdrawal)
         for other in [{"payer": 2}, {"payee": 2}, {"payer": None, "payee": 1}, {"amount": "5.01"}, {"asset": "BTC"}]:
             self.assertRaises(BooksDiffer, replace(REQUEST, **other).check, withdrawal)
 

@@ -674,6 +674,7 @@ fn every_operators_kind_has_a_command() {
     // reports and timelines are written by the nodes.
     given.extend([64, 68, 69, 74, 77, 90, 92, 93, 94, 95, 102, 103, 107, 110, 130]);
     given.sort_unstable();
+    given.dedup();
     let known = (64..=u16::MAX).filter(|kind| lockstep_record::Kind(*kind).name().is_some());
     assert_eq!(given, known.collect::<Vec<u16>>());
 }

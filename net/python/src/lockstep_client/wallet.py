@@ -47,7 +47,7 @@ class TransferRequest:
             terms = (self.payee, "deposit" if self.payer is None else "received", amount)
         else:
             terms = (self.payer, "withdrawal" if self.payee is None else "paid", amount.copy_negate())
-        if (outcome.firm_id, outcome.direction, outcome.amount) != terms or outcome.asset != self.asset:
+        if (outcome.firm_id, outcome.direction, outcome.amount) != terms or outcome.asset != self.asset.upper():
             raise BooksDiffer(f"transfer {outcome.id} was requested as {self}, but the venue has {outcome}")
 
 

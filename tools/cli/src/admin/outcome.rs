@@ -45,7 +45,7 @@ pub fn text(effect: Option<String>, result: &CommandResult) -> String {
         let last = applied.last().filter(|_| result.more_records.is_empty());
         lines.push(effect + &last.map_or_else(String::new, |last| position(last)));
     }
-    lines.extend(failed.into_iter().map(failure));
+    lines.extend(failed.into_iter().map(|record| failure(record, result.pending)));
     for (outcome, count) in result.more_records.iter().filter(|(outcome, _)| **outcome != RecordOutcome::Applied) {
         lines.push(format!("{} for {count} more, which are not listed", table::outcome(*outcome)));
     }
@@ -68,10 +68,11 @@ pub fn bypass(set: &SetBypass, names: &mut impl Names) -> String {
     format!("kernel bypass is {} for {scope}\n", if set.permitted { "permitted" } else { "off" })
 }
 
-fn failure(record: &Applied) -> String {
+fn failure(record: &Applied, is_pending: bool) -> String {
     let subject = record.symbol.as_ref().map_or_else(String::new, |symbol| format!(" for {symbol}"));
     let why = record.reason.as_deref().unwrap_or("the command may still take effect");
-    format!("{}{subject}: {why}{}", table::outcome(record.outcome), position(record))
+    let outcome = if is_pending { "pending" } else { table::outcome(record.outcome) };
+    format!("{outcome}{subject}: {why}{}", position(record))
 }
 
 fn position(record: &Applied) -> String {

@@ -168,7 +168,7 @@ fn print_totals(
         writeln!(
             out,
             "{} commands from operators, the schedule or the configuration are lost too. Reissue those that still apply on the \
-             current leader.",
+             current leader, except a wallet's transfers.",
             counts.commands
         )?;
     }

@@ -45,6 +45,13 @@ fn record(fields: &Value) -> Value {
     record
 }
 
+/// Regression: it was called refused, and a refusal asks for a new id.
+#[test]
+fn a_transfer_that_awaits_a_second_operator_is_pending() {
+    let result = json!({"records": [record(&json!({"outcome": "refused", "reason": "why"}))], "pending": true});
+    assert_eq!(output("deposit ALFA 1 USD --id 1", result), "pending: why (sequence 7)\n");
+}
+
 /// Regression: `kill --firm ALFA` printed `set_entry_state id=1 scope=F state=K`.
 #[test]
 fn applied_commands_are_described_with_names_and_real_values() {

@@ -441,6 +441,9 @@ pub fn verdict(command_result: &CommandResult) -> Result<(), Fatal> {
     if refused + unknown == 0 {
         return Ok(());
     }
+    if command_result.pending {
+        return Err(Fatal::new(ExitCode::CheckFailed, "admin: pending: not applied yet"));
+    }
     let code = match unknown {
         0 => ExitCode::CheckFailed,
         _ => ExitCode::Unconfirmed,

@@ -41,11 +41,22 @@ const WRITTEN: &str = "-written";
 
 #[test]
 fn released_logs_replay_identically() {
+    replay_released_logs(None);
+}
+
+/// The publisher's state machine allocates its tables as the book grows.
+#[test]
+fn tables_that_grow_on_demand_give_the_same_results() {
+    replay_released_logs(Some(1));
+}
+
+fn replay_released_logs(orders_reserved: Option<u32>) {
     let mut records = 0;
     for (release, streams) in all() {
         for (day, stream) in streams.iter().enumerate() {
-            let mut machine = StateMachine::new(Capacity::default());
+            let mut machine = StateMachine::new(Capacity { orders_reserved, ..Capacity::default() });
             for (batch, body, digest) in &stream.batches {
+                machine.reserve_orders(batch.record_count);
                 let applied = body.with(|bytes| machine.apply(batch, bytes, &mut NullSink));
                 applied.unwrap();
                 assert!(

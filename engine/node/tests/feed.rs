@@ -54,7 +54,7 @@ fn view(cluster: &mut Cluster, at: usize) -> FeedView {
 }
 
 #[track_caller]
-fn await_published(cluster: &mut Cluster, at: usize) {
+pub fn await_published(cluster: &mut Cluster, at: usize) {
     cluster.run("the publisher", |cluster| {
         let (node, status) = (&cluster.nodes[at], cluster.nodes[at].status().unwrap());
         node.counter(CounterId::FeedLive) == 1 && status.feed.index() == status.applied_index().0

@@ -292,7 +292,9 @@ impl Agent for EngineAgent {
             mark::end();
             self.publish_status();
             self.status.wakers.wake(AgentName::OrderEntry);
-            self.status.wakers.wake(AgentName::Publisher);
+            if self.status.feed.has_receivers() {
+                self.status.wakers.wake(AgentName::Publisher);
+            }
             if begins_term {
                 // A new leader serves clients once a quorum has confirmed the state and the streams
                 // after this batch.

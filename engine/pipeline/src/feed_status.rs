@@ -1,5 +1,6 @@
 //! What the publisher shares with consensus and with the control worker.
 
+use crossbeam_utils::CachePadded;
 use lockstep_api::admin::protocol::{FeedState, FeedView};
 use lockstep_api::config::FeedConfig;
 use lockstep_runtime::counters::ChecksumHistory;
@@ -31,6 +32,8 @@ pub struct FeedStatus {
     leader_index: AtomicU64,
     leader_checked_ns: AtomicU64,
     is_outvoted: AtomicBool,
+    /// Padded, because the engine reads it for each batch, and the publisher writes the other fields as often.
+    has_receivers: CachePadded<AtomicBool>,
     addresses: OnceLock<(SocketAddr, Option<SocketAddr>)>,
     report: Mutex<FeedReport>,
 }
@@ -70,6 +73,17 @@ impl FeedStatus {
     /// Whether the feed has differed from that of most publishing nodes, so that it must not be published.
     pub fn is_outvoted(&self) -> bool {
         self.is_outvoted.load(Ordering::Acquire)
+    }
+
+    /// Only the feed's server calls this. It then wakes the publisher and consensus.
+    pub fn set_receivers(&self, has_receivers: bool) {
+        self.has_receivers.store(has_receivers, Ordering::Release);
+    }
+
+    /// Whether this node's feed has receivers: it multicasts, or has a connection. Otherwise it advances in large steps.
+    #[inline]
+    pub fn has_receivers(&self) -> bool {
+        self.has_receivers.load(Ordering::Acquire)
     }
 
     /// Called once, when the feed's server listens.

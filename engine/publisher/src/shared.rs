@@ -61,6 +61,15 @@ impl Shared {
         }
     }
 
+    /// Called by the server in each duty cycle.
+    pub fn set_receivers(&self, has_receivers: bool) {
+        if let Some(status) = self.status.as_ref().filter(|status| status.feed.has_receivers() != has_receivers) {
+            status.feed.set_receivers(has_receivers);
+            status.wakers.wake(AgentName::Publisher);
+            status.wakers.wake(AgentName::Consensus);
+        }
+    }
+
     /// See [`Status::durability`].
     pub fn durability(&self) -> Option<Durability> {
         self.status.as_ref().map(|status| status.durability())

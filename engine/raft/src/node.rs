@@ -159,7 +159,12 @@ pub struct RaftNode {
     truncating: Option<u64>,
     truncation_requested: bool,
     reply_due: bool,
+    /// This node's state has changed, which the leader learns at the next tick.
     reply_stale: bool,
+    /// The log has progress that no commit waits for. The leader learns it with the next reply or heartbeat reply.
+    has_unreported_progress: bool,
+    /// This node has replied to an append of the current term.
+    has_replied: bool,
     recovery: Option<Recovery>,
     // Used while leading.
     peers: Vec<Peer>,
@@ -215,6 +220,8 @@ impl RaftNode {
             truncation_requested: false,
             reply_due: false,
             reply_stale: false,
+            has_unreported_progress: false,
+            has_replied: false,
             recovery: log.restriction.map(Recovery::new),
             peers: Vec::new(),
             send_due: false,

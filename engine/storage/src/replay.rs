@@ -104,6 +104,7 @@ impl Replayer {
             body = self.body_with_skips(batch)?;
             body.bytes()
         };
+        self.machine.reserve_orders(info.record_count);
         apply(&mut self.machine, &info, records).map_err(|e| apply_fatal(&e))?;
         mark::end();
         self.digests.handle_applied(&self.machine);

@@ -53,6 +53,10 @@ impl<L> Listener<L> {
 /// Number of polls between two checks of deadlines and stalled listeners.
 const HOUSEKEEPING_POLLS: u32 = 256;
 
+/// After a park, only the first of this many polls asks for events. The thread usually parks again within them, and that wait ends
+/// at once if an event has arrived meanwhile.
+const POLLS_PER_PARK: u32 = 5;
+
 /// The token of a listener. Connections have other tokens, because the upper half of theirs is at least 1.
 const fn listener_token(index: u32) -> u64 {
     index as u64
@@ -78,6 +82,8 @@ pub struct PolledDriver<T: Transport> {
     dirty: Vec<u32>,
     due: Vec<u32>,
     polls_to_housekeeping: u32,
+    /// Stops at [`POLLS_PER_PARK`].
+    polls_since_park: u32,
     /// Like the io_uring driver, it must stay on the thread that created it.
     _not_send: PhantomData<*const ()>,
 }
@@ -100,6 +106,7 @@ impl<T: Transport> PolledDriver<T> {
             dirty: Vec::with_capacity(count),
             due: Vec::with_capacity(count),
             polls_to_housekeeping: HOUSEKEEPING_POLLS,
+            polls_since_park: POLLS_PER_PARK,
             _not_send: PhantomData,
         })
     }
@@ -390,7 +397,10 @@ impl<T: Transport> Driver for PolledDriver<T> {
     }
 
     fn poll<H: Handler>(&mut self, handler: &mut H) -> usize {
-        self.connections.stats.enters += self.transport.fetch();
+        if !(1..POLLS_PER_PARK).contains(&self.polls_since_park) {
+            self.connections.stats.enters += self.transport.fetch();
+        }
+        self.polls_since_park = POLLS_PER_PARK.min(self.polls_since_park + 1);
         while let Some(event) = self.transport.next_event() {
             self.record_event(handler, event);
         }
@@ -411,6 +421,7 @@ impl<T: Transport> Driver for PolledDriver<T> {
             wait.skip();
         }
         self.transport.watch(wait);
+        self.polls_since_park = 0;
         self.polls_to_housekeeping = 1;
     }
 
@@ -419,6 +430,7 @@ impl<T: Transport> Driver for PolledDriver<T> {
         if !self.has_work() {
             self.transport.wait(timeout);
         }
+        self.polls_since_park = POLLS_PER_PARK;
         self.polls_to_housekeeping = 1;
     }
 

@@ -21,6 +21,8 @@ pub struct WaitSet {
     /// The first one is the waker's.
     interests: Interests,
     timeout: Duration,
+    /// Whether the waker's eventfd may be readable. If this misses a late signal, one wait ends early and finds it.
+    may_be_signalled: bool,
 }
 
 impl WaitSet {
@@ -29,14 +31,16 @@ impl WaitSet {
     pub fn new(waker: Waker) -> Self {
         let mut interests = Interests::with_capacity(DESCRIPTORS_RESERVED);
         interests.push(waker.as_raw_fd(), false);
-        Self { waker, interests, timeout: Duration::ZERO }
+        Self { waker, interests, timeout: Duration::ZERO, may_be_signalled: true }
     }
 
     /// Begins a wait of at most `timeout`, and discards earlier wake-ups. The caller must then check for work once more.
     pub fn begin(&mut self, timeout: Duration) {
         self.interests.truncate(1);
         self.timeout = timeout;
-        self.waker.retract();
+        if std::mem::take(&mut self.may_be_signalled) {
+            self.waker.retract();
+        }
         self.waker.announce();
     }
 
@@ -77,11 +81,12 @@ impl WaitSet {
         if !self.timeout.is_zero() {
             self.interests.wait(self.timeout);
         }
-        self.waker.withdraw();
+        // The kernel signals the eventfd too, and a driver that skips this wait may have waited for it itself.
+        self.may_be_signalled = self.waker.withdraw() || self.timeout.is_zero() || self.interests.is_ready(0);
     }
 
     /// Abandons the wait that [`Self::begin`] announced, so that producers make no system call to end it.
     pub fn cancel(&mut self) {
-        self.waker.withdraw();
+        self.may_be_signalled = self.waker.withdraw();
     }
 }

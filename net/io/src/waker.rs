@@ -58,9 +58,9 @@ impl Waker {
         fence(Ordering::SeqCst);
     }
 
-    /// Called by the waiter after its wait, so that further wake-ups cost no system call.
-    pub(crate) fn withdraw(&self) {
-        self.shared.waiting.store(false, Ordering::Relaxed);
+    /// Called by the waiter after its wait, so that further wake-ups cost no system call. Returns whether one was signalled.
+    pub(crate) fn withdraw(&self) -> bool {
+        !self.shared.waiting.swap(false, Ordering::Relaxed)
     }
 
     /// Ends the announcement, and discards earlier wake-ups.

@@ -20,6 +20,10 @@ pub struct FeedComparison {
     reports: PeerReports,
     /// The peers that have sent a checksum on their current connection.
     publishers: Vec<NodeId>,
+    /// The peers that have reported that their feed has no receivers.
+    unread: Vec<NodeId>,
+    /// What this node has last reported to all connected peers.
+    sent_receivers: Option<bool>,
     /// Those whose feed differs from this node's.
     differing: Vec<NodeId>,
     verdict: Verdict,
@@ -34,6 +38,8 @@ impl FeedComparison {
             node,
             reports: PeerReports::new(peers.iter().copied()),
             publishers: Vec::new(),
+            unread: Vec::new(),
+            sent_receivers: None,
             differing: Vec::new(),
             verdict: Verdict::Same,
             sent_index: 0,
@@ -42,10 +48,21 @@ impl FeedComparison {
         }
     }
 
-    /// The connected peers that publish the feed.
+    /// The connected peers whose feed has receivers, which wait for each commit.
     #[inline]
-    pub fn publishers(&self) -> &[NodeId] {
-        &self.publishers
+    pub fn awaiting_commits(&self) -> impl Iterator<Item = NodeId> {
+        self.publishers.iter().copied().filter(|node| !self.unread.contains(node))
+    }
+
+    pub fn handle_receivers(&mut self, from: NodeId, has_receivers: bool) {
+        self.unread.retain(|known| *known != from);
+        self.unread.extend((!has_receivers).then_some(from));
+    }
+
+    /// Whether the peers have yet to learn whether this node's feed has receivers.
+    #[inline]
+    pub fn have_receivers_changed(&self, feed: &FeedStatus) -> bool {
+        self.sent_receivers != Some(feed.has_receivers())
     }
 
     /// Handles a connection that was established or lost.
@@ -53,6 +70,8 @@ impl FeedComparison {
         self.reports.reset_peer(node);
         self.publishers.retain(|known| *known != node);
         self.differing.retain(|known| *known != node);
+        self.unread.retain(|known| *known != node);
+        self.sent_receivers = None;
         (self.verdict, self.sent_index) = (Verdict::Same, 0);
     }
 
@@ -99,6 +118,11 @@ impl FeedComparison {
     /// Sends the newest checksum if it is due. A node without a feed has none.
     #[inline]
     pub fn send(&mut self, now_ns: u64, feed: &FeedStatus, peers: &mut Peers, to: &mut Connections) {
+        // A full send buffer drops the message, so it is repeated with each checksum.
+        if self.have_receivers_changed(feed) || now_ns >= self.due_ns && feed.index() != self.sent_index {
+            let has_receivers = *self.sent_receivers.insert(feed.has_receivers());
+            peers.send_control(to, |_| Some(ControlMessage::FeedReceivers(has_receivers)));
+        }
         // Reading the publisher's index in every duty cycle would cost a cache miss each time.
         if now_ns < self.due_ns {
             return;

@@ -34,6 +34,8 @@ const DIGEST_NS: u64 = 10 * MS;
 const NEW_TERM_NS: u64 = 100 * MS;
 /// The interval between reports of the log position and the clocks.
 const POSITION_NS: u64 = 100 * MS;
+/// How long a report waits for a Raft message to travel with. That is longer than the default heartbeat interval.
+const DEFERRAL_NS_MAX: u64 = 15 * MS;
 /// How long a sole voter waits at start-up for a standby to store its incarnation.
 const STANDBY_WAIT_NS_MAX: u64 = 1_000 * MS;
 /// A cluster without a leader for longer may need an operator.
@@ -60,6 +62,8 @@ pub struct HealthMonitor {
     platform: SharedPlatform,
     checked_ns: u64,
     position_sent_ns: u64,
+    /// When the reports that were due were last sent.
+    reported_ns: u64,
     /// The id of this incarnation, and whether a quorum has stored it.
     start: u64,
     is_start_stored: bool,
@@ -117,6 +121,7 @@ impl HealthMonitor {
             platform: parts.platform,
             checked_ns: 0,
             position_sent_ns: 0,
+            reported_ns: 0,
             start: parts.start,
             is_start_stored: false,
             begun_ns: now.monotonic_ns,
@@ -172,6 +177,9 @@ impl HealthMonitor {
             }
             PeerEvent::Control(from, ControlMessage::FeedChecksum(checksum)) => {
                 self.feed.handle_checksum(from, checksum)
+            }
+            PeerEvent::Control(from, ControlMessage::FeedReceivers(has_receivers)) => {
+                self.feed.handle_receivers(from, has_receivers)
             }
             PeerEvent::Control(from, ControlMessage::Unreached(nodes)) => {
                 self.peer_reports.handle_unreached(from, nodes)
@@ -370,6 +378,7 @@ impl HealthMonitor {
         to: &mut Connections,
     ) {
         let now_ns = now.monotonic_ns;
+        self.reported_ns = now_ns;
         if now_ns.saturating_sub(self.position_sent_ns) >= POSITION_NS {
             self.position_sent_ns = now_ns;
             let members = log.raft.membership();
@@ -410,6 +419,16 @@ impl HealthMonitor {
         self.state.send(times, &mut self.peer_reports, digests, (peers, to));
         let checksums = (&status.streams.checksums, || status.streams.index());
         self.streams.send(times, &mut self.stream_reports, checksums, (peers, to));
+    }
+
+    /// Whether the reports that are due may wait for the next Raft message, so that they need no packets of their own.
+    #[inline]
+    pub fn may_defer_reports(&self, now: Now, log: &ReplicatedLog) -> bool {
+        let now_ns = now.monotonic_ns;
+        let is_term_settled = log.raft.term().0 == self.term && now_ns.saturating_sub(self.term_ns) >= NEW_TERM_NS;
+        let is_searching = self.peer_reports.is_searching() || self.stream_reports.is_searching();
+        let has_news = self.position_sent_ns == 0 || self.feed.have_receivers_changed(&self.status.feed);
+        is_term_settled && !is_searching && !has_news && now_ns.saturating_sub(self.reported_ns) < DEFERRAL_NS_MAX
     }
 
     /// Returns true periodically while this node has no leader. It then warns if it is also connected to no peer.

@@ -82,6 +82,8 @@ pub enum ControlMessage {
     /// The key of a gateway that is connected to the sender, if there is one.
     Gateway(Option<Fingerprint>),
     LossEvidence(LossEvidence),
+    /// Whether the sender's feed has receivers. That is assumed of a publisher that has not sent this.
+    FeedReceivers(bool),
 }
 
 /// What a candidate needs to know of the sender, beside its vote, to decide whether acknowledged batches may be lost.
@@ -257,6 +259,7 @@ enum Kind {
     StreamChecksum = 181,
     Gateway = FIRST_IGNORABLE_KIND,
     LossEvidence = 193,
+    FeedReceivers = 194,
 }
 
 /// A control message on the wire. The meaning of `flags`, `extra` and `body` depends on the kind.
@@ -350,6 +353,7 @@ impl ControlMessage {
             Self::LossEvidence(it) => {
                 Layout::of_numbers(Kind::LossEvidence, &[it.truncated_end, it.commit_term, it.commit_index])
             }
+            Self::FeedReceivers(has_receivers) => Layout::of_numbers(Kind::FeedReceivers, &[has_receivers.into()]),
             Self::Acknowledged(a) => Layout::of_numbers(Kind::Acknowledged, &[a.term, a.index]),
             Self::Damage(d) => {
                 let numbers = [d.damaged_files, d.repaired_files, d.control_is_stalled.into(), d.is_repairing.into()];
@@ -462,6 +466,7 @@ impl ControlMessage {
                 let [truncated_end, commit_term, commit_index, ..] = words;
                 Self::LossEvidence(LossEvidence { truncated_end, commit_term, commit_index })
             }
+            Kind::FeedReceivers => Self::FeedReceivers(words[0] == 1),
             Kind::Acknowledged => Self::Acknowledged(Acknowledged { term: words[0], index: words[1] }),
             Kind::Damage => Self::Damage(DamageReport {
                 damaged_files: words[0],
@@ -561,6 +566,7 @@ pub(crate) mod tests {
             }),
             ControlMessage::Gateway(Fingerprint::decode(1)),
             ControlMessage::LossEvidence(LossEvidence { truncated_end: 1, commit_term: 2, commit_index: 3 }),
+            ControlMessage::FeedReceivers(true),
         ]
     }
 

@@ -156,11 +156,16 @@ impl<D: Driver> Replica<D> {
         Ok(replica)
     }
 
-    /// Sends Raft messages and their batches. Returns how many were sent.
-    fn send(&mut self) -> usize {
+    /// Sends Raft messages and their batches, and with them the reports that are due. Returns the amount of work.
+    fn send(&mut self, now: Now) -> usize {
         let connections = self.driver.connections();
+        let mut has_messages = false;
         while let Some(outgoing) = self.log.raft.poll_message() {
             self.peers.send(&outgoing, connections);
+            has_messages = true;
+        }
+        if has_messages || !self.health.may_defer_reports(now, &self.log) {
+            self.health.send_reports(now, &self.log, &self.persistence.stored.journals, &mut self.peers, connections);
         }
         let work = self.peers.send_waiting(&mut self.log, connections);
         self.driver.flush();
@@ -307,11 +312,11 @@ impl<D: Driver> Consensus for Replica<D> {
         // Clients wait for new batches to reach the peers, and for the acknowledgements. So batches are sent first, and the network is
         // read last: nothing stands between an acknowledgement and the commit.
         if std::mem::take(&mut self.has_appended) {
-            self.send();
+            self.send(now);
         }
         // This is one duty cycle after the commit, so that the clients' acknowledgements leave first.
-        for node in self.health.feed.publishers() {
-            self.log.raft.send_commit_to(*node);
+        for node in self.health.feed.awaiting_commits() {
+            self.log.raft.send_commit_to(node);
         }
         self.handle_peer_events()?;
         if self.health.is_due(now) {
@@ -319,7 +324,7 @@ impl<D: Driver> Consensus for Replica<D> {
             if checked.is_err() {
                 // This node may have the only proof of a loss, which its peers must get before it exits.
                 self.check_loss();
-                self.send();
+                self.send(now);
             }
             self.check_accepted_loss(checked.as_ref().err())?;
             checked?;
@@ -346,7 +351,7 @@ impl<D: Driver> Consensus for Replica<D> {
         // A truncation must begin before the next batch of the log buffer is handled.
         let work = work + self.log.work();
         if work > 0 {
-            self.send();
+            self.send(now);
         }
         self.publish_leader();
         if let Some(request) = self.admin.requests.take() {
@@ -439,11 +444,10 @@ impl<D: Driver> Consensus for Replica<D> {
             return 0;
         }
         let connections = self.driver.connections();
-        self.health.send_reports(now, &self.log, &self.persistence.stored.journals, &mut self.peers, connections);
         for login in self.host.logins.take_unsent() {
             self.peers.send_control(connections, |_| Some(ControlMessage::LoginMac(login)));
         }
-        self.send()
+        self.send(now)
     }
 
     fn handle_stop_requested(&mut self) {

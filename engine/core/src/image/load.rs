@@ -60,7 +60,12 @@ impl StateMachine {
         sections: &[(Section, &[u8])],
         both: impl FnOnce(Part<'_>, Part<'_>) -> (Counted, Counted),
     ) -> Result<Self, LoadError> {
-        let mut machine = Self::new(capacity);
+        // The image of an order is longer than 32 bytes.
+        let with_orders = sections.iter().filter(|(section, _)| matches!(section, Section::Books | Section::Waiting));
+        let orders_max =
+            u32::try_from(with_orders.map(|(_, bytes)| bytes.len() / 32 + 1).sum::<usize>()).unwrap_or(u32::MAX);
+        let orders_reserved = capacity.orders_reserved.map(|reserved| reserved.max(orders_max));
+        let mut machine = Self::new(Capacity { orders_reserved, ..capacity });
         let mut reader = Reader::new(sections);
         reader.section(Section::Position)?;
         let version = reader.get()?;

@@ -45,7 +45,7 @@ impl StateMachine {
     #[cold]
     pub(crate) fn migrate_some(&mut self) {
         let mut first = core::mem::replace(&mut self.extensions.first, InitialQuantities::new());
-        first.step(self.bounds.open_orders_max, |slot| {
+        first.step(self.order_slots(), |slot| {
             let is_live = self.pool.order(slot).open != 0;
             if is_live { self.total_of(slot) } else { 0 }
         });

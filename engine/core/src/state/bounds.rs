@@ -27,6 +27,9 @@ pub struct Capacity {
     pub features_max: u32,
     /// Only tests set it, to model a release that matches differently once an order rule is deployed. A release build ignores it.
     pub ignores_order_rule: bool,
+    /// `None`: the tables of orders and levels are allocated for the venue's limits. Otherwise they start with space for this many
+    /// live orders, and [`reserve_orders`](crate::StateMachine::reserve_orders) must precede each batch.
+    pub orders_reserved: Option<u32>,
 }
 
 /// Tests with real processes build such a release by changing the last byte in a copy of the binary.
@@ -36,7 +39,12 @@ impl Default for Capacity {
     /// No memory limit. The capacity itself allocates nothing: memory is allocated for the log's [`Bounds`].
     fn default() -> Self {
         let ignores_order_rule = cfg!(debug_assertions) && core::hint::black_box(&WRONG_RELEASE).ends_with(b"1");
-        Self { state_bytes_max: u64::MAX, features_max: REGISTRY.len() as u32, ignores_order_rule }
+        Self {
+            state_bytes_max: u64::MAX,
+            features_max: REGISTRY.len() as u32,
+            ignores_order_rule,
+            orders_reserved: None,
+        }
     }
 }
 

@@ -36,11 +36,12 @@ use lockstep_random::Random;
 use lockstep_record::{InstrumentId, Locate, LogIndex, Sequence, Term, Timestamp};
 
 impl StateMachine {
-    /// Allocates and pre-faults the memory for new capacity limits. No other function allocates.
+    /// Allocates and pre-faults the tables for new capacity limits, or for more reserved orders.
     pub(crate) fn grow(&mut self, bounds: &Bounds, progress: Progress<'_>) {
-        let before = core::mem::replace(&mut self.bounds, *bounds);
+        self.bounds = *bounds;
+        let slots_before = self.order_slots();
         let Bounds { open_orders_max: orders_max, instruments_max, sessions_max, firms_max, price_levels_max } =
-            *bounds;
+            self.table_bounds();
         self.executions.reserve();
         self.firms.grow(firms_max);
         self.sessions.grow(sessions_max, progress);
@@ -64,8 +65,36 @@ impl StateMachine {
         self.touched.grow(instruments_max);
         let details = orders_max as usize + 1;
         grow_in_steps(&mut self.details, details, FREE_DETAIL, progress);
-        if orders_max != before.open_orders_max {
+        if orders_max != slots_before {
             self.sessions.order_counts = self.order_counts(progress);
+        }
+    }
+
+    /// The sizes of the tables. One that is below its limit never fills up, so the outcome does not depend on it.
+    fn table_bounds(&self) -> Bounds {
+        let reserved = self.capacity.orders_reserved.unwrap_or(u32::MAX);
+        Bounds {
+            // Any order may need an extension, and there is one for four slots.
+            open_orders_max: self.bounds.open_orders_max.min(reserved.saturating_mul(4)),
+            price_levels_max: self.bounds.price_levels_max.min(reserved.saturating_mul(2)),
+            ..self.bounds
+        }
+    }
+
+    /// Makes sure that the tables suffice for a batch with this many records. It allocates only if
+    /// [`Capacity::orders_reserved`] is set, and then at least doubles them.
+    #[inline]
+    pub fn reserve_orders(&mut self, record_count: u32) {
+        let Some(reserved) = self.capacity.orders_reserved else {
+            return;
+        };
+        // A record adds at most one order. A replacement needs one more slot until its original ends.
+        let needed = self.open_order_count().saturating_add(record_count).saturating_add(2);
+        if needed > reserved {
+            self.capacity.orders_reserved = Some(needed.max(reserved.saturating_mul(2)));
+            if self.bounds != Bounds::default() {
+                self.grow(&self.bounds.clone(), &mut || ());
+            }
         }
     }
 
@@ -77,7 +106,7 @@ impl StateMachine {
     /// Counts the live orders of all sessions again.
     pub(crate) fn order_counts(&self, progress: Progress<'_>) -> OrderCounts {
         let mut order_counts = OrderCounts::new();
-        order_counts.grow(self.bounds.open_orders_max, progress);
+        order_counts.grow(self.order_slots(), progress);
         for id in self.sessions.defined() {
             let mut slot = self.sessions.get(id).first_order;
             while slot != NONE {

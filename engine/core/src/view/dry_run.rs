@@ -28,7 +28,7 @@ impl Feature {
 impl StateMachine {
     /// Number of slots for live orders.
     pub fn order_slots(&self) -> u32 {
-        self.bounds.open_orders_max
+        self.details.len().saturating_sub(1) as u32
     }
 
     /// Dry-runs a feature on the order in a slot. `None` if the slot is free.

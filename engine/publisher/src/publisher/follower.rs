@@ -5,7 +5,7 @@ use super::source::Source;
 use super::{PublisherParts, failure};
 use crate::shared::{Snapshot, SnapshotKind};
 use crate::store::{Resumed, StoreWriter};
-use lockstep_core::StateMachine;
+use lockstep_core::{Capacity, StateMachine};
 use lockstep_feed::{Checkpoint, Feed, FeedDay, Output, StreamId};
 use lockstep_journal::storage::Storage;
 use lockstep_pipeline::poison::{Exclusions, read_skips};
@@ -17,6 +17,8 @@ use lockstep_storage::replay::Replayer;
 /// A duty cycle ends after this many batches or records. The store and the last datagram are flushed at its end.
 const BATCHES_MAX: usize = 256;
 const RECORDS_MAX: u64 = 4096;
+/// The live orders for which the state machine has memory at its start: about 30 MB.
+const ORDERS_RESERVED: u32 = 1 << 14;
 
 /// Batches whose messages are not multicast.
 #[derive(Clone, Copy, Debug)]
@@ -73,7 +75,10 @@ impl<S: Storage> Follower<S> {
         // The engine stores a skip before it ends its hold, so this order cannot miss one.
         let held = parts.status.held();
         let skips = skips(&log.journal)?;
-        let resumed = parts.store.resume(&log.journal, &log.meta, parts.platform.capacity());
+        // Growing a table pauses the feed for some milliseconds. A venue that multicasts prefers to spend the memory.
+        let orders_reserved = multicast.is_none().then_some(ORDERS_RESERVED);
+        let resumed =
+            parts.store.resume(&log.journal, &log.meta, Capacity { orders_reserved, ..parts.platform.capacity() });
         let Resumed { machine, checkpoint, tail, writer } = resumed.map_err(|e| failure(&e))?;
         multicast.iter_mut().for_each(|it| it.resume(&checkpoint));
         let outputs = Outputs { store: writer, multicast: multicast.take() };

@@ -4,6 +4,8 @@
 //! log buffer or segments ─▶ state machine ─▶ Feed ─┬─▶ multicast
 //!                                                  └─▶ store ─▶ feed server
 //! ```
+//! While the feed has no receivers, it advances in steps, and no batch wakes it (decision 0136).
+//!
 //! **Invariants:** it applies only what the engine has applied. Nothing waits for it. It never returns an error: after a
 //! failure it resumes from a snapshot, with backoff.
 
@@ -38,6 +40,8 @@ use std::time::Duration;
 const MULTICAST_AGE_NS_MAX: u64 = 5_000_000_000;
 /// After building a snapshot, it builds none for this many times as long, so that they take at most 5 % of its time.
 const SNAPSHOT_PAUSE_FACTOR: u64 = 19;
+/// Without receivers, the publisher pauses for at least this time whenever it has caught up.
+const STEP_NS: u64 = 20_000_000;
 /// How long a shutdown waits for a publisher that lags. The next start derives the rest.
 const STOP_NS_MAX: u64 = 1_000_000_000;
 
@@ -77,6 +81,8 @@ pub struct PublisherAgent<S: Storage> {
     report: FeedReport,
     now_ns: u64,
     snapshot_due_ns: u64,
+    /// When the next step is due, unless there are receivers.
+    step_due_ns: u64,
     is_stopping: bool,
     stop_began_ns: Option<u64>,
     counters: PublisherCounters,
@@ -95,6 +101,7 @@ impl<S: Storage> PublisherAgent<S> {
             report: FeedReport::default(),
             now_ns: 0,
             snapshot_due_ns: 0,
+            step_due_ns: 0,
             is_stopping: false,
             stop_began_ns: None,
             counters: PublisherCounters {
@@ -148,6 +155,11 @@ impl<S: Storage> PublisherAgent<S> {
         } else {
             0
         };
+        let is_prompt = self.parts.status.feed.has_receivers() || is_catching_up || self.is_stopping;
+        if !is_prompt && now_ns < self.step_due_ns {
+            return Ok(0);
+        }
+        let step_end = self.parts.status.applied_index().0;
         let muted = Muted { index: self.published_index, before_ns };
         let mut batches = 0;
         if follower.multicast().is_none_or(|it| it.poll_ready(now_ns)) {
@@ -162,7 +174,12 @@ impl<S: Storage> PublisherAgent<S> {
         if let Some((committed, known_ns)) = committed {
             self.lag.update(known_ns, follower.index(), committed);
         }
-        if batches != 0 {
+        if !is_prompt && follower.index() >= step_end {
+            // Reporting work would shorten the thread's next parks.
+            self.step_due_ns = now_ns + STEP_NS;
+            return Ok(0);
+        }
+        if is_prompt && batches != 0 {
             self.parts.shared.wake_server();
         }
         Ok(batches + self.serve_snapshots())

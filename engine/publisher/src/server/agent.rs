@@ -54,6 +54,8 @@ pub struct FeedServerAgent<S: Storage, N: Network> {
     driver: N::Driver,
     addresses: (SocketAddr, Option<SocketAddr>),
     retransmission: Option<(DatagramSocket, Retransmitter)>,
+    /// Multicast receivers are invisible, so they are always assumed.
+    has_multicast: bool,
     was_idle: bool,
     stop_began_ns: Option<u64>,
 }
@@ -90,6 +92,7 @@ impl<S: Storage, N: Network> FeedServerAgent<S, N> {
             driver,
             addresses: (public, drop_copy),
             retransmission,
+            has_multicast: config.multicast.is_some(),
             was_idle: true,
             stop_began_ns: None,
         })
@@ -156,6 +159,8 @@ impl<S: Storage, N: Network> Agent for FeedServerAgent<S, N> {
     fn do_work(&mut self, now: Now) -> Result<usize, Fatal> {
         self.server.begin_cycle(now.monotonic_ns);
         let mut work = self.driver.poll(&mut self.server);
+        // A connection counts before its login, so that the feed is prompt by its first message.
+        self.server.shared.set_receivers(self.has_multicast || !self.server.subscribers.is_empty());
         work += self.server.do_work(self.driver.connections());
         self.driver.flush();
         work += self.answer_requests(now.monotonic_ns);

@@ -83,7 +83,11 @@ impl RaftNode {
             self.track_progress(passed.min(enough) * TICK_NS);
             self.transfer_if_unhealthy();
             self.begin_handover();
-            self.send_commit();
+            // A voter gets the commit with the next append or heartbeat. A standby's clients wait for it to pay out.
+            let standbys = self.membership.standbys;
+            for standby in standbys.iter() {
+                self.send_commit_to(standby);
+            }
         }
     }
 

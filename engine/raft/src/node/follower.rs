@@ -37,6 +37,7 @@ impl RaftNode {
         // leader's log.
         self.matched = self.raft.raft_log.committed;
         self.leader_commit = 0;
+        self.has_replied = false;
         self.incoming = None;
         if let Some(recovery) = &mut self.recovery {
             recovery.until = None;
@@ -94,11 +95,14 @@ impl RaftNode {
                 theirs: append.batch_term,
             });
         }
+        // No leader waits for the reply to a mere commit. If it is a probe as well, the next heartbeat brings the reply.
+        let is_mere_commit =
+            self.has_replied && append.batches() == 0 && last == self.matched && append.commit.0 > self.leader_commit;
         self.matched = if conflicts { common_end } else { self.matched.max(common_end) };
         self.leader_commit = self.leader_commit.max(append.commit.0);
         self.follow_commit();
         if common_end == last {
-            self.reply_due = true;
+            self.report_progress(!is_mere_commit);
             return Ok(None);
         }
         if self.sequencer_runs || self.truncating.is_some() {
@@ -163,6 +167,7 @@ impl RaftNode {
         // the end of the log.
         self.step(raft_message(from, term, MessageType::MsgHeartbeat));
         self.handle_role_change();
+        self.reply_due |= self.has_unreported_progress;
         self.leader_commit = self.leader_commit.max(heartbeat.commit.0);
         self.follow_commit();
         if let Some(recovery) = &mut self.recovery {
@@ -185,16 +190,17 @@ impl RaftNode {
         }
         self.matched = entry.index.0;
         self.follow_commit();
-        if self.relies_on_memory() { self.reply_due = true } else { self.reply_stale = true }
+        self.report_progress(self.relies_on_memory());
     }
 
     pub(super) fn handle_follower_stored(&mut self) {
-        if !self.relies_on_memory() {
-            self.reply_due = true
-        } else {
-            self.reply_stale = true
-        }
+        self.report_progress(!self.relies_on_memory());
         self.end_recovery();
+    }
+
+    fn report_progress(&mut self, is_awaited: bool) {
+        self.reply_due |= is_awaited;
+        self.has_unreported_progress = true;
     }
 
     fn end_recovery(&mut self) {
@@ -214,7 +220,10 @@ impl RaftNode {
     pub(super) fn send_replies(&mut self) {
         if self.reply_due && !self.is_leader() && self.raft.leader_id != 0 {
             self.reply_to(NodeId(self.raft.leader_id));
-            (self.reply_due, self.reply_stale) = (false, false);
+            self.reply_due = false;
+            self.reply_stale = false;
+            self.has_unreported_progress = false;
+            self.has_replied = true;
         }
     }
 

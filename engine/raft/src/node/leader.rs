@@ -13,7 +13,7 @@ use thiserror::Error;
 /// The maximum number of unacknowledged batches in flight to a follower. This limits the bandwidth
 /// that a slow follower can use.
 const UNACKNOWLEDGED_BATCHES_MAX: u64 = 4096;
-/// A peer that lags by more batches gets the commit index only with appends and at ticks, because it is late anyway.
+/// A peer that lags by more batches gets the commit index only with appends and heartbeats, because it is late anyway.
 const PROMPT_COMMIT_LAG_MAX: u64 = 64;
 /// An unhealthy leader retries a leadership transfer after this many election timeouts, because
 /// each attempt stops the sequencer.
@@ -372,7 +372,7 @@ impl RaftNode {
         }
     }
 
-    /// Sends a new commit index to `node` now instead of at the next tick, even if it has not acknowledged those batches yet.
+    /// Sends a new commit index to `node` now instead of with the next append or heartbeat, even if it has not acknowledged those batches yet.
     /// Does nothing unless this node leads.
     pub fn send_commit_to(&mut self, node: NodeId) {
         let commit = self.raft.raft_log.committed;

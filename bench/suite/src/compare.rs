@@ -22,7 +22,8 @@ use std::path::{Path, PathBuf};
 /// Maximum number of reports in one file.
 const REPORTS_MAX: usize = 10_000;
 /// Report fields that describe the measurement and are not results.
-const NOT_FIGURES: [&str; 18] = [
+const NOT_FIGURES: [&str; 19] = [
+    "pauses",
     "targets",
     "setting",
     "pace",
@@ -88,6 +89,8 @@ pub enum Change {
     /// The difference is within the tolerance, or the spreads overlap.
     None,
     Worse,
+    /// Pauses of the host have spoiled this percentile in at least one run.
+    Spoiled,
 }
 
 /// The samples of a figure in one file.
@@ -161,11 +164,13 @@ pub fn compare(before: &[Value], after: &[Value], tolerance_percent: f64, any_se
     if !any_setting {
         not_comparable.extend(differences(before, after));
     }
+    let is_spoiled = |percentile: &str| before.iter().chain(after).any(|report| has_spoiled(report, percentile));
     let figures: Vec<_> = old
         .iter()
         .filter_map(|(name, (better, before))| {
             let (_, after) = new.get(name)?;
-            Some(figure(name, *better, before, after, tolerance_percent))
+            let figure = figure(name, *better, before, after, tolerance_percent);
+            Some(if name.split('.').any(is_spoiled) { Figure { change: Change::Spoiled, ..figure } } else { figure })
         })
         .collect();
     if figures.is_empty() {
@@ -274,6 +279,18 @@ fn is_invalid(value: &Value) -> bool {
     }
 }
 
+/// Returns whether the report, or a run in it, lists this percentile as spoiled.
+fn has_spoiled(value: &Value, percentile: &str) -> bool {
+    match value {
+        Value::Object(fields) => match fields.get("spoiled") {
+            Some(Value::Array(names)) => names.iter().any(|name| name == percentile),
+            _ => fields.values().any(|value| has_spoiled(value, percentile)),
+        },
+        Value::Array(values) => values.iter().any(|value| has_spoiled(value, percentile)),
+        _ => false,
+    }
+}
+
 /// The first `setting` in a report.
 fn setting(value: &Value) -> Option<&Value> {
     match value {
@@ -331,6 +348,7 @@ impl fmt::Display for CompareReport {
                 Change::Better => "better",
                 Change::None => "",
                 Change::Worse => "WORSE",
+                Change::Spoiled => "spoiled by host pauses",
             };
             table.row(cells![
                 it.name,
@@ -391,6 +409,15 @@ mod tests {
         assert_eq!(near.verdict(), Verdict::Ok, "{near}");
         let far = compare(&before[..1], &[report(106, 1_000, "local")], 5.0, false);
         assert_eq!(far.verdict(), Verdict::TargetMissed, "{far}");
+    }
+
+    #[test]
+    fn a_spoiled_percentile_is_not_worse() {
+        for (spoiled, expected) in [("p99", Change::Spoiled), ("max", Change::Worse)] {
+            let mut after = report(17_000, 1_000, "local");
+            after["spoiled"] = json!([spoiled]);
+            assert_eq!(change(&compare(&[report(100, 1_000, "local")], &[after], 5.0, false), "all.p99"), expected);
+        }
     }
 
     #[test]

@@ -240,7 +240,9 @@ impl VenueDir {
 pub fn create_run_dir(dir: Option<&Path>, name: &str) -> Result<PathBuf, VenueError> {
     let create = |path: &Path| fs::create_dir(path).map_err(file_error(path, "cannot create the new directory"));
     if let Some(dir) = dir {
-        return create(dir).map(|()| dir.to_owned());
+        // Configurations name files below it, and a node resolves a relative path against its own directory.
+        let path = std::path::absolute(dir)?;
+        return create(&path).map(|()| path);
     }
     let ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     let binary = std::env::current_exe()?;

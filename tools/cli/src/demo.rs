@@ -353,6 +353,7 @@ impl<'a> Demo<'a> {
         print_line(&format!("round-trip latency, one order in flight, {}, µs", cores.describe()));
         let header = ["policy", "driver", "orders/s", "p50", "p99", "p99.9", "max"];
         let mut table = Table::new(header).align_numbers();
+        let mut rows = Vec::new();
         for policy in ["durable", "local"] {
             let path = self.path.join(format!("latency-{policy}"));
             let temp = TempLogBuffer::new(&path, policy);
@@ -364,11 +365,13 @@ impl<'a> Demo<'a> {
                     latency::measure(self.binary, &path, policy, cores, log_buffer, self.allow_volatile)
                 });
             match row {
-                Ok(row) => table.row(table_row(&row)),
+                Ok(row) => rows.push(row),
                 Err(error) => print_line(&format!("  {policy} not measured: {error}")),
             }
         }
+        rows.iter().for_each(|row| table.row(table_row(row)));
         print_table(&table);
+        print_line(&format!("  {}", latency::explain(&rows)));
         if cfg!(debug_assertions) {
             print_line("  (this build is not optimised; `cargo run --release -- demo` gives realistic figures)");
         }

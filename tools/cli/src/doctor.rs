@@ -14,6 +14,7 @@ mod finding;
 mod kernel;
 mod memory;
 mod network;
+mod pauses;
 mod placement;
 
 use crate::config_file::{ConfigFile, load_node};
@@ -28,6 +29,7 @@ use lockstep_api::config::{BypassChoice, Config, DiskConfig, Idle, JournalConfig
 use lockstep_control::disk_space::Levels;
 use lockstep_node::descriptors::Requirement;
 use lockstep_node::feed::{Ports, check_addresses};
+use lockstep_runtime::counters::CountersView;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use placement::PlacementPlan;
 use std::path::PathBuf;
@@ -119,6 +121,7 @@ pub fn run(arguments: &DoctorArguments) -> Result<(), Fatal> {
     let plan = Plan::new(arguments, config.as_ref(), &host);
     let placement = config.as_ref().map(PlacementPlan::of_venue);
     let mut findings = check(&host, &plan, placement.as_ref());
+    findings.push(pauses::check(&plan.data, config.as_ref().is_some_and(is_running)));
     findings.extend(config.as_ref().map(backup::check));
     findings.extend(config.as_ref().map(corrections::check));
     findings.extend(config.as_ref().and_then(corrections::check_funds));
@@ -134,6 +137,10 @@ pub fn run(arguments: &DoctorArguments) -> Result<(), Fatal> {
         return Err(Fatal::new(ExitCode::CheckFailed, message));
     }
     Ok(())
+}
+
+fn is_running(config: &Config) -> bool {
+    CountersView::open(&lockstep_api::config::counters_file(config)).is_ok_and(|view| view.health().state().is_some())
 }
 
 /// `None` unless the node runs, and has not completed its start.

@@ -91,14 +91,15 @@ impl Client {
     }
 
     /// Exchanges one message. Returns the round-trip time in ns and the data path of the response.
-    pub fn round(&mut self) -> Result<(u64, u8)> {
+    /// Calls `cycle` before each poll, so that a slow peer does not look like a pause of this host.
+    pub fn round(&mut self, cycle: &mut dyn FnMut()) -> Result<(u64, u8)> {
         let mut response = [0; MESSAGE_BYTES];
         let sent_at = Instant::now();
         let exchanged = match &mut self.transport {
-            Transport::Socket(stream) => exchange(stream, &self.message, &mut response),
+            Transport::Socket(stream) => exchange(stream, &self.message, &mut response, cycle),
             Transport::Bypass(driver, id, responses) => {
                 driver.send(*id, &self.message);
-                responses.exchange(driver, &mut response)
+                responses.exchange(driver, &mut response, cycle)
             }
         };
         exchanged.map_err(|error| anyhow!("the connection to the peer is broken: {error}"))?;
@@ -149,10 +150,16 @@ fn open(driver: &mut HostDriver, address: SocketAddr) -> io::Result<(ConnectionI
     Ok((id, responses))
 }
 
-fn exchange(stream: &mut TcpStream, message: &Message, response: &mut Message) -> io::Result<()> {
+fn exchange(
+    stream: &mut TcpStream,
+    message: &Message,
+    response: &mut Message,
+    cycle: &mut dyn FnMut(),
+) -> io::Result<()> {
     stream.write_all(message)?;
     let (mut filled, began) = (0, Instant::now());
     while filled < response.len() {
+        cycle();
         match stream.read(&mut response[filled..]) {
             Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
             Ok(count) => filled += count,
@@ -165,10 +172,11 @@ fn exchange(stream: &mut TcpStream, message: &Message, response: &mut Message) -
 }
 
 impl Responses {
-    fn exchange(&mut self, driver: &mut HostDriver, response: &mut Message) -> io::Result<()> {
+    fn exchange(&mut self, driver: &mut HostDriver, response: &mut Message, cycle: &mut dyn FnMut()) -> io::Result<()> {
         let began = Instant::now();
         while self.bytes.len() < response.len() {
             driver.flush();
+            cycle();
             driver.poll(self);
             let late = (began.elapsed() > TIMEOUT).then_some(ErrorKind::TimedOut);
             if let Some(kind) = self.ended.or(late) {

@@ -14,6 +14,7 @@ mod client;
 mod server;
 
 use crate::measure::latency::{Latency, Summary};
+use crate::measure::pauses::{PauseMeter, Pauses, Spoiled};
 use crate::measure::setting::Setting;
 use crate::measure::thread::{Idle, describe, pin};
 use crate::measure::thread::{in_own_thread, join};
@@ -76,6 +77,8 @@ pub struct BypassReport {
     pub nic: String,
     pub kernel: Summary,
     pub bypass: Summary,
+    pub pauses: Pauses,
+    pub spoiled: Spoiled,
     /// The longest round trip during a switch of the data path.
     pub change_ns_max: u64,
     /// Responses that took the wrong data path. They are excluded from both columns.
@@ -111,6 +114,7 @@ impl fmt::Display for BypassReport {
             self.change_ns_max / 1000,
             self.uncounted
         )?;
+        f.write_str(&self.pauses.explain(&self.spoiled))?;
         if !self.reason.is_empty() {
             writeln!(f, "fallback reason: {}", self.reason)?;
         }
@@ -193,17 +197,21 @@ fn measure(address: SocketAddr, interface: Option<&str>, args: &BypassArgs) -> R
     let mut uncounted = 0;
     progress::status(format!("measuring for {:?}", args.duration));
     let began = Instant::now();
+    let mut pauses = Pauses::default();
     while began.elapsed() < args.duration {
         for chosen in [KERNEL, BYPASS] {
             client.choose(chosen);
             let changed = Instant::now();
             while changed.elapsed() < SWITCH_TIME {
-                changes.record(client.round()?.0);
+                changes.record(client.round(&mut || {})?.0);
             }
+            // A switch may block in the kernel, which is not a pause.
+            let mut meter = PauseMeter::start();
             while changed.elapsed() < SWITCH_TIME + ROUND {
-                let (ns, data_path) = client.round()?;
+                let (ns, data_path) = client.round(&mut || meter.cycle())?;
                 if data_path == chosen { times[usize::from(chosen)].record(ns) } else { uncounted += 1 }
             }
+            pauses = Pauses::sum([pauses, meter.pauses]);
         }
     }
     let layout = format!(
@@ -219,6 +227,8 @@ fn measure(address: SocketAddr, interface: Option<&str>, args: &BypassArgs) -> R
         nic: String::new(),
         kernel: times[0].summary(),
         bypass: times[1].summary(),
+        pauses,
+        spoiled: pauses.in_closed_loop(1, times[0].count() + times[1].count()),
         change_ns_max: changes.summary().max,
         uncounted,
         reason: client.reason(),

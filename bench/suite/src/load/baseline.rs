@@ -8,6 +8,7 @@ use super::report::{LoadOutcome, LoadReport, SLOW_NS, invalid_runs, write_runs};
 use super::run::{LoadError, LoadOptions, Pace, run};
 use crate::echo::{EchoOptions, EchoServer};
 use crate::measure::latency::us;
+use crate::measure::pauses::Spoiled;
 use crate::measure::setting::Setting;
 use crate::measure::stats::median;
 use crate::measure::thread::describe;
@@ -218,10 +219,18 @@ pub(super) fn against(venue: &[LoadReport], baseline: &[LoadReport], pick: fn(&L
 }
 
 /// A table of the median percentiles of two sides, and their ratios.
-pub(super) fn ratio_table([side, baseline]: [&str; 2], percentiles: [LatencyRatio; 3]) -> Table {
-    let mut table = report_table(["median of the rounds", side, baseline, "ratio"]);
-    for (name, it) in ["p50 µs", "p99 µs", "p99.9 µs"].into_iter().zip(percentiles) {
-        table.row(cells![name, us(it.venue_ns), us(it.baseline_ns), per_mille(it.ratio_per_mille)]);
+pub(super) fn ratio_table(names: [&str; 2], runs: [&[LoadReport]; 2], percentiles: [LatencyRatio; 3]) -> Table {
+    let mut table = report_table(["median of the rounds", names[0], names[1], "ratio", ""]);
+    for (name, it) in ["p50", "p99", "p99.9"].into_iter().zip(percentiles) {
+        let rounds = runs[0].iter().zip(runs[1]).map(|(side, baseline)| [&side.spoiled, &baseline.spoiled]);
+        let note = if Spoiled::in_median(name, rounds) { "spoiled by host pauses" } else { "" };
+        table.row(cells![
+            format!("{name} µs"),
+            us(it.venue_ns),
+            us(it.baseline_ns),
+            per_mille(it.ratio_per_mille),
+            note
+        ]);
     }
     table
 }
@@ -246,7 +255,8 @@ impl fmt::Display for BaselineReport {
         write_runs(f, "venue", &self.venue)?;
         write_runs(f, "baseline", &self.baseline)?;
         write_runs(f, "half load", self.half_runs())?;
-        let mut medians = ratio_table(["venue", "baseline"], [self.p50, self.p99, self.p99_9]);
+        let mut medians =
+            ratio_table(["venue", "baseline"], [&self.venue, &self.baseline], [self.p50, self.p99, self.p99_9]);
         let rate = self.throughput;
         medians.row(cells!["responses/s", rate.venue_per_s, rate.baseline_per_s, per_mille(rate.ratio_per_mille)]);
         let mut tail = report_table(["slow responses", "venue ppm", "baseline ppm", "the venue's share %"]);

@@ -77,6 +77,11 @@ impl fmt::Display for IsolationReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write_runs(f, "without neighbours", &self.without_neighbours)?;
         write_runs(f, "with neighbours", &self.with_neighbours)?;
-        ratio_table(["with neighbours", "without neighbours"], [self.p50, self.p99, self.p99_9]).fmt(f)
+        ratio_table(
+            ["with neighbours", "without neighbours"],
+            [&self.with_neighbours, &self.without_neighbours],
+            [self.p50, self.p99, self.p99_9],
+        )
+        .fmt(f)
     }
 }

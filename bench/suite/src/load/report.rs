@@ -12,6 +12,7 @@ use crate::measure::hash::ResultHash;
 use crate::measure::hgrm::write_hgrm;
 use crate::measure::hlog::write_hlog;
 use crate::measure::latency::{Bucket, CurvePoint, Latency, Summary};
+use crate::measure::pauses::{Pauses, Spoiled};
 use crate::measure::setting::Setting;
 use crate::measure::stats::per_second;
 use crate::runner::Report;
@@ -55,6 +56,9 @@ pub struct LoadReport {
     pub classes: BTreeMap<Class, Summary>,
     /// Send delay: from when a request was due until it was passed to the driver.
     pub send_delay: Summary,
+    /// The host's pauses of the generator, including those in the warm-up.
+    pub pauses: Pauses,
+    pub spoiled: Spoiled,
     /// Number of system calls and bytes of the client's driver.
     pub driver_enters: u64,
     pub driver_bytes_sent: u64,
@@ -84,6 +88,7 @@ pub(super) struct Observed {
     /// One hash per session, over its requests.
     pub fingerprints: Vec<u64>,
     pub stats: DriverStats,
+    pub pauses: Pauses,
     pub server: Option<ServerReport>,
     pub neighbours: Option<NeighbourCounts>,
     pub threads: Option<VenueThreads>,
@@ -102,12 +107,18 @@ impl LoadReport {
             }
         }
         let mut request_hash = ResultHash::default();
-        let Observed { fingerprints, stats, server, neighbours, threads, own_threads } = observed;
+        let Observed { fingerprints, stats, pauses, server, neighbours, threads, own_threads } = observed;
         fingerprints.into_iter().for_each(|fingerprint| request_hash.number(fingerprint));
         let (curve, buckets) = (all.curve(), all.buckets());
         let slower = SLOW_NS.map(|ns| all.count_above(ns));
         let (all, send_delay) = (all.summary(), recorder.send_delay().summary());
         let duration_ns = ns(options.duration);
+        let spoiled = match options.pace {
+            Pace::Rate { .. } => pauses.in_open_loop(),
+            Pace::Window { requests } => {
+                pauses.in_closed_loop((requests * options.logins.len()) as u64, recorder.counts.sent)
+            }
+        };
         Self {
             setting,
             pace: options.pace,
@@ -126,7 +137,9 @@ impl LoadReport {
             driver_enters: stats.enters,
             driver_bytes_sent: stats.bytes_sent,
             driver_bytes_received: stats.bytes_received,
-            invalid: invalid(options.pace, &recorder.counts, &all, &send_delay),
+            invalid: invalid(options.pace, &recorder.counts, &all, &send_delay, &spoiled),
+            pauses,
+            spoiled,
             request_hash,
             server,
             neighbours,
@@ -197,15 +210,18 @@ fn write_one(prefix: &Path, name: &str, latency: &Latency) -> io::Result<PathBuf
 }
 
 /// Why the figures are not valid.
-fn invalid(pace: Pace, counts: &Counts, all: &Summary, send_delay: &Summary) -> Vec<String> {
+fn invalid(pace: Pace, counts: &Counts, all: &Summary, send_delay: &Summary, spoiled: &Spoiled) -> Vec<String> {
     let mut why = response_faults(counts, all.count);
     let is_open = matches!(pace, Pace::Rate { .. });
+    // A pause delays the generator too, so its send delay is checked at a percentile that pauses have not spoiled.
+    let percentiles = [("p99", send_delay.p99, all.p99), ("p90", send_delay.p90, all.p90)];
+    let unspoiled = percentiles.into_iter().find(|(name, ..)| !spoiled.contains(name));
+    let (name, delay_ns, latency_ns) = unspoiled.unwrap_or(("p50", send_delay.p50, all.p50));
     // During a failover, requests wait for the cluster, not for the generator.
-    if is_open && counts.failovers == 0 && send_delay.p99.saturating_mul(10) > all.p99 {
+    if is_open && counts.failovers == 0 && delay_ns.saturating_mul(10) > latency_ns {
         why.push(format!(
-            "the generator's p99 send delay of {} ns exceeds a tenth of the p99 of {} ns: \
-             give it a dedicated core or lower the rate",
-            send_delay.p99, all.p99
+            "the generator's {name} send delay of {delay_ns} ns exceeds a tenth of the {name} of {latency_ns} ns: \
+             give it a dedicated core or lower the rate"
         ));
     }
     why
@@ -266,7 +282,7 @@ impl fmt::Display for LoadReport {
         }
         let classes = self.classes.iter().map(|(class, summary)| (class.name(), summary));
         let totals = [("all", &self.all), ("send delay", &self.send_delay)];
-        write!(f, "{}", latency_table(classes.chain(totals)))?;
+        write!(f, "{}{}", latency_table(classes.chain(totals)), self.pauses.explain(&self.spoiled))?;
         writeln!(
             f,
             "{sent} sent, {completed} completed, {}/s · {stalls} stalls · {} driver calls · request hash {}",
@@ -296,6 +312,20 @@ mod tests {
 
     fn summary(p99: u64) -> Summary {
         Summary { count: 1, p99, ..Summary::default() }
+    }
+
+    fn invalid(pace: Pace, counts: &Counts, all: &Summary, send_delay: &Summary) -> Vec<String> {
+        super::invalid(pace, counts, all, send_delay, &Spoiled::default())
+    }
+
+    #[test]
+    fn the_send_delay_is_checked_below_the_spoiled_percentiles() {
+        let spoiled = Pauses { observed_ns: 100, total_ns: 1, ..Pauses::default() }.in_open_loop();
+        for (p90, reasons) in [(10, 0), (11, 1)] {
+            let all = Summary { p90: 100, ..summary(1000) };
+            let send_delay = Summary { p90, ..summary(900) };
+            assert_eq!(super::invalid(PACE, &Counts::default(), &all, &send_delay, &spoiled).len(), reasons);
+        }
     }
 
     #[test]

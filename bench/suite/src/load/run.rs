@@ -16,6 +16,7 @@ use super::session::Pending;
 use super::stream::{Market, Mix, RequestStream};
 use super::threads::ThreadSampler;
 use crate::measure::clock::Clock;
+use crate::measure::pauses::{PauseMeter, Pauses};
 use crate::measure::setting::Setting;
 use crate::measure::thread::{Idle, PinError, describe, pin};
 use lockstep_client::request::REQUEST_LENGTH_MAX;
@@ -190,9 +191,10 @@ pub fn run_with_neighbours(options: &LoadOptions, neighbours: &NeighbourOptions)
     run_on(Clock::start(), options, neighbours, None, &mut || {})
 }
 
-/// Like `run`, and calls `at_end` after the last measured response, before the resting orders are cancelled.
-pub fn run_marking_end(options: &LoadOptions, at_end: &mut dyn FnMut()) -> Result<LoadOutcome, LoadError> {
-    run_on(Clock::start(), options, &NeighbourOptions::default(), None, at_end)
+/// Like `run`, and calls `mark` twice: after the logins, and after the last measured response, before the resting
+/// orders are cancelled.
+pub fn run_marking(options: &LoadOptions, mark: &mut dyn FnMut()) -> Result<LoadOutcome, LoadError> {
+    run_on(Clock::start(), options, &NeighbourOptions::default(), None, mark)
 }
 
 /// Like `run`, on the caller's clock, and fills [`Recorder::trace`], for which it reserves `capacity` entries.
@@ -209,7 +211,7 @@ fn run_on(
     options: &LoadOptions,
     neighbours: &NeighbourOptions,
     trace: Option<Vec<Completion>>,
-    at_end: &mut dyn FnMut(),
+    mark: &mut dyn FnMut(),
 ) -> Result<LoadOutcome, LoadError> {
     options.check()?;
     if !neighbours.is_empty() {
@@ -233,7 +235,7 @@ fn run_on(
     }
     let sampler = options.counters.as_deref().map(ServerSampler::start);
     load.server = sampler.transpose().map_err(LoadError::Counters)?;
-    load.run(options, at_end)?;
+    load.run(options, mark)?;
     let server = load.server.take().map(ServerSampler::finish);
     let layout = format!("client {} · server {}", describe(options.core, options.idle), options.server_layout);
     let setting = Setting::new(driver_name, &options.policy, &layout);
@@ -253,6 +255,9 @@ struct Load {
     server: Option<ServerSampler>,
     threads: ThreadSampler,
     own_threads: ThreadSampler,
+    pause_meter: PauseMeter,
+    /// What the meter observed from the first request to the last measured one.
+    pauses: Pauses,
 }
 
 #[derive(Clone, Copy)]
@@ -283,10 +288,14 @@ impl Load {
             server: None,
             threads: ThreadSampler::new(options.venue_pid, options.counters.as_deref()),
             own_threads: ThreadSampler::new(options.core.map(|_| std::process::id()), None),
+            pause_meter: PauseMeter::start(),
+            pauses: Pauses::default(),
         })
     }
 
-    fn run(&mut self, options: &LoadOptions, at_end: &mut dyn FnMut()) -> Result<(), LoadError> {
+    fn run(&mut self, options: &LoadOptions, mark: &mut dyn FnMut()) -> Result<(), LoadError> {
+        mark();
+        self.pause_meter = PauseMeter::start();
         let start_ns = self.clock.now_ns() + LEAD_IN_NS;
         let from_ns = start_ns + nanos(options.warm_up);
         let to_ns = from_ns + nanos(options.duration);
@@ -295,10 +304,11 @@ impl Load {
             Pace::Rate { per_s } => self.run_open(options, start_ns, per_s)?,
             Pace::Window { requests } => self.run_closed(options, start_ns, requests)?,
         }
+        self.pauses = self.pause_meter.pauses;
         self.threads.sample_after().map_err(LoadError::Threads)?;
         self.own_threads.sample_after().map_err(LoadError::Threads)?;
         self.drain(options)?;
-        at_end();
+        mark();
         self.recorder.counts.timed_out = self.recorder.outstanding() as u64;
         let counts = self.recorder.counts;
         if counts.timed_out == 0 {
@@ -435,6 +445,7 @@ impl Load {
     fn poll(&mut self, options: &LoadOptions, sends: usize, park: Duration) -> Result<(), LoadError> {
         self.client.flush();
         let work = self.client.poll(&mut self.recorder);
+        self.pause_meter.cycle();
         if !self.recorder.recovering.is_empty() {
             self.sent.recover(&mut self.client, &mut self.recorder);
         }
@@ -526,6 +537,7 @@ impl Load {
                 neighbours,
                 threads: self.threads.finish(),
                 own_threads: self.own_threads.finish(),
+                pauses: self.pauses,
             },
         );
         Ok(LoadOutcome { report, recorder: self.recorder })

@@ -95,7 +95,7 @@ pub fn judge(report: &LoadReport, offered_per_s: u64, p99_min_ns: u64) -> Option
     let completed_min = u128::from(offered_per_s) * u128::from(COMPLETED_PER_MILLE_MIN) / 1000;
     if u128::from(report.completed_per_s) < completed_min || report.counts.timed_out > 0 {
         Some(Saturation::Throughput)
-    } else if report.all.p99 > p99_min_ns.saturating_mul(P99_FACTOR_MAX) {
+    } else if report.all.p99 > p99_min_ns.saturating_mul(P99_FACTOR_MAX) && !report.spoiled.contains("p99") {
         Some(Saturation::Latency)
     } else if !report.is_valid() {
         Some(Saturation::Invalid)
@@ -149,7 +149,8 @@ impl fmt::Display for SweepReport {
         if let Some(Step { report, .. }) = self.steps.first() {
             writeln!(f, "{} session(s), {}", report.sessions, report.profile)?;
         }
-        let mut table = report_table(["offered/s", "completed/s", "p50 µs", "p99", "p99.9", "max", ""]);
+        let mut table =
+            report_table(["offered/s", "completed/s", "p50 µs", "p99", "p99.9", "max", "spoiled by host pauses", ""]);
         for step in &self.steps {
             let all = &step.report.all;
             let note = match step.saturation {
@@ -167,6 +168,7 @@ impl fmt::Display for SweepReport {
                 us(all.p99),
                 us(all.p99_9),
                 us(all.max),
+                step.report.spoiled,
                 note
             ]);
         }

@@ -1,26 +1,32 @@
 //! `bench replicated`: measures order to acknowledgement through three nodes, interleaved with a baseline without logic.
 //!
 //! ```text
-//! venue     the nodes and the gateway, as processes with default settings
-//! baseline  the same hops, sizes and writes, as threads
-//! report    ratios, their validity, and the time per stage
+//! venue       the nodes and the gateway, as processes with default settings
+//! subscriber  a reader of the leader's feed
+//! baseline    the same hops, sizes and writes, as threads
+//! counts      packets, system calls and context switches per request
+//! report      ratios, their validity, and the time per stage
 //! ```
 //! The nodes keep running while the baseline is measured, because suspending them would cause an election.
 
 mod baseline;
+mod counts;
 mod report;
+mod subscriber;
 mod venue;
 
 use crate::html::percentile_page;
-use crate::load::run::{LoadOptions, Pace, RATE_PER_S_MAX, run as run_load, run_marking_end};
+use crate::load::run::{LoadOptions, Pace, RATE_PER_S_MAX, run as run_load, run_marking};
 use crate::measure::setting::Setting;
 use crate::runner::options::{DAY, DirArgs, duration_in};
 use crate::runner::{file_error, progress};
 use anyhow::Result;
 use baseline::Baseline;
 use clap::{Args, ValueEnum};
+use counts::RequestCounts;
 use lockstep_journal::directory::AcknowledgementPolicy;
 use report::{Case, ReplicatedReport, Rounds, Run};
+use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -29,6 +35,9 @@ use venue::Venue;
 const SESSIONS: u32 = 8;
 /// Requests in flight per session at saturation.
 const WINDOW: usize = 256;
+/// One session with one request in flight.
+const ONE_AT_A_TIME: Pace = Pace::Window { requests: 1 };
+const SATURATED: Pace = Pace::Window { requests: WINDOW };
 const SYMBOL: &str = "LKST";
 
 #[derive(Clone, Debug, Args)]
@@ -39,13 +48,16 @@ pub struct ReplicatedArgs {
     /// How the clients reach the leader, separated by commas
     #[arg(long, value_enum, value_delimiter = ',', default_value = "direct,gateway")]
     path: Vec<Route>,
-    /// Requests per second over all sessions, or `max` to saturate; separated by commas
-    #[arg(long, value_name = "N", value_delimiter = ',', default_value = "200,20000,max", value_parser = parse_rate)]
+    /// Requests per second over all sessions, `one` for one at a time, or `max` to saturate; separated by commas
+    #[arg(long, value_name = "N", value_delimiter = ',', default_value = "one,200,20000,max", value_parser = parse_rate)]
     rate: Vec<Pace>,
+    /// States of the market data feed, separated by commas [default: idle, and for `--rate one` also subscribed]
+    #[arg(long, value_enum, value_delimiter = ',')]
+    feed: Vec<Feed>,
     /// How long to measure each side in each round
     #[arg(long, default_value = "1s", value_parser = duration_in(Duration::from_millis(10)..=DAY))]
     duration: Duration,
-    /// Number of rounds for each combination of policy, path and rate
+    /// Number of rounds for each combination of policy, path, rate and feed
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
     /// The `lockstep` binary of the nodes and the gateway [default: this one]
@@ -89,18 +101,84 @@ enum Route {
     Gateway,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, ValueEnum)]
+#[serde(rename_all = "snake_case")]
+enum Feed {
+    /// On, without a subscriber
+    Idle,
+    /// With one ITCH subscriber on the leader
+    Subscribed,
+    /// A separate cluster without a feed
+    Off,
+}
+
+/// What a case measures.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+struct Scenario {
+    #[serde(skip)]
+    policy: Policy,
+    #[serde(skip)]
+    route: Route,
+    pace: Pace,
+    feed: Feed,
+}
+
+impl Scenario {
+    fn name(self) -> String {
+        let route = if self.route == Route::Direct { "direct" } else { "gateway" };
+        let pace = match self.pace {
+            Pace::Rate { per_s } => format!("{per_s}/s"),
+            ONE_AT_A_TIME => "one at a time".to_owned(),
+            Pace::Window { .. } => "saturated".to_owned(),
+        };
+        let feed = match self.feed {
+            Feed::Idle => "",
+            Feed::Subscribed => ", subscribed",
+            Feed::Off => ", no feed",
+        };
+        format!("{}, {route}, {pace}{feed}", self.policy.name())
+    }
+}
+
+impl ReplicatedArgs {
+    /// The cases of one cluster. The rate is the outer loop, so that by default no latency is measured during the
+    /// writeback that follows saturation.
+    fn scenarios(&self, policy: Policy, has_feed: bool) -> Vec<Scenario> {
+        let mut scenarios = Vec::new();
+        for &pace in &self.rate {
+            let feeds = match (self.feed.as_slice(), pace) {
+                ([], ONE_AT_A_TIME) => &[Feed::Idle, Feed::Subscribed][..],
+                ([], _) => &[Feed::Idle],
+                (chosen, _) => chosen,
+            };
+            for &feed in feeds.iter().filter(|feed| (**feed != Feed::Off) == has_feed) {
+                scenarios.extend(self.path.iter().map(|&route| Scenario { policy, route, pace, feed }));
+            }
+        }
+        scenarios
+    }
+}
+
 pub fn run(arguments: &ReplicatedArgs) -> Result<ReplicatedReport> {
     let binary = arguments.binary.as_ref().map_or_else(std::env::current_exe, std::path::absolute)?;
     let nodes_version = venue::version(&binary)?;
     let mut cases = BTreeMap::new();
+    let mut empty_leader_mb = BTreeMap::new();
     let driver = arguments.dir.with(|dir| {
         let mut driver = String::new();
-        for &policy in &arguments.policy {
-            let dir = dir.join(policy.name());
+        for (policy, has_feed) in arguments.policy.iter().flat_map(|&policy| [(policy, true), (policy, false)]) {
+            let scenarios = arguments.scenarios(policy, has_feed);
+            if scenarios.is_empty() {
+                continue;
+            }
+            let cluster = format!("{}{}", policy.name(), if has_feed { "" } else { "-no-feed" });
+            let dir = dir.join(&cluster);
             std::fs::create_dir(&dir).map_err(file_error(&dir))?;
-            let venue = Venue::start(&binary, &dir, policy, arguments)?;
+            let venue = Venue::start(&binary, &dir, policy, has_feed, arguments)?;
             let baseline = Baseline::start(&dir, policy, venue.segment_bytes())?;
-            let measured = measure_cases(arguments, policy, &venue, &baseline);
+            empty_leader_mb.insert(cluster, venue.leader_resident_mb()?);
+            let measure = |it: &Scenario| Ok((it.name(), measure_case(arguments, *it, &venue, &baseline)?));
+            let measured = scenarios.iter().map(measure).collect::<Result<Vec<_>>>();
             // If a thread of the baseline has failed, that is the cause of the load's error.
             baseline.stop()?;
             cases.extend(measured?);
@@ -110,13 +188,14 @@ pub fn run(arguments: &ReplicatedArgs) -> Result<ReplicatedReport> {
     })?;
     let policies = Vec::from_iter(arguments.policy.iter().map(|policy| policy.name())).join(", ");
     let settings = if arguments.small { "small" } else { "default" };
-    let layout = format!("three nodes with {settings} settings, limits and feed; all threads unpinned and parked");
+    let layout = format!("three nodes with {settings} settings and limits; all threads unpinned and parked");
     let report = ReplicatedReport {
         setting: Setting::new(&driver, &policies, &layout),
         nodes_version,
         rounds: arguments.rounds,
         duration_ms: arguments.duration.as_millis() as u64,
         cases,
+        empty_leader_mb,
     };
     if let Some(path) = &arguments.html {
         let page = percentile_page("replicated", "Order to acknowledgement, three nodes", &report, &report.curves())?;
@@ -125,51 +204,37 @@ pub fn run(arguments: &ReplicatedArgs) -> Result<ReplicatedReport> {
     Ok(report)
 }
 
-fn measure_cases(
-    arguments: &ReplicatedArgs,
-    policy: Policy,
-    venue: &Venue,
-    baseline: &Baseline,
-) -> Result<Vec<(String, Case)>> {
-    let mut cases = Vec::new();
-    // The rate is the outer loop, so that by default no latency is measured during the writeback that follows saturation.
-    for &pace in &arguments.rate {
-        for &route in &arguments.path {
-            let name = case_name(policy, route, pace);
-            let mut rounds = Rounds::default();
-            let first_term = venue.term();
-            for round in 1..=arguments.rounds {
-                progress::status(format!("{name}: round {round} of {}", arguments.rounds));
-                let symbol = lockstep_client::request::symbol(SYMBOL).expect("the symbol is valid");
-                let options =
-                    LoadOptions::parked(&venue.addresses(route), venue.logins()?, symbol, pace, arguments.duration);
-                let (before, mut after) = (venue.stage_cells()?, None);
-                let outcome = run_marking_end(&options, &mut || after = Some(venue.stage_cells()))?;
-                rounds.add_stages(&before, &after.expect("a complete run marks its end")?);
-                rounds.venue.push(Run::of(&outcome));
-                venue.await_published()?;
-                let options =
-                    LoadOptions::parked(&[baseline.address(route)], options.logins, symbol, pace, arguments.duration);
-                rounds.baseline.push(Run::of(&run_load(&options)?));
-            }
-            cases.push((name, Case::new(pace, &rounds, venue.term().saturating_sub(first_term))));
+fn measure_case(arguments: &ReplicatedArgs, scenario: Scenario, venue: &Venue, baseline: &Baseline) -> Result<Case> {
+    let Scenario { route, pace, feed, .. } = scenario;
+    let symbol = lockstep_client::request::symbol(SYMBOL).expect("the symbol is valid");
+    let logins = venue.logins(if pace == ONE_AT_A_TIME { 1 } else { SESSIONS })?;
+    let load = |addresses: &[_]| LoadOptions::parked(addresses, logins.clone(), symbol, pace, arguments.duration);
+    let measure = || {
+        let mut rounds = Rounds::default();
+        let first_term = venue.term();
+        for round in 1..=arguments.rounds {
+            progress::status(format!("{}: round {round} of {}", scenario.name(), arguments.rounds));
+            let mut cells = Vec::new();
+            let outcome = run_marking(&load(&venue.addresses(route)), &mut || cells.push(venue.stage_cells()))?;
+            let [before, after] = <[_; 2]>::try_from(cells).expect("a complete run marks its start and its end");
+            rounds.add_stages(&before?, &after?);
+            rounds.venue.push(Run::of(&outcome));
+            venue.await_published()?;
+            rounds.baseline.push(Run::of(&run_load(&load(&[baseline.address(route)]))?));
         }
-    }
-    Ok(cases)
-}
-
-fn case_name(policy: Policy, route: Route, pace: Pace) -> String {
-    let route = if route == Route::Direct { "direct" } else { "gateway" };
-    match pace {
-        Pace::Rate { per_s } => format!("{}, {route}, {per_s}/s", policy.name()),
-        Pace::Window { .. } => format!("{}, {route}, saturated", policy.name()),
-    }
+        // Counting slows the system calls, so it has a round of its own.
+        let counts = RequestCounts::measure(venue, &load(&venue.addresses(route)))?;
+        venue.await_published()?;
+        Ok(Case::new(scenario, &rounds, counts, venue.term().saturating_sub(first_term)))
+    };
+    if feed == Feed::Subscribed { subscriber::while_subscribed(venue.leader()?.feed, measure) } else { measure() }
 }
 
 fn parse_rate(text: &str) -> Result<Pace, String> {
     match text.parse() {
         Ok(per_s @ 1..=RATE_PER_S_MAX) => Ok(Pace::Rate { per_s }),
-        _ if text == "max" => Ok(Pace::Window { requests: WINDOW }),
-        _ => Err(format!("a rate is 1 to {RATE_PER_S_MAX} requests per second, or `max`")),
+        _ if text == "max" => Ok(SATURATED),
+        _ if text == "one" => Ok(ONE_AT_A_TIME),
+        _ => Err(format!("a rate is 1 to {RATE_PER_S_MAX} requests per second, `one` or `max`")),
     }
 }

@@ -1,11 +1,13 @@
 //! The figures of `bench replicated`: ratios to the baseline, which of them the host's noise leaves valid, and the time per stage.
 
+use super::counts::{Count, RequestCounts};
+use super::{Feed, ONE_AT_A_TIME, Policy, Route, SATURATED, Scenario};
 use crate::html::Curves;
 use crate::load::recorder::Counts;
 use crate::load::report::{LoadOutcome, response_faults};
-use crate::load::run::Pace;
 use crate::load::stream::Class;
 use crate::measure::latency::{CurvePoint, Latency, Summary};
+use crate::measure::pauses::{Pauses, Spoiled};
 use crate::measure::setting::Setting;
 use crate::measure::stats::{median, percentile};
 use crate::runner::table::{cells, decimal, report_table};
@@ -13,7 +15,7 @@ use crate::runner::{Report, Target};
 use lockstep_runtime::counters::STAGES;
 use lockstep_runtime::histogram::{CELLS, Distribution};
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 struct Percentile {
@@ -34,6 +36,11 @@ const PERCENTILES: [Percentile; 3] = [
 const TAIL_SAMPLES_MIN: u64 = 10;
 /// The host is too noisy if the baseline's upper quartile of the rounds exceeds the lower one by more than this factor.
 const BASELINE_SPREAD_MAX: u64 = 2;
+/// Targets per request, for one direct request at a time and an idle feed. Six segments are the minimum: the request,
+/// two appends, and a response to each.
+const SEGMENTS_REPLICATED_MAX: f64 = 6.5;
+const SEGMENTS_DURABLE_MAX: f64 = 7.0;
+const SYSTEM_CALLS_REPLICATED_MAX: f64 = 11.0;
 
 /// One round of one side.
 #[derive(Default)]
@@ -42,13 +49,22 @@ pub(super) struct Run {
     send_delay: Summary,
     completed_per_s: u64,
     counts: Counts,
+    pauses: Pauses,
+    spoiled: Spoiled,
 }
 
 impl Run {
     pub fn of(outcome: &LoadOutcome) -> Self {
         let (mut latency, report) = (Latency::new(), &outcome.report);
         Class::ALL.into_iter().for_each(|class| latency.add(outcome.recorder.latency(class)));
-        Self { latency, send_delay: report.send_delay, completed_per_s: report.completed_per_s, counts: report.counts }
+        Self {
+            latency,
+            send_delay: report.send_delay,
+            completed_per_s: report.completed_per_s,
+            counts: report.counts,
+            pauses: report.pauses,
+            spoiled: report.spoiled.clone(),
+        }
     }
 }
 
@@ -76,6 +92,8 @@ impl Rounds {
 enum Validity {
     Valid,
     TooFewSamples,
+    /// The percentile shows the host's pauses.
+    Spoiled,
     NoisyBaseline,
     /// On one side, the generator's send delay is more than half of the latency.
     LateGenerator,
@@ -122,8 +140,12 @@ impl Figure {
         let (venue_ns, baseline_ns) = (median(venue.iter().copied()), median(baseline.iter().copied()));
         let [lower, upper] = [25, 75].map(|percent| percentile(baseline.iter().copied(), percent));
         let samples = || rounds.venue.iter().map(|run| run.latency.count());
+        let spoiled =
+            rounds.venue.iter().zip(&rounds.baseline).map(|(venue, baseline)| [&venue.spoiled, &baseline.spoiled]);
         let validity = if samples().any(|it| it < at.one_in) || samples().sum::<u64>() < TAIL_SAMPLES_MIN * at.one_in {
             Validity::TooFewSamples
+        } else if Spoiled::in_median(at.name, spoiled) {
+            Validity::Spoiled
         } else if upper > BASELINE_SPREAD_MAX * lower {
             Validity::NoisyBaseline
         } else if 2 * venue_delay_ns > venue_ns || 2 * send_delay_ns > baseline_ns {
@@ -140,10 +162,14 @@ impl Figure {
     }
 }
 
-/// One combination of policy, path and rate.
+/// One combination of policy, path, rate and feed.
 #[derive(Debug, Serialize)]
 pub(super) struct Case {
-    pace: Pace,
+    #[serde(flatten)]
+    scenario: Scenario,
+    counts: RequestCounts,
+    /// In the timed rounds of both sides.
+    pauses: Pauses,
     percentiles: BTreeMap<&'static str, Figure>,
     venue_per_s: u64,
     baseline_per_s: u64,
@@ -156,7 +182,7 @@ pub(super) struct Case {
 }
 
 impl Case {
-    pub fn new(pace: Pace, rounds: &Rounds, elections: u64) -> Self {
+    pub fn new(scenario: Scenario, rounds: &Rounds, counts: RequestCounts, elections: u64) -> Self {
         let sides = [&rounds.venue, &rounds.baseline];
         let [venue, baseline] = sides.map(|runs| Vec::from_iter(runs.iter().map(|run| run.completed_per_s)));
         let mut faults = Vec::new();
@@ -165,7 +191,9 @@ impl Case {
             faults.extend(of_runs.map(|fault| format!("{side}: {fault}")));
         }
         Self {
-            pace,
+            scenario,
+            counts,
+            pauses: Pauses::sum(sides.into_iter().flatten().map(|run| run.pauses)),
             percentiles: PERCENTILES.iter().map(|at| (at.name, Figure::new(at, rounds))).collect(),
             throughput_ratio: Ratio::of(&venue, &baseline),
             venue_per_s: median(venue),
@@ -182,7 +210,27 @@ impl Case {
 
     /// At saturation the latency follows from the window and the throughput, so it has no target.
     fn is_saturated(&self) -> bool {
-        matches!(self.pace, Pace::Window { .. })
+        self.scenario.pace == SATURATED
+    }
+
+    /// A count that is not available has no target.
+    fn count_targets(&self, name: &str) -> Vec<Target> {
+        let Scenario { policy, route: Route::Direct, pace: ONE_AT_A_TIME, feed: Feed::Idle } = self.scenario else {
+            return Vec::new();
+        };
+        let RequestCounts { segments, system_calls, .. } = &self.counts;
+        let limits = match policy {
+            Policy::Replicated => vec![
+                ("TCP segments", segments, SEGMENTS_REPLICATED_MAX),
+                ("system calls", system_calls, SYSTEM_CALLS_REPLICATED_MAX),
+            ],
+            Policy::Durable => vec![("TCP segments", segments, SEGMENTS_DURABLE_MAX)],
+        };
+        let targets = limits.into_iter().filter_map(|(what, count, limit)| match count {
+            Count::PerRequest(count) => Some(Target::at_most(&format!("{name}, {what} per request"), *count, limit)),
+            Count::NotAvailable(_) => None,
+        });
+        targets.collect()
     }
 }
 
@@ -193,9 +241,49 @@ pub struct ReplicatedReport {
     pub(super) rounds: u32,
     pub(super) duration_ms: u64,
     pub(super) cases: BTreeMap<String, Case>,
+    /// The leader's resident memory before the first request, by cluster.
+    pub(super) empty_leader_mb: BTreeMap<String, u64>,
 }
 
 impl ReplicatedReport {
+    /// The case's p50 divided by that of the same load without a feed. The two were not interleaved.
+    fn against_no_feed(&self, case: &Case) -> Option<f64> {
+        let without = self.cases.get(&Scenario { feed: Feed::Off, ..case.scenario }.name())?;
+        Some(case.percentiles["p50"].venue_ns as f64 / without.percentiles["p50"].venue_ns.max(1) as f64)
+    }
+
+    fn write_counts(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut table = report_table([
+            "per request",
+            "TCP segments",
+            "leader's system calls",
+            "leader's context switches",
+            "p50 / no feed",
+        ]);
+        let mut reasons = BTreeSet::new();
+        for (name, case) in &self.cases {
+            let RequestCounts { segments, system_calls, context_switches } = &case.counts;
+            let [segments, calls, switches] = [segments, system_calls, context_switches].map(|count| match count {
+                Count::PerRequest(count) => decimal(*count),
+                Count::NotAvailable(reason) => {
+                    reasons.insert(reason);
+                    "not available".to_owned()
+                }
+            });
+            table.row(cells![
+                name,
+                segments,
+                calls,
+                switches,
+                self.against_no_feed(case).map(decimal).unwrap_or_default()
+            ]);
+        }
+        write!(f, "{table}")?;
+        reasons.iter().try_for_each(|reason| writeln!(f, "not available: {reason}"))?;
+        let memory = Vec::from_iter(self.empty_leader_mb.iter().map(|(cluster, mb)| format!("{cluster} {mb} MB")));
+        writeln!(f, "resident memory of the empty leader: {}\n", memory.join(", "))
+    }
+
     pub(super) fn curves(&self) -> Vec<Curves<'_>> {
         let cases = self.cases.iter();
         cases.map(|(heading, case)| Curves { heading, venue: &case.curve[0], baseline: &case.curve[1] }).collect()
@@ -212,13 +300,15 @@ impl Report for ReplicatedReport {
         cases.flat_map(|(name, case)| case.faults.iter().map(move |fault| format!("{name}, {fault}"))).collect()
     }
 
-    /// A ratio that the host's noise makes invalid counts as a miss. One for which the run is too short has no target.
+    /// A ratio that the host's noise makes invalid counts as a miss. One that is spoiled, or for which the run is
+    /// too short, has no target.
     fn targets(&self) -> Vec<Target> {
         let mut targets = Vec::new();
         for (name, case) in self.cases.iter().filter(|(_, case)| !case.is_saturated()) {
+            targets.extend(case.count_targets(name));
             for at in &PERCENTILES {
                 let figure = &case.percentiles[at.name];
-                if figure.validity != Validity::TooFewSamples {
+                if !matches!(figure.validity, Validity::TooFewSamples | Validity::Spoiled) {
                     let ratio = (figure.validity == Validity::Valid).then_some(figure.ratio.median);
                     targets.push(Target::at_most(&format!("{name}, {} ratio", at.name), ratio, at.ratio_max));
                 }
@@ -242,6 +332,7 @@ impl fmt::Display for ReplicatedReport {
                 let valid = match validity {
                     Validity::Valid => "yes",
                     Validity::TooFewSamples => "no: too few samples; raise --duration",
+                    Validity::Spoiled => "no: spoiled by host pauses",
                     Validity::NoisyBaseline => "no: the baseline varies too much",
                     Validity::LateGenerator => "no: the generator was late",
                 };
@@ -262,6 +353,11 @@ impl fmt::Display for ReplicatedReport {
         }
         writeln!(f, "nodes: {}", self.nodes_version)?;
         writeln!(f, "medians of {} rounds of {} ms on each side\n\n{latency}", self.rounds, self.duration_ms)?;
+        for (name, case) in self.cases.iter().filter(|(_, case)| case.pauses.count > 0) {
+            writeln!(f, "{name}: {}", case.pauses)?;
+        }
+        writeln!(f, "all cases: {}\n", Pauses::sum(self.cases.values().map(|case| case.pauses)))?;
+        self.write_counts(f)?;
         if self.cases.values().any(Case::is_saturated) {
             writeln!(f, "{throughput}")?;
         }
@@ -274,22 +370,70 @@ mod tests {
     use super::*;
     use crate::runner::Verdict;
 
+    const SCENARIO: Scenario =
+        Scenario { policy: Policy::Replicated, route: Route::Direct, pace: ONE_AT_A_TIME, feed: Feed::Idle };
+
+    fn run(samples: u64, ns: u64) -> Run {
+        let mut run = Run::default();
+        (0..samples).for_each(|_| run.latency.record(ns));
+        run
+    }
+
     /// Each round has `samples` requests, all with the same latency.
     fn report(samples: u64, venue_ns: [u64; 3], baseline_ns: [u64; 3], send_delay_ns: u64) -> ReplicatedReport {
-        let run = |ns| {
-            let mut run = Run { send_delay: Summary { p50: send_delay_ns, ..Summary::default() }, ..Run::default() };
-            (0..samples).for_each(|_| run.latency.record(ns));
-            run
+        let run = |ns| Run { send_delay: Summary { p50: send_delay_ns, ..Summary::default() }, ..run(samples, ns) };
+        report_of(Rounds {
+            venue: venue_ns.map(run).into(),
+            baseline: baseline_ns.map(run).into(),
+            ..Rounds::default()
+        })
+    }
+
+    fn report_of(mut rounds: Rounds) -> ReplicatedReport {
+        rounds.stage_cells = vec![0; STAGES.len() * CELLS];
+        let counts = RequestCounts {
+            segments: Count::PerRequest(6.0),
+            system_calls: Count::NotAvailable("no tracefs".to_owned()),
+            context_switches: Count::PerRequest(2.0),
         };
-        let rounds =
-            Rounds { venue: venue_ns.map(run).into(), baseline: baseline_ns.map(run).into(), ..Rounds::default() };
         ReplicatedReport {
             setting: Setting::new("", "", ""),
             nodes_version: String::new(),
             rounds: 3,
             duration_ms: 1,
-            cases: [("case".to_owned(), Case::new(Pace::Rate { per_s: 1 }, &rounds, 0))].into(),
+            cases: [("case".to_owned(), Case::new(SCENARIO, &rounds, counts, 0))].into(),
+            empty_leader_mb: BTreeMap::new(),
         }
+    }
+
+    #[test]
+    fn a_percentile_that_is_spoiled_in_most_rounds_is_printed_but_not_missed() {
+        for (paused_rounds, verdict) in [(1, Verdict::TargetMissed), (2, Verdict::Ok)] {
+            let mut rounds = Rounds::default();
+            for round in 0..3 {
+                let mut venue = run(400, 100);
+                venue.latency.add(&run(10, 17_000_000).latency);
+                venue.pauses =
+                    Pauses { observed_ns: 1, count: if round < paused_rounds { 10 } else { 0 }, ..venue.pauses };
+                venue.spoiled = venue.pauses.in_closed_loop(1, 410);
+                rounds.venue.push(venue);
+                rounds.baseline.push(run(400, 100));
+            }
+            let report = report_of(rounds);
+            let text = report.to_string();
+            assert_eq!(report.verdict(), verdict, "{text}");
+            assert_eq!(text.contains("no: spoiled by host pauses"), verdict == Verdict::Ok, "{text}");
+            assert!(text.contains("the host paused") && text.contains("1700"), "{text}");
+        }
+    }
+
+    #[test]
+    fn only_available_counts_have_targets() {
+        let mut report = report(400, [100; 3], [100; 3], 0);
+        assert_eq!(report.verdict(), Verdict::Ok);
+        assert!(report.to_string().contains("not available: no tracefs"), "{report}");
+        report.cases.get_mut("case").unwrap().counts.system_calls = Count::PerRequest(22.0);
+        assert_eq!(report.verdict(), Verdict::TargetMissed);
     }
 
     #[test]

@@ -1,18 +1,18 @@
-//! Three nodes and a gateway as processes, with default settings, risk limits and the feed.
+//! Three nodes and a gateway as processes, with default settings, risk limits and, optionally, the feed.
 
 use super::{Policy, ReplicatedArgs, Route, SESSIONS, SYMBOL};
 use crate::runner::file_error;
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use lockstep_journal::storage::Volatility;
 use lockstep_journal::{RING_LENGTH_DEFAULT, SEGMENT_DATA_LENGTH_DEFAULT};
 use lockstep_runtime::counters::{CounterId, CountersView, STAGES};
 use lockstep_runtime::histogram::CELLS;
 use lockstep_testkit::child::WithDeadline;
-use lockstep_testkit::cluster::Cluster;
+use lockstep_testkit::cluster::{Cluster, ClusterNode};
 use lockstep_testkit::gateway::GatewayDir;
 use lockstep_testkit::venue::{START_MAX, VenueOptions, VenueProcess};
 use lockstep_wire::soup::Login;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -29,18 +29,25 @@ pub(super) struct Venue {
     cluster: Cluster,
     gateway: GatewayDir,
     gateway_process: Option<VenueProcess>,
+    has_feed: bool,
 }
 
 impl Venue {
     /// Starts the processes in the existing directory `dir`, and waits until they serve clients.
-    pub fn start(binary: &Path, dir: &Path, policy: Policy, arguments: &ReplicatedArgs) -> Result<Self> {
+    pub fn start(
+        binary: &Path,
+        dir: &Path,
+        policy: Policy,
+        has_feed: bool,
+        arguments: &ReplicatedArgs,
+    ) -> Result<Self> {
         let mut plan = VenueOptions {
             policy: policy.name(),
             sessions: SESSIONS,
             symbols: vec![SYMBOL.to_owned()],
             firm: FIRM_LIMITS.to_owned(),
             session: SESSION_LIMITS.to_owned(),
-            feed: Some(String::new()),
+            feed: has_feed.then(String::new),
             allow_volatile: Volatility::of(dir).map_err(file_error(dir))? != Volatility::Durable,
             ..VenueOptions::default()
         };
@@ -54,10 +61,10 @@ impl Venue {
         }
         let cluster = Cluster::create(binary, dir, NODES, &plan, timeouts)?;
         let gateway = GatewayDir::for_cluster(&dir.join("gateway"), &cluster, "")?;
-        let mut venue = Self { cluster, gateway, gateway_process: None };
+        let mut venue = Self { cluster, gateway, gateway_process: None, has_feed };
         (0..NODES).try_for_each(|at| venue.cluster.start(at))?;
         wait_for("a leader", || venue.counters(CounterId::Serving).any(|serving| serving == 1))?;
-        wait_for("the feed of each node", || venue.counters(CounterId::FeedLive).all(|live| live == 1))?;
+        wait_for("the feed of each node", || !has_feed || venue.counters(CounterId::FeedLive).all(|live| live == 1))?;
         if arguments.path.contains(&Route::Gateway) {
             venue.gateway_process = Some(venue.gateway.start(binary)?);
             venue.gateway.await_leader()?;
@@ -72,9 +79,33 @@ impl Venue {
         }
     }
 
-    pub fn logins(&self) -> Result<Vec<Login>> {
+    /// The loopback addresses of the nodes and the gateway. They are random, so no other process uses them.
+    pub fn hosts(&self) -> Vec<IpAddr> {
+        // A node's peer link has the same host as its client port.
+        let nodes = self.cluster.nodes.iter().flat_map(|node| [node.clients, node.feed]);
+        nodes.chain([self.gateway.address]).map(|address| address.ip()).collect()
+    }
+
+    pub fn leader(&self) -> Result<&ClusterNode> {
+        let find = || self.cluster.nodes.iter().find(|node| node.counter(CounterId::Serving) == 1);
+        wait_for("a leader", || find().is_some())?;
+        find().context("the leader has stepped down; see the nodes' logs")
+    }
+
+    pub fn leader_process(&self) -> Result<u32> {
+        Ok(self.leader()?.process.as_ref().expect("the nodes run until the venue is dropped").id())
+    }
+
+    pub fn leader_resident_mb(&self) -> Result<u64> {
+        let path = format!("/proc/{}/status", self.leader_process()?);
+        let status = std::fs::read_to_string(&path).map_err(file_error(path.as_ref()))?;
+        let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.split_whitespace().next());
+        Ok(kib.with_context(|| format!("{path} has no VmRSS"))?.parse::<u64>()? * 1024 / 1_000_000)
+    }
+
+    pub fn logins(&self, sessions: u32) -> Result<Vec<Login>> {
         let directory = &self.cluster.nodes[0].directory;
-        (1..=SESSIONS).map(|session| Ok(directory.login(session, 0)?)).collect()
+        (1..=sessions).map(|session| Ok(directory.login(session, 0)?)).collect()
     }
 
     pub fn segment_bytes(&self) -> u64 {
@@ -107,7 +138,9 @@ impl Venue {
     /// Waits until every feed has caught up, so that this work does not slow the baseline.
     pub fn await_published(&self) -> Result<()> {
         let applied = self.counters(CounterId::AppliedIndex).max().unwrap_or(0);
-        wait_for("the feeds to catch up", || self.counters(CounterId::FeedIndex).all(|index| index >= applied))
+        wait_for("the feeds to catch up", || {
+            !self.has_feed || self.counters(CounterId::FeedIndex).all(|index| index >= applied)
+        })
     }
 
     fn counters(&self, id: CounterId) -> impl Iterator<Item = u64> {

@@ -8,6 +8,7 @@ use lockstep_bench::load::run::{LoadError, LoadOptions, Pace, run};
 use lockstep_bench::load::schedule::Profile;
 use lockstep_bench::load::stream::{Market, Mix};
 use lockstep_bench::measure::latency::Summary;
+use lockstep_bench::measure::pauses::{Pauses, Spoiled};
 use lockstep_bench::measure::thread::Idle;
 use lockstep_net::DriverKind;
 use lockstep_testkit::venue::{VenueDir, VenueError, VenueOptions, VenueProcess, format};
@@ -75,6 +76,8 @@ pub struct Row {
     pub driver: String,
     pub per_s: u64,
     pub summary: Summary,
+    pub pauses: Pauses,
+    pub spoiled: Spoiled,
 }
 
 /// Runs a separate venue in `path` and measures it.
@@ -101,7 +104,26 @@ pub fn measure(
     let report = load(&directory, venue.address, 1, cores, DURATION)?;
     let driver = venue.driver.clone();
     venue.stop()?;
-    Ok(Row { policy, driver, per_s: report.completed_per_s, summary: report.all })
+    Ok(Row {
+        policy,
+        driver,
+        per_s: report.completed_per_s,
+        summary: report.all,
+        pauses: report.pauses,
+        spoiled: report.spoiled,
+    })
+}
+
+/// One line that explains the table.
+pub fn explain(rows: &[Row]) -> String {
+    let policies = "`durable` waits for the disk, `local` only for memory";
+    let longest_ms = Pauses::sum(rows.iter().map(|row| row.pauses)).longest_ns / 1_000_000;
+    let paused = rows.iter().filter(|row| row.pauses.count > 0);
+    let spoiled = Vec::from_iter(paused.map(|row| format!("{} of `{}`", row.spoiled, row.policy)));
+    if spoiled.is_empty() {
+        return format!("{policies}; half of the orders took longer than p50, and 1 in 100 longer than p99");
+    }
+    format!("{policies}; this host paused threads for up to {longest_ms} ms, which spoils {}", spoiled.join(", "))
 }
 
 /// Measures a running venue with one session, which trades in the symbol [`SYMBOL`].

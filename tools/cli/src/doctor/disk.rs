@@ -28,7 +28,7 @@ pub fn check(host: &Host, plan: &Plan, findings: &mut Vec<Finding>) {
 }
 
 /// The directory, or its nearest existing ancestor.
-fn existing(directory: &Path) -> PathBuf {
+pub(super) fn existing(directory: &Path) -> PathBuf {
     let directory = std::path::absolute(directory).unwrap_or_else(|_| directory.to_path_buf());
     let mut above = directory.ancestors();
     let found = above.find(|p| p.is_dir()).unwrap_or(Path::new("/"));

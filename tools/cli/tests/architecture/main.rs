@@ -413,6 +413,7 @@ fn no_crate_is_built_differently_for_the_simulator() {
 
 /// The modules, other than tests, that have unsafe code. Look for a safe call in `rustix` before you add one (decision 0066).
 const UNSAFE_MODULES: &[&str] = &[
+    "bench/suite/src/measure/system_calls.rs",
     "bench/suite/src/measure/ticks.rs",
     "engine/prefetch/src/lib.rs",
     "engine/runtime/src/allocation/mod.rs",

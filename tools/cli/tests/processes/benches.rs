@@ -98,6 +98,21 @@ fn replicated_bench_measures_both_paths_and_their_stages() {
     assert_eq!(std::fs::read_to_string(html).expect("the page").matches("<svg ").count(), 2);
 }
 
+#[test]
+fn replicated_bench_counts_per_request_in_each_state_of_the_feed() {
+    let one = ["replicated", "--small", "--policy", "replicated", "--path", "direct", "--rate", "one"];
+    let report = bench(&[&one[..], &SHORT, &["--feed", "idle,subscribed,off"]].concat());
+    for feed in ["", ", subscribed", ", no feed"] {
+        let counts = &report["cases"][format!("replicated, direct, one at a time{feed}")]["counts"];
+        assert!(counts["context_switches"]["per_request"].as_f64() > Some(0.0), "{report}");
+        // The client and one follower each need two segments, and the leader must send to both.
+        for (count, least) in [(&counts["segments"], 4.0), (&counts["system_calls"], 1.0)] {
+            assert!(count["per_request"].as_f64() >= Some(least) || count["not_available"].is_string(), "{report}");
+        }
+    }
+    assert!(report["empty_leader_mb"]["replicated-no-feed"].as_u64() > Some(0), "{report}");
+}
+
 const SHORT: [&str; 4] = ["--duration", "200ms", "--rounds", "1"];
 
 #[test]

@@ -14,7 +14,9 @@ fn demo_passes_its_audit_and_names_its_files() {
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{text}{errors}");
-    for part in ["SIGKILL under load", "state hash matches an independent replay", "p99", "venue.toml"] {
+    for part in
+        ["SIGKILL under load", "state hash matches an independent replay", "p99", "waits for the disk", "venue.toml"]
+    {
         assert!(text.contains(part), "{part:?} is missing: {text}");
     }
     assert!(std::path::Path::new(directory).join("data/journal/journal.meta").exists());
